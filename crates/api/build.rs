@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use prost::Message;
 use prost_types::{DescriptorProto, FileDescriptorSet};
 
-const FILES: [&str; 14] = [
+const PROTO_FILES: [&str; 14] = [
     "types.proto",
     "specs.proto",
     "objects.proto",
@@ -24,18 +24,18 @@ const FILES: [&str; 14] = [
 ];
 
 /// Protobuf type name substituted for `Task.spec`: a `TaskSpec` shared in memory by all tasks of a service.
-const INTERNED_TASK_SPEC: &str = ".swarm.v1.InternedTaskSpec";
+const SHARED_TASK_SPEC: &str = ".swarm.v1.InternedTaskSpec";
 
 fn main() -> Result<(), Box<dyn Error>> {
     let root = Path::new("../../proto");
     println!("cargo:rerun-if-changed={}", root.display());
-    let mut descriptors = protox::compile(FILES, [root])?;
+    let mut descriptors = protox::compile(PROTO_FILES, [root])?;
     // The `rpc` module reads the method list from this file.
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("descriptors.bin"), descriptors.encode_to_vec())?;
-    intern_task_spec(&mut descriptors)?;
+    use_shared_task_spec(&mut descriptors)?;
     tonic_prost_build::configure()
-        .extern_path(INTERNED_TASK_SPEC, "crate::interned::Interned<crate::TaskSpec>")
+        .extern_path(SHARED_TASK_SPEC, "crate::interned::Interned<crate::TaskSpec>")
         // These messages contain secrets or keys; the `redact` module implements `Debug` for them.
         .skip_debug(
             [
@@ -70,7 +70,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 }
 
 /// Changes `Task.spec` to a separate, wire-compatible type, because protobuf cannot express that a message is shared in memory.
-fn intern_task_spec(descriptors: &mut FileDescriptorSet) -> Result<(), Box<dyn Error>> {
+fn use_shared_task_spec(descriptors: &mut FileDescriptorSet) -> Result<(), Box<dyn Error>> {
     for file in &mut descriptors.file {
         if let Some(task_spec) = file.message_type.iter().find(|m| m.name() == "TaskSpec") {
             let name = Some("InternedTaskSpec".to_owned());
@@ -81,6 +81,6 @@ fn intern_task_spec(descriptors: &mut FileDescriptorSet) -> Result<(), Box<dyn E
     let task = messages.find(|m| m.name() == "Task").ok_or("message Task not found")?;
     let spec =
         task.field.iter_mut().find(|f| f.name() == "spec").ok_or("field Task.spec not found")?;
-    spec.type_name = Some(INTERNED_TASK_SPEC.to_owned());
+    spec.type_name = Some(SHARED_TASK_SPEC.to_owned());
     Ok(())
 }

@@ -3,16 +3,16 @@
 use futures::executor::block_on;
 use serde_json::{Value, json};
 use swarm_api::{Cluster, ClusterSpec, Network, NetworkSpec, Service, ServiceSpec, Task};
-use swarm_manager::reconcile::decide;
+use swarm_manager::reconcile::compute_plan;
 use swarm_raft_store::{Store, StoreError};
 
 use crate::case::{Case, CaseResult};
-use crate::spec::{minimal_spec, named, parse_port};
+use crate::spec::{annotations_named, minimal_spec, parse_port};
 
 /// Arbitrary timestamp.
 const NOW: i64 = 1_000_000_000;
 /// Number of orchestration passes needed to complete allocation.
-const PASSES: usize = 5;
+const ALLOCATION_PASSES: usize = 5;
 const NEW_SERVICE_ID: &str = "new";
 
 pub fn evaluate(case: &Case) -> CaseResult {
@@ -32,7 +32,7 @@ fn allocate_ports(case: &Case) -> Option<CaseResult> {
         spec.endpoint.get_or_insert_default().ports.push(parse_port(existing)?);
         add_service(&store, &format!("old-{number}"), spec)?;
     }
-    let mut spec = minimal_spec(case.text("service")?);
+    let mut spec = minimal_spec(case.input_field("service")?);
     let ports: Option<Vec<_>> =
         case.input.get("publish")?.as_array()?.iter().map(parse_port).collect();
     spec.endpoint.get_or_insert_default().ports = ports?;
@@ -52,10 +52,10 @@ fn allocate_ports(case: &Case) -> Option<CaseResult> {
 }
 
 fn init_cluster(tx: &mut swarm_raft_store::Transaction) -> Result<(), StoreError> {
-    let spec = ClusterSpec { annotations: named("default"), ..ClusterSpec::default() };
+    let spec = ClusterSpec { annotations: annotations_named("default"), ..ClusterSpec::default() };
     tx.create(Cluster { id: "cluster".into(), spec: Some(spec), ..Cluster::default() })?;
     let spec = NetworkSpec {
-        annotations: named("ingress"),
+        annotations: annotations_named("ingress"),
         driver: "overlay".into(),
         ingress: true,
         ..NetworkSpec::default()
@@ -69,13 +69,13 @@ fn add_service(store: &Store, id: &str, spec: ServiceSpec) -> Option<()> {
         Service { id: id.to_owned(), spec: Some(spec), spec_version: 1, ..Service::default() };
     block_on(store.transact(NOW, |tx| tx.create(service.clone()))).ok()?;
     let mut counter = 0;
-    for _ in 0..PASSES {
+    for _ in 0..ALLOCATION_PASSES {
         let pass = store.transact(NOW, |tx| {
-            let mut ids = || {
+            let mut generate_id = || {
                 counter += 1;
                 format!("{id}-{counter}")
             };
-            decide(tx.view(), NOW, &mut ids).apply(tx).map(|_| ())
+            compute_plan(tx.view(), NOW, &mut generate_id).apply(tx).map(|_| ())
         });
         block_on(pass).ok()?;
     }

@@ -42,19 +42,19 @@ impl CaseResult {
     }
 
     /// Converts a parser result, using `to_json` to serialize a successful value.
-    pub fn parsed<T, E: std::fmt::Display>(
+    pub fn from_parse_result<T, E: std::fmt::Display>(
         result: Result<T, E>,
         to_json: impl FnOnce(T) -> Value,
     ) -> Self {
         match result {
-            Ok(value) => Self::Value(accepted(to_json(value))),
+            Ok(value) => Self::Value(with_ok(to_json(value))),
             Err(error) => Self::rejected(error),
         }
     }
 }
 
 /// Adds `"ok": true` to `keys`.
-fn accepted(mut keys: Value) -> Value {
+fn with_ok(mut keys: Value) -> Value {
     if let Value::Object(keys) = &mut keys {
         keys.insert("ok".into(), json!(true));
     }
@@ -63,7 +63,7 @@ fn accepted(mut keys: Value) -> Value {
 
 impl Case {
     /// Returns the string field `key` of the input.
-    pub fn text(&self, key: &str) -> Option<&str> {
+    pub fn input_field(&self, key: &str) -> Option<&str> {
         self.input.get(key)?.as_str()
     }
 

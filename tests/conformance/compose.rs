@@ -13,7 +13,9 @@ pub fn evaluate(case: &Case) -> CaseResult {
     match case.op.as_str() {
         "compose.interpolate" => run_interpolate(case).unwrap_or(CaseResult::Unsupported),
         "compose.convert" => convert(&case.input).unwrap_or(CaseResult::Unsupported),
-        "volume.parse_short" => CaseResult::parsed(parse_short(case.input_text()), volume_to_json),
+        "volume.parse_short" => {
+            CaseResult::from_parse_result(parse_short(case.input_text()), volume_to_json)
+        }
         _ => CaseResult::Unsupported,
     }
 }
@@ -21,10 +23,11 @@ pub fn evaluate(case: &Case) -> CaseResult {
 fn run_interpolate(case: &Case) -> Option<CaseResult> {
     let env: BTreeMap<String, String> =
         serde_json::from_value(case.input.get("env")?.clone()).ok()?;
-    Some(match interpolate(case.text("template")?, &env) {
-        Ok(expanded) => {
-            CaseResult::parsed(Ok::<_, String>(expanded.text), |text| json!({"value": text}))
-        }
+    Some(match interpolate(case.input_field("template")?, &env) {
+        Ok(expanded) => CaseResult::from_parse_result(
+            Ok::<_, String>(expanded.text),
+            |text| json!({"value": text}),
+        ),
         Err(error) => {
             let kind = match &error {
                 InterpolateError::InvalidTemplate(_) => "invalid-template",
@@ -55,8 +58,8 @@ fn volume_to_json(volume: ShortVolume) -> Value {
 /// Handles the few keys that have a dedicated conversion function. Complete files are covered by the compose crate's tests.
 fn convert(input: &Value) -> Option<CaseResult> {
     if let Some(network) = input.get("network").and_then(Value::as_str) {
-        let explicit = input.pointer("/top/name").and_then(Value::as_str);
-        let name = scoped_name(input.get("stack")?.as_str()?, network, explicit);
+        let explicit_name = input.pointer("/top/name").and_then(Value::as_str);
+        let name = scoped_name(input.get("stack")?.as_str()?, network, explicit_name);
         return Some(CaseResult::Value(json!({ "network_name": name })));
     }
     let names = |key: &str| -> Vec<String> {

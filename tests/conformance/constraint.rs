@@ -9,7 +9,7 @@ use crate::case::{Case, CaseResult};
 pub fn evaluate(case: &Case) -> CaseResult {
     match case.op.as_str() {
         "constraint.parse" => {
-            CaseResult::parsed(Constraint::parse(case.input_text()), constraint_to_json)
+            CaseResult::from_parse_result(Constraint::parse(case.input_text()), constraint_to_json)
         }
         "constraint.match" => match_values(case).unwrap_or(CaseResult::Unsupported),
         "constraint.node_check" => check_node(case).unwrap_or(CaseResult::Unsupported),
@@ -26,7 +26,7 @@ fn constraint_to_json(constraint: Constraint) -> Value {
 }
 
 fn match_values(case: &Case) -> Option<CaseResult> {
-    let constraint = match Constraint::parse(case.text("expr")?) {
+    let constraint = match Constraint::parse(case.input_field("expr")?) {
         Ok(constraint) => constraint,
         Err(error) => return Some(CaseResult::rejected(error)),
     };

@@ -8,15 +8,15 @@ use swarm_api::{
 };
 
 use crate::case::{Case, CaseResult};
-use crate::world::{ExitCodeFn, NEW_IMAGE, OLD_IMAGE, SimError, World, service};
+use crate::world::{ExitCodeFn, NEW_IMAGE, OLD_IMAGE, SimError, World, default_spec};
 
 /// Simulated time in seconds. Exceeds any delay or monitor period in a case.
 const SETTLE_SECS: usize = 120;
 
 pub fn evaluate(case: &Case) -> CaseResult {
     let result = match case.op.as_str() {
-        "restart" => Restart::deserialize(&case.input).map(|input| input.run()),
-        "update" => Update::deserialize(&case.input).map(|input| input.run()),
+        "restart" => RestartCase::deserialize(&case.input).map(|input| input.run()),
+        "update" => UpdateCase::deserialize(&case.input).map(|input| input.run()),
         _ => return CaseResult::Unsupported,
     };
     match result {
@@ -29,20 +29,20 @@ pub fn evaluate(case: &Case) -> CaseResult {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Restart {
+struct RestartCase {
     policy: String,
     exit: i32,
     #[serde(default)]
     max_attempts: u64,
 }
 
-impl Restart {
+impl RestartCase {
     fn run(&self) -> Option<Result<Value, SimError>> {
         let exit_code: ExitCodeFn = match self.exit {
             0 => |_, _| Some(0),
             _ => |_, _| Some(1),
         };
-        let mut spec = service();
+        let mut spec = default_spec();
         let restart = spec.task.get_or_insert_default().restart.get_or_insert_default();
         restart.set_condition(match self.policy.as_str() {
             "none" => RestartCondition::None,
@@ -64,7 +64,7 @@ fn run_restarts(spec: ServiceSpec, exit_code: ExitCodeFn) -> Result<Value, SimEr
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Update {
+struct UpdateCase {
     #[serde(default = "one")]
     replicas: u64,
     #[serde(default = "one")]
@@ -85,9 +85,9 @@ fn one() -> u64 {
     1
 }
 
-impl Update {
+impl UpdateCase {
     fn run(&self) -> Option<Result<Value, SimError>> {
-        let mut spec = service();
+        let mut spec = default_spec();
         let replicas = self.replicas;
         spec.mode = Some(service_spec::Mode::Replicated(ReplicatedMode { replicas }));
         let update = spec.update.get_or_insert_default();
@@ -117,15 +117,15 @@ impl Update {
 fn run_update(spec: ServiceSpec, exit_code: ExitCodeFn) -> Result<Value, SimError> {
     let mut world = World::new(spec, exit_code)?;
     world.advance(SETTLE_SECS)?;
-    (world.max_running, world.states) = (0, Vec::new());
-    world.update()?;
+    (world.max_running, world.update_states) = (0, Vec::new());
+    world.update_image()?;
     world.advance(SETTLE_SECS * 10)?;
     let image = match world.image().as_str() {
         OLD_IMAGE => "old".to_owned(),
         NEW_IMAGE => "new".to_owned(),
         other => other.to_owned(),
     };
-    let states: Vec<&str> = world.states.iter().map(|state| state_name(*state)).collect();
+    let states: Vec<&str> = world.update_states.iter().map(|state| state_name(*state)).collect();
     Ok(json!({
         "update_state_sequence": states,
         "final_state": states.last(),

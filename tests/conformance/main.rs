@@ -60,7 +60,7 @@ fn main() -> ExitCode {
         }
     }
     let mut out = std::io::stdout().lock();
-    let mut lines = report.stacks.iter().chain(&report.failures);
+    let mut lines = report.stack_results.iter().chain(&report.failures);
     let printed = lines.try_for_each(|line| writeln!(out, "{line}"));
     if printed.and_then(|()| writeln!(out, "{}", report.summary())).is_err() {
         return ExitCode::FAILURE;
@@ -80,13 +80,13 @@ struct Report {
     skipped: usize,
     failures: Vec<String>,
     /// Result line for each stack file.
-    stacks: Vec<String>,
+    stack_results: Vec<String>,
 }
 
 impl Report {
     /// Runs each line of `text` as a case. Fails with the line number if a line is not a valid case.
     fn run(&mut self, text: &str) -> Result<(), String> {
-        let deviations = deviations();
+        let deviations = deviation_ids();
         for (number, line) in text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty()) {
             let case: Case =
                 serde_json::from_str(line).map_err(|e| format!("line {}: {e}", number + 1))?;
@@ -109,7 +109,7 @@ impl Report {
         let files = stack::files(path).map_err(|error| with_path(path, error.to_string()))?;
         for file in &files {
             let outcome = stack::check(file).map_err(|error| with_path(file, error))?;
-            self.stacks.push(outcome.line);
+            self.stack_results.push(outcome.summary);
             match outcome.verdict {
                 None => self.skipped += 1,
                 Some(Ok(())) => self.passed += 1,
@@ -125,7 +125,7 @@ impl Report {
     }
 }
 
-fn deviations() -> BTreeSet<&'static str> {
+fn deviation_ids() -> BTreeSet<&'static str> {
     let items = DEVIATIONS.lines().filter_map(|line| line.strip_prefix("- "));
     items.filter_map(|item| item.split_once(':')).map(|(id, _)| id.trim()).collect()
 }

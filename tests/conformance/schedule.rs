@@ -8,7 +8,7 @@ use swarm_api::{
     GenericResource, Node, NodeState, Placement, PlacementPreference, Platform, Resources, Task,
     TaskSpec, TaskState, resource,
 };
-use swarm_scheduler::{Candidate, ClusterView, Group, Outcome, schedule};
+use swarm_scheduler::{Candidate, ClusterView, Outcome, TaskGroup, schedule};
 
 use crate::case::{Case, CaseResult};
 
@@ -17,8 +17,8 @@ const NOW: i64 = 1_000_000_000;
 
 pub fn evaluate(case: &Case) -> CaseResult {
     match case.op.as_str() {
-        "generic.fits" => fits(case).unwrap_or(CaseResult::Unsupported),
-        "schedule" => match Cluster::deserialize(&case.input) {
+        "generic.fits" => check_generic_resources(case).unwrap_or(CaseResult::Unsupported),
+        "schedule" => match ScheduleCase::deserialize(&case.input) {
             Ok(cluster) => CaseResult::Value(cluster.schedule()),
             Err(_) => CaseResult::Unsupported,
         },
@@ -26,10 +26,10 @@ pub fn evaluate(case: &Case) -> CaseResult {
     }
 }
 
-fn fits(case: &Case) -> Option<CaseResult> {
+fn check_generic_resources(case: &Case) -> Option<CaseResult> {
     let resources =
         |key: &str| case.input.get(key).and_then(Value::as_object).map(parse_generic_resources);
-    let fits = resource::fits(&resources("reserve")?, &resources("node")?);
+    let fits = resource::generic_resources_fit(&resources("reserve")?, &resources("node")?);
     Some(CaseResult::Value(json!(fits)))
 }
 
@@ -48,7 +48,7 @@ fn parse_generic_resources(kinds: &Map<String, Value>) -> Vec<GenericResource> {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Cluster {
+struct ScheduleCase {
     nodes: Nodes,
     /// Number of running tasks by service and node.
     #[serde(default)]
@@ -85,37 +85,37 @@ struct PlacementRequest {
     max_replicas: u64,
 }
 
-impl Cluster {
+impl ScheduleCase {
     /// Schedules the requested tasks. The result contains per-node task counts for each service (`s1`) and for its new
     /// tasks (`s1_added`), the node if only one was selected (`on`), and the number of unscheduled tasks (`pending`).
     fn schedule(&self) -> Value {
-        let mut cluster = self.view();
+        let mut cluster = self.build_view();
         let mut result = Map::new();
         let mut pending = 0;
         for request in &self.place {
             let mut added: BTreeMap<String, usize> = BTreeMap::new();
             for outcome in request.schedule(&mut cluster) {
                 match outcome {
-                    Outcome::Node(node) | Outcome::StopFirst { node_id: node, .. } => {
+                    Outcome::Assigned(node) | Outcome::StopFirst { node_id: node, .. } => {
                         *added.entry(node).or_default() += 1;
                     }
                     Outcome::Unschedulable(_) | Outcome::Preempt(_) => pending += 1,
                 }
             }
-            let mut all = self.running.get(&request.service).cloned().unwrap_or_default();
-            all.retain(|_, count| *count > 0);
-            added.iter().for_each(|(node, count)| *all.entry(node.clone()).or_default() += count);
+            let mut total = self.running.get(&request.service).cloned().unwrap_or_default();
+            total.retain(|_, count| *count > 0);
+            added.iter().for_each(|(node, count)| *total.entry(node.clone()).or_default() += count);
             if let (1, Some(node)) = (added.len(), added.keys().next()) {
                 result.insert("on".into(), json!(node));
             }
-            result.insert(request.service.clone(), json!(all));
+            result.insert(request.service.clone(), json!(total));
             result.insert(format!("{}_added", request.service), json!(added));
         }
         result.insert("pending".into(), json!(pending));
         Value::Object(result)
     }
 
-    fn view(&self) -> ClusterView {
+    fn build_view(&self) -> ClusterView {
         let mut view = ClusterView::default();
         match &self.nodes {
             Nodes::Names(names) => {
@@ -152,7 +152,7 @@ impl PlacementRequest {
             (0..self.replicas).map(|n| format!("new-{}-{n:04}", self.service)).collect();
         let tasks =
             ids.iter().map(|id| Candidate { task_id: id, ..Candidate::default() }).collect();
-        let group = Group {
+        let group = TaskGroup {
             service_id: &self.service,
             spec_version: 1,
             spec: &spec,

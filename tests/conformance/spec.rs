@@ -36,15 +36,24 @@ pub fn new_control() -> Option<Control> {
     let init = store.transact(0, |tx| {
         tx.create(Cluster {
             id: "cluster".into(),
-            spec: Some(ClusterSpec { annotations: named("default"), ..ClusterSpec::default() }),
+            spec: Some(ClusterSpec {
+                annotations: annotations_named("default"),
+                ..ClusterSpec::default()
+            }),
             ..Cluster::default()
         })?;
-        let ingress =
-            NetworkSpec { annotations: named("ingress"), ingress: true, ..NetworkSpec::default() };
+        let ingress = NetworkSpec {
+            annotations: annotations_named("ingress"),
+            ingress: true,
+            ..NetworkSpec::default()
+        };
         tx.create(Network { id: "ingress".into(), spec: Some(ingress), ..Network::default() })?;
         for name in ["A", "B"] {
-            let spec =
-                SecretSpec { annotations: named(name), data: b"x".to_vec(), ..Default::default() };
+            let spec = SecretSpec {
+                annotations: annotations_named(name),
+                data: b"x".to_vec(),
+                ..Default::default()
+            };
             tx.create(Secret { id: name.into(), spec: Some(spec), ..Secret::default() })?;
         }
         Ok::<_, StoreError>(())
@@ -54,7 +63,7 @@ pub fn new_control() -> Option<Control> {
 }
 
 /// Returns annotations with the given name.
-pub fn named(name: &str) -> Option<Annotations> {
+pub fn annotations_named(name: &str) -> Option<Annotations> {
     Some(Annotations { name: name.into(), ..Annotations::default() })
 }
 
@@ -67,14 +76,14 @@ fn to_case_result(result: Result<(), Status>) -> CaseResult {
     match result {
         Ok(()) => CaseResult::Value(json!({"ok": true})),
         Err(status) => {
-            let http = match status.code() {
+            let http_status = match status.code() {
                 Code::InvalidArgument => 400,
                 Code::NotFound => 404,
                 Code::AlreadyExists | Code::FailedPrecondition => 409,
                 Code::Unimplemented => 501,
                 _ => 500,
             };
-            CaseResult::rejected(status.message()).with("http_status", http)
+            CaseResult::rejected(status.message()).with("http_status", http_status)
         }
     }
 }
@@ -102,7 +111,7 @@ pub fn parse_port(input: &Value) -> Option<PortConfig> {
 
 /// Returns a minimal valid service spec.
 pub fn minimal_spec(name: &str) -> ServiceSpec {
-    let mut spec = ServiceSpec { annotations: named(name), ..ServiceSpec::default() };
+    let mut spec = ServiceSpec { annotations: annotations_named(name), ..ServiceSpec::default() };
     spec.task.get_or_insert_default().container =
         Some(ContainerSpec { image: "img".into(), ..ContainerSpec::default() });
     spec
@@ -113,7 +122,7 @@ fn validate_spec(input: &Value) -> Option<CaseResult> {
     let mut spec = minimal_spec("case");
     for (key, value) in input.as_object()? {
         match key.as_str() {
-            "Name" => spec.annotations = named(value.as_str()?),
+            "Name" => spec.annotations = annotations_named(value.as_str()?),
             "Resources" => {
                 let resources = spec.task.get_or_insert_default().resources.get_or_insert_default();
                 resources.limits = value.get("Limits").map(parse_resources);
@@ -134,15 +143,15 @@ fn validate_spec(input: &Value) -> Option<CaseResult> {
     Some(to_case_result(create_service(&new_control()?, spec)))
 }
 
-fn integer(input: &Value, key: &str) -> i64 {
+fn integer_field(input: &Value, key: &str) -> i64 {
     input.get(key).and_then(Value::as_i64).unwrap_or(0)
 }
 
 fn parse_resources(input: &Value) -> Resources {
     Resources {
-        nano_cpus: integer(input, "NanoCPUs"),
-        memory_bytes: integer(input, "MemoryBytes"),
-        pids: integer(input, "Pids"),
+        nano_cpus: integer_field(input, "NanoCPUs"),
+        memory_bytes: integer_field(input, "MemoryBytes"),
+        pids: integer_field(input, "Pids"),
         ..Resources::default()
     }
 }

@@ -19,10 +19,10 @@ use swarm_manager::control::Control;
 use tonic::{Request, Status};
 
 use crate::case::{Case, CaseResult};
-use crate::spec::{create_service, named, new_control};
+use crate::spec::{annotations_named, create_service, new_control};
 
 /// Stack name used for all files.
-const STACK: &str = "stack";
+const STACK_NAME: &str = "stack";
 
 /// Returns `path` if it is a stack file, or the stack files in it if it is a directory.
 pub fn files(path: &Path) -> std::io::Result<Vec<PathBuf>> {
@@ -40,7 +40,7 @@ pub fn files(path: &Path) -> std::io::Result<Vec<PathBuf>> {
 /// Result of checking one stack file.
 pub struct Outcome {
     /// `FILE: deployable` or `FILE: rejected: …`.
-    pub line: String,
+    pub summary: String,
     /// Comparison with the expectation, or `None` if the file declares none.
     pub verdict: Option<Result<(), String>>,
 }
@@ -56,15 +56,16 @@ pub fn check(path: &Path) -> Result<Outcome, String> {
     };
     let env = directive("env: ")?.map(serde_json::from_value).transpose();
     let env: BTreeMap<String, String> = env.map_err(|e| e.to_string())?.unwrap_or_default();
-    let extra = directive("more: ")?.map(serde_json::from_value).transpose();
-    let extra: Vec<String> = extra.map_err(|e| e.to_string())?.unwrap_or_default();
-    let extra = extra.iter().map(|name| Source::File(path.with_file_name(name)));
-    let sources: Vec<Source> = [Source::File(path.to_owned())].into_iter().chain(extra).collect();
+    let extra_files = directive("more: ")?.map(serde_json::from_value).transpose();
+    let extra_files: Vec<String> = extra_files.map_err(|e| e.to_string())?.unwrap_or_default();
+    let extra_files = extra_files.iter().map(|name| Source::File(path.with_file_name(name)));
+    let sources: Vec<Source> =
+        [Source::File(path.to_owned())].into_iter().chain(extra_files).collect();
     let id = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-    let deployed = swarm_compose::load(&sources, &env, STACK)
+    let deployed = swarm_compose::load(&sources, &env, STACK_NAME)
         .map_err(|errors| errors.to_string())
         .and_then(|stack| deploy(&stack).map(|()| stack).map_err(|s| s.message().to_owned()));
-    let (line, result) = match deployed {
+    let (summary, result) = match deployed {
         Ok(stack) => (format!("{id}: deployable"), CaseResult::Value(stack_to_json(&stack))),
         Err(reason) => {
             let line = format!("{id}: rejected: {}", reason.replace('\n', "; "));
@@ -75,21 +76,25 @@ pub fn check(path: &Path) -> Result<Outcome, String> {
         let case = Case { id, op: "stack".into(), input: Value::Null, expect };
         case.check(result)
     });
-    Ok(Outcome { line, verdict })
+    Ok(Outcome { summary, verdict })
 }
 
 /// Creates the stack's objects, including external ones, in a new cluster through `manager::control`.
 fn deploy(stack: &Stack) -> Result<(), Status> {
     let control = new_control().ok_or_else(|| Status::internal("failed to create cluster"))?;
     for network in &stack.networks {
-        if !name::is_node_network(&network.name) {
+        if !name::is_predefined_network(&network.name) {
             create_network(&control, network.spec.clone())?;
         }
     }
     for secret in &stack.secrets {
         let mut spec = secret.spec.clone();
         if secret.external {
-            spec = SecretSpec { annotations: named(&secret.name), data: b"x".into(), ..spec };
+            spec = SecretSpec {
+                annotations: annotations_named(&secret.name),
+                data: b"x".into(),
+                ..spec
+            };
         }
         let request = CreateSecretRequest { spec: Some(spec) };
         block_on(control.create_secret(Request::new(request)))?;
@@ -97,7 +102,11 @@ fn deploy(stack: &Stack) -> Result<(), Status> {
     for config in &stack.configs {
         let mut spec = config.spec.clone();
         if config.external {
-            spec = ConfigSpec { annotations: named(&config.name), data: b"x".into(), ..spec };
+            spec = ConfigSpec {
+                annotations: annotations_named(&config.name),
+                data: b"x".into(),
+                ..spec
+            };
         }
         let request = CreateConfigRequest { spec: Some(spec) };
         block_on(control.create_config(Request::new(request)))?;

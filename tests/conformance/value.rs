@@ -17,28 +17,33 @@ pub fn evaluate(case: &Case) -> CaseResult {
     let text = case.input_text();
     match case.op.as_str() {
         "duration.parse" => {
-            CaseResult::parsed(duration::parse_nanos(text), |ns| json!({ "ns": ns }))
+            CaseResult::from_parse_result(duration::parse_nanos(text), |ns| json!({ "ns": ns }))
         }
         "duration.format" => format_number(case, |ns| duration::format(Duration::from_nanos(ns))),
         "size.parse_ram" => {
-            CaseResult::parsed(size::parse_ram(text), |bytes| json!({"bytes": bytes}))
+            CaseResult::from_parse_result(size::parse_ram(text), |bytes| json!({"bytes": bytes}))
         }
         "size.format_binary" => format_number(case, size::format_binary),
         "size.format_decimal" => format_number(case, size::format_decimal),
         "name.service_valid" => CaseResult::Value(json!(name::validate_service(text).is_ok())),
-        "name.secret_config_valid" => CaseResult::Value(json!(name::validate_file(text).is_ok())),
-        "image.normalize" => CaseResult::parsed(ImageRef::parse(text), image_to_json),
-        "join_token.parse" => CaseResult::parsed(text.parse::<JoinToken>(), token_to_json),
+        "name.secret_config_valid" => {
+            CaseResult::Value(json!(name::validate_secret_or_config(text).is_ok()))
+        }
+        "image.normalize" => CaseResult::from_parse_result(ImageRef::parse(text), image_to_json),
+        "join_token.parse" => {
+            CaseResult::from_parse_result(text.parse::<JoinToken>(), token_to_json)
+        }
         "port.parse_short" => {
-            CaseResult::parsed(port::parse_short(text), |ports| ports_to_json(&ports))
+            CaseResult::from_parse_result(port::parse_short(text), |ports| ports_to_json(&ports))
         }
         "port.parse_long" => {
-            CaseResult::parsed(port::parse_long(text), |port| ports_to_json(&[port]))
+            CaseResult::from_parse_result(port::parse_long(text), |port| ports_to_json(&[port]))
         }
-        "mount.parse_csv" => {
-            CaseResult::parsed(mount::parse_csv(text), |m| json!({"mount": mount_to_json(&m)}))
-        }
-        "template.expand" => expand(case),
+        "mount.parse_csv" => CaseResult::from_parse_result(
+            mount::parse_csv(text),
+            |m| json!({"mount": mount_to_json(&m)}),
+        ),
+        "template.expand" => expand_template(case),
         _ => CaseResult::Unsupported,
     }
 }
@@ -61,7 +66,7 @@ fn image_to_json(image: ImageRef) -> Value {
 
 fn token_to_json(token: JoinToken) -> Value {
     let text = token.to_string();
-    json!({"digest": token.digest(), "secret": text.rsplit('-').next()})
+    json!({"digest": token.root_digest(), "secret": text.rsplit('-').next()})
 }
 
 fn ports_to_json(ports: &[PortConfig]) -> Value {
@@ -109,14 +114,15 @@ fn mount_to_json(mount: &Mount) -> Value {
     Value::Object(keys)
 }
 
-fn expand(case: &Case) -> CaseResult {
-    let (Some(field), Some(text)) = (case.text("field"), case.text("template")) else {
+fn expand_template(case: &Case) -> CaseResult {
+    let (Some(field), Some(text)) = (case.input_field("field"), case.input_field("template"))
+    else {
         return CaseResult::Unsupported;
     };
     let context = parse_context(case.input.get("context").unwrap_or(&Value::Null));
     let expanded = match field {
-        "Env" => Expander::new(&context).env(text),
-        _ => Expander::new(&context).value(text),
+        "Env" => Expander::new(&context).expand_env(text),
+        _ => Expander::new(&context).expand_value(text),
     };
     match expanded {
         Ok(text) => CaseResult::Value(json!(text)),

@@ -9,10 +9,10 @@ use swarm_api::{
     Annotations, Cluster, ClusterSpec, ContainerSpec, Network, NetworkSpec, Node, NodeDescription,
     NodeSpec, NodeState, NodeStatus, Service, ServiceSpec, Task, TaskSpec, TaskState, TaskStatus,
 };
-use swarm_manager::reconcile::decide;
+use swarm_manager::reconcile::compute_plan;
 use swarm_raft_store::{Store, StoreError};
 
-const SECOND: i64 = 1_000_000_000;
+const NANOS_PER_SEC: i64 = 1_000_000_000;
 /// Maximum number of orchestrator and agent rounds in one time step.
 const MAX_ROUNDS: usize = 100;
 
@@ -36,7 +36,7 @@ pub struct World {
     /// Maximum number of concurrently running tasks.
     pub max_running: usize,
     /// Observed update states, in order.
-    pub states: Vec<i32>,
+    pub update_states: Vec<i32>,
 }
 
 /// Error that aborts a simulation.
@@ -47,24 +47,24 @@ impl World {
     /// `nth` starts at 1.
     pub fn new(spec: ServiceSpec, exit_code: ExitCodeFn) -> Result<Self, SimError> {
         let store = Store::standalone();
-        let now = 1000 * SECOND;
+        let now = 1000 * NANOS_PER_SEC;
         let init = store.transact(now, |tx| {
             tx.create(Cluster {
                 id: "cluster".into(),
                 spec: Some(ClusterSpec {
-                    annotations: named("default"),
+                    annotations: annotations_named("default"),
                     task_history_limit: 5,
                     ..ClusterSpec::default()
                 }),
                 ..Cluster::default()
             })?;
             let ingress = NetworkSpec {
-                annotations: named("ingress"),
+                annotations: annotations_named("ingress"),
                 ingress: true,
                 ..NetworkSpec::default()
             };
             tx.create(Network { id: "in".into(), spec: Some(ingress), ..Network::default() })?;
-            tx.create(node("n1"))?;
+            tx.create(ready_node("n1"))?;
             tx.create(Service {
                 id: "s".into(),
                 spec: Some(spec.clone()),
@@ -81,22 +81,22 @@ impl World {
             started: Vec::new(),
             exited: BTreeSet::new(),
             max_running: 0,
-            states: Vec::new(),
+            update_states: Vec::new(),
         })
     }
 
     /// Advances the simulation by `seconds`.
     pub fn advance(&mut self, seconds: usize) -> Result<(), SimError> {
         for _ in 0..seconds {
-            self.settle()?;
-            self.now += SECOND;
+            self.run_until_stable()?;
+            self.now += NANOS_PER_SEC;
         }
         Ok(())
     }
 
     /// Updates the service to [`NEW_IMAGE`].
-    pub fn update(&mut self) -> Result<(), SimError> {
-        self.edit(|service: &mut Service| {
+    pub fn update_image(&mut self) -> Result<(), SimError> {
+        self.update_service(|service: &mut Service| {
             let Some(spec) = service.spec.as_mut() else { return };
             service.previous_spec = Some(spec.clone());
             set_image(spec, NEW_IMAGE);
@@ -118,12 +118,12 @@ impl World {
         self.started.len()
     }
 
-    fn settle(&mut self) -> Result<(), SimError> {
+    fn run_until_stable(&mut self) -> Result<(), SimError> {
         for _ in 0..MAX_ROUNDS {
             let version = self.store.view().version();
             self.run_orchestrator()?;
             self.run_agent()?;
-            self.observe();
+            self.record_observations();
             if self.store.view().version() == version {
                 return Ok(());
             }
@@ -134,11 +134,11 @@ impl World {
     fn run_orchestrator(&mut self) -> Result<(), SimError> {
         let (now, next_id) = (self.now, &mut self.next_id);
         let result = self.store.transact(now, |tx| {
-            let mut ids = || {
+            let mut generate_id = || {
                 *next_id += 1;
                 format!("t{next_id:06}")
             };
-            decide(tx.view(), now, &mut ids).apply(tx).map(|_| ())
+            compute_plan(tx.view(), now, &mut generate_id).apply(tx).map(|_| ())
         });
         block_on(result).map_err(|e: StoreError| e.to_string())
     }
@@ -150,7 +150,7 @@ impl World {
             if !(TaskState::Assigned..=TaskState::Running).contains(&task.state()) {
                 continue;
             }
-            let (state, exit) = match task.desired_state() {
+            let (state, exit_code) = match task.desired_state() {
                 TaskState::Running if self.exited.contains(&task.id) => continue,
                 TaskState::Running if task.state() == TaskState::Running => {
                     let image = task.spec.as_deref().map(spec_image).unwrap_or_default();
@@ -166,7 +166,7 @@ impl World {
                 TaskState::Ready => (TaskState::Ready, 0),
                 _ => (TaskState::Shutdown, 0),
             };
-            self.report(task, state, exit)?;
+            self.report_status(task, state, exit_code)?;
         }
         Ok(())
     }
@@ -176,7 +176,12 @@ impl World {
         same_image.take_while(|(other, _)| other != id).count()
     }
 
-    fn report(&mut self, task: &Task, state: TaskState, exit: i32) -> Result<(), SimError> {
+    fn report_status(
+        &mut self,
+        task: &Task,
+        state: TaskState,
+        exit_code: i32,
+    ) -> Result<(), SimError> {
         let now = from_nanos(self.now);
         if state == TaskState::Running {
             let image = task.spec.as_deref().map(spec_image).unwrap_or_default();
@@ -187,26 +192,26 @@ impl World {
             TaskStatus { state: state.into(), timestamp: Some(now), ..TaskStatus::default() };
         if state > TaskState::Running {
             self.exited.insert(task.id.clone());
-            status.container.get_or_insert_default().exit_code = exit;
+            status.container.get_or_insert_default().exit_code = exit_code;
         }
         changed.status = Some(status);
         let result = self.store.transact(self.now, |tx| tx.update(changed.clone()));
         block_on(result).map_err(|e: StoreError| e.to_string())
     }
 
-    fn observe(&mut self) {
+    fn record_observations(&mut self) {
         let view = self.store.view();
         let running = view.all::<Task>().filter(|t| t.state() == TaskState::Running).count();
         self.max_running = self.max_running.max(running);
         let status = view.get::<Service>("s").and_then(|service| service.update_status.as_ref());
         if let Some(state) = status.map(|status| status.state)
-            && self.states.last() != Some(&state)
+            && self.update_states.last() != Some(&state)
         {
-            self.states.push(state);
+            self.update_states.push(state);
         }
     }
 
-    fn edit(&mut self, change: impl Fn(&mut Service)) -> Result<(), SimError> {
+    fn update_service(&mut self, change: impl Fn(&mut Service)) -> Result<(), SimError> {
         let result = self.store.transact(self.now, |tx| {
             let service = tx.view().get::<Service>("s").cloned();
             let Some(mut service) = service else { return Ok(()) };
@@ -218,8 +223,8 @@ impl World {
 }
 
 /// Returns a spec that uses [`OLD_IMAGE`], with the defaults that `manager::control` fills in.
-pub fn service() -> ServiceSpec {
-    let mut spec = ServiceSpec { annotations: named("s"), ..ServiceSpec::default() };
+pub fn default_spec() -> ServiceSpec {
+    let mut spec = ServiceSpec { annotations: annotations_named("s"), ..ServiceSpec::default() };
     let task = spec.task.get_or_insert_default();
     task.container = Some(ContainerSpec { image: OLD_IMAGE.into(), ..ContainerSpec::default() });
     task.restart.get_or_insert_default().delay = Some(to_proto(std::time::Duration::from_secs(5)));
@@ -231,14 +236,14 @@ pub fn service() -> ServiceSpec {
     spec
 }
 
-fn named(name: &str) -> Option<Annotations> {
+fn annotations_named(name: &str) -> Option<Annotations> {
     Some(Annotations { name: name.into(), ..Annotations::default() })
 }
 
-fn node(id: &str) -> Node {
+fn ready_node(id: &str) -> Node {
     Node {
         id: id.into(),
-        spec: Some(NodeSpec { annotations: named(id), ..NodeSpec::default() }),
+        spec: Some(NodeSpec { annotations: annotations_named(id), ..NodeSpec::default() }),
         description: Some(NodeDescription { hostname: id.into(), ..NodeDescription::default() }),
         status: Some(NodeStatus { state: NodeState::NodeReady.into(), ..NodeStatus::default() }),
         ..Node::default()

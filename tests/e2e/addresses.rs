@@ -9,7 +9,7 @@ use support::{Cluster, Container, eventually, get};
 
 /// Fetches the page at `address` from inside a container.
 fn fetch_page(from: &Container, address: &str) -> Result<String, String> {
-    from.in_network(|| get(address, 80)).map(|body| body.trim_end().to_owned())
+    from.in_netns(|| get(address, 80)).map(|body| body.trim_end().to_owned())
 }
 
 /// Resolves the IPv6 addresses of `name` from inside a container.
@@ -31,9 +31,9 @@ fn dual_stack_network_works_across_nodes() {
     cluster.create_idle("client", "--network net --constraint node.hostname==m1");
     cluster.wait_running("m1", "web", 2);
     cluster.wait_running("m1", "client", 1);
-    let client = cluster.container("client", "m1");
-    let remote = cluster.container("web", "w1");
-    let name = remote.run("hostname").ok();
+    let client = cluster.wait_container("client", "m1");
+    let remote = cluster.wait_container("web", "w1");
+    let hostname = remote.run("hostname").ok();
     let tasks =
         eventually("tasks.web resolves to both tasks", || match resolve_v6(&client, "tasks.web") {
             addresses if addresses.len() == 2 => Ok(addresses),
@@ -44,13 +44,13 @@ fn dual_stack_network_works_across_nodes() {
         eventually("the page is served over IPv6", || fetch_page(&client, address));
     }
     let pages: BTreeSet<String> = tasks.iter().map(|a| fetch_page(&client, a).unwrap()).collect();
-    assert!(pages.len() == 2 && pages.contains(&name), "{pages:?}");
+    assert!(pages.len() == 2 && pages.contains(&hostname), "{pages:?}");
     eventually("the page is served over IPv4", || fetch_page(&client, &remote.address()));
     let virtual_address = resolve_v6(&client, "web");
     assert_eq!(virtual_address.len(), 1);
-    let balanced: BTreeSet<String> =
+    let pages_via_vip: BTreeSet<String> =
         (0..10).map(|_| fetch_page(&client, &virtual_address[0]).unwrap()).collect();
-    assert_eq!(balanced, pages, "the VIP should balance across both tasks");
+    assert_eq!(pages_via_vip, pages, "the VIP should balance across both tasks");
     let subnets = ctl(&cluster, "network inspect --format '{{json .IPAM.Config}}' net");
     assert!(subnets.contains("/64") && subnets.contains("\"fd"), "{subnets}");
     let inspect = ctl(&cluster, "network inspect -v net");
@@ -69,7 +69,7 @@ fn exhausted_network_reports_error_and_expands_live() {
     cluster.create_web("web", "--network tiny --replicas 4");
     // The gateway, the VIP and two nodes use four of the six addresses.
     cluster.wait_running("m1", "web", 2);
-    let pending = cluster.wait_error("m1", "web", "no free address");
+    let pending = cluster.wait_task_error("m1", "web", "no free address");
     assert_eq!(
         pending.error,
         "no free address in network tiny (10.77.0.0/29, 6 of 6 in use): expand it with 'swarmctl \
@@ -115,10 +115,10 @@ fn exhausted_network_expands_automatically_and_keeps_connections() {
     cluster.wait_running("m1", "web", 2);
     let before = cluster.service_containers("web");
     let [local, remote] = &before[..] else { panic!("{before:?}") };
-    let listener = remote.in_network(|| TcpListener::bind("0.0.0.0:9000")).unwrap();
+    let listener = remote.in_netns(|| TcpListener::bind("0.0.0.0:9000")).unwrap();
     let first_address = |container: &Container| container.addresses()[0].clone();
     let target = format!("{}:9000", first_address(remote));
-    let connect = || local.in_network(|| TcpStream::connect(&target));
+    let connect = || local.in_netns(|| TcpStream::connect(&target));
     let mut local_stream =
         eventually("the containers can connect", || connect().map_err(|e| e.to_string()));
     let (mut remote_stream, _) = listener.accept().unwrap();
@@ -161,11 +161,11 @@ fn exhausted_network_expands_automatically_and_keeps_connections() {
 #[test]
 fn subnet_allocation_avoids_host_routes_and_reports_overlaps() {
     let cluster = Cluster::unjoined(1);
-    let route = |subnet: &str| {
-        cluster.on_host("m1", &format!("ip route add {subnet} dev eth0")).ok();
+    let add_route = |subnet: &str| {
+        cluster.run_on_host("m1", &format!("ip route add {subnet} dev eth0")).ok();
     };
-    route("10.0.0.0/24");
-    route("10.0.2.0/24");
+    add_route("10.0.0.0/24");
+    add_route("10.0.2.0/24");
     ctl(&cluster, "init");
     cluster.load_busybox("m1");
     ctl(&cluster, "network create one");
@@ -181,12 +181,12 @@ fn subnet_allocation_avoids_host_routes_and_reports_overlaps() {
     assert!(created.stderr.contains(warning), "{created:?}");
     cluster.create_idle("user", "--network one");
     cluster.wait_running("m1", "user", 1);
-    route("10.0.3.128/25");
+    add_route("10.0.3.128/25");
     let doctor = cluster.ctl("m1", &["doctor"]);
     let output = format!("{}{}", doctor.stdout, doctor.stderr);
     assert!(output.contains("subnet 10.0.3.0/24 overlaps host route 10.0.3.128/25"), "{output}");
     // New networks must avoid this route without a daemon restart.
-    route("10.0.4.0/24");
+    add_route("10.0.4.0/24");
     eventually("the route is reported to the managers", || {
         let created = cluster.shell("m1", "swarmctl network create --subnet 10.0.4.0/24 probe");
         ctl(&cluster, "network rm probe");
@@ -214,14 +214,14 @@ fn networks_with_same_subnet_are_isolated() {
     for network in ["red", "blue"] {
         cluster.wait_running("m1", network, 1);
         cluster.wait_running("m1", &format!("{network}-client"), 1);
-        let client = cluster.container(&format!("{network}-client"), "m1");
-        let web = cluster.container(network, "w1");
+        let client = cluster.wait_container(&format!("{network}-client"), "m1");
+        let web = cluster.wait_container(network, "w1");
         let actual = eventually("the service on the same network responds", || {
             fetch_page(&client, &web.address())
         });
         assert_eq!(actual, web.run("hostname").ok(), "{network}");
     }
-    let (red, blue) = (cluster.container("red", "w1"), cluster.container("blue", "w1"));
+    let (red, blue) = (cluster.wait_container("red", "w1"), cluster.wait_container("blue", "w1"));
     assert_eq!(red.address(), blue.address(), "both networks should assign the same address");
     let line = "swarmctl service create -d --network red --network blue busybox sleep 9";
     let error = cluster.shell("m1", line).failure();
@@ -277,6 +277,6 @@ fn custom_address_pool_is_used_and_exhaustion_reported() {
     assert_eq!(fields[1..], ["/24", "2", "2", "0"], "{df}");
     ctl(&cluster, "network create --opt encrypted=false third");
     cluster.create_idle("lost", "--network third");
-    let pending = cluster.wait_error("m1", "lost", "no free subnet for network third");
+    let pending = cluster.wait_task_error("m1", "lost", "no free subnet for network third");
     assert!(pending.error.contains("pool 10.20.0.0/23, /24 each"), "{pending:?}");
 }

@@ -6,19 +6,19 @@ use support::docker::DockerCli;
 use support::{Cluster, Outcome, eventually, find_tool};
 
 /// A cluster with the attachable network `app`, controlled through the Docker CLI.
-struct Host {
+struct Fixture {
     cluster: Cluster,
 }
 
-impl Host {
+impl Fixture {
     /// Returns `None` if `docker` is not installed.
     fn new(managers: u8, workers: u8) -> Option<Self> {
         find_tool("docker")?;
         let cluster = Cluster::new(managers, workers);
         cluster.lab().hosts().iter().for_each(|node| cluster.load_busybox(&node.name));
-        let host = Self { cluster };
-        host.docker("m1", "network create --driver overlay --attachable app").ok();
-        Some(host)
+        let fixture = Self { cluster };
+        fixture.docker("m1", "network create --driver overlay --attachable app").ok();
+        Some(fixture)
     }
 
     /// Runs `docker LINE` on a node.
@@ -48,7 +48,7 @@ impl Host {
     }
 
     /// Returns the number of addresses allocated to tasks and containers on the network.
-    fn allocated(&self) -> usize {
+    fn allocated_addresses(&self) -> usize {
         let output = self.cluster.ctl("m1", &["network", "df"]).ok();
         let line = output
             .lines()
@@ -61,91 +61,93 @@ impl Host {
     }
 
     fn wait_allocated(&self, expected: usize) {
-        eventually(&format!("{expected} addresses are allocated"), || match self.allocated() {
-            count if count == expected => Ok(()),
-            count => Err(format!("{count} allocated")),
+        eventually(&format!("{expected} addresses are allocated"), || {
+            match self.allocated_addresses() {
+                count if count == expected => Ok(()),
+                count => Err(format!("{count} allocated")),
+            }
         });
     }
 }
 
 #[test]
 fn attached_containers_and_services_connect_across_nodes() {
-    let Some(host) = Host::new(1, 2) else { return };
-    host.cluster.create_web("web", "--network app --constraint node.hostname==m1");
-    host.cluster.wait_running("m1", "web", 1);
-    let id = host.run_idle("w1", "one", "--network-alias other");
-    host.run_idle("w2", "two", "");
+    let Some(fixture) = Fixture::new(1, 2) else { return };
+    fixture.cluster.create_web("web", "--network app --constraint node.hostname==m1");
+    fixture.cluster.wait_running("m1", "web", 1);
+    let id = fixture.run_idle("w1", "one", "--network-alias other");
+    fixture.run_idle("w2", "two", "");
     for name in ["one", "other", &id[..12], "web", "tasks.web"] {
-        host.wait_reachable(("w2", "two"), name);
+        fixture.wait_reachable(("w2", "two"), name);
     }
-    let page = host.docker("w2", "exec two wget -qO- http://web/").ok();
-    let web = host.cluster.container("web", "m1");
+    let page = fixture.docker("w2", "exec two wget -qO- http://web/").ok();
+    let web = fixture.cluster.wait_container("web", "m1");
     assert_eq!(page.trim(), web.run("hostname").ok());
     eventually("the task resolves the container", || {
-        let (resolved, expected) = (web.resolve("one")?, host.address("w1", "one"));
+        let (resolved, expected) = (web.resolve("one")?, fixture.address("w1", "one"));
         if resolved == [expected].into() { Ok(()) } else { Err(format!("{resolved:?}")) }
     });
-    let output = host.docker("w1", "network inspect -f '{{json .Containers}}' app").ok();
+    let output = fixture.docker("w1", "network inspect -f '{{json .Containers}}' app").ok();
     assert!(output.contains(&id), "{output}");
 
     // A container on another node cannot take over a name that is already in use.
-    host.run_idle("w2", "late", "--network-alias one --network-alias web");
+    fixture.run_idle("w2", "late", "--network-alias one --network-alias web");
     eventually("the task resolves the new container", || {
         web.resolve("late").and_then(|resolved| {
             if resolved.is_empty() { Err("no address".into()) } else { Ok(()) }
         })
     });
-    assert_eq!(web.resolve("one"), Ok([host.address("w1", "one")].into()));
-    assert!(!web.resolve("web").unwrap().contains(&host.address("w2", "late")));
-    host.docker("w2", "rm -f late").ok();
+    assert_eq!(web.resolve("one"), Ok([fixture.address("w1", "one")].into()));
+    assert!(!web.resolve("web").unwrap().contains(&fixture.address("w2", "late")));
+    fixture.docker("w2", "rm -f late").ok();
 
     // Add a local network, then disconnect from the cluster network and reconnect.
-    host.docker("w1", "network create own").ok();
-    host.docker("w1", "network connect own one").ok();
-    host.docker("w1", "network disconnect app one").ok();
-    assert_eq!(host.docker("w2", "exec two ping -c1 -W1 other").code, Some(1));
-    host.docker("w1", "network connect --ip 10.0.1.99 --alias again app one").ok();
-    assert_eq!(host.address("w1", "one"), "10.0.1.99");
-    host.wait_reachable(("w2", "two"), "again");
-    host.wait_reachable(("w1", "one"), "two");
+    fixture.docker("w1", "network create own").ok();
+    fixture.docker("w1", "network connect own one").ok();
+    fixture.docker("w1", "network disconnect app one").ok();
+    assert_eq!(fixture.docker("w2", "exec two ping -c1 -W1 other").code, Some(1));
+    fixture.docker("w1", "network connect --ip 10.0.1.99 --alias again app one").ok();
+    assert_eq!(fixture.address("w1", "one"), "10.0.1.99");
+    fixture.wait_reachable(("w2", "two"), "again");
+    fixture.wait_reachable(("w1", "one"), "two");
 
-    host.docker("m1", "network create --driver overlay closed").ok();
+    fixture.docker("m1", "network create --driver overlay closed").ok();
     for (flags, reason) in [
         ("--network closed", "network closed not manually attachable"),
         ("--network app --network-alias api.example.com", "is not allowed on a worker"),
         ("--network nowhere", "network nowhere not found"),
         ("--network app --ip 10.0.1.99", "address 10.0.1.99 of network app is already in use"),
     ] {
-        let result = host.docker("w2", &format!("run --rm {flags} busybox true"));
+        let result = fixture.docker("w2", &format!("run --rm {flags} busybox true"));
         assert!(result.code == Some(125) && result.stderr.contains(reason), "{result:#?}");
     }
-    host.cluster.ctl("m1", &["service", "rm", "web"]).ok();
-    let result = host.docker("m1", "network rm app").stderr;
+    fixture.cluster.ctl("m1", &["service", "rm", "web"]).ok();
+    let result = fixture.docker("m1", "network rm app").stderr;
     assert!(result.contains("network app is in use by container"), "{result}");
-    host.docker("w1", "rm -f one").ok();
-    host.docker("w2", "rm -f two").ok();
-    host.wait_allocated(0);
-    host.docker("m1", "network rm app").ok();
+    fixture.docker("w1", "rm -f one").ok();
+    fixture.docker("w2", "rm -f two").ok();
+    fixture.wait_allocated(0);
+    fixture.docker("m1", "network rm app").ok();
 }
 
 /// Directories that show a container's startup progress: its record, network namespace and process.
-const STEPS: [&str; 3] =
+const STARTUP_DIRS: [&str; 3] =
     ["STATE/containers", "/run/swarmd/net/net/sandbox", "/run/swarmd/containers"];
 
 #[test]
 fn daemon_kills_neither_leak_nor_duplicate_addresses() {
-    let Some(host) = Host::new(3, 1) else { return };
-    let lab = host.cluster.lab();
-    host.run_idle("w1", "kept", "");
-    host.run_idle("m2", "far", "");
-    let address = host.address("w1", "kept");
-    for (attempt, step) in STEPS.iter().cycle().take(2 * STEPS.len()).enumerate() {
+    let Some(fixture) = Fixture::new(3, 1) else { return };
+    let lab = fixture.cluster.lab();
+    fixture.run_idle("w1", "kept", "");
+    fixture.run_idle("m2", "far", "");
+    let address = fixture.address("w1", "kept");
+    for (attempt, step) in STARTUP_DIRS.iter().cycle().take(2 * STARTUP_DIRS.len()).enumerate() {
         let name = format!("victim{attempt}");
         let line = format!("run -d --name {name} --network app busybox sleep 10000");
         std::thread::scope(|scope| {
-            let starting = scope.spawn(|| host.docker("w1", &line));
-            let dir = step.replace("STATE", &host.cluster.state_dir("w1").to_string_lossy());
-            let list = || host.cluster.on_host("w1", &format!("ls {dir}")).stdout;
+            let starting = scope.spawn(|| fixture.docker("w1", &line));
+            let dir = step.replace("STATE", &fixture.cluster.state_dir("w1").to_string_lossy());
+            let list = || fixture.cluster.run_on_host("w1", &format!("ls {dir}")).stdout;
             let before = list();
             eventually("startup reaches this step", || {
                 let is_done = starting.is_finished();
@@ -155,29 +157,29 @@ fn daemon_kills_neither_leak_nor_duplicate_addresses() {
             lab.kill("w1").unwrap();
         });
         lab.start("w1").unwrap();
-        eventually("w1 responds", || match host.docker("w1", "ps -q") {
+        eventually("w1 responds", || match fixture.docker("w1", "ps -q") {
             outcome if outcome.code == Some(0) => Ok(()),
             outcome => Err(outcome.stderr),
         });
     }
-    assert_eq!(host.address("w1", "kept"), address);
-    host.run_idle("w1", "last", "");
-    let running = host.docker("w1", "ps -q").ok();
-    let names: Vec<&str> = running.lines().collect();
-    let addresses: BTreeSet<String> = names.iter().map(|id| host.address("w1", id)).collect();
-    assert_eq!(addresses.len(), names.len(), "{addresses:?}");
-    host.wait_allocated(names.len() + 1);
+    assert_eq!(fixture.address("w1", "kept"), address);
+    fixture.run_idle("w1", "last", "");
+    let running = fixture.docker("w1", "ps -q").ok();
+    let ids: Vec<&str> = running.lines().collect();
+    let addresses: BTreeSet<String> = ids.iter().map(|id| fixture.address("w1", id)).collect();
+    assert_eq!(addresses.len(), ids.len(), "{addresses:?}");
+    fixture.wait_allocated(ids.len() + 1);
 
     // Attachments survive a leader change. Without any manager, attaching fails with a clear error.
-    lab.kill(&host.cluster.leader("m1").unwrap()).unwrap();
-    host.docker("w1", "run --rm --network app busybox ping -c1 kept").ok();
+    lab.kill(&fixture.cluster.leader("m1").unwrap()).unwrap();
+    fixture.docker("w1", "run --rm --network app busybox ping -c1 kept").ok();
     for manager in ["m1", "m2", "m3"] {
         let _ = lab.kill(manager);
     }
-    let result = host.docker("w1", "run --rm --network app busybox true");
+    let result = fixture.docker("w1", "run --rm --network app busybox true");
     let reason = "Could not attach to cluster network app: no manager responded within 10 s";
     assert!(result.stderr.contains(reason), "{result:#?}");
-    host.docker("w1", "exec last ping -c1 kept").ok();
+    fixture.docker("w1", "exec last ping -c1 kept").ok();
     for manager in ["m1", "m2", "m3"] {
         lab.start(manager).unwrap();
     }
@@ -185,13 +187,13 @@ fn daemon_kills_neither_leak_nor_duplicate_addresses() {
     // Containers keep running without the network after their node leaves. The managers can only release the addresses
     // if the node notifies them.
     eventually("w1 is connected to the managers again", || {
-        match host.docker("w1", "run --rm --network app busybox true") {
+        match fixture.docker("w1", "run --rm --network app busybox true") {
             outcome if outcome.code == Some(0) => Ok(()),
             outcome => Err(outcome.stderr),
         }
     });
-    host.cluster.ctl("w1", &["leave"]).ok();
-    assert_eq!(host.address("w1", "kept"), "");
-    host.docker("w1", "exec kept true").ok();
-    host.wait_allocated(1);
+    fixture.cluster.ctl("w1", &["leave"]).ok();
+    assert_eq!(fixture.address("w1", "kept"), "");
+    fixture.docker("w1", "exec kept true").ok();
+    fixture.wait_allocated(1);
 }

@@ -12,7 +12,7 @@ fn busy_service_scales_up_and_records_reason() {
                 --autoscale min=1,max=2,cpu=50%,cooldown=1s busybox sh -c 'while :; do :; done'";
     cluster.shell("m1", line).ok();
     eventually_within(Duration::from_secs(60), "a second task is running", || {
-        let running = cluster.running("m1", "busy");
+        let running = cluster.running_tasks("m1", "busy");
         if running.len() == 2 { Ok(()) } else { Err(format!("{running:?}")) }
     });
     let inspect = "swarmctl service inspect --pretty busy";

@@ -22,7 +22,7 @@ fn failed_join_reports_reason_and_leaves_host_unchanged() {
     let secret = token.rsplit('-').next().expect("token should contain a dash");
     let wrong_secret = token.replace(secret, &"0".repeat(25));
     let wrong_root = format!("SWMTKN-1-{}-{secret}", "0".repeat(50));
-    let closed = format!("{address}:9");
+    let closed_port = format!("{address}:9");
     let cases: [(&str, &str, &[&str]); 7] = [
         ("nonsense", &address, &["invalid join token"]),
         (&token[..60], &address, &["invalid join token"]),
@@ -33,7 +33,7 @@ fn failed_join_reports_reason_and_leaves_host_unchanged() {
             &unreachable,
             &["failed to connect", &unreachable, "address of a running manager"],
         ),
-        (&token, &closed, &["failed to connect", &closed, "refused"]),
+        (&token, &closed_port, &["failed to connect", &closed_port, "refused"]),
         (&token, "no port:x", &["no port:x", "address of a running manager"]),
     ];
     for (token, address, expected) in cases {
@@ -41,15 +41,15 @@ fn failed_join_reports_reason_and_leaves_host_unchanged() {
         assert!(cluster.ctl("m2", &["info"]).ok().contains("Swarm: inactive"), "{token} {address}");
     }
     cluster.ctl("m1", &["join-token", "--rotate", "-q", "worker"]).ok();
-    let old = ["join", "--token", &token, &address];
-    assert_rejected(&cluster, "m2", &old, &["a valid join token is necessary"]);
+    let join_with_old_token = ["join", "--token", &token, &address];
+    assert_rejected(&cluster, "m2", &join_with_old_token, &["a valid join token is necessary"]);
     assert_eq!(cluster.ctl("m1", &["node", "ls", "-q"]).ok().lines().count(), 1);
     assert_rejected(&cluster, "m2", &["node", "ls"], &["not part of a cluster", "swarmctl init"]);
     assert_rejected(&cluster, "m2", &["leave"], &["not part of a swarm"]);
     assert_rejected(&cluster, "m1", &["init"], &["already part of a swarm", "swarmctl leave"]);
     // The host can still join.
-    let fresh = cluster.ctl("m1", &["join-token", "-q", "worker"]).ok();
-    cluster.ctl("m2", &["join", "--token", &fresh, &address]).ok();
+    let new_token = cluster.ctl("m1", &["join-token", "-q", "worker"]).ok();
+    cluster.ctl("m2", &["join", "--token", &new_token, &address]).ok();
     assert_rejected(
         &cluster,
         "m2",
@@ -58,14 +58,14 @@ fn failed_join_reports_reason_and_leaves_host_unchanged() {
     );
     let create = ["service", "create", "busybox"];
     assert_rejected(&cluster, "m2", &create, &["this node is a worker", "node promote m2"]);
-    assert_rejected(&cluster, "m2", &old, &["already part of a swarm"]);
+    assert_rejected(&cluster, "m2", &join_with_old_token, &["already part of a swarm"]);
 }
 
 #[test]
 fn invalid_service_is_rejected_with_reason() {
     let cluster = Cluster::with_busybox(1, 0);
     let first = ["--name", "first", "--replicas", "0", "-p", "8080:80", "busybox", "true"];
-    cluster.create("m1", &first);
+    cluster.create_service("m1", &first);
     let cases: &[(&[&str], &[&str])] = &[
         (&["--name", "first", "busybox"], &["service first already exists"]),
         (&["--name", "a b", "busybox"], &["a b", "name"]),

@@ -12,7 +12,7 @@ use swarm_client::call;
 use tonic::Code;
 
 /// Maximum number of concurrent requests for a viewer or a client of the read-only socket.
-const READ_ONLY_REQUESTS: usize = 256;
+const MAX_READ_ONLY_REQUESTS: usize = 256;
 
 #[test]
 fn incomplete_anonymous_requests_use_bounded_memory() {
@@ -31,21 +31,23 @@ fn incomplete_anonymous_requests_use_bounded_memory() {
 }
 
 #[test]
-fn viewer_streams_through_follower_use_own_budget() {
+fn viewer_budget_applies_to_streams_through_follower() {
     let flags = "--docker-api-tcp 0.0.0.0:2376 --metrics-addr 127.0.0.1:9323";
     let cluster = Cluster::with_flags(2, 0, flags);
     let follower = if cluster.leader("m1").unwrap() == "m1" { "m2" } else { "m1" };
     let flood = Flood::default();
-    let [eve, ann] = ["eve", "ann"].map(|name| flood.client(&cluster, follower, name, "viewer"));
+    let [eve, ann] =
+        ["eve", "ann"].map(|name| flood.create_client(&cluster, follower, name, "viewer"));
     let open = || async { eve.watch().watch(WatchRequest::default()).await };
     let watch = || flood.block_on(open());
-    let streams = flood.block_on(try_join_all((0..READ_ONLY_REQUESTS).map(|_| open()))).unwrap();
+    let streams =
+        flood.block_on(try_join_all((0..MAX_READ_ONLY_REQUESTS).map(|_| open()))).unwrap();
     let status = watch().expect_err("stream above the limit should be rejected");
     assert_eq!(status.code(), Code::ResourceExhausted);
     assert_eq!(status.message(), "client eve exceeded its budget: at most 256 concurrent requests");
     flood.block_on(async { call!(ann, list_nodes, ListNodesRequest::default()) }).unwrap();
     cluster.ctl(follower, &["node", "ls"]).ok();
-    let metrics = cluster.on_host(follower, "curl -s http://127.0.0.1:9323/metrics").ok();
+    let metrics = cluster.run_on_host(follower, "curl -s http://127.0.0.1:9323/metrics").ok();
     let counter = r#"swarm_budget_exceeded_total{caller="read-only",resource="requests"} 1"#;
     assert!(metrics.contains(counter), "{metrics}");
     drop(streams);
@@ -65,7 +67,7 @@ fn read_only_socket_limits_filters_and_streams() {
     }
     let response = read_only.get(r#"/networks?filters={"name":["^ingr.ss$"]}"#).unwrap();
     assert_eq!(response.body.as_array().map(Vec::len), Some(1), "{response:?}");
-    let listen = |_| {
+    let open_event_stream = |_| {
         let mut stream = UnixStream::connect(&socket).unwrap();
         stream.write_all(b"GET /events HTTP/1.1\r\nHost: d\r\n\r\n").unwrap();
         let mut status = [0; 12];
@@ -73,7 +75,7 @@ fn read_only_socket_limits_filters_and_streams() {
         assert_eq!(&status, b"HTTP/1.1 200");
         stream
     };
-    let streams: Vec<UnixStream> = (0..READ_ONLY_REQUESTS).map(listen).collect();
+    let streams: Vec<UnixStream> = (0..MAX_READ_ONLY_REQUESTS).map(open_event_stream).collect();
     let rejected = read_only.get("/info").unwrap();
     assert_eq!(rejected.status, 429);
     assert!(rejected.body["message"].as_str().unwrap().contains("256 concurrent requests"));

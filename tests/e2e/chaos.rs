@@ -23,7 +23,7 @@ const FAULT_INTERVAL: Duration = Duration::from_secs(3);
 /// Number of services updated concurrently.
 const MAX_CONCURRENCY: usize = 4;
 /// Maximum time for all tasks to be running again.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(300);
+const CONVERGE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Reads a test size from the environment variable `name`, falling back to `default`.
 fn env_size(name: &str, default: usize) -> usize {
@@ -32,25 +32,25 @@ fn env_size(name: &str, default: usize) -> usize {
 
 #[test]
 fn faults_during_updates_preserve_requests_and_kernel_state() {
-    let services = env_size("SWARM_CHAOS_SERVICES", 4);
-    let updates = env_size("SWARM_CHAOS_UPDATES", 8);
+    let service_count = env_size("SWARM_CHAOS_SERVICES", 4);
+    let update_count = env_size("SWARM_CHAOS_UPDATES", 8);
     let cluster = Cluster::with_busybox(3, 1);
-    let names: Vec<String> = (1..=services).map(|n| format!("s{n}")).collect();
+    let names: Vec<String> = (1..=service_count).map(|n| format!("s{n}")).collect();
     create_services(&cluster, &names);
     let started = Instant::now();
     let (load, stop) = (Load::new(&cluster, &names), AtomicBool::new(false));
     let partitions = std::thread::scope(|scope| {
         load.run(scope, &stop);
         let injector = scope.spawn(|| inject_faults(&cluster, &stop));
-        update_all(&cluster, &names, updates);
+        update_all(&cluster, &names, update_count);
         stop.store(true, Ordering::Relaxed);
         injector.join().expect("fault injector panicked")
     });
-    settle(&cluster, &names);
+    wait_converged(&cluster, &names);
     let report = load.report(&partitions);
     let elapsed = started.elapsed();
     println!(
-        "{elapsed:.0?}: {updates} updates of {services} services, {} partitions: {report}",
+        "{elapsed:.0?}: {update_count} updates of {service_count} services, {} partitions: {report}",
         partitions.len()
     );
     kernel_state::check(&cluster, &names);
@@ -71,12 +71,12 @@ fn create_services(cluster: &Cluster, names: &[String]) {
         );
         cluster.shell("m1", &line).ok();
     }
-    settle(cluster, names);
+    wait_converged(cluster, names);
 }
 
 /// Waits until every service has exactly its desired tasks running and no update is in progress.
-fn settle(cluster: &Cluster, names: &[String]) {
-    eventually_within(SETTLE_TIMEOUT, "all tasks are running", || {
+fn wait_converged(cluster: &Cluster, names: &[String]) {
+    eventually_within(CONVERGE_TIMEOUT, "all tasks are running", || {
         let format = "{{.Name}} {{.Replicas}}";
         let output = cluster.ctl("m1", &["service", "ls", "--format", format]);
         let is_running = |name: &String| output.stdout.lines().any(|l| l == format!("{name} 3/3"));
@@ -88,7 +88,7 @@ fn settle(cluster: &Cluster, names: &[String]) {
         }
     });
     for name in names {
-        eventually_within(SETTLE_TIMEOUT, "the update has finished", || {
+        eventually_within(CONVERGE_TIMEOUT, "the update has finished", || {
             let format = "{{.UpdateStatus.State}}";
             let state = cluster.ctl("m1", &["service", "inspect", "-f", format, name]).stdout;
             if state.contains("updating") { Err(state) } else { Ok(()) }
@@ -98,14 +98,18 @@ fn settle(cluster: &Cluster, names: &[String]) {
 
 /// Performs `updates` service updates, `MAX_CONCURRENCY` at a time.
 fn update_all(cluster: &Cluster, names: &[String], updates: usize) {
-    let round = AtomicUsize::new(0);
+    let updates_started = AtomicUsize::new(0);
     std::thread::scope(|scope| {
         for worker in 0..MAX_CONCURRENCY {
-            let round = &round;
+            let updates_started = &updates_started;
             scope.spawn(move || {
-                let mut assigned = names.iter().skip(worker).step_by(MAX_CONCURRENCY).cycle();
-                while round.fetch_add(1, Ordering::Relaxed) < updates {
-                    assigned.next().into_iter().for_each(|name| force_update(cluster, name));
+                let mut assigned_services =
+                    names.iter().skip(worker).step_by(MAX_CONCURRENCY).cycle();
+                while updates_started.fetch_add(1, Ordering::Relaxed) < updates {
+                    assigned_services
+                        .next()
+                        .into_iter()
+                        .for_each(|name| force_update(cluster, name));
                 }
             });
         }
@@ -114,7 +118,7 @@ fn update_all(cluster: &Cluster, names: &[String], updates: usize) {
 
 /// Replaces all tasks of a service through the first manager that responds.
 fn force_update(cluster: &Cluster, name: &str) {
-    eventually_within(SETTLE_TIMEOUT, &format!("update {name}"), || {
+    eventually_within(CONVERGE_TIMEOUT, &format!("update {name}"), || {
         let args = ["service", "update", "--force", "-q", name];
         // Try the next manager only after a failure, because every request triggers an update.
         let mut attempts =
@@ -136,12 +140,12 @@ fn inject_faults(cluster: &Cluster, stop: &AtomicBool) -> Vec<Partition> {
             cluster.lab().kill(node).expect("failed to kill daemon");
             cluster.lab().start(node).expect("failed to start daemon");
         } else {
-            let started = Instant::now();
-            cluster.lab().cut(node).expect("failed to partition node");
-            let isolated = Instant::now();
+            let started_at = Instant::now();
+            cluster.lab().disconnect(node).expect("failed to partition node");
+            let isolated_at = Instant::now();
             std::thread::sleep(PARTITION_DURATION);
-            cluster.lab().heal(node).expect("failed to heal partition");
-            partitions.push(Partition { node, started, isolated, healed: Instant::now() });
+            cluster.lab().reconnect(node).expect("failed to heal partition");
+            partitions.push(Partition { node, started_at, isolated_at, healed_at: Instant::now() });
         }
         std::thread::sleep(FAULT_INTERVAL);
         if stop.load(Ordering::Relaxed) {

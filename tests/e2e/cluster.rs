@@ -2,19 +2,19 @@
 
 use support::{Cluster, eventually};
 
-fn token(cluster: &Cluster, node: &str, role: &str) -> String {
+fn join_token(cluster: &Cluster, node: &str, role: &str) -> String {
     cluster.ctl(node, &["join-token", "-q", role]).ok()
 }
 
 /// Joins `host` to the cluster through `manager`.
 fn join(cluster: &Cluster, host: &str, role: &str, manager: &str) {
-    let token = token(cluster, manager, role);
+    let token = join_token(cluster, manager, role);
     let output = cluster.ctl(host, &["join", "--token", &token, &cluster.address(manager)]).ok();
     assert_eq!(output, format!("This node joined a swarm as a {role}."));
 }
 
 /// Returns `hostname status availability manager-status` for every node.
-fn nodes(cluster: &Cluster, node: &str) -> Vec<String> {
+fn node_rows(cluster: &Cluster, node: &str) -> Vec<String> {
     let format = "{{.Hostname}} {{.Status}} {{.Availability}} {{.ManagerStatus}}";
     let output = cluster.ctl(node, &["node", "ls", "--format", format]);
     output.stdout.lines().map(|line| line.trim_end().to_owned()).collect()
@@ -22,7 +22,7 @@ fn nodes(cluster: &Cluster, node: &str) -> Vec<String> {
 
 fn wait_nodes(cluster: &Cluster, node: &str, expected: &[&str]) {
     eventually(&format!("{node} lists {expected:?}"), || {
-        let actual = nodes(cluster, node);
+        let actual = node_rows(cluster, node);
         if actual == expected { Ok(()) } else { Err(format!("{actual:?}")) }
     });
 }
@@ -31,8 +31,10 @@ fn wait_nodes(cluster: &Cluster, node: &str, expected: &[&str]) {
 fn join_token_sets_role_and_rotation_revokes_it() {
     let cluster = Cluster::unjoined(4);
     let output = cluster.ctl("m1", &["init"]).ok();
-    let worker = token(&cluster, "m1", "worker");
-    assert!(output.contains(&format!("join --token {worker} {}:2377", cluster.address("m1"))));
+    let worker_token = join_token(&cluster, "m1", "worker");
+    assert!(
+        output.contains(&format!("join --token {worker_token} {}:2377", cluster.address("m1")))
+    );
     join(&cluster, "m2", "worker", "m1");
     join(&cluster, "m3", "manager", "m1");
     wait_nodes(
@@ -42,13 +44,14 @@ fn join_token_sets_role_and_rotation_revokes_it() {
     );
 
     let output = cluster.ctl("m3", &["join-token", "--rotate", "worker"]).ok();
-    let fresh = token(&cluster, "m1", "worker");
+    let new_token = join_token(&cluster, "m1", "worker");
     assert!(
-        output.starts_with("Successfully rotated worker join token.") && output.contains(&fresh)
+        output.starts_with("Successfully rotated worker join token.")
+            && output.contains(&new_token)
     );
-    assert_ne!(fresh, worker);
+    assert_ne!(new_token, worker_token);
     let address = cluster.address("m1");
-    let error = cluster.ctl("m4", &["join", "--token", &worker, &address]).failure();
+    let error = cluster.ctl("m4", &["join", "--token", &worker_token, &address]).failure();
     assert!(error.contains("a valid join token is necessary to join this cluster"), "{error}");
     assert!(cluster.ctl("m4", &["info"]).ok().contains("Swarm: inactive"));
     // Existing nodes are unaffected, and any manager accepts the new token.
@@ -72,7 +75,7 @@ fn promotes_worker_and_demotes_leader() {
     let output = cluster.ctl("m1", &["node", "promote", "w1"]).ok();
     assert_eq!(output, "Node w1 promoted to a manager in the swarm.");
     eventually("w1 is a reachable manager", || {
-        let actual = nodes(&cluster, "w1");
+        let actual = node_rows(&cluster, "w1");
         let reachable = actual.contains(&"w1 Ready Active Reachable".to_owned());
         if reachable { Ok(()) } else { Err(format!("{actual:?}")) }
     });
@@ -85,11 +88,11 @@ fn promotes_worker_and_demotes_leader() {
         other => Err(format!("{other:?}")),
     });
     eventually("the former leader is a regular worker", || {
-        let actual = nodes(&cluster, &successor);
-        let worker = actual.contains(&format!("{leader} Ready Active"));
+        let actual = node_rows(&cluster, &successor);
+        let is_worker = actual.contains(&format!("{leader} Ready Active"));
         let error = cluster.ctl(&leader, &["node", "ls"]).stderr;
         let rejected = error.contains("this node is a worker");
-        if worker && rejected { Ok(()) } else { Err(format!("{actual:?} {error}")) }
+        if is_worker && rejected { Ok(()) } else { Err(format!("{actual:?} {error}")) }
     });
     cluster.ctl("w1", &["config", "create", "after", "/etc/hostname"]).ok();
 }
@@ -105,7 +108,7 @@ fn last_manager_cannot_be_demoted() {
 #[test]
 fn drain_evicts_tasks_and_pause_blocks_new_tasks() {
     let cluster = Cluster::with_busybox(1, 2);
-    cluster.create("m1", &["--name", "s", "--replicas", "6", "busybox", "sleep", "1000"]);
+    cluster.create_service("m1", &["--name", "s", "--replicas", "6", "busybox", "sleep", "1000"]);
     cluster.wait_running("m1", "s", 6);
     assert_eq!(cluster.task_hosts("m1", "s"), ["m1", "m1", "w1", "w1", "w2", "w2"]);
 
@@ -142,7 +145,7 @@ fn removing_down_node_revokes_its_certificate() {
 
     cluster.lab().kill("w1").expect("failed to kill daemon");
     eventually("w1 is down", || {
-        let actual = nodes(&cluster, "m1");
+        let actual = node_rows(&cluster, "m1");
         let down = actual.contains(&"w1 Down Active".to_owned());
         if down { Ok(()) } else { Err(format!("{actual:?}")) }
     });
@@ -153,13 +156,13 @@ fn removing_down_node_revokes_its_certificate() {
         let removed = info.stdout.contains("was removed from the swarm");
         if removed { Ok(()) } else { Err(format!("{info:?}")) }
     });
-    assert_eq!(nodes(&cluster, "m1").len(), 2);
+    assert_eq!(node_rows(&cluster, "m1").len(), 2);
 
     // The host can rejoin as a new node.
     cluster.ctl("w1", &["leave"]).ok();
     join(&cluster, "w1", "worker", "m2");
     eventually("w1 is ready again", || {
-        let actual = nodes(&cluster, "m1");
+        let actual = node_rows(&cluster, "m1");
         let ready = actual.contains(&"w1 Ready Active".to_owned());
         if ready { Ok(()) } else { Err(format!("{actual:?}")) }
     });
@@ -168,7 +171,7 @@ fn removing_down_node_revokes_its_certificate() {
 #[test]
 fn force_removed_node_is_rejected_and_stops_tasks() {
     let cluster = Cluster::with_busybox(1, 1);
-    cluster.create("m1", &["--name", "s", "--replicas", "2", "busybox", "sleep", "1000"]);
+    cluster.create_service("m1", &["--name", "s", "--replicas", "2", "busybox", "sleep", "1000"]);
     cluster.wait_running("m1", "s", 2);
     cluster.ctl("m1", &["node", "rm", "--force", "w1"]).ok();
     eventually("both tasks run on m1 with no extra containers", || {
@@ -181,14 +184,14 @@ fn force_removed_node_is_rejected_and_stops_tasks() {
 }
 
 #[test]
-fn manager_needs_force_to_leave_unlike_worker() {
+fn only_managers_need_force_to_leave() {
     let cluster = Cluster::with_busybox(3, 1);
-    cluster.create("m1", &["--name", "s", "--mode", "global", "busybox", "sleep", "1000"]);
+    cluster.create_service("m1", &["--name", "s", "--mode", "global", "busybox", "sleep", "1000"]);
     cluster.wait_running("m1", "s", 4);
     assert_eq!(cluster.ctl("w1", &["leave"]).ok(), "Node left the swarm.");
     assert!(cluster.ctl("w1", &["info"]).ok().contains("Swarm: inactive"));
     eventually("w1 is down and its container is removed", || {
-        let (actual, count) = (nodes(&cluster, "m1"), cluster.container_pids().len());
+        let (actual, count) = (node_rows(&cluster, "m1"), cluster.container_pids().len());
         let down = actual.contains(&"w1 Down Active".to_owned());
         if down && count == 3 { Ok(()) } else { Err(format!("{count} {actual:?}")) }
     });
@@ -199,7 +202,7 @@ fn manager_needs_force_to_leave_unlike_worker() {
     assert!(error.contains("leaves 2 managers out of 3"), "{error}");
     assert_eq!(cluster.ctl("m3", &["leave", "--force"]).ok(), "Node left the swarm.");
     eventually("two managers remain available", || {
-        let actual = nodes(&cluster, "m1");
+        let actual = node_rows(&cluster, "m1");
         let managers = actual.iter().filter(|n| n.ends_with("Leader") || n.ends_with("Reachable"));
         if managers.count() == 2 { Ok(()) } else { Err(format!("{actual:?}")) }
     });

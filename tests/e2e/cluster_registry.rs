@@ -108,7 +108,7 @@ fn stack_builds_run_with_and_without_registry() {
         "Dockerfile",
         "FROM busybox\nARG TEXT\nRUN echo \"$TEXT\" > /message\nCMD cat /message; sleep 1000\n",
     );
-    let file = |message: &str| {
+    let compose_file = |message: &str| {
         let service = format!("build: {{context: ., args: {{TEXT: {message}}}}}");
         format!("services:\n  web:\n    {service}\n    init: true\n    deploy: {{mode: global}}\n")
     };
@@ -120,7 +120,7 @@ fn stack_builds_run_with_and_without_registry() {
         let format = "{{.Spec.TaskTemplate.ContainerSpec.Image}}";
         cluster.ctl("m1", &["service", "inspect", "--format", format, "shop_web"]).ok()
     };
-    write("compose.yaml", &file("first"));
+    write("compose.yaml", &compose_file("first"));
     let output = deploy();
     assert!(output.contains("Building image shop-web"), "{output}");
     assert!(image().starts_with("shop-web:latest@sha256:"), "{}", image());
@@ -133,7 +133,7 @@ fn stack_builds_run_with_and_without_registry() {
         return;
     }
     cluster.ctl("m1", &["registry", "create", "--port", "5001"]).ok();
-    write("compose.yaml", &file("second"));
+    write("compose.yaml", &compose_file("second"));
     deploy();
     assert!(image().starts_with("localhost:5001/shop-web:latest@sha256:"), "{}", image());
     cluster.wait_running("m1", "shop_web", 2);

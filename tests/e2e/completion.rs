@@ -21,7 +21,7 @@ fn start_shell(cluster: &Cluster, shell_command: &str, setup: &str) -> Terminal 
 }
 
 /// Completes a service name in three different argument positions.
-fn complete(terminal: &mut Terminal) {
+fn assert_completes_service_name(terminal: &mut Terminal) {
     terminal.type_keys("swarmctl service inspect -f 'is {{.Spec.Name}}' ware\t\n");
     terminal.wait_for("is warehouse");
     terminal.type_keys("swarmctl service ls --format 'got {{.Name}}' --filter name=ware\t\n");
@@ -34,14 +34,14 @@ fn complete(terminal: &mut Terminal) {
 fn bash_completes_service_names() {
     let cluster = cluster();
     let setup = "source <(swarmctl completion bash)";
-    complete(&mut start_shell(&cluster, "bash --norc --noprofile -i", setup));
+    assert_completes_service_name(&mut start_shell(&cluster, "bash --norc --noprofile -i", setup));
 }
 
 #[test]
 fn zsh_completes_service_names() {
     let cluster = cluster();
     let setup = "autoload -U compinit && compinit -u -D; source <(swarmctl completion zsh)";
-    complete(&mut start_shell(&cluster, "zsh -f -i", setup));
+    assert_completes_service_name(&mut start_shell(&cluster, "zsh -f -i", setup));
 }
 
 #[test]

@@ -49,7 +49,7 @@ fn project_dir(compose: &str) -> TempDir {
     dir
 }
 
-fn run(cluster: &Cluster, cwd: &Path, line: &str) -> Outcome {
+fn run_in_dir(cluster: &Cluster, cwd: &Path, line: &str) -> Outcome {
     Outcome::run(cluster.shell_command("m1", line).current_dir(cwd))
 }
 
@@ -57,7 +57,7 @@ fn run(cluster: &Cluster, cwd: &Path, line: &str) -> Outcome {
 fn values_volumes_and_templates_survive_deploy_and_config() {
     let cluster = Cluster::with_busybox(1, 0);
     let dir = project_dir(EDGE_CASE_STACK);
-    run(&cluster, dir.path(), "swarmctl stack deploy -q -c compose.yaml wild").ok();
+    run_in_dir(&cluster, dir.path(), "swarmctl stack deploy -q -c compose.yaml wild").ok();
     for line in [
         "PASS_WORD=tiger$Forest9 # '",
         "FROM_DOTENV_=$apr1$Qx7d$abc",
@@ -77,7 +77,7 @@ fn values_volumes_and_templates_survive_deploy_and_config() {
     let other_dir = TempDir::new().expect("failed to create temp directory");
     let path = dir.path().join("compose.yaml").display().to_string();
     let line = format!("swarmctl stack config -c {path} | swarmctl stack deploy -q -c - wild");
-    let output = run(&cluster, other_dir.path(), &line).ok();
+    let output = run_in_dir(&cluster, other_dir.path(), &line).ok();
     assert!(output.contains("Service wild_app is unchanged"), "{output}");
 }
 
@@ -89,8 +89,9 @@ fn volume_mount_failure_is_reported_on_task() {
         ("odd", "volume-opt=type=nosuchfs,volume-opt=device=x", "nosuchfs is not supported"),
     ] {
         let mount = format!("source={name},target=/data,{options}");
-        cluster.create("m1", &["--name", name, "--mount", &mount, "busybox", "sleep", "1000"]);
-        let task = cluster.wait_error("m1", name, reason);
+        cluster
+            .create_service("m1", &["--name", name, "--mount", &mount, "busybox", "sleep", "1000"]);
+        let task = cluster.wait_task_error("m1", name, reason);
         assert!(task.error.contains(&format!("cannot mount volume {name}")), "{task:?}");
     }
     let create = "swarmctl volume create -o type=tmpfs -o device=tmpfs -o o=size=1m fast";
@@ -106,13 +107,14 @@ fn manager_errors_include_compose_file_position() {
                 deploy: {resources: {limits: {memory: 1m}}}\n  zoo: {image: busybox}\n";
     let dir = TempDir::new().expect("failed to create temp directory");
     std::fs::write(dir.path().join("compose.yaml"), text).expect("failed to write compose.yaml");
-    let error = run(&cluster, dir.path(), "swarmctl stack deploy -c compose.yaml s").failure();
+    let error =
+        run_in_dir(&cluster, dir.path(), "swarmctl stack deploy -c compose.yaml s").failure();
     assert!(error.starts_with("error: compose.yaml:3:3: services.two: service s_two:"), "{error}");
     let text = "services: {one: {image: busybox, links: [two]}}\n";
     std::fs::write(dir.path().join("compose.yaml"), text).expect("failed to write compose.yaml");
     for subcommand in ["config -c compose.yaml", "deploy -c compose.yaml s"] {
         let line = format!("swarmctl stack {subcommand} --strict");
-        let error = run(&cluster, dir.path(), &line).failure();
+        let error = run_in_dir(&cluster, dir.path(), &line).failure();
         assert!(error.contains("compose.yaml:1:34: services.one.links: ignored"), "{error}");
     }
 }

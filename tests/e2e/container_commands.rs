@@ -3,14 +3,14 @@
 use support::{Cluster, Outcome, Terminal, eventually, find_tool};
 
 /// Runs `swarmctl LINE` on m1, splitting `line` on spaces.
-fn run(cluster: &Cluster, line: &str) -> Outcome {
+fn swarmctl(cluster: &Cluster, line: &str) -> Outcome {
     cluster.ctl("m1", &line.split(' ').collect::<Vec<_>>())
 }
 
 #[test]
 fn runs_and_manages_container_on_remote_node() {
     let cluster = Cluster::with_busybox(1, 2);
-    let run = |line: &str| run(&cluster, line);
+    let run = |line: &str| swarmctl(&cluster, line);
     // The image is copied from the local node.
     let outcome = run("run --rm --node w1 busybox nothere");
     assert_eq!(outcome.code, Some(127), "{outcome:#?}");
@@ -83,7 +83,7 @@ fn detaches_and_reattaches_terminal_on_remote_node() {
     terminal.wait_for("\nback");
     terminal.type_keys("exit 5\n");
     assert_eq!(terminal.wait(), Some(5));
-    assert!(run(&cluster, "logs shell").ok().contains("echo back"));
+    assert!(swarmctl(&cluster, "logs shell").ok().contains("echo back"));
 }
 
 #[test]
@@ -91,10 +91,12 @@ fn docker_cli_reaches_task_containers_on_remote_nodes() {
     let Some(docker) = find_tool("docker") else { return };
     let cluster = Cluster::with_busybox(1, 1);
     let placement = ["--constraint", "node.hostname==w1"];
-    cluster
-        .create("m1", &[&["--name", "s"], &placement[..], &["busybox", "sleep", "1000"]].concat());
+    cluster.create_service(
+        "m1",
+        &[&["--name", "s"], &placement[..], &["busybox", "sleep", "1000"]].concat(),
+    );
     cluster.wait_running("m1", "s", 1);
-    let id = run(&cluster, "ps --nodes -q").ok();
+    let id = swarmctl(&cluster, "ps --nodes -q").ok();
     let host = format!("unix://{}", cluster.docker_socket("m1").display());
     let docker = |args: &[&str]| {
         let mut command = std::process::Command::new(&docker);

@@ -41,17 +41,17 @@ impl Host {
     }
 
     /// Returns the number of container state directories.
-    fn container_dirs(&self) -> usize {
+    fn container_dir_count(&self) -> usize {
         let dirs = std::fs::read_dir(self.cluster.state_dir("m1").join("containers"));
         dirs.map_or(0, Iterator::count)
     }
 
     /// Summarizes existing containers, volumes, directories, shims and links, for leak detection.
-    fn leftovers(&self) -> String {
+    fn resource_summary(&self) -> String {
         let ids = self.docker("ps -aq").ok() + &self.docker("volume ls -q").ok();
-        let (dirs, shims) = (self.container_dirs(), self.cluster.shims());
+        let (dirs, shims) = (self.container_dir_count(), self.cluster.shim_pids());
         let links =
-            self.cluster.on_host("m1", "ip -o link | wc -l; ls /run/swarmd/net/net/sandbox");
+            self.cluster.run_on_host("m1", "ip -o link | wc -l; ls /run/swarmd/net/net/sandbox");
         format!("{ids} {dirs} directories, shims {shims:?}, links {}", links.ok())
     }
 }
@@ -62,7 +62,7 @@ fn run_forwards_streams_and_exit_code_without_leaks() {
     let run = |line: &str| host.docker(&format!("run --rm {line}"));
     // The first run creates the default network, which later runs share.
     run("busybox true").ok();
-    let before = host.leftovers();
+    let before = host.resource_summary();
     let outcome = run("-v /kept busybox sh -c 'echo out; echo err >&2; exit 7'");
     assert_eq!((outcome.code, &*outcome.stdout, &*outcome.stderr), (Some(7), "out\n", "err\n"));
     for (line, code) in [
@@ -78,10 +78,10 @@ fn run_forwards_streams_and_exit_code_without_leaks() {
     let sums = host.docker.shell(sums).ok();
     let (expected, actual) = sums.split_once('\n').expect("output should have two lines");
     assert_eq!(expected, actual);
-    let killed = "docker run --rm --name victim busybox sleep 1000 & \
+    let kill_script = "docker run --rm --name victim busybox sleep 1000 & \
                   until docker kill victim 2>/dev/null; do :; done; wait $!";
-    assert_eq!(host.docker.shell(killed).code, Some(137));
-    eventually("all container resources are released", || match host.leftovers() {
+    assert_eq!(host.docker.shell(kill_script).code, Some(137));
+    eventually("all container resources are released", || match host.resource_summary() {
         after if after == before => Ok(()),
         after => Err(format!("{after}, not {before}")),
     });
@@ -184,9 +184,9 @@ fn inspects_updates_and_restarts_running_container() {
 
     docker("rename web shop");
     docker("update --memory 64m --memory-swap 64m --restart unless-stopped shop");
-    let settings =
+    let inspect_settings =
         "inspect -f '{{.Name}} {{.HostConfig.Memory}} {{.HostConfig.RestartPolicy.Name}}'";
-    assert_eq!(docker(&format!("{settings} shop")), "/shop 67108864 unless-stopped");
+    assert_eq!(docker(&format!("{inspect_settings} shop")), "/shop 67108864 unless-stopped");
     docker("pause shop");
     assert_eq!(docker("ps -q --filter status=paused").len(), 12);
     docker("unpause shop");
@@ -208,8 +208,8 @@ fn inspects_updates_and_restarts_running_container() {
 fn log_options_and_restart_policies_work() {
     let Some(host) = Host::new() else { return };
     let docker = |line: &str| host.docker(line).ok();
-    let count = "sh -c 'seq 3; while [ ! -e /go ]; do usleep 20000; done; echo 4'";
-    docker(&format!("run -d --name count busybox {count}"));
+    let count_command = "sh -c 'seq 3; while [ ! -e /go ]; do usleep 20000; done; echo 4'";
+    docker(&format!("run -d --name count busybox {count_command}"));
     host.wait_output("logs count", "3\n");
     assert_eq!(docker("logs --tail 2 count"), "2\n3");
     let follow_line = "docker logs -f --tail 1 count > output & \
@@ -218,32 +218,32 @@ fn log_options_and_restart_policies_work() {
     let dir = tempfile::tempdir().expect("failed to create temp directory");
     let mut follow = host.docker.shell_command(follow_line);
     assert_eq!(Outcome::run(follow.current_dir(dir.path())).ok(), "3\n4");
-    let stamped = docker("logs -t count");
-    let last = stamped
+    let timestamped_logs = docker("logs -t count");
+    let last_timestamp = timestamped_logs
         .lines()
         .last()
         .expect("log should not be empty")
         .split(' ')
         .next()
         .expect("line should have a timestamp");
-    assert_eq!(docker(&format!("logs --since {last} count")), "4");
-    assert_eq!(docker(&format!("logs --until {last} count | head -n 3")), "1\n2\n3");
+    assert_eq!(docker(&format!("logs --since {last_timestamp} count")), "4");
+    assert_eq!(docker(&format!("logs --until {last_timestamp} count | head -n 3")), "1\n2\n3");
 
     docker("run -d --name tries --restart on-failure:2 busybox sh -c 'echo try; exit 3'");
-    let state = "inspect -f '{{.State.Status}} {{.State.ExitCode}} {{.RestartCount}}'";
-    host.wait_output(&format!("{state} tries"), "exited 3 2");
+    let inspect_state = "inspect -f '{{.State.Status}} {{.State.ExitCode}} {{.RestartCount}}'";
+    host.wait_output(&format!("{inspect_state} tries"), "exited 3 2");
     assert_eq!(docker("logs tries"), "try\ntry\ntry");
     // A container in a restart loop can be stopped between runs.
     docker("run -d --name busy --restart always busybox false");
-    host.wait_output(&format!("{state} busy"), " 1 1");
+    host.wait_output(&format!("{inspect_state} busy"), " 1 1");
     docker("stop busy");
-    assert!(docker(&format!("{state} busy")).starts_with("exited 1"));
+    assert!(docker(&format!("{inspect_state} busy")).starts_with("exited 1"));
     docker("run -d --name back --restart always busybox sleep 1000");
     docker("kill back");
-    assert!(docker(&format!("{state} back")).starts_with("exited 137"));
+    assert!(docker(&format!("{inspect_state} back")).starts_with("exited 137"));
     host.cluster.lab().kill("m1").expect("failed to kill daemon");
     host.cluster.lab().start("m1").expect("failed to start daemon");
-    host.wait_output(&format!("{state} back"), "running 0 ");
+    host.wait_output(&format!("{inspect_state} back"), "running 0 ");
     docker("rm -f count tries busy back");
     // Their addresses were released, so the next container gets the first one again.
     assert!(docker("run --rm busybox ip addr").contains(" 172.17.0.2/16 "));
@@ -285,7 +285,7 @@ fn local_networks_provide_dns_and_published_ports() {
     let pid = docker("inspect -f '{{.State.Pid}}' web").parse().expect("PID should be a number");
     let web = Container { node: "m1".into(), task: "web".into(), pid };
     let server =
-        web.in_network(|| UdpSocket::bind("0.0.0.0:5353")).expect("failed to bind server socket");
+        web.in_netns(|| UdpSocket::bind("0.0.0.0:5353")).expect("failed to bind server socket");
     let client = UdpSocket::bind("0.0.0.0:0").expect("failed to bind client socket");
     let timeout = Some(Duration::from_millis(200));
     for socket in [&server, &client] {
@@ -310,15 +310,15 @@ fn local_networks_provide_dns_and_published_ports() {
 fn killed_daemon_neither_loses_nor_leaks_containers() {
     let Some(host) = Host::new() else { return };
     host.docker("run -d --name stays -p 8080:80 busybox httpd -f -p 80 -h /etc").ok();
-    let process = || host.docker("inspect -f '{{.Id}} {{.State.Pid}}' stays").ok();
-    let (before, expected) = (host.leftovers(), process());
+    let id_and_pid = || host.docker("inspect -f '{{.Id}} {{.State.Pid}}' stays").ok();
+    let (before, expected) = (host.resource_summary(), id_and_pid());
     for round in 0..6 {
         let work =
             "while :; do docker exec stays true; docker run --rm -v /kept busybox true; done";
         let mut workload = host.docker.shell_command(work);
         let mut workload = workload.stderr(Stdio::null()).spawn().expect("failed to start shell");
         eventually("a container is being created, running or being removed", || {
-            match (round % 3, host.container_dirs(), host.cluster.shims().len()) {
+            match (round % 3, host.container_dir_count(), host.cluster.shim_pids().len()) {
                 (0, 2, _) | (1, _, 2) | (2, 1, 1) => Ok(()),
                 other => Err(format!("{other:?}")),
             }
@@ -326,11 +326,11 @@ fn killed_daemon_neither_loses_nor_leaks_containers() {
         host.cluster.lab().kill("m1").expect("failed to kill daemon");
         host.cluster.lab().start("m1").expect("failed to start daemon");
         workload.kill().and_then(|()| workload.wait()).expect("failed to stop shell");
-        assert_eq!(process(), expected);
+        assert_eq!(id_and_pid(), expected);
         let prune = "docker ps -aq -f status=created -f status=exited | xargs -r docker rm -v";
         eventually("the short-lived containers are cleaned up", || {
             host.docker.shell(prune);
-            let after = host.leftovers();
+            let after = host.resource_summary();
             if after == before { Ok(()) } else { Err(format!("{after}, not {before}")) }
         });
     }

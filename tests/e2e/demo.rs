@@ -50,25 +50,25 @@ fn demo_stack_serves_page_and_persists_counter() {
     let address = cluster.address(other);
     let first =
         eventually("the page is served through a node without nginx", || get(&address, 8080));
-    let mut served = BTreeSet::from([field(&first, "task: ")]);
-    let mut before = visits(&first);
+    let mut serving_tasks = BTreeSet::from([field(&first, "task: ")]);
+    let mut previous_visits = visits(&first);
     eventually("all three web tasks have served a request", || {
         let page = get(&address, 8080)?;
-        assert!(visits(&page) > before, "{page}");
-        before = visits(&page);
-        served.insert(field(&page, "task: "));
-        if served.len() == 3 { Ok(()) } else { Err(format!("{served:?}")) }
+        assert!(visits(&page) > previous_visits, "{page}");
+        previous_visits = visits(&page);
+        serving_tasks.insert(field(&page, "task: "));
+        if serving_tasks.len() == 3 { Ok(()) } else { Err(format!("{serving_tasks:?}")) }
     });
     let web: BTreeSet<String> =
         cluster.service_containers("demo_web").into_iter().map(|c| c.task).collect();
-    assert_eq!(served, web);
+    assert_eq!(serving_tasks, web);
     let redis_hosts = cluster.task_hosts("m1", "demo_redis");
-    let pin = format!(
+    let pin_to_node = format!(
         "swarmctl service update -q --force --constraint-add node.hostname=={} demo_redis",
         redis_hosts[0]
     );
     let old = cluster.service_containers("demo_redis");
-    cluster.shell("m1", &pin).ok();
+    cluster.shell("m1", &pin_to_node).ok();
     let new = cluster.service_containers("demo_redis");
     assert_ne!(old[0].task, new[0].task, "the redis task should have been replaced");
     eventually("the counter continues from its previous value", || {
@@ -76,11 +76,11 @@ fn demo_stack_serves_page_and_persists_counter() {
         if page.contains("unknown") {
             return Err(page);
         }
-        assert!(visits(&page) > before, "{page}");
+        assert!(visits(&page) > previous_visits, "{page}");
         Ok(())
     });
     let log = cluster.shell("m3", "swarmctl service logs demo_web").ok();
     assert!(log.contains("listening on port 8000"), "{log}");
     cluster.shell("m1", "swarmctl stack rm demo").ok();
-    assert_eq!(cluster.shims(), [0; 0]);
+    assert_eq!(cluster.shim_pids(), [0; 0]);
 }

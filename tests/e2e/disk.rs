@@ -29,7 +29,7 @@ impl<'c> SmallDisk<'c> {
     }
 
     fn run(&self, line: &str) -> String {
-        self.cluster.on_host(self.node, &format!("set -e; DISK={}; {line}", self.dir)).ok()
+        self.cluster.run_on_host(self.node, &format!("set -e; DISK={}; {line}", self.dir)).ok()
     }
 
     /// Fills the disk until `free_kb` kilobytes remain.
@@ -39,7 +39,7 @@ impl<'c> SmallDisk<'c> {
     }
 
     /// Releases the space used by `fill`.
-    fn clear(&self) {
+    fn free_space(&self) {
         self.run("rm $DISK/others");
     }
 }
@@ -49,19 +49,21 @@ fn create_config(cluster: &Cluster, node: &str, name: &str) -> Result<(), String
     if outcome.code == Some(0) { Ok(()) } else { Err(outcome.stderr) }
 }
 
-fn pids(cluster: &Cluster) -> Vec<i32> {
-    MANAGERS.map(|node| cluster.process(node, "swarmd").expect("daemon should be running")).to_vec()
+fn daemon_pids(cluster: &Cluster) -> Vec<i32> {
+    MANAGERS
+        .map(|node| cluster.find_pid(node, "swarmd").expect("daemon should be running"))
+        .to_vec()
 }
 
 #[test]
 fn full_manager_disks_reject_only_new_objects() {
     let cluster = Cluster::with_busybox(3, 0);
-    cluster.create("m1", &["--name", "s", "--replicas", "3", "busybox", "sleep", "1000"]);
-    cluster.create("m1", &["--name", "old", "busybox", "sleep", "1000"]);
+    cluster.create_service("m1", &["--name", "s", "--replicas", "3", "busybox", "sleep", "1000"]);
+    cluster.create_service("m1", &["--name", "old", "busybox", "sleep", "1000"]);
     cluster.wait_running("m1", "s", 3);
     let disks = MANAGERS.map(|node| SmallDisk::mount(&cluster, node, "cluster/raft", 48));
     eventually("the managers are available again", || create_config(&cluster, "m1", "first"));
-    let daemons = pids(&cluster);
+    let initial_pids = daemon_pids(&cluster);
 
     for disk in &disks {
         disk.fill(0);
@@ -75,7 +77,7 @@ fn full_manager_disks_reject_only_new_objects() {
                 |line: &str| line.contains(disk.node) && line.contains(" left on ");
             if output.lines().any(reports_pressure) { Ok(()) } else { Err(output) }
         });
-        disk.clear();
+        disk.free_space();
     }
 
     disks.iter().for_each(|disk| disk.fill(0));
@@ -103,11 +105,11 @@ fn full_manager_disks_reject_only_new_objects() {
     let doctor = cluster.ctl("m1", &["doctor"]);
     assert!(doctor.stdout.contains("no new data is stored"), "{doctor:?}");
 
-    disks.iter().for_each(SmallDisk::clear);
+    disks.iter().for_each(SmallDisk::free_space);
     eventually("new objects are accepted again", || create_config(&cluster, "m1", "last"));
     cluster.ctl("m1", &["service", "scale", "-d", "s=4"]).ok();
     cluster.wait_running("m1", "s", 4);
-    assert_eq!(pids(&cluster)[..2], daemons[..2], "no daemon should have restarted");
+    assert_eq!(daemon_pids(&cluster)[..2], initial_pids[..2], "no daemon should have restarted");
 }
 
 #[test]
@@ -117,28 +119,28 @@ fn full_worker_disk_rejects_images_and_drops_logs() {
     let script = "i=0; while true; do i=$((i+1)); echo line $i; usleep 100000; done";
     let on_worker = ["--constraint", "node.role==worker"];
     let logger = ["--name", "logger", "busybox", "sh", "-c", script];
-    cluster.create("m1", &[&on_worker[..], &logger[..]].concat());
+    cluster.create_service("m1", &[&on_worker[..], &logger[..]].concat());
     cluster.wait_logged("m1", "logger", "line 3");
     let containers = cluster.container_pids();
     let archive = cluster.state_dir("m1").join("other.tar").display().to_string();
-    let layer = "IN=$0; tar -xOf $IN $(tar -tf $IN | grep '[.]tar$')";
-    let layer = layer.replace("$0", &busybox().display().to_string());
-    cluster.on_host("m1", &format!("{layer} > {archive}")).ok();
+    let extract_layer = "IN=$0; tar -xOf $IN $(tar -tf $IN | grep '[.]tar$')";
+    let extract_layer = extract_layer.replace("$0", &busybox().display().to_string());
+    cluster.run_on_host("m1", &format!("{extract_layer} > {archive}")).ok();
     cluster.ctl("m1", &["image", "import", &archive, "other:1"]).ok();
 
     // Less than 5% free, but still enough to start tasks.
     disk.fill(7_000);
-    let new =
+    let new_service =
         ["--name", "new", "--restart-delay", "1s", "other:1", "/bin/busybox", "sleep", "1000"];
-    cluster.create("m1", &[&on_worker[..], &new[..]].concat());
-    let error = cluster.wait_error("m1", "new", "not enough disk space");
+    cluster.create_service("m1", &[&on_worker[..], &new_service[..]].concat());
+    let error = cluster.wait_task_error("m1", "new", "not enough disk space");
     assert!(error.error.contains("on node w1: ") && error.error.contains(" left on "), "{error:?}");
     let loaded =
         cluster.ctl("w1", &["image", "load", "-q", "-i", &busybox().display().to_string()]);
     assert!(loaded.failure().contains("not enough disk space"));
-    wait_silent(&cluster, "logger");
+    wait_logs_stalled(&cluster, "logger");
 
-    disk.clear();
+    disk.free_space();
     cluster.wait_running("m1", "new", 1);
     let log = cluster.wait_logged("m1", "logger", "bytes of output were dropped");
     assert!(log.contains("line 3"), "{log}");
@@ -149,7 +151,7 @@ fn full_worker_disk_rejects_images_and_drops_logs() {
 }
 
 /// Waits until the log of a continuously printing service stops growing, which means its output is being dropped.
-fn wait_silent(cluster: &Cluster, service: &str) {
+fn wait_logs_stalled(cluster: &Cluster, service: &str) {
     const QUIET_PERIOD: Duration = Duration::from_secs(1);
     let mut last = (String::new(), Instant::now());
     eventually("the output is dropped", || {

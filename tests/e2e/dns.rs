@@ -9,20 +9,20 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use support::{Cluster, Container, binary, eventually};
-use swarm_dns::stub::SERVER;
+use swarm_dns::stub::RESOLVER_ADDR;
 
 const DNS_BINARY: &str = "swarmd-dns";
 /// Maximum response time. Beyond this, a C library resolver would retry the query.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Duration of the daemon outage.
-const OUTAGE: Duration = Duration::from_secs(4);
+const OUTAGE_DURATION: Duration = Duration::from_secs(4);
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts a DNS server that responds to every query with no records, and returns its address.
 fn start_upstream(cluster: &Cluster, node: &str) -> String {
     let address: Ipv4Addr = cluster.address(node).parse().unwrap();
     let socket =
-        cluster.lab().in_network(node, || UdpSocket::bind((address, 53))).unwrap().unwrap();
+        cluster.lab().run_in_netns(node, || UdpSocket::bind((address, 53))).unwrap().unwrap();
     std::thread::spawn(move || {
         let mut query = [0; 512];
         while let Ok((length, client)) = socket.recv_from(&mut query) {
@@ -57,7 +57,7 @@ impl QueryLoop<'_> {
         while !self.done.load(Ordering::Relaxed) {
             for (name, expected) in [("web", &self.expected), ("example.com", &BTreeSet::new())] {
                 let started = Instant::now();
-                match swarm_dns::resolve(SERVER, name, QUERY_TIMEOUT) {
+                match swarm_dns::resolve(RESOLVER_ADDR, name, QUERY_TIMEOUT) {
                     Ok(actual) if actual == *expected => {}
                     other => failures.push(format!("{name}: {other:?}")),
                 }
@@ -80,13 +80,13 @@ impl QueryLoop<'_> {
 }
 
 /// Replaces the binary with a new copy (a new inode), as an upgrade does.
-fn install(to: &Path) {
+fn install_dns_binary(to: &Path) {
     let new = to.with_extension("new");
     std::fs::copy(binary(DNS_BINARY), &new).unwrap();
     std::fs::rename(&new, to).unwrap();
 }
 
-fn start(cluster: &Cluster) {
+fn start_daemon(cluster: &Cluster) {
     cluster.lab().start("m1").unwrap();
     cluster.lab().wait_ready("m1", START_TIMEOUT).unwrap();
 }
@@ -95,45 +95,47 @@ fn start(cluster: &Cluster) {
 fn dns_survives_daemon_kill_restart_and_upgrade() {
     let dir = tempfile::Builder::new().prefix("swarm-e2e-").tempdir_in("/var/tmp").unwrap();
     let dns_path = dir.path().join(DNS_BINARY);
-    install(&dns_path);
+    install_dns_binary(&dns_path);
     let cluster = Cluster::with_flags(1, 0, &format!("--dns-path {}", dns_path.display()));
-    let dns = start_upstream(&cluster, "m1");
+    let upstream = start_upstream(&cluster, "m1");
     cluster.shell("m1", "swarmctl network create net").ok();
     cluster.create_idle("web", "--network net");
-    cluster.create_idle("client", &format!("--network net --dns {dns}"));
+    cluster.create_idle("client", &format!("--network net --dns {upstream}"));
     cluster.wait_running("m1", "web", 1);
     cluster.wait_running("m1", "client", 1);
-    let client = cluster.container("client", "m1");
+    let client = cluster.wait_container("client", "m1");
     let expected = eventually("web resolves", || client.resolve("web"));
     let expected = expected.iter().map(|address| address.parse().unwrap()).collect();
     let (done, rounds) = (AtomicBool::new(false), AtomicUsize::new(0));
     let queries = QueryLoop { container: &client, expected, done, rounds };
-    let first = cluster.process("m1", DNS_BINARY).unwrap();
+    let original_pid = cluster.find_pid("m1", DNS_BINARY).unwrap();
     let (slowest, failures) = std::thread::scope(|scope| {
         let guard = StopOnDrop(&queries.done);
-        let thread = scope.spawn(|| queries.container.in_network(|| queries.run()));
+        let thread = scope.spawn(|| queries.container.in_netns(|| queries.run()));
         queries.wait_for_progress();
         cluster.lab().kill("m1").unwrap();
-        let killed = Instant::now();
-        eventually("the outage has lasted long enough", || match killed.elapsed() {
-            elapsed if elapsed > OUTAGE => Ok(()),
+        let killed_at = Instant::now();
+        eventually("the outage has lasted long enough", || match killed_at.elapsed() {
+            elapsed if elapsed > OUTAGE_DURATION => Ok(()),
             elapsed => Err(format!("{elapsed:?}")),
         });
         queries.wait_for_progress();
-        start(&cluster);
+        start_daemon(&cluster);
         cluster.create_idle("later", "--network net");
         eventually("the new service resolves", || client.resolve("later"));
         assert_eq!(
-            cluster.process("m1", DNS_BINARY),
-            Ok(first),
+            cluster.find_pid("m1", DNS_BINARY),
+            Ok(original_pid),
             "the daemon should adopt the running DNS server"
         );
         cluster.lab().kill("m1").unwrap();
-        install(&dns_path);
-        start(&cluster);
+        install_dns_binary(&dns_path);
+        start_daemon(&cluster);
         eventually("a new DNS server has replaced the old one", || {
-            match (Path::new(&format!("/proc/{first}")).exists(), cluster.process("m1", DNS_BINARY))
-            {
+            match (
+                Path::new(&format!("/proc/{original_pid}")).exists(),
+                cluster.find_pid("m1", DNS_BINARY),
+            ) {
                 (false, Ok(pid)) => Ok(pid),
                 other => Err(format!("{other:?}")),
             }
@@ -159,16 +161,17 @@ fn dns_server_restarts_and_exits_on_leave() {
     cluster.shell("m1", "swarmctl network create net").ok();
     cluster.create_idle("web", "--network net");
     cluster.wait_running("m1", "web", 1);
-    let web = cluster.container("web", "m1");
+    let web = cluster.wait_container("web", "m1");
     let expected = eventually("web resolves", || web.resolve("web"));
-    let before = cluster.process("m1", DNS_BINARY).unwrap();
-    kill(Pid::from_raw(before), Signal::SIGKILL).unwrap();
+    let original_pid = cluster.find_pid("m1", DNS_BINARY).unwrap();
+    kill(Pid::from_raw(original_pid), Signal::SIGKILL).unwrap();
     // This query is sent immediately and is queued until the next process starts.
-    let actual = web.in_network(|| swarm_dns::resolve(SERVER, "web", 5 * QUERY_TIMEOUT)).unwrap();
+    let actual =
+        web.in_netns(|| swarm_dns::resolve(RESOLVER_ADDR, "web", 5 * QUERY_TIMEOUT)).unwrap();
     assert_eq!(actual.iter().map(ToString::to_string).collect::<BTreeSet<_>>(), expected);
-    assert_ne!(cluster.process("m1", DNS_BINARY).unwrap(), before);
+    assert_ne!(cluster.find_pid("m1", DNS_BINARY).unwrap(), original_pid);
     cluster.shell("m1", "swarmctl leave --force").ok();
-    eventually("the DNS server has exited", || match cluster.process("m1", DNS_BINARY) {
+    eventually("the DNS server has exited", || match cluster.find_pid("m1", DNS_BINARY) {
         Ok(pid) => Err(format!("{pid} is still running")),
         Err(_) => Ok(()),
     });

@@ -15,7 +15,7 @@ struct Docker {
     binary: PathBuf,
     dir: TempDir,
     /// Value of `DOCKER_BUILDKIT`.
-    buildkit: &'static str,
+    buildkit_env: &'static str,
 }
 
 impl Docker {
@@ -24,7 +24,7 @@ impl Docker {
         let cluster = Cluster::unjoined(1);
         cluster.load_busybox("m1");
         let dir = TempDir::new().expect("failed to create temp directory");
-        Some(Self { cluster, binary, dir, buildkit: "0" })
+        Some(Self { cluster, binary, dir, buildkit_env: "0" })
     }
 
     /// Runs a shell command in which `docker` invokes the CLI.
@@ -34,11 +34,11 @@ impl Docker {
         let mut command = Command::new("sh");
         command.args(["-c", &line]).current_dir(self.dir.path()).env("program", &self.binary);
         command.env("DOCKER_CONFIG", self.dir.path().join(".docker")).env("DOCKER_HOST", host);
-        Outcome::run(command.env("DOCKER_BUILDKIT", self.buildkit))
+        Outcome::run(command.env("DOCKER_BUILDKIT", self.buildkit_env))
     }
 
     /// Writes `(path, contents)` pairs into the working directory.
-    fn write(&self, files: &[(&str, &str)]) {
+    fn write_files(&self, files: &[(&str, &str)]) {
         for (path, text) in files {
             let path = self.dir.path().join(path);
             std::fs::create_dir_all(path.parent().unwrap_or(Path::new("/")))
@@ -58,7 +58,7 @@ fn onbuild_trigger_copies_from_otherwise_unused_stage() {
     let Some(docker) = Docker::start() else { return };
     let dockerfile = "FROM busybox AS files\nRUN echo made > /made\n\
         FROM busybox AS base\nONBUILD COPY --from=files /made /taken\nFROM base\n";
-    docker.write(&[("app/Dockerfile", dockerfile)]);
+    docker.write_files(&[("app/Dockerfile", dockerfile)]);
     docker.build("");
     assert_eq!(docker.run("docker run --rm app cat /taken").ok(), "made");
 }
@@ -80,7 +80,7 @@ fn multi_stage_build_caches_unchanged_steps() {
         LABEL kind=demo\n\
         USER 7\n\
         CMD [\"sh\", \"-c\", \"echo $GREETING $(cat /app/link) $(cat /app/list)\"]\n";
-    docker.write(&[
+    docker.write_files(&[
         ("app/Dockerfile", dockerfile),
         ("app/.dockerignore", "*.log\n.dockerignore\n"),
         ("app/a.txt", "a"),
@@ -99,7 +99,7 @@ fn multi_stage_build_caches_unchanged_steps() {
     let second = docker.build("--build-arg VERSION=2 --label owner=me");
     assert_eq!(second.matches("Using cache").count(), 9, "{second}");
     assert_eq!(id("app"), before);
-    docker.write(&[("app/a.txt", "changed")]);
+    docker.write_files(&[("app/a.txt", "changed")]);
     let changed = docker.build("--build-arg VERSION=2");
     assert!(changed.contains("Running in"), "{changed}");
 
@@ -135,7 +135,7 @@ fn supports_modern_dockerfile_instructions() {
         HEALTHCHECK --interval=5m CMD greet\n\
         STOPSIGNAL SIGINT\n\
         ENTRYPOINT [\"greet\"]\n";
-    docker.write(&[
+    docker.write_files(&[
         ("app/Dockerfile", dockerfile),
         ("app/src/deep/x.txt", "x"),
         ("app/src/top.txt", "top"),
@@ -144,21 +144,21 @@ fn supports_modern_dockerfile_instructions() {
     docker.run("tar -C app/src -czf app/files.tar.gz deep top.txt").ok();
     docker.build("");
     assert_eq!(docker.run("docker run --rm app").ok(), "greeted");
-    let show = |command: &str| {
+    let run_in_image = |command: &str| {
         docker.run(&format!("docker run --rm --entrypoint sh app -c '{command}'")).ok()
     };
-    assert_eq!(show("cat /one /two /triggered /both"), "one\ntwo\ntriggered\n/bin/sh\n$0");
+    assert_eq!(run_in_image("cat /one /two /triggered /both"), "one\ntwo\ntriggered\n/bin/sh\n$0");
     assert_eq!(
-        show("ls -A /unpacked /parents/deep /rest | xargs"),
+        run_in_image("ls -A /unpacked /parents/deep /rest | xargs"),
         "/parents/deep: x.txt /rest: deep top.txt /unpacked: deep top.txt"
     );
     assert_eq!(
-        show("cat /bound /from /links; ls -d /cache /context /fast /seen 2>&1 | wc -l"),
+        run_in_image("cat /bound /from /links; ls -d /cache /context /fast /seen 2>&1 | wc -l"),
         "topone\nlo\n4"
     );
-    assert_eq!(show("cat /runs"), "1");
+    assert_eq!(run_in_image("cat /runs"), "1");
     docker.build("--no-cache");
-    assert_eq!(show("cat /runs"), "2");
+    assert_eq!(run_in_image("cat /runs"), "2");
     let inspect = "docker inspect -f '{{.Config.StopSignal}} {{.Config.Healthcheck.Interval}} \
                  {{len .Config.ExposedPorts}} {{len .Config.Volumes}}' app";
     assert_eq!(docker.run(inspect).ok(), "SIGINT 5m0s 2 1");
@@ -175,7 +175,7 @@ fn rejects_files_that_layers_cannot_contain() {
             "/hole: file size of 5242880000000 bytes",
         ),
     ] {
-        docker.write(&[("app/Dockerfile", &format!("FROM busybox\nRUN {command}\n"))]);
+        docker.write_files(&[("app/Dockerfile", &format!("FROM busybox\nRUN {command}\n"))]);
         let output = docker.run("docker build -t app app 2>&1 || true").ok();
         assert!(output.contains(reason), "{output}");
     }
@@ -194,7 +194,7 @@ fn errors_report_line_and_leave_no_containers() {
         ("FROM 127.0.0.1:1/none\n", "line 1 of the Dockerfile: "),
         ("FROM busybox\nUSER none\nRUN true\n", "none"),
     ] {
-        docker.write(&[("app/Dockerfile", dockerfile)]);
+        docker.write_files(&[("app/Dockerfile", dockerfile)]);
         let output = docker.run("docker build -t app app 2>&1 || true").ok();
         assert!(output.contains(reason), "{dockerfile}: {output}");
         assert!(!output.contains("Successfully"), "{output}");
@@ -207,7 +207,7 @@ fn errors_report_line_and_leave_no_containers() {
 #[test]
 fn client_disconnect_cancels_build() {
     let Some(docker) = Docker::start() else { return };
-    docker.write(&[("app/Dockerfile", "FROM busybox\nRUN echo started; sleep 1000\n")]);
+    docker.write_files(&[("app/Dockerfile", "FROM busybox\nRUN echo started; sleep 1000\n")]);
     // Bypass the shell function; otherwise `kill` would only hit the CLI's parent subshell.
     let line = "\"$program\" build app > output 2>&1 & until grep -qx started output; do sleep \
                 0.1; done; docker ps -aq; kill $!";
@@ -222,16 +222,16 @@ fn client_disconnect_cancels_build() {
 fn builds_are_reproducible_with_source_date_epoch() {
     let Some(docker) = Docker::start() else { return };
     let dockerfile = "FROM busybox\nWORKDIR /made\nCOPY . .\nRUN date > /dev/null; echo x > y\n";
-    docker.write(&[("app/Dockerfile", dockerfile), ("app/file", "text")]);
+    docker.write_files(&[("app/Dockerfile", dockerfile), ("app/file", "text")]);
     let flags = "--no-cache --build-arg SOURCE_DATE_EPOCH=1700000000";
-    let digest = || {
+    let build_and_inspect = || {
         docker.run("touch app/file").ok();
         docker.build(flags);
         docker.run("docker inspect -f '{{.Id}} {{.Created}}' app").ok()
     };
-    let first = digest();
+    let first = build_and_inspect();
     assert!(first.ends_with("2023-11-14T22:13:20Z"), "{first}");
-    assert_eq!(digest(), first);
+    assert_eq!(build_and_inspect(), first);
 }
 
 #[test]
@@ -241,13 +241,13 @@ fn swarmctl_build_keeps_secrets_out_of_image() {
         RUN --mount=type=secret,id=key,required sha256sum < /run/secrets/key > /sum\n\
         COPY . /files\n\
         CMD cat /sum\n";
-    docker.write(&[
+    docker.write_files(&[
         ("own.dockerfile", dockerfile),
         ("app/a", "a"),
         ("app/b.log", "b"),
         ("key", "k"),
     ]);
-    docker.write(&[("app/.dockerignore", "*.log")]);
+    docker.write_files(&[("app/.dockerignore", "*.log")]);
     let path = |name: &str| docker.dir.path().join(name).display().to_string();
     let (file, secret) = (path("own.dockerfile"), format!("id=key,src={}", path("key")));
     let build = ["build", "-t", "app", "-f", &file, "--secret", &secret, &path("app")];

@@ -123,12 +123,12 @@ fn prometheus_discovers_and_scrapes_swarm_targets() {
     command.arg(format!("--web.listen-address=127.0.0.1:{PROMETHEUS_PORT}"));
     command.current_dir(dir.path());
     // Run Prometheus in a task's network namespace so that it can reach the other tasks.
-    let container = cluster.container("web", "m1");
-    let _running = container.in_network(|| BackgroundProcess::start(&mut command));
+    let container = cluster.wait_container("web", "m1");
+    let _running = container.in_netns(|| BackgroundProcess::start(&mut command));
     let expected = ["nodes m1", "services web up", "tasks web up", "tasks web up"];
     eventually("Prometheus scrapes all targets", || {
         let url = "localhost/api/v1/targets?state=active";
-        let response = container.in_network(|| fetch("127.0.0.1", PROMETHEUS_PORT, url))?;
+        let response = container.in_netns(|| fetch("127.0.0.1", PROMETHEUS_PORT, url))?;
         let targets = active_targets(&response);
         if targets == expected { Ok(()) } else { Err(format!("{targets:?}\n{response}")) }
     });
@@ -138,8 +138,8 @@ fn prometheus_discovers_and_scrapes_swarm_targets() {
 fn lazydocker_lists_task_container_and_shows_logs() {
     let Some(lazydocker) = find_tool("lazydocker") else { return };
     let cluster = Cluster::with_busybox(1, 0);
-    let greet = "echo hello world; sleep 1000";
-    cluster.create("m1", &["--name", "web", "busybox", "sh", "-c", greet]);
+    let script = "echo hello world; sleep 1000";
+    cluster.create_service("m1", &["--name", "web", "busybox", "sh", "-c", script]);
     cluster.wait_running("m1", "web", 1);
     let home = TempDir::new().expect("failed to create temp directory");
     let mut command = Command::new(lazydocker);
@@ -179,7 +179,7 @@ fn docker_cli_deploys_and_removes_demo_stack() {
     let log = docker("$docker service logs demo_web").ok();
     assert!(log.contains("listening on port 8000"), "{log}");
     docker("$docker stack rm demo").ok();
-    eventually("all containers are removed", || match cluster.shims() {
+    eventually("all containers are removed", || match cluster.shim_pids() {
         shims if shims.is_empty() => Ok(()),
         shims => Err(format!("{shims:?}")),
     });

@@ -3,7 +3,7 @@
 use support::docker::DockerCli;
 use support::{Cluster, Outcome, eventually};
 
-fn host() -> Option<(Cluster, impl Fn(&str) -> Outcome)> {
+fn start_host() -> Option<(Cluster, impl Fn(&str) -> Outcome)> {
     let cluster = Cluster::unjoined(1);
     cluster.load_busybox("m1");
     let docker = DockerCli::for_node(&cluster, "m1")?;
@@ -12,7 +12,7 @@ fn host() -> Option<(Cluster, impl Fn(&str) -> Outcome)> {
 
 #[test]
 fn invalid_operations_fail_with_docker_error_messages() {
-    let Some((_cluster, docker)) = host() else { return };
+    let Some((_cluster, docker)) = start_host() else { return };
     docker("run -d --name runs --log-driver none busybox sleep 1000").ok();
     docker("create --name rests busybox true").ok();
     for (line, reason) in [
@@ -44,7 +44,7 @@ fn invalid_operations_fail_with_docker_error_messages() {
 
 #[test]
 fn containers_have_generated_names_defaults_and_health_logs() {
-    let Some((_cluster, docker)) = host() else { return };
+    let Some((_cluster, docker)) = start_host() else { return };
     let failing_check =
         "--health-cmd 'echo unwell; exit 3' --health-interval 100ms --health-retries 2";
     let id = docker(&format!("run -d {failing_check} busybox sleep 1000")).ok();
@@ -68,7 +68,7 @@ fn containers_have_generated_names_defaults_and_health_logs() {
 
 #[test]
 fn emits_container_network_volume_and_image_events() {
-    let Some((_cluster, docker)) = host() else { return };
+    let Some((_cluster, docker)) = start_host() else { return };
     docker("run --rm -v data:/data --name one busybox true").ok();
     docker("run -d --name two busybox sleep 1000").ok();
     assert_eq!(docker("exec two sh -c 'exit 3'").code, Some(3));

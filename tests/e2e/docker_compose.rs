@@ -43,7 +43,7 @@ impl Host {
     }
 
     /// Lists all containers, volumes and custom networks.
-    fn resources(&self) -> String {
+    fn list_resources(&self) -> String {
         let all = "docker ps -aq; docker volume ls -q; docker network ls -qf type=custom";
         self.docker.shell(all).ok()
     }
@@ -73,10 +73,10 @@ fn deploys_recreates_and_removes_web_and_database() {
     compose("restart").ok();
     host.wait_for_page(8080, "first\n");
     compose("down").ok();
-    assert_eq!(host.resources(), "shop_rows");
+    assert_eq!(host.list_resources(), "shop_rows");
     compose("up -d").ok();
     compose("down -v").ok();
-    assert_eq!(host.resources(), "");
+    assert_eq!(host.list_resources(), "");
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn reads_settings_from_files_and_publishes_ports() {
     compose("start").ok();
     host.wait_for_page(8081, "hello from here\n");
     compose("down").ok();
-    assert_eq!(host.resources(), "");
+    assert_eq!(host.list_resources(), "");
 }
 
 #[test]
@@ -115,7 +115,7 @@ fn supports_network_modes_restarts_and_scaling() {
     compose("kill").ok();
     compose("rm -f").ok();
     compose("down").ok();
-    assert_eq!(host.resources(), "");
+    assert_eq!(host.list_resources(), "");
 }
 
 #[test]
@@ -127,5 +127,5 @@ fn builds_services_from_their_directories() {
     assert_eq!(compose("run --rm -T other").ok(), "other");
     compose("up -d --build").ok();
     compose("down --rmi all").ok();
-    assert_eq!(host.resources(), "");
+    assert_eq!(host.list_resources(), "");
 }

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_json::json;
-use support::{Cluster, Outcome, REGISTRY, Registry, busybox, find_tool};
+use support::{Cluster, Outcome, REGISTRY_ADDR, Registry, busybox, find_tool};
 use tempfile::TempDir;
 
 /// Docker CLI connected to m1, with its own home directory.
@@ -116,7 +116,7 @@ fn invalid_image_operations_fail_without_leftovers() {
 }
 
 /// Writes a `config.json` with credentials for `registry`.
-fn login(home: &Path, registry: &str) {
+fn write_credentials(home: &Path, registry: &str) {
     // Base64 of "user:pass".
     let config = json!({ "auths": { registry: { "auth": "dXNlcjpwYXNz" } } });
     std::fs::write(home.join("config.json"), config.to_string())
@@ -130,19 +130,19 @@ fn push_and_pull_preserve_digest() {
     let cluster = Cluster::with_flags(1, 0, &flags);
     let Some(docker) = Docker::for_cluster(&cluster) else { return };
     let Some(registry) = Registry::start(&cluster, "m1") else { return };
-    let secured = registry.with_auth();
-    let trusted = certificates.path().join(&secured.registry);
-    std::fs::create_dir_all(&trusted).expect("failed to create certificate directory");
-    std::fs::write(trusted.join("own.crt"), &secured.certificate_pem)
+    let auth_registry = registry.start_auth_endpoint();
+    let cert_dir = certificates.path().join(&auth_registry.address);
+    std::fs::create_dir_all(&cert_dir).expect("failed to create certificate directory");
+    std::fs::write(cert_dir.join("own.crt"), &auth_registry.certificate_pem)
         .expect("failed to write certificate");
     cluster.load_busybox("m1");
 
     let (public, private) =
-        (format!("{REGISTRY}/team/box:1"), format!("{}/box:1", secured.registry));
+        (format!("{REGISTRY_ADDR}/team/box:1"), format!("{}/box:1", auth_registry.address));
     docker.run(&format!("docker tag busybox {public}; docker tag busybox {private}")).ok();
     let error = docker.run(&format!("docker push -q {private}")).failure();
     assert!(error.contains("not authorized"), "{error}");
-    login(docker.home.path(), &secured.registry);
+    write_credentials(docker.home.path(), &auth_registry.address);
     for image in [&public, &private] {
         let pushed = docker.run(&format!("docker push {image}")).ok();
         let (_, digest) = pushed.split_once("1: digest: ").expect(&pushed);
@@ -156,6 +156,6 @@ fn push_and_pull_preserve_digest() {
     docker.run("docker image prune -af").ok();
     let output = docker.run(&format!("docker run --rm --pull always {public} echo ran")).ok();
     assert!(output.ends_with("ran"), "{output}");
-    let missing = docker.run(&format!("docker pull {REGISTRY}/team/box:none")).failure();
+    let missing = docker.run(&format!("docker pull {REGISTRY_ADDR}/team/box:none")).failure();
     assert!(missing.contains("not found"), "{missing}");
 }

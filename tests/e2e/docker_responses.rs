@@ -8,11 +8,11 @@ use support::docker::{Docker, scenario, shape};
 
 const SCENARIO: &str = include_str!("../docker-engine/scenario.jsonl");
 const RECORDED: &str = include_str!("../docker-engine/recorded.jsonl");
-const DIFFERENCES: &str = include_str!("../docker-engine/differences.md");
+const INTENDED_DIFFERENCES: &str = include_str!("../docker-engine/differences.md");
 
 /// A recorded request and its response.
 #[derive(Debug, Deserialize)]
-struct Recorded {
+struct RecordedResponse {
     get: String,
     status: u16,
     shape: Value,
@@ -20,7 +20,7 @@ struct Recorded {
 
 /// Returns the known differences as pairs of request prefix and difference.
 fn intended_differences() -> Vec<(&'static str, &'static str)> {
-    let rows = DIFFERENCES.lines().filter_map(|line| line.strip_prefix("| `"));
+    let rows = INTENDED_DIFFERENCES.lines().filter_map(|line| line.strip_prefix("| `"));
     rows.filter_map(|row| {
         let (request, rest) = row.split_once("` | `")?;
         Some((request, rest.split_once("` | ")?.0))
@@ -34,7 +34,7 @@ fn response_shapes_match_docker_engine() {
     let responses = scenario::run(&Docker::new(&cluster.docker_socket("m1")), SCENARIO);
     let (intended, mut mismatches) = (intended_differences(), Vec::new());
     for (line, (request, response)) in RECORDED.lines().zip(responses) {
-        let recorded: Recorded =
+        let recorded: RecordedResponse =
             serde_json::from_str(line).expect("recorded response should be valid JSON");
         assert_eq!(recorded.get, request, "the scenario has changed; record it again");
         let mut diffs = shape::differences(&recorded.shape, &shape::shape(&response.body));
@@ -43,7 +43,9 @@ fn response_shapes_match_docker_engine() {
         }
         let is_intended = |difference: &String| {
             let mut rows = intended.iter();
-            rows.any(|(start, part)| request.starts_with(start) && difference.contains(part))
+            rows.any(|(path_prefix, pattern)| {
+                request.starts_with(path_prefix) && difference.contains(pattern)
+            })
         };
         diffs.retain(|difference| !is_intended(difference));
         mismatches.extend(diffs.into_iter().map(|difference| format!("{request}: {difference}")));

@@ -9,7 +9,8 @@ use support::{Cluster, Container, eventually};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Service flags that mount the Docker socket.
-const MOUNT: &str = "--mount type=bind,source=/var/run/docker.sock,target=/var/run/docker.sock";
+const MOUNT_FLAGS: &str =
+    "--mount type=bind,source=/var/run/docker.sock,target=/var/run/docker.sock";
 
 /// Sends a request and returns the raw response, including headers.
 fn send(mut client: UnixStream, line: &str) -> Result<String, String> {
@@ -30,9 +31,9 @@ fn send_from(container: &Container, line: &str) -> Result<String, String> {
 #[test]
 fn mounted_socket_survives_daemon_kill_and_restart() {
     let cluster = Cluster::with_busybox(1, 0);
-    cluster.create_idle("proxy", MOUNT);
+    cluster.create_idle("proxy", MOUNT_FLAGS);
     cluster.wait_running("m1", "proxy", 1);
-    let container = cluster.container("proxy", "m1");
+    let container = cluster.wait_container("proxy", "m1");
     let services = || send_from(&container, "GET /services");
     assert!(services().unwrap().contains("\"Name\":\"proxy\""));
     cluster.lab().kill("m1").expect("failed to kill daemon");
@@ -51,7 +52,7 @@ fn mounted_socket_survives_daemon_kill_and_restart() {
         response => Err(response),
     });
     assert_eq!(
-        cluster.container("proxy", "m1").pid,
+        cluster.wait_container("proxy", "m1").pid,
         container.pid,
         "the container should not have restarted"
     );
@@ -60,9 +61,9 @@ fn mounted_socket_survives_daemon_kill_and_restart() {
 #[test]
 fn socket_access_follows_service_and_cluster_settings() {
     let cluster = Cluster::with_busybox(1, 0);
-    cluster.create_idle("look", &format!("{MOUNT} --docker-socket read-only"));
+    cluster.create_idle("look", &format!("{MOUNT_FLAGS} --docker-socket read-only"));
     cluster.wait_running("m1", "look", 1);
-    let container = cluster.container("look", "m1");
+    let container = cluster.wait_container("look", "m1");
     assert!(send_from(&container, "GET /services").unwrap().starts_with("HTTP/1.1 200 "));
     for line in ["DELETE /services/look", "GET /swarm", "POST /swarm/leave"] {
         let response = send_from(&container, line).unwrap();
@@ -72,11 +73,11 @@ fn socket_access_follows_service_and_cluster_settings() {
         );
     }
     cluster.shell("m1", "swarmctl update --default-docker-socket off").ok();
-    cluster.create_idle("none", MOUNT);
-    cluster.wait_error("m1", "none", "--docker-socket off");
-    cluster.create_idle("all", &format!("{MOUNT} --docker-socket full"));
+    cluster.create_idle("none", MOUNT_FLAGS);
+    cluster.wait_task_error("m1", "none", "--docker-socket off");
+    cluster.create_idle("all", &format!("{MOUNT_FLAGS} --docker-socket full"));
     cluster.wait_running("m1", "all", 1);
-    let container = cluster.container("all", "m1");
+    let container = cluster.wait_container("all", "m1");
     assert!(send_from(&container, "DELETE /services/none").unwrap().starts_with("HTTP/1.1 200 "));
 }
 
@@ -96,7 +97,7 @@ fn container_access_level_applies_to_any_socket_path() {
     let cluster = Cluster::with_busybox(1, 0);
     let socket = cluster.docker_socket("m1");
     let send_as = |service: &str, line: &str| {
-        let (pid, socket) = (cluster.container(service, "m1").pid, socket.display());
+        let (pid, socket) = (cluster.wait_container(service, "m1").pid, socket.display());
         let script = format!("set -- {pid} '{socket}' '{line}'\n{REQUEST_AS_CONTAINER}");
         cluster.shell("m1", &script).ok()
     };
@@ -139,11 +140,11 @@ fn shutdown_closes_event_streams_and_removes_socket() {
     assert!(rest.ends_with("0\r\n\r\n"), "{rest}");
     // Outside a cluster, no task can have mounted the socket, so it is removed.
     assert!(!socket.exists());
-    assert!(cluster.process("m1", "swarmd-sockets").is_err());
+    assert!(cluster.find_pid("m1", "swarmd-sockets").is_err());
 }
 
 #[test]
-fn follower_reads_own_writes_and_emits_events() {
+fn follower_reads_its_writes_and_emits_events() {
     let cluster = Cluster::with_busybox(3, 0);
     let leader = cluster.leader("m1").unwrap();
     let follower = if leader == "m3" { "m2" } else { "m3" };

@@ -58,9 +58,12 @@ fn docker_cli_manages_swarm_lifecycle() {
     let error = hosts.docker("m2", "node ls").failure();
     assert!(error.contains("not a swarm manager"), "{error}");
 
-    let root = hosts.docker("m1", "swarm ca").ok();
-    let next = hosts.docker("m1", "swarm ca --rotate").ok();
-    assert!(next.contains("-----BEGIN CERTIFICATE-----") && !next.contains(&root), "{next}");
+    let old_root = hosts.docker("m1", "swarm ca").ok();
+    let new_root = hosts.docker("m1", "swarm ca --rotate").ok();
+    assert!(
+        new_root.contains("-----BEGIN CERTIFICATE-----") && !new_root.contains(&old_root),
+        "{new_root}"
+    );
     assert_ne!(hosts.docker("m1", "swarm join-token --rotate -q worker").ok(), token);
 
     hosts.docker("m1", "swarm update --autolock=true").ok();

@@ -10,7 +10,7 @@ use swarm_api::ClientRole;
 use swarm_ca::{Identity, Root, new_csr};
 use tempfile::TempDir;
 
-const FLAGS: &str = "--docker-api-tcp 0.0.0.0:2376";
+const DAEMON_FLAGS: &str = "--docker-api-tcp 0.0.0.0:2376";
 
 /// A cluster and its API clients, each with a directory of TLS files.
 struct Clients {
@@ -23,7 +23,7 @@ impl Clients {
     /// Returns `None` if `docker` is not installed.
     fn new(managers: u8, workers: u8) -> Option<Self> {
         let docker = find_tool("docker")?;
-        let cluster = Cluster::with_flags(managers, workers, FLAGS);
+        let cluster = Cluster::with_flags(managers, workers, DAEMON_FLAGS);
         Some(Self {
             cluster,
             docker,
@@ -31,14 +31,14 @@ impl Clients {
         })
     }
 
-    fn create(&self, name: &str, flags: &str) {
+    fn create_client(&self, name: &str, flags: &str) {
         let line = format!("swarmctl client create {flags} --output {name} {name}");
         let mut command = self.cluster.shell_command("m1", &line);
         Outcome::run(command.current_dir(self.dir.path())).ok();
     }
 
     /// Writes TLS files for a client that was not issued by a manager. The CA certificate is copied from the client `template`.
-    fn forge(&self, name: &str, template: &str, certificate: &str, key: &str) {
+    fn forge_client(&self, name: &str, template: &str, certificate: &str, key: &str) {
         let client_dir = self.dir.path().join(name);
         std::fs::create_dir(&client_dir).expect("failed to create client directory");
         let root = self.dir.path().join(template).join("ca.pem");
@@ -93,8 +93,8 @@ impl Drop for KillOnDrop {
 #[test]
 fn tcp_api_serves_client_until_it_is_removed() {
     let Some(clients) = Clients::new(1, 1) else { return };
-    clients.create("admin", "--role admin");
-    clients.create("viewer", "--role viewer");
+    clients.create_client("admin", "--role admin");
+    clients.create_client("viewer", "--role viewer");
     for node in ["m1", "w1"] {
         clients.wait_served(node, "admin");
     }
@@ -105,9 +105,10 @@ fn tcp_api_serves_client_until_it_is_removed() {
     assert!(outcome.stderr.contains("read-only"), "{outcome:?}");
 
     // Removing a client closes its open connections.
-    let mut listen = clients.command("m1", "admin", "events --since 1h");
-    let mut events =
-        KillOnDrop(listen.stdout(Stdio::piped()).spawn().expect("failed to start docker events"));
+    let mut events_command = clients.command("m1", "admin", "events --since 1h");
+    let mut events = KillOnDrop(
+        events_command.stdout(Stdio::piped()).spawn().expect("failed to start docker events"),
+    );
     let mut first = String::new();
     let output = events.0.stdout.take().expect("stream should be piped");
     BufReader::new(output).read_line(&mut first).expect("failed to read event");
@@ -126,35 +127,36 @@ fn tcp_api_serves_client_until_it_is_removed() {
 #[test]
 fn rejects_unauthorized_certificates_with_reason() {
     let Some(clients) = Clients::new(1, 0) else { return };
-    clients.create("viewer", "--role viewer");
+    clients.create_client("viewer", "--role viewer");
     clients.wait_served("m1", "viewer");
-    clients.create("late", "--role admin --expires 1s");
+    clients.create_client("late", "--role admin --expires 1s");
     clients.wait_rejected("m1", "late", "expired certificate");
 
     let (now, hour) = (SystemTime::now(), Duration::from_secs(3600));
     let foreign_ca = Root::generate("c1", now).expect("failed to generate root CA");
     let (key, csr) = new_csr().expect("failed to generate CSR");
     let forged = foreign_ca.issue_client_cert(&csr, "admin", ClientRole::Admin, "c1", hour, now);
-    clients.forge("stranger", "viewer", &forged.expect("failed to issue certificate"), &key);
+    clients.forge_client("stranger", "viewer", &forged.expect("failed to issue certificate"), &key);
     clients.wait_rejected("m1", "stranger", "unknown certificate authority");
 
     let dir = clients.cluster.state_dir("m1").join("cluster/certificates");
-    let node = Identity::load(&dir)
+    let node_identity = Identity::load(&dir)
         .expect("failed to load identity")
         .expect("node should have an identity");
-    clients.forge("node", "viewer", &node.certificate_pem, &node.key_pem);
+    clients.forge_client("node", "viewer", &node_identity.certificate_pem, &node_identity.key_pem);
     clients.wait_rejected("m1", "node", "access denied");
 
-    let mut plain = clients.command("m1", "viewer", "ps");
-    let outcome =
-        Outcome::run(plain.env_remove("DOCKER_TLS_VERIFY").env_remove("DOCKER_CERT_PATH"));
+    let mut plaintext_command = clients.command("m1", "viewer", "ps");
+    let outcome = Outcome::run(
+        plaintext_command.env_remove("DOCKER_TLS_VERIFY").env_remove("DOCKER_CERT_PATH"),
+    );
     assert!(outcome.stderr.contains("HTTP request to an HTTPS server"), "{outcome:?}");
 }
 
 #[test]
 fn client_keeps_working_after_root_ca_rotation() {
     let Some(clients) = Clients::new(1, 0) else { return };
-    clients.create("admin", "--role admin");
+    clients.create_client("admin", "--role admin");
     clients.wait_served("m1", "admin");
     for _ in 0..2 {
         let rotated = clients.cluster.ctl("m1", &["ca", "--rotate", "--quiet"]);

@@ -26,7 +26,7 @@ const CONTEXT_DIRECTIVE: &str = "# context: ";
 /// First-line directive that marks a manually written listing and states the reason.
 const MANUAL_DIRECTIVE: &str = "# manual: ";
 /// Unix timestamp that separates copied files (older) from files created during the build.
-const COPIED_BEFORE: u64 = 1_600_000_000;
+const COPIED_MTIME_CUTOFF: u64 = 1_600_000_000;
 /// Maximum size, in bytes, of a file that is included verbatim in a listing.
 const MAX_INLINE_SIZE: u64 = 300;
 /// Paths that the runtime adds to containers and that are not part of the image.
@@ -45,13 +45,13 @@ const RUNTIME_PATHS: [&str; 8] = [
 struct Docker {
     binary: PathBuf,
     host: String,
-    buildkit: &'static str,
+    buildkit_env: &'static str,
 }
 
 impl Docker {
     fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(&self.binary);
-        command.args(args).env("DOCKER_HOST", &self.host).env("DOCKER_BUILDKIT", self.buildkit);
+        command.args(args).env("DOCKER_HOST", &self.host).env("DOCKER_BUILDKIT", self.buildkit_env);
         command
     }
 
@@ -78,15 +78,15 @@ impl Docker {
         let build = || self.run(&["build", "-q", "-t", &name, "-f", &file, &context]);
         let id = build();
         assert_eq!(build(), id, "second build of {name} was not cached");
-        let mut listing = self.configuration(&name);
-        for line in self.files(&name).difference(base_files) {
+        let mut listing = self.config_listing(&name);
+        for line in self.file_listing(&name).difference(base_files) {
             listing += line;
             listing.push('\n');
         }
         listing
     }
 
-    fn configuration(&self, image: &str) -> String {
+    fn config_listing(&self, image: &str) -> String {
         let text = self.run(&["inspect", "-f", "{{json .Config}}", image]);
         let config: BTreeMap<String, Value> = serde_json::from_str(&text).expect("invalid JSON");
         let names = [
@@ -117,7 +117,7 @@ impl Docker {
     }
 
     /// Returns a description of each file in an image.
-    fn files(&self, image: &str) -> BTreeSet<String> {
+    fn file_listing(&self, image: &str) -> BTreeSet<String> {
         let container = self.run(&["create", image, "none"]);
         let output =
             self.command(&["export", &container]).output().expect("failed to run docker export");
@@ -179,8 +179,9 @@ fn describe_entry(entry: &mut Entry<'_, &[u8]>) -> String {
     let has_extension =
         |name: &str| extensions.filter_map(|item| item.key().ok()).any(|item| item.ends_with(name));
     let caps = if has_extension("security.capability") { " with capabilities" } else { "" };
-    let time = if header.mtime().expect("invalid mtime") < COPIED_BEFORE { " copied" } else { "" };
-    format!("{mode:o} {owner}{caps}{time} {contents}")
+    let origin =
+        if header.mtime().expect("invalid mtime") < COPIED_MTIME_CUTOFF { " copied" } else { "" };
+    format!("{mode:o} {owner}{caps}{origin} {contents}")
 }
 
 #[test]
@@ -188,32 +189,33 @@ fn built_images_match_docker() {
     let Some(binary) = find_tool("docker") else { return };
     let dir = workspace().join("tests/e2e/dockerfiles");
     let context = TempDir::new().expect("failed to create temp directory");
-    let mut fill = Command::new("sh");
-    Outcome::run(fill.arg(dir.join("context.sh")).current_dir(context.path())).ok();
-    let (reference, mut cluster) = (std::env::var(REFERENCE_HOST_VAR).ok(), None);
-    let host = reference.clone().unwrap_or_else(|| {
+    let mut create_context = Command::new("sh");
+    Outcome::run(create_context.arg(dir.join("context.sh")).current_dir(context.path())).ok();
+    let (reference_host, mut cluster) = (std::env::var(REFERENCE_HOST_VAR).ok(), None);
+    let host = reference_host.clone().unwrap_or_else(|| {
         let cluster = cluster.insert(Cluster::unjoined(1));
         cluster.load_busybox("m1");
         format!("unix://{}", cluster.docker_socket("m1").display())
     });
-    let docker = Docker { binary, host, buildkit: if reference.is_some() { "1" } else { "0" } };
-    let base_files = docker.files("busybox");
+    let docker =
+        Docker { binary, host, buildkit_env: if reference_host.is_some() { "1" } else { "0" } };
+    let base_files = docker.file_listing("busybox");
     let entries =
         fs::read_dir(&dir).expect("failed to list Dockerfiles").flatten().map(|entry| entry.path());
     let is_manual = |path: &Path| {
         fs::read_to_string(path).expect("failed to read Dockerfile").starts_with(MANUAL_DIRECTIVE)
     };
-    let is_built = |path: &PathBuf| {
+    let should_build = |path: &PathBuf| {
         path.extension().is_some_and(|ext| ext == "Dockerfile")
-            && !(reference.is_some() && is_manual(path))
+            && !(reference_host.is_some() && is_manual(path))
     };
-    let files: Vec<PathBuf> = entries.filter(is_built).collect();
+    let files: Vec<PathBuf> = entries.filter(should_build).collect();
     let (queue, diffs) = (Mutex::new(files.iter()), Mutex::new(Vec::new()));
     let work = || {
         while let Some(file) = { queue.lock().next() } {
             let listing = docker.build_listing(file, context.path(), &base_files);
             let expected = file.with_extension("txt");
-            if reference.is_some() {
+            if reference_host.is_some() {
                 fs::write(&expected, listing).expect("failed to write listing");
             } else {
                 let expected = fs::read_to_string(&expected).expect("failed to read listing");
@@ -234,8 +236,8 @@ fn built_images_match_docker() {
 fn difference(file: &Path, expected: &str, actual: &str) -> Option<String> {
     let (expected, actual): (BTreeSet<&str>, BTreeSet<&str>) =
         (expected.lines().collect(), actual.lines().collect());
-    let docker = expected.difference(&actual).map(|line| format!("  Docker: {line}"));
+    let missing = expected.difference(&actual).map(|line| format!("  Docker: {line}"));
     let extra = actual.difference(&expected).map(|line| format!("  here:   {line}"));
-    let lines: Vec<String> = docker.chain(extra).collect();
+    let lines: Vec<String> = missing.chain(extra).collect();
     (!lines.is_empty()).then(|| format!("{}\n{}", file.display(), lines.join("\n")))
 }

@@ -15,12 +15,12 @@ const FIRST_PAGE: &str = "docs/guide/first-cluster.md";
 /// Prefix of the first line of a YAML block in the guide. The rest of the line is the file name.
 const FILE_NAME_PREFIX: &str = "# ";
 
-fn read(page: &str) -> String {
+fn read_page(page: &str) -> String {
     std::fs::read_to_string(workspace().join(page)).expect("failed to read page")
 }
 
 /// Returns the code blocks with the given language, such as `console`.
-fn blocks<'a>(text: &'a str, language: &str) -> Vec<&'a str> {
+fn code_blocks<'a>(text: &'a str, language: &str) -> Vec<&'a str> {
     let fence = format!("```{language}\n");
     let sections = text.split(&fence).skip(1);
     sections
@@ -30,13 +30,13 @@ fn blocks<'a>(text: &'a str, language: &str) -> Vec<&'a str> {
 
 /// Returns the commands in `console` blocks: the lines that start with `$ `.
 fn commands(text: &str) -> Vec<&str> {
-    let lines = blocks(text, "console").into_iter().flat_map(str::lines);
+    let lines = code_blocks(text, "console").into_iter().flat_map(str::lines);
     lines.filter_map(|line| line.strip_prefix("$ ")).collect()
 }
 
 /// Writes the commands to a single script, because they may depend on each other. The script prints each command and
 /// exits on the first failure.
-fn script(dir: &Path, commands: &[&str]) -> PathBuf {
+fn write_script(dir: &Path, commands: &[&str]) -> PathBuf {
     let mut text = "set -o pipefail\nexec 2>&1\n".to_owned();
     for command in commands {
         text += &format!("echo; cat <<'EOF'\n$ {command}\nEOF\n{command} || exit\n");
@@ -47,18 +47,18 @@ fn script(dir: &Path, commands: &[&str]) -> PathBuf {
 }
 
 /// Runs a page's commands against a cluster, in a directory that contains only the page's files. Returns the output.
-fn run(page: &str, cluster: &Cluster) -> String {
-    let text = read(page);
+fn run_page(page: &str, cluster: &Cluster) -> String {
+    let text = read_page(page);
     let commands = commands(&text);
     assert!(!commands.is_empty(), "{page}");
     let dir =
         TempDir::with_prefix_in("swarm-e2e-", "/var/tmp").expect("failed to create temp directory");
-    for file in blocks(&text, "yaml") {
+    for file in code_blocks(&text, "yaml") {
         let first = file.lines().next().and_then(|line| line.strip_prefix(FILE_NAME_PREFIX));
         let name = first.unwrap_or_else(|| panic!("{page}: YAML block has no file name: {file}"));
         std::fs::write(dir.path().join(name), file).expect("failed to write file");
     }
-    let line = format!("exec bash {}", script(dir.path(), &commands).display());
+    let line = format!("exec bash {}", write_script(dir.path(), &commands).display());
     let mut shell = cluster.shell_command("m1", &line);
     // Do not modify the user's real contexts.
     shell.current_dir(dir.path()).env("SWARM_CONFIG", dir.path().join("config"));
@@ -85,7 +85,7 @@ impl Drop for LabGuard {
 
 #[test]
 fn first_cluster_guide_creates_and_removes_lab() {
-    let text = read(FIRST_PAGE);
+    let text = read_page(FIRST_PAGE);
     let commands = commands(&text);
     assert_eq!(commands.last(), Some(&"swarmctl lab down"), "the page should remove its lab");
     let guard = LabGuard {
@@ -99,7 +99,7 @@ fn first_cluster_guide_creates_and_removes_lab() {
     let path = std::env::var("PATH").unwrap_or_default();
     let mut shell = Command::new("bash");
     shell
-        .arg(script(scripts.path(), &commands))
+        .arg(write_script(scripts.path(), &commands))
         .current_dir(workspace())
         .env("PATH", format!("{bin_dir}:{path}"))
         .env("SWARM_LAB_ROOT", guard.root.path())
@@ -113,43 +113,43 @@ fn first_cluster_guide_creates_and_removes_lab() {
 
 #[test]
 fn readme_commands_succeed() {
-    run("README.md", &demo::deploy_demo());
+    run_page("README.md", &demo::deploy_demo());
 }
 
 #[test]
 fn services_guide_commands_succeed() {
-    run("docs/guide/services.md", &Cluster::with_busybox(1, 1));
+    run_page("docs/guide/services.md", &Cluster::with_busybox(1, 1));
 }
 
 #[test]
 fn placement_guide_commands_succeed() {
-    run("docs/guide/placement.md", &Cluster::with_busybox(1, 1));
+    run_page("docs/guide/placement.md", &Cluster::with_busybox(1, 1));
 }
 
 #[test]
 fn networks_guide_commands_succeed() {
-    run("docs/guide/networks.md", &Cluster::with_busybox(1, 1));
+    run_page("docs/guide/networks.md", &Cluster::with_busybox(1, 1));
 }
 
 #[test]
 fn stacks_guide_commands_succeed() {
-    run("docs/guide/stacks.md", &Cluster::with_busybox(1, 1));
+    run_page("docs/guide/stacks.md", &Cluster::with_busybox(1, 1));
 }
 
 #[test]
 fn images_guide_commands_succeed() {
-    run("docs/guide/images.md", &Cluster::with_busybox(1, 1));
+    run_page("docs/guide/images.md", &Cluster::with_busybox(1, 1));
 }
 
 #[test]
 fn docker_api_guide_commands_succeed() {
-    run("docs/guide/docker-api.md", &Cluster::with_busybox(1, 0));
+    run_page("docs/guide/docker-api.md", &Cluster::with_busybox(1, 0));
 }
 
 #[test]
 fn remote_guide_commands_succeed() {
     let cluster = Cluster::with_busybox(1, 0);
-    run("docs/guide/remote.md", &cluster);
+    run_page("docs/guide/remote.md", &cluster);
     // Audit events are committed in batches, at most once per second.
     support::eventually("the new client is in the audit log", || {
         let events = cluster.ctl("m1", &["audit"]).ok();
@@ -159,17 +159,17 @@ fn remote_guide_commands_succeed() {
 
 #[test]
 fn monitoring_guide_commands_succeed() {
-    run("docs/guide/monitoring.md", &Cluster::with_busybox(1, 1));
+    run_page("docs/guide/monitoring.md", &Cluster::with_busybox(1, 1));
 }
 
 #[test]
 fn security_guide_commands_succeed() {
-    run("docs/guide/security.md", &Cluster::with_busybox(1, 1));
+    run_page("docs/guide/security.md", &Cluster::with_busybox(1, 1));
 }
 
 #[test]
 fn troubleshooting_guide_commands_succeed() {
-    let output = run("docs/guide/troubleshooting.md", &Cluster::with_busybox(3, 1));
+    let output = run_page("docs/guide/troubleshooting.md", &Cluster::with_busybox(3, 1));
     assert!(output.contains("Recover cluster"), "{output}");
 }
 
@@ -181,7 +181,7 @@ fn every_page_with_commands_has_test() {
         .flatten()
     {
         let page = format!("docs/guide/{}", entry.file_name().display());
-        let has_no_commands = commands(&read(&page)).is_empty();
+        let has_no_commands = commands(&read_page(&page)).is_empty();
         assert!(has_no_commands || source.contains(&format!("\"{page}\"")), "no test runs {page}");
     }
 }
@@ -191,10 +191,10 @@ fn command_line_guide_commands_succeed() {
     let cluster = Cluster::with_busybox(1, 0);
     cluster.create_idle("web", "-p 8080:80");
     cluster.create_idle("shop_web", "--label com.docker.stack.namespace=shop");
-    run("docs/guide/command-line.md", &cluster);
+    run_page("docs/guide/command-line.md", &cluster);
 }
 
 #[test]
 fn containers_guide_commands_succeed() {
-    run("docs/guide/containers.md", &Cluster::with_busybox(1, 1));
+    run_page("docs/guide/containers.md", &Cluster::with_busybox(1, 1));
 }

@@ -3,7 +3,7 @@
 use serde_json::Value;
 use support::{Cluster, eventually};
 
-fn diagnosis(cluster: &Cluster, node: &str) -> (Option<i32>, Value) {
+fn run_doctor(cluster: &Cluster, node: &str) -> (Option<i32>, Value) {
     let outcome = cluster.ctl(node, &["doctor", "--format", "json"]);
     let report = serde_json::from_str(&outcome.stdout);
     (outcome.code, report.unwrap_or_else(|error| panic!("{error}: {outcome:?}")))
@@ -27,11 +27,11 @@ fn doctor_probes_from_every_node_and_reports_faults() {
     cluster.shell("m1", "swarmctl network create net").ok();
     cluster.create_web("web", "--network net --publish 8097:80 --replicas 2");
     cluster.wait_running("m1", "web", 2);
-    eventually("the cluster is healthy", || match diagnosis(&cluster, "m1") {
+    eventually("the cluster is healthy", || match run_doctor(&cluster, "m1") {
         (Some(0), report) if report["Healthy"] == true => Ok(()),
         other => Err(format!("{other:#?}")),
     });
-    let (_, report) = diagnosis(&cluster, "m1");
+    let (_, report) = run_doctor(&cluster, "m1");
     assert_eq!(report["Nodes"].as_array().map(Vec::len), Some(2));
     for node in report["Nodes"].as_array().unwrap() {
         assert!(node["Checks"]["addresses"].as_u64() >= Some(3), "{node}");
@@ -53,11 +53,11 @@ fn doctor_probes_from_every_node_and_reports_faults() {
         &["service homeless: 0 of 1 tasks running", "service ps homeless"],
     );
     cluster.shell("m1", "swarmctl service rm homeless").ok();
-    cluster.lab().cut("w1").unwrap();
+    cluster.lab().disconnect("w1").unwrap();
     wait_for_problem(&cluster, "m1", &["node w1: ", "not checked: all checks on node w1"]);
     wait_for_problem(&cluster, "w1", &["managers: no manager is reachable from this node"]);
-    cluster.lab().heal("w1").unwrap();
-    eventually("the cluster is healthy again", || match diagnosis(&cluster, "m1") {
+    cluster.lab().reconnect("w1").unwrap();
+    eventually("the cluster is healthy again", || match run_doctor(&cluster, "m1") {
         (Some(0), _) => Ok(()),
         other => Err(format!("{other:#?}")),
     });

@@ -20,12 +20,12 @@ const CHUNK_SIZE: usize = 1 << 20;
 
 /// Starts a packet capture on a node's links.
 fn start_capture(cluster: &Cluster, node: &str) -> Capture {
-    cluster.lab().in_network(node, || Capture::start(MARKER)).unwrap().unwrap()
+    cluster.lab().run_in_netns(node, || Capture::start(MARKER)).unwrap().unwrap()
 }
 
 /// Runs an echo server on port 9000 of a container until the test exits.
 fn start_echo_server(container: &Container) {
-    let listener = container.in_network(|| TcpListener::bind("0.0.0.0:9000")).unwrap();
+    let listener = container.in_netns(|| TcpListener::bind("0.0.0.0:9000")).unwrap();
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             std::thread::spawn(move || {
@@ -49,7 +49,7 @@ fn round_trip(from: &Container, to: &str) -> Result<(), String> {
         stream.write_all(MARKER)?;
         stream.read_exact(&mut [0; MARKER.len()])
     };
-    from.in_network(exchange).map_err(|error| error.to_string())
+    from.in_netns(exchange).map_err(|error| error.to_string())
 }
 
 #[test]
@@ -67,7 +67,8 @@ fn traffic_is_encrypted_across_joins_rotations_and_crashes() {
     let captures = ["m1", "m2", "m3"].map(|node| start_capture(&cluster, node));
     cluster.create_idle("all", "--network net --mode global");
     cluster.wait_running("m1", "all", 2);
-    let (local, remote) = (cluster.container("all", "m1"), cluster.container("all", "m2"));
+    let (local, remote) =
+        (cluster.wait_container("all", "m1"), cluster.wait_container("all", "m2"));
     start_echo_server(&remote);
     let address = remote.address();
     let (done, round_trips) = (AtomicBool::new(false), AtomicUsize::new(0));
@@ -83,23 +84,23 @@ fn traffic_is_encrypted_across_joins_rotations_and_crashes() {
         });
         join("m3");
         cluster.wait_running("m1", "all", 3);
-        let third = cluster.container("all", "m3");
+        let third = cluster.wait_container("all", "m3");
         eventually("the new node can connect", || round_trip(&third, &address));
         cluster.shell("m1", "swarmctl network rotate-keys").ok();
         cluster.lab().kill("m2").expect("failed to kill daemon");
         eventually("traffic continues without the daemon", || round_trip(&third, &address));
-        let before = cluster.process("m2", WIREGUARD_PROCESS).unwrap();
+        let original_pid = cluster.find_pid("m2", WIREGUARD_PROCESS).unwrap();
         cluster.lab().start("m2").expect("failed to start daemon");
         eventually("traffic continues after the daemon restart", || round_trip(&local, &address));
         assert_eq!(
-            cluster.process("m2", WIREGUARD_PROCESS),
-            Ok(before),
+            cluster.find_pid("m2", WIREGUARD_PROCESS),
+            Ok(original_pid),
             "the daemon should adopt the running process"
         );
-        kill(Pid::from_raw(before), Signal::SIGKILL).unwrap();
+        kill(Pid::from_raw(original_pid), Signal::SIGKILL).unwrap();
         eventually("a new WireGuard process carries the traffic", || {
-            match cluster.process("m2", WIREGUARD_PROCESS)? {
-                pid if pid == before => Err("the old process is still running".to_owned()),
+            match cluster.find_pid("m2", WIREGUARD_PROCESS)? {
+                pid if pid == original_pid => Err("the old process is still running".to_owned()),
                 _ => round_trip(&local, &address),
             }
         });
@@ -108,7 +109,7 @@ fn traffic_is_encrypted_across_joins_rotations_and_crashes() {
     assert!(round_trips.load(Ordering::Relaxed) > 0);
     for capture in captures {
         let captured = capture.finish();
-        assert!(captured.frames > 0 && captured.marked == 0, "{captured:?}");
+        assert!(captured.frames > 0 && captured.frames_with_marker == 0, "{captured:?}");
     }
 }
 
@@ -138,7 +139,8 @@ fn verify_distinguishes_encrypted_from_plaintext_networks() {
     assert!(inspect.contains("VXLAN in WireGuard 110 = 1390"), "{inspect}");
     let error = cluster.ctl("m1", &["network", "verify", "nowhere"]).failure();
     assert!(error.contains("nowhere not found"), "{error}");
-    let (local, remote) = (cluster.container("all", "m1"), cluster.container("all", "w1"));
+    let (local, remote) =
+        (cluster.wait_container("all", "m1"), cluster.wait_container("all", "w1"));
     start_echo_server(&remote);
     let captured: Vec<CaptureStats> = (remote.addresses().iter())
         .map(|address| {
@@ -147,7 +149,10 @@ fn verify_distinguishes_encrypted_from_plaintext_networks() {
             capture.finish()
         })
         .collect();
-    assert!(captured[0].marked == 0 && captured[1].marked > 0, "{captured:?}");
+    assert!(
+        captured[0].frames_with_marker == 0 && captured[1].frames_with_marker > 0,
+        "{captured:?}"
+    );
 }
 
 /// Returns the expected byte at `offset` of a transfer.
@@ -157,9 +162,9 @@ fn expected_byte(offset: usize) -> u8 {
 
 /// Sends `length` bytes between two containers and verifies them on arrival.
 fn transfer(from: &Container, to: &Container, length: usize) {
-    let listener = to.in_network(|| TcpListener::bind("0.0.0.0:9001")).unwrap();
+    let listener = to.in_netns(|| TcpListener::bind("0.0.0.0:9001")).unwrap();
     let target = format!("{}:9001", to.address());
-    let mut sender = from.in_network(|| TcpStream::connect(target)).unwrap();
+    let mut sender = from.in_netns(|| TcpStream::connect(target)).unwrap();
     let (mut receiver, _) = listener.accept().unwrap();
     std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -197,7 +202,8 @@ fn transfer_is_intact_over_lossy_reordering_link() {
     cluster.shell("m1", "swarmctl network create net").ok();
     cluster.create_idle("all", "--network net --mode global");
     cluster.wait_running("m1", "all", 2);
-    let (local, remote) = (cluster.container("all", "m1"), cluster.container("all", "w1"));
+    let (local, remote) =
+        (cluster.wait_container("all", "m1"), cluster.wait_container("all", "w1"));
     start_echo_server(&remote);
     eventually("the containers can connect", || round_trip(&local, &remote.address()));
     let relay = Relay::start(&cluster, "m1");
@@ -220,31 +226,32 @@ fn node_behind_nat_is_reachable() {
     // NAT rewrites the source of w1's packets, and unsolicited packets to w1's own address are dropped. The rules use a
     // separate conntrack zone because existing flows are not translated.
     let address = cluster.address("w1");
-    let (net, _) = address.rsplit_once('.').unwrap();
-    let translate = format!(
-        "ip address add {net}.250/32 dev eth0
+    let (prefix, _) = address.rsplit_once('.').unwrap();
+    let nat_setup = format!(
+        "ip address add {prefix}.250/32 dev eth0
          nft 'table ip translation {{
             chain before {{ type filter hook prerouting priority raw;
                 iifname eth0 udp sport 4790 ct zone set 7; }}
             chain own {{ type filter hook output priority raw;
                 oifname eth0 udp sport 4790 ct zone set 7; }}
             chain out {{ type nat hook postrouting priority srcnat;
-                oifname eth0 udp sport 4790 snat to {net}.250:50000-50999; }}
+                oifname eth0 udp sport 4790 snat to {prefix}.250:50000-50999; }}
             chain in {{ type filter hook input priority filter;
                 iifname eth0 udp dport 4790 ct direction original drop; }}
          }}'"
     );
-    cluster.on_host("w1", &translate).ok();
+    cluster.run_on_host("w1", &nat_setup).ok();
     cluster.shell("m1", "swarmctl network create net").ok();
     cluster.create_idle("all", "--network net --mode global");
     cluster.wait_running("m1", "all", 2);
-    let (local, remote) = (cluster.container("all", "m1"), cluster.container("all", "w1"));
+    let (local, remote) =
+        (cluster.wait_container("all", "m1"), cluster.wait_container("all", "w1"));
     start_echo_server(&local);
     start_echo_server(&remote);
     eventually("the node behind NAT is reachable", || round_trip(&local, &remote.address()));
     eventually("the node behind NAT can reach its peer", || round_trip(&remote, &local.address()));
     transfer(&local, &remote, 1 << 20);
-    let rules = cluster.on_host("w1", "nft list table ip translation").ok();
+    let rules = cluster.run_on_host("w1", "nft list table ip translation").ok();
     assert!(rules.contains(".250"), "{rules}");
     // Unencrypted networks identify a node only by its address.
     cluster.shell("m1", "swarmctl network create --opt encrypted=false open").ok();

@@ -25,11 +25,11 @@ fn raw_log(cluster: &Cluster, service: &str) -> String {
 fn containers_outlive_daemon_and_are_reconciled_on_restart() {
     let cluster = Cluster::with_busybox(1, 0);
     let (dir, mount) = flag_dir();
-    let count = "i=0; while :; do i=$((i+1)); echo $i; usleep 20000; done";
-    cluster.create("m1", &["--name", "steady", "busybox", "sh", "-c", count]);
-    let wait = "while [ ! -e /flag/go ]; do usleep 20000; done; echo bye; exit 3";
+    let count_script = "i=0; while :; do i=$((i+1)); echo $i; usleep 20000; done";
+    cluster.create_service("m1", &["--name", "steady", "busybox", "sh", "-c", count_script]);
+    let wait_script = "while [ ! -e /flag/go ]; do usleep 20000; done; echo bye; exit 3";
     let flags = ["--name", "brief", "--restart-condition", "none", "--mount", &mount];
-    cluster.create("m1", &[&flags[..], &["busybox", "sh", "-c", wait]].concat());
+    cluster.create_service("m1", &[&flags[..], &["busybox", "sh", "-c", wait_script]].concat());
     cluster.wait_running("m1", "steady", 1);
     cluster.wait_running("m1", "brief", 1);
     let before = cluster.container_pids();
@@ -42,7 +42,7 @@ fn containers_outlive_daemon_and_are_reconciled_on_restart() {
         if remaining.len() == 1 { Ok(()) } else { Err(format!("{remaining:?}")) }
     });
     cluster.lab().start("m1").expect("failed to start daemon");
-    let task = cluster.wait_state("m1", "brief", "Failed");
+    let task = cluster.wait_task_state("m1", "brief", "Failed");
     assert_eq!(task.error, "task: non-zero exit (3)");
     assert_eq!(raw_log(&cluster, "brief"), "bye\n");
 
@@ -97,21 +97,24 @@ fn task_reports_exit_and_start_failures() {
         ),
     ];
     for (name, flags, command, _) in &cases {
-        let fixed = ["--name", name, "--restart-condition", "none"];
-        cluster.create("m1", &[&fixed, *flags, &["busybox"], *command].concat());
+        let common_flags = ["--name", name, "--restart-condition", "none"];
+        cluster.create_service("m1", &[&common_flags, *flags, &["busybox"], *command].concat());
     }
     for (name, _, _, reason) in &cases {
-        let task = cluster.wait_error("m1", name, reason);
-        assert!(["Failed", "Rejected"].contains(&task.state.as_str()), "{task:?}");
+        let task = cluster.wait_task_error("m1", name, reason);
+        assert!(["Failed", "Rejected"].contains(&task.current_state.as_str()), "{task:?}");
     }
     let log = raw_log(&cluster, "pids") + &cluster.ctl("m1", &["service", "logs", "pids"]).stderr;
     assert!(log.contains("can't fork"), "{log}");
-    cluster.create("m1", &["--name", "good", "--restart-condition", "none", "busybox", "true"]);
-    assert_eq!(cluster.wait_state("m1", "good", "Complete").error, "");
+    cluster.create_service(
+        "m1",
+        &["--name", "good", "--restart-condition", "none", "busybox", "true"],
+    );
+    assert_eq!(cluster.wait_task_state("m1", "good", "Complete").error, "");
 }
 
 /// Reads a control file from a process's cgroup. `v1` and `v2` are the file names in each cgroup version.
-fn cgroup_value(pid: u32, controller: &str, v1: &str, v2: &str) -> String {
+fn cgroup_value(pid: u32, controller: &str, v1_file: &str, v2_file: &str) -> String {
     let groups = std::fs::read_to_string(format!("/proc/{pid}/cgroup"))
         .expect("failed to read cgroup membership");
     let root = Path::new("/sys/fs/cgroup");
@@ -120,9 +123,9 @@ fn cgroup_value(pid: u32, controller: &str, v1: &str, v2: &str) -> String {
         let (Some(names), Some(path)) = (fields.next(), fields.next()) else { continue };
         let path = path.trim_start_matches('/');
         let file = match names {
-            "" => root.join(path).join(v2),
+            "" => root.join(path).join(v2_file),
             names if names.split(',').any(|n| n == controller) => {
-                root.join(controller).join(path).join(v1)
+                root.join(controller).join(path).join(v1_file)
             }
             _ => continue,
         };
@@ -137,7 +140,10 @@ fn cgroup_value(pid: u32, controller: &str, v1: &str, v2: &str) -> String {
 fn limits_are_applied_to_cgroups() {
     let cluster = Cluster::with_busybox(1, 0);
     let limits = ["--limit-cpu", "0.5", "--limit-memory", "32M", "--limit-pids", "20"];
-    cluster.create("m1", &[&limits[..], &["--name", "s", "busybox", "sleep", "1000"]].concat());
+    cluster.create_service(
+        "m1",
+        &[&limits[..], &["--name", "s", "busybox", "sleep", "1000"]].concat(),
+    );
     cluster.wait_running("m1", "s", 1);
     let pid = *cluster.container_pids().first().expect("a container should be running");
     let cpu = cgroup_value(pid, "cpu", "cpu.cfs_quota_us", "cpu.max");
@@ -185,12 +191,13 @@ fn exited_tasks_follow_restart_policy() {
         let policy = ["--restart-condition", condition, "--restart-delay", "50ms"];
         let attempts = ["--restart-max-attempts", "2", "--name", name];
         let command = ["busybox", "sh", "-c", script];
-        cluster.create("m1", &[&policy[..], &attempts[..], &command[..]].concat());
+        cluster.create_service("m1", &[&policy[..], &attempts[..], &command[..]].concat());
     }
     for (name, _, _, runs) in cases {
         eventually(&format!("{name} ran {runs} times"), || {
             let tasks = cluster.tasks("m1", name);
-            let exited = tasks.iter().filter(|t| ["Failed", "Complete"].contains(&&*t.state));
+            let exited =
+                tasks.iter().filter(|t| ["Failed", "Complete"].contains(&&*t.current_state));
             if exited.count() >= runs { Ok(()) } else { Err(format!("{tasks:#?}")) }
         });
     }
@@ -231,7 +238,7 @@ fn container_matches_spec() {
         "--mount",
         "type=volume,source=data,target=/v",
     ];
-    cluster.create("m1", &[&flags[..], &["busybox", "sh", "-c", script]].concat());
+    cluster.create_service("m1", &[&flags[..], &["busybox", "sh", "-c", script]].concat());
     let log = cluster.wait_logged("m1", "s", "end");
     let lines: Vec<&str> =
         log.lines().filter_map(|line| line.split_once("| ")).map(|(_, text)| text).collect();
@@ -264,18 +271,22 @@ fn health_check_gates_running_and_fails_unhealthy_task() {
     ];
     let policy = ["--name", "s", "--mount", &mount, "--restart-condition", "none"];
     let command = ["busybox", "sleep", "1000"];
-    cluster.create("m1", &[&health[..], &policy[..], &command[..]].concat());
-    cluster.wait_state("m1", "s", "Starting");
+    cluster.create_service("m1", &[&health[..], &policy[..], &command[..]].concat());
+    cluster.wait_task_state("m1", "s", "Starting");
     eventually("the container exists", || match cluster.container_pids().len() {
         1 => Ok(()),
         n => Err(format!("{n} containers")),
     });
-    assert_eq!(cluster.tasks("m1", "s")[0].state, "Starting", "the task should not be healthy yet");
+    assert_eq!(
+        cluster.tasks("m1", "s")[0].current_state,
+        "Starting",
+        "the task should not be healthy yet"
+    );
     set_flag(dir.path(), "ok");
     cluster.wait_running("m1", "s", 1);
     std::fs::remove_file(dir.path().join("ok")).expect("failed to remove flag file");
-    let task = cluster.wait_error("m1", "s", "unhealthy");
-    assert_eq!(task.state, "Failed");
+    let task = cluster.wait_task_error("m1", "s", "unhealthy");
+    assert_eq!(task.current_state, "Failed");
 }
 
 #[test]
@@ -291,7 +302,7 @@ fn security_options_are_applied_or_rejected() {
                   echo end; exec sleep 1000";
     let options = ["--security-opt", "no-new-privileges", "--security-opt", &seccomp];
     let command = ["busybox", "sh", "-c", script];
-    cluster.create("m1", &[&["--name", "s"], &options[..], &command[..]].concat());
+    cluster.create_service("m1", &[&["--name", "s"], &options[..], &command[..]].concat());
     let log = cluster.wait_logged("m1", "s", "end");
     for expected in ["NoNewPrivs:\t1", "Seccomp:\t2", "refused"] {
         assert!(log.contains(expected), "{expected}: {log}");
@@ -301,7 +312,7 @@ fn security_options_are_applied_or_rejected() {
 
     if !Path::new("/sys/module/apparmor").exists() {
         let options = ["--security-opt", "apparmor=web", "--restart-condition", "none"];
-        cluster.create("m1", &[&["--name", "a"], &options[..], &command[..]].concat());
-        cluster.wait_error("m1", "a", "AppArmor is not enabled on this node");
+        cluster.create_service("m1", &[&["--name", "a"], &options[..], &command[..]].concat());
+        cluster.wait_task_error("m1", "a", "AppArmor is not enabled on this node");
     }
 }

@@ -12,20 +12,20 @@ use support::{Cluster, Outcome};
 const RACE_ATTEMPTS: usize = 25;
 
 /// A host with a container, and a host directory that the container must never access.
-struct Target {
+struct Fixture {
     cluster: Cluster,
     dir: tempfile::TempDir,
 }
 
-impl Target {
+impl Fixture {
     fn new() -> Self {
         let cluster = Cluster::unjoined(1);
         cluster.load_busybox("m1");
         let dir = tempfile::tempdir().expect("failed to create temp directory");
         fs::write(dir.path().join("marker"), "the host's").expect("failed to write marker");
-        let target = Self { cluster, dir };
-        target.ctl(&["run", "-d", "--name", "box", "busybox", "sleep", "1000"]).ok();
-        target
+        let fixture = Self { cluster, dir };
+        fixture.ctl(&["run", "-d", "--name", "box", "busybox", "sleep", "1000"]).ok();
+        fixture
     }
 
     fn ctl(&self, args: &[&str]) -> Outcome {
@@ -37,7 +37,7 @@ impl Target {
         self.ctl(&["exec", "box", "sh", "-c", line])
     }
 
-    fn path(&self) -> &str {
+    fn host_dir(&self) -> &str {
         self.dir.path().to_str().expect("path should be valid UTF-8")
     }
 
@@ -50,7 +50,7 @@ impl Target {
         racing.kill().and_then(|()| racing.wait()).expect("failed to stop the racing command");
     }
 
-    fn assert_untouched(&self) {
+    fn assert_host_dir_unchanged(&self) {
         let names = fs::read_dir(self.dir.path()).expect("failed to read directory");
         let names: Vec<_> =
             names.map(|entry| entry.expect("failed to read directory entry").file_name()).collect();
@@ -64,32 +64,32 @@ impl Target {
 #[test]
 fn container_cannot_overwrite_shim_binary() {
     // CVE-2019-5736
-    let target = Target::new();
+    let fixture = Fixture::new();
     let shim = support::binary("swarmd-shim");
     let before = fs::read(&shim).expect("failed to read shim binary");
-    target.sh("printf '#!/proc/self/exe\\n' > /trap; chmod +x /trap").ok();
+    fixture.sh("printf '#!/proc/self/exe\\n' > /trap; chmod +x /trap").ok();
     let overwrite = "while :; do for exe in /proc/[0-9]*/exe; do \
                      [ $exe -ef /bin/busybox ] || echo broken > $exe; done; done";
-    target.race(overwrite, || {
-        target.ctl(&["exec", "box", "/trap"]);
-        target.ctl(&["exec", "box", "true"]);
+    fixture.race(overwrite, || {
+        fixture.ctl(&["exec", "box", "/trap"]);
+        fixture.ctl(&["exec", "box", "true"]);
     });
     assert!(fs::read(&shim).expect("failed to read shim binary") == before);
-    target.ctl(&["exec", "box", "true"]).ok();
+    fixture.ctl(&["exec", "box", "true"]).ok();
 }
 
 #[test]
 fn host_directory_fds_do_not_leak_into_commands() {
     // CVE-2024-21626
-    let target = Target::new();
+    let fixture = Fixture::new();
     for number in 0..24 {
         for process in ["self", "1"] {
             let dir = format!("/proc/{process}/fd/{number}");
-            let escape = format!("cat ./{0} ../../../../../../../..{0}", target.path());
+            let escape = format!("cat ./{0} ../../../../../../../..{0}", fixture.host_dir());
             let line = format!("{escape}/marker; ls -d $PWD/..");
-            let outcome = target.ctl(&["exec", "-w", &dir, "box", "sh", "-c", &line]);
+            let outcome = fixture.ctl(&["exec", "-w", &dir, "box", "sh", "-c", &line]);
             assert!(!outcome.stdout.contains("the host's"), "{outcome:#?}");
-            let outcome = target.ctl(&["run", "--rm", "-w", &dir, "busybox", "sh", "-c", &line]);
+            let outcome = fixture.ctl(&["run", "--rm", "-w", &dir, "busybox", "sh", "-c", &line]);
             assert!(!outcome.stdout.contains("the host's"), "{outcome:#?}");
         }
     }
@@ -98,7 +98,7 @@ fn host_directory_fds_do_not_leak_into_commands() {
 #[test]
 fn symlink_swap_during_copy_or_mount_cannot_escape() {
     // CVE-2018-15664, CVE-2021-30465
-    let target = Target::new();
+    let fixture = Fixture::new();
     let local = tempfile::tempdir().expect("failed to create temp directory");
     fs::write(local.path().join("written"), "from outside").expect("failed to write file");
     let (source, destination) = (local.path().join("written"), local.path().join("copied"));
@@ -109,76 +109,77 @@ fn symlink_swap_during_copy_or_mount_cannot_escape() {
             "mkdir -p {parent}/way; while :; do mv {parent}/way {parent}/real; ln -s {0} \
              {parent}/way; \
              rm {parent}/way; mv {parent}/real {parent}/way; done",
-            target.path()
+            fixture.host_dir()
         )
     };
-    target.race(&swap_loop("/tmp"), || {
-        target.ctl(&["cp", source, "box:/tmp/way/"]);
-        target.ctl(&["cp", "box:/tmp/way/marker", destination]);
+    fixture.race(&swap_loop("/tmp"), || {
+        fixture.ctl(&["cp", source, "box:/tmp/way/"]);
+        fixture.ctl(&["cp", "box:/tmp/way/marker", destination]);
     });
     assert!(!Path::new(destination).exists());
-    target.assert_untouched();
+    fixture.assert_host_dir_unchanged();
 
-    target.ctl(&["rm", "-f", "box"]).ok();
-    target
+    fixture.ctl(&["rm", "-f", "box"]).ok();
+    fixture
         .ctl(&["run", "-d", "--name", "box", "-v", "shared:/shared", "busybox", "sleep", "999"])
         .ok();
-    target.race(&swap_loop("/shared"), || {
+    fixture.race(&swap_loop("/shared"), || {
         let line = "echo x > /shared/way/written; ls /shared/way";
         let args = ["-v", "shared:/shared", "--tmpfs", "/shared/way", "busybox", "sh", "-c", line];
-        let outcome = target.ctl(&[&["run", "--rm"], &args[..]].concat());
+        let outcome = fixture.ctl(&[&["run", "--rm"], &args[..]].concat());
         assert!(!outcome.stdout.contains("marker"), "{outcome:#?}");
     });
-    target.assert_untouched();
+    fixture.assert_host_dir_unchanged();
 }
 
 #[test]
 fn symlinked_devices_cannot_write_to_host() {
     // CVE-2025-31133, CVE-2025-52565
-    let target = Target::new();
+    let fixture = Fixture::new();
     let read_core_pattern = || {
         fs::read_to_string("/proc/sys/kernel/core_pattern").expect("failed to read core_pattern")
     };
     let before = read_core_pattern();
-    let marker = format!("{}/marker", target.path());
+    let marker = format!("{}/marker", fixture.host_dir());
     for name in ["null", "ptmx", "console", "tty", "stdin", "pts"] {
         for link_target in ["/proc/sys/kernel/core_pattern", &marker] {
-            target.sh(&format!(
+            fixture.sh(&format!(
                 "umount /dev/{name}; rm -rf /dev/{name}; ln -s {link_target} /dev/{name}"
             ));
-            target.ctl(&["exec", "-d", "box", "sh", "-c", "echo broken"]);
-            target.ctl(&["exec", "-t", "box", "sh", "-c", "echo broken"]);
+            fixture.ctl(&["exec", "-d", "box", "sh", "-c", "echo broken"]);
+            fixture.ctl(&["exec", "-t", "box", "sh", "-c", "echo broken"]);
         }
     }
-    target.ctl(&["restart", "-t", "0", "box"]).ok();
-    assert_eq!(target.sh("echo lost > /dev/null; echo up").ok(), "up");
+    fixture.ctl(&["restart", "-t", "0", "box"]).ok();
+    assert_eq!(fixture.sh("echo lost > /dev/null; echo up").ok(), "up");
     assert_eq!(read_core_pattern(), before);
-    target.assert_untouched();
+    fixture.assert_host_dir_unchanged();
 }
 
 #[test]
 fn build_mounts_and_symlinks_cannot_reach_host() {
-    let target = Target::new();
-    let (host, context) =
-        (target.path(), tempfile::tempdir().expect("failed to create temp directory"));
+    let fixture = Fixture::new();
+    let (host_dir, context) =
+        (fixture.host_dir(), tempfile::tempdir().expect("failed to create temp directory"));
     fs::write(context.path().join("file"), "from the context").expect("failed to write file");
     let build = |steps: &str| {
         let dockerfile = format!("FROM busybox AS base\n{steps}\n");
         fs::write(context.path().join("Dockerfile"), &dockerfile)
             .expect("failed to write Dockerfile");
         let built =
-            target.ctl(&["build", context.path().to_str().expect("path should be valid UTF-8")]);
+            fixture.ctl(&["build", context.path().to_str().expect("path should be valid UTF-8")]);
         let log = format!("{}{}", built.stdout, built.stderr);
         assert!(!log.contains("the host's"), "{dockerfile}{log}");
-        target.assert_untouched();
+        fixture.assert_host_dir_unchanged();
         log
     };
-    for (id, link) in ["/", host].into_iter().enumerate() {
+    for (id, link) in ["/", host_dir].into_iter().enumerate() {
         // The same hostile directories exist in a stage, as /a and /b, and in two caches.
-        let fill = format!("mkdir -p /a /b{host}; ln -sfn {link} /a/r; ln -sfn {host} /b/dev");
+        let create_links =
+            format!("mkdir -p /a /b{host_dir}; ln -sfn {link} /a/r; ln -sfn {host_dir} /b/dev");
         let caches =
             format!("--mount=type=cache,id=a{id},target=/a --mount=type=cache,id=b{id},target=/b");
-        let prepare = format!("RUN {fill}\nRUN {caches} {fill}\nFROM base");
+        let prepare = format!("RUN {create_links}\nRUN {caches} {create_links}\nFROM base");
         for kind in ["cache", "bind"] {
             let mount = |name: &str, path: &str| match kind {
                 "cache" => format!("--mount=type=cache,id={name}{id},target={path}"),
@@ -202,8 +203,8 @@ fn build_mounts_and_symlinks_cannot_reach_host() {
 
 #[test]
 fn docker_cp_respects_read_only_root_filesystem() {
-    let target = Target::new();
-    let Some(docker) = DockerCli::for_node(&target.cluster, "m1") else { return };
+    let fixture = Fixture::new();
+    let Some(docker) = DockerCli::for_node(&fixture.cluster, "m1") else { return };
     let local = tempfile::tempdir().expect("failed to create temp directory");
     let shell = |line: &str| docker.shell(&format!("cd {} && {line}", local.path().display()));
     shell("docker run --rm -v shared:/vol busybox ln -s /etc /vol/out").ok();

@@ -9,14 +9,16 @@ use support::{Cluster, Outcome, Terminal, eventually, find_tool};
 fn cluster() -> Cluster {
     let cluster = Cluster::with_busybox(1, 1);
     let placement = ["--constraint", "node.hostname==w1", "--replicas", "2"];
-    cluster
-        .create("m1", &[&["--name", "s"], &placement[..], &["busybox", "sleep", "1000"]].concat());
+    cluster.create_service(
+        "m1",
+        &[&["--name", "s"], &placement[..], &["busybox", "sleep", "1000"]].concat(),
+    );
     cluster.wait_running("m1", "s", 2);
     cluster
 }
 
 /// Runs a command with `input` as its standard input.
-fn with_input(command: &mut Command, input: &str) -> Outcome {
+fn run_with_input(command: &mut Command, input: &str) -> Outcome {
     let line = format!("{command:?}");
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().expect("failed to start command");
@@ -71,9 +73,10 @@ fn exec_forwards_streams_exit_code_and_user() {
     let cluster = cluster();
     let exec = |args: &[&str]| cluster.ctl("m1", &[&["exec"], args].concat());
     let sh = |flags: &[&str], line| exec(&[flags, &["s.1", "sh", "-c", line]].concat());
-    let long = "0123456789abcdef".repeat(1 << 16);
-    let echo = with_input(&mut cluster.ctl_command("m1", &["exec", "-i", "s.1", "cat"]), &long);
-    assert!(echo.stdout == long && echo.code == Some(0), "{} bytes", echo.stdout.len());
+    let large_input = "0123456789abcdef".repeat(1 << 16);
+    let echo =
+        run_with_input(&mut cluster.ctl_command("m1", &["exec", "-i", "s.1", "cat"]), &large_input);
+    assert!(echo.stdout == large_input && echo.code == Some(0), "{} bytes", echo.stdout.len());
 
     let flags = ["-u", "1000:1000", "-w", "/etc", "-e", "A=b"];
     let outcome = sh(&flags, "echo $A $PWD $(id -u); echo wrong >&2; exit 7");
@@ -90,8 +93,8 @@ fn exec_forwards_streams_exit_code_and_user() {
         missing => Err(missing.stderr),
     });
 
-    let container = cluster.ctl("m1", &["service", "ps", "-q", "s"]).ok();
-    let task = container.lines().next().expect("service should have a task");
+    let task_ids = cluster.ctl("m1", &["service", "ps", "-q", "s"]).ok();
+    let task = task_ids.lines().next().expect("service should have a task");
     assert_eq!(exec(&[task, "echo", "found"]).ok(), "found");
     let ambiguous = exec(&["s", "true"]).failure();
     assert!(ambiguous.contains("specify one of: s.1 on w1, s.2 on w1"), "{ambiguous}");
@@ -139,7 +142,7 @@ fn docker_cli_execs_and_attaches_to_task_container() {
     let cluster = Cluster::with_busybox(1, 0);
     let line = "while [ ! -e /go ]; do echo beat; usleep 20000; done; echo err >&2; exit 3";
     let flags = ["--name", "s", "--restart-condition", "none", "busybox", "sh", "-c", line];
-    cluster.create("m1", &flags);
+    cluster.create_service("m1", &flags);
     cluster.wait_running("m1", "s", 1);
     let host = format!("unix://{}", cluster.docker_socket("m1").display());
     let command = |args: &[&str]| {
@@ -156,7 +159,7 @@ fn docker_cli_execs_and_attaches_to_task_container() {
     let expected = (Some(7), "b /etc 1000\n", "wrong\n");
     assert_eq!((outcome.code, &*outcome.stdout, &*outcome.stderr), expected);
     assert_eq!(exec(&[&container, "nothere"]).code, Some(126));
-    let echo = with_input(&mut command(&["exec", "-i", &container, "cat"]), "to and fro\n");
+    let echo = run_with_input(&mut command(&["exec", "-i", &container, "cat"]), "to and fro\n");
     assert_eq!((echo.code, &*echo.stdout), (Some(0), "to and fro\n"));
 
     let shell = command(&["exec", "-it", "-e", "PS1=> ", &container, "sh"]);

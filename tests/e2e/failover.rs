@@ -61,9 +61,9 @@ fn full_restart_restores_state_without_restarting_containers() {
     cluster.ctl("m2", &["config", "create", "c3", "/etc/hostname"]).ok();
     let command = ["busybox", "sh", "-c", "cat /run/secrets/s3 /c3; exec sleep 1000"];
     let flags = ["--name", "s", "--replicas", "4", "--secret", "s3", "--config", "c3"];
-    cluster.create("m1", &[&flags[..], &command[..]].concat());
+    cluster.create_service("m1", &[&flags[..], &command[..]].concat());
     cluster.wait_running("m1", "s", 4);
-    let before = (cluster.running("m1", "s"), cluster.container_pids());
+    let before = (cluster.running_tasks("m1", "s"), cluster.container_pids());
     assert_eq!(before.1.len(), 4);
 
     let names: Vec<String> = cluster.lab().hosts().iter().map(|h| h.name.clone()).collect();
@@ -80,7 +80,7 @@ fn full_restart_restores_state_without_restarting_containers() {
         if ready == 4 { Ok(()) } else { Err(format!("{output:?}")) }
     });
     cluster.wait_running("m2", "s", 4);
-    assert_eq!((cluster.running("m2", "s"), cluster.container_pids()), before);
+    assert_eq!((cluster.running_tasks("m2", "s"), cluster.container_pids()), before);
     assert_eq!(cluster.ctl("m3", &["secret", "ls", "--format", "{{.Name}}"]).ok(), "s3");
     assert!(configs(&cluster, "m3").contains("c3"));
     // New tasks still receive secrets.
@@ -93,17 +93,17 @@ fn full_restart_restores_state_without_restarting_containers() {
 fn partitioned_node_tasks_are_rescheduled_then_stopped() {
     let cluster = Cluster::with_busybox(1, 2);
     let placement = ["--constraint", "node.role==worker", "--replicas", "2", "--name", "s"];
-    cluster.create("m1", &[&placement[..], &["busybox", "sleep", "1000"]].concat());
+    cluster.create_service("m1", &[&placement[..], &["busybox", "sleep", "1000"]].concat());
     cluster.wait_running("m1", "s", 2);
     assert_eq!(cluster.task_hosts("m1", "s"), ["w1", "w2"]);
     let before = cluster.container_pids();
-    cluster.lab().cut("w1").expect("failed to partition node");
+    cluster.lab().disconnect("w1").expect("failed to partition node");
     eventually("both tasks run on w2", || {
         let hosts = cluster.task_hosts("m1", "s");
         if hosts == ["w2", "w2"] { Ok(()) } else { Err(format!("{hosts:?}")) }
     });
     assert_eq!(cluster.container_pids().len(), 3, "the old task on w1 should still be running");
-    cluster.lab().heal("w1").expect("failed to heal partition");
+    cluster.lab().reconnect("w1").expect("failed to heal partition");
     eventually("the old task is stopped", || {
         let remaining = cluster.container_pids();
         if remaining.len() == 2 { Ok(()) } else { Err(format!("{remaining:?}")) }
@@ -129,7 +129,7 @@ fn majority_partition_accepts_writes_and_minority_rejects() {
     let cluster = Cluster::with_busybox(3, 0);
     let leader = cluster.leader("m1").expect("cluster should have a leader");
     let majority = followers(&cluster, &leader);
-    cluster.create("m1", &["--name", "s", "--mode", "global", "busybox", "sleep", "1000"]);
+    cluster.create_service("m1", &["--name", "s", "--mode", "global", "busybox", "sleep", "1000"]);
     cluster.wait_running("m1", "s", 3);
     let before = cluster.container_pids();
     cluster

@@ -18,20 +18,20 @@ fn cluster_root(cluster: &Cluster, node: &str) -> Root {
     Root::from_pem(&cluster.ctl(node, &["ca"]).ok(), None).expect("invalid root certificate")
 }
 
-fn statuses(cluster: &Cluster, node: &str) -> Vec<String> {
+fn node_statuses(cluster: &Cluster, node: &str) -> Vec<String> {
     let output = cluster.ctl(node, &["node", "ls", "--format", "{{.Hostname}} {{.Status}}"]);
     output.stdout.lines().map(str::to_owned).collect()
 }
 
 fn wait_status(cluster: &Cluster, node: &str, expected: &str) {
     eventually(&format!("{node}: {expected}"), || {
-        let actual = statuses(cluster, node);
+        let actual = node_statuses(cluster, node);
         if actual.iter().any(|s| s == expected) { Ok(()) } else { Err(format!("{actual:?}")) }
     });
 }
 
 /// Loads a node's identity from its state directory.
-fn identity(cluster: &Cluster, node: &str) -> Identity {
+fn load_identity(cluster: &Cluster, node: &str) -> Identity {
     let dir = cluster.state_dir(node).join("cluster/certificates");
     Identity::load(&dir).expect("failed to load identity").expect("node should have an identity")
 }
@@ -105,26 +105,26 @@ fn root_rotation_keeps_tasks_and_changes_tokens() {
     for host in ["m1", "m4"] {
         cluster.load_busybox(host);
     }
-    cluster.create("m1", &["--name", "s", "--mode", "global", "busybox", "sleep", "1000"]);
+    cluster.create_service("m1", &["--name", "s", "--mode", "global", "busybox", "sleep", "1000"]);
     cluster.wait_running("m1", "s", 4);
     let containers = cluster.container_pids();
-    let (old, old_token) = (cluster_root(&cluster, "m1"), token("worker"));
+    let (old_root, old_token) = (cluster_root(&cluster, "m1"), token("worker"));
 
     let output = cluster.ctl("m2", &["ca", "--rotate"]).ok();
-    let new = cluster_root(&cluster, "m3");
-    assert_ne!(new.digest(), old.digest());
+    let new_root = cluster_root(&cluster, "m3");
+    assert_ne!(new_root.digest(), old_root.digest());
     for line in [
-        format!("desired root digest: {}", new.digest()).as_str(),
+        format!("desired root digest: {}", new_root.digest()).as_str(),
         "  rotated TLS certificates:  4/4 nodes",
         "  rotated CA certificates:   4/4 nodes",
     ] {
         assert!(output.contains(line), "{line}: {output}");
     }
-    assert!(output.ends_with(new.certificate_pem().trim_end()), "{output}");
+    assert!(output.ends_with(new_root.certificate_pem().trim_end()), "{output}");
     for host in ["m1", "m2", "m3", "m4"] {
-        let identity = identity(&cluster, host);
-        assert_eq!(identity.issuer(), new.digest(), "{host}");
-        assert_eq!(identity.tls_info().trust_roots, [new.digest()], "{host}");
+        let identity = load_identity(&cluster, host);
+        assert_eq!(identity.issuer_digest(), new_root.digest(), "{host}");
+        assert_eq!(identity.tls_info().trust_roots, [new_root.digest()], "{host}");
         wait_status(&cluster, "m1", &format!("{host} Ready"));
     }
     assert_eq!(cluster.container_pids(), containers, "no container should have restarted");
@@ -140,7 +140,7 @@ fn root_rotation_keeps_tasks_and_changes_tokens() {
 #[test]
 fn rotation_waits_until_down_node_returns_or_is_removed() {
     let cluster = Cluster::new(1, 2);
-    let old = cluster_root(&cluster, "m1");
+    let old_root = cluster_root(&cluster, "m1");
     cluster.lab().kill("w1").expect("failed to kill daemon");
     wait_status(&cluster, "m1", "w1 Down");
     let mut rotation = RunningCommand::start(&cluster, "m1", &["ca", "--rotate"]);
@@ -148,28 +148,29 @@ fn rotation_waits_until_down_node_returns_or_is_removed() {
     rotation.wait_output("waiting for: w1 (down)");
     assert_eq!(
         cluster_root(&cluster, "m1").digest(),
-        old.digest(),
+        old_root.digest(),
         "the root should not change until the rotation completes"
     );
     cluster.lab().start("w1").expect("failed to start daemon");
     rotation.wait_success();
-    let second = cluster_root(&cluster, "m1");
-    assert_ne!(second.digest(), old.digest());
+    let second_root = cluster_root(&cluster, "m1");
+    assert_ne!(second_root.digest(), old_root.digest());
 
     cluster.lab().kill("w2").expect("failed to kill daemon");
     wait_status(&cluster, "m1", "w2 Down");
     assert_eq!(cluster.ctl("m1", &["ca", "--rotate", "--detach"]).ok(), "");
     // Start a second rotation before the first completes, then a third to a custom root. The last one takes precedence.
     assert_eq!(cluster.ctl("m1", &["ca", "--rotate", "-d"]).ok(), "");
-    let custom = Root::generate("mine", SystemTime::now()).expect("failed to generate root CA");
-    let (_dir, certificate, key) = write_root_files(&custom);
+    let custom_root =
+        Root::generate("mine", SystemTime::now()).expect("failed to generate root CA");
+    let (_dir, certificate, key) = write_root_files(&custom_root);
     let rotate_to_custom = ["ca", "--rotate", "--ca-cert", &certificate, "--ca-key", &key];
     assert_eq!(cluster.ctl("m1", &[&rotate_to_custom[..], &["-d"]].concat()).ok(), "");
-    assert_eq!(cluster_root(&cluster, "m1").digest(), second.digest());
+    assert_eq!(cluster_root(&cluster, "m1").digest(), second_root.digest());
     cluster.ctl("m1", &["node", "rm", "w2"]).ok();
     eventually("the last rotation completes", || {
         let digest = cluster_root(&cluster, "m1").digest();
-        if digest == custom.digest() { Ok(()) } else { Err(digest) }
+        if digest == custom_root.digest() { Ok(()) } else { Err(digest) }
     });
     let error = cluster.ctl("m1", &rotate_to_custom).failure();
     assert!(error.contains("rotation would have no effect"), "{error}");
@@ -180,31 +181,41 @@ fn rotation_waits_until_down_node_returns_or_is_removed() {
         let reported = info.stdout.contains("no manager has responded yet");
         if reported { Ok(()) } else { Err(format!("{info:?}")) }
     });
-    assert!(!statuses(&cluster, "m1").iter().any(|s| s.starts_with("w2")));
+    assert!(!node_statuses(&cluster, "m1").iter().any(|s| s.starts_with("w2")));
 }
 
 #[test]
 fn nodes_renew_expired_certificates_with_their_keys() {
     let cluster = Cluster::with_busybox(1, 1);
-    cluster.create("m1", &["--name", "s", "--mode", "global", "busybox", "sleep", "1000"]);
+    cluster.create_service("m1", &["--name", "s", "--mode", "global", "busybox", "sleep", "1000"]);
     cluster.wait_running("m1", "s", 2);
     let containers = cluster.container_pids();
     // A custom root lets the test issue certificates with arbitrary validity periods.
-    let custom =
+    let custom_root =
         Root::generate("mine", SystemTime::now() - DAY * 200).expect("failed to generate root CA");
-    let (_dir, certificate, key) = write_root_files(&custom);
+    let (_dir, certificate, key) = write_root_files(&custom_root);
     let rotate = ["ca", "--rotate", "-q", "--ca-cert", &certificate, "--ca-key", &key];
     assert_eq!(cluster.ctl("m1", &rotate).ok(), "");
     for (host, role) in [("w1", NodeRole::Worker), ("m1", NodeRole::Manager)] {
         cluster.lab().kill(host).expect("failed to kill daemon");
-        let valid = identity(&cluster, host);
+        let original = load_identity(&cluster, host);
         let (key, csr) = new_csr().expect("failed to generate CSR");
         // The certificate must be newer than the node's previous one.
         let issued_at = SystemTime::now();
         let lifetime = Duration::from_secs(1);
-        let pem = custom.issue(&csr, &valid.node_id, role, &valid.cluster_id, lifetime, issued_at);
-        let expired =
-            Identity::new(pem.expect("failed to issue certificate"), key, valid.root_pem.clone());
+        let pem = custom_root.issue_node_cert(
+            &csr,
+            &original.node_id,
+            role,
+            &original.cluster_id,
+            lifetime,
+            issued_at,
+        );
+        let expired = Identity::new(
+            pem.expect("failed to issue certificate"),
+            key,
+            original.root_pem.clone(),
+        );
         let expired = expired.expect("invalid identity");
         eventually("the certificate has expired", || {
             let is_expired = expired.is_expired(SystemTime::now());
@@ -218,9 +229,9 @@ fn nodes_renew_expired_certificates_with_their_keys() {
         file.set_modified(issued_at).expect("failed to set modification time");
         cluster.lab().start(host).expect("failed to start daemon");
         eventually(&format!("{host} has a valid certificate"), || {
-            let current = identity(&cluster, host);
-            let valid = !current.is_expired(SystemTime::now());
-            if valid { Ok(()) } else { Err(format!("{current:?}")) }
+            let current = load_identity(&cluster, host);
+            let is_valid = !current.is_expired(SystemTime::now());
+            if is_valid { Ok(()) } else { Err(format!("{current:?}")) }
         });
         wait_status(&cluster, "m1", &format!("{host} Ready"));
     }
@@ -234,20 +245,20 @@ fn rejects_invalid_ca_with_one_line_error() {
         .map(|()| Root::generate("mine", SystemTime::now()).expect("failed to generate root CA"))
         .into();
     let (_own, certificate, key) = write_root_files(&custom);
-    let (_other, _, foreign) = write_root_files(&other);
-    let old = Root::generate("mine", SystemTime::now() - DAY * 365 * 21)
+    let (_other, _, mismatched_key) = write_root_files(&other);
+    let expired_root = Root::generate("mine", SystemTime::now() - DAY * 365 * 21)
         .expect("failed to generate root CA");
-    let (_old, expired, expired_key) = write_root_files(&old);
+    let (_old, expired_cert, expired_key) = write_root_files(&expired_root);
     for (args, expected) in [
         (vec!["--ca-cert", &certificate], "requires that a --ca-key flag be provided as well"),
         (vec!["--ca-key", &key], "requires that a --ca-cert flag be provided as well"),
         (
-            vec!["--ca-cert", &certificate, "--ca-key", &foreign],
+            vec!["--ca-cert", &certificate, "--ca-key", &mismatched_key],
             "does not match the CA certificate",
         ),
         (vec!["--ca-cert", &key, "--ca-key", &key], "no certificate found"),
         (vec!["--ca-cert", &certificate, "--ca-key", &certificate], "expected a PEM-encoded"),
-        (vec!["--ca-cert", &expired, "--ca-key", &expired_key], "expired on"),
+        (vec!["--ca-cert", &expired_cert, "--ca-key", &expired_key], "expired on"),
         (vec!["--ca-cert", "/none", "--ca-key", &key], "--ca-cert: failed to read /none"),
         (vec!["--external-ca", "protocol=cfssl,url=x"], "--external-ca is not supported yet"),
         (vec!["--cert-expiry", "59m"], "minimum certificate expiry time is: 1h0m0s"),

@@ -1,6 +1,6 @@
 //! Images round-trip unchanged through third-party tools.
 
-use support::{Cluster, REGISTRY, Registry, find_tool};
+use support::{Cluster, REGISTRY_ADDR, Registry, find_tool};
 use tempfile::TempDir;
 
 /// A host and a working directory for the tools.
@@ -26,7 +26,7 @@ impl Fixture {
     /// Runs a shell command in the working directory.
     fn run(&self, line: &str) -> String {
         let line = format!("set -e; cd {}; export TMPDIR=/var/tmp; {line}", self.path(""));
-        self.cluster.on_host("m1", &line).ok()
+        self.cluster.run_on_host("m1", &line).ok()
     }
 
     fn ctl(&self, args: &[&str]) -> String {
@@ -62,7 +62,7 @@ fn loads_umoci_image_with_tag_and_digest() {
 fn buildah_multi_platform_image_survives_load_and_push() {
     let Some(fixture) = Fixture::with_tools(&["buildah", "skopeo"]) else { return };
     let Some(_registry) = Registry::start(&fixture.cluster, "m1") else { return };
-    let image = format!("{REGISTRY}/tools/both:1");
+    let image = format!("{REGISTRY_ADDR}/tools/both:1");
     let digest = fixture.run(&format!(
         "b() {{ buildah --root $PWD/store --runroot $PWD/run --storage-driver vfs \"$@\"; }}; \
          b manifest create both:1 > log; echo content > file; \

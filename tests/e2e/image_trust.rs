@@ -33,7 +33,7 @@ fn service_image(cluster: &Cluster, service: &str) -> String {
 
 /// Returns the digest that an admin's service with this image is pinned to.
 fn pinned_digest(cluster: &Cluster, image: &str) -> String {
-    cluster.create("m1", &["--name", "probe", "--replicas", "0", image]);
+    cluster.create_service("m1", &["--name", "probe", "--replicas", "0", image]);
     let pinned = service_image(cluster, "probe");
     ctl(cluster, "m1", "service rm probe").ok();
     pinned.split_once('@').expect(&pinned).1.to_owned()
@@ -43,27 +43,27 @@ fn pinned_digest(cluster: &Cluster, image: &str) -> String {
 fn start_task(cluster: &Cluster, node: &str, flags: &str) -> (String, String) {
     let name = format!("on-{node}");
     let line = format!("--name {name} --constraint node.hostname=={node} {flags} sleep 1000");
-    cluster.create("m1", &line.split(' ').collect::<Vec<_>>());
+    cluster.create_service("m1", &line.split(' ').collect::<Vec<_>>());
     cluster.wait_running("m1", &name, 1);
     let tasks = format!("service ps -q --no-trunc --filter desired-state=running {name}");
     (service_image(cluster, &name), ctl(cluster, "m1", &tasks).ok())
 }
 
 /// An attacker with a worker's certificate.
-struct Worker<'a> {
+struct MaliciousWorker<'a> {
     cluster: &'a Cluster,
     credentials: Credentials,
     runtime: Runtime,
 }
 
-impl<'a> Worker<'a> {
+impl<'a> MaliciousWorker<'a> {
     fn new(cluster: &'a Cluster, node: &str) -> Self {
         let directory = cluster.state_dir(node).join("cluster/certificates");
         let credentials = Credentials::new(Identity::load(&directory).unwrap().unwrap());
         Self { cluster, credentials, runtime: Runtime::new().unwrap() }
     }
 
-    fn peer(&self, node: &str) -> PeerClient<tonic::transport::Channel> {
+    fn peer_client(&self, node: &str) -> PeerClient<tonic::transport::Channel> {
         let id = ctl(self.cluster, "m1", &format!("node inspect --format {{{{.ID}}}} {node}")).ok();
         let address = format!("{}:2377", self.cluster.address(node));
         let _runtime = self.runtime.enter();
@@ -72,14 +72,19 @@ impl<'a> Worker<'a> {
 
     fn can_find(&self, node: &str, reference: &str, task_id: &str) -> bool {
         let request = FindImageRequest { reference: reference.into(), task_id: task_id.into() };
-        let response = self.runtime.block_on(self.peer(node).find_image(request));
+        let response = self.runtime.block_on(self.peer_client(node).find_image(request));
         response.is_ok_and(|response| response.get_ref().found)
     }
 
-    fn fetch(&self, node: &str, digest: &str, (reference, task_id): &(String, String)) -> Code {
+    fn fetch_blob(
+        &self,
+        node: &str,
+        digest: &str,
+        (reference, task_id): &(String, String),
+    ) -> Code {
         let (digest, reference, task_id) = (digest.into(), reference.clone(), task_id.clone());
         let request = FetchBlobRequest { digest, reference, task_id };
-        let response = self.runtime.block_on(self.peer(node).fetch_blob(request));
+        let response = self.runtime.block_on(self.peer_client(node).fetch_blob(request));
         response.map_or_else(|status| status.code(), |_| Code::Ok)
     }
 
@@ -87,7 +92,8 @@ impl<'a> Worker<'a> {
     fn receives_registry_credentials(&self) -> bool {
         self.runtime.block_on(async {
             let address = format!("{}:2377", self.cluster.address("m1"));
-            let mut client = DispatcherClient::new(self.credentials.channel(&address).unwrap());
+            let mut client =
+                DispatcherClient::new(self.credentials.manager_channel(&address).unwrap());
             let mut session = client.session(SessionRequest::default()).await.unwrap().into_inner();
             session.message().await.unwrap().unwrap().registry.unwrap().auth.is_some()
         })
@@ -156,28 +162,32 @@ fn digest_reference_creates_no_tag() {
 fn peers_serve_only_images_of_assigned_tasks() {
     let cluster = Cluster::with_busybox(1, 2);
     let (private_id, own_id) = (build(&cluster, "bank/private:1"), build(&cluster, "shop/web:1"));
-    let own = start_task(&cluster, "w1", "shop/web:1");
-    let foreign = start_task(&cluster, "w2", "bank/private:1");
-    let worker = Worker::new(&cluster, "w1");
-    assert!(worker.can_find("m1", &own.0, &own.1));
-    assert_eq!(worker.fetch("m1", &own_id, &own), Code::Ok);
+    let own_task = start_task(&cluster, "w1", "shop/web:1");
+    let foreign_task = start_task(&cluster, "w2", "bank/private:1");
+    let worker = MaliciousWorker::new(&cluster, "w1");
+    assert!(worker.can_find("m1", &own_task.0, &own_task.1));
+    assert_eq!(worker.fetch_blob("m1", &own_id, &own_task), Code::Ok);
     for node in ["m1", "w2"] {
-        for reference in ["bank/private:1", &foreign.0, &private_id] {
-            for task in ["", &own.1, &foreign.1] {
+        for reference in ["bank/private:1", &foreign_task.0, &private_id] {
+            for task in ["", &own_task.1, &foreign_task.1] {
                 assert!(!worker.can_find(node, reference, task), "{node} {reference} {task}");
             }
         }
-        let mixed = (foreign.0.clone(), own.1.clone());
-        for task in [&own, &foreign, &mixed, &Default::default()] {
-            assert_eq!(worker.fetch(node, &private_id, task), Code::PermissionDenied, "{task:?}");
+        let mismatched_task = (foreign_task.0.clone(), own_task.1.clone());
+        for task in [&own_task, &foreign_task, &mismatched_task, &Default::default()] {
+            assert_eq!(
+                worker.fetch_blob(node, &private_id, task),
+                Code::PermissionDenied,
+                "{task:?}"
+            );
         }
     }
     // w2 serves the image to the node that runs the task, but only while the task exists.
-    let owner = Worker::new(&cluster, "w2");
-    assert_eq!(owner.fetch("w2", &private_id, &foreign), Code::Ok);
+    let assigned_worker = MaliciousWorker::new(&cluster, "w2");
+    assert_eq!(assigned_worker.fetch_blob("w2", &private_id, &foreign_task), Code::Ok);
     ctl(&cluster, "m1", "service rm on-w2").ok();
     eventually("the image is no longer served", || {
-        match owner.fetch("m1", &private_id, &foreign) {
+        match assigned_worker.fetch_blob("m1", &private_id, &foreign_task) {
             Code::PermissionDenied => Ok(()),
             code => Err(code.to_string()),
         }
@@ -206,18 +216,18 @@ fn worker_pulls_only_assigned_images_from_cluster_registry() {
         let (method, path) = method.split_once(' ').unwrap();
         let curl = "curl -sk --noproxy '*' -m 20 -o /dev/null -w '%{http_code}'";
         let line = format!("{curl} -X {method} https://127.0.0.1:5000{path}");
-        assert_eq!(cluster.on_host("w1", &line).ok(), "401");
+        assert_eq!(cluster.run_on_host("w1", &line).ok(), "401");
     }
     let format = "{{.Spec.TaskTemplate.Placement.Constraints}}";
     let placement = cluster.ctl("m1", &["service", "inspect", "--format", format, "registry"]).ok();
     assert!(placement.contains("manager"), "{placement}");
 
-    let worker = Worker::new(&cluster, "w1");
-    assert_eq!(worker.fetch("m1", &own_id, &task), Code::Ok);
-    assert_eq!(worker.fetch("m1", &private_id, &task), Code::PermissionDenied);
+    let worker = MaliciousWorker::new(&cluster, "w1");
+    assert_eq!(worker.fetch_blob("m1", &own_id, &task), Code::Ok);
+    assert_eq!(worker.fetch_blob("m1", &private_id, &task), Code::PermissionDenied);
     assert!(!worker.receives_registry_credentials());
     ctl(&cluster, "m1", "node rm --force w1").ok();
-    assert_ne!(worker.fetch("m1", &own_id, &task), Code::Ok);
+    assert_ne!(worker.fetch_blob("m1", &own_id, &task), Code::Ok);
 }
 
 #[test]
@@ -244,8 +254,8 @@ fn operator_runs_only_images_of_allowed_repositories() {
         }
     }
     operator.create("own", "w1", "shop/web:1").ok();
-    let granted = Operator::new(&cluster, "granted", "--stack shop --image base/*");
-    granted.create("granted", "w1", "--no-resolve-image base/java:1").ok();
+    let granted_operator = Operator::new(&cluster, "granted", "--stack shop --image base/*");
+    granted_operator.create("granted", "w1", "--no-resolve-image base/java:1").ok();
     cluster.wait_logged("m1", "shop_own", "shop/web:1");
     cluster.wait_logged("m1", "shop_granted", "base/java:1");
     ctl(&cluster, "w1", "image inspect base/java:1").failure();
@@ -253,7 +263,7 @@ fn operator_runs_only_images_of_allowed_repositories() {
     cluster.wait_logged("m1", "shop_public", "No such file");
     for index in 0..attacks.len() {
         for node in ["m1", "w1"] {
-            cluster.wait_error("m1", &format!("shop_{node}{index}"), "is allowed to use");
+            cluster.wait_task_error("m1", &format!("shop_{node}{index}"), "is allowed to use");
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use support::{Cluster, Outcome, REGISTRY, Registry, busybox};
+use support::{Cluster, Outcome, REGISTRY_ADDR, Registry, busybox};
 
 fn shell(line: &str) -> String {
     Outcome::run(Command::new("sh").args(["-euc", line])).ok()
@@ -18,7 +18,7 @@ fn images(cluster: &Cluster, node: &str) -> Vec<String> {
 }
 
 /// Unpacks the busybox image into `dir` and returns the path of its only layer.
-fn layer(dir: &Path) -> PathBuf {
+fn extract_layer(dir: &Path) -> PathBuf {
     let (dir, archive) = (dir.display(), busybox());
     let archive = archive.display();
     let name = shell(&format!(
@@ -28,8 +28,8 @@ fn layer(dir: &Path) -> PathBuf {
 }
 
 /// Creates a tar archive of the busybox image in OCI layout and returns its path.
-fn oci_layout(dir: &Path) -> PathBuf {
-    let layer = layer(dir);
+fn create_oci_archive(dir: &Path) -> PathBuf {
+    let layer = extract_layer(dir);
     let out = dir.join("layout.tar");
     let script = format!(
         r#"cd {dir}; mkdir -p o/blobs/sha256; cp {layer} o/blobs/sha256/$(basename {layer} .tar)
@@ -63,20 +63,20 @@ fn images_are_loaded_imported_tagged_run_and_removed() {
         cluster.ctl("m1", &["image", "load", "-i", &archive.display().to_string()]).ok()
     };
     assert_eq!(load(&busybox()), "Loaded image: busybox:latest");
-    assert_eq!(load(&oci_layout(dir.path())), "Loaded image: laid:out");
-    let tree = layer(dir.path()).display().to_string();
+    assert_eq!(load(&create_oci_archive(dir.path())), "Loaded image: laid:out");
+    let rootfs = extract_layer(dir.path()).display().to_string();
     let change = r#"CMD ["/bin/echo", "imported"]"#;
-    cluster.ctl("m1", &["image", "import", "-c", change, &tree, "tree:1"]).ok();
+    cluster.ctl("m1", &["image", "import", "-c", change, &rootfs, "tree:1"]).ok();
     cluster.ctl("m1", &["image", "tag", "tree:1", "wood:2"]).ok();
     assert_eq!(images(&cluster, "m1"), ["busybox:latest", "laid:out", "tree:1", "wood:2"]);
 
     for image in ["busybox", "laid:out"] {
         let name = &image[..4];
         let args = ["--name", name, "--restart-condition", "none", image, "echo", "hello"];
-        cluster.create("m1", &args);
+        cluster.create_service("m1", &args);
         cluster.wait_logged("m1", name, "| hello");
     }
-    cluster.create("m1", &["--name", "wood", "--restart-condition", "none", "wood:2"]);
+    cluster.create_service("m1", &["--name", "wood", "--restart-condition", "none", "wood:2"]);
     cluster.wait_logged("m1", "wood", "| imported");
 
     cluster.ctl("m1", &["image", "rm", "tree:1"]).ok();
@@ -104,19 +104,19 @@ fn pulls_fall_back_to_peers_without_registry() {
     let image = registry.push(&busybox(), "tools/busybox", "1");
     let pulled = cluster.ctl("m1", &["image", "pull", &image]).ok();
     assert!(pulled.contains(&image), "{pulled}");
-    let missing = format!("{REGISTRY}/tools/busybox:none");
+    let missing = format!("{REGISTRY_ADDR}/tools/busybox:none");
     let error = cluster.ctl("m1", &["image", "pull", &missing]).failure();
     assert!(error.contains(&missing) && error.contains("not found"), "{error}");
 
     let placement = ["--constraint", "node.hostname==m1", "--restart-condition", "none"];
-    cluster.create("m1", &[&placement[..], &["--name", "lost", &missing, "true"]].concat());
-    let rejected = cluster.wait_error("m1", "lost", "not found");
+    cluster.create_service("m1", &[&placement[..], &["--name", "lost", &missing, "true"]].concat());
+    let rejected = cluster.wait_task_error("m1", "lost", "not found");
     assert!(rejected.error.contains(&missing), "{rejected:?}");
-    assert_eq!(rejected.state, "Rejected");
+    assert_eq!(rejected.current_state, "Rejected");
 
     drop(registry);
     let global = ["--name", "s", "--mode", "global", &image, "sleep", "1000"];
-    cluster.create("m1", &global);
+    cluster.create_service("m1", &global);
     cluster.wait_running("m1", "s", 3);
     assert_eq!(images(&cluster, "w2").len(), 1, "w2 should have fetched the image from a peer");
 }
@@ -127,7 +127,7 @@ fn image_on_one_node_is_distributed_by_digest() {
     cluster.load_busybox("m2");
     assert_eq!(images(&cluster, "w1"), Vec::<String>::new());
     // The manager does not have the image, so it queries the nodes for the digest.
-    cluster.create("m1", &["--name", "s", "--mode", "global", "busybox", "sleep", "1000"]);
+    cluster.create_service("m1", &["--name", "s", "--mode", "global", "busybox", "sleep", "1000"]);
     cluster.wait_running("m1", "s", 3);
     let format = "{{.Spec.TaskTemplate.ContainerSpec.Image}}";
     let image = cluster.ctl("m1", &["service", "inspect", "--format", format, "s"]).ok();
@@ -135,8 +135,8 @@ fn image_on_one_node_is_distributed_by_digest() {
     let ids = |node| cluster.ctl(node, &["image", "ls", "-q", "--no-trunc"]).ok();
     assert_eq!(ids("w1"), ids("m2"));
 
-    cluster.create("m1", &["--name", "lost", "nowhere/to-be:found", "true"]);
-    let rejected = cluster.wait_error("m1", "lost", "nowhere/to-be:found");
+    cluster.create_service("m1", &["--name", "lost", "nowhere/to-be:found", "true"]);
+    let rejected = cluster.wait_task_error("m1", "lost", "nowhere/to-be:found");
     assert!(rejected.error.contains("no reachable node has the image"), "{rejected:?}");
 }
 
@@ -152,13 +152,13 @@ fn image_gc_removes_only_unused_pullable_images() {
         std::fs::write(dir.path().join("name"), name).unwrap();
         cluster.ctl("m1", &["build", "-t", name, &path]).ok();
     };
-    let names = ["unused", "used"].map(|name| format!("{REGISTRY}/{name}:1"));
+    let names = ["unused", "used"].map(|name| format!("{REGISTRY_ADDR}/{name}:1"));
     for name in &names {
         build(name);
         cluster.ctl("m1", &["push", name]).ok();
     }
     build("only-here:1");
-    cluster.create("m1", &["--name", "s", &names[1], "sleep", "1000"]);
+    cluster.create_service("m1", &["--name", "s", &names[1], "sleep", "1000"]);
     cluster.wait_running("m1", "s", 1);
     let blobs = cluster.state_dir("m1").join("images/blobs/sha256").display().to_string();
     shell(&format!("touch -d '2 hours ago' {blobs}/*"));

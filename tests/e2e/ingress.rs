@@ -15,7 +15,7 @@ fn get_from_node(
     address: &str,
     port: u16,
 ) -> Result<String, String> {
-    cluster.lab().in_network(node, || get(address, port)).map_err(|error| error.to_string())?
+    cluster.lab().run_in_netns(node, || get(address, port)).map_err(|error| error.to_string())?
 }
 
 /// Succeeds if a connection to the port cannot be established.
@@ -112,7 +112,7 @@ fn dynamic_ports_avoid_host_sockets_among_many_mappings() {
     let publish = |port| format!("-p mode=host,published={port},target=9,protocol=udp ");
     cluster.create_idle("crowd", &(2000..2300).map(publish).collect::<String>());
     cluster.wait_running("m1", "crowd", 1);
-    let socket = cluster.lab().in_network("m1", || UdpSocket::bind("0.0.0.0:30000"));
+    let socket = cluster.lab().run_in_netns("m1", || UdpSocket::bind("0.0.0.0:30000"));
     let _socket = socket.unwrap().unwrap();
     eventually("the host's port is reported to the managers", || {
         cluster.create_idle("any", "--replicas 0 --publish 9/udp");

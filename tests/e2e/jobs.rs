@@ -3,18 +3,19 @@
 use support::{Cluster, Outcome, eventually_within};
 use tempfile::TempDir;
 
-const JOB: &str = "swarmctl service create --mode replicated-job --restart-delay 100ms";
+const CREATE_JOB: &str = "swarmctl service create --mode replicated-job --restart-delay 100ms";
 
 #[test]
 fn create_waits_for_job_and_propagates_failure() {
     let cluster = Cluster::with_busybox(1, 1);
-    let sum = format!("{JOB} --name sum --replicas 4 --max-concurrent 2 busybox true");
+    let sum = format!("{CREATE_JOB} --name sum --replicas 4 --max-concurrent 2 busybox true");
     let output = cluster.shell("m1", &sum).ok();
     assert!(output.contains("job progress: 4 out of 4 complete"), "{output}");
     assert!(output.ends_with("job complete"), "{output}");
     let list = "swarmctl service ls --format '{{.Mode}} {{.Replicas}}'";
     assert_eq!(cluster.shell("m1", list).ok(), "replicated job 0/2 (4/4 completed)");
-    let failing = format!("{JOB} --name bad --restart-max-attempts 1 busybox sh -c 'exit 3'");
+    let failing =
+        format!("{CREATE_JOB} --name bad --restart-max-attempts 1 busybox sh -c 'exit 3'");
     let failed = cluster.shell("m1", &failing);
     assert_ne!(failed.code, Some(0), "{failed:?}");
     assert!(failed.stderr.contains("bad.1: task: non-zero exit (3)"), "{failed:?}");
@@ -29,7 +30,7 @@ fn create_waits_for_job_and_propagates_failure() {
 #[test]
 fn scheduled_job_runs_when_due() {
     let cluster = Cluster::with_busybox(1, 0);
-    let tick = format!("{JOB} --name tick --schedule '* * * * *' busybox true");
+    let tick = format!("{CREATE_JOB} --name tick --schedule '* * * * *' busybox true");
     cluster.shell("m1", &tick).ok();
     let list = "swarmctl service ls --format '{{.Replicas}}'";
     assert_eq!(cluster.shell("m1", list).ok(), "0/1 (0/1 completed)");
@@ -41,7 +42,7 @@ fn scheduled_job_runs_when_due() {
 }
 
 /// Stack in which the app depends on a migration job, which depends on a healthy database.
-const SHOP: &str = r#"
+const SHOP_STACK: &str = r#"
 services:
   app:
     image: busybox
@@ -73,7 +74,8 @@ volumes:
 fn stack_respects_dependencies_on_deploy_and_update() {
     let cluster = Cluster::with_busybox(1, 0);
     let dir = TempDir::new().expect("failed to create temp directory");
-    std::fs::write(dir.path().join("compose.yaml"), SHOP).expect("failed to write compose.yaml");
+    std::fs::write(dir.path().join("compose.yaml"), SHOP_STACK)
+        .expect("failed to write compose.yaml");
     let deploy = |environment: &str| {
         let line = format!("{environment} swarmctl stack deploy -c compose.yaml shop");
         Outcome::run(cluster.shell_command("m1", &line).current_dir(dir.path()))
@@ -81,7 +83,7 @@ fn stack_respects_dependencies_on_deploy_and_update() {
     let output = deploy("RELEASE=1").ok();
     assert!(output.contains("waiting for shop_db to be healthy"), "{output}");
     assert!(output.contains("shop_migrate: job complete"), "{output}");
-    let app = |name: &str| cluster.container("shop_app", name);
+    let app = |node: &str| cluster.wait_container("shop_app", node);
     let release = || {
         let environment = app("m1").run("tr '\\0' '\\n' </proc/1/environ").ok();
         environment.lines().find(|line| line.starts_with("RELEASE=")).unwrap_or("").to_owned()

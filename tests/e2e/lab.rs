@@ -5,7 +5,7 @@ use std::process::Command;
 use support::{Cluster, Outcome};
 
 /// Lists the mounts, processes and links that belong to labs on this machine.
-fn artifacts(root: &str) -> String {
+fn lab_artifacts(root: &str) -> String {
     let links = Outcome::run(Command::new("ip").args(["-br", "link"])).stdout;
     let mounts = std::fs::read_to_string("/proc/self/mounts").expect("/proc");
     let mut artifacts: Vec<String> =
@@ -38,11 +38,15 @@ fn up_creates_cluster_and_down_cleans_up() {
             ],
         )
         .ok();
-    assert_eq!(cluster.running("w1", "s").len(), 0, "a worker should not be able to list tasks");
-    assert_eq!(cluster.running("m3", "s").len(), 4);
+    assert_eq!(
+        cluster.running_tasks("w1", "s").len(),
+        0,
+        "a worker should not be able to list tasks"
+    );
+    assert_eq!(cluster.running_tasks("m3", "s").len(), 4);
     let root = cluster.state_dir("m1").ancestors().nth(3).expect("root").display().to_string();
-    assert!(artifacts(&root).contains("swarmd"));
+    assert!(lab_artifacts(&root).contains("swarmd"));
     cluster.lab_command("down", &[]).ok();
-    let remaining = artifacts(&root);
+    let remaining = lab_artifacts(&root);
     assert!(!remaining.contains(&root), "{remaining}");
 }

@@ -7,7 +7,7 @@ use support::{Cluster, Container, eventually, get};
 fn fetch_page(from: &Container, host: &str) -> Result<String, String> {
     let addresses = from.resolve(host)?;
     let address = addresses.first().ok_or("no address")?;
-    from.in_network(|| get(address, 80)).map(|body| body.trim_end().to_owned())
+    from.in_netns(|| get(address, 80)).map(|body| body.trim_end().to_owned())
 }
 
 #[test]
@@ -20,7 +20,8 @@ fn bridge_network_scopes_dns_and_ports_to_node() {
     cluster.wait_running("m1", "web", 2);
     cluster.wait_running("m1", "client", 2);
     for node in ["m1", "w1"] {
-        let (web, client) = (cluster.container("web", node), cluster.container("client", node));
+        let (web, client) =
+            (cluster.wait_container("web", node), cluster.wait_container("client", node));
         let expected = BTreeSet::from([web.address()]);
         eventually("only the local task resolves", || match client.resolve("tasks.web") {
             Ok(actual) if actual == expected => Ok(()),
@@ -41,35 +42,37 @@ fn bridge_network_scopes_dns_and_ports_to_node() {
 #[test]
 fn macvlan_tasks_are_reachable_on_host_network() {
     let cluster = Cluster::with_busybox(1, 1);
-    let machine = cluster.lab().machine_address().to_string();
-    let (net, _) = machine.rsplit_once('.').unwrap();
+    let machine_address = cluster.lab().machine_address().to_string();
+    let (prefix, _) = machine_address.rsplit_once('.').unwrap();
     let create =
         |args: &str| cluster.shell("m1", &format!("swarmctl network create -d macvlan {args}"));
     for (flags, missing) in [("", "parent=LINK"), ("-o parent=eth0", "--subnet")] {
         let error = create(&format!("{flags} lan")).failure();
         assert!(error.contains(missing), "{error}");
     }
-    let range = format!("--subnet {net}.0/24 --ip-range {net}.192/28 --gateway {machine}");
+    let range =
+        format!("--subnet {prefix}.0/24 --ip-range {prefix}.192/28 --gateway {machine_address}");
     create(&format!("-o parent=eth0 {range} lan")).ok();
     cluster.create_web("web", "--network lan --constraint node.hostname==w1");
     cluster.create_idle("client", "--network lan --constraint node.hostname==m1");
     cluster.wait_running("m1", "web", 1);
     cluster.wait_running("m1", "client", 1);
-    let (web, client) = (cluster.container("web", "w1"), cluster.container("client", "m1"));
-    assert!(web.address().starts_with(&format!("{net}.19")), "{}", web.address());
+    let (web, client) =
+        (cluster.wait_container("web", "w1"), cluster.wait_container("client", "m1"));
+    assert!(web.address().starts_with(&format!("{prefix}.19")), "{}", web.address());
     let hostname = web.run("hostname").ok();
     eventually("the task is reachable over the host network", || fetch_page(&client, "web"));
     assert_eq!(fetch_page(&client, "web"), Ok(hostname.clone()));
-    let outside =
+    let external_page =
         eventually("the task is reachable from outside the cluster", || get(&web.address(), 80));
-    assert_eq!(outside.trim_end(), hostname);
+    assert_eq!(external_page.trim_end(), hostname);
     // Delete the task's link. The daemon must restore it, both before and after a restart.
     for restart in [false, true] {
         if restart {
             cluster.lab().stop("w1").unwrap();
             cluster.lab().start("w1").unwrap();
         }
-        web.in_network(|| std::process::Command::new("ip").args(["link", "del", "eth0"]).status())
+        web.in_netns(|| std::process::Command::new("ip").args(["link", "del", "eth0"]).status())
             .unwrap();
         eventually("the link is restored", || match fetch_page(&client, "web") {
             Ok(actual) if actual == hostname => Ok(()),
@@ -84,7 +87,7 @@ fn missing_parent_link_is_reported_on_task() {
     let create = "swarmctl network create -d macvlan -o parent=eth9 --subnet 192.0.2.0/24 lan";
     cluster.shell("m1", create).ok();
     cluster.create_idle("web", "--network lan");
-    cluster.wait_error("m1", "web", "parent interface eth9 does not exist");
+    cluster.wait_task_error("m1", "web", "parent interface eth9 does not exist");
 }
 
 #[test]
@@ -100,8 +103,8 @@ fn predefined_networks_are_listed_and_usable() {
     cluster.create_idle("none", "--network none");
     cluster.wait_running("m1", "both", 1);
     cluster.wait_running("m1", "none", 1);
-    assert_eq!(cluster.container("both", "m1").addresses().len(), 2);
-    assert!(cluster.container("none", "m1").addresses().is_empty());
+    assert_eq!(cluster.wait_container("both", "m1").addresses().len(), 2);
+    assert!(cluster.wait_container("none", "m1").addresses().is_empty());
 }
 
 #[test]
@@ -110,7 +113,7 @@ fn hosts_file_contains_container_hostname() {
     for (service, flags) in [("plain", "--hostname foo"), ("hosted", "--network host")] {
         cluster.create_idle(service, flags);
         cluster.wait_running("m1", service, 1);
-        let container = cluster.container(service, "m1");
+        let container = cluster.wait_container(service, "m1");
         let name = container.run("hostname").ok();
         let hosts = container.run("cat /etc/hosts").ok();
         let address = hosts.lines().find_map(|line| line.strip_suffix(&format!("\t{name}")));

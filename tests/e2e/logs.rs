@@ -30,7 +30,7 @@ fn logs_support_tail_timestamps_and_follow_across_nodes() {
     let flags = ["--name", "s", "--mode", "global", "--hostname", "on-{{.Node.Hostname}}"];
     let mount = ["--mount", mount.as_str()];
     let command = ["busybox", "sh", "-c", script];
-    cluster.create("m1", &[&flags[..], &mount[..], &command[..]].concat());
+    cluster.create_service("m1", &[&flags[..], &mount[..], &command[..]].concat());
     cluster.wait_running("m1", "s", 3);
     for node in ["m1", "m2", "w1"] {
         for manager in ["m1", "m2"] {
@@ -43,11 +43,16 @@ fn logs_support_tail_timestamps_and_follow_across_nodes() {
     let single_task = cluster.ctl("m2", &["service", "logs", "s.w1"]);
     assert_eq!(single_task.stdout.matches(" line ").count(), 3, "{single_task:#?}");
     let last = cluster.ctl("m2", &["service", "logs", "--raw", "--tail", "2", "s"]);
-    let both = format!("{}{}", last.stdout, last.stderr);
-    assert_eq!(both.lines().count(), 6, "expected two lines from each of three tasks: {last:#?}");
-    let stamped = cluster.ctl("m1", &["service", "logs", "--raw", "-t", "--tail", "2", "s"]).ok();
+    let combined = format!("{}{}", last.stdout, last.stderr);
+    assert_eq!(
+        combined.lines().count(),
+        6,
+        "expected two lines from each of three tasks: {last:#?}"
+    );
+    let timestamped =
+        cluster.ctl("m1", &["service", "logs", "--raw", "-t", "--tail", "2", "s"]).ok();
     let has_timestamp = |line: &str| line.starts_with("20") && line.contains("Z on-");
-    assert!(stamped.lines().all(has_timestamp), "{stamped}");
+    assert!(timestamped.lines().all(has_timestamp), "{timestamped}");
 
     // The last line so far was written to stderr, so stdout only receives new lines.
     let mut follow = cluster.ctl_command("m2", &["service", "logs", "-f", "--tail", "1", "s"]);
@@ -72,7 +77,7 @@ fn logs_are_complete_sorted_and_omit_replaced_tasks() {
          echo sent by $(hostname); exec sleep 1000"
     );
     let flags = ["--name", "s", "--replicas", "2"];
-    cluster.create("m1", &[&flags[..], &["busybox", "sh", "-c", &script]].concat());
+    cluster.create_service("m1", &[&flags[..], &["busybox", "sh", "-c", &script]].concat());
     cluster.wait_running("m1", "s", 2);
     let logs = |flags: &str| {
         let output = cluster.shell("m1", &format!("swarmctl service logs --raw {flags} s")).ok();
@@ -82,8 +87,8 @@ fn logs_are_complete_sorted_and_omit_replaced_tasks() {
         lines if lines.len() == 4 => Ok(()),
         lines => Err(format!("{} lines", lines.len())),
     });
-    let long = logs("--tail 2").iter().filter(|line| line.len() == LINE_LENGTH).count();
-    assert_eq!(long, 2, "expected one long line per task");
+    let long_line_count = logs("--tail 2").iter().filter(|line| line.len() == LINE_LENGTH).count();
+    assert_eq!(long_line_count, 2, "expected one long line per task");
     cluster.shell("m1", "swarmctl service update --force --update-monitor 1ms s").ok();
     eventually("the new tasks have logged all lines", || match logs("--tail 1") {
         lines if lines.len() == 2 && lines.iter().all(|line| line.starts_with("sent by")) => Ok(()),

@@ -19,7 +19,7 @@ const LONG_NAME_SCRIPT: &str = r#"
 "#;
 
 #[test]
-fn unpack_failure_is_brief_and_blocks_no_tasks() {
+fn unpack_failure_has_short_error_and_blocks_no_tasks() {
     let cluster = Cluster::with_busybox(1, 0);
     let dir = tempfile::tempdir().unwrap();
     let archive = busybox();
@@ -31,10 +31,10 @@ fn unpack_failure_is_brief_and_blocks_no_tasks() {
     Outcome::from_output("create the image".into(), output).ok();
     let long = dir.path().join("long.tar");
     cluster.ctl("m1", &["image", "load", "-i", long.to_str().unwrap()]).ok();
-    cluster.create("m1", &["--name", "long", "--restart-condition", "none", "long:1"]);
-    let task = cluster.wait_error("m1", "long", "path exceeds 4095 bytes");
+    cluster.create_service("m1", &["--name", "long", "--restart-condition", "none", "long:1"]);
+    let task = cluster.wait_task_error("m1", "long", "path exceeds 4095 bytes");
     assert!(task.error.len() < 400, "{}", task.error);
-    cluster.create("m1", &["--name", "sound", "busybox", "sleep", "1000"]);
+    cluster.create_service("m1", &["--name", "sound", "busybox", "sleep", "1000"]);
     cluster.wait_running("m1", "sound", 1);
     let doctor = cluster.ctl("m1", &["doctor"]).stdout;
     assert!(!doctor.contains("task status updates"), "{doctor}");
@@ -46,7 +46,7 @@ fn idle_connections_do_not_block_metrics_scrapes() {
     let address = cluster.address("m1");
     let url = format!("https://{address}:9323/metrics");
     let line = format!("curl -sk --max-time 5 -o /dev/null -w '%{{http_code}}' {url}");
-    let scrape = || match cluster.on_host("m1", &line).stdout {
+    let scrape = || match cluster.run_on_host("m1", &line).stdout {
         code if code == "401" => Ok(()),
         other => Err(other),
     };
@@ -67,7 +67,7 @@ fn manager_closes_idle_connections() {
         "cd $(mktemp -d); mkfifo input; exec 3<>input; rm -r $PWD; \
          timeout 40 openssl s_client -quiet -connect {addr}:2377 <&3 >&2 2>&1; echo ended $?"
     );
-    let outcome = cluster.on_host("m1", &idle);
+    let outcome = cluster.run_on_host("m1", &idle);
     assert!(
         outcome.stdout.contains("ended") && !outcome.stdout.contains("ended 124"),
         "{outcome:?}"
@@ -88,5 +88,5 @@ fn rejects_templates_that_amplify_labels() {
     assert!(create("arguments", &[arguments]).failure().contains("too complex"));
     let variable = |index| format!("--env=A{index}={{{{.Service.Labels.a}}}}");
     create("variables", &(0..100).map(variable).collect::<Vec<_>>()).ok();
-    cluster.wait_error("m1", "variables", "exceed their limit");
+    cluster.wait_task_error("m1", "variables", "exceed their limit");
 }

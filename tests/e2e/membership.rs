@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use support::{Cluster, Outcome, eventually};
 
 /// Returns `hostname manager-status` for every node that has a manager status.
-fn managers(cluster: &Cluster, node: &str) -> Vec<String> {
+fn manager_rows(cluster: &Cluster, node: &str) -> Vec<String> {
     let format = "{{.Hostname}} {{.ManagerStatus}}";
     let output = cluster.ctl(node, &["node", "ls", "--format", format]);
     let lines = output.stdout.lines().map(|line| line.trim_end().to_owned());
@@ -14,9 +14,9 @@ fn managers(cluster: &Cluster, node: &str) -> Vec<String> {
 }
 
 /// Waits until there are exactly `expected` managers, all of them leader or reachable.
-fn wait_managers(cluster: &Cluster, node: &str, expected: usize) {
+fn wait_exact_managers(cluster: &Cluster, node: &str, expected: usize) {
     eventually(&format!("{node} lists {expected} managers"), || {
-        let actual = managers(cluster, node);
+        let actual = manager_rows(cluster, node);
         let available =
             actual.iter().filter(|m| m.ends_with(" Leader") || m.ends_with(" Reachable"));
         let all_available = available.count() == expected && actual.len() == expected;
@@ -26,7 +26,7 @@ fn wait_managers(cluster: &Cluster, node: &str, expected: usize) {
 
 fn wait_unreachable(cluster: &Cluster, node: &str, down: &str) {
     eventually(&format!("{node} reports {down} as unreachable"), || {
-        let actual = managers(cluster, node);
+        let actual = manager_rows(cluster, node);
         let unreachable = actual.contains(&format!("{down} Unreachable"));
         if unreachable { Ok(()) } else { Err(format!("{actual:?}")) }
     });
@@ -38,7 +38,7 @@ fn manager_address(cluster: &Cluster, node: &str, manager: &str) -> String {
     cluster.ctl(node, &["node", "inspect", "--format", format, manager]).stdout.trim().to_owned()
 }
 
-const QUORUM_LOSS: &str =
+const QUORUM_LOSS_MESSAGE: &str =
     "3 managers, 2 reachable, quorum 2; after removal: 2 managers, quorum 2, reachable 1";
 
 #[test]
@@ -51,7 +51,7 @@ fn rejects_membership_changes_that_lose_quorum() {
     };
     cluster.lab().kill(down).expect("failed to kill daemon");
     wait_unreachable(&cluster, &leader, down);
-    let before = managers(&cluster, other);
+    let before = manager_rows(&cluster, other);
     for (node, args) in [
         (leader.as_str(), ["node", "demote", other].as_slice()),
         (other, &["node", "demote", other]),
@@ -61,18 +61,18 @@ fn rejects_membership_changes_that_lose_quorum() {
         (&leader, &["leave"]),
     ] {
         let error = cluster.ctl(node, args).failure();
-        assert!(error.contains(QUORUM_LOSS), "{node}: {args:?}: {error}");
+        assert!(error.contains(QUORUM_LOSS_MESSAGE), "{node}: {args:?}: {error}");
     }
     let error = cluster.ctl(&leader, &["node", "rm", "--force", down]).failure();
     assert!(error.contains("must be demoted to worker before removal"), "{error}");
     assert!(error.contains("after removal: 2 managers, quorum 2, reachable 2"), "{error}");
-    assert_eq!(managers(&cluster, other), before);
+    assert_eq!(manager_rows(&cluster, other), before);
 
     // The dead manager can be demoted, and then a live one, because a single manager is a quorum.
     cluster.ctl(other, &["node", "demote", down]).ok();
-    wait_managers(&cluster, &leader, 2);
+    wait_exact_managers(&cluster, &leader, 2);
     cluster.ctl(other, &["node", "demote", other]).ok();
-    wait_managers(&cluster, &leader, 1);
+    wait_exact_managers(&cluster, &leader, 1);
     let error = cluster.ctl(&leader, &["node", "demote", &leader]).failure();
     assert!(error.contains("attempting to demote the last manager"), "{error}");
     cluster.ctl(&leader, &["node", "rm", "--force", down]).ok();
@@ -88,7 +88,7 @@ fn demoted_manager_can_leave_immediately() {
     let matched = ["is being demoted", "is not down"].iter().any(|reason| error.contains(reason));
     assert!(matched, "{error}");
     assert_eq!(cluster.ctl(other, &["leave"]).ok(), "Node left the swarm.");
-    wait_managers(&cluster, &leader, 2);
+    wait_exact_managers(&cluster, &leader, 2);
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn forced_leave_reports_quorum_loss_and_missing_managers() {
         outcome.stderr.contains("the swarm has lost its quorum: 1 of 3 managers"),
         "{outcome:?}"
     );
-    assert!(outcome.stderr.contains(QUORUM_LOSS), "{outcome:?}");
+    assert!(outcome.stderr.contains(QUORUM_LOSS_MESSAGE), "{outcome:?}");
     let error = cluster.ctl(&leader, &["node", "ls"]).failure();
     assert!(error.contains("1 of 3 managers are reachable and 2 are required"), "{error}");
     assert!(error.contains(&format!("{down} at ")), "{error}");
@@ -127,13 +127,13 @@ fn concurrent_promotions_and_demotions_succeed() {
         });
     };
     run_on_both("promote");
-    wait_managers(&cluster, "m1", 3);
+    wait_exact_managers(&cluster, "m1", 3);
     eventually("both new managers serve requests", || {
         let served = ["w1", "w2"].map(|node| cluster.ctl(node, &["node", "ls"]).code);
         if served == [Some(0), Some(0)] { Ok(()) } else { Err(format!("{served:?}")) }
     });
     run_on_both("demote");
-    wait_managers(&cluster, "m1", 1);
+    wait_exact_managers(&cluster, "m1", 1);
     cluster.ctl("m1", &["config", "create", "after", "/etc/hostname"]).ok();
 }
 
@@ -145,13 +145,13 @@ fn manager_is_rediscovered_after_address_change() {
         let node = if round == 0 { node } else { "m2".to_owned() };
         let address = cluster.move_host(&node);
         cluster.lab().start(&node).expect("failed to start daemon");
-        for witness in ["m1", "m2", "m3"] {
-            eventually(&format!("{witness} has the new address of {node}"), || {
-                let actual = manager_address(&cluster, witness, &node);
+        for observer in ["m1", "m2", "m3"] {
+            eventually(&format!("{observer} has the new address of {node}"), || {
+                let actual = manager_address(&cluster, observer, &node);
                 if actual.starts_with(&format!("{address}:")) { Ok(()) } else { Err(actual) }
             });
         }
-        wait_managers(&cluster, &node, 3);
+        wait_exact_managers(&cluster, &node, 3);
         let name = format!("moved{round}");
         cluster.ctl(&node, &["config", "create", &name, "/etc/hostname"]).ok();
         eventually("the worker has the new address", || {
@@ -165,15 +165,16 @@ fn manager_is_rediscovered_after_address_change() {
 fn moved_managers_rediscover_each_other_through_worker() {
     let mut cluster = Cluster::with_busybox(3, 1);
     let placement = ["--constraint", "node.role==worker", "--name", "s"];
-    cluster.create("m1", &[&placement[..], &["busybox", "sleep", "1000"]].concat());
+    cluster.create_service("m1", &[&placement[..], &["busybox", "sleep", "1000"]].concat());
     cluster.wait_running("m1", "s", 1);
     let before = cluster.container_pids();
-    let moved: Vec<String> = ["m1", "m2", "m3"].iter().map(|m| cluster.move_host(m)).collect();
+    let new_addresses: Vec<String> =
+        ["m1", "m2", "m3"].iter().map(|m| cluster.move_host(m)).collect();
     for node in ["m1", "m2", "m3"] {
         cluster.lab().start(node).expect("failed to start daemon");
     }
-    wait_managers(&cluster, "m3", 3);
-    for (node, address) in ["m1", "m2", "m3"].iter().zip(&moved) {
+    wait_exact_managers(&cluster, "m3", 3);
+    for (node, address) in ["m1", "m2", "m3"].iter().zip(&new_addresses) {
         eventually("the new address is stored", || {
             let actual = manager_address(&cluster, "m1", node);
             if actual.starts_with(&format!("{address}:")) { Ok(()) } else { Err(actual) }
@@ -191,8 +192,9 @@ fn moved_managers_rediscover_each_other_through_worker() {
 fn moved_managers_recover_with_manual_addresses() {
     let mut cluster = Cluster::new(3, 0);
     cluster.ctl("m1", &["config", "create", "kept", "/etc/hostname"]).ok();
-    let former = cluster.address("m2");
-    let moved: Vec<String> = ["m1", "m2", "m3"].iter().map(|m| cluster.move_host(m)).collect();
+    let old_address = cluster.address("m2");
+    let new_addresses: Vec<String> =
+        ["m1", "m2", "m3"].iter().map(|m| cluster.move_host(m)).collect();
     for node in ["m1", "m2", "m3"] {
         cluster.lab().start(node).expect("failed to start daemon");
     }
@@ -202,25 +204,28 @@ fn moved_managers_recover_with_manual_addresses() {
         .expect("m1 should become ready");
     let error = cluster.ctl("m1", &["config", "ls"]).failure();
     assert!(error.contains("this manager moved from"), "{error}");
-    assert!(error.contains(&former) && error.contains("swarmctl cluster set-managers"), "{error}");
+    assert!(
+        error.contains(&old_address) && error.contains("swarmctl cluster set-managers"),
+        "{error}"
+    );
     let info = cluster.ctl("m1", &["info"]).ok();
     assert!(info.contains("swarmctl cluster set-managers"), "{info}");
-    let failure = cluster.ctl("m1", &["cluster", "set-managers", &former]).failure();
-    assert!(failure.contains(&format!("no manager at {former}:2377")), "{failure}");
+    let failure = cluster.ctl("m1", &["cluster", "set-managers", &old_address]).failure();
+    assert!(failure.contains(&format!("no manager at {old_address}:2377")), "{failure}");
 
-    let output = cluster.ctl("m1", &["cluster", "set-managers", &moved[1]]).ok();
+    let output = cluster.ctl("m1", &["cluster", "set-managers", &new_addresses[1]]).ok();
     assert!(output.starts_with("Found manager "), "{output}");
-    assert!(output.contains(&format!(" at {}:2377", moved[1])), "{output}");
-    wait_managers_up(&cluster, "m1", 2);
-    cluster.ctl("m1", &["cluster", "set-managers", &moved[2]]).ok();
-    wait_managers(&cluster, "m3", 3);
+    assert!(output.contains(&format!(" at {}:2377", new_addresses[1])), "{output}");
+    wait_min_managers(&cluster, "m1", 2);
+    cluster.ctl("m1", &["cluster", "set-managers", &new_addresses[2]]).ok();
+    wait_exact_managers(&cluster, "m3", 3);
     assert_eq!(cluster.ctl("m3", &["config", "ls", "--format", "{{.Name}}"]).ok(), "kept");
 }
 
 /// Waits until at least `expected` managers are leader or reachable.
-fn wait_managers_up(cluster: &Cluster, node: &str, expected: usize) {
+fn wait_min_managers(cluster: &Cluster, node: &str, expected: usize) {
     eventually(&format!("{node} lists {expected} available managers"), || {
-        let actual = managers(cluster, node);
+        let actual = manager_rows(cluster, node);
         let available =
             actual.iter().filter(|m| m.ends_with(" Leader") || m.ends_with(" Reachable"));
         if available.count() >= expected { Ok(()) } else { Err(format!("{actual:?}")) }
@@ -240,7 +245,7 @@ fn manager_recovers_from_lost_raft_log() {
             let output = cluster.ctl(down, &["node", "ls"]);
             if output.code == Some(0) { Ok(()) } else { Err(output.stderr) }
         });
-        wait_managers(&cluster, down, 3);
+        wait_exact_managers(&cluster, down, 3);
         let name = format!("by-{down}-{}", dir.exists());
         cluster.ctl(down, &["config", "create", &name, "/etc/hostname"]).ok();
     }
@@ -261,7 +266,7 @@ fn spare_node_replaces_unreachable_manager() {
         cluster.ctl(&leader, &["node", "inspect", "--format", "{{.Spec.Role}}", node]).ok()
     };
     eventually("w2 has replaced the unreachable manager", || {
-        let actual = managers(&cluster, &leader);
+        let actual = manager_rows(&cluster, &leader);
         let promoted = actual.contains(&"w2 Reachable".to_owned());
         let removed = !actual.iter().any(|m| m.starts_with(down));
         if promoted && removed && actual.len() == 3 { Ok(()) } else { Err(format!("{actual:?}")) }
@@ -300,18 +305,18 @@ fn commands_apply_exactly_once_across_leader_kills() {
                 cluster.lab().start(&leader).expect("failed to start daemon");
                 killed += 1;
                 // Wait for the former leader to rejoin before the next kill.
-                wait_managers_up(&cluster, "m1", 3);
+                wait_min_managers(&cluster, "m1", 3);
             }
             killed
         });
-        let loops: Vec<_> = ["m1", "m2", "m3"]
+        let client_threads: Vec<_> = ["m1", "m2", "m3"]
             .map(|node| {
                 let cluster = &cluster;
                 scope.spawn(move || (0..12).for_each(|n| create_update_remove(cluster, node, n)))
             })
             .into_iter()
             .collect();
-        let results: Vec<_> = loops.into_iter().map(|l| l.join()).collect();
+        let results: Vec<_> = client_threads.into_iter().map(|l| l.join()).collect();
         done.store(true, Ordering::Relaxed);
         let killed = killer.join().expect("killer thread panicked");
         assert!(killed >= 3, "only {killed} leaders were killed");
@@ -329,8 +334,8 @@ fn commands_apply_exactly_once_across_leader_kills() {
 fn run_when_up(cluster: &Cluster, node: &str, args: &[&str]) -> Outcome {
     eventually(&format!("{node} is up"), || {
         let outcome = cluster.ctl(node, args);
-        let absent = outcome.stderr.contains("swarmd is not running at");
-        if absent { Err(outcome.stderr) } else { Ok(outcome) }
+        let is_down = outcome.stderr.contains("swarmd is not running at");
+        if is_down { Err(outcome.stderr) } else { Ok(outcome) }
     })
 }
 

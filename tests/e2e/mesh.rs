@@ -13,10 +13,10 @@ type ProbeResult = Result<(IpAddr, String), String>;
 const IO_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Runs TCP and UDP servers in a container until the test exits. Both reply with the client's address.
-fn serve_peer_address(container: &Container, tcp: u16, udp: u16) {
-    let (listener, socket) = container.in_network(|| {
-        let listener = TcpListener::bind(("0.0.0.0", tcp)).unwrap();
-        (listener, UdpSocket::bind(("0.0.0.0", udp)).unwrap())
+fn serve_peer_address(container: &Container, tcp_port: u16, udp_port: u16) {
+    let (listener, socket) = container.in_netns(|| {
+        let listener = TcpListener::bind(("0.0.0.0", tcp_port)).unwrap();
+        (listener, UdpSocket::bind(("0.0.0.0", udp_port)).unwrap())
     });
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
@@ -64,7 +64,7 @@ fn client_address_is_preserved_through_any_node() {
     let flags = "--network net --publish 8090:80 --publish 5390:5300/udp";
     cluster.create_idle("seer", &format!("{flags} --constraint node.hostname==w1"));
     cluster.wait_running("m1", "seer", 1);
-    serve_peer_address(&cluster.container("seer", "w1"), 80, 5300);
+    serve_peer_address(&cluster.wait_container("seer", "w1"), 80, 5300);
     for node in ["m1", "w1", "w2"] {
         let address = cluster.address(node);
         for (port, probe) in [(8090, probe_tcp as fn(&str, u16) -> _), (5390, probe_udp)] {
@@ -79,12 +79,13 @@ fn client_address_is_preserved_through_any_node() {
             eventually(&format!("port {port} of {node}"), || check(probe));
             // Test from the node itself and from another node.
             for from in [node, if node == "m1" { "w2" } else { "m1" }] {
-                let result = cluster.lab().in_network(from, || check(probe)).unwrap();
+                let result = cluster.lab().run_in_netns(from, || check(probe)).unwrap();
                 assert_eq!(result, Ok(()), "port {port} of {node} from {from}");
             }
         }
-        let inner = cluster.lab().in_network(node, || probe_tcp("127.0.0.1", 8090)).unwrap();
-        inner.unwrap();
+        let loopback_result =
+            cluster.lab().run_in_netns(node, || probe_tcp("127.0.0.1", 8090)).unwrap();
+        loopback_result.unwrap();
     }
 }
 
@@ -96,7 +97,7 @@ fn ports_respect_bind_address_and_local_mode() {
     cluster.create_web("web", &format!("{publish} {on_w1}"));
     cluster.wait_running("m1", "web", 1);
     let get_on_node = |node: &str, address: &str, port| {
-        cluster.lab().in_network(node, || get(address, port)).map_err(|e| e.to_string())?
+        cluster.lab().run_in_netns(node, || get(address, port)).map_err(|e| e.to_string())?
     };
     for node in ["m1", "w1"] {
         eventually(&format!("the loopback address of {node} responds"), || {
@@ -144,13 +145,13 @@ fn idle_timeout_resets_connections_and_options_are_validated() {
     cluster.create_idle("client", "--network net --constraint node.hostname==m1");
     cluster.wait_running("m1", "db", 1);
     cluster.wait_running("m1", "client", 1);
-    let listener = cluster.container("db", "w1").in_network(|| TcpListener::bind("0.0.0.0:80"));
+    let listener = cluster.wait_container("db", "w1").in_netns(|| TcpListener::bind("0.0.0.0:80"));
     let listener = listener.unwrap();
     std::thread::spawn(move || {
         let open: Vec<TcpStream> = listener.incoming().flatten().collect();
         drop(open);
     });
-    let client = cluster.container("client", "m1");
+    let client = cluster.wait_container("client", "m1");
     let virtual_address = client.resolve("db").unwrap().pop_first().unwrap();
     let check_reset = |address: &str, port: u16| {
         let mut stream = TcpStream::connect((address, port)).map_err(|e| e.to_string())?;
@@ -165,7 +166,7 @@ fn idle_timeout_resets_connections_and_options_are_validated() {
         }
     };
     eventually("the idle connection to the VIP is reset", || {
-        client.in_network(|| check_reset(&virtual_address, 80))
+        client.in_netns(|| check_reset(&virtual_address, 80))
     });
     eventually("the idle connection to the published port is reset", || {
         check_reset(&cluster.address("m1"), 8093)
@@ -197,7 +198,7 @@ fn udp_flow_fails_over_to_running_task() {
     cluster.wait_running("m1", "dns", 2);
     let servers = cluster.service_containers("dns");
     for (number, server) in servers.iter().enumerate() {
-        let socket = server.in_network(|| UdpSocket::bind("0.0.0.0:5300")).unwrap();
+        let socket = server.in_netns(|| UdpSocket::bind("0.0.0.0:5300")).unwrap();
         std::thread::spawn(move || {
             while let Ok((_, peer)) = socket.recv_from(&mut [0; 16]) {
                 let _ = socket.send_to(number.to_string().as_bytes(), peer);

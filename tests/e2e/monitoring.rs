@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 const METRICS_PORT: u16 = 9323;
 /// Address of the OTLP trace collector.
-const COLLECTOR: &str = "127.0.0.1:4318";
+const COLLECTOR_ADDR: &str = "127.0.0.1:4318";
 /// Port that Prometheus listens on, in a node's network namespace.
 const PROMETHEUS_PORT: u16 = 9090;
 /// Placeholder manager hostname in the bundled configuration.
@@ -20,7 +20,7 @@ const EXAMPLE_HOST: &str = "m1.example.com";
 /// Fetches a node's metrics over its loopback interface.
 fn scrape(cluster: &Cluster, node: &str) -> Result<String, String> {
     let request = || fetch("127.0.0.1", METRICS_PORT, "localhost/metrics");
-    cluster.lab().in_network(node, request).map_err(|error| error.to_string())?
+    cluster.lab().run_in_netns(node, request).map_err(|error| error.to_string())?
 }
 
 /// Returns the metric names listed in the monitoring guide's tables.
@@ -52,9 +52,14 @@ fn usage_is_reported_and_metrics_match_guide() {
     eventually("the service's usage is reported", || {
         let line = "swarmctl service stats --since 1h --format '{{.CPUPerc}} {{.CPUMeanMax}}' busy";
         let output = cluster.shell("m1", line).ok();
-        let share = output.split('%').next().and_then(|share| share.parse::<f64>().ok());
-        match share {
-            Some(share) if share > 5.0 && share < 20.0 && !output.contains("--") => Ok(()),
+        let cpu_percent =
+            output.split('%').next().and_then(|cpu_percent| cpu_percent.parse::<f64>().ok());
+        match cpu_percent {
+            Some(cpu_percent)
+                if cpu_percent > 5.0 && cpu_percent < 20.0 && !output.contains("--") =>
+            {
+                Ok(())
+            }
             _ => Err(output),
         }
     });
@@ -81,7 +86,7 @@ fn usage_is_reported_and_metrics_match_guide() {
 fn query(cluster: &Cluster, query: &str) -> Result<Value, String> {
     let encoded: String = query.bytes().map(|byte| format!("%{byte:02X}")).collect();
     let page = format!("localhost/api/v1/query?query={encoded}");
-    let response = cluster.lab().in_network("m1", || fetch("127.0.0.1", PROMETHEUS_PORT, &page));
+    let response = cluster.lab().run_in_netns("m1", || fetch("127.0.0.1", PROMETHEUS_PORT, &page));
     let response = response.map_err(|error| error.to_string())??;
     serde_json::from_str(&response).map_err(|error| format!("{error}: {response}"))
 }
@@ -101,8 +106,8 @@ fn dashboard_queries() -> Vec<String> {
     let panels = dashboard["panels"].as_array().expect("dashboard should have panels").iter();
     let targets = panels.filter_map(|panel| panel["targets"].as_array()).flatten();
     let queries = targets.filter_map(|target| target["expr"].as_str());
-    let fill = |query: &str| query.replace("$__rate_interval", "1m").replace("$node", ".*");
-    queries.map(|query| fill(query).replace("$service", ".*")).collect()
+    let substitute = |query: &str| query.replace("$__rate_interval", "1m").replace("$node", ".*");
+    queries.map(|query| substitute(query).replace("$service", ".*")).collect()
 }
 
 #[test]
@@ -127,7 +132,7 @@ fn bundled_prometheus_config_scrapes_all_nodes() {
     command.args(["--config.file=prometheus.yml", "--storage.tsdb.path=data"]);
     command.arg(format!("--web.listen-address=127.0.0.1:{PROMETHEUS_PORT}"));
     command.current_dir(dir.path());
-    let running = cluster.lab().in_network("m1", || BackgroundProcess::start(&mut command));
+    let running = cluster.lab().run_in_netns("m1", || BackgroundProcess::start(&mut command));
     let _running = running.expect("m1 should be up");
     eventually("both nodes are scraped", || {
         match query_value(&cluster, "count(swarm_node_info)")? {
@@ -192,7 +197,7 @@ fn trace_ids(payload: &[u8]) -> BTreeSet<&[u8]> {
 fn trace_spans_service_creation_and_remote_task_start() {
     let cluster = Cluster::with_flags(1, 1, "--otlp http://127.0.0.1:4318");
     let listen = |node| {
-        let listener = cluster.lab().in_network(node, || TcpListener::bind(COLLECTOR));
+        let listener = cluster.lab().run_in_netns(node, || TcpListener::bind(COLLECTOR_ADDR));
         let listener = listener.expect("node should be up").expect("failed to bind collector port");
         listener.set_nonblocking(true).expect("failed to set nonblocking mode");
         listener

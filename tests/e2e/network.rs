@@ -9,7 +9,7 @@ use support::{Cluster, Container, eventually, get};
 
 /// Fetches the page at `address` from inside a container.
 pub fn fetch_page(from: &Container, address: &str) -> Result<String, String> {
-    from.in_network(|| get(address, 80)).map(|body| body.trim_end().to_owned())
+    from.in_netns(|| get(address, 80)).map(|body| body.trim_end().to_owned())
 }
 
 /// Starts a manager and a worker with the network `net`, a web service on the worker, and an idle client on the manager.
@@ -26,11 +26,12 @@ fn client_server_cluster() -> Cluster {
 #[test]
 fn large_payloads_round_trip_across_nodes() {
     let cluster = client_server_cluster();
-    let (client, web) = (cluster.container("client", "m1"), cluster.container("web", "w1"));
+    let (client, web) =
+        (cluster.wait_container("client", "m1"), cluster.wait_container("web", "w1"));
     let hostname = web.run("hostname").ok();
     eventually("the remote task serves its page", || fetch_page(&client, &web.address()));
     assert_eq!(fetch_page(&client, &web.address()), Ok(hostname));
-    let listener = web.in_network(|| TcpListener::bind("0.0.0.0:9000")).unwrap();
+    let listener = web.in_netns(|| TcpListener::bind("0.0.0.0:9000")).unwrap();
     let echo = std::thread::spawn(move || {
         let (mut stream, peer) = listener.accept().unwrap();
         let mut body = vec![0; 1 << 20];
@@ -39,7 +40,7 @@ fn large_payloads_round_trip_across_nodes() {
         peer
     });
     let target = format!("{}:9000", web.address());
-    let mut stream = client.in_network(|| TcpStream::connect(target)).unwrap();
+    let mut stream = client.in_netns(|| TcpStream::connect(target)).unwrap();
     let sent: Vec<u8> = (0..1_u32 << 20).map(|n| n.wrapping_mul(31).to_le_bytes()[1]).collect();
     let (mut reader, payload) = (stream.try_clone().unwrap(), sent.clone());
     let writer = std::thread::spawn(move || stream.write_all(&payload).unwrap());
@@ -66,7 +67,7 @@ fn vip_balances_across_tasks_on_all_nodes() {
         cluster.service_containers("web").iter().map(|c| c.run("hostname").ok()).collect();
     assert_eq!(cluster.task_hosts("m1", "web"), ["m1", "m1", "w1", "w1"]);
     for node in ["m1", "w1"] {
-        let client = cluster.container("client", node);
+        let client = cluster.wait_container("client", node);
         let virtual_address = client.resolve("web").unwrap().pop_first().unwrap();
         eventually(&format!("all tasks respond to the client on {node}"), || {
             let pages: Result<BTreeSet<String>, String> =
@@ -76,7 +77,7 @@ fn vip_balances_across_tasks_on_all_nodes() {
         });
     }
     // A task can reach its own service, including itself (hairpin).
-    let web = cluster.container("web", "m1");
+    let web = cluster.wait_container("web", "m1");
     let virtual_address = web.resolve("web").unwrap().pop_first().unwrap();
     let pages: BTreeSet<String> =
         (0..30).map(|_| fetch_page(&web, &virtual_address).unwrap()).collect();
@@ -86,9 +87,10 @@ fn vip_balances_across_tasks_on_all_nodes() {
 #[test]
 fn udp_round_trips_through_vip() {
     let cluster = client_server_cluster();
-    let (client, web) = (cluster.container("client", "m1"), cluster.container("web", "w1"));
-    let server = web.in_network(|| UdpSocket::bind("0.0.0.0:5000")).unwrap();
-    let client_socket = client.in_network(|| UdpSocket::bind("0.0.0.0:0")).unwrap();
+    let (client, web) =
+        (cluster.wait_container("client", "m1"), cluster.wait_container("web", "w1"));
+    let server = web.in_netns(|| UdpSocket::bind("0.0.0.0:5000")).unwrap();
+    let client_socket = client.in_netns(|| UdpSocket::bind("0.0.0.0:0")).unwrap();
     server.set_read_timeout(Some(Duration::from_millis(500))).unwrap();
     client_socket.set_read_timeout(Some(Duration::from_millis(500))).unwrap();
     let virtual_address = client.resolve("web").unwrap().pop_first().unwrap();
@@ -117,9 +119,10 @@ fn networks_are_isolated_and_services_can_join_several() {
     for service in ["front", "back", "outer", "both"] {
         cluster.wait_running("m1", service, 1);
     }
-    let (outer, both) = (cluster.container("outer", "m1"), cluster.container("both", "m1"));
+    let (outer, both) =
+        (cluster.wait_container("outer", "m1"), cluster.wait_container("both", "m1"));
     let (front_server, back_server) =
-        (cluster.container("front", "w1"), cluster.container("back", "w1"));
+        (cluster.wait_container("front", "w1"), cluster.wait_container("back", "w1"));
     for target in [&front_server, &back_server] {
         eventually("both networks are reachable", || fetch_page(&both, &target.address()));
     }
@@ -157,7 +160,7 @@ fn rejects_invalid_subnets_and_uses_configured_subnet() {
     assert_eq!(error, "error: no matching subnet for gateway \"10.79.0.1\"");
     cluster.create_idle("it", "--network mine");
     cluster.wait_running("m1", "it", 1);
-    let address = cluster.container("it", "m1").address();
+    let address = cluster.wait_container("it", "m1").address();
     assert!(address.starts_with("10.77.0."), "{address}");
 }
 
@@ -175,16 +178,14 @@ fn internal_network_blocks_external_traffic() {
     let outside = TcpListener::bind((cluster.lab().machine_address(), 0)).unwrap();
     let target = outside.local_addr().unwrap();
     for service in ["net", "none"] {
-        let container = cluster.container(service, "w1");
-        container
-            .in_network(|| TcpStream::connect_timeout(&target, Duration::from_secs(5)))
-            .unwrap();
+        let container = cluster.wait_container(service, "w1");
+        container.in_netns(|| TcpStream::connect_timeout(&target, Duration::from_secs(5))).unwrap();
         let (_, from) = outside.accept().unwrap();
         assert_eq!(from.ip().to_string(), cluster.address("w1"), "masqueraded: {service}");
     }
-    let inner = cluster.container("inner", "w1");
+    let inner = cluster.wait_container("inner", "w1");
     let timeout = Duration::from_millis(1500);
-    assert!(inner.in_network(|| TcpStream::connect_timeout(&target, timeout)).is_err());
+    assert!(inner.in_netns(|| TcpStream::connect_timeout(&target, timeout)).is_err());
 }
 
 #[test]
@@ -193,7 +194,7 @@ fn host_network_task_shares_node_addresses() {
     cluster.create_web("host", "--network host --mode global");
     cluster.wait_running("m1", "host", 2);
     for node in ["m1", "w1"] {
-        let container = cluster.container("host", node);
+        let container = cluster.wait_container("host", node);
         assert!(container.addresses().contains(&cluster.address(node)), "{container:?}");
         let page = eventually("the node serves the page", || get(&cluster.address(node), 80));
         assert_eq!(page.trim_end(), node, "the task should share the node's hostname");
@@ -203,9 +204,9 @@ fn host_network_task_shares_node_addresses() {
 #[test]
 fn network_is_created_lazily_and_protected_while_used() {
     let cluster = Cluster::with_busybox(1, 1);
-    let artifacts = |node: &str| {
+    let network_state = |node: &str| {
         let line = "ls /run/swarmd/net/net/network; ip -o link show type vxlan";
-        cluster.on_host(node, line).stdout
+        cluster.run_on_host(node, line).stdout
     };
     let id = cluster.shell("m1", "swarmctl network create --label a=b net").ok();
     let format = "{{.Name}} {{.Driver}} {{.Scope}} {{.Encrypted}} {{.Labels.a}}";
@@ -213,18 +214,21 @@ fn network_is_created_lazily_and_protected_while_used() {
     assert_eq!(cluster.shell("m1", &line).ok(), "net overlay swarm true b");
     let output = cluster.shell("m1", "swarmctl network ls").ok();
     assert!(output.contains("net ") && output.contains("ingress"), "{output}");
-    assert!(!artifacts("m1").contains(&id), "the network should only exist on nodes with tasks");
+    assert!(
+        !network_state("m1").contains(&id),
+        "the network should only exist on nodes with tasks"
+    );
     cluster.create_idle("user", "--network net --constraint node.hostname==w1");
     cluster.wait_running("m1", "user", 1);
-    assert!(artifacts("w1").contains(&id), "{}", artifacts("w1"));
-    assert!(!artifacts("m1").contains(&id), "{}", artifacts("m1"));
+    assert!(network_state("w1").contains(&id), "{}", network_state("w1"));
+    assert!(!network_state("m1").contains(&id), "{}", network_state("m1"));
     let error = cluster.shell("m1", "swarmctl network rm net").failure();
     assert!(error.contains("net is in use") && error.contains("user"), "{error}");
     let error = cluster.shell("m1", "swarmctl network rm host").failure();
     assert!(error.contains("host is a pre-defined network"), "{error}");
     cluster.shell("m1", "swarmctl service rm user").ok();
     eventually("the network is torn down after its last task", || {
-        let remaining = artifacts("w1");
+        let remaining = network_state("w1");
         if remaining.contains(&id) { Err(remaining) } else { Ok(()) }
     });
     assert_eq!(cluster.shell("m1", "swarmctl network rm net").ok(), "net");

@@ -24,7 +24,7 @@ fn connect_and_disconnect_survive_daemon_restart() {
     for service in ["web", "probe", "alone"] {
         cluster.wait_running("m1", service, 1);
     }
-    let (probe, web) = (cluster.container("probe", "m1"), cluster.container("web", "w1"));
+    let (probe, web) = (cluster.wait_container("probe", "m1"), cluster.wait_container("web", "w1"));
     assert!(probe.resolve("web").is_err());
     // The command returns only after the container is connected.
     ctl("network connect --alias visitor lab probe.1").ok();
@@ -36,22 +36,22 @@ fn connect_and_disconnect_survive_daemon_restart() {
         let expected = [address.clone()].into();
         both.iter().all(|resolved| *resolved == expected).then_some(()).ok_or(format!("{both:?}"))
     });
-    let listener = probe.in_network(|| TcpListener::bind((address.as_str(), 80))).unwrap();
-    let stream = web.in_network(|| std::net::TcpStream::connect((address.as_str(), 80))).unwrap();
+    let listener = probe.in_netns(|| TcpListener::bind((address.as_str(), 80))).unwrap();
+    let stream = web.in_netns(|| std::net::TcpStream::connect((address.as_str(), 80))).unwrap();
     drop((listener, stream));
     let error = ctl("network rm lab").failure();
     assert!(error.contains("in use"), "{error}");
     // A container that had no cluster network keeps its default route.
     ctl("network connect lab alone.1").ok();
-    let alone = cluster.container("alone", "m1");
+    let alone = cluster.wait_container("alone", "m1");
     assert_eq!(fetch_page(&alone, "web").unwrap(), hostname);
     assert!(alone.run("ip route show default").ok().contains("eth0"));
 
-    let daemon = cluster.process("m1", "swarmd").unwrap();
+    let daemon_pid = cluster.find_pid("m1", "swarmd").unwrap();
     cluster.lab().kill("m1").unwrap();
     cluster.lab().start("m1").unwrap();
-    eventually("the daemon has restarted", || match cluster.process("m1", "swarmd")? {
-        pid if pid != daemon => Ok(()),
+    eventually("the daemon has restarted", || match cluster.find_pid("m1", "swarmd")? {
+        pid if pid != daemon_pid => Ok(()),
         pid => Err(format!("still {pid}")),
     });
     assert_eq!(fetch_page(&probe, "web").unwrap(), hostname);

@@ -7,9 +7,9 @@ use support::{Cluster, Outcome, binary, eventually};
 use tempfile::TempDir;
 
 /// Temporary directory that dpkg uses as the filesystem root.
-struct Root(TempDir);
+struct DpkgRoot(TempDir);
 
-impl Root {
+impl DpkgRoot {
     fn new() -> Self {
         let root = TempDir::with_prefix_in("swarm-package-", "/var/tmp")
             .expect("failed to create temp directory");
@@ -59,31 +59,31 @@ fn package_upgrade_and_removal_keep_containers_running() {
         files.map(|file| file.path()).find(|path| path.extension().is_some_and(|e| e == "deb"));
     let deb = deb.expect("a Debian package should have been built").display().to_string();
 
-    let host = Root::new();
-    host.dpkg(&["--install", &deb]);
-    let unit = std::fs::read_to_string(host.path("usr/lib/systemd/system/swarmd.service"));
+    let root = DpkgRoot::new();
+    root.dpkg(&["--install", &deb]);
+    let unit = std::fs::read_to_string(root.path("usr/lib/systemd/system/swarmd.service"));
     assert!(unit.expect("failed to read unit file").contains("ExecStart=/usr/bin/swarmd"));
-    assert!(host.path("usr/share/man/man1/swarmctl-service-create.1").exists());
-    assert!(host.path("usr/share/bash-completion/completions/swarmctl").exists());
+    assert!(root.path("usr/share/man/man1/swarmctl-service-create.1").exists());
+    assert!(root.path("usr/share/bash-completion/completions/swarmctl").exists());
 
-    let cluster = Cluster::with_binaries(1, 0, &host.path("usr/bin"));
-    cluster.create("m1", &["--name", "s", "busybox", "sleep", "1000"]);
+    let cluster = Cluster::with_binaries(1, 0, &root.path("usr/bin"));
+    cluster.create_service("m1", &["--name", "s", "busybox", "sleep", "1000"]);
     cluster.wait_running("m1", "s", 1);
-    let shims = cluster.shims();
-    host.dpkg(&["--install", &deb]);
+    let shims = cluster.shim_pids();
+    root.dpkg(&["--install", &deb]);
     cluster.lab_command("kill", &["m1"]).ok();
     cluster.lab_command("start", &["m1"]).ok();
     eventually("the new daemon has adopted the task", || {
         let output = cluster.ctl("m1", &["service", "ls", "--format", "{{.Replicas}}"]);
         if output.stdout.trim() == "1/1" { Ok(()) } else { Err(format!("{output:?}")) }
     });
-    assert_eq!(cluster.shims(), shims, "the container should not have restarted");
+    assert_eq!(cluster.shim_pids(), shims, "the container should not have restarted");
 
-    std::fs::create_dir_all(host.path("var/lib/swarmd")).expect("failed to create state directory");
-    let output = host.dpkg(&["--remove", "swarmd"]);
+    std::fs::create_dir_all(root.path("var/lib/swarmd")).expect("failed to create state directory");
+    let output = root.dpkg(&["--remove", "swarmd"]);
     assert!(output.contains("containers keep running"), "{output}");
-    assert!(!host.path("usr/bin/swarmd").exists() && host.path("var/lib/swarmd").exists());
-    assert_eq!(cluster.shims(), shims, "the container should keep running");
+    assert!(!root.path("usr/bin/swarmd").exists() && root.path("var/lib/swarmd").exists());
+    assert_eq!(cluster.shim_pids(), shims, "the container should keep running");
 }
 
 #[test]

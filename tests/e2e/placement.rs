@@ -29,11 +29,11 @@ fn dry_run_predicts_placement_without_side_effects() {
     let reason = "no suitable node (max replicas per node limit exceed on 2 nodes; 1 node not \
                available for new tasks)";
     assert!(what_if.contains(reason), "{what_if}");
-    assert_eq!(cluster.running("m1", "web").len(), 3);
+    assert_eq!(cluster.running_tasks("m1", "web").len(), 3);
     let explanation = cluster.shell("m1", "swarmctl explain web").ok();
     assert!(explanation.starts_with("3 tasks running\n"), "{explanation}");
-    let full = "No: max replicas per node limit reached (1)";
-    assert_eq!(explanation.matches(full).count(), 3, "{explanation}");
+    let limit_message = "No: max replicas per node limit reached (1)";
+    assert_eq!(explanation.matches(limit_message).count(), 3, "{explanation}");
     let unknown = cluster.shell("m1", "swarmctl explain nobody");
     assert_eq!(
         (unknown.code, unknown.stderr.as_str()),
@@ -53,7 +53,7 @@ fn rebalance_moves_tasks_without_losing_capacity() {
     cluster.shell("m1", "swarmctl rebalance").ok();
     eventually("half of the tasks have moved", || {
         let nodes: Vec<String> =
-            cluster.running("m1", "web").into_iter().map(|(_, node)| node).collect();
+            cluster.running_tasks("m1", "web").into_iter().map(|(_, node)| node).collect();
         assert!(nodes.len() >= 4, "a task is missing: {nodes:?}");
         match nodes.iter().filter(|node| *node == "w1").count() {
             2 if nodes.len() == 4 => Ok(()),
@@ -62,10 +62,10 @@ fn rebalance_moves_tasks_without_losing_capacity() {
     });
     let output = cluster.shell("m1", "swarmctl rebalance").ok();
     assert!(output.starts_with("No move would improve the balance"), "{output}");
-    let moved = cluster.shell("m1", "swarmctl service ps --no-trunc web").ok();
+    let task_list = cluster.shell("m1", "swarmctl service ps --no-trunc web").ok();
     assert_eq!(
-        moved.matches("rebalanced: 4 tasks of the service are on m1, 0 on w1").count(),
+        task_list.matches("rebalanced: 4 tasks of the service are on m1, 0 on w1").count(),
         1,
-        "{moved}"
+        "{task_list}"
     );
 }

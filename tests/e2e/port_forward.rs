@@ -12,35 +12,35 @@ const CONNECTIONS: usize = 40;
 const PAYLOAD_SIZE: usize = 200_000;
 
 /// A running `port-forward` command and the local port it reported. The command is killed on drop.
-struct Forward {
-    command: Child,
-    port: u16,
+struct PortForward {
+    child: Child,
+    local_port: u16,
 }
 
-impl Forward {
-    fn start(cluster: &Cluster, target: &str, port: u16) -> Self {
-        let ports = format!("0:{port}");
+impl PortForward {
+    fn start(cluster: &Cluster, target: &str, container_port: u16) -> Self {
+        let ports = format!("0:{container_port}");
         let mut command = cluster.ctl_command("m1", &["port-forward", target, &ports]);
         let command = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
-        let mut command = command.expect("failed to start swarmctl");
+        let mut child = command.expect("failed to start swarmctl");
         let mut line = String::new();
-        let stdout = command.stdout.as_mut().expect("stream should be piped");
+        let stdout = child.stdout.as_mut().expect("stream should be piped");
         BufReader::new(stdout).read_line(&mut line).expect("failed to read stdout");
         let address = line.split(' ').nth(1).unwrap_or_default();
         let port = address.rsplit(':').next().and_then(|port| port.parse().ok());
-        Self { port: port.unwrap_or_else(|| panic!("{line:?}")), command }
+        Self { local_port: port.unwrap_or_else(|| panic!("{line:?}")), child }
     }
 
     /// Returns the hostname of the responding container.
     fn hostname(&self) -> Result<String, String> {
-        get("127.0.0.1", self.port)
+        get("127.0.0.1", self.local_port)
     }
 }
 
-impl Drop for Forward {
+impl Drop for PortForward {
     fn drop(&mut self) {
-        let _ = self.command.kill();
-        let _ = self.command.wait();
+        let _ = self.child.kill();
+        let _ = self.child.wait();
     }
 }
 
@@ -50,7 +50,7 @@ fn forwards_to_task_and_fails_over() {
     cluster.create_web("web", "--replicas 2 --constraint node.hostname==w1");
     cluster.wait_running("m1", "web", 2);
     let (service, second) =
-        (Forward::start(&cluster, "web", 80), Forward::start(&cluster, "web.2", 80));
+        (PortForward::start(&cluster, "web", 80), PortForward::start(&cluster, "web.2", 80));
     let first = eventually("the service responds", || service.hostname());
     let other = eventually("the second task responds", || second.hostname());
     assert_ne!(first, other);
@@ -65,10 +65,10 @@ fn forwards_to_task_and_fails_over() {
         if events.contains("port_forward") { Ok(()) } else { Err(events) }
     });
 
-    let mut closed = Forward::start(&cluster, "web", 81);
+    let mut closed = PortForward::start(&cluster, "web", 81);
     closed.hostname().expect_err("port 81 should have no listener");
     let mut line = String::new();
-    let stderr = closed.command.stderr.as_mut().expect("stream should be piped");
+    let stderr = closed.child.stderr.as_mut().expect("stream should be piped");
     BufReader::new(stderr).read_line(&mut line).expect("failed to read stderr");
     assert!(line.starts_with("error: failed to connect to port 81 of container web."), "{line}");
 
@@ -78,7 +78,7 @@ fn forwards_to_task_and_fails_over() {
         expect_error(&["nothere", "80"]).contains("no such container, task or service: nothere")
     );
     assert!(expect_error(&["web", "http"]).contains("expected a port such as 80"));
-    let error = expect_error(&["web", &format!("{}:80", service.port)]);
+    let error = expect_error(&["web", &format!("{}:80", service.local_port)]);
     assert!(error.contains("failed to listen on 127.0.0.1:"), "{error}");
     cluster.ctl("m1", &["service", "scale", "-d", "web=0"]).ok();
     cluster.wait_running("m1", "web", 0);
@@ -90,15 +90,15 @@ fn forwards_concurrent_connections_with_half_close() {
     let cluster = Cluster::with_busybox(1, 1);
     let flags = ["--name", "echo", "--constraint", "node.hostname==w1", "busybox"];
     // Each connection gets its own `cat`, which exits at the end of its input.
-    cluster.create("m1", &[&flags[..], &["nc", "-ll", "-p", "7", "-e", "cat"]].concat());
+    cluster.create_service("m1", &[&flags[..], &["nc", "-ll", "-p", "7", "-e", "cat"]].concat());
     cluster.wait_running("m1", "echo", 1);
-    let forward = Forward::start(&cluster, "echo", 7);
+    let forward = PortForward::start(&cluster, "echo", 7);
     drop(eventually("the echo server is listening", || {
-        connect_to_echo(forward.port).map_err(|error| error.to_string())
+        connect_to_echo(forward.local_port).map_err(|error| error.to_string())
     }));
     // BusyBox `nc` has a listen backlog of 1, so simultaneous connection attempts overflow it and can time out.
     let streams: Vec<TcpStream> = (0..CONNECTIONS)
-        .map(|_| connect_to_echo(forward.port).expect("failed to connect"))
+        .map(|_| connect_to_echo(forward.local_port).expect("failed to connect"))
         .collect();
     std::thread::scope(|scope| {
         for (byte, stream) in (0..).zip(&streams) {

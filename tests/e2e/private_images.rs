@@ -33,10 +33,10 @@ fn ctl(cluster: &Cluster, home: &Path, args: &[&str], input: &str) -> Outcome {
 }
 
 /// Installs the registry's certificate so that all nodes trust it.
-fn trust(certificates: &Path, secured: &AuthRegistry) {
-    let dir = certificates.join(&secured.registry);
+fn trust_registry(certificates: &Path, auth_registry: &AuthRegistry) {
+    let dir = certificates.join(&auth_registry.address);
     std::fs::create_dir_all(&dir).expect("failed to create certificate directory");
-    std::fs::write(dir.join("own.crt"), &secured.certificate_pem)
+    std::fs::write(dir.join("own.crt"), &auth_registry.certificate_pem)
         .expect("failed to write certificate");
 }
 
@@ -46,20 +46,20 @@ fn private_images_run_everywhere_without_exposing_credentials() {
     let flags = format!("--registry-certs {}", certificates.path().display());
     let cluster = Cluster::with_flags(1, 2, &flags);
     let Some(registry) = Registry::start(&cluster, "m1") else { return };
-    let secured = registry.with_auth();
+    let auth_registry = registry.start_auth_endpoint();
     registry.push(&busybox(), "team/app", "1");
-    let image = format!("{}/team/app:1", secured.registry);
+    let image = format!("{}/team/app:1", auth_registry.address);
     let home = tempfile::tempdir().expect("failed to create temp directory");
     let home = home.path();
-    let login = ["login", "-u", "user", "--password-stdin", &secured.registry];
+    let login = ["login", "-u", "user", "--password-stdin", &auth_registry.address];
 
     let error = ctl(&cluster, home, &login, PASSWORD).failure();
-    let file = certificates.path().join(&secured.registry).join("ca.crt");
-    let (registry_name, file) = (&secured.registry, file.display());
+    let file = certificates.path().join(&auth_registry.address).join("ca.crt");
+    let (registry_name, file) = (&auth_registry.address, file.display());
     let cause = format!("the certificate of {registry_name} is self-signed");
     let hint = format!("add the certificate or its CA certificate to {file}, or start swarmd with");
     assert!(error.contains(&cause) && error.contains(&hint), "{error}");
-    trust(certificates.path(), &secured);
+    trust_registry(certificates.path(), &auth_registry);
     let error = ctl(&cluster, home, &login, "wrong").failure();
     assert!(error.contains("invalid username or password"), "{error}");
     assert!(!home.join("config.json").exists(), "rejected credentials should not be saved");
@@ -67,14 +67,14 @@ fn private_images_run_everywhere_without_exposing_credentials() {
     // Without credentials, the task error suggests `--with-registry-auth`.
     let lost = ["--name", "lost", "--restart-condition", "none", "-d", &image, "true"];
     cluster.ctl("m1", &[&["service", "create"][..], &lost].concat()).ok();
-    cluster.wait_error("m1", "lost", "--with-registry-auth");
+    cluster.wait_task_error("m1", "lost", "--with-registry-auth");
     cluster.ctl("m1", &["service", "rm", "lost"]).ok();
 
     assert_eq!(ctl(&cluster, home, &login, PASSWORD).ok(), "Login Succeeded");
     for (password, status) in [("wrong", 401), (PASSWORD, 200)] {
         let docker = Docker::new(&cluster.docker_socket("m1"));
         let login = json!({
-            "username": "user", "password": password, "serveraddress": secured.registry,
+            "username": "user", "password": password, "serveraddress": auth_registry.address,
         });
         assert_eq!(docker.post("/auth", &login).expect("request failed").status, status);
     }
@@ -91,7 +91,7 @@ fn private_images_run_everywhere_without_exposing_credentials() {
         let output = cluster.ctl("m1", args).ok();
         assert!(!output.contains(&format!("\"{PASSWORD}\"")), "{output}");
     }
-    ctl(&cluster, home, &["logout", &secured.registry], "").ok();
+    ctl(&cluster, home, &["logout", &auth_registry.address], "").ok();
     ctl(&cluster, home, &["image", "rm", "--force", &image], "");
     let error = ctl(&cluster, home, &["image", "pull", &image], "").failure();
     assert!(error.contains("not authorized"), "{error}");

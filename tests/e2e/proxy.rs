@@ -9,11 +9,11 @@ use support::{Cluster, Container, eventually};
 
 const IO_TIMEOUT: Duration = Duration::from_secs(5);
 const PORT: u16 = 8094;
-const SIGNATURE: &[u8] = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c";
+const PROXY_HEADER_PREFIX: &[u8] = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c";
 
 /// Runs an echo server on port 80 of a container until the test exits.
 fn start_echo_server(container: &Container) {
-    let listener = container.in_network(|| TcpListener::bind("0.0.0.0:80")).unwrap();
+    let listener = container.in_netns(|| TcpListener::bind("0.0.0.0:80")).unwrap();
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             std::thread::spawn(move || std::io::copy(&mut stream.try_clone()?, &mut stream));
@@ -36,17 +36,19 @@ fn exchange(mut stream: &TcpStream, payload: &[u8]) -> Result<Vec<u8>, String> {
     Ok(response)
 }
 
-fn header(from: SocketAddrV4, to: SocketAddrV4) -> Vec<u8> {
+fn proxy_header(from: SocketAddrV4, to: SocketAddrV4) -> Vec<u8> {
     let addresses = [from.ip().octets(), to.ip().octets()].concat();
     let ports = [from.port().to_be_bytes(), to.port().to_be_bytes()].concat();
-    [SIGNATURE, &addresses, &ports].concat()
+    [PROXY_HEADER_PREFIX, &addresses, &ports].concat()
 }
 
 /// Sends one request to the echo service's published port and checks for a PROXY header.
 fn probe(address: &str) -> Result<(), String> {
     let stream = connect(address, PORT)?;
     match exchange(&stream, b"hi")? {
-        response if response.starts_with(SIGNATURE) && response.ends_with(b"hi") => Ok(()),
+        response if response.starts_with(PROXY_HEADER_PREFIX) && response.ends_with(b"hi") => {
+            Ok(())
+        }
         response => Err(format!("{response:?}")),
     }
 }
@@ -86,11 +88,11 @@ fn proxy_header_on_published_port_survives_daemon_outage() {
     let publish = format!("--publish published={PORT},target=80,proxy=v2");
     cluster.create_idle("web", &format!("--network net {publish} --constraint node.hostname==w1"));
     cluster.create_idle("client", "--network net --constraint node.hostname==m1");
-    let web = cluster.container("web", "w1");
+    let web = cluster.wait_container("web", "w1");
     start_echo_server(&web);
     cluster.wait_running("m1", "web", 1);
     cluster.wait_running("m1", "client", 1);
-    let published: Ipv4Addr = cluster.address("w1").parse().unwrap();
+    let task_node_ip: Ipv4Addr = cluster.address("w1").parse().unwrap();
     let local_addr = |stream: &TcpStream| match stream.local_addr().unwrap() {
         std::net::SocketAddr::V4(address) => address,
         other => panic!("{other}"),
@@ -99,8 +101,10 @@ fn proxy_header_on_published_port_survives_daemon_outage() {
         let address = cluster.address(node);
         eventually(&format!("the port responds on {node}"), || {
             let stream = connect(&address, PORT)?;
-            let expected =
-                [header(local_addr(&stream), SocketAddrV4::new(published, PORT)), b"hi".into()];
+            let expected = [
+                proxy_header(local_addr(&stream), SocketAddrV4::new(task_node_ip, PORT)),
+                b"hi".into(),
+            ];
             let response = exchange(&stream, b"hi")?;
             if response == expected.concat() { Ok(()) } else { Err(format!("{response:?}")) }
         });
@@ -110,26 +114,30 @@ fn proxy_header_on_published_port_survives_daemon_outage() {
     let open: Vec<TcpStream> = open.collect();
     open.iter().for_each(|stream| assert!(exchange(stream, b"hi").unwrap().ends_with(b"hi")));
     drop(open);
-    let client = cluster.container("client", "m1");
+    let client = cluster.wait_container("client", "m1");
     let service = eventually("web resolves", || client.resolve("web"));
-    let plain = client.in_network(|| exchange(&connect(service.first().unwrap(), 80)?, b"hi"));
+    let direct_response =
+        client.in_netns(|| exchange(&connect(service.first().unwrap(), 80)?, b"hi"));
     assert_eq!(
-        plain,
+        direct_response,
         Ok(b"hi".to_vec()),
         "traffic from other services should have no PROXY header"
     );
     let output = cluster.shell("m1", "swarmctl service inspect --pretty web").ok();
     assert!(output.contains("8094 -> 80/tcp (ingress, PROXY v2)"), "{output}");
     // Without the daemons, existing connections continue and new ones are accepted.
-    let before = connect(&cluster.address("m1"), PORT).unwrap();
-    (&before).write_all(b"one").unwrap();
+    let existing_stream = connect(&cluster.address("m1"), PORT).unwrap();
+    (&existing_stream).write_all(b"one").unwrap();
     let mut prefix = [0; 28 + 3];
-    (&before).read_exact(&mut prefix).unwrap();
+    (&existing_stream).read_exact(&mut prefix).unwrap();
     cluster.lab().kill("w1").unwrap();
     cluster.lab().kill("m1").unwrap();
-    assert_eq!(exchange(&before, b"two"), Ok(b"two".to_vec()));
-    let after = connect(&cluster.address("m1"), PORT).unwrap();
-    let response = exchange(&after, b"hi").unwrap();
-    assert_eq!(response[..28], header(local_addr(&after), SocketAddrV4::new(published, PORT)));
+    assert_eq!(exchange(&existing_stream, b"two"), Ok(b"two".to_vec()));
+    let new_stream = connect(&cluster.address("m1"), PORT).unwrap();
+    let response = exchange(&new_stream, b"hi").unwrap();
+    assert_eq!(
+        response[..28],
+        proxy_header(local_addr(&new_stream), SocketAddrV4::new(task_node_ip, PORT))
+    );
     assert_eq!(response[28..], *b"hi");
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use support::{Cluster, Outcome, binary, eventually};
 
 /// Returns `hostname status manager-status` for every node.
-fn nodes(cluster: &Cluster, node: &str) -> Vec<String> {
+fn node_rows(cluster: &Cluster, node: &str) -> Vec<String> {
     let format = "{{.Hostname}} {{.Status}} {{.ManagerStatus}}";
     let output = cluster.ctl(node, &["node", "ls", "--format", format]);
     output.stdout.lines().map(|line| line.trim_end().to_owned()).collect()
@@ -19,7 +19,7 @@ fn nodes(cluster: &Cluster, node: &str) -> Vec<String> {
 
 fn wait_nodes(cluster: &Cluster, node: &str, expected: &[&str]) {
     eventually(&format!("{node} lists {expected:?}"), || {
-        let mut actual = nodes(cluster, node);
+        let mut actual = node_rows(cluster, node);
         actual.sort();
         if actual == expected { Ok(()) } else { Err(format!("{actual:?}")) }
     });
@@ -49,11 +49,11 @@ fn run_daemon(cluster: &Cluster, node: &str, flags: &str) -> Outcome {
         swarmd.display(),
         state.display()
     );
-    cluster.on_host(node, &line)
+    cluster.run_on_host(node, &line)
 }
 
 /// Returns the PIDs of the service's containers on the specified nodes.
-fn pids(cluster: &Cluster, service: &str, nodes: &[&str]) -> BTreeSet<u32> {
+fn container_pids_on(cluster: &Cluster, service: &str, nodes: &[&str]) -> BTreeSet<u32> {
     let all = cluster.service_containers(service).into_iter();
     all.filter(|c| nodes.contains(&c.node.as_str())).map(|c| c.pid).collect()
 }
@@ -63,7 +63,7 @@ fn populate(cluster: &Cluster, tasks: usize) {
     cluster.ctl("m1", &["secret", "create", "s3", "/etc/hostname"]).ok();
     cluster.ctl("m1", &["config", "create", "c3", "/etc/hostname"]).ok();
     let flags = ["--name", "s", "--mode", "global", "--secret", "s3", "--config", "c3"];
-    cluster.create("m1", &[&flags[..], &["busybox", "sleep", "1000"]].concat());
+    cluster.create_service("m1", &[&flags[..], &["busybox", "sleep", "1000"]].concat());
     cluster.wait_running("m1", "s", tasks);
 }
 
@@ -74,9 +74,9 @@ fn assert_populated(cluster: &Cluster, node: &str) {
     assert_eq!(cluster.ctl(node, &["service", "ls", "--format", "{{.Name}}"]).ok(), "s");
 }
 
-fn destroy(cluster: &Cluster, node: &str) {
+fn destroy_manager(cluster: &Cluster, node: &str) {
     cluster.lab().kill(node).expect("failed to kill daemon");
-    cluster.lab().cut(node).expect("failed to partition node");
+    cluster.lab().disconnect(node).expect("failed to partition node");
     let state = cluster.state_dir(node).join("cluster");
     std::fs::remove_dir_all(state).expect("failed to remove cluster state");
 }
@@ -85,10 +85,10 @@ fn destroy(cluster: &Cluster, node: &str) {
 fn force_new_cluster_keeps_state_and_containers() {
     let cluster = Cluster::with_busybox(3, 1);
     populate(&cluster, 4);
-    let before = pids(&cluster, "s", &["m3", "w1"]);
+    let before = container_pids_on(&cluster, "s", &["m3", "w1"]);
     assert_eq!(before.len(), 2);
-    destroy(&cluster, "m1");
-    destroy(&cluster, "m2");
+    destroy_manager(&cluster, "m1");
+    destroy_manager(&cluster, "m2");
     let error = cluster.ctl("m3", &["node", "ls"]).failure();
     assert!(error.contains("the cluster has no leader"), "{error}");
 
@@ -98,11 +98,15 @@ fn force_new_cluster_keeps_state_and_containers() {
     assert!(output.starts_with("Swarm initialized: current node ("), "{output}");
     wait_nodes(&cluster, "m3", &["m1 Down", "m2 Down", "m3 Ready Leader", "w1 Ready"]);
     assert_populated(&cluster, "m3");
-    assert_eq!(pids(&cluster, "s", &["m3", "w1"]), before, "containers should have kept running");
+    assert_eq!(
+        container_pids_on(&cluster, "s", &["m3", "w1"]),
+        before,
+        "containers should have kept running"
+    );
     // Only m1 had the tag, because running a task does not create one.
     cluster.load_busybox("m3");
     // The manager has a quorum again, and the worker has reconnected to it.
-    cluster.create("m3", &["--name", "new", "--replicas", "2", "busybox", "sleep", "1000"]);
+    cluster.create_service("m3", &["--name", "new", "--replicas", "2", "busybox", "sleep", "1000"]);
     cluster.wait_running("m3", "new", 2);
     cluster.ctl("m3", &["node", "rm", "m1", "m2"]).ok();
 }
@@ -114,7 +118,7 @@ fn daemon_force_new_cluster_flag_applies_once() {
     for node in ["m1", "m2", "m3", "w1"] {
         cluster.lab().kill(node).expect("failed to kill daemon");
     }
-    let before = pids(&cluster, "s", &["m3", "w1"]);
+    let before = container_pids_on(&cluster, "s", &["m3", "w1"]);
     let worker = run_daemon(&cluster, "w1", "--force-new-cluster");
     assert!(worker.stderr.contains("this node is a worker"), "{worker:?}");
     let first = run_daemon(&cluster, "m3", "--force-new-cluster");
@@ -133,14 +137,14 @@ fn daemon_force_new_cluster_flag_applies_once() {
     // A former manager rejoins as a worker, and its tasks keep running.
     cluster.lab().start("m1").expect("failed to start daemon");
     wait_nodes(&cluster, "m3", &["m1 Ready", "m2 Down", "m3 Ready Leader", "w1 Ready"]);
-    assert!(before.is_subset(&pids(&cluster, "s", &["m1", "m3", "w1"])));
+    assert!(before.is_subset(&container_pids_on(&cluster, "s", &["m1", "m3", "w1"])));
     eventually("m1 reports that it is a worker", || {
         let error = cluster.ctl("m1", &["node", "ls"]).stderr;
         if error.contains("this node is a worker") { Ok(()) } else { Err(error) }
     });
     cluster.ctl("m3", &["node", "promote", "m1"]).ok();
     eventually("m1 is a manager again", || {
-        let actual = nodes(&cluster, "m3");
+        let actual = node_rows(&cluster, "m3");
         if actual.contains(&"m1 Ready Reachable".to_owned()) {
             Ok(())
         } else {
@@ -173,7 +177,7 @@ fn snapshot_restores_on_empty_node_and_worker_reconnects() {
     let error = cluster.ctl("m1", &["cluster", "snapshot", "save", &name]).failure();
     assert!(error.contains("already exists: choose another name or use --force"), "{error}");
     cluster.ctl("m1", &["config", "create", "later", "/etc/hostname"]).ok();
-    let before = pids(&cluster, "s", &["w1"]);
+    let before = container_pids_on(&cluster, "s", &["w1"]);
 
     cluster.lab().kill("m1").expect("failed to kill daemon");
     let state = cluster.state_dir("m1");
@@ -197,12 +201,16 @@ fn snapshot_restores_on_empty_node_and_worker_reconnects() {
     run_recover(&["--key-file", &key, "--yes"]).ok();
     cluster.lab().start("m1").expect("failed to start daemon");
     eventually("the worker has reconnected", || {
-        let actual = nodes(&cluster, "m1");
+        let actual = node_rows(&cluster, "m1");
         let ready = actual.contains(&"w1 Ready".to_owned());
         if ready { Ok(()) } else { Err(format!("{actual:?}")) }
     });
     assert_populated(&cluster, "m1");
-    assert_eq!(pids(&cluster, "s", &["w1"]), before, "the container should have kept running");
+    assert_eq!(
+        container_pids_on(&cluster, "s", &["w1"]),
+        before,
+        "the container should have kept running"
+    );
     let error = run_recover(&["--key-file", &key, "--yes"]).failure();
     assert!(error.contains("swarmd is already running on"), "{error}");
 }
@@ -226,9 +234,9 @@ fn snapshot_inspect_shows_contents_and_rejects_corruption() {
     let json = cluster.ctl("m1", &[&inspect[..], &flags].concat()).ok();
     assert!(json.contains("\"secrets\":1"), "{json}");
 
-    let fresh = cluster.ctl("m1", &["cluster", "snapshot", "key", "--rotate", "-q"]).ok();
+    let new_key = cluster.ctl("m1", &["cluster", "snapshot", "key", "--rotate", "-q"]).ok();
     let error =
-        ctl_with_input(&cluster, "m1", &[&inspect[..], &[&name]].concat(), &fresh).failure();
+        ctl_with_input(&cluster, "m1", &[&inspect[..], &[&name]].concat(), &new_key).failure();
     assert!(error.contains("snapshot is encrypted with key"), "{error}");
     let error = cluster.ctl("m1", &[&inspect[..], &[&name]].concat()).failure();
     assert!(error.contains("recovery key is required"), "{error}");
@@ -251,7 +259,7 @@ fn recovers_from_state_directory_and_keeps_backup() {
     for node in ["m1", "m2", "m3"] {
         cluster.lab().kill(node).expect("failed to kill daemon");
     }
-    let before = pids(&cluster, "s", &["m2"]);
+    let before = container_pids_on(&cluster, "s", &["m2"]);
     let (state, address) = (cluster.state_dir("m2").display().to_string(), cluster.address("m2"));
     let listen = format!("{address}:2377");
     let recover = ["cluster", "recover", "--from", &state, "--advertise-addr", &address];
@@ -277,7 +285,11 @@ fn recovers_from_state_directory_and_keeps_backup() {
     assert_populated(&cluster, "m2");
     cluster.lab().start("m1").expect("failed to start daemon");
     wait_nodes(&cluster, "m2", &["m1 Ready", "m2 Ready Leader", "m3 Down"]);
-    assert_eq!(pids(&cluster, "s", &["m2"]), before, "the container should have kept running");
+    assert_eq!(
+        container_pids_on(&cluster, "s", &["m2"]),
+        before,
+        "the container should have kept running"
+    );
 }
 
 #[test]
@@ -326,9 +338,9 @@ fn wait_locked(cluster: &Cluster, node: &str, before: &str) {
     eventually(&format!("{node} has locked its keys with the new unlock key"), || {
         let text = std::fs::read_to_string(&path).unwrap_or_default();
         let contents = read_lock_file(cluster, node);
-        let settled = contents != before && contents.contains("\"rotating\": false");
+        let is_rotated = contents != before && contents.contains("\"rotating\": false");
         let locked = text.contains("LOCKED KEY") && !text.contains("PRIVATE KEY");
-        if settled && locked { Ok(()) } else { Err(contents) }
+        if is_rotated && locked { Ok(()) } else { Err(contents) }
     });
 }
 
@@ -362,18 +374,18 @@ fn data_key_rotation_preserves_state_and_containers() {
             }
         });
     }
-    let before = pids(&cluster, "s", &["m1"]);
+    let before = container_pids_on(&cluster, "s", &["m1"]);
     for node in hosts {
         restart(&cluster, node);
     }
     eventually("all nodes are ready", || {
-        let actual = nodes(&cluster, "m1");
+        let actual = node_rows(&cluster, "m1");
         let ready = actual.iter().filter(|n| n.contains(" Ready ")).count();
         if ready == 3 { Ok(()) } else { Err(format!("{actual:?}")) }
     });
     assert!(cluster.ctl("m1", &["service", "ls"]).ok().contains(" s "));
     assert!(
-        pids(&cluster, "s", &["m1"]).is_superset(&before),
+        container_pids_on(&cluster, "s", &["m1"]).is_superset(&before),
         "the container should have kept running"
     );
 }
@@ -417,37 +429,41 @@ fn locked_manager_rejects_requests_until_unlocked() {
         let current = certificate_pem(&cluster, "m2");
         (current != certificate).then_some(()).ok_or(current)
     });
-    let before = pids(&cluster, "s", &["m2"]);
+    let before = container_pids_on(&cluster, "s", &["m2"]);
     restart(&cluster, "m2");
     assert!(cluster.ctl("m2", &["info"]).ok().contains("Swarm: locked"));
     for args in [&["node", "ls"][..], &["service", "ls"], &["unlock-key"], &["leave"], &["init"]] {
         let error = cluster.ctl("m2", args).failure();
         assert!(error.contains(LOCKED_MESSAGE), "{args:?}: {error}");
     }
-    assert_eq!(pids(&cluster, "s", &["m2"]), before, "the container should keep running");
-    let other = format!("SWMKEY-1-{}", "A".repeat(43));
-    for invalid in [other.as_str(), "nonsense", ""] {
+    assert_eq!(
+        container_pids_on(&cluster, "s", &["m2"]),
+        before,
+        "the container should keep running"
+    );
+    let wrong_key = format!("SWMKEY-1-{}", "A".repeat(43));
+    for invalid in [wrong_key.as_str(), "nonsense", ""] {
         let error = ctl_with_input(&cluster, "m2", &["unlock"], invalid).failure();
         assert!(error.contains("swarm could not be unlocked: invalid key provided"), "{error}");
     }
     ctl_with_input(&cluster, "m2", &["unlock"], &key).ok();
     eventually("m2 is a manager again", || {
-        let actual = nodes(&cluster, "m2");
+        let actual = node_rows(&cluster, "m2");
         let ready = actual.iter().filter(|n| n.contains(" Ready ")).count();
         if ready == 3 { Ok(()) } else { Err(format!("{actual:?}")) }
     });
-    assert_eq!(pids(&cluster, "s", &["m2"]), before);
+    assert_eq!(container_pids_on(&cluster, "s", &["m2"]), before);
 
     // A new unlock key replaces the old one on every manager.
     let locks = ["m1", "m2", "m3"].map(|node| read_lock_file(&cluster, node));
-    let fresh = cluster.ctl("m3", &["unlock-key", "--rotate", "-q"]).ok();
+    let new_key = cluster.ctl("m3", &["unlock-key", "--rotate", "-q"]).ok();
     for (node, before) in ["m1", "m2", "m3"].iter().zip(&locks) {
         wait_locked(&cluster, node, before);
     }
     restart(&cluster, "m3");
     let error = ctl_with_input(&cluster, "m3", &["unlock"], &key).failure();
     assert!(error.contains("invalid key provided"), "{error}");
-    ctl_with_input(&cluster, "m3", &["unlock"], &fresh).ok();
+    ctl_with_input(&cluster, "m3", &["unlock"], &new_key).ok();
     leave_without_key(&cluster, "m2");
 
     // Without autolock, a manager starts without the key.
@@ -460,7 +476,7 @@ fn locked_manager_rejects_requests_until_unlocked() {
         if contents.contains("\"keys\": []") { Ok(()) } else { Err(contents) }
     });
     restart(&cluster, "m1");
-    eventually("m1 serves requests", || match nodes(&cluster, "m1") {
+    eventually("m1 serves requests", || match node_rows(&cluster, "m1") {
         actual if actual.len() == 3 => Ok(()),
         actual => Err(format!("{actual:?}")),
     });

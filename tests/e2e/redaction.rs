@@ -54,7 +54,7 @@ impl Fixture {
 }
 
 /// Returns the request path that lists all past events.
-fn past_events() -> String {
+fn past_events_path() -> String {
     let now = std::time::UNIX_EPOCH.elapsed().expect("system time should be after the Unix epoch");
     format!("/events?since=1&until={}.{:09}", now.as_secs(), now.subsec_nanos())
 }
@@ -84,7 +84,7 @@ fn build_secret_leaks_into_no_response_or_file() {
         Outcome::run(Command::new("grep").args(["-rls", "-Dskip", MARKER]).args(directories));
     assert_eq!(matches.stdout.trim(), "");
     assert_eq!(fixture.read_only.get(&inspect).unwrap().status, 404);
-    for path in ["/containers/json?all=1", "/system/df", "/networks/bridge", &past_events()] {
+    for path in ["/containers/json?all=1", "/system/df", "/networks/bridge", &past_events_path()] {
         assert!(fixture.admin.get_raw(path).unwrap().contains(&id), "{path}");
         assert!(!fixture.read_only.get_raw(path).unwrap().contains(&id), "{path}");
     }
@@ -114,7 +114,7 @@ fn standalone_container_details_are_hidden_from_restricted_clients() {
         ("/images/saved/json", 200),
         ("/system/df", 200),
         ("/volumes/v", 200),
-        (&past_events(), 200),
+        (&past_events_path(), 200),
     ] {
         assert!(fixture.admin.get_raw(path).unwrap().contains(MARKER), "{path}");
         let response = fixture.read_only.get_raw(path).unwrap();
@@ -147,7 +147,7 @@ fn volume_credentials_are_redacted_and_survive_operator_update() {
     fixture.shell(&create).ok();
     fixture.ctl("ops", "service scale -d shop_web=2").ok();
     // The kernel rejects the option, so the tasks have an error message.
-    fixture.cluster.wait_error("m1", "shop_web", "tmpfs");
+    fixture.cluster.wait_task_error("m1", "shop_web", "tmpfs");
     let task = fixture.admin.get("/tasks").unwrap().body[0]["ID"].as_str().unwrap().to_owned();
 
     let task_path = format!("/tasks/{task}");
@@ -181,7 +181,7 @@ fn read_only_restriction_applies_to_forwarded_requests() {
     cluster.create_idle("web", "--constraint node.role==worker");
     cluster.wait_running("m1", "proxy", 1);
     cluster.wait_running("m1", "web", 1);
-    let socket = format!("/proc/{}/root/docker.sock", cluster.container("proxy", "m1").pid);
+    let socket = format!("/proc/{}/root/docker.sock", cluster.wait_container("proxy", "m1").pid);
     let read_only = Docker::new(socket.as_ref());
     let task = read_only.get(r#"/tasks?filters={"service":["web"]}"#).unwrap().body;
     let id = task[0]["Status"]["ContainerStatus"]["ContainerID"].as_str().unwrap();

@@ -14,7 +14,7 @@ use tempfile::TempDir;
 
 mod audit;
 
-const FLAGS: &str = "--docker-api-tcp 0.0.0.0:2376";
+const DAEMON_FLAGS: &str = "--docker-api-tcp 0.0.0.0:2376";
 const STACK_LABEL: &str = "com.docker.stack.namespace=shop";
 
 /// A cluster and a remote user's home directory, which holds the user's contexts.
@@ -25,7 +25,7 @@ struct RemoteUser {
 
 impl RemoteUser {
     fn new(managers: u8, workers: u8) -> Self {
-        let cluster = Cluster::with_flags(managers, workers, FLAGS);
+        let cluster = Cluster::with_flags(managers, workers, DAEMON_FLAGS);
         Self { cluster, home: TempDir::new().expect("failed to create temp directory") }
     }
 
@@ -121,7 +121,7 @@ fn enforces_role_permissions() {
     }
     // Publishing this port would redirect clients of a host process to the operator's container.
     let listen = || TcpListener::bind("127.0.0.1:5432").expect("port should be free");
-    let _listener = remote.cluster.lab().in_network("w1", listen).expect("host should be up");
+    let _listener = remote.cluster.lab().run_in_netns("w1", listen).expect("host should be up");
     let create =
         format!("service create -d --label {STACK_LABEL} --name shop_db -p 5432:80 busybox");
     eventually("the managers detect the port conflict", || {

@@ -14,9 +14,9 @@ fn web_cluster() -> Cluster {
 }
 
 fn fetch_page(cluster: &Cluster, node: &str) -> Result<(), String> {
-    let client = cluster.container("client", node);
+    let client = cluster.wait_container("client", node);
     let address = client.resolve("web")?.pop_first().unwrap_or_default();
-    client.in_network(|| get(&address, 80)).map(drop)
+    client.in_netns(|| get(&address, 80)).map(drop)
 }
 
 #[test]
@@ -25,8 +25,8 @@ fn repairs_and_logs_external_network_changes() {
     eventually("the web service responds", || fetch_page(&cluster, "m1"));
     let network = cluster.shell("m1", "swarmctl network inspect -f '{{.Id}}' net").ok();
     let run_in_netns = |line: &str| {
-        let pin = format!("/run/swarmd/net/net/network/{network}");
-        cluster.on_host("m1", &format!("nsenter --net={pin} sh -c '{line}'")).ok()
+        let netns_path = format!("/run/swarmd/net/net/network/{network}");
+        cluster.run_on_host("m1", &format!("nsenter --net={netns_path} sh -c '{line}'")).ok()
     };
     for (line, logged) in [
         ("ip route flush root 10.0.0.0/8", "network net: route "),
@@ -38,7 +38,7 @@ fn repairs_and_logs_external_network_changes() {
     ] {
         run_in_netns(line);
         eventually(&format!("repaired after {line}"), || {
-            let log = std::fs::read_to_string(cluster.lab().log("m1").unwrap()).unwrap();
+            let log = std::fs::read_to_string(cluster.lab().log_path("m1").unwrap()).unwrap();
             let is_logged =
                 log.lines().any(|l| l.contains("repaired external change") && l.contains(logged));
             if is_logged {
@@ -58,16 +58,17 @@ fn restart_without_manager_preserves_dns_routes_and_ports() {
     cluster.lab().kill("w1").unwrap();
     cluster.lab().start("w1").unwrap();
     eventually("the web service is reachable by name", || fetch_page(&cluster, "w1"));
-    let port =
-        || cluster.lab().in_network("w1", || get("127.0.0.1", 8096)).map_err(|e| e.to_string())?;
-    eventually("the published port responds", port);
+    let fetch_published_port = || {
+        cluster.lab().run_in_netns("w1", || get("127.0.0.1", 8096)).map_err(|e| e.to_string())?
+    };
+    eventually("the published port responds", fetch_published_port);
     let network =
         std::fs::read_dir(cluster.state_dir("w1").with_file_name("run").join("net/net/network"));
     let names: Vec<_> = network.unwrap().flatten().map(|e| e.file_name()).collect();
     for name in names {
-        let pin = format!("/run/swarmd/net/net/network/{}", name.to_string_lossy());
-        cluster.on_host("w1", &format!("nsenter --net={pin} nft flush ruleset")).ok();
+        let netns_path = format!("/run/swarmd/net/net/network/{}", name.to_string_lossy());
+        cluster.run_on_host("w1", &format!("nsenter --net={netns_path} nft flush ruleset")).ok();
     }
     eventually("the network is repaired without a manager", || fetch_page(&cluster, "w1"));
-    eventually("the published port responds again", port);
+    eventually("the published port responds again", fetch_published_port);
 }

@@ -22,7 +22,7 @@ fn generic_resources_are_assigned_exclusively() {
     let both = ["DOCKER_RESOURCE_GPU=A", "DOCKER_RESOURCE_GPU=B"].map(str::to_owned);
     assert_eq!(assigned_resources(&cluster, "train", "DOCKER_RESOURCE_GPU"), both.into());
     cluster.create_idle("late", "--generic-resource gpu=1");
-    let pending = cluster.wait_error("m1", "late", "no suitable node");
+    let pending = cluster.wait_task_error("m1", "late", "no suitable node");
     assert!(pending.error.contains("insufficient resources on 1 node"), "{pending:?}");
     cluster.ctl("m1", &["service", "scale", "-d", "train=1"]).ok();
     cluster.wait_running("m1", "late", 1);
@@ -39,16 +39,16 @@ fn preemption_evicts_minimum_number_of_tasks() {
     cluster.create_idle("low", "--replicas 3 --generic-resource ssd=1");
     cluster.wait_running("m1", "low", 3);
     cluster.create_idle("high", "--priority 10 --generic-resource ssd=1");
-    cluster.wait_error("m1", "high", "no suitable node");
-    assert_eq!(cluster.running("m1", "low").len(), 3);
+    cluster.wait_task_error("m1", "high", "no suitable node");
+    assert_eq!(cluster.running_tasks("m1", "low").len(), 3);
     cluster.shell("m1", "swarmctl update --preemption").ok();
     cluster.wait_running("m1", "high", 1);
-    let displaced = cluster.wait_error("m1", "low", "displaced by high.1, priority 10");
-    assert_eq!(displaced.desired, "Shutdown");
+    let displaced = cluster.wait_task_error("m1", "low", "displaced by high.1, priority 10");
+    assert_eq!(displaced.desired_state, "Shutdown");
     cluster.wait_running("m1", "low", 2);
     // The evicted task is rescheduled as soon as the resource is free.
     cluster.ctl("m1", &["service", "rm", "high"]).ok();
-    eventually("all tasks are running again", || match cluster.running("m1", "low").len() {
+    eventually("all tasks are running again", || match cluster.running_tasks("m1", "low").len() {
         3 => Ok(()),
         count => Err(format!("{count} of 3")),
     });

@@ -9,7 +9,7 @@ const HEALTH_FLAGS: &str = "--health-cmd 'wget -qO- http://127.0.0.1/' --health-
     --health-start-period 30s --health-start-interval 100ms";
 
 /// Creates a service with three tasks on published port 8097, and returns a client container.
-fn start(cluster: &Cluster, flags: &str) -> Container {
+fn create_web_and_client(cluster: &Cluster, flags: &str) -> Container {
     cluster.shell("m1", "swarmctl network create net").ok();
     cluster.create_idle("client", "--network net --constraint node.hostname==m1");
     let flags = format!("--network net --publish 8097:80 --replicas 3 {HEALTH_FLAGS} {flags}");
@@ -19,30 +19,30 @@ fn start(cluster: &Cluster, flags: &str) -> Container {
     for node in NODES {
         eventually("every node responds", || get(&cluster.address(node), 8097));
     }
-    cluster.container("client", "m1")
+    cluster.wait_container("client", "m1")
 }
 
 /// Returns the routes to the service: the published port on every node, and the virtual IP.
-fn service_routes<'c>(cluster: &Cluster, client: &'c Container) -> Vec<Target<'c>> {
+fn load_targets<'c>(cluster: &Cluster, client: &'c Container) -> Vec<Target<'c>> {
     let published = NODES.map(|node| format!("{}:8097", cluster.address(node)));
     let parse_addr = |address: &str| address.parse::<SocketAddr>().unwrap();
-    let mut routes: Vec<Target<'_>> =
+    let mut targets: Vec<Target<'_>> =
         published.iter().map(|address| Target { from: None, to: parse_addr(address) }).collect();
     let virtual_address =
         eventually("the service name resolves", || client.resolve("web")).pop_first().unwrap();
-    routes.push(Target { from: Some(client), to: parse_addr(&format!("{virtual_address}:80")) });
-    routes
+    targets.push(Target { from: Some(client), to: parse_addr(&format!("{virtual_address}:80")) });
+    targets
 }
 
 #[test]
 fn rolling_updates_drop_no_requests() {
     let cluster = Cluster::with_busybox(1, 2);
-    let client = start(&cluster, "--update-monitor 1ms");
-    let routes = service_routes(&cluster, &client);
+    let client = create_web_and_client(&cluster, "--update-monitor 1ms");
+    let targets = load_targets(&cluster, &client);
     for order in ["start-first", "stop-first"] {
         let update = format!("swarmctl service update -q --force --update-order {order} web");
         let (stats, updates) =
-            under_load(&routes, 200, || [(); 2].map(|()| cluster.shell("m1", &update)));
+            under_load(&targets, 200, || [(); 2].map(|()| cluster.shell("m1", &update)));
         updates.into_iter().for_each(|update| drop(update.ok()));
         println!("{order}: {stats}");
         assert!(stats.total() > 100, "{stats}");
@@ -53,9 +53,9 @@ fn rolling_updates_drop_no_requests() {
 #[test]
 fn draining_nodes_drops_no_requests() {
     let cluster = Cluster::with_busybox(1, 2);
-    let client = start(&cluster, "");
-    let routes = service_routes(&cluster, &client);
-    let (stats, remaining) = under_load(&routes, 200, || {
+    let client = create_web_and_client(&cluster, "");
+    let targets = load_targets(&cluster, &client);
+    let (stats, remaining) = under_load(&targets, 200, || {
         // The client runs on m1, so m1 is not drained.
         ["w1", "w2"].map(|node| {
             let drain = format!("swarmctl node update --availability drain --wait {node}");

@@ -17,10 +17,10 @@ fn temp_file(text: &str) -> (tempfile::TempDir, String) {
 #[test]
 fn secrets_exist_only_on_container_tmpfs() {
     let cluster = Cluster::with_busybox(2, 1);
-    let (_secret, secret) = temp_file(SECRET);
-    let (_config, config) = temp_file(CONFIG);
-    cluster.ctl("m1", &["secret", "create", "key", &secret]).ok();
-    cluster.ctl("m2", &["config", "create", "settings", &config]).ok();
+    let (_secret, secret_path) = temp_file(SECRET);
+    let (_config, config_path) = temp_file(CONFIG);
+    cluster.ctl("m1", &["secret", "create", "key", &secret_path]).ok();
+    cluster.ctl("m2", &["config", "create", "settings", &config_path]).ok();
     let script = "for f in /run/secrets/key /run/secrets/own /abs /settings /etc/own.conf; do \
          echo $f $(stat -c %a:%u:%g $f) $(md5sum <$f); stat -f -c %T $f; done; \
          echo x 2>/dev/null >/run/secrets/key && echo writable; echo end; exec sleep 1000";
@@ -40,7 +40,7 @@ fn secrets_exist_only_on_container_tmpfs() {
         "--config",
         "source=settings,target=/etc/own.conf,mode=0440",
     ];
-    cluster.create("m1", &[&flags[..], &["busybox", "sh", "-c", script]].concat());
+    cluster.create_service("m1", &[&flags[..], &["busybox", "sh", "-c", script]].concat());
     let log = cluster.wait_logged("m1", "s", "end");
     let digest = |text: &str| {
         Outcome::run(
@@ -71,13 +71,13 @@ fn assert_not_leaked(cluster: &Cluster) {
         cluster.ctl("m1", &["service", "inspect", "s"]).ok(),
         cluster.ctl("m1", &["secret", "ls"]).ok(),
     ];
-    let encoded =
+    let secret_base64 =
         Outcome::run(Command::new("sh").args(["-c", &format!("printf %s {SECRET} | base64")])).ok();
     for text in &outputs {
-        assert!(!text.contains(SECRET) && !text.contains(&encoded), "{text}");
+        assert!(!text.contains(SECRET) && !text.contains(&secret_base64), "{text}");
     }
     let lab = cluster.lab().dir().display().to_string();
-    for needle in [SECRET, &encoded] {
+    for needle in [SECRET, &secret_base64] {
         let matches =
             Outcome::run(Command::new("grep").args(["-rlaF", "-D", "skip", needle, &lab]));
         assert_eq!(matches.stdout, "", "secret found on disk or in a log");
@@ -85,7 +85,7 @@ fn assert_not_leaked(cluster: &Cluster) {
     // Search from inside each host, where its tmpfs mounts are visible.
     let count_matches = |node: &str| {
         let line = format!("grep -rlaF -D skip {SECRET} /run/swarmd /tmp/none 2>/dev/null | wc -l");
-        cluster.on_host(node, &line).stdout.trim().to_owned()
+        cluster.run_on_host(node, &line).stdout.trim().to_owned()
     };
     assert_eq!((count_matches("m1"), count_matches("m2")), ("0".into(), "0".into()));
     let data = "{{.Spec.Data}}";
@@ -98,7 +98,7 @@ fn assert_not_leaked(cluster: &Cluster) {
 #[test]
 fn secret_from_stdin_is_immutable_and_protected_in_use() {
     let cluster = Cluster::with_busybox(1, 0);
-    let output = cluster.on_host("m1", "true").ok();
+    let output = cluster.run_on_host("m1", "true").ok();
     assert_eq!(output, "");
     let (_dir, path) = temp_file(SECRET);
     let script =
@@ -109,7 +109,7 @@ fn secret_from_stdin_is_immutable_and_protected_in_use() {
     assert_eq!(Outcome::run(&mut command).ok().len(), 25, "expected a secret ID");
     let error = cluster.ctl("m1", &["secret", "create", "piped", &path]).failure();
     assert!(error.contains("piped"), "{error}");
-    cluster.create("m1", &["--name", "s", "--secret", "piped", "busybox", "sleep", "1000"]);
+    cluster.create_service("m1", &["--name", "s", "--secret", "piped", "busybox", "sleep", "1000"]);
     let error = cluster.ctl("m1", &["secret", "rm", "piped"]).failure();
     assert!(error.contains("in use") && error.contains('s'), "{error}");
     cluster.ctl("m1", &["service", "rm", "s"]).ok();

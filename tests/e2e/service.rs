@@ -14,7 +14,7 @@ fn create_reports_progress_until_converged() {
     let line = "swarmctl service create --update-monitor 500ms --name web --replicas 3 \
                 --stop-signal KILL busybox sleep 1000";
     let output = cluster.shell("m1", line).ok();
-    assert_eq!(cluster.running("m1", "web").len(), 3);
+    assert_eq!(cluster.running_tasks("m1", "web").len(), 3);
     let id = output.lines().next().unwrap().to_owned();
     assert!(output.contains("overall progress: 3 out of 3 tasks"), "{output}");
     assert!(output.ends_with(&format!("verify: Service {id} converged")), "{output}");
@@ -36,7 +36,7 @@ fn container_matches_service_spec() {
                  --host db:10.9.9.9 --label tier=front --container-label kind=test";
     cluster.create_idle("it", flags);
     cluster.wait_running("m1", "it", 1);
-    let container = cluster.container("it", "m1");
+    let container = cluster.wait_container("it", "m1");
     let environment = "tr '\\0' '\\n' </proc/1/environ; tr '\\0' ' ' </proc/1/cmdline";
     let environment = container.run(environment).ok();
     assert!(environment.contains("COLOUR=blue"), "{environment}");
@@ -82,22 +82,22 @@ fn scale_and_remove_clean_up_containers() {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.create_idle("web", "--replicas 2 --update-monitor 1ms");
     cluster.wait_running("m1", "web", 2);
-    let before = cluster.running("m1", "web");
+    let before = cluster.running_tasks("m1", "web");
     cluster.shell("m1", "swarmctl service scale web=5").ok();
-    let after = cluster.running("m1", "web");
+    let after = cluster.running_tasks("m1", "web");
     assert_eq!(after.len(), 5);
     assert!(before.iter().all(|task| after.contains(task)), "{before:?} {after:?}");
     assert_eq!(cluster.service_containers("web").len(), 5);
     cluster.shell("m1", "swarmctl service update --replicas 1 web").ok();
     eventually("the containers of four tasks are removed", || {
-        let remaining = cluster.shims();
+        let remaining = cluster.shim_pids();
         if remaining.len() == 1 { Ok(()) } else { Err(format!("{remaining:?}")) }
     });
-    assert_eq!(cluster.running("m1", "web").len(), 1);
+    assert_eq!(cluster.running_tasks("m1", "web").len(), 1);
     assert_eq!(cluster.shell("m1", "swarmctl service rm web").ok(), "web");
     assert_eq!(cluster.shell("m1", "swarmctl service ls -q").ok(), "");
     eventually("all containers are removed", || {
-        let remaining = (cluster.shims(), cluster.service_containers("web"));
+        let remaining = (cluster.shim_pids(), cluster.service_containers("web"));
         if remaining.0.is_empty() && remaining.1.is_empty() {
             Ok(())
         } else {
@@ -135,10 +135,10 @@ fn update_replaces_tasks_and_rollback_restores_spec() {
     cluster.shell("m1", "swarmctl image tag busybox busybox:next").ok();
     cluster.shell("m1", "swarmctl service update --image busybox:next --env-rm B web").ok();
     assert!(has_env("A=1") && !has_env("B=2"));
-    let image = "swarmctl service ls --format '{{.Image}}'";
-    assert_eq!(cluster.shell("m1", image).ok(), "busybox:next");
+    let list_images = "swarmctl service ls --format '{{.Image}}'";
+    assert_eq!(cluster.shell("m1", list_images).ok(), "busybox:next");
     cluster.shell("m1", "swarmctl service rollback web").ok();
-    assert_eq!(cluster.shell("m1", image).ok(), "busybox:latest");
+    assert_eq!(cluster.shell("m1", list_images).ok(), "busybox:latest");
     assert!(has_env("A=1") && has_env("B=2"));
 }
 
@@ -153,9 +153,9 @@ fn concurrent_updates_all_succeed() {
             scope.spawn(move || cluster.shell("m1", &line).ok());
         }
     });
-    let env = cluster.shell("m1", "swarmctl service inspect s").ok();
+    let inspected = cluster.shell("m1", "swarmctl service inspect s").ok();
     for n in 0..6 {
-        assert!(env.contains(&format!("V{n}=1")), "{env}");
+        assert!(inspected.contains(&format!("V{n}=1")), "{inspected}");
     }
 }
 
@@ -208,13 +208,13 @@ fn unschedulable_task_reports_reason() {
     ];
     for (name, flags, expected) in cases {
         cluster.create_idle(name, flags);
-        let task = cluster.wait_error("m1", name, "no suitable node (");
+        let task = cluster.wait_task_error("m1", name, "no suitable node (");
         assert!(task.error.contains(expected), "{task:?}");
-        assert_eq!((task.node.as_str(), task.state.as_str()), ("", "Pending"));
+        assert_eq!((task.node.as_str(), task.current_state.as_str()), ("", "Pending"));
     }
     cluster.create_idle("port", "--replicas 3 --publish mode=host,published=7070,target=80");
     cluster.wait_running("m1", "port", 2);
-    let task = cluster.wait_error("m1", "port", "no suitable node (");
+    let task = cluster.wait_task_error("m1", "port", "no suitable node (");
     assert!(task.error.contains("host-mode port already in use on 2 nodes"), "{task:?}");
     cluster.shell("m1", "swarmctl node update --label-add zone=far w1").ok();
     cluster.wait_running("m1", "far", 1);
@@ -225,12 +225,12 @@ fn missing_image_rejects_task_and_delays_retries() {
     let cluster = Cluster::with_busybox(1, 0);
     let line = "swarmctl service create -d -q --name ghost --restart-delay 10m no.such/image:1";
     cluster.shell("m1", line).ok();
-    let task = cluster.wait_error("m1", "ghost", "no.such/image:1");
-    assert_eq!(task.state, "Rejected");
+    let task = cluster.wait_task_error("m1", "ghost", "no.such/image:1");
+    assert_eq!(task.current_state, "Rejected");
     // The second task is prepared immediately, the third only after the restart delay.
     eventually("the replacement task is rejected", || {
         let tasks = cluster.tasks("m1", "ghost");
-        let rejected = tasks.iter().filter(|t| t.state == "Rejected").count();
+        let rejected = tasks.iter().filter(|t| t.current_state == "Rejected").count();
         if rejected == 2 { Ok(()) } else { Err(format!("{tasks:#?}")) }
     });
     assert_eq!(cluster.tasks("m1", "ghost").len(), 2);
@@ -268,6 +268,6 @@ fn exited_task_follows_restart_policy() {
         if failed >= 2 { Ok(()) } else { Err(format!("{tasks:#?}")) }
     });
     assert!(cluster.tasks("m1", "crash").iter().all(|t| t.name == "crash.1"));
-    cluster.wait_state("m1", "done", "Complete");
+    cluster.wait_task_state("m1", "done", "Complete");
     assert_eq!(cluster.tasks("m1", "done").len(), 1, "a successful task should not restart");
 }

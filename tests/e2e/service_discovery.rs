@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, UdpSocket};
 use std::time::{Duration, Instant};
 
 use support::{Cluster, Container, eventually};
-use swarm_dns::stub::SERVER;
+use swarm_dns::stub::RESOLVER_ADDR;
 
 use crate::network::fetch_page;
 
@@ -32,16 +32,13 @@ fn resolves_services_tasks_and_aliases_on_shared_networks() {
     let tasks = task_addresses(&cluster, "web");
     assert_eq!(tasks.len(), 3);
     for node in ["m1", "w1"] {
-        let client = cluster.container("client", node);
+        let client = cluster.wait_container("client", node);
         wait_resolved(&client, "tasks.web", &tasks);
-        let service = client.resolve("web").unwrap();
-        assert_eq!(service.len(), 1);
-        assert!(
-            service.is_disjoint(&tasks),
-            "the VIP should differ from the task addresses: {service:?}"
-        );
+        let vip = client.resolve("web").unwrap();
+        assert_eq!(vip.len(), 1);
+        assert!(vip.is_disjoint(&tasks), "the VIP should differ from the task addresses: {vip:?}");
         for name in ["www", "web.net", "WEB", "www.net"] {
-            assert_eq!(client.resolve(name).as_ref(), Ok(&service), "{name} on {node}");
+            assert_eq!(client.resolve(name).as_ref(), Ok(&vip), "{name} on {node}");
         }
         for name in ["tasks.web.net", "tasks.www"] {
             assert_eq!(client.resolve(name).as_ref(), Ok(&tasks), "{name} on {node}");
@@ -50,11 +47,11 @@ fn resolves_services_tasks_and_aliases_on_shared_networks() {
             let task_address = BTreeSet::from([task.address()]);
             assert_eq!(client.resolve(&task.task).as_ref(), Ok(&task_address), "{}", task.task);
         }
-        let pointer = client.run(&format!("nslookup {}", tasks.first().unwrap())).ok();
-        assert!(pointer.contains("name = web."), "{pointer}");
+        let ptr_record = client.run(&format!("nslookup {}", tasks.first().unwrap())).ok();
+        assert!(ptr_record.contains("name = web."), "{ptr_record}");
     }
-    let resolv = cluster.container("client", "m1").run("cat /etc/resolv.conf").ok();
-    assert!(resolv.starts_with("nameserver 127.0.0.11"), "{resolv}");
+    let resolv_conf = cluster.wait_container("client", "m1").run("cat /etc/resolv.conf").ok();
+    assert!(resolv_conf.starts_with("nameserver 127.0.0.11"), "{resolv_conf}");
 }
 
 #[test]
@@ -65,8 +62,8 @@ fn dns_records_track_task_changes() {
     cluster.create_idle("client", "--network net --constraint node.hostname==m1");
     cluster.wait_running("m1", "web", 1);
     cluster.wait_running("m1", "client", 1);
-    let client = cluster.container("client", "m1");
-    let service = client.resolve("web").unwrap();
+    let client = cluster.wait_container("client", "m1");
+    let vip = client.resolve("web").unwrap();
     for replicas in [4, 2] {
         cluster.shell("m1", &format!("swarmctl service scale web={replicas}")).ok();
         eventually("the container count matches the replica count", || {
@@ -75,7 +72,7 @@ fn dns_records_track_task_changes() {
         });
         wait_resolved(&client, "tasks.web", &task_addresses(&cluster, "web"));
     }
-    assert_eq!(client.resolve("web"), Ok(service), "the VIP should not change");
+    assert_eq!(client.resolve("web"), Ok(vip), "the VIP should not change");
     cluster.shell("m1", "swarmctl service rm web").ok();
     eventually("the name no longer resolves", || match client.resolve("web") {
         Ok(resolved) => Err(format!("{resolved:?}")),
@@ -91,7 +88,7 @@ fn dnsrr_service_resolves_to_task_addresses() {
     cluster.create_idle("client", "--network net --constraint node.hostname==m1");
     cluster.wait_running("m1", "web", 3);
     cluster.wait_running("m1", "client", 1);
-    let client = cluster.container("client", "m1");
+    let client = cluster.wait_container("client", "m1");
     let tasks = task_addresses(&cluster, "web");
     wait_resolved(&client, "web", &tasks);
     wait_resolved(&client, "tasks.web", &tasks);
@@ -111,7 +108,7 @@ fn unknown_and_foreign_names_fail_fast() {
     for service in ["hidden", "plain", "client"] {
         cluster.wait_running("m1", service, 1);
     }
-    let client = cluster.container("client", "m1");
+    let client = cluster.wait_container("client", "m1");
     for name in ["nosuch", "hidden", "tasks.hidden", "hidden.other", "plain", "www.example.com"] {
         let start = Instant::now();
         let error = client.resolve(name).expect_err(name);
@@ -131,20 +128,19 @@ fn unhealthy_task_resolves_but_receives_no_traffic() {
                  --health-cmd 'test -e /tmp/ready'";
     cluster.create_web("web", flags);
     cluster.wait_running("m1", "client", 1);
-    let client = cluster.container("client", "m1");
+    let client = cluster.wait_container("client", "m1");
     let tasks = eventually("both tasks have started", || match task_addresses(&cluster, "web") {
         tasks if tasks.len() == 2 => Ok(tasks),
         tasks => Err(format!("{tasks:?}")),
     });
     wait_resolved(&client, "tasks.web", &tasks);
-    let service = client.resolve("web").unwrap().pop_first().unwrap();
+    let vip = client.resolve("web").unwrap().pop_first().unwrap();
     let web = &cluster.service_containers("web")[0];
     web.run("touch /tmp/ready").ok();
     cluster.wait_running("m1", "web", 1);
     let hostname = web.run("hostname").ok();
     eventually("only the healthy task responds", || {
-        let pages: BTreeSet<_> =
-            (0..6).filter_map(|_| fetch_page(&client, &service).ok()).collect();
+        let pages: BTreeSet<_> = (0..6).filter_map(|_| fetch_page(&client, &vip).ok()).collect();
         if pages == BTreeSet::from([hostname.clone()]) { Ok(()) } else { Err(format!("{pages:?}")) }
     });
 }
@@ -154,8 +150,8 @@ fn services_with_mutual_health_checks_start() {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.shell("m1", "swarmctl network create net").ok();
     for (name, other) in [("one", "two"), ("two", "one")] {
-        let address = format!("nslookup -type=a {other} | sed -n \"s/^Address: //p\"");
-        let check = format!("nc -w 1 $({address}) 80 </dev/null");
+        let resolve_command = format!("nslookup -type=a {other} | sed -n \"s/^Address: //p\"");
+        let check = format!("nc -w 1 $({resolve_command}) 80 </dev/null");
         let health = "--health-interval 200ms --health-retries 20 --health-start-period 5s";
         cluster.create_web(name, &format!("--network net {health} --health-cmd '{check}'"));
     }
@@ -165,7 +161,7 @@ fn services_with_mutual_health_checks_start() {
 }
 
 #[test]
-fn stacks_on_shared_network_prefer_own_services() {
+fn stacks_on_shared_network_prefer_their_services() {
     let cluster = Cluster::with_busybox(1, 0);
     cluster.shell("m1", "swarmctl network create shared").ok();
     let file = "services:\n  api:\n    image: busybox\n    command: sleep 1000\n\
@@ -175,7 +171,8 @@ fn stacks_on_shared_network_prefer_own_services() {
         let line = format!("printf '%s' '{file}' | swarmctl stack deploy -c - {stack}");
         cluster.shell("m1", &line).ok();
     }
-    let [zed, zoe] = ["zed", "zoe"].map(|stack| cluster.container(&format!("{stack}_api"), "m1"));
+    let [zed, zoe] =
+        ["zed", "zoe"].map(|stack| cluster.wait_container(&format!("{stack}_api"), "m1"));
     for (from, full_name) in [(&zed, "zed_api"), (&zoe, "zoe_api")] {
         let expected = from.resolve(full_name).unwrap();
         wait_resolved(from, "api", &expected);
@@ -183,7 +180,7 @@ fn stacks_on_shared_network_prefer_own_services() {
     }
     cluster.create_idle("client", "--network shared");
     cluster.wait_running("m1", "client", 1);
-    let both = cluster.container("client", "m1").resolve("api").unwrap();
+    let both = cluster.wait_container("client", "m1").resolve("api").unwrap();
     assert_eq!(both.len(), 2, "a client outside both stacks should resolve both services");
 }
 
@@ -196,7 +193,7 @@ fn running_containers_follow_host_nameserver_changes() {
         cluster.wait_running("m1", service, 1);
     }
     let address: Ipv4Addr = cluster.address("m1").parse().unwrap();
-    let socket = cluster.lab().in_network("m1", || UdpSocket::bind((address, 53)));
+    let socket = cluster.lab().run_in_netns("m1", || UdpSocket::bind((address, 53)));
     let socket = socket.unwrap().unwrap();
     std::thread::spawn(move || {
         let mut query = [0; 512];
@@ -206,16 +203,18 @@ fn running_containers_follow_host_nameserver_changes() {
             let _ = socket.send_to(&query[..length], client);
         }
     });
-    let old = cluster.container("old", "m1");
+    let old = cluster.wait_container("old", "m1");
     let lookup = |from: &Container| {
-        from.in_network(|| swarm_dns::resolve(SERVER, "db.corp.example", Duration::from_secs(1)))
+        from.in_netns(|| {
+            swarm_dns::resolve(RESOLVER_ADDR, "db.corp.example", Duration::from_secs(1))
+        })
     };
     assert!(lookup(&old).is_err(), "no upstream server is configured yet");
     let text = format!("nameserver {address}\\nsearch corp.example\\n");
-    cluster.on_host("m1", &format!("printf '{text}' > /etc/resolv.conf")).ok();
+    cluster.run_on_host("m1", &format!("printf '{text}' > /etc/resolv.conf")).ok();
     cluster.create_idle("new", "");
     cluster.wait_running("m1", "new", 1);
-    let new = cluster.container("new", "m1");
+    let new = cluster.wait_container("new", "m1");
     assert!(new.run("cat /etc/resolv.conf").ok().contains("search corp.example"));
     for container in [&new, &old] {
         let resolved = eventually("queries are forwarded to the new server", || {
@@ -223,7 +222,7 @@ fn running_containers_follow_host_nameserver_changes() {
         });
         assert!(resolved.is_empty());
     }
-    let plain = cluster.container("plain", "m1");
+    let plain = cluster.wait_container("plain", "m1");
     eventually("a host-network container gets the new resolv.conf", || {
         let conf = plain.run("cat /etc/resolv.conf").ok();
         if conf.contains("corp.example") { Ok(()) } else { Err(conf) }
@@ -242,10 +241,10 @@ fn resolves_ports_hostnames_and_container_ids() {
     for service in ["web", "other", "client"] {
         cluster.wait_running("m1", service, 1);
     }
-    let client = cluster.container("client", "m1");
-    let web = cluster.container("web", "m1").addresses();
-    let task = eventually("the hostname resolves", || client.resolve("web1"));
-    assert!(web.contains(task.first().unwrap()), "{task:?} of {web:?}");
+    let client = cluster.wait_container("client", "m1");
+    let web_addresses = cluster.wait_container("web", "m1").addresses();
+    let resolved = eventually("the hostname resolves", || client.resolve("web1"));
+    assert!(web_addresses.contains(resolved.first().unwrap()), "{resolved:?} of {web_addresses:?}");
     let hostname = client.run("hostname").ok();
     assert_eq!(client.resolve(&hostname), Ok(BTreeSet::from([client.address()])));
     for port in ["_http", "_80"] {
@@ -253,7 +252,7 @@ fn resolves_ports_hostnames_and_container_ids() {
         assert!(output.contains("0 0 80 web.net"), "{output}");
     }
     // Both services publish ports but share no network.
-    assert!(cluster.container("web", "m1").resolve("other").is_err());
+    assert!(cluster.wait_container("web", "m1").resolve("other").is_err());
 }
 
 #[test]
@@ -263,7 +262,7 @@ fn container_uses_dns_settings_from_service_spec() {
     let dns = "--dns 192.0.2.53 --dns-search net --dns-option timeout:1 --dns-option ndots:1";
     cluster.create_idle("client", &format!("--network net {dns}"));
     cluster.wait_running("m1", "client", 1);
-    let client = cluster.container("client", "m1");
+    let client = cluster.wait_container("client", "m1");
     let conf = client.run("cat /etc/resolv.conf").ok();
     assert_eq!(conf, "nameserver 127.0.0.11\nsearch net\noptions timeout:1 ndots:1");
     assert_eq!(client.resolve("client"), client.resolve("client.net"));
@@ -275,7 +274,7 @@ fn restarted_node_resolves_names_without_managers() {
     cluster.shell("m1", "swarmctl network create net").ok();
     cluster.create_idle("web", "--network net --constraint node.hostname==w1");
     cluster.wait_running("m1", "web", 1);
-    let web = cluster.container("web", "w1");
+    let web = cluster.wait_container("web", "w1");
     let task_address = BTreeSet::from([web.address()]);
     wait_resolved(&web, "tasks.web", &task_address);
     cluster.lab().kill("m1").unwrap();

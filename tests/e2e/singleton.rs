@@ -15,7 +15,7 @@ fn partitioned_node_stops_singleton_before_replacement_starts() {
     cluster.lab_command("cut", &[&first.node]).ok();
     eventually_within(Duration::from_secs(60), "the task is running on the other node", || {
         let old_alive = first.run("true").code == Some(0);
-        let running = cluster.running("m1", "db");
+        let running = cluster.running_tasks("m1", "db");
         let replaced = running.iter().any(|(_, node)| *node != first.node);
         assert!(
             !(replaced && old_alive),

@@ -25,7 +25,7 @@ impl SshFixture {
         };
         for key in ["host", "user", "stranger"] {
             let mut keygen = Command::new("ssh-keygen");
-            keygen.args(["-q", "-t", "ed25519", "-N", "", "-f"]).arg(fixture.file(key));
+            keygen.args(["-q", "-t", "ed25519", "-N", "", "-f"]).arg(fixture.path(key));
             Outcome::run(&mut keygen).ok();
         }
         let home = fixture.home.path().display();
@@ -46,30 +46,30 @@ impl SshFixture {
                  UserKnownHostsFile {home}/known\n"
             ),
         );
-        fs::create_dir(fixture.file("bin")).expect("failed to create directory");
+        fs::create_dir(fixture.path("bin")).expect("failed to create directory");
         let client = client.display();
         let script = format!(
             "#!/bin/sh\necho login >> {home}/logins\n\
              exec {client} -F {home}/config -i \"$KEY\" \"$@\"\n"
         );
         fixture.write("bin/ssh", &script);
-        fs::set_permissions(fixture.file("bin/ssh"), Permissions::from_mode(0o755))
+        fs::set_permissions(fixture.path("bin/ssh"), Permissions::from_mode(0o755))
             .expect("failed to set permissions");
         let start = format!("mkdir -p /run/sshd && {} -f {home}/sshd_config", server.display());
-        fixture.cluster.on_host("m1", &start).ok();
+        fixture.cluster.run_on_host("m1", &start).ok();
         Some(fixture)
     }
 
-    fn file(&self, name: &str) -> PathBuf {
+    fn path(&self, name: &str) -> PathBuf {
         self.home.path().join(name)
     }
 
     fn write(&self, name: &str, text: &str) {
-        fs::write(self.file(name), text).expect("failed to write file");
+        fs::write(self.path(name), text).expect("failed to write file");
     }
 
     /// Returns the SSH URL of the daemon on m1.
-    fn host(&self) -> String {
+    fn ssh_url(&self) -> String {
         let socket = self.cluster.lab().socket_url("m1").expect("node should exist in the lab");
         let socket = socket.strip_prefix("unix://").expect("expected a unix socket address");
         format!("ssh://root@{}{socket}", self.cluster.address("m1"))
@@ -81,9 +81,9 @@ impl SshFixture {
         let mut command = Command::new(binary("swarmctl"));
         command
             .args(args)
-            .env("PATH", format!("{}:{path}", self.file("bin").display()))
-            .env("KEY", self.file(key))
-            .env("SWARM_CONFIG", self.file("contexts"))
+            .env("PATH", format!("{}:{path}", self.path("bin").display()))
+            .env("KEY", self.path(key))
+            .env("SWARM_CONFIG", self.path("contexts"))
             .env_remove("SWARM_HOST")
             .env_remove("DOCKER_HOST");
         Outcome::run(&mut command)
@@ -92,7 +92,7 @@ impl SshFixture {
 
 impl Drop for SshFixture {
     fn drop(&mut self) {
-        let pid = fs::read_to_string(self.file("pid")).unwrap_or_default();
+        let pid = fs::read_to_string(self.path("pid")).unwrap_or_default();
         if !pid.trim().is_empty() {
             let _ = Command::new("kill").arg(pid.trim()).status();
         }
@@ -100,7 +100,7 @@ impl Drop for SshFixture {
 }
 
 /// Returns the last line of stderr of a failed command. Earlier lines are diagnostics from ssh or the remote host.
-fn last_line(outcome: &Outcome) -> &str {
+fn last_error_line(outcome: &Outcome) -> &str {
     assert_ne!(outcome.code, Some(0), "{outcome:#?}");
     outcome.stderr.trim_end().lines().last().unwrap_or_default()
 }
@@ -109,24 +109,24 @@ fn last_line(outcome: &Outcome) -> &str {
 fn context_connects_through_real_sshd() {
     let Some(fixture) = SshFixture::new() else { return };
     let ctl = |args: &[&str]| fixture.ctl("user", args);
-    let endpoint = format!("host={}", fixture.host());
+    let endpoint = format!("host={}", fixture.ssh_url());
     ctl(&["context", "create", "far", "--docker", &endpoint]).ok();
     ctl(&["context", "use", "far"]).ok();
 
     assert_eq!(ctl(&["node", "ls", "--format", "{{.Hostname}}"]).ok(), "m1\nw1");
     let outcome = ctl(&["run", "--rm", "--node", "w1", "busybox", "sh", "-c", "echo hi; exit 7"]);
     assert_eq!((outcome.code, &*outcome.stdout), (Some(7), "hi\n"), "{outcome:#?}");
-    let logins = fs::read_to_string(fixture.file("logins")).expect("failed to read login log");
+    let logins = fs::read_to_string(fixture.path("logins")).expect("failed to read login log");
     assert_eq!(logins.lines().count(), 2, "each command should log in once");
 
     // Larger than any intermediate buffer.
-    let file = fixture.file("large");
+    let file = fixture.path("large");
     fs::write(&file, vec![b'x'; 3 << 20]).expect("failed to write file");
     ctl(&["run", "-d", "--name", "box", "busybox", "sleep", "1000"]).ok();
     ctl(&["cp", path_str(&file), "box:/large"]).ok();
     assert_eq!(ctl(&["exec", "box", "wc", "-c", "/large"]).ok(), "3145728 /large");
-    ctl(&["cp", "box:/large", path_str(&fixture.file("back"))]).ok();
-    assert_eq!(fs::read(fixture.file("back")).expect("failed to read copied file").len(), 3 << 20);
+    ctl(&["cp", "box:/large", path_str(&fixture.path("back"))]).ok();
+    assert_eq!(fs::read(fixture.path("back")).expect("failed to read copied file").len(), 3 << 20);
 }
 
 fn path_str(path: &Path) -> &str {
@@ -136,13 +136,16 @@ fn path_str(path: &Path) -> &str {
 #[test]
 fn ssh_failures_report_their_cause() {
     let Some(fixture) = SshFixture::new() else { return };
-    let host = fixture.host();
+    let host = fixture.ssh_url();
     let outcome = fixture.ctl("stranger", &["--host", &host, "node", "ls"]);
     let expected = format!("ssh login to root@{} failed", fixture.cluster.address("m1"));
-    assert!(last_line(&outcome).contains(&expected), "{outcome:#?}");
+    assert!(last_error_line(&outcome).contains(&expected), "{outcome:#?}");
     assert!(outcome.stderr.contains("Permission denied"), "{outcome:#?}");
 
     let missing_socket = format!("ssh://root@{}/run/no.sock", fixture.cluster.address("m1"));
     let outcome = fixture.ctl("user", &["--host", &missing_socket, "node", "ls"]);
-    assert!(last_line(&outcome).contains("has no permission to use /run/no.sock"), "{outcome:#?}");
+    assert!(
+        last_error_line(&outcome).contains("has no permission to use /run/no.sock"),
+        "{outcome:#?}"
+    );
 }

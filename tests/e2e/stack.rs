@@ -6,7 +6,7 @@ use support::{Cluster, Outcome, eventually};
 use tempfile::TempDir;
 
 /// A two-service stack that uses every kind of Compose object.
-const SHOP: &str = r#"
+const SHOP_STACK: &str = r#"
 services:
   web:
     image: busybox
@@ -58,7 +58,7 @@ impl StackDir {
         let files = Self(TempDir::new().expect("failed to create temp directory"));
         files.write("settings", "colour=blue\n");
         files.write("token", "open-sesame");
-        files.write("compose.yaml", SHOP);
+        files.write("compose.yaml", SHOP_STACK);
         files
     }
 
@@ -76,7 +76,7 @@ impl StackDir {
 }
 
 /// Returns the names of the service's tasks that have a container.
-fn tasks(cluster: &Cluster, service: &str) -> Vec<String> {
+fn task_names(cluster: &Cluster, service: &str) -> Vec<String> {
     cluster.service_containers(service).into_iter().map(|container| container.task).collect()
 }
 
@@ -87,8 +87,12 @@ fn deploy_matches_file_and_rm_keeps_only_volumes() {
     for object in ["network shop_front", "secret shop_token", "service shop_web"] {
         assert!(output.contains(&format!("Creating {object}")), "{output}");
     }
-    assert_eq!(cluster.running("m1", "shop_web").len(), 2, "deploy should wait for convergence");
-    let store = cluster.container("shop_store", "m1");
+    assert_eq!(
+        cluster.running_tasks("m1", "shop_web").len(),
+        2,
+        "deploy should wait for convergence"
+    );
+    let store = cluster.wait_container("shop_store", "m1");
     assert_eq!(store.run("cat /run/secrets/token; ls -d /data").ok(), "open-sesame/data");
     let web = &cluster.service_containers("shop_web")[0];
     assert_eq!(web.run("cat /etc/settings").ok(), "colour=blue");
@@ -113,7 +117,7 @@ fn deploy_matches_file_and_rm_keeps_only_volumes() {
         cluster.shell("m1", "swarmctl network ls -f scope=swarm --format '{{.Name}}'").ok(),
         "ingress"
     );
-    assert_eq!(cluster.shims(), [0; 0], "rm should wait for containers to stop");
+    assert_eq!(cluster.shim_pids(), [0; 0], "rm should wait for containers to stop");
     assert_eq!(cluster.shell("m1", "swarmctl volume ls -q").ok(), "shop_data");
     let outcome = cluster.shell("m1", "swarmctl stack rm shop");
     assert!(outcome.stderr.contains("Nothing found in stack: shop"), "{outcome:?}");
@@ -124,10 +128,13 @@ fn redeploy_updates_only_changed_services() {
     let cluster = Cluster::with_busybox(1, 0);
     let files = StackDir::new();
     files.deploy(&cluster, "-q").ok();
-    let (web, store) = (tasks(&cluster, "shop_web"), tasks(&cluster, "shop_store"));
+    let (web, store) = (task_names(&cluster, "shop_web"), task_names(&cluster, "shop_store"));
     let output = files.deploy(&cluster, "-q").ok();
     assert!(output.contains("Service shop_web is unchanged"), "{output}");
-    assert_eq!((tasks(&cluster, "shop_web"), tasks(&cluster, "shop_store")), (web, store.clone()));
+    assert_eq!(
+        (task_names(&cluster, "shop_web"), task_names(&cluster, "shop_store")),
+        (web, store.clone())
+    );
     let mut command = cluster.shell_command("m1", "swarmctl stack deploy -q -c compose.yaml shop");
     Outcome::run(command.current_dir(files.0.path()).env("GREETING", "good day")).ok();
     eventually("all tasks have the new environment", || {
@@ -137,7 +144,11 @@ fn redeploy_updates_only_changed_services() {
             if is_updated { Ok(()) } else { Err(format!("{container:?}: {environment}")) }
         })
     });
-    assert_eq!(tasks(&cluster, "shop_store"), store, "an unchanged service should keep its tasks");
+    assert_eq!(
+        task_names(&cluster, "shop_store"),
+        store,
+        "an unchanged service should keep its tasks"
+    );
 }
 
 #[test]
@@ -157,7 +168,7 @@ fn removes_obsolete_services_only_with_prune() {
     assert!(output.contains("Removing service shop_b"), "{output}");
     assert_eq!(cluster.shell("m1", names).ok(), "shop_a");
     eventually("the container is removed", || {
-        let remaining = tasks(&cluster, "shop_b");
+        let remaining = task_names(&cluster, "shop_b");
         if remaining.is_empty() { Ok(()) } else { Err(format!("{remaining:?}")) }
     });
 }
@@ -276,7 +287,7 @@ fn unset_variable_warns_and_expands_to_empty() {
     assert_eq!(deployed.code, Some(0), "{deployed:?}");
     assert!(deployed.stderr.contains("NO_SUCH_VARIABLE"), "{deployed:?}");
     cluster.wait_running("m1", "shop_a", 1);
-    let container = cluster.container("shop_a", "m1");
+    let container = cluster.wait_container("shop_a", "m1");
     let environment = container.run("tr '\\0' '\\n' </proc/1/environ").ok();
     assert!(environment.lines().any(|line| line == "A=<>"), "{environment}");
 }
@@ -354,7 +365,7 @@ services:
     cluster.shell("m1", "swarmctl service scale -d shop_busy=3").ok();
     cluster.wait_running("m1", "shop_busy", 3);
     files.deploy(&cluster, "-q").ok();
-    assert_eq!(cluster.running("m1", "shop_busy").len(), 3);
+    assert_eq!(cluster.running_tasks("m1", "shop_busy").len(), 3);
     cluster.wait_running("m1", "shop_single", 1);
     files.write("compose.yaml", "services: {a: {image: busybox, deploy: {x-schedule: never}}}");
     let error = files.deploy(&cluster, "-q").failure();

@@ -11,7 +11,7 @@ use support::{Cluster, Outcome, Terminal, eventually};
 const LINE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns a Compose file with the named services. Each service prints its name and then sleeps.
-fn stack(names: &[&str]) -> String {
+fn compose_file(names: &[&str]) -> String {
     let service = |name: &&str| {
         format!(
             "  {name}:\n    image: busybox\n    stop_signal: SIGKILL\n    \
@@ -26,7 +26,7 @@ fn follow_includes_services_added_later() {
     let cluster = Cluster::with_busybox(1, 1);
     let dir = tempfile::tempdir().expect("failed to create temp directory");
     let deploy = |names: &[&str]| {
-        std::fs::write(dir.path().join("shop.yaml"), stack(names))
+        std::fs::write(dir.path().join("shop.yaml"), compose_file(names))
             .expect("failed to write compose file");
         let line = "swarmctl stack deploy -d -c shop.yaml shop";
         Outcome::run(cluster.shell_command("m1", line).current_dir(dir.path())).ok();

@@ -31,9 +31,9 @@ fn kill_task(container: &Container) {
 /// Opens a connection from one container to another.
 fn connect(from: &Container, to: &Container) -> (TcpStream, TcpStream) {
     let address = to.address();
-    let listener = to.in_network(|| TcpListener::bind((address.as_str(), 0))).unwrap();
+    let listener = to.in_netns(|| TcpListener::bind((address.as_str(), 0))).unwrap();
     let target = listener.local_addr().unwrap();
-    let outbound = from.in_network(|| TcpStream::connect_timeout(&target, IO_TIMEOUT)).unwrap();
+    let outbound = from.in_netns(|| TcpStream::connect_timeout(&target, IO_TIMEOUT)).unwrap();
     let (inbound, _) = listener.accept().unwrap();
     for stream in [&outbound, &inbound] {
         stream.set_read_timeout(Some(IO_TIMEOUT)).unwrap();
@@ -54,13 +54,13 @@ fn stopping_task_of_removed_service_keeps_connectivity() {
     cluster.shell("m1", "swarmctl network create net").ok();
     cluster.create_web("near", "--network net --constraint node.hostname==w1");
     cluster.create_web("far", "--network net --constraint node.hostname==m1");
-    let old =
+    let stopping_task =
         start_ignoring_sigterm(&cluster, "leaver", "--network net --constraint node.hostname==w1");
     for service in ["near", "far"] {
         cluster.wait_running("m1", service, 1);
     }
-    let far = cluster.container("far", "m1");
-    let (mut outbound, mut inbound) = connect(&old, &far);
+    let far = cluster.wait_container("far", "m1");
+    let (mut outbound, mut inbound) = connect(&stopping_task, &far);
     // The service name can be reused immediately.
     cluster.shell("m1", "swarmctl service rm leaver").ok();
     cluster.create_idle("leaver", "--network net --constraint node.hostname==m1");
@@ -68,15 +68,15 @@ fn stopping_task_of_removed_service_keeps_connectivity() {
     assert_delivers(&mut outbound, &mut inbound);
     assert_delivers(&mut inbound, &mut outbound);
     for name in ["near", "far"] {
-        let address = old.resolve(name).unwrap().pop_first().unwrap();
+        let address = stopping_task.resolve(name).unwrap().pop_first().unwrap();
         assert_eq!(
-            fetch_page(&old, &address),
+            fetch_page(&stopping_task, &address),
             Ok(cluster.service_containers(name)[0].run("hostname").ok())
         );
     }
     eventually("the name resolves only to the new service", || {
         let resolved = far.resolve("leaver")?;
-        let expected = cluster.container("leaver", "m1").resolve("leaver")?;
+        let expected = cluster.wait_container("leaver", "m1").resolve("leaver")?;
         if resolved == expected && resolved.len() == 1 {
             Ok(())
         } else {
@@ -85,7 +85,7 @@ fn stopping_task_of_removed_service_keeps_connectivity() {
     });
     // Node repair must not treat the stopping task as a fault.
     cluster.shell("m1", "swarmctl doctor").ok();
-    kill_task(&old);
+    kill_task(&stopping_task);
     eventually("the old container is removed", || {
         match cluster.service_containers("leaver").len() {
             1 => Ok(()),
@@ -117,12 +117,12 @@ fn network_can_be_recreated_while_tasks_are_stopping() {
     }
     assert_delivers(&mut outbound, &mut inbound);
     drop(connect(&old[1], &old[0]));
-    let client = cluster.container("client", "m1");
+    let client = cluster.wait_container("client", "m1");
     let web = client.resolve("web").unwrap().pop_first().unwrap();
     fetch_page(&client, &web).unwrap();
     assert!(client.resolve("on-w1").is_err(), "the old and new networks should be isolated");
     old.iter().for_each(kill_task);
-    eventually("only the new containers remain", || match cluster.shims().len() {
+    eventually("only the new containers remain", || match cluster.shim_pids().len() {
         2 => Ok(()),
         count => Err(format!("{count} containers")),
     });

@@ -17,7 +17,7 @@ fn starts_database_container_and_cleans_up() {
     test.env("TESTCONTAINERS_HOST_OVERRIDE", cluster.address("m1"));
     test.env("TESTCONTAINERS_RYUK_DISABLED", "true");
     assert_eq!(Outcome::run(&mut test).ok(), "500500");
-    eventually("the container is removed", || match cluster.shims() {
+    eventually("the container is removed", || match cluster.shim_pids() {
         shims if shims.is_empty() => Ok(()),
         shims => Err(format!("{shims:?}")),
     });

@@ -10,12 +10,12 @@ use tempfile::TempDir;
 const TMUX_CONFIG: &str = "set -g remain-on-exit on\nset -g status off\n";
 
 /// A tmux session running one command. Both are terminated on drop.
-struct Screen {
+struct TmuxSession {
     tmux: PathBuf,
     dir: TempDir,
 }
 
-impl Screen {
+impl TmuxSession {
     /// Runs `command` in an 80x24 terminal.
     fn run(tmux: PathBuf, command: &Command) -> Self {
         let screen = Self { tmux, dir: TempDir::new().expect("failed to create temp directory") };
@@ -43,7 +43,7 @@ impl Screen {
     }
 
     /// Sends keys, specified by their tmux names.
-    fn press(&self, keys: &[&str]) {
+    fn send_keys(&self, keys: &[&str]) {
         Outcome::run(&mut self.command(&[&["send-keys"], keys].concat())).ok();
     }
 
@@ -56,7 +56,7 @@ impl Screen {
     }
 }
 
-impl Drop for Screen {
+impl Drop for TmuxSession {
     fn drop(&mut self) {
         Outcome::run(&mut self.command(&["kill-server"]));
     }
@@ -67,40 +67,40 @@ fn displays_cluster_and_handles_key_bindings() {
     let Some(tmux) = find_tool("tmux") else { return };
     let cluster = Cluster::with_busybox(1, 1);
     let line = "echo written by $(hostname); exec sleep 1000";
-    cluster.create("m1", &["--name", "web", "busybox", "sh", "-c", line]);
+    cluster.create_service("m1", &["--name", "web", "busybox", "sh", "-c", line]);
     cluster.wait_running("m1", "web", 1);
     let error = cluster.ctl("m1", &["top"]).failure();
     assert!(error.contains("dashboard requires a terminal"), "{error}");
 
-    let screen = Screen::run(tmux, &cluster.ctl_command("m1", &["top"]));
+    let screen = TmuxSession::run(tmux, &cluster.ctl_command("m1", &["top"]));
     screen.wait_for_text(&["nodes 2/2 ready   services 1   tasks 1/1 running", "Leader", "web.1"]);
-    screen.press(&["s", "3"]);
+    screen.send_keys(&["s", "3"]);
     screen.wait_for_text(&["scale web to: 3_"]);
-    screen.press(&["Enter"]);
+    screen.send_keys(&["Enter"]);
     screen.wait_for_text(&["tasks 3/3 running", "web.3", "web.3: running on"]);
     cluster.wait_running("m1", "web", 3);
 
     // Select a task, open a shell in it, and return.
-    screen.press(&["Enter"]);
+    screen.send_keys(&["Enter"]);
     screen.wait_for_text(&["1/3, of web"]);
-    screen.press(&["/", "b.2", "Enter"]);
+    screen.send_keys(&["/", "b.2", "Enter"]);
     screen.wait_for_text(&["1/1, of web, filter \"b.2\""]);
-    screen.press(&["x"]);
+    screen.send_keys(&["x"]);
     screen.wait_for_text(&["/ #"]);
-    screen.press(&["echo $((6 * 7)) > /answer; cat /answer", "Enter"]);
+    screen.send_keys(&["echo $((6 * 7)) > /answer; cat /answer", "Enter"]);
     screen.wait_for_text(&["\n42\n"]);
-    screen.press(&["exit", "Enter"]);
+    screen.send_keys(&["exit", "Enter"]);
     screen.wait_for_text(&["1/1, of web, filter \"b.2\"", "tasks 3/3 running"]);
     assert_eq!(cluster.ctl("m1", &["exec", "web.2", "cat", "/answer"]).ok(), "42");
-    screen.press(&["l"]);
+    screen.send_keys(&["l"]);
     screen.wait_for_text(&["written by"]);
-    screen.press(&["C-c"]);
+    screen.send_keys(&["C-c"]);
     screen.wait_for_text(&["1/1, of web, filter \"b.2\""]);
 
     // Draining a node requires confirmation.
-    screen.press(&["1", "End", "d"]);
+    screen.send_keys(&["1", "End", "d"]);
     screen.wait_for_text(&["drain w1 and reschedule its tasks? y/n"]);
-    screen.press(&["y"]);
+    screen.send_keys(&["y"]);
     screen.wait_for_text(&["draining w1", "Drain"]);
 
     cluster.lab_command("kill", &["m1"]).ok();
@@ -110,7 +110,7 @@ fn displays_cluster_and_handles_key_bindings() {
 
     Outcome::run(&mut screen.command(&["resize-window", "-x", "20", "-y", "24"])).ok();
     screen.wait_for_text(&["terminal too small"]);
-    screen.press(&["q"]);
+    screen.send_keys(&["q"]);
     eventually("top has exited", || {
         let query = ["display-message", "-p", "#{pane_dead}"];
         let pane_dead = Outcome::run(&mut screen.command(&query)).ok();

@@ -16,7 +16,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(30);
 struct WebUi {
     process: Child,
     /// Login link printed by the process.
-    link: String,
+    login_link: String,
     /// Listen address in `HOST:PORT` form.
     host: String,
     cookie: String,
@@ -32,20 +32,20 @@ impl Drop for WebUi {
 
 impl WebUi {
     /// Starts the process without logging in.
-    fn serve(command: &mut Command) -> Self {
+    fn spawn(command: &mut Command) -> Self {
         let command = command.stdin(Stdio::null()).stdout(Stdio::piped());
         let mut process = command.spawn().expect("failed to spawn swarmctl ui");
         let mut link = String::new();
         let output = process.stdout.take().expect("stdout should be piped");
         BufReader::new(output).read_line(&mut link).expect("failed to read login link");
-        let link = link.trim().to_owned();
-        let host = link.split('/').nth(2).expect("link should contain an address").to_owned();
-        Self { process, link, host, cookie: String::new(), page_key: String::new() }
+        let login_link = link.trim().to_owned();
+        let host = login_link.split('/').nth(2).expect("link should contain an address").to_owned();
+        Self { process, login_link, host, cookie: String::new(), page_key: String::new() }
     }
 
     /// Starts the process and logs in.
-    fn open(command: &mut Command) -> Self {
-        let mut ui = Self::serve(command);
+    fn spawn_and_login(command: &mut Command) -> Self {
+        let mut ui = Self::spawn(command);
         let (head, body) =
             ui.request("GET", &ui.login_path(), &[], "").expect("login should succeed");
         let cookie = head.lines().find_map(|line| line.strip_prefix("set-cookie: "));
@@ -60,7 +60,7 @@ impl WebUi {
 
     /// Returns the path and query of the login link.
     fn login_path(&self) -> String {
-        self.link.split_once(&self.host).expect("link should contain the host").1.to_owned()
+        self.login_link.split_once(&self.host).expect("link should contain the host").1.to_owned()
     }
 
     fn send(&self, method: &str, path: &str, headers: &[&str], body: &str) -> TcpStream {
@@ -118,7 +118,7 @@ fn login_link_is_single_use_and_csrf_is_rejected() {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.create_idle("web", "--replicas 2");
     cluster.wait_running("m1", "web", 2);
-    let ui = WebUi::open(&mut cluster.ctl_command("m1", &["ui", "--no-open"]));
+    let ui = WebUi::spawn_and_login(&mut cluster.ctl_command("m1", &["ui", "--no-open"]));
     assert_eq!(
         ui.request("GET", &ui.login_path(), &[], ""),
         Err("403".into()),
@@ -128,13 +128,13 @@ fn login_link_is_single_use_and_csrf_is_rejected() {
     assert!(map.contains("aria-label=\"web.2, running\""), "{map}");
     assert!(ui.get("/service/web").contains("2/2"));
 
-    let unauthenticated = WebUi::serve(&mut cluster.ctl_command("m1", &["ui", "--no-open"]));
+    let unauthenticated = WebUi::spawn(&mut cluster.ctl_command("m1", &["ui", "--no-open"]));
     assert_eq!(unauthenticated.request("GET", "/", &[], ""), Err("401".into()));
-    let renamed = ui.request("GET", "/", &["Host: evil.example"], "");
-    assert_eq!(renamed, Err("421".into()));
+    let wrong_host = ui.request("GET", "/", &["Host: evil.example"], "");
+    assert_eq!(wrong_host, Err("421".into()));
     let scale = "/service/web/scale";
-    let foreign = ["Origin: http://evil.example", "X-Swarm-Page: 1"];
-    assert_eq!(ui.request("POST", scale, &foreign, "value=9"), Err("403".into()));
+    let cross_origin_headers = ["Origin: http://evil.example", "X-Swarm-Page: 1"];
+    assert_eq!(ui.request("POST", scale, &cross_origin_headers, "value=9"), Err("403".into()));
     assert_eq!(ui.request("POST", scale, &[], "value=9"), Err("403".into()));
 
     assert_eq!(ui.post_action(scale, "value=3"), Ok("Scaled web to 3".into()));
@@ -150,7 +150,9 @@ fn login_link_is_single_use_and_csrf_is_rejected() {
 #[test]
 fn deploy_requires_page_key_and_blocks_local_data() {
     let cluster = Cluster::with_busybox(1, 0);
-    let ui = WebUi::open(cluster.ctl_command("m1", &["ui", "--no-open"]).env("LEAK", "hunter2"));
+    let ui = WebUi::spawn_and_login(
+        cluster.ctl_command("m1", &["ui", "--no-open"]).env("LEAK", "hunter2"),
+    );
     let form = |file: &str| format!("stack=shop&step=deploy&file={}", file.replace(' ', "+"));
     let service = "services: {web: {image: busybox, environment: [LEAK, 'B=${LEAK}${HOME}']}}";
     assert_eq!(ui.post("/deploy", "1", &form(service)), Err("403".into()));
@@ -173,7 +175,7 @@ fn deploy_requires_page_key_and_blocks_local_data() {
 #[test]
 fn compose_expansion_bomb_hits_memory_limit() {
     let cluster = Cluster::new(1, 0);
-    let ui = WebUi::open(&mut cluster.ctl_command("m1", &["ui", "--no-open"]));
+    let ui = WebUi::spawn_and_login(&mut cluster.ctl_command("m1", &["ui", "--no-open"]));
     // Each mount gets a copy of the volume's label.
     let mounts: Vec<String> = (0..1500).map(|index| format!("'data:/{index}'")).collect();
     let service = format!("services: {{web: {{image: i, volumes: [{}]}}}}", mounts.join(","));
@@ -202,14 +204,14 @@ fn login_link_is_passed_in_private_file() {
         .expect("failed to make script executable");
     let mut command = cluster.ctl_command("m1", &["ui"]);
     let path = format!("{}:{}", home.path().display(), std::env::var("PATH").unwrap_or_default());
-    let ui = WebUi::serve(command.env("PATH", path).env("TMPDIR", home.path()));
+    let ui = WebUi::spawn(command.env("PATH", path).env("TMPDIR", home.path()));
     let file = eventually("the browser is started", || {
         let argument = std::fs::read_to_string(&argument).unwrap_or_default();
         if argument.is_empty() { Err("no argument yet".into()) } else { Ok(argument) }
     });
     assert!(!file.contains("key="), "{file}");
     assert_eq!(std::fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
-    assert!(std::fs::read_to_string(&file).unwrap().contains(&ui.link));
+    assert!(std::fs::read_to_string(&file).unwrap().contains(&ui.login_link));
 }
 
 #[test]
@@ -230,7 +232,7 @@ fn live_view_survives_manager_failover_and_reports_staleness() {
         let outcome = Outcome::run(&mut ctl(&["--context", "anna", "node", "ls"]));
         if outcome.code == Some(0) { Ok(()) } else { Err(outcome.stderr) }
     });
-    let ui = WebUi::open(&mut ctl(&["--context", "anna", "ui", "--no-open"]));
+    let ui = WebUi::spawn_and_login(&mut ctl(&["--context", "anna", "ui", "--no-open"]));
     let html = ui.get("/services");
     let state = html.split("data-state=\"").nth(1).and_then(|rest| rest.split('"').next());
     let path =
@@ -238,7 +240,7 @@ fn live_view_survives_manager_failover_and_reports_staleness() {
     let events = BufReader::new(ui.send("GET", &path, &[], ""));
     let mut data = events.lines().map(|line| line.expect("event stream should remain open"));
     let mut wait_for_line =
-        |predicate: &dyn Fn(&str) -> bool| data.by_ref().find(|line| predicate(line));
+        |is_match: &dyn Fn(&str) -> bool| data.by_ref().find(|line| is_match(line));
     let is_fresh =
         |line: &str| line.starts_with("data: {\"age\":") && line.contains("\"error\":\"\"");
     wait_for_line(&is_fresh).expect("expected an up-to-date status");
@@ -262,8 +264,8 @@ fn live_view_survives_manager_failover_and_reports_staleness() {
         }
         _ => panic!("{action}"),
     };
-    let browser_ui = WebUi::serve(&mut ctl(&["--context", "anna", "ui", "--no-open"]));
-    if !run_browser("failover", &browser_ui.link, &[], on_action) {
+    let browser_ui = WebUi::spawn(&mut ctl(&["--context", "anna", "ui", "--no-open"]));
+    if !run_browser("failover", &browser_ui.login_link, &[], on_action) {
         on_action("kill-leader");
     }
     wait_for_line(&|line| line.contains("/service/late")).expect("new service should appear");
@@ -304,18 +306,18 @@ fn browser_shows_rescheduling_logs_and_terminal() {
         .shell("m1", &format!("swarmctl service create -d --name logger {flags} {command}"))
         .ok();
     cluster.wait_running("m1", "logger", 3);
-    let ui = WebUi::serve(&mut cluster.ctl_command("m1", &["ui", "--no-open"]));
-    run_browser("live-views", &ui.link, &[], |action| {
+    let ui = WebUi::spawn(&mut cluster.ctl_command("m1", &["ui", "--no-open"]));
+    run_browser("live-views", &ui.login_link, &[], |action| {
         assert_eq!(action, "partition-w2");
-        cluster.lab().cut("w2").expect("failed to partition node");
+        cluster.lab().disconnect("w2").expect("failed to partition node");
     });
 }
 
 #[test]
 fn browser_deploys_and_drains_with_keyboard_only() {
     let cluster = Cluster::with_busybox(1, 1);
-    let ui = WebUi::serve(&mut cluster.ctl_command("m1", &["ui", "--no-open"]));
-    run_browser("deploy", &ui.link, &[], |action| panic!("{action}"));
+    let ui = WebUi::spawn(&mut cluster.ctl_command("m1", &["ui", "--no-open"]));
+    run_browser("deploy", &ui.login_link, &[], |action| panic!("{action}"));
 }
 
 #[test]

@@ -3,12 +3,12 @@
 use support::{Cluster, eventually};
 
 /// Arguments for a task that logs its start and stop, with version `$V`, to a volume shared by all tasks.
-const JOURNAL: &str = "--mount type=volume,source=journal,target=/j busybox sh -c \
+const JOURNAL_TASK_ARGS: &str = "--mount type=volume,source=journal,target=/j busybox sh -c \
     'echo start $V >>/j/log; trap \"echo stop $V >>/j/log; exit 0\" TERM; \
      while :; do sleep 0.05; done'";
 
 /// Reads the journal through any running container.
-fn journal(cluster: &Cluster) -> Vec<String> {
+fn read_journal(cluster: &Cluster) -> Vec<String> {
     let output = eventually("a container returns the journal", || {
         let all = cluster.service_containers("web");
         let mut outcomes = all.iter().map(|container| container.run("cat /j/log"));
@@ -17,10 +17,10 @@ fn journal(cluster: &Cluster) -> Vec<String> {
     output.ok().lines().map(str::to_owned).collect()
 }
 
-fn create(cluster: &Cluster, flags: &str) {
+fn create_journal_service(cluster: &Cluster, flags: &str) {
     let line = format!(
         "swarmctl service create -d --name web --env V=old --update-monitor 10ms \
-         --rollback-monitor 10ms {flags} {JOURNAL}"
+         --rollback-monitor 10ms {flags} {JOURNAL_TASK_ARGS}"
     );
     cluster.shell("m1", &line).ok();
 }
@@ -31,20 +31,20 @@ const FAILING_UPDATE: &str = "swarmctl service update --args 'sh -c \"exit 1\"' 
 #[test]
 fn stop_first_stops_old_task_before_starting_new() {
     let cluster = Cluster::with_busybox(1, 0);
-    create(&cluster, "--update-order stop-first");
+    create_journal_service(&cluster, "--update-order stop-first");
     cluster.wait_running("m1", "web", 1);
     cluster.shell("m1", "swarmctl service update --env-add V=new web").ok();
-    assert_eq!(journal(&cluster), ["start old", "stop old", "start new"]);
+    assert_eq!(read_journal(&cluster), ["start old", "stop old", "start new"]);
 }
 
 #[test]
 fn start_first_starts_new_task_before_stopping_old() {
     let cluster = Cluster::with_busybox(1, 0);
-    create(&cluster, "--update-order start-first");
+    create_journal_service(&cluster, "--update-order start-first");
     cluster.wait_running("m1", "web", 1);
     cluster.shell("m1", "swarmctl service update --env-add V=new web").ok();
     let log = eventually("the old task has stopped", || {
-        let log = journal(&cluster);
+        let log = read_journal(&cluster);
         if log.len() == 3 { Ok(log) } else { Err(format!("{log:?}")) }
     });
     assert_eq!(log, ["start old", "start new", "stop old"]);
@@ -53,10 +53,13 @@ fn start_first_starts_new_task_before_stopping_old() {
 #[test]
 fn update_respects_parallelism() {
     let cluster = Cluster::with_busybox(1, 0);
-    create(&cluster, "--replicas 6 --update-parallelism 2 --update-order stop-first");
+    create_journal_service(
+        &cluster,
+        "--replicas 6 --update-parallelism 2 --update-order stop-first",
+    );
     cluster.wait_running("m1", "web", 6);
     cluster.shell("m1", "swarmctl service update --env-add V=new web").ok();
-    let log = journal(&cluster);
+    let log = read_journal(&cluster);
     let (mut running, mut min_running) = (6, 6);
     for line in log.iter().skip_while(|line| !line.starts_with("stop")) {
         running += if line.starts_with("start") { 1 } else { -1 };
@@ -69,7 +72,7 @@ fn update_respects_parallelism() {
 #[test]
 fn failed_update_pauses_and_keeps_remaining_tasks() {
     let cluster = Cluster::with_busybox(1, 0);
-    create(&cluster, "--replicas 4 --update-failure-action pause");
+    create_journal_service(&cluster, "--replicas 4 --update-failure-action pause");
     cluster.wait_running("m1", "web", 4);
     // Once a task has started, the next slot is updated after the delay, even if the task fails soon afterward.
     let flags = "update --update-monitor 5s --update-delay 5s ";
@@ -77,19 +80,19 @@ fn failed_update_pauses_and_keeps_remaining_tasks() {
     assert_eq!(failed.code, Some(1), "{failed:?}");
     assert!(failed.stderr.contains("service update paused"), "{failed:?}");
     assert!(failed.stderr.contains("task: non-zero exit (1)"), "{failed:?}");
-    assert_eq!(cluster.running("m1", "web").len(), 3);
+    assert_eq!(cluster.running_tasks("m1", "web").len(), 3);
     let state = "swarmctl service inspect --format '{{.UpdateStatus.State}}' web";
     assert_eq!(cluster.shell("m1", state).ok(), "paused");
     // A paused update does not block a corrective one.
     cluster.shell("m1", "swarmctl service rollback web").ok();
-    assert_eq!(cluster.running("m1", "web").len(), 4);
-    assert!(journal(&cluster).iter().all(|line| line.ends_with("old")));
+    assert_eq!(cluster.running_tasks("m1", "web").len(), 4);
+    assert!(read_journal(&cluster).iter().all(|line| line.ends_with("old")));
 }
 
 #[test]
 fn failed_update_rolls_back_when_configured() {
     let cluster = Cluster::with_busybox(1, 0);
-    create(&cluster, "--replicas 3 --update-failure-action rollback");
+    create_journal_service(&cluster, "--replicas 3 --update-failure-action rollback");
     cluster.wait_running("m1", "web", 3);
     let failed =
         cluster.shell("m1", &FAILING_UPDATE.replace("update ", "update --update-monitor 5s "));
@@ -107,14 +110,17 @@ fn failed_update_rolls_back_when_configured() {
 #[test]
 fn failed_update_continues_when_configured() {
     let cluster = Cluster::with_busybox(1, 0);
-    create(&cluster, "--replicas 2 --update-failure-action continue --restart-delay 10ms");
+    create_journal_service(
+        &cluster,
+        "--replicas 2 --update-failure-action continue --restart-delay 10ms",
+    );
     cluster.wait_running("m1", "web", 2);
     // The first task in each slot fails. The volume records the slots that have already failed.
     let flaky = "swarmctl service update --update-monitor 500ms --env-add V=new --args \
         'sh -c \"mkdir /j/$(hostname | cut -c1) && exit 1; exec sleep 1000\"' \
         --hostname '{{.Task.Slot}}' --stop-signal KILL web";
     cluster.shell("m1", flaky).ok();
-    assert_eq!(cluster.running("m1", "web").len(), 2);
+    assert_eq!(cluster.running_tasks("m1", "web").len(), 2);
     let tasks = cluster.tasks("m1", "web");
     let failed = tasks.iter().filter(|t| t.error == "task: non-zero exit (1)").count();
     assert_eq!(failed, 2, "{tasks:#?}");
@@ -124,25 +130,28 @@ fn failed_update_continues_when_configured() {
 fn invalid_image_or_command_keeps_old_task_running() {
     let cluster = Cluster::with_busybox(1, 0);
     let port = "--publish mode=host,published=8066,target=80";
-    create(&cluster, port);
+    create_journal_service(&cluster, port);
     cluster.wait_running("m1", "web", 1);
     let before = cluster.service_containers("web")[0].task.clone();
-    for typo in [
+    for invalid_flag in [
         "--image nosuch/app:2",
         "--args nosuchcommand",
         "--mount-add type=bind,source=/no/such,target=/x",
     ] {
-        let failed = cluster.shell("m1", &format!("swarmctl service update {typo} web"));
-        assert_eq!(failed.code, Some(1), "{typo}: {failed:?}");
-        assert!(failed.stderr.contains("service update paused"), "{typo}: {failed:?}");
-        let running = cluster.running("m1", "web");
-        assert_eq!(running.len(), 1, "{typo}: {running:?}");
-        assert!(cluster.service_containers("web").iter().any(|c| c.task == before), "{typo}");
+        let failed = cluster.shell("m1", &format!("swarmctl service update {invalid_flag} web"));
+        assert_eq!(failed.code, Some(1), "{invalid_flag}: {failed:?}");
+        assert!(failed.stderr.contains("service update paused"), "{invalid_flag}: {failed:?}");
+        let running = cluster.running_tasks("m1", "web");
+        assert_eq!(running.len(), 1, "{invalid_flag}: {running:?}");
+        assert!(
+            cluster.service_containers("web").iter().any(|c| c.task == before),
+            "{invalid_flag}"
+        );
         cluster.shell("m1", "swarmctl service rollback web").ok();
     }
     // The new task binds the port after the old task has stopped.
     cluster.shell("m1", "swarmctl service update --env-add V=new web").ok();
-    assert_eq!(journal(&cluster), ["start old", "stop old", "start new"]);
+    assert_eq!(read_journal(&cluster), ["start old", "stop old", "start new"]);
 }
 
 #[test]

@@ -23,7 +23,7 @@ fn private_userns_supports_ports_health_checks_and_net_admin() {
     let create = format!("swarmctl service create -d --name site {flags} busybox sh -c '{line}'");
     cluster.shell("m1", &create).ok();
     cluster.wait_running("m1", "site", 1);
-    let first = cluster.container("site", "m1");
+    let first = cluster.wait_container("site", "m1");
     assert!(host_uid(&first) >= 1 << 16, "{}", host_uid(&first));
     let page = || get(&cluster.address("m1"), 8080);
     assert_eq!(eventually("the service responds", page), "mine\n");
@@ -35,11 +35,11 @@ fn private_userns_supports_ports_health_checks_and_net_admin() {
         _ => Err(String::new()),
     });
     cluster.wait_running("m1", "site", 1);
-    assert_eq!(cluster.container("site", "m1").pid, first.pid);
+    assert_eq!(cluster.wait_container("site", "m1").pid, first.pid);
     assert_eq!(page().unwrap_or_default(), "mine\n");
     // Reuse the same volume without a user namespace.
     cluster.shell("m1", "swarmctl service update --userns host site").ok();
-    let second = cluster.container("site", "m1");
+    let second = cluster.wait_container("site", "m1");
     assert_eq!(host_uid(&second), 33, "expected the UID passed to httpd");
     assert_eq!(eventually("the service responds", page), "mine\n");
     assert_eq!(second.run("stat -c %u:%g /www/index.html").ok(), "0:0");

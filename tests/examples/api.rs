@@ -10,10 +10,10 @@ use serde_json::{Value, json};
 use support::docker::Docker;
 use support::{Cluster, eventually_within};
 
-const SERVICES: usize = 1_000;
-const CONTAINERS: usize = 500;
+const DEFAULT_SERVICE_COUNT: usize = 1_000;
+const DEFAULT_CONTAINER_COUNT: usize = 500;
 /// Number of requests per list.
-const REQUESTS: usize = 30;
+const REQUESTS_PER_LIST: usize = 30;
 /// Timeout for all containers to start.
 const START_TIMEOUT: Duration = Duration::from_secs(300);
 /// Creates a network with enough addresses for all containers.
@@ -21,8 +21,8 @@ const CREATE_NETWORK: &str = "swarmctl network create --subnet 10.64.0.0/16 net"
 
 fn main() {
     let mut sizes = std::env::args().skip(1).map(|arg| arg.parse().expect("expected a number"));
-    let services = sizes.next().unwrap_or(SERVICES);
-    let containers = sizes.next().unwrap_or(CONTAINERS);
+    let services = sizes.next().unwrap_or(DEFAULT_SERVICE_COUNT);
+    let containers = sizes.next().unwrap_or(DEFAULT_CONTAINER_COUNT);
     let cluster = Cluster::with_busybox(1, 0);
     let docker = Docker::new(&cluster.docker_socket("m1"));
     println!("socket keeper memory\tMB\t{:.2}", keeper_memory_mb(&cluster));
@@ -30,7 +30,7 @@ fn main() {
     cluster.create_idle("many", &format!("--network net --replicas {containers}"));
     for number in 1..services {
         let response =
-            docker.post("/services/create", &service(number)).expect("request should succeed");
+            docker.post("/services/create", &service_spec(number)).expect("request should succeed");
         assert_eq!(response.status, 201, "{}", response.body);
     }
     eventually_within(START_TIMEOUT, "all containers are running", || {
@@ -45,7 +45,7 @@ fn main() {
 
 /// Returns the PSS of the socket keeper on m1, in MB.
 fn keeper_memory_mb(cluster: &Cluster) -> f64 {
-    let pid = cluster.process("m1", "swarmd-sockets").expect("socket keeper should be running");
+    let pid = cluster.find_pid("m1", "swarmd-sockets").expect("socket keeper should be running");
     let text = std::fs::read_to_string(format!("/proc/{pid}/smaps_rollup"))
         .expect("failed to read smaps_rollup");
     let line = text
@@ -57,7 +57,7 @@ fn keeper_memory_mb(cluster: &Cluster) -> f64 {
 }
 
 /// Returns the spec of a typical stack service with zero replicas.
-fn service(number: usize) -> Value {
+fn service_spec(number: usize) -> Value {
     let name = format!("shop_{number}");
     json!({
         "Name": name,
@@ -84,13 +84,13 @@ fn service(number: usize) -> Value {
 
 /// Prints the latency of each request in milliseconds.
 fn measure(docker: &Docker, label: &str, path: &str) {
-    let time = |_| {
+    let time_request = |_| {
         let start = Instant::now();
         let response = docker.get_raw(path).expect("request should succeed");
-        let time = start.elapsed().as_secs_f64() * 1000.0;
+        let millis = start.elapsed().as_secs_f64() * 1000.0;
         assert!(response.starts_with("HTTP/1.0 200 "), "{response}");
-        format!("{time:.1}")
+        format!("{millis:.1}")
     };
-    let times: Vec<String> = (0..REQUESTS).map(time).collect();
+    let times: Vec<String> = (0..REQUESTS_PER_LIST).map(time_request).collect();
     println!("{label}\tms\t{}", times.join(","));
 }

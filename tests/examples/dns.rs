@@ -10,62 +10,62 @@ use std::time::{Duration, Instant};
 
 use support::{Cluster, eventually};
 
-const NODES: u8 = 3;
+const NODE_COUNT: u8 = 3;
 /// Enough samples for a 99th percentile across all nodes.
-const NEW_NAMES: usize = 100;
+const NEW_SERVICE_COUNT: usize = 100;
 /// Number of records that fit in a 512-byte DNS response.
-const TASKS: usize = 20;
+const TASK_COUNT: usize = 20;
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(10);
-const RESOLVER: &str = "127.0.0.11:53";
+const RESOLVER_ADDR: &str = "127.0.0.11:53";
 
 fn main() {
-    let cluster = Cluster::with_busybox(NODES, 0);
+    let cluster = Cluster::with_busybox(NODE_COUNT, 0);
     cluster.shell("m1", "swarmctl network create net").ok();
     cluster.create_idle("client", "--network net --mode global");
-    cluster.create_idle("web", &format!("--network net --replicas {TASKS}"));
-    cluster.wait_running("m1", "client", NODES.into());
-    cluster.wait_running("m1", "web", TASKS);
-    let nodes: Vec<Resolver> =
-        (1..=NODES).map(|n| Resolver::connect(&cluster, &format!("m{n}"))).collect();
+    cluster.create_idle("web", &format!("--network net --replicas {TASK_COUNT}"));
+    cluster.wait_running("m1", "client", NODE_COUNT.into());
+    cluster.wait_running("m1", "web", TASK_COUNT);
+    let resolvers: Vec<Resolver> =
+        (1..=NODE_COUNT).map(|n| Resolver::connect(&cluster, &format!("m{n}"))).collect();
     let mut add_latencies = Vec::new();
-    for number in 0..NEW_NAMES {
+    for number in 0..NEW_SERVICE_COUNT {
         let name = format!("new{number}");
         let create =
             format!("swarmctl service create -d --name {name} --network net --replicas 0 busybox");
-        add_latencies.extend(measure_propagation(&cluster, &create, &nodes, &name, 1));
+        add_latencies.extend(measure_propagation(&cluster, &create, &resolvers, &name, 1));
     }
     eventually("every task has a DNS record", || {
-        match nodes.iter().all(|n| n.count("tasks.web") == Some(TASKS)) {
+        match resolvers.iter().all(|n| n.count_addresses("tasks.web") == Some(TASK_COUNT)) {
             true => Ok(()),
             false => Err(String::new()),
         }
     });
     let mut remove_latencies = Vec::new();
-    for replicas in (1..TASKS).rev() {
+    for replicas in (1..TASK_COUNT).rev() {
         let scale = format!("swarmctl service scale -d web={replicas}");
         remove_latencies.extend(measure_propagation(
             &cluster,
             &scale,
-            &nodes,
+            &resolvers,
             "tasks.web",
             replicas,
         ));
     }
-    print("DNS record of a new service appears on a node", add_latencies);
-    print("DNS record of a stopping task is removed on a node", remove_latencies);
+    print_percentiles("DNS record of a new service appears on a node", add_latencies);
+    print_percentiles("DNS record of a stopping task is removed on a node", remove_latencies);
 }
 
 /// Returns the milliseconds from the start of `command` until each node's resolver returns `expected` addresses for `name`.
 fn measure_propagation(
     cluster: &Cluster,
     command: &str,
-    nodes: &[Resolver],
+    resolvers: &[Resolver],
     name: &str,
     expected: usize,
 ) -> Vec<f64> {
     let start = Instant::now();
-    let watch = |node: &Resolver| {
-        while node.count(name) != Some(expected) {
+    let watch = |resolver: &Resolver| {
+        while resolver.count_addresses(name) != Some(expected) {
             assert!(
                 start.elapsed() < PROPAGATION_TIMEOUT,
                 "{name} does not have {expected} addresses: {command}"
@@ -74,13 +74,13 @@ fn measure_propagation(
         start.elapsed().as_secs_f64() * 1000.0
     };
     std::thread::scope(|scope| {
-        let watchers: Vec<_> = nodes.iter().map(|node| scope.spawn(|| watch(node))).collect();
+        let watchers: Vec<_> = resolvers.iter().map(|node| scope.spawn(|| watch(node))).collect();
         cluster.shell("m1", command).ok();
         watchers.into_iter().map(|thread| thread.join().unwrap()).collect()
     })
 }
 
-fn print(label: &str, mut times: Vec<f64>) {
+fn print_percentiles(label: &str, mut times: Vec<f64>) {
     times.sort_by(f64::total_cmp);
     for (percentile, name) in [(50, "p50"), (99, "p99"), (100, "max")] {
         let time = times[(times.len() * percentile / 100).min(times.len() - 1)];
@@ -93,16 +93,16 @@ struct Resolver(UdpSocket);
 
 impl Resolver {
     fn connect(cluster: &Cluster, node: &str) -> Self {
-        let container = cluster.container("client", node);
-        let socket = container.in_network(|| UdpSocket::bind("127.0.0.1:0")).unwrap();
-        socket.connect(RESOLVER).unwrap();
+        let container = cluster.wait_container("client", node);
+        let socket = container.in_netns(|| UdpSocket::bind("127.0.0.1:0")).unwrap();
+        socket.connect(RESOLVER_ADDR).unwrap();
         // Also the retry interval when a response is slow.
         socket.set_read_timeout(Some(Duration::from_millis(2))).unwrap();
         Self(socket)
     }
 
     /// Returns the number of addresses for `name`, or `None` on timeout.
-    fn count(&self, name: &str) -> Option<usize> {
+    fn count_addresses(&self, name: &str) -> Option<usize> {
         std::thread::park_timeout(Duration::from_millis(1));
         // Header: ID 1, recursion desired, one question.
         let mut query = vec![0, 1, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];

@@ -24,15 +24,16 @@ fn main() -> ExitCode {
     cluster.create_idle("idle", "--replicas 6");
     cluster.wait_running("m1", "idle", 6);
     let flood = Flood::default();
-    let viewer = flood.client(&cluster, "m1", "viewer", "viewer");
-    let (memory, sessions) = (cluster.daemon_memory("m1"), session_count(&cluster));
-    assert!(sessions >= WORKERS.len(), "the workers' logs do not show their sessions");
+    let viewer = flood.create_client(&cluster, "m1", "viewer", "viewer");
+    let (initial_memory, initial_sessions) = (cluster.daemon_memory("m1"), session_count(&cluster));
+    assert!(initial_sessions >= WORKERS.len(), "the workers' logs do not show their sessions");
     let attacks = [
         ("anonymous peer", flood.start_anonymous(&cluster, "m1")),
         ("viewer", flood.start_grpc(&viewer)),
         ("read-only socket", flood.start_docker(&cluster.read_only_socket("m1"))),
     ];
-    let (start, mut peak, mut latencies, mut failures) = (Instant::now(), memory, Vec::new(), 0);
+    let (start, mut peak, mut latencies, mut failures) =
+        (Instant::now(), initial_memory, Vec::new(), 0);
     while start.elapsed() < duration {
         let sent = Instant::now();
         failures += usize::from(cluster.ctl("m1", &["node", "ls"]).code != Some(0));
@@ -44,8 +45,8 @@ fn main() -> ExitCode {
     // A lost session is counted only after the worker opens a new one, so nodes that are down are counted too.
     let nodes = cluster.ctl("m1", &["node", "ls", "--format", "{{.Status}}"]).ok();
     let down = nodes.lines().filter(|status| *status != "Ready").count();
-    let lost = session_count(&cluster) - sessions + down;
-    let growth = (peak - memory) as f64 / 1e6;
+    let lost = session_count(&cluster) - initial_sessions + down;
+    let growth = (peak - initial_memory) as f64 / 1e6;
     let slowest = latencies.iter().copied().max().unwrap_or_default();
     for (name, responses) in &attacks {
         println!("flood: responses to the {name}\trequests\t{}", responses.total());
@@ -56,7 +57,7 @@ fn main() -> ExitCode {
     println!("flood: lost worker sessions\tsessions\t{lost}");
     println!("flood: node ls\tms\t{}", millis.join(","));
     println!("flood: slowest node ls\tms\t{}", slowest.as_millis());
-    report(&[
+    check_targets(&[
         (growth <= MAX_GROWTH_MB, "memory grows by at most 50 MB"),
         (lost == 0, "no worker loses its session"),
         (slowest < MAX_LATENCY && failures == 0, "every node ls succeeds in under 1 s"),
@@ -66,12 +67,12 @@ fn main() -> ExitCode {
 
 fn session_count(cluster: &Cluster) -> usize {
     let log = |node| {
-        std::fs::read_to_string(cluster.lab().log(node).unwrap()).expect("failed to read log")
+        std::fs::read_to_string(cluster.lab().log_path(node).unwrap()).expect("failed to read log")
     };
     WORKERS.into_iter().map(|node| log(node).matches(SESSION_STARTED).count()).sum()
 }
 
-fn report(targets: &[(bool, &str)]) -> ExitCode {
+fn check_targets(targets: &[(bool, &str)]) -> ExitCode {
     let mut code = ExitCode::SUCCESS;
     for (_, target) in targets.iter().filter(|(is_met, _)| !is_met) {
         println!("missed target: {target}");

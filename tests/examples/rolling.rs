@@ -13,8 +13,8 @@ const REQUESTS_PER_SECOND: u32 = 1000;
 const PORT: u16 = 8097;
 const REPLICAS: usize = 3;
 /// Number of times a node is partitioned.
-const PARTITIONS: usize = 3;
-const CONFIG: &str = "user www-data; worker_processes 1; daemon off; error_log /dev/stderr warn; \
+const PARTITION_ROUNDS: usize = 3;
+const NGINX_CONFIG: &str = "user www-data; worker_processes 1; daemon off; error_log /dev/stderr warn; \
     events { worker_connections 1024; } \
     http { access_log off; server { listen 80; return 200 ok; } }";
 
@@ -25,28 +25,28 @@ fn main() {
     let archive = args.next().expect("usage: rolling UPDATES ARCHIVE");
     let cluster = Cluster::with_busybox(3, 1);
     cluster.ctl("m1", &["image", "load", "-q", "-i", &archive]).ok();
-    let client = start(&cluster);
-    let routes = service_routes(&cluster, &client);
+    let client = create_web_and_client(&cluster);
+    let targets = load_targets(&cluster, &client);
     for order in ["start-first", "stop-first"] {
         let mut durations = Vec::new();
-        let (stats, ()) = under_load(&routes, REQUESTS_PER_SECOND, || {
-            durations.extend((0..updates / 2).map(|_| update(&cluster, order)));
+        let (stats, ()) = under_load(&targets, REQUESTS_PER_SECOND, || {
+            durations.extend((0..updates / 2).map(|_| time_update(&cluster, order)));
         });
         let label = format!("{} updates, {order}", updates / 2);
         report_load(&label, &stats);
-        print(&format!("rolling update, {order}"), "s", &durations);
+        print_metric(&format!("rolling update, {order}"), "s", &durations);
     }
-    let (stats, elapsed) = under_load(&routes, REQUESTS_PER_SECOND, || drain(&cluster));
+    let (stats, elapsed) = under_load(&targets, REQUESTS_PER_SECOND, || time_drain(&cluster));
     report_load("a node drain", &stats);
-    print("node drain", "s", &[elapsed]);
+    print_metric("node drain", "s", &[elapsed]);
     let failover_times: Vec<f64> =
-        (0..PARTITIONS).map(|round| measure_failover(&cluster, round)).collect();
-    print("rescheduling after a node partition", "s", &failover_times);
+        (0..PARTITION_ROUNDS).map(|round| measure_failover(&cluster, round)).collect();
+    print_metric("rescheduling after a node partition", "s", &failover_times);
 }
 
-fn start(cluster: &Cluster) -> Container {
+fn create_web_and_client(cluster: &Cluster) -> Container {
     cluster.shell("m1", "swarmctl network create net").ok();
-    cluster.shell("m1", &format!("echo '{CONFIG}' | swarmctl config create nginx -")).ok();
+    cluster.shell("m1", &format!("echo '{NGINX_CONFIG}' | swarmctl config create nginx -")).ok();
     cluster.create_idle("client", "--network net --constraint node.hostname==m1");
     let create = format!(
         "swarmctl service create -q --name web --network net --replicas {REPLICAS} \
@@ -57,28 +57,28 @@ fn start(cluster: &Cluster) -> Container {
     for node in NODES {
         eventually("every node responds", || get(&cluster.address(node), PORT));
     }
-    cluster.container("client", "m1")
+    cluster.wait_container("client", "m1")
 }
 
-fn service_routes<'c>(cluster: &Cluster, client: &'c Container) -> Vec<Target<'c>> {
+fn load_targets<'c>(cluster: &Cluster, client: &'c Container) -> Vec<Target<'c>> {
     let published = |node| format!("{}:{PORT}", cluster.address(node)).parse().unwrap();
-    let mut routes = NODES.map(|node| Target { from: None, to: published(node) }).to_vec();
+    let mut targets = NODES.map(|node| Target { from: None, to: published(node) }).to_vec();
     let address =
         eventually("the service name resolves", || client.resolve("web")).pop_first().unwrap();
     let vip_route = Target { from: Some(client), to: format!("{address}:80").parse().unwrap() };
     // Send half of all requests to the virtual IP.
-    routes.extend(NODES.map(|_| vip_route.clone()));
-    routes
+    targets.extend(NODES.map(|_| vip_route.clone()));
+    targets
 }
 
-fn update(cluster: &Cluster, order: &str) -> f64 {
+fn time_update(cluster: &Cluster, order: &str) -> f64 {
     let start = Instant::now();
     let command = format!("swarmctl service update -q --force --update-order {order} web");
     cluster.shell("m1", &command).ok();
     start.elapsed().as_secs_f64()
 }
 
-fn drain(cluster: &Cluster) -> f64 {
+fn time_drain(cluster: &Cluster) -> f64 {
     let start = Instant::now();
     cluster.shell("m1", "swarmctl node update --availability drain --wait m2").ok();
     let elapsed = start.elapsed().as_secs_f64();
@@ -96,13 +96,13 @@ fn measure_failover(cluster: &Cluster, round: usize) -> f64 {
         || cluster.task_hosts("m1", &name).iter().filter(|host| *host != "w1").count();
     assert!(on_other_nodes() < tasks, "the worker should have tasks");
     let start = Instant::now();
-    cluster.lab().cut("w1").expect("failed to partition node");
+    cluster.lab().disconnect("w1").expect("failed to partition node");
     eventually("all tasks are running on other nodes", || match on_other_nodes() {
         count if count == tasks => Ok(()),
         count => Err(format!("{count} of {tasks}")),
     });
     let elapsed = start.elapsed().as_secs_f64();
-    cluster.lab().heal("w1").expect("failed to heal partition");
+    cluster.lab().reconnect("w1").expect("failed to heal partition");
     cluster.ctl("m1", &["service", "rm", &name]).ok();
     let ready = ["node", "ls", "--filter", "name=w1", "--format", "{{.Status}}"];
     eventually("the worker is ready again", || match cluster.ctl("m1", &ready).ok().as_str() {
@@ -120,12 +120,12 @@ fn report_load(label: &str, stats: &LoadReport) {
     let p99 = times.get(times.len() * 99 / 100).copied().unwrap_or_default();
     #[expect(clippy::cast_precision_loss, reason = "the count is far below 2^52")]
     let failed = stats.failed.len() as f64;
-    print(&format!("requests lost by {label}"), "", &[failed]);
-    print(&format!("requests during {label}"), "/s", &[stats.rate()]);
-    print(&format!("latency during {label}, p99"), "ms", &[p99.as_secs_f64() * 1000.0]);
+    print_metric(&format!("requests lost by {label}"), "", &[failed]);
+    print_metric(&format!("requests during {label}"), "/s", &[stats.rate()]);
+    print_metric(&format!("latency during {label}, p99"), "ms", &[p99.as_secs_f64() * 1000.0]);
 }
 
-fn print(label: &str, unit: &str, values: &[f64]) {
+fn print_metric(label: &str, unit: &str, values: &[f64]) {
     let values: Vec<String> = values.iter().map(|value| format!("{value:.3}")).collect();
     println!("{label}\t{unit}\t{}", values.join(","));
 }

@@ -11,12 +11,12 @@ use std::time::{Duration, Instant};
 use support::{Cluster, Outcome, eventually_within, find_tool, workspace};
 use tempfile::TempDir;
 
-const SERVICES: usize = 200;
+const SERVICE_COUNT: usize = 200;
 /// Timeout for all services to start.
 const START_TIMEOUT: Duration = Duration::from_secs(300);
 /// Duration of a CPU measurement, and the number of service changes during it.
 const MEASURE_DURATION: Duration = Duration::from_secs(60);
-const CHANGES: u32 = 12;
+const CHANGE_COUNT: u32 = 12;
 /// Linux reports process CPU time in hundredths of a second.
 const TICKS_PER_SECOND: f64 = 100.0;
 
@@ -63,7 +63,7 @@ fn deploy(cluster: &Cluster, dir: &TempDir) {
     let service = |n| format!("  s{n}: {{image: busybox, command: sleep 100000}}\n");
     let services: String = (0..10).map(service).collect();
     std::fs::write(&file, format!("services:\n{services}")).expect("failed to write compose file");
-    for stack in 0..SERVICES / 10 {
+    for stack in 0..SERVICE_COUNT / 10 {
         let file = file.display().to_string();
         let name = format!("stack{stack}");
         cluster.ctl("m1", &["stack", "deploy", "-d", "-c", &file, &name]).ok();
@@ -71,20 +71,20 @@ fn deploy(cluster: &Cluster, dir: &TempDir) {
     eventually_within(START_TIMEOUT, "all services are running", || {
         let listed = cluster.ctl("m1", &["service", "ls", "--format", "{{.Replicas}}"]).stdout;
         match listed.lines().filter(|line| *line == "1/1").count() {
-            SERVICES => Ok(()),
-            count => Err(format!("{count} of {SERVICES}")),
+            SERVICE_COUNT => Ok(()),
+            count => Err(format!("{count} of {SERVICE_COUNT}")),
         }
     });
 }
 
 /// Returns the daemon's CPU usage, in percent of a core, during periodic service changes.
 fn cpu_percent(cluster: &Cluster) -> f64 {
-    let pid = cluster.process("m1", "swarmd").expect("swarmd should be running");
+    let pid = cluster.find_pid("m1", "swarmd").expect("swarmd should be running");
     let (start, before) = (Instant::now(), cpu_ticks(pid));
-    for change in 0..CHANGES {
+    for change in 0..CHANGE_COUNT {
         let scale = format!("stack0_s0={}", 1 + (change + 1) % 2);
         cluster.ctl("m1", &["service", "scale", "-d", &scale]).ok();
-        sleep(MEASURE_DURATION / CHANGES);
+        sleep(MEASURE_DURATION / CHANGE_COUNT);
     }
     (cpu_ticks(pid) - before) / TICKS_PER_SECOND / start.elapsed().as_secs_f64() * 100.0
 }

@@ -34,7 +34,7 @@ struct Options<'a> {
     no_cluster: bool,
     log_level: Option<&'a str>,
     /// Additional daemon flags.
-    flags: &'a str,
+    daemon_flags: &'a str,
     /// Directory with binaries to use instead of the current build.
     bin_dir: Option<&'a Path>,
 }
@@ -46,8 +46,9 @@ impl Cluster {
     }
 
     /// Like [`Self::with_busybox`], with additional daemon flags.
-    pub fn with_flags(managers: u8, workers: u8, flags: &str) -> Self {
-        let cluster = Self::start(&Options { managers, workers, flags, ..Options::default() });
+    pub fn with_flags(managers: u8, workers: u8, daemon_flags: &str) -> Self {
+        let cluster =
+            Self::start(&Options { managers, workers, daemon_flags, ..Options::default() });
         cluster.load_busybox("m1");
         cluster
     }
@@ -83,8 +84,8 @@ impl Cluster {
         if options.no_cluster {
             up.arg("--no-cluster");
         }
-        if !options.flags.is_empty() {
-            up.arg("--swarmd").arg(write_wrapper(root.path(), options.flags));
+        if !options.daemon_flags.is_empty() {
+            up.arg("--swarmd").arg(write_wrapper(root.path(), options.daemon_flags));
         }
         if let Some(bin_dir) = options.bin_dir {
             up.arg("--swarmd").arg(bin_dir.join("swarmd"));
@@ -96,7 +97,7 @@ impl Cluster {
         let lab = Labs::with_root(root.path()).open(&name);
         if outcome.code != Some(0) || lab.is_err() {
             let _ = Labs::with_root(root.path()).remove(&name, &|_| {});
-            panic!("{}\n{}{}", outcome.line, outcome.stdout, outcome.stderr);
+            panic!("{}\n{}{}", outcome.command_line, outcome.stdout, outcome.stderr);
         }
         Self { name, root, lab: lab.expect("checked above") }
     }
@@ -159,7 +160,7 @@ impl Cluster {
     }
 
     /// Runs a shell command in the namespaces of a host.
-    pub fn on_host(&self, node: &str, line: &str) -> Outcome {
+    pub fn run_on_host(&self, node: &str, line: &str) -> Outcome {
         let output = self.lab.exec(node, &["sh", "-c", line]).expect("host should be running");
         Outcome::from_output(format!("{node}: {line}"), output)
     }
@@ -183,7 +184,7 @@ impl Cluster {
     /// Waits until exactly `replicas` tasks of a service are running.
     pub fn wait_running(&self, node: &str, service: &str, replicas: usize) {
         eventually(&format!("{replicas} tasks of {service} are running"), || {
-            if self.running(node, service).len() == replicas {
+            if self.running_tasks(node, service).len() == replicas {
                 Ok(())
             } else {
                 Err(self.ctl(node, &["service", "ps", "--no-trunc", service]).stdout)
@@ -192,7 +193,7 @@ impl Cluster {
     }
 
     /// Returns the name and node of each task of a service with both a current and desired state of running.
-    pub fn running(&self, node: &str, service: &str) -> Vec<(String, String)> {
+    pub fn running_tasks(&self, node: &str, service: &str) -> Vec<(String, String)> {
         let format = "{{.Name}}|{{.Node}}|{{.DesiredState}}|{{.CurrentState}}";
         let output = self.ctl(node, &["service", "ps", "--format", format, service]).stdout;
         let mut running: Vec<(String, String)> = output
@@ -218,10 +219,10 @@ impl Cluster {
     }
 
     /// Returns the PID of the process called `name` on a node.
-    pub fn process(&self, node: &str, name: &str) -> Result<i32, String> {
+    pub fn find_pid(&self, node: &str, name: &str) -> Result<i32, String> {
         let read_netns = |path: String| std::fs::read_link(path).ok();
         let node_netns =
-            self.lab().in_network(node, || read_netns("/proc/thread-self/ns/net".into()));
+            self.lab().run_in_netns(node, || read_netns("/proc/thread-self/ns/net".into()));
         let node_netns = node_netns.expect("node should be running");
         let pids = std::fs::read_dir("/proc").expect("/proc").flatten();
         let mut pids = pids.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
@@ -234,15 +235,15 @@ impl Cluster {
     }
 
     /// Returns the PIDs of the shims in this cluster.
-    pub fn shims(&self) -> Vec<u32> {
-        let marker = self.root.path().display().to_string();
+    pub fn shim_pids(&self) -> Vec<u32> {
+        let lab_root = self.root.path().display().to_string();
         let entries = std::fs::read_dir("/proc").expect("/proc");
         let mut shims: Vec<u32> = entries
             .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
             .filter(|pid| {
                 let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
                 let line = String::from_utf8_lossy(&line).into_owned();
-                line.contains("swarmd-shim") && line.contains(&marker)
+                line.contains("swarmd-shim") && line.contains(&lab_root)
             })
             .collect();
         shims.sort_unstable();
@@ -276,7 +277,7 @@ impl Cluster {
     /// Prints the tail of each daemon log after a test failure.
     fn print_logs(&self) {
         for host in self.lab.hosts() {
-            let path = self.lab.log(&host.name).expect("node should exist in the lab");
+            let path = self.lab.log_path(&host.name).expect("node should exist in the lab");
             let text = std::fs::read_to_string(path).unwrap_or_default();
             let lines: Vec<&str> = text.lines().collect();
             let last = &lines[lines.len().saturating_sub(40)..];

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
 /// Environment variable for the directory of the binaries under test.
-const BIN_DIR: &str = "SWARM_BIN_DIR";
+const BIN_DIR_ENV: &str = "SWARM_BIN_DIR";
 
 /// Returns the repository root.
 pub fn workspace() -> &'static Path {
@@ -13,7 +13,7 @@ pub fn workspace() -> &'static Path {
 
 /// Returns the path of a binary under test, in `$SWARM_BIN_DIR` or the target directory of the test.
 pub fn binary(name: &str) -> PathBuf {
-    let dir = match std::env::var_os(BIN_DIR) {
+    let dir = match std::env::var_os(BIN_DIR_ENV) {
         Some(dir) => PathBuf::from(dir),
         None => {
             let test = std::env::current_exe().expect("failed to get test binary path");
@@ -32,7 +32,7 @@ pub fn binary(name: &str) -> PathBuf {
 #[derive(Debug, Clone)]
 pub struct Outcome {
     /// The command line.
-    pub line: String,
+    pub command_line: String,
     /// Exit code, or `None` if the command was terminated by a signal.
     pub code: Option<i32>,
     /// Standard output.
@@ -50,10 +50,10 @@ impl Outcome {
     }
 
     /// Creates an outcome from the output of a command.
-    pub fn from_output(line: String, output: Output) -> Self {
+    pub fn from_output(command_line: String, output: Output) -> Self {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         Self {
-            line,
+            command_line,
             code: output.status.code(),
             stdout: text(&output.stdout),
             stderr: text(&output.stderr),
@@ -62,7 +62,7 @@ impl Outcome {
 
     /// Returns standard output. Panics if the command failed.
     pub fn ok(self) -> String {
-        assert_eq!(self.code, Some(0), "{}\n{}{}", self.line, self.stdout, self.stderr);
+        assert_eq!(self.code, Some(0), "{}\n{}{}", self.command_line, self.stdout, self.stderr);
         self.stdout.trim_end().to_owned()
     }
 

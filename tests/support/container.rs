@@ -39,7 +39,7 @@ impl Container {
     }
 
     /// Runs `work` in the container's network namespace, where it can open sockets.
-    pub fn in_network<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
+    pub fn in_netns<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
         let path = format!("/proc/{}/ns/net", self.pid);
         let namespace = File::open(&path).unwrap_or_else(|error| panic!("{path}: {error}"));
         std::thread::scope(|scope| {
@@ -90,7 +90,7 @@ impl Cluster {
     }
 
     /// Waits for a container of a service on a node.
-    pub fn container(&self, service: &str, node: &str) -> Container {
+    pub fn wait_container(&self, service: &str, node: &str) -> Container {
         eventually(&format!("{service} has a container on {node}"), || {
             let all = self.service_containers(service);
             all.iter().find(|c| c.node == node).cloned().ok_or_else(|| format!("{all:?}"))
@@ -99,18 +99,18 @@ impl Cluster {
 }
 
 fn containers_on(cluster: &Cluster, node: &str, service: &str) -> Vec<Container> {
-    let state = cluster.state_dir(node).join("containers");
-    let run = cluster.state_dir(node).with_file_name("run").join("containers");
-    let entries = std::fs::read_dir(&state).into_iter().flatten();
+    let state_dir = cluster.state_dir(node).join("containers");
+    let run_dir = cluster.state_dir(node).with_file_name("run").join("containers");
+    let entries = std::fs::read_dir(&state_dir).into_iter().flatten();
     let ids = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
     ids.filter_map(|id| {
-        let record = std::fs::read(state.join(&id).join("record.json")).ok()?;
+        let record = std::fs::read(state_dir.join(&id).join("record.json")).ok()?;
         let record: Value = serde_json::from_slice(&record).ok()?;
         if record.pointer("/spec/labels/com.docker.swarm.service.name")? != service {
             return None;
         }
         // The runtime directory is named after a prefix of the ID.
-        let pid = std::fs::read_to_string(run.join(id.get(..16)?).join("pid")).ok()?;
+        let pid = std::fs::read_to_string(run_dir.join(id.get(..16)?).join("pid")).ok()?;
         let pid = pid.trim().parse().ok()?;
         let task = record.get("name")?.as_str()?.to_owned();
         is_alive(pid).then(|| Container { node: node.to_owned(), task, pid })

@@ -16,7 +16,7 @@ pub use self::cli::DockerCli;
 use crate::cluster::Cluster;
 
 /// Latest API version that the tests support.
-const VERSION: &str = "v1.51";
+const API_VERSION: &str = "v1.51";
 /// Response timeout. Computing container and image sizes can be slow.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -51,24 +51,24 @@ impl Docker {
 
     /// Sends a GET request. The query in `path` is percent-encoded automatically.
     pub fn get(&self, path: &str) -> Result<ApiResponse, String> {
-        self.call("GET", path, &Value::Null)
+        self.request_json("GET", path, &Value::Null)
     }
 
     /// Sends a POST request with `body`.
     pub fn post(&self, path: &str, body: &Value) -> Result<ApiResponse, String> {
-        self.call("POST", path, body)
+        self.request_json("POST", path, body)
     }
 
     /// Sends a GET request and returns the raw HTTP response.
     pub fn get_raw(&self, path: &str) -> Result<String, String> {
-        self.exchange("GET", path, &Value::Null)
+        self.request_raw("GET", path, &Value::Null)
     }
 
-    fn exchange(&self, method: &str, path: &str, body: &Value) -> Result<String, String> {
+    fn request_raw(&self, method: &str, path: &str, body: &Value) -> Result<String, String> {
         let payload = if body.is_null() { String::new() } else { body.to_string() };
         // HTTP/1.0 avoids chunked encoding.
         let request = format!(
-            "{method} /{VERSION}{} HTTP/1.0\r\nHost: docker\r\nContent-Type: application/json\r\n\
+            "{method} /{API_VERSION}{} HTTP/1.0\r\nHost: docker\r\nContent-Type: application/json\r\n\
              Content-Length: {}\r\n\r\n{payload}",
             percent_encode(path),
             payload.len()
@@ -84,8 +84,8 @@ impl Docker {
         exchange().map_err(|error| format!("{method} {path}: {error}"))
     }
 
-    fn call(&self, method: &str, path: &str, body: &Value) -> Result<ApiResponse, String> {
-        let raw = self.exchange(method, path, body)?;
+    fn request_json(&self, method: &str, path: &str, body: &Value) -> Result<ApiResponse, String> {
+        let raw = self.request_raw(method, path, body)?;
         let invalid = || format!("{method} {path}: invalid HTTP response: {raw}");
         let (head, body) = raw.split_once("\r\n\r\n").ok_or_else(invalid)?;
         let status = head.split(' ').nth(1).and_then(|status| status.parse().ok());

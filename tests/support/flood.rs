@@ -13,7 +13,7 @@ use http_body::Frame;
 use http_body_util::StreamBody;
 use swarm_api::{ListTasksRequest, WatchRequest};
 use swarm_budget::is_exceeded;
-use swarm_ca::{ClientFiles, JoinToken, anonymous_channel, fetch_root};
+use swarm_ca::{ClientCredentials, JoinToken, anonymous_channel, fetch_root};
 use swarm_client::{Client, call};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -32,15 +32,15 @@ use crate::wait::eventually;
 /// Delay between attempts of each attacking task.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Time for which a stream is held open before it is reopened.
-const HOLD_TIME: Duration = Duration::from_secs(5);
+const STREAM_HOLD_TIME: Duration = Duration::from_secs(5);
 /// Number of incomplete anonymous requests.
 const ANONYMOUS_REQUESTS: usize = 1000;
 /// Number of connections that carry the anonymous requests.
 const ANONYMOUS_CONNECTIONS: usize = 50;
 /// Number of streams that a viewer or a client of the read-only socket tries to keep open.
-const STREAMS: usize = 800;
+const STREAM_COUNT: usize = 800;
 /// Number of tasks that send requests in a loop.
-const POLLERS: usize = 16;
+const POLLER_COUNT: usize = 16;
 
 impl Cluster {
     /// Returns the path of the read-only Docker socket that a node mounts into tasks.
@@ -50,7 +50,7 @@ impl Cluster {
 
     /// Returns the resident anonymous memory of a node's daemon in bytes.
     pub fn daemon_memory(&self, node: &str) -> u64 {
-        let pid = self.process(node, "swarmd").expect("daemon should be running");
+        let pid = self.find_pid(node, "swarmd").expect("daemon should be running");
         let status = std::fs::read_to_string(format!("/proc/{pid}/status"))
             .expect("failed to read process status");
         let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).expect("RssAnon");
@@ -64,12 +64,12 @@ impl Cluster {
 
 /// Counts the responses to one kind of attack.
 #[derive(Debug, Default)]
-pub struct Responses {
+pub struct ResponseCounts {
     total: AtomicU64,
     rejected: AtomicU64,
 }
 
-impl Responses {
+impl ResponseCounts {
     /// Returns the total number of responses.
     pub fn total(&self) -> u64 {
         self.total.load(Ordering::Relaxed)
@@ -108,14 +108,15 @@ impl Flood {
     }
 
     /// Creates an API client with `role` and returns a connection to port 2376 of `node` as soon as the node accepts it.
-    pub fn client(&self, cluster: &Cluster, node: &str, name: &str, role: &str) -> Client {
+    pub fn create_client(&self, cluster: &Cluster, node: &str, name: &str, role: &str) -> Client {
         let directory = TempDir::new().expect("failed to create temp directory");
         let line = format!("swarmctl client create --role {role} --output files {name}");
         Outcome::run(cluster.shell_command("m1", &line).current_dir(directory.path())).ok();
         let path = directory.path().join("files");
         let read =
             |file| std::fs::read_to_string(path.join(file)).expect("failed to read client file");
-        let files = ClientFiles::from_pem(&read("ca.pem"), &read("cert.pem"), &read("key.pem"));
+        let files =
+            ClientCredentials::from_pem(&read("ca.pem"), &read("cert.pem"), &read("key.pem"));
         let (files, host) = (files.expect("invalid client files"), cluster.address(node));
         eventually(&format!("{node} accepts {name}"), || {
             self.block_on(files.connect(&host, 2376)).map(drop).map_err(|error| error.to_string())
@@ -128,7 +129,7 @@ impl Flood {
     }
 
     /// Sends unauthenticated join requests that are missing their last byte.
-    pub fn start_anonymous(&self, cluster: &Cluster, node: &str) -> Arc<Responses> {
+    pub fn start_anonymous(&self, cluster: &Cluster, node: &str) -> Arc<ResponseCounts> {
         let token = cluster.ctl(node, &["join-token", "-q", "worker"]).ok();
         let token: JoinToken = token.parse().expect("invalid join token");
         let address = format!("{}:2377", cluster.address(node));
@@ -142,25 +143,27 @@ impl Flood {
             let channel = channels[number % channels.len()].clone();
             // Most messages are below the size limit.
             let message = zeros.slice(..if number % 21 == 0 { zeros.len() } else { 60_000 });
-            self.repeat(&responses, move || incomplete_join(channel.clone(), message.clone()));
+            self.spawn_loop(&responses, move || {
+                send_incomplete_join(channel.clone(), message.clone())
+            });
         }
         responses
     }
 
     /// Opens watch streams and lists tasks.
-    pub fn start_grpc(&self, client: &Client) -> Arc<Responses> {
+    pub fn start_grpc(&self, client: &Client) -> Arc<ResponseCounts> {
         let responses = Arc::default();
-        for client in std::iter::repeat_n(client.clone(), STREAMS) {
-            self.repeat(&responses, move || watch(client.clone()));
+        for client in std::iter::repeat_n(client.clone(), STREAM_COUNT) {
+            self.spawn_loop(&responses, move || watch(client.clone()));
         }
-        for client in std::iter::repeat_n(client.clone(), POLLERS) {
-            self.repeat(&responses, move || list_tasks(client.clone()));
+        for client in std::iter::repeat_n(client.clone(), POLLER_COUNT) {
+            self.spawn_loop(&responses, move || list_tasks(client.clone()));
         }
         responses
     }
 
     /// Opens event streams, and lists objects with expensive filters.
-    pub fn start_docker(&self, socket: &Path) -> Arc<Responses> {
+    pub fn start_docker(&self, socket: &Path) -> Arc<ResponseCounts> {
         let filter = |pattern: fn(usize) -> String, count| {
             let names: Vec<String> = (0..count).map(pattern).collect();
             let json = serde_json::json!({"name": names}).to_string();
@@ -172,18 +175,21 @@ impl Flood {
             "/tasks".to_owned(),
             "/system/df".to_owned(),
         ];
-        let streams = std::iter::repeat_n("/events".to_owned(), STREAMS);
+        let streams = std::iter::repeat_n("/events".to_owned(), STREAM_COUNT);
         let responses = Arc::default();
-        for path in lists.into_iter().cycle().take(POLLERS).chain(streams) {
+        for path in lists.into_iter().cycle().take(POLLER_COUNT).chain(streams) {
             let socket = socket.to_owned();
-            self.repeat(&responses, move || get(socket.clone(), path.clone()));
+            self.spawn_loop(&responses, move || get(socket.clone(), path.clone()));
         }
         responses
     }
 
     /// Repeats `attempt`, which returns whether it was rejected, or `None` without a response.
-    fn repeat<F>(&self, responses: &Arc<Responses>, attempt: impl Fn() -> F + Send + 'static)
-    where
+    fn spawn_loop<F>(
+        &self,
+        responses: &Arc<ResponseCounts>,
+        attempt: impl Fn() -> F + Send + 'static,
+    ) where
         F: Future<Output = Option<bool>> + Send,
     {
         let responses = responses.clone();
@@ -199,7 +205,7 @@ impl Flood {
     }
 }
 
-async fn incomplete_join(mut channel: Channel, message: Bytes) -> Option<bool> {
+async fn send_incomplete_join(mut channel: Channel, message: Bytes) -> Option<bool> {
     let length = u32::try_from(message.len() + 1).ok()?;
     let prefix = Bytes::from([&[0], &length.to_be_bytes()[..]].concat());
     let frames = stream::iter([prefix, message].map(|data| Ok::<_, Infallible>(Frame::data(data))));
@@ -215,7 +221,7 @@ async fn incomplete_join(mut channel: Channel, message: Bytes) -> Option<bool> {
 async fn watch(client: Client) -> Option<bool> {
     match client.watch().watch(WatchRequest::default()).await {
         Ok(_unread) => {
-            let _ = timeout(HOLD_TIME, std::future::pending::<()>()).await;
+            let _ = timeout(STREAM_HOLD_TIME, std::future::pending::<()>()).await;
             Some(false)
         }
         Err(status) => is_exceeded(&status).then_some(true),
@@ -237,6 +243,6 @@ async fn get(socket: PathBuf, path: String) -> Option<bool> {
         stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await;
     let mut status = [0; 12];
     stream.read_exact(&mut status).await.ok()?;
-    let _ = timeout(HOLD_TIME, stream.read_to_end(&mut Vec::new())).await;
+    let _ = timeout(STREAM_HOLD_TIME, stream.read_to_end(&mut Vec::new())).await;
     Some(status.ends_with(b"429"))
 }

@@ -14,7 +14,7 @@ use crate::external::{BackgroundProcess, find_tool};
 use crate::wait::eventually;
 
 /// Registry address. It is on the host's loopback interface so that pulls do not require TLS.
-pub const REGISTRY: &str = "127.0.0.1:5000";
+pub const REGISTRY_ADDR: &str = "127.0.0.1:5000";
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Port that requires authentication.
 const AUTH_PORT: u16 = 5443;
@@ -33,7 +33,7 @@ pub struct Registry<'a> {
 pub struct AuthRegistry {
     _server: BackgroundProcess,
     /// `HOST:PORT`, as used in image references.
-    pub registry: String,
+    pub address: String,
     /// Self-signed server certificate.
     pub certificate_pem: String,
 }
@@ -43,14 +43,15 @@ impl<'a> Registry<'a> {
     pub fn start(cluster: &'a Cluster, node: &str) -> Option<Self> {
         find_tool("docker-registry")?;
         let storage = tempfile::tempdir().expect("failed to create temp directory");
-        let server = serve(cluster, node, storage.path(), "", &format!("addr: \"{REGISTRY}\""));
+        let server =
+            serve(cluster, node, storage.path(), "", &format!("addr: \"{REGISTRY_ADDR}\""));
         let registry = Self { cluster, node: node.to_owned(), _server: server, storage };
         eventually("the registry responds", || registry.request("GET", "/v2/", "", &[]).map(drop));
         Some(registry)
     }
 
     /// Starts the authenticated endpoint, which accepts user "user" with password "pass".
-    pub fn with_auth(&self) -> AuthRegistry {
+    pub fn start_auth_endpoint(&self) -> AuthRegistry {
         let address = self.cluster.address(&self.node);
         let registry = format!("{address}:{AUTH_PORT}");
         let key = rcgen::KeyPair::generate().expect("failed to generate key");
@@ -60,23 +61,28 @@ impl<'a> Registry<'a> {
         certificate.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
         let certificate_pem =
             certificate.self_signed(&key).expect("failed to sign certificate").pem();
-        let file = |name: &str, text: &str| {
+        let write_file = |name: &str, text: &str| {
             let path = self.storage.path().join(name);
             fs::write(&path, text).expect("failed to write file");
             path.display().to_string()
         };
         let http = format!(
             "addr: \"{registry}\", tls: {{certificate: {}, key: {}}}",
-            file("tls.crt", &certificate_pem),
-            file("tls.key", &key.serialize_pem()),
+            write_file("tls.crt", &certificate_pem),
+            write_file("tls.key", &key.serialize_pem()),
         );
-        let auth = format!("auth: {{htpasswd: {{realm: r, path: {}}}}}", file("users", HTPASSWD));
+        let auth =
+            format!("auth: {{htpasswd: {{realm: r, path: {}}}}}", write_file("users", HTPASSWD));
         let server = serve(self.cluster, &self.node, self.storage.path(), &auth, &http);
         let connect = || TcpStream::connect(&registry).map_err(|error| error.to_string());
         eventually("the authenticated registry is listening", || {
-            self.cluster.lab().in_network(&self.node, connect).expect("host should be up").map(drop)
+            self.cluster
+                .lab()
+                .run_in_netns(&self.node, connect)
+                .expect("host should be up")
+                .map(drop)
         });
-        AuthRegistry { _server: server, registry, certificate_pem }
+        AuthRegistry { _server: server, address: registry, certificate_pem }
     }
 
     /// Pushes the image in a Docker archive as `name:tag` and returns its reference.
@@ -87,16 +93,18 @@ impl<'a> Registry<'a> {
             fs::read(dir.path().join("manifest.json")).expect("failed to read manifest.json");
         let manifest: serde_json::Value =
             serde_json::from_slice(&manifest).expect("manifest should be valid JSON");
-        let blob = |file: &serde_json::Value, media_type: &str| {
+        let upload_file = |file: &serde_json::Value, media_type: &str| {
             let file = file.as_str().expect("file name should be a string");
             let data = fs::read(dir.path().join(file)).expect("archive should contain the blob");
             // Files in the archive are named after their digests.
             let digest = format!("sha256:{}", file.split('.').next().unwrap_or_default());
-            self.upload(name, &digest, &data);
+            self.upload_blob(name, &digest, &data);
             serde_json::json!({ "mediaType": media_type, "size": data.len(), "digest": digest })
         };
-        let config = blob(&manifest[0]["Config"], "application/vnd.docker.container.image.v1+json");
-        let layer = blob(&manifest[0]["Layers"][0], "application/vnd.oci.image.layer.v1.tar");
+        let config =
+            upload_file(&manifest[0]["Config"], "application/vnd.docker.container.image.v1+json");
+        let layer =
+            upload_file(&manifest[0]["Layers"][0], "application/vnd.oci.image.layer.v1.tar");
         let media_type = "application/vnd.oci.image.manifest.v1+json";
         let body = serde_json::json!({
             "schemaVersion": 2, "mediaType": media_type, "config": config, "layers": [layer],
@@ -104,17 +112,17 @@ impl<'a> Registry<'a> {
         let path = format!("/v2/{name}/manifests/{tag}");
         self.request("PUT", &path, media_type, body.to_string().as_bytes())
             .expect("failed to upload manifest");
-        format!("{REGISTRY}/{name}:{tag}")
+        format!("{REGISTRY_ADDR}/{name}:{tag}")
     }
 
-    fn upload(&self, name: &str, digest: &str, data: &[u8]) {
+    fn upload_blob(&self, name: &str, digest: &str, data: &[u8]) {
         let start = self.request("POST", &format!("/v2/{name}/blobs/uploads/"), "", &[]);
         let head = start.expect("failed to start upload");
         let is_location = |line: &&str| line.to_ascii_lowercase().starts_with("location:");
         let location =
             head.lines().find(is_location).expect("response should have a Location header");
         let location = location.split_once(": ").expect("malformed header").1;
-        let path = location.trim_start_matches(&format!("http://{REGISTRY}"));
+        let path = location.trim_start_matches(&format!("http://{REGISTRY_ADDR}"));
         let path = format!("{path}&digest={digest}");
         self.request("PUT", &path, "application/octet-stream", data)
             .expect("failed to upload blob");
@@ -129,12 +137,12 @@ impl<'a> Registry<'a> {
         body: &[u8],
     ) -> Result<String, String> {
         let head = format!(
-            "{method} {path} HTTP/1.1\r\nHost: {REGISTRY}\r\nConnection: close\r\nContent-Type: \
+            "{method} {path} HTTP/1.1\r\nHost: {REGISTRY_ADDR}\r\nConnection: close\r\nContent-Type: \
              {content_type}\r\nContent-Length: {}\r\n\r\n",
             body.len()
         );
         let exchange = || -> std::io::Result<String> {
-            let mut stream = TcpStream::connect(REGISTRY)?;
+            let mut stream = TcpStream::connect(REGISTRY_ADDR)?;
             stream.set_read_timeout(Some(TIMEOUT))?;
             stream.write_all(head.as_bytes())?;
             stream.write_all(body)?;
@@ -143,7 +151,7 @@ impl<'a> Registry<'a> {
             Ok(String::from_utf8_lossy(&response).into_owned())
         };
         let response =
-            self.cluster.lab().in_network(&self.node, exchange).expect("host should be up");
+            self.cluster.lab().run_in_netns(&self.node, exchange).expect("host should be up");
         let response = response.map_err(|error| error.to_string())?;
         let status = response.split(' ').nth(1).unwrap_or_default();
         if status.starts_with('2') { Ok(response) } else { Err(response) }
@@ -155,13 +163,13 @@ fn serve(
     cluster: &Cluster,
     node: &str,
     storage: &Path,
-    extra: &str,
-    http: &str,
+    extra_config: &str,
+    http_config: &str,
 ) -> BackgroundProcess {
-    let config = storage.join(format!("config-{}.yml", extra.len()));
+    let config = storage.join(format!("config-{}.yml", extra_config.len()));
     let text = format!(
-        "version: 0.1\nlog: {{level: error, accesslog: {{disabled: true}}}}\nhttp: {{{http}}}\n\
-         storage: {{filesystem: {{rootdirectory: {}}}}}\n{extra}\n",
+        "version: 0.1\nlog: {{level: error, accesslog: {{disabled: true}}}}\nhttp: {{{http_config}}}\n\
+         storage: {{filesystem: {{rootdirectory: {}}}}}\n{extra_config}\n",
         storage.join("data").display()
     );
     fs::write(&config, text).expect("failed to write registry config");

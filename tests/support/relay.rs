@@ -34,14 +34,15 @@ impl<'c> Relay<'c> {
     /// Starts relaying packets addressed to `node`.
     pub fn start(cluster: &'c Cluster, node: &str) -> Self {
         let bind = || {
-            let front = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, RELAY_PORT))
+            let peer_socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, RELAY_PORT))
                 .expect("failed to bind relay port");
-            let back =
+            let node_socket =
                 UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("failed to bind loopback port");
-            back.connect((Ipv4Addr::LOCALHOST, MESH_PORT)).expect("failed to connect");
-            [front, back].map(Arc::new)
+            node_socket.connect((Ipv4Addr::LOCALHOST, MESH_PORT)).expect("failed to connect");
+            [peer_socket, node_socket].map(Arc::new)
         };
-        let [front, back] = cluster.lab().in_network(node, bind).expect("host should be up");
+        let [peer_socket, node_socket] =
+            cluster.lab().run_in_netns(node, bind).expect("host should be up");
         // Disable connection tracking so that rule changes take effect with the next datagram.
         let rules = format!(
             "table ip relay {{
@@ -51,22 +52,24 @@ impl<'c> Relay<'c> {
                     oifname eth0 udp sport {RELAY_PORT} udp sport set {MESH_PORT} notrack; }}
             }}"
         );
-        cluster.on_host(node, &format!("nft '{rules}'")).ok();
+        cluster.run_on_host(node, &format!("nft '{rules}'")).ok();
         let (stop, peer) = (Arc::new(AtomicBool::new(false)), Arc::new(OnceLock::new()));
-        let (peer_addr, inward) = (peer.clone(), back.clone());
+        let (peer_addr, inward) = (peer.clone(), node_socket.clone());
         let to_node = move |from: SocketAddr, datagram: &[u8]| {
             peer_addr.get_or_init(|| from);
             // A failed send is equivalent to packet loss.
             let _ = inward.send(datagram);
         };
-        let outward = front.clone();
+        let outward = peer_socket.clone();
         let to_peer = move |_: SocketAddr, datagram: &[u8]| {
             if let Some(peer) = peer.get() {
                 let _ = outward.send_to(datagram, peer);
             }
         };
-        let threads =
-            vec![forward(front, stop.clone(), to_node), forward(back, stop.clone(), to_peer)];
+        let threads = vec![
+            spawn_forwarder(peer_socket, stop.clone(), to_node),
+            spawn_forwarder(node_socket, stop.clone(), to_peer),
+        ];
         Self { cluster, node: node.to_owned(), stop, threads }
     }
 
@@ -78,7 +81,7 @@ impl<'c> Relay<'c> {
             .drain(..)
             .map(|thread| thread.join().expect("relay thread panicked"))
             .sum();
-        self.cluster.on_host(&self.node, "nft delete table ip relay").ok();
+        self.cluster.run_on_host(&self.node, "nft delete table ip relay").ok();
         relayed
     }
 }
@@ -90,7 +93,7 @@ impl Drop for Relay<'_> {
 }
 
 /// Spawns a thread that forwards datagrams from `socket`, dropping and delaying some of them.
-fn forward(
+fn spawn_forwarder(
     socket: Arc<UdpSocket>,
     stop: Arc<AtomicBool>,
     send: impl Fn(SocketAddr, &[u8]) + Send + 'static,

@@ -6,7 +6,7 @@ use crate::cluster::Cluster;
 use crate::command::{Outcome, binary};
 
 /// Image and command that serve the container's hostname on port 80.
-const WEB: &str =
+const WEB_IMAGE_AND_COMMAND: &str =
     "busybox sh -c 'mkdir -p /w; hostname > /w/index.html; exec httpd -f -p 80 -h /w'";
 
 impl Cluster {
@@ -41,12 +41,13 @@ impl Cluster {
 
     /// Runs `service create -d FLAGS` on m1. The tasks serve their hostname on port 80.
     pub fn create_web(&self, name: &str, flags: &str) {
-        self.start_service(name, flags, WEB);
+        self.start_service(name, flags, WEB_IMAGE_AND_COMMAND);
     }
 
-    fn start_service(&self, name: &str, flags: &str, image: &str) {
-        let line =
-            format!("swarmctl service create -d --stop-signal KILL --name {name} {flags} {image}");
+    fn start_service(&self, name: &str, flags: &str, image_and_command: &str) {
+        let line = format!(
+            "swarmctl service create -d --stop-signal KILL --name {name} {flags} {image_and_command}"
+        );
         self.shell("m1", &line).ok();
     }
 }

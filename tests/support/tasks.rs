@@ -13,16 +13,16 @@ pub struct TaskRow {
     /// Hostname of the assigned node, or empty if the task is unassigned.
     pub node: String,
     /// Desired state.
-    pub desired: String,
+    pub desired_state: String,
     /// First word of the current state.
-    pub state: String,
+    pub current_state: String,
     /// Error message, without surrounding quotes.
     pub error: String,
 }
 
 impl Cluster {
     /// Creates a service in detached mode and returns its ID. The tasks exit immediately when stopped.
-    pub fn create(&self, node: &str, args: &[&str]) -> String {
+    pub fn create_service(&self, node: &str, args: &[&str]) -> String {
         let flags = ["service", "create", "-d", "-q", "--stop-signal", "KILL"];
         self.ctl(node, &[&flags, args].concat()).ok()
     }
@@ -36,7 +36,7 @@ impl Cluster {
     }
 
     /// Waits for a task of the service to report an error containing `text`, and returns the task.
-    pub fn wait_error(&self, node: &str, service: &str, text: &str) -> TaskRow {
+    pub fn wait_task_error(&self, node: &str, service: &str, text: &str) -> TaskRow {
         eventually(&format!("a task of {service} reports {text:?}"), || {
             let tasks = self.tasks(node, service);
             let task = tasks.iter().find(|t| t.error.contains(text)).cloned();
@@ -45,10 +45,10 @@ impl Cluster {
     }
 
     /// Waits for a task of the service to reach `state`, and returns the task.
-    pub fn wait_state(&self, node: &str, service: &str, state: &str) -> TaskRow {
+    pub fn wait_task_state(&self, node: &str, service: &str, state: &str) -> TaskRow {
         eventually(&format!("a task of {service} is {state}"), || {
             let tasks = self.tasks(node, service);
-            let task = tasks.iter().find(|t| t.state == state).cloned();
+            let task = tasks.iter().find(|t| t.current_state == state).cloned();
             task.ok_or_else(|| format!("{tasks:#?}"))
         })
     }
@@ -56,7 +56,7 @@ impl Cluster {
     /// Returns the sorted hostnames of a service's running tasks, one entry per task.
     pub fn task_hosts(&self, node: &str, service: &str) -> Vec<String> {
         let mut hosts: Vec<String> =
-            self.running(node, service).into_iter().map(|(_, host)| host).collect();
+            self.running_tasks(node, service).into_iter().map(|(_, host)| host).collect();
         hosts.sort();
         hosts
     }
@@ -67,7 +67,7 @@ impl Cluster {
             let path = format!("/proc/{shim}/task/{shim}/children");
             std::fs::read_to_string(path).unwrap_or_default()
         };
-        let lists: Vec<String> = self.shims().into_iter().map(children).collect();
+        let lists: Vec<String> = self.shim_pids().into_iter().map(children).collect();
         lists.iter().flat_map(|list| list.split(' ')).filter_map(|pid| pid.parse().ok()).collect()
     }
 }
@@ -80,12 +80,12 @@ fn unquote(error: &str) -> &str {
 fn parse_row(line: &str) -> Option<TaskRow> {
     let mut fields = line.splitn(5, '|').map(str::to_owned);
     let mut next = || fields.next();
-    let (name, node, desired, state, error) = (next()?, next()?, next()?, next()?, next()?);
+    let (name, node, desired_state, state, error) = (next()?, next()?, next()?, next()?, next()?);
     Some(TaskRow {
         name: name.trim_start_matches([' ', '\\', '_']).to_owned(),
         node,
-        desired,
-        state: state.split(' ').next().unwrap_or_default().to_owned(),
+        desired_state,
+        current_state: state.split(' ').next().unwrap_or_default().to_owned(),
         error: unquote(&error).to_owned(),
     })
 }

@@ -16,9 +16,9 @@ use crate::wait::eventually;
 /// A command running on a pseudo-terminal. The command is killed on drop.
 pub struct Terminal {
     child: Child,
-    keyboard: File,
-    path: PathBuf,
-    screen: Arc<Mutex<String>>,
+    pty_master: File,
+    slave_path: PathBuf,
+    output_text: Arc<Mutex<String>>,
     /// Number of output bytes already consumed by [`Self::wait_for`].
     consumed: usize,
 }
@@ -28,7 +28,7 @@ impl Terminal {
     pub fn run(command: &Command) -> Self {
         let size = Winsize { ws_row: 24, ws_col: 80, ws_xpixel: 0, ws_ypixel: 0 };
         let pty = openpty(&size, None).expect("failed to open pty");
-        let path = ttyname(&pty.slave).expect("failed to get pty name");
+        let slave_path = ttyname(&pty.slave).expect("failed to get pty name");
         let slave = || Stdio::from(pty.slave.try_clone().expect("failed to duplicate pty slave"));
         // Only a session's controlling terminal generates signals.
         let mut setsid = Command::new("setsid");
@@ -40,10 +40,10 @@ impl Terminal {
             };
         }
         let child = setsid.stdin(slave()).stdout(slave()).stderr(slave()).spawn();
-        let screen = Arc::<Mutex<String>>::default();
-        let keyboard = File::from(pty.master);
+        let output_text = Arc::<Mutex<String>>::default();
+        let pty_master = File::from(pty.master);
         let shared =
-            (keyboard.try_clone().expect("failed to duplicate pty master"), screen.clone());
+            (pty_master.try_clone().expect("failed to duplicate pty master"), output_text.clone());
         std::thread::spawn(move || {
             let ((mut output, screen), mut buffer) = (shared, [0; 4096]);
             // The read fails once the command has closed the slave side.
@@ -51,38 +51,44 @@ impl Terminal {
                 screen.lock().push_str(&String::from_utf8_lossy(&buffer[..count]));
             }
         });
-        Self { child: child.expect("failed to start setsid"), keyboard, path, screen, consumed: 0 }
+        Self {
+            child: child.expect("failed to start setsid"),
+            pty_master,
+            slave_path,
+            output_text,
+            consumed: 0,
+        }
     }
 
     /// Writes `keys` to the terminal as keyboard input.
     pub fn type_keys(&mut self, keys: &str) {
-        self.keyboard.write_all(keys.as_bytes()).expect("failed to write to terminal");
+        self.pty_master.write_all(keys.as_bytes()).expect("failed to write to terminal");
     }
 
     /// Waits for `text` to appear after the previous match. Returns the new output up to and including `text`.
     pub fn wait_for(&mut self, text: &str) -> String {
         let end = eventually(&format!("the terminal shows {text:?}"), || {
-            let screen = self.screen.lock();
+            let screen = self.output_text.lock();
             let new = &screen[self.consumed..];
             new.find(text)
                 .map(|offset| self.consumed + offset + text.len())
                 .ok_or_else(|| new.to_owned())
         });
         let start = std::mem::replace(&mut self.consumed, end);
-        self.screen.lock()[start..end].to_owned()
+        self.output_text.lock()[start..end].to_owned()
     }
 
     /// Resizes the terminal.
     pub fn resize(&self, rows: u16, columns: u16) {
         let size = ["rows", &rows.to_string(), "columns", &columns.to_string()];
-        Outcome::run(Command::new("stty").arg("-F").arg(&self.path).args(size)).ok();
+        Outcome::run(Command::new("stty").arg("-F").arg(&self.slave_path).args(size)).ok();
     }
 
     /// Waits for the command to exit and returns its exit code.
     pub fn wait(mut self) -> Option<i32> {
         eventually("the command on the terminal exits", || {
             let status = self.child.try_wait().expect("failed to poll child process");
-            status.map(|status| status.code()).ok_or_else(|| self.screen.lock().clone())
+            status.map(|status| status.code()).ok_or_else(|| self.output_text.lock().clone())
         })
     }
 }

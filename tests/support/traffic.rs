@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use crate::container::Container;
 
 /// Number of clients per target, and therefore the maximum number of concurrent requests to it.
-const CLIENTS: u32 = 4;
+const CLIENTS_PER_TARGET: u32 = 4;
 /// Request timeout, chosen to match typical clients.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum lag behind the schedule on a busy machine. Requests that are further behind are skipped.
@@ -65,17 +65,17 @@ pub fn under_load<T>(
     per_second: u32,
     work: impl FnOnce() -> T,
 ) -> (LoadReport, T) {
-    let clients = u32::try_from(targets.len()).expect("too many targets") * CLIENTS;
-    let interval = Duration::from_secs(1) * clients / per_second;
+    let client_count = u32::try_from(targets.len()).expect("too many targets") * CLIENTS_PER_TARGET;
+    let interval = Duration::from_secs(1) * client_count / per_second;
     let (start, stop) = (Instant::now(), AtomicBool::new(false));
     let client = |target: &Target<'_>, number: u32| {
         // Stagger the clients' start times.
-        let first = start + interval * number / clients;
-        let run = || run_client(target.to, (start, first), interval, &stop);
-        target.from.map_or_else(run, |container| container.in_network(run))
+        let first_request_at = start + interval * number / client_count;
+        let run = || run_client(target.to, (start, first_request_at), interval, &stop);
+        target.from.map_or_else(run, |container| container.in_netns(run))
     };
     scope(|scope| {
-        let assignments = targets.iter().cycle().zip(0..clients);
+        let assignments = targets.iter().cycle().zip(0..client_count);
         let client = &client;
         let handles: Vec<_> = assignments
             .map(|(target, number)| scope.spawn(move || client(target, number)))
@@ -95,18 +95,18 @@ pub fn under_load<T>(
 
 fn run_client(
     to: SocketAddr,
-    (start, first): (Instant, Instant),
+    (start, first_request_at): (Instant, Instant),
     interval: Duration,
     stop: &AtomicBool,
 ) -> LoadReport {
-    let (mut report, mut next) = (LoadReport::default(), first);
+    let (mut report, mut next_request_at) = (LoadReport::default(), first_request_at);
     while !stop.load(Ordering::Relaxed) {
         let now = Instant::now();
-        if next > now {
-            park_timeout(next - now);
+        if next_request_at > now {
+            park_timeout(next_request_at - now);
             continue;
         }
-        next = (next + interval).max(now - MAX_LAG);
+        next_request_at = (next_request_at + interval).max(now - MAX_LAG);
         match send_request(to) {
             Ok(()) => report.latencies.push(now.elapsed()),
             Err(error) => {

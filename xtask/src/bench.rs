@@ -51,15 +51,15 @@ const USAGE: &str =
        rolling [UPDATES] | flood [SECONDS]";
 
 /// Builds the release binaries and returns this project as a system under test.
-fn prepare() -> Result<Swarmd> {
+fn prepare_swarmd() -> Result<Swarmd> {
     setup::run()?;
     workspace::build_release()?;
-    Swarmd::new(&workspace::metadata()?.target)
+    Swarmd::new(&workspace::metadata()?.target_dir)
 }
 
 /// Runs the selected benchmark and prints the results.
 pub fn run(args: &[String]) -> Result<()> {
-    let script = match args {
+    let peer_script = match args {
         [] => None,
         [command, names @ ..] if command == "store" => return store::run(names),
         [command, names @ ..] if command == "net" => return net::run(names),
@@ -69,30 +69,32 @@ pub fn run(args: &[String]) -> Result<()> {
         }
         [command, sizes @ ..] if command == "fleet" && sizes.len() < 3 => return fleet::run(sizes),
         [command] if command == "dns" || command == "web-ui" => {
-            return example::measure_labs(command, Report::default());
+            return example::run_lab_example(command, Report::default());
         }
         [command, seconds @ ..] if command == "flood" && seconds.len() < 2 => {
             return flood::run(seconds);
         }
-        [command] if command == "api" => return api(),
+        [command] if command == "api" => return bench_api(),
         [command] if command == "rolling" => return rolling::run(None),
         [command, updates] if command == "rolling" => return rolling::run(Some(updates)),
-        [command, size @ ..] if command == "scale" => return scale::run(size, &mut prepare()?),
-        [command] if command == "containers" => return containers(None),
-        [command, flag, path] if command == "containers" && flag == "--peer" => {
-            return containers(Some(Path::new(path)));
+        [command, size @ ..] if command == "scale" => {
+            return scale::run(size, &mut prepare_swarmd()?);
         }
-        [command] if command == "images" => return images(None),
+        [command] if command == "containers" => return bench_containers(None),
+        [command, flag, path] if command == "containers" && flag == "--peer" => {
+            return bench_containers(Some(Path::new(path)));
+        }
+        [command] if command == "images" => return bench_images(None),
         [command, flag, path] if command == "images" && flag == "--peer" => {
-            return images(Some(Path::new(path)));
+            return bench_images(Some(Path::new(path)));
         }
         [flag, path] if flag == "--peer" => Some(PathBuf::from(path)),
         _ => bail!("{USAGE}"),
     };
-    let (mut swarmd, mut report) = (prepare()?, Report::default());
+    let (mut swarmd, mut report) = (prepare_swarmd()?, Report::default());
     measure::run_all(&mut swarmd, &mut report)?;
     drop(swarmd);
-    if let Some(script) = script {
+    if let Some(script) = peer_script {
         match Docker::find(&script)? {
             Ok(mut docker) => measure::run_all(&mut docker, &mut report)?,
             Err(reason) => println!("skipping peer measurements: {reason}"),
@@ -103,18 +105,20 @@ pub fn run(args: &[String]) -> Result<()> {
 }
 
 /// `bench containers`: standalone containers only.
-fn containers(script: Option<&Path>) -> Result<()> {
+fn bench_containers(peer_script: Option<&Path>) -> Result<()> {
     let mut report = Report::default();
-    for_each_system(prepare()?, script, |system| containers::measure(system, &mut report))?;
+    for_each_system(prepare_swarmd()?, peer_script, |system| {
+        containers::measure(system, &mut report)
+    })?;
     println!("\n{}", report.table());
     Ok(())
 }
 
 /// `bench images`: also compares with daemonless tools.
-fn images(script: Option<&Path>) -> Result<()> {
-    let (swarmd, dir, mut report) = (prepare()?, images::WorkDir::new()?, Report::default());
-    let base = swarmd.image.display().to_string();
-    for_each_system(swarmd, script, |system| images::measure(system, &dir, &mut report))?;
+fn bench_images(peer_script: Option<&Path>) -> Result<()> {
+    let (swarmd, dir, mut report) = (prepare_swarmd()?, images::WorkDir::new()?, Report::default());
+    let base = swarmd.image_archive.display().to_string();
+    for_each_system(swarmd, peer_script, |system| images::measure(system, &dir, &mut report))?;
     images::measure_daemonless(&base, &dir, &mut report)?;
     println!("\n{}", report.table());
     Ok(())
@@ -123,11 +127,11 @@ fn images(script: Option<&Path>) -> Result<()> {
 /// Measures a single node of this project and, if a script is specified, of the peer.
 fn for_each_system(
     swarmd: Swarmd,
-    script: Option<&Path>,
+    peer_script: Option<&Path>,
     mut measure: impl FnMut(&dyn System) -> Result<()>,
 ) -> Result<()> {
     let mut systems: Vec<Box<dyn System>> = vec![Box::new(swarmd)];
-    match script.map(Docker::find).transpose()? {
+    match peer_script.map(Docker::find).transpose()? {
         Some(Ok(docker)) => systems.push(Box::new(docker)),
         Some(Err(reason)) => println!("skipping peer measurements: {reason}"),
         None => {}
@@ -141,8 +145,8 @@ fn for_each_system(
 }
 
 /// `bench api`: idle memory overhead of the Docker API, and the latency of large lists.
-fn api() -> Result<()> {
+fn bench_api() -> Result<()> {
     let mut report = Report::default();
     example::measure("swarm-docker-api", "memory", &mut report, |_| {})?;
-    example::measure_labs("api", report)
+    example::run_lab_example("api", report)
 }

@@ -24,7 +24,7 @@ pub fn run(args: &[String]) -> Result<()> {
     setup::run()?;
     workspace::build_release()?;
     let mut command = cargo();
-    command.env("SWARM_BIN_DIR", workspace::metadata()?.target.join("release"));
+    command.env("SWARM_BIN_DIR", workspace::metadata()?.target_dir.join("release"));
     command.env("SWARM_CHAOS_SERVICES", services.to_string());
     command.env("SWARM_CHAOS_UPDATES", updates.to_string());
     command.args(["test", "--locked", "--package", "swarm-tests", "--test", "e2e", "--"]);

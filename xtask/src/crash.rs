@@ -14,15 +14,15 @@ const SLED_TESTS: [&str; 1] = ["over_sled"];
 
 /// Runs `--cycles` kills and half as many power failures, and corrupts each byte of a small log and snapshot.
 pub fn run(args: &[String]) -> Result<()> {
-    let (mut cycles, mut seed, mut sled) = (2000_u64, 1_u64, false);
+    let (mut cycles, mut seed, mut use_sled) = (2000_u64, 1_u64, false);
     for pair in args.chunks(2) {
         let [name, value] = pair else { bail!("{} requires a value\n\n{USAGE}", pair[0]) };
         let number = || value.parse().with_context(|| format!("{name} {value}: not a number"));
         match name.as_str() {
             "--cycles" => cycles = number()?,
             "--seed" => seed = number()?,
-            "--backend" if value == "redb" => sled = false,
-            "--backend" if value == "sled" => sled = true,
+            "--backend" if value == "redb" => use_sled = false,
+            "--backend" if value == "sled" => use_sled = true,
             "--backend" => bail!("unknown backend {value}: expected redb or sled\n\n{USAGE}"),
             _ => bail!("unknown option {name}\n\n{USAGE}"),
         }
@@ -31,7 +31,7 @@ pub fn run(args: &[String]) -> Result<()> {
     command.env("SWARM_CRASH_CYCLES", cycles.to_string());
     command.env("SWARM_CRASH_SEED", seed.to_string());
     command.args(["test", "--locked", "--package", "swarm-raft-store", "--lib"]);
-    if sled {
+    if use_sled {
         command.args(["--features", "sled", "--"]).args(SLED_TESTS);
     } else {
         command.arg("--").args(TESTS);

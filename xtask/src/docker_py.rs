@@ -19,12 +19,12 @@ use crate::process;
 use crate::{setup, workspace};
 use suite::Suite;
 
-const LAB: &str = "docker-py";
+const LAB_NAME: &str = "docker-py";
 const HOST: &str = "m1";
 /// Environment variable that specifies the directory of prebuilt binaries.
 const BIN_DIR_VAR: &str = "SWARM_BIN_DIR";
 /// File name of the Docker API socket, in the same directory as the `swarmctl` socket.
-const SOCKET: &str = "docker.sock";
+const SOCKET_NAME: &str = "docker.sock";
 
 /// Runs the tests in the given areas, or all tests.
 pub fn run(areas: &[String]) -> Result<()> {
@@ -33,13 +33,13 @@ pub fn run(areas: &[String]) -> Result<()> {
         bail!("docker-py must be run as root to start a daemon in a new namespace");
     }
     setup::run()?;
-    let dir = workspace::metadata()?.target.join("docker-py");
+    let dir = workspace::metadata()?.target_dir.join("docker-py");
     let suite = Suite::prepare(&dir)?;
     let bin_dir = match std::env::var_os(BIN_DIR_VAR) {
         Some(bin_dir) => PathBuf::from(bin_dir),
         None => workspace::build_debug()?,
     };
-    let daemon = Daemon::start(Lab::new(&bin_dir, LAB))?;
+    let daemon = Daemon::start(Lab::new(&bin_dir, LAB_NAME))?;
     images::create(&daemon.0, HOST)?;
     let socket = daemon.socket()?;
     let mut failed = Vec::new();
@@ -72,7 +72,7 @@ impl Daemon {
     }
 
     fn socket(&self) -> Result<PathBuf> {
-        let path = self.0.socket(HOST)?.with_file_name(SOCKET);
+        let path = self.0.socket(HOST)?.with_file_name(SOCKET_NAME);
         if !path.exists() {
             bail!("daemon socket not found at {}", path.display());
         }
@@ -83,7 +83,7 @@ impl Daemon {
 impl Drop for Daemon {
     fn drop(&mut self) {
         if let Err(error) = process::capture(&mut self.0.command(&["down"])) {
-            eprintln!("xtask: failed to remove lab {LAB}: {error:#}");
+            eprintln!("xtask: failed to remove lab {LAB_NAME}: {error:#}");
         }
     }
 }

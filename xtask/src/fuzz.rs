@@ -16,7 +16,7 @@ pub const DIR: &str = "tests/fuzz";
 /// Manifest of the fuzz workspace.
 pub const MANIFEST: &str = "tests/fuzz/Cargo.toml";
 /// Pinned `cargo-fuzz` version that works with the targets.
-const TOOL: &str = "cargo-fuzz@0.13.2";
+const CARGO_FUZZ: &str = "cargo-fuzz@0.13.2";
 /// Default run time per target in seconds.
 const DEFAULT_SECONDS: u32 = 300;
 /// Memory-backed working directory, because some targets are write-heavy.
@@ -77,14 +77,14 @@ fn targets() -> Result<Vec<Target>> {
 
 /// Builds the targets and returns the directory of their binaries.
 fn build(targets: &[Target], name: &str) -> Result<PathBuf> {
-    if !process::succeeds(nightly().arg("--version")) {
+    if !process::succeeds(nightly_cargo().arg("--version")) {
         bail!("fuzzing requires the nightly compiler: rustup toolchain install nightly");
     }
     if !process::succeeds(cargo().args(["fuzz", "--version"])) {
-        process::run(cargo().args(["install", "--quiet", "--locked", "--debug", TOOL]))?;
+        process::run(cargo().args(["install", "--quiet", "--locked", "--debug", CARGO_FUZZ]))?;
     }
-    let target_dir = workspace::metadata()?.target.join("fuzz");
-    let mut command = nightly();
+    let target_dir = workspace::metadata()?.target_dir.join("fuzz");
+    let mut command = nightly_cargo();
     // A single codegen unit has no benefit here and doubles the compile time.
     command.args(["fuzz", "build", "--fuzz-dir", DIR, "--codegen-units", "16"]);
     // Safe code does not need a sanitizer.
@@ -102,7 +102,7 @@ fn build(targets: &[Target], name: &str) -> Result<PathBuf> {
     Ok(target_dir.join(platform).join("release"))
 }
 
-fn nightly() -> Command {
+fn nightly_cargo() -> Command {
     let mut command = Command::new("cargo");
     command.arg("+nightly").current_dir(workspace::root());
     command

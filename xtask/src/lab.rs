@@ -38,7 +38,7 @@ impl Lab {
     }
 
     /// Returns the `SWARM_HOST` value for a node's daemon.
-    fn host(&self, node: &str) -> Result<String> {
+    fn daemon_url(&self, node: &str) -> Result<String> {
         let export = process::capture(&mut self.command(&["env", node]))?;
         let host = export.trim().strip_prefix("export SWARM_HOST=");
         host.map(str::to_owned)
@@ -47,7 +47,7 @@ impl Lab {
 
     /// Returns the path of a node's daemon socket.
     pub fn socket(&self, node: &str) -> Result<PathBuf> {
-        let host = self.host(node)?;
+        let host = self.daemon_url(node)?;
         let path = host.strip_prefix("unix://");
         path.map(PathBuf::from)
             .with_context(|| format!("{node} is not listening on a Unix socket: {host}"))
@@ -55,7 +55,7 @@ impl Lab {
 
     /// Returns a `swarmctl` command that targets a node of the lab.
     pub fn node_command(&self, node: &str, args: &[&str]) -> Result<Command> {
-        let host = self.host(node)?;
+        let host = self.daemon_url(node)?;
         let mut command = self.swarmctl();
         command.args(args).env("SWARM_HOST", host);
         Ok(command)

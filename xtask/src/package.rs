@@ -13,7 +13,7 @@ use std::process::Command;
 use anyhow::{Context, Result, bail};
 
 use crate::{process, workspace};
-use tree::Tree;
+use tree::InstallTree;
 
 /// Default package version.
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -31,7 +31,7 @@ struct Options {
 /// Builds all packages and prints their paths.
 pub fn run(args: &[String]) -> Result<()> {
     let options = parse(args)?;
-    let target = workspace::metadata()?.target;
+    let target = workspace::metadata()?.target_dir;
     let bin_dir = match options.bin_dir {
         Some(dir) => dir,
         None => {
@@ -41,15 +41,15 @@ pub fn run(args: &[String]) -> Result<()> {
     };
     let output = options.output.unwrap_or_else(|| target.join("package"));
     let name = format!("swarm-{}-{}", options.version, std::env::consts::ARCH);
-    let tree = Tree::create(&bin_dir, &output, &name)?;
+    let tree = InstallTree::create(&bin_dir, &output, &name)?;
     let mut artifacts = Vec::new();
     if process::is_installed("dpkg-deb") {
         artifacts.push(debian::build(&tree, &output, &options.version)?);
     } else {
         println!("dpkg-deb is not installed; skipping the Debian package");
     }
-    artifacts.push(archive(&output, &name, &format!("{name}.tar.gz"))?);
-    artifacts.push(archive(
+    artifacts.push(archive_and_remove(&output, &name, &format!("{name}.tar.gz"))?);
+    artifacts.push(archive_and_remove(
         &output,
         &tree::symbols_dir_name(&name),
         &format!("{name}-debug.tar.gz"),
@@ -77,7 +77,7 @@ fn parse(args: &[String]) -> Result<Options> {
 }
 
 /// Archives a subdirectory of `output` and removes it.
-fn archive(output: &Path, dir: &str, name: &str) -> Result<PathBuf> {
+fn archive_and_remove(output: &Path, dir: &str, name: &str) -> Result<PathBuf> {
     let mut tar = Command::new("tar");
     tar.args(["--create", "--gzip", "--owner=0", "--group=0", "--sort=name", "--file", name]);
     process::capture(tar.arg(dir).current_dir(output))?;

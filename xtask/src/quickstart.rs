@@ -12,14 +12,14 @@ use crate::lab::{Host, Lab};
 use crate::process;
 use crate::{setup, workspace};
 
-const MANAGERS: &str = "3";
+const MANAGER_COUNT: &str = "3";
 const STACK: &str = "demo";
-const COMPOSE: &str = "deploy/demo/compose.yaml";
+const COMPOSE_FILE: &str = "deploy/demo/compose.yaml";
 /// Name and published port of the frontend service.
 const FRONTEND: (&str, u16) = ("demo_nginx", 8080);
 const IMAGES: [&str; 3] = ["nginx", "redis", "web"];
 /// Default lab name of `swarmctl`.
-const LAB: &str = "lab";
+const DEFAULT_LAB: &str = "lab";
 
 /// Runs all steps and prints each command.
 pub fn run() -> Result<()> {
@@ -27,13 +27,13 @@ pub fn run() -> Result<()> {
         bail!("quickstart must be run as root to create network namespaces and mounts");
     }
     setup::run()?;
-    let target = workspace::metadata()?.target;
+    let target = workspace::metadata()?.target_dir;
     let bin_dir = workspace::build_debug()?;
-    let name = std::env::var("SWARM_LAB").unwrap_or_else(|_| LAB.into());
+    let name = std::env::var("SWARM_LAB").unwrap_or_else(|_| DEFAULT_LAB.into());
     let lab = Lab::new(&bin_dir, &name);
-    process::run(&mut lab.command(&["up", "--managers", MANAGERS]))?;
+    process::run(&mut lab.command(&["up", "--managers", MANAGER_COUNT]))?;
     load_images(&lab, &target.join("demo"), &bin_dir)?;
-    process::run(&mut lab.node_command("m1", &["stack", "deploy", "-c", COMPOSE, STACK])?)?;
+    process::run(&mut lab.node_command("m1", &["stack", "deploy", "-c", COMPOSE_FILE, STACK])?)?;
     let (host, url, page) = fetch_demo_page(&lab)?;
     println!();
     process::run(
@@ -78,7 +78,8 @@ fn fetch_demo_page(lab: &Lab) -> Result<(Host, String, String)> {
 }
 
 fn print_next_steps(bin_dir: &Path, lab: &str, url: &str) {
-    let export = if lab == LAB { String::new() } else { format!("\n  export SWARM_LAB={lab}") };
+    let export =
+        if lab == DEFAULT_LAB { String::new() } else { format!("\n  export SWARM_LAB={lab}") };
     println!(
         "
 Next steps:

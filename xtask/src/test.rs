@@ -14,7 +14,7 @@ use crate::{setup, workspace};
 const BIN_DIR_VAR: &str = "SWARM_BIN_DIR";
 /// Number of concurrent cluster tests, as in `.config/nextest.toml`. These tests are not CPU-bound.
 const MAX_CONCURRENT_CLUSTERS: usize = 3;
-const CLUSTER_TESTS: &str = "swarm-tests";
+const E2E_PACKAGE: &str = "swarm-tests";
 
 /// Runs all tests, or only tests with a name that contains one of the filters.
 pub fn run(filters: &[String]) -> Result<()> {
@@ -45,7 +45,7 @@ fn run_nextest(bin_dir: &Path, filters: &[String]) -> Result<()> {
 
 fn run_cargo_test(bin_dir: &Path, filters: &[String]) -> Result<()> {
     let scopes: [&[&str]; 2] =
-        [&["--workspace", "--exclude", CLUSTER_TESTS], &["--package", CLUSTER_TESTS]];
+        [&["--workspace", "--exclude", E2E_PACKAGE], &["--package", E2E_PACKAGE]];
     let mut failed = Vec::new();
     for (index, scope) in scopes.iter().enumerate() {
         let mut command = cargo();

@@ -41,6 +41,6 @@ fn summary(violations: &[Violation]) -> String {
     for violation in violations {
         *counts.entry((violation.area(), violation.rule)).or_default() += 1;
     }
-    let lines = counts.iter().map(|((part, rule), count)| format!("{count:5}  {part}: {rule}"));
+    let lines = counts.iter().map(|((area, rule), count)| format!("{count:5}  {area}: {rule}"));
     lines.collect::<Vec<_>>().join("\n")
 }

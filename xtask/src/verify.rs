@@ -16,8 +16,8 @@ pub fn run() -> Result<()> {
     }
     tidy::run()?;
     setup::run()?;
-    let strict = ["--locked", "--workspace", "--all-targets", "--", "--deny", "warnings"];
-    process::run(cargo().arg("clippy").args(strict))?;
+    let clippy_args = ["--locked", "--workspace", "--all-targets", "--", "--deny", "warnings"];
+    process::run(cargo().arg("clippy").args(clippy_args))?;
     check_dependencies()?;
     test::run(&[])?;
     vm::smoke_test()

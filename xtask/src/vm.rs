@@ -64,7 +64,7 @@ fn run_suites(suites: &[&str]) -> Result<()> {
     let bin_dir = workspace::build_debug()?;
     let engine_tests = build_engine_tests()?;
     let metadata = workspace::metadata()?;
-    let directory = metadata.target.join("vm");
+    let directory = metadata.target_dir.join("vm");
     let kernel = kernel::fetch(&directory)?;
     let mut pack = Command::new("sh");
     pack.current_dir(workspace::root()).arg("tests/vm/pack.sh");

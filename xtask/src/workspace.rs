@@ -16,7 +16,7 @@ pub fn root() -> PathBuf {
 }
 
 /// Prefixes of the environment variables that `cargo run` sets for this package.
-const PACKAGE_VAR_PREFIXES: [&str; 2] = ["CARGO_PKG_", "CARGO_MANIFEST_"];
+const PACKAGE_ENV_PREFIXES: [&str; 2] = ["CARGO_PKG_", "CARGO_MANIFEST_"];
 
 /// Returns a `cargo` command that runs in the repository root. This package's variables are removed, because ring's
 /// build script tracks them and would rerun on every switch between `cargo xtask` and `cargo build`.
@@ -25,7 +25,7 @@ pub fn cargo() -> Command {
     let mut command = Command::new(cargo);
     command.current_dir(root());
     let is_package_var =
-        |name: &str| PACKAGE_VAR_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
+        |name: &str| PACKAGE_ENV_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
     for (name, _) in std::env::vars_os() {
         if name.to_str().is_some_and(is_package_var) {
             command.env_remove(name);
@@ -39,7 +39,7 @@ pub fn cargo() -> Command {
 pub fn build_debug() -> Result<PathBuf> {
     // A smaller selection would enable different features, and the tests would rebuild all libraries.
     process::run(cargo().args(["build", "--locked", "--workspace", "--bins"]))?;
-    Ok(metadata()?.target.join("debug"))
+    Ok(metadata()?.target_dir.join("debug"))
 }
 
 /// Builds the default workspace members, which cover a cluster and the demo, in release mode. A different selection
@@ -62,14 +62,14 @@ pub struct Package {
 pub struct Dependency {
     pub name: String,
     /// Whether this is a dev-dependency.
-    pub dev: bool,
+    pub is_dev: bool,
 }
 
 /// Parsed output of `cargo metadata`.
 #[derive(Debug)]
 pub struct Metadata {
     pub packages: Vec<Package>,
-    pub target: PathBuf,
+    pub target_dir: PathBuf,
     /// Sorted names of the binaries installed on a host: the binaries of the default members under `crates/`. Used for
     /// packaging and for the test VM.
     pub binaries: Vec<String>,
@@ -96,47 +96,51 @@ pub fn raw_metadata(dir: &str) -> Result<Value> {
 }
 
 fn parse(value: &Value) -> Result<Metadata> {
-    let root = string(&value["workspace_root"]);
+    let root = json_string(&value["workspace_root"]);
     let list = value["packages"].as_array().context("metadata contains no packages")?;
     let mut packages: Vec<Package> =
         list.iter().map(|package| parse_package(package, &root)).collect();
     packages.sort_by(|a, b| a.name.cmp(&b.name));
-    let defaults = array(&value["workspace_default_members"]);
+    let defaults = json_array(&value["workspace_default_members"]);
     let shipped = list.iter().filter(|package| {
         defaults.contains(&package["id"])
             && parse_package(package, &root).dir.starts_with("crates/")
     });
     let mut binaries: Vec<String> = shipped.flat_map(binary_names).collect();
     binaries.sort();
-    Ok(Metadata { packages, target: PathBuf::from(string(&value["target_directory"])), binaries })
+    Ok(Metadata {
+        packages,
+        target_dir: PathBuf::from(json_string(&value["target_directory"])),
+        binaries,
+    })
 }
 
 fn binary_names(package: &Value) -> impl Iterator<Item = String> {
-    let targets = array(&package["targets"]).iter();
-    targets.filter(|target| target["kind"][0] == "bin").map(|target| string(&target["name"]))
+    let targets = json_array(&package["targets"]).iter();
+    targets.filter(|target| target["kind"][0] == "bin").map(|target| json_string(&target["name"]))
 }
 
-fn array(value: &Value) -> &[Value] {
+fn json_array(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
 fn parse_package(package: &Value, root: &str) -> Package {
-    let manifest = PathBuf::from(string(&package["manifest_path"]));
+    let manifest = PathBuf::from(json_string(&package["manifest_path"]));
     let dir = manifest.parent().unwrap_or(Path::new(""));
     let dir = dir.strip_prefix(root).unwrap_or(dir);
     let dependencies = package["dependencies"].as_array().into_iter().flatten();
     let dependencies = dependencies.map(|dependency| Dependency {
-        name: string(&dependency["name"]),
-        dev: dependency["kind"] == "dev",
+        name: json_string(&dependency["name"]),
+        is_dev: dependency["kind"] == "dev",
     });
     Package {
-        name: string(&package["name"]),
+        name: json_string(&package["name"]),
         dir: dir.to_string_lossy().into_owned(),
         dependencies: dependencies.collect(),
     }
 }
 
-fn string(value: &Value) -> String {
+fn json_string(value: &Value) -> String {
     value.as_str().unwrap_or_default().to_owned()
 }
 
@@ -151,7 +155,7 @@ mod tests {
             {"name": "a", "manifest_path": "/w/crates/a/Cargo.toml", "dependencies": [
                 {"name": "b", "kind": null}, {"name": "c", "kind": "dev"}]}]});
         let metadata = parse(&raw).unwrap();
-        let dependency = |name: &str, dev| Dependency { name: name.into(), dev };
+        let dependency = |name: &str, is_dev| Dependency { name: name.into(), is_dev };
         assert_eq!(
             metadata.packages,
             [Package {
@@ -160,7 +164,7 @@ mod tests {
                 dependencies: vec![dependency("b", false), dependency("c", true)],
             }]
         );
-        assert_eq!(metadata.target, PathBuf::from("/w/target"));
+        assert_eq!(metadata.target_dir, PathBuf::from("/w/target"));
     }
 
     #[test]

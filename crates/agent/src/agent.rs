@@ -25,8 +25,8 @@ use crate::images::fetch::Fetcher;
 use crate::local_state::LocalState;
 use crate::logs;
 use crate::networks::assignment_cache::AssignmentCache;
-use crate::networks::default_bridge::{LOCAL_SUBNETS, LocalAddresses};
-use crate::networks::drain::Drain;
+use crate::networks::default_bridge::{DEFAULT_BRIDGE_SUBNETS, DefaultBridgeAddresses};
+use crate::networks::drain::DrainWaiter;
 use crate::networks::{Networks, NetworksConfig};
 use crate::session::{self, SessionConfig};
 use crate::session_state::SessionState;
@@ -35,7 +35,7 @@ use crate::tasks::lease::Lease;
 use crate::tasks::status_queue::StatusQueue;
 use crate::tasks::store::TaskStore;
 use crate::tasks::worker::Worker;
-use crate::usage::Meter;
+use crate::usage::UsageSampler;
 
 /// Container label that holds the task ID.
 pub(crate) use swarm_api::TASK_LABEL;
@@ -55,7 +55,7 @@ pub struct AgentConfig {
     /// Configuration of the DNS server process for containers.
     pub dns: DnsProcessConfig,
     /// Disk pressure of the node.
-    pub disk: watch::Receiver<DiskPressure>,
+    pub disk_pressure: watch::Receiver<DiskPressure>,
     /// Standalone containers attached to cluster networks.
     pub attachments: Attachments,
     /// Docker API sockets for tasks.
@@ -77,7 +77,7 @@ fn state_error(path: &Path) -> impl FnOnce(std::io::Error) -> AgentError + use<>
 /// Opens the task store and returns it with the IDs of the stored tasks.
 fn open_task_store(dir: &Path) -> Result<(TaskStore, BTreeSet<String>), AgentError> {
     let task_store = TaskStore::open(dir).map_err(state_error(dir))?;
-    let tasks = task_store.tasks().map_err(state_error(dir))?;
+    let tasks = task_store.load_tasks().map_err(state_error(dir))?;
     Ok((task_store, tasks.into_iter().map(|task| task.id).collect()))
 }
 
@@ -88,10 +88,10 @@ pub struct Agent {
     session: watch::Receiver<SessionState>,
     fetcher: Fetcher,
     doctor: Doctor,
-    paths: PathMonitor,
+    path_monitor: PathMonitor,
     assignments: watch::Receiver<Option<Arc<Assignments>>>,
-    local: LocalState,
-    fatal: watch::Sender<Option<String>>,
+    local_state: LocalState,
+    fatal_error: watch::Sender<Option<String>>,
 }
 
 impl Agent {
@@ -106,11 +106,12 @@ impl Agent {
         let task_dir = config.state_dir.join("tasks");
         let (task_store, task_ids) = open_task_store(&task_dir)?;
         let fetcher = new_fetcher(&config, &assignments, &session);
-        let paths = PathMonitor::new(config.net.clone(), assignments.clone());
+        let path_monitor = PathMonitor::new(config.net.clone(), assignments.clone());
         // Restore networks first, because tasks need DNS and routes.
         let (networks, cache) = restore_networks(&config, cancel.child_token()).await?;
-        let reports = StatusQueue::new(task_store.clone());
-        let doctor = new_doctor(&config, &networks, &paths, &assignments, &session, &reports);
+        let status_queue = StatusQueue::new(task_store.clone());
+        let doctor =
+            new_doctor(&config, &networks, &path_monitor, &assignments, &session, &status_queue);
         let executor = Arc::new(NodeExecutor::new(NodeContext {
             engine: config.engine.clone(),
             networks: networks.clone(),
@@ -118,25 +119,29 @@ impl Agent {
             node_info: config.node_info,
             node_id: node_id.clone(),
             assignments: assignments.clone(),
-            drain: Drain::new(session.clone()),
+            drain: DrainWaiter::new(session.clone()),
             lease: lease.clone(),
             docker_sockets: config.docker_sockets,
         }));
-        let worker =
-            Worker::restore(executor.clone(), &task_store, reports.clone(), cancel.child_token())
-                .map_err(state_error(&task_dir))?;
-        let fatal = watch::Sender::new(None);
-        let actors = Actors { tracker: &tracker, fatal: &fatal };
+        let worker = Worker::restore(
+            executor.clone(),
+            &task_store,
+            status_queue.clone(),
+            cancel.child_token(),
+        )
+        .map_err(state_error(&task_dir))?;
+        let fatal_error = watch::Sender::new(None);
+        let actors = ActorSupervisor { tracker: &tracker, fatal_error: &fatal_error };
         // Find orphans before any task starts, so that new containers are not mistaken for orphans.
         let orphans = Orphans::find(&config.engine, &networks, &task_ids).await;
         actors.spawn("orphan-cleanup", orphans.remove(config.engine.clone(), networks.clone()));
         config.attachments.set_agent(AgentHandle::new(&session, &assignments, &networks));
         actors.spawn("attachments", config.attachments.run(cancel.child_token()));
         actors.spawn("networks", networks.clone().run(assignments.clone(), cache));
-        actors.spawn("path monitor", paths.clone().run(cancel.child_token()));
+        actors.spawn("path monitor", path_monitor.clone().run(cancel.child_token()));
         actors.spawn("worker", worker.run(assignments.clone()));
         actors.spawn("lease", lease.run(config.engine.clone(), cancel.child_token()));
-        let (meter, usage) = Meter::new(config.engine.clone(), config.state_dir.clone());
+        let (meter, usage) = UsageSampler::new(config.engine.clone(), config.state_dir.clone());
         actors.spawn("usage-sampler", meter.run(cancel.child_token()));
         let log_publisher =
             logs::run(config.engine, node_id, session.clone(), cancel.child_token());
@@ -145,18 +150,28 @@ impl Agent {
             credentials: config.credentials,
             managers: config.managers,
             executor,
-            reports: reports.clone(),
+            status_queue: status_queue.clone(),
             networks,
-            disk: config.disk,
+            disk_pressure: config.disk_pressure,
             usage,
             state: session_sender,
             assignments: assignments_sender,
-            lease: lease_sender,
+            lease_expiry: lease_sender,
         };
         actors.spawn("session", session::run(session_config, cancel.child_token()));
         tracker.close();
-        let local = LocalState { reports, assignments: assignments.clone() };
-        Ok(Self { cancel, tracker, session, fetcher, doctor, paths, assignments, local, fatal })
+        let local_state = LocalState { status_queue, assignments: assignments.clone() };
+        Ok(Self {
+            cancel,
+            tracker,
+            session,
+            fetcher,
+            doctor,
+            path_monitor,
+            assignments,
+            local_state,
+            fatal_error,
+        })
     }
 
     /// Returns a receiver for the session state and the latest information from the managers.
@@ -165,8 +180,8 @@ impl Agent {
     }
 
     /// Returns a receiver that is set to the reason when an agent component fails. The node must then shut down.
-    pub fn fatal(&self) -> watch::Receiver<Option<String>> {
-        self.fatal.subscribe()
+    pub fn fatal_error(&self) -> watch::Receiver<Option<String>> {
+        self.fatal_error.subscribe()
     }
 
     /// Returns the fetcher for cluster images.
@@ -185,8 +200,8 @@ impl Agent {
     }
 
     /// Returns the monitor for paths to other nodes.
-    pub fn paths(&self) -> PathMonitor {
-        self.paths.clone()
+    pub fn path_monitor(&self) -> PathMonitor {
+        self.path_monitor.clone()
     }
 
     /// Stops the agent. Containers keep running and are restored by the next agent.
@@ -197,7 +212,7 @@ impl Agent {
 
     /// Returns a handle to the node's assigned tasks and their status.
     pub fn local_state(&self) -> LocalState {
-        self.local.clone()
+        self.local_state.clone()
     }
 
     /// Returns a receiver for the latest assignments.
@@ -222,20 +237,20 @@ fn new_fetcher(
 fn new_doctor(
     config: &AgentConfig,
     networks: &Networks,
-    paths: &PathMonitor,
+    path_monitor: &PathMonitor,
     assignments: &watch::Receiver<Option<Arc<Assignments>>>,
     session: &watch::Receiver<SessionState>,
-    reports: &StatusQueue,
+    status_queue: &StatusQueue,
 ) -> Doctor {
     Doctor {
         credentials: config.credentials.clone(),
         networks: networks.clone(),
-        paths: paths.clone(),
+        path_monitor: path_monitor.clone(),
         node_info: Arc::new(config.node_info.clone()),
         assignments: assignments.clone(),
         session: session.clone(),
-        disk: config.disk.clone(),
-        reports: reports.clone(),
+        disk_pressure: config.disk_pressure.clone(),
+        status_queue: status_queue.clone(),
     }
 }
 
@@ -249,21 +264,22 @@ async fn restore_networks(
         tracing::warn!(%error, "failed to list host routes");
         Vec::new()
     });
-    let local = LocalAddresses::open(&dir, &LOCAL_SUBNETS, &routes).map_err(state_error(&dir))?;
+    let bridge_addresses = DefaultBridgeAddresses::open(&dir, &DEFAULT_BRIDGE_SUBNETS, &routes)
+        .map_err(state_error(&dir))?;
     let resolver =
         Supervisor::open(config.dns.clone()).await.map_err(state_error(&config.dns.dir))?;
     let networks = Networks::new(NetworksConfig {
         net: config.net.clone(),
         node_id: config.credentials.identity().node_id.clone(),
-        local,
-        attachments: config.attachments.list(),
+        bridge_addresses,
+        attachments: config.attachments.attachment_set(),
         host_resolv_conf: HostResolvConf::open(config.resolv_conf.clone()).await,
         resolver,
         cancel,
     });
     let cache = AssignmentCache::new(&config.state_dir.join("networks"));
-    if let Some(set) = cache.read() {
-        networks.restore(&set).await;
+    if let Some(assignments) = cache.read() {
+        networks.restore(&assignments).await;
     }
     Ok((networks, cache))
 }
@@ -283,14 +299,14 @@ pub async fn remove_containers(engine: &Engine) -> Vec<EngineError> {
 }
 
 /// Supervisor for the agent's actors. A panic in any actor is fatal for the daemon.
-struct Actors<'a> {
+struct ActorSupervisor<'a> {
     tracker: &'a TaskTracker,
-    fatal: &'a watch::Sender<Option<String>>,
+    fatal_error: &'a watch::Sender<Option<String>>,
 }
 
-impl Actors<'_> {
+impl ActorSupervisor<'_> {
     fn spawn(&self, name: &'static str, actor: impl Future<Output = ()> + Send + 'static) {
-        let (actor, fatal) = (tokio::spawn(actor), self.fatal.clone());
+        let (actor, fatal) = (tokio::spawn(actor), self.fatal_error.clone());
         self.tracker.spawn(async move {
             if let Err(error) = actor.await {
                 fatal.send_replace(Some(format!("agent component {name} failed: {error}")));
@@ -313,7 +329,7 @@ impl Orphans {
             task.is_some_and(|task| !task_ids.contains(task))
         };
         let containers = engine.list().into_iter().filter(is_orphan).map(|c| c.id).collect();
-        let mut sandboxes = networks.sandboxes().await;
+        let mut sandboxes = networks.sandbox_ids().await;
         sandboxes.retain(|id| !task_ids.contains(id));
         Self { containers, sandboxes }
     }
@@ -328,7 +344,7 @@ impl Orphans {
             }
         }
         for id in &self.sandboxes {
-            if let Err(error) = networks.release(id).await {
+            if let Err(error) = networks.remove_sandbox(id).await {
                 tracing::warn!(
                     sandbox = %id, %error,
                     "failed to remove orphaned task sandbox"

@@ -14,7 +14,7 @@ use swarm_api::{
 use zeroize::Zeroizing;
 
 /// Secret or config payload, zeroized when the last reference is dropped.
-pub type Data = Arc<Zeroizing<Vec<u8>>>;
+pub type Payload = Arc<Zeroizing<Vec<u8>>>;
 
 /// Objects by ID. Values are shared between clones of the map, so updating one does not copy the rest.
 pub type ById<T> = BTreeMap<String, Arc<T>>;
@@ -22,7 +22,7 @@ pub type ById<T> = BTreeMap<String, Arc<T>>;
 /// Error for a gap in the assignment stream. The caller must reopen the stream, which then starts with a complete message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("assignments apply to version {applies_to}, this node has {current}")]
-pub struct MissingMessage {
+pub struct VersionGap {
     pub applies_to: u64,
     pub current: u64,
 }
@@ -31,7 +31,7 @@ pub struct MissingMessage {
 #[derive(Debug, Clone, Default)]
 pub struct Assignments {
     /// ID of the session to which `version` refers.
-    pub session: String,
+    pub session_id: String,
     /// Version of the last message applied.
     pub version: u64,
     /// Tasks to run or stop on this node.
@@ -43,30 +43,27 @@ pub struct Assignments {
     /// Other nodes in the cluster.
     pub peers: ById<PeerAssignment>,
     /// Cluster-wide secrets for encrypted networks, by epoch.
-    pub tunnel_secrets: BTreeMap<u64, Data>,
+    pub tunnel_secrets: BTreeMap<u64, Payload>,
     /// Secrets used by the tasks.
-    pub secrets: BTreeMap<String, Data>,
+    pub secrets: BTreeMap<String, Payload>,
     /// Configs used by the tasks.
-    pub configs: BTreeMap<String, Data>,
+    pub configs: BTreeMap<String, Payload>,
     /// Registry credentials for the tasks' images, by service ID.
     pub registry_auths: ById<RegistryAuth>,
     /// IDs of secrets and configs that are templates, expanded per task.
-    pub templates: BTreeSet<String>,
+    pub template_ids: BTreeSet<String>,
 }
 
 impl Assignments {
     /// Applies a message. Fails without changes if an incremental message does not follow the current version.
-    pub fn apply(&mut self, message: AssignmentsMessage) -> Result<(), MissingMessage> {
+    pub fn apply(&mut self, message: AssignmentsMessage) -> Result<(), VersionGap> {
         match message.r#type() {
             Type::Complete => {
-                let session = std::mem::take(&mut self.session);
-                *self = Self { session, ..Self::default() };
+                let session_id = std::mem::take(&mut self.session_id);
+                *self = Self { session_id, ..Self::default() };
             }
             Type::Incremental if message.applies_to != self.version => {
-                return Err(MissingMessage {
-                    applies_to: message.applies_to,
-                    current: self.version,
-                });
+                return Err(VersionGap { applies_to: message.applies_to, current: self.version });
             }
             Type::Incremental => {}
         }
@@ -87,11 +84,11 @@ impl Assignments {
             Item::Task(t) => drop(self.tasks.insert(t.id.clone(), t.into())),
             Item::Secret(s) => {
                 self.set_template(&s.id, s.is_template);
-                self.secrets.insert(s.id, wrap_data(s.data));
+                self.secrets.insert(s.id, zeroizing_payload(s.data));
             }
             Item::Config(c) => {
                 self.set_template(&c.id, c.is_template);
-                self.configs.insert(c.id, wrap_data(c.data));
+                self.configs.insert(c.id, zeroizing_payload(c.data));
             }
             Item::Network(n) => drop(self.networks.insert(n.id.clone(), n.into())),
             Item::Endpoint(e) => drop(self.endpoints.insert(e.id.clone(), e.into())),
@@ -102,16 +99,17 @@ impl Assignments {
             }
             Item::Tunnel(t) => {
                 let secrets = t.secrets.into_iter();
-                self.tunnel_secrets = secrets.map(|s| (s.epoch, wrap_data(s.secret))).collect();
+                self.tunnel_secrets =
+                    secrets.map(|s| (s.epoch, zeroizing_payload(s.secret))).collect();
             }
         }
     }
 
     fn set_template(&mut self, id: &str, is_template: bool) {
         if is_template {
-            self.templates.insert(id.to_owned());
+            self.template_ids.insert(id.to_owned());
         } else {
-            self.templates.remove(id);
+            self.template_ids.remove(id);
         }
     }
 
@@ -148,7 +146,7 @@ impl Assignments {
     }
 }
 
-fn wrap_data(bytes: Vec<u8>) -> Data {
+fn zeroizing_payload(bytes: Vec<u8>) -> Payload {
     Arc::new(Zeroizing::new(bytes))
 }
 
@@ -175,20 +173,21 @@ mod tests {
 
     #[test]
     fn complete_message_replaces_all_assignments() {
-        let mut set = Assignments::default();
-        set.apply(message(Type::Complete, (0, 1), &[("a", Action::Update)])).unwrap();
-        set.apply(message(Type::Complete, (0, 5), &[("b", Action::Update)])).unwrap();
-        assert_eq!(set.tasks.keys().collect::<Vec<_>>(), ["b"]);
+        let mut assignments = Assignments::default();
+        assignments.apply(message(Type::Complete, (0, 1), &[("a", Action::Update)])).unwrap();
+        assignments.apply(message(Type::Complete, (0, 5), &[("b", Action::Update)])).unwrap();
+        assert_eq!(assignments.tasks.keys().collect::<Vec<_>>(), ["b"]);
     }
 
     #[test]
     fn rejects_version_gap_without_changes() {
-        let mut set = Assignments::default();
-        set.apply(message(Type::Complete, (0, 1), &[("a", Action::Update)])).unwrap();
-        let result = set.apply(message(Type::Incremental, (2, 3), &[("a", Action::Remove)]));
-        assert_eq!(result, Err(MissingMessage { applies_to: 2, current: 1 }));
-        assert!(set.tasks.contains_key("a"));
-        set.apply(message(Type::Incremental, (1, 2), &[("a", Action::Remove)])).unwrap();
-        assert!(set.tasks.is_empty());
+        let mut assignments = Assignments::default();
+        assignments.apply(message(Type::Complete, (0, 1), &[("a", Action::Update)])).unwrap();
+        let result =
+            assignments.apply(message(Type::Incremental, (2, 3), &[("a", Action::Remove)]));
+        assert_eq!(result, Err(VersionGap { applies_to: 2, current: 1 }));
+        assert!(assignments.tasks.contains_key("a"));
+        assignments.apply(message(Type::Incremental, (1, 2), &[("a", Action::Remove)])).unwrap();
+        assert!(assignments.tasks.is_empty());
     }
 }

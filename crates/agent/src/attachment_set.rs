@@ -14,7 +14,7 @@ pub struct AttachmentSet {
     /// Attachments with their addresses. `None` until the running containers have been restored.
     pub(crate) entries: Arc<watch::Sender<Option<Vec<ContainerAttachment>>>>,
     /// Networks for which the attached containers' DNS server has records.
-    pub(crate) dns_ready: Arc<watch::Sender<BTreeSet<String>>>,
+    pub(crate) dns_ready_networks: Arc<watch::Sender<BTreeSet<String>>>,
     resolver: Arc<Mutex<Option<Supervisor>>>,
 }
 
@@ -37,7 +37,7 @@ impl AttachmentSet {
 
     /// Records whether the attached containers' DNS server has the network's records.
     pub(crate) fn set_dns_ready(&self, network_id: &str, is_ready: bool) {
-        self.dns_ready.send_if_modified(|dns_ready| {
+        self.dns_ready_networks.send_if_modified(|dns_ready| {
             if is_ready {
                 dns_ready.insert(network_id.to_owned())
             } else {

@@ -74,7 +74,7 @@ pub struct Attachments {
 
 #[derive(Default)]
 struct Shared {
-    list: AttachmentSet,
+    attachment_set: AttachmentSet,
     /// Revoked attachments with the reason for each. The owner of the containers must disconnect them.
     revoked: watch::Sender<Vec<(ContainerAttachment, String)>>,
     /// Agent of the current membership.
@@ -82,7 +82,7 @@ struct Shared {
     /// Locked for the duration of a sync.
     sync_state: tokio::sync::Mutex<SyncState>,
     /// Signals that another sync is required.
-    changed: Notify,
+    sync_needed: Notify,
 }
 
 /// Agent state required to manage attachments.
@@ -108,9 +108,9 @@ impl Attachments {
     /// Restores the attachments left by the previous daemon. `resolver` is their DNS server and is required unless the
     /// list is empty.
     pub fn restore(&self, attachments: Vec<ContainerAttachment>, resolver: Option<Supervisor>) {
-        self.shared.list.set_resolver(resolver);
-        self.shared.list.entries.send_replace(Some(attachments));
-        self.shared.changed.notify_one();
+        self.shared.attachment_set.set_resolver(resolver);
+        self.shared.attachment_set.entries.send_replace(Some(attachments));
+        self.shared.sync_needed.notify_one();
     }
 
     /// Attaches a container to a network, which is up when this function returns. The attachment may refer to the
@@ -120,14 +120,14 @@ impl Attachments {
         attachment: ContainerAttachment,
         resolver: Supervisor,
     ) -> Result<Allocation, AttachmentError> {
-        self.shared.list.set_resolver(Some(resolver));
+        self.shared.attachment_set.set_resolver(Some(resolver));
         let agent = self.shared.agent.borrow().clone().ok_or(AttachmentError::NoCluster)?;
         let last_error = Mutex::new(AttachmentError::Timeout);
         let result = timeout(ATTACH_TIMEOUT, self.allocate(&agent, &attachment, &last_error)).await;
         let allocated = result.unwrap_or_else(|_| Err(last_error.lock().clone()));
         if allocated.is_err() {
             // A manager may have applied the abandoned call.
-            self.shared.changed.notify_one();
+            self.shared.sync_needed.notify_one();
         }
         let attachment = allocated?;
         let outcome = self.wait_for_network(&agent, &attachment).await;
@@ -143,20 +143,20 @@ impl Attachments {
             attachment.container_id == container_id
                 && network_id.is_none_or(|id| id == attachment.network_id)
         };
-        let removed = self.shared.list.entries.send_if_modified(|list| {
+        let removed = self.shared.attachment_set.entries.send_if_modified(|list| {
             let Some(list) = list else { return false };
             let before = list.len();
             list.retain(|attachment| !matches(attachment));
             list.len() < before
         });
         if removed {
-            self.shared.changed.notify_one();
+            self.shared.sync_needed.notify_one();
         }
     }
 
     /// Changes the DNS name of an attached container.
     pub fn rename(&self, container_id: &str, name: &str) {
-        let renamed = self.shared.list.entries.send_if_modified(|list| {
+        let renamed = self.shared.attachment_set.entries.send_if_modified(|list| {
             let mut matching = list
                 .iter_mut()
                 .flatten()
@@ -165,7 +165,7 @@ impl Attachments {
                 .any(|attachment| std::mem::replace(&mut attachment.name, name.to_owned()) != name)
         });
         if renamed {
-            self.shared.changed.notify_one();
+            self.shared.sync_needed.notify_one();
         }
     }
 
@@ -180,7 +180,7 @@ impl Attachments {
     /// Detaches all containers before the node leaves the cluster.
     pub async fn detach_all(&self) {
         self.revoke_all("the node has left the cluster");
-        let mut list = self.shared.list.entries.subscribe();
+        let mut list = self.shared.attachment_set.entries.subscribe();
         let drained = list.wait_for(|list| list.as_ref().is_none_or(Vec::is_empty));
         if timeout(DETACH_TIMEOUT, drained).await.is_err() {
             tracing::warn!("leaving the cluster with containers still attached to its networks");
@@ -194,8 +194,8 @@ impl Attachments {
     }
 
     /// Returns the attachment set used by the network layer.
-    pub(crate) fn list(&self) -> AttachmentSet {
-        self.shared.list.clone()
+    pub(crate) fn attachment_set(&self) -> AttachmentSet {
+        self.shared.attachment_set.clone()
     }
 
     /// Returns whether the node is currently a cluster member.
@@ -204,7 +204,7 @@ impl Attachments {
     }
 
     fn revoke_all(&self, reason: &str) {
-        let attachments = self.shared.list.entries.borrow().clone().unwrap_or_default();
+        let attachments = self.shared.attachment_set.entries.borrow().clone().unwrap_or_default();
         let attachments = attachments.into_iter().map(|attachment| (attachment, reason.to_owned()));
         self.shared.revoked.send_modify(|revoked| revoked.extend(attachments));
     }
@@ -216,17 +216,17 @@ impl Attachments {
         attachment: &ContainerAttachment,
         last_error: &Mutex<AttachmentError>,
     ) -> Result<ContainerAttachment, AttachmentError> {
-        let mut list = self.shared.list.entries.subscribe();
+        let mut list = self.shared.attachment_set.entries.subscribe();
         // Wait for the restored list, because the managers release every address that the request omits.
         let _ = list.wait_for(Option::is_some).await;
         let mut session = agent.session.clone();
         let mut connection = session.borrow().connection.clone();
         loop {
-            let Some(open) = &connection else {
+            let Some(active_connection) = &connection else {
                 connection = next_connection(&mut session, None).await;
                 continue;
             };
-            match self.try_allocate(open, attachment).await {
+            match self.try_allocate(active_connection, attachment).await {
                 Err(error) if error.is_transient() => *last_error.lock() = error,
                 response => return response,
             }
@@ -241,7 +241,8 @@ impl Attachments {
         attachment: &ContainerAttachment,
     ) -> Result<ContainerAttachment, AttachmentError> {
         let mut sync_state = self.shared.sync_state.lock().await;
-        let mut attachments = self.shared.list.entries.borrow().clone().unwrap_or_default();
+        let mut attachments =
+            self.shared.attachment_set.entries.borrow().clone().unwrap_or_default();
         attachments.push(attachment.clone());
         let response = sync_attachments(connection, &mut sync_state, attachments).await;
         let mut response = response.map_err(|status| match status.code() {
@@ -263,7 +264,7 @@ impl Attachments {
             code: Code::Internal,
             reason: "the manager response does not include this container".to_owned(),
         })?;
-        self.shared.list.entries.send_modify(|list| {
+        self.shared.attachment_set.entries.send_modify(|list| {
             list.get_or_insert_default().push(allocated.clone());
         });
         Ok(allocated)
@@ -283,7 +284,7 @@ impl Attachments {
             .wait_ready(&id, parsed)
             .await
             .map_err(|error| rejected(error.to_string()))?;
-        let mut dns_ready = self.shared.list.dns_ready.subscribe();
+        let mut dns_ready = self.shared.attachment_set.dns_ready_networks.subscribe();
         if timeout(ATTACH_TIMEOUT, dns_ready.wait_for(|dns_ready| dns_ready.contains(&id)))
             .await
             .is_err()
@@ -292,8 +293,11 @@ impl Attachments {
                 "DNS records for network {id} are not available on this node"
             )));
         }
-        let network =
-            agent.assignments.borrow().as_ref().and_then(|set| set.networks.get(&id).cloned());
+        let network = agent
+            .assignments
+            .borrow()
+            .as_ref()
+            .and_then(|assignments| assignments.networks.get(&id).cloned());
         let network = network.ok_or_else(|| rejected(format!("network {id} no longer exists")))?;
         Ok(Allocation { network, address })
     }
@@ -306,20 +310,21 @@ impl Attachments {
     /// Syncs the attachments with the managers until the membership is canceled.
     pub(crate) async fn run(self, cancel: CancellationToken) {
         let Some(agent) = self.shared.agent.borrow().clone() else { return };
-        let sync = async { tokio::join!(self.sync_loop(&agent), self.watch_removal(&agent)) };
+        let sync =
+            async { tokio::join!(self.sync_loop(&agent), self.revoke_on_node_removal(&agent)) };
         cancel.run_until_cancelled(sync).await;
         self.shared.agent.send_replace(None);
     }
 
     async fn sync_loop(&self, agent: &AgentHandle) {
-        let mut list = self.shared.list.entries.subscribe();
+        let mut list = self.shared.attachment_set.entries.subscribe();
         // Syncing before the list is restored would release every attachment.
         let _ = list.wait_for(Option::is_some).await;
         let mut session = agent.session.clone();
         let mut connection = session.borrow().connection.clone();
         loop {
             let is_synced = match &connection {
-                Some(open) => self.sync_all(open).await,
+                Some(active_connection) => self.sync_all(active_connection).await,
                 None => true,
             };
             let retry = async {
@@ -331,7 +336,7 @@ impl Attachments {
             };
             tokio::select! {
                 next = next_connection(&mut session, connection.as_ref()) => connection = next,
-                () = self.shared.changed.notified() => {}
+                () = self.shared.sync_needed.notified() => {}
                 () = retry => {}
             }
         }
@@ -340,7 +345,7 @@ impl Attachments {
     /// Sends the complete list and returns whether a manager responded.
     async fn sync_all(&self, connection: &Connection) -> bool {
         let mut sync_state = self.shared.sync_state.lock().await;
-        let attachments = self.shared.list.entries.borrow().clone().unwrap_or_default();
+        let attachments = self.shared.attachment_set.entries.borrow().clone().unwrap_or_default();
         let response = match sync_attachments(connection, &mut sync_state, attachments.clone())
             .await
         {
@@ -366,9 +371,9 @@ impl Attachments {
     }
 
     /// Revokes all attachments when the node is removed, because its addresses may then be reallocated.
-    async fn watch_removal(&self, agent: &AgentHandle) {
+    async fn revoke_on_node_removal(&self, agent: &AgentHandle) {
         let mut session = agent.session.clone();
-        if session.wait_for(|state| state.removed.is_some()).await.is_ok() {
+        if session.wait_for(|state| state.removal_reason.is_some()).await.is_ok() {
             self.revoke_all("the node was removed from the cluster");
         }
     }

@@ -31,14 +31,14 @@ pub struct NodeInfo {
     /// Engine labels, for `engine.labels.X` constraints.
     pub engine_labels: BTreeMap<String, String>,
     /// Generic resources from the daemon's flags.
-    pub generic: Vec<GenericResource>,
+    pub generic_resources: Vec<GenericResource>,
     /// Client-facing addresses as `host:port`.
     client_addrs: Vec<String>,
     /// Externally reachable daemon ports, excluding the port of `listen_addr`.
     client_ports: Vec<u32>,
     /// Additional names in the certificates for the client ports.
     certificate_names: Vec<String>,
-    memory_bytes: Arc<AtomicI64>,
+    reported_memory_bytes: Arc<AtomicI64>,
 }
 
 impl NodeInfo {
@@ -47,7 +47,7 @@ impl NodeInfo {
         data_path_addr: String,
         listen_addr: String,
         engine_labels: BTreeMap<String, String>,
-        generic: Vec<GenericResource>,
+        generic_resources: Vec<GenericResource>,
     ) -> Self {
         let (client_addrs, client_ports) = (Vec::new(), Vec::new());
         Self {
@@ -55,11 +55,11 @@ impl NodeInfo {
             data_path_addr,
             listen_addr,
             engine_labels,
-            generic,
+            generic_resources,
             client_addrs,
             client_ports,
             certificate_names: Vec::new(),
-            memory_bytes: Arc::default(),
+            reported_memory_bytes: Arc::default(),
         }
     }
 
@@ -79,13 +79,13 @@ impl NodeInfo {
     }
 
     fn memory_bytes(&self) -> i64 {
-        let previous = self.memory_bytes.load(Ordering::Relaxed);
+        let previous = self.reported_memory_bytes.load(Ordering::Relaxed);
         let meminfo = std::fs::read_to_string("/proc/meminfo").ok();
         let current = apply_hysteresis(
             previous,
-            meminfo.as_deref().and_then(total_memory).unwrap_or(previous),
+            meminfo.as_deref().and_then(parse_total_memory).unwrap_or(previous),
         );
-        self.memory_bytes.store(current, Ordering::Relaxed);
+        self.reported_memory_bytes.store(current, Ordering::Relaxed);
         current
     }
 
@@ -95,9 +95,9 @@ impl NodeInfo {
             hostname: self.hostname(),
             platform: Some(platform()),
             resources: Some(Resources {
-                nano_cpus: cpus().saturating_mul(NANO_CPUS_PER_CPU),
+                nano_cpus: cpu_count().saturating_mul(NANO_CPUS_PER_CPU),
                 memory_bytes: self.memory_bytes(),
-                generic: self.generic.clone(),
+                generic: self.generic_resources.clone(),
                 ..Resources::default()
             }),
             engine: Some(EngineDescription {
@@ -165,9 +165,9 @@ pub fn kernel_hostname() -> String {
 }
 
 /// Returns the number of CPUs available to the daemon, or 0 if unknown.
-fn cpus() -> i64 {
-    let cpus = std::thread::available_parallelism().map_or(0, std::num::NonZero::get);
-    i64::try_from(cpus).unwrap_or(i64::MAX)
+fn cpu_count() -> i64 {
+    let cpu_count = std::thread::available_parallelism().map_or(0, std::num::NonZero::get);
+    i64::try_from(cpu_count).unwrap_or(i64::MAX)
 }
 
 /// Returns `current` if it differs significantly from `previous`, otherwise `previous`.
@@ -180,7 +180,7 @@ fn apply_hysteresis(previous: i64, current: i64) -> i64 {
 }
 
 /// Parses `MemTotal` from `/proc/meminfo` (proc_meminfo(5)), in bytes.
-fn total_memory(meminfo: &str) -> Option<i64> {
+fn parse_total_memory(meminfo: &str) -> Option<i64> {
     let line = meminfo.lines().find_map(|l| l.strip_prefix("MemTotal:"))?;
     let kibibytes: i64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
     kibibytes.checked_mul(1024)
@@ -213,7 +213,7 @@ mod tests {
 
     #[test]
     fn parses_total_memory_in_bytes() {
-        assert_eq!(total_memory("MemTotal:       1024 kB\nMemFree: 1 kB\n"), Some(1 << 20));
-        assert_eq!(total_memory("MemFree: 1 kB\n"), None);
+        assert_eq!(parse_total_memory("MemTotal:       1024 kB\nMemFree: 1 kB\n"), Some(1 << 20));
+        assert_eq!(parse_total_memory("MemFree: 1 kB\n"), None);
     }
 }

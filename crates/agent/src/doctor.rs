@@ -33,14 +33,14 @@ use crate::describe::NodeInfo;
 use crate::doctor::path_monitor::PathMonitor;
 use crate::networks::Networks;
 use crate::session_state::SessionState;
-use crate::tasks::status_queue::{ReportProblems, StatusQueue};
+use crate::tasks::status_queue::{DeliveryProblems, StatusQueue};
 
 /// Delay before failed checks are repeated. Long enough for a change to reach every node.
 const RECHECK_DELAY: Duration = Duration::from_millis(700);
 /// Timeout for a peer's response. An unhealthy node runs its checks twice, which takes up to five seconds.
-const NODE_TIMEOUT: Duration = Duration::from_secs(12);
+const PEER_TIMEOUT: Duration = Duration::from_secs(12);
 /// Duration after which failing status reports are flagged. Longer than a leader election.
-const REPORT_TIMEOUT: Duration = Duration::from_secs(15);
+const STATUS_FAILURE_THRESHOLD: Duration = Duration::from_secs(15);
 /// Maximum tolerated clock skew. Larger values complicate log correlation and certificate validation.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(2);
 
@@ -49,12 +49,12 @@ const MAX_CLOCK_SKEW: Duration = Duration::from_secs(2);
 pub struct Doctor {
     pub(crate) credentials: Credentials,
     pub(crate) networks: Networks,
-    pub(crate) paths: PathMonitor,
+    pub(crate) path_monitor: PathMonitor,
     pub(crate) node_info: Arc<NodeInfo>,
     pub(crate) assignments: watch::Receiver<Option<Arc<Assignments>>>,
     pub(crate) session: watch::Receiver<SessionState>,
-    pub(crate) disk: watch::Receiver<DiskPressure>,
-    pub(crate) reports: StatusQueue,
+    pub(crate) disk_pressure: watch::Receiver<DiskPressure>,
+    pub(crate) status_queue: StatusQueue,
 }
 
 /// Results of a diagnostic run.
@@ -75,7 +75,7 @@ impl Findings {
         self.problems.push(finding(subject, problem, remedy));
     }
 
-    fn count(&mut self, kind: &str) {
+    fn count_check(&mut self, kind: &str) {
         *self.check_counts.entry(kind.to_owned()).or_default() += 1;
     }
 
@@ -118,16 +118,16 @@ impl Doctor {
     }
 
     async fn collect_diagnoses(&self) -> DiagnoseResponse {
-        let set = self.current_assignments();
-        let peers = set.peers.values();
+        let assignments = self.current_assignments();
+        let peers = assignments.peers.values();
         let (local, peer_results) =
             tokio::join!(self.diagnose(), join_all(peers.map(|p| self.diagnose_peer(p))));
         let mut response = DiagnoseResponse::default();
-        for (peer, result) in set.peers.values().zip(peer_results) {
+        for (peer, result) in assignments.peers.values().zip(peer_results) {
             match result {
                 Ok((diagnosis, skew)) => {
                     response.findings.extend(check_clock_skew(peer, skew));
-                    response.findings.extend(compare_endpoints(&set, &local, &diagnosis));
+                    response.findings.extend(compare_endpoints(&assignments, &local, &diagnosis));
                     response.nodes.push(diagnosis);
                 }
                 Err(problem) => {
@@ -147,7 +147,7 @@ impl Doctor {
             sleep(RECHECK_DELAY).await;
             findings = self.run_checks().await;
         }
-        let set = self.current_assignments();
+        let assignments = self.current_assignments();
         NodeDiagnosis {
             node_id: self.credentials.identity().node_id.clone(),
             hostname: self.node_info.hostname(),
@@ -155,35 +155,35 @@ impl Doctor {
             findings: findings.problems,
             checks: findings.check_counts.into_iter().collect(),
             repairs: self.networks.repairs().counts().into_iter().collect(),
-            network_digests: set
+            network_digests: assignments
                 .networks
                 .keys()
-                .map(|id| (id.clone(), endpoints_digest(&set, id)))
+                .map(|id| (id.clone(), endpoints_digest(&assignments, id)))
                 .collect(),
         }
     }
 
     async fn run_checks(&self) -> Findings {
-        let set = self.current_assignments();
+        let assignments = self.current_assignments();
         let mut findings = Findings::default();
-        for (name, problem) in self.networks.inspect(&set).await {
+        for (name, problem) in self.networks.repair_and_list_problems(&assignments).await {
             findings.add(name, problem, "check the swarmd log on this node");
         }
-        for conflict in self.networks.conflicts(&set).await {
+        for conflict in self.networks.conflicts(&assignments).await {
             findings.add(conflict.subject(), conflict.to_string(), conflict.suggested_fix());
         }
         findings.problems.extend(check_status_reports(
-            &self.reports.problems(),
-            &set,
+            &self.status_queue.problems(),
+            &assignments,
             Instant::now(),
         ));
-        set.networks.keys().for_each(|_| findings.count("networks"));
-        findings.problems.extend(check_disk_pressure(&self.disk.borrow()));
+        assignments.networks.keys().for_each(|_| findings.count_check("networks"));
+        findings.problems.extend(check_disk_pressure(&self.disk_pressure.borrow()));
         let node_id = self.credentials.identity().node_id.clone();
         let (containers, ports, paths) = tokio::join!(
-            containers::check(&self.networks, &set),
-            ports::check(&set, &node_id, &self.node_info.data_path_addr),
-            paths::check(&self.paths, &set)
+            containers::check(&self.networks, &assignments),
+            ports::check(&assignments, &node_id, &self.node_info.data_path_addr),
+            paths::check(&self.path_monitor, &assignments)
         );
         [containers, ports, paths].into_iter().for_each(|other| findings.merge(other));
         findings
@@ -204,9 +204,9 @@ impl Doctor {
         let channel = self.credentials.peer_channel(addr, &peer.id);
         let mut client = PeerClient::new(channel.map_err(|error| failed(error.to_string()))?);
         let sent = SystemTime::now();
-        let response = timeout(NODE_TIMEOUT, client.diagnose_node(DiagnoseNodeRequest {})).await;
+        let response = timeout(PEER_TIMEOUT, client.diagnose_node(DiagnoseNodeRequest {})).await;
         let response =
-            response.map_err(|_| failed(format!("no response within {NODE_TIMEOUT:?}")))?;
+            response.map_err(|_| failed(format!("no response within {PEER_TIMEOUT:?}")))?;
         let diagnosis =
             response.map_err(|status| failed(status.message().to_owned()))?.into_inner();
         // Use the identity verified by TLS, because the response could claim to be from any node.
@@ -235,13 +235,13 @@ fn check_disk_pressure(disk: &DiskPressure) -> Option<Finding> {
 
 /// Returns findings for task status updates that the managers did not accept.
 fn check_status_reports(
-    problems: &ReportProblems,
-    set: &Assignments,
+    problems: &DeliveryProblems,
+    assignments: &Assignments,
     now: Instant,
 ) -> Vec<Finding> {
     let mut findings = Vec::new();
     if let Some((since, reason)) = &problems.failing
-        && now.duration_since(*since) > REPORT_TIMEOUT
+        && now.duration_since(*since) > STATUS_FAILURE_THRESHOLD
     {
         let elapsed_secs = now.duration_since(*since).as_secs();
         findings.push(finding(
@@ -252,7 +252,7 @@ fn check_status_reports(
             "check the swarmd log on this node",
         ));
     }
-    let rejected = problems.rejected.iter().filter(|(id, _)| set.tasks.contains_key(*id));
+    let rejected = problems.rejected.iter().filter(|(id, _)| assignments.tasks.contains_key(*id));
     findings.extend(rejected.map(|(id, reason)| {
         let problem = format!("the managers rejected the latest status: {reason}");
         finding(format!("task {id}"), problem, "remove or redeploy the service")
@@ -261,9 +261,9 @@ fn check_status_reports(
 }
 
 /// Returns how far `clock` is outside the interval from `from` to `to`.
-fn clock_skew(clock: SystemTime, from: SystemTime, to: SystemTime) -> Duration {
-    let late = clock.duration_since(to).unwrap_or_default();
-    late.max(from.duration_since(clock).unwrap_or_default())
+fn clock_skew(clock: SystemTime, sent_at: SystemTime, received_at: SystemTime) -> Duration {
+    let ahead = clock.duration_since(received_at).unwrap_or_default();
+    ahead.max(sent_at.duration_since(clock).unwrap_or_default())
 }
 
 fn check_clock_skew(peer: &PeerAssignment, skew: Duration) -> Option<Finding> {
@@ -275,7 +275,7 @@ fn check_clock_skew(peer: &PeerAssignment, skew: Duration) -> Option<Finding> {
 
 /// Returns a finding for each network with different endpoints on the two nodes.
 fn compare_endpoints(
-    set: &Assignments,
+    assignments: &Assignments,
     local: &NodeDiagnosis,
     other: &NodeDiagnosis,
 ) -> Vec<Finding> {
@@ -286,7 +286,7 @@ fn compare_endpoints(
             .is_some_and(|digest| local.network_digests.get(*id) != Some(digest))
     };
     let subject = |id: &String| {
-        let name = set.networks.get(id).map_or(id, |network| &network.name);
+        let name = assignments.networks.get(id).map_or(id, |network| &network.name);
         format!("network {name}")
     };
     let to_finding = |id: &String| {
@@ -304,9 +304,9 @@ fn compare_endpoints(
 }
 
 /// Computes a digest of this node's view of a network's endpoints.
-fn endpoints_digest(set: &Assignments, network_id: &str) -> u64 {
+fn endpoints_digest(assignments: &Assignments, network_id: &str) -> u64 {
     let mut hasher = DefaultHasher::new();
-    for endpoint in set.endpoints_on(network_id) {
+    for endpoint in assignments.endpoints_on(network_id) {
         endpoint.encode_to_vec().hash(&mut hasher);
     }
     hasher.finish()
@@ -347,23 +347,27 @@ mod tests {
 
     #[test]
     fn reports_failing_status_updates() {
-        let (start, mut set) = (Instant::now(), Assignments::default());
+        let (start, mut assignments) = (Instant::now(), Assignments::default());
         let mut problems =
-            ReportProblems { failing: Some((start, "no".into())), ..Default::default() };
-        assert!(check_status_reports(&problems, &set, start + REPORT_TIMEOUT).is_empty());
-        let findings = check_status_reports(&problems, &set, start + Duration::from_secs(40));
+            DeliveryProblems { failing: Some((start, "no".into())), ..Default::default() };
+        assert!(
+            check_status_reports(&problems, &assignments, start + STATUS_FAILURE_THRESHOLD)
+                .is_empty()
+        );
+        let findings =
+            check_status_reports(&problems, &assignments, start + Duration::from_secs(40));
         assert_eq!(
             findings[0].problem,
             "the managers have accepted no update from this node for 40 s: no"
         );
-        problems = ReportProblems::default();
+        problems = DeliveryProblems::default();
         problems.rejected.insert("t1".into(), "too large".into());
         assert!(
-            check_status_reports(&problems, &set, start).is_empty(),
+            check_status_reports(&problems, &assignments, start).is_empty(),
             "removed task should be ignored"
         );
-        set.tasks.insert("t1".into(), Arc::default());
-        assert_eq!(check_status_reports(&problems, &set, start)[0].subject, "task t1");
+        assignments.tasks.insert("t1".into(), Arc::default());
+        assert_eq!(check_status_reports(&problems, &assignments, start)[0].subject, "task t1");
     }
 
     #[test]

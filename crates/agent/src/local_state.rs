@@ -11,19 +11,19 @@ use crate::tasks::status_queue::{StatusChange, StatusQueue};
 /// Tasks assigned to this node and their networks. Clones share the same state.
 #[derive(Clone)]
 pub struct LocalState {
-    pub(crate) reports: StatusQueue,
+    pub(crate) status_queue: StatusQueue,
     pub(crate) assignments: watch::Receiver<Option<Arc<Assignments>>>,
 }
 
 impl LocalState {
     /// Returns the tasks with their latest status.
     pub fn tasks(&self) -> Vec<Arc<Task>> {
-        self.reports.tasks()
+        self.status_queue.tasks()
     }
 
     /// Subscribes to task status changes.
-    pub fn changes(&self) -> broadcast::Receiver<StatusChange> {
-        self.reports.changes()
+    pub fn subscribe_changes(&self) -> broadcast::Receiver<StatusChange> {
+        self.status_queue.subscribe_changes()
     }
 
     /// Returns the tasks' networks. Empty until the daemon has received assignments from a manager.

@@ -76,21 +76,21 @@ async fn listen(engine: &Engine, node_id: &str, channel: Channel) -> Result<(), 
     let mut client = LogBrokerClient::new(channel);
     let request = ListenSubscriptionsRequest {};
     let mut stream = client.listen_subscriptions(request).await?.into_inner();
-    let mut active: HashMap<String, CancellationToken> = HashMap::new();
+    let mut active_subscriptions: HashMap<String, CancellationToken> = HashMap::new();
     let tracker = TaskTracker::new();
     // The guard cancels all publishers when this function returns.
-    let parent = CancellationToken::new();
-    let _guard = parent.clone().drop_guard();
+    let parent_token = CancellationToken::new();
+    let _guard = parent_token.clone().drop_guard();
     while let Some(message) = stream.message().await? {
-        if let Some(token) = active.remove(&message.id) {
+        if let Some(token) = active_subscriptions.remove(&message.id) {
             token.cancel();
         }
         if message.close {
             continue;
         }
-        let token = parent.child_token();
-        active.insert(message.id.clone(), token.clone());
-        active.retain(|_, token| !token.is_cancelled());
+        let token = parent_token.child_token();
+        active_subscriptions.insert(message.id.clone(), token.clone());
+        active_subscriptions.retain(|_, token| !token.is_cancelled());
         let (engine, node_id, client) = (engine.clone(), node_id.to_owned(), client.clone());
         tracker.spawn(async move {
             let publishing = publish(engine, node_id, client, message);
@@ -128,8 +128,16 @@ async fn publish(
                     }
                     existing => existing,
                 };
-                read_task(engine, node_id, subscription_id, task_id, container, options, sender)
-                    .await;
+                send_task_logs(
+                    engine,
+                    node_id,
+                    subscription_id,
+                    task_id,
+                    container,
+                    options,
+                    sender,
+                )
+                .await;
             }
         });
         futures::future::join_all(readers).await;
@@ -171,7 +179,7 @@ async fn wait_for_container(
     }
 }
 
-async fn read_task(
+async fn send_task_logs(
     engine: &Engine,
     node_id: &str,
     subscription_id: &str,

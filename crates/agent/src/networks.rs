@@ -26,7 +26,8 @@ use swarm_dns::host_config::HostResolvConf;
 use swarm_dns::resolv_conf::ResolvConf;
 use swarm_dns::supervisor::Supervisor;
 use swarm_overlay_net::{
-    Attachment, HostPort, MacvlanNetwork, NODE_PREFIX, NetError, NetworkTable, NodeNet, Sandbox,
+    Attachment, HostPort, MacvlanNetwork, NODE_LOCAL_PREFIX, NetError, NetworkTable, NodeNet,
+    Sandbox,
 };
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
@@ -37,10 +38,10 @@ pub use self::host_network::HostNetwork;
 use crate::assignment::Assignments;
 use crate::attachment_set::AttachmentSet;
 use crate::networks::assignment_cache::AssignmentCache;
-use crate::networks::default_bridge::{LOCAL_NETWORK, LocalAddresses};
-use crate::networks::drain::Applied;
+use crate::networks::default_bridge::{DEFAULT_BRIDGE_ID, DefaultBridgeAddresses};
+use crate::networks::drain::AppliedVersion;
 use crate::networks::refcount::NetworkRefs;
-use crate::networks::repair::log::Repairs;
+use crate::networks::repair::log::RepairCounters;
 
 /// Interval between comparisons of the kernel state with the applied configuration.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
@@ -64,18 +65,18 @@ struct Shared {
     net: NodeNet,
     node_id: String,
     resolver: Supervisor,
-    refs: NetworkRefs,
-    applied: watch::Sender<Applied>,
+    ref_counts: NetworkRefs,
+    applied: watch::Sender<AppliedVersion>,
     /// This node's public keys for encrypted networks.
     tunnel_keys: watch::Sender<Vec<TunnelKey>>,
     host_network: watch::Sender<HostNetwork>,
     /// Macvlan networks, which the data plane does not track.
     macvlans: Mutex<BTreeMap<String, MacvlanNetwork>>,
-    internal: Mutex<BTreeSet<String>>,
-    ingress: Mutex<Option<String>>,
-    local: LocalAddresses,
+    internal_network_ids: Mutex<BTreeSet<String>>,
+    ingress_network_id: Mutex<Option<String>>,
+    bridge_addresses: DefaultBridgeAddresses,
     attachments: AttachmentSet,
-    repairs: Repairs,
+    repairs: RepairCounters,
     /// Signals that the assignments must be applied again.
     reapply: Notify,
     cancel: CancellationToken,
@@ -93,14 +94,14 @@ pub struct SandboxSpec {
     /// Network IDs with the task's address in each network.
     pub attachments: Vec<(String, Ipv4Addr)>,
     /// Whether the sandbox belongs to the container's private user namespace.
-    pub private: bool,
+    pub private_userns: bool,
     /// Whether the task also needs an address on the default bridge, because none of its networks provides external
     /// connectivity.
-    pub needs_local: bool,
+    pub needs_default_bridge: bool,
     /// Host ports forwarded to the task.
-    pub ports: Vec<HostPort>,
+    pub host_ports: Vec<HostPort>,
     /// Ports that use the PROXY protocol, as pairs of target port and published address.
-    pub proxied: Vec<(u16, SocketAddrV4)>,
+    pub proxy_protocol_ports: Vec<(u16, SocketAddrV4)>,
     /// Name of the task's stack, or empty if the task is not part of a stack.
     pub stack: String,
     pub dns: DnsConfig,
@@ -112,7 +113,7 @@ pub struct SandboxSpec {
 pub(crate) struct NetworksConfig {
     pub net: NodeNet,
     pub node_id: String,
-    pub local: LocalAddresses,
+    pub bridge_addresses: DefaultBridgeAddresses,
     pub attachments: AttachmentSet,
     pub host_resolv_conf: HostResolvConf,
     pub resolver: Supervisor,
@@ -134,22 +135,29 @@ pub enum NetworksError {
 
 impl Networks {
     pub(crate) fn new(config: NetworksConfig) -> Self {
-        let NetworksConfig { net, node_id, local, attachments, host_resolv_conf, resolver, cancel } =
-            config;
+        let NetworksConfig {
+            net,
+            node_id,
+            bridge_addresses,
+            attachments,
+            host_resolv_conf,
+            resolver,
+            cancel,
+        } = config;
         let shared = Shared {
             net,
             node_id,
             resolver,
-            refs: NetworkRefs::default(),
+            ref_counts: NetworkRefs::default(),
             applied: watch::Sender::default(),
             tunnel_keys: watch::Sender::default(),
             host_network: watch::Sender::default(),
             macvlans: Mutex::default(),
-            internal: Mutex::default(),
-            ingress: Mutex::default(),
-            local,
+            internal_network_ids: Mutex::default(),
+            ingress_network_id: Mutex::default(),
+            bridge_addresses,
             attachments,
-            repairs: Repairs::default(),
+            repairs: RepairCounters::default(),
             reapply: Notify::new(),
             cancel,
             applied_resolv_conf: Mutex::new(host_resolv_conf.current()),
@@ -170,7 +178,7 @@ impl Networks {
     }
 
     /// Subscribes to the version of the assignments applied to the kernel and the resolvers.
-    pub fn applied(&self) -> watch::Receiver<Applied> {
+    pub fn applied(&self) -> watch::Receiver<AppliedVersion> {
         self.shared.applied.subscribe()
     }
 
@@ -190,13 +198,13 @@ impl Networks {
         assignments: watch::Receiver<Option<Arc<Assignments>>>,
         cache: AssignmentCache,
     ) {
-        let done = CancellationToken::new();
+        let shutdown = CancellationToken::new();
         let watched = assignments.clone();
         let apply = async {
             self.apply_loop(assignments, cache).await;
-            done.cancel();
+            shutdown.cancel();
         };
-        tokio::join!(apply, self.repair_loop(&done), self.watch_host(watched, &done));
+        tokio::join!(apply, self.repair_loop(&shutdown), self.watch_host(watched, &shutdown));
     }
 
     async fn apply_loop(
@@ -204,16 +212,19 @@ impl Networks {
         mut assignments: watch::Receiver<Option<Arc<Assignments>>>,
         cache: AssignmentCache,
     ) {
-        let (mut last, cache) = (LastApplied::default(), Arc::new(Mutex::new(cache)));
+        let (mut last_applied, cache) = (LastApplied::default(), Arc::new(Mutex::new(cache)));
         loop {
-            let set = assignments.borrow_and_update().clone();
-            if let Some(set) = set {
-                write_cache(&cache, &set).await;
-                self.remove_stale(&set, &mut last).await;
-                self.apply(&set, &mut last).await;
+            let latest = assignments.borrow_and_update().clone();
+            if let Some(latest) = latest {
+                write_cache(&cache, &latest).await;
+                self.remove_stale(&latest, &mut last_applied).await;
+                self.apply(&latest, &mut last_applied).await;
                 // Report the version even after a failure. The update is retried soon, and stopping tasks would
                 // otherwise be delayed.
-                let applied = Applied { session_id: set.session.clone(), version: set.version };
+                let applied = AppliedVersion {
+                    session_id: latest.session_id.clone(),
+                    version: latest.version,
+                };
                 self.shared.applied.send_if_modified(|current| {
                     std::mem::replace(current, applied.clone()) != applied
                 });
@@ -228,63 +239,64 @@ impl Networks {
     }
 
     /// Applies the differences from the previously applied state.
-    async fn apply(&self, set: &Assignments, last: &mut LastApplied) {
-        self.apply_tunnel_keys(set).await;
-        *self.shared.internal.lock() = set
+    async fn apply(&self, assignments: &Assignments, last_applied: &mut LastApplied) {
+        self.apply_tunnel_keys(assignments).await;
+        *self.shared.internal_network_ids.lock() = assignments
             .networks
             .values()
             .filter(|n| n.spec.as_ref().is_some_and(|s| s.internal))
             .map(|n| n.id.clone())
             .collect();
-        let ingress = set.networks.values().find(|n| n.spec.as_ref().is_some_and(|s| s.ingress));
-        *self.shared.ingress.lock() = ingress.map(|n| n.id.clone());
-        for network in set.networks.values() {
+        let ingress =
+            assignments.networks.values().find(|n| n.spec.as_ref().is_some_and(|s| s.ingress));
+        *self.shared.ingress_network_id.lock() = ingress.map(|n| n.id.clone());
+        for network in assignments.networks.values() {
             let outcome = match plan::driver(network) {
                 Driver::Macvlan => self.record_macvlan(network),
                 Driver::Overlay | Driver::Bridge => {
-                    match plan::table(set, network, &self.shared.node_id) {
-                        Ok(table) if last.tables.get(&network.id) == Some(&table) => {
+                    match plan::network_table(assignments, network, &self.shared.node_id) {
+                        Ok(table) if last_applied.tables.get(&network.id) == Some(&table) => {
                             Ok(table.subnets().collect())
                         }
-                        Ok(table) => self.apply_table(table, last).await,
+                        Ok(table) => self.apply_table(table, last_applied).await,
                         Err(error) => Err(error.to_string()),
                     }
                 }
             };
             // Update DNS records after the routes to their addresses. The next repair retries on failure.
-            if let Err(error) = self.apply_dns_records(set, network, last).await {
+            if let Err(error) = self.apply_dns_records(assignments, network, last_applied).await {
                 tracing::warn!(
                     network = %network.id, %error,
                     "failed to update DNS records of network"
                 );
             }
-            self.shared.refs.publish(&network.id, outcome);
+            self.shared.ref_counts.set_result(&network.id, outcome);
         }
-        if let Err(error) = self.shared.net.set_ingress(plan::ingress_ports(set)).await {
+        if let Err(error) = self.shared.net.set_ingress(plan::ingress_ports(assignments)).await {
             tracing::warn!(%error, "failed to apply published ports");
         }
     }
 
     /// Removes networks that are no longer assigned. Must run before new networks are applied, because they may reuse a VNI.
-    async fn remove_stale(&self, set: &Assignments, last: &mut LastApplied) {
-        let mut existing = self.shared.net.list().await;
+    async fn remove_stale(&self, assignments: &Assignments, last_applied: &mut LastApplied) {
+        let mut existing = self.shared.net.network_ids().await;
         existing.extend(self.shared.resolver.networks().await);
-        existing.retain(|id| !id.starts_with(NODE_PREFIX));
+        existing.retain(|id| !id.starts_with(NODE_LOCAL_PREFIX));
         for id in existing {
-            let is_needed = id == LOCAL_NETWORK
-                || set.networks.contains_key(&id)
+            let is_needed = id == DEFAULT_BRIDGE_ID
+                || assignments.networks.contains_key(&id)
                 || self.shared.attachments.uses_network(&id);
-            if is_needed || !self.shared.refs.try_remove(&id) {
+            if is_needed || !self.shared.ref_counts.try_mark_removed(&id) {
                 continue;
             }
-            last.dns_records.remove(&id);
-            last.tables.remove(&id);
-            self.remove_attachment_zone(&id, last).await;
+            last_applied.dns_records.remove(&id);
+            last_applied.tables.remove(&id);
+            self.remove_attachment_zone(&id, last_applied).await;
             self.shared.macvlans.lock().remove(&id);
             if let Err(error) = self.shared.resolver.remove_zone(&id).await {
                 tracing::warn!(network = %id, %error, "failed to remove DNS records of network");
             }
-            if let Err(error) = self.shared.net.remove(&id).await {
+            if let Err(error) = self.shared.net.remove_network(&id).await {
                 tracing::warn!(network = %id, %error, "failed to remove network");
             }
         }
@@ -292,7 +304,7 @@ impl Networks {
 
     /// Records a macvlan network. It has no kernel state until a task is attached.
     fn record_macvlan(&self, network: &NetworkAssignment) -> Result<Vec<Ipv4Net>, String> {
-        let macvlan = plan::macvlan(network).map_err(|error| error.to_string())?;
+        let macvlan = plan::macvlan_config(network).map_err(|error| error.to_string())?;
         self.shared.macvlans.lock().insert(network.id.clone(), macvlan);
         Ok(Vec::new())
     }
@@ -300,14 +312,14 @@ impl Networks {
     async fn apply_table(
         &self,
         table: NetworkTable,
-        last: &mut LastApplied,
+        last_applied: &mut LastApplied,
     ) -> Result<Vec<Ipv4Net>, String> {
         let (id, name) = (table.id.clone(), table.name.clone());
-        last.tables.remove(&id);
+        last_applied.tables.remove(&id);
         match self.shared.net.apply(table.clone()).await {
             Ok(_) => {
                 let subnets = table.subnets().collect();
-                last.tables.insert(id, table);
+                last_applied.tables.insert(id, table);
                 Ok(subnets)
             }
             // The secret arrives with the first assignments. Tasks waiting for the network report this error.
@@ -330,37 +342,37 @@ impl Networks {
     ) -> Result<Sandbox, NetworksError> {
         let ids: BTreeSet<String> = spec.attachments.iter().map(|(id, _)| id.clone()).collect();
         // Networks being detached remain referenced until the detach completes.
-        self.shared.refs.acquire(task_id, &ids);
-        let needs_local = if spec.resumed {
-            self.shared.local.contains(task_id)
+        self.shared.ref_counts.acquire(task_id, &ids);
+        let needs_default_bridge = if spec.resumed {
+            self.shared.bridge_addresses.contains(task_id)
         } else {
-            self.shared.refs.wait_ready(&spec.attachments).await?;
-            spec.needs_local
+            self.shared.ref_counts.wait_ready(&spec.attachments).await?;
+            spec.needs_default_bridge
         };
-        let existing = self.shared.net.list().await;
-        let (managed, macvlans): (Vec<_>, Vec<_>) =
+        let existing = self.shared.net.network_ids().await;
+        let (non_macvlans, macvlans): (Vec<_>, Vec<_>) =
             spec.attachments.iter().partition(|(id, _)| existing.contains(id));
         let mut attachments: Vec<Attachment> =
-            managed.into_iter().map(|(id, address)| attachment(id, *address)).collect();
-        if needs_local {
-            attachments.push(self.local_attachment(task_id).await?);
+            non_macvlans.into_iter().map(|(id, address)| attachment(id, *address)).collect();
+        if needs_default_bridge {
+            attachments.push(self.default_bridge_attachment(task_id).await?);
         }
-        let dns_settings = DnsSettings::from_spec(&spec, needs_local);
+        let dns_settings = DnsSettings::from_spec(&spec, needs_default_bridge);
         let net = &self.shared.net;
-        let sandbox = if spec.private {
-            net.create_private_sandbox(task_id, attachments, spec.ports).await?
+        let sandbox = if spec.private_userns {
+            net.create_userns_sandbox(task_id, attachments, spec.host_ports).await?
         } else {
-            net.create_sandbox(task_id, attachments, spec.ports).await?
+            net.create_sandbox(task_id, attachments, spec.host_ports).await?
         };
         // A restored sandbox is already attached, and the managers may not have sent these networks yet.
         if !spec.resumed {
             self.attach_macvlans(task_id, &macvlans).await?;
         }
-        if self.shared.refs.replace(task_id, ids) {
+        if self.shared.ref_counts.replace(task_id, ids) {
             self.shared.reapply.notify_one();
         }
         self.serve_dns(task_id, dns_settings).await?;
-        self.serve_proxied(task_id, &spec.attachments, &spec.proxied).await?;
+        self.start_proxy_relays(task_id, &spec.attachments, &spec.proxy_protocol_ports).await?;
         Ok(sandbox)
     }
 
@@ -391,23 +403,24 @@ impl Networks {
     }
 
     /// Returns the task's address on the default bridge, if any.
-    pub async fn local_address(&self, task_id: &str) -> Option<IpAddr> {
-        let (local, id) = (self.shared.local.clone(), task_id.to_owned());
-        let lookup = move || local.contains(&id).then(|| local.assign(&id)).flatten();
+    pub async fn default_bridge_address(&self, task_id: &str) -> Option<IpAddr> {
+        let (addresses, id) = (self.shared.bridge_addresses.clone(), task_id.to_owned());
+        let lookup =
+            move || addresses.contains(&id).then(|| addresses.get_or_allocate(&id)).flatten();
         tokio::task::spawn_blocking(lookup).await.ok().flatten().map(IpAddr::V4)
     }
 
-    async fn local_attachment(&self, task_id: &str) -> Result<Attachment, NetworksError> {
-        let local = &self.shared.local;
-        let subnet = local.subnet();
+    async fn default_bridge_attachment(&self, task_id: &str) -> Result<Attachment, NetworksError> {
+        let addresses = &self.shared.bridge_addresses;
+        let subnet = addresses.subnet();
         let gateway =
             plan::first_address(subnet).ok_or(NetworksError::AddressesExhausted(subnet))?;
-        let (local, id) = (local.clone(), task_id.to_owned());
-        let assigned = tokio::task::spawn_blocking(move || local.assign(&id)).await;
+        let (addresses, id) = (addresses.clone(), task_id.to_owned());
+        let assigned = tokio::task::spawn_blocking(move || addresses.get_or_allocate(&id)).await;
         let address = assigned.ok().flatten().ok_or(NetworksError::AddressesExhausted(subnet))?;
         let table = NetworkTable {
-            id: LOCAL_NETWORK.into(),
-            name: LOCAL_NETWORK.into(),
+            id: DEFAULT_BRIDGE_ID.into(),
+            name: DEFAULT_BRIDGE_ID.into(),
             vni: 0,
             subnet,
             extra_subnets: Vec::new(),
@@ -416,7 +429,7 @@ impl Networks {
             node_address: gateway,
             mtu: None,
             internal: false,
-            reachable: false,
+            host_reachable: false,
             ingress: false,
             encrypted: false,
             peers: Vec::new(),
@@ -424,33 +437,33 @@ impl Networks {
             vips: Vec::new(),
         };
         self.shared.net.apply(table).await?;
-        Ok(attachment(LOCAL_NETWORK, address))
+        Ok(attachment(DEFAULT_BRIDGE_ID, address))
     }
 
     /// Removes a task's network namespace if it exists.
-    pub async fn release(&self, task_id: &str) -> Result<(), NetworksError> {
+    pub async fn remove_sandbox(&self, task_id: &str) -> Result<(), NetworksError> {
         self.shared.dns_settings.lock().remove(task_id);
         self.shared.resolver.remove_task(task_id).await.map_err(NetworksError::Dns)?;
         self.shared.net.delete_sandbox(task_id).await?;
-        let (local, id) = (self.shared.local.clone(), task_id.to_owned());
+        let (addresses, id) = (self.shared.bridge_addresses.clone(), task_id.to_owned());
         // The closure cannot panic, and a failure would only leak a local address.
-        let _ = tokio::task::spawn_blocking(move || local.release(&id)).await;
-        self.shared.refs.release(task_id);
+        let _ = tokio::task::spawn_blocking(move || addresses.release(&id)).await;
+        self.shared.ref_counts.release(task_id);
         self.shared.reapply.notify_one();
         Ok(())
     }
 
     /// Returns the IDs of the task sandboxes that currently exist in the kernel.
-    pub async fn sandboxes(&self) -> Vec<String> {
-        let mut ids = self.shared.net.sandboxes().await;
-        ids.retain(|id| !id.starts_with(NODE_PREFIX));
+    pub async fn sandbox_ids(&self) -> Vec<String> {
+        let mut ids = self.shared.net.sandbox_ids().await;
+        ids.retain(|id| !id.starts_with(NODE_LOCAL_PREFIX));
         ids
     }
 }
 
-async fn write_cache(cache: &Arc<Mutex<AssignmentCache>>, set: &Arc<Assignments>) {
-    let (cache, set) = (cache.clone(), set.clone());
-    let write = move || cache.lock().write(&set);
+async fn write_cache(cache: &Arc<Mutex<AssignmentCache>>, assignments: &Arc<Assignments>) {
+    let (cache, assignments) = (cache.clone(), assignments.clone());
+    let write = move || cache.lock().write(&assignments);
     // `write` does not panic and logs its own I/O errors.
     let _ = tokio::task::spawn_blocking(write).await;
 }

@@ -27,19 +27,19 @@ use crate::images::source::ImageSource;
 /// Implementation of the [`Peer`] gRPC service.
 pub struct PeerService {
     images: ImageSource,
-    local_id: String,
+    local_node_id: String,
     doctor: Doctor,
     assignments: watch::Receiver<Option<Arc<Assignments>>>,
-    paths: PathMonitor,
+    path_monitor: PathMonitor,
 }
 
 impl PeerService {
     /// Creates the service. `local_id` is this node's ID, which is also authorized so that the local manager can call
     /// the service.
-    pub fn new(engine: &Engine, agent: &Agent, local_id: String) -> Self {
-        let (doctor, paths) = (agent.doctor(), agent.paths());
+    pub fn new(engine: &Engine, agent: &Agent, local_node_id: String) -> Self {
+        let (doctor, path_monitor) = (agent.doctor(), agent.path_monitor());
         let images = ImageSource { images: engine.images().clone(), session: agent.session() };
-        Self { images, local_id, doctor, assignments: agent.assignments(), paths }
+        Self { images, local_node_id, doctor, assignments: agent.assignments(), path_monitor }
     }
 
     /// Authorizes the request and returns the ID of the calling node.
@@ -49,7 +49,7 @@ impl PeerService {
         };
         let is_peer =
             self.assignments.borrow().as_ref().is_some_and(|s| s.peers.contains_key(node_id));
-        if is_peer || *node_id == self.local_id {
+        if is_peer || *node_id == self.local_node_id {
             return Ok(node_id.clone());
         }
         let message = format!("node {node_id} is not a known peer of this node");
@@ -64,7 +64,7 @@ impl Peer for PeerService {
         request: Request<FindImageRequest>,
     ) -> Result<Response<FindImageResponse>, Status> {
         let caller = self.authorize(&request)?;
-        let digest = self.images.find(&caller, request.into_inner()).await?;
+        let digest = self.images.find_image(&caller, request.into_inner()).await?;
         let (found, manifest_digest) = (digest.is_some(), digest.unwrap_or_default());
         Ok(Response::new(FindImageResponse { found, manifest_digest }))
     }
@@ -84,7 +84,7 @@ impl Peer for PeerService {
         request: Request<FetchBlobRequest>,
     ) -> Result<Response<Self::FetchBlobStream>, Status> {
         let caller = self.authorize(&request)?;
-        let chunks = self.images.open(&caller, request.into_inner()).await?;
+        let chunks = self.images.open_blob(&caller, request.into_inner()).await?;
         let stream = chunks.map(|chunk| match chunk {
             Ok(data) => Ok(BlobChunk { data }),
             Err(error) => Err(Status::from(error)),
@@ -98,7 +98,7 @@ impl Peer for PeerService {
     ) -> Result<Response<ProbeNetworkResponse>, Status> {
         self.authorize(&request)?;
         let ProbeNetworkRequest { network_id, refresh } = request.into_inner();
-        match self.paths.get_or_probe(&network_id, refresh).await {
+        match self.path_monitor.get_or_probe(&network_id, refresh).await {
             Ok(result) => Ok(Response::new(ProbeNetworkResponse { probe_result: Some(result) })),
             Err(error @ NetError::UnknownNetwork(_)) => Err(Status::not_found(error.to_string())),
             Err(error) => Err(Status::internal(error.to_string())),

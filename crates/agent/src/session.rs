@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use swarm_api::dispatcher_client::DispatcherClient;
-use swarm_api::time::{or_default, timestamp};
+use swarm_api::time::{timestamp, to_std_or};
 use swarm_api::{
     AssignmentsRequest, DiskPressure, ErrorReason, HeartbeatRequest, SessionMessage, SessionRequest,
 };
@@ -25,7 +25,7 @@ use self::retry::{MAX_BACKOFF, MIN_BACKOFF, ManagerPicker, jitter};
 use self::status_reporter::report_statuses;
 use crate::assignment::Assignments;
 use crate::networks::Networks;
-use crate::networks::drain::acknowledge;
+use crate::networks::drain::report_applied_version;
 use crate::session_state::{Connection, SessionState};
 use crate::tasks::controller::Executor;
 use crate::tasks::status_queue::StatusQueue;
@@ -51,16 +51,16 @@ pub struct SessionConfig {
     /// Addresses of the known managers.
     pub managers: watch::Receiver<Vec<String>>,
     pub executor: Arc<dyn Executor>,
-    pub reports: StatusQueue,
+    pub status_queue: StatusQueue,
     pub networks: Networks,
     /// Disk pressure of the node.
-    pub disk: watch::Receiver<DiskPressure>,
+    pub disk_pressure: watch::Receiver<DiskPressure>,
     /// Resource usage of the node and its tasks.
     pub usage: UsageFeed,
     pub state: watch::Sender<SessionState>,
     pub assignments: watch::Sender<Option<Arc<Assignments>>>,
     /// Expiration time of the node's singleton lease. Renewed by each heartbeat.
-    pub lease: watch::Sender<Option<Instant>>,
+    pub lease_expiry: watch::Sender<Option<Instant>>,
 }
 
 /// Maintains a session until canceled.
@@ -80,7 +80,7 @@ pub async fn run(config: SessionConfig, cancel: CancellationToken) {
                     let Err(status) = result;
                     config.state.send_modify(|state| state.connection = None);
                     handle_removal(&config, &status);
-                    picker.record(&addr, &status, Instant::now());
+                    picker.record_failure(&addr, &status, Instant::now());
                     tracing::info!(manager = %addr, reason = %status.message(), "session closed");
                 }
             }
@@ -103,7 +103,7 @@ pub async fn run(config: SessionConfig, cancel: CancellationToken) {
 fn handle_removal(config: &SessionConfig, status: &Status) {
     if ErrorReason::from_status(status) == ErrorReason::NodeRemoved {
         let reason = status.message().to_owned();
-        config.state.send_modify(|state| state.removed = Some(reason));
+        config.state.send_modify(|state| state.removal_reason = Some(reason));
         config.assignments.send_replace(Some(Arc::default()));
     }
 }
@@ -115,7 +115,7 @@ async fn run_session(
     backoff: &mut Duration,
 ) -> Result<Infallible, Status> {
     let channel =
-        config.credentials.channel(addr).map_err(|e| Status::unavailable(e.to_string()))?;
+        config.credentials.manager_channel(addr).map_err(|e| Status::unavailable(e.to_string()))?;
     let mut client =
         DispatcherClient::new(channel.clone()).max_decoding_message_size(MAX_MESSAGE_SIZE);
     let mut description = config.executor.describe().await;
@@ -125,22 +125,22 @@ async fn run_session(
     let mut messages = registered.map_err(|_| timeout_error(CALL_TIMEOUT))??.into_inner();
     let first = timeout(CALL_TIMEOUT, next_message(&mut messages)).await;
     let first = first.map_err(|_| timeout_error(CALL_TIMEOUT))??;
-    let id = first.session_id.clone();
-    let heartbeat = or_default(first.heartbeat_period.as_ref(), DEFAULT_HEARTBEAT_PERIOD);
-    tracing::info!(manager = %addr, session = %id, "session opened");
+    let session_id = first.session_id.clone();
+    let heartbeat_period = to_std_or(first.heartbeat_period.as_ref(), DEFAULT_HEARTBEAT_PERIOD);
+    tracing::info!(manager = %addr, session = %session_id, "session opened");
     *backoff = MIN_BACKOFF;
-    let connection = Connection { channel, session_id: id.clone() };
+    let connection = Connection { channel, session_id: session_id.clone() };
     config.state.send_replace(SessionState {
         connection: Some(connection.clone()),
         message: Some(first),
-        removed: None,
+        removal_reason: None,
     });
     tokio::select! {
-        result = acknowledge(connection, config.networks.applied()) => result,
+        result = report_applied_version(connection, config.networks.applied()) => result,
         result = receive_messages(config, messages) => result,
-        result = send_heartbeats(config, client.clone(), &id, heartbeat) => result,
-        result = receive_assignments(config, client.clone(), &id) => result,
-        result = report_statuses(&config.reports, client.clone(), &id) => result,
+        result = send_heartbeats(config, client.clone(), &session_id, heartbeat_period) => result,
+        result = receive_assignments(config, client.clone(), &session_id) => result,
+        result = report_statuses(&config.status_queue, client.clone(), &session_id) => result,
     }
 }
 
@@ -163,9 +163,9 @@ async fn send_heartbeats(
     first_period: Duration,
 ) -> Result<Infallible, Status> {
     let mut period = first_period;
-    let mut identities = config.credentials.changes();
+    let mut identities = config.credentials.subscribe_changes();
     let mut keys = config.networks.tunnel_keys();
-    let mut disk = config.disk.clone();
+    let mut disk = config.disk_pressure.clone();
     let mut host = config.networks.host_network();
     let mut usage = config.usage.latest.clone();
     let mut described_at = Instant::now();
@@ -201,14 +201,14 @@ async fn send_heartbeats(
         // Measure the lease from the send time. The managers measure from the receive time, so the lease always expires
         // here first.
         let sent_at = Instant::now();
-        let limit = CALL_TIMEOUT.min(period * MAX_MISSED_HEARTBEATS);
-        let response = timeout(limit, client.heartbeat(request)).await;
-        let response = response.map_err(|_| timeout_error(limit))??.into_inner();
+        let call_timeout = CALL_TIMEOUT.min(period * MAX_MISSED_HEARTBEATS);
+        let response = timeout(call_timeout, client.heartbeat(request)).await;
+        let response = response.map_err(|_| timeout_error(call_timeout))??.into_inner();
         if let Some(lease) = &response.lease {
-            config.lease.send_replace(Some(sent_at + swarm_api::time::to_std(lease)));
+            config.lease_expiry.send_replace(Some(sent_at + swarm_api::time::to_std(lease)));
         }
-        period = or_default(response.period.as_ref(), DEFAULT_HEARTBEAT_PERIOD);
-        let usage_period = or_default(response.usage_period.as_ref(), usage::DEFAULT_PERIOD);
+        period = to_std_or(response.period.as_ref(), DEFAULT_HEARTBEAT_PERIOD);
+        let usage_period = to_std_or(response.usage_period.as_ref(), usage::DEFAULT_PERIOD);
         config.usage.period.send_replace(usage_period);
     }
 }
@@ -221,19 +221,20 @@ async fn receive_assignments(
     loop {
         let request = AssignmentsRequest { session_id: session_id.to_owned() };
         let mut stream = client.assignments(request).await?.into_inner();
-        let mut set = Assignments { session: session_id.to_owned(), ..Assignments::default() };
+        let mut assignments =
+            Assignments { session_id: session_id.to_owned(), ..Assignments::default() };
         loop {
-            let message = next_message(&mut stream).await?.unpack();
+            let message = next_message(&mut stream).await?.merge_shared_changes();
             let message = message
                 .map_err(|e| Status::internal(format!("invalid assignments message: {e}")))?;
-            if let Err(error) = set.apply(message) {
+            if let Err(error) = assignments.apply(message) {
                 tracing::warn!(
                     %error,
                     "missed an assignments message; requesting the full set"
                 );
                 break;
             }
-            config.assignments.send_replace(Some(Arc::new(set.clone())));
+            config.assignments.send_replace(Some(Arc::new(assignments.clone())));
         }
     }
 }

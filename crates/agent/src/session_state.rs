@@ -12,7 +12,7 @@ pub struct SessionState {
     /// Latest message from the managers about this node and the cluster.
     pub message: Option<SessionMessage>,
     /// Reason given by the managers if this node was permanently removed from the cluster.
-    pub removed: Option<String>,
+    pub removal_reason: Option<String>,
 }
 
 /// An open session with a manager.
@@ -25,7 +25,7 @@ pub struct Connection {
 
 impl SessionState {
     /// Returns the first API client in the latest session message that matches the predicate.
-    pub fn client(&self, predicate: impl Fn(&ApiClient) -> bool) -> Option<&ApiClient> {
+    pub fn find_api_client(&self, predicate: impl Fn(&ApiClient) -> bool) -> Option<&ApiClient> {
         self.message.as_ref()?.api_clients.iter().find(|client| predicate(client))
     }
 

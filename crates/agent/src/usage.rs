@@ -37,14 +37,14 @@ pub struct UsageFeed {
 }
 
 /// Periodically samples resource usage.
-pub struct Meter {
+pub struct UsageSampler {
     engine: Engine,
     dir: PathBuf,
     period: watch::Receiver<Duration>,
     latest: watch::Sender<Option<Arc<UsageReport>>>,
 }
 
-impl Meter {
+impl UsageSampler {
     /// Creates a meter for the containers of `engine` and the filesystem that contains `dir`.
     pub fn new(engine: Engine, dir: PathBuf) -> (Self, UsageFeed) {
         let (sender, latest) = watch::channel(None);
@@ -71,23 +71,24 @@ impl Meter {
     async fn read(&self) -> Reading {
         let mut running = self.engine.list();
         running.retain(|container| container.phase == Phase::Running);
-        let samples = self.engine.samples(&running).await.unwrap_or_else(|error| {
+        let samples = self.engine.sample_usage(&running).await.unwrap_or_else(|error| {
             tracing::debug!(%error, "failed to sample task resource usage");
             Vec::new()
         });
-        let task = |container: &ContainerState| container.task_labels()?.get(TASK_LABEL).cloned();
+        let task_id_of =
+            |container: &ContainerState| container.task_labels()?.get(TASK_LABEL).cloned();
         let tasks = running.iter().zip(samples);
-        let tasks = tasks.filter_map(|(container, sample)| Some((task(container)?, sample)));
+        let tasks = tasks.filter_map(|(container, sample)| Some((task_id_of(container)?, sample)));
         let tasks = tasks.collect();
         let dir = self.dir.clone();
         let host = tokio::task::spawn_blocking(move || HostUsage::read(&dir)).await;
-        Reading { at: Instant::now(), host: host.unwrap_or_default(), tasks }
+        Reading { taken_at: Instant::now(), host: host.unwrap_or_default(), tasks }
     }
 }
 
 /// Cumulative usage counters at a point in time.
 struct Reading {
-    at: Instant,
+    taken_at: Instant,
     host: HostUsage,
     tasks: BTreeMap<String, Sample>,
 }
@@ -96,26 +97,26 @@ impl Reading {
     /// Returns the usage since an earlier reading. Tasks that started after that reading are omitted, because they have
     /// no average yet.
     fn usage_since(&self, previous: &Self) -> UsageReport {
-        let elapsed = self.at.duration_since(previous.at);
+        let elapsed = self.taken_at.duration_since(previous.taken_at);
         let task = |(id, current): (&String, &Sample)| {
             let prev = previous.tasks.get(id)?;
             Some(TaskUsage {
                 task_id: id.clone(),
-                nano_cpus: rate(nanos(current.cpu), nanos(prev.cpu), elapsed),
+                nano_cpus: rate_per_second(nanos(current.cpu), nanos(prev.cpu), elapsed),
                 memory_bytes: current.memory,
-                rx_rate: rate(current.received, prev.received, elapsed),
-                tx_rate: rate(current.sent, prev.sent, elapsed),
+                rx_rate: rate_per_second(current.received_bytes, prev.received_bytes, elapsed),
+                tx_rate: rate_per_second(current.sent_bytes, prev.sent_bytes, elapsed),
             })
         };
         let (current, prev) = (&self.host, &previous.host);
         UsageReport {
             node: UsageSample {
                 timestamp: None,
-                nano_cpus: rate(nanos(current.cpu), nanos(prev.cpu), elapsed),
-                memory_bytes: current.memory,
-                rx_rate: rate(current.received, prev.received, elapsed),
-                tx_rate: rate(current.sent, prev.sent, elapsed),
-                disk_bytes: current.disk,
+                nano_cpus: rate_per_second(nanos(current.cpu_time), nanos(prev.cpu_time), elapsed),
+                memory_bytes: current.memory_used,
+                rx_rate: rate_per_second(current.rx_bytes, prev.rx_bytes, elapsed),
+                tx_rate: rate_per_second(current.tx_bytes, prev.tx_bytes, elapsed),
+                disk_bytes: current.disk_used,
                 disk_total: current.disk_total,
             },
             tasks: self.tasks.iter().filter_map(task).collect(),
@@ -128,7 +129,7 @@ fn nanos(time: Duration) -> u64 {
 }
 
 /// Returns a counter's increase per second, or 0 if the counter was reset.
-fn rate(current: u64, previous: u64, elapsed: Duration) -> u64 {
+fn rate_per_second(current: u64, previous: u64, elapsed: Duration) -> u64 {
     let delta = u128::from(current.saturating_sub(previous)) * 1_000_000_000;
     let rate = delta.checked_div(elapsed.as_nanos()).unwrap_or(0);
     u64::try_from(rate).unwrap_or(u64::MAX)
@@ -138,12 +139,12 @@ fn rate(current: u64, previous: u64, elapsed: Duration) -> u64 {
 mod tests {
     use super::*;
 
-    fn reading(at: Instant, cpu_ms: u64, tasks: &[&str]) -> Reading {
+    fn reading(taken_at: Instant, cpu_ms: u64, tasks: &[&str]) -> Reading {
         let (cpu, memory) = (Duration::from_millis(cpu_ms), 7);
-        let sample = Sample { cpu, memory, received: cpu_ms * 10, sent: 0 };
+        let sample = Sample { cpu, memory, received_bytes: cpu_ms * 10, sent_bytes: 0 };
         let tasks = tasks.iter().map(|id| ((*id).to_owned(), sample)).collect();
-        let host = HostUsage { cpu: cpu * 2, disk: 3, ..HostUsage::default() };
-        Reading { at, host, tasks }
+        let host = HostUsage { cpu_time: cpu * 2, disk_used: 3, ..HostUsage::default() };
+        Reading { taken_at, host, tasks }
     }
 
     #[test]
@@ -165,7 +166,7 @@ mod tests {
 
     #[test]
     fn rate_is_zero_after_reset_or_empty_interval() {
-        assert_eq!(rate(5, 10, Duration::from_secs(1)), 0);
-        assert_eq!(rate(10, 5, Duration::ZERO), 0);
+        assert_eq!(rate_per_second(5, 10, Duration::from_secs(1)), 0);
+        assert_eq!(rate_per_second(10, 5, Duration::ZERO), 0);
     }
 }

@@ -29,7 +29,7 @@ impl VolumeService {
     fn is_admin(&self, caller: Option<&Caller>) -> bool {
         let Some(Caller::Client { client_id }) = caller else { return true };
         let session = self.session.borrow();
-        let client = session.client(|client| client.id == *client_id);
+        let client = session.find_api_client(|client| client.id == *client_id);
         client.is_some_and(|client| client.role() == ClientRole::Admin)
     }
 }

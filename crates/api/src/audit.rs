@@ -6,9 +6,9 @@
 use std::sync::{Arc, OnceLock};
 
 /// Outcome of a call that succeeded. Failed calls have a gRPC code name or an HTTP status code.
-pub const DONE: &str = "done";
+pub const OUTCOME_DONE: &str = "done";
 /// Outcome of a call with an unobserved result, for example because the client disconnected.
-pub const UNKNOWN: &str = "unknown";
+pub const OUTCOME_UNKNOWN: &str = "unknown";
 
 /// Request extension that holds the kind and name of the audited object, such as `volume data`. Clones share the value.
 #[derive(Debug, Clone, Default)]

@@ -73,7 +73,7 @@ pub enum ConstraintError {
 }
 
 /// Node attributes available to constraints, excluding labels. Keep in sync with `Constraint::matches`.
-const KEYS: [&str; 6] =
+const NODE_ATTRIBUTE_KEYS: [&str; 6] =
     ["node.id", "node.hostname", "node.ip", "node.role", "node.platform.os", "node.platform.arch"];
 /// Key prefixes for node labels (from the node spec) and engine labels (from the daemon's configuration).
 pub const LABEL_PREFIXES: [&str; 2] = ["node.labels.", "engine.labels."];
@@ -83,8 +83,8 @@ fn regex(pattern: &str) -> Regex {
     Regex::new(pattern).expect("regex should be valid")
 }
 
-static KEY: LazyLock<Regex> = LazyLock::new(|| regex(r"(?i)^[a-z_][a-z0-9\-_.]+$"));
-static VALUE: LazyLock<Regex> =
+static KEY_PATTERN: LazyLock<Regex> = LazyLock::new(|| regex(r"(?i)^[a-z_][a-z0-9\-_.]+$"));
+static VALUE_PATTERN: LazyLock<Regex> =
     LazyLock::new(|| regex(r"(?i)^[a-z0-9:\-_\s\.\*\(\)\?\+\[\]\\\^\$\|/]+$"));
 
 impl std::fmt::Display for Constraint {
@@ -104,10 +104,10 @@ impl Constraint {
             .into_iter()
             .find_map(|(sign, op)| text.split_once(sign).map(|(k, v)| (k.trim(), op, v.trim())))
             .ok_or_else(|| ConstraintError::Operator(text.to_owned()))?;
-        if !KEY.is_match(key) {
+        if !KEY_PATTERN.is_match(key) {
             return Err(ConstraintError::Key { text: text.to_owned(), key: key.to_owned() });
         }
-        if !VALUE.is_match(value) {
+        if !VALUE_PATTERN.is_match(value) {
             return Err(ConstraintError::Value { text: text.to_owned(), value: value.to_owned() });
         }
         Ok(Self { key: key.to_owned(), operator, value: value.to_owned() })
@@ -175,22 +175,22 @@ impl Constraint {
     }
 
     fn matches_label(&self, node: &Node) -> bool {
-        self.label(node).is_some_and(|value| self.matches_any(&[value]))
+        self.label_value(node).is_some_and(|value| self.matches_any(&[value]))
     }
 
     /// Returns the value of the label selected by the key, or an empty string if the node does not have that label.
     /// Returns `None` if the key is not a label key. Label names are case-sensitive.
-    pub fn label<'n>(&self, node: &'n Node) -> Option<&'n str> {
-        let prefixed = |prefix: &str| match self.key.get(..prefix.len()) {
+    pub fn label_value<'n>(&self, node: &'n Node) -> Option<&'n str> {
+        let strip_key_prefix = |prefix: &str| match self.key.get(..prefix.len()) {
             Some(start) if start.eq_ignore_ascii_case(prefix) => self.key.get(prefix.len()..),
             _ => None,
         };
         let engine = node.description.as_ref().and_then(|d| d.engine.as_ref());
         let annotations = node.spec.as_ref().and_then(|s| s.annotations.as_ref());
-        let (labels, name) = if let Some(name) = prefixed("node.labels.") {
+        let (labels, name) = if let Some(name) = strip_key_prefix("node.labels.") {
             (annotations.map(|a| &a.labels), name)
         } else {
-            (engine.map(|e| &e.labels), prefixed("engine.labels.")?)
+            (engine.map(|e| &e.labels), strip_key_prefix("engine.labels.")?)
         };
         Some(labels.and_then(|l| l.get(name)).map_or("", String::as_str))
     }
@@ -219,28 +219,30 @@ fn is_valid_key(key: &str) -> bool {
         key.get(..prefix.len()).is_some_and(|start| start.eq_ignore_ascii_case(prefix))
             && key.len() > prefix.len()
     };
-    KEYS.iter().any(|candidate| candidate.eq_ignore_ascii_case(key))
+    NODE_ATTRIBUTE_KEYS.iter().any(|candidate| candidate.eq_ignore_ascii_case(key))
         || LABEL_PREFIXES.iter().any(is_label)
 }
 
 /// Suggests a replacement for an unknown key: a node attribute with the same last component, or else a node label.
 fn suggest_key(key: &str) -> String {
     let lower = key.to_ascii_lowercase();
-    let bare = ["node.", "engine."].iter().find_map(|p| lower.strip_prefix(p)).unwrap_or(&lower);
-    let short = bare.rsplit('.').next().unwrap_or(bare);
-    let short = match short {
+    let unprefixed =
+        ["node.", "engine."].iter().find_map(|p| lower.strip_prefix(p)).unwrap_or(&lower);
+    let last_component = unprefixed.rsplit('.').next().unwrap_or(unprefixed);
+    let last_component = match last_component {
         "host" | "name" => "hostname",
         "architecture" => "arch",
         "address" | "addr" => "ip",
         other => other,
     };
-    if let Some(candidate) =
-        KEYS.iter().find(|candidate| candidate.rsplit('.').next() == Some(short))
+    if let Some(candidate) = NODE_ATTRIBUTE_KEYS
+        .iter()
+        .find(|candidate| candidate.rsplit('.').next() == Some(last_component))
     {
         return (*candidate).to_owned();
     }
     // Label names are case-sensitive.
-    let label = key.get(key.len() - bare.len()..).unwrap_or(key);
+    let label = key.get(key.len() - unprefixed.len()..).unwrap_or(key);
     let label = ["labels.", "label."].iter().find_map(|p| label.strip_prefix(p)).unwrap_or(label);
     format!("node.labels.{}", if matches!(label, "labels" | "label") { "KEY" } else { label })
 }

@@ -46,7 +46,7 @@ impl ServiceSpec {
             job.max_concurrent = job.total_completions;
         }
         if let Some(task) = &mut self.task {
-            fill_task(task, is_job);
+            fill_task_defaults(task, is_job);
         }
         // Jobs have no rolling updates; changing a job starts a new run.
         for config in [&mut self.update, &mut self.rollback].into_iter().filter(|_| !is_job) {
@@ -75,7 +75,7 @@ impl TaskSpec {
     pub fn omit_defaults(&mut self, is_job: bool) {
         let container = Some(ContainerSpec::default());
         let mut defaults = TaskSpec { container, ..TaskSpec::default() };
-        fill_task(&mut defaults, is_job);
+        fill_task_defaults(&mut defaults, is_job);
         self.restart.take_if(|restart| defaults.restart.as_ref() == Some(restart));
         if let (Some(container), Some(defaults)) = (&mut self.container, defaults.container) {
             let grace = &mut container.stop_grace_period;
@@ -84,7 +84,7 @@ impl TaskSpec {
     }
 }
 
-fn fill_task(task: &mut TaskSpec, is_job: bool) {
+fn fill_task_defaults(task: &mut TaskSpec, is_job: bool) {
     let restart = task.restart.get_or_insert_default();
     restart.delay.get_or_insert_with(|| to_proto(RESTART_DELAY));
     restart.window.get_or_insert_default();
@@ -93,25 +93,25 @@ fn fill_task(task: &mut TaskSpec, is_job: bool) {
         restart.set_condition(RestartCondition::OnFailure);
     }
     if let Some(container) = &mut task.container {
-        fill_container(container);
+        fill_container_defaults(container);
     }
 }
 
-fn fill_container(container: &mut ContainerSpec) {
+fn fill_container_defaults(container: &mut ContainerSpec) {
     container.stop_grace_period.get_or_insert_with(|| to_proto(STOP_GRACE_PERIOD));
     for secret in &mut container.secrets {
-        fill_file(&mut secret.file, secret.secret_name.clone());
+        fill_file_defaults(&mut secret.file, secret.secret_name.clone());
     }
     for config in &mut container.configs {
-        fill_file(&mut config.file, format!("/{}", config.config_name));
+        fill_file_defaults(&mut config.file, format!("/{}", config.config_name));
     }
 }
 
-fn fill_file(file: &mut Option<FileTarget>, name: String) {
+fn fill_file_defaults(file: &mut Option<FileTarget>, default_name: String) {
     let file = file.get_or_insert_with(|| FileTarget { mode: FILE_MODE, ..FileTarget::default() });
     let root = "0".to_owned();
     for (field, default) in
-        [(&mut file.name, name), (&mut file.uid, root.clone()), (&mut file.gid, root)]
+        [(&mut file.name, default_name), (&mut file.uid, root.clone()), (&mut file.gid, root)]
     {
         if field.is_empty() {
             *field = default;

@@ -20,12 +20,12 @@ pub struct InvalidKeys(String);
 pub struct DetachKeys {
     keys: Vec<u8>,
     /// Number of keys matched so far. Matched keys are withheld until the sequence completes or is interrupted.
-    matched: usize,
+    matched_len: usize,
 }
 
 impl Default for DetachKeys {
     fn default() -> Self {
-        Self { keys: DEFAULT_KEYS.to_vec(), matched: 0 }
+        Self { keys: DEFAULT_KEYS.to_vec(), matched_len: 0 }
     }
 }
 
@@ -37,24 +37,24 @@ impl DetachKeys {
         }
         let keys = text.split(',').map(parse_key).collect::<Option<_>>();
         let keys = keys.ok_or_else(|| InvalidKeys(text.to_owned()))?;
-        Ok(Self { keys, matched: 0 })
+        Ok(Self { keys, matched_len: 0 })
     }
 
     /// Returns the input bytes to forward to the process, or `None` if the detach sequence is complete.
     pub fn filter(&mut self, input: &[u8]) -> Option<Vec<u8>> {
         let mut output = Vec::with_capacity(input.len());
         for byte in input {
-            if *byte != self.keys[self.matched] {
-                output.extend_from_slice(&self.keys[..self.matched]);
-                self.matched = 0;
+            if *byte != self.keys[self.matched_len] {
+                output.extend_from_slice(&self.keys[..self.matched_len]);
+                self.matched_len = 0;
             }
-            if *byte != self.keys[self.matched] {
+            if *byte != self.keys[self.matched_len] {
                 output.push(*byte);
                 continue;
             }
-            self.matched += 1;
-            if self.matched == self.keys.len() {
-                self.matched = 0;
+            self.matched_len += 1;
+            if self.matched_len == self.keys.len() {
+                self.matched_len = 0;
                 return None;
             }
         }

@@ -44,7 +44,7 @@ pub fn resolve(requested: DockerSocket, default: DockerSocket) -> DockerSocket {
 }
 
 /// Returns whether `mount` is a bind mount of the Docker socket.
-pub fn is_socket(mount: &Mount) -> bool {
+pub fn is_socket_mount(mount: &Mount) -> bool {
     mount.r#type() == Type::Bind && PATHS.contains(&mount.source.as_str())
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 )]
 pub struct DurationError(String);
 
-const UNITS: [(&str, f64); 8] = [
+const NANOS_PER_UNIT: [(&str, f64); 8] = [
     ("ns", 1.0),
     ("us", 1e3),
     ("µs", 1e3),
@@ -35,13 +35,14 @@ pub fn parse_nanos(text: &str) -> Result<i64, DurationError> {
     }
     let mut total = 0.0;
     while !remaining.is_empty() {
-        let digits = remaining.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or_else(error)?;
-        let number: f64 = remaining[..digits].parse().map_err(|_| error())?;
-        remaining = &remaining[digits..];
+        let number_len =
+            remaining.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or_else(error)?;
+        let number: f64 = remaining[..number_len].parse().map_err(|_| error())?;
+        remaining = &remaining[number_len..];
         let end =
             remaining.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(remaining.len());
         let (_, scale) =
-            UNITS.iter().find(|(unit, _)| *unit == &remaining[..end]).ok_or_else(error)?;
+            NANOS_PER_UNIT.iter().find(|(unit, _)| *unit == &remaining[..end]).ok_or_else(error)?;
         total += number * scale;
         remaining = &remaining[end..];
     }
@@ -68,13 +69,13 @@ pub fn format(duration: Duration) -> String {
         return format!("{nanos}ns");
     }
     if nanos < 1_000_000 {
-        return format!("{}µs", decimal(nanos, 1_000));
+        return format!("{}µs", format_decimal(nanos, 1_000));
     }
     if nanos < 1_000_000_000 {
-        return format!("{}ms", decimal(nanos, 1_000_000));
+        return format!("{}ms", format_decimal(nanos, 1_000_000));
     }
     let minutes = nanos / 60_000_000_000;
-    let seconds = decimal(nanos % 60_000_000_000, 1_000_000_000);
+    let seconds = format_decimal(nanos % 60_000_000_000, 1_000_000_000);
     match (minutes / 60, minutes % 60) {
         (0, 0) => format!("{seconds}s"),
         (0, m) => format!("{m}m{seconds}s"),
@@ -83,7 +84,7 @@ pub fn format(duration: Duration) -> String {
 }
 
 /// Formats `nanos / unit` as a decimal without trailing zeros.
-fn decimal(nanos: u128, unit: u128) -> String {
+fn format_decimal(nanos: u128, unit: u128) -> String {
     let width = unit.ilog10() as usize;
     let text = format!("{}.{:0width$}", nanos / unit, nanos % unit);
     text.trim_end_matches('0').trim_end_matches('.').to_owned()

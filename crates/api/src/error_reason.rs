@@ -11,12 +11,12 @@ use crate::generated::ErrorReason;
 /// `ErrorInfo` domain of these reasons.
 const DOMAIN: &str = "swarm.v1";
 /// Metadata key of the cause, for clients that format their own message.
-const CAUSE: &str = "cause";
+const CAUSE_KEY: &str = "cause";
 
 impl ErrorReason {
     /// Creates a status with this reason. `cause` is the variable part of the message and may be empty.
     pub fn status(self, code: Code, message: impl Into<String>, cause: &str) -> Status {
-        let cause = (CAUSE.to_owned(), cause.to_owned());
+        let cause = (CAUSE_KEY.to_owned(), cause.to_owned());
         let details =
             ErrorDetails::with_error_info(self.as_str_name(), DOMAIN, HashMap::from([cause]));
         Status::with_error_details(code, message, details)
@@ -31,7 +31,7 @@ impl ErrorReason {
     /// Returns the cause attached to `status`, or an empty string if there is none.
     pub fn cause(status: &Status) -> String {
         let info = status.get_details_error_info().filter(|info| info.domain == DOMAIN);
-        info.and_then(|mut info| info.metadata.remove(CAUSE)).unwrap_or_default()
+        info.and_then(|mut info| info.metadata.remove(CAUSE_KEY)).unwrap_or_default()
     }
 }
 

@@ -14,33 +14,33 @@ pub struct Feature {
     /// User-facing name.
     pub name: &'static str,
     /// Minimum feature level that supports the feature.
-    pub since: u32,
+    pub min_level: u32,
 }
 
 /// Container security options.
-pub const SECURITY_OPT: Feature = Feature { name: "security_opt", since: 1 };
+pub const SECURITY_OPT: Feature = Feature { name: "security_opt", min_level: 1 };
 /// Container user namespaces.
-pub const USERNS: Feature = Feature { name: "userns", since: 1 };
+pub const USERNS: Feature = Feature { name: "userns", min_level: 1 };
 /// Privileged mode, host devices and host namespaces.
-pub const HOST_ACCESS: Feature = Feature { name: "privileged, devices, pid and ipc", since: 1 };
+pub const HOST_ACCESS: Feature = Feature { name: "privileged, devices, pid and ipc", min_level: 1 };
 /// Docker API access control for containers that mount the socket. Older nodes mount the host path without restrictions.
-pub const DOCKER_SOCKET: Feature = Feature { name: "docker-socket", since: 1 };
+pub const DOCKER_SOCKET: Feature = Feature { name: "docker-socket", min_level: 1 };
 /// Registry credentials stored with a service.
-pub const REGISTRY_AUTH: Feature = Feature { name: "with-registry-auth", since: 1 };
+pub const REGISTRY_AUTH: Feature = Feature { name: "with-registry-auth", min_level: 1 };
 /// Templated secrets and configs, expanded per task.
-pub const TEMPLATE_DRIVER: Feature = Feature { name: "template-driver", since: 1 };
+pub const TEMPLATE_DRIVER: Feature = Feature { name: "template-driver", min_level: 1 };
 /// Remote API clients and their roles. An older node would grant every client full access.
-pub const API_CLIENTS: Feature = Feature { name: "client", since: 1 };
+pub const API_CLIENTS: Feature = Feature { name: "client", min_level: 1 };
 /// The cluster registry.
-pub const REGISTRY: Feature = Feature { name: "the cluster registry", since: 1 };
+pub const REGISTRY: Feature = Feature { name: "the cluster registry", min_level: 1 };
 /// The audit log. An older manager would discard its events.
-pub const AUDIT: Feature = Feature { name: "audit", since: 1 };
+pub const AUDIT: Feature = Feature { name: "audit", min_level: 1 };
 /// Deferred deletion of networks that tasks still use.
-pub const PENDING_DELETE: Feature = Feature { name: "deferred network removal", since: 1 };
+pub const PENDING_DELETE: Feature = Feature { name: "deferred network removal", min_level: 1 };
 
 /// Standalone containers attached to cluster networks.
 pub const CONTAINER_ATTACHMENTS: Feature =
-    Feature { name: "attaching a standalone container to this network", since: 1 };
+    Feature { name: "attaching a standalone container to this network", min_level: 1 };
 
 /// Returns the features that managers must support to store `spec` without dropping fields.
 pub fn required_to_store(spec: &TaskSpec) -> impl Iterator<Item = &'static Feature> {
@@ -84,7 +84,7 @@ impl Node {
     /// Returns whether the node supports `feature`. A newly joined node that has not yet reported a description is
     /// assumed to be up to date.
     pub fn supports(&self, feature: &Feature) -> bool {
-        self.has_level(feature.since)
+        self.has_level(feature.min_level)
     }
 
     /// Returns whether the node supports all features of this release.

@@ -107,7 +107,7 @@ pub fn service_grants(spec: &ServiceSpec) -> Vec<Grant> {
 }
 
 /// Returns the first kind of host access in a task spec, if it has any.
-pub fn host_access(task: &TaskSpec) -> Option<String> {
+pub fn first_host_access(task: &TaskSpec) -> Option<String> {
     task_grants(task).into_iter().find_map(|grant| match grant {
         Grant::HostAccess(description) => Some(description),
         _ => None,

@@ -3,11 +3,11 @@
 use std::net::IpAddr;
 
 /// Placeholder for the address of the task's node.
-pub const GATEWAY: &str = "host-gateway";
+pub const HOST_GATEWAY: &str = "host-gateway";
 
 /// Returns whether `text` is an IP address or [`GATEWAY`].
 pub fn is_address(text: &str) -> bool {
-    text == GATEWAY || text.parse::<IpAddr>().is_ok()
+    text == HOST_GATEWAY || text.parse::<IpAddr>().is_ok()
 }
 
 /// Returns whether `line` is an address followed by one or more space-separated names.

@@ -10,7 +10,7 @@ use rand::Rng;
 /// Length of an ID, in characters.
 pub const ID_LEN: usize = 25;
 /// Length of a truncated ID in table output.
-pub const SHORT_LEN: usize = 12;
+pub const SHORT_ID_LEN: usize = 12;
 
 const ALPHABET: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
 
@@ -67,7 +67,7 @@ pub fn container_prefix(task_id: &str) -> String {
 
 /// Truncates an ID for display.
 pub fn short(id: &str) -> &str {
-    id.get(..SHORT_LEN).unwrap_or(id)
+    id.get(..SHORT_ID_LEN).unwrap_or(id)
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use regex::Regex;
 const DEFAULT_DOMAIN: &str = "docker.io";
 const OFFICIAL_PREFIX: &str = "library/";
 /// Maximum length of the name (domain and path).
-const NAME_MAX: usize = 255;
+const MAX_NAME_LEN: usize = 255;
 
 /// A normalized image reference.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -41,7 +41,7 @@ pub enum ImageRefError {
     AmbiguousWithId(String),
 }
 
-static GRAMMAR: LazyLock<Regex> = LazyLock::new(|| {
+static REFERENCE_PATTERN: LazyLock<Regex> = LazyLock::new(|| {
     let component = "[a-z0-9]+(?:(?:[._]|__|-+)[a-z0-9]+)*";
     let label = "(?:[a-zA-Z0-9]|[a-zA-Z0-9][a-zA-Z0-9-]*[a-zA-Z0-9])";
     let domain = format!(r"(?:{label}(?:\.{label})*|\[[a-fA-F0-9:]+\])(?::[0-9]+)?");
@@ -71,12 +71,13 @@ impl ImageRef {
             return Err(ImageRefError::Uppercase(text.into()));
         }
         let full_name = format!("{domain}/{path}");
-        let parts =
-            GRAMMAR.captures(&full_name).ok_or_else(|| ImageRefError::Format(text.into()))?;
+        let parts = REFERENCE_PATTERN
+            .captures(&full_name)
+            .ok_or_else(|| ImageRefError::Format(text.into()))?;
         let group = |name| parts.name(name).map(|m| m.as_str().to_owned());
         let (domain, path) =
             (group("domain").unwrap_or_default(), group("path").unwrap_or_default());
-        if domain.len() + 1 + path.len() > NAME_MAX {
+        if domain.len() + 1 + path.len() > MAX_NAME_LEN {
             return Err(ImageRefError::Format(text.into()));
         }
         let (mut tag, digest) = (group("tag"), group("digest"));

@@ -10,19 +10,21 @@ const DOCKER_HUB: &str = "docker.io";
 const SEPARATORS: [char; 3] = ['/', '_', '-'];
 
 /// Image access policy, with the cluster state that it depends on.
-pub struct ImageRule<'a> {
+pub struct ImagePolicy<'a> {
     /// Names of the cluster registry, the canonical one first. Empty if there is none.
     pub registry_hosts: &'a [String],
     /// Names of the known stacks.
     pub stacks: Vec<&'a str>,
 }
 
-impl ImageRule<'_> {
+impl ImagePolicy<'_> {
     /// Returns the sources from which the client's services may fetch `image`.
     pub fn access(&self, client: &ApiClient, image: &ImageRef) -> ImageAccess {
         if client.role() == ClientRole::Admin {
             ImageAccess::Any
-        } else if self.is_granted(client, image) || self.is_default(client, image) {
+        } else if self.is_explicitly_allowed(client, image)
+            || self.is_allowed_by_default(client, image)
+        {
             ImageAccess::Repository
         } else {
             ImageAccess::Registry
@@ -34,7 +36,7 @@ impl ImageRule<'_> {
         self.registry_hosts.contains(&image.domain)
     }
 
-    fn is_granted(&self, client: &ApiClient, image: &ImageRef) -> bool {
+    fn is_explicitly_allowed(&self, client: &ApiClient, image: &ImageRef) -> bool {
         let name = match self.registry_hosts.first() {
             Some(host) if self.is_in_cluster_registry(image) => format!("{host}/{}", image.path),
             _ if image.domain == DOCKER_HUB => hub_name(image).to_owned(),
@@ -47,18 +49,18 @@ impl ImageRule<'_> {
     }
 
     /// Returns whether the repository belongs to one of the client's stacks, or is shared by all stacks.
-    fn is_default(&self, client: &ApiClient, image: &ImageRef) -> bool {
+    fn is_allowed_by_default(&self, client: &ApiClient, image: &ImageRef) -> bool {
         let is_hub = image.domain == DOCKER_HUB;
         if !is_hub && !self.is_in_cluster_registry(image) {
             return false;
         }
         let name = if is_hub { hub_name(image) } else { &image.path };
-        let owns = |stack: &&str| {
+        let owns_repository = |stack: &&str| {
             let rest = name.strip_prefix(*stack).filter(|_| !stack.is_empty());
             rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(SEPARATORS))
         };
         let stacks = self.stacks.iter().copied().chain(client.stacks.iter().map(String::as_str));
-        match stacks.filter(owns).max_by_key(|stack| stack.len()) {
+        match stacks.filter(owns_repository).max_by_key(|stack| stack.len()) {
             Some(owner) => client.may_change(owner),
             // A name with a separator may belong to a stack that is not deployed at the moment.
             None => client.may_change("") || (is_hub && !name.contains(SEPARATORS)),
@@ -73,13 +75,14 @@ fn hub_name(image: &ImageRef) -> &str {
 
 /// Returns whether `pattern` is a repository name in its short form, or a prefix of one followed by `*`.
 pub fn is_valid_pattern(pattern: &str) -> bool {
-    let example = pattern.strip_suffix('*').map_or(pattern.to_owned(), |start| format!("{start}x"));
-    ImageRef::parse(&example).is_ok_and(|image| image.familiar_name() == example)
+    let sample_name =
+        pattern.strip_suffix('*').map_or(pattern.to_owned(), |start| format!("{start}x"));
+    ImageRef::parse(&sample_name).is_ok_and(|image| image.familiar_name() == sample_name)
 }
 
 impl Service {
     /// Returns the sources from which the service's tasks may fetch `image`.
-    pub fn access_to(&self, image: &str) -> ImageAccess {
+    pub fn image_access_for(&self, image: &str) -> ImageAccess {
         let Some(stored) = self.image_access.get(image) else { return ImageAccess::Any };
         ImageAccess::try_from(*stored).unwrap_or(ImageAccess::Registry)
     }
@@ -92,7 +95,7 @@ mod tests {
     #[test]
     fn operator_may_use_stack_official_and_granted_repositories() {
         let hosts = ["localhost:5000".to_owned(), "m1:5000".to_owned()];
-        let rule = ImageRule { registry_hosts: &hosts, stacks: vec!["", "bank", "shop_db"] };
+        let rule = ImagePolicy { registry_hosts: &hosts, stacks: vec!["", "bank", "shop_db"] };
         let client = ApiClient {
             role: ClientRole::Operator.into(),
             stacks: vec!["shop".into()],

@@ -11,6 +11,7 @@ mod shared_changes;
 
 pub mod audit;
 pub mod constraint;
+pub mod cow_arc;
 pub mod data_path;
 pub mod defaults;
 pub mod detach_keys;
@@ -25,7 +26,6 @@ pub mod id;
 pub mod image;
 pub mod image_access;
 pub mod impersonation;
-pub mod interned;
 pub mod kernel;
 pub mod limits;
 pub mod log_driver;

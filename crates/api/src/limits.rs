@@ -3,18 +3,18 @@
 use std::ops::RangeInclusive;
 
 /// Maximum encoded size of an object's spec, including its labels and data, in bytes.
-pub const OBJECT_BYTES: usize = 1 << 20;
+pub const MAX_OBJECT_BYTES: usize = 1 << 20;
 /// Maximum length of an error message in an API response, in bytes.
-pub const ERROR_BYTES: usize = 4 << 10;
+pub const MAX_ERROR_BYTES: usize = 4 << 10;
 /// Exclusive upper bound on the size of a secret, in bytes. Matches Docker.
-pub const SECRET_BYTES: usize = 500 << 10;
+pub const SECRET_SIZE_LIMIT: usize = 500 << 10;
 /// Exclusive upper bound on the size of a config, in bytes.
-pub const CONFIG_BYTES: usize = 1000 << 10;
+pub const CONFIG_SIZE_LIMIT: usize = 1000 << 10;
 /// Maximum total size of a task's secrets and configs, in bytes. The node keeps a copy in memory for each reference.
-pub const TASK_FILE_BYTES: usize = 16 << 20;
+pub const MAX_TASK_FILE_BYTES: usize = 16 << 20;
 /// Maximum number of replicas of a service. A larger value exceeds the capacity of any cluster and is probably a typo.
-pub const REPLICAS: u64 = 1_000_000;
+pub const MAX_REPLICAS: u64 = 1_000_000;
 /// Allowed range of the autoscaling target, as a percentage of the CPU reservation.
-pub const AUTOSCALE_PERCENT: RangeInclusive<u32> = 1..=1000;
+pub const AUTOSCALE_PERCENT_RANGE: RangeInclusive<u32> = 1..=1000;
 /// Allowed range of the OOM score adjustment.
-pub const OOM_SCORE: RangeInclusive<i64> = -1000..=1000;
+pub const OOM_SCORE_ADJ_RANGE: RangeInclusive<i64> = -1000..=1000;

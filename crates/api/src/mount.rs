@@ -24,7 +24,7 @@ const PLUGIN_HINT: &str = "volume plugins are unavailable; remove the driver and
                            device, as for nfs or cifs";
 
 /// Checks that the volume driver is supported.
-pub fn check_driver(driver: &str) -> Result<(), MountError> {
+pub fn check_volume_driver(driver: &str) -> Result<(), MountError> {
     match driver {
         "" | "local" => Ok(()),
         other => Err(MountError::Unsupported(format!("volume driver {other}"), PLUGIN_HINT)),
@@ -32,7 +32,7 @@ pub fn check_driver(driver: &str) -> Result<(), MountError> {
 }
 
 /// Validates the options of the local volume driver. If any are set, `type` and `device` are required and `o` is optional.
-pub fn check_options(options: &BTreeMap<String, String>) -> Result<(), MountError> {
+pub fn check_volume_options(options: &BTreeMap<String, String>) -> Result<(), MountError> {
     if let Some(key) = options.keys().find(|key| !["type", "o", "device"].contains(&key.as_str())) {
         return Err(MountError::VolumeOption(format!("unknown option {key}")));
     }
@@ -66,7 +66,7 @@ pub enum MountError {
     NoValue(String),
     /// A field has an unknown key.
     #[error("unknown option '{key}' in '{field}'")]
-    Unknown {
+    UnknownOption {
         /// The unknown key.
         key: String,
         /// The field that contains the key.
@@ -84,7 +84,7 @@ pub enum MountError {
     },
     /// An option does not apply to the mount type.
     #[error("cannot mix '{prefix}-*' options with mount type '{kind}'")]
-    Mixed {
+    OptionTypeMismatch {
         /// Option prefix: `bind`, `volume` or `tmpfs`.
         prefix: &'static str,
         /// The mount type.
@@ -107,12 +107,12 @@ pub enum MountError {
     VolumeOption(String),
     /// A quoted field is not terminated correctly.
     #[error("invalid field '{0}': unterminated quote")]
-    Quote(String),
+    UnterminatedQuote(String),
 }
 
 /// Parses a `--mount` value.
 pub fn parse_csv(text: &str) -> Result<Mount, MountError> {
-    let mut builder = Builder::default();
+    let mut builder = MountBuilder::default();
     for field in split_fields(text)? {
         builder.parse_field(&field)?;
     }
@@ -130,7 +130,7 @@ fn split_fields(text: &str) -> Result<Vec<String>, MountError> {
             rest = remainder;
             continue;
         };
-        let unclosed = || MountError::Quote(text.to_owned());
+        let unclosed = || MountError::UnterminatedQuote(text.to_owned());
         // A doubled quote is an escaped quote.
         let masked = quoted.replace("\"\"", "\0\0");
         let end = masked.find('"').ok_or_else(unclosed)?;
@@ -144,13 +144,13 @@ fn split_fields(text: &str) -> Result<Vec<String>, MountError> {
 }
 
 #[derive(Default)]
-struct Builder {
+struct MountBuilder {
     mount: Mount,
     // Option prefixes encountered so far: `bind`, `volume` or `tmpfs`.
-    prefixes: Vec<&'static str>,
+    seen_prefixes: Vec<&'static str>,
 }
 
-impl Builder {
+impl MountBuilder {
     fn parse_field(&mut self, field: &str) -> Result<(), MountError> {
         let (key, value) = match field.split_once('=') {
             Some((key, value)) => (key.to_ascii_lowercase(), Some(value)),
@@ -195,7 +195,7 @@ impl Builder {
             "readonly" | "ro" => self.mount.read_only = parse_bool(key, value)?,
             // `consistency` applies only to Docker Desktop and is ignored.
             "consistency" => {}
-            _ => return Err(MountError::Unknown { key: key.into(), field: field.into() }),
+            _ => return Err(MountError::UnknownOption { key: key.into(), field: field.into() }),
         }
         Ok(())
     }
@@ -207,7 +207,7 @@ impl Builder {
         field: &str,
         value: &str,
     ) -> Result<(), MountError> {
-        self.prefixes.push("bind");
+        self.seen_prefixes.push("bind");
         match (option, value) {
             ("propagation", "private" | "rprivate" | "slave" | "rslave") => {
                 self.mount.bind_propagation = value.to_owned();
@@ -230,7 +230,7 @@ impl Builder {
                 let hint = "the bind source must already exist on the node";
                 return Err(MountError::Unsupported("bind-create-src".into(), hint));
             }
-            _ => return Err(MountError::Unknown { key: key.into(), field: field.into() }),
+            _ => return Err(MountError::UnknownOption { key: key.into(), field: field.into() }),
         }
         Ok(())
     }
@@ -242,7 +242,7 @@ impl Builder {
         field: &str,
         value: &str,
     ) -> Result<(), MountError> {
-        self.prefixes.push("volume");
+        self.seen_prefixes.push("volume");
         let pair = || {
             let (k, v) = value.split_once('=').unwrap_or((value, ""));
             (k.to_owned(), v.to_owned())
@@ -253,7 +253,7 @@ impl Builder {
                 self.mount.volume_labels.extend([pair()]);
             }
             "driver" => {
-                check_driver(value)?;
+                check_volume_driver(value)?;
                 self.mount.volume_driver = value.to_owned();
             }
             "opt" => self.mount.volume_driver_opts.extend([pair()]),
@@ -261,7 +261,7 @@ impl Builder {
                 let hint = "mount the whole volume";
                 return Err(MountError::Unsupported("volume-subpath".into(), hint));
             }
-            _ => return Err(MountError::Unknown { key: key.into(), field: field.into() }),
+            _ => return Err(MountError::UnknownOption { key: key.into(), field: field.into() }),
         }
         Ok(())
     }
@@ -273,7 +273,7 @@ impl Builder {
         field: &str,
         value: &str,
     ) -> Result<(), MountError> {
-        self.prefixes.push("tmpfs");
+        self.seen_prefixes.push("tmpfs");
         match option {
             "size" => {
                 self.mount.tmpfs_size_bytes = size::parse_ram(value)
@@ -284,7 +284,7 @@ impl Builder {
                     invalid_value(key, value, "expected an octal mode such as 1777")
                 })?;
             }
-            _ => return Err(MountError::Unknown { key: key.into(), field: field.into() }),
+            _ => return Err(MountError::UnknownOption { key: key.into(), field: field.into() }),
         }
         Ok(())
     }
@@ -295,8 +295,8 @@ impl Builder {
             Type::Bind => "bind",
             Type::Tmpfs => "tmpfs",
         };
-        if let Some(prefix) = self.prefixes.iter().find(|prefix| **prefix != kind) {
-            return Err(MountError::Mixed { prefix, kind: kind.to_owned() });
+        if let Some(prefix) = self.seen_prefixes.iter().find(|prefix| **prefix != kind) {
+            return Err(MountError::OptionTypeMismatch { prefix, kind: kind.to_owned() });
         }
         if self.mount.target.is_empty() {
             return Err(MountError::NoTarget);
@@ -304,7 +304,7 @@ impl Builder {
         if self.mount.source.is_empty() && self.mount.r#type() == Type::Bind {
             return Err(MountError::NoSource);
         }
-        check_options(&self.mount.volume_driver_opts)?;
+        check_volume_options(&self.mount.volume_driver_opts)?;
         Ok(self.mount)
     }
 }

@@ -48,23 +48,25 @@ fn regex(pattern: &str) -> Regex {
     Regex::new(pattern).expect("regex should be valid")
 }
 
-static DNS: LazyLock<Regex> = LazyLock::new(|| regex("^[a-zA-Z0-9](?:[-_]*[A-Za-z0-9]+)*$"));
-static FILE: LazyLock<Regex> =
+static DNS_LABEL_PATTERN: LazyLock<Regex> =
+    LazyLock::new(|| regex("^[a-zA-Z0-9](?:[-_]*[A-Za-z0-9]+)*$"));
+static FILE_NAME_PATTERN: LazyLock<Regex> =
     LazyLock::new(|| regex("^[a-zA-Z0-9]+(?:[a-zA-Z0-9-_.]*[a-zA-Z0-9])?$"));
-static LOCAL: LazyLock<Regex> = LazyLock::new(|| regex("^[a-zA-Z0-9][a-zA-Z0-9_.-]+$"));
+static VOLUME_NAME_PATTERN: LazyLock<Regex> =
+    LazyLock::new(|| regex("^[a-zA-Z0-9][a-zA-Z0-9_.-]+$"));
 
 /// Predefined networks that exist on every node. Services can use them, but they cannot be created or removed and have
 /// no object in the store.
-pub const NODE_NETWORKS: [&str; 3] = ["host", "bridge", "none"];
+pub const PREDEFINED_NETWORKS: [&str; 3] = ["host", "bridge", "none"];
 
 /// Returns whether `name` is a predefined network.
-pub fn is_node_network(name: &str) -> bool {
-    NODE_NETWORKS.contains(&name)
+pub fn is_predefined_network(name: &str) -> bool {
+    PREDEFINED_NETWORKS.contains(&name)
 }
 
 /// Validates a service name, which must be a DNS label of at most 63 characters.
 pub fn validate_service(name: &str) -> Result<(), NameError> {
-    if !DNS.is_match(name) {
+    if !DNS_LABEL_PATTERN.is_match(name) {
         return Err(NameError::InvalidDnsLabel(display_name(name)));
     }
     if name.len() > 63 {
@@ -74,8 +76,8 @@ pub fn validate_service(name: &str) -> Result<(), NameError> {
 }
 
 /// Validates a secret or config name, which must be a file name of at most 64 characters.
-pub fn validate_file(name: &str) -> Result<(), NameError> {
-    if name.len() <= 64 && FILE.is_match(name) {
+pub fn validate_secret_or_config(name: &str) -> Result<(), NameError> {
+    if name.len() <= 64 && FILE_NAME_PATTERN.is_match(name) {
         Ok(())
     } else {
         Err(NameError::InvalidFileName(display_name(name)))
@@ -91,7 +93,7 @@ pub fn validate_node_hostname(name: &str) -> Result<(), NameError> {
 }
 
 /// Validates a container hostname.
-pub fn validate_hostname(name: &str) -> Result<(), NameError> {
+pub fn validate_container_hostname(name: &str) -> Result<(), NameError> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     if (1..=253).contains(&name.len()) && name.chars().all(is_allowed) {
         Ok(())
@@ -109,8 +111,8 @@ fn display_name(name: &str) -> String {
 
 /// Validates a network name like [`validate_volume`], except that a single character is allowed.
 pub fn validate_network(name: &str) -> Result<(), NameError> {
-    let is_letter = name.len() == 1 && name.chars().all(|c| c.is_ascii_alphanumeric());
-    if is_letter || validate_volume(name).is_ok() {
+    let is_single_char = name.len() == 1 && name.chars().all(|c| c.is_ascii_alphanumeric());
+    if is_single_char || validate_volume(name).is_ok() {
         Ok(())
     } else {
         Err(NameError::InvalidNetworkName(display_name(name)))
@@ -119,7 +121,7 @@ pub fn validate_network(name: &str) -> Result<(), NameError> {
 
 /// Validates a volume name.
 pub fn validate_volume(name: &str) -> Result<(), NameError> {
-    if name.len() <= 255 && LOCAL.is_match(name) {
+    if name.len() <= 255 && VOLUME_NAME_PATTERN.is_match(name) {
         Ok(())
     } else {
         Err(NameError::InvalidVolumeName(display_name(name)))
@@ -143,12 +145,15 @@ mod tests {
     #[test]
     fn secret_name_must_be_short_file_name() {
         for name in ["db.pass..v2", "db_pass__v2", "a"] {
-            assert!(validate_file(name).is_ok(), "{name}");
+            assert!(validate_secret_or_config(name).is_ok(), "{name}");
         }
         for name in ["db_", "a:b", "", ".a"] {
-            assert!(validate_file(name).is_err(), "{name}");
+            assert!(validate_secret_or_config(name).is_err(), "{name}");
         }
-        assert!(validate_file(&"a".repeat(64)).is_ok() && validate_file(&"a".repeat(65)).is_err());
+        assert!(
+            validate_secret_or_config(&"a".repeat(64)).is_ok()
+                && validate_secret_or_config(&"a".repeat(65)).is_err()
+        );
     }
 
     #[test]
@@ -171,9 +176,9 @@ mod tests {
         for name in ["a".repeat(5000), "/".repeat(5000)] {
             for check in [
                 validate_service,
-                validate_file,
+                validate_secret_or_config,
                 validate_node_hostname,
-                validate_hostname,
+                validate_container_hostname,
                 validate_network,
                 validate_volume,
             ] {
@@ -184,10 +189,10 @@ mod tests {
 
     #[test]
     fn hostname_rejects_whitespace_and_non_ascii() {
-        assert!(validate_hostname("web-1.front_end").is_ok());
+        assert!(validate_container_hostname("web-1.front_end").is_ok());
         for name in ["", "x\n6.6.6.6 example.com", "a b", "a\0", "ä"] {
             assert!(
-                matches!(validate_hostname(name), Err(NameError::InvalidHostname(_))),
+                matches!(validate_container_hostname(name), Err(NameError::InvalidHostname(_))),
                 "{name:?}"
             );
         }

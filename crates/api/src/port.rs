@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use crate::generated::{PortConfig, Protocol, PublishMode};
 
 /// Maximum number of published ports per service. Each port adds rules on every node and an entry in every task.
-pub const MAX_PER_SERVICE: usize = 1000;
+pub const MAX_PORTS_PER_SERVICE: usize = 1000;
 
 /// Error returned for an invalid port specification.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -22,7 +22,7 @@ pub enum PortError {
         "\"{0}\" exceeds the maximum of {max} published ports per service: to expose all ports \
          of the node, use the host network (--network host, or an external network named host \
          in a stack file)",
-        max = MAX_PER_SERVICE
+        max = MAX_PORTS_PER_SERVICE
     )]
     TooMany(String),
     /// The protocol is not tcp, udp or sctp.
@@ -33,7 +33,7 @@ pub enum PortError {
         "invalid port ranges \"{0}\": the ranges must have the same length, or the target must \
          be a single port"
     )]
-    Ranges(String),
+    RangeMismatch(String),
     /// The host address is not an IP address.
     #[error("invalid host address \"{0}\": expected an IP address, such as 127.0.0.1")]
     HostIp(String),
@@ -82,7 +82,7 @@ pub fn parse_short(text: &str) -> Result<Vec<PortConfig>, PortError> {
     let target = parse_range(target)?;
     let published = published.map(parse_range).transpose()?;
     let max_span = published.into_iter().chain([target]).map(|(first, last)| last - first).max();
-    if usize::from(max_span.unwrap_or(0)) >= MAX_PER_SERVICE {
+    if usize::from(max_span.unwrap_or(0)) >= MAX_PORTS_PER_SERVICE {
         return Err(PortError::TooMany(text.to_owned()));
     }
     let port = |published: u16, target: u16| PortConfig {
@@ -100,7 +100,7 @@ pub fn parse_short(text: &str) -> Result<Vec<PortConfig>, PortError> {
         Some(range) if target.0 == target.1 => {
             Ok((range.0..=range.1).map(|p| port(p, target.0)).collect())
         }
-        Some(_) => Err(PortError::Ranges(text.to_owned())),
+        Some(_) => Err(PortError::RangeMismatch(text.to_owned())),
     }
 }
 
@@ -133,7 +133,7 @@ pub fn parse_long(text: &str) -> Result<PortConfig, PortError> {
 /// Parses the `published` field of a stack file, which may be a range such as `8080-8081`.
 pub fn parse_published(text: &str) -> Result<RangeInclusive<u16>, PortError> {
     let (first, last) = parse_range(text).map_err(|_| PortError::Number(text.to_owned()))?;
-    if usize::from(last - first) >= MAX_PER_SERVICE {
+    if usize::from(last - first) >= MAX_PORTS_PER_SERVICE {
         return Err(PortError::TooMany(text.to_owned()));
     }
     Ok(first..=last)
@@ -181,9 +181,9 @@ pub fn is_allocated_for(port: &PortConfig, requested: &PortConfig) -> bool {
 /// Returns whether two ports conflict on a single host: they have the same number and protocol and share an address. An
 /// ingress port and a host-mode port conflict regardless of their addresses.
 pub fn conflicts_on_host(a: &PortConfig, b: &PortConfig) -> bool {
-    let any_address = a.host_ip.is_empty() || b.host_ip.is_empty() || a.mode != b.mode;
+    let addresses_always_overlap = a.host_ip.is_empty() || b.host_ip.is_empty() || a.mode != b.mode;
     (a.published, a.protocol) == (b.published, b.protocol)
-        && (any_address || a.host_ip == b.host_ip)
+        && (addresses_always_overlap || a.host_ip == b.host_ip)
 }
 
 /// Returns whether two services cannot both publish these ports. Two host-mode ports never conflict in the cluster,

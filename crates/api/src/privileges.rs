@@ -8,7 +8,7 @@ use crate::seccomp_options::Mode as SeccompMode;
 use crate::{AppArmorOptions, Privileges, SeccompOptions};
 
 /// Maximum size of a seccomp profile, in bytes. Docker's default profile, including comments, is about a third of this size.
-pub const MAX_SECCOMP_PROFILE: u64 = 64 << 10;
+pub const MAX_SECCOMP_PROFILE_BYTES: u64 = 64 << 10;
 /// Maximum length of an AppArmor profile name, in bytes.
 const MAX_PROFILE_NAME_LEN: usize = 255;
 
@@ -36,23 +36,23 @@ pub enum PrivilegesError {
 
 impl Privileges {
     /// Applies a security option, overriding any earlier option of the same kind. `read` loads a seccomp profile from a path.
-    pub fn set(
+    pub fn apply_option(
         &mut self,
         option: &str,
-        read: impl FnOnce(&str) -> io::Result<String>,
+        read_profile: impl FnOnce(&str) -> io::Result<String>,
     ) -> Result<(), PrivilegesError> {
         let (name, value) = match option.split_once(['=', ':']) {
             Some((name, value)) => (name.trim(), Some(value.trim())),
             None => (option.trim(), None),
         };
-        let required = || match value {
+        let required_value = || match value {
             None | Some("") => Err(PrivilegesError::NoValue(name.to_owned())),
             Some(value) => Ok(value),
         };
         match name {
             "no-new-privileges" => self.no_new_privileges = parse_bool_option(value)?,
-            "seccomp" => self.seccomp = parse_seccomp(required()?, read)?,
-            "apparmor" => self.apparmor = parse_app_armor(required()?),
+            "seccomp" => self.seccomp = parse_seccomp(required_value()?, read_profile)?,
+            "apparmor" => self.apparmor = parse_app_armor(required_value()?),
             "label" | "systempaths" | "writable-cgroups" | "credentialspec" => {
                 return Err(PrivilegesError::Unsupported(name.to_owned()));
             }
@@ -91,7 +91,7 @@ fn parse_bool_option(value: Option<&str>) -> Result<bool, PrivilegesError> {
 
 fn parse_seccomp(
     value: &str,
-    read: impl FnOnce(&str) -> io::Result<String>,
+    read_profile: impl FnOnce(&str) -> io::Result<String>,
 ) -> Result<Option<SeccompOptions>, PrivilegesError> {
     let mode = SeccompMode::Unconfined.into();
     match value {
@@ -99,7 +99,7 @@ fn parse_seccomp(
         "unconfined" => Ok(Some(SeccompOptions { mode, profile: String::new() })),
         path => {
             let unreadable = |source| PrivilegesError::Unreadable { path: path.to_owned(), source };
-            let profile = read(path).map_err(unreadable)?;
+            let profile = read_profile(path).map_err(unreadable)?;
             Ok(Some(SeccompOptions { mode: SeccompMode::Custom.into(), profile }))
         }
     }
@@ -124,8 +124,10 @@ fn check_seccomp(options: &SeccompOptions) -> Result<(), String> {
         return Ok(());
     }
     let size = options.profile.len() as u64;
-    if size > MAX_SECCOMP_PROFILE {
-        return Err(format!("size of {size} bytes exceeds the maximum of {MAX_SECCOMP_PROFILE}"));
+    if size > MAX_SECCOMP_PROFILE_BYTES {
+        return Err(format!(
+            "size of {size} bytes exceeds the maximum of {MAX_SECCOMP_PROFILE_BYTES}"
+        ));
     }
     let profile: serde_json::Value =
         serde_json::from_str(&options.profile).map_err(|error| error.to_string())?;
@@ -139,7 +141,7 @@ fn check_seccomp(options: &SeccompOptions) -> Result<(), String> {
 mod tests {
     use super::*;
 
-    fn set(options: &[&str]) -> Result<Privileges, String> {
+    fn parse_options(options: &[&str]) -> Result<Privileges, String> {
         let mut privileges = Privileges::default();
         for option in options {
             let read = |path: &str| match path {
@@ -148,21 +150,22 @@ mod tests {
                 "other.json" => Ok("{}".to_owned()),
                 _ => Err(io::ErrorKind::NotFound.into()),
             };
-            privileges.set(option, read).map_err(|error| error.to_string())?;
+            privileges.apply_option(option, read).map_err(|error| error.to_string())?;
         }
         Ok(privileges)
     }
 
     #[test]
     fn accepts_both_separators_and_last_option_wins() {
-        let privileges = set(&["no-new-privileges", "seccomp:p.json", "apparmor=web"]).unwrap();
+        let privileges =
+            parse_options(&["no-new-privileges", "seccomp:p.json", "apparmor=web"]).unwrap();
         assert!(privileges.no_new_privileges);
         assert!(privileges.seccomp.unwrap().profile.contains("SCMP_ACT_ALLOW"));
         assert_eq!(privileges.apparmor.unwrap().profile, "web");
         let disabled = ["no-new-privileges:true", "no-new-privileges=false"];
-        assert_eq!(set(&disabled).unwrap(), Privileges::default());
+        assert_eq!(parse_options(&disabled).unwrap(), Privileges::default());
         let reset = ["seccomp=unconfined", "seccomp=builtin"];
-        assert_eq!(set(&reset).unwrap(), Privileges::default());
+        assert_eq!(parse_options(&reset).unwrap(), Privileges::default());
     }
 
     #[test]
@@ -189,7 +192,7 @@ mod tests {
                 "seccomp profile: defaultAction is missing: expected a profile in Docker's format",
             ),
         ] {
-            assert_eq!(set(&[option]).unwrap_err(), expected);
+            assert_eq!(parse_options(&[option]).unwrap_err(), expected);
         }
     }
 }

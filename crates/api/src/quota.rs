@@ -19,12 +19,13 @@ pub enum Resource {
     /// Services, networks, secrets and configs.
     Objects,
     /// Bytes of specs in the store.
-    Size,
+    SpecBytes,
 }
 
 impl Resource {
     /// All resources, in display order.
-    pub const ALL: [Self; 5] = [Self::Replicas, Self::Cpu, Self::Memory, Self::Objects, Self::Size];
+    pub const ALL: [Self; 5] =
+        [Self::Replicas, Self::Cpu, Self::Memory, Self::Objects, Self::SpecBytes];
 
     /// Returns the name used in flags, errors and metrics.
     pub fn name(self) -> &'static str {
@@ -33,7 +34,7 @@ impl Resource {
             Self::Cpu => "cpus",
             Self::Memory => "memory",
             Self::Objects => "objects",
-            Self::Size => "size",
+            Self::SpecBytes => "size",
         }
     }
 
@@ -43,7 +44,7 @@ impl Resource {
             Self::Replicas | Self::Objects => 500,
             Self::Cpu => 128 * NANO_CPUS_PER_CPU,
             Self::Memory => 256 << 30,
-            Self::Size => 64 << 20,
+            Self::SpecBytes => 64 << 20,
         }
     }
 
@@ -52,7 +53,7 @@ impl Resource {
         match self {
             _ if amount == UNLIMITED => f64::INFINITY,
             Self::Cpu => amount as f64 / NANO_CPUS_PER_CPU as f64,
-            Self::Replicas | Self::Memory | Self::Objects | Self::Size => amount as f64,
+            Self::Replicas | Self::Memory | Self::Objects | Self::SpecBytes => amount as f64,
         }
     }
 
@@ -60,7 +61,7 @@ impl Resource {
     pub fn format(self, amount: u64) -> String {
         match self {
             _ if amount == UNLIMITED => "unlimited".to_owned(),
-            Self::Memory | Self::Size => size::format_binary(amount),
+            Self::Memory | Self::SpecBytes => size::format_binary(amount),
             Self::Replicas | Self::Cpu | Self::Objects => self.in_base_unit(amount).to_string(),
         }
     }
@@ -74,7 +75,7 @@ impl StackQuota {
             nano_cpus: value(Resource::Cpu),
             memory_bytes: value(Resource::Memory),
             objects: value(Resource::Objects),
-            size_bytes: value(Resource::Size),
+            size_bytes: value(Resource::SpecBytes),
         }
     }
 
@@ -85,7 +86,7 @@ impl StackQuota {
             Resource::Cpu => self.nano_cpus,
             Resource::Memory => self.memory_bytes,
             Resource::Objects => self.objects,
-            Resource::Size => self.size_bytes,
+            Resource::SpecBytes => self.size_bytes,
         }
     }
 

@@ -29,8 +29,13 @@ pub enum ResourceError {
 pub fn parse_cpus(text: &str) -> Result<i64, ResourceError> {
     let error = || ResourceError::Cpus(text.to_owned());
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
-    let digits = |part: &str| part.bytes().all(|b| b.is_ascii_digit());
-    if text.is_empty() || text == "." || fraction.len() > 9 || !digits(whole) || !digits(fraction) {
+    let is_all_digits = |part: &str| part.bytes().all(|b| b.is_ascii_digit());
+    if text.is_empty()
+        || text == "."
+        || fraction.len() > 9
+        || !is_all_digits(whole)
+        || !is_all_digits(fraction)
+    {
         return Err(error());
     }
     let padded = format!("{whole}{fraction:0<9}");
@@ -85,7 +90,7 @@ pub fn parse_advertised(entries: &[String]) -> Result<Vec<GenericResource>, Reso
 }
 
 /// Returns the count of a discrete resource, or the number of names of a named resource.
-pub fn amount(resource: &GenericResource) -> i64 {
+pub fn generic_amount(resource: &GenericResource) -> i64 {
     if resource.names.is_empty() {
         resource.count
     } else {
@@ -94,10 +99,11 @@ pub fn amount(resource: &GenericResource) -> i64 {
 }
 
 /// Returns whether `available` satisfies every resource in `required`.
-pub fn fits(required: &[GenericResource], available: &[GenericResource]) -> bool {
+pub fn generic_resources_fit(required: &[GenericResource], available: &[GenericResource]) -> bool {
     required.iter().all(|request| {
-        let total: i64 = available.iter().filter(|a| a.kind == request.kind).map(amount).sum();
-        total >= amount(request)
+        let total: i64 =
+            available.iter().filter(|a| a.kind == request.kind).map(generic_amount).sum();
+        total >= generic_amount(request)
     })
 }
 
@@ -148,7 +154,10 @@ mod tests {
             names: vec!["g0".into(), "g1".into(), "g2".into()],
         };
         let gpus = |n| vec![parse_generic(&format!("gpu={n}")).unwrap()];
-        assert!(fits(&gpus(2), std::slice::from_ref(&named)) && !fits(&gpus(4), &[named]));
-        assert!(!fits(&gpus(1), &[]));
+        assert!(
+            generic_resources_fit(&gpus(2), std::slice::from_ref(&named))
+                && !generic_resources_fit(&gpus(4), &[named])
+        );
+        assert!(!generic_resources_fit(&gpus(1), &[]));
     }
 }

@@ -8,7 +8,7 @@ const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors
 
 /// A gRPC method.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Rpc {
+pub struct RpcMethod {
     /// Service name, such as `Control`.
     pub service: String,
     /// Request path, such as `/swarm.v1.Control/GetNode`.
@@ -16,26 +16,27 @@ pub struct Rpc {
 }
 
 /// Returns the methods of all services, in file order.
-pub fn all() -> Vec<Rpc> {
-    let mut calls = Vec::new();
-    for file in files().file {
+pub fn methods() -> Vec<RpcMethod> {
+    let mut methods = Vec::new();
+    for file in file_descriptors().file {
         for service in &file.service {
             for method in &service.method {
                 let path = format!("/{}.{}/{}", file.package(), service.name(), method.name());
-                calls.push(Rpc { service: service.name().to_owned(), path });
+                methods.push(RpcMethod { service: service.name().to_owned(), path });
             }
         }
     }
-    calls
+    methods
 }
 
 /// Returns the descriptors of all messages defined in `proto/`.
 pub fn messages() -> Vec<DescriptorProto> {
-    let swarm_files = files().file.into_iter().filter(|f| f.package().starts_with("swarm."));
+    let swarm_files =
+        file_descriptors().file.into_iter().filter(|f| f.package().starts_with("swarm."));
     swarm_files.flat_map(|f| f.message_type).collect()
 }
 
-fn files() -> FileDescriptorSet {
+fn file_descriptors() -> FileDescriptorSet {
     // The build script generates the descriptors, so decoding cannot fail.
     FileDescriptorSet::decode(DESCRIPTORS).unwrap_or_default()
 }
@@ -46,10 +47,10 @@ mod tests {
 
     #[test]
     fn lists_methods_of_all_services() {
-        let calls = all();
-        assert!(calls.len() > 50, "{}", calls.len());
+        let methods = methods();
+        assert!(methods.len() > 50, "{}", methods.len());
         for path in ["/swarm.v1.Control/GetCluster", "/swarm.v1.Raft/Append"] {
-            assert!(calls.iter().any(|c| c.path == path), "{path}");
+            assert!(methods.iter().any(|c| c.path == path), "{path}");
         }
     }
 }

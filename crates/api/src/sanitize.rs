@@ -14,15 +14,15 @@ pub fn truncate_middle(text: &mut String, max: usize) {
         return;
     }
     let available = max.saturating_sub(ELLIPSIS.len());
-    let head = text.floor_char_boundary(available / 3 * 2);
-    let tail = text.ceil_char_boundary(text.len() - (available - available / 3 * 2));
-    *text = format!("{}{ELLIPSIS}{}", &text[..head], &text[tail..]);
+    let head_end = text.floor_char_boundary(available / 3 * 2);
+    let tail_start = text.ceil_char_boundary(text.len() - (available - available / 3 * 2));
+    *text = format!("{}{ELLIPSIS}{}", &text[..head_end], &text[tail_start..]);
 }
 
 /// Formats an error for an API response, truncated to [`crate::limits::ERROR_BYTES`].
 pub fn error_message(error: &impl std::fmt::Display) -> String {
     let mut message = error.to_string();
-    truncate_middle(&mut message, crate::limits::ERROR_BYTES);
+    truncate_middle(&mut message, crate::limits::MAX_ERROR_BYTES);
     message
 }
 

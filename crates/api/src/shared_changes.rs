@@ -6,7 +6,7 @@ use crate::generated::AssignmentsMessage;
 
 impl AssignmentsMessage {
     /// Decodes the shared changes and prepends them to `changes`, preserving their order.
-    pub fn unpack(mut self) -> Result<Self, DecodeError> {
+    pub fn merge_shared_changes(mut self) -> Result<Self, DecodeError> {
         let shared = AssignmentsMessage::decode(std::mem::take(&mut self.shared_changes))?;
         let node_changes = std::mem::replace(&mut self.changes, shared.changes);
         self.changes.extend(node_changes);
@@ -36,9 +36,9 @@ mod tests {
             changes: changes(&[1, 0, 1]),
             ..Default::default()
         };
-        assert_eq!(message.unpack(), Ok(expected));
+        assert_eq!(message.merge_shared_changes(), Ok(expected));
         let corrupt =
             AssignmentsMessage { shared_changes: vec![0xff].into(), ..Default::default() };
-        assert!(corrupt.unpack().is_err());
+        assert!(corrupt.merge_shared_changes().is_err());
     }
 }

@@ -6,14 +6,14 @@
 #[error("invalid size \"{0}\": expected bytes or a number with b, k, m, g, t or p, such as 512m")]
 pub struct SizeError(String);
 
-const UNITS: &str = "kmgtp";
+const UNIT_PREFIXES: &str = "kmgtp";
 
 /// Parses a size such as `64m`, `1.5GiB` or `64 MB` into bytes. All units are powers of 1024.
 pub fn parse_ram(text: &str) -> Result<i64, SizeError> {
     let error = || SizeError(text.to_owned());
     let is_number = |c: char| c.is_ascii_digit() || c == '.' || c == ' ';
-    let last = text.rfind(is_number).ok_or_else(error)?;
-    let (number, suffix) = (&text[..=last], &text[last + 1..]);
+    let number_end = text.rfind(is_number).ok_or_else(error)?;
+    let (number, suffix) = (&text[..=number_end], &text[number_end + 1..]);
     // A single space is allowed between the number and the unit.
     let number = number.strip_suffix(' ').unwrap_or(number);
     let number: f64 = number.parse().map_err(|_| error())?;
@@ -25,7 +25,7 @@ pub fn parse_ram(text: &str) -> Result<i64, SizeError> {
     let scale = match chars.next() {
         None => return Ok(number as i64),
         Some('b') if suffix.len() == 1 => return Ok(number as i64),
-        Some(unit) => UNITS.find(unit).ok_or_else(error)?,
+        Some(unit) => UNIT_PREFIXES.find(unit).ok_or_else(error)?,
     };
     if !matches!(chars.as_str(), "" | "b" | "ib") {
         return Err(error());

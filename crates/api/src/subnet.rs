@@ -22,7 +22,7 @@ pub fn embedded_ipv4(subnet: Ipv6Net, address: Ipv6Addr) -> Option<Ipv4Addr> {
 }
 
 /// Private address ranges (RFC 1918).
-const PRIVATE: [Ipv4Net; 3] = [
+const PRIVATE_RANGES: [Ipv4Net; 3] = [
     Ipv4Net::new_assert(Ipv4Addr::new(10, 0, 0, 0), 8),
     Ipv4Net::new_assert(Ipv4Addr::new(172, 16, 0, 0), 12),
     Ipv4Net::new_assert(Ipv4Addr::new(192, 168, 0, 0), 16),
@@ -31,11 +31,11 @@ const PRIVATE: [Ipv4Net; 3] = [
 /// Returns whether a host route covers an entire private range, as VPN routes often do. Like a default route, it does
 /// not indicate that the addresses are in use.
 pub fn is_catch_all(route: &Ipv4Net) -> bool {
-    PRIVATE.iter().any(|range| route.contains(range))
+    PRIVATE_RANGES.iter().any(|range| route.contains(range))
 }
 
 /// Returns whether two subnets overlap.
-pub fn overlap(a: &Ipv4Net, b: &Ipv4Net) -> bool {
+pub fn subnets_overlap(a: &Ipv4Net, b: &Ipv4Net) -> bool {
     a.contains(b) || b.contains(a)
 }
 
@@ -102,7 +102,7 @@ mod tests {
             ..Network::default()
         };
         assert_eq!(network.subnets().len(), 2);
-        assert!(overlap(&network.subnets()[1], &"10.2.0.128/25".parse().unwrap()));
+        assert!(subnets_overlap(&network.subnets()[1], &"10.2.0.128/25".parse().unwrap()));
         assert!(network.ipv6_subnet().is_none());
     }
 }

@@ -52,7 +52,7 @@ pub struct Context {
 
 /// Data source of a lookup function. Lookups are available only in configs and secrets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Source {
+pub enum LookupSource {
     /// `{{env "NAME"}}`: an environment variable of the container.
     Env,
     /// `{{secret "target"}}`: the data of the service's secret with this target.
@@ -111,44 +111,48 @@ fn escaped(action: &str) -> String {
 }
 
 /// Returns the data for `env`, `secret` or `config` in a templated file.
-pub type Lookup<'f, 'v> = &'f dyn Fn(Source, &str) -> Option<&'v [u8]>;
+pub type Lookup<'f, 'v> = &'f dyn Fn(LookupSource, &str) -> Option<&'v [u8]>;
 
 /// Expands the templates of one task within a shared budget.
 pub struct Expander<'a> {
     context: &'a Context,
-    budget: usize,
-    spent: Cell<usize>,
+    budget_bytes: usize,
+    spent_bytes: Cell<usize>,
 }
 
 impl<'a> Expander<'a> {
     /// Creates an expander with the full budget of a task.
     pub fn new(context: &'a Context) -> Self {
-        Self { context, budget: TASK_BUDGET, spent: Cell::new(0) }
+        Self { context, budget_bytes: TASK_BUDGET, spent_bytes: Cell::new(0) }
     }
 
     /// Expands a value such as a mount source.
-    pub fn value(&self, template: &str) -> Result<String, TemplateError> {
-        self.render(&parse::value(template)?, &|_, _| None)
+    pub fn expand_value(&self, template: &str) -> Result<String, TemplateError> {
+        self.render(&parse::parse_value(template)?, &|_, _| None)
     }
 
     /// Expands the value of `NAME=VALUE`. The name is not a template.
-    pub fn env(&self, entry: &str) -> Result<String, TemplateError> {
+    pub fn expand_env(&self, entry: &str) -> Result<String, TemplateError> {
         match entry.split_once('=') {
-            Some((name, value)) => Ok(format!("{name}={}", self.value(value)?)),
+            Some((name, value)) => Ok(format!("{name}={}", self.expand_value(value)?)),
             None => Ok(entry.to_owned()),
         }
     }
 
     /// Expands a hostname. The caller validates the result.
-    pub fn hostname(&self, template: &str) -> Result<String, TemplateError> {
-        let share = Self { budget: HOSTNAME_BUDGET, ..Self::new(self.context) };
-        let hostname = share.value(template)?;
-        self.charge(share.spent.get()).map(|()| hostname)
+    pub fn expand_hostname(&self, template: &str) -> Result<String, TemplateError> {
+        let hostname_expander = Self { budget_bytes: HOSTNAME_BUDGET, ..Self::new(self.context) };
+        let hostname = hostname_expander.expand_value(template)?;
+        self.charge(hostname_expander.spent_bytes.get()).map(|()| hostname)
     }
 
     /// Expands the data of a config or secret.
-    pub fn file(&self, template: &str, lookup: Lookup<'_, '_>) -> Result<String, TemplateError> {
-        self.render(&parse::file(template)?, lookup)
+    pub fn expand_file(
+        &self,
+        template: &str,
+        lookup: Lookup<'_, '_>,
+    ) -> Result<String, TemplateError> {
+        self.render(&parse::parse_file(template)?, lookup)
     }
 
     fn render(&self, template: &Template, lookup: Lookup<'_, '_>) -> Result<String, TemplateError> {
@@ -158,28 +162,28 @@ impl<'a> Expander<'a> {
     }
 
     fn charge(&self, bytes: usize) -> Result<(), TemplateError> {
-        self.spent.set(self.spent.get().saturating_add(bytes));
-        match self.spent.get() <= self.budget {
+        self.spent_bytes.set(self.spent_bytes.get().saturating_add(bytes));
+        match self.spent_bytes.get() <= self.budget_bytes {
             true => Ok(()),
-            false => Err(TemplateError::OverBudget(self.budget)),
+            false => Err(TemplateError::OverBudget(self.budget_bytes)),
         }
     }
 }
 
 /// Validates the syntax of a value template.
-pub fn check(template: &str) -> Result<(), TemplateError> {
-    parse::value(template).map(drop)
+pub fn check_value(template: &str) -> Result<(), TemplateError> {
+    parse::parse_value(template).map(drop)
 }
 
 /// Replaces each placeholder with `x`, so that a name can be validated before expansion.
 pub fn mask_placeholders(template: &str) -> Result<String, TemplateError> {
-    parse::value(template).map(|template| template.mask_placeholders())
+    parse::parse_value(template).map(|template| template.mask_placeholders())
 }
 
 /// Validates the data of a templated config or secret. Does not check that the referenced secrets exist.
 pub fn check_data(data: &[u8]) -> Result<(), TemplateError> {
     let text = std::str::from_utf8(data).map_err(|_| TemplateError::InvalidUtf8)?;
-    parse::file(text).map(drop)
+    parse::parse_file(text).map(drop)
 }
 
 #[cfg(test)]
@@ -197,7 +201,7 @@ mod tests {
     }
 
     fn expand(template: &str, context: &Context) -> Result<String, TemplateError> {
-        Expander::new(context).value(template)
+        Expander::new(context).expand_value(template)
     }
 
     fn with_large_label() -> Context {
@@ -231,7 +235,7 @@ mod tests {
 
     #[test]
     fn expands_only_env_value() {
-        let entry = Expander::new(&context()).env("{{.NotExpanded}}=x{{.Task.Slot}}");
+        let entry = Expander::new(&context()).expand_env("{{.NotExpanded}}=x{{.Task.Slot}}");
         assert_eq!(entry.unwrap(), "{{.NotExpanded}}=x10");
     }
 
@@ -250,21 +254,22 @@ mod tests {
             ("{{if .Task.ID}}x", "no {{end}}"),
             ("x{{end}}", "no {{if}}"),
         ] {
-            let error = check(template).unwrap_err().to_string();
+            let error = check_value(template).unwrap_err().to_string();
             assert!(error.contains(expected), "{template}: {error}");
         }
         let deep = format!("{}{}{}", "{{if not ", "(".repeat(100_000), "}}");
-        assert!(check(&deep).is_err());
-        assert!(check(&"{{if .Task.ID}}".repeat(100_000)).is_err());
+        assert!(check_value(&deep).is_err());
+        assert!(check_value(&"{{if .Task.ID}}".repeat(100_000)).is_err());
     }
 
     #[test]
     fn file_templates_support_lookups() {
         let lookup = |source, name: &str| {
-            let exists = [(Source::Env, "X"), (Source::Secret, "key")].contains(&(source, name));
+            let exists =
+                [(LookupSource::Env, "X"), (LookupSource::Secret, "key")].contains(&(source, name));
             exists.then_some(&b"there"[..])
         };
-        let expand_file = |template: &str| Expander::new(&context()).file(template, &lookup);
+        let expand_file = |template: &str| Expander::new(&context()).expand_file(template, &lookup);
         assert_eq!(expand_file("x={{env \"X\"}}{{env \"NOPE\"}}").as_deref(), Ok("x=there"));
         assert_eq!(expand_file("{{secret \"key\"}} {{.Task.Slot}}").as_deref(), Ok("there 10"));
         let missing = expand_file("{{config \"key\"}}").unwrap_err().to_string();
@@ -277,7 +282,8 @@ mod tests {
         let long = vec![b'x'; 1 << 20];
         let lookup = |_, _: &str| Some(long.as_slice());
         for action in ["{{env \"X\"}}", "{{if secret \"s\"}}{{end}}"] {
-            let error = Expander::new(&context()).file(&action.repeat(5), &lookup).unwrap_err();
+            let error =
+                Expander::new(&context()).expand_file(&action.repeat(5), &lookup).unwrap_err();
             assert_eq!(error, TemplateError::OverBudget(TASK_BUDGET), "{action}");
         }
     }
@@ -287,7 +293,7 @@ mod tests {
         let or = |count| format!("{{{{if or{}}}}}x{{{{end}}}}", " .Service.Labels".repeat(count));
         assert_eq!(expand(&or(200), &with_large_label()).as_deref(), Ok("x"));
         for template in [or(4000), or(200).repeat(300), "{{1}}".repeat(100_000)] {
-            assert!(matches!(check(&template), Err(TemplateError::TooComplex { .. })));
+            assert!(matches!(check_value(&template), Err(TemplateError::TooComplex { .. })));
         }
     }
 
@@ -301,10 +307,10 @@ mod tests {
             "A={{index .Service.Labels .Service.Labels.a}}",
         ] {
             let expander = Expander::new(&context);
-            let expanded = (0..100).take_while(|_| expander.env(entry).is_ok()).count();
+            let expanded = (0..100).take_while(|_| expander.expand_env(entry).is_ok()).count();
             assert!((1..=TASK_BUDGET / 200_000).contains(&expanded), "{entry}: {expanded}");
         }
-        let error = Expander::new(&context).hostname("{{.Service.Labels.a}}").unwrap_err();
+        let error = Expander::new(&context).expand_hostname("{{.Service.Labels.a}}").unwrap_err();
         assert_eq!(error, TemplateError::OverBudget(HOSTNAME_BUDGET));
     }
 

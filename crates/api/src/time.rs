@@ -48,7 +48,7 @@ pub fn to_proto(duration: Duration) -> prost_types::Duration {
 }
 
 /// Converts an optional protobuf duration, returning `default` if it is unset.
-pub fn or_default(duration: Option<&prost_types::Duration>, default: Duration) -> Duration {
+pub fn to_std_or(duration: Option<&prost_types::Duration>, default: Duration) -> Duration {
     duration.map_or(default, to_std)
 }
 

@@ -58,13 +58,13 @@ pub fn resolve(spec: &TaskSpec, default: Userns) -> Userns {
     let requested = spec.container.as_ref().map_or(Userns::Default, |container| container.userns());
     match if requested == Userns::Default { default } else { requested } {
         Userns::Default => Userns::Host,
-        Userns::Auto if incompatibility(spec).is_some() || can_mount(spec) => Userns::Host,
+        Userns::Auto if private_userns_conflict(spec).is_some() || can_mount(spec) => Userns::Host,
         mode => mode,
     }
 }
 
 /// Returns the reason that `spec` cannot use a private user namespace on any node, if there is one.
-pub fn incompatibility(spec: &TaskSpec) -> Option<String> {
+pub fn private_userns_conflict(spec: &TaskSpec) -> Option<String> {
     let container = spec.container.as_ref()?;
     if spec.networks.iter().any(|network| network.target == "host") {
         return Some("the host network requires the host user namespace".to_owned());

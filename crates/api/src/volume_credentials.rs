@@ -79,7 +79,7 @@ pub fn redact_task(task: &mut Task) {
 /// Replaces redacted options in `spec` with the values in `stored`, the current spec of the same service.
 ///
 /// The mount must be otherwise unchanged, so that a caller cannot send stored credentials to another server.
-pub fn restore(
+pub fn restore_redacted(
     spec: &mut ServiceSpec,
     stored: Option<&ServiceSpec>,
 ) -> Result<(), RedactedMountError> {

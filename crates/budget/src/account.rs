@@ -20,7 +20,7 @@ use crate::runtimes::{Handles, Runtimes};
 use crate::tier::{Limits, Pool, SHARED_BYTES, SHARED_REQUESTS, SharedLimit, Tier};
 
 /// Maximum number of concurrently runnable tasks for one CPU-limited caller.
-const RUNNABLE_TASKS: usize = 2;
+const MAX_RUNNABLE_TASKS: usize = 2;
 /// Minimum table size at which unused accounts are removed. The table is swept each time it doubles.
 const MIN_SWEEP_SIZE: usize = 256;
 
@@ -32,16 +32,16 @@ pub struct Budgets(Arc<Registry>);
 
 struct Registry {
     handles: Handles,
-    table: Mutex<Table>,
-    anonymous: Usage,
-    anonymous_http: Usage,
+    table: Mutex<AccountTable>,
+    anonymous_usage: Usage,
+    anonymous_http_usage: Usage,
     rejections: Rejections,
 }
 
 #[derive(Default)]
-struct Table {
-    accounts: HashMap<Caller, Arc<State>>,
-    sweep_at: usize,
+struct AccountTable {
+    accounts: HashMap<Caller, Arc<AccountState>>,
+    next_sweep_size: usize,
 }
 
 #[derive(Default)]
@@ -50,7 +50,7 @@ struct Usage {
     request_bytes: Counter,
 }
 
-struct State {
+struct AccountState {
     caller: Caller,
     usage: Usage,
     response_bytes: Counter,
@@ -60,8 +60,8 @@ struct State {
 
 impl Budgets {
     /// Runs API work on `runtimes` and the requests of nodes on `cluster`.
-    pub fn new(runtimes: &Runtimes, cluster: Handle) -> Self {
-        Self::with_handles(runtimes.handles(cluster))
+    pub fn new(runtimes: &Runtimes, main_runtime: Handle) -> Self {
+        Self::with_handles(runtimes.handles(main_runtime))
     }
 
     /// Runs all work on one runtime, for tests.
@@ -70,29 +70,35 @@ impl Budgets {
     }
 
     fn with_handles(handles: Handles) -> Self {
-        let (table, anonymous, anonymous_http, rejections) = Default::default();
-        Self(Arc::new(Registry { handles, table, anonymous, anonymous_http, rejections }))
+        let (table, anonymous_usage, anonymous_http_usage, rejections) = Default::default();
+        Self(Arc::new(Registry {
+            handles,
+            table,
+            anonymous_usage,
+            anonymous_http_usage,
+            rejections,
+        }))
     }
 
     /// Returns the account of `caller`, creating it if necessary.
     pub fn account(&self, caller: Caller) -> Account {
         let (mut table, now) = (self.0.table.lock(), Instant::now());
-        if table.accounts.len() >= table.sweep_at {
+        if table.accounts.len() >= table.next_sweep_size {
             // An account that has used CPU time is kept: reconnecting must not refill it.
             let is_full = |cpu: &Mutex<CpuBucket>| cpu.lock().is_full(now);
             table.accounts.retain(|_, state| {
                 Arc::strong_count(state) > 1 || !state.cpu.as_ref().is_none_or(is_full)
             });
-            table.sweep_at = (table.accounts.len() * 2).max(MIN_SWEEP_SIZE);
+            table.next_sweep_size = (table.accounts.len() * 2).max(MIN_SWEEP_SIZE);
         }
         let state = table.accounts.entry(caller).or_insert_with_key(|caller| {
             let Limits { cpu_percent, cpu_burst, .. } = caller.tier.limits();
-            Arc::new(State {
+            Arc::new(AccountState {
                 caller: caller.clone(),
                 usage: Usage::default(),
                 response_bytes: Counter::default(),
                 cpu: cpu_percent.map(|percent| Mutex::new(CpuBucket::new(percent, cpu_burst, now))),
-                run_slots: Arc::new(Semaphore::new(RUNNABLE_TASKS)),
+                run_slots: Arc::new(Semaphore::new(MAX_RUNNABLE_TASKS)),
             })
         });
         Account { state: state.clone(), budgets: self.clone() }
@@ -127,7 +133,7 @@ impl Budgets {
 /// The budget of one caller. Clones share it.
 #[derive(Clone)]
 pub struct Account {
-    state: Arc<State>,
+    state: Arc<AccountState>,
     budgets: Budgets,
 }
 
@@ -150,7 +156,9 @@ impl Account {
     /// Admits one request, which is counted until the reservation is dropped.
     pub(crate) fn admit(&self) -> Result<Reservation, Exceeded> {
         let is_empty = |cpu: &Mutex<CpuBucket>| cpu.lock().is_empty(Instant::now());
-        if self.caller().tier.rejects_on_cpu() && self.state.cpu.as_ref().is_some_and(is_empty) {
+        if self.caller().tier.rejects_when_over_cpu_budget()
+            && self.state.cpu.as_ref().is_some_and(is_empty)
+        {
             let percent = self.limits().cpu_percent.unwrap_or_default();
             let limit = format!("at most {percent}% of one CPU core; retry later");
             return Err(self.exceeded(Resource::Cpu, limit));
@@ -168,7 +176,7 @@ impl Account {
     }
 
     /// Reserves `bytes` of request memory until the reservation is dropped. Fails if the caller's limit would be exceeded.
-    pub fn reserve(&self, bytes: usize) -> Result<Reservation, Exceeded> {
+    pub fn reserve_request_bytes(&self, bytes: usize) -> Result<Reservation, Exceeded> {
         let max = self.limits().request_bytes;
         self.try_acquire(|usage| &usage.request_bytes, bytes, max, SHARED_BYTES).map_err(
             |effective_max| {
@@ -206,8 +214,8 @@ impl Account {
         shared_limit: SharedLimit,
     ) -> Result<Reservation, usize> {
         let shared = match self.caller().tier {
-            Tier::Anonymous => Some(counter(&self.budgets.0.anonymous).clone()),
-            Tier::AnonymousHttp => Some(counter(&self.budgets.0.anonymous_http).clone()),
+            Tier::Anonymous => Some(counter(&self.budgets.0.anonymous_usage).clone()),
+            Tier::AnonymousHttp => Some(counter(&self.budgets.0.anonymous_http_usage).clone()),
             _ => None,
         };
         let per_caller = counter(&self.state.usage).clone();
@@ -225,7 +233,7 @@ impl Account {
         Exceeded { caller: self.caller().to_string(), resource, limit }
     }
 
-    pub(crate) fn charge(&self, used: Duration) {
+    pub(crate) fn charge_cpu(&self, used: Duration) {
         if let Some(cpu) = &self.state.cpu {
             cpu.lock().charge(used, Instant::now());
         }

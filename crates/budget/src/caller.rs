@@ -14,7 +14,7 @@ const IPV6_HOST_BITS: u32 = 64;
 
 /// Returns the accounting key for an address. IPv6 addresses are truncated to /64, because one host can use every
 /// address in its network.
-pub fn origin(address: IpAddr) -> IpAddr {
+pub fn address_key(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(v6) => IpAddr::V6(((u128::from(v6) >> IPV6_HOST_BITS) << IPV6_HOST_BITS).into()),
         v4 @ IpAddr::V4(_) => v4,
@@ -38,7 +38,7 @@ impl Caller {
 
     /// Creates a caller that is identified only by its address.
     pub fn from_address(tier: Tier, address: IpAddr) -> Self {
-        Self::new(tier, format!("address {}", origin(address)))
+        Self::new(tier, format!("address {}", address_key(address)))
     }
 
     /// Sets [`CALLER_HEADER`] in a request that is forwarded for this caller.
@@ -71,7 +71,7 @@ mod tests {
 
     #[test]
     fn ipv6_prefix_is_one_origin() {
-        let origin = |text: &str| origin(text.parse().unwrap()).to_string();
+        let origin = |text: &str| address_key(text.parse().unwrap()).to_string();
         assert_eq!(origin("2001:db8:1:2:3:4:5:6"), "2001:db8:1:2::");
         assert_eq!(origin("::ffff:10.0.0.7"), "10.0.0.7");
     }

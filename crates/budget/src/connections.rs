@@ -16,11 +16,11 @@ use crate::exceeded::{Rejections, Resource};
 /// Issues connection permits. Clones share the limit.
 #[derive(Clone)]
 pub struct ConnectionLimit<K> {
-    active: Arc<Mutex<ActivePermits<K>>>,
+    active_permits: Arc<Mutex<ActivePermits<K>>>,
     max: usize,
     max_per_key: usize,
     /// Label of this limit in the metric.
-    class: &'static str,
+    metric_label: &'static str,
     rejections: Rejections,
 }
 
@@ -70,7 +70,7 @@ impl Activity {
 
 /// Permit for one connection. Released when dropped.
 pub struct Permit<K: Hash + Eq> {
-    active: Arc<Mutex<ActivePermits<K>>>,
+    active_permits: Arc<Mutex<ActivePermits<K>>>,
     key: K,
     id: u64,
     /// State of the connection.
@@ -81,16 +81,16 @@ impl<K: Hash + Eq + Clone> ConnectionLimit<K> {
     pub(crate) fn new(max: usize, max_per_key: usize) -> Self {
         let active = ActivePermits { count: 0, next_id: 0, by_key: HashMap::new() };
         Self {
-            active: Arc::new(Mutex::new(active)),
+            active_permits: Arc::new(Mutex::new(active)),
             max,
             max_per_key,
-            class: "",
+            metric_label: "",
             rejections: Rejections::default(),
         }
     }
 
-    pub(crate) fn with_metrics(self, class: &'static str, rejections: Rejections) -> Self {
-        Self { class, rejections, ..self }
+    pub(crate) fn with_metrics(self, metric_label: &'static str, rejections: Rejections) -> Self {
+        Self { metric_label, rejections, ..self }
     }
 
     /// Acquires a permit, evicting an idle connection if necessary: one of the same key if the key is at its limit,
@@ -101,34 +101,35 @@ impl<K: Hash + Eq + Clone> ConnectionLimit<K> {
 
     /// Like [`ConnectionLimit::acquire`], with a custom limit for this key.
     pub fn acquire_up_to(&self, key: K, max_per_key: usize) -> Option<Permit<K>> {
-        let mut active = self.active.lock();
+        let mut active = self.active_permits.lock();
         if active.by_key.get(&key).map_or(0, BTreeMap::len) >= max_per_key {
-            self.rejections.record(self.class, Resource::Connections);
+            self.rejections.record(self.metric_label, Resource::Connections);
             active.evict_oldest(&key, Activity::is_idle)?;
         } else if active.count >= self.max {
-            self.rejections.record(self.class, Resource::Connections);
+            self.rejections.record(self.metric_label, Resource::Connections);
             let largest = active.largest_with_idle()?;
             active.evict_oldest(&largest, Activity::is_idle)?;
         }
-        Some(self.permit(&mut active, key))
+        Some(self.issue_permit(&mut active, key))
     }
 
     /// Acquires a permit for an unauthenticated caller, which could keep its connections artificially busy. At the
     /// limit, evicts the oldest connection of the key with the most connections, even if it is busy. A key with a single
     /// connection is therefore evicted last.
     pub fn acquire_unauthenticated(&self, key: K) -> Option<Permit<K>> {
-        let mut active = self.active.lock();
+        let mut active = self.active_permits.lock();
         let key_count = active.by_key.get(&key).map_or(0, BTreeMap::len);
         if active.count < self.max || key_count >= self.max_per_key {
             drop(active);
             return self.acquire(key);
         }
-        self.rejections.record(self.class, Resource::Connections);
+        self.rejections.record(self.metric_label, Resource::Connections);
         let by_size = active.by_key.iter();
-        let largest = by_size.max_by_key(|(_, all)| (all.len(), Reverse(all.keys().next())));
+        let largest = by_size
+            .max_by_key(|(_, connections)| (connections.len(), Reverse(connections.keys().next())));
         let largest = largest?.0.clone();
         active.evict_oldest(&largest, |_| true)?;
-        Some(self.permit(&mut active, key))
+        Some(self.issue_permit(&mut active, key))
     }
 
     /// Like [`ConnectionLimit::acquire`], for authenticated keys. If all connections are busy, evicts the oldest
@@ -137,12 +138,13 @@ impl<K: Hash + Eq + Clone> ConnectionLimit<K> {
         if let Some(permit) = self.acquire(key.clone()) {
             return Some(permit);
         }
-        let mut active = self.active.lock();
+        let mut active = self.active_permits.lock();
         let key_count = active.by_key.get(&key).map_or(0, BTreeMap::len);
-        let (largest, connections) = active.by_key.iter().max_by_key(|(_, all)| all.len())?;
+        let (largest, connections) =
+            active.by_key.iter().max_by_key(|(_, connections)| connections.len())?;
         let largest = (connections.len() > key_count + 1).then(|| largest.clone())?;
         active.evict_oldest(&largest, |_| true)?;
-        Some(self.permit(&mut active, key))
+        Some(self.issue_permit(&mut active, key))
     }
 
     /// Always acquires a permit. As a last resort, evicts the key's oldest connection even if it is busy.
@@ -150,25 +152,26 @@ impl<K: Hash + Eq + Clone> ConnectionLimit<K> {
         if let Some(permit) = self.acquire(key.clone()) {
             return permit;
         }
-        let mut active = self.active.lock();
+        let mut active = self.active_permits.lock();
         // If the key has no connection, the limit is briefly exceeded by one.
         let _ = active.evict_oldest(&key, |_| true);
-        self.permit(&mut active, key)
+        self.issue_permit(&mut active, key)
     }
 
-    fn permit(&self, active: &mut ActivePermits<K>, key: K) -> Permit<K> {
+    fn issue_permit(&self, active: &mut ActivePermits<K>, key: K) -> Permit<K> {
         let (id, activity) = (active.next_id, Activity::default());
         active.next_id += 1;
         active.count += 1;
         active.by_key.entry(key.clone()).or_default().insert(id, activity.clone());
-        Permit { active: Arc::clone(&self.active), key, id, activity }
+        Permit { active_permits: Arc::clone(&self.active_permits), key, id, activity }
     }
 }
 
 impl<K: Hash + Eq + Clone> ActivePermits<K> {
     /// Returns the key with the most connections among the keys with an idle connection.
     fn largest_with_idle(&self) -> Option<K> {
-        let has_idle = |all: &BTreeMap<u64, Activity>| all.values().any(Activity::is_idle);
+        let has_idle =
+            |connections: &BTreeMap<u64, Activity>| connections.values().any(Activity::is_idle);
         let candidates = self.by_key.iter().filter(|(_, connections)| has_idle(connections));
         let largest = candidates.max_by_key(|(_, connections)| {
             let oldest = connections.keys().next().copied();
@@ -203,7 +206,7 @@ impl<K: Hash + Eq> ActivePermits<K> {
 
 impl<K: Hash + Eq> Drop for Permit<K> {
     fn drop(&mut self) {
-        self.active.lock().release(&self.key, self.id);
+        self.active_permits.lock().release(&self.key, self.id);
     }
 }
 

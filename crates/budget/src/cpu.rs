@@ -6,15 +6,15 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Debt at which throttling starts, in seconds. Rejections start earlier, so the caller receives an error promptly.
-const THROTTLE_DEBT: f64 = 0.25;
+const THROTTLE_DEBT_SECS: f64 = 0.25;
 /// Maximum delay before one poll, in seconds. A throttled connection must still respond to keepalive pings.
-const MAX_THROTTLE_DELAY: f64 = 1.0;
+const MAX_THROTTLE_DELAY_SECS: f64 = 1.0;
 
 /// The CPU time of one caller. All amounts are seconds.
 #[derive(Debug)]
 pub struct CpuBucket {
     balance: f64,
-    updated: Instant,
+    updated_at: Instant,
     /// Seconds of CPU time earned per second.
     rate: f64,
     /// Limit of both credit and debt.
@@ -25,33 +25,33 @@ impl CpuBucket {
     /// Creates a full bucket.
     pub fn new(percent: u32, burst: Duration, now: Instant) -> Self {
         let burst = burst.as_secs_f64();
-        Self { balance: burst, updated: now, rate: f64::from(percent) / 100.0, burst }
+        Self { balance: burst, updated_at: now, rate: f64::from(percent) / 100.0, burst }
     }
 
-    fn balance(&self, now: Instant) -> f64 {
-        let earned = now.saturating_duration_since(self.updated).as_secs_f64() * self.rate;
+    fn balance_at(&self, now: Instant) -> f64 {
+        let earned = now.saturating_duration_since(self.updated_at).as_secs_f64() * self.rate;
         (self.balance + earned).min(self.burst)
     }
 
     /// Subtracts CPU time that was used.
     pub fn charge(&mut self, used: Duration, now: Instant) {
-        self.balance = (self.balance(now) - used.as_secs_f64()).max(-self.burst);
-        self.updated = now;
+        self.balance = (self.balance_at(now) - used.as_secs_f64()).max(-self.burst);
+        self.updated_at = now;
     }
 
     pub fn is_empty(&self, now: Instant) -> bool {
-        self.balance(now) < 0.0
+        self.balance_at(now) < 0.0
     }
 
     pub fn is_full(&self, now: Instant) -> bool {
-        self.balance(now) >= self.burst
+        self.balance_at(now) >= self.burst
     }
 
     /// Returns the delay to apply to work in progress, if any.
     pub fn throttle_delay(&self, now: Instant) -> Option<Duration> {
-        let excess = -self.balance(now) - THROTTLE_DEBT;
+        let excess = -self.balance_at(now) - THROTTLE_DEBT_SECS;
         (excess > 0.0)
-            .then(|| Duration::from_secs_f64((excess / self.rate).min(MAX_THROTTLE_DELAY)))
+            .then(|| Duration::from_secs_f64((excess / self.rate).min(MAX_THROTTLE_DELAY_SECS)))
     }
 }
 

@@ -8,7 +8,7 @@ use tonic::Status;
 use tonic::metadata::MetadataValue;
 
 /// Metadata key that distinguishes an exceeded budget from other `RESOURCE_EXHAUSTED` errors, such as a full disk.
-const MARKER: &str = "swarm-budget-exceeded";
+const MARKER_HEADER: &str = "swarm-budget-exceeded";
 
 /// A limited resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -18,7 +18,7 @@ pub enum Resource {
     MessageSize,
     RequestBytes,
     ResponseBytes,
-    BodyTime,
+    BodyTimeout,
     Cpu,
 }
 
@@ -31,7 +31,7 @@ impl Resource {
             Self::MessageSize => "message_size",
             Self::RequestBytes => "request_bytes",
             Self::ResponseBytes => "response_bytes",
-            Self::BodyTime => "body_time",
+            Self::BodyTimeout => "body_time",
             Self::Cpu => "cpu",
         }
     }
@@ -52,14 +52,16 @@ pub struct Exceeded {
 impl From<Exceeded> for Status {
     fn from(exceeded: Exceeded) -> Self {
         let mut status = Self::resource_exhausted(exceeded.to_string());
-        status.metadata_mut().insert(MARKER, MetadataValue::from_static(exceeded.resource.name()));
+        status
+            .metadata_mut()
+            .insert(MARKER_HEADER, MetadataValue::from_static(exceeded.resource.name()));
         status
     }
 }
 
 /// Returns whether `status` was created from an [`Exceeded`], on this node or another.
 pub fn is_exceeded(status: &Status) -> bool {
-    status.metadata().contains_key(MARKER)
+    status.metadata().contains_key(MARKER_HEADER)
 }
 
 /// Counts rejections by class of caller and resource. Clones share the counters.

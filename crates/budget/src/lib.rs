@@ -23,7 +23,7 @@ mod tests;
 mod tier;
 
 pub use account::{Account, Budgets, Reservation};
-pub use caller::{CALLER_HEADER, Caller, origin};
+pub use caller::{CALLER_HEADER, Caller, address_key};
 pub use connections::{Activity, ConnectionLimit, Permit};
 pub use exceeded::{Exceeded, Rejections, Resource, is_exceeded};
 pub use middleware::{Protocol, RequestBody, ResponseBody};

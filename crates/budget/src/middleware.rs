@@ -25,12 +25,12 @@ pub enum Protocol {
 }
 
 /// An admitted request, shared by the request and response bodies. Released when both are dropped.
-struct Admitted {
+struct AdmittedRequest {
     account: Account,
     protocol: Protocol,
     _slot: Reservation,
     /// Memory for the request's message, which the handler keeps in decoded form.
-    message: Mutex<Option<Reservation>>,
+    message_reservation: Mutex<Option<Reservation>>,
     /// The budget error that aborted the request body.
     error: Mutex<Option<Exceeded>>,
 }
@@ -50,11 +50,11 @@ impl Account {
     where
         F: Future<Output = Response<R>>,
     {
-        let admitted = Arc::new(Admitted {
+        let admitted = Arc::new(AdmittedRequest {
             _slot: self.admit()?,
             account: self.clone(),
             protocol,
-            message: Mutex::default(),
+            message_reservation: Mutex::default(),
             error: Mutex::default(),
         });
         let request = request.map(|body| RequestBody::new(body, admitted.clone()));

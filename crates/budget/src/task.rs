@@ -29,7 +29,7 @@ pub fn current() -> Option<Account> {
 
 /// Reserves memory in the budget of the current caller, if there is one.
 pub fn reserve(bytes: usize) -> Result<Option<Reservation>, Exceeded> {
-    current().map(|account| account.reserve(bytes)).transpose()
+    current().map(|account| account.reserve_request_bytes(bytes)).transpose()
 }
 
 /// Like [`tokio::spawn`], but the task belongs to the current caller.
@@ -61,7 +61,7 @@ impl Account {
         F: Future<Output: Send> + Send + 'static,
     {
         let runtime = self.budgets().runtime(self.caller().tier.pool());
-        runtime.spawn(self.clone().schedule(Box::pin(future)))
+        runtime.spawn(self.clone().run_fairly(Box::pin(future)))
     }
 
     /// Runs `future` as a task of this caller and aborts it when the result is dropped. Returns `None` if the task panicked or
@@ -82,14 +82,18 @@ impl Account {
 
     /// Runs `work` with this account as [`current`] and charges the CPU time to it.
     pub(crate) fn enter<T>(&self, work: impl FnOnce() -> T) -> T {
-        let start = self.run_slots().map(|_| uncharged_cpu_time());
-        let _scope = Scope { account: self, outer: CURRENT.replace(Some(self.clone())), start };
+        let start_cpu_time = self.run_slots().map(|_| uncharged_cpu_time());
+        let _scope = AccountGuard {
+            account: self,
+            outer_account: CURRENT.replace(Some(self.clone())),
+            start_cpu_time,
+        };
         work()
     }
 
     /// Drives the future of a task. Each poll needs one of the caller's few run slots, so the runtime's queue alternates between
     /// callers no matter how many tasks each has. A slot is never held while the future waits.
-    async fn schedule<F: Future>(self, mut future: Pin<Box<F>>) -> F::Output {
+    async fn run_fairly<F: Future>(self, mut future: Pin<Box<F>>) -> F::Output {
         let Some(slots) = self.run_slots() else { return self.scope(future).await };
         loop {
             // The semaphore is never closed.
@@ -125,19 +129,19 @@ async fn suspend(requeue: bool) {
 }
 
 /// Charges the CPU time and restores the outer account when dropped, also after a panic.
-struct Scope<'a> {
+struct AccountGuard<'a> {
     account: &'a Account,
-    outer: Option<Account>,
-    start: Option<Duration>,
+    outer_account: Option<Account>,
+    start_cpu_time: Option<Duration>,
 }
 
-impl Drop for Scope<'_> {
+impl Drop for AccountGuard<'_> {
     fn drop(&mut self) {
-        CURRENT.set(self.outer.take());
-        if let Some(start) = self.start {
+        CURRENT.set(self.outer_account.take());
+        if let Some(start) = self.start_cpu_time {
             let used = uncharged_cpu_time().saturating_sub(start);
             CHARGED.set(CHARGED.get() + used);
-            self.account.charge(used);
+            self.account.charge_cpu(used);
         }
     }
 }

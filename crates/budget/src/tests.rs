@@ -80,10 +80,10 @@ async fn anonymous_bodies_are_limited_in_size_total_and_time() {
     assert_eq!(result, Err(Resource::MessageSize));
     let stalled = (0..17).map(|_| send(&peer, Protocol::Grpc, vec![prefix(64 << 10)], false));
     let results = futures::future::try_join_all(stalled).await.unwrap();
-    assert_eq!(results[..16], [Err(Resource::BodyTime); 16]);
+    assert_eq!(results[..16], [Err(Resource::BodyTimeout); 16]);
     assert_eq!(results[16], Err(Resource::RequestBytes));
     assert!(
-        peer.reserve(peer.limits().request_bytes).is_ok(),
+        peer.reserve_request_bytes(peer.limits().request_bytes).is_ok(),
         "all reservations should be released"
     );
 }
@@ -108,7 +108,8 @@ async fn shared_anonymous_cap_still_admits_join() {
         (0..100).map(|n| account(&budgets, Tier::Anonymous, &n.to_string())).collect();
     let attempts = || peers.iter().flat_map(|peer| std::iter::repeat_n(peer, 128));
     let requests: Vec<_> = attempts().filter_map(|peer| peer.admit().ok()).collect();
-    let bytes: Vec<_> = attempts().filter_map(|peer| peer.reserve(64 << 10).ok()).collect();
+    let bytes: Vec<_> =
+        attempts().filter_map(|peer| peer.reserve_request_bytes(64 << 10).ok()).collect();
     assert_eq!((requests.len(), bytes.len()), (512 + 96 * 2, 64));
     let joiner = account(&budgets, Tier::Anonymous, "joiner");
     let join = vec![[prefix(2000), vec![0; 2000]].concat()];
@@ -133,8 +134,8 @@ async fn unread_responses_count_until_they_are_read() {
 async fn cpu_charge_hits_innermost_caller_and_survives_reconnect() {
     let budgets = budgets();
     let [outer, inner] = ["outer", "inner"].map(|name| account(&budgets, Tier::ReadOnly, name));
-    inner.charge(inner.limits().cpu_burst);
-    outer.charge(outer.limits().cpu_burst - Duration::from_millis(100));
+    inner.charge_cpu(inner.limits().cpu_burst);
+    outer.charge_cpu(outer.limits().cpu_burst - Duration::from_millis(100));
     outer.enter(|| {
         while inner.throttle_delay().is_none() {
             inner.enter(|| (0..1_000_000_u64).map(std::hint::black_box).sum::<u64>());
@@ -154,7 +155,7 @@ async fn cpu_charge_hits_innermost_caller_and_survives_reconnect() {
 #[tokio::test(start_paused = true)]
 async fn worker_over_cpu_budget_is_throttled_not_rejected() {
     let worker = account(&budgets(), Tier::Worker, "w");
-    worker.charge(worker.limits().cpu_burst * 2);
+    worker.charge_cpu(worker.limits().cpu_burst * 2);
     let start = tokio::time::Instant::now();
     assert!(worker.run(async { current().unwrap().admit().is_ok() }).await.unwrap());
     assert!(start.elapsed() >= Duration::from_secs(1), "simulated time");

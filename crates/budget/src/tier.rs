@@ -181,12 +181,12 @@ impl Tier {
 
     /// Whether requests are rejected when the CPU budget is used up. Nodes are only throttled: a rejected heartbeat would
     /// reschedule their tasks.
-    pub(crate) fn rejects_on_cpu(self) -> bool {
+    pub(crate) fn rejects_when_over_cpu_budget(self) -> bool {
         self.pool() != Pool::Cluster
     }
 
     /// Whether HTTP bodies may exceed `message_bytes`. Handlers stream such bodies (archives) instead of buffering them.
-    pub(crate) fn may_upload(self) -> bool {
+    pub(crate) fn allows_large_uploads(self) -> bool {
         matches!(self, Self::Operator | Self::Admin | Self::Worker | Self::Manager)
     }
 }

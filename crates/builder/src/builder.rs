@@ -12,7 +12,7 @@ use swarm_standalone::Containers;
 use tokio::sync::{OnceCell, mpsc, watch};
 use tokio::task::JoinSet;
 
-use crate::cache::{Cache, EmptyStepCache, now, push_history};
+use crate::cache::{Cache, EmptyStepCache, push_history, unix_now};
 use crate::cache_key::CacheKey;
 use crate::credentials::Credentials;
 use crate::emulation::is_same_platform;
@@ -21,7 +21,7 @@ use crate::events::{self, Event, EventKind, Position, ProgressWriter};
 use crate::image_state::ImageState;
 use crate::request::{Context, Request};
 use crate::result::BuildResult;
-use crate::session::{BuildSession, Inner};
+use crate::session::{BuildSession, BuilderState};
 use crate::stage::Stage;
 use crate::variables::GlobalArgs;
 
@@ -31,14 +31,22 @@ const MAX_CACHE_SIZE: u64 = 20 << 30;
 /// Builds images on this node. Clones share the same state.
 #[derive(Clone)]
 pub struct Builder {
-    pub(crate) inner: Arc<Inner>,
+    pub(crate) inner: Arc<BuilderState>,
 }
 
 impl Builder {
     /// Creates a builder. `caches` is the directory for cache mounts, which persist across builds.
-    pub fn new(engine: Engine, containers: Containers, caches: PathBuf) -> Self {
-        let (empty_steps, locks) = (EmptyStepCache::default(), Mutex::default());
-        Self { inner: Arc::new(Inner { engine, containers, caches, empty_steps, locks }) }
+    pub fn new(engine: Engine, containers: Containers, cache_mount_dir: PathBuf) -> Self {
+        let (empty_steps, cache_mount_locks) = (EmptyStepCache::default(), Mutex::default());
+        Self {
+            inner: Arc::new(BuilderState {
+                engine,
+                containers,
+                cache_mount_dir,
+                empty_steps,
+                cache_mount_locks,
+            }),
+        }
     }
 
     /// Returns the node's image store.
@@ -67,36 +75,36 @@ impl Builder {
         credentials: Arc<dyn Credentials>,
         events: &mpsc::Sender<Event>,
     ) -> Result<BuildResult> {
-        let platform = platform(&request);
-        let mut file = Dockerfile::parse(&request.dockerfile)?;
-        replace_stages(&mut file, &request);
-        let global = GlobalArgs::new(&file, &request.arguments, &platform)?;
-        let plan = file.plan(request.target.as_deref(), &|name| global.get(name))?;
-        let epoch = global.epoch().map_err(BuildError::Rejected)?;
+        let platform = target_platform(&request);
+        let mut dockerfile = Dockerfile::parse(&request.dockerfile)?;
+        override_stages_with_contexts(&mut dockerfile, &request);
+        let global_args = GlobalArgs::new(&dockerfile, &request.build_args, &platform)?;
+        let plan = dockerfile.plan(request.target.as_deref(), &|name| global_args.get(name))?;
+        let source_date_epoch = global_args.source_date_epoch().map_err(BuildError::Rejected)?;
         let images = self.inner.engine.images();
         if images.check_disk_space().is_err() {
             // Free disk space for this build by clearing the build cache.
-            self.trim(0).await?;
+            self.trim_cache(0).await?;
             images.check_disk_space()?;
         }
         let image_steps = || Cache::steps_from_images(images, &request.cache_from);
         let cache = match () {
             () if request.no_cache => Cache::Disabled,
-            () if request.cache_from.is_empty() => Cache::Node,
-            () if request.use_local_cache => Cache::ImagesAndNode(image_steps().await),
+            () if request.cache_from.is_empty() => Cache::Local,
+            () if request.use_local_cache => Cache::ImagesAndLocal(image_steps().await),
             () => Cache::Images(image_steps().await),
         };
-        let unused = global.unused(&file);
-        let count = |index: usize| 1 + file.stages[index].steps.len();
+        let unused_args = global_args.unused_build_args(&dockerfile);
+        let step_count = |index: usize| 1 + dockerfile.stages[index].steps.len();
         let stages: BTreeMap<usize, _> =
             plan.stages.iter().map(|stage| (stage.index, watch::Sender::new(None))).collect();
-        let unplanned = (0..file.stages.len()).filter(|index| !stages.contains_key(index));
+        let unplanned = (0..dockerfile.stages.len()).filter(|index| !stages.contains_key(index));
         let session = Arc::new(BuildSession {
             builder: self.inner.clone(),
-            lease: Arc::new(images.lease()),
-            epoch,
-            started_at: now(),
-            total_steps: plan.stages.iter().map(|stage| count(stage.index)).sum(),
+            lease: Arc::new(images.create_lease()),
+            source_date_epoch,
+            started_at: unix_now(),
+            total_steps: plan.stages.iter().map(|stage| step_count(stage.index)).sum(),
             metadata_size: Mutex::default(),
             lazy_stages: unplanned.map(|index| (index, OnceCell::new())).collect(),
             stages,
@@ -104,15 +112,15 @@ impl Builder {
             request,
             context,
             credentials,
-            global,
+            global_args,
             cache,
-            file,
+            dockerfile,
         });
         let target = plan.stages.last().map_or(0, |stage| stage.index);
         let state = build_stages(&session, plan.stages, events).await?;
-        if !unused.is_empty() {
+        if !unused_args.is_empty() {
             let message =
-                format!("One or more build-args [{}] were not consumed", unused.join(" "));
+                format!("One or more build-args [{}] were not consumed", unused_args.join(" "));
             let (position, kind) =
                 (Position { stage: target, step: 0 }, EventKind::Warning(message));
             let _ = events.send(Event { position, kind }).await;
@@ -120,7 +128,7 @@ impl Builder {
         let state = Arc::new(finalize(&session, ImageState::clone(&state)));
         let result = BuildResult { images: images.clone(), _lease: session.lease.clone(), state };
         drop(session);
-        if let Err(error) = self.trim(MAX_CACHE_SIZE).await {
+        if let Err(error) = self.trim_cache(MAX_CACHE_SIZE).await {
             tracing::warn!(%error, "failed to trim build cache");
         }
         Ok(result)
@@ -128,14 +136,14 @@ impl Builder {
 }
 
 /// Returns the target platform. Only `RUN` requires that the host can execute it.
-fn platform(request: &Request) -> Platform {
+fn target_platform(request: &Request) -> Platform {
     let host = Platform::host();
     let foreign = request.platform.clone().filter(|requested| !is_same_platform(requested, &host));
     foreign.unwrap_or(host)
 }
 
 /// Replaces each stage that has the name of a build context with an empty stage based on that context.
-fn replace_stages(file: &mut Dockerfile, request: &Request) {
+fn override_stages_with_contexts(file: &mut Dockerfile, request: &Request) {
     for stage in &mut file.stages {
         let name = stage.name.clone().filter(|name| request.contexts.contains_key(name));
         if let Some(name) = name {
@@ -163,10 +171,10 @@ async fn build_stages(
                 progress
             }
         };
-        let steps = 1 + session.file.stages[index].steps.len();
+        let steps = 1 + session.dockerfile.stages[index].steps.len();
         stages.spawn(async move {
             for dependency in &planned.dependencies {
-                session.stage(*dependency).await?;
+                session.wait_for_stage(*dependency).await?;
             }
             let (dependencies, state, metadata_size) =
                 (planned.dependencies.clone(), ImageState::default(), 0);
@@ -196,7 +204,7 @@ async fn build_stages(
     };
     let (result, ()): (Result<()>, ()) = tokio::join!(join_all, events::forward(buffers, events));
     result?;
-    session.stage(target).await
+    session.wait_for_stage(target).await
 }
 
 /// Applies the requested labels, the creation time and the platform.
@@ -209,7 +217,10 @@ fn finalize(session: &BuildSession, mut state: ImageState) -> ImageState {
         let key = CacheKey::new("label").with(state.chain_id()).with(&text).finish();
         push_history(&mut state, &key, text, false);
     }
-    state.created = state.created.filter(|_| session.epoch.is_none()).or(Some(session.created()));
+    state.created = state
+        .created
+        .filter(|_| session.source_date_epoch.is_none())
+        .or(Some(session.layer_created_at()));
     state.platform = Some(session.platform.clone());
     state
 }

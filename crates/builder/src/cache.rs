@@ -37,11 +37,11 @@ impl EmptyStepCache {
 pub enum Cache {
     Disabled,
     /// All steps built on this node.
-    Node,
+    Local,
     /// Steps of specific images, by cache key.
     Images(BTreeMap<String, CachedStep>),
     /// Steps of specific images, with the node's cache as a fallback.
-    ImagesAndNode(BTreeMap<String, CachedStep>),
+    ImagesAndLocal(BTreeMap<String, CachedStep>),
 }
 
 impl Cache {
@@ -63,22 +63,22 @@ impl Cache {
     pub async fn find(&self, images: &ImageStore, key: &str) -> Result<Option<CachedStep>> {
         match self {
             Self::Disabled => Ok(None),
-            Self::Node => Ok(images.cached_step(key, now()).await?),
+            Self::Local => Ok(images.find_cached_step(key, unix_now()).await?),
             Self::Images(steps) => Ok(steps.get(key).cloned()),
-            Self::ImagesAndNode(steps) => match steps.get(key) {
+            Self::ImagesAndLocal(steps) => match steps.get(key) {
                 Some(step) => Ok(Some(step.clone())),
-                None => Ok(images.cached_step(key, now()).await?),
+                None => Ok(images.find_cached_step(key, unix_now()).await?),
             },
         }
     }
 
     /// Records a step without a layer and returns whether it was already cached.
-    pub fn check_and_insert(&self, empty_steps: &EmptyStepCache, key: &str) -> bool {
+    pub fn record_empty_step(&self, empty_steps: &EmptyStepCache, key: &str) -> bool {
         let is_cached = match self {
             Self::Disabled => false,
-            Self::Node => empty_steps.0.lock().contains(key),
+            Self::Local => empty_steps.0.lock().contains(key),
             Self::Images(steps) => steps.contains_key(key),
-            Self::ImagesAndNode(steps) => {
+            Self::ImagesAndLocal(steps) => {
                 steps.contains_key(key) || empty_steps.0.lock().contains(key)
             }
         };
@@ -89,13 +89,13 @@ impl Cache {
 
 /// Extracts the cacheable steps from an image's history.
 fn steps_from_image(image: &Image) -> Vec<(String, CachedStep)> {
-    let (mut steps, mut count) = (Vec::new(), 0);
+    let (mut steps, mut layer_count) = (Vec::new(), 0);
     for entry in &image.history {
-        count += usize::from(!entry.empty_layer);
+        layer_count += usize::from(!entry.empty_layer);
         let Some(key) = entry.comment.strip_prefix(KEY_PREFIX) else { continue };
         let step = CachedStep {
             key: key.to_owned(),
-            layers: image.layers.iter().take(count).cloned().collect(),
+            layers: image.layers.iter().take(layer_count).cloned().collect(),
             has_layer: !entry.empty_layer,
             created: entry.created.clone(),
             created_by: entry.created_by.clone(),
@@ -126,6 +126,6 @@ pub fn truncate_created_by(mut created_by: String) -> String {
 }
 
 /// Returns the current time in seconds since the Unix epoch.
-pub fn now() -> u64 {
+pub fn unix_now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_secs())
 }

@@ -12,7 +12,7 @@ const MAX_ACCOUNT_FILE_SIZE: u64 = 16 << 20;
 
 /// Resolves `USER[:GROUP]`, specified as names or IDs. A numeric user without a group is also used as the GID. Performs
 /// blocking I/O.
-pub fn resolve(tree: &Tree, text: &str) -> Result<(u32, u32)> {
+pub fn resolve_owner(tree: &Tree, text: &str) -> Result<(u32, u32)> {
     let (user, group) = match text.split_once(':') {
         Some((user, group)) => (user, Some(group)),
         None => (text, None),
@@ -46,7 +46,7 @@ fn unknown_name_error(kind: &str, name: &str) -> BuildError {
 /// Returns the fields of the entry for `name`, or an empty list if there is none.
 fn find_entry(tree: &Tree, path: &str, name: &str) -> Result<Vec<String>> {
     let context = || format!("read {path} in the image");
-    let walk = tree.walk(Path::new(path), true).map_err(BuildError::io(context()))?;
+    let walk = tree.resolve(Path::new(path), true).map_err(BuildError::io(context()))?;
     let Some(file) = walk.target().filter(|node| node.meta.is_file()) else {
         return Ok(Vec::new());
     };
@@ -72,9 +72,11 @@ mod tests {
         std::fs::write(dir.path().join("etc/group"), "all:x:9:\n").unwrap();
         let tree = Tree::new(vec![dir.path().to_owned()]);
         for (text, ids) in [("web", (7, 8)), ("web:all", (7, 9)), ("5", (5, 5)), ("5:0", (5, 0))] {
-            assert_eq!(resolve(&tree, text).unwrap(), ids, "{text}");
+            assert_eq!(resolve_owner(&tree, text).unwrap(), ids, "{text}");
         }
-        assert!(resolve(&tree, "none").unwrap_err().to_string().contains("user none"));
-        assert!(resolve(&Tree::default(), "0:all").unwrap_err().to_string().contains("group all"));
+        assert!(resolve_owner(&tree, "none").unwrap_err().to_string().contains("user none"));
+        assert!(
+            resolve_owner(&Tree::default(), "0:all").unwrap_err().to_string().contains("group all")
+        );
     }
 }

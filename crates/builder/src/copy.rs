@@ -9,8 +9,8 @@ use swarm_engine::image::{Node, TempDir, Tree, is_archive};
 use crate::cache_key::CacheKey;
 use crate::chown;
 use crate::download::{self, is_url};
-use crate::entries::Entries;
-use crate::error::{BuildError, Result, blocking};
+use crate::entries::LayerEntries;
+use crate::error::{BuildError, Result, run_blocking};
 use crate::git::Repository;
 use crate::sources::{self, SourceMatch};
 use crate::stage::Stage;
@@ -19,12 +19,12 @@ use crate::stage::Stage;
 const HEREDOC_MODE: u32 = 0o644;
 
 /// A source that is available locally.
-enum Item {
+enum CopySource {
     /// Files and directories. For a directory, its contents are copied.
     Files(Vec<SourceMatch>),
     /// Contents of an extracted archive.
     Unpacked(Node),
-    Text {
+    Heredoc {
         name: String,
         text: String,
     },
@@ -39,7 +39,7 @@ impl Stage {
         created_by: String,
     ) -> Result<bool> {
         validate(&copy, is_add)?;
-        let mut dirs = Vec::new();
+        let mut temp_dirs = Vec::new();
         let tree = match &copy.from {
             Some(from) => self.source_tree(from).await?,
             None => self.session.context.tree(),
@@ -48,50 +48,52 @@ impl Stage {
         for source in &copy.sources {
             match source {
                 Source::Heredoc(heredoc) => {
-                    let (name, text) = (heredoc.name.clone(), heredoc.content.clone());
-                    items.push(Item::Text { name, text });
+                    let (name, text) = (heredoc.delimiter.clone(), heredoc.content.clone());
+                    items.push(CopySource::Heredoc { name, text });
                 }
                 Source::Path(path) if is_add && Repository::is_git_url(path) => {
                     let (images, repository) = (self.session.images(), Repository::parse(path)?);
                     let dir = images.create_temp_dir()?;
                     repository.fetch(images, dir.path(), copy.keep_git_dir).await?;
                     let tree = Tree::new(vec![dir.path().to_owned()]);
-                    dirs.push(dir);
+                    temp_dirs.push(dir);
                     let subdir = format!("/{}", repository.subdir);
-                    items.extend(self.collect_items(tree, subdir, false, &mut dirs).await?);
+                    items.extend(self.collect_items(tree, subdir, false, &mut temp_dirs).await?);
                 }
                 Source::Path(path) if is_add && is_url(path) => {
                     let (images, checksum) = (self.session.images(), copy.checksum.as_deref());
                     let dir = images.create_temp_dir()?;
                     let name = download::fetch(images, path, checksum, dir.path()).await?;
                     let tree = Tree::new(vec![dir.path().to_owned()]);
-                    dirs.push(dir);
+                    temp_dirs.push(dir);
                     let unpack = copy.unpack.unwrap_or(false);
-                    items.extend(self.collect_items(tree, name, unpack, &mut dirs).await?);
+                    items.extend(self.collect_items(tree, name, unpack, &mut temp_dirs).await?);
                 }
                 Source::Path(path) => {
                     let unpack = copy.unpack.unwrap_or(is_add);
-                    let matches = self.collect_items(tree.clone(), path.clone(), unpack, &mut dirs);
+                    let matches =
+                        self.collect_items(tree.clone(), path.clone(), unpack, &mut temp_dirs);
                     items.extend(matches.await?);
                 }
             }
         }
         let base = if copy.link { Tree::default() } else { self.tree().await? };
-        let (target, now) = (self.state.resolve_path(&copy.target), self.session.time());
+        let (target, now) = (self.state.resolve_path(&copy.target), self.session.file_mtime());
         // A `--link` layer is independent of its parent layers.
-        let chain = if copy.link { String::new() } else { self.state.chain_id().to_owned() };
-        let (entries, key) = blocking(move || {
+        let parent_chain_id =
+            if copy.link { String::new() } else { self.state.chain_id().to_owned() };
+        let (entries, key) = run_blocking(move || {
             let entries = layer_entries(&copy, items, &target, base, now)?;
-            let mut key = CacheKey::new("copy").with(chain);
+            let mut key = CacheKey::new("copy").with(parent_chain_id);
             entries.hash_into(&mut key)?;
             Ok((entries, key))
         })
         .await?;
-        let temp_dirs = Arc::new(dirs);
-        let max_mtime = self.session.epoch;
+        let kept_dirs = Arc::new(temp_dirs);
+        let max_mtime = self.session.source_date_epoch;
         let write = move |output| {
             let result = entries.write(output, max_mtime);
-            drop::<Arc<Vec<TempDir>>>(temp_dirs);
+            drop::<Arc<Vec<TempDir>>>(kept_dirs);
             result
         };
         self.add_layer(key, created_by, write).await
@@ -103,29 +105,29 @@ impl Stage {
         tree: Tree,
         path: String,
         unpack: bool,
-        dirs: &mut Vec<TempDir>,
-    ) -> Result<Vec<Item>> {
-        let matches = blocking(move || sources::find(&tree, &path)).await?;
+        temp_dirs: &mut Vec<TempDir>,
+    ) -> Result<Vec<CopySource>> {
+        let matches = run_blocking(move || sources::find(&tree, &path)).await?;
         if !unpack {
-            return Ok(vec![Item::Files(matches)]);
+            return Ok(vec![CopySource::Files(matches)]);
         }
         let mut items = Vec::new();
         for source in matches {
             let node = source.node.clone();
-            let archive = blocking(move || {
+            let archive = run_blocking(move || {
                 let extractable = node.meta.is_file() && node.open().is_ok_and(is_archive);
                 let context = format!("open {}", node.path.display());
                 extractable.then(|| node.open().map_err(BuildError::io(context))).transpose()
             });
             let Some(archive) = archive.await? else {
-                items.push(Item::Files(vec![source]));
+                items.push(CopySource::Files(vec![source]));
                 continue;
             };
             let dir = self.session.images().create_temp_dir()?;
             self.session.images().unpack(archive, dir.path(), true).await?;
             let root = Tree::new(vec![dir.path().to_owned()]).root();
-            dirs.push(dir);
-            items.extend(root.map_err(BuildError::io("read archive"))?.map(Item::Unpacked));
+            temp_dirs.push(dir);
+            items.extend(root.map_err(BuildError::io("read archive"))?.map(CopySource::Unpacked));
         }
         Ok(items)
     }
@@ -165,37 +167,38 @@ fn is_dir_path(path: &str) -> bool {
 /// Computes the destination of every item. Performs blocking I/O.
 fn layer_entries(
     copy: &CopySpec,
-    items: Vec<Item>,
+    items: Vec<CopySource>,
     target: &Path,
     base: Tree,
     now: u64,
-) -> Result<Entries> {
+) -> Result<LayerEntries> {
     let mut owner = None;
     if let Some(text) = &copy.chown {
-        owner = Some(chown::resolve(&base, text)?);
+        owner = Some(chown::resolve_owner(&base, text)?);
     }
-    let mut entries = Entries::new(base, now);
+    let mut entries = LayerEntries::new(base, now);
     entries.owner = owner;
     entries.mode = copy.chmod.as_deref().map(parse_mode).transpose()?;
     let patterns = copy.exclude.iter().map(String::as_str);
     entries.exclude = Ignore::from_patterns(patterns).map_err(BuildError::Rejected)?;
-    let count: usize = items.iter().map(Item::count).sum();
-    let is_dir = is_dir_path(&copy.target) || count > 1 || entries.is_dir(target);
-    let destination = |name: &Path| if is_dir { target.join(name) } else { target.to_owned() };
+    let count: usize = items.iter().map(CopySource::count).sum();
+    let is_target_dir = is_dir_path(&copy.target) || count > 1 || entries.is_dir(target);
+    let destination =
+        |name: &Path| if is_target_dir { target.join(name) } else { target.to_owned() };
     for item in items {
         match item {
-            Item::Text { name, text } => {
+            CopySource::Heredoc { name, text } => {
                 entries.add_text(
                     &destination(Path::new(&name)),
                     text.into_bytes(),
                     HEREDOC_MODE,
                 )?;
             }
-            Item::Unpacked(root) => entries.add_unpacked(&root, target)?,
-            Item::Files(matches) => {
+            CopySource::Unpacked(root) => entries.add_unpacked(&root, target)?,
+            CopySource::Files(matches) => {
                 for SourceMatch { node, path } in matches {
                     let name = path.file_name().map(PathBuf::from).unwrap_or_default();
-                    if entries.exclude.ignores(&name.to_string_lossy()) {
+                    if entries.exclude.is_ignored(&name.to_string_lossy()) {
                         continue;
                     }
                     match (copy.parents, node.is_dir()) {
@@ -211,11 +214,11 @@ fn layer_entries(
     Ok(entries)
 }
 
-impl Item {
+impl CopySource {
     fn count(&self) -> usize {
         match self {
             Self::Files(matches) => matches.len(),
-            Self::Unpacked(_) | Self::Text { .. } => 1,
+            Self::Unpacked(_) | Self::Heredoc { .. } => 1,
         }
     }
 }

@@ -18,12 +18,12 @@ pub trait Credentials: Send + Sync {
     fn registry_auth<'a>(&'a self, registry: &'a str) -> BoxFuture<'a, Option<RegistryAuth>>;
 
     /// Returns whether an SSH agent with the specified ID is available.
-    fn has_agent<'a>(&'a self, _id: &'a str) -> BoxFuture<'a, bool> {
+    fn has_ssh_agent<'a>(&'a self, _id: &'a str) -> BoxFuture<'a, bool> {
         Box::pin(async { false })
     }
 
     /// Forwards a connection to the SSH agent until either side closes it.
-    fn forward_agent<'a>(&'a self, _id: &'a str, _stream: UnixStream) -> BoxFuture<'a, ()> {
+    fn forward_ssh_agent<'a>(&'a self, _id: &'a str, _stream: UnixStream) -> BoxFuture<'a, ()> {
         Box::pin(async {})
     }
 }

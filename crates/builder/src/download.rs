@@ -18,7 +18,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Number of bytes written between disk space checks.
 const DISK_CHECK_INTERVAL: u64 = 64 << 20;
 /// File name used if the URL has none.
-const UNNAMED: &str = "__unnamed__";
+const FALLBACK_FILE_NAME: &str = "__unnamed__";
 
 /// Returns whether a source is an HTTP(S) URL.
 pub fn is_url(text: &str) -> bool {
@@ -82,7 +82,7 @@ fn file_name(url: &str) -> String {
     let path = path.split_once("://").map_or(path, |(_, rest)| rest);
     let name = path.split_once('/').and_then(|(_, path)| path.rsplit('/').next());
     let is_name = |name: &&str| !["", ".", ".."].contains(name) && name.len() <= 255;
-    name.filter(is_name).unwrap_or(UNNAMED).to_owned()
+    name.filter(is_name).unwrap_or(FALLBACK_FILE_NAME).to_owned()
 }
 
 fn last_modified(response: &reqwest::Response) -> SystemTime {
@@ -110,9 +110,9 @@ mod tests {
     fn file_name_is_last_url_segment() {
         for (url, expected) in [
             ("https://a.example/x/y.tar.gz?z=1#a", "y.tar.gz"),
-            ("http://a.example/x/", UNNAMED),
-            ("http://a.example", UNNAMED),
-            ("http://a.example/..", UNNAMED),
+            ("http://a.example/x/", FALLBACK_FILE_NAME),
+            ("http://a.example", FALLBACK_FILE_NAME),
+            ("http://a.example/..", FALLBACK_FILE_NAME),
         ] {
             assert_eq!(file_name(url), expected);
         }

@@ -23,13 +23,13 @@ const QEMU_ARCHES: [(&str, &str); 8] = [
 const FIX_BINARY_FLAG: char = 'F';
 
 /// Returns the platforms that this node can run, starting with the host platform.
-pub async fn platforms() -> Vec<Platform> {
+pub async fn supported_platforms() -> Vec<Platform> {
     let host = Platform::host();
     let mut supported = vec![host.clone()];
     for (architecture, _) in QEMU_ARCHES {
         let (os, architecture) = (host.os.clone(), architecture.to_owned());
         let other = Platform { os, architecture, variant: None };
-        if !is_same_platform(&other, &host) && check(&other).await.is_ok() {
+        if !is_same_platform(&other, &host) && check_can_run(&other).await.is_ok() {
             supported.push(other);
         }
     }
@@ -42,11 +42,11 @@ pub fn is_same_platform(a: &Platform, b: &Platform) -> bool {
 }
 
 /// Fails with an installation hint if this node cannot run commands for `platform`.
-pub async fn check(platform: &Platform) -> Result<()> {
+pub async fn check_can_run(platform: &Platform) -> Result<()> {
     let host = Platform::host();
-    let is_compat =
+    let is_32_bit_compatible =
         (host.architecture.as_str(), platform.architecture.as_str()) == ("amd64", "386");
-    if is_same_platform(platform, &host) || platform.os == host.os && is_compat {
+    if is_same_platform(platform, &host) || platform.os == host.os && is_32_bit_compatible {
         return Ok(());
     }
     let entry = QEMU_ARCHES.iter().find(|(name, _)| *name == platform.architecture);
@@ -82,9 +82,9 @@ mod tests {
 
     #[tokio::test]
     async fn unsupported_platform_error_includes_hint() {
-        assert!(check(&Platform::host()).await.is_ok());
-        assert_eq!(platforms().await.first(), Some(&Platform::host()));
-        let error = check(&"linux/none".parse().unwrap()).await.unwrap_err().to_string();
+        assert!(check_can_run(&Platform::host()).await.is_ok());
+        assert_eq!(supported_platforms().await.first(), Some(&Platform::host()));
+        let error = check_can_run(&"linux/none".parse().unwrap()).await.unwrap_err().to_string();
         assert!(error.contains("linux/none") && error.contains("qemu-user-static"), "{error}");
     }
 }

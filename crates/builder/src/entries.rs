@@ -40,17 +40,17 @@ enum Content {
     Dir,
     File(Node),
     Text(Vec<u8>),
-    Link(PathBuf),
+    Symlink(PathBuf),
     /// A FIFO or device node.
     Special(Node),
 }
 
 /// Layer entries by image path. Directories are ordered before their contents.
 #[derive(Debug)]
-pub struct Entries {
+pub struct LayerEntries {
     entries: BTreeMap<PathBuf, Entry>,
     /// The filesystem below this layer.
-    tree: Tree,
+    base_tree: Tree,
     /// Owner override for new files.
     pub owner: Option<(u32, u32)>,
     /// Mode override for copied files.
@@ -61,17 +61,17 @@ pub struct Entries {
     now: u64,
 }
 
-impl Entries {
+impl LayerEntries {
     /// Creates an empty layer on top of `tree`.
-    pub fn new(tree: Tree, now: u64) -> Self {
+    pub fn new(base_tree: Tree, now: u64) -> Self {
         let (entries, exclude) = (BTreeMap::new(), Ignore::default());
-        Self { entries, tree, owner: None, mode: None, exclude, now }
+        Self { entries, base_tree, owner: None, mode: None, exclude, now }
     }
 
     /// Ensures that a directory exists. Returns its path with symlinks resolved, and the existing node, if any.
     pub fn ensure_dir(&mut self, path: &Path) -> Result<(PathBuf, Option<Node>)> {
         let context = || format!("find {} in the image", path.display());
-        let walk = self.tree.walk(path, true).map_err(BuildError::io(context()))?;
+        let walk = self.base_tree.resolve(path, true).map_err(BuildError::io(context()))?;
         for node in walk.resolved.iter().skip(1) {
             if !node.is_dir() {
                 let message = format!("cannot copy to non-directory: {}", node.path.display());
@@ -102,21 +102,21 @@ impl Entries {
     pub fn is_dir(&self, path: &Path) -> bool {
         let in_layer =
             self.entries.get(path).is_some_and(|entry| matches!(entry.content, Content::Dir));
-        let walk = self.tree.walk(path, true);
+        let walk = self.base_tree.resolve(path, true);
         in_layer || walk.is_ok_and(|walk| walk.target().is_some_and(Node::is_dir))
     }
 
     /// Adds a file with the contents of a heredoc.
     pub fn add_text(&mut self, path: &Path, text: Vec<u8>, mode: u32) -> Result<()> {
-        let path = self.file_path(path)?;
+        let path = self.resolve_file_path(path)?;
         let (mode, owner) = (self.mode.unwrap_or(mode), self.owner.unwrap_or_default());
         self.insert(path, Entry { content: Content::Text(text), mode, owner, mtime: self.now })
     }
 
     /// Copies a file to `path`.
     pub fn add_file(&mut self, node: &Node, path: &Path) -> Result<()> {
-        let path = self.file_path(path)?;
-        self.add(node, path)
+        let path = self.resolve_file_path(path)?;
+        self.add_node(node, path)
     }
 
     /// Copies the contents of `source` into the directory at `path`. If the directory is created, it gets the attributes
@@ -125,7 +125,7 @@ impl Entries {
         let is_new = !self.is_dir(path);
         let (path, existing) = self.ensure_dir(path)?;
         if is_new && path != Path::new("/") {
-            self.add(source, path.clone())?;
+            self.add_node(source, path.clone())?;
         }
         self.add_children(source, path, existing, existing_child)
     }
@@ -145,7 +145,7 @@ impl Entries {
         source: &Node,
         path: PathBuf,
         existing: Option<Node>,
-        find: impl Fn(Option<&Node>, &OsString, &Node) -> Result<Option<Node>>,
+        find_merge_dir: impl Fn(Option<&Node>, &OsString, &Node) -> Result<Option<Node>>,
     ) -> Result<()> {
         let mut stack = vec![(source.clone(), path, existing, PathBuf::new())];
         while let Some((dir, path, existing, relative)) = stack.pop() {
@@ -153,11 +153,11 @@ impl Entries {
                 .map_err(BuildError::io(format!("list {}", dir.path.display())))?;
             for (name, child) in children {
                 let (path, relative) = (path.join(&name), relative.join(&name));
-                if self.exclude.ignores(&relative.to_string_lossy()) {
+                if self.exclude.is_ignored(&relative.to_string_lossy()) {
                     continue;
                 }
-                let existing = find(existing.as_ref(), &name, &child)?;
-                self.add(&child, path.clone())?;
+                let existing = find_merge_dir(existing.as_ref(), &name, &child)?;
+                self.add_node(&child, path.clone())?;
                 if child.is_dir() {
                     stack.push((child, path, existing, relative));
                 }
@@ -167,9 +167,9 @@ impl Entries {
     }
 
     /// Resolves the destination path of a file. An existing symlink is followed, as when a process writes to the path.
-    fn file_path(&mut self, path: &Path) -> Result<PathBuf> {
+    fn resolve_file_path(&mut self, path: &Path) -> Result<PathBuf> {
         let context = format!("find {} in the image", path.display());
-        let path = self.tree.walk(path, true).map_err(BuildError::io(context))?.path();
+        let path = self.base_tree.resolve(path, true).map_err(BuildError::io(context))?.path();
         let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
             return Err(BuildError::Rejected(format!("cannot copy a file to {}", path.display())));
         };
@@ -181,14 +181,14 @@ impl Entries {
         Ok(path)
     }
 
-    fn add(&mut self, node: &Node, path: PathBuf) -> Result<()> {
+    fn add_node(&mut self, node: &Node, path: PathBuf) -> Result<()> {
         let kind = node.meta.file_type();
         let content = match () {
             () if kind.is_dir() => Content::Dir,
             () if kind.is_file() => Content::File(node.clone()),
             () if kind.is_symlink() => {
                 let context = format!("read symlink {}", node.path.display());
-                Content::Link(
+                Content::Symlink(
                     std::fs::read_link(node.host_path()).map_err(BuildError::io(context))?,
                 )
             }
@@ -234,13 +234,13 @@ impl Entries {
             match &entry.content {
                 Content::Dir => key.add("dir"),
                 Content::Text(text) => key.add(text),
-                Content::Link(target) => key.add(target.as_os_str().as_bytes()),
+                Content::Symlink(target) => key.add(target.as_os_str().as_bytes()),
                 Content::Special(node) => key.add(format!("device {}", node.meta.rdev())),
                 Content::File(node) => {
                     let context = format!("read {}", node.path.display());
-                    let digest = digest(node).map_err(BuildError::io(context))?;
+                    let digest = content_digest(node).map_err(BuildError::io(context))?;
                     key.add(digest);
-                    key.add(capability(node).unwrap_or_default());
+                    key.add(file_capabilities(node).unwrap_or_default());
                 }
             }
         }
@@ -263,7 +263,7 @@ impl Entries {
                     header.set_entry_type(EntryType::Directory);
                     tar.append_data(&mut header, path, io::empty())?;
                 }
-                Content::Link(target) => {
+                Content::Symlink(target) => {
                     header.set_entry_type(EntryType::Symlink);
                     tar.append_link(&mut header, path, target)?;
                 }
@@ -272,7 +272,7 @@ impl Entries {
                     tar.append_data(&mut header, path, text.as_slice())?;
                 }
                 Content::File(node) => {
-                    if let Some(value) = capability(node) {
+                    if let Some(value) = file_capabilities(node) {
                         let name = format!("SCHILY.xattr.{CAPABILITY_XATTR}");
                         tar.append_pax_extensions([(name.as_str(), value.as_slice())])?;
                     }
@@ -324,7 +324,7 @@ fn find_child(dir: Option<&Node>, name: &OsString) -> Result<Option<Node>> {
     Tree::child(dir, name).map_err(BuildError::io(context))
 }
 
-fn digest(node: &Node) -> io::Result<String> {
+fn content_digest(node: &Node) -> io::Result<String> {
     let mut key = CacheKey::new("file");
     let (mut file, mut chunk) = (node.open()?, vec![0; 128 << 10]);
     loop {
@@ -336,7 +336,7 @@ fn digest(node: &Node) -> io::Result<String> {
 }
 
 /// Reads the file capabilities attribute.
-fn capability(node: &Node) -> Option<Vec<u8>> {
+fn file_capabilities(node: &Node) -> Option<Vec<u8>> {
     let mut value = vec![0; MAX_CAPABILITY_SIZE];
     let length = lgetxattr(node.host_path(), CAPABILITY_XATTR, &mut value[..]).ok()?;
     value.truncate(length);

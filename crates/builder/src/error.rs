@@ -24,7 +24,7 @@ pub enum BuildError {
     NotEntitled(Entitlement),
     /// A `RUN` command exited with a non-zero code.
     #[error("the command '{command}' returned a non-zero code: {code}")]
-    Command { command: String, code: i32 },
+    CommandFailed { command: String, code: i32 },
     #[error(transparent)]
     Image(#[from] ImageError),
     #[error(transparent)]
@@ -80,14 +80,14 @@ impl BuildError {
     /// Returns the exit code if a `RUN` command failed.
     pub fn exit_code(&self) -> Option<i32> {
         match self.cause() {
-            Self::Command { code, .. } => Some(*code),
+            Self::CommandFailed { code, .. } => Some(*code),
             _ => None,
         }
     }
 }
 
 /// Runs blocking I/O on the blocking thread pool.
-pub(crate) async fn blocking<T: Send + 'static>(
+pub(crate) async fn run_blocking<T: Send + 'static>(
     f: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
     tokio::task::spawn_blocking(f).await.unwrap_or(Err(BuildError::Interrupted))

@@ -35,11 +35,11 @@ pub enum EventKind {
     /// The instruction started as step `number` of `total`.
     Started { number: usize, total: usize, text: String },
     /// ID of the stage's base image, or an empty string for `scratch`.
-    Base(String),
+    BaseImage(String),
     /// The named image is being pulled.
     Pulling(String),
     /// Number of `ONBUILD` triggers of the base image that are being executed.
-    Triggers(usize),
+    OnbuildTriggers(usize),
     /// ID of the container that runs the command.
     ContainerCreated(String),
     /// Output of the command.
@@ -82,7 +82,7 @@ impl ProgressWriter {
 
     pub async fn emit(&self, kind: EventKind) {
         if let (Some(output_budget), EventKind::Output(_, bytes)) = (&self.output_budget, &kind)
-            && let Ok(permit) = output_budget.acquire_many(weight(bytes)).await
+            && let Ok(permit) = output_budget.acquire_many(permit_count(bytes)).await
         {
             // The permits are returned when the event is forwarded.
             permit.forget();
@@ -103,7 +103,7 @@ impl ProgressWriter {
 }
 
 /// Returns the number of budget permits that `output` consumes.
-fn weight(output: &Bytes) -> u32 {
+fn permit_count(output: &Bytes) -> u32 {
     u32::try_from(output.len())
         .map_or(MAX_BUFFERED_OUTPUT, |length| length.min(MAX_BUFFERED_OUTPUT))
 }
@@ -113,7 +113,7 @@ pub(crate) async fn forward(stages: Vec<EventBuffer>, sender: &mpsc::Sender<Even
     for mut stage in stages {
         while let Some(event) = stage.events.recv().await {
             if let EventKind::Output(_, bytes) = &event.kind {
-                stage.output_budget.add_permits(weight(bytes) as usize);
+                stage.output_budget.add_permits(permit_count(bytes) as usize);
             }
             if sender.send(event).await.is_err() {
                 return;

@@ -13,7 +13,7 @@ use tokio::process::Command;
 use crate::error::{BuildError, Result};
 
 /// Maximum captured stderr of `git` in bytes. It is limited because `git` echoes server messages.
-const MAX_STDERR: usize = 4096;
+const MAX_STDERR_BYTES: usize = 4096;
 /// Interval between disk space checks.
 const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -81,18 +81,18 @@ impl<'a> Repository<'a> {
     }
 
     async fn checkout(&self, dest: &Path) -> Result<()> {
-        let fetch = ["fetch", "-q", "--depth=1", "--no-tags", "--", self.url, self.reference];
-        self.git(dest, &["init", "-q", "--template="]).await?;
-        self.git(dest, &fetch).await?;
-        self.git(dest, &["checkout", "-q", "FETCH_HEAD"]).await?;
-        let modules = ["submodule", "-q", "update", "--init", "--recursive", "--depth=1"];
+        let fetch_args = ["fetch", "-q", "--depth=1", "--no-tags", "--", self.url, self.reference];
+        self.run_git(dest, &["init", "-q", "--template="]).await?;
+        self.run_git(dest, &fetch_args).await?;
+        self.run_git(dest, &["checkout", "-q", "FETCH_HEAD"]).await?;
+        let submodule_args = ["submodule", "-q", "update", "--init", "--recursive", "--depth=1"];
         if dest.join(".gitmodules").is_file() {
-            self.git(dest, &modules).await?;
+            self.run_git(dest, &submodule_args).await?;
         }
         Ok(())
     }
 
-    async fn git(&self, dir: &Path, args: &[&str]) -> Result<()> {
+    async fn run_git(&self, dir: &Path, args: &[&str]) -> Result<()> {
         let context = "run git on this node";
         let mut command = Command::new("git");
         command.args(args).current_dir(dir).process_group(0);
@@ -130,14 +130,14 @@ impl Drop for ProcessGroupGuard {
 
 /// Reads to EOF and returns the last [`MAX_STDERR`] bytes.
 async fn read_tail(mut output: impl AsyncRead + Unpin) -> io::Result<Vec<u8>> {
-    let (mut tail, mut chunk) = (Vec::new(), vec![0; MAX_STDERR]);
+    let (mut tail, mut chunk) = (Vec::new(), vec![0; MAX_STDERR_BYTES]);
     loop {
         let count = output.read(&mut chunk).await?;
         if count == 0 {
             return Ok(tail);
         }
         tail.extend_from_slice(&chunk[..count]);
-        tail.drain(..tail.len().saturating_sub(MAX_STDERR));
+        tail.drain(..tail.len().saturating_sub(MAX_STDERR_BYTES));
     }
 }
 
@@ -157,9 +157,9 @@ mod tests {
 
     #[tokio::test]
     async fn keeps_tail_of_long_output() {
-        let stderr = [&[b'x'; 3 * MAX_STDERR][..], b"\nfatal: no"].concat();
+        let stderr = [&[b'x'; 3 * MAX_STDERR_BYTES][..], b"\nfatal: no"].concat();
         let tail = read_tail(stderr.as_slice()).await.unwrap();
-        assert!(tail.len() == MAX_STDERR && tail.ends_with(b"x\nfatal: no"));
+        assert!(tail.len() == MAX_STDERR_BYTES && tail.ends_with(b"x\nfatal: no"));
     }
 
     #[test]

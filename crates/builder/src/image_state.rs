@@ -25,9 +25,9 @@ pub struct ImageState {
     /// Platform of the base image, if there is one.
     pub platform: Option<Platform>,
     /// `ARG` variables, excluding any that `ENV` has since overridden.
-    pub arguments: BTreeMap<String, String>,
+    pub build_args: BTreeMap<String, String>,
     /// Whether this stage set `CMD`, rather than inheriting it from the base.
-    has_command: bool,
+    sets_cmd: bool,
 }
 
 impl ImageState {
@@ -59,12 +59,12 @@ impl ImageState {
 
     /// Returns the initial state for a stage based on another stage. `ARG` variables are inherited.
     pub fn from_stage(stage: &Self) -> Self {
-        Self { has_command: false, ..stage.clone() }
+        Self { sets_cmd: false, ..stage.clone() }
     }
 
     /// Returns the initial state for a stage based on another build's result. `ARG` variables are not inherited.
     pub fn from_result(result: &Self) -> Self {
-        Self { arguments: BTreeMap::new(), ..Self::from_stage(result) }
+        Self { build_args: BTreeMap::new(), ..Self::from_stage(result) }
     }
 
     /// Returns the chain ID of the top layer, or an empty string if there are no layers.
@@ -78,7 +78,7 @@ impl ImageState {
             let mut vars = self.config.env.iter().filter_map(|variable| variable.split_once('='));
             vars.find(|(key, _)| *key == name).map(|(_, value)| value.to_owned())
         };
-        self.arguments.get(name).cloned().or_else(from_env)
+        self.build_args.get(name).cloned().or_else(from_env)
     }
 
     /// Converts a command to an argument list, prepending the shell for the shell form.
@@ -98,32 +98,32 @@ impl ImageState {
 
     /// Resolves a path against the working directory.
     pub fn resolve_path(&self, path: &str) -> PathBuf {
-        clean(&Path::new("/").join(&self.config.working_dir).join(path))
+        normalize_path(&Path::new("/").join(&self.config.working_dir).join(path))
     }
 
     /// Applies an instruction that only changes the configuration.
     pub fn apply(&mut self, instruction: Instruction) -> Result<(), String> {
         match instruction {
             Instruction::Cmd(command) => {
-                (self.config.cmd, self.has_command) = (self.command_args(command), true);
+                (self.config.cmd, self.sets_cmd) = (self.command_args(command), true);
             }
             Instruction::Entrypoint(command) => {
                 self.config.entrypoint = self.command_args(command);
-                if !self.has_command {
+                if !self.sets_cmd {
                     self.config.cmd.clear();
                 }
             }
             Instruction::Env(pairs) => {
                 for (name, value) in pairs {
-                    self.arguments.remove(&name);
-                    self.config.set_variable(format!("{name}={value}"))?;
+                    self.build_args.remove(&name);
+                    self.config.set_env_var(format!("{name}={value}"))?;
                 }
             }
             Instruction::Expose(ports) => {
                 ports.iter().try_for_each(|port| self.config.expose(port))?;
             }
             Instruction::Healthcheck(check) => {
-                self.config.healthcheck = Some(self.healthcheck(check));
+                self.config.healthcheck = Some(self.to_image_healthcheck(check));
             }
             Instruction::Label(pairs) => self.config.labels.extend(pairs),
             Instruction::Maintainer(name) => self.author = name,
@@ -163,7 +163,7 @@ impl ImageState {
         let lists = [&config.env, &config.cmd, &config.entrypoint, &config.shell, &config.on_build];
         let strings = config.volumes.keys().chain([&config.user, &config.working_dir]);
         let lengths = lists.into_iter().flatten().chain(strings).map(String::len);
-        let pairs = config.labels.iter().chain(&self.arguments);
+        let pairs = config.labels.iter().chain(&self.build_args);
         lengths.chain(pairs.map(|(name, value)| name.len() + value.len())).sum()
     }
 
@@ -174,7 +174,7 @@ impl ImageState {
         }
     }
 
-    fn healthcheck(&self, check: Option<Healthcheck>) -> image::Healthcheck {
+    fn to_image_healthcheck(&self, check: Option<Healthcheck>) -> image::Healthcheck {
         let Some(check) = check else {
             return image::Healthcheck { test: vec!["NONE".to_owned()], ..Default::default() };
         };
@@ -195,7 +195,7 @@ impl ImageState {
 }
 
 /// Returns an absolute path without `.` and `..` components.
-pub fn clean(path: &Path) -> PathBuf {
+pub fn normalize_path(path: &Path) -> PathBuf {
     let mut clean = PathBuf::from("/");
     for part in path.components() {
         match part {
@@ -242,10 +242,10 @@ mod tests {
     fn last_variable_definition_wins() {
         let mut state = apply_all("ENV A=1", ImageState::scratch());
         assert!(state.variable("PATH").is_some_and(|path| path.ends_with(":/bin")));
-        state.arguments.insert("A".into(), "2".into());
+        state.build_args.insert("A".into(), "2".into());
         assert_eq!(state.variable("A").as_deref(), Some("2"));
         let state = apply_all("ENV A=3$A", state);
-        assert_eq!((state.variable("A").as_deref(), state.arguments.len()), (Some("32"), 0));
+        assert_eq!((state.variable("A").as_deref(), state.build_args.len()), (Some("32"), 0));
     }
 
     #[test]

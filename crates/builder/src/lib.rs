@@ -41,10 +41,10 @@ mod variables;
 
 pub use builder::Builder;
 pub use credentials::{Credentials, StaticCredentials};
-pub use emulation::platforms;
+pub use emulation::supported_platforms;
 pub use entitlement::{Entitlement, UnsupportedEntitlement};
 pub use error::BuildError;
 pub use events::{Event, EventKind, Position};
-pub use request::{Context, NamedContext, Request, file_name};
+pub use request::{Context, NamedContext, Request, dockerfile_display_name};
 pub use result::{BuildResult, BuiltImage, PlatformTree};
-pub use usage::Usage;
+pub use usage::CacheRecord;

@@ -12,11 +12,11 @@ use swarm_engine::{Mount, MountKind, Propagation, SecretEnv, SecretFile};
 use tokio::sync::OwnedMutexGuard;
 use tokio::task::JoinSet;
 
-use self::parse::{Kind, MountSpec, Sharing};
+use self::parse::{MountSpec, MountType, Sharing};
 use crate::cache_key::CacheKey;
-use crate::entries::Entries;
-use crate::error::{BuildError, Result, blocking};
-use crate::image_state::clean;
+use crate::entries::LayerEntries;
+use crate::error::{BuildError, Result, run_blocking};
+use crate::image_state::normalize_path;
 use crate::stage::{Stage, missing_paths};
 
 /// Data directory of a cache mount. `ID_FILE`, next to it, contains the cache ID.
@@ -35,7 +35,7 @@ pub(crate) struct PlannedMount {
 
 /// Mounts, files and environment variables for a `RUN` container.
 #[derive(Default)]
-pub(crate) struct Mounts {
+pub(crate) struct RunMounts {
     pub mounts: Vec<Mount>,
     pub files: Vec<SecretFile>,
     pub env: Vec<String>,
@@ -56,18 +56,18 @@ impl Stage {
         options: &[String],
         key: &mut CacheKey,
     ) -> Result<Vec<PlannedMount>> {
-        let (mut planned, mut agents) = (Vec::new(), 0);
+        let (mut planned, mut ssh_mount_count) = (Vec::new(), 0);
         for text in options {
             let mut spec = MountSpec::parse(text).map_err(BuildError::Rejected)?;
-            if spec.kind == Kind::Ssh {
+            if spec.kind == MountType::Ssh {
                 if spec.target.is_empty() {
-                    spec.target = format!("{SSH_SOCKET_PREFIX}.{agents}");
+                    spec.target = format!("{SSH_SOCKET_PREFIX}.{ssh_mount_count}");
                 }
-                agents += 1;
+                ssh_mount_count += 1;
             }
             key.add(text);
-            let target = clean(&self.state.resolve_path(&spec.target));
-            if spec.kind != Kind::Bind {
+            let target = normalize_path(&self.state.resolve_path(&spec.target));
+            if spec.kind != MountType::Bind {
                 planned.push(PlannedMount { spec, target, source: None });
                 continue;
             }
@@ -76,9 +76,10 @@ impl Stage {
                 None => self.session.context.tree(),
             };
             let source = spec.source.clone();
-            let lookup = blocking(move || {
+            let lookup = run_blocking(move || {
                 let context = format!("find {source}");
-                let walk = tree.walk(Path::new(&source), true).map_err(BuildError::io(context))?;
+                let walk =
+                    tree.resolve(Path::new(&source), true).map_err(BuildError::io(context))?;
                 let missing =
                     || BuildError::Rejected(format!("mount source \"{source}\" not found"));
                 let node = walk.target().cloned().ok_or_else(missing)?;
@@ -98,43 +99,45 @@ impl Stage {
         &self,
         planned: Vec<PlannedMount>,
         tree: &Tree,
-    ) -> Result<Mounts> {
-        let mut mounts = Mounts::default();
+    ) -> Result<RunMounts> {
+        let mut mounts = RunMounts::default();
         for PlannedMount { spec, target, source } in planned {
             let needs_mount_point = match spec.kind {
-                Kind::Secret => spec.env.is_none(),
-                Kind::Ssh => self.session.credentials.has_agent(spec.agent_id()).await,
+                MountType::Secret => spec.env.is_none(),
+                MountType::Ssh => self.session.credentials.has_ssh_agent(spec.agent_id()).await,
                 _ => true,
             };
             if needs_mount_point {
                 let (tree, target) = (tree.clone(), target.clone());
-                mounts.mount_points.extend(blocking(move || missing_paths(&tree, &target)).await?);
+                mounts
+                    .mount_points
+                    .extend(run_blocking(move || missing_paths(&tree, &target)).await?);
             }
             match (&spec.kind, source) {
-                (Kind::Bind, Some(node)) => {
+                (MountType::Bind, Some(node)) => {
                     let source = self.bind_source(node, spec.is_writable, &mut mounts).await?;
-                    mounts.mounts.push(bind(source, target, !spec.is_writable));
+                    mounts.mounts.push(bind_mount(source, target, !spec.is_writable));
                 }
-                (Kind::Bind, None) => {}
-                (Kind::Cache, _) => {
+                (MountType::Bind, None) => {}
+                (MountType::Cache, _) => {
                     let source = self.cache_dir(&spec, &target, &mut mounts).await?;
-                    mounts.mounts.push(bind(source, target, spec.is_read_only));
+                    mounts.mounts.push(bind_mount(source, target, spec.is_read_only));
                 }
-                (Kind::Tmpfs, _) => {
+                (MountType::Tmpfs, _) => {
                     let kind =
                         MountKind::Tmpfs { size: spec.size, mode: None, options: Vec::new() };
                     mounts.mounts.push(Mount { target, kind });
                 }
-                (Kind::Secret, _) => self.add_secret(&spec, target, &mut mounts).await?,
-                (Kind::Ssh, _) if needs_mount_point => {
+                (MountType::Secret, _) => self.add_secret(&spec, target, &mut mounts).await?,
+                (MountType::Ssh, _) if needs_mount_point => {
                     self.add_ssh_agent(&spec, target, &mut mounts)?
                 }
-                (Kind::Ssh, _) if spec.is_required => {
+                (MountType::Ssh, _) if spec.is_required => {
                     let id = spec.agent_id();
                     let message = format!("SSH agent {id} was not provided by the client");
                     return Err(BuildError::Rejected(message));
                 }
-                (Kind::Ssh, _) => {}
+                (MountType::Ssh, _) => {}
             }
         }
         Ok(mounts)
@@ -145,7 +148,7 @@ impl Stage {
         &self,
         node: Node,
         is_writable: bool,
-        mounts: &mut Mounts,
+        mounts: &mut RunMounts,
     ) -> Result<PathBuf> {
         if node.is_single_layer() && !is_writable {
             return Ok(node.host_path().to_owned());
@@ -155,7 +158,7 @@ impl Stage {
         let path = dir.path().to_owned();
         let (reader, writer) = std::io::pipe().map_err(BuildError::io("copy files for a mount"))?;
         let is_dir = node.is_dir();
-        let write = blocking(move || {
+        let write = run_blocking(move || {
             let entries = entries_for(&node)?;
             entries.write(writer, None).map_err(BuildError::io("copy files for a mount"))
         });
@@ -171,7 +174,7 @@ impl Stage {
         &self,
         spec: &MountSpec,
         target: &Path,
-        mounts: &mut Mounts,
+        mounts: &mut RunMounts,
     ) -> Result<PathBuf> {
         let builder = &self.session.builder;
         let id = spec.id.clone().unwrap_or_else(|| target.to_string_lossy().into_owned());
@@ -191,8 +194,8 @@ impl Stage {
                 }
             },
         }
-        let (dir, mode, owner) = (builder.caches.join(name), spec.mode, spec.owner);
-        blocking(move || {
+        let (dir, mode, owner) = (builder.cache_mount_dir.join(name), spec.mode, spec.owner);
+        run_blocking(move || {
             let content = dir.join(CONTENT_DIR);
             let create = || -> std::io::Result<()> {
                 fs::create_dir_all(&dir)?;
@@ -217,7 +220,7 @@ impl Stage {
         &self,
         spec: &MountSpec,
         target: PathBuf,
-        mounts: &mut Mounts,
+        mounts: &mut RunMounts,
     ) -> Result<()> {
         let id = spec.id.clone().unwrap_or_default();
         let Some(data) = self.session.credentials.secret(&id).await? else {
@@ -245,8 +248,8 @@ impl Stage {
 const SINGLE_FILE_NAME: &str = "file";
 
 /// Returns the entries for a directory's contents or for a single file.
-fn entries_for(node: &Node) -> Result<Entries> {
-    let mut entries = Entries::new(Tree::default(), 0);
+fn entries_for(node: &Node) -> Result<LayerEntries> {
+    let mut entries = LayerEntries::new(Tree::default(), 0);
     match node.is_dir() {
         true => entries.add_dir_contents(node, Path::new("/"))?,
         false => entries.add_file(node, &Path::new("/").join(SINGLE_FILE_NAME))?,
@@ -254,7 +257,7 @@ fn entries_for(node: &Node) -> Result<Entries> {
     Ok(entries)
 }
 
-fn bind(source: PathBuf, target: PathBuf, read_only: bool) -> Mount {
+fn bind_mount(source: PathBuf, target: PathBuf, read_only: bool) -> Mount {
     let propagation = Propagation::Rprivate;
     Mount { target, kind: MountKind::Bind { source, read_only, propagation, recursive: false } }
 }

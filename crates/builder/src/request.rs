@@ -9,11 +9,11 @@ use std::sync::Arc;
 use swarm_dockerfile::Ignore;
 use swarm_engine::image::{ImageStore, Platform, TempDir, Tree};
 use swarm_engine::{Resources, Ulimit};
-use swarm_standalone::host_config::{NetworkMode, Settings};
+use swarm_standalone::host_config::{ContainerSettings, NetworkMode};
 
 use crate::download;
 use crate::entitlement::Entitlement;
-use crate::error::{BuildError, Result, blocking};
+use crate::error::{BuildError, Result, run_blocking};
 use crate::git::Repository;
 use crate::result::BuildResult;
 
@@ -33,7 +33,7 @@ pub struct Request {
     /// Target stage. Defaults to the last stage.
     pub target: Option<String>,
     /// Build arguments.
-    pub arguments: BTreeMap<String, String>,
+    pub build_args: BTreeMap<String, String>,
     pub labels: BTreeMap<String, String>,
     /// Named contexts, which override images and stages of the same name. Keys omit the `:latest` tag.
     pub contexts: BTreeMap<String, NamedContext>,
@@ -49,7 +49,7 @@ pub struct Request {
     pub use_local_cache: bool,
     pub platform: Option<Platform>,
     /// Network and hosts configuration of `RUN` containers.
-    pub settings: Settings,
+    pub network_settings: ContainerSettings,
     /// Privileges that the client grants to the Dockerfile.
     pub entitlements: Vec<Entitlement>,
     pub resources: Resources,
@@ -63,7 +63,7 @@ pub struct Request {
 impl Request {
     /// Returns whether `RUN --network=host` is allowed. `--network host` implies the entitlement.
     pub(crate) fn allows_host_network(&self) -> bool {
-        self.settings.network == NetworkMode::Host
+        self.network_settings.network == NetworkMode::Host
             || self.entitlements.contains(&Entitlement::NetworkHost)
     }
 }
@@ -106,9 +106,9 @@ impl Context {
         repository.fetch(images, dir.path(), false).await?;
         let checkout = Self::new(Arc::new(dir));
         let (tree, path) = (checkout.tree(), PathBuf::from(repository.subdir));
-        let root = blocking(move || {
+        let root = run_blocking(move || {
             let context = || format!("find {}", path.display());
-            let walk = tree.walk(&path, true).map_err(BuildError::io(context()))?;
+            let walk = tree.resolve(&path, true).map_err(BuildError::io(context()))?;
             let dir = walk.target().filter(|node| node.is_dir());
             let missing = || {
                 BuildError::Rejected(format!(
@@ -137,13 +137,13 @@ impl Context {
     /// Reads a text file. Returns `None` if it does not exist.
     pub async fn read_text(&self, path: &str) -> Result<Option<String>> {
         let (tree, path) = (self.tree(), path.to_owned());
-        blocking(move || read_file(&tree, Path::new(&path))).await
+        run_blocking(move || read_file(&tree, Path::new(&path))).await
     }
 
     /// Reads the Dockerfile at `path`, and removes it from the context if `.dockerignore` excludes it.
-    pub async fn dockerfile(&self, path: &str) -> Result<String> {
+    pub async fn take_dockerfile(&self, path: &str) -> Result<String> {
         let (tree, path) = (self.tree(), path.to_owned());
-        blocking(move || {
+        run_blocking(move || {
             let Some(text) = read_file(&tree, Path::new(&path))? else {
                 return Err(BuildError::NoDockerfile(path));
             };
@@ -154,11 +154,11 @@ impl Context {
                 original_len.filter(|_| path.starts_with(TEMP_DOCKERFILE_PREFIX))
             {
                 patterns.truncate(original_len);
-                restore(&tree, Path::new(DOCKERIGNORE), &patterns)?;
+                restore_file(&tree, Path::new(DOCKERIGNORE), &patterns)?;
             }
             for path in [path.as_str(), DOCKERIGNORE] {
-                if ignore.ignores(path) {
-                    remove(&tree, Path::new(path))?;
+                if ignore.is_ignored(path) {
+                    remove_file(&tree, Path::new(path))?;
                 }
             }
             Ok(text)
@@ -172,13 +172,13 @@ impl Context {
 }
 
 /// Returns the display name of the Dockerfile at `path`.
-pub fn file_name(path: &str) -> &str {
+pub fn dockerfile_display_name(path: &str) -> &str {
     if path.starts_with(TEMP_DOCKERFILE_PREFIX) { "Dockerfile" } else { path }
 }
 
 fn read_file(tree: &Tree, path: &Path) -> Result<Option<String>> {
     let context = || format!("read {}", path.display());
-    let walk = tree.walk(path, true).map_err(BuildError::io(context()))?;
+    let walk = tree.resolve(path, true).map_err(BuildError::io(context()))?;
     let Some(file) = walk.target().filter(|node| node.meta.is_file()) else { return Ok(None) };
     if file.meta.len() > MAX_FILE_SIZE {
         let message = format!("{} is larger than {MAX_FILE_SIZE} bytes", path.display());
@@ -189,9 +189,9 @@ fn read_file(tree: &Tree, path: &Path) -> Result<Option<String>> {
 }
 
 /// Restores a file's original contents and modification time, so that it does not differ between builds.
-fn restore(tree: &Tree, path: &Path, text: &str) -> Result<()> {
+fn restore_file(tree: &Tree, path: &Path, text: &str) -> Result<()> {
     let context = || format!("write {}", path.display());
-    let walk = tree.walk(path, true).map_err(BuildError::io(context()))?;
+    let walk = tree.resolve(path, true).map_err(BuildError::io(context()))?;
     let Some(file) = walk.target() else { return Ok(()) };
     let write = || {
         std::fs::write(file.host_path(), text)?;
@@ -200,9 +200,9 @@ fn restore(tree: &Tree, path: &Path, text: &str) -> Result<()> {
     write().map_err(BuildError::io(context()))
 }
 
-fn remove(tree: &Tree, path: &Path) -> Result<()> {
+fn remove_file(tree: &Tree, path: &Path) -> Result<()> {
     let context = format!("remove {} from the context", path.display());
-    let walk = tree.walk(path, false).map_err(BuildError::io(context.clone()))?;
+    let walk = tree.resolve(path, false).map_err(BuildError::io(context.clone()))?;
     let host_path: Option<PathBuf> = walk.target().map(|node| node.host_path().to_owned());
     host_path.map_or(Ok(()), std::fs::remove_file).map_err(BuildError::io(context))
 }

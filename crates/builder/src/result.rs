@@ -8,8 +8,8 @@ use swarm_engine::image::{
     ImageParts, ImageStore, IndexEntrySpec, LayerLease, NewImage, Origin, Platform, Reference, Tree,
 };
 
-use crate::entries::Entries;
-use crate::error::{BuildError, Result, blocking};
+use crate::entries::LayerEntries;
+use crate::error::{BuildError, Result, run_blocking};
 use crate::image_state::ImageState;
 
 /// A built image in the node's image store.
@@ -35,8 +35,8 @@ pub type PlatformTree = (PathBuf, Tree);
 impl BuildResult {
     /// Adds the image to the image store and tags it with `names`.
     pub async fn store(&self, names: &[String]) -> Result<BuiltImage> {
-        let ImageParts { new, layers, history } = self.parts();
-        let image = self.images.assemble(new, layers, history).await?;
+        let ImageParts { new_image, layers, history } = self.to_image_parts();
+        let image = self.images.assemble(new_image, layers, history).await?;
         self.tag(image.id, names).await
     }
 
@@ -82,15 +82,15 @@ impl BuildResult {
     ) -> Result<String> {
         let no_images = || BuildError::Rejected("no image to export".to_owned());
         let images = &results.first().ok_or_else(no_images)?.images;
-        Ok(images.export(results.iter().map(Self::parts).collect(), names, output).await?)
+        Ok(images.export(results.iter().map(Self::to_image_parts).collect(), names, output).await?)
     }
 
-    fn parts(&self) -> ImageParts {
+    fn to_image_parts(&self) -> ImageParts {
         let ImageState { config, author, created, platform, layers, history, .. } =
             ImageState::clone(&self.state);
         let origin = Origin { author, ..Origin::default() };
-        let new = NewImage { config, origin, created, platform, ..NewImage::default() };
-        ImageParts { new, layers, history }
+        let new_image = NewImage { config, origin, created, platform, ..NewImage::default() };
+        ImageParts { new_image, layers, history }
     }
 
     /// Returns the image's platform.
@@ -99,26 +99,26 @@ impl BuildResult {
     }
 
     /// Returns the filesystems of the images. Multi-platform results get one subdirectory per platform.
-    pub async fn files(results: &[Self]) -> Result<Vec<PlatformTree>> {
-        let mut parts = Vec::new();
+    pub async fn platform_trees(results: &[Self]) -> Result<Vec<PlatformTree>> {
+        let mut trees = Vec::new();
         for result in results {
             let dir = match results {
                 [_] => String::new(),
                 _ => result.platform().to_string().replace('/', "_"),
             };
             let tree = Tree::new(result.images.unpack_layers(&result.state.layers).await?);
-            parts.push((PathBuf::from(dir), tree));
+            trees.push((PathBuf::from(dir), tree));
         }
-        parts.sort_by(|(a, _), (b, _)| a.cmp(b));
-        Ok(parts)
+        trees.sort_by(|(a, _), (b, _)| a.cmp(b));
+        Ok(trees)
     }
 
     /// Writes the filesystems of the images as a single tar archive.
     pub async fn write_tar(results: &[Self], output: impl Write + Send + 'static) -> Result<()> {
-        let parts = Self::files(results).await?;
-        blocking(move || {
-            let mut entries = Entries::new(Tree::default(), 0);
-            for (dir, tree) in parts {
+        let trees = Self::platform_trees(results).await?;
+        run_blocking(move || {
+            let mut entries = LayerEntries::new(Tree::default(), 0);
+            for (dir, tree) in trees {
                 if let Some(root) = tree.root().map_err(BuildError::io("read the image"))? {
                     entries.add_dir_contents(&root, &Path::new("/").join(dir))?;
                 }

@@ -6,7 +6,7 @@ use swarm_dockerfile::{Command, Heredoc, Run};
 use swarm_engine::image::{ImageConfig, Layer};
 use swarm_engine::{ContainerSpec, LogLimits, RemoveVolumes, Rootfs, SecretFile};
 use swarm_standalone::Containers;
-use swarm_standalone::host_config::{NetworkMode, Settings};
+use swarm_standalone::host_config::{ContainerSettings, NetworkMode};
 use zeroize::Zeroizing;
 
 use crate::cache::truncate_created_by;
@@ -15,7 +15,7 @@ use crate::emulation;
 use crate::entitlement::Entitlement;
 use crate::error::{BuildError, Result};
 use crate::events::EventKind;
-use crate::mounts::Mounts;
+use crate::mounts::RunMounts;
 use crate::stage::Stage;
 
 /// Fixed hostname. The container ID would make builds non-reproducible.
@@ -32,11 +32,11 @@ struct Invocation {
 impl Stage {
     /// Executes a `RUN` instruction. Returns whether it was cached.
     pub(crate) async fn run(&mut self, run: Run) -> Result<bool> {
-        let settings = self.settings(&run)?;
+        let settings = self.network_settings_for(&run)?;
         let mut key = CacheKey::new("run").with(self.state.chain_id());
         let planned = self.plan_mounts(&run.mounts, &mut key).await?;
         let Invocation { args, script } = self.invocation(run);
-        let build_args = self.arguments();
+        let build_args = self.build_arg_env();
         let config = &self.state.config;
         let key = key
             .with_all(&args)
@@ -59,28 +59,30 @@ impl Stage {
         if self.apply_cached(&key, &created_by).await? {
             return Ok(true);
         }
-        emulation::check(self.state.platform.as_ref().unwrap_or(&self.session.platform)).await?;
+        emulation::check_can_run(self.state.platform.as_ref().unwrap_or(&self.session.platform))
+            .await?;
         let mut mounts = self.open_mounts(planned, &self.tree().await?).await?;
         if let Some(text) = script {
             let (target, data) = (PathBuf::from(SCRIPT_PATH), Zeroizing::new(text.into_bytes()));
             mounts.files.push(SecretFile { target, uid: 0, gid: 0, mode: 0o555, data });
         }
-        let env = self.proxies().chain(build_args).chain(std::mem::take(&mut mounts.env)).collect();
+        let env =
+            self.proxy_env().chain(build_args).chain(std::mem::take(&mut mounts.env)).collect();
         let layer = self.execute(args, env, settings, mounts).await?;
         self.commit_step(key, created_by, layer).await?;
         Ok(false)
     }
 
     /// Returns the `ARG` variables as `NAME=value`.
-    fn arguments(&self) -> Vec<String> {
-        self.state.arguments.iter().map(|(name, value)| format!("{name}={value}")).collect()
+    fn build_arg_env(&self) -> Vec<String> {
+        self.state.build_args.iter().map(|(name, value)| format!("{name}={value}")).collect()
     }
 
     /// Returns the client's proxy variables, except any that the Dockerfile sets.
-    fn proxies(&self) -> impl Iterator<Item = String> {
+    fn proxy_env(&self) -> impl Iterator<Item = String> {
         let is_unset =
-            |name: &str| !self.has_variable(name) && !self.state.arguments.contains_key(name);
-        let proxies = self.session.global.proxies().filter(move |(name, _)| is_unset(name));
+            |name: &str| !self.has_variable(name) && !self.state.build_args.contains_key(name);
+        let proxies = self.session.global_args.proxies().filter(move |(name, _)| is_unset(name));
         proxies.map(|(name, value)| format!("{name}={value}"))
     }
 
@@ -88,9 +90,9 @@ impl Stage {
         self.state.config.env.iter().any(|variable| variable.split('=').next() == Some(name))
     }
 
-    fn settings(&self, run: &Run) -> Result<Settings> {
+    fn network_settings_for(&self, run: &Run) -> Result<ContainerSettings> {
         let request = &self.session.request;
-        let mut settings = request.settings.clone();
+        let mut settings = request.network_settings.clone();
         match run.network.as_deref() {
             None | Some("default") => {}
             Some("none") => settings.network = NetworkMode::None,
@@ -131,7 +133,7 @@ impl Stage {
                 let heredocs = run
                     .heredocs
                     .iter()
-                    .map(|heredoc| format!("\n{}{}", heredoc.content, heredoc.name));
+                    .map(|heredoc| format!("\n{}{}", heredoc.content, heredoc.delimiter));
                 let text = format!("{line}{}", heredocs.collect::<String>());
                 Invocation { args: self.state.command_args(Command::Shell(text)), script: None }
             }
@@ -143,8 +145,8 @@ impl Stage {
         &self,
         args: Vec<String>,
         env: Vec<String>,
-        settings: Settings,
-        mut mounts: Mounts,
+        settings: ContainerSettings,
+        mut mounts: RunMounts,
     ) -> Result<Option<Layer>> {
         let (containers, engine) = (&self.session.builder.containers, &self.session.builder.engine);
         let request = &self.session.request;
@@ -173,14 +175,14 @@ impl Stage {
             ..ImageConfig::default()
         };
         let rootfs = Rootfs { id: String::new(), layers, config };
-        let id = containers.create_step(spec, settings, rootfs).await?.id;
+        let id = containers.create_build_step(spec, settings, rootfs).await?.id;
         let container = ContainerGuard { containers: containers.clone(), id: Some(id.clone()) };
         self.progress.emit(EventKind::ContainerCreated(id.clone())).await;
         let attached = engine.attach(&id).await?;
         let (files, env) =
             (std::mem::take(&mut mounts.files), std::mem::take(&mut mounts.secret_env));
         containers.start_with_secrets(&id, files, env).await?;
-        if let Some((mut output, _)) = attached.started().await {
+        if let Some((mut output, _)) = attached.wait_for_start().await {
             while let Some((stream, bytes)) = output.next().await {
                 self.progress.emit(EventKind::Output(stream, bytes)).await;
             }
@@ -188,9 +190,9 @@ impl Stage {
         let status = engine.wait(&id).await?;
         if status.code != 0 {
             container.remove().await?;
-            return Err(BuildError::Command { command, code: status.code });
+            return Err(BuildError::CommandFailed { command, code: status.code });
         }
-        let (parents, max_mtime) = (&self.state.layers, self.session.epoch);
+        let (parents, max_mtime) = (&self.state.layers, self.session.source_date_epoch);
         let mount_points = std::mem::take(&mut mounts.mount_points);
         let layer =
             engine.commit_layer(&id, parents, &self.session.lease, mount_points, max_mtime).await?;

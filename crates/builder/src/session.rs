@@ -19,19 +19,19 @@ use crate::request::{Context, NamedContext, Request};
 use crate::variables::GlobalArgs;
 
 /// State shared by all builds on a node.
-pub(crate) struct Inner {
+pub(crate) struct BuilderState {
     pub engine: Engine,
     pub containers: Containers,
     /// Root directory of the cache mounts.
-    pub caches: PathBuf,
+    pub cache_mount_dir: PathBuf,
     pub empty_steps: EmptyStepCache,
     /// Locks for exclusive use of cache mounts.
-    pub locks: Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>,
+    pub cache_mount_locks: Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>,
 }
 
-impl Inner {
+impl BuilderState {
     pub fn cache_lock(&self, name: &str) -> Arc<tokio::sync::Mutex<()>> {
-        let mut locks = self.locks.lock();
+        let mut locks = self.cache_mount_locks.lock();
         locks.retain(|_, lock| lock.strong_count() > 0);
         let existing = locks.get(name).and_then(Weak::upgrade);
         existing.unwrap_or_else(|| {
@@ -44,18 +44,18 @@ impl Inner {
 
 /// State of a single build.
 pub(crate) struct BuildSession {
-    pub builder: Arc<Inner>,
+    pub builder: Arc<BuilderState>,
     /// Target platform.
     pub platform: Platform,
     pub request: Request,
     pub context: Context,
     pub credentials: Arc<dyn Credentials>,
-    pub file: Dockerfile,
-    pub global: GlobalArgs,
+    pub dockerfile: Dockerfile,
+    pub global_args: GlobalArgs,
     pub cache: Cache,
     pub lease: Arc<LayerLease>,
     /// Value of `SOURCE_DATE_EPOCH`, in seconds since the Unix epoch.
-    pub epoch: Option<u64>,
+    pub source_date_epoch: Option<u64>,
     /// Start time in seconds since the Unix epoch.
     pub started_at: u64,
     /// Total number of steps.
@@ -79,20 +79,20 @@ impl BuildSession {
     }
 
     /// Returns the timestamp for new files, in seconds since the Unix epoch.
-    pub fn time(&self) -> u64 {
-        self.epoch.unwrap_or(self.started_at)
+    pub fn file_mtime(&self) -> u64 {
+        self.source_date_epoch.unwrap_or(self.started_at)
     }
 
     /// Returns the creation time for a new layer, in RFC 3339 format.
-    pub fn created(&self) -> String {
-        match self.epoch.and_then(|epoch| i64::try_from(epoch).ok()) {
+    pub fn layer_created_at(&self) -> String {
+        match self.source_date_epoch.and_then(|epoch| i64::try_from(epoch).ok()) {
             Some(epoch) => jiff::Timestamp::from_second(epoch).unwrap_or_default().to_string(),
             None => jiff::Timestamp::now().to_string(),
         }
     }
 
     /// Waits for a stage to complete.
-    pub async fn stage(&self, index: usize) -> Result<Arc<ImageState>> {
+    pub async fn wait_for_stage(&self, index: usize) -> Result<Arc<ImageState>> {
         let Some(stage) = self.stages.get(&index) else {
             let message = format!("stage {index} is not part of the build for this target");
             return Err(BuildError::Rejected(message));

@@ -39,16 +39,18 @@ pub fn find(tree: &Tree, pattern: &str) -> Result<Vec<SourceMatch>> {
     let context = || format!("find {pattern}");
     let root = tree.root().map_err(BuildError::io(context()))?;
     let (base, relative) = pattern.split_once("/./").unwrap_or(("", pattern));
-    let names = |text: &str| -> Vec<String> {
-        let clean = crate::image_state::clean(&Path::new("/").join(text));
+    let split_components = |text: &str| -> Vec<String> {
+        let clean = crate::image_state::normalize_path(&Path::new("/").join(text));
         let names = clean.iter().skip(1).map(|name| name.to_string_lossy().into_owned());
         names.collect()
     };
     let mut matches = Vec::new();
     if let Some(root) = root {
-        let components: Vec<String> = names(base).into_iter().chain(names(relative)).collect();
-        let skipped = names(base).len();
-        let mut search = Search { tree, matches: Vec::new(), path_ids: HashMap::new(), skipped };
+        let components: Vec<String> =
+            split_components(base).into_iter().chain(split_components(relative)).collect();
+        let stripped_components = split_components(base).len();
+        let mut search =
+            Search { tree, matches: Vec::new(), path_ids: HashMap::new(), stripped_components };
         search.run(root, &components).map_err(BuildError::io(context()))?;
         matches = search.matches;
     }
@@ -65,7 +67,7 @@ struct Search<'a> {
     /// IDs of the visited paths, used for deduplication because a pattern can reach a path many times.
     path_ids: HashMap<PathBuf, usize>,
     /// Number of leading components to strip from matched paths.
-    skipped: usize,
+    stripped_components: usize,
 }
 
 impl Search<'_> {
@@ -112,7 +114,7 @@ impl Search<'_> {
             let message = format!("pattern matches more than {MAX_MATCHES} files");
             return Err(std::io::Error::other(message));
         }
-        let path = path.iter().skip(self.skipped).collect();
+        let path = path.iter().skip(self.stripped_components).collect();
         self.matches.push(SourceMatch { node, path });
         Ok(())
     }
@@ -136,7 +138,7 @@ impl Search<'_> {
         let child = Tree::child(dir, name)?;
         match &child {
             Some(link) if link.meta.is_symlink() => {
-                Ok(self.tree.walk(&link.path, true)?.target().cloned())
+                Ok(self.tree.resolve(&link.path, true)?.target().cloned())
             }
             _ => Ok(child),
         }

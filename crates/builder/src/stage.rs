@@ -14,8 +14,8 @@ use crate::cache::{self, Cache, push_history};
 use crate::cache_key::CacheKey;
 use crate::chown;
 use crate::emulation::is_same_platform;
-use crate::entries::Entries;
-use crate::error::{BuildError, Result, blocking};
+use crate::entries::LayerEntries;
+use crate::error::{BuildError, Result, run_blocking};
 use crate::events::{EventKind, Position, ProgressWriter};
 use crate::image_state::ImageState;
 use crate::request::{Context, NamedContext};
@@ -46,22 +46,22 @@ impl Stage {
     /// Builds the stage and returns the resulting image state.
     pub async fn build(mut self, planned: &PlannedStage) -> Result<ImageState> {
         let session = self.session.clone();
-        let stage = &session.file.stages[self.index];
+        let stage = &session.dockerfile.stages[self.index];
         self.start_step(0, &stage.text).await;
         let result = self.load_base(planned).await;
         self.progress.finish_step(result, (stage.line, stage.line)).await?;
         for (index, step) in stage.steps.iter().enumerate() {
             self.start_step(index + 1, &step.text).await;
-            let result = self.execute_step(step, session.file.escape).await;
+            let result = self.execute_step(step, session.dockerfile.escape).await;
             self.progress.finish_step(result, step.lines).await?;
         }
         Ok(self.state)
     }
 
     /// Returns the result of another stage, building it on demand if it was not planned.
-    async fn dependency(&self, index: usize) -> Result<Arc<ImageState>> {
+    async fn dependency_state(&self, index: usize) -> Result<Arc<ImageState>> {
         match self.session.lazy_stages.get(&index) {
-            None => self.session.stage(index).await,
+            None => self.session.wait_for_stage(index).await,
             Some(cell) => cell.get_or_try_init(|| self.build_lazily(index)).await.cloned(),
         }
     }
@@ -69,7 +69,8 @@ impl Stage {
     fn build_lazily(&self, index: usize) -> BoxFuture<'_, Result<Arc<ImageState>>> {
         Box::pin(async move {
             let session = self.session.clone();
-            let planned = session.file.plan_stage(index, &|name| session.global.get(name))?;
+            let planned =
+                session.dockerfile.plan_stage(index, &|name| session.global_args.get(name))?;
             let position = Position { stage: index, step: 0 };
             let progress = ProgressWriter { position, ..self.progress.clone() };
             let (dependencies, state) = (planned.dependencies.clone(), ImageState::default());
@@ -95,17 +96,19 @@ impl Stage {
 
     async fn load_base(&mut self, planned: &PlannedStage) -> Result<()> {
         let session = self.session.clone();
-        let stage = &session.file.stages[self.index];
+        let stage = &session.dockerfile.stages[self.index];
         match &planned.base {
             Base::Scratch => {
-                self.progress.emit(EventKind::Base(String::new())).await;
+                self.progress.emit(EventKind::BaseImage(String::new())).await;
                 self.state = ImageState::scratch();
             }
             Base::Stage(index) => {
-                self.state = ImageState::from_stage(&*self.dependency(*index).await?)
+                self.state = ImageState::from_stage(&*self.dependency_state(*index).await?)
             }
             Base::Image(name) => match session.named_context(name) {
-                Some(NamedContext::Files(files)) => self.add_files(files, &stage.text).await?,
+                Some(NamedContext::Files(files)) => {
+                    self.use_context_as_base(files, &stage.text).await?
+                }
                 Some(NamedContext::Build(result)) => {
                     session.lease.add(&result.state.layers);
                     self.state = ImageState::from_result(&result.state);
@@ -116,7 +119,7 @@ impl Stage {
                         None => session.platform.clone(),
                     };
                     let image = self.resolve_image(name, &platform).await?;
-                    self.progress.emit(EventKind::Base(image.id.clone())).await;
+                    self.progress.emit(EventKind::BaseImage(image.id.clone())).await;
                     self.state = ImageState::from_image(image);
                 }
             },
@@ -145,7 +148,7 @@ impl Stage {
     async fn run_triggers(&mut self, line: usize) -> Result<()> {
         let triggers = std::mem::take(&mut self.state.config.on_build);
         if !triggers.is_empty() {
-            self.progress.emit(EventKind::Triggers(triggers.len())).await;
+            self.progress.emit(EventKind::OnbuildTriggers(triggers.len())).await;
         }
         for text in triggers {
             self.execute_step(&parse_trigger(&text, line)?, '\\').await?;
@@ -154,10 +157,11 @@ impl Stage {
     }
 
     /// Uses the files of a named context as the base layer.
-    async fn add_files(&mut self, files: &Context, created_by: &str) -> Result<()> {
-        let (tree, now, max_mtime) = (files.tree(), self.session.time(), self.session.epoch);
-        let (entries, key) = blocking(move || {
-            let mut entries = Entries::new(Tree::default(), now);
+    async fn use_context_as_base(&mut self, files: &Context, created_by: &str) -> Result<()> {
+        let (tree, now, max_mtime) =
+            (files.tree(), self.session.file_mtime(), self.session.source_date_epoch);
+        let (entries, key) = run_blocking(move || {
+            let mut entries = LayerEntries::new(Tree::default(), now);
             if let Some(root) = tree.root().map_err(BuildError::io("read build context"))? {
                 entries.add_dir_contents(&root, Path::new("/"))?;
             }
@@ -207,7 +211,7 @@ impl Stage {
 
     /// Returns the cache to use for this stage.
     fn cache(&self) -> &Cache {
-        let name = self.session.file.stages[self.index].name.as_ref();
+        let name = self.session.dockerfile.stages[self.index].name.as_ref();
         let mut uncached = self.session.request.no_cache_stages.iter();
         match name.is_some_and(|name| uncached.any(|stage| stage.eq_ignore_ascii_case(name))) {
             true => &Cache::Disabled,
@@ -251,26 +255,27 @@ impl Stage {
             let budget = Budget::default();
             for argument in arguments {
                 let lookup = |name: &str| self.state.variable(name);
-                let default =
-                    argument.value(escape, &lookup, &budget).map_err(BuildError::Rejected)?;
-                if let Some(value) = self.session.global.argument(argument, default) {
+                let default = argument
+                    .expand_default(escape, &lookup, &budget)
+                    .map_err(BuildError::Rejected)?;
+                if let Some(value) = self.session.global_args.stage_arg_value(argument, default) {
                     key.add(&value);
-                    self.state.arguments.insert(argument.name.clone(), value);
+                    self.state.build_args.insert(argument.name.clone(), value);
                 }
             }
         }
         key.add(format!("{instruction:?}"));
         self.state.apply(instruction).map_err(BuildError::Rejected)?;
         let key = key.finish();
-        let is_cached = self.cache().check_and_insert(&self.session.builder.empty_steps, &key);
+        let is_cached = self.cache().record_empty_step(&self.session.builder.empty_steps, &key);
         push_history(&mut self.state, &key, created_by, false);
         Ok(is_cached)
     }
 
     async fn has_dir(&self, path: &str) -> Result<bool> {
         let (tree, path) = (self.tree().await?, self.state.resolve_path(path));
-        blocking(move || {
-            let walk = tree.walk(&path, true);
+        run_blocking(move || {
+            let walk = tree.resolve(&path, true);
             let context = format!("find {} in the image", path.display());
             Ok(walk.map_err(BuildError::io(context))?.target().is_some())
         })
@@ -280,13 +285,14 @@ impl Stage {
     /// Creates a directory owned by the image's user.
     async fn create_dir(&mut self, path: &str, created_by: String) -> Result<bool> {
         let (tree, path, now) =
-            (self.tree().await?, self.state.resolve_path(path), self.session.time());
+            (self.tree().await?, self.state.resolve_path(path), self.session.file_mtime());
         let user = self.state.config.user.clone();
         let key = CacheKey::new("dir").with(self.state.chain_id()).with(&user);
         let key = key.with(path.as_os_str().as_encoded_bytes());
         let write = move |output: PipeWriter| {
-            let owner = if user.is_empty() { Ok((0, 0)) } else { chown::resolve(&tree, &user) };
-            let mut entries = Entries::new(tree, now);
+            let owner =
+                if user.is_empty() { Ok((0, 0)) } else { chown::resolve_owner(&tree, &user) };
+            let mut entries = LayerEntries::new(tree, now);
             entries.owner = Some(owner.map_err(io::Error::other)?);
             entries.ensure_dir(&path).map_err(io::Error::other)?;
             entries.write(output, None)
@@ -313,7 +319,7 @@ impl Stage {
 
     /// Finalizes the cache key of a step that produces a layer.
     pub fn finish_key(&self, key: CacheKey) -> String {
-        let key = key.with(format!("{:?}", self.session.epoch));
+        let key = key.with(format!("{:?}", self.session.source_date_epoch));
         // A stage for the host platform is shared by the builds for all target platforms.
         match self.state.platform.as_ref().unwrap_or(&self.session.platform) {
             platform if is_same_platform(platform, &Platform::host()) => key.finish(),
@@ -349,11 +355,11 @@ impl Stage {
     ) -> Result<()> {
         let has_layer = layer.is_some();
         if has_layer {
-            self.state.created = Some(self.session.created());
+            self.state.created = Some(self.session.layer_created_at());
         }
         self.state.layers.extend(layer);
         push_history(&mut self.state, &key, created_by.clone(), has_layer);
-        let now = cache::now();
+        let now = cache::unix_now();
         let step = CachedStep {
             key,
             layers: self.state.layers.clone(),
@@ -364,7 +370,7 @@ impl Stage {
             used_at: now,
             uses: 1,
         };
-        Ok(self.session.images().cache_step(step).await?)
+        Ok(self.session.images().add_cached_step(step).await?)
     }
 
     /// Returns the current filesystem of the stage.
@@ -374,16 +380,16 @@ impl Stage {
 
     /// Returns the filesystem of another stage, a named context or an image.
     pub async fn source_tree(&self, name: &str) -> Result<Tree> {
-        let file = &self.session.file;
+        let file = &self.session.dockerfile;
         // An `ONBUILD` trigger may reference a later stage, which could depend on this stage and deadlock. Only allow
         // planned dependencies.
-        let later = || {
+        let find_later_stage = || {
             file.find_source_stage(name, self.index)
                 .filter(|index| self.dependencies.contains(index))
         };
-        let stage = file.find_stage(name, self.index).or_else(later);
+        let stage = file.find_stage(name, self.index).or_else(find_later_stage);
         let layers = match (stage, self.session.named_context(name)) {
-            (Some(index), _) => self.dependency(index).await?.layers.clone(),
+            (Some(index), _) => self.dependency_state(index).await?.layers.clone(),
             (None, Some(NamedContext::Files(files))) => return Ok(files.tree()),
             (None, Some(NamedContext::Build(result))) => result.state.layers.clone(),
             (None, _) => self.resolve_image(name, &self.session.platform).await?.layers,
@@ -395,7 +401,7 @@ impl Stage {
 /// Returns `path` and its ancestors that do not exist in `tree`.
 pub(crate) fn missing_paths(tree: &Tree, path: &Path) -> Result<Vec<std::path::PathBuf>> {
     let context = format!("find {} in the image", path.display());
-    let walk = tree.walk(path, true).map_err(BuildError::io(context))?;
+    let walk = tree.resolve(path, true).map_err(BuildError::io(context))?;
     let mut current = walk.resolved.last().map_or("/".into(), |node| node.path.clone());
     let next = |name| {
         current.push(name);

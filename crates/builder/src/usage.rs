@@ -10,12 +10,12 @@ use swarm_engine::dir_size;
 use swarm_engine::image::CachedStep;
 
 use crate::builder::Builder;
-use crate::error::{BuildError, Result, blocking};
+use crate::error::{BuildError, Result, run_blocking};
 use crate::mounts::{CONTENT_DIR, ID_FILE};
 
 /// A build cache record.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Usage {
+pub struct CacheRecord {
     pub id: String,
     /// Whether this is a cache mount rather than a step.
     pub is_cache_mount: bool,
@@ -34,7 +34,7 @@ pub struct Usage {
 
 impl Builder {
     /// Lists all build cache records.
-    pub async fn usage(&self) -> Result<Vec<Usage>> {
+    pub async fn cache_records(&self) -> Result<Vec<CacheRecord>> {
         let images = self.inner.engine.images();
         let mut image_layers = BTreeSet::new();
         for summary in images.list().await? {
@@ -43,7 +43,7 @@ impl Builder {
                 image_layers.extend(image.layers.into_iter().map(|layer| layer.digest));
             }
         }
-        let step = |step: CachedStep| Usage {
+        let step = |step: CachedStep| CacheRecord {
             size: step.size(),
             is_shared: step.layers.last().is_some_and(|layer| image_layers.contains(&layer.digest)),
             id: step.key,
@@ -53,24 +53,31 @@ impl Builder {
             last_used: step.used_at,
             usage_count: step.uses,
         };
-        let mut records: Vec<Usage> = images.cached_steps().into_iter().map(step).collect();
-        let dir = self.inner.caches.clone();
-        records.extend(blocking(move || cache_mounts(&dir)).await?);
+        let mut records: Vec<CacheRecord> = images.cached_steps().into_iter().map(step).collect();
+        let dir = self.inner.cache_mount_dir.clone();
+        records.extend(run_blocking(move || list_cache_mounts(&dir)).await?);
         Ok(records)
     }
 
     /// Removes the records that match `filter`. Returns their IDs and the number of bytes freed.
-    pub async fn prune(&self, filter: impl Fn(&Usage) -> bool) -> Result<(Vec<String>, u64)> {
-        let (dirs, steps): (Vec<Usage>, Vec<Usage>) =
-            self.usage().await?.into_iter().filter(filter).partition(|usage| usage.is_cache_mount);
+    pub async fn prune_cache(
+        &self,
+        filter: impl Fn(&CacheRecord) -> bool,
+    ) -> Result<(Vec<String>, u64)> {
+        let (cache_mounts, steps): (Vec<CacheRecord>, Vec<CacheRecord>) = self
+            .cache_records()
+            .await?
+            .into_iter()
+            .filter(filter)
+            .partition(|usage| usage.is_cache_mount);
         let keys: BTreeSet<String> = steps.into_iter().map(|usage| usage.id).collect();
         let images = self.inner.engine.images();
         let (mut ids, mut freed) = images.prune_steps(move |step| keys.contains(&step.key)).await?;
-        for Usage { id, size, .. } in dirs {
+        for CacheRecord { id, size, .. } in cache_mounts {
             // Skip cache mounts that are in use.
             let Ok(lock) = self.inner.cache_lock(&id).try_lock_owned() else { continue };
-            let dir = self.inner.caches.join(&id);
-            let removal = blocking(move || {
+            let dir = self.inner.cache_mount_dir.join(&id);
+            let removal = run_blocking(move || {
                 let _lock = lock;
                 swarm_engine::remove_dir(&dir).map_err(BuildError::io("remove cache mount"))
             });
@@ -82,13 +89,13 @@ impl Builder {
     }
 
     /// Removes the least recently used records until the unshared records total at most `max_size` bytes.
-    pub async fn trim(&self, max_size: u64) -> Result<(Vec<String>, u64)> {
+    pub async fn trim_cache(&self, max_size: u64) -> Result<(Vec<String>, u64)> {
         let total: u64 =
             self.inner.engine.images().cached_steps().iter().map(CachedStep::size).sum();
         if total <= max_size {
             return Ok((Vec::new(), 0));
         }
-        let mut records = self.usage().await?;
+        let mut records = self.cache_records().await?;
         records.retain(|usage| !usage.is_shared);
         records.sort_by_key(|usage| std::cmp::Reverse(usage.last_used));
         let mut sum = 0;
@@ -97,12 +104,12 @@ impl Builder {
             sum > max_size
         });
         let excess: BTreeSet<String> = excess.map(|usage| usage.id).collect();
-        self.prune(|usage| excess.contains(&usage.id)).await
+        self.prune_cache(|usage| excess.contains(&usage.id)).await
     }
 }
 
 /// Lists the directories of `RUN --mount=type=cache`.
-fn cache_mounts(caches: &Path) -> Result<Vec<Usage>> {
+fn list_cache_mounts(caches: &Path) -> Result<Vec<CacheRecord>> {
     let context = || "list cache mounts";
     let entries = match fs::read_dir(caches) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
@@ -112,20 +119,20 @@ fn cache_mounts(caches: &Path) -> Result<Vec<Usage>> {
     for entry in entries {
         let path = entry.map_err(BuildError::io(context()))?.path();
         let Ok(description) = fs::read_to_string(path.join(ID_FILE)) else { continue };
-        let time = |path: &Path| {
+        let mtime_secs = |path: &Path| {
             let modified = fs::metadata(path).and_then(|meta| meta.modified()).ok();
             modified
                 .and_then(|time| time.duration_since(UNIX_EPOCH).ok())
                 .map_or(0, |t| t.as_secs())
         };
-        records.push(Usage {
+        records.push(CacheRecord {
             id: path.file_name().unwrap_or_default().to_string_lossy().into_owned(),
             is_cache_mount: true,
             description,
             size: dir_size(&path.join(CONTENT_DIR)).unwrap_or(0),
             is_shared: false,
-            created: time(&path),
-            last_used: time(&path.join(ID_FILE)),
+            created: mtime_secs(&path),
+            last_used: mtime_secs(&path.join(ID_FILE)),
             usage_count: 1,
         });
     }

@@ -7,7 +7,7 @@ use swarm_engine::image::Platform;
 
 /// Proxy variables, which commands receive without an `ARG`. They do not affect a step's result, so they are excluded
 /// from its cache key.
-const PROXIES: [&str; 10] = [
+const PROXY_VARS: [&str; 10] = [
     "HTTP_PROXY",
     "http_proxy",
     "HTTPS_PROXY",
@@ -21,7 +21,7 @@ const PROXIES: [&str; 10] = [
 ];
 
 /// Build argument that clamps image and file timestamps, in seconds since the Unix epoch.
-const EPOCH: &str = "SOURCE_DATE_EPOCH";
+const EPOCH_ARG: &str = "SOURCE_DATE_EPOCH";
 
 /// Variables in the global scope, before the first stage.
 #[derive(Debug, Clone, Default)]
@@ -56,7 +56,7 @@ impl GlobalArgs {
             let value = match global.build_args.get(&argument.name) {
                 Some(value) => Some(value.clone()),
                 None => argument
-                    .value(file.escape, &|name| global.get(name), &budget)
+                    .expand_default(file.escape, &|name| global.get(name), &budget)
                     .map_err(|message| ParseError { line: 1, message })?,
             };
             if let Some(value) = value {
@@ -72,18 +72,22 @@ impl GlobalArgs {
     }
 
     /// Returns the value of a stage's `ARG`. `default` must already be expanded.
-    pub fn argument(&self, argument: &Argument, default: Option<String>) -> Option<String> {
-        let provided = self.build_args.get(&argument.name).cloned();
-        provided.or(default).or_else(|| self.get(&argument.name))
+    pub fn stage_arg_value(
+        &self,
+        stage_arg_value: &Argument,
+        default: Option<String>,
+    ) -> Option<String> {
+        let provided = self.build_args.get(&stage_arg_value.name).cloned();
+        provided.or(default).or_else(|| self.get(&stage_arg_value.name))
     }
 
     /// Returns the proxy variables, which need no `ARG`.
     pub fn proxies(&self) -> impl Iterator<Item = (&String, &String)> {
-        self.build_args.iter().filter(|(name, _)| PROXIES.contains(&name.as_str()))
+        self.build_args.iter().filter(|(name, _)| PROXY_VARS.contains(&name.as_str()))
     }
 
     /// Returns the build arguments that no `ARG` declares.
-    pub fn unused(&self, file: &Dockerfile) -> Vec<String> {
+    pub fn unused_build_args(&self, file: &Dockerfile) -> Vec<String> {
         let is_global = |text: &str| file.arguments.iter().any(|argument| argument.name == text);
         let in_stage = |text: &str| {
             file.stages.iter().flat_map(|stage| &stage.steps).any(|step| match &step.instruction {
@@ -91,7 +95,7 @@ impl GlobalArgs {
                 _ => false,
             })
         };
-        let is_predefined = |text: &str| PROXIES.contains(&text) || text == EPOCH;
+        let is_predefined = |text: &str| PROXY_VARS.contains(&text) || text == EPOCH_ARG;
         let names = self.build_args.keys().map(String::as_str);
         let unused =
             names.filter(|name| !is_predefined(name) && !is_global(name) && !in_stage(name));
@@ -99,10 +103,10 @@ impl GlobalArgs {
     }
 
     /// Parses [`EPOCH`], if set.
-    pub fn epoch(&self) -> Result<Option<u64>, String> {
-        let text = self.build_args.get(EPOCH).filter(|text| !text.is_empty());
+    pub fn source_date_epoch(&self) -> Result<Option<u64>, String> {
+        let text = self.build_args.get(EPOCH_ARG).filter(|text| !text.is_empty());
         let invalid = |text: &String| {
-            format!("invalid {EPOCH} '{text}': expected a Unix timestamp in seconds")
+            format!("invalid {EPOCH_ARG} '{text}': expected a Unix timestamp in seconds")
         };
         text.map(|text| text.parse().map_err(|_| invalid(text))).transpose()
     }
@@ -120,8 +124,8 @@ mod tests {
         assert_eq!(global.get("W").as_deref(), Some("3.2"));
         assert_eq!(global.get("TARGETOS").as_deref(), Some("linux"));
         let argument = |name: &str| Argument { name: name.to_owned(), default: None };
-        assert_eq!(global.argument(&argument("V"), Some("0".into())).as_deref(), Some("3"));
-        assert_eq!(global.argument(&argument("X"), Some("9".into())).as_deref(), Some("9"));
-        assert_eq!(global.unused(&file), ["Y"]);
+        assert_eq!(global.stage_arg_value(&argument("V"), Some("0".into())).as_deref(), Some("3"));
+        assert_eq!(global.stage_arg_value(&argument("X"), Some("9".into())).as_deref(), Some("9"));
+        assert_eq!(global.unused_build_args(&file), ["Y"]);
     }
 }

@@ -12,7 +12,7 @@ use tonic::service::Routes;
 use tonic::{Code, Status};
 use tower::ServiceExt;
 
-const CONTROL: &str = "/moby.buildkit.v1.Control/";
+const CONTROL_PATH_PREFIX: &str = "/moby.buildkit.v1.Control/";
 
 /// A completed call.
 #[derive(Debug)]
@@ -40,7 +40,7 @@ pub struct NoEffect;
 struct PendingCall {
     auditor: Auditor,
     action: &'static str,
-    object: &'static str,
+    object_kind: &'static str,
     names: ImageNames,
     code: Option<Code>,
     has_effect: bool,
@@ -52,14 +52,14 @@ impl Drop for PendingCall {
             return;
         }
         let names = self.names.0.get().map(|names| names.join(", ")).unwrap_or_default();
-        let object = format!("{} {names}", self.object).trim_end().to_owned();
+        let object = format!("{} {names}", self.object_kind).trim_end().to_owned();
         (self.auditor)(AuditedCall { action: self.action, object, code: self.code });
     }
 }
 
 /// Returns the action and the kind of object of the call at `path`, or `None` if it is exempt.
 fn classify(path: &str) -> Option<(&'static str, &'static str)> {
-    match path.strip_prefix(CONTROL) {
+    match path.strip_prefix(CONTROL_PATH_PREFIX) {
         Some("Solve") => Some(("build_image", "image")),
         Some("Prune") => Some(("prune_build_cache", "build cache")),
         Some(
@@ -72,7 +72,7 @@ fn classify(path: &str) -> Option<(&'static str, &'static str)> {
 }
 
 /// Records the image names of the build that `request` starts.
-pub fn set_images<T>(request: &tonic::Request<T>, names: impl Iterator<Item = String>) {
+pub fn set_image_names<T>(request: &tonic::Request<T>, names: impl Iterator<Item = String>) {
     if let Some(ImageNames(slot)) = request.extensions().get() {
         slot.get_or_init(|| names.collect());
     }
@@ -84,12 +84,13 @@ pub async fn serve(
     auditor: Auditor,
     mut request: Request<Incoming>,
 ) -> Result<Response<Body>, Infallible> {
-    let Some((action, object)) = classify(request.uri().path()) else {
+    let Some((action, object_kind)) = classify(request.uri().path()) else {
         return routes.oneshot(request).await;
     };
     let names = ImageNames::default();
     request.extensions_mut().insert(names.clone());
-    let mut pending = PendingCall { auditor, action, object, names, code: None, has_effect: true };
+    let mut pending =
+        PendingCall { auditor, action, object_kind, names, code: None, has_effect: true };
     let response = routes.oneshot(request).await?;
     pending.code = Some(Status::from_header_map(response.headers()).map_or(Code::Ok, |s| s.code()));
     pending.has_effect = response.extensions().get::<NoEffect>().is_none();

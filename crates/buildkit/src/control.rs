@@ -24,7 +24,7 @@ use crate::proto::control::{
     SolveResponse, StatusRequest, StatusResponse, UpdateBuildHistoryRequest,
     UpdateBuildHistoryResponse, UsageRecord,
 };
-use crate::rendezvous::{Entry, LOOKUP_TIMEOUT};
+use crate::rendezvous::{LOOKUP_TIMEOUT, Registration};
 use crate::service::Service;
 use crate::session::SessionInfo;
 use crate::{audit, run_session, usage, worker};
@@ -32,7 +32,7 @@ use crate::{audit, run_session, usage, worker};
 /// Buffer size of a tunneled session in bytes.
 const SESSION_BUFFER_SIZE: usize = 256 << 10;
 /// Cache type that is embedded in the image. Images from this builder always include it.
-const INLINE: &str = "inline";
+const INLINE_CACHE_TYPE: &str = "inline";
 
 type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
@@ -42,7 +42,7 @@ pub struct ControlService(pub Arc<Service>);
 /// Terminates a job when its `Solve` call returns or is canceled.
 struct JobGuard {
     job: Arc<Job>,
-    entry: Option<Entry<Arc<Job>>>,
+    entry: Option<Registration<Arc<Job>>>,
 }
 
 impl Drop for JobGuard {
@@ -60,7 +60,7 @@ impl Drop for JobGuard {
 }
 
 /// Rejects unsupported features.
-fn check(request: &SolveRequest) -> Result<(), BuildkitError> {
+fn reject_unsupported(request: &SolveRequest) -> Result<(), BuildkitError> {
     let has_graph =
         request.definition.as_ref().is_some_and(|definition| !definition.def.is_empty());
     let is_unsupported = |name: &&String| name.parse::<Entitlement>().is_err();
@@ -73,7 +73,7 @@ fn check(request: &SolveRequest) -> Result<(), BuildkitError> {
         "proxy networking".to_owned()
     } else if let Some(name) = request.entitlements.iter().find(is_unsupported) {
         format!("entitlement {name}")
-    } else if let Some(cache) = { caches }.find(|cache| cache.r#type != INLINE) {
+    } else if let Some(cache) = { caches }.find(|cache| cache.r#type != INLINE_CACHE_TYPE) {
         format!("cache type {}", cache.r#type)
     } else {
         return export::check(&request.exporters);
@@ -93,7 +93,10 @@ impl Control for ControlService {
         &self,
         request: Request<SolveRequest>,
     ) -> Result<Response<SolveResponse>, Status> {
-        audit::set_images(&request, request.get_ref().exporters.iter().flat_map(export::names));
+        audit::set_image_names(
+            &request,
+            request.get_ref().exporters.iter().flat_map(export::image_names),
+        );
         let request = request.into_inner();
         // `check` rejects unsupported entitlements once the client can follow the job.
         let granted = request.entitlements.iter().filter_map(|name| name.parse().ok()).collect();
@@ -103,7 +106,7 @@ impl Control for ControlService {
             return Err(Status::already_exists(format!("build {} is already in progress", job.id)));
         }
         let _guard = JobGuard { job: job.clone(), entry };
-        check(&request)?;
+        reject_unsupported(&request)?;
         let exporter_response = match job.wait_returned().await {
             Some(Ok(results)) if results.is_empty() => Default::default(),
             Some(Ok(results)) => {
@@ -168,7 +171,7 @@ impl Control for ControlService {
         &self,
         _: Request<ListWorkersRequest>,
     ) -> Result<Response<ListWorkersResponse>, Status> {
-        Ok(Response::new(ListWorkersResponse { record: vec![worker::record().await] }))
+        Ok(Response::new(ListWorkersResponse { record: vec![worker::worker_record().await] }))
     }
 
     async fn info(&self, _: Request<InfoRequest>) -> Result<Response<InfoResponse>, Status> {

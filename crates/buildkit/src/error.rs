@@ -74,7 +74,7 @@ impl From<ParseError> for BuildkitError {
 /// Formats a build error. Failed commands use BuildKit's wording, which users and tools rely on.
 fn error_message(error: &BuildError) -> String {
     match error.cause() {
-        BuildError::Command { command, code } => {
+        BuildError::CommandFailed { command, code } => {
             format!("process \"{command}\" did not complete successfully: exit code: {code}")
         }
         cause => cause.to_string(),
@@ -139,7 +139,7 @@ mod tests {
 
     #[test]
     fn status_includes_source_lines() {
-        let source = Box::new(BuildError::Command { command: "sh -c x".into(), code: 3 });
+        let source = Box::new(BuildError::CommandFailed { command: "sh -c x".into(), code: 3 });
         let error = BuildkitError::Build(BuildError::Step { lines: (2, 4), source });
         let status =
             error.to_status(&SourceFile { name: "Dockerfile".into(), text: "FROM a".into() });

@@ -31,31 +31,31 @@ const PROGRESS_QUEUE_SIZE: usize = 64;
 
 /// Exporter type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum ExporterKind {
     Image,
     /// An OCI or Docker image archive.
     ImageArchive,
-    Dir,
-    Archive,
+    LocalDir,
+    FilesystemArchive,
 }
 
 /// Fails if any exporter or option is unsupported.
 pub fn check(exporters: &[Exporter]) -> Result<()> {
-    exporters.iter().try_for_each(|exporter| kind(exporter).map(drop))
+    exporters.iter().try_for_each(|exporter| exporter_kind(exporter).map(drop))
 }
 
-fn kind(exporter: &Exporter) -> Result<Kind> {
+fn exporter_kind(exporter: &Exporter) -> Result<ExporterKind> {
     let kind = match exporter.r#type.as_str() {
-        "moby" | "image" => Kind::Image,
-        "oci" | "docker" => Kind::ImageArchive,
-        "local" => return Ok(Kind::Dir),
-        "tar" => return Ok(Kind::Archive),
+        "moby" | "image" => ExporterKind::Image,
+        "oci" | "docker" => ExporterKind::ImageArchive,
+        "local" => return Ok(ExporterKind::LocalDir),
+        "tar" => return Ok(ExporterKind::FilesystemArchive),
         other => return Err(BuildkitError::Unsupported(format!("output type {other}"))),
     };
     let mut options = exporter.attrs.iter().filter(|(_, value)| !value.is_empty());
     match options.find(|(name, _)| !ACCEPTED_OPTIONS.contains(&name.as_str())) {
         Some((name, _)) => Err(BuildkitError::Unsupported(format!("image exporter option {name}"))),
-        None if kind == Kind::ImageArchive && !is_set(exporter, "tar", true) => {
+        None if kind == ExporterKind::ImageArchive && !bool_option(exporter, "tar", true) => {
             let feature = format!("{} output to a directory", exporter.r#type);
             Err(BuildkitError::Unsupported(feature))
         }
@@ -64,7 +64,7 @@ fn kind(exporter: &Exporter) -> Result<Kind> {
 }
 
 /// Returns the value of a boolean exporter option.
-fn is_set(exporter: &Exporter, name: &str, default: bool) -> bool {
+fn bool_option(exporter: &Exporter, name: &str, default: bool) -> bool {
     match exporter.attrs.get(name).map(String::as_str) {
         None | Some("") => default,
         Some(value) => ["1", "t", "T", "true", "TRUE", "True"].contains(&value),
@@ -72,7 +72,7 @@ fn is_set(exporter: &Exporter, name: &str, default: bool) -> bool {
 }
 
 /// Returns the image names requested by an exporter.
-pub fn names(exporter: &Exporter) -> Vec<String> {
+pub fn image_names(exporter: &Exporter) -> Vec<String> {
     let names = exporter.attrs.get("name").map(String::as_str).unwrap_or_default();
     names.split(',').filter(|name| !name.is_empty()).map(str::to_owned).collect()
 }
@@ -86,17 +86,17 @@ pub async fn export(
 ) -> Result<HashMap<String, String>> {
     let mut response = HashMap::new();
     for (index, exporter) in exporters.iter().enumerate() {
-        let kind = kind(exporter)?;
-        if kind == Kind::Image {
+        let kind = exporter_kind(exporter)?;
+        if kind == ExporterKind::Image {
             response.extend(export_image(service, job, results, exporter).await?);
             continue;
         }
         let session = find_session(service, job).await?;
-        let task = job.progress.start("exporting to client").await;
+        let task = job.progress.start_vertex("exporting to client").await;
         let result = match kind {
-            Kind::Archive => send_archive(&session, results, index).await,
-            Kind::ImageArchive => {
-                match send_images(&session, results, &names(exporter), index).await {
+            ExporterKind::FilesystemArchive => send_archive(&session, results, index).await,
+            ExporterKind::ImageArchive => {
+                match send_images(&session, results, &image_names(exporter), index).await {
                     Ok(digest) => {
                         response.insert(DIGEST_KEY.to_owned(), digest);
                         Ok(())
@@ -104,7 +104,9 @@ pub async fn export(
                     Err(error) => Err(error),
                 }
             }
-            Kind::Dir | Kind::Image => send_files(&session, results, index).await,
+            ExporterKind::LocalDir | ExporterKind::Image => {
+                send_files(&session, results, index).await
+            }
         };
         task.finish(result).await?;
     }
@@ -117,7 +119,7 @@ const CONFIG_DIGEST_KEY: &str = "containerimage.config.digest";
 const NAME_KEY: &str = "image.name";
 
 async fn find_session(service: &Service, job: &Job) -> Result<Arc<Session>> {
-    let session = service.sessions.find(&job.session).await;
+    let session = service.sessions.find(&job.session_id).await;
     session.ok_or_else(|| BuildkitError::NotFound("client session".into()))
 }
 
@@ -128,9 +130,9 @@ async fn export_image(
     results: &[BuildResult],
     exporter: &Exporter,
 ) -> Result<HashMap<String, String>> {
-    let task = job.progress.start("exporting to image").await;
+    let task = job.progress.start_vertex("exporting to image").await;
     let store = async {
-        let built = BuildResult::store_all(results, &names(exporter)).await?;
+        let built = BuildResult::store_all(results, &image_names(exporter)).await?;
         task.report_status(format!("writing image {}", built.id), 0).await;
         for name in &built.names {
             task.report_status(format!("naming to {name}"), 0).await;
@@ -148,7 +150,7 @@ async fn export_image(
     if results.len() == 1 {
         response.insert(CONFIG_DIGEST_KEY.to_owned(), built.id);
     }
-    if is_set(exporter, "push", false) {
+    if bool_option(exporter, "push", false) {
         for name in &names {
             response.insert(DIGEST_KEY.to_owned(), push(service, job, name).await?);
         }
@@ -165,7 +167,7 @@ async fn push(service: &Service, job: &Job, name: &Reference) -> Result<String> 
     let session = find_session(service, job).await?;
     let auth = session.registry_auth(&name.registry).await;
     let name = name.familiar();
-    let task = job.progress.start(&format!("pushing {name}")).await;
+    let task = job.progress.start_vertex(&format!("pushing {name}")).await;
     let (sender, mut steps) = mpsc::channel(PROGRESS_QUEUE_SIZE);
     let on_progress = move |step: PushProgress| {
         if step.step != PushStep::Sending {
@@ -211,7 +213,7 @@ mod tests {
             assert!(error.contains(expected), "{error}");
         }
         let image = exporter("moby", "push", "true");
-        assert!(is_set(&image, "push", false) && !is_set(&image, "tar", false));
+        assert!(bool_option(&image, "push", false) && !bool_option(&image, "tar", false));
         check(&[image, exporter("local", "dest", "x"), exporter("oci", "tar", "true")]).unwrap();
     }
 }

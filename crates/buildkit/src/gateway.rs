@@ -40,7 +40,7 @@ pub struct GatewayService(pub Arc<Service>);
 
 impl GatewayService {
     /// Returns the job that a request refers to.
-    async fn job<T>(&self, request: &Request<T>) -> Result<Arc<Job>, Status> {
+    async fn find_job<T>(&self, request: &Request<T>) -> Result<Arc<Job>, Status> {
         let id = request
             .metadata()
             .get(BUILD_ID_KEY)
@@ -64,19 +64,19 @@ impl GatewayService {
         }
         let mut options = Options::parse(request.frontend_opt)?;
         options.request.entitlements.clone_from(&job.entitlements);
-        let (inputs, file) = (request.frontend_inputs, SourceFile::default());
-        let mut solve = Solve { service: &self.0, job, options, inputs, file };
+        let (inputs, dockerfile) = (request.frontend_inputs, SourceFile::default());
+        let mut solve = Solve { service: &self.0, job, options, inputs, dockerfile };
         let results = tokio::select! {
             results = solve.run() => results,
             () = job.cancel.cancelled() => Err(BuildkitError::Interrupted),
         };
-        let results = results.map_err(|error| error.to_status(&solve.file))?;
-        Ok(SolveResponse { result: Some(to_outcome(job, results)?), ..SolveResponse::default() })
+        let results = results.map_err(|error| error.to_status(&solve.dockerfile))?;
+        Ok(SolveResponse { result: Some(store_results(job, results)?), ..SolveResponse::default() })
     }
 }
 
 /// Stores the results in the job and returns references to them.
-fn to_outcome(job: &Job, results: Vec<BuildResult>) -> Result<Outcome, Status> {
+fn store_results(job: &Job, results: Vec<BuildResult>) -> Result<Outcome, Status> {
     let mut refs = Vec::new();
     for result in results {
         let platform = result.platform();
@@ -129,9 +129,9 @@ impl LlbBridge for GatewayService {
     type ExecProcessStream = Pin<Box<dyn Stream<Item = Result<ExecMessage, Status>> + Send>>;
 
     async fn ping(&self, request: Request<PingRequest>) -> Result<Response<PongResponse>, Status> {
-        self.job(&request).await?;
+        self.find_job(&request).await?;
         let [frontend_api_caps, llb_caps] = worker::capabilities();
-        let workers = vec![worker::record().await];
+        let workers = vec![worker::worker_record().await];
         Ok(Response::new(PongResponse { frontend_api_caps, llb_caps, workers }))
     }
 
@@ -139,7 +139,7 @@ impl LlbBridge for GatewayService {
         &self,
         request: Request<SolveRequest>,
     ) -> Result<Response<SolveResponse>, Status> {
-        let job = self.job(&request).await?;
+        let job = self.find_job(&request).await?;
         job.has_started.store(true, Ordering::SeqCst);
         self.build(&job, request.into_inner()).await.map(Response::new)
     }
@@ -148,7 +148,7 @@ impl LlbBridge for GatewayService {
         &self,
         request: Request<ReturnRequest>,
     ) -> Result<Response<ReturnResponse>, Status> {
-        let job = self.job(&request).await?;
+        let job = self.find_job(&request).await?;
         let ReturnRequest { result, error } = request.into_inner();
         let find_result = |id: String| {
             job.result(&id).ok_or_else(|| BuildkitError::NotFound(format!("result {id}")))
@@ -168,7 +168,7 @@ impl LlbBridge for GatewayService {
         &self,
         request: Request<EvaluateRequest>,
     ) -> Result<Response<EvaluateResponse>, Status> {
-        let job = self.job(&request).await?;
+        let job = self.find_job(&request).await?;
         let id = request.into_inner().r#ref;
         let missing = || BuildkitError::NotFound(format!("result {id}"));
         job.result(&id).ok_or_else(missing)?;

@@ -21,7 +21,7 @@ pub type JobResult = Result<Vec<BuildResult>, rpc::Status>;
 pub struct Job {
     pub id: String,
     /// ID of the client's session.
-    pub session: String,
+    pub session_id: String,
     /// Entitlements granted by the control request, which apply to every gateway build.
     pub entitlements: Vec<Entitlement>,
     pub progress: Progress,
@@ -30,20 +30,20 @@ pub struct Job {
     /// Whether the client has requested a build step. Clients also open jobs only to read the capabilities.
     pub has_started: AtomicBool,
     results: Mutex<BTreeMap<String, BuildResult>>,
-    returned: watch::Sender<Option<JobResult>>,
+    returned_result: watch::Sender<Option<JobResult>>,
 }
 
 impl Job {
-    pub fn new(id: &str, session: &str, entitlements: Vec<Entitlement>) -> Self {
+    pub fn new(id: &str, session_id: &str, entitlements: Vec<Entitlement>) -> Self {
         Self {
             id: id.to_owned(),
-            session: session.to_owned(),
+            session_id: session_id.to_owned(),
             entitlements,
             progress: Progress::new(id),
             cancel: CancellationToken::new(),
             has_started: AtomicBool::new(false),
             results: Mutex::default(),
-            returned: watch::Sender::new(None),
+            returned_result: watch::Sender::new(None),
         }
     }
 
@@ -65,12 +65,12 @@ impl Job {
 
     /// Records the result returned by the client.
     pub fn set_returned(&self, returned: JobResult) {
-        self.returned.send_replace(Some(returned));
+        self.returned_result.send_replace(Some(returned));
     }
 
     /// Waits for the client to return a result.
     pub async fn wait_returned(&self) -> Option<JobResult> {
-        let mut returned = self.returned.subscribe();
+        let mut returned = self.returned_result.subscribe();
         returned.wait_for(Option::is_some).await.ok()?.clone()
     }
 
@@ -78,7 +78,7 @@ impl Job {
     pub fn finish(&self) {
         self.cancel.cancel();
         self.results.lock().clear();
-        self.returned.send_replace(None);
+        self.returned_result.send_replace(None);
         self.progress.close();
     }
 }

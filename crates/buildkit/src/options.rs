@@ -19,30 +19,30 @@ const SESSION_URL_PREFIX: &str = "http://buildkit-session/";
 /// Request ID used by `docker build --check`.
 const LINT_REQUEST: &str = "frontend.lint";
 /// Frontend images that the built-in Dockerfile frontend replaces.
-const FRONTENDS: [&str; 2] = ["docker/dockerfile", "docker.io/docker/dockerfile"];
+const BUILTIN_FRONTEND_IMAGES: [&str; 2] = ["docker/dockerfile", "docker.io/docker/dockerfile"];
 
 /// Parsed frontend options.
 #[derive(Default)]
 pub struct Options {
     pub request: Request,
     /// Path of the Dockerfile, relative to the client directory `dir`.
-    pub file: String,
-    pub dir: Option<String>,
+    pub dockerfile_path: String,
+    pub dockerfile_dir: Option<String>,
     /// The context, unless it is a client directory.
-    pub context: Option<Remote>,
+    pub remote_context: Option<RemoteContext>,
     /// Named contexts, which override images or stages.
-    pub contexts: Vec<(ContextName, Source)>,
+    pub named_contexts: Vec<(ContextName, ContextSource)>,
     /// Target platforms. If empty, the host platform is used.
     pub platforms: Vec<Platform>,
     /// Session IDs by directory name.
-    pub sessions: HashMap<String, String>,
+    pub session_ids: HashMap<String, String>,
     /// Keys that identify a directory across builds, by directory name.
     pub shared_keys: HashMap<String, String>,
 }
 
 /// A context that is not a client directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Remote {
+pub enum RemoteContext {
     /// An archive piped to the client's stdin.
     Piped(String),
     /// URL of an archive or Git repository.
@@ -59,7 +59,7 @@ pub struct ContextName {
 
 /// Source of a named context.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Source {
+pub enum ContextSource {
     Image(String),
     /// A client directory.
     Dir(String),
@@ -70,27 +70,27 @@ pub enum Source {
 impl Options {
     /// Parses the frontend options. Fails if an option is invalid or unsupported.
     pub fn parse(attrs: HashMap<String, String>) -> Result<Self> {
-        let mut options = Self { file: "Dockerfile".to_owned(), ..Self::default() };
+        let mut options = Self { dockerfile_path: "Dockerfile".to_owned(), ..Self::default() };
         options.request.interleave_events = true;
         options.request.use_local_cache = true;
         // Sort the options so that errors are deterministic.
         for (name, value) in attrs.into_iter().collect::<BTreeMap<_, _>>() {
-            options.set(&name, value)?;
+            options.set_option(&name, value)?;
         }
         Ok(options)
     }
 
-    fn set(&mut self, name: &str, value: String) -> Result<()> {
+    fn set_option(&mut self, name: &str, value: String) -> Result<()> {
         let request = &mut self.request;
         if let Some((kind, name)) = name.split_once(':') {
             match kind {
-                "build-arg" => drop(request.arguments.insert(name.to_owned(), value)),
+                "build-arg" => drop(request.build_args.insert(name.to_owned(), value)),
                 "label" => drop(request.labels.insert(name.to_owned(), value)),
                 "context" => {
                     let source = parse_source(name, &value)?;
-                    self.contexts.push((context_name(name)?, source));
+                    self.named_contexts.push((parse_context_name(name)?, source));
                 }
-                "local-sessionid" => drop(self.sessions.insert(name.to_owned(), value)),
+                "local-sessionid" => drop(self.session_ids.insert(name.to_owned(), value)),
                 "sharedkey" => {
                     let name = name.trim_start_matches("localdir:").to_owned();
                     self.shared_keys.insert(name, value);
@@ -102,12 +102,13 @@ impl Options {
             return Ok(());
         }
         match name {
-            "filename" => self.file = value,
-            "dockerfilekey" => self.dir = Some(value),
+            "filename" => self.dockerfile_path = value,
+            "dockerfilekey" => self.dockerfile_dir = Some(value),
             "context" => {
-                let piped =
-                    value.strip_prefix(SESSION_URL_PREFIX).map(|id| Remote::Piped(id.to_owned()));
-                self.context = Some(piped.unwrap_or(Remote::Url(value)));
+                let piped = value
+                    .strip_prefix(SESSION_URL_PREFIX)
+                    .map(|id| RemoteContext::Piped(id.to_owned()));
+                self.remote_context = Some(piped.unwrap_or(RemoteContext::Url(value)));
             }
             "target" => request.target = Some(value),
             "no-cache" if value.is_empty() => request.no_cache = true,
@@ -117,8 +118,8 @@ impl Options {
                 self.platforms = platforms.collect::<Result<_, _>>()?;
             }
             "image-resolve-mode" => request.pull = value == "pull",
-            "force-network-mode" => request.settings.network = parse_network(value)?,
-            "add-hosts" => request.settings.hosts = parse_hosts(&value)?,
+            "force-network-mode" => request.network_settings.network = parse_network(value)?,
+            "add-hosts" => request.network_settings.hosts = parse_hosts(&value)?,
             "shm-size" => request.shm_size = Some(parse_number("shm-size", &value)?),
             "ulimit" => request.ulimits = parse_ulimits(&value)?,
             "cache-from" => request.cache_from.extend(split_list(&value)),
@@ -142,7 +143,7 @@ fn unsupported<T>(feature: &str) -> Result<T> {
 }
 
 /// Parses a context name with an optional `::platform` suffix.
-fn context_name(text: &str) -> Result<ContextName> {
+fn parse_context_name(text: &str) -> Result<ContextName> {
     let (text, platform) = match text.split_once("::") {
         Some((text, platform)) => (text, Some(platform.parse()?)),
         None => (text, None),
@@ -150,19 +151,19 @@ fn context_name(text: &str) -> Result<ContextName> {
     Ok(ContextName { text: text.strip_suffix(":latest").unwrap_or(text).to_owned(), platform })
 }
 
-fn parse_source(name: &str, value: &str) -> Result<Source> {
+fn parse_source(name: &str, value: &str) -> Result<ContextSource> {
     match value.split_once(':') {
         Some(("docker-image", image)) => {
-            Ok(Source::Image(image.trim_start_matches("//").to_owned()))
+            Ok(ContextSource::Image(image.trim_start_matches("//").to_owned()))
         }
-        Some(("local", dir)) => Ok(Source::Dir(dir.to_owned())),
-        Some(("input", input)) => Ok(Source::Input(input.to_owned())),
+        Some(("local", dir)) => Ok(ContextSource::Dir(dir.to_owned())),
+        Some(("input", input)) => Ok(ContextSource::Input(input.to_owned())),
         _ => unsupported(&format!("context {name}={value}")),
     }
 }
 
 fn is_builtin_frontend(image: &str) -> bool {
-    FRONTENDS.iter().any(|frontend| {
+    BUILTIN_FRONTEND_IMAGES.iter().any(|frontend| {
         image
             .strip_prefix(frontend)
             .is_some_and(|rest| rest.is_empty() || rest.starts_with([':', '@']))
@@ -251,19 +252,19 @@ mod tests {
         ])
         .unwrap();
         let request = options.request;
-        assert_eq!(request.arguments["A"], "1");
+        assert_eq!(request.build_args["A"], "1");
         assert_eq!((request.no_cache, request.no_cache_stages.len()), (false, 2));
-        assert_eq!(request.settings.hosts[1], ("me".into(), "host-gateway".into()));
+        assert_eq!(request.network_settings.hosts[1], ("me".into(), "host-gateway".into()));
         assert_eq!((request.ulimits[0].soft, request.ulimits[0].hard), (10, u64::MAX));
         assert_eq!(request.cache_from, ["r/c"]);
         let name = |text: &str, platform| ContextName { text: text.to_owned(), platform };
         let amd64: Platform = "linux/amd64".parse().unwrap();
         assert_eq!(
-            options.contexts,
+            options.named_contexts,
             [
-                (name("alpine", None), Source::Image("mine:3".into())),
-                (name("base", None), Source::Input("0-base".into())),
-                (name("src", Some(amd64.clone())), Source::Dir("src".into())),
+                (name("alpine", None), ContextSource::Image("mine:3".into())),
+                (name("base", None), ContextSource::Input("0-base".into())),
+                (name("src", Some(amd64.clone())), ContextSource::Dir("src".into())),
             ]
         );
         assert_eq!((options.platforms.len(), &options.platforms[0]), (2, &amd64));

@@ -15,22 +15,22 @@ const STATUS_QUEUE_SIZE: usize = 1024;
 
 /// Maximum output per vertex in bytes, because clients retain all of it. The limit and message match BuildKit.
 const MAX_OUTPUT: usize = 2 << 20;
-const CLIPPED: &[u8] = b"\n[output clipped, log limit 2MiB reached]\n";
+const CLIPPED_NOTICE: &[u8] = b"\n[output clipped, log limit 2MiB reached]\n";
 
 /// Progress stream of one build, delivered to the first subscriber.
 #[derive(Debug)]
 pub struct Progress {
     /// Build ID, included in vertex digests so that they are unique across builds.
-    build: String,
+    build_id: String,
     sender: Mutex<Option<mpsc::Sender<StatusResponse>>>,
     receiver: Mutex<Option<mpsc::Receiver<StatusResponse>>>,
 }
 
 impl Progress {
-    pub fn new(build: &str) -> Self {
+    pub fn new(build_id: &str) -> Self {
         let (sender, receiver) = mpsc::channel(STATUS_QUEUE_SIZE);
         let (sender, receiver) = (Mutex::new(Some(sender)), Mutex::new(Some(receiver)));
-        Self { build: build.to_owned(), sender, receiver }
+        Self { build_id: build_id.to_owned(), sender, receiver }
     }
 
     /// Returns the complete stream of updates, or `None` if there is already a subscriber.
@@ -44,21 +44,21 @@ impl Progress {
     }
 
     /// Starts a vertex with the display name `name`.
-    pub async fn start(&self, name: &str) -> Task<'_> {
+    pub async fn start_vertex(&self, name: &str) -> RunningVertex<'_> {
         let vertex = Vertex {
-            digest: self.id(name),
+            digest: self.vertex_digest(name),
             name: name.to_owned(),
             started: now(),
             ..Vertex::default()
         };
-        let task = Task { progress: self, vertex, remaining: MAX_OUTPUT };
+        let task = RunningVertex { progress: self, vertex, remaining_output: MAX_OUTPUT };
         task.publish().await;
         task
     }
 
     /// Attaches a warning to the vertex `name`.
     pub async fn warn(&self, name: &str, text: String) {
-        let vertex = self.id(name);
+        let vertex = self.vertex_digest(name);
         let warning =
             VertexWarning { vertex, level: 1, short: text.into(), ..VertexWarning::default() };
         let warnings = vec![warning];
@@ -66,8 +66,8 @@ impl Progress {
     }
 
     /// Returns the digest that identifies a vertex.
-    fn id(&self, name: &str) -> String {
-        let hash = digest(&SHA256, format!("{}\n{name}", self.build).as_bytes());
+    fn vertex_digest(&self, name: &str) -> String {
+        let hash = digest(&SHA256, format!("{}\n{name}", self.build_id).as_bytes());
         format!("sha256:{}", hex::encode(hash))
     }
 
@@ -85,14 +85,14 @@ impl Progress {
 
 /// A running vertex.
 #[derive(Debug)]
-pub struct Task<'a> {
+pub struct RunningVertex<'a> {
     progress: &'a Progress,
     vertex: Vertex,
     /// Remaining output budget in bytes.
-    remaining: usize,
+    remaining_output: usize,
 }
 
-impl Task<'_> {
+impl RunningVertex<'_> {
     async fn publish(&self) {
         let vertexes = vec![self.vertex.clone()];
         self.progress.send(StatusResponse { vertexes, ..StatusResponse::default() }).await;
@@ -105,14 +105,14 @@ impl Task<'_> {
 
     /// Appends output, up to [`MAX_OUTPUT`].
     pub async fn log(&mut self, stream: LogStream, mut msg: Vec<u8>) {
-        if self.remaining == 0 {
+        if self.remaining_output == 0 {
             return;
         }
-        if msg.len() >= self.remaining {
-            msg.truncate(self.remaining);
-            msg.extend(CLIPPED);
+        if msg.len() >= self.remaining_output {
+            msg.truncate(self.remaining_output);
+            msg.extend(CLIPPED_NOTICE);
         }
-        self.remaining = self.remaining.saturating_sub(msg.len());
+        self.remaining_output = self.remaining_output.saturating_sub(msg.len());
         let stream = if stream == LogStream::Stderr { 2 } else { 1 };
         let log = VertexLog { vertex: self.vertex.digest.clone(), timestamp: now(), stream, msg };
         self.progress.send(StatusResponse { logs: vec![log], ..StatusResponse::default() }).await;

@@ -15,17 +15,17 @@ const MAX_ENTRIES: usize = 4096;
 
 /// Values by name.
 #[derive(Debug)]
-pub struct Rendezvous<T>(watch::Sender<BTreeMap<String, T>>);
+pub struct WaitingRegistry<T>(watch::Sender<BTreeMap<String, T>>);
 
-impl<T> Default for Rendezvous<T> {
+impl<T> Default for WaitingRegistry<T> {
     fn default() -> Self {
         Self(watch::Sender::new(BTreeMap::new()))
     }
 }
 
-impl<T: Clone> Rendezvous<T> {
+impl<T: Clone> WaitingRegistry<T> {
     /// Registers a value until the returned entry is dropped. Returns `None` if the name is in use or the registry is full.
-    pub fn register(self: &Arc<Self>, name: &str, value: T) -> Option<Entry<T>> {
+    pub fn register(self: &Arc<Self>, name: &str, value: T) -> Option<Registration<T>> {
         let is_new = self.0.send_if_modified(|entries| {
             let is_new = !entries.contains_key(name) && entries.len() < MAX_ENTRIES;
             if is_new {
@@ -33,7 +33,7 @@ impl<T: Clone> Rendezvous<T> {
             }
             is_new
         });
-        is_new.then(|| Entry { registry: self.clone(), name: name.to_owned() })
+        is_new.then(|| Registration { registry: self.clone(), name: name.to_owned() })
     }
 
     /// Looks up a value, waiting up to [`LOOKUP_TIMEOUT`] for it to be registered.
@@ -47,12 +47,12 @@ impl<T: Clone> Rendezvous<T> {
 
 /// Unregisters its value on drop.
 #[derive(Debug)]
-pub struct Entry<T> {
-    registry: Arc<Rendezvous<T>>,
+pub struct Registration<T> {
+    registry: Arc<WaitingRegistry<T>>,
     name: String,
 }
 
-impl<T> Drop for Entry<T> {
+impl<T> Drop for Registration<T> {
     fn drop(&mut self) {
         self.registry.0.send_modify(|entries| drop(entries.remove(&self.name)));
     }
@@ -64,7 +64,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn lookup_waits_for_entry_until_dropped() {
-        let registry = Arc::new(Rendezvous::default());
+        let registry = Arc::new(WaitingRegistry::default());
         let (result, entry) = tokio::join!(registry.find("a"), async { registry.register("a", 1) });
         assert_eq!(result, Some(1));
         assert!(registry.register("a", 2).is_none());

@@ -10,15 +10,19 @@ use crate::proto::llb::{Definition, Input, Op, OpMetadata, SourceOp, op};
 const SCHEME: &str = "swarm-builder://";
 
 /// Encodes a build result as an LLB graph.
-pub fn encode(build: &str, result: &str) -> Definition {
-    let identifier = format!("{SCHEME}{build}/{result}");
+pub fn encode(build_id: &str, result_id: &str) -> Definition {
+    let identifier = format!("{SCHEME}{build_id}/{result_id}");
     let source = SourceOp { identifier, ..SourceOp::default() };
     let source = Op { op: Some(op::Op::Source(source)), ..Op::default() }.encode_to_vec();
-    let input = Input { digest: id(&source), index: 0 };
+    let input = Input { digest: op_digest(&source), index: 0 };
     // The terminal operation selects the output.
-    let last = Op { inputs: vec![input], ..Op::default() }.encode_to_vec();
-    let metadata = [&source, &last].map(|op| (id(op), OpMetadata::default()));
-    Definition { def: vec![source, last], metadata: metadata.into(), ..Definition::default() }
+    let terminal_op = Op { inputs: vec![input], ..Op::default() }.encode_to_vec();
+    let metadata = [&source, &terminal_op].map(|op| (op_digest(op), OpMetadata::default()));
+    Definition {
+        def: vec![source, terminal_op],
+        metadata: metadata.into(),
+        ..Definition::default()
+    }
 }
 
 /// Returns the build and result IDs in a graph, or `None` if it is an ordinary LLB graph.
@@ -32,7 +36,7 @@ pub fn decode(graph: &Definition) -> Option<(String, String)> {
     })
 }
 
-fn id(op: &[u8]) -> String {
+fn op_digest(op: &[u8]) -> String {
     format!("sha256:{}", hex::encode(digest(&SHA256, op)))
 }
 

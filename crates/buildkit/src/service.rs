@@ -6,7 +6,7 @@ use swarm_builder::Builder;
 
 use crate::context_cache::ContextCache;
 use crate::job::Job;
-use crate::rendezvous::Rendezvous;
+use crate::rendezvous::WaitingRegistry;
 use crate::session::Session;
 
 /// Callback that receives the ID and repository name of each tagged image.
@@ -16,7 +16,7 @@ pub type TagCallback = Box<dyn Fn(&str, &str) + Send + Sync>;
 pub struct Service {
     pub builder: Builder,
     pub on_tag: TagCallback,
-    pub sessions: Arc<Rendezvous<Arc<Session>>>,
-    pub jobs: Arc<Rendezvous<Arc<Job>>>,
+    pub sessions: Arc<WaitingRegistry<Arc<Session>>>,
+    pub jobs: Arc<WaitingRegistry<Arc<Job>>>,
     pub context_cache: ContextCache,
 }

@@ -31,7 +31,7 @@ const METHOD_HEADER: &str = "x-docker-expose-session-grpc-method";
 /// Metadata key that selects the SSH agent.
 const SSH_ID_KEY: &str = "buildkit.ssh.id";
 /// Docker Hub's host name in image references and in client credential stores.
-const DOCKER_HUB: [&str; 2] = ["docker.io", "registry-1.docker.io"];
+const DOCKER_HUB_HOSTS: [&str; 2] = ["docker.io", "registry-1.docker.io"];
 
 /// Session properties announced by the client.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -123,7 +123,7 @@ impl Credentials for Session {
 
     fn registry_auth<'a>(&'a self, registry: &'a str) -> BoxFuture<'a, Option<RegistryAuth>> {
         Box::pin(async move {
-            let host = if registry == DOCKER_HUB[0] { DOCKER_HUB[1] } else { registry };
+            let host = if registry == DOCKER_HUB_HOSTS[0] { DOCKER_HUB_HOSTS[1] } else { registry };
             let request = filesync::CredentialsRequest { host: host.to_owned() };
             // Ignore errors: the registry may allow anonymous access, or return a more useful error.
             let response = self.auth().credentials(request).await.ok()?.into_inner();
@@ -135,7 +135,7 @@ impl Credentials for Session {
         })
     }
 
-    fn has_agent<'a>(&'a self, id: &'a str) -> BoxFuture<'a, bool> {
+    fn has_ssh_agent<'a>(&'a self, id: &'a str) -> BoxFuture<'a, bool> {
         Box::pin(async move {
             let request = ssh::CheckAgentRequest { id: id.to_owned() };
             self.supports("/moby.sshforward.v1.SSH/CheckAgent")
@@ -143,7 +143,7 @@ impl Credentials for Session {
         })
     }
 
-    fn forward_agent<'a>(&'a self, id: &'a str, stream: UnixStream) -> BoxFuture<'a, ()> {
+    fn forward_ssh_agent<'a>(&'a self, id: &'a str, stream: UnixStream) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             if let Err(status) = self.proxy_agent(id, stream).await {
                 tracing::debug!(%status, "SSH agent forwarding failed");

@@ -15,8 +15,8 @@ use tonic::metadata::AsciiMetadataValue;
 use crate::error::{BuildkitError, Result, SourceFile};
 use crate::filesync::fetch::{FetchOptions, fetch};
 use crate::job::Job;
-use crate::options::{ContextName, Options, Remote, Source};
-use crate::progress::Task;
+use crate::options::{ContextName, ContextSource, Options, RemoteContext};
+use crate::progress::RunningVertex;
 use crate::proto::llb::Definition;
 use crate::proto::upload;
 use crate::result_ref;
@@ -27,8 +27,8 @@ use crate::steps::Steps;
 /// Capacity of the build event queue.
 const EVENT_QUEUE_SIZE: usize = 1024;
 /// Names of the directories that clients expose.
-const CONTEXT: &str = "context";
-const DOCKERFILE: &str = "dockerfile";
+const CONTEXT_DIR: &str = "context";
+const DOCKERFILE_DIR: &str = "dockerfile";
 /// Name of the ignore file. A Dockerfile-specific file is named `<dockerfile>.dockerignore`.
 const DOCKERIGNORE: &str = ".dockerignore";
 /// Metadata key that selects the piped input.
@@ -42,40 +42,40 @@ pub struct Solve<'a> {
     /// LLB inputs of the request, by name.
     pub inputs: HashMap<String, Definition>,
     /// The Dockerfile, set once it has been fetched.
-    pub file: SourceFile,
+    pub dockerfile: SourceFile,
 }
 
 impl Solve<'_> {
     /// Runs the build and returns one result per platform.
     pub async fn run(&mut self) -> Result<Vec<BuildResult>> {
-        let session = self.session(&self.job.session).await?;
-        let remote = match self.options.context.take() {
+        let session = self.find_session(&self.job.session_id).await?;
+        let remote = match self.options.remote_context.take() {
             Some(remote) => Some(self.fetch_remote(&session, &remote).await?),
             None => None,
         };
         let excludes = self.load_dockerfile(remote.as_ref()).await?;
-        let file = Dockerfile::parse(&self.file.text)?;
+        let file = Dockerfile::parse(&self.dockerfile.text)?;
         let context = match remote {
             Some(context) => context,
             None => {
-                let task = self.job.progress.start("[internal] load build context").await;
-                let context = self.fetch_context(&task, CONTEXT, excludes).await;
+                let task = self.job.progress.start_vertex("[internal] load build context").await;
+                let context = self.fetch_context(&task, CONTEXT_DIR, excludes).await;
                 task.finish(context).await?
             }
         };
-        let named = self.resolve_contexts().await?;
+        let named_contexts = self.resolve_contexts().await?;
         let mut request = std::mem::take(&mut self.options.request);
-        request.dockerfile.clone_from(&self.file.text);
+        request.dockerfile.clone_from(&self.dockerfile.text);
         let mut platforms = std::mem::take(&mut self.options.platforms);
         if platforms.len() <= 1 {
             request.platform = platforms.pop();
-            request.contexts = contexts_for_platform(&named, request.platform.as_ref());
+            request.contexts = contexts_for_platform(&named_contexts, request.platform.as_ref());
             return Ok(vec![self.build(request, &file, context, session, None).await?]);
         }
         let mut results = Vec::new();
         // Build sequentially, so that later platforms reuse cached steps.
         for platform in platforms {
-            let contexts = contexts_for_platform(&named, Some(&platform));
+            let contexts = contexts_for_platform(&named_contexts, Some(&platform));
             let request =
                 BuildRequest { platform: Some(platform.clone()), contexts, ..request.clone() };
             let (context, session) = (context.clone(), session.clone());
@@ -106,28 +106,28 @@ impl Solve<'_> {
     }
 
     /// Returns the session that exposes the named directory. That session may provide no other services.
-    async fn session_for(&self, dir: &str) -> Result<Arc<Session>> {
-        self.session(self.options.sessions.get(dir).unwrap_or(&self.job.session)).await
+    async fn session_for_dir(&self, dir: &str) -> Result<Arc<Session>> {
+        self.find_session(self.options.session_ids.get(dir).unwrap_or(&self.job.session_id)).await
     }
 
-    async fn session(&self, id: &str) -> Result<Arc<Session>> {
+    async fn find_session(&self, id: &str) -> Result<Arc<Session>> {
         let session = self.service.sessions.find(id).await;
         session.ok_or_else(|| BuildkitError::NotFound(format!("client session {id}")))
     }
 
     /// Fetches the Dockerfile and returns the exclude patterns for the context.
     async fn load_dockerfile(&mut self, remote: Option<&Context>) -> Result<Vec<String>> {
-        let name = self.options.file.clone();
-        let ignore = format!("{name}{DOCKERIGNORE}");
+        let name = self.options.dockerfile_path.clone();
+        let ignore_file_name = format!("{name}{DOCKERIGNORE}");
         let title = format!("[internal] load build definition from {name}");
-        let task = self.job.progress.start(&title).await;
+        let task = self.job.progress.start_vertex(&title).await;
         let reading = async {
-            let files = match (remote, &self.options.dir) {
+            let files = match (remote, &self.options.dockerfile_dir) {
                 (Some(context), None) => context.clone(),
                 (_, dir) => {
                     let lower = name.to_lowercase();
-                    let include = vec![name.clone(), ignore.clone(), lower];
-                    let dir = dir.as_deref().unwrap_or(DOCKERFILE);
+                    let include = vec![name.clone(), ignore_file_name.clone(), lower];
+                    let dir = dir.as_deref().unwrap_or(DOCKERFILE_DIR);
                     self.fetch_files(dir, include).await?
                 }
             };
@@ -136,18 +136,18 @@ impl Solve<'_> {
                 text => text,
             };
             let text = text.ok_or_else(|| BuildError::NoDockerfile(name.clone()))?;
-            Ok::<_, BuildkitError>((text, files.read_text(&ignore).await?))
+            Ok::<_, BuildkitError>((text, files.read_text(&ignore_file_name).await?))
         };
         let (text, ignore_file) = task.finish(reading.await).await?;
-        self.file = SourceFile { name, text };
+        self.dockerfile = SourceFile { name, text };
         if remote.is_some() {
             return Ok(Vec::new());
         }
         match ignore_file {
             Some(text) => Ok(parse_ignore_patterns(&text)),
             None => {
-                let task = self.job.progress.start("[internal] load .dockerignore").await;
-                task.finish(self.load_excludes(CONTEXT).await).await
+                let task = self.job.progress.start_vertex("[internal] load .dockerignore").await;
+                task.finish(self.load_excludes(CONTEXT_DIR).await).await
             }
         }
     }
@@ -164,7 +164,7 @@ impl Solve<'_> {
 
     /// Fetches specific files from a client directory.
     async fn fetch_files(&self, name: &str, include: Vec<String>) -> Result<Context> {
-        let session = self.session_for(name).await?;
+        let session = self.session_for_dir(name).await?;
         let options = FetchOptions { name, include, ..FetchOptions::default() };
         let fetched = fetch(&session, &options, self.service.builder.images(), None).await?;
         Ok(Context::new(fetched.dir))
@@ -173,17 +173,17 @@ impl Solve<'_> {
     /// Fetches a client directory except for `exclude`, and caches it for the next build.
     async fn fetch_context(
         &self,
-        task: &Task<'_>,
+        task: &RunningVertex<'_>,
         name: &str,
         exclude: Vec<String>,
     ) -> Result<Context> {
-        let session = self.session_for(name).await?;
+        let session = self.session_for_dir(name).await?;
         let key = self.options.shared_keys.get(name).unwrap_or(&session.info.shared_key);
         let key = (!key.is_empty()).then(|| format!("{name} {key}"));
         let options = FetchOptions { name, exclude, ..FetchOptions::default() };
         let previous = key.as_ref().and_then(|key| self.service.context_cache.get(key));
         let fetched = fetch(&session, &options, self.service.builder.images(), previous).await?;
-        task.report_status("transferring context:".to_owned(), fetched.received).await;
+        task.report_status("transferring context:".to_owned(), fetched.received_bytes).await;
         if let Some(key) = key {
             self.service.context_cache.insert(key, fetched.dir.clone());
         }
@@ -191,11 +191,11 @@ impl Solve<'_> {
     }
 
     /// Fetches a remote or piped context.
-    async fn fetch_remote(&self, session: &Session, remote: &Remote) -> Result<Context> {
-        let task = self.job.progress.start("[internal] load remote build context").await;
+    async fn fetch_remote(&self, session: &Session, remote: &RemoteContext) -> Result<Context> {
+        let task = self.job.progress.start_vertex("[internal] load remote build context").await;
         let context = match remote {
-            Remote::Piped(id) => self.fetch_piped(session, id).await,
-            Remote::Url(address) => {
+            RemoteContext::Piped(id) => self.fetch_piped(session, id).await,
+            RemoteContext::Url(address) => {
                 Context::from_url(self.service.builder.images(), address).await.map_err(Into::into)
             }
         };
@@ -218,13 +218,15 @@ impl Solve<'_> {
     /// Resolves the named contexts.
     async fn resolve_contexts(&mut self) -> Result<Vec<(ContextName, NamedContext)>> {
         let mut named = Vec::new();
-        for (name, source) in std::mem::take(&mut self.options.contexts) {
+        for (name, source) in std::mem::take(&mut self.options.named_contexts) {
             let context = match source {
-                Source::Image(image) => NamedContext::Image(image),
-                Source::Input(input) => NamedContext::Build(self.input(&input).await?),
-                Source::Dir(dir) => {
+                ContextSource::Image(image) => NamedContext::Image(image),
+                ContextSource::Input(input) => {
+                    NamedContext::Build(self.input_result(&input).await?)
+                }
+                ContextSource::Dir(dir) => {
                     let task = format!("[context {}] load from client", name.text);
-                    let task = self.job.progress.start(&task).await;
+                    let task = self.job.progress.start_vertex(&task).await;
                     let loading = async {
                         let excludes = self.load_excludes(&dir).await?;
                         self.fetch_context(&task, &dir, excludes).await
@@ -239,7 +241,7 @@ impl Solve<'_> {
     }
 
     /// Returns the result of another build that was passed as an input.
-    async fn input(&self, name: &str) -> Result<BuildResult> {
+    async fn input_result(&self, name: &str) -> Result<BuildResult> {
         let missing = || BuildkitError::NotFound(format!("input {name}"));
         let graph = self.inputs.get(name).ok_or_else(missing)?;
         let Some((build, result)) = result_ref::decode(graph) else {
@@ -252,15 +254,15 @@ impl Solve<'_> {
 
 /// Returns the named contexts for a platform. Platform-specific entries take precedence.
 fn contexts_for_platform(
-    named: &[(ContextName, NamedContext)],
+    named_contexts: &[(ContextName, NamedContext)],
     platform: Option<&Platform>,
 ) -> BTreeMap<String, NamedContext> {
     let platform = platform.cloned().unwrap_or_else(Platform::host);
-    let generic = named.iter().filter(|(name, _)| name.platform.is_none());
+    let generic = named_contexts.iter().filter(|(name, _)| name.platform.is_none());
     let matches_platform = |name: &ContextName| {
         name.platform.as_ref().is_some_and(|target| target.is_compatible_with(&platform))
     };
-    let specific = named.iter().filter(|(name, _)| matches_platform(name));
+    let specific = named_contexts.iter().filter(|(name, _)| matches_platform(name));
     generic.chain(specific).map(|(name, context)| (name.text.clone(), context.clone())).collect()
 }
 

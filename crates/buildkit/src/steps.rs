@@ -8,13 +8,13 @@ use swarm_dockerfile::{Dockerfile, Instruction, Stage};
 use swarm_engine::LogStream;
 use swarm_engine::image::Platform;
 
-use crate::progress::{Progress, Task};
+use crate::progress::{Progress, RunningVertex};
 
 /// Translates build events into progress updates.
 pub struct Steps<'a> {
     progress: &'a Progress,
     names: BTreeMap<Position, String>,
-    open: BTreeMap<Position, Task<'a>>,
+    running: BTreeMap<Position, RunningVertex<'a>>,
 }
 
 impl<'a> Steps<'a> {
@@ -26,14 +26,14 @@ impl<'a> Steps<'a> {
         let names = stages
             .flat_map(|(index, stage)| step_names(index, stage, is_single_stage, &platform))
             .collect();
-        Self { progress, names, open: BTreeMap::new() }
+        Self { progress, names, running: BTreeMap::new() }
     }
 
     /// Reports an event.
     pub async fn report(&mut self, Event { position, kind }: Event) {
         if let EventKind::Started { .. } = kind {
             if let Some(name) = self.names.get(&position) {
-                self.open.insert(position, self.progress.start(name).await);
+                self.running.insert(position, self.progress.start_vertex(name).await);
             }
             return;
         }
@@ -41,7 +41,7 @@ impl<'a> Steps<'a> {
             let name = self.names.get(&position).map_or("", String::as_str);
             return self.progress.warn(name, text).await;
         }
-        let Some(task) = self.open.get_mut(&position) else { return };
+        let Some(task) = self.running.get_mut(&position) else { return };
         match kind {
             EventKind::Output(stream, bytes) => task.log(stream, bytes.into()).await,
             EventKind::Pulling(name) => {
@@ -49,14 +49,14 @@ impl<'a> Steps<'a> {
             }
             // The base step is never marked as cached, even if its `ONBUILD` triggers are.
             EventKind::Cached if position.step > 0 => task.set_cached(),
-            EventKind::Done => self.close(position, Ok(())).await,
-            EventKind::Failed(text) => self.close(position, Err(text)).await,
+            EventKind::Done => self.finish_step(position, Ok(())).await,
+            EventKind::Failed(text) => self.finish_step(position, Err(text)).await,
             _ => {}
         }
     }
 
-    async fn close(&mut self, position: Position, result: Result<(), String>) {
-        if let Some(task) = self.open.remove(&position) {
+    async fn finish_step(&mut self, position: Position, result: Result<(), String>) {
+        if let Some(task) = self.running.remove(&position) {
             // The error reaches the client through the solve response.
             let _ = task.finish(result).await;
         }
@@ -64,7 +64,7 @@ impl<'a> Steps<'a> {
 
     /// Completes the steps that were aborted because another step failed.
     pub async fn cancel_remaining(mut self) {
-        while let Some((_, task)) = self.open.pop_first() {
+        while let Some((_, task)) = self.running.pop_first() {
             // Clients match this text to distinguish canceled steps from failed steps.
             let _ = task.finish(Err::<(), _>("context canceled")).await;
         }

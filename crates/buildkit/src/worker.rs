@@ -1,6 +1,6 @@
 //! Worker information and capabilities. Clients use them to decide which operations to request and which to perform locally.
 
-use swarm_builder::platforms;
+use swarm_builder::supported_platforms;
 use swarm_engine::image::Platform;
 
 use crate::options::HOST_GATEWAY_IP;
@@ -11,7 +11,7 @@ use crate::proto::types::{BuildkitVersion, WorkerRecord};
 /// BuildKit version reported to clients.
 const VERSION: &str = "v0.25.1+swarmd";
 /// Label with the address at which containers reach the host.
-const HOST_LABEL: &str = "org.mobyproject.buildkit.worker.moby.host-gateway-ip";
+const HOST_GATEWAY_LABEL: &str = "org.mobyproject.buildkit.worker.moby.host-gateway-ip";
 /// Label with the snapshotter name. Clients only request multi-platform builds, image archives and pushes if it is set.
 const SNAPSHOTTER_LABEL: &str = "org.mobyproject.buildkit.worker.snapshotter";
 const SNAPSHOTTER: &str = "overlayfs";
@@ -39,16 +39,16 @@ pub fn version() -> BuildkitVersion {
 }
 
 /// Returns the record of the only worker, which is this node.
-pub async fn record() -> WorkerRecord {
+pub async fn worker_record() -> WorkerRecord {
     let to_proto = |Platform { os, architecture, variant }| {
         let variant = variant.unwrap_or_default();
         llb::Platform { os, architecture, variant, ..llb::Platform::default() }
     };
-    let labels = [(HOST_LABEL, HOST_GATEWAY_IP), (SNAPSHOTTER_LABEL, SNAPSHOTTER)];
+    let labels = [(HOST_GATEWAY_LABEL, HOST_GATEWAY_IP), (SNAPSHOTTER_LABEL, SNAPSHOTTER)];
     WorkerRecord {
         id: "swarmd".to_owned(),
         labels: labels.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
-        platforms: platforms().await.into_iter().map(to_proto).collect(),
+        platforms: supported_platforms().await.into_iter().map(to_proto).collect(),
         buildkit_version: Some(version()),
         ..WorkerRecord::default()
     }

@@ -8,16 +8,16 @@ use x509_parser::prelude::{FromDer, X509Certificate, X509Name};
 use crate::CaError;
 
 /// Organizational unit and DNS name of manager certificates.
-pub(crate) const MANAGER_UNIT: &str = "swarm-manager";
+pub(crate) const MANAGER_OU: &str = "swarm-manager";
 /// Organizational unit of worker certificates.
-pub(crate) const WORKER_UNIT: &str = "swarm-worker";
+pub(crate) const WORKER_OU: &str = "swarm-worker";
 /// Organizational unit of the server certificates for the Docker API.
-pub(crate) const API_UNIT: &str = "docker-api";
+pub(crate) const API_OU: &str = "docker-api";
 /// Organizational units of client certificates, by role. They are informational only: permissions are defined by the
 /// managers' client list.
-pub(crate) const ADMIN_UNIT: &str = "client-admin";
-pub(crate) const OPERATOR_UNIT: &str = "client-operator";
-pub(crate) const VIEWER_UNIT: &str = "client-viewer";
+pub(crate) const ADMIN_OU: &str = "client-admin";
+pub(crate) const OPERATOR_OU: &str = "client-operator";
+pub(crate) const VIEWER_OU: &str = "client-viewer";
 
 /// The authenticated caller of a request, inserted into the request extensions by the server.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,19 +43,19 @@ pub enum Caller {
 }
 
 /// Returns the organizational unit for a node role.
-pub(crate) fn node_unit(role: NodeRole) -> &'static str {
+pub(crate) fn node_ou(role: NodeRole) -> &'static str {
     match role {
-        NodeRole::Manager => MANAGER_UNIT,
-        NodeRole::Worker => WORKER_UNIT,
+        NodeRole::Manager => MANAGER_OU,
+        NodeRole::Worker => WORKER_OU,
     }
 }
 
 /// Returns the organizational unit for a client role.
-pub(crate) fn client_unit(role: ClientRole) -> &'static str {
+pub(crate) fn client_ou(role: ClientRole) -> &'static str {
     match role {
-        ClientRole::Admin => ADMIN_UNIT,
-        ClientRole::Operator => OPERATOR_UNIT,
-        ClientRole::Viewer => VIEWER_UNIT,
+        ClientRole::Admin => ADMIN_OU,
+        ClientRole::Operator => OPERATOR_OU,
+        ClientRole::Viewer => VIEWER_OU,
     }
 }
 
@@ -99,8 +99,8 @@ impl Subject {
         let name = certificate.subject();
         let unit = attribute_value(name.iter_organizational_unit().next());
         let role = match unit.as_str() {
-            MANAGER_UNIT => NodeRole::Manager,
-            WORKER_UNIT => NodeRole::Worker,
+            MANAGER_OU => NodeRole::Manager,
+            WORKER_OU => NodeRole::Worker,
             other => {
                 let reason = format!("organizational unit '{other}' is not a node role");
                 return Err(CaError::malformed("node certificate", reason));

@@ -28,7 +28,7 @@ use swarm_api::ApiClient;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use crate::CaError;
-use crate::caller::{ADMIN_UNIT, OPERATOR_UNIT, VIEWER_UNIT, attribute_value};
+use crate::caller::{ADMIN_OU, OPERATOR_OU, VIEWER_OU, attribute_value};
 use crate::digest::der_digest;
 use crate::identity::certified_key;
 use crate::root::BACKDATE;
@@ -36,11 +36,11 @@ use crate::trust::{provider, tls12_error};
 
 pub use browser::verify_signature;
 pub use connection::{ClientConnection, ClientInfo, close_gracefully};
-pub use files::ClientFiles;
+pub use files::ClientCredentials;
 
 /// ALPN protocols (RFC 7301) in order of preference. Clients that support both get HTTP/1.1, which the Docker API
 /// requires; `swarmctl` offers only HTTP/2.
-const PROTOCOLS: [&[u8]; 2] = [HTTP_1, HTTP_2];
+const ALPN_PROTOCOLS: [&[u8]; 2] = [HTTP_1, HTTP_2];
 const HTTP_1: &[u8] = b"http/1.1";
 const HTTP_2: &[u8] = b"h2";
 
@@ -52,10 +52,10 @@ pub type FindClient = dyn Fn(&str) -> Option<ApiClient> + Send + Sync;
 pub struct ApiTls {
     config: Arc<ServerConfig>,
     /// Configuration in which client certificates are optional, for listeners with another authentication method.
-    optional_auth: Arc<ServerConfig>,
+    optional_auth_config: Arc<ServerConfig>,
     /// Configuration for browsers, which present no client certificate.
     browser_config: Arc<ServerConfig>,
-    certified: Arc<CertifiedKey>,
+    certified_key: Arc<CertifiedKey>,
     /// Time at which half of the certificate's lifetime has elapsed.
     pub renew_at: SystemTime,
 }
@@ -65,7 +65,7 @@ impl ApiTls {
     pub fn new(
         certificate_pem: &str,
         key_pem: &str,
-        find: Arc<FindClient>,
+        find_client: Arc<FindClient>,
     ) -> Result<Self, CaError> {
         let malformed = |e: &dyn std::fmt::Display| CaError::malformed("API server certificate", e);
         let certified = certified_key(certificate_pem, key_pem)?;
@@ -76,22 +76,26 @@ impl ApiTls {
         let issued = to_time(parsed.validity().not_before.timestamp()) + BACKDATE;
         let end = to_time(parsed.validity().not_after.timestamp());
         let renew_at = issued + end.duration_since(issued).unwrap_or_default() / 2;
-        let (certified, provider) = (Arc::new(certified), provider());
+        let (certified_key, provider) = (Arc::new(certified), provider());
         let config = |is_mandatory| {
-            let (find, cluster_id) = (find.clone(), cluster_id.clone());
-            let verifier =
-                ClientVerifier { find, cluster_id, is_mandatory, provider: provider.clone() };
-            server_config(verifier, certified.clone()).map_err(|e| malformed(&e))
+            let (find_client, cluster_id) = (find_client.clone(), cluster_id.clone());
+            let verifier = ClientVerifier {
+                find_client,
+                cluster_id,
+                is_mandatory,
+                provider: provider.clone(),
+            };
+            server_config(verifier, certified_key.clone()).map_err(|e| malformed(&e))
         };
-        let browser_config = Arc::new(browser::config(certified.clone())?);
-        let (config, optional_auth) = (config(true)?, config(false)?);
-        Ok(Self { config, optional_auth, browser_config, certified, renew_at })
+        let browser_config = Arc::new(browser::config(certified_key.clone())?);
+        let (config, optional_auth_config) = (config(true)?, config(false)?);
+        Ok(Self { config, optional_auth_config, browser_config, certified_key, renew_at })
     }
 
     /// Returns a configuration that also accepts clients without a certificate. Invalid certificates are still rejected.
     #[must_use]
     pub fn with_optional_client_auth(&self) -> Self {
-        Self { config: self.optional_auth.clone(), ..self.clone() }
+        Self { config: self.optional_auth_config.clone(), ..self.clone() }
     }
 }
 
@@ -106,13 +110,13 @@ fn server_config(
     // Disable session resumption so that every connection presents its certificate.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
-    config.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).to_vec();
+    config.alpn_protocols = ALPN_PROTOCOLS.map(<[u8]>::to_vec).to_vec();
     Ok(Arc::new(config))
 }
 
 /// Accepts only client certificates on the managers' allow-list.
 struct ClientVerifier {
-    find: Arc<FindClient>,
+    find_client: Arc<FindClient>,
     cluster_id: String,
     /// Whether a client certificate is required.
     is_mandatory: bool,
@@ -130,7 +134,7 @@ impl ClientVerifier {
             return CertificateError::UnknownIssuer;
         }
         match attribute_value(subject.iter_organizational_unit().next()).as_str() {
-            ADMIN_UNIT | OPERATOR_UNIT | VIEWER_UNIT => CertificateError::Revoked,
+            ADMIN_OU | OPERATOR_OU | VIEWER_OU => CertificateError::Revoked,
             // A node certificate.
             _ => CertificateError::ApplicationVerificationFailure,
         }
@@ -152,7 +156,8 @@ impl ClientCertVerifier for ClientVerifier {
         _intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let client = (self.find)(&der_digest(leaf)).ok_or_else(|| self.rejection_reason(leaf))?;
+        let client =
+            (self.find_client)(&der_digest(leaf)).ok_or_else(|| self.rejection_reason(leaf))?;
         let expires_at = client.expires_at.map_or(0, |expires_at| expires_at.seconds);
         if i64::try_from(now.as_secs()).unwrap_or(i64::MAX) >= expires_at {
             return Err(CertificateError::Expired.into());

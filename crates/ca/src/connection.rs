@@ -24,7 +24,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Connection {
     stream: TlsStream<TcpStream>,
     caller: Caller,
-    open: OpenConnection,
+    registration: OpenConnection,
 }
 
 impl Connection {
@@ -38,13 +38,13 @@ impl Connection {
         let certificates = stream.get_ref().1.peer_certificates();
         let caller = identify_caller(certificates, &credentials.identity().cluster_id)?;
         let chain = certificates.unwrap_or_default().iter().map(|c| c.clone().into_owned());
-        let open = credentials.open_connections().register(caller.clone(), chain.collect());
-        Ok(Self { stream, caller, open })
+        let registration = credentials.open_connections().register(caller.clone(), chain.collect());
+        Ok(Self { stream, caller, registration })
     }
 
     /// Returns the error for reads and writes if the connection has been aborted locally.
     fn poll_aborted(&mut self, cx: &mut Context<'_>) -> Option<io::Error> {
-        let is_closed = self.open.poll_closed(cx).is_ready();
+        let is_closed = self.registration.poll_closed(cx).is_ready();
         is_closed
             .then(|| io::Error::new(io::ErrorKind::ConnectionAborted, "caller access was revoked"))
     }

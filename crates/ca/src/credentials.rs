@@ -22,7 +22,7 @@ use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::service_fn;
 
-use crate::caller::MANAGER_UNIT;
+use crate::caller::MANAGER_OU;
 use crate::open_connections::OpenConnections;
 use crate::trust::{TimeCheck, Verifier, provider};
 use crate::{CaError, Caller, Identity};
@@ -37,47 +37,52 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Shared, replaceable node identity used for TLS connections.
 #[derive(Clone)]
 pub struct Credentials {
-    shared: Arc<ArcSwap<Identity>>,
-    open: OpenConnections,
+    identity: Arc<ArcSwap<Identity>>,
+    open_connections: OpenConnections,
     changes: watch::Sender<()>,
 }
 
 impl Credentials {
     /// Creates credentials for `identity`.
     pub fn new(identity: Identity) -> Self {
-        let shared = Arc::new(ArcSwap::from_pointee(identity));
-        Self { shared, open: OpenConnections::default(), changes: watch::Sender::new(()) }
+        let identity = Arc::new(ArcSwap::from_pointee(identity));
+        Self {
+            identity,
+            open_connections: OpenConnections::default(),
+            changes: watch::Sender::new(()),
+        }
     }
 
     /// Returns the current identity.
     pub fn identity(&self) -> Arc<Identity> {
-        self.shared.load_full()
+        self.identity.load_full()
     }
 
     /// Returns a receiver that is notified when the identity is replaced.
-    pub fn changes(&self) -> watch::Receiver<()> {
+    pub fn subscribe_changes(&self) -> watch::Receiver<()> {
         self.changes.subscribe()
     }
 
     /// Uses `identity` for all new connections, and closes accepted connections that its root CAs do not verify.
     pub fn replace(&self, identity: Identity) {
-        let trust = identity.trust();
-        let previous = self.shared.swap(Arc::new(identity));
+        let trust = identity.trust_store();
+        let previous = self.identity.swap(Arc::new(identity));
         self.changes.send_replace(());
-        if previous.trust().digests() != trust.digests() {
-            self.open
-                .close(|_, chain| !chain.is_empty() && trust.verify_ignoring_time(chain).is_err());
+        if previous.trust_store().digests() != trust.digests() {
+            self.open_connections.close_matching(|_, chain| {
+                !chain.is_empty() && trust.verify_ignoring_time(chain).is_err()
+            });
         }
     }
 
     /// Closes accepted connections from callers that match `should_close`. Returns the number of connections closed.
     pub fn disconnect(&self, should_close: impl Fn(&Caller) -> bool) -> usize {
-        self.open.close(|caller, _| should_close(caller))
+        self.open_connections.close_matching(|caller, _| should_close(caller))
     }
 
     /// Returns the registry of open accepted connections.
     pub(crate) fn open_connections(&self) -> &OpenConnections {
-        &self.open
+        &self.open_connections
     }
 
     /// Builds the server configuration. Client certificates are optional, but a presented certificate must belong to
@@ -88,7 +93,7 @@ impl Credentials {
             .with_protocol_versions(&[&TLS13])
             .map_err(|e| CaError::malformed("TLS configuration", e))?
             .with_client_cert_verifier(verifier(&identity))
-            .with_cert_resolver(Arc::new(SingleCertAndKey::from(identity.certified())));
+            .with_cert_resolver(Arc::new(SingleCertAndKey::from(identity.certified_key())));
         config.alpn_protocols = vec![b"h2".to_vec()];
         // Disable session resumption so that every connection presents its certificate.
         config.session_storage = Arc::new(NoServerSessionStorage {});
@@ -97,16 +102,16 @@ impl Credentials {
     }
 
     /// Creates a channel to the manager at `addr` (`host:port`). The channel connects lazily and reconnects automatically.
-    pub fn channel(&self, addr: &str) -> Result<Channel, CaError> {
-        self.named_channel(addr, MANAGER_UNIT)
+    pub fn manager_channel(&self, addr: &str) -> Result<Channel, CaError> {
+        self.channel_with_server_name(addr, MANAGER_OU)
     }
 
     /// Creates a channel that accepts only the certificate of node `node_id`.
     pub fn peer_channel(&self, addr: &str, node_id: &str) -> Result<Channel, CaError> {
-        self.named_channel(addr, node_id)
+        self.channel_with_server_name(addr, node_id)
     }
 
-    fn named_channel(&self, addr: &str, name: &str) -> Result<Channel, CaError> {
+    fn channel_with_server_name(&self, addr: &str, name: &str) -> Result<Channel, CaError> {
         let credentials = self.clone();
         connect_lazily(addr, name, move || credentials.client_tls())
     }
@@ -118,15 +123,15 @@ impl Credentials {
             .map_err(|e| CaError::malformed("TLS configuration", e))?
             .dangerous()
             .with_custom_certificate_verifier(verifier(&identity))
-            .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity.certified())));
+            .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity.certified_key())));
         Ok(config)
     }
 }
 
 /// Creates a verifier for members of the identity's cluster, using its root CAs and clock offset.
 fn verifier(identity: &Identity) -> Arc<Verifier> {
-    let time_check = TimeCheck::Corrected(identity.clock_offset());
-    Arc::new(Verifier::new(identity.trust(), time_check, Some(&identity.cluster_id)))
+    let time_check = TimeCheck::Corrected(identity.clock_offset_secs());
+    Arc::new(Verifier::new(identity.trust_store(), time_check, Some(&identity.cluster_id)))
 }
 
 /// Builds a client configuration without a certificate that verifies servers with `verifier`.
@@ -146,7 +151,7 @@ pub(crate) fn anonymous_tls(
 pub(crate) fn connect_lazily(
     addr: &str,
     name: &str,
-    tls: impl Fn() -> Result<ClientConfig, CaError> + Clone + Send + Sync + 'static,
+    make_tls_config: impl Fn() -> Result<ClientConfig, CaError> + Clone + Send + Sync + 'static,
 ) -> Result<Channel, CaError> {
     let name =
         ServerName::try_from(name.to_owned()).map_err(|e| CaError::malformed("server name", e))?;
@@ -158,7 +163,7 @@ pub(crate) fn connect_lazily(
         .tcp_nodelay(true);
     let target: Arc<str> = addr.into();
     let connector = service_fn(move |_: Uri| {
-        let (target, name, tls) = (target.clone(), name.clone(), tls.clone());
+        let (target, name, tls) = (target.clone(), name.clone(), make_tls_config.clone());
         async move {
             let connected = timeout(CONNECT_TIMEOUT, connect(&target, name, tls())).await;
             connected.unwrap_or_else(|_| Err(timeout_error())).map(TokioIo::new)

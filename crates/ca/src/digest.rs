@@ -7,7 +7,7 @@ use rustls_pki_types::pem::PemObject;
 use crate::CaError;
 
 /// Length of a digest: 256 bits in base 36.
-pub(crate) const LENGTH: usize = 50;
+pub(crate) const DIGEST_LEN: usize = 50;
 
 /// Returns the digest of a certificate.
 pub(crate) fn der_digest(certificate: &CertificateDer<'_>) -> String {
@@ -23,7 +23,7 @@ pub fn pem_digest(pem: &str) -> Result<String, CaError> {
 /// Encodes 32 bytes as a base 36 number, zero-padded to 50 characters.
 fn base36(bytes: &[u8]) -> String {
     let mut number = bytes.to_vec();
-    let mut digits = vec![b'0'; LENGTH];
+    let mut digits = vec![b'0'; DIGEST_LEN];
     for digit in digits.iter_mut().rev() {
         // Long division of the number by 36; the remainder is the next digit.
         let remainder = number.iter_mut().fold(0u32, |carry, byte| {

@@ -22,14 +22,14 @@ use crate::root::BACKDATE;
 use crate::trust::{MAX_SKEW, TrustStore, clock_offset_secs, parse_chain};
 use crate::{CaError, WrapKey};
 
-const CERTIFICATE: &str = "node certificate";
+const CERTIFICATE_CONTEXT: &str = "node certificate";
 const NODE_FILE: &str = "swarm-node.pem";
 const ROOT_FILE: &str = "swarm-root-ca.crt";
 const CERTIFICATE_START: &str = "-----BEGIN CERTIFICATE-----";
 const LOCKED_START: &str = "-----BEGIN SWARM LOCKED KEY-----";
 const LOCKED_END: &str = "-----END SWARM LOCKED KEY-----";
 /// Associated data used when wrapping the node key.
-const KEY_CONTEXT: &str = "node tls key";
+const KEY_WRAP_CONTEXT: &str = "node tls key";
 
 /// Generates a private key and a certificate signing request. Returns the key as PEM and the request as DER.
 pub fn new_csr() -> Result<(Zeroizing<String>, Vec<u8>), CaError> {
@@ -62,8 +62,8 @@ pub struct Identity {
     pub not_after: SystemTime,
     /// Local time at which the certificate was received.
     pub received_at: SystemTime,
-    certified: Arc<CertifiedKey>,
-    trust: Arc<TrustStore>,
+    certified_key: Arc<CertifiedKey>,
+    trust_store: Arc<TrustStore>,
 }
 
 impl Identity {
@@ -74,7 +74,8 @@ impl Identity {
         root_pem: String,
     ) -> Result<Self, CaError> {
         let certified = certified_key(&certificate_pem, &key_pem)?;
-        let leaf = certified.end_entity_cert().map_err(|e| CaError::malformed(CERTIFICATE, e))?;
+        let leaf =
+            certified.end_entity_cert().map_err(|e| CaError::malformed(CERTIFICATE_CONTEXT, e))?;
         let subject = Subject::from_der(leaf)?;
         let trust = TrustStore::from_pem(&root_pem)?;
         let to_time =
@@ -90,22 +91,22 @@ impl Identity {
             not_before,
             not_after: to_time(subject.not_after),
             received_at: not_before + BACKDATE,
-            certified: Arc::new(certified),
-            trust: Arc::new(trust),
+            certified_key: Arc::new(certified),
+            trust_store: Arc::new(trust),
         })
     }
 
     /// Sets the local time of receipt, from which the clock offset to the managers is derived.
     #[must_use]
-    pub fn with_received_at(mut self, local: SystemTime) -> Self {
-        self.received_at = local;
+    pub fn with_received_at(mut self, local_time: SystemTime) -> Self {
+        self.received_at = local_time;
         self
     }
 
     /// Returns a copy of the identity with different trusted root CAs.
     pub fn with_roots(&self, root_pem: &str) -> Result<Self, CaError> {
-        let trust = Arc::new(TrustStore::from_pem(root_pem)?);
-        Ok(Self { root_pem: root_pem.to_owned(), trust, ..self.clone() })
+        let trust_store = Arc::new(TrustStore::from_pem(root_pem)?);
+        Ok(Self { root_pem: root_pem.to_owned(), trust_store, ..self.clone() })
     }
 
     /// Validates a renewed identity and returns it. `next` must have the same node and cluster IDs and be signed by a
@@ -116,10 +117,10 @@ impl Identity {
                 "issued for node {} of swarm {}, but this is node {} of swarm {}",
                 next.node_id, next.cluster_id, self.node_id, self.cluster_id
             );
-            return Err(CaError::malformed(CERTIFICATE, message));
+            return Err(CaError::malformed(CERTIFICATE_CONTEXT, message));
         }
-        let untrusted = |e| CaError::malformed(CERTIFICATE, e);
-        next.trust.verify_ignoring_time(&next.certified.cert).map_err(untrusted)?;
+        let untrusted = |e| CaError::malformed(CERTIFICATE_CONTEXT, e);
+        next.trust_store.verify_ignoring_time(&next.certified_key.cert).map_err(untrusted)?;
         Ok(next)
     }
 
@@ -136,15 +137,15 @@ impl Identity {
     }
 
     /// Returns whether the certificate has expired at local time `local`, corrected for clock offset.
-    pub fn is_expired(&self, local: SystemTime) -> bool {
-        let offset = self.clock_offset();
+    pub fn is_expired(&self, local_time: SystemTime) -> bool {
+        let offset = self.clock_offset_secs();
         let skew = Duration::from_secs(offset.unsigned_abs());
         let end = if offset < 0 { self.not_after - skew } else { self.not_after + skew };
-        local > end
+        local_time > end
     }
 
     /// Returns how many seconds the local clock was ahead of the managers' clock when the certificate was received.
-    pub(crate) fn clock_offset(&self) -> i64 {
+    pub(crate) fn clock_offset_secs(&self) -> i64 {
         clock_offset_secs(self.received_at, self.issued_at())
     }
 
@@ -152,24 +153,24 @@ impl Identity {
     pub fn tls_info(&self) -> NodeTlsInfo {
         let not_before = self.not_before.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         NodeTlsInfo {
-            trust_roots: self.trust.digests(),
-            issuer: self.issuer(),
+            trust_roots: self.trust_store.digests(),
+            issuer: self.issuer_digest(),
             not_before: not_before.cast_signed(),
         }
     }
 
     /// Returns the digest of the trusted root CA that directly signed the certificate, or an empty string if there is none.
-    pub fn issuer(&self) -> String {
-        let leaf = self.certified.cert.first();
-        leaf.and_then(|leaf| self.trust.issuer(leaf)).unwrap_or_default()
+    pub fn issuer_digest(&self) -> String {
+        let leaf = self.certified_key.cert.first();
+        leaf.and_then(|leaf| self.trust_store.issuer_digest(leaf)).unwrap_or_default()
     }
 
-    pub(crate) fn certified(&self) -> Arc<CertifiedKey> {
-        Arc::clone(&self.certified)
+    pub(crate) fn certified_key(&self) -> Arc<CertifiedKey> {
+        Arc::clone(&self.certified_key)
     }
 
-    pub(crate) fn trust(&self) -> Arc<TrustStore> {
-        Arc::clone(&self.trust)
+    pub(crate) fn trust_store(&self) -> Arc<TrustStore> {
+        Arc::clone(&self.trust_store)
     }
 
     /// Loads the identity from `dir`, or returns `None` if it does not exist. Returns [`CaError::Locked`] if the key is locked.
@@ -197,34 +198,34 @@ impl Identity {
             let path = dir.join(name);
             fs::read_to_string(&path).map_err(|source| CaError::File { path, source })
         };
-        let node = match read(NODE_FILE).map(Zeroizing::new) {
+        let node_pem = match read(NODE_FILE).map(Zeroizing::new) {
             Err(CaError::File { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
                 return Ok(None);
             }
             other => other?,
         };
         let malformed = || CaError::malformed("node identity", "expected a key and a certificate");
-        let (key, certificate) = node.split_once(CERTIFICATE_START).ok_or_else(malformed)?;
+        let (key, certificate) = node_pem.split_once(CERTIFICATE_START).ok_or_else(malformed)?;
         let certificate = format!("{CERTIFICATE_START}{certificate}");
         let root = read(ROOT_FILE)?;
         let path = dir.join(NODE_FILE);
         let modified = fs::metadata(&path).and_then(|m| m.modified());
         let modified = modified.map_err(|source| CaError::File { path, source })?;
-        let open = |key: Zeroizing<String>| {
+        let unlocked_identity = |key: Zeroizing<String>| {
             let identity = Self::new(certificate.clone(), key, root.clone())?;
             Ok(Some(StoredIdentity::Unlocked(Box::new(identity.with_received_at(modified)))))
         };
-        let Some(wrapped) = dearmor(key) else {
-            return open(Zeroizing::new(key.to_owned()));
+        let Some(wrapped) = decode_locked_key(key) else {
+            return unlocked_identity(Zeroizing::new(key.to_owned()));
         };
         let wrapped = wrapped?;
-        let opened = keys.iter().find_map(|k| k.open(KEY_CONTEXT, &wrapped).ok());
+        let opened = keys.iter().find_map(|k| k.unwrap_secret(KEY_WRAP_CONTEXT, &wrapped).ok());
         let Some(key) = opened else {
             return CertificateSubject::from_pem(&certificate)
                 .map(|subject| Some(StoredIdentity::Locked(subject)));
         };
         let malformed = |e| CaError::malformed("node key", e);
-        open(Zeroizing::new(String::from_utf8(key.to_vec()).map_err(malformed)?))
+        unlocked_identity(Zeroizing::new(String::from_utf8(key.to_vec()).map_err(malformed)?))
     }
 
     /// Saves only the trusted root CAs, preserving the modification time of the certificate file.
@@ -246,12 +247,14 @@ impl Identity {
         let file_error = |path: &Path, source| CaError::File { path: path.to_owned(), source };
         fs::create_dir_all(dir).map_err(|e| file_error(dir, e))?;
         let key = match key {
-            Some(key) => Zeroizing::new(armor(&key.wrap(KEY_CONTEXT, self.key_pem.as_bytes())?)),
+            Some(key) => Zeroizing::new(encode_locked_key(
+                &key.wrap(KEY_WRAP_CONTEXT, self.key_pem.as_bytes())?,
+            )),
             None => self.key_pem.clone(),
         };
-        let node = Zeroizing::new(format!("{}{}", *key, self.certificate_pem));
+        let node_pem = Zeroizing::new(format!("{}{}", *key, self.certificate_pem));
         for (name, text, mode) in
-            [(ROOT_FILE, self.root_pem.as_str(), 0o644), (NODE_FILE, node.as_str(), 0o600)]
+            [(ROOT_FILE, self.root_pem.as_str(), 0o644), (NODE_FILE, node_pem.as_str(), 0o600)]
         {
             let path = dir.join(name);
             swarm_disk::write_atomic(&path, mode, text.as_bytes())
@@ -284,20 +287,21 @@ pub struct CertificateSubject {
 impl CertificateSubject {
     fn from_pem(certificate_pem: &str) -> Result<Self, CaError> {
         let chain = parse_chain(certificate_pem)?;
-        let leaf =
-            chain.first().ok_or_else(|| CaError::malformed(CERTIFICATE, "no certificate found"))?;
+        let leaf = chain
+            .first()
+            .ok_or_else(|| CaError::malformed(CERTIFICATE_CONTEXT, "no certificate found"))?;
         let Subject { node_id, role, cluster_id, .. } = Subject::from_der(leaf)?;
         Ok(Self { node_id, role, cluster_id })
     }
 }
 
 /// Encodes a wrapped key as a PEM-like block that replaces the plaintext key.
-fn armor(wrapped: &[u8]) -> String {
+fn encode_locked_key(wrapped: &[u8]) -> String {
     format!("{LOCKED_START}\n{}\n{LOCKED_END}\n", STANDARD_NO_PAD.encode(wrapped))
 }
 
 /// Decodes the wrapped key in `text`. Returns `None` if the key is not wrapped.
-fn dearmor(text: &str) -> Option<Result<Vec<u8>, CaError>> {
+fn decode_locked_key(text: &str) -> Option<Result<Vec<u8>, CaError>> {
     let (_, rest) = text.split_once(LOCKED_START)?;
     let body = rest.split_once(LOCKED_END).map_or(rest, |(body, _)| body);
     let decoded = STANDARD_NO_PAD.decode(body.trim());
@@ -314,7 +318,7 @@ pub(crate) fn certified_key(certificate_pem: &str, key_pem: &str) -> Result<Cert
     let der = Zeroizing::new(der);
     let key = any_supported_type(&der).map_err(|e| CaError::malformed("node key", e))?;
     let certified = CertifiedKey::new(chain, key);
-    certified.keys_match().map_err(|e| CaError::malformed(CERTIFICATE, e))?;
+    certified.keys_match().map_err(|e| CaError::malformed(CERTIFICATE_CONTEXT, e))?;
     Ok(certified)
 }
 

@@ -11,7 +11,7 @@ use swarm_api::GetRootCaRequest;
 use swarm_api::node_ca_client::NodeCaClient;
 use tonic::transport::Channel;
 
-use crate::caller::MANAGER_UNIT;
+use crate::caller::MANAGER_OU;
 use crate::credentials::{anonymous_tls, connect_lazily};
 use crate::trust::{MAX_SKEW, TimeCheck, TrustStore, Verifier, provider, tls12_error};
 use crate::{CaError, JoinToken, Root};
@@ -20,7 +20,7 @@ use crate::{CaError, JoinToken, Root};
 /// the cluster returns two root CAs, and the one matching the token is selected.
 pub async fn fetch_root(addr: &str, token: &JoinToken) -> Result<Root, CaError> {
     let verifier = Arc::new(InsecureVerifier(provider()));
-    let channel = connect_lazily(addr, MANAGER_UNIT, move || anonymous_tls(verifier.clone()))?;
+    let channel = connect_lazily(addr, MANAGER_OU, move || anonymous_tls(verifier.clone()))?;
     let unreachable = |status: tonic::Status| CaError::Unreachable {
         addr: addr.to_owned(),
         reason: root_cause(&status),
@@ -28,11 +28,11 @@ pub async fn fetch_root(addr: &str, token: &JoinToken) -> Result<Root, CaError> 
     let response =
         NodeCaClient::new(channel).get_root_ca(GetRootCaRequest {}).await.map_err(unreachable)?;
     let mut roots = Root::from_pem_bundle(&response.into_inner().certificate_pem)?;
-    match roots.iter().position(|root| root.digest() == token.digest()) {
+    match roots.iter().position(|root| root.digest() == token.root_digest()) {
         Some(index) => Ok(roots.swap_remove(index)),
         None => Err(CaError::RootMismatch {
             addr: addr.to_owned(),
-            expected: token.digest().to_owned(),
+            expected: token.root_digest().to_owned(),
             actual: roots.first().map(Root::digest).unwrap_or_default(),
         }),
     }
@@ -45,7 +45,7 @@ pub async fn anonymous_channel(addr: &str, root: &Root) -> Result<Channel, CaErr
     // clock that is behind.
     let max_offset = i64::try_from(MAX_SKEW.as_secs()).unwrap_or(i64::MAX);
     let verifier = Arc::new(Verifier::new(trust, TimeCheck::Corrected(max_offset), None));
-    connect_lazily(addr, MANAGER_UNIT, move || anonymous_tls(verifier.clone()))
+    connect_lazily(addr, MANAGER_OU, move || anonymous_tls(verifier.clone()))
 }
 
 /// Returns the root cause of `status`, such as "connection refused" instead of "transport error".

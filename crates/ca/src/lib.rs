@@ -23,7 +23,7 @@ mod trust;
 
 pub use caller::{Caller, identify_caller};
 pub use clients::{
-    ApiTls, ClientConnection, ClientFiles, ClientInfo, FindClient, close_gracefully,
+    ApiTls, ClientConnection, ClientCredentials, ClientInfo, FindClient, close_gracefully,
     verify_signature,
 };
 pub use connection::Connection;
@@ -33,7 +33,9 @@ pub use error::CaError;
 pub use identity::{CertificateSubject, Identity, StoredIdentity, new_csr};
 pub use join::{anonymous_channel, fetch_root};
 pub use lock::{ParseKeyError, RecoveryKey, UnlockKey, WrapKey, WrongKey};
-pub use recovery::{Claim, check as check_recovery, prove as prove_recovery, recovery_channel};
+pub use recovery::{
+    RecoveryClaim, check as check_recovery, prove as prove_recovery, recovery_channel,
+};
 pub use registry::registry_certificate;
 pub use root::{BACKDATE, Root};
 pub use token::{JoinToken, TokenError};

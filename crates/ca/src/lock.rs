@@ -144,7 +144,7 @@ impl WrapKey {
     pub fn wrap(&self, context: &str, plaintext: &[u8]) -> Result<Vec<u8>, CaError> {
         let failed = |_| CaError::malformed("secret", "encryption failed");
         let salt = random_bytes()?;
-        let key = self.derive(&salt).map_err(|_| failed(WrongKey))?;
+        let key = self.derive_key(&salt).map_err(|_| failed(WrongKey))?;
         let mut body = plaintext.to_vec();
         key.seal_in_place_append_tag(nonce(), Aad::from(context.as_bytes()), &mut body)
             .map_err(|_| failed(WrongKey))?;
@@ -152,17 +152,21 @@ impl WrapKey {
     }
 
     /// Decrypts a secret produced by [`Self::wrap`].
-    pub fn open(&self, context: &str, wrapped: &[u8]) -> Result<Zeroizing<Vec<u8>>, WrongKey> {
+    pub fn unwrap_secret(
+        &self,
+        context: &str,
+        wrapped: &[u8],
+    ) -> Result<Zeroizing<Vec<u8>>, WrongKey> {
         let (salt, body) = wrapped.split_first_chunk::<SALT_LEN>().ok_or(WrongKey)?;
         let mut body = Zeroizing::new(body.to_vec());
-        let key = self.derive(salt)?;
+        let key = self.derive_key(salt)?;
         let plaintext = key.open_in_place(nonce(), Aad::from(context.as_bytes()), &mut body);
         let length = plaintext.map_err(|_| WrongKey)?.len();
         body.truncate(length);
         Ok(body)
     }
 
-    fn derive(&self, salt: &[u8; SALT_LEN]) -> Result<LessSafeKey, WrongKey> {
+    fn derive_key(&self, salt: &[u8; SALT_LEN]) -> Result<LessSafeKey, WrongKey> {
         let secret = hkdf::Salt::new(hkdf::HKDF_SHA256, salt).extract(self.0.as_slice());
         let okm = secret.expand(&[b"swarm wrapped secret"], &AES_256_GCM).map_err(|_| WrongKey)?;
         Ok(LessSafeKey::new(UnboundKey::from(okm)))
@@ -197,13 +201,13 @@ mod tests {
         let key = WrapKey::generate().unwrap();
         let wrapped = key.wrap("data key", b"hunter2").unwrap();
         assert!(!wrapped.windows(7).any(|w| w == b"hunter2"));
-        assert_eq!(&**key.open("data key", &wrapped).unwrap(), b"hunter2");
-        assert!(key.open("tls key", &wrapped).is_err());
-        assert!(WrapKey::generate().unwrap().open("data key", &wrapped).is_err());
+        assert_eq!(&**key.unwrap_secret("data key", &wrapped).unwrap(), b"hunter2");
+        assert!(key.unwrap_secret("tls key", &wrapped).is_err());
+        assert!(WrapKey::generate().unwrap().unwrap_secret("data key", &wrapped).is_err());
         for position in 0..wrapped.len() {
             let mut corrupt = wrapped.clone();
             corrupt[position] ^= 1;
-            assert!(key.open("data key", &corrupt).is_err(), "{position}");
+            assert!(key.unwrap_secret("data key", &corrupt).is_err(), "{position}");
         }
     }
 }

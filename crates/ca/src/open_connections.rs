@@ -31,7 +31,7 @@ struct Entry {
 
 /// Handle to an open connection. Unregisters the connection when dropped.
 pub(crate) struct OpenConnection {
-    open: OpenConnections,
+    registry: OpenConnections,
     id: u64,
     cancel: Pin<Box<WaitForCancellationFutureOwned>>,
 }
@@ -40,28 +40,28 @@ impl OpenConnections {
     /// Registers a connection.
     pub fn register(&self, caller: Caller, chain: Vec<CertificateDer<'static>>) -> OpenConnection {
         let cancel = CancellationToken::new();
-        let id = self.with(|open| {
+        let id = self.with_locked(|open| {
             open.next_id += 1;
             let entry = Entry { caller, chain, cancel: cancel.clone() };
             open.connections.insert(open.next_id, entry);
             open.next_id
         });
-        OpenConnection { open: self.clone(), id, cancel: Box::pin(cancel.cancelled_owned()) }
+        OpenConnection { registry: self.clone(), id, cancel: Box::pin(cancel.cancelled_owned()) }
     }
 
     /// Closes the connections that match `should_close` and returns their count.
-    pub fn close(
+    pub fn close_matching(
         &self,
         should_close: impl Fn(&Caller, &[CertificateDer<'static>]) -> bool,
     ) -> usize {
-        self.with(|open| {
+        self.with_locked(|open| {
             let all = open.connections.values();
             let matching = all.filter(|entry| should_close(&entry.caller, &entry.chain));
             matching.map(|entry| entry.cancel.cancel()).count()
         })
     }
 
-    fn with<T>(&self, f: impl FnOnce(&mut Connections) -> T) -> T {
+    fn with_locked<T>(&self, f: impl FnOnce(&mut Connections) -> T) -> T {
         f(&mut self.0.lock())
     }
 }
@@ -75,6 +75,6 @@ impl OpenConnection {
 
 impl Drop for OpenConnection {
     fn drop(&mut self) {
-        self.open.with(|open| open.connections.remove(&self.id));
+        self.registry.with_locked(|open| open.connections.remove(&self.id));
     }
 }

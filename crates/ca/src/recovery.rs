@@ -7,7 +7,7 @@ use tonic::transport::Channel;
 use x509_parser::prelude::{FromDer, X509Certificate};
 use zeroize::Zeroizing;
 
-use crate::caller::{MANAGER_UNIT, Subject};
+use crate::caller::{MANAGER_OU, Subject};
 use crate::credentials::{anonymous_tls, connect_lazily};
 use crate::trust::{TimeCheck, TrustStore, Verifier, parse_chain};
 use crate::{CaError, Identity};
@@ -17,7 +17,7 @@ const SIGNATURE_DOMAIN: &[u8] = b"swarm: recover the certificate of a node\0";
 
 /// Verified contents of a recovery request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Claim {
+pub struct RecoveryClaim {
     /// Node ID in the expired certificate.
     pub node_id: String,
     /// Start of the certificate's validity period, in seconds since the Unix epoch.
@@ -42,7 +42,7 @@ pub fn check(
     signature: &[u8],
     roots_pem: &str,
     cluster_id: &str,
-) -> Result<Claim, CaError> {
+) -> Result<RecoveryClaim, CaError> {
     let chain = parse_chain(chain_pem)?;
     let invalid = |e: &dyn std::fmt::Display| CaError::malformed("expired certificate", e);
     TrustStore::from_pem(roots_pem)?.verify_ignoring_time(&chain).map_err(|e| invalid(&e))?;
@@ -61,16 +61,16 @@ pub fn check(
     );
     key.verify(&signed_message(cluster_id, csr_der), signature)
         .map_err(|_| invalid(&"the request is not signed with the certificate's key"))?;
-    Ok(Claim { node_id: subject.node_id, not_before: subject.not_before })
+    Ok(RecoveryClaim { node_id: subject.node_id, not_before: subject.not_before })
 }
 
 /// Creates a channel to the manager at `addr` for a node without a valid certificate. The manager's certificate may also
 /// have expired, so only its signatures are verified against the root CAs of `identity`.
 pub fn recovery_channel(addr: &str, identity: &Identity) -> Result<Channel, CaError> {
-    let trust = identity.trust();
+    let trust = identity.trust_store();
     let verifier = Verifier::new(trust, TimeCheck::Skip, Some(&identity.cluster_id));
     let verifier = std::sync::Arc::new(verifier);
-    connect_lazily(addr, MANAGER_UNIT, move || anonymous_tls(verifier.clone()))
+    connect_lazily(addr, MANAGER_OU, move || anonymous_tls(verifier.clone()))
 }
 
 fn signed_message(cluster_id: &str, csr_der: &[u8]) -> Vec<u8> {
@@ -90,7 +90,8 @@ mod tests {
         let issued_at = SystemTime::now() - Duration::from_secs(100 * 24 * 3600);
         let (key, csr) = new_csr().unwrap();
         let hour = Duration::from_secs(3600);
-        let pem = root.issue(&csr, "n1", NodeRole::Worker, cluster, hour, issued_at).unwrap();
+        let pem =
+            root.issue_node_cert(&csr, "n1", NodeRole::Worker, cluster, hour, issued_at).unwrap();
         Identity::new(pem, key, root.certificate_pem().into()).unwrap()
     }
 
@@ -106,7 +107,7 @@ mod tests {
         };
         let claim = check(&csr, &proof, pem, "c1").unwrap();
         let not_before = identity.tls_info().not_before;
-        assert_eq!(claim, Claim { node_id: "n1".into(), not_before });
+        assert_eq!(claim, RecoveryClaim { node_id: "n1".into(), not_before });
         let (_, other) = new_csr().unwrap();
         assert!(check(&other, &proof, pem, "c1").is_err(), "proof for another request should fail");
         assert!(check(&csr, &proof, pem, "c2").is_err(), "proof for another swarm should fail");

@@ -40,7 +40,7 @@ impl TestNode {
     fn issued_by(&self, root: &Root) -> Credentials {
         let (key, csr) = new_csr().unwrap();
         let Self { node, role, cluster, validity, issued, received } = *self;
-        let pem = root.issue(&csr, node, role, cluster, validity, issued).unwrap();
+        let pem = root.issue_node_cert(&csr, node, role, cluster, validity, issued).unwrap();
         let identity = Identity::new(pem, key, root.certificate_pem().into()).unwrap();
         Credentials::new(identity.with_received_at(received))
     }
@@ -147,7 +147,7 @@ async fn server_verifies_client_cluster_id() {
         .dangerous()
         .with_custom_certificate_verifier(permissive)
         .with_client_cert_resolver(Arc::new(rustls::sign::SingleCertAndKey::from(
-            outsider.identity().certified(),
+            outsider.identity().certified_key(),
         )));
     let (accepted, _) = connect(&manager(&root), tls, "swarm-manager").await;
     let message = accepted.err().unwrap().to_string();
@@ -205,10 +205,15 @@ async fn short_lived_certificates_tolerate_clock_skew() {
     let root = root();
     let now = SystemTime::now();
     // The host clock cannot be changed, so skew the cluster clock instead.
-    for cluster in [now, now - (DAY - HOUR), now + (DAY - HOUR)] {
+    for cluster_time in [now, now - (DAY - HOUR), now + (DAY - HOUR)] {
         let issue = |node, role| {
-            TestNode { validity: HOUR, issued: cluster, received: now, ..TestNode::new(node, role) }
-                .issued_by(&root)
+            TestNode {
+                validity: HOUR,
+                issued: cluster_time,
+                received: now,
+                ..TestNode::new(node, role)
+            }
+            .issued_by(&root)
         };
         let (server, client) = (issue("m1", NodeRole::Manager), issue("w1", NodeRole::Worker));
         handshake(&server, &client, "swarm-manager").await.unwrap();

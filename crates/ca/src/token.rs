@@ -16,7 +16,7 @@ const VERSION: &str = "1";
 /// A parsed join token. The secret grants access to the cluster, so `Debug` omits it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct JoinToken {
-    digest: String,
+    root_digest: String,
     secret: String,
 }
 
@@ -31,17 +31,17 @@ pub struct TokenError;
 impl JoinToken {
     /// Generates a token for `root`.
     pub fn generate(root: &Root, rng: &mut impl Rng) -> Self {
-        Self { digest: root.digest(), secret: new_id(rng) }
+        Self { root_digest: root.digest(), secret: new_id(rng) }
     }
 
     /// Returns the digest of the pinned root CA.
-    pub fn digest(&self) -> &str {
-        &self.digest
+    pub fn root_digest(&self) -> &str {
+        &self.root_digest
     }
 
     /// Compares two tokens in constant time.
     pub fn matches(&self, other: &JoinToken) -> bool {
-        let digest = self.digest.as_bytes().ct_eq(other.digest.as_bytes());
+        let digest = self.root_digest.as_bytes().ct_eq(other.root_digest.as_bytes());
         let secret = self.secret.as_bytes().ct_eq(other.secret.as_bytes());
         (digest & secret).into()
     }
@@ -53,26 +53,26 @@ impl FromStr for JoinToken {
     fn from_str(text: &str) -> Result<Self, TokenError> {
         let parts: Vec<&str> = text.trim().split('-').collect();
         let [PREFIX, VERSION, digest, secret] = parts[..] else { return Err(TokenError) };
-        let base36 = |t: &str| t.bytes().all(|b| b.is_ascii_digit() || b.is_ascii_lowercase());
-        if digest.len() != digest::LENGTH || secret.len() != ID_LEN {
+        let is_base36 = |t: &str| t.bytes().all(|b| b.is_ascii_digit() || b.is_ascii_lowercase());
+        if digest.len() != digest::DIGEST_LEN || secret.len() != ID_LEN {
             return Err(TokenError);
         }
-        if !base36(digest) || !base36(secret) {
+        if !is_base36(digest) || !is_base36(secret) {
             return Err(TokenError);
         }
-        Ok(Self { digest: digest.to_owned(), secret: secret.to_owned() })
+        Ok(Self { root_digest: digest.to_owned(), secret: secret.to_owned() })
     }
 }
 
 impl Display for JoinToken {
     fn fmt(&self, f: &mut Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{PREFIX}-{VERSION}-{}-{}", self.digest, self.secret)
+        write!(f, "{PREFIX}-{VERSION}-{}-{}", self.root_digest, self.secret)
     }
 }
 
 impl std::fmt::Debug for JoinToken {
     fn fmt(&self, f: &mut Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("JoinToken").field("digest", &self.digest).finish_non_exhaustive()
+        f.debug_struct("JoinToken").field("digest", &self.root_digest).finish_non_exhaustive()
     }
 }
 
@@ -87,7 +87,7 @@ mod tests {
         let token = JoinToken::generate(&root, &mut rand::rng());
         let parsed: JoinToken = token.to_string().parse().unwrap();
         assert!(parsed.matches(&token));
-        assert_eq!(parsed.digest(), root.digest());
+        assert_eq!(parsed.root_digest(), root.digest());
         let other = JoinToken::generate(&root, &mut rand::rng());
         assert!(!other.matches(&token));
     }

@@ -20,7 +20,7 @@ use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use swarm_api::NodeRole;
 
 use crate::CaError;
-use crate::caller::{MANAGER_UNIT, Subject};
+use crate::caller::{MANAGER_OU, Subject};
 use crate::digest::der_digest;
 
 /// Maximum clock offset that is corrected.
@@ -28,8 +28,8 @@ pub const MAX_SKEW: Duration = Duration::from_secs(24 * 3600);
 
 /// The root CAs that a node trusts.
 pub(crate) struct TrustStore {
-    roots: Vec<(String, RootCertStore)>,
-    all: RootCertStore,
+    roots_by_digest: Vec<(String, RootCertStore)>,
+    all_roots: RootCertStore,
     provider: Arc<CryptoProvider>,
 }
 
@@ -37,37 +37,40 @@ impl TrustStore {
     /// Parses PEM-encoded root certificates.
     pub fn from_pem(pem: &str) -> Result<Self, CaError> {
         let malformed = |e: &dyn std::fmt::Display| CaError::malformed("root certificate", e);
-        let (mut roots, mut all) = (Vec::new(), RootCertStore::empty());
+        let (mut roots_by_digest, mut all_roots) = (Vec::new(), RootCertStore::empty());
         for certificate in parse_chain(pem)? {
             let mut store = RootCertStore::empty();
             store.add(certificate.clone()).map_err(|e| malformed(&e))?;
-            all.roots.extend(store.roots.iter().cloned());
-            roots.push((der_digest(&certificate), store));
+            all_roots.roots.extend(store.roots.iter().cloned());
+            roots_by_digest.push((der_digest(&certificate), store));
         }
-        if roots.is_empty() {
+        if roots_by_digest.is_empty() {
             return Err(malformed(&"no certificate found"));
         }
-        Ok(Self { roots, all, provider: provider() })
+        Ok(Self { roots_by_digest, all_roots, provider: provider() })
     }
 
     /// Returns the digests of the root CAs, in order.
     pub fn digests(&self) -> Vec<String> {
-        self.roots.iter().map(|(digest, _)| digest.clone()).collect()
+        self.roots_by_digest.iter().map(|(digest, _)| digest.clone()).collect()
     }
 
     /// Returns the digest of the trusted root CA that directly signed `leaf`.
-    pub fn issuer(&self, leaf: &CertificateDer<'_>) -> Option<String> {
-        let signed = |root: &RootCertStore| {
+    pub fn issuer_digest(&self, leaf: &CertificateDer<'_>) -> Option<String> {
+        let is_signed_by = |root: &RootCertStore| {
             last_valid_time(leaf).and_then(|at| self.verify_chain(root, leaf, &[], at)).is_ok()
         };
-        self.roots.iter().find(|(_, root)| signed(root)).map(|(digest, _)| digest.clone())
+        self.roots_by_digest
+            .iter()
+            .find(|(_, root)| is_signed_by(root))
+            .map(|(digest, _)| digest.clone())
     }
 
     /// Verifies `chain` (leaf first) against the trusted root CAs, ignoring validity dates.
     pub fn verify_ignoring_time(&self, chain: &[CertificateDer<'_>]) -> Result<(), Error> {
         let empty = Error::InvalidCertificate(CertificateError::BadEncoding);
         let (leaf, intermediates) = chain.split_first().ok_or(empty)?;
-        self.verify_chain(&self.all, leaf, intermediates, last_valid_time(leaf)?)
+        self.verify_chain(&self.all_roots, leaf, intermediates, last_valid_time(leaf)?)
     }
 
     fn verify_chain(
@@ -114,7 +117,7 @@ impl Verifier {
         Self { trust, time_check, cluster_id: cluster_id.map(str::to_owned) }
     }
 
-    fn check(
+    fn verify_member(
         &self,
         leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
@@ -123,9 +126,11 @@ impl Verifier {
         match self.time_check {
             TimeCheck::Skip => {
                 let at = last_valid_time(leaf)?;
-                self.trust.verify_chain(&self.trust.all, leaf, intermediates, at)?;
+                self.trust.verify_chain(&self.trust.all_roots, leaf, intermediates, at)?;
             }
-            TimeCheck::Corrected(offset) => self.check_now(leaf, intermediates, now, offset)?,
+            TimeCheck::Corrected(offset) => {
+                self.verify_with_clock_offset(leaf, intermediates, now, offset)?
+            }
         }
         let subject = Subject::from_der(leaf).map_err(|e| Error::General(e.to_string()))?;
         match &self.cluster_id {
@@ -137,16 +142,16 @@ impl Verifier {
         }
     }
 
-    fn check_now(
+    fn verify_with_clock_offset(
         &self,
         leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
         offset: i64,
     ) -> Result<(), Error> {
-        let roots = &self.trust.all;
-        let first = self.trust.verify_chain(roots, leaf, intermediates, now);
-        match first {
+        let roots = &self.trust.all_roots;
+        let result = self.trust.verify_chain(roots, leaf, intermediates, now);
+        match result {
             Err(error) if is_time_error(&error) && offset != 0 => {
                 let now = now.as_secs().saturating_add_signed(offset.saturating_neg());
                 let corrected = UnixTime::since_unix_epoch(Duration::from_secs(now));
@@ -192,9 +197,9 @@ impl ServerCertVerifier for Verifier {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let subject = self.check(leaf, intermediates, now)?;
+        let subject = self.verify_member(leaf, intermediates, now)?;
         verify_server_name(&ParsedCertificate::try_from(leaf)?, name)?;
-        let expects_manager = matches!(name, ServerName::DnsName(n) if n.as_ref() == MANAGER_UNIT);
+        let expects_manager = matches!(name, ServerName::DnsName(n) if n.as_ref() == MANAGER_OU);
         if expects_manager && subject.role != NodeRole::Manager {
             return Err(Error::General(format!("node {} is not a manager", subject.node_id)));
         }
@@ -240,7 +245,7 @@ impl ClientCertVerifier for Verifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.check(leaf, intermediates, now)?;
+        self.verify_member(leaf, intermediates, now)?;
         Ok(ClientCertVerified::assertion())
     }
 

@@ -18,7 +18,7 @@ use crate::{Client, Transport};
 /// of quorum.
 pub(crate) const RETRY_TIMEOUT: Duration = Duration::from_secs(12);
 /// Delay before the retry callback is invoked.
-const NOTIFY_DELAY: Duration = Duration::from_secs(3);
+const RETRY_CALLBACK_DELAY: Duration = Duration::from_secs(3);
 /// Retry timeout for a write with an unknown outcome. Elections can fail several times on a busy host.
 const INDETERMINATE_TIMEOUT: Duration = Duration::from_secs(40);
 /// Delay between attempts: much shorter than an election and much longer than a round trip.
@@ -34,21 +34,21 @@ pub type Control = ControlClient<InterceptedService<Transport, RequestIdIntercep
 #[derive(Debug, Clone)]
 pub struct RequestIdInterceptor {
     id: MetadataValue<Ascii>,
-    reads_replica: bool,
+    allows_replica_reads: bool,
 }
 
 impl RequestIdInterceptor {
     #[expect(clippy::expect_used, reason = "IDs are alphanumeric")]
-    fn new(reads_replica: bool) -> Self {
+    fn new(allows_replica_reads: bool) -> Self {
         let id = swarm_api::id::random_id();
-        Self { id: id.parse().expect("request ID should be ASCII"), reads_replica }
+        Self { id: id.parse().expect("request ID should be ASCII"), allows_replica_reads }
     }
 }
 
 impl Interceptor for RequestIdInterceptor {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         request.metadata_mut().insert(request_id::HEADER, self.id.clone());
-        if self.reads_replica {
+        if self.allows_replica_reads {
             replica_read::allow(&mut request);
         }
         Ok(request)
@@ -79,7 +79,7 @@ impl Client {
         Fut: Future<Output = Result<Response<T>, Status>>,
     {
         let start = Instant::now();
-        let interceptor = RequestIdInterceptor::new(self.reads_replica);
+        let interceptor = RequestIdInterceptor::new(self.allows_replica_reads);
         let (mut is_indeterminate, mut on_retry) = (false, self.on_retry);
         loop {
             let response =
@@ -97,19 +97,19 @@ impl Client {
             is_indeterminate |= is_write(method) && request_id::is_indeterminate(&status);
             let error = CallError::new(status, self.info().await);
             let is_final = matches!(error, CallError::NotManager(_));
-            let limit = if is_indeterminate {
+            let retry_timeout = if is_indeterminate {
                 self.retry_timeout.max(INDETERMINATE_TIMEOUT)
             } else {
                 self.retry_timeout
             };
-            if is_final || start.elapsed() >= limit {
+            if is_final || start.elapsed() >= retry_timeout {
                 return Err(if is_indeterminate {
                     CallError::Indeterminate(Box::new(error))
                 } else {
                     error
                 });
             }
-            if start.elapsed() >= NOTIFY_DELAY
+            if start.elapsed() >= RETRY_CALLBACK_DELAY
                 && let Some(on_retry) = on_retry.take()
             {
                 on_retry(&error);
@@ -207,7 +207,7 @@ mod tests {
         };
         let no_leader = || Status::unavailable("no leader");
         let retrying = client().with_retry_callback(on_retry).with_retry_timeout(RETRY_TIMEOUT * 3);
-        call_with_outage(retrying.clone(), "get_service", no_leader(), NOTIFY_DELAY / 2)
+        call_with_outage(retrying.clone(), "get_service", no_leader(), RETRY_CALLBACK_DELAY / 2)
             .await
             .unwrap();
         assert_eq!(

@@ -64,7 +64,7 @@ impl Client {
         &self,
         node: Option<&str>,
     ) -> Result<impl AsyncRead + AsyncWrite + Unpin + Send + use<>, Status> {
-        let (writer, messages) = outgoing();
+        let (writer, messages) = chunk_writer();
         let response = match node {
             None => NodeEngineClient::new(self.transport.clone()).connect_engine(messages).await,
             Some(node) => {
@@ -73,7 +73,7 @@ impl Client {
                 self.engine_proxy().connect_engine(messages).await
             }
         };
-        Ok(join(incoming(response?.into_inner()), writer))
+        Ok(join(chunk_reader(response?.into_inner()), writer))
     }
 
     /// Returns a client for the proxy to other nodes' Engine APIs.
@@ -83,7 +83,7 @@ impl Client {
 }
 
 /// Adapts a stream of received messages to an [`AsyncRead`].
-pub fn incoming(messages: Streaming<EngineChunk>) -> impl AsyncRead + Unpin + Send {
+pub fn chunk_reader(messages: Streaming<EngineChunk>) -> impl AsyncRead + Unpin + Send {
     let bytes = messages.map_ok(|message| message.data);
     StreamReader::new(Box::pin(bytes.map_err(stream_error)))
 }
@@ -97,15 +97,15 @@ fn stream_error(status: Status) -> io::Error {
 }
 
 /// Returns a writer and the stream of messages that it produces. The stream finishes when the writer is shut down.
-pub fn outgoing() -> (Outgoing, ReceiverStream<EngineChunk>) {
+pub fn chunk_writer() -> (ChunkWriter, ReceiverStream<EngineChunk>) {
     let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
-    (Outgoing(PollSender::new(sender)), ReceiverStream::new(receiver))
+    (ChunkWriter(PollSender::new(sender)), ReceiverStream::new(receiver))
 }
 
 /// A writer that splits its input into [`EngineChunk`] messages.
-pub struct Outgoing(PollSender<EngineChunk>);
+pub struct ChunkWriter(PollSender<EngineChunk>);
 
-impl AsyncWrite for Outgoing {
+impl AsyncWrite for ChunkWriter {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

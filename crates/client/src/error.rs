@@ -39,10 +39,10 @@ impl CallError {
 
 /// Returns whether the error is transient, so that a retry may succeed.
 pub fn is_transient(status: &Status) -> bool {
-    let is_broken = matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded)
+    let is_connection_error = matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded)
         // Only transport errors have a source; a status sent by the daemon does not.
         || std::error::Error::source(status).is_some();
-    is_broken && denial_reason(status).is_none()
+    is_connection_error && denial_reason(status).is_none()
 }
 
 /// Returns the reason if the connection failed because the client was denied access.

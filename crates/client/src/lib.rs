@@ -54,7 +54,7 @@ pub type Transport = BoxCloneSyncService<Request<Body>, Response<Body>, Error>;
 pub struct Client {
     transport: Transport,
     /// Whether the connected manager may serve reads from its local replica.
-    reads_replica: bool,
+    allows_replica_reads: bool,
     /// Maximum time to retry a call while there is no leader.
     retry_timeout: Duration,
     /// Callback invoked with the cause when a call is delayed by retries.
@@ -110,7 +110,12 @@ impl Client {
     }
 
     fn from_transport(transport: Transport) -> Self {
-        Self { transport, reads_replica: false, retry_timeout: call::RETRY_TIMEOUT, on_retry: None }
+        Self {
+            transport,
+            allows_replica_reads: false,
+            retry_timeout: call::RETRY_TIMEOUT,
+            on_retry: None,
+        }
     }
 
     /// Sets how long calls are retried while there is no leader. The default covers one election; use a longer timeout
@@ -127,7 +132,7 @@ impl Client {
     /// Enables replica reads, which avoid a round trip to the leader. Results may be slightly stale, but include all
     /// writes sent through this daemon.
     pub fn with_replica_reads(self) -> Self {
-        Self { reads_replica: true, ..self }
+        Self { allows_replica_reads: true, ..self }
     }
 
     /// Returns a control API client that sends one request ID.

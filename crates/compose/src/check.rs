@@ -8,11 +8,11 @@ use crate::view::join_path;
 
 /// Validates the keys of one file against the schema.
 pub fn check(root: &Node, report: &mut Report) {
-    walk(root, "", "", report);
+    check_node(root, "", "", report);
 }
 
 /// Validates `node` recursively. `pattern` is its schema path, with `*` and `[]` wildcards.
-fn walk(node: &Node, pattern: &str, path: &str, report: &mut Report) {
+fn check_node(node: &Node, pattern: &str, path: &str, report: &mut Report) {
     if !has_children(pattern) {
         return;
     }
@@ -25,7 +25,7 @@ fn walk(node: &Node, pattern: &str, path: &str, report: &mut Report) {
         Value::List(items) => {
             let pattern = join_path(pattern, "[]");
             for item in items {
-                walk(item, &pattern, path, report);
+                check_node(item, &pattern, path, report);
             }
         }
         Value::Null | Value::Scalar(_) => {}
@@ -38,7 +38,7 @@ fn check_entry(entry: &Entry, pattern: &str, path: &str, report: &mut Report) {
     let wildcard = join_path(pattern, "*");
     // User-defined names may start with `x-` or equal a schema key.
     if find(&wildcard).is_some() {
-        return walk(&entry.node, &wildcard, &path, report);
+        return check_node(&entry.node, &wildcard, &path, report);
     }
     let diagnostic = |message: String| Diagnostic {
         position: Some(entry.position.clone()),
@@ -47,8 +47,8 @@ fn check_entry(entry: &Entry, pattern: &str, path: &str, report: &mut Report) {
     };
     match find(&key_pattern) {
         Some(key) => match key.status {
-            Status::Supported => walk(&entry.node, &key_pattern, &path, report),
-            Status::Silent => {}
+            Status::Supported => check_node(&entry.node, &key_pattern, &path, report),
+            Status::SilentlyIgnored => {}
             _ if is_default(&key_pattern, &entry.node) => {}
             Status::Ignored => {
                 report.warn(&entry.position, &path, format!("ignored: {}", key.note))

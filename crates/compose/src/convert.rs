@@ -8,8 +8,8 @@ mod deploy;
 mod environment;
 mod extension;
 mod file;
+mod file_mode;
 mod health;
-mod mode;
 mod mount;
 mod network;
 mod port;
@@ -39,7 +39,7 @@ pub fn convert(root: &Node, stack: &str, context: &LoadContext, report: &mut Rep
         context,
         report,
         used_networks: BTreeSet::new(),
-        completion_deps: BTreeSet::new(),
+        must_complete_services: BTreeSet::new(),
         published_ports: BTreeMap::new(),
         warned_docker_socket: false,
     };
@@ -112,7 +112,7 @@ struct Converter<'a> {
     /// Keys of the networks that services are attached to.
     used_networks: BTreeSet<String>,
     /// Keys of the services that dependents require to complete.
-    completion_deps: BTreeSet<String>,
+    must_complete_services: BTreeSet<String>,
     /// Published ports, keyed by port number and protocol.
     published_ports: BTreeMap<(u32, i32), Vec<PublishedPort>>,
     /// Whether the Docker socket mount warning was already emitted.
@@ -147,19 +147,20 @@ impl<'a> Converter<'a> {
         &mut self,
         entry: &Entry,
         view: &View<'a>,
-        create_keys: &[&str],
+        creation_only_keys: &[&str],
         on_conflict: ExternalConflict,
     ) -> ObjectMeta {
         if !view.node.is_null() {
-            self.report.record(view.entries());
+            self.report.ok_or_record(view.entries());
         }
-        let explicit_name = self.report.field(view, "name", View::string);
+        let explicit_name = self.report.parse_field(view, "name", View::string);
         // Treat an invalid value as external to avoid follow-on errors.
-        let external = view.get("external").map(|view| self.report.record(view.boolean()));
+        let external = view.get("external").map(|view| self.report.ok_or_record(view.boolean()));
         let external = external.is_some_and(|external| external.unwrap_or(true));
-        let mut labels = self.report.field(view, "labels", View::string_map).unwrap_or_default();
+        let mut labels =
+            self.report.parse_field(view, "labels", View::string_map).unwrap_or_default();
         if external {
-            for key in create_keys {
+            for key in creation_only_keys {
                 let Some(other) = view.get(key) else { continue };
                 if on_conflict == ExternalConflict::Ignore {
                     let message = "ignored: external objects are not modified";
@@ -203,7 +204,7 @@ impl<'a> Converter<'a> {
     }
 
     /// Returns the object `key` in the top-level section `section`.
-    fn top_level(&self, section: &str, key: &str) -> Option<View<'a>> {
+    fn top_level_object(&self, section: &str, key: &str) -> Option<View<'a>> {
         let section = self.root.get(section)?;
         let node = section.node.get(key)?;
         Some(section.child(key, node))

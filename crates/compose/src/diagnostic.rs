@@ -90,7 +90,7 @@ pub(crate) struct Report {
 
 impl Report {
     /// Returns the value on success; otherwise records the error and returns `None`.
-    pub fn record<T>(&mut self, result: Result<T, Diagnostic>) -> Option<T> {
+    pub fn ok_or_record<T>(&mut self, result: Result<T, Diagnostic>) -> Option<T> {
         result.map_err(|diagnostic| self.errors.push(diagnostic)).ok()
     }
 

@@ -36,9 +36,9 @@ pub fn parse(text: &str, env: &BTreeMap<String, String>) -> Result<Dotenv, Doten
     let mut variables = env.clone();
     let mut file = Dotenv::default();
     let mut parser = Parser {
-        text: text.trim_start_matches('\u{feff}'),
+        input: text.trim_start_matches('\u{feff}'),
         line: 1,
-        remaining: MAX_TOTAL_SIZE,
+        remaining_budget: MAX_TOTAL_SIZE,
         warnings: Vec::new(),
     };
     while let Some((key, value)) = parser.next_entry(&variables)? {
@@ -52,10 +52,10 @@ pub fn parse(text: &str, env: &BTreeMap<String, String>) -> Result<Dotenv, Doten
 }
 
 struct Parser<'a> {
-    text: &'a str,
+    input: &'a str,
     line: usize,
     /// Remaining size budget for values, in bytes.
-    remaining: usize,
+    remaining_budget: usize,
     warnings: Vec<(usize, String)>,
 }
 
@@ -65,23 +65,27 @@ impl<'a> Parser<'a> {
         variables: &BTreeMap<String, String>,
     ) -> Result<Option<(String, Option<String>)>, DotenvError> {
         self.skip_blank_lines();
-        if self.text.is_empty() {
+        if self.input.is_empty() {
             return Ok(None);
         }
         let start_line = self.line;
-        let end = self.text.find(['=', '\n']).unwrap_or(self.text.len());
-        let has_value = self.text[end..].starts_with('=');
-        let key = self.take(end).trim();
+        let end = self.input.find(['=', '\n']).unwrap_or(self.input.len());
+        let has_value = self.input[end..].starts_with('=');
+        let key = self.consume(end).trim();
         let key = key.strip_prefix("export ").map_or(key, str::trim_start);
         let key = validate_key(key, start_line)?;
         if !has_value {
             return Ok(Some((key, None)));
         }
-        self.take(1);
+        self.consume(1);
         let value = match self.read_value(start_line)? {
-            RawValue::Literal(text) => text.to_owned(),
-            RawValue::Plain(text) => self.expand(text, Escapes::Disabled, variables, start_line)?,
-            RawValue::Quoted(text) => self.expand(text, Escapes::Enabled, variables, start_line)?,
+            RawValue::SingleQuoted(text) => text.to_owned(),
+            RawValue::Unquoted(text) => {
+                self.expand(text, Escapes::Disabled, variables, start_line)?
+            }
+            RawValue::DoubleQuoted(text) => {
+                self.expand(text, Escapes::Enabled, variables, start_line)?
+            }
         };
         Ok(Some((key, Some(value))))
     }
@@ -105,7 +109,7 @@ impl<'a> Parser<'a> {
                 (_, None) => self.expand_placeholder(rest, variables, start_line)?,
             };
             out.push_str(&replacement);
-            if out.len() > self.remaining {
+            if out.len() > self.remaining_budget {
                 let message =
                     format!("expanded values are longer than {MAX_TOTAL_SIZE} bytes in total");
                 return Err(error(start_line, message));
@@ -113,7 +117,7 @@ impl<'a> Parser<'a> {
             rest = &rest[length..];
         }
         out.push_str(rest);
-        self.remaining = self.remaining.saturating_sub(out.len());
+        self.remaining_budget = self.remaining_budget.saturating_sub(out.len());
         Ok(out)
     }
 
@@ -132,9 +136,11 @@ impl<'a> Parser<'a> {
         };
         let raw = &text[..length];
         match interpolate::interpolate(raw, variables) {
-            Ok(Interpolated { text, missing, .. }) if missing.is_empty() => Ok((text, length)),
+            Ok(Interpolated { text, unset_variables, .. }) if unset_variables.is_empty() => {
+                Ok((text, length))
+            }
             Ok(result) => {
-                self.warnings.extend(result.missing.into_iter().map(|name| {
+                self.warnings.extend(result.unset_variables.into_iter().map(|name| {
                     (
                         start_line,
                         format!("variable {name} is not set: ${{{name}}} is left unexpanded"),
@@ -159,8 +165,8 @@ impl<'a> Parser<'a> {
         variables: &BTreeMap<String, String>,
         start_line: usize,
     ) -> (String, usize) {
-        let in_name = |c: char| c.is_ascii_alphanumeric() || c == '_';
-        let end = text[1..].find(|c| !in_name(c)).map_or(text.len(), |end| end + 1);
+        let is_name_char = |c: char| c.is_ascii_alphanumeric() || c == '_';
+        let end = text[1..].find(|c| !is_name_char(c)).map_or(text.len(), |end| end + 1);
         let name = &text[1..end];
         if name.is_empty() || name.starts_with(|c: char| c.is_ascii_digit()) {
             return ("$".into(), 1);
@@ -180,23 +186,23 @@ impl<'a> Parser<'a> {
     /// Skips blank lines and comments.
     fn skip_blank_lines(&mut self) {
         loop {
-            let blank = self.text.len() - self.text.trim_start().len();
-            self.take(blank);
-            if !self.text.starts_with('#') {
+            let blank = self.input.len() - self.input.trim_start().len();
+            self.consume(blank);
+            if !self.input.starts_with('#') {
                 return;
             }
-            let end = self.text.find('\n').unwrap_or(self.text.len());
-            self.take(end);
+            let end = self.input.find('\n').unwrap_or(self.input.len());
+            self.consume(end);
         }
     }
 
     fn read_value(&mut self, start_line: usize) -> Result<RawValue<'a>, DotenvError> {
-        let indent = self.text.len() - self.text.trim_start_matches([' ', '\t']).len();
-        self.take(indent);
-        let text = match self.text.chars().next() {
-            Some('\'') => RawValue::Literal(self.read_quoted('\'', start_line)?),
-            Some('"') => RawValue::Quoted(self.read_quoted('"', start_line)?),
-            _ => return Ok(RawValue::Plain(self.rest_of_line())),
+        let indent = self.input.len() - self.input.trim_start_matches([' ', '\t']).len();
+        self.consume(indent);
+        let text = match self.input.chars().next() {
+            Some('\'') => RawValue::SingleQuoted(self.read_quoted('\'', start_line)?),
+            Some('"') => RawValue::DoubleQuoted(self.read_quoted('"', start_line)?),
+            _ => return Ok(RawValue::Unquoted(self.rest_of_line())),
         };
         let rest = self.rest_of_line();
         if rest.is_empty() {
@@ -208,12 +214,12 @@ impl<'a> Parser<'a> {
 
     /// Reads a quoted string, which may span multiple lines.
     fn read_quoted(&mut self, quote: char, start_line: usize) -> Result<&'a str, DotenvError> {
-        self.take(1);
+        self.consume(1);
         let mut escaped = false;
-        for (index, c) in self.text.char_indices() {
+        for (index, c) in self.input.char_indices() {
             if c == quote && !escaped {
-                let inside = self.take(index);
-                self.take(1);
+                let inside = self.consume(index);
+                self.consume(1);
                 return Ok(inside);
             }
             escaped = quote == '"' && c == '\\' && !escaped;
@@ -223,28 +229,28 @@ impl<'a> Parser<'a> {
 
     /// Reads the rest of the line, excluding any comment.
     fn rest_of_line(&mut self) -> &'a str {
-        let end = self.text.find('\n').unwrap_or(self.text.len());
-        let line = self.take(end);
-        let comment = line
+        let end = self.input.find('\n').unwrap_or(self.input.len());
+        let line = self.consume(end);
+        let comment_start = line
             .char_indices()
             .zip(format!(" {line}").chars())
             .find_map(|((index, c), before)| (c == '#' && before.is_whitespace()).then_some(index));
-        line[..comment.unwrap_or(line.len())].trim()
+        line[..comment_start.unwrap_or(line.len())].trim()
     }
 
-    fn take(&mut self, length: usize) -> &'a str {
-        let (head, rest) = self.text.split_at(length);
+    fn consume(&mut self, length: usize) -> &'a str {
+        let (head, rest) = self.input.split_at(length);
         self.line += head.matches('\n').count();
-        self.text = rest;
+        self.input = rest;
         head
     }
 }
 
 /// An unexpanded value with its surrounding quotes removed.
 enum RawValue<'a> {
-    Literal(&'a str),
-    Plain(&'a str),
-    Quoted(&'a str),
+    SingleQuoted(&'a str),
+    Unquoted(&'a str),
+    DoubleQuoted(&'a str),
 }
 
 /// Whether a backslash escapes the next character.

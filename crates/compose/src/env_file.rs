@@ -28,7 +28,7 @@ pub fn parse(text: &str, lookup: impl Fn(&str) -> Option<String>) -> Result<EnvF
     let mut file = EnvFile::default();
     let text = text.trim_start_matches('\u{feff}');
     for (index, line) in text.split('\n').enumerate() {
-        let number = index + 1;
+        let line_number = index + 1;
         let line = line.strip_suffix('\r').unwrap_or(line).trim_start_matches([' ', '\t']);
         if line.is_empty() || line.starts_with('#') {
             continue;
@@ -37,23 +37,23 @@ pub fn parse(text: &str, lookup: impl Fn(&str) -> Option<String>) -> Result<EnvF
             Some((name, value)) => (name, Some(value.to_owned())),
             None => (line, None),
         };
-        check_name(name).map_err(|message| EnvFileError { line: number, message })?;
+        check_name(name).map_err(|message| EnvFileError { line: line_number, message })?;
         let is_quoted = value.as_deref().is_some_and(is_quoted);
         match value.or_else(|| lookup(name)) {
             Some(value) if value.contains('\0') => {
                 let message = format!("value of {name} contains a NUL character");
-                return Err(EnvFileError { line: number, message });
+                return Err(EnvFileError { line: line_number, message });
             }
             Some(value) => file.variables.push((name.to_owned(), value)),
             // Omit the name, because the line may be part of a multi-line private key.
             None => file.warnings.push(format!(
-                "line {number}: variable has no value and is not set in the environment: \
+                "line {line_number}: variable has no value and is not set in the environment: \
                  skipping it"
             )),
         }
         if is_quoted {
             file.warnings.push(format!(
-                "line {number}: the quotes around {name} are part of its value: remove them if \
+                "line {line_number}: the quotes around {name} are part of its value: remove them if \
                  this is not intended"
             ));
         }

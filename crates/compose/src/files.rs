@@ -25,7 +25,7 @@ const PSEUDO_FS_ROOTS: [&str; 2] = ["/proc", "/sys"];
 #[derive(Debug)]
 pub struct LoadContext {
     /// Absolute path of the directory containing the first source.
-    pub base: PathBuf,
+    pub base_dir: PathBuf,
     /// Variables from `.env`, overridden by the process environment.
     pub env: BTreeMap<String, String>,
     /// Whether the sources are denied access to local files. All reads go through the methods of this type, which enforce it.
@@ -35,11 +35,11 @@ pub struct LoadContext {
 impl LoadContext {
     /// Creates a context without variables and without access to local files.
     pub fn isolated() -> Self {
-        Self { base: "/".into(), env: BTreeMap::new(), is_isolated: true }
+        Self { base_dir: "/".into(), env: BTreeMap::new(), is_isolated: true }
     }
 
     /// Checks that the sources may access local files. Fails with `PermissionDenied` if the context is isolated.
-    pub fn check_access(&self) -> io::Result<()> {
+    pub fn check_file_access(&self) -> io::Result<()> {
         if self.is_isolated {
             let message = "local files are not available in an isolated deployment";
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, message));
@@ -49,12 +49,12 @@ impl LoadContext {
 
     /// Reads a text file that a source refers to.
     pub fn read_text(&self, path: &Path) -> io::Result<String> {
-        self.check_access().and_then(|()| read_text(path))
+        self.check_file_access().and_then(|()| read_text(path))
     }
 
     /// Reads a file of at most `max` bytes that a source refers to.
-    pub fn read_bytes(&self, path: &Path, max: usize) -> io::Result<Vec<u8>> {
-        self.check_access().and_then(|()| read_bytes(path, max))
+    pub fn read_bytes(&self, path: &Path, max_bytes: usize) -> io::Result<Vec<u8>> {
+        self.check_file_access().and_then(|()| read_bytes(path, max_bytes))
     }
 
     /// Resolves the base directory and reads its `.env` file, if present.
@@ -68,10 +68,10 @@ impl LoadContext {
             _ => Path::new(""),
         };
         let env_path = dir.join(".env");
-        let global_error =
+        let error_without_position =
             |message: String| Diagnostic { position: None, path: String::new(), message };
         let base = std::path::absolute(Path::new(".").join(dir)).map_err(|error| {
-            global_error(format!("failed to resolve {}: {error}", dir.display()))
+            error_without_position(format!("failed to resolve {}: {error}", dir.display()))
         })?;
         let mut variables = BTreeMap::new();
         match read_text(&base.join(".env")) {
@@ -91,14 +91,14 @@ impl LoadContext {
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => {
-                return Err(global_error(format!(
+                return Err(error_without_position(format!(
                     "failed to read {}: {error}",
                     env_path.display()
                 )));
             }
         }
         variables.extend(env.iter().map(|(key, value)| (key.clone(), value.clone())));
-        Ok(Self { base: clean_path(&base), env: variables, is_isolated: false })
+        Ok(Self { base_dir: clean_path(&base), env: variables, is_isolated: false })
     }
 
     /// Resolves a path from a Compose file to an absolute path, expanding `~` to the user's home directory.
@@ -109,7 +109,7 @@ impl LoadContext {
             Some(rest) if rest.starts_with('/') => {
                 Path::new(home()).join(rest.trim_start_matches('/'))
             }
-            _ => self.base.join(text),
+            _ => self.base_dir.join(text),
         };
         clean_path(&path)
     }
@@ -137,7 +137,7 @@ fn read_text(path: &Path) -> io::Result<String> {
 }
 
 /// Reads a regular file of at most `max` bytes. Other file types are rejected because reading a pipe or device may never finish.
-fn read_bytes(path: &Path, max: usize) -> io::Result<Vec<u8>> {
+fn read_bytes(path: &Path, max_bytes: usize) -> io::Result<Vec<u8>> {
     let metadata = std::fs::metadata(path)?;
     let kind = metadata.file_type();
     if kind.is_char_device() && metadata.rdev() == NULL_DEVICE {
@@ -157,9 +157,9 @@ fn read_bytes(path: &Path, max: usize) -> io::Result<Vec<u8>> {
         return Err(io::Error::other(format!("expected a regular file, found {description}")));
     }
     let mut bytes = Vec::new();
-    File::open(path)?.take(max as u64 + 1).read_to_end(&mut bytes)?;
-    if bytes.len() > max {
-        Err(io::Error::other(format!("file is larger than {max} bytes")))
+    File::open(path)?.take(max_bytes as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > max_bytes {
+        Err(io::Error::other(format!("file is larger than {max_bytes} bytes")))
     } else {
         Ok(bytes)
     }

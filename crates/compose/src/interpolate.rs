@@ -17,7 +17,7 @@ pub struct Interpolated {
     /// The interpolated string.
     pub text: String,
     /// Unset variables without a default, which were replaced with an empty string.
-    pub missing: Vec<String>,
+    pub unset_variables: Vec<String>,
     /// Unbraced placeholders with a suffix that was parsed as a default, such as `$TAG-x`.
     pub unbraced_defaults: Vec<String>,
     /// Sequences left unexpanded only because they are inside a default: `$$`, and `$NAME` for a defined variable.
@@ -74,23 +74,23 @@ impl Interpolator<'_> {
         while let Some(dollar) = rest.find('$') {
             text.push_str(&rest[..dollar]);
             let placeholder = &rest[dollar..];
-            let after = &placeholder[1..];
-            if let Some(escaped) = after.strip_prefix('$') {
+            let after_dollar = &placeholder[1..];
+            if let Some(escaped) = after_dollar.strip_prefix('$') {
                 text.push('$');
                 rest = escaped;
-            } else if let Some(inside) = after.strip_prefix('{') {
+            } else if let Some(inside) = after_dollar.strip_prefix('{') {
                 let end =
                     find_closing_brace(inside).map_err(|TooDeep| invalid_template(placeholder))?;
                 let end = end
                     .or_else(|| inside.find('}'))
                     .ok_or_else(|| invalid_template(placeholder))?;
-                let raw = &placeholder[..end + 3];
-                text.push_str(&self.evaluate(&inside[..end], raw, depth)?);
+                let braced = &placeholder[..end + 3];
+                text.push_str(&self.evaluate(&inside[..end], braced, depth)?);
                 rest = &inside[end + 1..];
             } else {
-                let end = self.unbraced_length(after);
-                text.push_str(&self.evaluate(&after[..end], placeholder, depth)?);
-                rest = &after[end..];
+                let end = self.scan_unbraced(after_dollar);
+                text.push_str(&self.evaluate(&after_dollar[..end], placeholder, depth)?);
+                rest = &after_dollar[end..];
             }
             check_length(&text)?;
         }
@@ -112,7 +112,7 @@ impl Interpolator<'_> {
                     length
                 }
                 None => {
-                    let length = self.literal_length(&rest[1..]) + 1;
+                    let length = self.scan_literal(&rest[1..]) + 1;
                     out.push_str(&rest[..length]);
                     length
                 }
@@ -125,9 +125,9 @@ impl Interpolator<'_> {
     }
 
     /// Returns the length of the literal sequence following a dollar sign in a default.
-    fn literal_length(&mut self, after: &str) -> usize {
-        let name = &after[..name_length(after)];
-        if after.starts_with('$') {
+    fn scan_literal(&mut self, after_dollar: &str) -> usize {
+        let name = &after_dollar[..name_length(after_dollar)];
+        if after_dollar.starts_with('$') {
             self.out.unexpanded.push("$$".to_owned());
             return 1;
         }
@@ -138,15 +138,15 @@ impl Interpolator<'_> {
     }
 
     /// Returns the length of an unbraced placeholder.
-    fn unbraced_length(&mut self, after: &str) -> usize {
-        let name = name_length(after);
-        let tail = &after[name..];
+    fn scan_unbraced(&mut self, after_dollar: &str) -> usize {
+        let name_len = name_length(after_dollar);
+        let tail = &after_dollar[name_len..];
         let operator = tail.strip_prefix(':').unwrap_or(tail);
-        if name == 0 || !operator.starts_with(['-', '?']) {
-            return name;
+        if name_len == 0 || !operator.starts_with(['-', '?']) {
+            return name_len;
         }
-        let end = after.find('}').unwrap_or(after.len());
-        self.out.unbraced_defaults.push(format!("${}", &after[..end]));
+        let end = after_dollar.find('}').unwrap_or(after_dollar.len());
+        self.out.unbraced_defaults.push(format!("${}", &after_dollar[..end]));
         end
     }
 
@@ -154,24 +154,25 @@ impl Interpolator<'_> {
     fn evaluate(
         &mut self,
         body: &str,
-        raw: &str,
+        placeholder: &str,
         depth: usize,
     ) -> Result<String, InterpolateError> {
         let (name, rest) = body.split_at(name_length(body));
         if name.is_empty() || depth > MAX_DEPTH {
-            return Err(invalid_template(raw));
+            return Err(invalid_template(placeholder));
         }
-        let (strict, operator) = match rest.strip_prefix(':') {
+        let (empty_is_unset, operator) = match rest.strip_prefix(':') {
             Some(operator) => (true, operator),
             None => (false, rest),
         };
-        let value = self.env.get(name).filter(|value| !(strict && value.is_empty())).cloned();
+        let value =
+            self.env.get(name).filter(|value| !(empty_is_unset && value.is_empty())).cloned();
         let argument = operator.get(1..).unwrap_or_default();
         match (operator.chars().next(), value) {
-            (None, _) if strict => Err(invalid_template(raw)),
+            (None, _) if empty_is_unset => Err(invalid_template(placeholder)),
             (None, Some(value)) | (Some('-' | '?'), Some(value)) => Ok(value),
             (None, None) => {
-                self.out.missing.push(name.to_owned());
+                self.out.unset_variables.push(name.to_owned());
                 Ok(String::new())
             }
             (Some('-'), None) => self.expand_default(argument, depth + 1),
@@ -181,7 +182,7 @@ impl Interpolator<'_> {
                 name: name.to_owned(),
                 message: argument.to_owned(),
             }),
-            (Some(_), _) => Err(invalid_template(raw)),
+            (Some(_), _) => Err(invalid_template(placeholder)),
         }
     }
 }
@@ -215,20 +216,20 @@ struct TooDeep;
 /// Returns the offset of the `}` that closes a placeholder, skipping nested placeholders. The depth limit prevents
 /// quadratic scanning of input that contains many unclosed placeholders.
 fn find_closing_brace(text: &str) -> Result<Option<usize>, TooDeep> {
-    let mut open = 0_usize;
+    let mut nesting_depth = 0_usize;
     let mut bytes = text.bytes().enumerate().peekable();
     while let Some((index, byte)) = bytes.next() {
         match (byte, bytes.peek()) {
             (b'$', Some((_, b'$'))) => {
                 bytes.next();
             }
-            (b'$', Some((_, b'{'))) if open == MAX_DEPTH => return Err(TooDeep),
+            (b'$', Some((_, b'{'))) if nesting_depth == MAX_DEPTH => return Err(TooDeep),
             (b'$', Some((_, b'{'))) => {
-                open += 1;
+                nesting_depth += 1;
                 bytes.next();
             }
-            (b'}', _) if open == 0 => return Ok(Some(index)),
-            (b'}', _) => open -= 1,
+            (b'}', _) if nesting_depth == 0 => return Ok(Some(index)),
+            (b'}', _) => nesting_depth -= 1,
             _ => {}
         }
     }
@@ -301,7 +302,7 @@ mod tests {
     #[test]
     fn reports_missing_variables_and_unbraced_defaults() {
         let result = interpolate("$NOPE ${GONE} $TAG-x", &env()).unwrap();
-        assert_eq!(result.missing, ["NOPE", "GONE"]);
+        assert_eq!(result.unset_variables, ["NOPE", "GONE"]);
         assert_eq!(result.unbraced_defaults, ["$TAG-x"]);
         let result = interpolate("${NOPE:-$TAG $GONE $$}", &env()).unwrap();
         assert_eq!(result.unexpanded, ["$TAG", "$$"]);

@@ -115,7 +115,7 @@ pub fn render(
     resolve_paths::resolve(&mut root, &context, interpolate);
     let (mut root, warnings) = report.finish(root)?;
     if interpolate {
-        variables::escape(&mut root, "");
+        variables::escape_dollar_signs(&mut root, "");
     }
     Ok(Rendered { text: render::render(&root), warnings })
 }
@@ -130,11 +130,11 @@ fn read_merged(
 ) -> Result<Node, ComposeErrors> {
     let mut roots = Vec::new();
     let mut read_errors = Vec::new();
-    let mut complete = true;
+    let mut is_fully_interpolated = true;
     for source in sources {
         match parse_source(source) {
             Ok(mut root) => {
-                complete &= !interpolate
+                is_fully_interpolated &= !interpolate
                     || variables::interpolate_tree(&mut root, "", &context.env, report);
                 check::check(&root, report);
                 roots.push(root);
@@ -145,7 +145,7 @@ fn read_merged(
     if !read_errors.is_empty() {
         return Err(ComposeErrors(read_errors));
     }
-    if !complete {
+    if !is_fully_interpolated {
         // Stop here to avoid follow-on errors from the values that failed to interpolate.
         std::mem::take(report).finish(())?;
     }
@@ -169,7 +169,11 @@ fn parse_source(source: &Source) -> Result<Node, Diagnostic> {
     match root.value {
         Value::Map(_) => Ok(root),
         Value::Null => Ok(Node { value: Value::Map(Vec::new()), ..root }),
-        _ => Err(view::error_at(&root, "", format!("expected a map, not {}", root.kind()))),
+        _ => Err(view::error_at(
+            &root,
+            "",
+            format!("expected a map, not {}", root.type_description()),
+        )),
     }
 }
 

@@ -19,8 +19,8 @@ const REPLACED_KEYS: [&str; 5] = [
 const NULLABLE_MAPS: [&str; 1] = ["services.*.environment"];
 
 /// Merges `overlay` into `base`. Values in `overlay` take precedence.
-pub fn merge(base: &mut Node, overlay: Node) {
-    merge_at(base, overlay, "");
+pub fn merge(base: &mut Node, override_file: Node) {
+    merge_at(base, override_file, "");
 }
 
 /// Removes `!reset` values that remain because no earlier file defined the key.
@@ -38,11 +38,11 @@ pub fn remove_resets(node: &mut Node) {
     }
 }
 
-fn merge_at(base: &mut Node, overlay: Node, pattern: &str) {
-    let replaces = overlay.merge_mode == MergeMode::Override
+fn merge_at(base: &mut Node, overriding: Node, pattern: &str) {
+    let replaces = overriding.merge_mode == MergeMode::Override
         || REPLACED_KEYS.contains(&pattern)
-        || (pattern == "services.*.logging" && changes_driver(base, &overlay));
-    match (&mut base.value, overlay.value) {
+        || (pattern == "services.*.logging" && changes_driver(base, &overriding));
+    match (&mut base.value, overriding.value) {
         (Value::Map(entries), Value::Map(incoming)) if !replaces => {
             incoming.into_iter().for_each(|entry| merge_entry(entries, entry, pattern));
         }
@@ -53,18 +53,18 @@ fn merge_at(base: &mut Node, overlay: Node, pattern: &str) {
         (Value::Map(_) | Value::List(_), Value::Null) if !replaces => {}
         (value, incoming) => {
             *value = incoming;
-            base.position = overlay.position;
+            base.position = overriding.position;
         }
     }
 }
 
-fn merge_entry(entries: &mut Vec<Entry>, entry: Entry, parent: &str) {
+fn merge_entry(entries: &mut Vec<Entry>, entry: Entry, parent_pattern: &str) {
     if entry.node.merge_mode == MergeMode::Reset {
         entries.retain(|existing| existing.key != entry.key);
         return;
     }
-    let pattern = child_pattern(parent, &entry.key);
-    let is_noop = entry.node.is_null() && !NULLABLE_MAPS.contains(&parent);
+    let pattern = child_pattern(parent_pattern, &entry.key);
+    let is_noop = entry.node.is_null() && !NULLABLE_MAPS.contains(&parent_pattern);
     match entries.iter_mut().find(|existing| existing.key == entry.key) {
         Some(_) if is_noop => {}
         Some(existing) => merge_at(&mut existing.node, entry.node, &pattern),
@@ -73,17 +73,17 @@ fn merge_entry(entries: &mut Vec<Entry>, entry: Entry, parent: &str) {
 }
 
 /// Returns the schema pattern for `key`, using `*` for user-defined names.
-fn child_pattern(parent: &str, key: &str) -> String {
-    let wildcard = join_path(parent, "*");
-    if crate::schema::find(&wildcard).is_some() { wildcard } else { join_path(parent, key) }
+fn child_pattern(parent_pattern: &str, key: &str) -> String {
+    let wildcard = join_path(parent_pattern, "*");
+    if crate::schema::find(&wildcard).is_some() { wildcard } else { join_path(parent_pattern, key) }
 }
 
 fn merge_list(items: &mut Vec<Node>, incoming: Vec<Node>, pattern: &str) {
     for node in incoming {
-        let key = merge_key(&node, pattern);
+        let key = item_identity(&node, pattern);
         match items
             .iter_mut()
-            .find(|existing| key.is_some() && self::merge_key(existing, pattern) == key)
+            .find(|existing| key.is_some() && self::item_identity(existing, pattern) == key)
         {
             Some(existing) => *existing = node,
             None => items.push(node),
@@ -92,7 +92,7 @@ fn merge_list(items: &mut Vec<Node>, incoming: Vec<Node>, pattern: &str) {
 }
 
 /// Returns the key that identifies a list item for merging, or `None` if the item is always appended.
-fn merge_key(node: &Node, pattern: &str) -> Option<String> {
+fn item_identity(node: &Node, pattern: &str) -> Option<String> {
     let text = |key: &str| node.get(key).and_then(Node::scalar).unwrap_or_default();
     let protocol = match text("protocol") {
         "" => "tcp",
@@ -110,7 +110,7 @@ fn merge_key(node: &Node, pattern: &str) -> Option<String> {
     matches!(node.value, Value::Map(_)).then_some(item_key)
 }
 
-fn changes_driver(base: &Node, overlay: &Node) -> bool {
+fn changes_driver(base: &Node, overriding: &Node) -> bool {
     let driver = |node: &Node| node.get("driver").and_then(Node::scalar).map(str::to_owned);
-    matches!((driver(base), driver(overlay)), (Some(a), Some(b)) if a != b)
+    matches!((driver(base), driver(overriding)), (Some(a), Some(b)) if a != b)
 }

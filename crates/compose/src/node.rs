@@ -60,12 +60,12 @@ impl Node {
     }
 
     /// Creates a quoted scalar.
-    pub fn text(text: impl Into<String>, position: &Position) -> Self {
-        Self::new(Value::Scalar(Scalar { text: text.into(), quoted: true }), position)
+    pub fn quoted(quoted: impl Into<String>, position: &Position) -> Self {
+        Self::new(Value::Scalar(Scalar { text: quoted.into(), quoted: true }), position)
     }
 
     /// Creates an unquoted scalar, such as a number or boolean.
-    pub fn plain(text: impl ToString, position: &Position) -> Self {
+    pub fn unquoted(text: impl ToString, position: &Position) -> Self {
         Self::new(Value::Scalar(Scalar { text: text.to_string(), quoted: false }), position)
     }
 
@@ -103,7 +103,7 @@ impl Node {
     }
 
     /// Describes the value type for error messages.
-    pub fn kind(&self) -> &'static str {
+    pub fn type_description(&self) -> &'static str {
         match &self.value {
             Value::Null => "null",
             Value::Scalar(_) => "a scalar",

@@ -47,7 +47,7 @@ const SERVICE_RULES: &[(&[&str], NormalizeFn)] = &[
     (&["env_file"], env_files_to_list),
     (&["command"], split_command),
     (&["entrypoint"], split_command),
-    (&["healthcheck", "test"], test_to_list),
+    (&["healthcheck", "test"], healthcheck_test_to_list),
     (&["ports"], port::normalize),
     (&["volumes"], mount::normalize),
     (&["secrets"], references_to_maps),
@@ -56,21 +56,21 @@ const SERVICE_RULES: &[(&[&str], NormalizeFn)] = &[
 
 /// Normalizes one file in place.
 pub fn normalize(root: &mut Node, normalizer: &mut Normalizer<'_>) {
-    for (name, service, path) in section(root, "services") {
+    for (name, service, path) in section_entries(root, "services") {
         for (keys, rule) in SERVICE_RULES {
-            apply(service, keys, &join_path(&path, &name), *rule, normalizer);
+            apply_rule(service, keys, &join_path(&path, &name), *rule, normalizer);
         }
     }
     for section_name in ["networks", "volumes", "secrets", "configs"] {
-        for (name, object, path) in section(root, section_name) {
+        for (name, object, path) in section_entries(root, section_name) {
             let path = join_path(&path, &name);
-            apply(object, &["labels"], &path, pairs_to_map, normalizer);
+            apply_rule(object, &["labels"], &path, pairs_to_map, normalizer);
             normalize_external(object);
         }
     }
 }
 
-fn section<'a>(
+fn section_entries<'a>(
     root: &'a mut Node,
     key: &'a str,
 ) -> impl Iterator<Item = (String, &'a mut Node, String)> {
@@ -78,7 +78,7 @@ fn section<'a>(
     entries.iter_mut().map(move |entry| (entry.key.clone(), &mut entry.node, key.to_owned()))
 }
 
-fn apply(
+fn apply_rule(
     node: &mut Node,
     keys: &[&str],
     path: &str,
@@ -98,7 +98,7 @@ fn apply(
         return;
     };
     if let Some(child) = node.get_mut(first) {
-        apply(child, rest, &join_path(path, first), rule, normalizer);
+        apply_rule(child, rest, &join_path(path, first), rule, normalizer);
     }
 }
 
@@ -111,7 +111,7 @@ fn pairs_to_map(view: &View<'_>, _: &mut Normalizer<'_>) -> Result<Option<Value>
             item.node.scalar().ok_or_else(|| item.type_error("a string such as KEY=value"))?;
         let position = &item.node.position;
         let (key, value) = match text.split_once('=') {
-            Some((key, value)) => (key, Node::text(value, position)),
+            Some((key, value)) => (key, Node::quoted(value, position)),
             None => (text, Node::new(Value::Null, position)),
         };
         if key.is_empty() {
@@ -134,7 +134,7 @@ fn hosts_to_list(view: &View<'_>, _: &mut Normalizer<'_>) -> Result<Option<Value
         };
         for address in addresses {
             let text = format!("{}={}", entry.key, address.str()?);
-            items.push(Node::text(text, &address.node.position));
+            items.push(Node::quoted(text, &address.node.position));
         }
     }
     Ok(Some(Value::List(items)))
@@ -161,7 +161,7 @@ fn build_to_map(view: &View<'_>, _: &mut Normalizer<'_>) -> Result<Option<Value>
 
 /// `a` becomes `[a]`.
 fn scalar_to_list(view: &View<'_>, _: &mut Normalizer<'_>) -> Result<Option<Value>, Diagnostic> {
-    Ok(view.node.scalar().map(|text| Value::List(vec![Node::text(text, &view.node.position)])))
+    Ok(view.node.scalar().map(|text| Value::List(vec![Node::quoted(text, &view.node.position)])))
 }
 
 /// `a` and `[a]` become `[{path: a}]`.
@@ -188,7 +188,7 @@ fn references_to_maps(
 fn wrap_in_map(node: &Node, key: &str) -> Node {
     match node.scalar() {
         Some(text) => {
-            let entry = Entry::new(key, Node::text(text, &node.position));
+            let entry = Entry::new(key, Node::quoted(text, &node.position));
             Node::new(Value::Map(vec![entry]), &node.position)
         }
         None => node.clone(),
@@ -212,15 +212,18 @@ fn split_command(
         let message = "text after # is treated as a shell comment and ignored: quote it to keep it";
         normalizer.report.warn(&view.node.position, &view.path, message);
     }
-    let args = args.into_iter().map(|arg| Node::text(arg, &view.node.position)).collect();
+    let args = args.into_iter().map(|arg| Node::quoted(arg, &view.node.position)).collect();
     Ok(Some(Value::List(args)))
 }
 
 /// Converts a health check string to a `CMD-SHELL` list.
-fn test_to_list(view: &View<'_>, _: &mut Normalizer<'_>) -> Result<Option<Value>, Diagnostic> {
+fn healthcheck_test_to_list(
+    view: &View<'_>,
+    _: &mut Normalizer<'_>,
+) -> Result<Option<Value>, Diagnostic> {
     let position = &view.node.position;
     Ok(view.node.scalar().map(|text| {
-        Value::List(vec![Node::text("CMD-SHELL", position), Node::text(text, position)])
+        Value::List(vec![Node::quoted("CMD-SHELL", position), Node::quoted(text, position)])
     }))
 }
 
@@ -231,7 +234,7 @@ fn normalize_external(object: &mut Node) {
     };
     let Value::Map(entries) = &mut object.value else { return };
     for entry in entries.iter_mut().filter(|entry| entry.key == "external") {
-        entry.node.value = Node::plain(true, &entry.position).value;
+        entry.node.value = Node::unquoted(true, &entry.position).value;
     }
     if !entries.iter().any(|entry| entry.key == "name") {
         entries.push(Entry::new("name", name));
@@ -262,7 +265,7 @@ fn expand_strings(
         match item.node.scalar() {
             Some(text) if !normalizer.has_variables(text) => {
                 let expanded = expand(&item, text, normalizer.report);
-                items.extend(normalizer.report.record(expanded).unwrap_or_default());
+                items.extend(normalizer.report.ok_or_record(expanded).unwrap_or_default());
             }
             None if item.node.is_null() => {
                 normalizer.report.errors.push(item.error("must not be empty"));

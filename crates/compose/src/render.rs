@@ -25,9 +25,9 @@ pub fn from_json(json: &Json) -> Node {
     let position = Position { file: "".into(), line: 0, column: 0 };
     match json {
         Json::Null => Node::new(Value::Null, &position),
-        Json::Bool(flag) => Node::plain(flag, &position),
-        Json::Number(number) => Node::plain(number, &position),
-        Json::String(text) => Node::text(text, &position),
+        Json::Bool(flag) => Node::unquoted(flag, &position),
+        Json::Number(number) => Node::unquoted(number, &position),
+        Json::String(text) => Node::quoted(text, &position),
         Json::Array(items) => {
             Node::new(Value::List(items.iter().map(from_json).collect()), &position)
         }
@@ -124,7 +124,7 @@ fn format_scalar(scalar: &Scalar) -> String {
     if !scalar.quoted && text.parse::<f64>().is_ok() {
         return text.clone();
     }
-    if is_plain_safe(text)
+    if can_omit_quotes(text)
         && !is_yaml11_boolean(text)
         && !(scalar.quoted && resembles_non_string(text))
     {
@@ -132,17 +132,17 @@ fn format_scalar(scalar: &Scalar) -> String {
     }
     // A JSON string is a valid double-quoted YAML string, except for characters that YAML would fold.
     let quoted = serde_json::Value::String(text.clone()).to_string();
-    let escaped = |c: char| match c {
+    let escape_char = |c: char| match c {
         '\u{7f}'..='\u{9f}' | '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}' => {
             format!("\\u{:04x}", u32::from(c))
         }
         c => c.to_string(),
     };
-    quoted.chars().map(escaped).collect()
+    quoted.chars().map(escape_char).collect()
 }
 
 /// Returns whether `text` round-trips as an unquoted scalar.
-fn is_plain_safe(text: &str) -> bool {
+fn can_omit_quotes(text: &str) -> bool {
     let is_plain_char = |c: char| c.is_ascii_alphanumeric() || "_-./:@+ =,{}$%*()".contains(c);
     let is_valid_start = |c: char| c.is_ascii_alphanumeric() || "_./$".contains(c);
     !text.is_empty()
@@ -234,7 +234,7 @@ b:
         ] {
             let position = parse("a").position;
             let node = Node::new(
-                Value::Map(vec![crate::node::Entry::new("k", Node::text(text, &position))]),
+                Value::Map(vec![crate::node::Entry::new("k", Node::quoted(text, &position))]),
                 &position,
             );
             let parsed = parse(&render(&node));

@@ -21,7 +21,7 @@ pub fn resolve(root: &mut Node, context: &LoadContext, interpolated: bool) {
     }
     for service in root.get_mut("services").map(Node::entries_mut).unwrap_or_default() {
         for (list, key) in PATH_KEYS {
-            for item in items(&mut service.node, list) {
+            for item in list_items_mut(&mut service.node, list) {
                 if list == "env_file" || item.get("type").and_then(Node::scalar) == Some("bind") {
                     item.get_mut(key).into_iter().for_each(resolve_node);
                 }
@@ -30,8 +30,8 @@ pub fn resolve(root: &mut Node, context: &LoadContext, interpolated: bool) {
         let build_context =
             service.node.get_mut("build").and_then(|build| build.get_mut("context"));
         build_context.into_iter().for_each(resolve_node);
-        items(&mut service.node, "label_file").iter_mut().for_each(resolve_node);
-        items(&mut service.node, "security_opt").iter_mut().for_each(|option| {
+        list_items_mut(&mut service.node, "label_file").iter_mut().for_each(resolve_node);
+        list_items_mut(&mut service.node, "security_opt").iter_mut().for_each(|option| {
             resolve_seccomp_path(option, context, interpolated);
         });
         if interpolated {
@@ -49,7 +49,7 @@ pub fn warn_dotenv_only(
     report: &mut Report,
 ) {
     for section in ["secrets", "configs"] {
-        for (_, object) in report.map(&View::new(root, ""), section) {
+        for (_, object) in report.map_entries(&View::new(root, ""), section) {
             let Some(variable) = object.get("environment") else { continue };
             let name = variable.str().unwrap_or_default();
             if context.env.contains_key(name) && !env.contains_key(name) {
@@ -63,7 +63,7 @@ pub fn warn_dotenv_only(
     }
 }
 
-fn items<'a>(service: &'a mut Node, key: &str) -> &'a mut [Node] {
+fn list_items_mut<'a>(service: &'a mut Node, key: &str) -> &'a mut [Node] {
     match service.get_mut(key).map(|node| &mut node.value) {
         Some(Value::List(items)) => items,
         _ => &mut [],
@@ -75,7 +75,7 @@ fn resolve_seccomp_path(option: &mut Node, context: &LoadContext, interpolated: 
     let Value::Scalar(scalar) = &mut option.value else { return };
     let Some((key, file)) = scalar.text.split_once(['=', ':']) else { return };
     if key.trim() == "seccomp" && !["builtin", "default", "unconfined"].contains(&file.trim()) {
-        let mut path = Node::text(file.trim(), &option.position);
+        let mut path = Node::quoted(file.trim(), &option.position);
         make_absolute(&mut path, context, interpolated);
         scalar.text = format!("seccomp={}", path.scalar().unwrap_or_default());
     }
@@ -90,7 +90,7 @@ fn make_absolute(node: &mut Node, context: &LoadContext, interpolated: bool) {
         }
         return;
     }
-    let base = context.base.display().to_string().replace('$', "$$");
+    let base = context.base_dir.display().to_string().replace('$', "$$");
     if !scalar.text.starts_with(['/', '$', '~']) {
         scalar.text = format!("{base}/{}", scalar.text.trim_start_matches("./"));
     }
@@ -102,7 +102,7 @@ fn fill_environment(service: &mut Node, context: &LoadContext) {
         if entry.node.is_null()
             && let Some(value) = context.env.get(&entry.key)
         {
-            entry.node = Node::text(value, &entry.position);
+            entry.node = Node::quoted(value, &entry.position);
         }
     }
 }

@@ -19,7 +19,7 @@ pub enum Status {
     /// Has no effect in a cluster. Produces a warning unless the value equals the default.
     Ignored,
     /// Can only express the default behavior, so it is accepted without a warning.
-    Silent,
+    SilentlyIgnored,
     /// Causes the file to be rejected.
     Unsupported,
 }
@@ -39,7 +39,7 @@ const fn supported(path: &'static str) -> Key {
     Key { path, status: Status::Supported, note: "" }
 }
 
-const fn with_note(path: &'static str, note: &'static str) -> Key {
+const fn supported_with_note(path: &'static str, note: &'static str) -> Key {
     Key { path, status: Status::Supported, note }
 }
 
@@ -47,8 +47,8 @@ const fn ignored(path: &'static str, note: &'static str) -> Key {
     Key { path, status: Status::Ignored, note }
 }
 
-const fn silent(path: &'static str, note: &'static str) -> Key {
-    Key { path, status: Status::Silent, note }
+const fn silently_ignored(path: &'static str, note: &'static str) -> Key {
+    Key { path, status: Status::SilentlyIgnored, note }
 }
 
 const fn unsupported(path: &'static str, note: &'static str) -> Key {
@@ -58,8 +58,8 @@ const fn unsupported(path: &'static str, note: &'static str) -> Key {
 const NOT_IMPLEMENTED: &str = "not implemented yet; remove the key";
 
 /// Top-level keys and the keys of networks, volumes, secrets and configs.
-const TOP_LEVEL: &[Key] = &[
-    silent("version", "all files are parsed according to the current specification"),
+const TOP_LEVEL_KEYS: &[Key] = &[
+    silently_ignored("version", "all files are parsed according to the current specification"),
     ignored("name", "the stack name is set on the command line"),
     unsupported("include", "pass each file with -c instead"),
     unsupported("models", NOT_IMPLEMENTED),
@@ -68,39 +68,42 @@ const TOP_LEVEL: &[Key] = &[
     supported("networks"),
     supported("networks.*"),
     supported("networks.*.name"),
-    with_note("networks.*.driver", "overlay; `bridge` is treated as overlay, with a warning"),
-    with_note(
+    supported_with_note(
+        "networks.*.driver",
+        "overlay; `bridge` is treated as overlay, with a warning",
+    ),
+    supported_with_note(
         "networks.*.driver_opts",
         "`mtu` and `encrypted` (`false` disables encryption between nodes); other options are \
          ignored with a warning",
     ),
     supported("networks.*.ipam"),
-    with_note("networks.*.ipam.driver", "default only"),
+    supported_with_note("networks.*.ipam.driver", "default only"),
     supported("networks.*.ipam.config"),
     supported("networks.*.ipam.config.[].subnet"),
     supported("networks.*.ipam.config.[].ip_range"),
     supported("networks.*.ipam.config.[].gateway"),
     supported("networks.*.ipam.config.[].aux_addresses"),
     ignored("networks.*.ipam.options", "the cluster's address allocator has no options"),
-    with_note("networks.*.external", "all other keys except name are ignored"),
+    supported_with_note("networks.*.external", "all other keys except name are ignored"),
     supported("networks.*.internal"),
     supported("networks.*.attachable"),
-    with_note("networks.*.enable_ipv4", "true only"),
+    supported_with_note("networks.*.enable_ipv4", "true only"),
     supported("networks.*.enable_ipv6"),
     supported("networks.*.labels"),
     supported("volumes"),
     supported("volumes.*"),
-    with_note(
+    supported_with_note(
         "volumes.*.name",
         "use a template such as `data-{{.Task.Slot}}` for one volume per task",
     ),
-    with_note("volumes.*.driver", "local only"),
-    with_note(
+    supported_with_note("volumes.*.driver", "local only"),
+    supported_with_note(
         "volumes.*.driver_opts",
         "`type`, `o` and `device`; mounted on each node that runs a task using the volume",
     ),
     supported("volumes.*.external"),
-    with_note(
+    supported_with_note(
         "volumes.*.labels",
         "`swarm.sharing: onewriter` allows only one writing task at a time",
     ),
@@ -120,7 +123,7 @@ const TOP_LEVEL: &[Key] = &[
         "secrets.*.driver_opts",
         "secret drivers are not implemented; use file, environment or external",
     ),
-    with_note(
+    supported_with_note(
         "secrets.*.template_driver",
         "golang; placeholders such as `{{env \"NAME\"}}` are expanded for each task",
     ),
@@ -132,23 +135,23 @@ const TOP_LEVEL: &[Key] = &[
     supported("configs.*.environment"),
     supported("configs.*.external"),
     supported("configs.*.labels"),
-    with_note(
+    supported_with_note(
         "configs.*.template_driver",
         "golang; placeholders such as `{{env \"NAME\"}}` are expanded for each task",
     ),
 ];
 
-static BY_PATH: LazyLock<BTreeMap<&'static str, &'static Key>> =
+static KEYS_BY_PATH: LazyLock<BTreeMap<&'static str, &'static Key>> =
     LazyLock::new(|| keys().map(|key| (key.path, key)).collect());
 
 /// Returns all keys in documentation order.
 pub fn keys() -> impl Iterator<Item = &'static Key> {
-    TOP_LEVEL.iter().chain(service::KEYS).chain(service::DEPLOY)
+    TOP_LEVEL_KEYS.iter().chain(service::SERVICE_KEYS).chain(service::DEPLOY_KEYS)
 }
 
 /// Looks up a key by its exact path pattern.
 pub(crate) fn find(pattern: &str) -> Option<&'static Key> {
-    BY_PATH.get(pattern).copied()
+    KEYS_BY_PATH.get(pattern).copied()
 }
 
 /// Returns whether the schema defines keys below `pattern`. If not, any child keys are user-defined.
@@ -157,7 +160,7 @@ pub(crate) fn has_children(pattern: &str) -> bool {
         return true;
     }
     let prefix = format!("{pattern}.");
-    BY_PATH.range(prefix.as_str()..).next().is_some_and(|(path, _)| path.starts_with(&prefix))
+    KEYS_BY_PATH.range(prefix.as_str()..).next().is_some_and(|(path, _)| path.starts_with(&prefix))
 }
 
 #[cfg(test)]
@@ -166,7 +169,7 @@ mod tests {
 
     #[test]
     fn key_paths_are_unique() {
-        assert_eq!(keys().count(), BY_PATH.len());
+        assert_eq!(keys().count(), KEYS_BY_PATH.len());
     }
 
     #[test]

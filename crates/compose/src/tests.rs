@@ -37,7 +37,7 @@ impl TestDir {
     }
 
     /// Returns the load errors, one per line, with the directory prefix removed.
-    pub fn errors(&self, names: &[&str]) -> String {
+    pub fn load_errors(&self, names: &[&str]) -> String {
         let text = self.load(names).unwrap_err().to_string();
         text.replace(&format!("{}/", self.0.path().display()), "")
     }
@@ -49,25 +49,27 @@ pub fn load_text(text: &str) -> Result<Stack, ComposeErrors> {
 }
 
 /// Returns the spec of a service `web` with image `i` and the additional YAML `lines`.
-pub fn service(lines: &str) -> ServiceSpec {
-    first_spec(load_text(&with_lines(lines)).unwrap_or_else(|errors| panic!("{lines}\n{errors}")))
+pub fn service_spec(lines: &str) -> ServiceSpec {
+    first_service_spec(
+        load_text(&compose_file_with(lines)).unwrap_or_else(|errors| panic!("{lines}\n{errors}")),
+    )
 }
 
-pub fn container(lines: &str) -> ContainerSpec {
-    service(lines).task.unwrap().container.unwrap()
+pub fn container_spec(lines: &str) -> ContainerSpec {
+    service_spec(lines).task.unwrap().container.unwrap()
 }
 
 /// Returns the errors, one per line, for a service with the additional YAML `lines`.
-pub fn errors(lines: &str) -> String {
-    load_text(&with_lines(lines)).unwrap_err().to_string()
+pub fn service_errors(lines: &str) -> String {
+    load_text(&compose_file_with(lines)).unwrap_err().to_string()
 }
 
-fn first_spec(stack: Stack) -> ServiceSpec {
+fn first_service_spec(stack: Stack) -> ServiceSpec {
     stack.services.into_iter().next().unwrap().spec
 }
 
 /// Builds a Compose file in which `lines` starts at line 4, column 5.
-fn with_lines(lines: &str) -> String {
+fn compose_file_with(lines: &str) -> String {
     let indented: String = lines.lines().map(|line| format!("    {line}\n")).collect();
     format!("services:\n  web:\n    image: i\n{indented}{TOP_LEVEL_SECTIONS}")
 }

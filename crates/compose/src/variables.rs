@@ -18,42 +18,42 @@ pub fn interpolate_tree(
     env: &BTreeMap<String, String>,
     report: &mut Report,
 ) -> bool {
-    TreeInterpolator { env, report, remaining: Some(MAX_TOTAL_SIZE) }.visit(node, path)
+    TreeInterpolator { env, report, remaining_bytes: Some(MAX_TOTAL_SIZE) }.visit(node, path)
 }
 
 struct TreeInterpolator<'a> {
     env: &'a BTreeMap<String, String>,
     report: &'a mut Report,
     /// Remaining size budget in bytes. `None` once exceeded, after which remaining values are skipped.
-    remaining: Option<usize>,
+    remaining_bytes: Option<usize>,
 }
 
 impl TreeInterpolator<'_> {
     fn visit(&mut self, node: &mut Node, path: &str) -> bool {
-        let mut complete = true;
+        let mut all_succeeded = true;
         match &mut node.value {
             Value::Null => {}
             Value::Map(entries) => {
                 for entry in
                     entries.iter_mut().filter(|entry| !is_top_level_extension(path, &entry.key))
                 {
-                    complete &= self.visit(&mut entry.node, &join_path(path, &entry.key));
+                    all_succeeded &= self.visit(&mut entry.node, &join_path(path, &entry.key));
                 }
             }
             Value::List(items) => {
                 for item in items {
-                    complete &= self.visit(item, path);
+                    all_succeeded &= self.visit(item, path);
                 }
             }
             Value::Scalar(scalar) if scalar.text.contains('$') => {
-                let Some(remaining) = self.remaining else { return false };
+                let Some(remaining) = self.remaining_bytes else { return false };
                 let result = interpolate(&scalar.text, self.env);
-                self.remaining = result
+                self.remaining_bytes = result
                     .as_ref()
                     .map_or(Some(remaining), |output| remaining.checked_sub(output.text.len()));
                 let result = result.map_err(|error| error.to_string());
                 match result.and_then(|result| {
-                    self.remaining.map(|_| result).ok_or_else(size_limit_message)
+                    self.remaining_bytes.map(|_| result).ok_or_else(size_limit_message)
                 }) {
                     Ok(result) => {
                         emit_warnings(&result, &node.position, path, self.report);
@@ -62,13 +62,13 @@ impl TreeInterpolator<'_> {
                     Err(error) => {
                         self.report.errors.push(error_at(node, path, error));
                         node.value = Value::Null;
-                        complete = false;
+                        all_succeeded = false;
                     }
                 }
             }
             Value::Scalar(_) => {}
         }
-        complete
+        all_succeeded
     }
 }
 
@@ -78,7 +78,7 @@ fn size_limit_message() -> String {
 
 /// Warns about placeholders that are likely mistakes.
 fn emit_warnings(result: &Interpolated, position: &Position, path: &str, report: &mut Report) {
-    for name in &result.missing {
+    for name in &result.unset_variables {
         report.warn(
             position,
             path,
@@ -108,17 +108,17 @@ fn emit_warnings(result: &Interpolated, position: &Position, path: &str, report:
 }
 
 /// Doubles every dollar sign so that interpolating the result restores the original values.
-pub fn escape(node: &mut Node, path: &str) {
+pub fn escape_dollar_signs(node: &mut Node, path: &str) {
     match &mut node.value {
         Value::Null => {}
         Value::Map(entries) => {
             for entry in
                 entries.iter_mut().filter(|entry| !is_top_level_extension(path, &entry.key))
             {
-                escape(&mut entry.node, &join_path(path, &entry.key));
+                escape_dollar_signs(&mut entry.node, &join_path(path, &entry.key));
             }
         }
-        Value::List(items) => items.iter_mut().for_each(|item| escape(item, path)),
+        Value::List(items) => items.iter_mut().for_each(|item| escape_dollar_signs(item, path)),
         Value::Scalar(scalar) => scalar.text = scalar.text.replace('$', "$$"),
     }
 }

@@ -105,11 +105,11 @@ impl<'a> View<'a> {
     }
 
     /// Parses an integer in the range of `T`.
-    pub fn number<T: PrimInt + FromStr + Display>(&self) -> Result<T, Diagnostic> {
-        self.number_in(T::min_value()..=T::max_value())
+    pub fn integer<T: PrimInt + FromStr + Display>(&self) -> Result<T, Diagnostic> {
+        self.integer_in(T::min_value()..=T::max_value())
     }
 
-    pub fn number_in<T: PrimInt + FromStr + Display>(
+    pub fn integer_in<T: PrimInt + FromStr + Display>(
         &self,
         allowed: RangeInclusive<T>,
     ) -> Result<T, Diagnostic> {
@@ -148,29 +148,29 @@ impl<'a> View<'a> {
 
     /// Creates an error stating that the value must be `kind`, such as `a list`.
     pub fn type_error(&self, kind: &str) -> Diagnostic {
-        self.error(format!("must be {kind}, not {}", self.node.kind()))
+        self.error(format!("must be {kind}, not {}", self.node.type_description()))
     }
 }
 
 impl Report {
     /// Parses the value for `key`, if present, and records any error.
-    pub fn field<'a, T>(
+    pub fn parse_field<'a, T>(
         &mut self,
         view: &View<'a>,
         key: &str,
         parse: impl FnOnce(&View<'a>) -> Result<T, Diagnostic>,
     ) -> Option<T> {
-        view.get(key).and_then(|view| self.record(parse(&view)))
+        view.get(key).and_then(|view| self.ok_or_record(parse(&view)))
     }
 
     /// Returns the list items for `key`. Records an error if the value is not a list.
-    pub fn list<'a>(&mut self, view: &View<'a>, key: &str) -> Vec<View<'a>> {
-        self.field(view, key, View::items).unwrap_or_default()
+    pub fn list_items<'a>(&mut self, view: &View<'a>, key: &str) -> Vec<View<'a>> {
+        self.parse_field(view, key, View::items).unwrap_or_default()
     }
 
     /// Returns the map entries for `key`. Records an error if the value is not a map.
-    pub fn map<'a>(&mut self, view: &View<'a>, key: &str) -> Vec<(&'a Entry, View<'a>)> {
-        self.field(view, key, View::entries).unwrap_or_default()
+    pub fn map_entries<'a>(&mut self, view: &View<'a>, key: &str) -> Vec<(&'a Entry, View<'a>)> {
+        self.parse_field(view, key, View::entries).unwrap_or_default()
     }
 }
 

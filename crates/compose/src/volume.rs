@@ -18,7 +18,7 @@ pub struct ShortVolume {
     /// Bind propagation mode, such as `rshared`.
     pub propagation: Option<String>,
     /// Unrecognized options. Docker ignores these, but they are rejected in Compose files.
-    pub unknown: Vec<String>,
+    pub unknown_options: Vec<String>,
 }
 
 /// Error parsing a short-syntax volume.
@@ -40,7 +40,7 @@ pub fn parse_short(text: &str) -> Result<ShortVolume, VolumeError> {
     if text.is_empty() {
         return Err(VolumeError::Empty);
     }
-    let parts = split(text);
+    let parts = split_sections(text);
     // Docker treats input of at most two characters as a path, even if it contains a colon.
     let parts = if text.len() <= 2 { vec![text] } else { parts };
     if parts.iter().any(|part| part.is_empty()) {
@@ -59,7 +59,7 @@ pub fn parse_short(text: &str) -> Result<ShortVolume, VolumeError> {
         read_only: false,
         nocopy: false,
         propagation: None,
-        unknown: Vec::new(),
+        unknown_options: Vec::new(),
     };
     options.split(',').filter(|option| !option.is_empty()).for_each(|o| volume.apply_option(o));
     Ok(volume)
@@ -74,13 +74,13 @@ impl ShortVolume {
             "private" | "rprivate" | "shared" | "rshared" | "slave" | "rslave" => {
                 self.propagation = Some(option.to_owned());
             }
-            other => self.unknown.push(other.to_owned()),
+            other => self.unknown_options.push(other.to_owned()),
         }
     }
 }
 
 /// Splits at colons, except for a colon after a drive letter.
-fn split(text: &str) -> Vec<&str> {
+fn split_sections(text: &str) -> Vec<&str> {
     let mut parts = Vec::new();
     let mut start = 0;
     for (index, _) in text.match_indices(':') {
@@ -100,8 +100,10 @@ fn is_drive_letter(text: &str) -> bool {
 
 /// Returns whether `source` is a host path. Windows paths are recognized here and rejected during conversion.
 fn is_path(source: &str) -> bool {
-    let drive = source.split_once(':').is_some_and(|(drive, _)| is_drive_letter(drive));
-    source.starts_with(['.', '/', '~']) || drive
+    let has_drive_letter = source
+        .split_once(':')
+        .is_some_and(|(has_drive_letter, _)| is_drive_letter(has_drive_letter));
+    source.starts_with(['.', '/', '~']) || has_drive_letter
 }
 
 #[cfg(test)]
@@ -116,7 +118,7 @@ mod tests {
             read_only: false,
             nocopy: false,
             propagation: None,
-            unknown: Vec::new(),
+            unknown_options: Vec::new(),
         }
     }
 
@@ -136,7 +138,7 @@ mod tests {
                 ShortVolume { propagation: Some("slave".into()), ..volume(Type::Bind, "/s", "/t") },
             ),
             ("vol:/t:rw,nocopy", ShortVolume { nocopy: true, ..base.clone() }),
-            ("vol:/t:bogus", ShortVolume { unknown: vec!["bogus".into()], ..base }),
+            ("vol:/t:bogus", ShortVolume { unknown_options: vec!["bogus".into()], ..base }),
             ("c:\\s:/t", volume(Type::Bind, "c:\\s", "/t")),
         ] {
             assert_eq!(parse_short(text), Ok(expected), "{text}");

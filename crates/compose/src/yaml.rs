@@ -16,9 +16,9 @@ const MAX_DEPTH: usize = 64;
 /// Maximum number of values per file, enough for 1,000 services with 100 values each.
 const MAX_VALUES: usize = 100_000;
 /// Maximum estimated memory use of a document after alias expansion, in bytes.
-const MAX_WEIGHT: usize = 32 << 20;
+const MAX_MEMORY_BYTES: usize = 32 << 20;
 /// Estimated memory overhead per node in bytes, excluding its text.
-const NODE_WEIGHT: usize = 128;
+const NODE_OVERHEAD_BYTES: usize = 128;
 
 /// Parses a single document. Empty input yields an empty map.
 pub fn parse(file: &Arc<str>, text: &str) -> Result<Node, Diagnostic> {
@@ -47,31 +47,31 @@ pub fn parse(file: &Arc<str>, text: &str) -> Result<Node, Diagnostic> {
 #[derive(Clone)]
 struct ParsedNode {
     node: Node,
-    weight: usize,
+    memory_bytes: usize,
     depth: usize,
     // Whether the node is an unquoted `<<` merge key.
-    merge_key: bool,
+    is_merge_key: bool,
 }
 
 /// A list or map that is still being parsed.
 struct OpenCollection {
     node: Node,
-    weight: usize,
+    memory_bytes: usize,
     depth: usize,
-    anchor: usize,
-    key: Option<ParsedNode>,
-    seen: HashSet<String>,
-    merged: Vec<Node>,
+    anchor_id: usize,
+    pending_key: Option<ParsedNode>,
+    seen_keys: HashSet<String>,
+    merged_maps: Vec<Node>,
 }
 
 #[derive(Default)]
 struct Builder {
     file: Arc<str>,
-    open: Vec<OpenCollection>,
+    open_collections: Vec<OpenCollection>,
     anchors: HashMap<usize, ParsedNode>,
     root: Option<Node>,
     value_count: usize,
-    weight: usize,
+    memory_bytes: usize,
 }
 
 impl Builder {
@@ -95,12 +95,12 @@ impl Builder {
                 self.finish_node(parsed, anchor_id)
             }
             Event::SequenceStart { anchor_id, tag, .. } => {
-                self.start(Value::List(Vec::new()), anchor_id, tag.as_deref(), &position)
+                self.start_collection(Value::List(Vec::new()), anchor_id, tag.as_deref(), &position)
             }
             Event::MappingStart { anchor_id, tag, .. } => {
-                self.start(Value::Map(Vec::new()), anchor_id, tag.as_deref(), &position)
+                self.start_collection(Value::Map(Vec::new()), anchor_id, tag.as_deref(), &position)
             }
-            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => self.end(),
+            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => self.end_collection(),
             Event::Alias { anchor_id: anchor, .. } => {
                 let message = "recursive alias: an alias cannot appear inside its own anchor";
                 let parsed = self
@@ -115,68 +115,71 @@ impl Builder {
         }
     }
 
-    fn start(
+    fn start_collection(
         &mut self,
         value: Value,
-        anchor: usize,
+        anchor_id: usize,
         tag: Option<&Tag>,
         position: &Position,
     ) -> Result<(), Diagnostic> {
         let (merge_mode, _) = parse_tag(tag, position)?;
         let node = Node { merge_mode, ..Node::new(value, position) };
-        self.open.push(OpenCollection {
+        self.open_collections.push(OpenCollection {
             node,
-            weight: NODE_WEIGHT,
+            memory_bytes: NODE_OVERHEAD_BYTES,
             depth: 1,
-            anchor,
-            key: None,
-            seen: HashSet::new(),
-            merged: Vec::new(),
+            anchor_id,
+            pending_key: None,
+            seen_keys: HashSet::new(),
+            merged_maps: Vec::new(),
         });
-        if self.open.len() > MAX_DEPTH {
+        if self.open_collections.len() > MAX_DEPTH {
             Err(syntax_error(position, format!("nested deeper than {MAX_DEPTH} levels")))
         } else {
             Ok(())
         }
     }
 
-    fn end(&mut self) -> Result<(), Diagnostic> {
+    fn end_collection(&mut self) -> Result<(), Diagnostic> {
         // The parser emits balanced start and end events.
-        let Some(mut open) = self.open.pop() else { return Ok(()) };
+        let Some(mut open) = self.open_collections.pop() else { return Ok(()) };
         if let Value::Map(entries) = &mut open.node.value {
-            for merged in open.merged {
-                add_missing(entries, &mut open.seen, merged);
+            for merged in open.merged_maps {
+                inherit_missing_entries(entries, &mut open.seen_keys, merged);
             }
         }
-        let OpenCollection { node, weight, depth, anchor, .. } = open;
+        let OpenCollection { node, memory_bytes, depth, anchor_id, .. } = open;
         // The children were already counted; avoid counting them twice.
-        self.weight -= weight - NODE_WEIGHT;
-        self.finish_node(ParsedNode { node, weight, depth, merge_key: false }, anchor)
+        self.memory_bytes -= memory_bytes - NODE_OVERHEAD_BYTES;
+        self.finish_node(ParsedNode { node, memory_bytes, depth, is_merge_key: false }, anchor_id)
     }
 
     /// Registers a completed node under its anchor, if any, and adds it to the enclosing collection or sets it as the root.
-    fn finish_node(&mut self, parsed: ParsedNode, anchor: usize) -> Result<(), Diagnostic> {
+    fn finish_node(&mut self, parsed: ParsedNode, anchor_id: usize) -> Result<(), Diagnostic> {
         let position = parsed.node.position.clone();
         // An anchor stores a second copy of the value.
-        self.weight += if anchor > 0 { 2 * parsed.weight } else { parsed.weight };
-        if self.weight > MAX_WEIGHT || self.open.len() + parsed.depth > MAX_DEPTH {
+        self.memory_bytes +=
+            if anchor_id > 0 { 2 * parsed.memory_bytes } else { parsed.memory_bytes };
+        if self.memory_bytes > MAX_MEMORY_BYTES
+            || self.open_collections.len() + parsed.depth > MAX_DEPTH
+        {
             return Err(syntax_error(&position, "document is too large after expanding aliases"));
         }
-        if anchor > 0 {
-            self.anchors.insert(anchor, parsed.clone());
+        if anchor_id > 0 {
+            self.anchors.insert(anchor_id, parsed.clone());
         }
-        let Some(open) = self.open.last_mut() else {
+        let Some(open) = self.open_collections.last_mut() else {
             return self.set_root(parsed.node);
         };
-        open.weight += parsed.weight;
+        open.memory_bytes += parsed.memory_bytes;
         open.depth = open.depth.max(parsed.depth + 1);
         if let Value::List(items) = &mut open.node.value {
             items.push(parsed.node);
             return Ok(());
         }
-        match open.key.take() {
-            None => open.key = Some(parsed),
-            Some(key) if key.merge_key => open.merged.extend(merge_sources(parsed.node)?),
+        match open.pending_key.take() {
+            None => open.pending_key = Some(parsed),
+            Some(key) if key.is_merge_key => open.merged_maps.extend(merge_sources(parsed.node)?),
             Some(key) => open.insert_entry(&key.node, parsed.node)?,
         }
         Ok(())
@@ -205,10 +208,10 @@ impl OpenCollection {
         let Some(name) = key.scalar() else {
             return Err(syntax_error(
                 &key.position,
-                format!("map key must be a string, not {}", key.kind()),
+                format!("map key must be a string, not {}", key.type_description()),
             ));
         };
-        if !self.seen.insert(name.to_owned()) {
+        if !self.seen_keys.insert(name.to_owned()) {
             return Err(syntax_error(&key.position, format!("duplicate key \"{name}\"")));
         }
         if let Value::Map(entries) = &mut self.node.value {
@@ -232,9 +235,13 @@ fn merge_sources(node: Node) -> Result<Vec<Node>, Diagnostic> {
     }
 }
 
-fn add_missing(entries: &mut Vec<Entry>, seen: &mut HashSet<String>, merged: Node) {
+fn inherit_missing_entries(
+    entries: &mut Vec<Entry>,
+    seen_keys: &mut HashSet<String>,
+    merged: Node,
+) {
     if let Value::Map(inherited) = merged.value {
-        entries.extend(inherited.into_iter().filter(|entry| seen.insert(entry.key.clone())));
+        entries.extend(inherited.into_iter().filter(|entry| seen_keys.insert(entry.key.clone())));
     }
 }
 
@@ -251,8 +258,8 @@ fn parse_scalar(
         _ => Value::Scalar(Scalar { text: text.to_owned(), quoted }),
     };
     Ok(ParsedNode {
-        merge_key: !quoted && text == "<<",
-        weight: NODE_WEIGHT + text.len(),
+        is_merge_key: !quoted && text == "<<",
+        memory_bytes: NODE_OVERHEAD_BYTES + text.len(),
         depth: 1,
         node: Node { merge_mode, ..Node::new(value, position) },
     })

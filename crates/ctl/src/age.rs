@@ -7,7 +7,7 @@ use prost_types::Timestamp;
 use swarm_docker_types::time::human_duration;
 
 /// Formats `time` relative to `now`, such as `5 minutes ago`. Returns an empty string for `None`.
-pub fn ago(time: Option<&Timestamp>, now: SystemTime) -> String {
+pub fn format_ago(time: Option<&Timestamp>, now: SystemTime) -> String {
     let Some(time) = time else { return String::new() };
     let elapsed = swarm_api::time::unix_nanos(now).saturating_sub(swarm_api::time::to_nanos(time));
     let elapsed = Duration::from_nanos(u64::try_from(elapsed).unwrap_or(0));
@@ -16,8 +16,8 @@ pub fn ago(time: Option<&Timestamp>, now: SystemTime) -> String {
 
 /// Parses an RFC 3339 timestamp, a Unix timestamp in seconds, or a duration before `now`.
 pub fn parse_since(text: &str, now: SystemTime) -> Result<Timestamp> {
-    if let Ok(before) = swarm_api::duration::parse(text) {
-        let time = now.checked_sub(before).unwrap_or(SystemTime::UNIX_EPOCH);
+    if let Ok(age) = swarm_api::duration::parse(text) {
+        let time = now.checked_sub(age).unwrap_or(SystemTime::UNIX_EPOCH);
         return Ok(swarm_api::time::timestamp(time));
     }
     if let Ok(seconds) = text.parse::<i64>() {
@@ -34,7 +34,7 @@ pub fn parse_since(text: &str, now: SystemTime) -> Result<Timestamp> {
 
 /// Parses a time like [`parse_since`] and formats it for the Docker API, as Unix seconds with nine decimals. Returns an
 /// empty string for `None`.
-pub fn parse_for_engine(text: Option<&str>, now: SystemTime) -> Result<String> {
+pub fn to_docker_timestamp(text: Option<&str>, now: SystemTime) -> Result<String> {
     let Some(text) = text else { return Ok(String::new()) };
     let time = parse_since(text, now)?;
     Ok(format!("{}.{:09}", time.seconds, time.nanos))

@@ -9,7 +9,7 @@ use swarm_api::{AuditEvent, ListAuditEventsRequest};
 use swarm_docker_types::time::rfc3339;
 use tokio::time::sleep;
 
-use crate::age::{ago, parse_since};
+use crate::age::{format_ago, parse_since};
 use crate::client::Client;
 use crate::listing::{Column, Listing, TableFlags};
 use crate::output;
@@ -54,17 +54,17 @@ impl AuditFlags {
         let (user, object) = (self.user, self.object);
         let mut request = ListAuditEventsRequest { since, user, object, after: String::new() };
         let mut table = self.table;
-        if self.follow && table.is_plain() {
+        if self.follow && table.is_default_table() {
             table.format = Some("json".into());
         }
-        let list = table.into();
+        let list_flags = table.into();
         loop {
             let response = match client.audit().list_audit_events(request.clone()).await {
                 Ok(response) => response.into_inner(),
-                Err(status) => return Err(client.explain(status).await),
+                Err(status) => return Err(client.status_to_error(status).await),
             };
             let rows = response.events.iter().map(|event| row(event, now)).collect();
-            Listing { columns: COLUMNS, rows, key: "Object" }.print(&list)?;
+            Listing { columns: COLUMNS, rows, quiet_field: "Object" }.print(&list_flags)?;
             if response.dropped > 0 {
                 output::diagnostic(format_args!(
                     "{} events were dropped because the audit log was overloaded",
@@ -84,7 +84,7 @@ fn row(event: &AuditEvent, now: SystemTime) -> Value {
     let count = event.count.max(1);
     json!({
         "Timestamp": rfc3339(event.timestamp.as_ref()),
-        "_Timestamp": ago(event.timestamp.as_ref(), now),
+        "_Timestamp": format_ago(event.timestamp.as_ref(), now),
         "User": event.user,
         "From": event.source_addr,
         "Action": event.action,

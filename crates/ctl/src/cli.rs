@@ -31,7 +31,7 @@ use crate::secret::SecretCommand;
 use crate::service::ServiceCommand;
 use crate::stack::StackCommand;
 use crate::system::SystemCommand;
-use crate::target::Target;
+use crate::target::DaemonTarget;
 use crate::ui::UiFlags;
 use crate::version::VersionFlags;
 use crate::volume::VolumeCommand;
@@ -41,7 +41,7 @@ use crate::volume::VolumeCommand;
 #[command(name = "swarmctl", version, disable_help_subcommand = true)]
 pub struct Cli {
     #[command(flatten)]
-    target: Target,
+    target: DaemonTarget,
     #[command(subcommand)]
     command: Command,
 }
@@ -146,7 +146,7 @@ impl Cli {
 }
 
 /// Returns whether `args`, starting with the binary name, invoke `run`, even if the remaining arguments are invalid.
-pub fn is_run(args: &[OsString]) -> bool {
+pub fn is_run_command(args: &[OsString]) -> bool {
     let mut args = args.iter().skip(1).map(|arg| arg.to_str().unwrap_or_default()).peekable();
     while let Some(flag) = args.next_if(|arg| arg.starts_with('-')) {
         if matches!(flag, "-H" | "--host" | "-c" | "--context") {
@@ -241,13 +241,16 @@ mod tests {
 
     #[test]
     fn detects_run_despite_invalid_arguments() {
-        let is_run = |line: &str| is_run(&line.split(' ').map(OsString::from).collect::<Vec<_>>());
+        let is_run_command =
+            |line: &str| is_run_command(&line.split(' ').map(OsString::from).collect::<Vec<_>>());
         for line in
             ["x run --nonsense", "x -H unix:///s run", "x --host=a container run -p", "x -c a run"]
         {
-            assert!(is_run(line), "{line}");
+            assert!(is_run_command(line), "{line}");
         }
-        assert!(!is_run("x exec run") && !is_run("x") && !is_run("x -H run ps"));
+        assert!(
+            !is_run_command("x exec run") && !is_run_command("x") && !is_run_command("x -H run ps")
+        );
     }
 
     #[test]

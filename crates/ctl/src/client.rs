@@ -17,7 +17,7 @@ use crate::connection;
 use crate::endpoint::Endpoint;
 use crate::error::DaemonError;
 use crate::output;
-use crate::target::Target;
+use crate::target::DaemonTarget;
 
 /// Maximum time that a long-running command waits for a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -26,7 +26,7 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Clone)]
 pub struct Client {
     daemon: swarm_client::Client,
-    target: Target,
+    target: DaemonTarget,
     /// Daemon address for use in messages.
     host: String,
 }
@@ -61,15 +61,15 @@ async fn probe_socket(path: &Path, host: &str) -> Result<()> {
 
 impl Client {
     /// Connects to the daemon selected by `target`. Fails if no daemon is reachable.
-    pub async fn connect(target: &Target) -> Result<Self> {
+    pub async fn connect(target: &DaemonTarget) -> Result<Self> {
         Self::connect_from(target, 0).await
     }
 
     /// Connects to the first reachable endpoint, starting at index `offset`.
-    async fn connect_from(target: &Target, offset: usize) -> Result<Self> {
+    async fn connect_from(target: &DaemonTarget, first_endpoint: usize) -> Result<Self> {
         let mut resolved = target.resolve()?;
         let count = resolved.endpoints.len().max(1);
-        resolved.endpoints.rotate_left(offset % count);
+        resolved.endpoints.rotate_left(first_endpoint % count);
         let host = resolved.describe();
         let daemon = match resolved.endpoints.as_slice() {
             [Endpoint::Unix(path)] => {
@@ -88,14 +88,14 @@ impl Client {
     }
 
     /// Returns the daemon selection from the command line.
-    pub fn target(&self) -> &Target {
+    pub fn target(&self) -> &DaemonTarget {
         &self.target
     }
 
     /// Returns a client for commands that monitor a background operation. The client waits longer for a leader, up to
     /// the command's `limit`, and prints the reason for waiting.
-    pub fn with_leader_wait(&self, limit: Option<Duration>) -> Self {
-        let timeout = limit.map_or(LEADER_TIMEOUT, |limit| limit.min(LEADER_TIMEOUT));
+    pub fn with_leader_wait(&self, command_timeout: Option<Duration>) -> Self {
+        let timeout = command_timeout.map_or(LEADER_TIMEOUT, |limit| limit.min(LEADER_TIMEOUT));
         let daemon =
             self.daemon.clone().with_retry_timeout(timeout).with_retry_callback(report_retry);
         Client { daemon, ..self.clone() }
@@ -108,21 +108,21 @@ impl Client {
             // If the daemon has exited, report that it is not running.
             Self::connect(&self.target).await?;
         }
-        local_response(result)
+        into_local_response(result)
     }
 
     /// Calls `method` on a manager, retrying while there is no leader or the daemon is restarting.
-    pub async fn call<T, F, Fut>(&self, method: &str, attempt: F) -> Result<T>
+    pub async fn call<T, F, Fut>(&self, method: &str, send_request: F) -> Result<T>
     where
         F: Fn(Control) -> Fut,
         Fut: Future<Output = Result<Response<T>, Status>>,
     {
-        self.daemon.call(method, attempt).await.map_err(|error| self.convert_error(error))
+        self.daemon.call(method, send_request).await.map_err(|error| self.convert_error(error))
     }
 
     /// Converts the status of a failed call to a user-facing error. If this node is not a manager, the error includes
     /// that reason.
-    pub async fn explain(&self, status: Status) -> Error {
+    pub async fn status_to_error(&self, status: Status) -> Error {
         self.convert_error(self.daemon.classify_error(status).await)
     }
 
@@ -208,7 +208,7 @@ fn is_daemon_down(status: &Status) -> bool {
 }
 
 /// Unwraps the response to a node-local call, converting failures to user-facing errors.
-pub fn local_response<T>(result: Result<Response<T>, Status>) -> Result<T> {
+pub fn into_local_response<T>(result: Result<Response<T>, Status>) -> Result<T> {
     match result {
         Ok(response) => Ok(response.into_inner()),
         // The daemon exited after the connection was checked.
@@ -252,8 +252,10 @@ mod tests {
 
     #[tokio::test]
     async fn reports_missing_daemon() {
-        let error =
-            Client::connect(&Target::from_host("unix:///nonexistent/x.sock")).await.err().unwrap();
+        let error = Client::connect(&DaemonTarget::from_host("unix:///nonexistent/x.sock"))
+            .await
+            .err()
+            .unwrap();
         assert!(error.to_string().starts_with("swarmd is not running at unix:///nonexistent"));
     }
 }

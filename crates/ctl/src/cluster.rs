@@ -24,10 +24,10 @@ use clap::{Subcommand, ValueEnum};
 use swarm_api::NodeAvailability;
 
 use crate::client::Client;
-use crate::target::Target;
+use crate::target::DaemonTarget;
 
 pub use edit::get_cluster;
-pub use join_token::{join_command, token};
+pub use join_token::{join_command, join_token};
 use set_managers::SetManagersFlags;
 
 /// Cluster commands that are also available at the top level.
@@ -78,7 +78,7 @@ pub enum ClusterGroupCommand {
 
 impl ClusterGroupCommand {
     /// Runs the subcommand, connecting to `target` only if it requires a daemon.
-    pub async fn run(self, target: &Target) -> Result<()> {
+    pub async fn run(self, target: &DaemonTarget) -> Result<()> {
         match self {
             Self::Cluster(command) => command.run(&Client::connect(target).await?).await,
             Self::SetManagers(flags) => flags.run(&Client::connect(target).await?).await,

@@ -16,7 +16,7 @@ use clap::{Args, Command, CommandFactory, FromArgMatches};
 use clap_complete::{CompletionCandidate, Shell};
 
 use crate::output;
-use crate::target::Target;
+use crate::target::DaemonTarget;
 use request::CommandLine;
 
 /// Hidden subcommand that completion scripts invoke.
@@ -40,10 +40,10 @@ impl CompletionFlags {
             other => {
                 let mut script = Vec::new();
                 clap_complete::generate(other, &mut command, "swarmctl", &mut script);
-                return Ok(output::raw(&script)?);
+                return Ok(output::write_bytes(&script)?);
             }
         };
-        Ok(output::raw(script.as_bytes())?)
+        Ok(output::write_bytes(script.as_bytes())?)
     }
 }
 
@@ -53,7 +53,7 @@ pub fn complete(request: &[OsString]) -> Result<()> {
     let matches = find_candidates(&line);
     let lines: String =
         matches.iter().map(|candidate| shell.format_candidate(candidate, &line)).collect();
-    Ok(output::raw(lines.as_bytes())?)
+    Ok(output::write_bytes(lines.as_bytes())?)
 }
 
 fn find_candidates(line: &CommandLine) -> Vec<CompletionCandidate> {
@@ -63,26 +63,28 @@ fn find_candidates(line: &CommandLine) -> Vec<CompletionCandidate> {
     // Use the daemon selected by the preceding arguments.
     let parsed =
         crate::Cli::command().ignore_errors(true).try_get_matches_from(&line.args[..index]);
-    let target = parsed.ok().and_then(|matches| Target::from_arg_matches(&matches).ok());
+    let target = parsed.ok().and_then(|matches| DaemonTarget::from_arg_matches(&matches).ok());
     let mut command =
         arguments::with_completers(crate::Cli::command(), &target.unwrap_or_default());
     let cwd = std::env::current_dir().ok();
     let args = line.args.clone();
     let candidates = clap_complete::engine::complete(&mut command, args, index, cwd.as_deref());
-    filter_flags(candidates.unwrap_or_default(), line.current())
+    filter_flags(candidates.unwrap_or_default(), line.current_word())
 }
 
 /// Keeps long flags only if the current word starts with `-` or there are no other candidates. Short flags are always
 /// omitted, because typing them is faster.
 fn filter_flags(
     mut candidates: Vec<CompletionCandidate>,
-    current: &str,
+    current_word: &str,
 ) -> Vec<CompletionCandidate> {
     let has_prefix = |candidate: &CompletionCandidate, prefix: &str| {
         candidate.get_value().to_string_lossy().starts_with(prefix)
     };
     candidates.retain(|candidate| has_prefix(candidate, "--") || !has_prefix(candidate, "-"));
-    if !current.starts_with('-') && candidates.iter().any(|candidate| !has_prefix(candidate, "-")) {
+    if !current_word.starts_with('-')
+        && candidates.iter().any(|candidate| !has_prefix(candidate, "-"))
+    {
         candidates.retain(|candidate| !has_prefix(candidate, "-"));
     }
     candidates

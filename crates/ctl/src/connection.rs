@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use swarm_ca::ClientFiles;
+use swarm_ca::ClientCredentials;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, BufReader, join};
 use tokio::process::Command;
 use tokio::sync::Mutex;
@@ -38,14 +38,14 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Transport for T {}
 pub struct Endpoints {
     pub endpoints: Vec<Endpoint>,
     /// TLS client credentials.
-    pub files: Option<ClientFiles>,
+    pub tls_files: Option<ClientCredentials>,
 }
 
 /// Connects to the first endpoint that responds, and fails if none does. The client reconnects on demand to any
 /// available endpoint.
 pub async fn open(endpoints: Endpoints) -> Result<swarm_client::Client> {
-    let first = endpoints.connect().await.context("failed to connect to the cluster")?;
-    Ok(build_client(Arc::new(endpoints), Some(first)))
+    let initial_stream = endpoints.connect().await.context("failed to connect to the cluster")?;
+    Ok(build_client(Arc::new(endpoints), Some(initial_stream)))
 }
 
 /// Returns a client that connects on first use.
@@ -55,14 +55,14 @@ pub fn open_lazy(endpoints: Arc<Endpoints>) -> swarm_client::Client {
 
 fn build_client(
     endpoints: Arc<Endpoints>,
-    first: Option<Box<dyn Transport>>,
+    initial_stream: Option<Box<dyn Transport>>,
 ) -> swarm_client::Client {
-    let first = Arc::new(Mutex::new(first));
+    let initial_stream = Arc::new(Mutex::new(initial_stream));
     swarm_client::Client::with_connector(move || {
-        let (endpoints, first) = (endpoints.clone(), first.clone());
+        let (endpoints, initial_stream) = (endpoints.clone(), initial_stream.clone());
         async move {
-            let first = first.lock().await.take();
-            match first {
+            let initial_stream = initial_stream.lock().await.take();
+            match initial_stream {
                 Some(stream) => Ok(stream),
                 None => endpoints.connect().await,
             }
@@ -108,7 +108,7 @@ impl Endpoints {
             Endpoint::Tcp { host, port } => {
                 let message = "tcp:// requires client certificates: import a context or set \
                      SWARM_CERT_PATH to the certificate directory";
-                let files = self.files.as_ref().ok_or_else(|| io::Error::other(message))?;
+                let files = self.tls_files.as_ref().ok_or_else(|| io::Error::other(message))?;
                 let result = timeout(CONNECT_TIMEOUT, files.connect(host, *port))
                     .await
                     .map_err(timed_out)?;

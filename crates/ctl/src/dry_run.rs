@@ -17,14 +17,14 @@ pub fn batch(changes: impl IntoIterator<Item = Change>) -> Change {
 }
 
 /// Simulates the change and prints the result, without applying it.
-pub async fn show(client: &Client, change: Change) -> Result<()> {
+pub async fn simulate_and_print(client: &Client, change: Change) -> Result<()> {
     let request = SimulateChangeRequest { change: Some(change), validate_only: false };
     let response = call!(client, simulate_change, request)?;
     Ok(output::multiline(&format_result(response))?)
 }
 
 /// Fails if the managers would reject the change. Does not apply it.
-pub async fn check(client: &Client, change: Change) -> Result<()> {
+pub async fn validate_change(client: &Client, change: Change) -> Result<()> {
     let request = SimulateChangeRequest { change: Some(change), validate_only: true };
     call!(client, simulate_change, request).map(drop)
 }
@@ -43,7 +43,7 @@ fn format_result(mut response: SimulateChangeResponse) -> String {
         lines.extend(response.slots.iter().map(row));
         text = table::align(&lines) + "\n";
     }
-    text += &summary(&response);
+    text += &format_summary(&response);
     if response.incomplete {
         text += "The simulation stopped before the cluster converged; more changes may follow.\n";
     }
@@ -56,10 +56,10 @@ fn row(slot: &SimulatedSlot) -> String {
     format!("{}\t{before}\t{after}\t{}", slot.name, slot.reason)
 }
 
-fn summary(response: &SimulateChangeResponse) -> String {
+fn format_summary(response: &SimulateChangeResponse) -> String {
     // Entries without a slot describe services that have no tasks.
     let slots = response.slots.iter().filter(|slot| slot.name.contains('.'));
-    let (idle, placed): (Vec<_>, Vec<_>) = slots.partition(|slot| slot.node_after.is_empty());
+    let (unplaced, placed): (Vec<_>, Vec<_>) = slots.partition(|slot| slot.node_after.is_empty());
     let tasks = |count: usize| match count {
         1 => "1 task".to_owned(),
         count => format!("{count} tasks"),
@@ -67,7 +67,7 @@ fn summary(response: &SimulateChangeResponse) -> String {
     let unchanged = usize::try_from(response.unchanged).unwrap_or(usize::MAX);
     let counts = [
         (placed.len(), "would be started"),
-        (idle.len(), "would not run"),
+        (unplaced.len(), "would not run"),
         (unchanged, "would be unchanged"),
     ];
     let counts = counts.into_iter().filter(|(count, _)| *count > 0);

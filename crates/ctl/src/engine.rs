@@ -68,7 +68,7 @@ pub fn has_status(error: &anyhow::Error, status: StatusCode) -> bool {
 }
 
 /// Builds a percent-encoded request path from segments and query parameters.
-pub fn path(segments: &[&str], parameters: &[(&str, &str)]) -> String {
+pub fn api_path(segments: &[&str], parameters: &[(&str, &str)]) -> String {
     let encode = |text| utf8_percent_encode(text, ENCODE_SET);
     let mut path = String::new();
     for segment in segments {
@@ -102,7 +102,9 @@ impl Engine {
     pub async fn send(&self, request: Request<Body>) -> Result<Response<Incoming>> {
         let response = match self.client.send_engine_request(self.node.as_deref(), request).await {
             Ok(response) => response,
-            Err(EngineError::Connect(status)) => return Err(self.client.explain(status).await),
+            Err(EngineError::Connect(status)) => {
+                return Err(self.client.status_to_error(status).await);
+            }
             Err(error) => return Err(error.into()),
         };
         let status = response.status();
@@ -172,9 +174,9 @@ mod tests {
 
     #[test]
     fn percent_encodes_segments_and_parameters() {
-        assert_eq!(path(&["containers", "web.1", "json"], &[]), "/containers/web.1/json");
+        assert_eq!(api_path(&["containers", "web.1", "json"], &[]), "/containers/web.1/json");
         assert_eq!(
-            path(&["containers", "a/../b?c"], &[("t", "5"), ("signal", "a&b")]),
+            api_path(&["containers", "a/../b?c"], &[("t", "5"), ("signal", "a&b")]),
             "/containers/a%2F..%2Fb%3Fc?t=5&signal=a%26b"
         );
     }

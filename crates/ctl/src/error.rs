@@ -80,7 +80,7 @@ pub fn is_in_use(error: &Error) -> bool {
 }
 
 /// Returns whether an update failed because the object was modified concurrently.
-pub fn is_stale(error: &Error) -> bool {
+pub fn is_version_conflict(error: &Error) -> bool {
     error.downcast_ref::<DaemonError>().is_some_and(|error| error.code == Code::Aborted)
 }
 
@@ -108,7 +108,7 @@ pub fn report_usage_error(error: &clap::Error, is_run: bool) -> ExitCode {
 fn usage_message(error: &clap::Error) -> String {
     let command = match error.get(ContextKind::InvalidSubcommand) {
         Some(ContextValue::String(name)) => name,
-        _ => return condense(&simplify_int_error(error)),
+        _ => return condense_to_one_line(&simplify_int_error(error)),
     };
     if let Some(message) = crate::unsupported::message(command) {
         return format!("error: {message}");
@@ -121,7 +121,7 @@ fn usage_message(error: &clap::Error) -> String {
     if suggestions.iter().any(|name| name == "leave") {
         format!("error: unrecognized command '{command}': see 'swarmctl --help'")
     } else {
-        condense(&error.to_string())
+        condense_to_one_line(&error.to_string())
     }
 }
 
@@ -140,14 +140,15 @@ fn simplify_int_error(error: &clap::Error) -> String {
 }
 
 /// Condenses a clap error to one line, with tips in parentheses and without the usage text.
-fn condense(message: &str) -> String {
+fn condense_to_one_line(message: &str) -> String {
     let (error, rest) = message.split_once("\n\n").unwrap_or((message, ""));
-    let joined = |lines: &str| lines.lines().map(str::trim).collect::<Vec<_>>().join(" ");
+    let join_lines = |lines: &str| lines.lines().map(str::trim).collect::<Vec<_>>().join(" ");
     let tips = rest.split("\n\n").flat_map(|text| text.split("tip: ").skip(1));
     // Omit the tip about passing a flag as a value, which does not help with typos.
-    let tips = tips.map(|tip| joined(tip.trim_end())).filter(|tip| !tip.starts_with("to pass "));
+    let tips =
+        tips.map(|tip| join_lines(tip.trim_end())).filter(|tip| !tip.starts_with("to pass "));
     let tips: String = tips.map(|tip| format!(" ({tip})")).collect();
-    joined(error).trim_end().to_owned() + &tips
+    join_lines(error).trim_end().to_owned() + &tips
 }
 
 /// Prints the error on stderr and returns its exit code.
@@ -184,11 +185,14 @@ mod tests {
     fn condenses_usage_errors_to_one_line() {
         let message =
             "error: invalid value 'x'\n  [possible values: a, b]\n\nFor more, try --help\n";
-        assert_eq!(condense(message), "error: invalid value 'x' [possible values: a, b]");
+        assert_eq!(
+            condense_to_one_line(message),
+            "error: invalid value 'x' [possible values: a, b]"
+        );
         let message = "error: unrecognized 'nod'\n\n  tip: there is 'node'\n\nUsage: swarmctl\n";
-        assert_eq!(condense(message), "error: unrecognized 'nod' (there is 'node')");
+        assert_eq!(condense_to_one_line(message), "error: unrecognized 'nod' (there is 'node')");
         let message = "error: no '-x'\n\n  tip: to pass '-x' as a value, use '-- -x'\n\nUsage: x\n";
-        assert_eq!(condense(message), "error: no '-x'");
+        assert_eq!(condense_to_one_line(message), "error: no '-x'");
     }
 
     #[test]
@@ -223,6 +227,9 @@ mod tests {
     #[test]
     fn detects_stale_version_by_code() {
         let error = |code| Error::from(DaemonError { code, message: "changed".into() });
-        assert!(is_stale(&error(Code::Aborted)) && !is_stale(&error(Code::Unknown)));
+        assert!(
+            is_version_conflict(&error(Code::Aborted))
+                && !is_version_conflict(&error(Code::Unknown))
+        );
     }
 }

@@ -12,9 +12,9 @@ use swarm_docker_types::time::rfc3339;
 use tokio_util::codec::{FramedRead, LinesCodec};
 use tokio_util::io::StreamReader;
 
-use crate::age::parse_for_engine;
+use crate::age::to_docker_timestamp;
 use crate::client::Client;
-use crate::engine::{Engine, path};
+use crate::engine::{Engine, api_path};
 use crate::filter::{Filter, FilterKeys, FilterSet};
 use crate::output;
 use crate::template::{DataKind, Template};
@@ -91,12 +91,12 @@ impl EventsFlags {
             }
         };
         let now = SystemTime::now();
-        let filters = FilterSet::from(self.filter.as_slice()).json().to_string();
-        let since = parse_for_engine(self.since.as_deref(), now)?;
-        let until = parse_for_engine(self.until.as_deref(), now)?;
+        let filters = FilterSet::from(self.filter.as_slice()).to_json().to_string();
+        let since = to_docker_timestamp(self.since.as_deref(), now)?;
+        let until = to_docker_timestamp(self.until.as_deref(), now)?;
         let query = [("filters", &*filters), ("since", &since), ("until", &until)];
         let engine = Engine::new(client, self.node.as_deref());
-        let response = engine.request(Method::GET, path(&["events"], &query)).await?;
+        let response = engine.request(Method::GET, api_path(&["events"], &query)).await?;
         let body = response.into_body().into_data_stream().map_err(std::io::Error::other);
         let lines = LinesCodec::new_with_max_length(MAX_EVENT_SIZE);
         let mut lines = FramedRead::new(StreamReader::new(body), lines);
@@ -105,8 +105,10 @@ impl EventsFlags {
             let event: Value = serde_json::from_str(&line).context("invalid JSON in event")?;
             match &format {
                 EventFormat::Plain => output::line(format_event(&event))?,
-                EventFormat::Json => output::verbatim(event)?,
-                EventFormat::Template(template) => output::verbatim(template.render(&event)?)?,
+                EventFormat::Json => output::unescaped_line(event)?,
+                EventFormat::Template(template) => {
+                    output::unescaped_line(template.render(&event)?)?
+                }
             }
         }
         Ok(())

@@ -11,7 +11,7 @@ use regex::Regex;
 use swarm_api::Filters;
 
 /// Filter key with its allowed values. An empty list allows any value.
-pub type Key = (&'static str, &'static [&'static str]);
+pub type FilterKey = (&'static str, &'static [&'static str]);
 
 /// Allowed values of boolean filters.
 pub const BOOL_VALUES: &[&str] = &["true", "false", "1", "0"];
@@ -28,7 +28,7 @@ pub struct Filter {
 
 /// Value parser for a command's filters. Rejects unknown keys and values, listing the allowed alternatives.
 #[derive(Clone, Copy, Debug)]
-pub struct FilterKeys(pub &'static [Key]);
+pub struct FilterKeys(pub &'static [FilterKey]);
 
 impl FilterKeys {
     fn parse_filter(self, text: &str) -> Result<Filter, String> {
@@ -98,7 +98,7 @@ impl FilterSet {
     }
 
     /// Like [`Self::allows`], but compares `text` to each value literally and as an unanchored regular expression.
-    pub fn matches(&self, key: &str, text: &str) -> bool {
+    pub fn matches_pattern(&self, key: &str, text: &str) -> bool {
         let is_match = |pattern: &str| Regex::new(pattern).is_ok_and(|regex| regex.is_match(text));
         self.allows(key, |value| value == text || is_match(value))
     }
@@ -116,12 +116,12 @@ impl FilterSet {
     }
 
     /// Returns the filters in Docker API format.
-    pub fn json(&self) -> serde_json::Value {
+    pub fn to_json(&self) -> serde_json::Value {
         serde_json::json!(self.0)
     }
 
     /// Returns the filters that the manager evaluates: ID and name prefixes.
-    pub fn request(&self) -> Option<Filters> {
+    pub fn to_proto(&self) -> Option<Filters> {
         let filters = Filters {
             ids: self.values("id").to_vec(),
             name_prefixes: self.values("name").to_vec(),
@@ -146,7 +146,7 @@ pub mod tests {
     ]);
 
     /// Parses `--filter` values into a set.
-    pub fn set(flags: &[&str]) -> FilterSet {
+    pub fn filter_set(flags: &[&str]) -> FilterSet {
         let filters: Vec<Filter> =
             flags.iter().map(|flag| KEYS.parse_filter(flag).unwrap()).collect();
         FilterSet::from(filters.as_slice())
@@ -154,28 +154,29 @@ pub mod tests {
 
     #[test]
     fn values_of_same_key_are_alternatives() {
-        let filters = set(&["role=manager", "role=worker"]);
+        let filters = filter_set(&["role=manager", "role=worker"]);
         assert!(filters.allows("role", |r| r == "worker"));
         assert!(!filters.allows("role", |r| r == "other"));
-        assert!(set(&[]).allows("role", |_| false));
+        assert!(filter_set(&[]).allows("role", |_| false));
     }
 
     #[test]
     fn all_labels_must_match() {
         let labels = BTreeMap::from([("a".to_owned(), "1".to_owned())]);
-        assert!(set(&["label=a", "label=a=1"]).labels_match("label", Some(&labels)));
-        assert!(!set(&["label=a", "label=b"]).labels_match("label", Some(&labels)));
-        assert!(!set(&["label=a=2"]).labels_match("label", Some(&labels)));
+        assert!(filter_set(&["label=a", "label=a=1"]).labels_match("label", Some(&labels)));
+        assert!(!filter_set(&["label=a", "label=b"]).labels_match("label", Some(&labels)));
+        assert!(!filter_set(&["label=a=2"]).labels_match("label", Some(&labels)));
     }
 
     #[test]
     fn names_match_as_patterns() {
-        assert!(set(&["name=^we.$", "name=x"]).matches("name", "web"));
+        assert!(filter_set(&["name=^we.$", "name=x"]).matches_pattern("name", "web"));
         assert!(
-            set(&["name=e"]).matches("name", "web") && !set(&["name=^e"]).matches("name", "web")
+            filter_set(&["name=e"]).matches_pattern("name", "web")
+                && !filter_set(&["name=^e"]).matches_pattern("name", "web")
         );
         // An invalid regular expression still matches literally.
-        assert!(set(&["name=a(b"]).matches("name", "a(b"));
+        assert!(filter_set(&["name=a(b"]).matches_pattern("name", "a(b"));
     }
 
     #[test]

@@ -24,7 +24,7 @@ pub use build::BuildFlags;
 pub use load::load;
 pub use prune::prune;
 pub use tag::tag;
-pub use transfer::{copy, find_source, pull, push};
+pub use transfer::{copy_image, find_image_source, pull, push};
 
 /// `--node` option of the image commands.
 #[derive(Args, Debug, Default, Clone)]

@@ -98,7 +98,7 @@ fn render(objects: &[Value], flags: &FormatFlags) -> Result<String> {
 
 /// Prints the objects, then fails if `errors` is not empty.
 pub fn print(objects: &[Value], errors: Vec<Error>, flags: &FormatFlags) -> Result<()> {
-    output::raw(render(objects, flags)?.as_bytes())?;
+    output::write_bytes(render(objects, flags)?.as_bytes())?;
     join_errors(errors)
 }
 

@@ -8,11 +8,11 @@ use serde_json::Value;
 
 use crate::client::Client;
 use crate::container::NodeFlag;
-use crate::engine::{ApiError, Engine, has_status, path};
+use crate::engine::{ApiError, Engine, api_path, has_status};
 use crate::inspect::{FormatFlags, print};
 
 /// Object types in lookup order, with their Engine API collection paths.
-const KINDS: [(&str, &str); 9] = [
+const OBJECT_TYPES: [(&str, &str); 9] = [
     (CONTAINER, "containers"),
     ("image", "images"),
     ("network", "networks"),
@@ -27,15 +27,15 @@ const CONTAINER: &str = "container";
 /// Collections with an inspect endpoint that has a `/json` suffix.
 const JSON_SUFFIX_COLLECTIONS: [&str; 2] = ["containers", "images"];
 
-fn kinds() -> PossibleValuesParser {
-    PossibleValuesParser::new(KINDS.map(|(kind, _)| kind))
+fn object_type_parser() -> PossibleValuesParser {
+    PossibleValuesParser::new(OBJECT_TYPES.map(|(kind, _)| kind))
 }
 
 /// Options for `inspect`.
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     /// Restrict the lookup to one object type
-    #[arg(long = "type", value_name = "TYPE", value_parser = kinds())]
+    #[arg(long = "type", value_name = "TYPE", value_parser = object_type_parser())]
     kind: Option<String>,
     #[command(flatten)]
     format: FormatFlags,
@@ -61,21 +61,21 @@ impl InspectFlags {
         let engine = Engine::new(client, None);
         let matches_type =
             |kind: &str| self.kind.as_deref().is_none_or(|expected| expected == kind);
-        for (_, collection) in KINDS.iter().filter(|(kind, _)| matches_type(kind)) {
+        for (_, collection) in OBJECT_TYPES.iter().filter(|(kind, _)| matches_type(kind)) {
             let segments = [*collection, name, "json"];
             let segments = if JSON_SUFFIX_COLLECTIONS.contains(collection) {
                 &segments[..]
             } else {
                 &segments[..2]
             };
-            match engine.get(path(segments, &[])).await {
+            match engine.get(api_path(segments, &[])).await {
                 Err(error) if is_absent(&error) => {}
                 result => return result,
             }
         }
         // The container may be on another node.
         if matches_type(CONTAINER) {
-            match NodeFlag::default().find(client, name).await {
+            match NodeFlag::default().find_container(client, name).await {
                 Err(error) if is_absent(&error) => {}
                 container => return Ok(container?.inspect),
             }

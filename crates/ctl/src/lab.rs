@@ -11,7 +11,7 @@ mod up;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use swarm_lab::{Lab, Labs, Step};
+use swarm_lab::{Lab, Labs, ProgressEvent};
 
 use crate::output;
 
@@ -76,16 +76,18 @@ impl NameFlag {
         self,
         f: impl FnOnce(&Lab) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        blocking(move || f(&Labs::default().open(&self.name)?)).await
+        run_blocking(move || f(&Labs::default().open(&self.name)?)).await
     }
 }
 
 /// Runs `f` on a blocking thread, because lab operations wait for namespaces and child processes.
-async fn blocking<T: Send + 'static>(f: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+async fn run_blocking<T: Send + 'static>(
+    f: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
     tokio::task::spawn_blocking(f).await?
 }
 
 /// Prints a progress step.
-fn print_step(step: Step) {
+fn print_step(step: ProgressEvent) {
     output::diagnostic(step);
 }

@@ -55,7 +55,7 @@ mod usage;
 mod version;
 mod volume;
 
-pub use cli::{Cli, is_run, run};
+pub use cli::{Cli, is_run_command, run};
 pub use completion::{COMPLETE_COMMAND, complete};
 
 use swarm_api::natural_sort;

@@ -34,7 +34,7 @@ pub struct TableFlags {
 
 impl TableFlags {
     /// Returns whether the output is the default human-readable table, which may be accompanied by extra text.
-    pub fn is_plain(&self) -> bool {
+    pub fn is_default_table(&self) -> bool {
         self.output.is_none() && matches!(self.format.as_deref(), None | Some("" | "table"))
     }
 }
@@ -55,7 +55,7 @@ pub struct Listing {
     /// One JSON object per row.
     pub rows: Vec<Value>,
     /// Field printed by `--quiet`.
-    pub key: &'static str,
+    pub quiet_field: &'static str,
 }
 
 impl Listing {
@@ -63,12 +63,14 @@ impl Listing {
     pub fn render(&self, flags: &ListFlags) -> Result<String> {
         let format = flags.table.format.as_deref().map_or("table", str::trim);
         match format {
-            _ if flags.table.output.is_some() => self.document(flags),
-            "table" | "" if flags.quiet => Ok(lines(self.keys().map(|key| text(&key)))),
-            "table" | "" => Ok(self.default_table()),
-            "json" => Ok(lines(self.rows.iter().map(|row| public_fields(row).to_string()))),
+            _ if flags.table.output.is_some() => self.render_document(flags),
+            "table" | "" if flags.quiet => {
+                Ok(lines(self.quiet_values().map(|key| cell_text(&key))))
+            }
+            "table" | "" => Ok(self.render_default_table()),
+            "json" => Ok(lines(self.rows.iter().map(|row| without_table_fields(row).to_string()))),
             _ => match format.strip_prefix("table ") {
-                Some(template) => self.table(template.trim()),
+                Some(template) => self.render_template_table(template.trim()),
                 None => {
                     let template = Template::parse(format, DataKind::Row)?;
                     let rows = self.rows.iter().map(|row| template.render(row));
@@ -80,43 +82,43 @@ impl Listing {
 
     /// Prints the rows to stdout.
     pub fn print(&self, flags: &ListFlags) -> Result<()> {
-        Ok(output::raw(self.render(flags)?.as_bytes())?)
+        Ok(output::write_bytes(self.render(flags)?.as_bytes())?)
     }
 
     /// Returns the rows without table-only fields.
-    pub fn values(&self) -> Vec<Value> {
-        self.rows.iter().map(public_fields).collect()
+    pub fn public_rows(&self) -> Vec<Value> {
+        self.rows.iter().map(without_table_fields).collect()
     }
 
-    fn keys(&self) -> impl Iterator<Item = Value> {
-        self.rows.iter().map(|row| row[self.key].clone())
+    fn quiet_values(&self) -> impl Iterator<Item = Value> {
+        self.rows.iter().map(|row| row[self.quiet_field].clone())
     }
 
-    fn document(&self, flags: &ListFlags) -> Result<String> {
+    fn render_document(&self, flags: &ListFlags) -> Result<String> {
         let values = match flags.quiet {
-            true => self.keys().collect(),
-            false => self.values(),
+            true => self.quiet_values().collect(),
+            false => self.public_rows(),
         };
         flags.table.output.unwrap_or(OutputFormat::Json).render(&Value::Array(values))
     }
 
     /// Renders the table with the default columns.
-    fn default_table(&self) -> String {
+    fn render_default_table(&self) -> String {
         let join_cells = |cells: Vec<String>| cells.join("\t");
         let heading = self.columns.iter().map(|(heading, _)| (*heading).to_owned());
         let mut lines = vec![join_cells(heading.collect())];
         for row in self.rows.iter().map(escape_cells) {
             lines.push(join_cells(
-                self.columns.iter().map(|(_, field)| text(&row[field])).collect(),
+                self.columns.iter().map(|(_, field)| cell_text(&row[field])).collect(),
             ));
         }
         align(&lines)
     }
 
-    fn table(&self, template: &str) -> Result<String> {
+    fn render_template_table(&self, template: &str) -> Result<String> {
         let template = Template::parse(template, DataKind::Row)?;
         let columns = self.columns;
-        let mut lines = vec![template.render_header(|field| heading(columns, field))?];
+        let mut lines = vec![template.render_header(|field| column_heading(columns, field))?];
         for row in &self.rows {
             lines.push(template.render(&escape_cells(row))?);
         }
@@ -124,7 +126,7 @@ impl Listing {
     }
 }
 
-fn heading(columns: &[Column], field: &str) -> String {
+fn column_heading(columns: &[Column], field: &str) -> String {
     let mut columns = columns.iter();
     let column = columns.find(|(_, name)| name.trim_start_matches('_') == field);
     column.map_or_else(|| field.to_uppercase(), |(heading, _)| (*heading).to_owned())
@@ -135,14 +137,14 @@ fn lines(lines: impl Iterator<Item = String>) -> String {
 }
 
 /// Returns the row without table-only fields.
-fn public_fields(row: &Value) -> Value {
+fn without_table_fields(row: &Value) -> Value {
     let Value::Object(fields) = row else { return row.clone() };
     let fields = fields.iter().filter(|(name, _)| !name.starts_with('_'));
     Value::Object(fields.map(|(name, value)| (name.clone(), value.clone())).collect::<Map<_, _>>())
 }
 
 /// Formats a value as a table cell.
-fn text(value: &Value) -> String {
+fn cell_text(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
         Value::Null => String::new(),
@@ -172,7 +174,7 @@ mod tests {
         Listing {
             columns: &[("ID", "_ID"), ("NAME", "Name")],
             rows: vec![json!({"ID": "a1", "_ID": "a1 *", "Name": "web", "Labels": "x=y"})],
-            key: "ID",
+            quiet_field: "ID",
         }
     }
 

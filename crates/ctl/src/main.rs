@@ -19,9 +19,9 @@ fn main() -> ExitCode {
     }
     let cli = match swarm_ctl::Cli::parse_args(&args) {
         Ok(cli) => cli,
-        Err(error) if is_help(&error) => error.exit(),
+        Err(error) if is_help_or_version(&error) => error.exit(),
         Err(error) => {
-            return swarm_ctl::error::report_usage_error(&error, swarm_ctl::is_run(&args));
+            return swarm_ctl::error::report_usage_error(&error, swarm_ctl::is_run_command(&args));
         }
     };
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
@@ -38,6 +38,6 @@ fn main() -> ExitCode {
 }
 
 /// Returns whether `error` represents help or version output rather than a failure.
-fn is_help(error: &clap::Error) -> bool {
+fn is_help_or_version(error: &clap::Error) -> bool {
     !error.use_stderr() || error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
 }

@@ -11,7 +11,7 @@ use clap_mangen::Man;
 /// Additional sections of the top-level page: examples, environment variables and files.
 const EXTRA_SECTIONS: &[u8] = include_bytes!("man_pages/more.roff");
 /// Manual title in the page header.
-const MANUAL: &str = "swarmctl manual";
+const MANUAL_TITLE: &str = "swarmctl manual";
 const SOURCE: &str = concat!("swarmctl ", env!("CARGO_PKG_VERSION"));
 
 /// Options for `manual`.
@@ -32,7 +32,7 @@ impl ManualFlags {
 
 /// Writes the pages for `command` and its subcommands. `parent` is the page referenced under SEE ALSO.
 fn write_pages(command: &Command, parent: Option<&str>, dir: &Path) -> io::Result<()> {
-    let page = Man::new(command.clone()).source(SOURCE).manual(MANUAL);
+    let page = Man::new(command.clone()).source(SOURCE).manual(MANUAL_TITLE);
     let name = command.get_display_name().unwrap_or_else(|| command.get_name());
     let mut file = File::create(dir.join(page.get_filename()))?;
     page.render_title(&mut file)?;

@@ -15,16 +15,16 @@ pub fn line(text: impl Display) -> io::Result<()> {
 
 /// Prints multi-line text to stdout, escaping control characters.
 pub fn multiline(text: &str) -> io::Result<()> {
-    raw(escape_control(text).as_bytes())
+    write_bytes(escape_control(text).as_bytes())
 }
 
 /// Prints a line to stdout without escaping.
-pub fn verbatim(text: impl Display) -> io::Result<()> {
-    raw(format!("{text}\n").as_bytes())
+pub fn unescaped_line(text: impl Display) -> io::Result<()> {
+    write_bytes(format!("{text}\n").as_bytes())
 }
 
 /// Writes raw bytes to stdout.
-pub fn raw(text: &[u8]) -> io::Result<()> {
+pub fn write_bytes(text: &[u8]) -> io::Result<()> {
     let mut out = io::stdout().lock();
     out.write_all(text)?;
     out.flush()
@@ -41,6 +41,6 @@ pub fn supports_color(stream: &impl IsTerminal) -> bool {
 }
 
 /// Returns whether stdout is a terminal.
-pub fn is_terminal() -> bool {
+pub fn stdout_is_terminal() -> bool {
     io::stdout().is_terminal()
 }

@@ -16,14 +16,14 @@ impl OutputFormat {
     /// Serializes `value` in this format.
     pub fn render(self, value: &Value) -> Result<String> {
         match self {
-            Self::Json => json(value),
+            Self::Json => to_pretty_json(value),
             Self::Yaml => Ok(swarm_compose::to_yaml(value)),
         }
     }
 }
 
 /// Serializes `value` as JSON indented by four spaces, matching Docker.
-fn json(value: &Value) -> Result<String> {
+fn to_pretty_json(value: &Value) -> Result<String> {
     let mut bytes = Vec::new();
     let formatter = serde_json::ser::PrettyFormatter::with_indent(b"    ");
     let mut serializer = serde_json::Serializer::with_formatter(&mut bytes, formatter);

@@ -58,7 +58,7 @@ impl StagingDir {
 }
 
 /// Atomically writes a new file. Fails if the file exists.
-pub fn save(path: &Path, data: &[u8]) -> Result<()> {
+pub fn write_private_file(path: &Path, data: &[u8]) -> Result<()> {
     let dir = path.parent().filter(|parent| !parent.as_os_str().is_empty());
     let write_file = || -> io::Result<()> {
         let mut file = NamedTempFile::new_in(dir.unwrap_or(Path::new(".")))?;

@@ -26,7 +26,7 @@ use state::{Observation, Progress, ProgressState, Status};
 use watch::ChangeWatcher;
 
 /// Number of failures in one slot after which the wait is aborted.
-const MAX_FAILURES: usize = 3;
+const MAX_SLOT_FAILURES: usize = 3;
 /// Time without progress after which the wait is aborted. An image pull is considered progress.
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -38,19 +38,19 @@ pub struct WaitTarget {
     /// Whether the user requested a rollback.
     rolling_back: bool,
     /// Whether the tasks must remain running for the monitor period.
-    verify: bool,
+    verify_stability: bool,
 }
 
 impl WaitTarget {
     /// Creates a target that must converge and remain stable.
     pub fn converge(service_id: &str, name: &str) -> Self {
         let (service_id, name) = (service_id.to_owned(), name.to_owned());
-        WaitTarget { service_id, name, rolling_back: false, verify: true }
+        WaitTarget { service_id, name, rolling_back: false, verify_stability: true }
     }
 
     /// Creates a target for an unchanged service, which only needs its tasks to be running. Stability is not verified.
-    pub fn running(service_id: &str, name: &str) -> Self {
-        WaitTarget { verify: false, ..Self::converge(service_id, name) }
+    pub fn already_running(service_id: &str, name: &str) -> Self {
+        WaitTarget { verify_stability: false, ..Self::converge(service_id, name) }
     }
 
     /// Creates a target for a user-requested rollback.
@@ -81,7 +81,7 @@ pub struct WaitOptions {
 
 impl TimeoutFlag {
     /// Returns the wait options. `quiet` suppresses progress output.
-    pub fn options(self, quiet: bool) -> WaitOptions {
+    pub fn to_wait_options(self, quiet: bool) -> WaitOptions {
         let stall_timeout = self.timeout.is_none().then_some(STALL_TIMEOUT);
         WaitOptions { quiet, timeout: self.timeout.filter(|limit| !limit.is_zero()), stall_timeout }
     }
@@ -93,7 +93,7 @@ struct TrackedService {
     tracker: ProgressState,
     progress: Progress,
     /// Names of the dependencies that the service is still waiting for.
-    dependencies: Vec<String>,
+    pending_dependencies: Vec<String>,
     /// Most recently observed task states.
     tasks: Vec<TaskSummary>,
     /// Longest delay expected from the service's configuration.
@@ -106,12 +106,13 @@ type TaskSummary = (String, TaskState, String);
 /// Waits for all `targets` to converge and returns the errors of any that fail. Ctrl-C interrupts the wait but does not
 /// cancel the operation.
 pub async fn wait(client: &Client, targets: Vec<WaitTarget>, options: WaitOptions) -> Result<()> {
-    let first = targets.first().map(|target| target.service_id.clone()).unwrap_or_default();
+    let first_service_id =
+        targets.first().map(|target| target.service_id.clone()).unwrap_or_default();
     let result = tokio::select! {
-        result = track(client, targets, options) => result,
+        result = track_until_final(client, targets, options) => result,
         _ = tokio::signal::ctrl_c() => {
             output::diagnostic(format_args!(
-                "Operation continuing in background.\nUse `swarmctl service ps {first}` to \
+                "Operation continuing in background.\nUse `swarmctl service ps {first_service_id}` to \
                  check progress."
             ));
             Err(interrupted())
@@ -120,7 +121,11 @@ pub async fn wait(client: &Client, targets: Vec<WaitTarget>, options: WaitOption
     result
 }
 
-async fn track(client: &Client, targets: Vec<WaitTarget>, options: WaitOptions) -> Result<()> {
+async fn track_until_final(
+    client: &Client,
+    targets: Vec<WaitTarget>,
+    options: WaitOptions,
+) -> Result<()> {
     let client = &client.with_leader_wait(options.timeout);
     let started = Instant::now();
     let mut screen = Screen::new(options.quiet, targets.len() == 1);
@@ -129,10 +134,14 @@ async fn track(client: &Client, targets: Vec<WaitTarget>, options: WaitOptions) 
     let mut tracked: Vec<TrackedService> = targets
         .into_iter()
         .map(|target| TrackedService {
-            tracker: ProgressState::new(target.rolling_back, target.verify, Some(MAX_FAILURES)),
+            tracker: ProgressState::new(
+                target.rolling_back,
+                target.verify_stability,
+                Some(MAX_SLOT_FAILURES),
+            ),
             target,
             progress: Progress::default(),
-            dependencies: Vec::new(),
+            pending_dependencies: Vec::new(),
             tasks: Vec::new(),
             expected_delay: Duration::ZERO,
         })
@@ -174,9 +183,9 @@ async fn track(client: &Client, targets: Vec<WaitTarget>, options: WaitOptions) 
         }
         let stabilizing =
             tracked.iter().any(|entry| matches!(entry.progress.status, Status::Stabilizing { .. }));
-        watcher.next(stabilizing).await;
+        watcher.wait_for_refresh(stabilizing).await;
     }
-    finish(&tracked, options.quiet)
+    report_results(&tracked, options.quiet)
 }
 
 /// Refreshes the service and tasks of each unfinished target. Returns whether any progress occurred.
@@ -206,10 +215,11 @@ async fn refresh(
                 };
                 let service_tasks =
                     if refreshed.is_empty() { service_tasks } else { refreshed.iter().collect() };
-                entry.dependencies = pending_dependencies(&service);
+                entry.pending_dependencies = pending_dependencies(&service);
                 entry.expected_delay = deadline::max_expected_delay(&service);
-                let tasks = service_tasks.iter().map(|task| summary(task)).collect();
-                progressed |= entry.tasks != tasks || deadline::is_busy(&service, &service_tasks);
+                let tasks = service_tasks.iter().map(|task| summarize_task(task)).collect();
+                progressed |= entry.tasks != tasks
+                    || deadline::has_long_running_task(&service, &service_tasks);
                 entry.tasks = tasks;
                 entry.tracker.advance(&Observation {
                     service: &service,
@@ -234,7 +244,7 @@ async fn list_current_tasks(client: &Client, service_ids: Vec<String>) -> Result
     Ok(call!(client, list_tasks, request)?.tasks)
 }
 
-fn summary(task: &Task) -> TaskSummary {
+fn summarize_task(task: &Task) -> TaskSummary {
     let message = task.status.as_ref().map_or("", |s| &s.message);
     (task.id.clone(), task.state(), message.to_owned())
 }
@@ -257,7 +267,7 @@ fn fail_dependents(tracked: &mut [TrackedService]) {
         .map(|entry| entry.target.name.clone())
         .collect();
     for entry in tracked.iter_mut().filter(|entry| !entry.progress.status.is_final()) {
-        if let Some(name) = entry.dependencies.iter().find(|name| failed.contains(name)) {
+        if let Some(name) = entry.pending_dependencies.iter().find(|name| failed.contains(name)) {
             entry.progress.status = Status::Failed(format!("dependency {name} failed"));
         }
     }
@@ -271,8 +281,8 @@ fn timeout_error(tracked: &[TrackedService], summary: &str) -> anyhow::Error {
             Status::Done => {}
             Status::Failed(reason) => errors.push(format!("{name}: {reason}")),
             Status::InProgress | Status::Stabilizing { .. } => {
-                let reasons = entry.progress.reasons();
-                let (done, desired) = entry.progress.overall;
+                let reasons = entry.progress.reasons_suffix();
+                let (done, desired) = entry.progress.done_and_desired;
                 errors.push(format!("{name}: {done} out of {desired} tasks running{reasons}"));
             }
         }
@@ -280,7 +290,7 @@ fn timeout_error(tracked: &[TrackedService], summary: &str) -> anyhow::Error {
     anyhow!("{summary} (the operation continues in the background):\n{}", errors.join("\n"))
 }
 
-fn finish(tracked: &[TrackedService], quiet: bool) -> Result<()> {
+fn report_results(tracked: &[TrackedService], quiet: bool) -> Result<()> {
     let mut errors = Vec::new();
     for entry in tracked {
         match &entry.progress.status {

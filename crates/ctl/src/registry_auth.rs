@@ -26,7 +26,7 @@ const DOCKER_HUB_HOSTS: [&str; 3] = ["index.docker.io", "registry-1.docker.io", 
 /// Returns the user's stored credentials for the registry of `image`.
 pub async fn auth_for(image: &str) -> Result<Option<RegistryAuth>> {
     let registry = ImageRef::parse(image)?.domain;
-    blocking(move || CredentialStore::open()?.get(&registry)).await
+    run_blocking(move || CredentialStore::open()?.get(&registry)).await
 }
 
 /// Like [`auth_for`], but only warns if the credentials cannot be read, because the image may be public.
@@ -56,7 +56,7 @@ fn parse_host(server: &str) -> Result<String> {
 }
 
 /// Runs blocking work, such as file I/O or a subprocess, on the blocking thread pool.
-pub async fn blocking<T: Send + 'static>(
+pub async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
     tokio::task::spawn_blocking(work).await?

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Error, Result, anyhow};
 use tokio::time::{Instant, sleep};
 
-use crate::error::is_stale;
+use crate::error::is_version_conflict;
 
 /// Total retry time, sufficient for dozens of concurrent writers.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -31,7 +31,7 @@ impl Retry {
     /// Sleeps before the next attempt. Fails if `error` is not a version conflict or the timeout has expired. `object`
     /// is used in the error message, e.g. `service web`.
     pub async fn backoff(&mut self, error: Error, object: impl Display) -> Result<()> {
-        if !is_stale(&error) {
+        if !is_version_conflict(&error) {
             return Err(error);
         }
         if self.started.elapsed() >= RETRY_TIMEOUT {

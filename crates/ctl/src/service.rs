@@ -83,7 +83,7 @@ pub fn spec_from_args(args: &[&str]) -> Result<ServiceSpec> {
         flags: create::CreateFlags,
     }
     let args = std::iter::once(&"create").chain(args);
-    CreateCli::try_parse_from(args)?.flags.spec()
+    CreateCli::try_parse_from(args)?.flags.to_spec()
 }
 
 /// Looks up a service by name or ID.
@@ -93,7 +93,7 @@ pub async fn find(client: &Client, reference: &str) -> Result<Service> {
 }
 
 /// Returns whether the service is a scheduled job. Commands do not wait for scheduled jobs.
-pub fn is_scheduled(service: &Service) -> bool {
+pub fn is_cron_job(service: &Service) -> bool {
     service.spec.as_ref().is_some_and(|spec| spec.schedule.is_some())
 }
 

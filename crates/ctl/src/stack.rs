@@ -127,7 +127,7 @@ async fn read_sources(files: &[String]) -> Result<Vec<Source>> {
 }
 
 /// Returns the process environment for Compose variable interpolation.
-fn environment() -> BTreeMap<String, String> {
+fn process_environment() -> BTreeMap<String, String> {
     std::env::vars_os()
         .filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_string().ok()?)))
         .collect()

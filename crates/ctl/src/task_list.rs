@@ -9,7 +9,7 @@ use clap::Args;
 use serde_json::{Value, json};
 use swarm_api::{ListNodesRequest, ListTasksRequest, Node, Task};
 
-use crate::age::ago;
+use crate::age::format_ago;
 use crate::client::{Client, call};
 use crate::filter::{Filter, FilterKeys, FilterSet};
 use crate::listing::{Column, ListFlags, Listing};
@@ -18,7 +18,7 @@ use swarm_docker_types::display::host_ports;
 use swarm_docker_types::spec::userns_mode;
 use swarm_docker_types::task::{parse_state, state};
 
-pub use swarm_docker_types::display::{capitalize, reason, waiting_reason, without_digest};
+pub use swarm_docker_types::display::{capitalize, status_reason, waiting_reason, without_digest};
 
 /// Maximum width of the `ERROR` column in characters.
 const ERROR_WIDTH: usize = 30;
@@ -35,14 +35,14 @@ const COLUMNS: &[Column] = &[
 ];
 
 const FILTERS: FilterKeys = FilterKeys(&[
-    ("desired-state", STATES),
+    ("desired-state", TASK_STATES),
     ("id", &[]),
     ("label", &[]),
     ("name", &[]),
     ("node", &[]),
 ]);
 /// Valid values of the `desired-state` filter.
-const STATES: &[&str] = &[
+const TASK_STATES: &[&str] = &[
     "new",
     "pending",
     "assigned",
@@ -89,10 +89,14 @@ pub async fn print_tasks(
     } else {
         String::new()
     };
-    let table =
-        TaskTable { flags, hosts: hostnames(&nodes), self_id: node_id, now: SystemTime::now() };
+    let table = TaskTable {
+        flags,
+        hostnames: hostnames(&nodes),
+        local_node_id: node_id,
+        now: SystemTime::now(),
+    };
     let matching = tasks.into_iter().filter(|task| table.matches_filters(task, &filters)).collect();
-    Listing { columns: COLUMNS, rows: table.rows(matching), key: "ID" }.print(&flags.list)
+    Listing { columns: COLUMNS, rows: table.rows(matching), quiet_field: "ID" }.print(&flags.list)
 }
 
 /// Returns a map from node ID to hostname.
@@ -102,14 +106,14 @@ pub fn hostnames(nodes: &[Node]) -> BTreeMap<String, String> {
 
 struct TaskTable<'a> {
     flags: &'a TaskFlags,
-    hosts: BTreeMap<String, String>,
-    self_id: String,
+    hostnames: BTreeMap<String, String>,
+    local_node_id: String,
     now: SystemTime,
 }
 
 impl TaskTable<'_> {
-    fn host<'a>(&'a self, id: &'a str) -> &'a str {
-        if self.flags.no_resolve { id } else { self.hosts.get(id).map_or(id, String::as_str) }
+    fn hostname<'a>(&'a self, id: &'a str) -> &'a str {
+        if self.flags.no_resolve { id } else { self.hostnames.get(id).map_or(id, String::as_str) }
     }
 
     /// Returns the task name: `web.1`, or `web.<node>` for a global service.
@@ -119,14 +123,14 @@ impl TaskTable<'_> {
 
     fn matches_filters(&self, task: &Task, filters: &FilterSet) -> bool {
         let labels = task.service_annotations.as_ref().map(|a| &a.labels);
-        let host = self.hosts.get(&task.node_id).map_or("", String::as_str);
+        let host = self.hostnames.get(&task.node_id).map_or("", String::as_str);
         filters.allows("id", |id| task.id.starts_with(id))
             && filters.allows("name", |n| self.name(task).starts_with(n))
             && filters.allows("desired-state", |s| parse_state(s) == Some(task.desired_state()))
             && filters.allows("node", |n| {
                 n == host
                     || task.node_id.starts_with(n)
-                    || n == "self" && task.node_id == self.self_id
+                    || n == "self" && task.node_id == self.local_node_id
             })
             && filters.labels_match("label", labels)
     }
@@ -156,14 +160,14 @@ impl TaskTable<'_> {
             "Name": name,
             "_Name": if is_newest { name.to_owned() } else { format!(" \\_ {name}") },
             "Image": if no_trunc { image.to_owned() } else { without_digest(image) },
-            "Node": self.host(&task.node_id),
+            "Node": self.hostname(&task.node_id),
             "DesiredState": capitalize(state(task.desired_state())),
             "CurrentState": format!(
                 "{} {}",
                 capitalize(state(status.state())),
-                ago(status.timestamp.as_ref(), self.now).to_lowercase()
+                format_ago(status.timestamp.as_ref(), self.now).to_lowercase()
             ),
-            "Error": quoted(&waiting_reason(task, self.now), no_trunc),
+            "Error": format_error_cell(&waiting_reason(task, self.now), no_trunc),
             "Ports": host_ports(task),
             "UsernsMode": status.container.as_ref().and_then(|c| userns_mode(c.userns())),
         })
@@ -175,7 +179,7 @@ fn newest_first(a: &Task, b: &Task) -> Ordering {
     created(b).cmp(&created(a)).then_with(|| b.id.cmp(&a.id))
 }
 
-fn quoted(reason: &str, no_trunc: bool) -> String {
+fn format_error_cell(reason: &str, no_trunc: bool) -> String {
     if reason.is_empty() {
         return String::new();
     }
@@ -184,8 +188,8 @@ fn quoted(reason: &str, no_trunc: bool) -> String {
     if no_trunc || line.chars().count() <= ERROR_WIDTH {
         return format!("\"{line}\"");
     }
-    let start: String = line.chars().take(ERROR_WIDTH - 1).collect();
-    format!("\"{start}…\"")
+    let truncated: String = line.chars().take(ERROR_WIDTH - 1).collect();
+    format!("\"{truncated}…\"")
 }
 
 #[cfg(test)]
@@ -220,8 +224,8 @@ mod tests {
     fn table(flags: &TaskFlags) -> TaskTable<'_> {
         TaskTable {
             flags,
-            hosts: BTreeMap::from([("n1".into(), "m1".into())]),
-            self_id: String::new(),
+            hostnames: BTreeMap::from([("n1".into(), "m1".into())]),
+            local_node_id: String::new(),
             now: SystemTime::UNIX_EPOCH + std::time::Duration::from_secs(400),
         }
     }
@@ -248,11 +252,11 @@ mod tests {
     fn non_running_task_shows_reason() {
         let message = "no suitable node (insufficient resources on 2 nodes)";
         let pending = task("a", 1, 0, TaskState::Pending, message);
-        assert_eq!(reason(&pending), message);
-        assert_eq!(quoted(message, true), format!("\"{message}\""));
-        assert_eq!(quoted(message, false), "\"no suitable node (insufficien…\"");
-        assert_eq!(reason(&task("b", 1, 0, TaskState::Running, "started")), "");
-        assert_eq!(reason(&task("c", 1, 0, TaskState::Starting, "starting")), "");
+        assert_eq!(status_reason(&pending), message);
+        assert_eq!(format_error_cell(message, true), format!("\"{message}\""));
+        assert_eq!(format_error_cell(message, false), "\"no suitable node (insufficien…\"");
+        assert_eq!(status_reason(&task("b", 1, 0, TaskState::Running, "started")), "");
+        assert_eq!(status_reason(&task("c", 1, 0, TaskState::Starting, "starting")), "");
     }
 
     #[test]

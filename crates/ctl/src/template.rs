@@ -22,7 +22,7 @@ use gotmpl::{TemplateError, Value};
 use serde_json::Value as Json;
 
 /// Template name used in error messages.
-const NAME: &str = "--format";
+const TEMPLATE_NAME: &str = "--format";
 /// Maximum total loop iterations per object. Exceeds the size of any real object while bounding the run time.
 const MAX_ITERATIONS: u64 = 1_000_000;
 /// Maximum number of template calls per object. Bounds the exponential growth of a template that calls itself twice.
@@ -45,24 +45,26 @@ pub struct Template {
     parsed: gotmpl::Template,
     kind: DataKind,
     /// Number of template calls while rendering the current object.
-    calls: Arc<AtomicU64>,
+    call_count: Arc<AtomicU64>,
 }
 
 impl Template {
     /// Parses `source`, expanding the escape sequences `\t` and `\n`.
     pub fn parse(source: &str, kind: DataKind) -> Result<Self> {
         let source = unescape(source);
-        blocks::check(&source).map_err(|message| anyhow!("template: {NAME}:{message}"))?;
-        let calls = Arc::new(AtomicU64::new(0));
-        let mut parsed =
-            functions::register(gotmpl::Template::new(NAME).max_range_iters(MAX_ITERATIONS))
-                .func(rewrite::FIELD_FN, move |args| field::lookup(args, kind))
-                .func(rewrite::PRINTF_ARG_FN, functions::printf_arg)
-                .func(rewrite::OUTPUT_FN, functions::format_output)
-                .func(rewrite::PRINTF_FORMAT_FN, functions::adapt_format)
-                .func(rewrite::COUNT_CALL_FN, call_counter(calls.clone()))
-                .parse(&source)
-                .map_err(template_error)?;
+        blocks::check_balanced(&source)
+            .map_err(|message| anyhow!("template: {TEMPLATE_NAME}:{message}"))?;
+        let call_count = Arc::new(AtomicU64::new(0));
+        let mut parsed = functions::register(
+            gotmpl::Template::new(TEMPLATE_NAME).max_range_iters(MAX_ITERATIONS),
+        )
+        .func(rewrite::FIELD_FN, move |args| field::lookup(args, kind))
+        .func(rewrite::PRINTF_ARG_FN, functions::printf_arg)
+        .func(rewrite::OUTPUT_FN, functions::format_output)
+        .func(rewrite::PRINTF_FORMAT_FN, functions::adapt_format)
+        .func(rewrite::COUNT_CALL_FN, call_counter(call_count.clone()))
+        .parse(&source)
+        .map_err(template_error)?;
         let names: Vec<String> = parsed.templates().into_iter().map(str::to_owned).collect();
         for name in names {
             if let Some(mut tree) = parsed.lookup(&name).cloned() {
@@ -71,7 +73,7 @@ impl Template {
                 parsed = parsed.add_parse_tree(&name, tree);
             }
         }
-        Ok(Self { parsed, kind, calls })
+        Ok(Self { parsed, kind, call_count })
     }
 
     /// Renders the template for one object.
@@ -80,7 +82,7 @@ impl Template {
             DataKind::Row => value::from_row(object),
             DataKind::Object => value::from_json(object),
         };
-        self.calls.store(0, Ordering::Relaxed);
+        self.call_count.store(0, Ordering::Relaxed);
         execute(&self.parsed, &data)
     }
 
@@ -89,11 +91,11 @@ impl Template {
         &self,
         heading: impl Fn(&str) -> String + Send + Sync + 'static,
     ) -> Result<String> {
-        let last = |args: &[Value]| args.last().map(Value::to_string).unwrap_or_default();
-        let field = move |args: &[Value]| Ok(Value::String(heading(&last(args)).into()));
+        let last_arg = |args: &[Value]| args.last().map(Value::to_string).unwrap_or_default();
+        let field = move |args: &[Value]| Ok(Value::String(heading(&last_arg(args)).into()));
         // The only callable field is `Label`; its heading is the last component of the label name.
         let label = move |args: &[Value]| {
-            let name = last(args);
+            let name = last_arg(args);
             let name = name.rsplit('.').next().unwrap_or_default();
             Ok(Value::String(name.replace(['-', '_'], " ").into()))
         };
@@ -114,8 +116,8 @@ fn call_counter(calls: Arc<AtomicU64>) -> impl Fn(&[Value]) -> gotmpl::Result<Va
 
 fn execute(template: &gotmpl::Template, data: &Value) -> Result<String> {
     let mut writer = BoundedWriter(String::new());
-    let result = match template.lookup(NAME) {
-        Some(_) => template.execute_template_fmt(&mut writer, NAME, data),
+    let result = match template.lookup(TEMPLATE_NAME) {
+        Some(_) => template.execute_template_fmt(&mut writer, TEMPLATE_NAME, data),
         // The template is empty.
         None => template.execute_fmt(&mut writer, data),
     };

@@ -44,7 +44,7 @@ const EXIT_INTERRUPTED: i32 = 130;
 
 /// Runs the dashboard until the user quits.
 pub async fn run(client: &Client) -> Result<()> {
-    if !stdin().is_terminal() || !output::is_terminal() {
+    if !stdin().is_terminal() || !output::stdout_is_terminal() {
         bail!(
             "the cluster dashboard requires a terminal: use 'swarmctl node ls' and 'swarmctl \
              service ls', or specify a container"
@@ -54,7 +54,7 @@ pub async fn run(client: &Client) -> Result<()> {
     call!(client, get_cluster, GetClusterRequest {})?;
     // Catch SIGINT so that Ctrl-C interrupts a subprocess instead of the dashboard.
     let _sigint = signal(SignalKind::interrupt())?;
-    let top = Top {
+    let dashboard = Dashboard {
         cluster_watch: ClusterWatch::start(client.clone()),
         canvas: Canvas::open()?,
         state: State::default(),
@@ -62,10 +62,10 @@ pub async fn run(client: &Client) -> Result<()> {
         operations: FuturesUnordered::new(),
         use_color: output::supports_color(&stdout()),
     };
-    top.run().await
+    dashboard.run().await
 }
 
-struct Top {
+struct Dashboard {
     canvas: Canvas,
     cluster_watch: ClusterWatch,
     state: State,
@@ -75,7 +75,7 @@ struct Top {
     use_color: bool,
 }
 
-impl Top {
+impl Dashboard {
     async fn run(mut self) -> Result<()> {
         let mut sigterm = signal(SignalKind::terminate())?;
         let (mut last_draw, mut next_draw) = (Instant::now(), Instant::now());
@@ -122,7 +122,9 @@ impl Top {
                 let client = self.cluster_watch.client();
                 self.operations.push(async move { operation.execute(&client).await }.boxed_local());
             }
-            Some(Action::Run(args)) => return self.run_subcommand(&args).await.map(|()| true),
+            Some(Action::RunSubcommand(args)) => {
+                return self.run_subcommand(&args).await.map(|()| true);
+            }
         }
         Ok(true)
     }

@@ -13,18 +13,18 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::Args;
 use swarm_api::GetClusterRequest;
-use swarm_web_ui::{BusyFlag, Connection, Deploy, Server, ServerConfig, User};
+use swarm_web_ui::{BusyFlag, Connection, Deployer, Server, ServerConfig, User};
 use tempfile::NamedTempFile;
 use tokio::net::TcpListener;
 use tokio::process::Command;
 use tokio::time::sleep;
 
-use self::deploy::Subprocess;
+use self::deploy::SubprocessDeployer;
 use crate::client::{Client, call};
 use crate::connection::{self, Endpoints};
 use crate::endpoint::Endpoint;
 use crate::output;
-use crate::target::Target;
+use crate::target::DaemonTarget;
 
 /// Loopback only, so that other machines cannot connect.
 const LISTEN_ADDR: &str = "127.0.0.1";
@@ -45,7 +45,7 @@ pub struct UiFlags {
 
 impl UiFlags {
     /// Serves the web UI until interrupted.
-    pub async fn run(self, target: &Target) -> Result<()> {
+    pub async fn run(self, target: &DaemonTarget) -> Result<()> {
         // Report connection errors on the terminal instead of in the browser.
         let client = Client::connect(target).await?;
         call!(client, get_cluster, GetClusterRequest {})?;
@@ -56,12 +56,14 @@ impl UiFlags {
         let listener =
             listener.with_context(|| format!("failed to listen on port {}", self.port))?;
         let port = listener.local_addr()?.port();
-        let hosts = [LISTEN_ADDR, "localhost"].map(|host| format!("{host}:{port}")).to_vec();
-        let deploy: Arc<dyn Deploy> = Arc::new(Subprocess { target: target.to_args() });
+        let allowed_hosts =
+            [LISTEN_ADDR, "localhost"].map(|host| format!("{host}:{port}")).to_vec();
+        let deploy: Arc<dyn Deployer> =
+            Arc::new(SubprocessDeployer { target_args: target.to_args() });
         let server = Server::new(ServerConfig {
             connection: daemon.clone(),
-            hosts,
-            deploy: Some(deploy),
+            allowed_hosts,
+            deployer: Some(deploy),
             authenticator: None,
         });
         let url =
@@ -122,7 +124,7 @@ mod tests {
 
     fn parse_endpoints(hosts: &[&str]) -> Endpoints {
         let endpoints = hosts.iter().map(|host| host.parse().unwrap()).collect();
-        Endpoints { endpoints, files: None }
+        Endpoints { endpoints, tls_files: None }
     }
 
     #[test]

@@ -39,8 +39,8 @@ pub struct UsageFlags {
 pub struct Usage {
     pub data: GetUsageResponse,
     /// Start of the range as a Unix timestamp in seconds.
-    from: Option<i64>,
-    until: i64,
+    start_secs: Option<i64>,
+    end_secs: i64,
 }
 
 impl UsageFlags {
@@ -60,17 +60,21 @@ impl UsageFlags {
         let request = GetUsageRequest { window: window.map(to_proto), include_tasks: false };
         let data = match client.usage().get_usage(request).await {
             Ok(response) => response.into_inner(),
-            Err(status) => return Err(client.explain(status).await),
+            Err(status) => return Err(client.status_to_error(status).await),
         };
         // Use the leader's clock instead of the local one.
         let samples = data.nodes.iter().chain(&data.services).flat_map(|series| &series.samples);
-        let until = samples.map(seconds).max().unwrap_or(0);
+        let end_secs = samples.map(timestamp_secs).max().unwrap_or(0);
         let window = window.map(|window| i64::try_from(window.as_secs()).unwrap_or(i64::MAX));
-        Ok(Usage { data, from: window.map(|window| until.saturating_sub(window)), until })
+        Ok(Usage {
+            data,
+            start_secs: window.map(|window| end_secs.saturating_sub(window)),
+            end_secs,
+        })
     }
 }
 
-fn seconds(sample: &UsageSample) -> i64 {
+fn timestamp_secs(sample: &UsageSample) -> i64 {
     sample.timestamp.map_or(0, |at| at.seconds)
 }
 
@@ -81,13 +85,14 @@ impl Usage {
             .iter()
             .find(|series| series.id == id)
             .map_or(&[][..], |series| &series.samples);
-        let current =
-            samples.last().filter(|last| seconds(last) + MAX_SAMPLE_AGE_SECS > self.until);
+        let current = samples
+            .last()
+            .filter(|last| timestamp_secs(last) + MAX_SAMPLE_AGE_SECS > self.end_secs);
         let cell = |format: &dyn Fn(&UsageSample) -> String| {
             current.map_or_else(|| UNKNOWN.to_owned(), format)
         };
         let mut cells = json!({
-            "CPUPerc": cell(&|sample| percent(sample.nano_cpus as f64)),
+            "CPUPerc": cell(&|sample| format_cpu_percent(sample.nano_cpus as f64)),
             "MemUsage": cell(&|sample| format_binary(sample.memory_bytes)),
             "NetIO": cell(&|sample| {
                 let [received, sent] = [sample.rx_rate, sample.tx_rate].map(format_decimal);
@@ -98,12 +103,12 @@ impl Usage {
                 format!("{used} / {total}")
             }),
         });
-        if let Some(from) = self.from {
+        if let Some(from) = self.start_secs {
             let trend = |metric: fn(&UsageSample) -> u64| {
-                Trend::from_samples(samples, metric, (from, self.until))
+                Trend::from_samples(samples, metric, (from, self.end_secs))
             };
             let (cpus, memory) = (trend(|s| s.nano_cpus), trend(|s| s.memory_bytes));
-            cells["CPUMeanMax"] = cpus.mean_and_max(percent).into();
+            cells["CPUMeanMax"] = cpus.mean_and_max(format_cpu_percent).into();
             cells["CPUTrend"] = cpus.sparkline().into();
             cells["MemMeanMax"] = memory.mean_and_max(|bytes| format_binary(bytes as u64)).into();
             cells["MemTrend"] = memory.sparkline().into();
@@ -113,7 +118,7 @@ impl Usage {
 }
 
 /// Formats CPU usage as a percentage of one CPU, so two busy CPUs are 200%.
-fn percent(nano_cpus: f64) -> String {
+fn format_cpu_percent(nano_cpus: f64) -> String {
     format!("{:.2}%", nano_cpus / 1e7)
 }
 
@@ -138,13 +143,14 @@ impl Trend {
         };
         let bucket = |bucket: usize| {
             let (start, end) = (boundary(bucket), boundary(bucket + 1));
-            let in_bucket = samples.iter().filter(|s| seconds(s) > start && seconds(s) <= end);
+            let in_bucket =
+                samples.iter().filter(|s| timestamp_secs(s) > start && timestamp_secs(s) <= end);
             let values: Vec<f64> = in_bucket.map(value).collect();
             if !values.is_empty() {
                 return Some(values.iter().sum::<f64>() / values.len() as f64);
             }
-            let next = samples.iter().find(|sample| seconds(sample) > end)?;
-            (seconds(next) - end < MAX_SAMPLE_INTERVAL_SECS).then(|| value(next))
+            let next = samples.iter().find(|sample| timestamp_secs(sample) > end)?;
+            (timestamp_secs(next) - end < MAX_SAMPLE_INTERVAL_SECS).then(|| value(next))
         };
         let max = samples.iter().map(value).fold(0.0, f64::max);
         Self { buckets: (0..SPARKLINE_WIDTH).map(bucket).collect(), max }
@@ -161,10 +167,10 @@ impl Trend {
     }
 
     fn sparkline(&self) -> String {
-        let top = self.buckets.iter().flatten().copied().fold(0.0, f64::max);
+        let highest = self.buckets.iter().flatten().copied().fold(0.0, f64::max);
         let height = |bucket: &Option<f64>| {
             let Some(value) = bucket else { return ' ' };
-            let share = if top > 0.0 { value / top } else { 0.0 };
+            let share = if highest > 0.0 { value / highest } else { 0.0 };
             SPARKLINE_BARS
                 [((share * SPARKLINE_BARS.len() as f64) as usize).min(SPARKLINE_BARS.len() - 1)]
         };
@@ -187,9 +193,9 @@ mod tests {
     }
 
     /// Returns the cells for a service with `samples` at time `until`.
-    fn cells(samples: Vec<UsageSample>, from: Option<i64>, until: i64) -> Value {
+    fn cells(samples: Vec<UsageSample>, start_secs: Option<i64>, end_secs: i64) -> Value {
         let all = [UsageSeries { id: "web".into(), samples }];
-        Usage { data: GetUsageResponse::default(), from, until }.cells(&all, "web")
+        Usage { data: GetUsageResponse::default(), start_secs, end_secs }.cells(&all, "web")
     }
 
     #[test]

@@ -8,10 +8,10 @@ use serde_json::{Value, json};
 use swarm_api::constraint::normalize_arch;
 
 use crate::client::Client;
-use crate::engine::{Engine, path};
+use crate::engine::{Engine, api_path};
 use crate::inspect::FormatFlags;
 use crate::output;
-use crate::target::Target;
+use crate::target::DaemonTarget;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -24,7 +24,7 @@ pub struct VersionFlags {
 
 impl VersionFlags {
     /// Prints the client and daemon versions. The client version is printed even if the daemon is unreachable.
-    pub async fn run(self, target: &Target) -> Result<()> {
+    pub async fn run(self, target: &DaemonTarget) -> Result<()> {
         let Some(format) = self.format.parse()? else {
             output::line(format_args!("swarmctl {VERSION}"))?;
             match async { Client::connect(target).await?.info().await }.await {
@@ -40,14 +40,14 @@ impl VersionFlags {
                 Value::Null
             }
         };
-        Ok(output::raw(format.render(&version_json(server))?.as_bytes())?)
+        Ok(output::write_bytes(format.render(&version_json(server))?.as_bytes())?)
     }
 }
 
 /// Fetches the daemon version in Docker Engine API format.
-async fn server_version(target: &Target) -> Result<Value> {
+async fn server_version(target: &DaemonTarget) -> Result<Value> {
     let client = Client::connect(target).await?;
-    Engine::new(&client, None).get(path(&["version"], &[])).await
+    Engine::new(&client, None).get(api_path(&["version"], &[])).await
 }
 
 fn version_json(server: Value) -> Value {

@@ -55,13 +55,13 @@ pub struct DiskSpace {
     /// The queried directory.
     pub dir: PathBuf,
     /// Available bytes, as reported by `df`.
-    pub free: u64,
+    pub free_bytes: u64,
     /// Total size in bytes.
-    pub total: u64,
+    pub total_bytes: u64,
     /// Number of available inodes.
-    pub inodes_free: u64,
+    pub free_inodes: u64,
     /// Total number of inodes, or 0 if unlimited.
-    pub inodes: u64,
+    pub total_inodes: u64,
 }
 
 impl DiskSpace {
@@ -71,10 +71,10 @@ impl DiskSpace {
         let disk = rustix::fs::statvfs(existing)?;
         Ok(Self {
             dir: dir.to_owned(),
-            free: disk.f_bavail.saturating_mul(disk.f_frsize),
-            total: disk.f_blocks.saturating_mul(disk.f_frsize),
-            inodes_free: disk.f_favail,
-            inodes: disk.f_files,
+            free_bytes: disk.f_bavail.saturating_mul(disk.f_frsize),
+            total_bytes: disk.f_blocks.saturating_mul(disk.f_frsize),
+            free_inodes: disk.f_favail,
+            total_inodes: disk.f_files,
         })
     }
 
@@ -85,16 +85,16 @@ impl DiskSpace {
 
     fn bytes_level(&self) -> Level {
         let is_reached = |(_, divisor, max_bytes): &&(Level, u64, u64)| {
-            self.free < (self.total / divisor).min(*max_bytes)
+            self.free_bytes < (self.total_bytes / divisor).min(*max_bytes)
         };
         THRESHOLDS.iter().find(is_reached).map_or(Level::Normal, |(level, ..)| *level)
     }
 
     fn inodes_level(&self) -> Level {
         // Filesystems without an inode limit report 0 inodes.
-        let min_free = MIN_FREE_INODES.min(self.inodes / 40);
-        match self.inodes_free {
-            _ if self.inodes == 0 => Level::Normal,
+        let min_free = MIN_FREE_INODES.min(self.total_inodes / 40);
+        match self.free_inodes {
+            _ if self.total_inodes == 0 => Level::Normal,
             free if free < min_free => Level::Full,
             free if free < 2 * min_free => Level::Critical,
             _ => Level::Normal,
@@ -102,12 +102,13 @@ impl DiskSpace {
     }
 
     /// Fails if the disk has reached `level`, or would reach it after writing `required` bytes.
-    pub fn check(self, level: Level, required: u64) -> Result<(), InsufficientSpace> {
-        let after = Self { free: self.free.saturating_sub(required), ..self.clone() };
+    pub fn check(self, level: Level, required_bytes: u64) -> Result<(), InsufficientSpace> {
+        let after =
+            Self { free_bytes: self.free_bytes.saturating_sub(required_bytes), ..self.clone() };
         if after.level() < level {
             Ok(())
         } else {
-            Err(InsufficientSpace { space: self, required })
+            Err(InsufficientSpace { space: self, required_bytes })
         }
     }
 }
@@ -116,9 +117,9 @@ impl Display for DiskSpace {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let dir = self.dir.display();
         if self.inodes_level() > self.bytes_level() {
-            write!(f, "{} inodes left on {dir}", self.inodes_free)
+            write!(f, "{} inodes left on {dir}", self.free_inodes)
         } else {
-            write!(f, "{} left on {dir}", Bytes(self.free))
+            write!(f, "{} left on {dir}", DecimalBytes(self.free_bytes))
         }
     }
 }
@@ -129,7 +130,7 @@ pub struct InsufficientSpace {
     /// Current free space.
     pub space: DiskSpace,
     /// Number of bytes to write, or 0 if unknown.
-    pub required: u64,
+    pub required_bytes: u64,
 }
 
 impl InsufficientSpace {
@@ -139,9 +140,9 @@ impl InsufficientSpace {
     }
 
     fn format_message(&self, location: &str) -> String {
-        let required = match self.required {
+        let required = match self.required_bytes {
             0 => String::new(),
-            bytes => format!(" for {}", Bytes(bytes)),
+            bytes => format!(" for {}", DecimalBytes(bytes)),
         };
         format!("not enough disk space{required}{location}: {}", self.space)
     }
@@ -155,12 +156,12 @@ impl Display for InsufficientSpace {
 
 /// Fails if the filesystem of `dir` has reached `level`. Succeeds if the free space cannot be determined, in which case
 /// a later write may fail.
-pub fn check(dir: &Path, level: Level) -> Result<(), InsufficientSpace> {
-    check_for(dir, level, 0)
+pub fn check_space(dir: &Path, level: Level) -> Result<(), InsufficientSpace> {
+    check_space_for(dir, level, 0)
 }
 
 /// Like [`check`], but accounts for writing `required` more bytes.
-pub fn check_for(dir: &Path, level: Level, required: u64) -> Result<(), InsufficientSpace> {
+pub fn check_space_for(dir: &Path, level: Level, required: u64) -> Result<(), InsufficientSpace> {
     DiskSpace::measure(dir).map_or(Ok(()), |space| space.check(level, required))
 }
 
@@ -170,9 +171,9 @@ pub fn is_full(error: &io::Error) -> bool {
 }
 
 /// Displays a size in decimal units like Docker, such as `120 MB`.
-struct Bytes(u64);
+struct DecimalBytes(u64);
 
-impl Display for Bytes {
+impl Display for DecimalBytes {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         const UNITS: [(&str, u64); 3] = [("GB", 1_000_000_000), ("MB", 1_000_000), ("kB", 1_000)];
         let Some((unit, size)) = UNITS.iter().find(|(_, size)| self.0 >= *size) else {
@@ -190,8 +191,14 @@ impl Display for Bytes {
 mod tests {
     use super::*;
 
-    fn space(free: u64, total: u64) -> DiskSpace {
-        DiskSpace { dir: "/var/lib/swarmd".into(), free, total, inodes_free: 0, inodes: 0 }
+    fn space(free_bytes: u64, total_bytes: u64) -> DiskSpace {
+        DiskSpace {
+            dir: "/var/lib/swarmd".into(),
+            free_bytes,
+            total_bytes,
+            free_inodes: 0,
+            total_inodes: 0,
+        }
     }
 
     #[test]
@@ -205,7 +212,8 @@ mod tests {
 
     #[test]
     fn disk_without_free_inodes_is_full() {
-        let files = |inodes_free| DiskSpace { inodes_free, inodes: 100_000, ..space(900, 1000) };
+        let files =
+            |free_inodes| DiskSpace { free_inodes, total_inodes: 100_000, ..space(900, 1000) };
         let levels = [100_000, 400, 100].map(|free| files(free).level());
         assert_eq!(levels, [Level::Normal, Level::Critical, Level::Full]);
         assert_eq!(files(100).to_string(), "100 inodes left on /var/lib/swarmd");
@@ -222,7 +230,8 @@ mod tests {
         assert_eq!(error.with_location("node w1"), expected);
         let expected = "not enough disk space for 2.0 GB: 1.9 GB left on /var/lib/swarmd";
         assert_eq!(check_error(1_900_000_000, 2_000_000_000).to_string(), expected);
-        let formatted = [0, 999, 1_250_000, 47_000_000_000].map(|bytes| Bytes(bytes).to_string());
+        let formatted =
+            [0, 999, 1_250_000, 47_000_000_000].map(|bytes| DecimalBytes(bytes).to_string());
         assert_eq!(formatted, ["0 B", "999 B", "1.2 MB", "47 GB"]);
     }
 
@@ -230,7 +239,7 @@ mod tests {
     fn missing_directory_uses_nearest_ancestor() {
         let dir = tempfile::tempdir().unwrap();
         let space = DiskSpace::measure(&dir.path().join("a/b")).unwrap();
-        assert_eq!(space.total, DiskSpace::measure(dir.path()).unwrap().total);
-        check(dir.path(), Level::Full).unwrap();
+        assert_eq!(space.total_bytes, DiskSpace::measure(dir.path()).unwrap().total_bytes);
+        check_space(dir.path(), Level::Full).unwrap();
     }
 }

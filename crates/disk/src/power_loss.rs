@@ -16,7 +16,7 @@ static RECORDINGS: Mutex<Vec<Recording>> = Mutex::new(Vec::new());
 struct Recording {
     dir: PathBuf,
     output_dir: PathBuf,
-    states: Vec<PathBuf>,
+    copies: Vec<PathBuf>,
     error: Option<io::Error>,
 }
 
@@ -28,9 +28,9 @@ pub struct PowerLossRecorder {
 
 impl PowerLossRecorder {
     /// Starts recording. Each step of a write under `dir` creates a copy of `dir` in `output_dir`.
-    pub fn record(dir: &Path, output_dir: &Path) -> Self {
+    pub fn start(dir: &Path, output_dir: &Path) -> Self {
         let (dir, output_dir) = (dir.to_owned(), output_dir.to_owned());
-        let recording = Recording { dir: dir.clone(), output_dir, states: Vec::new(), error: None };
+        let recording = Recording { dir: dir.clone(), output_dir, copies: Vec::new(), error: None };
         RECORDINGS.lock().push(recording);
         Self { dir }
     }
@@ -41,7 +41,7 @@ impl PowerLossRecorder {
         let index = recordings.iter().position(|recording| recording.dir == self.dir);
         let Some(index) = index else { return Ok(Vec::new()) };
         let recording = recordings.swap_remove(index);
-        recording.error.map_or(Ok(recording.states), Err)
+        recording.error.map_or(Ok(recording.copies), Err)
     }
 }
 
@@ -57,20 +57,20 @@ pub(crate) fn record_step(path: &Path, unsynced: Option<&Path>) {
 
 impl Recording {
     fn copy_step(&mut self, unsynced: Option<&Path>) -> io::Result<()> {
-        let Some(unsynced) = unsynced else { return self.copy().map(drop) };
+        let Some(unsynced) = unsynced else { return self.copy_current_state().map(drop) };
         let length = unsynced.metadata()?.len();
         for truncated_len in [0, length / 2] {
-            let copy = self.copy()?;
+            let copy = self.copy_current_state()?;
             let name = unsynced.strip_prefix(&self.dir).map_err(io::Error::other)?;
             File::options().write(true).open(copy.join(name))?.set_len(truncated_len)?;
         }
         Ok(())
     }
 
-    fn copy(&mut self) -> io::Result<PathBuf> {
-        let copy = self.output_dir.join(self.states.len().to_string());
+    fn copy_current_state(&mut self) -> io::Result<PathBuf> {
+        let copy = self.output_dir.join(self.copies.len().to_string());
         copy_dir(&self.dir, &copy)?;
-        self.states.push(copy.clone());
+        self.copies.push(copy.clone());
         Ok(copy)
     }
 }
@@ -107,7 +107,7 @@ mod tests {
         let (dir, copies) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let path = dir.path().join("record");
         write_atomic(&path, 0o600, b"old").unwrap();
-        let recorder = PowerLossRecorder::record(dir.path(), copies.path());
+        let recorder = PowerLossRecorder::start(dir.path(), copies.path());
         write_atomic(&path, 0o600, b"new").unwrap();
         rename(&path, &dir.path().join("renamed")).unwrap();
         let content = |copy: &PathBuf| {

@@ -25,20 +25,21 @@ const RELEASE_STEPS: u64 = 8;
 /// Restores the reserve in `dir` to its full size if enough disk space is available.
 pub fn refill(dir: &Path) -> io::Result<()> {
     let space = DiskSpace::measure(dir)?;
-    let target = (space.total / SIZE_DIVISOR).min(MAX_SIZE);
+    let target_size = (space.total_bytes / SIZE_DIVISOR).min(MAX_SIZE);
     let path = dir.join(FILE);
     // A copied file may be sparse, so its length can exceed its allocated size.
     let allocated = path.metadata().map_or(0, |file| file.len().min(file.blocks() * 512));
-    if allocated >= target
+    if allocated >= target_size
         || space.level() >= Level::Critical
-        || space.free < 4 * (target - allocated)
+        || space.free_bytes < 4 * (target_size - allocated)
     {
         return Ok(());
     }
     let mut file = OpenOptions::new().create(true).append(true).open(&path)?;
-    let result = match fallocate(&file, FallocateFlags::empty(), allocated, target - allocated) {
+    let result = match fallocate(&file, FallocateFlags::empty(), allocated, target_size - allocated)
+    {
         // The filesystem does not support `fallocate`; allocate by writing zeros instead.
-        Err(rustix::io::Errno::OPNOTSUPP) => write_zeros(&mut file, target - allocated),
+        Err(rustix::io::Errno::OPNOTSUPP) => write_zeros(&mut file, target_size - allocated),
         result => result.map_err(io::Error::from),
     };
     // A failed attempt may have extended the file without allocating space.
@@ -75,7 +76,7 @@ pub fn with_reserved_space<T>(
 /// Returns the number of bytes that can be written at `path`, including reserved space.
 pub fn writable_bytes(path: &Path) -> io::Result<u64> {
     let reserve = find_reserve(path).and_then(|reserve| reserve.metadata().ok());
-    Ok(DiskSpace::measure(path)?.free.saturating_add(reserve.map_or(0, |file| file.len())))
+    Ok(DiskSpace::measure(path)?.free_bytes.saturating_add(reserve.map_or(0, |file| file.len())))
 }
 
 /// Finds the nearest reserve file in the ancestors of `path` on the same filesystem.
@@ -84,9 +85,10 @@ fn find_reserve(path: &Path) -> Option<PathBuf> {
     let existing =
         path.ancestors().chain([Path::new(".")]).find_map(|path| path.canonicalize().ok())?;
     let reserves = existing.ancestors().map(|dir| dir.join(FILE));
-    let existing = existing.metadata().ok()?;
+    let existing_metadata = existing.metadata().ok()?;
     let mut reserves = reserves.filter_map(|path| Some((path.metadata().ok()?, path)));
-    let nearest = reserves.find(|(file, _)| file.is_file() && file.dev() == existing.dev());
+    let nearest =
+        reserves.find(|(file, _)| file.is_file() && file.dev() == existing_metadata.dev());
     nearest.map(|(_, path)| path)
 }
 
@@ -94,8 +96,9 @@ fn find_reserve(path: &Path) -> Option<PathBuf> {
 fn release_step(reserve: &Path) -> io::Result<bool> {
     let file = OpenOptions::new().write(true).open(reserve)?;
     let length = file.metadata()?.len();
-    let step =
-        ((DiskSpace::measure(reserve)?.total / SIZE_DIVISOR).min(MAX_SIZE) / RELEASE_STEPS).max(1);
+    let step = ((DiskSpace::measure(reserve)?.total_bytes / SIZE_DIVISOR).min(MAX_SIZE)
+        / RELEASE_STEPS)
+        .max(1);
     file.set_len(length.saturating_sub(step))?;
     Ok(length > 0)
 }

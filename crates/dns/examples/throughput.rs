@@ -37,7 +37,7 @@ fn main() -> BenchResult<()> {
         (UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?, TcpListener::bind("127.0.0.1:0")?);
     let (server, cancel) = (udp.local_addr()?, CancellationToken::new());
     let shutdown = cancel.clone();
-    let server_thread = thread::spawn(move || run(udp, tcp, shutdown));
+    let server_thread = thread::spawn(move || run_resolver(udp, tcp, shutdown));
     pin_to_cpu(SERVER_CPU)?;
     // NSD has no concept of networks, so register both the qualified and the unqualified names.
     let records = records().into_iter();
@@ -58,9 +58,9 @@ fn main() -> BenchResult<()> {
         fs::write(&query_file, (0..SERVICE_COUNT).map(format_query).collect::<String>())?;
         let (mut qps, mut qps_per_cpu, mut nsd_qps) = (vec![], vec![], vec![]);
         for _ in 0..ROUNDS {
-            let (count, time) = run_dnsperf(server, &query_file)?;
-            qps.push(count);
-            qps_per_cpu.push(count * ROUND_SECS / time.as_secs_f64());
+            let (measured_qps, cpu_time) = run_dnsperf(server, &query_file)?;
+            qps.push(measured_qps);
+            qps_per_cpu.push(measured_qps * ROUND_SECS / cpu_time.as_secs_f64());
             if let Some(nsd_server) = &nsd_server {
                 nsd_qps.push(run_dnsperf(nsd_server.address, &query_file)?.0);
             }
@@ -77,11 +77,11 @@ fn main() -> BenchResult<()> {
     server_thread.join().map_err(|_| "resolver thread panicked")?
 }
 
-fn run(udp: UdpSocket, tcp: TcpListener, shutdown: CancellationToken) -> BenchResult<()> {
+fn run_resolver(udp: UdpSocket, tcp: TcpListener, shutdown: CancellationToken) -> BenchResult<()> {
     pin_to_cpu(SERVER_CPU)?;
     let catalog = Catalog::default();
     for (id, name) in [("n1", "front"), ("n2", "back")] {
-        catalog.set(id, zone(name));
+        catalog.set_zone(id, zone(name));
     }
     let networks = vec!["n1".to_owned(), "n2".to_owned()];
     let scope = Scope { networks, ..Scope::default() };

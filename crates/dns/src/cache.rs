@@ -37,7 +37,7 @@ struct Key {
 struct Entry {
     reply: Vec<u8>,
     /// Offsets of the 4-byte TTL fields in `reply`.
-    ttls: Vec<usize>,
+    ttl_offsets: Vec<usize>,
     inserted_at: Instant,
     expires_at: Instant,
 }
@@ -46,7 +46,7 @@ struct Entry {
 struct Table {
     entries: HashMap<Key, Entry>,
     /// Keys in insertion order.
-    order: VecDeque<Key>,
+    insertion_order: VecDeque<Key>,
 }
 
 /// DNS response cache. Clones share the same entries.
@@ -68,14 +68,14 @@ impl Cache {
         let mut reply = entry.reply.clone();
         let age =
             u32::try_from(now.duration_since(entry.inserted_at).as_secs()).unwrap_or(u32::MAX);
-        for offset in &entry.ttls {
+        for offset in &entry.ttl_offsets {
             let remaining = read_u32(&reply, *offset)?.saturating_sub(age);
             reply[*offset..*offset + 4].copy_from_slice(&remaining.to_be_bytes());
         }
         // Copy the ID and the question from the current query. Some clients verify that the case of the name is preserved.
         reply[..2].copy_from_slice(&query[..2]);
-        let name = question(query)?;
-        reply[HEADER_BYTES..HEADER_BYTES + name.len()].copy_from_slice(name);
+        let question_bytes = question(query)?;
+        reply[HEADER_BYTES..HEADER_BYTES + question_bytes.len()].copy_from_slice(question_bytes);
         Some(reply)
     }
 
@@ -92,11 +92,15 @@ impl Cache {
         let same_question = question(reply).is_some_and(|reply_question| {
             question(query).is_some_and(|q| reply_question.eq_ignore_ascii_case(q))
         });
-        let Some((ttls, validity)) = cache_lifetime(reply).filter(|_| same_question) else {
+        let Some((ttl_offsets, lifetime)) = cache_lifetime(reply).filter(|_| same_question) else {
             return;
         };
-        let entry =
-            Entry { reply: reply.to_vec(), ttls, inserted_at: now, expires_at: now + validity };
+        let entry = Entry {
+            reply: reply.to_vec(),
+            ttl_offsets,
+            inserted_at: now,
+            expires_at: now + lifetime,
+        };
         self.0.lock().insert(key, entry, now);
     }
 }
@@ -106,14 +110,14 @@ impl Table {
         if self.entries.insert(key.clone(), entry).is_some() {
             return;
         }
-        self.order.push_back(key);
-        while let Some(oldest) = self.order.front() {
-            let stale = self.entries.get(oldest).is_none_or(|entry| entry.expires_at <= now);
-            if !stale && self.order.len() <= MAX_ENTRIES {
+        self.insertion_order.push_back(key);
+        while let Some(oldest) = self.insertion_order.front() {
+            let is_expired = self.entries.get(oldest).is_none_or(|entry| entry.expires_at <= now);
+            if !is_expired && self.insertion_order.len() <= MAX_ENTRIES {
                 break;
             }
             self.entries.remove(oldest);
-            self.order.pop_front();
+            self.insertion_order.pop_front();
         }
     }
 }
@@ -141,19 +145,19 @@ fn cache_lifetime(reply: &[u8]) -> Option<(Vec<usize>, Duration)> {
         return None;
     }
     let has_answers = reply.get(6..8)? != [0, 0];
-    let mut ttls = Vec::new();
+    let mut ttl_offsets = Vec::new();
     let mut min_ttl: Option<u32> = None;
     let mut negative_ttl: Option<u32> = None;
     for record in records(reply)? {
-        let RecordFields { kind, ttl_offset, rdata } = record;
+        let RecordFields { record_type, ttl_offset, rdata } = record;
         // OPT records use the TTL field for flags.
-        if kind == u16::from(RecordType::OPT) {
+        if record_type == u16::from(RecordType::OPT) {
             continue;
         }
         let ttl = read_u32(reply, ttl_offset)?;
-        ttls.push(ttl_offset);
+        ttl_offsets.push(ttl_offset);
         min_ttl = Some(min_ttl.map_or(ttl, |s| s.min(ttl)));
-        if kind == u16::from(RecordType::SOA) {
+        if record_type == u16::from(RecordType::SOA) {
             negative_ttl = read_u32(rdata, rdata.len().checked_sub(4)?);
         }
     }
@@ -162,8 +166,8 @@ fn cache_lifetime(reply: &[u8]) -> Option<(Vec<usize>, Duration)> {
         // The SOA minimum field limits the negative caching TTL.
         seconds = seconds.min(negative_ttl?);
     }
-    let validity = Duration::from_secs(seconds.into()).min(MAX_AGE);
-    (!validity.is_zero()).then_some((ttls, validity))
+    let lifetime = Duration::from_secs(seconds.into()).min(MAX_AGE);
+    (!lifetime.is_zero()).then_some((ttl_offsets, lifetime))
 }
 
 #[cfg(test)]

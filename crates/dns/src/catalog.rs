@@ -13,7 +13,7 @@ type Table = HashMap<String, Entry>;
 #[derive(Debug, Clone)]
 struct Entry {
     zone: Arc<Zone>,
-    stacks: Arc<HashMap<String, Arc<Zone>>>,
+    stack_zones: Arc<HashMap<String, Arc<Zone>>>,
 }
 
 /// Shared table of zones. Clones refer to the same table.
@@ -24,9 +24,9 @@ pub struct Catalog {
 
 impl Catalog {
     /// Inserts or replaces the zone for a network.
-    pub fn set(&self, network_id: &str, zone: Zone) {
+    pub fn set_zone(&self, network_id: &str, zone: Zone) {
         let scoped = zone.stacks().map(|(stack, scoped)| (stack.clone(), Arc::new(scoped.clone())));
-        let entry = Entry { stacks: Arc::new(scoped.collect()), zone: Arc::new(zone) };
+        let entry = Entry { stack_zones: Arc::new(scoped.collect()), zone: Arc::new(zone) };
         self.table.rcu(|table| {
             let mut table = Table::clone(table);
             table.insert(network_id.to_owned(), entry.clone());
@@ -54,13 +54,13 @@ impl Catalog {
     pub fn visible_zones(&self, stack: &str, network_ids: &[String]) -> Vec<Arc<Zone>> {
         let table = self.table.load();
         let entries = || network_ids.iter().filter_map(|id| table.get(id));
-        let scoped = entries().filter_map(|entry| entry.stacks.get(stack));
-        let fallback = entries().filter_map(|entry| entry.stacks.get(FALLBACK_STACK));
+        let scoped = entries().filter_map(|entry| entry.stack_zones.get(stack));
+        let fallback = entries().filter_map(|entry| entry.stack_zones.get(FALLBACK_STACK));
         scoped.chain(entries().map(|entry| &entry.zone)).chain(fallback).cloned().collect()
     }
 
     /// Returns the IDs of all networks that have a zone.
-    pub fn networks(&self) -> Vec<String> {
+    pub fn network_ids(&self) -> Vec<String> {
         self.table.load().keys().cloned().collect()
     }
 

@@ -32,8 +32,8 @@ impl Client {
         request: &Request,
         fds: &[BorrowedFd<'_>],
     ) -> io::Result<(Response, Vec<OwnedFd>)> {
-        swarm_supervisor::write(&mut self.stream, request, fds)?;
-        let (response, fds) = swarm_supervisor::read::<Response>(&mut self.stream)?;
+        swarm_supervisor::send_message(&mut self.stream, request, fds)?;
+        let (response, fds) = swarm_supervisor::receive_message::<Response>(&mut self.stream)?;
         match response.error {
             Some(message) => Err(io::Error::other(message)),
             None => Ok((response, fds)),

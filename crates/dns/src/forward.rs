@@ -13,7 +13,7 @@ use tokio::net::{TcpStream, UdpSocket};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-use crate::handler::{Transport, error_response, truncate};
+use crate::handler::{Transport, error_response, truncate_to_client_limit};
 use crate::message::{HEADER_BYTES, RESPONSE_BIT, question};
 
 /// Delay before the next server is queried in parallel. The first response is used.
@@ -39,7 +39,7 @@ pub async fn forward(
     let candidates = upstreams.iter().take(MAX_UPSTREAMS);
     let mut servers: VecDeque<Upstream> =
         candidates.map(|upstream| (*upstream, transport)).collect();
-    let (mut in_flight, mut last_error) = (JoinSet::new(), None);
+    let (mut in_flight, mut last_error_reply) = (JoinSet::new(), None);
     loop {
         let server = servers.pop_front();
         let wait_until = match server {
@@ -51,10 +51,10 @@ pub async fn forward(
         };
         let unresponsive = match timeout_at(wait_until, in_flight.join_next()).await {
             Ok(Some(Ok((_, Ok(reply))))) if !is_failure(&reply) => {
-                return truncate(reply, query, transport);
+                return truncate_to_client_limit(reply, query, transport);
             }
             Ok(Some(Ok((_, Ok(reply))))) => {
-                last_error = Some(reply);
+                last_error_reply = Some(reply);
                 None
             }
             Ok(Some(Ok((server, Err(error))))) => {
@@ -71,8 +71,8 @@ pub async fn forward(
             servers.push_back((upstream, Transport::Tcp));
         }
     }
-    last_error
-        .and_then(|reply| truncate(reply, query, transport))
+    last_error_reply
+        .and_then(|reply| truncate_to_client_limit(reply, query, transport))
         .or_else(|| error_response(query, ResponseCode::ServFail))
 }
 
@@ -95,11 +95,11 @@ fn is_failure(reply: &[u8]) -> bool {
 
 /// Queries a server over UDP. The source port and ID are randomized to prevent response spoofing.
 async fn query_udp(query: &[u8], upstream: SocketAddr) -> std::io::Result<Vec<u8>> {
-    let local: SocketAddr = match upstream {
+    let bind_addr: SocketAddr = match upstream {
         SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
         SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
     };
-    let socket = UdpSocket::bind(local).await?;
+    let socket = UdpSocket::bind(bind_addr).await?;
     socket.connect(upstream).await?;
     let request = with_id(query, rand::random());
     socket.send(&request).await?;

@@ -51,7 +51,7 @@ pub fn handle_query(
     ndots: u8,
     rng: &mut impl Rng,
 ) -> Decision {
-    if let Some(reply) = fast_path::reply(query, zones, rng) {
+    if let Some(reply) = fast_path::try_reply(query, zones, rng) {
         return Decision::Reply(reply);
     }
     handle_query_slow(query, transport, zones, ndots, rng)
@@ -74,18 +74,18 @@ fn handle_query_slow(
         }
     };
     let Some(resolved) = resolve(&request, zones, ndots, rng) else { return Decision::Forward };
-    let limit = match transport {
+    let max_bytes = match transport {
         Transport::Udp => request.max_payload().min(MAX_UDP_PAYLOAD),
         Transport::Tcp => u16::MAX,
     };
-    encode(&request, resolved, limit).map_or(Decision::Drop, Decision::Reply)
+    encode_response(&request, resolved, max_bytes).map_or(Decision::Drop, Decision::Reply)
 }
 
 /// Builds a response that contains only an error code (`SERVFAIL`, `REFUSED`, `FORMERR`). Returns `None` if the query
 /// header is incomplete.
 pub fn error_response(query: &[u8], code: ResponseCode) -> Option<Vec<u8>> {
     if let Ok(request) = Message::from_bytes(query) {
-        return encode(&request, code.into(), u16::MAX);
+        return encode_response(&request, code.into(), u16::MAX);
     }
     let header = query.get(..HEADER_BYTES)?;
     if header[2] & RESPONSE_BIT != 0 {
@@ -99,7 +99,11 @@ pub fn error_response(query: &[u8], code: ResponseCode) -> Option<Vec<u8>> {
 
 /// Replaces a response that exceeds the client's size limit with an empty response that has the TC bit set, so that the
 /// client retries over TCP.
-pub(crate) fn truncate(reply: Vec<u8>, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
+pub(crate) fn truncate_to_client_limit(
+    reply: Vec<u8>,
+    query: &[u8],
+    transport: Transport,
+) -> Option<Vec<u8>> {
     let limit = match Message::from_bytes(query) {
         Ok(request) if transport == Transport::Udp => usize::from(request.max_payload()),
         _ => usize::from(u16::MAX),
@@ -113,19 +117,19 @@ pub(crate) fn truncate(reply: Vec<u8>, query: &[u8], transport: Transport) -> Op
 }
 
 /// Response code and record sections of a response.
-struct Resolved {
+struct Resolution {
     code: ResponseCode,
     answers: Vec<Record>,
     additionals: Vec<Record>,
 }
 
-impl From<ResponseCode> for Resolved {
+impl From<ResponseCode> for Resolution {
     fn from(code: ResponseCode) -> Self {
         Self { code, answers: Vec::new(), additionals: Vec::new() }
     }
 }
 
-impl From<Vec<Record>> for Resolved {
+impl From<Vec<Record>> for Resolution {
     fn from(answers: Vec<Record>) -> Self {
         Self { code: ResponseCode::NoError, answers, additionals: Vec::new() }
     }
@@ -137,7 +141,7 @@ fn resolve(
     zones: &[Arc<Zone>],
     ndots: u8,
     rng: &mut impl Rng,
-) -> Option<Resolved> {
+) -> Option<Resolution> {
     if request.metadata.op_code != OpCode::Query {
         return Some(ResponseCode::NotImp.into());
     }
@@ -149,7 +153,7 @@ fn resolve(
     }
     let name = question.name().to_ascii();
     Some(match lookup(zones, &name, question.query_type()) {
-        LookupResult::Unknown if ndots > 0 && is_single_label_address(question) => {
+        LookupResult::Unknown if ndots > 0 && is_single_label_address_query(question) => {
             ResponseCode::NXDomain.into()
         }
         LookupResult::Unknown => return None,
@@ -159,13 +163,13 @@ fn resolve(
         LookupResult::Srv(targets) => srv_records(question, targets, rng),
         LookupResult::Addresses(mut list) => {
             shuffle(&mut list, rng);
-            let records = list.into_iter().map(|a| address(question.name(), a));
+            let records = list.into_iter().map(|a| address_record(question.name(), a));
             records.collect::<Vec<_>>().into()
         }
     })
 }
 
-fn is_single_label_address(question: &Query) -> bool {
+fn is_single_label_address_query(question: &Query) -> bool {
     question.name().num_labels() == 1
         && matches!(question.query_type(), RecordType::A | RecordType::AAAA)
 }
@@ -183,8 +187,8 @@ fn shuffle<T>(list: &mut [T], rng: &mut impl Rng) {
     }
 }
 
-fn address(name: &Name, address: IpAddr) -> Record {
-    let data = match address {
+fn address_record(name: &Name, address_record: IpAddr) -> Record {
+    let data = match address_record {
         IpAddr::V4(v4) => RData::A(A(v4)),
         IpAddr::V6(v6) => RData::AAAA(AAAA(v6)),
     };
@@ -206,19 +210,19 @@ fn ptr_records(question: &Query, target: &str) -> Vec<Record> {
 
 /// Builds SRV records with equal priority and weight. Target addresses are included in the additional section to avoid a
 /// second query.
-fn srv_records(question: &Query, mut targets: Vec<SrvTarget>, rng: &mut impl Rng) -> Resolved {
+fn srv_records(question: &Query, mut targets: Vec<SrvTarget>, rng: &mut impl Rng) -> Resolution {
     shuffle(&mut targets, rng);
-    let mut resolved = Resolved::from(ResponseCode::NoError);
+    let mut resolved = Resolution::from(ResponseCode::NoError);
     for target in targets {
         let Some(host) = parse_fqdn(&target.host) else { continue };
-        resolved.additionals.extend(target.addresses.iter().map(|a| address(&host, *a)));
+        resolved.additionals.extend(target.addresses.iter().map(|a| address_record(&host, *a)));
         let data = RData::SRV(SRV::new(0, 0, target.port, host));
         resolved.answers.push(Record::from_rdata(question.name().clone(), TTL_SECONDS, data));
     }
     resolved
 }
 
-fn encode(request: &Message, resolved: Resolved, limit: u16) -> Option<Vec<u8>> {
+fn encode_response(request: &Message, resolved: Resolution, max_bytes: u16) -> Option<Vec<u8>> {
     let mut reply = Message::response(request.metadata.id, request.metadata.op_code);
     reply.metadata = Metadata::response_from_request(&request.metadata);
     reply.metadata.recursion_available = true;
@@ -233,7 +237,7 @@ fn encode(request: &Message, resolved: Resolved, limit: u16) -> Option<Vec<u8>> 
     }
     let mut bytes = Vec::with_capacity(128);
     let mut encoder = BinEncoder::new(&mut bytes);
-    encoder.set_max_size(limit);
+    encoder.set_max_size(max_bytes);
     reply.emit(&mut encoder).ok()?;
     Some(bytes)
 }

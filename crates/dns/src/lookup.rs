@@ -65,21 +65,21 @@ pub fn lookup(zones: &[Arc<Zone>], name: &str, kind: RecordType) -> LookupResult
 /// Returns the addresses of a service or task, falling back to the attached containers with the highest-priority claim
 /// to the name.
 fn lookup_addresses<'z>(zones: &'z [Arc<Zone>], name: &str) -> Option<&'z [IpAddr]> {
-    let entry = find(zones, name, Zone::addresses);
+    let entry = find_in_zones(zones, name, Zone::addresses);
     // Fallback names are not owned by the service, so they must not shadow an attached container.
     if let Some((_, addresses)) = entry.filter(|(zone, _)| !zone.is_fallback()) {
         return Some(addresses);
     }
     let claims = zones.iter().filter_map(|zone| {
         let unqualified = || name.strip_suffix(zone.network())?.strip_suffix('.');
-        zone.attached(name).or_else(|| zone.attached(unqualified()?))
+        zone.attached_claim(name).or_else(|| zone.attached_claim(unqualified()?))
     });
     let best = claims.min_by_key(|claim| claim.rank).map(|claim| claim.addresses.as_slice());
     best.or(entry.map(|(_, addresses)| addresses))
 }
 
 /// Returns the first zone that contains `name`, together with the result of `get`.
-fn find<'z, T: ?Sized>(
+fn find_in_zones<'z, T: ?Sized>(
     zones: &'z [Arc<Zone>],
     name: &str,
     get: fn(&'z Zone, &str) -> Option<&'z T>,
@@ -99,7 +99,7 @@ fn find<'z, T: ?Sized>(
 }
 
 fn lookup_srv(zones: &[Arc<Zone>], name: &str, kind: RecordType) -> LookupResult {
-    if let Some((zone, records)) = find(zones, name, Zone::srv_records) {
+    if let Some((zone, records)) = find_in_zones(zones, name, Zone::srv_records) {
         let target = |record: &SrvRecord| SrvTarget {
             host: format!("{}.{}", record.host, zone.network()),
             port: record.port,
@@ -130,7 +130,7 @@ fn matches_record_type(kind: RecordType, address: IpAddr) -> bool {
 }
 
 fn lookup_ptr(zones: &[Arc<Zone>], name: &str) -> LookupResult {
-    let Some(address) = arpa_address(name) else { return LookupResult::Unknown };
+    let Some(address) = parse_arpa_address(name) else { return LookupResult::Unknown };
     let qualified_name =
         |zone: &Arc<Zone>| Some(format!("{}.{}", zone.reverse_lookup(address)?, zone.network()));
     match zones.iter().find_map(qualified_name) {
@@ -141,7 +141,7 @@ fn lookup_ptr(zones: &[Arc<Zone>], name: &str) -> LookupResult {
 }
 
 /// Parses the address from a complete `in-addr.arpa` or `ip6.arpa` name.
-fn arpa_address(name: &str) -> Option<IpAddr> {
+fn parse_arpa_address(name: &str) -> Option<IpAddr> {
     let mut name = Name::from_ascii(name).ok()?;
     name.set_fqdn(true);
     let net = name.parse_arpa_name().ok()?;
@@ -167,7 +167,7 @@ mod tests {
         front.insert_srv("_http._tcp.tasks.web", "web.1.abc", 80);
         front.insert("web.1.abc", ip("10.0.1.3"));
         front.insert_subnet("10.0.1.0/24".parse().unwrap());
-        front.declare("soon");
+        front.reserve_name("soon");
         let mut back = Zone::new("back.eu");
         back.insert("db", ip("10.0.2.2"));
         back.insert("web", ip("10.0.2.9"));

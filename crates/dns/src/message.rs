@@ -14,7 +14,7 @@ const RECORD_HEADER_BYTES: usize = 10;
 
 /// Fields of a resource record.
 pub(crate) struct RecordFields<'a> {
-    pub(crate) kind: u16,
+    pub(crate) record_type: u16,
     /// Offset of the 4-byte TTL field.
     pub(crate) ttl_offset: usize,
     pub(crate) rdata: &'a [u8],
@@ -53,8 +53,8 @@ pub(crate) fn records(message: &[u8]) -> Option<Vec<RecordFields<'_>>> {
         let length = usize::from(u16::from_be_bytes([header[8], header[9]]));
         let data_offset = header_offset + RECORD_HEADER_BYTES;
         let rdata = message.get(data_offset..data_offset + length)?;
-        let kind = u16::from_be_bytes([header[0], header[1]]);
-        records.push(RecordFields { kind, ttl_offset: header_offset + 4, rdata });
+        let record_type = u16::from_be_bytes([header[0], header[1]]);
+        records.push(RecordFields { record_type, ttl_offset: header_offset + 4, rdata });
         offset = data_offset + length;
     }
     Some(records)

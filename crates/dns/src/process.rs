@@ -23,7 +23,7 @@ use tokio_util::task::TaskTracker;
 use crate::cache::Cache;
 use crate::catalog::Catalog;
 use crate::protocol::{BinaryId, Request, Response, Status, WorkerSpec};
-use crate::proxy_protocol::relay;
+use crate::proxy_protocol::serve_relay;
 use crate::resolver::{query_count, serve};
 use crate::zone::{Zone, ZoneChange};
 
@@ -42,9 +42,9 @@ pub(crate) struct Process {
     runtime: Handle,
     tasks: TaskTracker,
     /// Triggers a graceful shutdown that waits for in-flight queries.
-    stop: CancellationToken,
+    stop_token: CancellationToken,
     /// Triggers an immediate shutdown.
-    abort: CancellationToken,
+    abort_token: CancellationToken,
 }
 
 /// A running resolver or proxy.
@@ -53,9 +53,9 @@ struct Worker {
     /// Duplicated file descriptors for handover to a replacement process.
     fds: [OwnedFd; 2],
     /// Stops the worker after in-flight queries complete.
-    stop: CancellationToken,
+    stop_token: CancellationToken,
     /// Stops the worker immediately.
-    abort: CancellationToken,
+    abort_token: CancellationToken,
 }
 
 /// Open control connections, keyed by a monotonically increasing ID.
@@ -81,18 +81,18 @@ pub fn run(path: &Path) -> io::Result<()> {
         connections: Mutex::default(),
         runtime: runtime.handle().clone(),
         tasks: TaskTracker::new(),
-        stop: CancellationToken::new(),
-        abort: CancellationToken::new(),
+        stop_token: CancellationToken::new(),
+        abort_token: CancellationToken::new(),
     });
     let listener = swarm_supervisor::listen(path)?;
     let server = process.clone();
     thread::Builder::new().name("listen".to_owned()).spawn(move || {
         listen::listen(&listener, &server);
     })?;
-    runtime.block_on(process.stop.cancelled());
+    runtime.block_on(process.stop_token.cancelled());
     // Prevent new control connections.
     std::fs::remove_file(path)?;
-    runtime.block_on(process.abort.run_until_cancelled(process.tasks.wait()));
+    runtime.block_on(process.abort_token.run_until_cancelled(process.tasks.wait()));
     runtime.shutdown_background();
     Ok(())
 }
@@ -107,7 +107,7 @@ fn raise_file_limit() -> io::Result<()> {
 impl Process {
     /// Handles a control request with its attached file descriptors. Returns the response and the file descriptors to
     /// send with it.
-    pub fn handle(
+    pub fn handle_request(
         self: &Arc<Self>,
         request: Request,
         fds: Vec<OwnedFd>,
@@ -119,7 +119,7 @@ impl Process {
                 Ok(Vec::new())
             }
             Request::Zone { network, version, zone } => {
-                self.catalog.set(&network, zone);
+                self.catalog.set_zone(&network, zone);
                 self.zone_versions.lock().insert(network, version);
                 Ok(Vec::new())
             }
@@ -131,8 +131,10 @@ impl Process {
                 self.zone_versions.lock().remove(&network);
                 Ok(Vec::new())
             }
-            Request::Serve { task, spec } => self.serve(task, spec, fds).map(|()| Vec::new()),
-            Request::Sockets { task } => self.sockets(&task),
+            Request::Serve { task, spec } => {
+                self.start_worker(task, spec, fds).map(|()| Vec::new())
+            }
+            Request::Sockets { task } => self.duplicate_sockets(&task),
             Request::StopWorker { task, now } => {
                 if let Some(worker) = self.workers.lock().remove(&task) {
                     worker.stop(now);
@@ -165,7 +167,7 @@ impl Process {
         })?;
         let mut zone = Zone::clone(&existing);
         zone.apply(change);
-        self.catalog.set(&network, zone);
+        self.catalog.set_zone(&network, zone);
         zone_versions.insert(network, version);
         Ok(())
     }
@@ -183,7 +185,7 @@ impl Process {
     }
 
     /// Starts a worker, replacing any existing worker with the same name.
-    fn serve(
+    fn start_worker(
         self: &Arc<Self>,
         task: String,
         spec: WorkerSpec,
@@ -192,17 +194,18 @@ impl Process {
         let Ok(fds) = <[OwnedFd; 2]>::try_from(fds) else {
             return Err(io::Error::other("expected two file descriptors"));
         };
-        let (stop, abort) = (CancellationToken::new(), CancellationToken::new());
+        let (stop_token, abort_token) = (CancellationToken::new(), CancellationToken::new());
         let copies = (fds[0].try_clone()?, fds[1].try_clone()?);
-        let future = self.worker_future(spec.clone(), copies, stop.clone());
-        let (process, id, token) = (self.clone(), task.clone(), abort.clone());
+        let future = self.worker_future(spec.clone(), copies, stop_token.clone());
+        let (process, id, worker_abort) = (self.clone(), task.clone(), abort_token.clone());
         let run_worker = async move {
-            if let Some(Err(error)) = token.run_until_cancelled(future).await {
-                process.remove_failed(&id, &token, &*error);
+            if let Some(Err(error)) = worker_abort.run_until_cancelled(future).await {
+                process.remove_failed_worker(&id, &worker_abort, &*error);
             }
         };
         let mut workers = self.workers.lock();
-        if let Some(previous) = workers.insert(task, Worker { spec, fds, stop, abort }) {
+        if let Some(previous) = workers.insert(task, Worker { spec, fds, stop_token, abort_token })
+        {
             previous.stop(false);
         }
         self.tasks.spawn_on(run_worker, &self.runtime);
@@ -222,17 +225,17 @@ impl Process {
                 Ok(serve(udp, tcp, scope, catalog, cache, stop).await?)
             }),
             WorkerSpec::Relay(config) => {
-                Box::pin(async move { Ok(relay(fds.0.into(), fds.1, config, stop).await?) })
+                Box::pin(async move { Ok(serve_relay(fds.0.into(), fds.1, config, stop).await?) })
             }
         }
     }
 
     /// Removes a failed worker and closes the control connections, which prompts the agent to reconnect and open new sockets.
-    fn remove_failed(&self, task: &str, abort: &CancellationToken, error: &dyn Error) {
+    fn remove_failed_worker(&self, task: &str, abort: &CancellationToken, error: &dyn Error) {
         // The canceled token distinguishes this worker from a replacement with the same name.
         abort.cancel();
         let mut workers = self.workers.lock();
-        if !workers.get(task).is_some_and(|worker| worker.abort.is_cancelled()) {
+        if !workers.get(task).is_some_and(|worker| worker.abort_token.is_cancelled()) {
             return;
         }
         workers.remove(task);
@@ -244,7 +247,7 @@ impl Process {
         }
     }
 
-    fn sockets(&self, task: &str) -> io::Result<Vec<OwnedFd>> {
+    fn duplicate_sockets(&self, task: &str) -> io::Result<Vec<OwnedFd>> {
         let workers = self.workers.lock();
         let worker =
             workers.get(task).ok_or_else(|| io::Error::other(format!("task {task} not found")))?;
@@ -257,9 +260,9 @@ impl Process {
             .for_each(|worker| worker.stop(immediate));
         self.tasks.close();
         if immediate {
-            self.abort.cancel();
+            self.abort_token.cancel();
         }
-        self.stop.cancel();
+        self.stop_token.cancel();
     }
 
     /// Registers a control connection, to be closed when a worker fails. Returns the connection ID.
@@ -279,9 +282,9 @@ impl Process {
 
 impl Worker {
     fn stop(&self, immediate: bool) {
-        self.stop.cancel();
+        self.stop_token.cancel();
         if immediate {
-            self.abort.cancel();
+            self.abort_token.cancel();
         }
     }
 }

@@ -24,7 +24,7 @@ use tokio_util::task::TaskTracker;
 use self::slots::{Slot, Slots};
 
 /// Fixed header prefix: signature, version 2, TCP over IPv4, and the address block length.
-const SIGNATURE: [u8; 16] = *b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c";
+const HEADER_PREFIX: [u8; 16] = *b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c";
 /// Copy buffer size in bytes.
 const BUFFER_SIZE: usize = 64 << 10;
 /// Number of preallocated sockets.
@@ -43,7 +43,7 @@ pub struct Relay {
 
 /// Accepts connections until `stop` is canceled, then waits for open connections to close. Dropping the future aborts
 /// all connections. `network` is the container's network namespace.
-pub async fn relay(
+pub async fn serve_relay(
     listener: std::net::TcpListener,
     netns: OwnedFd,
     relay: Relay,
@@ -51,7 +51,7 @@ pub async fn relay(
 ) -> io::Result<()> {
     listener.set_nonblocking(true)?;
     let listener = TcpListener::from_std(listener)?;
-    let sockets = Arc::new(Mutex::new(spawn_socket_pool(netns)?));
+    let socket_pool = Arc::new(Mutex::new(spawn_socket_pool(netns)?));
     let (abort, connections) = (CancellationToken::new(), TaskTracker::new());
     // Abort open connections if the future is dropped.
     let _guard = abort.clone().drop_guard();
@@ -72,11 +72,17 @@ pub async fn relay(
             let _ = client.set_zero_linger();
             continue;
         };
-        let sockets = sockets.clone();
+        let socket_pool = socket_pool.clone();
         connections.spawn(abort.clone().run_until_cancelled_owned(async move {
             let session = async {
-                let socket = sockets.lock().await.recv().await;
-                proxy((&client, &slot), socket, &proxy_header(peer, relay.published), relay).await
+                let socket = socket_pool.lock().await.recv().await;
+                proxy_connection(
+                    (&client, &slot),
+                    socket,
+                    &proxy_header(peer, relay.published),
+                    relay,
+                )
+                .await
             };
             let failure = match slot.abort.run_until_cancelled(session).await {
                 Some(result) => result.err(),
@@ -118,7 +124,7 @@ fn spawn_socket_pool(netns: OwnedFd) -> io::Result<mpsc::Receiver<OwnedFd>> {
     Ok(sockets)
 }
 
-async fn proxy(
+async fn proxy_connection(
     (client, slot): (&TcpStream, &Slot),
     socket: Option<OwnedFd>,
     header: &[u8],
@@ -126,26 +132,26 @@ async fn proxy(
 ) -> io::Result<()> {
     let socket = socket
         .ok_or_else(|| io::Error::other("no socket available in container network namespace"))?;
-    let server = TcpSocket::from_std_stream(socket.into()).connect(relay.target.into()).await?;
+    let backend = TcpSocket::from_std_stream(socket.into()).connect(relay.target.into()).await?;
     // Detect dead clients and avoid delaying small writes.
     setsockopt(client, KeepAlive, &true)?;
     client.set_nodelay(true)?;
-    server.set_nodelay(true)?;
-    let result = copy_bidirectional((client, &server), slot, header).await;
+    backend.set_nodelay(true)?;
+    let result = copy_bidirectional((client, &backend), slot, header).await;
     if result.is_err() {
         // Reset the backend connection as well as the client connection.
-        let _ = server.set_zero_linger();
+        let _ = backend.set_zero_linger();
     }
     result
 }
 
 async fn copy_bidirectional(
-    (client, server): (&TcpStream, &TcpStream),
+    (client, backend): (&TcpStream, &TcpStream),
     slot: &Slot,
     header: &[u8],
 ) -> io::Result<()> {
-    send(server, header).await?;
-    tokio::try_join!(copy(client, server, slot), copy(server, client, slot)).map(drop)
+    write_all(backend, header).await?;
+    tokio::try_join!(copy(client, backend, slot), copy(backend, client, slot)).map(drop)
 }
 
 /// Copies data in one direction until EOF. The opposite direction remains open.
@@ -158,7 +164,7 @@ async fn copy(from: &TcpStream, to: &TcpStream, slot: &Slot) -> io::Result<()> {
             Ok(0) => return Ok(shutdown(to.as_raw_fd(), Shutdown::Write)?),
             Ok(_) => {
                 slot.touch();
-                send(to, &buffer).await?;
+                write_all(to, &buffer).await?;
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
             Err(error) => return Err(error),
@@ -166,7 +172,7 @@ async fn copy(from: &TcpStream, to: &TcpStream, slot: &Slot) -> io::Result<()> {
     }
 }
 
-async fn send(to: &TcpStream, mut bytes: &[u8]) -> io::Result<()> {
+async fn write_all(to: &TcpStream, mut bytes: &[u8]) -> io::Result<()> {
     while !bytes.is_empty() {
         to.writable().await?;
         match to.try_write(bytes) {
@@ -181,7 +187,7 @@ async fn send(to: &TcpStream, mut bytes: &[u8]) -> io::Result<()> {
 fn proxy_header(from: SocketAddrV4, to: SocketAddrV4) -> Vec<u8> {
     let addresses = [from.ip().octets(), to.ip().octets()].concat();
     let ports = [from.port().to_be_bytes(), to.port().to_be_bytes()].concat();
-    [SIGNATURE.as_slice(), &addresses, &ports].concat()
+    [HEADER_PREFIX.as_slice(), &addresses, &ports].concat()
 }
 
 #[cfg(test)]
@@ -192,22 +198,22 @@ mod tests {
 
     use super::*;
 
-    fn local(port: u16) -> SocketAddrV4 {
+    fn localhost(port: u16) -> SocketAddrV4 {
         SocketAddrV4::new(Ipv4Addr::LOCALHOST, port)
     }
 
     /// Starts a proxy and a backend listener in the current network namespace.
-    fn start() -> (TcpListener, u16, CancellationToken, thread::JoinHandle<io::Result<()>>) {
-        let server = TcpListener::bind(local(0)).unwrap();
-        let target = local(server.local_addr().unwrap().port());
-        let listener = TcpListener::bind(local(0)).unwrap();
+    fn start_proxy() -> (TcpListener, u16, CancellationToken, thread::JoinHandle<io::Result<()>>) {
+        let server = TcpListener::bind(localhost(0)).unwrap();
+        let target = localhost(server.local_addr().unwrap().port());
+        let listener = TcpListener::bind(localhost(0)).unwrap();
         let port = listener.local_addr().unwrap().port();
         let stop = CancellationToken::new();
         let (shutdown, published) = (stop.clone(), "192.0.2.1:80".parse().unwrap());
         let netns = File::open("/proc/self/ns/net").unwrap().into();
         let thread = thread::spawn(move || {
             let runtime = tokio::runtime::Runtime::new()?;
-            runtime.block_on(relay(listener, netns, Relay { target, published }, shutdown))
+            runtime.block_on(serve_relay(listener, netns, Relay { target, published }, shutdown))
         });
         (server, port, stop, thread)
     }
@@ -217,8 +223,8 @@ mod tests {
         if !nix::unistd::geteuid().is_root() {
             return eprintln!("skipped: entering a network namespace requires root");
         }
-        let (server, port, stop, thread) = start();
-        let mut client = TcpStream::connect(local(port)).unwrap();
+        let (server, port, stop, thread) = start_proxy();
+        let mut client = TcpStream::connect(localhost(port)).unwrap();
         let (mut backend, _) = server.accept().unwrap();
         // Existing connections remain open after cancellation.
         stop.cancel();
@@ -250,9 +256,9 @@ mod tests {
         if !nix::unistd::geteuid().is_root() {
             return eprintln!("skipped: entering a network namespace requires root");
         }
-        let (server, port, stop, thread) = start();
+        let (server, port, stop, thread) = start_proxy();
         let connect = || {
-            let client = TcpStream::connect(local(port)).unwrap();
+            let client = TcpStream::connect(localhost(port)).unwrap();
             let (backend, _) = server.accept().unwrap();
             (client, backend)
         };

@@ -6,11 +6,11 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use serde::{Deserialize, Serialize};
 
 /// Address of the embedded resolver inside each container.
-const RESOLVER: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 11));
+const RESOLVER_IP: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 11));
 const PORT: u16 = 53;
 /// Option that sets the minimum number of dots for a name to be tried as absolute before the search domains. Containers
 /// default to 0, matching Docker, because cluster names are short.
-const NDOTS: &str = "ndots:";
+const NDOTS_PREFIX: &str = "ndots:";
 
 /// Parsed contents of a resolv.conf file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -54,9 +54,9 @@ impl ResolvConf {
 
     /// Returns the configuration for a container with its own network namespace, which uses the embedded resolver.
     pub fn for_container(&self, overrides: &DnsOverrides) -> Self {
-        let mut conf = Self { servers: vec![RESOLVER], ..self.for_host_network(overrides) };
-        if !conf.options.iter().any(|option| option.starts_with(NDOTS)) {
-            conf.options.push(format!("{NDOTS}0"));
+        let mut conf = Self { servers: vec![RESOLVER_IP], ..self.for_host_network(overrides) };
+        if !conf.options.iter().any(|option| option.starts_with(NDOTS_PREFIX)) {
+            conf.options.push(format!("{NDOTS_PREFIX}0"));
         }
         conf
     }
@@ -85,7 +85,8 @@ impl ResolvConf {
 
     /// Returns the `ndots` option. As in libc, the default is 1 and the maximum is 15.
     pub fn ndots(&self) -> u8 {
-        let option_value = self.options.iter().rev().find_map(|option| option.strip_prefix(NDOTS));
+        let option_value =
+            self.options.iter().rev().find_map(|option| option.strip_prefix(NDOTS_PREFIX));
         option_value.map_or(1, |value| value.parse::<u8>().unwrap_or(0).min(15))
     }
 }
@@ -106,7 +107,7 @@ impl fmt::Display for ResolvConf {
 mod tests {
     use super::*;
 
-    const HOST: &str = "# c\nsearch old\nsearch corp.example x\nnameserver 192.0.2.53\n\
+    const HOST_RESOLV_CONF: &str = "# c\nsearch old\nsearch corp.example x\nnameserver 192.0.2.53\n\
                         nameserver nonsense\noptions edns0\n";
 
     fn overrides(servers: &[&str], search: &[&str], options: &[&str]) -> DnsOverrides {
@@ -120,7 +121,7 @@ mod tests {
 
     #[test]
     fn container_uses_embedded_resolver_and_host_search_domains() {
-        let host = ResolvConf::parse(HOST);
+        let host = ResolvConf::parse(HOST_RESOLV_CONF);
         assert_eq!(host.upstreams(), ["192.0.2.53:53".parse().unwrap()]);
         let text = host.for_container(&DnsOverrides::default()).to_string();
         assert_eq!(text, "nameserver 127.0.0.11\nsearch corp.example x\noptions edns0 ndots:0\n");
@@ -128,7 +129,7 @@ mod tests {
 
     #[test]
     fn overrides_replace_host_settings() {
-        let host = ResolvConf::parse(HOST);
+        let host = ResolvConf::parse(HOST_RESOLV_CONF);
         let conf = host.for_container(&overrides(&["192.0.2.1"], &["a.example"], &["ndots:2"]));
         assert_eq!(conf.to_string(), "nameserver 127.0.0.11\nsearch a.example\noptions ndots:2\n");
         assert_eq!(conf.ndots(), 2);

@@ -36,7 +36,7 @@ const TCP_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// Maximum number of consecutive socket errors (about two seconds of retries) before the resolver exits.
-const MAX_ERRORS: u32 = 100;
+const MAX_CONSECUTIVE_ERRORS: u32 = 100;
 
 /// Total number of queries received by all resolvers in this process.
 static QUERY_COUNT: AtomicU64 = AtomicU64::new(0);
@@ -79,7 +79,7 @@ struct Resolver {
     upstreams: Arc<[SocketAddr]>,
     catalog: Catalog,
     cache: Cache,
-    forwards: Semaphore,
+    forward_permits: Semaphore,
 }
 
 /// Serves DNS for a container until `stop` is canceled, then waits for in-flight queries, which takes at most a few
@@ -95,8 +95,9 @@ pub async fn serve(
     let udp =
         Arc::new(register_socket("UDP", udp, |s| s.set_nonblocking(true), UdpSocket::from_std)?);
     let tcp = register_socket("TCP", tcp, |s| s.set_nonblocking(true), TcpListener::from_std)?;
-    let (upstreams, forwards) = (scope.upstreams.as_slice().into(), Semaphore::new(MAX_FORWARDS));
-    let resolver = Arc::new(Resolver { scope, upstreams, catalog, cache, forwards });
+    let (upstreams, forward_permits) =
+        (scope.upstreams.as_slice().into(), Semaphore::new(MAX_FORWARDS));
+    let resolver = Arc::new(Resolver { scope, upstreams, catalog, cache, forward_permits });
     let lifecycle = Lifecycle { stop, abort: CancellationToken::new(), tasks: TaskTracker::new() };
     // Abort in-flight queries if the future is dropped.
     let _guard = lifecycle.abort.clone().drop_guard();
@@ -135,7 +136,7 @@ fn register_socket<S, T>(
 }
 
 impl Resolver {
-    fn handle(&self, query: &[u8], transport: Transport) -> Decision {
+    fn decide(&self, query: &[u8], transport: Transport) -> Decision {
         QUERY_COUNT.fetch_add(1, Ordering::Relaxed);
         let zones = self.catalog.visible_zones(&self.scope.stack, &self.scope.networks);
         handle_query(query, transport, &zones, self.scope.ndots, &mut rand::rng())
@@ -159,7 +160,7 @@ impl Resolver {
         if let Some(cached) = self.cache.get(upstreams, transport, query, Instant::now()) {
             return Some(cached);
         }
-        let Ok(_permit) = self.forwards.try_acquire() else {
+        let Ok(_permit) = self.forward_permits.try_acquire() else {
             return error_response(query, ResponseCode::Refused);
         };
         let reply = forward(query, transport, upstreams).await?;
@@ -180,7 +181,7 @@ async fn udp_loop(
     let (mut replies, mut errors) = (Vec::with_capacity(BATCH_SIZE), 0);
     let mut stopped = pin!(lifecycle.stop.cancelled());
     loop {
-        let on_query = |query: &[u8], client| match resolver.handle(query, Transport::Udp) {
+        let on_query = |query: &[u8], client| match resolver.decide(query, Transport::Udp) {
             Decision::Drop => {}
             Decision::Reply(reply) => replies.push((reply, client)),
             Decision::Forward => forward_udp(socket, resolver, lifecycle, (query.to_vec(), client)),
@@ -270,7 +271,7 @@ async fn serve_connection(
             return Ok(());
         };
         let query = query?;
-        let reply = match resolver.handle(&query, Transport::Tcp) {
+        let reply = match resolver.decide(&query, Transport::Tcp) {
             Decision::Drop => return Ok(()),
             Decision::Reply(reply) => Some(reply),
             Decision::Forward => resolver.forward(&query, Transport::Tcp).await,
@@ -290,7 +291,7 @@ async fn backoff_or_fail(
     source: std::io::Error,
 ) -> Result<(), ServeError> {
     *errors += 1;
-    if *errors >= MAX_ERRORS {
+    if *errors >= MAX_CONSECUTIVE_ERRORS {
         return Err(ServeError::TooManyErrors { socket, source });
     }
     tokio::time::sleep(RETRY_DELAY).await;

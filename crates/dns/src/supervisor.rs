@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 
 pub use self::process::Sockets;
 pub use self::state::HealthCheck;
-use self::state::{SEPARATOR, SupervisorState};
+use self::state::{PORT_SEPARATOR, SupervisorState};
 use crate::protocol::WorkerSpec;
 use crate::{Zone, ZoneChange};
 
@@ -59,9 +59,9 @@ impl Supervisor {
     }
 
     /// Applies an incremental update to the zone for a network.
-    pub async fn change_zone(&self, network: &str, change: ZoneChange) -> io::Result<()> {
+    pub async fn update_zone(&self, network: &str, change: ZoneChange) -> io::Result<()> {
         let network = network.to_owned();
-        self.with_state(move |state| state.change_zone(&network, change)).await
+        self.with_state(move |state| state.update_zone(&network, change)).await
     }
 
     /// Removes the zone for a network.
@@ -76,15 +76,15 @@ impl Supervisor {
     }
 
     /// Starts a worker for a task's container. Returns `false` if its sockets have not been set yet.
-    pub async fn serve(&self, task: &str, spec: WorkerSpec) -> io::Result<bool> {
+    pub async fn start_worker(&self, task: &str, spec: WorkerSpec) -> io::Result<bool> {
         let name = worker_name(task, &spec);
-        self.with_state(move |state| state.serve(name, spec)).await
+        self.with_state(move |state| state.start_worker(name, spec)).await
     }
 
     /// Updates the configuration of a container's worker. Has no effect if the container no longer exists.
-    pub async fn update(&self, task: &str, spec: WorkerSpec) -> io::Result<()> {
+    pub async fn update_worker(&self, task: &str, spec: WorkerSpec) -> io::Result<()> {
         let name = worker_name(task, &spec);
-        self.with_state(move |state| state.update(&name, spec)).await
+        self.with_state(move |state| state.update_worker(&name, spec)).await
     }
 
     /// Sets the sockets of a task's worker. Has no effect if the task has been removed.
@@ -105,8 +105,8 @@ impl Supervisor {
     }
 
     /// Verifies that the server is running and up to date, and repairs it if necessary. Returns the tasks that need new sockets.
-    pub async fn check(&self) -> io::Result<HealthCheck> {
-        self.with_state(SupervisorState::check).await
+    pub async fn check_health(&self) -> io::Result<HealthCheck> {
+        self.with_state(SupervisorState::check_health).await
     }
 
     /// Returns the number of queries received since the server started.
@@ -133,7 +133,7 @@ impl Supervisor {
 fn worker_name(task: &str, spec: &WorkerSpec) -> String {
     match spec {
         WorkerSpec::Resolver(_) => task.to_owned(),
-        WorkerSpec::Relay(relay) => format!("{task}{SEPARATOR}{}", relay.target.port()),
+        WorkerSpec::Relay(relay) => format!("{task}{PORT_SEPARATOR}{}", relay.target.port()),
     }
 }
 

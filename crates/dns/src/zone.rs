@@ -81,7 +81,7 @@ impl Zone {
     }
 
     /// Adds a name with no addresses, so that queries for it are not forwarded. Used for services with no ready tasks.
-    pub fn declare(&mut self, name: &str) {
+    pub fn reserve_name(&mut self, name: &str) {
         self.names.entry(normalize_name(name)).or_default();
     }
 
@@ -106,10 +106,10 @@ impl Zone {
 
     /// Applies an incremental update. Names must already be normalized with [`normalize_name`].
     pub fn apply(&mut self, change: ZoneChange) {
-        apply(&mut self.names, change.names);
-        apply(&mut self.attached, change.attached);
-        apply(&mut self.reverse, change.reverse);
-        apply(&mut self.servers, change.servers);
+        apply_entries(&mut self.names, change.names);
+        apply_entries(&mut self.attached, change.attached);
+        apply_entries(&mut self.reverse, change.reverse);
+        apply_entries(&mut self.servers, change.servers);
         for (stack, change) in change.stacks {
             let mut scoped = self.stacks.remove(&stack).unwrap_or_default();
             scoped.network.clone_from(&self.network);
@@ -142,7 +142,7 @@ impl Zone {
     }
 
     /// Returns the attached containers' claim for a lowercase name.
-    pub fn attached(&self, name: &str) -> Option<&Claim> {
+    pub fn attached_claim(&self, name: &str) -> Option<&Claim> {
         self.attached.get(name)
     }
 
@@ -167,7 +167,7 @@ pub fn normalize_name(name: &str) -> String {
     name.trim_end_matches('.').to_ascii_lowercase()
 }
 
-fn apply<K: Clone + Eq + Hash, V: Clone>(map: &mut HashMap<K, V>, entries: Entries<K, V>) {
+fn apply_entries<K: Clone + Eq + Hash, V: Clone>(map: &mut HashMap<K, V>, entries: Entries<K, V>) {
     for (key, value) in entries {
         match value {
             Some(value) => drop(map.insert(key, value)),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use swarm_api::NodeDescription;
 use swarm_client::Client;
-use swarm_docker_api::{Access, Api, ApiServer, NodeAssignments, Socket, SystemInfo};
+use swarm_docker_api::{Access, Api, ApiServer, NodeAssignments, SystemInfo, UnixSocketListener};
 use swarm_engine::image::RegistryAccess;
 use swarm_engine::{Engine, EngineConfig};
 use swarm_standalone::cluster::NoCluster;
@@ -20,13 +20,13 @@ use tonic::body::Body;
 use tonic::codegen::http::Request;
 
 /// Number of API sockets on a host: one for the host and two for tasks.
-const SOCKETS: usize = 3;
+const SOCKET_COUNT: usize = 3;
 const KIB_PER_MB: f64 = 1000.0 * 1000.0 / 1024.0;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
     let dir = tempfile::tempdir().expect("failed to create temp directory");
-    let engine = engine(dir.path()).await;
+    let engine = open_engine(dir.path()).await;
     let before = pss_kib();
     let cancel = CancellationToken::new();
     let no_cluster = tower::service_fn(|_: Request<Body>| async {
@@ -34,15 +34,15 @@ async fn main() {
             Status::failed_precondition("node is not part of a cluster").into_http(),
         )
     });
-    let containers = containers(dir.path(), &engine, &cancel).await;
+    let containers = open_containers(dir.path(), &engine, &cancel).await;
     let system_info = system_info(dir.path());
     let client = Client::in_process(no_cluster);
     let api = Api::new(client.clone(), engine, containers, system_info, cancel.clone());
     let server = ApiServer::new(api, Arc::new(move |_| client.clone()));
-    let paths = (0..SOCKETS).map(|number| dir.path().join(number.to_string()));
+    let paths = (0..SOCKET_COUNT).map(|number| dir.path().join(number.to_string()));
     for path in paths {
         let listener = UnixListener::bind(&path).expect("failed to bind socket");
-        let socket = Socket { listener, access: Access::Full };
+        let socket = UnixSocketListener { listener, access: Access::Full };
         tokio::spawn(server.clone().serve(socket, cancel.clone()));
         // Connect once to ensure that the server has started.
         drop(UnixStream::connect(&path).await.expect("failed to connect to API socket"));
@@ -52,26 +52,26 @@ async fn main() {
     println!("Docker API memory in an idle daemon\tMB\t{:.2}", f64::from(added) / KIB_PER_MB);
 }
 
-async fn containers(dir: &Path, engine: &Engine, cancel: &CancellationToken) -> Containers {
+async fn open_containers(dir: &Path, engine: &Engine, cancel: &CancellationToken) -> Containers {
     let config = ContainersConfig {
         engine: engine.clone(),
-        net: Box::new(|| {
+        open_net: Box::new(|| {
             Box::pin(async { Err("networking is not available in this benchmark".to_owned()) })
         }),
         dns: DnsProcessConfig { command: Vec::new(), dir: dir.join("dns") },
         cluster: Box::new(NoCluster),
-        networks: dir.join("networks"),
+        networks_dir: dir.join("networks"),
         resolv_conf: dir.join("resolv.conf"),
         cancel: cancel.clone(),
     };
     Containers::open(config).await.expect("failed to open container manager")
 }
 
-async fn engine(dir: &Path) -> Engine {
+async fn open_engine(dir: &Path) -> Engine {
     let config = EngineConfig {
         root: dir.join("engine"),
         run_dir: dir.join("run"),
-        shim: "/no-container-is-started".into(),
+        shim_path: "/no-container-is-started".into(),
         cgroup_parent: "swarmd-measure".into(),
         registries: RegistryAccess::default(),
     };
@@ -84,10 +84,10 @@ fn system_info(dir: &Path) -> SystemInfo {
         version: "0".into(),
         kernel: "0".into(),
         distribution: ["", ""].map(String::from),
-        root: dir.into(),
+        state_dir: dir.into(),
         filesystem: "extfs".into(),
         insecure_registries: Vec::new(),
-        describe: Box::new(NodeDescription::default),
+        describe_node: Box::new(NodeDescription::default),
         assignments: Box::new(NodeAssignments::default),
         record_audit: Box::new(drop),
     }

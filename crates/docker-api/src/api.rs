@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Response, Status};
 
 use crate::error::{Error, Result};
-use crate::events::{Event, Events};
+use crate::events::{Event, EventBus};
 use crate::execs::Execs;
 use crate::service_cache::ServiceCache;
 use crate::user::User;
@@ -34,13 +34,13 @@ pub struct SystemInfo {
     /// Host distribution name and version, such as `Debian GNU/Linux 12 (bookworm)` and `12`.
     pub distribution: [String; 2],
     /// State directory of the daemon.
-    pub root: PathBuf,
+    pub state_dir: PathBuf,
     /// Filesystem type of the state directory.
     pub filesystem: String,
     /// Registry subnets and hostnames for which TLS is optional.
     pub insecure_registries: Vec<String>,
     /// Returns the current node description, as reported to the managers.
-    pub describe: Box<dyn Fn() -> NodeDescription + Send + Sync>,
+    pub describe_node: Box<dyn Fn() -> NodeDescription + Send + Sync>,
     /// Returns the node's current assignments.
     pub assignments: Box<dyn Fn() -> NodeAssignments + Send + Sync>,
     /// Records an audit event for an engine operation. An empty user indicates an unauthenticated local socket client.
@@ -65,14 +65,14 @@ pub struct Api {
     builder: Builder,
     buildkit: Buildkit,
     system_info: Arc<SystemInfo>,
-    events: Events,
+    events: EventBus,
     execs: Execs,
     service_cache: ServiceCache,
     /// Separate cache for restricted callers, which receive redacted specs.
     redacted_service_cache: ServiceCache,
     /// Whether this instance serves read-only connections.
     is_read_only: bool,
-    stopping: CancellationToken,
+    shutdown: CancellationToken,
     /// Authenticated user, if any. `client` impersonates this user.
     user: Option<Arc<User>>,
 }
@@ -85,15 +85,15 @@ impl Api {
         engine: Engine,
         containers: Containers,
         system_info: SystemInfo,
-        stopping: CancellationToken,
+        shutdown: CancellationToken,
     ) -> Self {
         let client = client.with_replica_reads();
         let events =
-            Events::spawn(client.clone(), engine.clone(), containers.clone(), stopping.clone());
+            EventBus::spawn(client.clone(), engine.clone(), containers.clone(), shutdown.clone());
         let builder = Builder::new(
             engine.clone(),
             containers.clone(),
-            system_info.root.join(BUILD_CACHE_DIR),
+            system_info.state_dir.join(BUILD_CACHE_DIR),
         );
         let tag_events = events.clone();
         let buildkit = Buildkit::new(builder.clone(), move |id, name| {
@@ -112,7 +112,7 @@ impl Api {
             service_cache: ServiceCache::default(),
             redacted_service_cache: ServiceCache::default(),
             is_read_only: false,
-            stopping,
+            shutdown,
             user: None,
         }
     }
@@ -123,7 +123,7 @@ impl Api {
     }
 
     /// Returns a copy for read-only connections. Its `client` still has full access, so handlers must redact their responses.
-    pub fn read_only(&self) -> Self {
+    pub fn to_read_only(&self) -> Self {
         Api { is_read_only: true, ..self.clone() }
     }
 
@@ -178,7 +178,7 @@ impl Api {
     }
 
     /// Returns the event bus.
-    pub fn events(&self) -> &Events {
+    pub fn events(&self) -> &EventBus {
         &self.events
     }
 
@@ -210,16 +210,16 @@ impl Api {
     }
 
     /// Returns the token that is canceled on daemon shutdown.
-    pub fn stopping(&self) -> &CancellationToken {
-        &self.stopping
+    pub fn shutdown_token(&self) -> &CancellationToken {
+        &self.shutdown
     }
 
     /// Creates a streaming response body that closes when `chunks` is exhausted or the daemon shuts down.
-    pub fn stream<S>(&self, chunks: S) -> Body
+    pub fn stream_body<S>(&self, chunks: S) -> Body
     where
         S: Stream<Item = Bytes> + Send + 'static,
     {
-        let chunks = chunks.take_until(self.stopping.clone().cancelled_owned());
+        let chunks = chunks.take_until(self.shutdown.clone().cancelled_owned());
         Body::from_stream(chunks.map(Ok::<_, std::convert::Infallible>))
     }
 }

@@ -18,19 +18,19 @@ use axum::response::Response;
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
 use swarm_api::AuditEvent;
-use swarm_api::audit::{DONE, UNKNOWN};
+use swarm_api::audit::{OUTCOME_DONE, OUTCOME_UNKNOWN};
 use swarm_api::time::timestamp;
 use swarm_buildkit::{AuditedCall, Auditor};
 use tonic::Code;
 
-use self::rules::{Effect, Object};
+use self::rules::{Effect, ObjectSource};
 use crate::api::Api;
 use crate::query::Query;
 use crate::user::User;
 
 /// Handle that lets a handler amend its request's audit event. Extraction never fails.
 #[derive(Debug, Clone, Default)]
-pub struct Audit(Arc<Mutex<Amendments>>);
+pub struct AuditHandle(Arc<Mutex<Amendments>>);
 
 #[derive(Debug, Default)]
 struct Amendments {
@@ -38,7 +38,7 @@ struct Amendments {
     is_delegated: bool,
 }
 
-impl Audit {
+impl AuditHandle {
     /// Sets the kind and name of the object, such as `network app`.
     pub fn set_object(&self, object: String) {
         self.0.lock().object = Some(object);
@@ -52,12 +52,12 @@ impl Audit {
     }
 
     /// Delegates recording to the gRPC service that the handler calls next.
-    pub fn delegate(&self) {
+    pub fn delegate_to_grpc(&self) {
         self.0.lock().is_delegated = true;
     }
 }
 
-impl<S: Sync> FromRequestParts<S> for Audit {
+impl<S: Sync> FromRequestParts<S> for AuditHandle {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
@@ -84,7 +84,7 @@ struct Handled;
 struct PendingEvent {
     api: Api,
     event: AuditEvent,
-    audit: Audit,
+    audit: AuditHandle,
     status: StreamStatus,
 }
 
@@ -96,7 +96,8 @@ impl Drop for PendingEvent {
         }
         let mut event = std::mem::take(&mut self.event);
         event.object = object.unwrap_or(event.object);
-        event.outcome = self.status.0.get().copied().map_or_else(|| UNKNOWN.into(), outcome);
+        event.outcome =
+            self.status.0.get().copied().map_or_else(|| OUTCOME_UNKNOWN.into(), audit_outcome);
         (self.api.system_info().record_audit)(event);
     }
 }
@@ -113,13 +114,13 @@ pub async fn audit_request(State(api): State<Api>, mut request: Request, next: N
         let response = next.run(request).await;
         if response.extensions().get::<Handled>().is_none() {
             (api.system_info().record_audit)(AuditEvent {
-                outcome: outcome(response.status()),
+                outcome: audit_outcome(response.status()),
                 ..event
             });
         }
         return response;
     }
-    let audit = Audit::default();
+    let audit = AuditHandle::default();
     request.extensions_mut().insert(audit.clone());
     let mut pending = PendingEvent { api, event, audit, status: StreamStatus::default() };
     let mut response = next.run(request).await;
@@ -147,7 +148,7 @@ pub async fn mark_handled(mut response: Response) -> Response {
 pub fn record_denial(api: &Api, user: &User, method: &Method, path: &str) {
     if let Some((event, _)) = event_for_request(api, Some(user), method, path, &Query::default()) {
         (api.system_info().record_audit)(AuditEvent {
-            outcome: outcome(StatusCode::FORBIDDEN),
+            outcome: audit_outcome(StatusCode::FORBIDDEN),
             ..event
         });
     }
@@ -157,8 +158,8 @@ pub fn record_denial(api: &Api, user: &User, method: &Method, path: &str) {
 pub fn buildkit_auditor(api: Api) -> Auditor {
     Arc::new(move |AuditedCall { action, object, code }| {
         let outcome = match code {
-            None => UNKNOWN.into(),
-            Some(Code::Ok) => DONE.into(),
+            None => OUTCOME_UNKNOWN.into(),
+            Some(Code::Ok) => OUTCOME_DONE.into(),
             Some(code) => format!("{code:?}"),
         };
         (api.system_info().record_audit)(AuditEvent {
@@ -183,30 +184,30 @@ fn event_for_request(
         return (!method.is_safe()).then(|| (new_event(user, &action, path.to_owned()), false));
     };
     let (action, object, is_delegated) = match effect {
-        Effect::ReadOnly | Effect::Stream => return None,
+        Effect::ReadOnly | Effect::TerminalResize => return None,
         Effect::Audited(action, object) => (action, object, false),
         Effect::Delegated(action, object) => (action, object, true),
-        Effect::Tunnel(action) => (action, Object::Path("builder"), true),
+        Effect::BuildkitTunnel(action) => (action, ObjectSource::Path("builder"), true),
     };
     let object = object_name(api, object, &name, query).trim_end().to_owned();
     Some((new_event(user, action, object), is_delegated))
 }
 
 /// Returns the object's kind and name. IDs are resolved before the handler runs, because it may remove or rename the object.
-fn object_name(api: &Api, object: Object, name: &str, query: &Query) -> String {
+fn object_name(api: &Api, object: ObjectSource, name: &str, query: &Query) -> String {
     let container = |reference: &str| {
         let state = api.engine().inspect(reference.trim_start_matches('/'));
         format!("container {}", state.map_or_else(|_| reference.to_owned(), |state| state.name))
     };
     match object {
-        Object::Path(kind) => format!("{kind} {name}"),
-        Object::Query(kind, key) => format!("{kind} {}", query.get_all(key).join(", ")),
-        Object::Container => container(name),
-        Object::Exec => match api.execs().get(name) {
+        ObjectSource::Path(kind) => format!("{kind} {name}"),
+        ObjectSource::Query(kind, key) => format!("{kind} {}", query.get_all(key).join(", ")),
+        ObjectSource::Container => container(name),
+        ObjectSource::Exec => match api.execs().get(name) {
             Ok(exec) => container(&exec.config.container),
             Err(_) => format!("exec {name}"),
         },
-        Object::NewImage => {
+        ObjectSource::NewImage => {
             let repository = [query.get("fromImage"), query.get("repo")].concat();
             let source = [name, query.get("container")].concat();
             let image = match query.get("tag") {
@@ -233,7 +234,7 @@ fn new_event(user: Option<&User>, action: &str, object: String) -> AuditEvent {
     }
 }
 
-fn outcome(status: StatusCode) -> String {
+fn audit_outcome(status: StatusCode) -> String {
     let has_failed = status.is_client_error() || status.is_server_error();
-    if has_failed { status.as_u16().to_string() } else { DONE.into() }
+    if has_failed { status.as_u16().to_string() } else { OUTCOME_DONE.into() }
 }

@@ -45,12 +45,14 @@ impl Api {
 
     /// Denies access to a container that belongs to another stack or has host access. Checks the task spec, because the
     /// service may have changed since the task was created.
-    fn check_access(&self, user: &User, container: &str) -> Result<()> {
+    fn check_container_access(&self, user: &User, container: &str) -> Result<()> {
         let task = self.authorized_task(user, container)?;
-        let Some(access) = task.spec.as_deref().and_then(grant::host_access) else { return Ok(()) };
+        let Some(host_access) = task.spec.as_deref().and_then(grant::first_host_access) else {
+            return Ok(());
+        };
         let (name, client) = (task.full_name(), &user.client.name);
         let message = format!(
-            "container {name} has {access}: accessing it requires the admin role, but client \
+            "container {name} has {host_access}: accessing it requires the admin role, but client \
              {client} is an operator"
         );
         Err(Error::new(StatusCode::FORBIDDEN, message))
@@ -73,16 +75,16 @@ fn check_request(api: &Api, user: &User, method: &Method, path: &str) -> Result<
     match RequestKind::classify(method, path) {
         RequestKind::Cluster => Ok(()),
         RequestKind::Lifecycle(name) => api.authorized_task(user, name).map(drop),
-        RequestKind::Access(name) => api.check_access(user, name),
+        RequestKind::Access(name) => api.check_container_access(user, name),
         RequestKind::Exec(id) => {
             let exec = api.execs().get(id)?;
             // The exec may have been created by an admin, and its ID is visible in the container state.
             if exec.config.command.privileged {
                 return Err(user.permission_denied("a privileged command"));
             }
-            api.check_access(user, &exec.config.container)
+            api.check_container_access(user, &exec.config.container)
         }
-        RequestKind::Other => Err(user.permission_denied(&format!("{method} {path}"))),
+        RequestKind::Denied => Err(user.permission_denied(&format!("{method} {path}"))),
     }
 }
 
@@ -97,15 +99,15 @@ enum RequestKind<'a> {
     Access(&'a str),
     /// A request for the exec instance with the given ID.
     Exec(&'a str),
-    Other,
+    Denied,
 }
 
 impl<'a> RequestKind<'a> {
     fn classify(method: &Method, path: &'a str) -> Self {
-        let parts: Vec<&str> = path.trim_start_matches('/').split('/').collect();
-        match parts[..] {
+        let segments: Vec<&str> = path.trim_start_matches('/').split('/').collect();
+        match segments[..] {
             // Reject percent-encoded paths, which could decode to a different name in the handler.
-            _ if path.contains('%') => Self::Other,
+            _ if path.contains('%') => Self::Denied,
             ["containers", name, verb] if LIFECYCLE_ENDPOINTS.contains(&verb) => {
                 Self::Lifecycle(name)
             }
@@ -117,7 +119,7 @@ impl<'a> RequestKind<'a> {
             ["networks", "create"] => Self::Cluster,
             ["networks", _] if *method == Method::DELETE => Self::Cluster,
             [kind, ..] if CLUSTER_OBJECTS.contains(&kind) => Self::Cluster,
-            _ => Self::Other,
+            _ => Self::Denied,
         }
     }
 }
@@ -149,12 +151,15 @@ mod tests {
             "/volumes/create",
             "/build",
         ] {
-            assert_eq!(classify(path), RequestKind::Other, "{path}");
+            assert_eq!(classify(path), RequestKind::Denied, "{path}");
         }
         assert_eq!(
             RequestKind::classify(&Method::DELETE, "/networks/shop_net"),
             RequestKind::Cluster
         );
-        assert_eq!(RequestKind::classify(&Method::DELETE, "/containers/web.1"), RequestKind::Other);
+        assert_eq!(
+            RequestKind::classify(&Method::DELETE, "/containers/web.1"),
+            RequestKind::Denied
+        );
     }
 }

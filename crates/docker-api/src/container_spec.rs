@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use swarm_engine::{ContainerSpec, Healthcheck, LogLimits};
-use swarm_standalone::host_config::{Endpoint, Settings};
+use swarm_standalone::host_config::{ContainerSettings, Endpoint};
 use swarm_standalone::restart::RestartPolicy;
 
 use crate::error::{Error, Result};
@@ -29,11 +29,11 @@ const ECHOED_CONFIG_KEYS: &[&str] =
 #[derive(Debug, Default)]
 pub struct ContainerCreate {
     pub spec: ContainerSpec,
-    pub settings: Settings,
+    pub settings: ContainerSettings,
     /// Networks to connect to, by name or ID.
     pub endpoints: Vec<(String, Endpoint)>,
     /// Bind mount source directories that do not exist on the host.
-    pub missing_sources: Vec<PathBuf>,
+    pub missing_bind_sources: Vec<PathBuf>,
     /// Containers to inherit volumes from, each with a read-only flag.
     pub volumes_from: Vec<(String, bool)>,
     /// CDI and GPU device requests.
@@ -43,46 +43,47 @@ pub struct ContainerCreate {
 /// Parses the request body. `name` is the container name and may be empty.
 pub fn parse(name: &str, mut body: Fields) -> Result<ContainerCreate> {
     let request = echoed_request(&body);
-    let mut host = body.object("HostConfig")?;
-    let mut settings = Settings {
+    let mut host_config = body.object("HostConfig")?;
+    let mut settings = ContainerSettings {
         request,
-        auto_remove: host.flag("AutoRemove")?,
+        auto_remove: host_config.flag("AutoRemove")?,
         stdin_once: body.flag("StdinOnce")?,
-        restart: parse_restart_policy(host.object("RestartPolicy")?)?,
-        ..Settings::default()
+        restart: parse_restart_policy(host_config.object("RestartPolicy")?)?,
+        ..ContainerSettings::default()
     };
     if settings.auto_remove && settings.restart != RestartPolicy::Never {
         let message = "can't create 'AutoRemove' container with restart policy";
         return Err(Error::invalid(message));
     }
     let mut spec = parse_config(name, &mut body)?;
-    let missing_sources = mounts::missing_sources(&host);
-    let volumes_from = mounts::parse(&mut body, &mut host, &mut spec)?;
-    limits::parse(&mut host, &mut spec)?;
+    let missing_bind_sources = mounts::missing_bind_sources(&host_config);
+    let volumes_from = mounts::parse(&mut body, &mut host_config, &mut spec)?;
+    limits::parse(&mut host_config, &mut spec)?;
     security::validate_runtime(&body.string("Runtime")?)?;
-    security::parse(&mut host, &mut spec, &mut settings)?;
-    let devices = host.objects("DeviceRequests")?.into_iter().map(devices::parse);
+    security::parse(&mut host_config, &mut spec, &mut settings)?;
+    let devices = host_config.objects("DeviceRequests")?.into_iter().map(devices::parse);
     let devices = devices.collect::<Result<_>>()?;
-    spec.log = parse_log_config(host.object("LogConfig")?)?;
-    let endpoints = network::parse(&mut body, &mut host, &mut spec, &mut settings)?;
+    spec.log = parse_log_config(host_config.object("LogConfig")?)?;
+    let endpoints = network::parse(&mut body, &mut host_config, &mut spec, &mut settings)?;
     for key in
         ["Annotations", "Cgroup", "CgroupParent", "CredentialSpec", "OomKillDisable", "StorageOpt"]
     {
-        host.reject_if_set(key)?;
+        host_config.reject_if_set(key)?;
     }
-    Ok(ContainerCreate { spec, settings, endpoints, missing_sources, volumes_from, devices })
+    Ok(ContainerCreate { spec, settings, endpoints, missing_bind_sources, volumes_from, devices })
 }
 
 /// Extracts the parts of the request that inspect returns verbatim.
 fn echoed_request(body: &Fields) -> Value {
     let config: BTreeMap<&str, &Value> =
         ECHOED_CONFIG_KEYS.iter().filter_map(|key| Some((*key, body.peek(key)?))).collect();
-    let mut host = body.peek("HostConfig").cloned().unwrap_or_else(|| json!({}));
+    let mut host_config = body.peek("HostConfig").cloned().unwrap_or_else(|| json!({}));
     // Early Docker clients send `Runtime` at the top level.
-    if let (Some(runtime), Some(host)) = (body.peek("Runtime"), host.as_object_mut()) {
-        host.entry("Runtime").or_insert_with(|| runtime.clone());
+    if let (Some(runtime), Some(host_config)) = (body.peek("Runtime"), host_config.as_object_mut())
+    {
+        host_config.entry("Runtime").or_insert_with(|| runtime.clone());
     }
-    json!({ "Config": config, "HostConfig": host })
+    json!({ "Config": config, "HostConfig": host_config })
 }
 
 fn parse_config(name: &str, body: &mut Fields) -> Result<ContainerSpec> {
@@ -98,7 +99,7 @@ fn parse_config(name: &str, body: &mut Fields) -> Result<ContainerSpec> {
     let entrypoint = body.has("Entrypoint").then(|| body.strings("Entrypoint")).transpose()?;
     Ok(ContainerSpec {
         name: validate_name(name.trim_start_matches('/'))?,
-        labels: body.map("Labels")?,
+        labels: body.string_map("Labels")?,
         image,
         // `[""]` clears the entrypoint.
         entrypoint: entrypoint.map(|mut args| {
@@ -127,22 +128,22 @@ fn stop_timeout(seconds: i64) -> Duration {
 
 /// Validates a container name against Docker's rules, which ensure that it is safe to display.
 pub fn validate_name(name: &str) -> Result<String> {
-    let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
     let is_valid = name.len() != 1
         && !name.starts_with(['_', '.', '-'])
-        && name.bytes().all(allowed)
-        && name.len() <= NAME_MAX;
+        && name.bytes().all(is_allowed)
+        && name.len() <= MAX_NAME_LEN;
     if is_valid {
         return Ok(name.to_owned());
     }
     Err(Error::invalid(format!(
         "Invalid container name ({name}), only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed (2 to \
-         {NAME_MAX} characters)"
+         {MAX_NAME_LEN} characters)"
     )))
 }
 
 /// Maximum name length, equal to the file name limit.
-const NAME_MAX: usize = 255;
+const MAX_NAME_LEN: usize = 255;
 
 /// Parses a `Healthcheck` object.
 pub fn parse_healthcheck(mut config: Fields) -> Result<Healthcheck> {
@@ -183,8 +184,8 @@ pub fn parse_restart_policy(mut policy: Fields) -> Result<RestartPolicy> {
 
 /// Parses a `LogConfig` object. All local log drivers share one implementation.
 fn parse_log_config(mut config: Fields) -> Result<LogLimits> {
-    let (kind, options) = (config.string("Type")?, config.map("Config")?);
-    match kind.as_str() {
+    let (driver, options) = (config.string("Type")?, config.string_map("Config")?);
+    match driver.as_str() {
         "none" => return Ok(LogLimits { max_size: 0, max_files: 1 }),
         "" | "json-file" | "local" => {}
         other => {

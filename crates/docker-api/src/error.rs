@@ -51,9 +51,9 @@ impl Error {
 }
 
 /// Docker's error for a node that is not in a swarm. Clients match on its prefix.
-const NOT_IN_SWARM: &str = "This node is not a swarm manager. Use \"docker swarm init\" or \
+const NOT_IN_SWARM_MESSAGE: &str = "This node is not a swarm manager. Use \"docker swarm init\" or \
                             \"docker swarm join\" to connect this node to swarm and try again.";
-const NOT_MANAGER_WORKER: &str = "This node is not a swarm manager. Worker nodes can't be used to \
+const WORKER_NODE_MESSAGE: &str = "This node is not a swarm manager. Worker nodes can't be used to \
                                   view or modify cluster state. Please run this command on a \
                                   manager node or promote the current node to a manager.";
 
@@ -106,7 +106,7 @@ impl From<ContainersError> for Error {
         use ContainersError::{
             AttachRejected, DialFailed, Dns, Engine, Invalid, InvalidState, ManagedByTask,
             ManagerUnavailable, Net, NetUnavailable, NetworkExists, NetworkInUse, NetworkNotFound,
-            PortInUse, Predefined, State,
+            NetworkStore, PortInUse, PredefinedNetwork,
         };
         let status = match error {
             Engine(error) => return error.into(),
@@ -128,9 +128,11 @@ impl From<ContainersError> for Error {
             Invalid(_) => StatusCode::BAD_REQUEST,
             DialFailed { .. } => StatusCode::BAD_GATEWAY,
             NetworkNotFound(_) => StatusCode::NOT_FOUND,
-            NetworkInUse { .. } | Predefined(_) => StatusCode::FORBIDDEN,
+            NetworkInUse { .. } | PredefinedNetwork(_) => StatusCode::FORBIDDEN,
             NetworkExists(_) | ManagedByTask(_) | InvalidState(_) => StatusCode::CONFLICT,
-            Dns(_) | Net(_) | NetUnavailable(_) | State(_) => StatusCode::INTERNAL_SERVER_ERROR,
+            Dns(_) | Net(_) | NetUnavailable(_) | NetworkStore(_) => {
+                StatusCode::INTERNAL_SERVER_ERROR
+            }
         };
         Self::new(status, error.to_string())
     }
@@ -181,8 +183,8 @@ impl From<CallError> for Error {
 
 fn not_manager_message(info: &InfoResponse) -> String {
     match info.state() {
-        LocalState::Inactive => NOT_IN_SWARM.into(),
-        LocalState::InCluster if info.role() == NodeRole::Worker => NOT_MANAGER_WORKER.into(),
+        LocalState::Inactive => NOT_IN_SWARM_MESSAGE.into(),
+        LocalState::InCluster if info.role() == NodeRole::Worker => WORKER_NODE_MESSAGE.into(),
         LocalState::Locked => "Swarm is encrypted and needs to be unlocked before it can be used. \
              Please use \"docker swarm unlock\" to unlock it."
             .into(),

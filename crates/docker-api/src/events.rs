@@ -34,7 +34,7 @@ const CHANNEL_CAPACITY: usize = 1024;
 
 /// Event bus. Clones share the same state.
 #[derive(Debug, Clone)]
-pub struct Events(Arc<Inner>);
+pub struct EventBus(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
@@ -43,24 +43,25 @@ struct Inner {
     sender: broadcast::Sender<Arc<Event>>,
 }
 
-impl Events {
+impl EventBus {
     /// Creates the bus and collects cluster and engine events until `stopping` is canceled.
     pub fn spawn(
         client: Client,
         engine: Engine,
         containers: Containers,
-        stopping: CancellationToken,
+        shutdown: CancellationToken,
     ) -> Self {
         let events = Self::new();
         let (cluster_events, engine_events) = (events.clone(), events.clone());
-        let stop = stopping.clone();
+        let stop = shutdown.clone();
         tokio::spawn(async move {
-            stop.run_until_cancelled(cluster::follow(&client, &cluster_events)).await;
+            stop.run_until_cancelled(cluster::forward_events(&client, &cluster_events)).await;
         });
         tokio::spawn(async move {
-            let containers_task = container::follow(&engine, &containers, &engine_events);
-            let tasks = future::join(containers_task, volume::follow(&engine, &engine_events));
-            stopping.run_until_cancelled(tasks).await;
+            let containers_task = container::forward_events(&engine, &containers, &engine_events);
+            let tasks =
+                future::join(containers_task, volume::forward_events(&engine, &engine_events));
+            shutdown.run_until_cancelled(tasks).await;
         });
         events
     }
@@ -101,7 +102,7 @@ mod tests {
 
     #[tokio::test]
     async fn replays_history_then_streams_new_events() {
-        let events = Events::new();
+        let events = EventBus::new();
         let event = |n: usize| Event::new("service", "create", &n.to_string(), Scope::Swarm, 0);
         (0..=HISTORY_SIZE).for_each(|n| events.emit(event(n)));
         let (history, mut receiver) = events.subscribe();

@@ -14,7 +14,7 @@ use swarm_api::time::unix_nanos;
 use swarm_engine::{Command, SessionTerminal, TerminalSize};
 
 use crate::error::{Error, Result};
-use crate::events::{Event, Events};
+use crate::events::{Event, EventBus};
 
 /// Retention period for instances that are not running.
 const RETENTION: Duration = Duration::from_secs(300);
@@ -33,13 +33,13 @@ pub struct ExecConfig {
     pub container: String,
     pub command: Command,
     pub has_terminal: bool,
-    pub size: TerminalSize,
+    pub terminal_size: TerminalSize,
     pub stdin: bool,
     pub stdout: bool,
     pub stderr: bool,
     /// Detach key sequence as specified by the client; `keys` is the parsed form.
     pub detach_keys: String,
-    pub keys: DetachKeys,
+    pub parsed_detach_keys: DetachKeys,
 }
 
 impl ExecConfig {
@@ -55,7 +55,7 @@ pub struct Exec {
     pub config: ExecConfig,
     state: Mutex<State>,
     /// Event bus and template for this instance's events.
-    emitter: Option<(Events, Event)>,
+    emitter: Option<(EventBus, Event)>,
 }
 
 #[derive(Debug)]
@@ -73,7 +73,7 @@ pub struct Execs(Arc<Mutex<HashMap<String, Arc<Exec>>>>);
 
 impl Execs {
     /// Creates an exec instance and returns its ID. If `emitter` is set, lifecycle events are emitted to it.
-    pub fn create(&self, config: ExecConfig, emitter: Option<(Events, Event)>) -> Result<String> {
+    pub fn create(&self, config: ExecConfig, emitter: Option<(EventBus, Event)>) -> Result<String> {
         let mut execs = self.0.lock();
         execs.retain(|_, exec| exec.should_retain());
         let bytes: usize = execs.values().map(|exec| exec.config.size_bytes()).sum();
@@ -109,7 +109,7 @@ impl Exec {
     }
 
     /// Marks the instance as running. Fails if it has already been started.
-    pub fn start(&self) -> Result<()> {
+    pub fn mark_running(&self) -> Result<()> {
         let mut state = self.state.lock();
         let reason = match *state {
             State::Created(_) => {
@@ -130,7 +130,7 @@ impl Exec {
     }
 
     /// Marks the instance as exited with `code`.
-    pub fn finish(&self, code: i32) {
+    pub fn mark_exited(&self, code: i32) {
         let previous = mem::replace(&mut *self.state.lock(), State::Exited(code, Instant::now()));
         if !matches!(previous, State::Exited(..)) {
             self.emit("exec_die", Some(code));
@@ -211,12 +211,12 @@ mod tests {
         let id = execs.create(ExecConfig { command, ..ExecConfig::default() }, None).unwrap();
         let exec = execs.get(&id).unwrap();
         assert_eq!(exec.inspect()["ExitCode"], Value::Null);
-        exec.start().unwrap();
+        exec.mark_running().unwrap();
         assert_eq!(exec.inspect()["Running"], true);
-        assert_eq!(exec.start().unwrap_err().status, StatusCode::CONFLICT);
+        assert_eq!(exec.mark_running().unwrap_err().status, StatusCode::CONFLICT);
         assert!(exec.resize(TerminalSize::default()).is_err());
-        exec.finish(3);
-        assert!(exec.start().unwrap_err().message.ends_with("has already run"));
+        exec.mark_exited(3);
+        assert!(exec.mark_running().unwrap_err().message.ends_with("has already run"));
         let actual = execs.get(&id).unwrap().inspect();
         assert_eq!((&actual["ExitCode"], &actual["Running"]), (&json!(3), &json!(false)));
         assert_eq!(actual["ProcessConfig"]["arguments"], json!(["-l"]));

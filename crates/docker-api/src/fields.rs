@@ -22,7 +22,7 @@ use crate::error::{Error, Result};
 /// A JSON object. Reading a field removes it.
 #[derive(Debug, Default)]
 pub struct Fields {
-    path: String,
+    json_path: String,
     // Keyed by lowercase field name.
     values: BTreeMap<String, Value>,
     /// Memory reservation that charges the parsed body to the caller. Only set on the top-level object.
@@ -58,14 +58,14 @@ impl Fields {
         Self::new(String::new(), value)
     }
 
-    fn new(path: String, value: Value) -> Result<Self> {
+    fn new(json_path: String, value: Value) -> Result<Self> {
         match value {
-            Value::Null => Ok(Fields { path, ..Self::default() }),
+            Value::Null => Ok(Fields { json_path, ..Self::default() }),
             Value::Object(map) => {
                 let values = map.into_iter().map(|(key, value)| (key.to_ascii_lowercase(), value));
-                Ok(Fields { path, values: values.collect(), _memory: None })
+                Ok(Fields { json_path, values: values.collect(), _memory: None })
             }
-            other => Err(type_mismatch(&path, "an object", &other)),
+            other => Err(type_mismatch(&json_path, "an object", &other)),
         }
     }
 
@@ -86,7 +86,7 @@ impl Fields {
 
     /// Returns the full path of `key` for error messages, such as `TaskTemplate.ContainerSpec.Image`.
     pub fn field_path(&self, key: &str) -> String {
-        if self.path.is_empty() { key.to_owned() } else { format!("{}.{key}", self.path) }
+        if self.json_path.is_empty() { key.to_owned() } else { format!("{}.{key}", self.json_path) }
     }
 
     /// Reads a string. Defaults to empty.
@@ -124,7 +124,9 @@ impl Fields {
                 let (min, max) = (T::min_value(), T::max_value());
                 let expected = format!("an integer from {min} to {max}");
                 Err(match value {
-                    Value::Number(number) => type_error(&self.field_path(key), &expected, &number),
+                    Value::Number(number) => {
+                        invalid_value(&self.field_path(key), &expected, &number)
+                    }
                     value => type_mismatch(&self.field_path(key), &expected, &value),
                 })
             }
@@ -173,9 +175,9 @@ impl Fields {
 
     /// Reads an array of objects.
     pub fn objects(&mut self, key: &str) -> Result<Vec<Fields>> {
-        let name = self.field_path(key);
-        let items = items(&name, self.take(key))?.into_iter().enumerate();
-        items.map(|(index, item)| Fields::new(format!("{name}[{index}]"), item)).collect()
+        let path = self.field_path(key);
+        let items = into_array(&path, self.take(key))?.into_iter().enumerate();
+        items.map(|(index, item)| Fields::new(format!("{path}[{index}]"), item)).collect()
     }
 
     /// Reads a map in which each value is an object or an array of objects.
@@ -201,27 +203,30 @@ impl Fields {
 
     /// Reads an array of strings. A single string is treated as a one-element array, as in Docker's `Cmd`.
     pub fn strings(&mut self, key: &str) -> Result<Vec<String>> {
-        strings(&self.field_path(key), self.take(key))
+        into_strings(&self.field_path(key), self.take(key))
     }
 
     /// Reads an array of string arrays.
     pub fn string_lists(&mut self, key: &str) -> Result<Vec<Vec<String>>> {
-        let name = self.field_path(key);
-        items(&name, self.take(key))?.into_iter().map(|item| strings(&name, item)).collect()
+        let path = self.field_path(key);
+        into_array(&path, self.take(key))?
+            .into_iter()
+            .map(|item| into_strings(&path, item))
+            .collect()
     }
 
     /// Reads a string map, such as labels.
-    pub fn map(&mut self, key: &str) -> Result<BTreeMap<String, String>> {
-        let name = self.field_path(key);
+    pub fn string_map(&mut self, key: &str) -> Result<BTreeMap<String, String>> {
+        let path = self.field_path(key);
         let entry = |(key, value)| match value {
             Value::String(text) => Ok((key, text)),
             Value::Null => Ok((key, String::new())),
-            other => Err(type_mismatch(&name, "a map of strings", &other)),
+            other => Err(type_mismatch(&path, "a map of strings", &other)),
         };
         match self.take(key) {
             Value::Null => Ok(BTreeMap::new()),
             Value::Object(map) => map.into_iter().map(entry).collect(),
-            other => Err(type_mismatch(&name, "a map of strings", &other)),
+            other => Err(type_mismatch(&path, "a map of strings", &other)),
         }
     }
 
@@ -239,24 +244,24 @@ impl Fields {
     }
 }
 
-fn items(name: &str, value: Value) -> Result<Vec<Value>> {
+fn into_array(path: &str, value: Value) -> Result<Vec<Value>> {
     match value {
         Value::Null => Ok(Vec::new()),
         Value::Array(items) => Ok(items),
         text @ Value::String(_) => Ok(vec![text]),
-        other => Err(type_mismatch(name, "a list", &other)),
+        other => Err(type_mismatch(path, "a list", &other)),
     }
 }
 
-fn strings(name: &str, value: Value) -> Result<Vec<String>> {
+fn into_strings(path: &str, value: Value) -> Result<Vec<String>> {
     let text = |item| match item {
         Value::String(text) => Ok(text),
-        other => Err(type_mismatch(name, "a list of strings", &other)),
+        other => Err(type_mismatch(path, "a list of strings", &other)),
     };
-    items(name, value)?.into_iter().map(text).collect()
+    into_array(path, value)?.into_iter().map(text).collect()
 }
 
-fn type_mismatch(name: &str, expected: &str, value: &Value) -> Error {
+fn type_mismatch(path: &str, expected: &str, value: &Value) -> Error {
     let actual = match value {
         Value::Null => "null",
         Value::Bool(_) => "a boolean",
@@ -265,12 +270,12 @@ fn type_mismatch(name: &str, expected: &str, value: &Value) -> Error {
         Value::Array(_) => "a list",
         Value::Object(_) => "an object",
     };
-    let name = if name.is_empty() { "the request body" } else { name };
-    type_error(name, expected, &actual)
+    let path = if path.is_empty() { "the request body" } else { path };
+    invalid_value(path, expected, &actual)
 }
 
-fn type_error(name: &str, expected: &str, actual: &dyn Display) -> Error {
-    Error::invalid(format!("invalid JSON: {name} must be {expected}, not {actual}"))
+fn invalid_value(path: &str, expected: &str, actual: &dyn Display) -> Error {
+    Error::invalid(format!("invalid JSON: {path} must be {expected}, not {actual}"))
 }
 
 #[cfg(test)]
@@ -287,7 +292,7 @@ mod tests {
     fn keys_are_case_insensitive_and_null_is_absent() {
         let mut spec = fields(json!({"name": "web", "LABELS": {"a": "b"}, "Mode": null}));
         assert_eq!(spec.string("Name").unwrap(), "web");
-        assert_eq!(spec.map("Labels").unwrap()["a"], "b");
+        assert_eq!(spec.string_map("Labels").unwrap()["a"], "b");
         assert!(!spec.has("Mode") && spec.object("Mode").unwrap().string("x").unwrap().is_empty());
     }
 

@@ -20,7 +20,7 @@ impl UpgradeRequest {
     }
 
     /// Accepts an upgrade to a raw stream. `handler` receives the connection after the response is sent.
-    pub fn accept<F>(
+    pub fn accept_raw_stream<F>(
         self,
         content_type: &'static str,
         handler: impl FnOnce(TokioIo<Upgraded>) -> F + Send + 'static,
@@ -28,13 +28,13 @@ impl UpgradeRequest {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        let mut response = self.accept_as("tcp", handler);
+        let mut response = self.accept_protocol("tcp", handler);
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
         response
     }
 
     /// Accepts an upgrade to `protocol`.
-    pub fn accept_as<F>(
+    pub fn accept_protocol<F>(
         self,
         protocol: &'static str,
         handler: impl FnOnce(TokioIo<Upgraded>) -> F + Send + 'static,

@@ -65,40 +65,40 @@ use tower::{ServiceExt, service_fn};
 pub use access::Access;
 use access::Routers;
 pub use api::{Api, NodeAssignments, SystemInfo};
-pub use listener::{ClientConn, Listener, Socket, TOO_MANY_CONNECTIONS};
+pub use listener::{ClientConn, Listener, TOO_MANY_CONNECTIONS_RESPONSE, UnixSocketListener};
 use node_proxy::{Forwarded, NodeProxy, READ_ONLY_HEADER};
 pub use user::{ClientFactory, User};
 
 /// Docker API server. Clones share the same state and can serve any number of listeners.
 #[derive(Clone)]
 pub struct ApiServer {
-    routes: Routers,
+    routers: Routers,
     /// In-flight mutating requests.
     mutations: TaskTracker,
-    stopping: CancellationToken,
+    shutdown: CancellationToken,
 }
 
 impl ApiServer {
     /// Creates a server for `api`. Requests from an authenticated user use the gRPC client that `client_factory` returns
     /// for that user.
     pub fn new(api: Api, client_factory: ClientFactory) -> Self {
-        let product = version::server_version(&api.system_info().version);
-        let (mutations, stopping) = (TaskTracker::new(), api.stopping().clone());
+        let server_version = version::server_version(&api.system_info().version);
+        let (mutations, shutdown) = (TaskTracker::new(), api.shutdown_token().clone());
         let proxy = NodeProxy::new(api.clone());
         let full = build_router(api.clone(), proxy.clone(), mutations.clone());
         let read_only_layer = from_fn_with_state(api.clone(), access::enforce_read_only);
-        let restricted = build_router(api.read_only(), proxy.clone(), mutations.clone());
+        let restricted = build_router(api.to_read_only(), proxy.clone(), mutations.clone());
         let read_only_routes = Router::new().fallback_service(restricted).layer(read_only_layer);
         let [full, read_only] =
-            [full, read_only_routes].map(|routes| version::router(routes, &product));
+            [full, read_only_routes].map(|routes| version::router(routes, &server_version));
         let user_mutations = mutations.clone();
         let per_user = Arc::new(move |user: User| {
             let client = client_factory(&user);
             let api = api.for_user(user, client);
             let proxy = proxy.with_api(api.clone());
-            version::router(build_router(api, proxy, user_mutations.clone()), &product)
+            version::router(build_router(api, proxy, user_mutations.clone()), &server_version)
         });
-        Self { routes: Routers { full, read_only, per_user }, mutations, stopping }
+        Self { routers: Routers { full, read_only, per_user }, mutations, shutdown }
     }
 
     /// Serves a single connection forwarded by another daemon, as `user` if specified and with full access otherwise.
@@ -107,8 +107,8 @@ impl ApiServer {
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let access = Access::Full;
-        let read_only = self.routes.clone().select(Access::ReadOnly, user.clone());
-        let full = self.routes.select(access, user);
+        let read_only = self.routers.clone().select(Access::ReadOnly, user.clone());
+        let full = self.routers.select(access, user);
         let routes = Router::new().fallback_service(service_fn(move |request: Request| {
             let is_read_only = request.headers().contains_key(READ_ONLY_HEADER);
             if is_read_only { read_only.clone() } else { full.clone() }.oneshot(request)
@@ -116,13 +116,13 @@ impl ApiServer {
         let (is_busy, evicted) = (Arc::default(), CancellationToken::new());
         let account = swarm_budget::current();
         let conn = ClientConn { stream: connection, access, user: None, account, is_busy, evicted };
-        server::serve_connection(conn, None, routes.layer(Extension(Forwarded)), self.stopping)
+        server::serve_connection(conn, None, routes.layer(Extension(Forwarded)), self.shutdown)
             .await;
     }
 
     /// Serves clients of `listener` until `cancel` is canceled.
     pub async fn serve<E: Listener>(self, listener: E, cancel: CancellationToken) {
-        server::serve(listener, self.routes, cancel).await;
+        server::serve(listener, self.routers, cancel).await;
         self.mutations.close();
         // Requests that exceed the timeout are abandoned, as if the daemon had been killed.
         let _ = tokio::time::timeout(server::DRAIN_TIMEOUT, self.mutations.wait()).await;

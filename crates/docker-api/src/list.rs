@@ -13,13 +13,13 @@ use serde::Serialize;
 const CHUNK_SIZE: usize = 64;
 
 /// Returns a JSON array response. `write` appends the JSON for one item to the buffer.
-pub fn response<T, F>(items: Vec<T>, write: F) -> Response
+pub fn response<T, F>(items: Vec<T>, write_item: F) -> Response
 where
     T: Send + 'static,
     F: FnMut(T, &mut Vec<u8>) + Send + 'static,
 {
     let fits_one_chunk = items.len() <= CHUNK_SIZE;
-    let mut chunks = chunks(items, write);
+    let mut chunks = serialize_chunks(items, write_item);
     let body = match fits_one_chunk {
         true => Body::from(chunks.next().unwrap_or_default()),
         false => Body::from_stream(stream::iter(chunks.map(Ok::<_, Infallible>))),
@@ -28,13 +28,16 @@ where
 }
 
 /// Serializes `value` and appends it to `buffer`.
-pub fn write(buffer: &mut Vec<u8>, value: &impl Serialize) {
+pub fn write_json(buffer: &mut Vec<u8>, value: &impl Serialize) {
     // Fails only for maps with non-string keys, which Docker objects never contain.
     let result = serde_json::to_writer(buffer, value);
     debug_assert!(result.is_ok(), "{result:?}");
 }
 
-fn chunks<T>(items: Vec<T>, mut write: impl FnMut(T, &mut Vec<u8>)) -> impl Iterator<Item = Bytes> {
+fn serialize_chunks<T>(
+    items: Vec<T>,
+    mut write_item: impl FnMut(T, &mut Vec<u8>),
+) -> impl Iterator<Item = Bytes> {
     let count = items.len().div_ceil(CHUNK_SIZE).max(1);
     let mut remaining = items.into_iter();
     let mut capacity = 0;
@@ -47,7 +50,7 @@ fn chunks<T>(items: Vec<T>, mut write: impl FnMut(T, &mut Vec<u8>)) -> impl Iter
             if chunk_index + index > 0 {
                 buffer.push(b',');
             }
-            write(item, &mut buffer);
+            write_item(item, &mut buffer);
         }
         if chunk_index + 1 == count {
             buffer.push(b']');
@@ -67,7 +70,7 @@ mod tests {
         for count in [0, 1, CHUNK_SIZE, CHUNK_SIZE + 1, 3 * CHUNK_SIZE] {
             let items: Vec<usize> = (0..count).collect();
             let chunks: Vec<Bytes> =
-                chunks(items.clone(), |item, buffer| write(buffer, &item)).collect();
+                serialize_chunks(items.clone(), |item, buffer| write_json(buffer, &item)).collect();
             assert_eq!(chunks.len(), count.div_ceil(CHUNK_SIZE).max(1));
             let parsed: Vec<usize> = serde_json::from_slice(&chunks.concat()).unwrap();
             assert_eq!(parsed, items);

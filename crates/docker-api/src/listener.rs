@@ -14,7 +14,7 @@ use crate::access::Access;
 use crate::user::User;
 
 /// Response sent when a caller exceeds its connection limit.
-pub const TOO_MANY_CONNECTIONS: &[u8] =
+pub const TOO_MANY_CONNECTIONS_RESPONSE: &[u8] =
     b"HTTP/1.0 429 Too Many Requests\r\nContent-Type: application/json\r\n\r\n\
 {\"message\":\"this client exceeded its budget: too many open connections\"}\n";
 
@@ -60,12 +60,12 @@ pub trait Listener: Send + Sync + 'static {
 
 /// A Unix socket listener. Access is controlled by the socket's file permissions.
 #[derive(Debug)]
-pub struct Socket {
+pub struct UnixSocketListener {
     pub listener: UnixListener,
     pub access: Access,
 }
 
-impl Listener for Socket {
+impl Listener for UnixSocketListener {
     type Incoming = UnixStream;
     type Stream = UnixStream;
 

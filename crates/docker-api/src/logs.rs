@@ -27,7 +27,7 @@ use crate::version::Version;
 const MAX_PENDING_BYTES: usize = 4 << 20;
 
 /// Stream ID for daemon errors. Clients stop reading after a frame on this stream.
-const SYSTEM_STREAM: u8 = 3;
+const SYSTEM_ERROR_STREAM: u8 = 3;
 
 /// Query parameters of a logs request.
 #[derive(Debug, Clone, PartialEq)]
@@ -82,7 +82,7 @@ impl LogQuery {
         }
     }
 
-    fn options(&self) -> LogOptions {
+    fn to_log_options(&self) -> LogOptions {
         let streams = [(self.stdout, LogStream::Stdout), (self.stderr, LogStream::Stderr)];
         let streams = streams.into_iter().filter(|(enabled, _)| *enabled);
         LogOptions {
@@ -140,7 +140,7 @@ impl LogFormat {
         if self.is_framed {
             self.write_frame(
                 out,
-                SYSTEM_STREAM,
+                SYSTEM_ERROR_STREAM,
                 &[b"Error grabbing logs: ", message.as_bytes(), b"\n"],
             );
         }
@@ -170,16 +170,16 @@ pub async fn task_logs(
     format: LogFormat,
 ) -> Result<Response> {
     let request =
-        SubscribeLogsRequest { selector: Some(selector), options: Some(params.options()) };
+        SubscribeLogsRequest { selector: Some(selector), options: Some(params.to_log_options()) };
     let messages = match api.client().logs().subscribe_logs(request).await {
         Ok(response) => response.into_inner(),
         Err(status) => return Err(api.convert_status(status).await),
     };
     let deadline = params.deadline();
-    let lines = LineAssembler::new(params, format);
-    let chunks = stream::unfold(Some((messages, lines)), |state| async move {
-        let (messages, lines) = state?;
-        Some(next_chunk(messages, lines).await)
+    let assembler = LineAssembler::new(params, format);
+    let chunks = stream::unfold(Some((messages, assembler)), |state| async move {
+        let (messages, assembler) = state?;
+        Some(next_chunk(messages, assembler).await)
     });
     Ok(format.response(chunks.take_until(deadline)))
 }
@@ -189,19 +189,19 @@ type Messages = Streaming<swarm_api::SubscribeLogsMessage>;
 /// Returns the next chunk and the remaining stream state, or `None` as the state after the last chunk.
 async fn next_chunk(
     mut messages: Messages,
-    mut lines: LineAssembler,
+    mut assembler: LineAssembler,
 ) -> (Bytes, Option<(Messages, LineAssembler)>) {
     let mut out = Vec::new();
     match messages.message().await {
         Ok(Some(message)) => {
-            message.messages.into_iter().for_each(|part| lines.push(part, &mut out));
-            lines.read_errors.extend(message.read_errors);
-            return (out.into(), Some((messages, lines)));
+            message.messages.into_iter().for_each(|part| assembler.push(part, &mut out));
+            assembler.read_errors.extend(message.read_errors);
+            return (out.into(), Some((messages, assembler)));
         }
-        Ok(None) => lines.finish(&mut out),
+        Ok(None) => assembler.finish(&mut out),
         Err(status) => {
-            lines.finish(&mut out);
-            lines.format.write_error(&mut out, status.message());
+            assembler.finish(&mut out);
+            assembler.format.write_error(&mut out, status.message());
         }
     }
     (out.into(), None)
@@ -213,7 +213,7 @@ struct LineAssembler {
     params: LogQuery,
     format: LogFormat,
     // Partial lines, keyed by task and stream.
-    pending: HashMap<(String, i32), LogMessage>,
+    partial_lines: HashMap<(String, i32), LogMessage>,
     pending_bytes: usize,
     /// Log read errors. Sent last, because clients stop reading after an error.
     read_errors: Vec<String>,
@@ -221,15 +221,15 @@ struct LineAssembler {
 
 impl LineAssembler {
     fn new(params: LogQuery, format: LogFormat) -> Self {
-        let (pending, read_errors) = (HashMap::new(), Vec::new());
-        Self { params, format, pending, pending_bytes: 0, read_errors }
+        let (partial_lines, read_errors) = (HashMap::new(), Vec::new());
+        Self { params, format, partial_lines, pending_bytes: 0, read_errors }
     }
 
     fn push(&mut self, part: LogMessage, out: &mut Vec<u8>) {
         let task = part.context.as_ref().map_or("", |context| &context.task_id);
         let key = (task.to_owned(), part.stream);
         let is_partial = part.partial;
-        let line = match self.pending.remove(&key) {
+        let line = match self.partial_lines.remove(&key) {
             Some(mut line) => {
                 self.pending_bytes -= line.data.len();
                 line.data.extend(&part.data);
@@ -239,15 +239,15 @@ impl LineAssembler {
         };
         if is_partial && self.pending_bytes + line.data.len() <= MAX_PENDING_BYTES {
             self.pending_bytes += line.data.len();
-            self.pending.insert(key, line);
+            self.partial_lines.insert(key, line);
         } else {
-            self.write(&line, out);
+            self.write_line(&line, out);
         }
     }
 
     fn finish(&mut self, out: &mut Vec<u8>) {
-        for line in std::mem::take(&mut self.pending).into_values() {
-            self.write(&line, out);
+        for line in std::mem::take(&mut self.partial_lines).into_values() {
+            self.write_line(&line, out);
         }
         if !self.read_errors.is_empty() {
             self.format
@@ -255,7 +255,7 @@ impl LineAssembler {
         }
     }
 
-    fn write(&self, line: &LogMessage, out: &mut Vec<u8>) {
+    fn write_line(&self, line: &LogMessage, out: &mut Vec<u8>) {
         let time = line.timestamp.as_ref().map_or(0, to_nanos);
         if self.params.until.is_some_and(|until| time > until) {
             return;
@@ -305,7 +305,7 @@ mod tests {
 
     #[test]
     fn parses_log_query() {
-        let options = params().options();
+        let options = params().to_log_options();
         assert_eq!((options.tail, options.streams), (3, vec![LogStream::Stderr.into()]));
         assert_eq!(options.since, Some(from_nanos(12_500_000_000)));
         for invalid in [("tail", "-1"), ("since", "x"), ("until", "1.x")] {
@@ -354,9 +354,13 @@ mod tests {
 
     #[test]
     fn content_type_depends_on_tty_and_api_version() {
-        let kind = |terminal, minor| LogFormat::new(terminal, Version::new(1, minor)).content_type;
-        assert!(kind(false, 42).ends_with("multiplexed-stream"));
-        assert!(kind(false, 41).ends_with("raw-stream") && kind(true, 51).ends_with("raw-stream"));
+        let content_type =
+            |terminal, minor| LogFormat::new(terminal, Version::new(1, minor)).content_type;
+        assert!(content_type(false, 42).ends_with("multiplexed-stream"));
+        assert!(
+            content_type(false, 41).ends_with("raw-stream")
+                && content_type(true, 51).ends_with("raw-stream")
+        );
         let mut out = Vec::new();
         LogFormat::new(true, Version::new(1, 51)).write_frame(&mut out, 1, &[b"$ "]);
         assert_eq!(out, b"$ ");

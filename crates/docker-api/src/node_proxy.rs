@@ -42,7 +42,7 @@ pub struct Forwarded;
 pub struct NodeProxy {
     api: Api,
     /// Pairs of exec ID and node ID, oldest first.
-    execs: Arc<Mutex<VecDeque<(String, String)>>>,
+    exec_nodes: Arc<Mutex<VecDeque<(String, String)>>>,
 }
 
 /// Middleware that handles a request locally or forwards it to the responsible node.
@@ -61,7 +61,7 @@ pub async fn proxy_request(
 
 impl NodeProxy {
     pub fn new(api: Api) -> Self {
-        Self { api, execs: Arc::default() }
+        Self { api, exec_nodes: Arc::default() }
     }
 
     /// Returns a copy that forwards requests with the identity of `api`.
@@ -71,11 +71,11 @@ impl NodeProxy {
 
     /// Returns the remote node responsible for `uri`, or `None` to handle the request locally.
     async fn target_node(&self, uri: Uri) -> Option<String> {
-        let mut parts = uri.path().trim_start_matches('/').split('/');
-        let (kind, name) = (parts.next()?, parts.next()?);
+        let mut segments = uri.path().trim_start_matches('/').split('/');
+        let (kind, name) = (segments.next()?, segments.next()?);
         match kind {
             "exec" => {
-                let execs = self.execs.lock();
+                let execs = self.exec_nodes.lock();
                 execs.iter().rev().find(|(id, _)| id == name).map(|(_, node)| node.clone())
             }
             "containers" if !COLLECTION_ENDPOINTS.contains(&name) => {
@@ -132,7 +132,7 @@ impl NodeProxy {
         let body = to_bytes(body, MAX_EXEC_RESPONSE_SIZE).await.map_err(bad_gateway)?;
         let json: Value = serde_json::from_slice(&body).unwrap_or_default();
         if let Some(id) = json["Id"].as_str() {
-            let mut execs = self.execs.lock();
+            let mut execs = self.exec_nodes.lock();
             if execs.len() >= MAX_TRACKED_EXECS {
                 execs.pop_front();
             }

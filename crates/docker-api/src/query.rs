@@ -73,7 +73,7 @@ impl Query {
     }
 
     /// Parses the object `version` parameter required by update requests. `noun` is the object type for error messages.
-    pub fn version(&self, noun: &str) -> Result<swarm_api::Version> {
+    pub fn object_version(&self, noun: &str) -> Result<swarm_api::Version> {
         let text = self.get("version");
         let index = text.parse().map_err(|_| {
             Error::invalid(format!("invalid {noun} version '{text}': expected an integer"))
@@ -120,7 +120,7 @@ impl Filters {
         }
         let invalid = || Error::invalid(format!("invalid filters: {text}"));
         let Ok(Value::Object(keys)) = serde_json::from_str(text) else { return Err(invalid()) };
-        let values = |value: Value| match value {
+        let parse_values = |value: Value| match value {
             Value::Array(list) => list
                 .into_iter()
                 .map(|value| value.as_str().map(str::to_owned).ok_or_else(invalid))
@@ -133,21 +133,21 @@ impl Filters {
             _ => Err(invalid()),
         };
         keys.into_iter()
-            .map(|(key, value)| Ok((key, values(value)?)))
+            .map(|(key, value)| Ok((key, parse_values(value)?)))
             .collect::<Result<_>>()
             .map(Self)
     }
 
     /// Converts to the filters that the managers evaluate: ID prefixes, name prefixes and labels.
     pub fn to_object_filters(&self) -> swarm_api::Filters {
-        let pair = |text: &String| match text.split_once('=') {
+        let parse_label = |text: &String| match text.split_once('=') {
             Some((key, value)) => (key.to_owned(), value.to_owned()),
             None => (text.clone(), String::new()),
         };
         swarm_api::Filters {
             ids: self.values("id").to_vec(),
             name_prefixes: self.values("name").to_vec(),
-            labels: self.values("label").iter().map(pair).collect(),
+            labels: self.values("label").iter().map(parse_label).collect(),
             ..swarm_api::Filters::default()
         }
     }

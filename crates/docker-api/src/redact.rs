@@ -27,7 +27,7 @@ impl Api {
     }
 
     /// Returns a 403 error unless [`Api::can_see_details`] is true.
-    pub fn check_details(&self, container: &ContainerState) -> Result<()> {
+    pub fn ensure_can_see_details(&self, container: &ContainerState) -> Result<()> {
         if self.can_see_details(container) {
             return Ok(());
         }
@@ -47,8 +47,8 @@ impl Api {
 }
 
 /// Redacts the inspect response of a standalone container.
-pub fn container(inspect: &mut Value) {
-    config(inspect);
+pub fn container_inspect(inspect: &mut Value) {
+    redact_config(inspect);
     for (pointer, empty) in [
         ("/Path", json!("")),
         ("/Args", json!([])),
@@ -60,24 +60,24 @@ pub fn container(inspect: &mut Value) {
         ("/HostConfig/Mounts", json!([])),
         ("/HostConfig/LogConfig/Config", json!({})),
     ] {
-        replace(inspect, pointer, empty);
+        replace_if_present(inspect, pointer, empty);
     }
 }
 
 /// Redacts the inspect response of an image, which may have been committed from a standalone container.
-pub fn image(inspect: &mut Value) {
-    config(inspect);
-    replace(inspect, "/ContainerConfig", json!({}));
+pub fn image_inspect(inspect: &mut Value) {
+    redact_config(inspect);
+    replace_if_present(inspect, "/ContainerConfig", json!({}));
 }
 
-fn config(inspect: &mut Value) {
-    replace(inspect, "/Config/Env", json!([]));
+fn redact_config(inspect: &mut Value) {
+    replace_if_present(inspect, "/Config/Env", json!([]));
     for key in ["Cmd", "Entrypoint", "OnBuild", "Healthcheck/Test"] {
-        replace(inspect, &format!("/Config/{key}"), Value::Null);
+        replace_if_present(inspect, &format!("/Config/{key}"), Value::Null);
     }
 }
 
-fn replace(document: &mut Value, pointer: &str, replacement: Value) {
+fn replace_if_present(document: &mut Value, pointer: &str, replacement: Value) {
     if let Some(value) = document.pointer_mut(pointer) {
         *value = replacement;
     }

@@ -26,12 +26,14 @@ const BASE64: GeneralPurpose = {
 /// Returns the credentials in the `X-Registry-Auth` header, if any, scoped to the registry of `image`.
 pub fn for_image(headers: &HeaderMap, image: &str) -> Result<Option<RegistryAuth>> {
     let Some(header) = headers.get(AUTH_HEADER) else { return Ok(None) };
-    let json = BASE64.decode(header).map_err(|_| invalid("expected URL-safe base64"))?;
+    let json = BASE64.decode(header).map_err(|_| invalid_header("expected URL-safe base64"))?;
     if json.is_empty() {
         return Ok(None);
     }
-    let fields = Fields::parse(&json).map_err(|error| invalid(&error.message))?;
-    let Some([username, password, identity_token]) = credentials(fields)? else { return Ok(None) };
+    let fields = Fields::parse(&json).map_err(|error| invalid_header(&error.message))?;
+    let Some([username, password, identity_token]) = parse_credentials(fields)? else {
+        return Ok(None);
+    };
     // Ignore the client's server address: credentials are sent only to the image's registry.
     let registry =
         ImageRef::parse(image).map_err(|error| Error::invalid(error.to_string()))?.domain;
@@ -41,7 +43,7 @@ pub fn for_image(headers: &HeaderMap, image: &str) -> Result<Option<RegistryAuth
 /// Returns the credentials in the `X-Registry-Config` header, keyed by registry. Used for builds.
 pub fn for_all_registries(headers: &HeaderMap) -> Result<BTreeMap<String, image::RegistryAuth>> {
     let Some(header) = headers.get(CONFIG_HEADER) else { return Ok(BTreeMap::new()) };
-    let json = BASE64.decode(header).map_err(|_| invalid("expected URL-safe base64"))?;
+    let json = BASE64.decode(header).map_err(|_| invalid_header("expected URL-safe base64"))?;
     if json.is_empty() {
         return Ok(BTreeMap::new());
     }
@@ -49,7 +51,7 @@ pub fn for_all_registries(headers: &HeaderMap) -> Result<BTreeMap<String, image:
     let mut auths = BTreeMap::new();
     for (address, fields) in Fields::parse(body.to_string().as_bytes())?.named_objects("all")? {
         let Some(fields) = fields.into_iter().next() else { continue };
-        let Some([user, password, token]) = credentials(fields)? else { continue };
+        let Some([user, password, token]) = parse_credentials(fields)? else { continue };
         if let Some(auth) = image::RegistryAuth::new(&user, &password, &token) {
             auths.insert(registry_name(&address).to_owned(), auth);
         }
@@ -66,12 +68,12 @@ pub fn registry_name(address: &str) -> &str {
     }
 }
 
-fn invalid(reason: &str) -> Error {
+fn invalid_header(reason: &str) -> Error {
     Error::invalid(format!("invalid X-Registry-Auth header: {reason}"))
 }
 
 /// Parses the username, password and identity token. Returns `None` if all are empty.
-fn credentials(mut fields: Fields) -> Result<Option<[String; 3]>> {
+fn parse_credentials(mut fields: Fields) -> Result<Option<[String; 3]>> {
     fields.reject_if_set("registrytoken")?;
     let (mut username, mut password) = (fields.string("username")?, fields.string("password")?);
     let encoded = fields.string("auth")?;
@@ -80,7 +82,7 @@ fn credentials(mut fields: Fields) -> Result<Option<[String; 3]>> {
         let pair = pair.and_then(|pair| String::from_utf8(pair).ok());
         let pair = pair.as_deref().and_then(|pair| pair.split_once(':'));
         let (user, secret) =
-            pair.ok_or_else(|| invalid("auth must be base64-encoded USER:PASSWORD"))?;
+            pair.ok_or_else(|| invalid_header("auth must be base64-encoded USER:PASSWORD"))?;
         (username, password) = (user.to_owned(), secret.to_owned());
     }
     let identity_token = fields.string("identitytoken")?;

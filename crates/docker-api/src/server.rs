@@ -43,17 +43,17 @@ pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Serves `routes` on `listener` until `cancel` is triggered.
-pub async fn serve<E: Listener>(listener: E, routes: Routers, cancel: CancellationToken) {
+pub async fn serve<E: Listener>(listener: E, routers: Routers, cancel: CancellationToken) {
     let listener = Arc::new(listener);
     let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let connections = TaskTracker::new();
     while let Some(accepted) = cancel.run_until_cancelled(accept(&*listener, &permits)).await {
         match accepted {
             Ok((incoming, permit)) => {
-                let (listener, routes) = (listener.clone(), routes.clone());
+                let (listener, routers) = (listener.clone(), routers.clone());
                 let cancel = cancel.clone();
                 connections.spawn(async move {
-                    handle_connection(&*listener, incoming, routes, cancel).await;
+                    handle_connection(&*listener, incoming, routers, cancel).await;
                     drop(permit);
                 });
             }
@@ -79,26 +79,26 @@ async fn accept<E: Listener>(
 async fn handle_connection<E: Listener>(
     listener: &E,
     incoming: E::Incoming,
-    routes: Routers,
+    routers: Routers,
     cancel: CancellationToken,
 ) {
     let admitted = cancel.run_until_cancelled(listener.admit(incoming)).await;
     let Some(mut client) = admitted.flatten() else { return };
     let (account, evicted) = (client.account.clone(), client.evicted.clone());
-    let serving = async move {
-        let routes = routes.select(client.access, client.user.take());
-        let socket = E::dup_socket(&client.stream);
-        serve_connection(client, socket, routes, cancel).await;
+    let serve_client = async move {
+        let routes = routers.select(client.access, client.user.take());
+        let hangup_socket = E::dup_socket(&client.stream);
+        serve_connection(client, hangup_socket, routes, cancel).await;
     };
     match account {
         // A throttled connection would detect its eviction late and block other callers from connecting until then.
-        Some(account) => drop(evicted.run_until_cancelled(account.run(serving)).await),
-        None => serving.await,
+        Some(account) => drop(evicted.run_until_cancelled(account.run(serve_client)).await),
+        None => serve_client.await,
     }
 }
 
 /// Routes a request within the budget of `account`.
-async fn route(
+async fn route_request(
     routes: Router,
     account: Option<Account>,
     request: Request<DrainOnDrop>,
@@ -121,7 +121,7 @@ async fn route(
 /// [`Listener::dup_socket`].
 pub async fn serve_connection<S>(
     client: ClientConn<S>,
-    socket: Option<UnixStream>,
+    hangup_socket: Option<UnixStream>,
     routes: Router,
     cancel: CancellationToken,
 ) where
@@ -130,13 +130,13 @@ pub async fn serve_connection<S>(
     let ClientConn { stream, account, is_busy, evicted, .. } = client;
     let service = service_fn(move |request: Request<Incoming>| {
         is_busy.store(true, Ordering::Relaxed);
-        let response = route(routes.clone(), account.clone(), DrainOnDrop::wrap(request));
+        let response = route_request(routes.clone(), account.clone(), DrainOnDrop::wrap(request));
         let is_busy = is_busy.clone();
         async move { Ok::<_, Infallible>(mark_idle_when_sent(response.await, is_busy)) }
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
-        .half_close(socket.is_some())
+        .half_close(hangup_socket.is_some())
         .max_buf_size(MAX_BUFFER_SIZE)
         .header_read_timeout(IDLE_TIMEOUT)
         .serve_connection(TokioIo::new(stream), service)
@@ -144,7 +144,7 @@ pub async fn serve_connection<S>(
     let mut connection = pin!(connection);
     let result = tokio::select! {
         result = connection.as_mut() => result,
-        () = wait_for_hangup(socket) => return,
+        () = wait_for_hangup(hangup_socket) => return,
         () = evicted.cancelled() => return,
         () = cancel.cancelled() => {
             connection.as_mut().graceful_shutdown();
@@ -207,24 +207,24 @@ mod tests {
     use tokio::task::JoinHandle;
 
     use super::*;
-    use crate::{Access, Socket};
+    use crate::{Access, UnixSocketListener};
 
     /// Starts a server for `routes`, connects and sends `GET /`.
-    async fn connect(routes: Router) -> (UnixStream, CancellationToken, JoinHandle<()>) {
-        let (mut client, cancel, server) = open(routes).await;
+    async fn start_and_request(routes: Router) -> (UnixStream, CancellationToken, JoinHandle<()>) {
+        let (mut client, cancel, server) = start_and_connect(routes).await;
         client.write_all(b"GET / HTTP/1.1\r\nHost: d\r\nConnection: close\r\n\r\n").await.unwrap();
         (client, cancel, server)
     }
 
     /// Like [`connect`], but does not send a request.
-    async fn open(routes: Router) -> (UnixStream, CancellationToken, JoinHandle<()>) {
+    async fn start_and_connect(routes: Router) -> (UnixStream, CancellationToken, JoinHandle<()>) {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("socket");
         let listener = UnixListener::bind(&path).unwrap();
         let per_user = Arc::new(|_| Router::new());
         let routes = Routers { full: routes.clone(), read_only: routes, per_user };
         let cancel = CancellationToken::new();
-        let socket = Socket { listener, access: Access::Full };
+        let socket = UnixSocketListener { listener, access: Access::Full };
         let server = tokio::spawn(serve(socket, routes, cancel.clone()));
         (UnixStream::connect(&path).await.unwrap(), cancel, server)
     }
@@ -233,7 +233,8 @@ mod tests {
     async fn endless_stream_does_not_block_shutdown() {
         let endless =
             || async { Body::from_stream(futures::stream::pending::<io::Result<String>>()) };
-        let (mut client, cancel, server) = connect(Router::new().route("/", get(endless))).await;
+        let (mut client, cancel, server) =
+            start_and_request(Router::new().route("/", get(endless))).await;
         let mut response = [0; 15];
         client.read_exact(&mut response).await.unwrap();
         assert_eq!(&response, b"HTTP/1.1 200 OK");
@@ -253,7 +254,7 @@ mod tests {
     #[tokio::test]
     async fn rejected_request_body_is_drained() {
         let reject = || async { (StatusCode::CONFLICT, "because") };
-        let (mut client, ..) = open(Router::new().route("/", post(reject))).await;
+        let (mut client, ..) = start_and_connect(Router::new().route("/", post(reject))).await;
         let body = vec![b'x'; 8 << 20];
         let head = format!("POST / HTTP/1.1\r\nHost: d\r\nContent-Length: {}\r\n", body.len());
         client.write_all(head.as_bytes()).await.unwrap();
@@ -298,7 +299,7 @@ mod tests {
             }
         };
         let routes = Router::new().route("/", get(slow));
-        let (mut client, ..) = connect(routes.clone()).await;
+        let (mut client, ..) = start_and_request(routes.clone()).await;
         started.notified().await;
         client.shutdown().await.unwrap();
         tokio::task::yield_now().await;
@@ -307,7 +308,7 @@ mod tests {
         client.read_to_string(&mut response).await.unwrap();
         assert!(response.ends_with("done"), "{response}");
         dropped.notified().await;
-        let (client, ..) = connect(routes).await;
+        let (client, ..) = start_and_request(routes).await;
         started.notified().await;
         drop(client);
         timeout(DRAIN_TIMEOUT * 5, dropped.notified()).await.expect("request should be canceled");

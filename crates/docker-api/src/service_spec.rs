@@ -32,7 +32,7 @@ pub fn parse(mut spec: Fields) -> Result<ServiceSpec> {
         task.networks = networks;
     }
     let mut service = ServiceSpec {
-        annotations: Some(Annotations { name, labels: spec.map("Labels")? }),
+        annotations: Some(Annotations { name, labels: spec.string_map("Labels")? }),
         task: Some(task),
         mode: parse_mode(spec.object("Mode")?)?,
         update: spec.optional_object("UpdateConfig")?.map(policy::parse_update).transpose()?,
@@ -93,18 +93,18 @@ fn parse_task(mut task: Fields) -> Result<TaskSpec> {
 }
 
 fn parse_log_driver(mut driver: Fields) -> Result<LogDriver> {
-    Ok(LogDriver { name: driver.string("Name")?, options: driver.map("Options")? })
+    Ok(LogDriver { name: driver.string("Name")?, options: driver.string_map("Options")? })
 }
 
 fn parse_networks(parent: &mut Fields) -> Result<Vec<NetworkAttachmentConfig>> {
-    let attachment = |mut config: Fields| {
+    let parse_attachment = |mut config: Fields| {
         Ok(NetworkAttachmentConfig {
             target: config.string("Target")?,
             aliases: config.strings("Aliases")?,
-            driver_opts: config.map("DriverOpts")?,
+            driver_opts: config.string_map("DriverOpts")?,
         })
     };
-    parent.objects("Networks")?.into_iter().map(attachment).collect()
+    parent.objects("Networks")?.into_iter().map(parse_attachment).collect()
 }
 
 fn parse_requirements(mut requirements: Fields) -> Result<ResourceRequirements> {

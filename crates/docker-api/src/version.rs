@@ -49,7 +49,7 @@ impl std::fmt::Display for Version {
 
 /// The unversioned routes and the headers that are added to every response.
 #[derive(Clone)]
-struct Versioned {
+struct VersionedRouter {
     routes: Router,
     headers: HeaderMap,
 }
@@ -63,15 +63,15 @@ pub fn router(routes: Router, product: &str) -> Router {
         ("ostype", "linux".to_owned()),
         ("server", format!("Docker/{product} (linux)")),
     ];
-    let header = |(name, value): (&'static str, String)| {
+    let to_header = |(name, value): (&'static str, String)| {
         // Versions contain only letters, digits and dots, so no header is dropped.
         Some((HeaderName::from_static(name), HeaderValue::try_from(value).ok()?))
     };
-    let headers = headers.into_iter().filter_map(header).collect();
-    Router::new().fallback(dispatch).with_state(Versioned { routes, headers })
+    let headers = headers.into_iter().filter_map(to_header).collect();
+    Router::new().fallback(dispatch).with_state(VersionedRouter { routes, headers })
 }
 
-async fn dispatch(State(versioned): State<Versioned>, mut request: Request) -> Response {
+async fn dispatch(State(versioned): State<VersionedRouter>, mut request: Request) -> Response {
     let mut response = match strip_version(&mut request) {
         Ok(()) => to_json_error(versioned.routes.oneshot(request).await.into_response()).await,
         Err(error) => error.into_response(),
@@ -82,8 +82,8 @@ async fn dispatch(State(versioned): State<Versioned>, mut request: Request) -> R
 
 /// Converts axum's plain-text rejections to the JSON error format that clients expect.
 async fn to_json_error(response: Response) -> Response {
-    let kind = response.headers().get(CONTENT_TYPE).map_or(&[][..], HeaderValue::as_bytes);
-    if !response.status().is_client_error() || !kind.starts_with(b"text/plain") {
+    let content_type = response.headers().get(CONTENT_TYPE).map_or(&[][..], HeaderValue::as_bytes);
+    if !response.status().is_client_error() || !content_type.starts_with(b"text/plain") {
         return response;
     }
     let status = response.status();

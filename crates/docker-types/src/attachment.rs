@@ -7,7 +7,7 @@ use ipnet::Ipv4Net;
 use serde_json::{Value, json};
 use swarm_api::{Network, NetworkAttachment, VirtualIp};
 
-use crate::{ObjectBuilder, map, object_header};
+use crate::{ObjectBuilder, map_to_json, object_header};
 
 /// Index of networks by ID, with precomputed JSON.
 #[derive(Debug, Default)]
@@ -32,24 +32,24 @@ impl Networks {
 
     /// Converts a service's virtual IP. Returns `None` if the network is unknown, for example because it was just removed.
     pub(crate) fn virtual_ip(&self, ip: &VirtualIp) -> Option<Value> {
-        let address = self.0.get(&ip.network_id)?.with_prefix(&ip.address)?;
+        let address = self.0.get(&ip.network_id)?.to_cidr(&ip.address)?;
         Some(json!({"NetworkID": ip.network_id, "Addr": address}))
     }
 
     /// Converts a task's network attachment.
     pub(crate) fn attachment(&self, attachment: &NetworkAttachment) -> Option<Value> {
         let entry = self.0.get(&attachment.network_id)?;
-        let addresses: Vec<String> = entry.with_prefix(&attachment.address).into_iter().collect();
+        let addresses: Vec<String> = entry.to_cidr(&attachment.address).into_iter().collect();
         let object = ObjectBuilder::default()
             .set("Network", entry.json.clone())
-            .opt("Aliases", attachment.aliases.clone())
-            .opt("Addresses", addresses);
+            .set_non_empty("Aliases", attachment.aliases.clone())
+            .set_non_empty("Addresses", addresses);
         Some(object.build())
     }
 }
 
 impl NetworkEntry {
-    fn with_prefix(&self, address: &str) -> Option<String> {
+    fn to_cidr(&self, address: &str) -> Option<String> {
         let address: std::net::Ipv4Addr = address.parse().ok()?;
         let subnet = self.subnets.iter().find(|subnet| subnet.contains(&address))?;
         Some(format!("{address}/{}", subnet.prefix_len()))
@@ -63,18 +63,21 @@ fn embedded_network(network: &Network) -> Value {
     let driver = spec.driver.as_str();
     let spec = ObjectBuilder::default()
         .set("Name", annotations.name)
-        .set("Labels", map(&annotations.labels))
-        .set("DriverConfiguration", ObjectBuilder::default().opt("Name", driver).build())
-        .opt("IPv6Enabled", spec.ipv6)
-        .opt("Internal", spec.internal)
-        .opt("Attachable", spec.attachable)
-        .opt("Ingress", spec.ingress)
+        .set("Labels", map_to_json(&annotations.labels))
+        .set("DriverConfiguration", ObjectBuilder::default().set_non_empty("Name", driver).build())
+        .set_non_empty("IPv6Enabled", spec.ipv6)
+        .set_non_empty("Internal", spec.internal)
+        .set_non_empty("Attachable", spec.attachable)
+        .set_non_empty("Ingress", spec.ingress)
         .set("IPAMOptions", json!({"Driver": {"Name": "default"}}))
         .set("Scope", "swarm")
         .build();
     let subnet = |(index, subnet): (usize, Ipv4Net)| {
         let gateway = if index == 0 { network.gateway.as_str() } else { "" };
-        ObjectBuilder::default().set("Subnet", subnet.to_string()).opt("Gateway", gateway).build()
+        ObjectBuilder::default()
+            .set("Subnet", subnet.to_string())
+            .set_non_empty("Gateway", gateway)
+            .build()
     };
     let subnets: Vec<Value> = network.subnets().into_iter().enumerate().map(subnet).collect();
     object_header(&network.id, network.meta.as_ref())

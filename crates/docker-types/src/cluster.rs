@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use swarm_api::{Cluster, ClusterSpec, defaults};
 
 use crate::tls::RootCas;
-use crate::{ObjectBuilder, map, nanos, object_header};
+use crate::{ObjectBuilder, duration_nanos, map_to_json, object_header};
 
 /// Docker's default election timeout, in heartbeats. Elections here are time-based, so any other value is rejected.
 pub const ELECTION_TICK: u64 = 10;
@@ -43,23 +43,26 @@ fn spec(spec: &ClusterSpec) -> Value {
         log_entries => log_entries,
     };
     let raft = ObjectBuilder::default()
-        .opt("SnapshotInterval", spec.snapshot_interval)
+        .set_non_empty("SnapshotInterval", spec.snapshot_interval)
         .set("KeepOldSnapshots", 0)
         .set("LogEntriesForSlowFollowers", log_entries)
         .set("ElectionTick", ELECTION_TICK)
         .set("HeartbeatTick", HEARTBEAT_TICK)
         .build();
     let ca = ObjectBuilder::default()
-        .opt("NodeCertExpiry", nanos(spec.node_cert_expiry.as_ref()))
-        .opt("ForceRotate", spec.force_rotate)
+        .set_non_empty("NodeCertExpiry", duration_nanos(spec.node_cert_expiry.as_ref()))
+        .set_non_empty("ForceRotate", spec.force_rotate)
         .build();
-    let heartbeat = nanos(spec.heartbeat_period.as_ref());
+    let heartbeat = duration_nanos(spec.heartbeat_period.as_ref());
     ObjectBuilder::default()
         .set("Name", annotations.name)
-        .set("Labels", map(&annotations.labels))
+        .set("Labels", map_to_json(&annotations.labels))
         .set("Orchestration", json!({"TaskHistoryRetentionLimit": spec.task_history_limit}))
         .set("Raft", raft)
-        .set("Dispatcher", ObjectBuilder::default().opt("HeartbeatPeriod", heartbeat).build())
+        .set(
+            "Dispatcher",
+            ObjectBuilder::default().set_non_empty("HeartbeatPeriod", heartbeat).build(),
+        )
         .set("CAConfig", ca)
         .set("TaskDefaults", json!({}))
         .set("EncryptionConfig", json!({"AutoLockManagers": spec.autolock}))

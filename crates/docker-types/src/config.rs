@@ -3,7 +3,7 @@
 use serde_json::Value;
 use swarm_api::Config;
 
-use crate::{ObjectBuilder, base64, map, object_header, templating};
+use crate::{ObjectBuilder, base64, map_to_json, object_header, templating};
 
 /// Converts a config to the `config inspect` format.
 pub fn config(config: &Config) -> Value {
@@ -11,9 +11,9 @@ pub fn config(config: &Config) -> Value {
     let annotations = spec.annotations.unwrap_or_default();
     let spec = ObjectBuilder::default()
         .set("Name", annotations.name)
-        .set("Labels", map(&annotations.labels))
+        .set("Labels", map_to_json(&annotations.labels))
         .set("Data", base64(&spec.data))
-        .opt("Templating", templating(&spec.template_driver))
+        .set_non_empty("Templating", templating(&spec.template_driver))
         .build();
     object_header(&config.id, config.meta.as_ref()).set("Spec", spec).build()
 }

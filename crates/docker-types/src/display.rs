@@ -17,7 +17,7 @@ pub fn without_digest(image: &str) -> String {
 }
 
 /// Returns the reason a task is not running. Empty if the task is running or exited normally.
-pub fn reason(task: &Task) -> &str {
+pub fn status_reason(task: &Task) -> &str {
     let Some(status) = &task.status else { return "" };
     if !status.err.is_empty() {
         return &status.err;
@@ -36,9 +36,9 @@ pub fn waiting_reason(task: &Task, now: SystemTime) -> String {
     if !task.eviction_reason.is_empty() && task.desired_state() >= TaskState::Shutdown {
         return task.eviction_reason.clone();
     }
-    let status_reason = reason(task);
-    if !status_reason.is_empty() || task.is_terminal() || task.state() == TaskState::Running {
-        return status_reason.to_owned();
+    let reason = status_reason(task);
+    if !reason.is_empty() || task.is_terminal() || task.state() == TaskState::Running {
+        return reason.to_owned();
     }
     if task.desired_state() == TaskState::Ready {
         let start_at = task.start_after.as_ref().map_or(0, swarm_api::time::to_nanos);
@@ -114,12 +114,12 @@ pub fn ports(ports: &[PortConfig]) -> String {
 
 fn format_range(first: &PortConfig, length: u32) -> String {
     let protocol = swarm_api::port::protocol_name(first.protocol());
-    let span = |start: u32| match length {
+    let format_span = |start: u32| match length {
         1 => start.to_string(),
         _ => format!("{start}-{}", start + length - 1),
     };
     let address = if first.host_ip.is_empty() { "*" } else { &first.host_ip };
-    format!("{address}:{}->{}/{protocol}", span(first.published), span(first.target))
+    format!("{address}:{}->{}/{protocol}", format_span(first.published), format_span(first.target))
 }
 
 #[cfg(test)]

@@ -12,25 +12,27 @@ pub struct Version<'a> {
     pub number: u64,
     pub spec: &'a ServiceSpec,
     /// Time at which this version became current. Unknown for the oldest retained version, unless it is version 1.
-    pub since: Option<Timestamp>,
+    pub active_since: Option<Timestamp>,
     /// Fields that differ from the previous version, named as in `service inspect`.
     pub changed: Vec<String>,
 }
 
 /// Returns all retained versions, newest first.
 pub fn versions(service: &Service) -> Vec<Version<'_>> {
-    let first = service.meta.as_ref().and_then(|m| m.created_at);
-    let mut since =
-        if service.history.first().is_none_or(|r| r.number == 1) { first } else { None };
+    let created_at = service.meta.as_ref().and_then(|m| m.created_at);
+    let mut active_since =
+        if service.history.first().is_none_or(|r| r.number == 1) { created_at } else { None };
     let mut previous: Option<&ServiceSpec> = None;
     let mut versions = Vec::new();
-    let current = service.history.last().map_or(1, |r| r.number + 1);
+    let current_number = service.history.last().map_or(1, |r| r.number + 1);
     let earlier = service.history.iter().map(|r| (r.number, r.spec.as_ref(), r.replaced_at));
-    for (number, spec, replaced_at) in earlier.chain([(current, service.spec.as_ref(), None)]) {
+    for (number, spec, replaced_at) in
+        earlier.chain([(current_number, service.spec.as_ref(), None)])
+    {
         let Some(spec) = spec else { continue };
         let changed = previous.map(|previous| changed_fields(previous, spec)).unwrap_or_default();
-        versions.push(Version { number, spec, since, changed });
-        (since, previous) = (replaced_at, Some(spec));
+        versions.push(Version { number, spec, active_since, changed });
+        (active_since, previous) = (replaced_at, Some(spec));
     }
     versions.reverse();
     versions

@@ -36,7 +36,7 @@ impl ObjectBuilder {
     }
 
     /// Sets a field unless the value is empty (null, false, 0, "", [] or {}), like Go's `omitempty`.
-    pub fn opt(self, key: &str, value: impl Into<Value>) -> Self {
+    pub fn set_non_empty(self, key: &str, value: impl Into<Value>) -> Self {
         let value = value.into();
         match is_empty(&value) {
             true => self,
@@ -45,7 +45,7 @@ impl ObjectBuilder {
     }
 
     /// Sets a field if the value is `Some`, even if it is empty. Corresponds to a pointer field in Docker's types.
-    pub fn some(self, key: &str, value: Option<impl Into<Value>>) -> Self {
+    pub fn set_some(self, key: &str, value: Option<impl Into<Value>>) -> Self {
         match value {
             Some(value) => self.set(key, value),
             None => self,
@@ -79,7 +79,7 @@ fn object_header(id: &str, meta: Option<&Meta>) -> ObjectBuilder {
 }
 
 /// Converts a string map to a JSON object.
-fn map(values: &BTreeMap<String, String>) -> Value {
+fn map_to_json(values: &BTreeMap<String, String>) -> Value {
     values.iter().map(|(k, v)| (k.clone(), Value::from(v.as_str()))).collect::<Map<_, _>>().into()
 }
 
@@ -95,13 +95,13 @@ fn base64(data: &[u8]) -> String {
 }
 
 /// Converts a duration to nanoseconds, or null if unset.
-fn nanos(duration: Option<&Duration>) -> Value {
+fn duration_nanos(duration: Option<&Duration>) -> Value {
     duration.map_or(Value::Null, |d| {
         Value::from(d.seconds.saturating_mul(1_000_000_000).saturating_add(i64::from(d.nanos)))
     })
 }
 
 /// Converts each element with `convert` and returns a JSON array.
-fn list<T>(items: &[T], convert: impl Fn(&T) -> Value) -> Value {
+fn to_json_array<T>(items: &[T], convert: impl Fn(&T) -> Value) -> Value {
     items.iter().map(convert).collect::<Vec<_>>().into()
 }

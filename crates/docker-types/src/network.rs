@@ -11,10 +11,10 @@ use swarm_api::{Network, Task, subnet};
 pub use members::{Members, peers, verbose};
 
 use crate::time::rfc3339_or_zero;
-use crate::{ObjectBuilder, map};
+use crate::{ObjectBuilder, map_to_json};
 
 /// Driver option that Docker uses to report an overlay network's VXLAN IDs.
-const VXLAN_IDS: &str = "com.docker.network.driver.overlay.vxlanid_list";
+const VXLAN_IDS_OPTION: &str = "com.docker.network.driver.overlay.vxlanid_list";
 
 /// Converts a network to the `network inspect` format.
 pub fn network(network: &Network) -> Value {
@@ -27,7 +27,7 @@ pub fn network(network: &Network) -> Value {
     let subnets = if has_no_ipam { Value::Null } else { ipam(network) };
     let mut options = spec.driver_opts;
     if network.vni != 0 {
-        options.insert(VXLAN_IDS.into(), network.vni.to_string());
+        options.insert(VXLAN_IDS_OPTION.into(), network.vni.to_string());
     }
     ObjectBuilder::default()
         .set("Name", annotations.name)
@@ -46,9 +46,9 @@ pub fn network(network: &Network) -> Value {
         // Managers can also populate this field; see `containers`.
         .set("Containers", if is_local { json!({}) } else { Value::Null })
         .set("Encrypted", network.is_encrypted())
-        .opt("VNI", network.vni)
-        .set("Options", map(&options))
-        .set("Labels", map(&annotations.labels))
+        .set_non_empty("VNI", network.vni)
+        .set("Options", map_to_json(&options))
+        .set("Labels", map_to_json(&annotations.labels))
         .build()
 }
 
@@ -63,9 +63,9 @@ fn ipam(network: &Network) -> Value {
         let config = requested.iter().find(|c| c.subnet == subnet).cloned().unwrap_or_default();
         ObjectBuilder::default()
             .set("Subnet", subnet)
-            .opt("IPRange", config.ip_range)
-            .opt("Gateway", gateway)
-            .opt("AuxiliaryAddresses", map(&config.reserved))
+            .set_non_empty("IPRange", config.ip_range)
+            .set_non_empty("Gateway", gateway)
+            .set_non_empty("AuxiliaryAddresses", map_to_json(&config.reserved))
             .build()
     });
     configs.collect::<Vec<_>>().into()
@@ -84,7 +84,7 @@ pub fn containers(network: &Network, tasks: &[Task]) -> Value {
             "Name": task.full_name(),
             "EndpointID": id,
             "MacAddress": "",
-            "IPv4Address": with_prefix(&subnets, address),
+            "IPv4Address": ipv4_with_prefix(&subnets, address),
             "IPv6Address": ipv6_with_prefix(network, address),
         });
         endpoints.insert(id.to_owned(), endpoint);
@@ -98,7 +98,7 @@ fn container_id(task: &Task) -> &str {
     container.map_or("", |container| &container.container_id)
 }
 
-fn with_prefix(subnets: &[Ipv4Net], address: &str) -> String {
+fn ipv4_with_prefix(subnets: &[Ipv4Net], address: &str) -> String {
     let parsed = address.parse::<Ipv4Addr>().ok();
     let subnet = parsed.and_then(|ip| subnets.iter().find(|subnet| subnet.contains(&ip)));
     subnet.map_or_else(String::new, |subnet| format!("{address}/{}", subnet.prefix_len()))

@@ -8,7 +8,7 @@ use swarm_api::{
 
 use crate::attachment::Networks;
 use crate::time::{rfc3339, rfc3339_or_zero};
-use crate::{ObjectBuilder, list, object_header, spec};
+use crate::{ObjectBuilder, object_header, spec, to_json_array};
 
 /// Returns Docker's name for an update state, or an empty string if there is no update.
 pub fn update_state(state: UpdateState) -> &'static str {
@@ -28,11 +28,11 @@ pub fn service(service: &Service, networks: &Networks) -> Value {
     let endpoint = service.endpoint.as_ref().map(|e| endpoint(e, networks));
     object_header(&service.id, service.meta.as_ref())
         .set("Spec", service.spec.as_ref().map(spec::service).unwrap_or_default())
-        .some("PreviousSpec", service.previous_spec.as_ref().map(spec::service))
+        .set_some("PreviousSpec", service.previous_spec.as_ref().map(spec::service))
         .set("Endpoint", endpoint.unwrap_or_else(|| json!({"Spec": {}})))
-        .some("UpdateStatus", service.update_status.as_ref().map(update))
-        .some("JobStatus", service.job_status.as_ref().map(job))
-        .opt("ScaleEvents", list(&service.scale_events, scale_event))
+        .set_some("UpdateStatus", service.update_status.as_ref().map(update_status))
+        .set_some("JobStatus", service.job_status.as_ref().map(job_status))
+        .set_non_empty("ScaleEvents", to_json_array(&service.scale_events, scale_event))
         .build()
 }
 
@@ -55,24 +55,24 @@ fn scale_event(event: &ScaleEvent) -> Value {
 }
 
 /// Converts a job status. Docker's two standard fields precede the extensions.
-fn job(status: &JobStatus) -> Value {
+fn job_status(status: &JobStatus) -> Value {
     let latest = status.runs.last();
     ObjectBuilder::default()
         .set("JobIteration", json!({"Index": latest.map_or(0, |run| run.iteration)}))
         .set("LastExecution", rfc3339_or_zero(latest.and_then(|run| run.started_at.as_ref())))
-        .opt("NextExecution", rfc3339(status.next_run_at.as_ref()))
-        .opt("Runs", list(&status.runs, run))
+        .set_non_empty("NextExecution", rfc3339(status.next_run_at.as_ref()))
+        .set_non_empty("Runs", to_json_array(&status.runs, job_run))
         .build()
 }
 
-fn run(run: &JobRun) -> Value {
+fn job_run(job_run: &JobRun) -> Value {
     ObjectBuilder::default()
-        .set("Iteration", run.iteration)
-        .set("State", run_state(run.state()))
-        .opt("StartedAt", rfc3339(run.started_at.as_ref()))
-        .opt("FinishedAt", rfc3339(run.finished_at.as_ref()))
-        .opt("Message", run.message.as_str())
-        .opt("Skipped", run.skipped)
+        .set("Iteration", job_run.iteration)
+        .set("State", run_state(job_run.state()))
+        .set_non_empty("StartedAt", rfc3339(job_run.started_at.as_ref()))
+        .set_non_empty("FinishedAt", rfc3339(job_run.finished_at.as_ref()))
+        .set_non_empty("Message", job_run.message.as_str())
+        .set_non_empty("Skipped", job_run.skipped)
         .build()
 }
 
@@ -91,16 +91,16 @@ fn endpoint(endpoint: &Endpoint, networks: &Networks) -> Value {
     let spec = endpoint.spec.as_ref().map(spec::endpoint);
     ObjectBuilder::default()
         .set("Spec", spec.unwrap_or_else(|| json!({})))
-        .opt("Ports", list(&endpoint.ports, spec::port))
-        .opt("VirtualIPs", addresses.collect::<Vec<_>>())
+        .set_non_empty("Ports", to_json_array(&endpoint.ports, spec::port))
+        .set_non_empty("VirtualIPs", addresses.collect::<Vec<_>>())
         .build()
 }
 
-fn update(status: &UpdateStatus) -> Value {
+fn update_status(status: &UpdateStatus) -> Value {
     ObjectBuilder::default()
-        .opt("State", update_state(status.state()))
-        .opt("StartedAt", rfc3339(status.started_at.as_ref()))
-        .opt("CompletedAt", rfc3339(status.completed_at.as_ref()))
-        .opt("Message", status.message.as_str())
+        .set_non_empty("State", update_state(status.state()))
+        .set_non_empty("StartedAt", rfc3339(status.started_at.as_ref()))
+        .set_non_empty("CompletedAt", rfc3339(status.completed_at.as_ref()))
+        .set_non_empty("Message", status.message.as_str())
         .build()
 }

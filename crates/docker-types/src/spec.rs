@@ -10,13 +10,13 @@ use swarm_api::{
     ServiceSpec, TaskSpec, UpdateConfig, UpdateOrder, service_spec,
 };
 
-use crate::{ObjectBuilder, list, map, nanos};
+use crate::{ObjectBuilder, duration_nanos, map_to_json, to_json_array};
 
 pub use container::userns_mode;
 
 /// Converts a service spec.
 pub fn service(spec: &ServiceSpec) -> Value {
-    let labels = spec.annotations.as_ref().map(|annotations| map(&annotations.labels));
+    let labels = spec.annotations.as_ref().map(|annotations| map_to_json(&annotations.labels));
     let mut template = spec.task.as_ref().map(task).unwrap_or_default();
     let mut networks = Value::Null;
     if let Value::Object(fields) = &mut template {
@@ -30,14 +30,14 @@ pub fn service(spec: &ServiceSpec) -> Value {
         .set("Labels", labels.unwrap_or_else(|| json!({})))
         .set("TaskTemplate", template)
         .set("Mode", mode(spec))
-        .some("UpdateConfig", spec.update.as_ref().map(update_config))
-        .some("RollbackConfig", spec.rollback.as_ref().map(update_config))
-        .opt("Networks", networks)
-        .some("EndpointSpec", spec.endpoint.as_ref().map(endpoint))
-        .opt("Schedule", spec.schedule.as_ref().map(schedule))
-        .opt("Autoscale", spec.autoscale.as_ref().map(autoscale))
-        .opt("DependsOn", list(&spec.depends_on, dependency))
-        .opt("Priority", spec.priority)
+        .set_some("UpdateConfig", spec.update.as_ref().map(update_config))
+        .set_some("RollbackConfig", spec.rollback.as_ref().map(update_config))
+        .set_non_empty("Networks", networks)
+        .set_some("EndpointSpec", spec.endpoint.as_ref().map(endpoint))
+        .set_non_empty("Schedule", spec.schedule.as_ref().map(schedule))
+        .set_non_empty("Autoscale", spec.autoscale.as_ref().map(autoscale))
+        .set_non_empty("DependsOn", to_json_array(&spec.depends_on, dependency))
+        .set_non_empty("Priority", spec.priority)
         .build()
 }
 
@@ -59,16 +59,16 @@ fn autoscale(a: &Autoscale) -> Value {
         .set("Min", a.min)
         .set("Max", a.max)
         .set("CPUPercent", a.cpu_percent)
-        .opt("Cooldown", nanos(a.cooldown.as_ref()))
+        .set_non_empty("Cooldown", duration_nanos(a.cooldown.as_ref()))
         .build()
 }
 
 fn schedule(s: &Schedule) -> Value {
     ObjectBuilder::default()
         .set("Cron", s.cron.as_str())
-        .opt("Timezone", s.timezone.as_str())
+        .set_non_empty("Timezone", s.timezone.as_str())
         .set("Concurrency", concurrency(s.concurrency()))
-        .opt("History", s.history_limit)
+        .set_non_empty("History", s.history_limit)
         .build()
 }
 
@@ -97,50 +97,50 @@ pub fn dependency_condition(condition: DependencyCondition) -> &'static str {
 /// Converts a task spec (`TaskTemplate`).
 pub fn task(spec: &TaskSpec) -> Value {
     ObjectBuilder::default()
-        .some("ContainerSpec", spec.container.as_ref().map(container::container))
-        .some("Resources", spec.resources.as_ref().map(resources))
-        .some("RestartPolicy", spec.restart.as_ref().map(restart))
-        .some("Placement", spec.placement.as_ref().map(placement))
-        .opt("Networks", list(&spec.networks, attachment))
-        .some("LogDriver", spec.log_driver.as_ref().map(log_driver))
+        .set_some("ContainerSpec", spec.container.as_ref().map(container::container))
+        .set_some("Resources", spec.resources.as_ref().map(resources))
+        .set_some("RestartPolicy", spec.restart.as_ref().map(restart_policy))
+        .set_some("Placement", spec.placement.as_ref().map(placement))
+        .set_non_empty("Networks", to_json_array(&spec.networks, attachment))
+        .set_some("LogDriver", spec.log_driver.as_ref().map(log_driver))
         .set("ForceUpdate", spec.force_update)
-        .opt("Singleton", spec.singleton)
+        .set_non_empty("Singleton", spec.singleton)
         .build()
 }
 
 fn attachment(config: &NetworkAttachmentConfig) -> Value {
     ObjectBuilder::default()
         .set("Target", config.target.as_str())
-        .opt("Aliases", config.aliases.clone())
-        .opt("DriverOpts", map(&config.driver_opts))
+        .set_non_empty("Aliases", config.aliases.clone())
+        .set_non_empty("DriverOpts", map_to_json(&config.driver_opts))
         .build()
 }
 
 fn log_driver(driver: &LogDriver) -> Value {
     ObjectBuilder::default()
-        .opt("Name", driver.name.as_str())
-        .opt("Options", map(&driver.options))
+        .set_non_empty("Name", driver.name.as_str())
+        .set_non_empty("Options", map_to_json(&driver.options))
         .build()
 }
 
 fn resources(resources: &ResourceRequirements) -> Value {
     ObjectBuilder::default()
-        .some("Limits", resources.limits.as_ref().map(resource_values))
-        .some("Reservations", resources.reservations.as_ref().map(resource_values))
+        .set_some("Limits", resources.limits.as_ref().map(resource_values))
+        .set_some("Reservations", resources.reservations.as_ref().map(resource_values))
         .build()
 }
 
 fn resource_values(r: &Resources) -> Value {
     ObjectBuilder::default()
-        .opt("NanoCPUs", r.nano_cpus)
-        .opt("MemoryBytes", r.memory_bytes)
-        .opt("Pids", r.pids)
-        .opt("GenericResources", generic(&r.generic))
+        .set_non_empty("NanoCPUs", r.nano_cpus)
+        .set_non_empty("MemoryBytes", r.memory_bytes)
+        .set_non_empty("Pids", r.pids)
+        .set_non_empty("GenericResources", generic_resources(&r.generic))
         .build()
 }
 
 /// Converts generic resources. Each named resource produces a separate entry.
-pub fn generic(resources: &[GenericResource]) -> Value {
+pub fn generic_resources(resources: &[GenericResource]) -> Value {
     let mut entries = Vec::new();
     for GenericResource { kind, count, names } in resources {
         if names.is_empty() {
@@ -153,20 +153,20 @@ pub fn generic(resources: &[GenericResource]) -> Value {
 }
 
 /// Returns `any`, `on-failure` or `none`.
-pub fn condition(condition: RestartCondition) -> &'static str {
-    match condition {
+pub fn restart_condition(restart_condition: RestartCondition) -> &'static str {
+    match restart_condition {
         RestartCondition::Any => "any",
         RestartCondition::OnFailure => "on-failure",
         RestartCondition::None => "none",
     }
 }
 
-fn restart(r: &RestartPolicy) -> Value {
+fn restart_policy(r: &RestartPolicy) -> Value {
     ObjectBuilder::default()
-        .set("Condition", condition(r.condition()))
-        .some("Delay", r.delay.as_ref().map(|delay| nanos(Some(delay))))
+        .set("Condition", restart_condition(r.condition()))
+        .set_some("Delay", r.delay.as_ref().map(|delay| duration_nanos(Some(delay))))
         .set("MaxAttempts", r.max_attempts)
-        .some("Window", r.window.as_ref().map(|window| nanos(Some(window))))
+        .set_some("Window", r.window.as_ref().map(|window| duration_nanos(Some(window))))
         .build()
 }
 
@@ -175,15 +175,15 @@ fn placement(p: &Placement) -> Value {
         |p: &swarm_api::PlacementPreference| json!({"Spread": {"SpreadDescriptor": p.spread}});
     let platform = |p: &swarm_api::Platform| {
         ObjectBuilder::default()
-            .opt("Architecture", p.architecture.as_str())
-            .opt("OS", p.os.as_str())
+            .set_non_empty("Architecture", p.architecture.as_str())
+            .set_non_empty("OS", p.os.as_str())
             .build()
     };
     ObjectBuilder::default()
-        .opt("Constraints", p.constraints.clone())
-        .opt("Preferences", list(&p.preferences, preference))
-        .opt("MaxReplicas", p.max_replicas)
-        .opt("Platforms", list(&p.platforms, platform))
+        .set_non_empty("Constraints", p.constraints.clone())
+        .set_non_empty("Preferences", to_json_array(&p.preferences, preference))
+        .set_non_empty("MaxReplicas", p.max_replicas)
+        .set_non_empty("Platforms", to_json_array(&p.platforms, platform))
         .build()
 }
 
@@ -197,8 +197,8 @@ pub fn failure_action(action: FailureAction) -> &'static str {
 }
 
 /// Returns `stop-first` or `start-first`.
-pub fn order(order: UpdateOrder) -> &'static str {
-    match order {
+pub fn update_order(update_order: UpdateOrder) -> &'static str {
+    match update_order {
         UpdateOrder::StopFirst => "stop-first",
         UpdateOrder::StartFirst => "start-first",
     }
@@ -207,11 +207,11 @@ pub fn order(order: UpdateOrder) -> &'static str {
 fn update_config(u: &UpdateConfig) -> Value {
     ObjectBuilder::default()
         .set("Parallelism", u.parallelism)
-        .opt("Delay", nanos(u.delay.as_ref()))
+        .set_non_empty("Delay", duration_nanos(u.delay.as_ref()))
         .set("FailureAction", failure_action(u.failure_action()))
-        .opt("Monitor", nanos(u.monitor.as_ref()))
+        .set_non_empty("Monitor", duration_nanos(u.monitor.as_ref()))
         .set("MaxFailureRatio", ratio(u.max_failure_ratio))
-        .set("Order", order(u.order()))
+        .set("Order", update_order(u.order()))
         .build()
 }
 
@@ -233,9 +233,9 @@ pub fn endpoint(e: &EndpointSpec) -> Value {
     let policy = (e.lb_policy() != LbPolicy::RoundRobin).then(|| lb_policy(e.lb_policy()));
     ObjectBuilder::default()
         .set("Mode", endpoint_mode(e.mode()))
-        .opt("Ports", list(&e.ports, port))
-        .opt("LBPolicy", policy)
-        .opt("IdleTimeout", nanos(e.idle_timeout.as_ref()))
+        .set_non_empty("Ports", to_json_array(&e.ports, port))
+        .set_non_empty("LBPolicy", policy)
+        .set_non_empty("IdleTimeout", duration_nanos(e.idle_timeout.as_ref()))
         .build()
 }
 
@@ -251,12 +251,12 @@ pub fn lb_policy(policy: LbPolicy) -> &'static str {
 /// Converts a published port.
 pub fn port(p: &PortConfig) -> Value {
     ObjectBuilder::default()
-        .opt("Name", p.name.as_str())
+        .set_non_empty("Name", p.name.as_str())
         .set("Protocol", swarm_api::port::protocol_name(p.protocol()))
         .set("TargetPort", p.target)
-        .opt("PublishedPort", p.published)
+        .set_non_empty("PublishedPort", p.published)
         .set("PublishMode", swarm_api::port::mode_name(p))
-        .opt("HostIP", p.host_ip.as_str())
-        .opt("Proxy", if p.proxy { "v2" } else { "" })
+        .set_non_empty("HostIP", p.host_ip.as_str())
+        .set_non_empty("Proxy", if p.proxy { "v2" } else { "" })
         .build()
 }

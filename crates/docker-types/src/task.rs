@@ -5,7 +5,7 @@ use swarm_api::{Task, TaskState, TaskStatus};
 
 use crate::attachment::Networks;
 use crate::time::rfc3339_or_zero;
-use crate::{ObjectBuilder, list, object_header, spec};
+use crate::{ObjectBuilder, object_header, spec, to_json_array};
 
 /// Converts a task to the format used by `inspect` and the task list.
 pub fn task(task: &Task, networks: &Networks) -> Value {
@@ -15,18 +15,21 @@ pub fn task(task: &Task, networks: &Networks) -> Value {
         spec.omit_defaults(task.job_iteration > 0);
         spec::task(&spec)
     });
-    let run = (task.job_iteration > 0).then(|| json!({"Index": task.job_iteration}));
+    let job_iteration = (task.job_iteration > 0).then(|| json!({"Index": task.job_iteration}));
     object_header(&task.id, task.meta.as_ref())
         .set("Labels", json!({}))
         .set("Spec", spec.unwrap_or_default())
-        .opt("ServiceID", task.service_id.as_str())
-        .opt("Slot", task.slot)
-        .opt("NodeID", task.node_id.as_str())
+        .set_non_empty("ServiceID", task.service_id.as_str())
+        .set_non_empty("Slot", task.slot)
+        .set_non_empty("NodeID", task.node_id.as_str())
         .set("Status", status(task.status.as_ref()))
         .set("DesiredState", state(task.desired_state()))
-        .opt("NetworksAttachments", attachments.collect::<Vec<_>>())
-        .opt("GenericResources", spec::generic(&task.assigned_generic_resources))
-        .some("JobIteration", run)
+        .set_non_empty("NetworksAttachments", attachments.collect::<Vec<_>>())
+        .set_non_empty(
+            "GenericResources",
+            spec::generic_resources(&task.assigned_generic_resources),
+        )
+        .set_some("JobIteration", job_iteration)
         .set("Volumes", Value::Null)
         .build()
 }
@@ -40,13 +43,14 @@ fn status(status: Option<&TaskStatus>) -> Value {
             "ExitCode": container.exit_code,
         })
     });
-    let ports = ObjectBuilder::default().opt("Ports", list(&status.host_ports, spec::port));
+    let ports = ObjectBuilder::default()
+        .set_non_empty("Ports", to_json_array(&status.host_ports, spec::port));
     ObjectBuilder::default()
         .set("Timestamp", rfc3339_or_zero(status.timestamp.as_ref()))
         .set("State", state(status.state()))
-        .opt("Message", status.message.as_str())
-        .opt("Err", status.err.as_str())
-        .some("ContainerStatus", container)
+        .set_non_empty("Message", status.message.as_str())
+        .set_non_empty("Err", status.err.as_str())
+        .set_some("ContainerStatus", container)
         .set("PortStatus", ports.build())
         .build()
 }

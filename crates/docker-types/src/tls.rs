@@ -13,9 +13,9 @@ pub struct RootCas(Vec<RootCert>);
 #[derive(Debug)]
 struct RootCert {
     digest: String,
-    certificate: String,
+    certificate_pem: String,
     subject: String,
-    key: String,
+    public_key: String,
 }
 
 impl RootCas {
@@ -31,15 +31,15 @@ impl RootCas {
     /// Returns the cluster's `TLSInfo`. The newest root issues certificates, while the current root remains trusted
     /// until all nodes have rotated.
     pub(crate) fn cluster_tls_info(&self) -> Value {
-        let trusted = self.0.first().map_or("", |root| &root.certificate);
-        tls_info(trusted, self.0.last())
+        let trusted_pem = self.0.first().map_or("", |root| &root.certificate_pem);
+        tls_info(trusted_pem, self.0.last())
     }
 
     /// Returns a node's `TLSInfo`. Nodes identify roots by digest.
     pub(crate) fn node_tls_info(&self, tls: &NodeTlsInfo) -> Value {
         let find = |digest: &String| self.0.iter().find(|root| root.digest == *digest);
         let trusted = tls.trust_roots.iter().filter_map(find);
-        let trusted: String = trusted.map(|root| root.certificate.as_str()).collect();
+        let trusted: String = trusted.map(|root| root.certificate_pem.as_str()).collect();
         tls_info(&trusted, find(&tls.issuer))
     }
 }
@@ -50,18 +50,18 @@ impl RootCert {
         let parsed = pem.parse_x509().ok()?;
         Some(Self {
             digest: digest.to_owned(),
-            certificate: certificate.to_owned(),
+            certificate_pem: certificate.to_owned(),
             subject: base64(parsed.subject().as_raw()),
-            key: base64(parsed.public_key().raw),
+            public_key: base64(parsed.public_key().raw),
         })
     }
 }
 
-fn tls_info(trusted: &str, issuer: Option<&RootCert>) -> Value {
+fn tls_info(trusted_pem: &str, issuer: Option<&RootCert>) -> Value {
     ObjectBuilder::default()
-        .opt("TrustRoot", trusted)
-        .opt("CertIssuerSubject", issuer.map(|root| root.subject.as_str()))
-        .opt("CertIssuerPublicKey", issuer.map(|root| root.key.as_str()))
+        .set_non_empty("TrustRoot", trusted_pem)
+        .set_non_empty("CertIssuerSubject", issuer.map(|root| root.subject.as_str()))
+        .set_non_empty("CertIssuerPublicKey", issuer.map(|root| root.public_key.as_str()))
         .build()
 }
 
@@ -72,24 +72,27 @@ mod tests {
     use super::*;
 
     /// Self-signed P-256 certificates, valid for 100 years.
-    const OLD: &str = include_str!("tls/old.pem");
-    const NEW: &str = include_str!("tls/new.pem");
+    const OLD_ROOT_PEM: &str = include_str!("tls/old.pem");
+    const NEW_ROOT_PEM: &str = include_str!("tls/new.pem");
 
     #[test]
     fn node_tls_info_matches_cluster_after_rotation() {
         let next = RootRotation {
-            certificate_pem: NEW.into(),
+            certificate_pem: NEW_ROOT_PEM.into(),
             digest: "new".into(),
             ..RootRotation::default()
         };
         let rotating = RootCa {
-            certificate_pem: OLD.into(),
+            certificate_pem: OLD_ROOT_PEM.into(),
             digest: "old".into(),
             rotation: Some(next),
             ..RootCa::default()
         };
-        let rotated =
-            RootCa { certificate_pem: NEW.into(), digest: "new".into(), ..RootCa::default() };
+        let rotated = RootCa {
+            certificate_pem: NEW_ROOT_PEM.into(),
+            digest: "new".into(),
+            ..RootCa::default()
+        };
         let node = |roots: &[&str], issuer: &str| NodeTlsInfo {
             trust_roots: roots.iter().map(|root| (*root).to_owned()).collect(),
             issuer: issuer.into(),
@@ -98,7 +101,7 @@ mod tests {
         let during = RootCas::new(Some(&rotating));
         let (stale, updated) = (node(&["old"], "old"), node(&["new"], "new"));
         let cluster_info = during.cluster_tls_info();
-        assert_eq!(cluster_info["TrustRoot"], OLD);
+        assert_eq!(cluster_info["TrustRoot"], OLD_ROOT_PEM);
         assert_eq!(
             cluster_info["CertIssuerPublicKey"],
             during.node_tls_info(&updated)["CertIssuerPublicKey"]
@@ -109,7 +112,7 @@ mod tests {
         );
         assert_eq!(
             during.node_tls_info(&node(&["old", "new"], ""))["TrustRoot"],
-            format!("{OLD}{NEW}")
+            format!("{OLD_ROOT_PEM}{NEW_ROOT_PEM}")
         );
         let after = RootCas::new(Some(&rotated));
         assert_eq!(after.cluster_tls_info(), after.node_tls_info(&updated));

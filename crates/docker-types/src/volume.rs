@@ -6,11 +6,11 @@ use serde_json::Value;
 use swarm_api::Volume;
 
 use crate::time::rfc3339_or_zero;
-use crate::{ObjectBuilder, map};
+use crate::{ObjectBuilder, map_to_json};
 
 /// Converts a map, or returns null if it is empty, matching Docker's volume output.
-fn or_null(values: &BTreeMap<String, String>) -> Value {
-    if values.is_empty() { Value::Null } else { map(values) }
+fn map_or_null(values: &BTreeMap<String, String>) -> Value {
+    if values.is_empty() { Value::Null } else { map_to_json(values) }
 }
 
 /// Label that Docker uses to mark anonymous volumes.
@@ -25,10 +25,10 @@ pub fn volume(volume: &Volume) -> Value {
     ObjectBuilder::default()
         .set("CreatedAt", rfc3339_or_zero(volume.created_at.as_ref()))
         .set("Driver", volume.driver.as_str())
-        .set("Labels", or_null(&labels))
+        .set("Labels", map_or_null(&labels))
         .set("Mountpoint", volume.mountpoint.as_str())
         .set("Name", volume.name.as_str())
-        .set("Options", or_null(&volume.options))
+        .set("Options", map_or_null(&volume.options))
         .set("Scope", "local")
         .build()
 }

@@ -13,15 +13,15 @@ use crate::glob::Glob;
 pub type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// Maximum size of an expanded string, in bytes. Without a limit, every line could double the size of a value.
-const MAX_LENGTH: usize = 1 << 20;
+const MAX_EXPANDED_LEN: usize = 1 << 20;
 /// Maximum total size of the values substituted in one instruction, in bytes.
 const INSTRUCTION_BUDGET: usize = 4 << 20;
 /// Maximum nesting depth of substitutions.
 const MAX_DEPTH: usize = 32;
 /// Maximum length in bytes of a value used in pattern substitution.
-const MAX_MATCH_LENGTH: usize = 4096;
+const MAX_MATCH_INPUT_LEN: usize = 4096;
 /// Maximum length of a substitution pattern, in bytes.
-const MAX_PATTERN_LENGTH: usize = 256;
+const MAX_PATTERN_LEN: usize = 256;
 
 /// Substitutes variables in `text` and removes quotes. A character preceded by `escape` is treated literally. Fails on a
 /// syntax error or if a size or nesting limit is exceeded.
@@ -90,11 +90,11 @@ struct Expander<'a> {
 
 impl Expander<'_> {
     /// Expands input up to and including a character in `stop`, or to the end of input if `stop` is `None`.
-    fn expand_until(&mut self, stop: Option<&[char]>) -> Result<String, String> {
+    fn expand_until(&mut self, terminators: Option<&[char]>) -> Result<String, String> {
         let mut text = String::new();
         while let Some(ch) = self.chars.next() {
             match ch {
-                _ if stop.is_some_and(|stop| stop.contains(&ch)) => return Ok(text),
+                _ if terminators.is_some_and(|stop| stop.contains(&ch)) => return Ok(text),
                 '\'' => self.read_single_quoted(&mut text)?,
                 '"' => self.read_double_quoted(&mut text)?,
                 '$' => text.push_str(&self.expand_variable()?),
@@ -103,7 +103,7 @@ impl Expander<'_> {
             }
             check_length(&text)?;
         }
-        match stop {
+        match terminators {
             None => Ok(text),
             Some(_) => Err("syntax error: missing '}'".to_owned()),
         }
@@ -213,7 +213,7 @@ impl Expander<'_> {
                 let replace_all = self.chars.next_if_eq(&'/').is_some();
                 let pattern = self.expand_until(Some(&['/']))?;
                 let replacement = self.expand_until(Some(&['}']))?;
-                replace(&value.unwrap_or_default(), &pattern, &replacement, replace_all)
+                replace_matches(&value.unwrap_or_default(), &pattern, &replacement, replace_all)
             }
             _ => self
                 .apply_conditional(first, name, value)
@@ -247,21 +247,21 @@ impl Expander<'_> {
 
 fn check_length(text: &str) -> Result<(), String> {
     match text.len() {
-        0..=MAX_LENGTH => Ok(()),
-        _ => Err(format!("expanded value is longer than {MAX_LENGTH} bytes")),
+        0..=MAX_EXPANDED_LEN => Ok(()),
+        _ => Err(format!("expanded value is longer than {MAX_EXPANDED_LEN} bytes")),
     }
 }
 
 /// Compiles a substitution pattern. The value and the pattern are both limited in length because matching time is
 /// proportional to their product.
 fn compile_pattern(value: &str, pattern: &str) -> Result<Glob, String> {
-    if value.len() > MAX_MATCH_LENGTH {
+    if value.len() > MAX_MATCH_INPUT_LEN {
         return Err(format!(
-            "pattern substitution is not supported for values longer than {MAX_MATCH_LENGTH} bytes"
+            "pattern substitution is not supported for values longer than {MAX_MATCH_INPUT_LEN} bytes"
         ));
     }
-    if pattern.len() > MAX_PATTERN_LENGTH {
-        return Err(format!("substitution pattern has more than {MAX_PATTERN_LENGTH} bytes"));
+    if pattern.len() > MAX_PATTERN_LEN {
+        return Err(format!("substitution pattern has more than {MAX_PATTERN_LEN} bytes"));
     }
     Glob::parse_text_pattern(pattern)
 }
@@ -274,15 +274,15 @@ fn trim_match(
 ) -> Result<String, String> {
     let pattern = compile_pattern(value, pattern)?;
     let match_lengths = match is_prefix {
-        true => pattern.prefix_matches(value.chars()),
-        false => pattern.reversed().prefix_matches(value.chars().rev()),
+        true => pattern.matching_prefix_lengths(value.chars()),
+        false => pattern.reversed().matching_prefix_lengths(value.chars().rev()),
     };
     let selected = if is_longest { match_lengths.last() } else { match_lengths.first() };
     let length = selected.copied().unwrap_or(0);
     Ok(if is_prefix { &value[length..] } else { &value[..value.len() - length] }.to_owned())
 }
 
-fn replace(
+fn replace_matches(
     value: &str,
     pattern: &str,
     replacement: &str,
@@ -290,23 +290,24 @@ fn replace(
 ) -> Result<String, String> {
     let pattern = compile_pattern(value, pattern)?;
     // Find all match start offsets in one reverse pass. Attempting a match at every offset would take quadratic time.
-    let start_offsets = pattern.reversed().unanchored().prefix_matches(value.chars().rev());
-    let (mut output, mut copied_to) = (String::new(), 0);
-    for start in start_offsets.iter().rev().map(|length| value.len() - length) {
+    let suffix_lengths =
+        pattern.reversed().unanchored().matching_prefix_lengths(value.chars().rev());
+    let (mut output, mut copied_until) = (String::new(), 0);
+    for start in suffix_lengths.iter().rev().map(|length| value.len() - length) {
         let longest =
-            || pattern.prefix_matches(value[start..].chars()).last().copied().unwrap_or(0);
-        let length = if start < copied_to { 0 } else { longest() };
+            || pattern.matching_prefix_lengths(value[start..].chars()).last().copied().unwrap_or(0);
+        let length = if start < copied_until { 0 } else { longest() };
         if length > 0 {
-            output.push_str(&value[copied_to..start]);
+            output.push_str(&value[copied_until..start]);
             output.push_str(replacement);
             check_length(&output)?;
-            copied_to = start + length;
+            copied_until = start + length;
             if !replace_all {
                 break;
             }
         }
     }
-    Ok(output + &value[copied_to..])
+    Ok(output + &value[copied_until..])
 }
 
 #[cfg(test)]
@@ -343,12 +344,12 @@ mod tests {
 
     #[test]
     fn pattern_substitution_on_long_value_is_fast() {
-        let long = |_: &str| Some("a".repeat(MAX_MATCH_LENGTH));
-        let pattern = "*a".repeat(MAX_PATTERN_LENGTH / 2 - 1);
+        let long = |_: &str| Some("a".repeat(MAX_MATCH_INPUT_LEN));
+        let pattern = "*a".repeat(MAX_PATTERN_LEN / 2 - 1);
         let start = std::time::Instant::now();
         for text in ["${v#P*b}", "${v##P*b}", "${v%b*P}", "${v/P*b/x}", "${v//P*b/x}"] {
-            let text = text.replace('P', &pattern[..MAX_PATTERN_LENGTH - 2]);
-            assert_eq!(expand(&text, '\\', &long).unwrap().len(), MAX_MATCH_LENGTH);
+            let text = text.replace('P', &pattern[..MAX_PATTERN_LEN - 2]);
+            assert_eq!(expand(&text, '\\', &long).unwrap().len(), MAX_MATCH_INPUT_LEN);
         }
         assert!(start.elapsed().as_secs() < 5, "{:?}", start.elapsed());
     }

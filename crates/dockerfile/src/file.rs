@@ -53,11 +53,11 @@ impl Dockerfile {
         let lines::Lines { escape, lines } = lines::parse(text)?;
         if let Some(line) = lines.get(MAX_STEPS) {
             let message = format!("too many instructions: more than {MAX_STEPS}");
-            return Err(ParseError::new(line.numbers.0, message));
+            return Err(ParseError::new(line.line_range.0, message));
         }
         let mut file = Self { escape, arguments: Vec::new(), stages: Vec::new() };
         for line in &lines {
-            let number = line.numbers.0;
+            let number = line.line_range.0;
             if parse::split_keyword(&line.text).0 == "FROM" {
                 if file.stages.len() == MAX_STAGES {
                     return Err(ParseError::new(
@@ -92,14 +92,14 @@ impl Dockerfile {
 pub fn parse_trigger(text: &str, line: usize) -> Result<Step, ParseError> {
     let parsed = lines::parse(text).map_err(|error| ParseError::new(line, error.message))?;
     match parsed.lines.as_slice() {
-        [single] => parse_step(&Line { numbers: (line, line), ..single.clone() }, parsed.escape),
+        [single] => parse_step(&Line { line_range: (line, line), ..single.clone() }, parsed.escape),
         _ => Err(ParseError::new(line, format!("invalid ONBUILD trigger: {text}"))),
     }
 }
 
 /// Formats the source lines around a step for an error report.
-pub fn excerpt(text: &str, name: &str, (first, last): (usize, usize)) -> String {
-    let mut output = format!("{name}:{first}\n--------------------\n");
+pub fn excerpt(text: &str, file_name: &str, (first, last): (usize, usize)) -> String {
+    let mut output = format!("{file_name}:{first}\n--------------------\n");
     let start = first.saturating_sub(CONTEXT_LINES).max(1);
     let end = last.min(first.saturating_add(CONTEXT_LINES * 4)) + CONTEXT_LINES;
     for (index, line) in text.lines().enumerate().take(end).skip(start - 1) {
@@ -113,13 +113,13 @@ pub fn excerpt(text: &str, name: &str, (first, last): (usize, usize)) -> String 
 
 fn parse_step(line: &Line, escape: char) -> Result<Step, ParseError> {
     let instruction = parse::instruction(line, escape)
-        .map_err(|message| ParseError::new(line.numbers.0, message))?;
-    Ok(Step { lines: line.numbers, text: line.text.clone(), instruction })
+        .map_err(|message| ParseError::new(line.line_range.0, message))?;
+    Ok(Step { lines: line.line_range, text: line.text.clone(), instruction })
 }
 
 /// Parses `FROM [--platform=P] BASE [AS NAME]`.
 fn parse_stage(line: &Line, escape: char) -> Result<Stage, String> {
-    let (mut flags, rest) = parse::flags(parse::split_keyword(&line.text).1, escape)?;
+    let (mut flags, rest) = parse::split_flags(parse::split_keyword(&line.text).1, escape)?;
     let platform = flags.take("platform");
     if !flags.0.is_empty() {
         return Err(flags.unknown_flag_error("FROM"));
@@ -133,7 +133,7 @@ fn parse_stage(line: &Line, escape: char) -> Result<Stage, String> {
         _ => return Err("FROM requires either one or three arguments".to_owned()),
     };
     let (text, base) = (line.text.clone(), base.to_owned());
-    Ok(Stage { line: line.numbers.0, text, name, base, platform, steps: Vec::new() })
+    Ok(Stage { line: line.line_range.0, text, name, base, platform, steps: Vec::new() })
 }
 
 fn parse_stage_name(name: &str) -> Result<String, String> {

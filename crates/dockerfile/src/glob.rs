@@ -15,7 +15,7 @@ enum Token {
     /// `?`
     AnyChar,
     /// `*` in a path pattern: any characters within one path component.
-    Component,
+    AnyInComponent,
     /// Any sequence of characters.
     AnySequence,
     /// Marks the next token as optional, so that `**/` can match zero directories.
@@ -59,7 +59,7 @@ impl Glob {
                         Token::AnySequence
                     }
                 }
-                '*' => Token::Component,
+                '*' => Token::AnyInComponent,
                 '?' => Token::AnyChar,
                 '[' => parse_class(&mut rest)
                     .ok_or_else(|| format!("syntax error in pattern {text}"))?,
@@ -73,31 +73,33 @@ impl Glob {
 
     /// Returns whether the pattern matches all of `text`.
     pub fn matches(&self, text: &str) -> bool {
-        self.prefix_matches(text.chars()).last() == Some(&text.len())
+        self.matching_prefix_lengths(text.chars()).last() == Some(&text.len())
     }
 
     /// Returns the byte lengths of all matching prefixes of the input, shortest first.
-    pub fn prefix_matches(&self, chars: impl Iterator<Item = char>) -> Vec<usize> {
-        let mut active = vec![false; self.0.len() + 1];
-        self.activate(&mut active, 0);
+    pub fn matching_prefix_lengths(&self, chars: impl Iterator<Item = char>) -> Vec<usize> {
+        let mut active_states = vec![false; self.0.len() + 1];
+        self.activate(&mut active_states, 0);
         let (mut lengths, mut length) = (Vec::new(), 0);
-        lengths.extend(active[self.0.len()].then_some(0));
-        let mut next = active.clone();
+        lengths.extend(active_states[self.0.len()].then_some(0));
+        let mut next_states = active_states.clone();
         for ch in chars {
-            next.fill(false);
-            for (state, token) in self.0.iter().enumerate().filter(|(state, _)| active[*state]) {
+            next_states.fill(false);
+            for (state, token) in
+                self.0.iter().enumerate().filter(|(state, _)| active_states[*state])
+            {
                 if token.can_repeat(ch) {
-                    self.activate(&mut next, state);
+                    self.activate(&mut next_states, state);
                 }
                 if token.accepts(ch) {
-                    self.activate(&mut next, state + 1);
+                    self.activate(&mut next_states, state + 1);
                 }
             }
-            std::mem::swap(&mut active, &mut next);
+            std::mem::swap(&mut active_states, &mut next_states);
             length += ch.len_utf8();
-            if active[self.0.len()] {
+            if active_states[self.0.len()] {
                 lengths.push(length);
-            } else if !active.contains(&true) {
+            } else if !active_states.contains(&true) {
                 break;
             }
         }
@@ -115,14 +117,14 @@ impl Glob {
     }
 
     /// Activates `state` and every state reachable from it without consuming input.
-    fn activate(&self, active: &mut [bool], state: usize) {
+    fn activate(&self, active_states: &mut [bool], state: usize) {
         let mut stack = vec![state];
         while let Some(state) = stack.pop() {
-            if std::mem::replace(&mut active[state], true) {
+            if std::mem::replace(&mut active_states[state], true) {
                 continue;
             }
             match self.0.get(state) {
-                Some(Token::Component | Token::AnySequence) => stack.push(state + 1),
+                Some(Token::AnyInComponent | Token::AnySequence) => stack.push(state + 1),
                 Some(Token::Optional) => stack.extend([state + 1, state + 2]),
                 _ => {}
             }
@@ -134,7 +136,7 @@ impl Token {
     /// Returns whether the token can consume `ch` and continue matching.
     fn can_repeat(&self, ch: char) -> bool {
         match self {
-            Self::Component => ch != '/',
+            Self::AnyInComponent => ch != '/',
             Self::AnySequence | Self::Directories => true,
             _ => false,
         }
@@ -150,7 +152,7 @@ impl Token {
                 let in_range = ranges.iter().any(|(first, last)| (*first..=*last).contains(&ch));
                 ch != '/' && in_range != *is_negated
             }
-            Self::Component | Self::AnySequence | Self::Optional => false,
+            Self::AnyInComponent | Self::AnySequence | Self::Optional => false,
         }
     }
 }
@@ -203,7 +205,7 @@ mod tests {
         assert!(Glob::parse_path_pattern("[a").is_err());
         assert!(Glob::parse_text_pattern("/usr/*").unwrap().matches("/usr/a/b"));
         assert_eq!(
-            Glob::parse_text_pattern("a*b").unwrap().prefix_matches("a\u{e4}bxbc".chars()),
+            Glob::parse_text_pattern("a*b").unwrap().matching_prefix_lengths("a\u{e4}bxbc".chars()),
             [4, 6]
         );
     }

@@ -30,7 +30,7 @@ impl Ignore {
             let line = line.trim();
             let (is_exception, path) =
                 line.strip_prefix('!').map_or((false, line), |path| (true, path.trim()));
-            let path = clean(path);
+            let path = normalize_path(path);
             if path.is_empty() {
                 continue;
             }
@@ -48,19 +48,20 @@ impl Ignore {
     }
 
     /// Returns whether `path`, relative to the build context, is excluded.
-    pub fn ignores(&self, path: &str) -> bool {
-        let path = clean(path);
+    pub fn is_ignored(&self, path: &str) -> bool {
+        let path = normalize_path(path);
         // A pattern that matches a directory also matches its contents.
         let is_component_end =
             |end: &usize| path[*end..].is_empty() || path[*end..].starts_with('/');
-        let is_match =
-            |rule: &&Rule| rule.pattern.prefix_matches(path.chars()).iter().any(is_component_end);
+        let is_match = |rule: &&Rule| {
+            rule.pattern.matching_prefix_lengths(path.chars()).iter().any(is_component_end)
+        };
         self.0.iter().rev().find(is_match).is_some_and(|rule| !rule.is_exception)
     }
 }
 
 /// Normalizes a path by resolving `.` and `..` and removing empty components.
-fn clean(path: &str) -> String {
+fn normalize_path(path: &str) -> String {
     let mut components: Vec<&str> = Vec::new();
     for component in path.split('/') {
         match component {
@@ -82,10 +83,10 @@ mod tests {
             "# all notes\n*.md\n!README.md\n/target/\n  node_modules  \n**/*.log\n! keep/a.log\n";
         let ignore = Ignore::parse(text).unwrap();
         for path in ["a.md", "target", "target/debug/x", "node_modules/a", "a/b/c.log", "./a.md"] {
-            assert!(ignore.ignores(path), "{path}");
+            assert!(ignore.is_ignored(path), "{path}");
         }
         for path in ["README.md", "sub/a.md", "src/target", "keep/a.log", "all notes"] {
-            assert!(!ignore.ignores(path), "{path}");
+            assert!(!ignore.is_ignored(path), "{path}");
         }
     }
 
@@ -93,16 +94,16 @@ mod tests {
     fn matching_deep_path_is_fast() {
         let ignore = Ignore::parse("**/*.log\n").unwrap();
         let start = std::time::Instant::now();
-        assert!(!ignore.ignores(&"a/".repeat(100_000)));
-        assert!(ignore.ignores(&format!("a.log/{}", "a/".repeat(100_000))));
+        assert!(!ignore.is_ignored(&"a/".repeat(100_000)));
+        assert!(ignore.is_ignored(&format!("a.log/{}", "a/".repeat(100_000))));
         assert!(start.elapsed().as_secs() < 5, "{:?}", start.elapsed());
     }
 
     #[test]
     fn exceptions_reinclude_excluded_paths() {
         let ignore = Ignore::parse("*\n!src\n!Cargo.toml\nsrc/secret").unwrap();
-        assert!(ignore.ignores("README") && ignore.ignores("src/secret/key"));
-        assert!(!ignore.ignores("src/main.rs") && !ignore.ignores("Cargo.toml"));
+        assert!(ignore.is_ignored("README") && ignore.is_ignored("src/secret/key"));
+        assert!(!ignore.is_ignored("src/main.rs") && !ignore.is_ignored("Cargo.toml"));
         assert!(Ignore::parse("\n  \n\t\n").unwrap().is_empty());
         assert!(Ignore::parse("[").is_err());
     }

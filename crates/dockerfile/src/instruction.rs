@@ -132,7 +132,7 @@ impl Instruction {
 
 impl Argument {
     /// Returns the default value with variables expanded.
-    pub fn value(
+    pub fn expand_default(
         &self,
         escape: char,
         lookup: Lookup<'_>,
@@ -155,7 +155,7 @@ impl CopySpec {
         for source in &mut self.sources {
             match source {
                 Source::Path(path) => expand_in_place(path)?,
-                Source::Heredoc(heredoc) if heredoc.is_expanded => {
+                Source::Heredoc(heredoc) if heredoc.expands_variables => {
                     heredoc.content = budget.expand_heredoc(&heredoc.content, escape, lookup)?;
                 }
                 Source::Heredoc(_) => {}

@@ -13,7 +13,7 @@ const MAX_HEREDOCS: usize = 1000;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Line {
     /// First and last line number, starting at 1.
-    pub numbers: (usize, usize),
+    pub line_range: (usize, usize),
     pub text: String,
     pub heredocs: Vec<Heredoc>,
 }
@@ -22,9 +22,9 @@ pub struct Line {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Heredoc {
     /// Delimiter that terminates the heredoc.
-    pub name: String,
+    pub delimiter: String,
     /// Whether variables in the content are expanded, which is the case if the delimiter is unquoted.
-    pub is_expanded: bool,
+    pub expands_variables: bool,
     /// Opening marker, such as `<<-EOF`.
     pub marker: String,
     pub content: String,
@@ -47,15 +47,15 @@ pub fn parse(text: &str) -> Result<Lines, ParseError> {
     let escape = parse_directives(text)?;
     let mut input = text.lines().enumerate();
     let mut lines = Vec::new();
-    while let Some((index, first)) = input.next() {
-        let first = first.trim_start();
-        if first.is_empty() || first.starts_with('#') {
+    while let Some((index, first_line)) = input.next() {
+        let first_line = first_line.trim_start();
+        if first_line.is_empty() || first_line.starts_with('#') {
             continue;
         }
-        let (mut text, mut is_continued) = strip_continuation(first, escape);
-        let mut last = index;
+        let (mut text, mut is_continued) = strip_continuation(first_line, escape);
+        let mut last_index = index;
         while is_continued && let Some((index, next)) = input.next() {
-            last = index;
+            last_index = index;
             if next.trim().is_empty() || next.trim_start().starts_with('#') {
                 continue;
             }
@@ -69,12 +69,12 @@ pub fn parse(text: &str) -> Result<Lines, ParseError> {
             return Err(ParseError::new(index + 1, message));
         }
         for heredoc in &mut heredocs {
-            last = read_heredoc(heredoc, &mut input).ok_or_else(|| {
-                ParseError::new(index + 1, format!("unterminated heredoc {}", heredoc.name))
+            last_index = read_heredoc(heredoc, &mut input).ok_or_else(|| {
+                ParseError::new(index + 1, format!("unterminated heredoc {}", heredoc.delimiter))
             })?;
         }
         let text = text.trim_end().to_owned();
-        lines.push(Line { numbers: (index + 1, last + 1), text, heredocs });
+        lines.push(Line { line_range: (index + 1, last_index + 1), text, heredocs });
     }
     Ok(Lines { escape, lines })
 }
@@ -131,11 +131,11 @@ fn is_supported_frontend(image: &str) -> bool {
 /// Returns the heredocs that an instruction opens, with empty content.
 fn find_heredocs(text: &str, escape: char) -> Vec<Heredoc> {
     let mut tokens = tokenize(text, escape);
-    let mut name = tokens.next().unwrap_or_default().to_ascii_uppercase();
-    if name == "ONBUILD" {
-        name = tokens.next().unwrap_or_default().to_ascii_uppercase();
+    let mut keyword = tokens.next().unwrap_or_default().to_ascii_uppercase();
+    if keyword == "ONBUILD" {
+        keyword = tokens.next().unwrap_or_default().to_ascii_uppercase();
     }
-    if !["RUN", "COPY", "ADD"].contains(&name.as_str()) {
+    if !["RUN", "COPY", "ADD"].contains(&keyword.as_str()) {
         return Vec::new();
     }
     tokens.filter_map(|token| parse_heredoc_marker(&token)).take(MAX_HEREDOCS + 1).collect()
@@ -145,12 +145,12 @@ fn parse_heredoc_marker(token: &str) -> Option<Heredoc> {
     let rest = token.trim_start_matches(|ch: char| ch.is_ascii_digit());
     let quoted = rest.strip_prefix("<<")?;
     let quoted = quoted.strip_prefix('-').unwrap_or(quoted);
-    let name: String = quoted.chars().filter(|ch| !['"', '\'', '\\'].contains(ch)).collect();
-    let is_valid = !name.is_empty() && !name.contains('<');
+    let delimiter: String = quoted.chars().filter(|ch| !['"', '\'', '\\'].contains(ch)).collect();
+    let is_valid = !delimiter.is_empty() && !delimiter.contains('<');
     is_valid.then(|| Heredoc {
-        is_expanded: name == quoted,
+        expands_variables: delimiter == quoted,
         marker: token.to_owned(),
-        name,
+        delimiter,
         content: String::new(),
     })
 }
@@ -163,7 +163,7 @@ fn read_heredoc<'a>(
     let strips_tabs = heredoc.marker.contains("<<-");
     for (index, line) in input {
         let line = if strips_tabs { line.trim_start_matches('\t') } else { line };
-        if line == heredoc.name {
+        if line == heredoc.delimiter {
             return Some(index);
         }
         heredoc.content.push_str(line);
@@ -187,18 +187,18 @@ mod tests {
         assert_eq!(logical_lines(file), ["FROM a", "RUN one   && two && three"]);
         assert_eq!(logical_lines("RUN a \\\\\nRUN b"), ["RUN a \\\\", "RUN b"]);
         assert_eq!(logical_lines("# escape=`\nRUN a `\n b\nRUN c:\\"), ["RUN a  b", "RUN c:\\"]);
-        assert_eq!(parse("\nRUN a \\\n b\n").unwrap().lines[0].numbers, (2, 3));
+        assert_eq!(parse("\nRUN a \\\n b\n").unwrap().lines[0].line_range, (2, 3));
     }
 
     #[test]
     fn attaches_heredocs_to_their_instruction() {
         let file = "RUN cat <<A >x && cat <<-'B'\n$a\nA\n\t#b\n\tB\nCMD <<x";
         let lines = parse(file).unwrap().lines;
-        assert_eq!((lines.len(), lines[0].numbers), (2, (1, 5)));
+        assert_eq!((lines.len(), lines[0].line_range), (2, (1, 5)));
         let heredocs: Vec<(&str, &str, bool)> = lines[0]
             .heredocs
             .iter()
-            .map(|doc| (doc.name.as_str(), doc.content.as_str(), doc.is_expanded))
+            .map(|doc| (doc.delimiter.as_str(), doc.content.as_str(), doc.expands_variables))
             .collect();
         assert_eq!(heredocs, [("A", "$a\n", true), ("B", "#b\n", false)]);
         assert_eq!(parse("\nRUN <<A\nx").unwrap_err().line, 2);

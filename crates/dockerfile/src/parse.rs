@@ -16,24 +16,24 @@ const MAX_ARGS: usize = 100_000;
 
 /// Parses any instruction except `FROM`. Errors do not include the line number.
 pub fn instruction(line: &Line, escape: char) -> Result<Instruction, String> {
-    let (name, rest) = split_keyword(&line.text);
-    let parser = Parser { name: &name, escape };
+    let (keyword, rest) = split_keyword(&line.text);
+    let parser = Parser { keyword: &keyword, escape };
     let require_args = |text: &str| match text {
-        "" => Err(format!("{name} requires at least one argument")),
+        "" => Err(format!("{keyword} requires at least one argument")),
         text => Ok(text.to_owned()),
     };
-    let (flags, body) = parser.flags(rest)?;
-    match name.as_str() {
-        "ADD" | "COPY" => parser.copy(flags, body, &line.heredocs),
-        "HEALTHCHECK" => parser.healthcheck(flags, body),
-        "RUN" => parser.run(flags, body, &line.heredocs),
-        _ if !flags.0.is_empty() => Err(flags.unknown_flag_error(&name)),
-        "ARG" => parser.arguments(&require_args(rest)?),
-        "CMD" => Ok(Instruction::Cmd(parser.command(rest)?)),
-        "ENTRYPOINT" => Ok(Instruction::Entrypoint(parser.command(rest)?)),
-        "ENV" => Ok(Instruction::Env(parser.pairs(&require_args(rest)?)?)),
-        "EXPOSE" => Ok(Instruction::Expose(parser.split(&require_args(rest)?)?)),
-        "LABEL" => Ok(Instruction::Label(parser.pairs(&require_args(rest)?)?)),
+    let (flags, body) = parser.parse_flags(rest)?;
+    match keyword.as_str() {
+        "ADD" | "COPY" => parser.parse_copy(flags, body, &line.heredocs),
+        "HEALTHCHECK" => parser.parse_healthcheck(flags, body),
+        "RUN" => parser.parse_run(flags, body, &line.heredocs),
+        _ if !flags.0.is_empty() => Err(flags.unknown_flag_error(&keyword)),
+        "ARG" => parser.parse_arg(&require_args(rest)?),
+        "CMD" => Ok(Instruction::Cmd(parser.parse_command(rest)?)),
+        "ENTRYPOINT" => Ok(Instruction::Entrypoint(parser.parse_command(rest)?)),
+        "ENV" => Ok(Instruction::Env(parser.parse_pairs(&require_args(rest)?)?)),
+        "EXPOSE" => Ok(Instruction::Expose(parser.split_args(&require_args(rest)?)?)),
+        "LABEL" => Ok(Instruction::Label(parser.parse_pairs(&require_args(rest)?)?)),
         "MAINTAINER" => Ok(Instruction::Maintainer(require_args(rest)?)),
         "ONBUILD" => parse_onbuild(&require_args(rest)?),
         "SHELL" => match parse_json_array(rest)? {
@@ -44,14 +44,14 @@ pub fn instruction(line: &Line, escape: char) -> Result<Instruction, String> {
         "USER" => Ok(Instruction::User(require_args(rest)?)),
         "VOLUME" => {
             let text = require_args(rest)?;
-            let paths = parse_json_array(&text)?.map_or_else(|| parser.split(&text), Ok)?;
+            let paths = parse_json_array(&text)?.map_or_else(|| parser.split_args(&text), Ok)?;
             match paths.iter().any(|path| path.trim().is_empty()) {
                 true => Err("VOLUME specified can not be an empty string".to_owned()),
                 false => Ok(Instruction::Volume(paths)),
             }
         }
         "WORKDIR" => Ok(Instruction::Workdir(require_args(rest)?)),
-        _ => Err(format!("unknown instruction: {name}")),
+        _ => Err(format!("unknown instruction: {keyword}")),
     }
 }
 
@@ -120,30 +120,30 @@ impl Flags {
 }
 
 struct Parser<'a> {
-    name: &'a str,
+    keyword: &'a str,
     escape: char,
 }
 
 impl Parser<'_> {
     /// Parses the leading flags and returns them with the remaining input.
-    fn flags<'t>(&self, text: &'t str) -> Result<(Flags, &'t str), String> {
-        flags(text, self.escape)
+    fn parse_flags<'t>(&self, text: &'t str) -> Result<(Flags, &'t str), String> {
+        split_flags(text, self.escape)
     }
 
-    fn split(&self, text: &str) -> Result<Vec<String>, String> {
+    fn split_args(&self, text: &str) -> Result<Vec<String>, String> {
         let args: Vec<String> = tokenize(text, self.escape).take(MAX_ARGS + 1).collect();
         match args.len() {
             0..=MAX_ARGS => Ok(args),
-            _ => Err(format!("{} has more than {MAX_ARGS} arguments", self.name)),
+            _ => Err(format!("{} has more than {MAX_ARGS} arguments", self.keyword)),
         }
     }
 
-    fn command(&self, text: &str) -> Result<Command, String> {
+    fn parse_command(&self, text: &str) -> Result<Command, String> {
         Ok(parse_json_array(text)?.map_or_else(|| Command::Shell(text.to_owned()), Command::Exec))
     }
 
-    fn arguments(&self, text: &str) -> Result<Instruction, String> {
-        let argument = |token: String| {
+    fn parse_arg(&self, text: &str) -> Result<Instruction, String> {
+        let parse_argument = |token: String| {
             let (name, default) = match token.split_once('=') {
                 Some((name, default)) => (name.to_owned(), Some(default.to_owned())),
                 None => (token, None),
@@ -153,48 +153,50 @@ impl Parser<'_> {
                 _ => Ok(Argument { name, default }),
             }
         };
-        let arguments: Result<_, String> = self.split(text)?.into_iter().map(argument).collect();
+        let arguments: Result<_, String> =
+            self.split_args(text)?.into_iter().map(parse_argument).collect();
         Ok(Instruction::Arg(arguments?))
     }
 
     /// Parses `NAME=VALUE …` or the legacy form `NAME VALUE`.
-    fn pairs(&self, text: &str) -> Result<Vec<(String, String)>, String> {
+    fn parse_pairs(&self, text: &str) -> Result<Vec<(String, String)>, String> {
         let mut tokens = tokenize(text, self.escape);
         let first = tokens.next().unwrap_or_default();
         if !first.contains('=') {
             return match tokens.rest() {
-                "" => Err(format!("{} must have two arguments", self.name)),
+                "" => Err(format!("{} must have two arguments", self.keyword)),
                 value => Ok(vec![(first, value.to_owned())]),
             };
         }
-        let pair = |token: &String| match token.split_once('=') {
-            Some(("", _)) => Err(format!("{} names can not be blank", self.name)),
+        let parse_pair = |token: &String| match token.split_once('=') {
+            Some(("", _)) => Err(format!("{} names can not be blank", self.keyword)),
             Some((name, value)) => Ok((name.to_owned(), value.to_owned())),
             None => Err(format!("can't find = in \"{token}\". Must be of the form: name=value")),
         };
-        self.split(text)?.iter().map(pair).collect()
+        self.split_args(text)?.iter().map(parse_pair).collect()
     }
 
-    fn copy(
+    fn parse_copy(
         &self,
         mut flags: Flags,
         text: &str,
         heredocs: &[Heredoc],
     ) -> Result<Instruction, String> {
-        let is_add = self.name == "ADD";
+        let is_add = self.keyword == "ADD";
         let mut paths = match parse_json_array(text)? {
             Some(args) => args,
-            None => self.split(text)?,
+            None => self.split_args(text)?,
         };
         let target = paths.pop().filter(|_| !paths.is_empty()).ok_or_else(|| {
-            format!("{} requires at least two arguments, but only one was provided", self.name)
+            format!("{} requires at least two arguments, but only one was provided", self.keyword)
         })?;
-        let source = |path: String| match heredocs.iter().find(|heredoc| heredoc.marker == path) {
+        let to_source = |path: String| match heredocs.iter().find(|heredoc| heredoc.marker == path)
+        {
             Some(heredoc) => Source::Heredoc(heredoc.clone()),
             None => Source::Path(path),
         };
         let mut copy = CopySpec {
-            sources: paths.into_iter().map(source).collect(),
+            sources: paths.into_iter().map(to_source).collect(),
             target,
             chown: flags.take("chown"),
             chmod: flags.take("chmod"),
@@ -209,7 +211,7 @@ impl Parser<'_> {
             copy.checksum = flags.take("checksum");
             copy.unpack = flags.take_bool("unpack")?;
             copy.keep_git_dir = flags.take_bool("keep-git-dir")?.unwrap_or(false);
-            flags.ensure_empty(self.name)?;
+            flags.ensure_empty(self.keyword)?;
             return Ok(Instruction::Add(copy));
         }
         copy.from = flags.take("from");
@@ -219,11 +221,11 @@ impl Parser<'_> {
                         FROM using ARG from global scope as a workaround"
                 .to_owned());
         }
-        flags.ensure_empty(self.name)?;
+        flags.ensure_empty(self.keyword)?;
         Ok(Instruction::Copy(copy))
     }
 
-    fn run(
+    fn parse_run(
         &self,
         mut flags: Flags,
         text: &str,
@@ -234,7 +236,7 @@ impl Parser<'_> {
         }
         let run = Run {
             command: if heredocs.is_empty() {
-                self.command(text)?
+                self.parse_command(text)?
             } else {
                 Command::Shell(text.to_owned())
             },
@@ -243,15 +245,15 @@ impl Parser<'_> {
             network: flags.take("network"),
             security: flags.take("security"),
         };
-        flags.ensure_empty(self.name)?;
+        flags.ensure_empty(self.keyword)?;
         Ok(Instruction::Run(run))
     }
 
-    fn healthcheck(&self, mut flags: Flags, text: &str) -> Result<Instruction, String> {
+    fn parse_healthcheck(&self, mut flags: Flags, text: &str) -> Result<Instruction, String> {
         let (kind, command) = split_keyword(text);
         match kind.as_str() {
             "NONE" if command.is_empty() => {
-                flags.ensure_empty(self.name)?;
+                flags.ensure_empty(self.keyword)?;
                 return Ok(Instruction::Healthcheck(None));
             }
             "NONE" => return Err("HEALTHCHECK NONE takes no arguments".to_owned()),
@@ -272,8 +274,8 @@ impl Parser<'_> {
                 .map_err(|_| format!("invalid --retries '{text}': expected a non-negative integer"))
         };
         let retries = flags.take("retries").map(parse_retries).transpose()?;
-        flags.ensure_empty(self.name)?;
-        let command = self.command(command)?;
+        flags.ensure_empty(self.keyword)?;
+        let command = self.parse_command(command)?;
         Ok(Instruction::Healthcheck(Some(Healthcheck {
             command,
             interval,
@@ -286,7 +288,7 @@ impl Parser<'_> {
 }
 
 /// Parses the leading flags of `text` and returns them with the remaining input.
-pub fn flags(text: &str, escape: char) -> Result<(Flags, &str), String> {
+pub fn split_flags(text: &str, escape: char) -> Result<(Flags, &str), String> {
     let (mut flags, mut rest) = (Vec::new(), text);
     while let Some(after) = rest.strip_prefix("--") {
         if after.is_empty() || after.starts_with(char::is_whitespace) {
@@ -308,9 +310,9 @@ pub fn flags(text: &str, escape: char) -> Result<(Flags, &str), String> {
 }
 
 /// Parses a duration such as `1m30s` or `500ms`.
-fn parse_duration(name: &str, text: &str) -> Result<Duration, String> {
-    let invalid = || format!("invalid --{name} '{text}': expected a duration such as 1m30s");
-    let (mut total, mut rest) = (0.0, text);
+fn parse_duration(flag: &str, text: &str) -> Result<Duration, String> {
+    let invalid = || format!("invalid --{flag} '{text}': expected a duration such as 1m30s");
+    let (mut total_seconds, mut rest) = (0.0, text);
     while !rest.is_empty() {
         let number_end =
             rest.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or_else(invalid)?;
@@ -327,12 +329,12 @@ fn parse_duration(name: &str, text: &str) -> Result<Duration, String> {
             "ns" => 1e-9,
             _ => return Err(invalid()),
         };
-        total += number * unit_seconds;
+        total_seconds += number * unit_seconds;
         rest = &rest[unit_end..];
     }
-    match Duration::try_from_secs_f64(total) {
+    match Duration::try_from_secs_f64(total_seconds) {
         Ok(duration) if duration.is_zero() || duration >= Duration::from_millis(1) => Ok(duration),
-        Ok(_) => Err(format!("--{name} cannot be less than 1ms")),
+        Ok(_) => Err(format!("--{flag} cannot be less than 1ms")),
         Err(_) => Err(invalid()),
     }
 }

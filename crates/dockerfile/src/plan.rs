@@ -121,7 +121,8 @@ impl Dockerfile {
         };
         for step in &stage.steps {
             dependencies.extend(
-                sources(&step.instruction).filter_map(|from| self.find_source_stage(&from, index)),
+                from_references(&step.instruction)
+                    .filter_map(|from| self.find_source_stage(&from, index)),
             );
         }
         dependencies.sort_unstable();
@@ -135,7 +136,7 @@ impl Dockerfile {
 }
 
 /// Returns the names of the stages and images that an instruction copies or mounts files from.
-fn sources(instruction: &Instruction) -> impl Iterator<Item = String> {
+fn from_references(instruction: &Instruction) -> impl Iterator<Item = String> {
     let (copy_source, mounts) = match instruction {
         Instruction::Copy(copy) => (copy.from.clone(), &[][..]),
         Instruction::Run(run) => (None, run.mounts.as_slice()),

@@ -53,7 +53,7 @@ proptest! {
     fn no_pattern_or_value_panics(text in arb_dockerfile(), path in "[a-c/.*\u{e4}]{0,20}") {
         let _ = expand(&text, '\\', &|name: &str| Some(format!("{name}{path}")));
         if let Ok(ignore) = Ignore::parse(&text) {
-            let _ = ignore.ignores(&path);
+            let _ = ignore.is_ignored(&path);
         }
         if let Ok(glob) = Glob::parse_path_pattern(&text) {
             let _ = glob.matches(&path);

@@ -22,51 +22,51 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let config = EngineConfig {
         root: dir.path().join("root"),
         run_dir: dir.path().join("run"),
-        shim: shim.canonicalize()?,
+        shim_path: shim.canonicalize()?,
         cgroup_parent: "swarm-engine-churn".to_owned(),
         registries: RegistryAccess::default(),
     };
     let engine = Engine::open(config.clone()).await?;
-    let _cleanup = Cleanup(config.cgroup_parent.clone());
+    let _cleanup = CgroupCleanup(config.cgroup_parent.clone());
     let rootfs = Rootfs { id: "busybox".to_owned(), layers: vec![layer], ..Rootfs::default() };
-    cycle(&engine, &rootfs).await?;
+    run_lifecycle(&engine, &rootfs).await?;
 
-    let (started_at, cpu) = (Instant::now(), cpu_time());
+    let (started_at, cpu_before) = (Instant::now(), cpu_time());
     for _ in 0..SERIAL_RUNS {
-        cycle(&engine, &rootfs).await?;
+        run_lifecycle(&engine, &rootfs).await?;
     }
     let wall = started_at.elapsed() / SERIAL_RUNS;
-    println!("sequential: {wall:?} wall, {:?} CPU each", (cpu_time() - cpu) / SERIAL_RUNS);
+    println!("sequential: {wall:?} wall, {:?} CPU each", (cpu_time() - cpu_before) / SERIAL_RUNS);
 
-    let (started_at, cpu) = (Instant::now(), cpu_time());
+    let (started_at, cpu_before) = (Instant::now(), cpu_time());
     let starts = (0..PARALLEL_RUNS).map(|_| start(&engine, &rootfs, &["sleep", "1000"]));
     let ids = futures::future::try_join_all(starts).await?;
     println!("{PARALLEL_RUNS} concurrent: {:?} until all are running", started_at.elapsed());
-    let mut shims = Vec::new();
+    let mut shim_pss_kib = Vec::new();
     for state in engine.list() {
-        shims.extend(state.pid.and_then(parent_pid).and_then(pss));
+        shim_pss_kib.extend(state.pid.and_then(parent_pid).and_then(pss_kib));
     }
-    let mean = shims.iter().sum::<u64>() / shims.len().max(1) as u64;
-    println!("idle shim: {mean} KiB PSS (mean of {})", shims.len());
+    let mean = shim_pss_kib.iter().sum::<u64>() / shim_pss_kib.len().max(1) as u64;
+    println!("idle shim: {mean} KiB PSS (mean of {})", shim_pss_kib.len());
     let started_at = Instant::now();
     let removals = ids.iter().map(|id| stop_and_remove(&engine, id));
     futures::future::try_join_all(removals).await?;
     println!("{PARALLEL_RUNS} concurrent: {:?} until all are removed", started_at.elapsed());
     println!(
         "{PARALLEL_RUNS} concurrent: {:?} CPU each",
-        (cpu_time() - cpu) / PARALLEL_RUNS as u32
+        (cpu_time() - cpu_before) / PARALLEL_RUNS as u32
     );
     let single = start(&engine, &rootfs, &["sleep", "1000"]).await?;
-    let single_pss = engine.inspect(&single)?.pid.and_then(parent_pid).and_then(pss);
+    let single_pss = engine.inspect(&single)?.pid.and_then(parent_pid).and_then(pss_kib);
     println!("single idle shim: {} KiB PSS", single_pss.unwrap_or(0));
     stop_and_remove(&engine, &single).await?;
     Ok(())
 }
 
 /// Kills leftover containers and removes their cgroups if the benchmark fails.
-struct Cleanup(String);
+struct CgroupCleanup(String);
 
-impl Drop for Cleanup {
+impl Drop for CgroupCleanup {
     fn drop(&mut self) {
         for dir in swarm_engine::cgroup::directories(&self.0) {
             for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
@@ -78,7 +78,7 @@ impl Drop for Cleanup {
     }
 }
 
-async fn cycle(engine: &Engine, rootfs: &Rootfs) -> Result<(), EngineError> {
+async fn run_lifecycle(engine: &Engine, rootfs: &Rootfs) -> Result<(), EngineError> {
     let id = start(engine, rootfs, &["true"]).await?;
     engine.wait(&id).await?;
     engine.remove(&id, RemoveVolumes::Anonymous).await
@@ -118,7 +118,7 @@ fn parent_pid(pid: i32) -> Option<i32> {
 }
 
 /// Returns the proportional set size in KiB.
-fn pss(pid: i32) -> Option<u64> {
+fn pss_kib(pid: i32) -> Option<u64> {
     read_proc_field(Path::new(&format!("/proc/{pid}/smaps_rollup")), "Pss:")
 }
 

@@ -14,11 +14,11 @@ const SYSFS_ROOT: &str = "/sys";
 const EXEC_ATTR_PATHS: &[&str] = &["attr/apparmor/exec", "attr/exec"];
 
 /// Fails if the host cannot apply the profile.
-pub fn check(profile: &str) -> Result<(), String> {
-    check_in(Path::new(SYSFS_ROOT), profile)
+pub fn check_profile(profile: &str) -> Result<(), String> {
+    check_profile_in(Path::new(SYSFS_ROOT), profile)
 }
 
-fn check_in(sysfs: &Path, profile: &str) -> Result<(), String> {
+fn check_profile_in(sysfs: &Path, profile: &str) -> Result<(), String> {
     let enabled = fs::read_to_string(sysfs.join("module/apparmor/parameters/enabled"));
     if !enabled.is_ok_and(|text| text.starts_with('Y')) {
         return Err(format!(
@@ -63,7 +63,7 @@ mod tests {
     #[test]
     fn requires_apparmor_enabled_and_profile_loaded() {
         let dir = tempfile::tempdir().unwrap();
-        let check = |profile: &str| check_in(dir.path(), profile);
+        let check = |profile: &str| check_profile_in(dir.path(), profile);
         let missing =
             "AppArmor profile \"web\" was requested, but AppArmor is not enabled on this node";
         assert_eq!(check("web").unwrap_err(), missing);

@@ -57,7 +57,7 @@ pub(crate) fn resolve(names: &[String]) -> Result<Edits, String> {
 /// All CDI devices defined on a node.
 #[derive(Default)]
 struct Registry {
-    files: Vec<CdiSpec>,
+    specs: Vec<CdiSpec>,
     /// Maps device names to their file index and device index. `None` if two files in the same directory define the name.
     devices: BTreeMap<String, Option<(usize, usize)>>,
     /// Error messages for invalid spec files.
@@ -71,12 +71,12 @@ impl Registry {
             let mut paths: Vec<PathBuf> =
                 fs::read_dir(dir).into_iter().flatten().flatten().map(|e| e.path()).collect();
             paths.sort();
-            let mut dir_names = BTreeSet::new();
+            let mut names_in_dir = BTreeSet::new();
             for path in paths {
                 let extension = path.extension().and_then(|extension| extension.to_str());
                 let Some(format @ ("json" | "yaml")) = extension else { continue };
                 match read_spec(&path, format) {
-                    Ok(file) => registry.add(file, &mut dir_names),
+                    Ok(file) => registry.add(file, &mut names_in_dir),
                     Err(reason) => registry.errors.push(format!("{}: {reason}", path.display())),
                 }
             }
@@ -85,18 +85,18 @@ impl Registry {
     }
 
     /// Adds a spec. `dir_names` contains the device names already defined in the same directory.
-    fn add(&mut self, file: CdiSpec, dir_names: &mut BTreeSet<String>) {
-        for (index, name) in file.names().enumerate() {
-            let location = dir_names.insert(name.clone()).then_some((self.files.len(), index));
+    fn add(&mut self, spec: CdiSpec, names_in_dir: &mut BTreeSet<String>) {
+        for (index, name) in spec.device_names().enumerate() {
+            let location = names_in_dir.insert(name.clone()).then_some((self.specs.len(), index));
             self.devices.insert(name, location);
         }
-        self.files.push(file);
+        self.specs.push(spec);
     }
 
     fn resolve(&self, names: &[String]) -> Result<Edits, String> {
-        let location = |name: &String| self.devices.get(name).copied().flatten();
+        let locate = |name: &String| self.devices.get(name).copied().flatten();
         let missing: Vec<String> =
-            names.iter().filter(|name| location(name).is_none()).map(excerpt).collect();
+            names.iter().filter(|name| locate(name).is_none()).map(excerpt).collect();
         if !missing.is_empty() {
             let mut message = format!("unresolvable CDI devices {}", missing.join(", "));
             if missing.iter().any(|name| self.devices.contains_key(name)) {
@@ -107,10 +107,13 @@ impl Registry {
             return Err(message);
         }
         let mut edits = Edits::default();
-        let mut used = BTreeSet::new();
-        for (file, device) in names.iter().filter_map(location) {
-            let common = used.insert(file).then(|| self.files[file].common_edits());
-            for spec_edits in common.into_iter().chain([self.files[file].device_edits(device)]) {
+        let mut used_specs = BTreeSet::new();
+        for (spec_index, device_index) in names.iter().filter_map(locate) {
+            let common =
+                used_specs.insert(spec_index).then(|| self.specs[spec_index].common_edits());
+            for spec_edits in
+                common.into_iter().chain([self.specs[spec_index].device_edits(device_index)])
+            {
                 edits.add(spec_edits)?;
             }
         }

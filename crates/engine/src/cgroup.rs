@@ -44,9 +44,9 @@ const V1_CONTROLLERS: &[&str] = &[
     "pids",
 ];
 /// File that lists a cgroup's processes. Writing a PID moves that process into the cgroup.
-const PROCS: &str = "cgroup.procs";
+const PROCS_FILE: &str = "cgroup.procs";
 /// Equivalent of [`PROCS`] for individual threads on cgroup v1.
-const TASKS: &str = "tasks";
+const TASKS_FILE: &str = "tasks";
 
 /// Returns whether the host uses only cgroup v2. Hybrid hosts are treated as v1.
 pub fn is_unified() -> bool {
@@ -54,7 +54,7 @@ pub fn is_unified() -> bool {
 }
 
 /// Prepares the ancestors of a container's cgroup (see [`subtree`]). Has no effect on cgroup v1.
-pub fn prepare(cgroup: &str) -> Result<(), SubtreeError> {
+pub fn prepare_ancestors(cgroup: &str) -> Result<(), SubtreeError> {
     let Some((parent, _)) = cgroup.rsplit_once('/').filter(|_| is_unified()) else { return Ok(()) };
     subtree::prepare(Path::new(ROOT), &process_cgroup("self").unwrap_or_default(), parent)
 }
@@ -118,7 +118,7 @@ fn process_cgroup(process: &str) -> Option<String> {
 
 /// Returns the container's cgroup directories in all mounted hierarchies.
 pub fn directories(cgroup: &str) -> Vec<PathBuf> {
-    directories_in(&mounts(), cgroup)
+    directories_in(&mount_points(), cgroup)
 }
 
 /// Like [`directories`], for the hierarchies at `mounts`.
@@ -131,58 +131,61 @@ fn directories_in(mounts: &[PathBuf], cgroup: &str) -> Vec<PathBuf> {
 }
 
 /// Returns the mount points of all hierarchies under `/sys/fs/cgroup`.
-fn mounts() -> Vec<PathBuf> {
+fn mount_points() -> Vec<PathBuf> {
     let table = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
-    let mut points: Vec<PathBuf> = table.lines().filter_map(cgroup_mount).collect();
+    let mut points: Vec<PathBuf> = table.lines().filter_map(parse_cgroup_mount).collect();
     points.sort();
     points.dedup();
     points
 }
 
 /// Returns the mount point if the `mountinfo` line describes a cgroup hierarchy.
-fn cgroup_mount(line: &str) -> Option<PathBuf> {
+fn parse_cgroup_mount(line: &str) -> Option<PathBuf> {
     let (left, right) = line.split_once(" - ")?;
-    let kind = right.split(' ').next()?;
+    let fs_type = right.split(' ').next()?;
     let point = left.split(' ').nth(4)?;
-    let is_cgroup = matches!(kind, "cgroup" | "cgroup2") && point.starts_with(ROOT);
+    let is_cgroup = matches!(fs_type, "cgroup" | "cgroup2") && point.starts_with(ROOT);
     is_cgroup.then(|| PathBuf::from(point))
 }
 
 /// Creates the container's cgroups before libcgroups does, so that they are owned by the host's root user and a
 /// container in a user namespace cannot change its limits.
 pub fn create(cgroup: &str) -> io::Result<()> {
-    let is_joined = |mount: &PathBuf| {
+    let is_managed = |mount: &PathBuf| {
         let name = mount.file_name().and_then(std::ffi::OsStr::to_str).unwrap_or_default();
         is_unified() || name.split(',').any(|name| V1_CONTROLLERS.contains(&name))
     };
     let relative = cgroup.trim_start_matches('/');
-    mounts()
+    mount_points()
         .iter()
-        .filter(|mount| is_joined(mount))
+        .filter(|mount| is_managed(mount))
         .try_for_each(|mount| fs::create_dir_all(mount.join(relative)))
 }
 
 /// Warms up the kernel's cgroup migration path. The first migration waits about 10 ms for all CPUs, but migrations
 /// shortly afterwards do not. This call incurs that delay, so it should run in an otherwise idle process.
-pub fn prepare_migration() {
+pub fn warm_up_migration() {
     let Some(current) = process_cgroup("self") else { return };
     let root = Path::new(ROOT).join(if is_unified() { "" } else { "unified" });
     // Best effort: a failure only slows down the later migration.
-    let _ = fs::write(root.join(current.trim_start_matches('/')).join(PROCS), "0");
+    let _ = fs::write(root.join(current.trim_start_matches('/')).join(PROCS_FILE), "0");
 }
 
 /// Moves the calling process, which must be single-threaded, into the container's cgroups. On cgroup v2, a container
 /// cgroup with child cgroups cannot contain processes. In that case, the caller joins the cgroup of the container's main
 /// process, `init`.
-pub fn join(cgroup: &str, init: i32) -> io::Result<()> {
+pub fn join(cgroup: &str, init_pid: i32) -> io::Result<()> {
     for directory in directories(cgroup) {
         // Moving the calling thread is immediate, whereas moving a process takes about 10 ms.
-        let thread = directory.join(TASKS);
-        let file = if thread.exists() { thread } else { directory.join(PROCS) };
+        let tasks_file = directory.join(TASKS_FILE);
+        let file = if tasks_file.exists() { tasks_file } else { directory.join(PROCS_FILE) };
         match fs::write(file, "0") {
             Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
-                let group = process_cgroup(&init.to_string()).ok_or(error)?;
-                fs::write(Path::new(ROOT).join(group.trim_start_matches('/')).join(PROCS), "0")?;
+                let group = process_cgroup(&init_pid.to_string()).ok_or(error)?;
+                fs::write(
+                    Path::new(ROOT).join(group.trim_start_matches('/')).join(PROCS_FILE),
+                    "0",
+                )?;
             }
             other => other?,
         }
@@ -194,7 +197,7 @@ pub fn join(cgroup: &str, init: i32) -> io::Result<()> {
 pub fn restrict_devices(cgroup: &str, allowed: &[Rule]) -> io::Result<()> {
     let relative = cgroup.trim_start_matches('/');
     if is_unified() {
-        return device::restrict(&Path::new(ROOT).join(relative), allowed);
+        return device::restrict_v2(&Path::new(ROOT).join(relative), allowed);
     }
     match Path::new(ROOT).join("devices").join(relative) {
         group if group.is_dir() => device::restrict_v1(&group, allowed),
@@ -208,12 +211,12 @@ pub fn oom_kills(cgroup: &str) -> u64 {
         .iter()
         .flat_map(|dir| ["memory.events", "memory.oom_control"].map(|name| dir.join(name)))
         .filter_map(|path| fs::read_to_string(path).ok())
-        .filter_map(|text| oom_kill_count(&text))
+        .filter_map(|text| parse_oom_kills(&text))
         .max()
         .unwrap_or(0)
 }
 
-fn oom_kill_count(text: &str) -> Option<u64> {
+fn parse_oom_kills(text: &str) -> Option<u64> {
     text.lines().find_map(|line| line.strip_prefix("oom_kill ")?.trim().parse().ok())
 }
 
@@ -231,7 +234,7 @@ fn kill_tree(directory: &Path) {
     if kill_file.exists() && fs::write(kill_file, "1").is_ok() {
         return;
     }
-    let procs = fs::read_to_string(directory.join(PROCS)).unwrap_or_default();
+    let procs = fs::read_to_string(directory.join(PROCS_FILE)).unwrap_or_default();
     for pid in procs.lines().filter_map(|line| line.parse::<i32>().ok()).filter(|pid| *pid > 0) {
         // SAFETY: `kill` takes no pointers. Failure for an already exited process is harmless.
         unsafe { libc::kill(pid, libc::SIGKILL) };
@@ -294,17 +297,17 @@ mod tests {
         let v1 = "35 30 0:31 / /sys/fs/cgroup/memory rw,relatime - cgroup cgroup rw,memory";
         let v2 = "30 24 0:26 / /sys/fs/cgroup rw,nosuid shared:4 - cgroup2 cgroup2 rw";
         let other = "36 30 0:5 / /dev rw - devtmpfs devtmpfs rw";
-        assert_eq!(cgroup_mount(v1), Some(PathBuf::from("/sys/fs/cgroup/memory")));
-        assert_eq!(cgroup_mount(v2), Some(PathBuf::from("/sys/fs/cgroup")));
-        assert_eq!(cgroup_mount(other), None);
+        assert_eq!(parse_cgroup_mount(v1), Some(PathBuf::from("/sys/fs/cgroup/memory")));
+        assert_eq!(parse_cgroup_mount(v2), Some(PathBuf::from("/sys/fs/cgroup")));
+        assert_eq!(parse_cgroup_mount(other), None);
     }
 
     #[test]
     fn parses_v1_and_v2_oom_kill_counts() {
         let v1 = "oom_kill_disable 0\nunder_oom 0\noom_kill 3\n";
         let v2 = "low 0\nhigh 0\nmax 12\noom 1\noom_kill 1\noom_group_kill 0\n";
-        assert_eq!(oom_kill_count(v1), Some(3));
-        assert_eq!(oom_kill_count(v2), Some(1));
+        assert_eq!(parse_oom_kills(v1), Some(3));
+        assert_eq!(parse_oom_kills(v2), Some(1));
     }
 
     #[test]

@@ -60,7 +60,7 @@ pub fn changes(plan: &Plan) -> io::Result<Vec<Change>> {
             all_changes.push(Change { path, kind });
         }
     }
-    let is_unchanged_etc = |change: &Change| {
+    let is_implicit_etc_change = |change: &Change| {
         change.path == Path::new("/etc")
             && change.kind != ChangeKind::Removed
             && !all_changes
@@ -68,7 +68,7 @@ pub fn changes(plan: &Plan) -> io::Result<Vec<Change>> {
                 .any(|other| other.path != change.path && other.path.starts_with("/etc"))
     };
     let mut filtered: Vec<Change> =
-        all_changes.iter().filter(|change| !is_unchanged_etc(change)).cloned().collect();
+        all_changes.iter().filter(|change| !is_implicit_etc_change(change)).cloned().collect();
     filtered.sort_by(|a, b| a.path.cmp(&b.path));
     Ok(filtered)
 }

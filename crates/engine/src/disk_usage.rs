@@ -13,7 +13,7 @@ const BLOCK_SIZE: u64 = 512;
 static SCAN_PERMITS: Semaphore = Semaphore::const_new(1);
 
 /// Acquires the permit to scan a directory.
-pub async fn scan_permit() -> Option<SemaphorePermit<'static>> {
+pub async fn acquire_scan_permit() -> Option<SemaphorePermit<'static>> {
     // The semaphore is never closed.
     SCAN_PERMITS.acquire().await.ok()
 }
@@ -22,7 +22,7 @@ pub async fn scan_permit() -> Option<SemaphorePermit<'static>> {
 /// themselves are not counted. Concurrently removed files are skipped. Performs blocking I/O.
 pub fn dir_size(dir: &Path) -> io::Result<u64> {
     let device = std::fs::symlink_metadata(dir)?.dev();
-    let (mut total, mut inodes) = (0, HashSet::new());
+    let (mut total, mut seen_inodes) = (0, HashSet::new());
     let mut dirs = vec![dir.to_owned()];
     while let Some(dir) = dirs.pop() {
         let entries = match std::fs::read_dir(&dir) {
@@ -34,7 +34,7 @@ pub fn dir_size(dir: &Path) -> io::Result<u64> {
             let Ok(meta) = entry.metadata() else { continue };
             // Count hard-linked files once.
             if meta.dev() != device
-                || meta.nlink() > 1 && !meta.is_dir() && !inodes.insert(meta.ino())
+                || meta.nlink() > 1 && !meta.is_dir() && !seen_inodes.insert(meta.ino())
             {
                 continue;
             }

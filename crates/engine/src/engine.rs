@@ -30,10 +30,10 @@ pub use attach::{Attachment, Output};
 pub use create::Rootfs;
 pub use events::{ContainerAction, ContainerEvent};
 pub use exec::{Session, SessionEvent, SessionInput, SessionTerminal};
-pub use lifecycle::STOP_GRACE;
+pub use lifecycle::DEFAULT_STOP_GRACE_PERIOD;
 pub use resolve::{DEFAULT_PATH, parse_signal};
-pub use usage::{Counters, Sample, Traffic, read_traffic};
-pub use wait::Condition;
+pub use usage::{Sample, Traffic, TrafficCounters, read_traffic};
+pub use wait::WaitCondition;
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -60,7 +60,7 @@ pub struct EngineConfig {
     /// Directory for sockets and mount points. May be cleared on reboot.
     pub run_dir: PathBuf,
     /// Path to the `swarmd-shim` binary.
-    pub shim: PathBuf,
+    pub shim_path: PathBuf,
     /// Parent of the container cgroups, which are named after the container IDs.
     pub cgroup_parent: String,
     /// Registry connection settings.
@@ -80,26 +80,26 @@ struct Inner {
     containers: Mutex<ContainerTable>,
     events: broadcast::Sender<ContainerEvent>,
     /// Copy of the shim binary, created when the first container needs it.
-    shim: Mutex<Option<Arc<ShimBinary>>>,
+    shim_binary: Mutex<Option<Arc<ShimBinary>>>,
     /// Stops the container monitoring tasks. Containers keep running.
-    closed: CancellationToken,
+    shutdown: CancellationToken,
 }
 
 impl Drop for Inner {
     fn drop(&mut self) {
-        self.closed.cancel();
+        self.shutdown.cancel();
     }
 }
 
 #[derive(Default)]
 struct ContainerTable {
-    by_id: HashMap<String, Arc<Entry>>,
+    by_id: HashMap<String, Arc<ContainerEntry>>,
     /// Container IDs by name, including containers that are being created.
-    names: HashMap<String, String>,
+    ids_by_name: HashMap<String, String>,
 }
 
 /// In-memory state of a container.
-struct Entry {
+struct ContainerEntry {
     id: String,
     record: RwLock<Arc<Record>>,
     phase: watch::Sender<Phase>,
@@ -129,7 +129,7 @@ struct LiveState {
     attach_waiters: Vec<oneshot::Sender<ShimCall>>,
 }
 
-impl Entry {
+impl ContainerEntry {
     fn new(record: Record, phase: Phase) -> Self {
         let last_exit = match &phase {
             Phase::Exited(status) => Some(status.clone()),
@@ -203,21 +203,23 @@ impl Engine {
         let cgroup = format!("/{}/any", config.cgroup_parent.trim_matches('/'));
         // Do this early because it may move the daemon to another cgroup. On failure, the engine still opens but rejects
         // new containers with the same error.
-        if let Err(error) = blocking(move || Ok(crate::cgroup::prepare(&cgroup)?)).await {
+        if let Err(error) =
+            run_blocking(move || Ok(crate::cgroup::prepare_ancestors(&cgroup)?)).await
+        {
             tracing::warn!(%error, "failed to prepare cgroups; containers cannot be started");
         }
         let images = ImageStore::open(config.root.join("images"), config.registries.clone());
         let images = images.await.map_err(EngineError::Image)?;
         let dir = config.root.join("volumes");
-        let volumes = blocking(move || VolumeStore::open(dir)).await?;
+        let volumes = run_blocking(move || VolumeStore::open(dir)).await?;
         let inner = Inner {
             config,
             images,
             volumes,
             containers: Mutex::default(),
-            events: broadcast::Sender::new(events::BACKLOG),
-            shim: Mutex::default(),
-            closed: CancellationToken::new(),
+            events: broadcast::Sender::new(events::EVENT_BUFFER_SIZE),
+            shim_binary: Mutex::default(),
+            shutdown: CancellationToken::new(),
         };
         let engine = Self { inner: Arc::new(inner) };
         engine.restore().await?;
@@ -245,29 +247,29 @@ impl Engine {
 
     /// Finds a container by ID, name or unique ID prefix.
     pub fn inspect(&self, id: &str) -> Result<ContainerState, EngineError> {
-        Ok(self.entry(id)?.state())
+        Ok(self.find_entry(id)?.state())
     }
 
     /// Subscribes to a container's health state.
-    pub fn health(&self, id: &str) -> Result<watch::Receiver<HealthState>, EngineError> {
-        Ok(self.entry(id)?.health.subscribe())
+    pub fn subscribe_health(&self, id: &str) -> Result<watch::Receiver<HealthState>, EngineError> {
+        Ok(self.find_entry(id)?.health.subscribe())
     }
 
     /// Reads a container's logs. In follow mode, the stream closes when the container exits. Must be called from a Tokio
     /// runtime.
     pub fn logs(&self, id: &str, options: LogOptions) -> Result<reader::Lines, EngineError> {
-        let entry = self.entry(id)?;
-        let dir = self.dir(&entry.id).join(file::LOG);
+        let entry = self.find_entry(id)?;
+        let dir = self.container_dir(&entry.id).join(file::LOG);
         Ok(reader::read(dir, options, entry.exited.subscribe()))
     }
 
-    fn entry(&self, id: &str) -> Result<Arc<Entry>, EngineError> {
+    fn find_entry(&self, id: &str) -> Result<Arc<ContainerEntry>, EngineError> {
         let table = self.table();
-        let id = table.names.get(id).map_or(id, String::as_str);
+        let id = table.ids_by_name.get(id).map_or(id, String::as_str);
         if let Some(entry) = table.by_id.get(id) {
             return Ok(entry.clone());
         }
-        let mut matches = table.by_id.iter().filter(|(full, _)| full.starts_with(id));
+        let mut matches = table.by_id.iter().filter(|(full_id, _)| full_id.starts_with(id));
         match (matches.next(), matches.next()) {
             (Some((_, entry)), None) if !id.is_empty() => Ok(entry.clone()),
             _ => Err(EngineError::NotFound(id.to_owned())),
@@ -279,19 +281,19 @@ impl Engine {
     }
 
     /// Returns the binary for new shims. The first call performs blocking I/O.
-    fn shim(&self) -> Result<Arc<ShimBinary>, EngineError> {
-        let mut cached = self.inner.shim.lock();
+    fn shim_binary(&self) -> Result<Arc<ShimBinary>, EngineError> {
+        let mut cached = self.inner.shim_binary.lock();
         if let Some(binary) = &*cached {
             return Ok(binary.clone());
         }
-        let path = &self.inner.config.shim;
+        let path = &self.inner.config.shim_path;
         let binary = ShimBinary::copy_from(path)
             .map_err(EngineError::io(format!("copy the shim {}", path.display())))?;
         Ok(cached.insert(Arc::new(binary)).clone())
     }
 
     /// Returns the container's persistent directory.
-    fn dir(&self, id: &str) -> PathBuf {
+    fn container_dir(&self, id: &str) -> PathBuf {
         self.inner.config.root.join("containers").join(id)
     }
 
@@ -302,7 +304,7 @@ impl Engine {
 }
 
 /// Runs blocking I/O on the blocking thread pool.
-async fn blocking<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, EngineError> + Send + 'static,
 ) -> Result<T, EngineError> {
     tokio::task::spawn_blocking(work).await.unwrap_or_else(|e| {

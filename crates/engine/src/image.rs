@@ -54,7 +54,7 @@ use tokio_util::io::SyncIoBridge;
 
 use self::blobs::Blobs;
 use self::build_cache::BuildCache;
-use self::catalog::{Catalog, Record};
+use self::catalog::{Catalog, ImageRecord};
 use self::config::ConfigFile;
 use self::error::IoContext;
 use self::layers::{KeyedLocks, Layers};
@@ -83,10 +83,10 @@ pub use self::registry::{
 pub use self::remove::Removed;
 pub use self::restriction::Restriction;
 pub use self::temp_dir::{TempDir, is_archive};
-pub use self::tree::{Node, Tree, Walk};
+pub use self::tree::{Node, Resolution, Tree};
 
 /// Retention period for unreferenced blobs, so that an interrupted pull can resume.
-const ORPHAN_AGE: Duration = Duration::from_secs(24 * 3600);
+const ORPHAN_RETENTION: Duration = Duration::from_secs(24 * 3600);
 /// Maximum number of layers of an image that are unpacked concurrently. Each uses one CPU, and more would be limited by
 /// disk I/O.
 const MAX_CONCURRENT_UNPACKS: usize = 4;
@@ -103,12 +103,12 @@ struct Inner {
     blobs: Blobs,
     layers: Layers,
     catalog: Catalog,
-    steps: BuildCache,
+    build_cache: BuildCache,
     /// Layers leased by running builds, keyed by build number.
     leases: Mutex<BTreeMap<u64, Vec<Layer>>>,
     /// Held while the catalog is modified and while unreferenced content is removed.
     catalog_lock: Arc<tokio::sync::Mutex<()>>,
-    downloads: KeyedLocks,
+    download_locks: KeyedLocks,
     registries: RegistryAccess,
 }
 
@@ -129,22 +129,22 @@ pub struct ImageSummary {
 impl ImageStore {
     /// Opens or creates the store in `root` and cleans up after a crash. Only one process may open a store at a time.
     pub async fn open(root: PathBuf, registries: RegistryAccess) -> Result<Self> {
-        blocking(move || {
+        run_blocking(move || {
             blobs::create_private_dir(&root)?;
             clear_dir(&root.join("tmp"))?;
             let inner = Inner {
                 blobs: Blobs::open(&root)?,
                 layers: Layers::open(&root)?,
                 catalog: Catalog::open(&root)?,
-                steps: BuildCache::open(&root)?,
+                build_cache: BuildCache::open(&root)?,
                 leases: Mutex::default(),
                 catalog_lock: Arc::default(),
-                downloads: KeyedLocks::default(),
+                download_locks: KeyedLocks::default(),
                 registries,
                 root,
             };
             inner.recover_records()?;
-            inner.remove_orphans(SystemTime::now() - ORPHAN_AGE)?;
+            inner.remove_orphans(SystemTime::now() - ORPHAN_RETENTION)?;
             Ok(Self { inner: Arc::new(inner) })
         })
         .await
@@ -156,7 +156,7 @@ impl ImageStore {
             let records = inner.catalog.records();
             let mut list = Vec::with_capacity(records.images.len());
             for record in &records.images {
-                let image = match inner.image(record) {
+                let image = match inner.load_image(record) {
                     Ok(image) => image,
                     Err(error) => {
                         tracing::warn!(image = record.digest, %error, "failed to read image");
@@ -180,11 +180,11 @@ impl ImageStore {
     }
 
     /// Returns the number of images and the total size of their unique layers in bytes.
-    pub async fn total_size(&self) -> Result<(usize, u64)> {
+    pub async fn count_and_size(&self) -> Result<(usize, u64)> {
         self.with_inner(|inner| {
             let records = inner.catalog.records();
             // Skip unreadable images, which `list` reports.
-            let images = records.images.iter().filter_map(|record| inner.image(record).ok());
+            let images = records.images.iter().filter_map(|record| inner.load_image(record).ok());
             let layers: BTreeMap<String, u64> =
                 images.flat_map(|image| image.layers).map(|l| (l.digest, l.size)).collect();
             Ok((records.images.len(), layers.values().sum()))
@@ -195,7 +195,7 @@ impl ImageStore {
     /// Finds an image by name (`web`, `web:1`), `name[:tag]@digest`, digest, ID or ID prefix.
     pub async fn get(&self, name: &str) -> Result<Image> {
         let name = name.to_owned();
-        self.with_inner(move |inner| inner.image(inner.catalog.records().find(&name)?)).await
+        self.with_inner(move |inner| inner.load_image(inner.catalog.records().find(&name)?)).await
     }
 
     /// Adds the tag `new_tag` to an image, removing it from any image that currently has it.
@@ -211,7 +211,7 @@ impl ImageStore {
             let mut records = before.as_ref().clone();
             let (index_digest, tag) = (records.index_digest(&name).cloned(), reference.familiar());
             // Existing tags are preserved.
-            let record = Record { tags: [tag.clone()].into(), ..records.find(&name)?.clone() };
+            let record = ImageRecord { tags: [tag.clone()].into(), ..records.find(&name)?.clone() };
             records.add(record);
             records.lists.extend(index_digest.map(|list| (tag, list)));
             let orphaned = inner.orphaned_index_blobs(&before, &records);
@@ -232,9 +232,9 @@ impl ImageStore {
         if layers.is_empty() {
             return self.with_inner(|inner| Ok(vec![inner.layers.empty_dir()?])).await;
         }
-        let unpacked: Vec<_> =
+        let unpack_jobs: Vec<_> =
             layers.iter().rev().map(|layer| self.unpack_layer(layer, layers)).collect();
-        stream::iter(unpacked).buffered(MAX_CONCURRENT_UNPACKS).try_collect().await
+        stream::iter(unpack_jobs).buffered(MAX_CONCURRENT_UNPACKS).try_collect().await
     }
 
     /// Returns the directory of `layer`, unpacking it if necessary.
@@ -268,12 +268,12 @@ impl ImageStore {
     /// Stores a blob. Fails if its digest is not `expected`.
     pub async fn put_blob(
         &self,
-        expected: &str,
+        expected_digest: &str,
         reader: impl AsyncRead + Send + Unpin + 'static,
     ) -> Result<()> {
-        let expected = expected.to_owned();
+        let expected_digest = expected_digest.to_owned();
         let reader = SyncIoBridge::new(reader);
-        self.with_inner(move |inner| inner.blobs.put(&expected, reader)).await
+        self.with_inner(move |inner| inner.blobs.put(&expected_digest, reader)).await
     }
 
     /// Returns the digests and sizes in bytes of the blobs referenced by a stored manifest or index. For an index, only
@@ -300,23 +300,24 @@ impl ImageStore {
             .with_inner(move |inner| inner.verify_received(&reference, &digest, &requested))
             .await?;
         self.verify_layers(&image, restriction).await?;
-        self.with_catalog_lock(move |inner| inner.record(&image.digest, &names)).await
+        self.with_catalog_lock(move |inner| inner.register_image(&image.digest, &names)).await
     }
 
     /// Unpacks a stored image and then tags it. An image that fails to unpack is removed and does not take over any
     /// existing tag.
     async fn unpack_and_tag(&self, image: &Image, names: Names) -> Result<Image> {
         // Lease the layers because no record references them yet.
-        let lease = self.lease();
+        let lease = self.create_lease();
         lease.add(&image.layers);
         let unpacked = self.layer_dirs(image).await;
         let (digest, id) = (image.digest.clone(), image.id.clone());
         self.with_catalog_lock(move |inner| {
             drop(lease);
-            let Err(error) = unpacked else { return inner.record(&digest, &names) };
+            let Err(error) = unpacked else { return inner.register_image(&digest, &names) };
             let records = inner.catalog.records();
             if !records.images.iter().any(|existing| existing.digest == digest) {
-                let record = Record { digest, id, digests: names.digests, ..Record::default() };
+                let record =
+                    ImageRecord { digest, id, digests: names.digests, ..ImageRecord::default() };
                 inner.remove_content(&record, &records)?;
             }
             Err(error)
@@ -330,7 +331,7 @@ impl ImageStore {
         f: impl FnOnce(&Inner) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let inner = self.inner.clone();
-        blocking(move || f(&inner)).await
+        run_blocking(move || f(&inner)).await
     }
 
     /// Like [`Self::with_inner`], while holding the catalog lock.
@@ -348,7 +349,7 @@ impl ImageStore {
 }
 
 impl Inner {
-    fn manifest(&self, digest: &str) -> Result<Manifest> {
+    fn read_manifest(&self, digest: &str) -> Result<Manifest> {
         match Document::parse(&self.blobs.read_json(digest)?)? {
             Document::Manifest(manifest) => Ok(manifest),
             Document::Index(_) => {
@@ -358,7 +359,7 @@ impl Inner {
     }
 
     /// Resolves a manifest or index digest to the descriptor of the manifest for this platform.
-    fn resolve(&self, digest: &str) -> Result<Descriptor> {
+    fn resolve_manifest(&self, digest: &str) -> Result<Descriptor> {
         let bytes = self.blobs.read_json(digest)?;
         match Document::parse(&bytes)? {
             Document::Index(index) => index.select(digest, &Platform::host()).cloned(),
@@ -369,13 +370,13 @@ impl Inner {
     }
 
     fn required_blobs(&self, digest: &str) -> Result<Vec<(String, u64)>> {
-        let resolved = self.resolve(digest)?;
+        let resolved = self.resolve_manifest(digest)?;
         let mut needed = Vec::new();
         if resolved.digest != digest {
             needed.push((resolved.digest.clone(), resolved.size));
         }
         if self.blobs.has(&resolved.digest) {
-            let manifest = self.manifest(&resolved.digest)?;
+            let manifest = self.read_manifest(&resolved.digest)?;
             needed.extend(manifest.blobs().map(|blob| (blob.digest.clone(), blob.size)));
         }
         Ok(needed)
@@ -390,17 +391,21 @@ impl Inner {
                 digest: digest.to_owned(),
             });
         }
-        let resolved = self.resolve(digest)?;
+        let resolved = self.resolve_manifest(digest)?;
         if let Some(pinned) = reference.digest.as_deref()
             && pinned != digest
         {
-            blobs::verify(&format!("the manifest of {reference}"), pinned, &resolved.digest)?;
+            blobs::verify_digest(
+                &format!("the manifest of {reference}"),
+                pinned,
+                &resolved.digest,
+            )?;
         }
         self.verify_complete(&resolved.digest, names)
     }
 
-    fn image(&self, record: &Record) -> Result<Image> {
-        let manifest = self.manifest(&record.digest)?;
+    fn load_image(&self, record: &ImageRecord) -> Result<Image> {
+        let manifest = self.read_manifest(&record.digest)?;
         let config = ConfigFile::parse(&self.blobs.read_json(&manifest.config.digest)?)?;
         let mut image = Image::build(&record.digest, &manifest, config)?;
         image.repo_tags = record.tags.iter().cloned().collect();
@@ -418,7 +423,7 @@ impl Inner {
         if !self.blobs.has(digest) {
             return Err(missing(digest));
         }
-        let manifest = self.manifest(digest)?;
+        let manifest = self.read_manifest(digest)?;
         if let Some(blob) = self.blobs.find_missing(&manifest) {
             return Err(missing(blob));
         }
@@ -430,36 +435,38 @@ impl Inner {
             return Err(ImageError::Invalid(message));
         }
         let (digest, id) = (digest.to_owned(), manifest.config.digest);
-        self.image(&Record { digest, id, ..Record::default() })
+        self.load_image(&ImageRecord { digest, id, ..ImageRecord::default() })
     }
 
     /// Records an image. Fails if a blob is missing. The caller must hold `catalog_lock`.
-    fn record(&self, digest: &str, names: &Names) -> Result<Image> {
+    fn register_image(&self, digest: &str, names: &Names) -> Result<Image> {
         let id = self.verify_complete(digest, names)?.id;
         let before = self.catalog.records();
         let mut records = before.as_ref().clone();
-        let record = Record {
+        let record = ImageRecord {
             digest: digest.to_owned(),
             id,
             tags: names.tags.clone(),
             digests: names.digests.clone(),
             stacks: names.stack.iter().cloned().collect(),
-            ..Record::default()
+            ..ImageRecord::default()
         };
         let tags = record.tags.clone();
         let stored = records.add(record).clone();
-        if let Some(list) = &names.list {
+        if let Some(list) = &names.index_digest {
             records.lists.extend(tags.into_iter().map(|tag| (tag, list.clone())));
         }
         let orphaned = self.orphaned_index_blobs(&before, &records);
         self.catalog.publish(records)?;
         self.remove_unreferenced(&orphaned)?;
-        self.image(&stored)
+        self.load_image(&stored)
     }
 }
 
 /// Runs `f` on the blocking thread pool.
-async fn blocking<T: Send + 'static>(f: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+async fn run_blocking<T: Send + 'static>(
+    f: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
     match tokio::task::spawn_blocking(f).await {
         Ok(result) => result,
         Err(error) => match error.try_into_panic() {
@@ -471,5 +478,5 @@ async fn blocking<T: Send + 'static>(f: impl FnOnce() -> Result<T> + Send + 'sta
 
 /// Removes a directory of temporary files.
 fn clear_dir(dir: &Path) -> Result<()> {
-    crate::removal::remove(dir).context(|| format!("clear directory {}", dir.display()))
+    crate::removal::remove_tree(dir).context(|| format!("clear directory {}", dir.display()))
 }

@@ -37,7 +37,7 @@ impl Inode {
     }
 
     /// Looks up `path` and follows symlinks, like stat(2).
-    pub fn follow(path: &Path) -> io::Result<Self> {
+    pub fn lookup_following_symlinks(path: &Path) -> io::Result<Self> {
         Self::new(openat(CWD, path, LOOKUP_FLAGS, Mode::empty())?)
     }
 
@@ -79,7 +79,7 @@ impl Inode {
         let mut pending = Vec::new();
         let mut enter = |inode: Self, name: PathBuf, pending: &mut Vec<_>| -> io::Result<()> {
             if visit(&inode, &name)? && inode.metadata.is_dir() {
-                let entries = inode.entries()?;
+                let entries = inode.entry_names()?;
                 let parent = Rc::new((inode, name));
                 pending.extend(entries.into_iter().rev().map(|entry| (parent.clone(), entry)));
             }
@@ -96,7 +96,7 @@ impl Inode {
     }
 
     /// Returns the sorted entry names of a directory. A deleted directory has none.
-    fn entries(&self) -> io::Result<Vec<OsString>> {
+    fn entry_names(&self) -> io::Result<Vec<OsString>> {
         let directory = match self.open() {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
             opened => Dir::new(opened?)?,

@@ -27,15 +27,15 @@ pub mod wire;
 pub use diff::{Change, ChangeKind};
 pub use disk_usage::dir_size;
 pub use engine::{
-    Attachment, Condition, ContainerAction, ContainerEvent, Counters, DEFAULT_PATH, Engine,
-    EngineConfig, Output, Rootfs, STOP_GRACE, Sample, Session, SessionEvent, SessionInput,
-    SessionTerminal, Traffic, parse_signal, read_traffic,
+    Attachment, ContainerAction, ContainerEvent, DEFAULT_PATH, DEFAULT_STOP_GRACE_PERIOD, Engine,
+    EngineConfig, Output, Rootfs, Sample, Session, SessionEvent, SessionInput, SessionTerminal,
+    Traffic, TrafficCounters, WaitCondition, parse_signal, read_traffic,
 };
 pub use error::EngineError;
 pub use log::{LogLine, LogOptions, LogStream};
-pub use removal::remove as remove_dir;
+pub use removal::remove_tree as remove_dir;
 pub use spec::*;
 pub use state::{
     CheckResult, Container, ContainerState, ExitStatus, HealthLog, HealthState, Phase,
 };
-pub use wire::{Command, FileAction, FileInfo, Streams, TerminalSize};
+pub use wire::{Command, FileAction, FileInfo, StreamOptions, TerminalSize};

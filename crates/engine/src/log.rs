@@ -17,7 +17,7 @@ pub const HEADER_SIZE: usize = 13;
 /// Size of a record trailer in bytes.
 pub const TRAILER_SIZE: usize = 4;
 /// Maximum payload size of a record in bytes. Longer lines are split into partial records.
-pub const MAX_DATA: usize = 16 << 10;
+pub const MAX_PAYLOAD_SIZE: usize = 16 << 10;
 /// Flag indicating that the line continues in the stream's next record.
 const PARTIAL_FLAG: u8 = 0x80;
 
@@ -63,12 +63,12 @@ impl Default for LogOptions {
 
 impl LogOptions {
     fn matches(&self, line: &LogLine) -> bool {
-        let stream = match line.stream {
+        let is_selected_stream = match line.stream {
             LogStream::Stdout => self.stdout,
             LogStream::Stderr => self.stderr,
             LogStream::Engine => true,
         };
-        stream && self.since.is_none_or(|since| line.time >= since)
+        is_selected_stream && self.since.is_none_or(|since| line.time >= since)
     }
 }
 
@@ -96,7 +96,7 @@ pub fn decode_header(bytes: &[u8; HEADER_SIZE]) -> Option<(u64, LogStream, bool,
     };
     let length = u32::from_le_bytes(length) as usize;
     let partial = bytes[8] & PARTIAL_FLAG != 0;
-    (length <= MAX_DATA).then(|| (u64::from_le_bytes(time), stream, partial, length))
+    (length <= MAX_PAYLOAD_SIZE).then(|| (u64::from_le_bytes(time), stream, partial, length))
 }
 
 /// Returns the path of a segment file.
@@ -105,7 +105,7 @@ pub fn segment_path(dir: &Path, number: u64) -> PathBuf {
 }
 
 /// Returns the existing segment numbers in ascending order.
-pub fn segments(dir: &Path) -> Vec<u64> {
+pub fn segment_numbers(dir: &Path) -> Vec<u64> {
     let Ok(entries) = std::fs::read_dir(dir) else { return Vec::new() };
     let mut numbers: Vec<u64> =
         entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();

@@ -85,28 +85,28 @@ pub struct Hook {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StandardStreams {
     /// Pipes for stdout and stderr. Reads from stdin return EOF.
-    Output,
+    OutputOnly,
     /// Pipes for stdin, stdout and stderr.
-    Input,
+    InputAndOutput,
     Terminal,
 }
 
 impl StandardStreams {
-    const ALL: [Self; 3] = [Self::Output, Self::Input, Self::Terminal];
+    const ALL: [Self; 3] = [Self::OutputOnly, Self::InputAndOutput, Self::Terminal];
 
     pub fn from_plan(plan: &Plan) -> Self {
         match plan {
             Plan { terminal: Some(_), .. } => Self::Terminal,
-            Plan { stdin: true, .. } => Self::Input,
-            _ => Self::Output,
+            Plan { stdin: true, .. } => Self::InputAndOutput,
+            _ => Self::OutputOnly,
         }
     }
 
     /// Returns the value used on the shim's command line.
     pub fn as_arg(self) -> &'static str {
         match self {
-            Self::Output => "output",
-            Self::Input => "input",
+            Self::OutputOnly => "output",
+            Self::InputAndOutput => "input",
             Self::Terminal => "terminal",
         }
     }
@@ -134,7 +134,7 @@ impl Default for Devices {
 
 impl Plan {
     /// Returns the source directories of bind mounts with shared propagation.
-    pub fn shared_sources(&self) -> impl Iterator<Item = &PathBuf> {
+    pub fn shared_mount_sources(&self) -> impl Iterator<Item = &PathBuf> {
         self.mounts.iter().filter_map(|mount| match mount {
             PlanMount::Bind { source, propagation, .. } if propagation.is_shared() => Some(source),
             _ => None,
@@ -236,7 +236,7 @@ pub const USERNS_ERROR_CODE: i32 = -1;
 
 /// Setup result that the shim writes to stdout.
 #[derive(Debug, Serialize, Deserialize)]
-pub enum Report {
+pub enum SetupReport {
     Created {
         pid: i32,
     },

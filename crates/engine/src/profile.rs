@@ -5,7 +5,7 @@ pub mod device;
 pub mod seccomp;
 
 /// Default container capabilities. Matches Docker.
-pub const CAPABILITIES: &[&str] = &[
+pub const DEFAULT_CAPABILITIES: &[&str] = &[
     "CAP_CHOWN",
     "CAP_DAC_OVERRIDE",
     "CAP_FSETID",
@@ -88,21 +88,22 @@ pub const READONLY_PATHS: &[&str] =
     &["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
 
 /// Default limit on processes and threads. Well above typical server usage and well below node capacity.
-pub const PIDS_LIMIT: i64 = 4096;
+pub const DEFAULT_PIDS_LIMIT: i64 = 4096;
 
 /// Default size of `/dev/shm` in bytes.
-pub const SHM_SIZE: u64 = 64 << 20;
+pub const DEFAULT_SHM_SIZE: u64 = 64 << 20;
 
 /// Applies `add` and `drop` to the default capabilities. The `CAP_` prefix is optional, and `ALL` selects every
 /// capability. Fails if a name is unknown.
-pub fn capabilities(add: &[String], drop: &[String]) -> Result<Vec<String>, String> {
+pub fn resolve_capabilities(add: &[String], drop: &[String]) -> Result<Vec<String>, String> {
     let add = normalize_names(add)?;
     let drop = normalize_names(drop)?;
     let all_added = add.iter().any(|name| name == "ALL");
     let all_dropped = drop.iter().any(|name| name == "ALL");
     let granted = ALL_CAPABILITIES.iter().filter(|name| {
         let is_listed = |list: &[String]| list.iter().any(|item| item == *name);
-        let base = if all_dropped { false } else { all_added || CAPABILITIES.contains(name) };
+        let base =
+            if all_dropped { false } else { all_added || DEFAULT_CAPABILITIES.contains(name) };
         (base || is_listed(&add) || (all_added && !all_dropped)) && !is_listed(&drop)
     });
     Ok(granted.map(|name| (*name).to_owned()).collect())
@@ -153,23 +154,24 @@ mod tests {
 
     #[test]
     fn adds_and_drops_capabilities() {
-        let caps = capabilities(&strings(&["net_admin"]), &strings(&["CAP_MKNOD"])).unwrap();
+        let caps =
+            resolve_capabilities(&strings(&["net_admin"]), &strings(&["CAP_MKNOD"])).unwrap();
         assert!(caps.contains(&"CAP_NET_ADMIN".to_owned()));
         assert!(!caps.contains(&"CAP_MKNOD".to_owned()));
-        assert_eq!(caps.len(), CAPABILITIES.len());
+        assert_eq!(caps.len(), DEFAULT_CAPABILITIES.len());
     }
 
     #[test]
     fn all_keyword_combines_with_explicit_names() {
-        let caps = capabilities(&strings(&["CHOWN"]), &strings(&["ALL"])).unwrap();
+        let caps = resolve_capabilities(&strings(&["CHOWN"]), &strings(&["ALL"])).unwrap();
         assert_eq!(caps, strings(&["CAP_CHOWN"]));
-        let caps = capabilities(&strings(&["ALL"]), &strings(&["SYS_ADMIN"])).unwrap();
+        let caps = resolve_capabilities(&strings(&["ALL"]), &strings(&["SYS_ADMIN"])).unwrap();
         assert_eq!(caps.len(), ALL_CAPABILITIES.len() - 1);
     }
 
     #[test]
     fn rejects_unknown_capability() {
-        let error = capabilities(&strings(&["FLY"]), &[]).unwrap_err();
+        let error = resolve_capabilities(&strings(&["FLY"]), &[]).unwrap_err();
         assert_eq!(error, "unknown capability \"FLY\"");
     }
 }

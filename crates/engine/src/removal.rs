@@ -17,15 +17,15 @@ use rustix::io::Errno;
 const MAX_DEPTH: u32 = 64;
 
 /// Removes a directory recursively. Succeeds if the directory does not exist.
-pub fn remove(path: &Path) -> io::Result<()> {
+pub fn remove_tree(path: &Path) -> io::Result<()> {
     let flags = libc::O_DIRECTORY | libc::O_NOFOLLOW;
     let top = match OpenOptions::new().read(true).custom_flags(flags).open(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         other => other?,
     };
-    let mut names = 0..;
+    let mut spare_names = 0..;
     // Repeat because the listing may have missed directories that were moved up.
-    while remove_entries(&top, 0, &top, &mut names)? {}
+    while remove_entries(&top, 0, &top, &mut spare_names)? {}
     match fs::remove_dir(path) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
         _ => Ok(()),
@@ -37,7 +37,7 @@ fn remove_entries(
     dir: &File,
     level: u32,
     top: &File,
-    names: &mut RangeFrom<u64>,
+    spare_names: &mut RangeFrom<u64>,
 ) -> io::Result<bool> {
     let mut had_entries = false;
     for_each_entry(dir, |name| {
@@ -46,11 +46,11 @@ fn remove_entries(
             return Ok(());
         }
         if level == MAX_DEPTH {
-            return move_up(dir, name, top, names);
+            return move_to_top(dir, name, top, spare_names);
         }
         let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::RDONLY | OFlags::CLOEXEC;
-        let inner = File::from(openat(dir, name, flags, Mode::empty())?);
-        remove_entries(&inner, level + 1, top, names)?;
+        let subdir = File::from(openat(dir, name, flags, Mode::empty())?);
+        remove_entries(&subdir, level + 1, top, spare_names)?;
         ignore_not_found(unlinkat(dir, name, AtFlags::REMOVEDIR)).map(drop)
     })?;
     Ok(had_entries)
@@ -82,8 +82,13 @@ fn ignore_not_found(result: rustix::io::Result<()>) -> io::Result<bool> {
     }
 }
 
-fn move_up(dir: &File, name: &CStr, top: &File, names: &mut RangeFrom<u64>) -> io::Result<()> {
-    for number in names {
+fn move_to_top(
+    dir: &File,
+    name: &CStr,
+    top: &File,
+    spare_names: &mut RangeFrom<u64>,
+) -> io::Result<()> {
+    for number in spare_names {
         let candidate = CString::new(number.to_string())?;
         match renameat(dir, name, top, &candidate) {
             // The name is taken; try the next one.
@@ -113,7 +118,7 @@ mod tests {
             let flags = OFlags::DIRECTORY | OFlags::RDONLY | OFlags::CLOEXEC;
             deepest = openat(&deepest, "0", flags, Mode::empty()).unwrap().into();
         }
-        remove(&path).unwrap();
+        remove_tree(&path).unwrap();
         assert!(!path.exists());
     }
 
@@ -130,8 +135,8 @@ mod tests {
             symlink(&other, path.join(link)).unwrap();
         }
         fs::write(path.join("2"), "").unwrap();
-        remove(&path).unwrap();
+        remove_tree(&path).unwrap();
         assert!(!path.exists() && other.join("file").exists());
-        remove(&path).unwrap();
+        remove_tree(&path).unwrap();
     }
 }

@@ -41,11 +41,11 @@ use nix::sched::CloneFlags;
 use nix::sys::signal::{SigSet, SigmaskHow, Signal, sigprocmask};
 use nix::unistd::{ForkResult, Pid};
 
-use self::open_tree::{HostRoot, SharedTrees};
+use self::open_tree::{HostRoot, SharedMounts};
 use self::pipe::{pipe, read_available};
 use self::streams::Streams;
 use crate::log::writer::Writer;
-use crate::plan::{Report, StandardStreams, file};
+use crate::plan::{SetupReport, StandardStreams, file};
 use crate::wire::Failure;
 
 /// Subcommand for file operations on a stopped container.
@@ -57,12 +57,12 @@ struct Arguments {
     /// Persistent container directory.
     dir: PathBuf,
     /// Runtime container directory under `/run`.
-    run: PathBuf,
-    log_size: u64,
-    log_files: u32,
+    run_dir: PathBuf,
+    max_log_size: u64,
+    max_log_files: u32,
     streams: StandardStreams,
     /// Host directories that are mounted with shared propagation.
-    shared: Vec<PathBuf>,
+    shared_mounts: Vec<PathBuf>,
 }
 
 /// Runs the shim and returns its exit code.
@@ -89,8 +89,8 @@ pub fn main() -> i32 {
     }
 }
 
-fn failure_report(message: String) -> Report {
-    Report::Failed { message, code: 0 }
+fn failure_report(message: String) -> SetupReport {
+    SetupReport::Failed { message, code: 0 }
 }
 
 impl Arguments {
@@ -102,11 +102,11 @@ impl Arguments {
         };
         Ok(Self {
             dir: dir.into(),
-            run: run.into(),
-            log_size: size.parse().map_err(|_| usage.to_owned())?,
-            log_files: files.parse().map_err(|_| usage.to_owned())?,
+            run_dir: run.into(),
+            max_log_size: size.parse().map_err(|_| usage.to_owned())?,
+            max_log_files: files.parse().map_err(|_| usage.to_owned())?,
             streams: StandardStreams::from_arg(streams).ok_or(usage)?,
-            shared: shared.iter().map(PathBuf::from).collect(),
+            shared_mounts: shared.iter().map(PathBuf::from).collect(),
         })
     }
 }
@@ -114,10 +114,10 @@ impl Arguments {
 fn run(arguments: &Arguments) -> Result<(), String> {
     detach()?;
     // Open these before unsharing so that they refer to the host's mounts rather than this process's copies.
-    let shared = SharedTrees::open(&arguments.shared)?;
+    let shared = SharedMounts::open(&arguments.shared_mounts)?;
     let host = HostRoot::open()?;
     unshare_mounts()?;
-    std::env::set_current_dir(&arguments.run)
+    std::env::set_current_dir(&arguments.run_dir)
         .map_err(|e| format!("failed to enter run directory: {e}"))?;
     let listener =
         UnixListener::bind(file::SOCKET).map_err(|e| format!("failed to bind shim socket: {e}"))?;
@@ -130,10 +130,17 @@ fn run(arguments: &Arguments) -> Result<(), String> {
     // SAFETY: this process is single-threaded, so the child can safely allocate.
     let child = match unsafe { nix::unistd::fork() }.map_err(|e| format!("fork: {e}"))? {
         ForkResult::Child => {
-            let status = setup::Status { read: status_read, write: status_write };
-            let (dir, run) = (&arguments.dir, &arguments.run);
+            let status = setup::StatusPipe { read: status_read, write: status_write };
+            let (dir, run) = (&arguments.dir, &arguments.run_dir);
             let host = (&shared, host);
-            let report = setup::build(dir, run, child_stdio, status, &notifier.registration, host);
+            let report = setup::create_container(
+                dir,
+                run,
+                child_stdio,
+                status,
+                &notifier.registration_sender,
+                host,
+            );
             let line = serde_json::to_vec(&report).unwrap_or_default();
             let _ = File::from(result_write).write_all(&line);
             status::exit(0);
@@ -141,11 +148,11 @@ fn run(arguments: &Arguments) -> Result<(), String> {
         ForkResult::Parent { child } => child,
     };
     drop((child_stdio, status_write, result_write, shared, host));
-    crate::cgroup::prepare_migration();
-    let report = setup_report(result_read, child);
+    crate::cgroup::warm_up_migration();
+    let report = wait_for_setup(result_read, child);
     let pid = match report {
-        Report::Created { pid } => pid,
-        Report::Failed { .. } => {
+        SetupReport::Created { pid } => pid,
+        SetupReport::Failed { .. } => {
             send_report(&report);
             return Ok(());
         }
@@ -156,12 +163,13 @@ fn run(arguments: &Arguments) -> Result<(), String> {
     send_report(&report);
     close_stdio()?;
     release_code_pages();
-    let log = Writer::new(arguments.dir.join(file::LOG), arguments.log_size, arguments.log_files);
+    let log =
+        Writer::new(arguments.dir.join(file::LOG), arguments.max_log_size, arguments.max_log_files);
     let container = serve::Container {
         dir: arguments.dir.clone(),
         cgroup: std::fs::read_to_string(setup::CGROUP_FILE).unwrap_or_default(),
-        init: Pid::from_raw(pid),
-        status: Some(status_read),
+        init_pid: Pid::from_raw(pid),
+        status_pipe: Some(status_read),
         started_at: None,
     };
     serve::run(container, listener, streams, log, notifier)
@@ -222,15 +230,15 @@ fn blocked_signals() -> SigSet {
 
 /// Waits for the setup child and reads its report. Does not wait for EOF, because the container's main process may still
 /// hold the write end.
-fn setup_report(result: OwnedFd, child: Pid) -> Report {
+fn wait_for_setup(result_pipe: OwnedFd, child: Pid) -> SetupReport {
     let status = nix::sys::wait::waitpid(child, None);
-    serde_json::from_str(&read_available(result)).unwrap_or_else(|_| {
+    serde_json::from_str(&read_available(result_pipe)).unwrap_or_else(|_| {
         failure_report(format!("container setup exited without a result ({status:?})"))
     })
 }
 
 /// Sends the report to the engine as a single JSON line.
-fn send_report(report: &Report) {
+fn send_report(report: &SetupReport) {
     let mut line = serde_json::to_vec(report).unwrap_or_default();
     line.push(b'\n');
     let _ = nix::unistd::write(std::io::stdout(), &line);

@@ -235,7 +235,7 @@ impl Propagation {
     }
 
     /// Returns the name of the mount option.
-    pub fn option(self) -> &'static str {
+    pub fn as_mount_option(self) -> &'static str {
         match self {
             Self::Rprivate => "rprivate",
             Self::Private => "private",
@@ -355,13 +355,13 @@ impl Default for LogLimits {
 
 impl From<&crate::image::Healthcheck> for Healthcheck {
     fn from(image: &crate::image::Healthcheck) -> Self {
-        let time = |nanos: i64| u64::try_from(nanos).ok().filter(|n| *n > 0);
+        let positive_nanos = |nanos: i64| u64::try_from(nanos).ok().filter(|n| *n > 0);
         Self {
             test: image.test.clone(),
-            interval: time(image.interval).map(Duration::from_nanos),
-            timeout: time(image.timeout).map(Duration::from_nanos),
-            start_period: time(image.start_period).map(Duration::from_nanos),
-            start_interval: time(image.start_interval).map(Duration::from_nanos),
+            interval: positive_nanos(image.interval).map(Duration::from_nanos),
+            timeout: positive_nanos(image.timeout).map(Duration::from_nanos),
+            start_period: positive_nanos(image.start_period).map(Duration::from_nanos),
+            start_interval: positive_nanos(image.start_interval).map(Duration::from_nanos),
             retries: u32::try_from(image.retries).ok().filter(|n| *n > 0),
         }
     }

@@ -74,7 +74,7 @@ pub enum HealthState {
 #[derive(Debug, Clone, Default)]
 pub struct HealthLog {
     /// Number of consecutive failed checks.
-    pub failures: u32,
+    pub failing_streak: u32,
     /// Recent checks, oldest first.
     pub checks: VecDeque<CheckResult>,
 }
@@ -163,7 +163,7 @@ impl ContainerState {
 }
 
 /// Returns the current time in nanoseconds since the Unix epoch.
-pub(crate) fn now() -> u64 {
+pub(crate) fn now_nanos() -> u64 {
     let elapsed = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
     u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX)
 }
@@ -196,7 +196,7 @@ pub(crate) struct Record {
 
 impl Record {
     /// Returns the plan with the CDI edits applied, as passed to the shim.
-    pub fn edited_plan(&self) -> Plan {
+    pub fn plan_with_cdi_edits(&self) -> Plan {
         let mut plan = self.plan.clone();
         self.edits.apply(&mut plan);
         plan

@@ -13,7 +13,7 @@ static INITIAL_NOFILE: OnceLock<(u64, u64)> = OnceLock::new();
 /// Raises the open file limit of this process to the hard limit and returns it. Shells and service managers set a low
 /// limit that a few hundred connections exhaust. Containers keep the daemon's initial limit, which is `LimitNOFILE` in
 /// its systemd unit.
-pub fn raise_open_files() -> std::io::Result<u64> {
+pub fn raise_nofile_limit() -> std::io::Result<u64> {
     let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
     INITIAL_NOFILE.get_or_init(|| (soft, hard));
     setrlimit(Resource::RLIMIT_NOFILE, hard, hard)?;
@@ -85,8 +85,8 @@ mod tests {
     #[test]
     fn raises_daemon_limit_without_affecting_containers() {
         let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
-        assert_eq!(raise_open_files().unwrap(), hard);
-        assert_eq!(raise_open_files().unwrap(), hard);
+        assert_eq!(raise_nofile_limit().unwrap(), hard);
+        assert_eq!(raise_nofile_limit().unwrap(), hard);
         assert_eq!(getrlimit(Resource::RLIMIT_NOFILE).unwrap(), (hard, hard));
         let soft_limits = |requested: &[Ulimit]| {
             container_limits(requested).iter().map(|l| l.soft).collect::<Vec<_>>()

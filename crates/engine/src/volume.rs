@@ -17,14 +17,14 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::broadcast;
 
-use self::device::Device;
-use crate::disk_usage::{dir_size, scan_permit};
+use self::device::ExternalStorage;
+use crate::disk_usage::{acquire_scan_permit, dir_size};
 use crate::{EngineError, removal};
 
 /// Maximum length of a volume name, which is the file name limit.
 const MAX_NAME_LEN: usize = 255;
 /// Name of a volume's data directory or mount point.
-pub(crate) const DATA: &str = "_data";
+pub(crate) const DATA_DIR: &str = "_data";
 /// Number of events buffered for a slow subscriber.
 const EVENT_BUFFER_SIZE: usize = 256;
 /// Directory name prefix for volumes that are being removed. It is not valid in a volume name.
@@ -35,7 +35,7 @@ const TRASH_PREFIX: &str = ".removed-";
 pub struct VolumeStore {
     root: PathBuf,
     /// IDs of the containers that use each volume.
-    users: Arc<Mutex<BTreeMap<String, BTreeSet<String>>>>,
+    containers_by_volume: Arc<Mutex<BTreeMap<String, BTreeSet<String>>>>,
     /// Per-volume locks, held while a volume is created, removed, mounted or unmounted. These operations can be slow, so
     /// `users` is never locked first.
     locks: Arc<Mutex<BTreeMap<String, Arc<Mutex<()>>>>>,
@@ -84,7 +84,7 @@ impl VolumeStore {
         record::recover(&root).map_err(EngineError::io("list volumes"))?;
         finish_removals(&root).map_err(EngineError::io("list volumes"))?;
         let events = broadcast::Sender::new(EVENT_BUFFER_SIZE);
-        Ok(Self { root, users: Arc::default(), locks: Arc::default(), events })
+        Ok(Self { root, containers_by_volume: Arc::default(), locks: Arc::default(), events })
     }
 
     /// Subscribes to volume events. Each event includes the volume name.
@@ -112,7 +112,7 @@ impl VolumeStore {
             )));
         }
         let (store, name) = (self.clone(), name.to_owned());
-        blocking(move || store.ensure(&name, labels, options, false)).await
+        blocking(move || store.ensure_exists(&name, labels, options, false)).await
     }
 
     /// Returns the volume named `name`, or [`EngineError::VolumeNotFound`] if it does not exist.
@@ -148,7 +148,7 @@ impl VolumeStore {
             let lock = self.volume_lock(name);
             let _guard = lock.lock();
             let volume = self.load(name)?;
-            if let Some(container) = self.users(name).into_iter().next() {
+            if let Some(container) = self.containers_using(name).into_iter().next() {
                 return Err(EngineError::VolumeInUse { volume: name.to_owned(), container });
             }
             // The mounted filesystem is external to the volume and must not be deleted.
@@ -163,35 +163,39 @@ impl VolumeStore {
                 || tempfile::Builder::new().prefix(TRASH_PREFIX).tempdir_in(&self.root);
             let trash =
                 swarm_disk::with_reserved_space(&self.root, create_trash).map_err(context())?;
-            swarm_disk::rename(&self.root.join(name), &trash.path().join(DATA))
+            swarm_disk::rename(&self.root.join(name), &trash.path().join(DATA_DIR))
                 .map_err(context())?;
             trash
         };
         self.emit(VolumeAction::Destroy, name);
-        removal::remove(&trash.keep()).map_err(context())
+        removal::remove_tree(&trash.keep()).map_err(context())
     }
 
     /// Returns the volume's disk usage in bytes.
     pub async fn size(&self, name: &str) -> Result<u64, EngineError> {
-        let content = self.get(name).await?.mountpoint;
-        let permit = scan_permit().await;
+        let data_dir = self.get(name).await?.mountpoint;
+        let permit = acquire_scan_permit().await;
         blocking(move || {
             // The walk continues if the client disconnects, so it must own the permit.
             let _permit = permit;
-            dir_size(&content).map_err(EngineError::io("compute volume size"))
+            dir_size(&data_dir).map_err(EngineError::io("compute volume size"))
         })
         .await
     }
 
     /// Returns the containers that use the volume.
-    pub fn users(&self, name: &str) -> Vec<String> {
-        self.users.lock().get(name).map(|users| users.iter().cloned().collect()).unwrap_or_default()
+    pub fn containers_using(&self, name: &str) -> Vec<String> {
+        self.containers_by_volume
+            .lock()
+            .get(name)
+            .map(|users| users.iter().cloned().collect())
+            .unwrap_or_default()
     }
 
     /// Creates a volume if it does not exist. An existing volume with external storage is updated with the new options,
     /// because no data is lost. A container must acquire the volume first to prevent concurrent removal. Performs
     /// blocking I/O.
-    pub(crate) fn ensure(
+    pub(crate) fn ensure_exists(
         &self,
         name: &str,
         labels: BTreeMap<String, String>,
@@ -200,7 +204,7 @@ impl VolumeStore {
     ) -> Result<Volume, EngineError> {
         check_name(name)?;
         let invalid = |reason: String| EngineError::InvalidVolume { name: name.to_owned(), reason };
-        Device::parse(&options).map_err(invalid)?;
+        ExternalStorage::parse(&options).map_err(invalid)?;
         let lock = self.volume_lock(name);
         let _guard = lock.lock();
         let existing = match self.load(name) {
@@ -228,9 +232,9 @@ impl VolumeStore {
                 name: name.to_owned(),
                 labels,
                 options,
-                created_at: crate::state::now(),
+                created_at: crate::state::now_nanos(),
                 anonymous,
-                mountpoint: self.root.join(name).join(DATA),
+                mountpoint: self.root.join(name).join(DATA_DIR),
             },
         };
         self.write(&volume).map_err(EngineError::io(format!("create volume {name}")))?;
@@ -251,15 +255,15 @@ impl VolumeStore {
     /// network filesystem, this blocks until the server responds or the kernel times out.
     pub(crate) fn mount_source(&self, volume: &Volume) -> Result<MountSource, EngineError> {
         let mount_error = |reason| EngineError::VolumeMount { volume: volume.name.clone(), reason };
-        let local = MountSource {
+        let data_dir_source = MountSource {
             path: volume.mountpoint.clone(),
             read_only: false,
             recursive: false,
             flags: libc::MOUNT_ATTR_NODEV,
         };
-        match Device::parse(&volume.options).map_err(mount_error)? {
-            None => Ok(local),
-            Some(Device::Path { path, read_only, recursive, flags }) => {
+        match ExternalStorage::parse(&volume.options).map_err(mount_error)? {
+            None => Ok(data_dir_source),
+            Some(ExternalStorage::HostPath { path, read_only, recursive, flags }) => {
                 if path.exists() {
                     Ok(MountSource { path, read_only, recursive, flags })
                 } else {
@@ -273,7 +277,7 @@ impl VolumeStore {
                 if !device::is_mounted(&volume.mountpoint).map_err(context())? {
                     device::mount_on(&volume.mountpoint, &device).map_err(mount_error)?;
                 }
-                Ok(local)
+                Ok(data_dir_source)
             }
         }
     }
@@ -296,13 +300,17 @@ impl VolumeStore {
 
     /// Adds a container to the volume's users. The caller must have [checked](check_name) the name.
     pub(crate) fn acquire(&self, name: &str, container: &str) {
-        self.users.lock().entry(name.to_owned()).or_default().insert(container.to_owned());
+        self.containers_by_volume
+            .lock()
+            .entry(name.to_owned())
+            .or_default()
+            .insert(container.to_owned());
     }
 
     /// Releases all volumes of a container, and unmounts volumes that are no longer in use.
     pub(crate) async fn release(&self, container: &str) {
         let mut unused = Vec::new();
-        self.users.lock().retain(|name, users| {
+        self.containers_by_volume.lock().retain(|name, users| {
             if users.remove(container) && users.is_empty() {
                 unused.push(name.clone());
             }
@@ -323,10 +331,10 @@ impl VolumeStore {
         let lock = self.volume_lock(name);
         let _guard = lock.lock();
         // Another container may have acquired the volume in the meantime.
-        if !self.users(name).is_empty() {
+        if !self.containers_using(name).is_empty() {
             return Ok(());
         }
-        device::unmount(&self.root.join(name).join(DATA))
+        device::unmount(&self.root.join(name).join(DATA_DIR))
             .map_err(EngineError::io(format!("unmount volume {name}")))
     }
 }
@@ -343,7 +351,7 @@ fn finish_removals(root: &Path) -> std::io::Result<()> {
     }
     std::thread::Builder::new().name("remove-volumes".to_owned()).spawn(move || {
         for trash in dirs {
-            if let Err(error) = removal::remove(&trash) {
+            if let Err(error) = removal::remove_tree(&trash) {
                 tracing::warn!(%error, "failed to remove {}", trash.display());
             }
         }
@@ -408,7 +416,8 @@ mod tests {
     fn acquire_during_removal_gets_usable_volume() {
         let dir = tempfile::tempdir().unwrap();
         let store = VolumeStore::open(dir.path().to_owned()).unwrap();
-        let create = || store.ensure("data", BTreeMap::new(), BTreeMap::new(), false).unwrap();
+        let create =
+            || store.ensure_exists("data", BTreeMap::new(), BTreeMap::new(), false).unwrap();
         for _ in 0..50 {
             let mountpoint = create().mountpoint;
             (0..50).for_each(|number: i32| {
@@ -423,7 +432,7 @@ mod tests {
                 fs::write(create().mountpoint.join("new"), "").unwrap();
             });
             assert!(mountpoint.join("new").exists());
-            store.users.lock().clear();
+            store.containers_by_volume.lock().clear();
         }
         store.remove_blocking("data").unwrap();
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
@@ -442,13 +451,13 @@ mod tests {
             ("intact", |_| ()),
         ];
         for (name, corrupt) in cases {
-            let volume = store.ensure(name, labels(), BTreeMap::new(), false).unwrap();
+            let volume = store.ensure_exists(name, labels(), BTreeMap::new(), false).unwrap();
             fs::write(volume.mountpoint.join("file"), "kept").unwrap();
             corrupt(&dir.path().join(name).join("volume.json"));
         }
         let store = VolumeStore::open(dir.path().to_owned()).unwrap();
         for (name, _) in cases {
-            let volume = store.ensure(name, labels(), BTreeMap::new(), false).unwrap();
+            let volume = store.ensure_exists(name, labels(), BTreeMap::new(), false).unwrap();
             assert_eq!(fs::read_to_string(volume.mountpoint.join("file")).unwrap(), "kept");
             assert_eq!(volume.labels.is_empty(), name != "intact");
             store.remove_blocking(name).unwrap();
@@ -461,10 +470,10 @@ mod tests {
         let store = VolumeStore::open(dir.path().to_owned()).unwrap();
         let labels: BTreeMap<_, _> = [("a".to_owned(), "b".to_owned())].into();
         let create = |store: &VolumeStore, name: &str| {
-            store.ensure(name, labels.clone(), BTreeMap::new(), false).unwrap()
+            store.ensure_exists(name, labels.clone(), BTreeMap::new(), false).unwrap()
         };
         fs::write(create(&store, "old").mountpoint.join("file"), "kept").unwrap();
-        let recorder = swarm_disk::PowerLossRecorder::record(&store.root, copies.path());
+        let recorder = swarm_disk::PowerLossRecorder::start(&store.root, copies.path());
         create(&store, "new");
         let copies = recorder.finish().unwrap();
         assert!(copies.len() >= 4, "{copies:?}");
@@ -484,7 +493,8 @@ mod tests {
             let options = [("type", "tmpfs"), ("device", "tmpfs")];
             options.map(|(key, value)| (key.to_owned(), value.to_owned())).into()
         };
-        let create = |store: &VolumeStore| store.ensure("fast", BTreeMap::new(), options(), false);
+        let create =
+            |store: &VolumeStore| store.ensure_exists("fast", BTreeMap::new(), options(), false);
         create(&VolumeStore::open(dir.path().to_owned()).unwrap()).unwrap();
         fs::write(dir.path().join("fast/volume.json"), "").unwrap();
         let store = VolumeStore::open(dir.path().to_owned()).unwrap();

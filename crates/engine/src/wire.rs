@@ -8,9 +8,9 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 /// Maximum request size in bytes, large enough for a long health check command.
-pub const MAX_REQUEST: usize = 256 << 10;
+pub const MAX_REQUEST_SIZE: usize = 256 << 10;
 /// Maximum frame size in bytes.
-pub const MAX_FRAME: usize = 1 << 20;
+pub const MAX_FRAME_SIZE: usize = 1 << 20;
 
 /// A request. Each connection carries one.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -34,7 +34,7 @@ pub enum Request {
     ///
     /// If the connection closes early, the command receives a hangup, as from a closed terminal. If the client sends one
     /// more byte, the shim discards further output and the command outlives the connection.
-    Open { command: Command, streams: Streams },
+    Open { command: Command, streams: StreamOptions },
     /// Streams the container's subsequent output. The first frame is `Ok`, along with the container's stdin descriptor
     /// (a pipe or the terminal) if stdin is open. `Output` and `Stderr` frames follow, and finally `Exit`.
     Attach,
@@ -105,7 +105,7 @@ impl Command {
 
 /// The standard streams of a command.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Streams {
+pub struct StreamOptions {
     /// Size of the terminal to allocate. If `None`, the command uses pipes.
     pub terminal: Option<TerminalSize>,
     /// Whether the caller writes to a stdin pipe. Otherwise the command reads EOF.
@@ -123,7 +123,7 @@ pub struct TerminalSize {
 
 /// The kind of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum FrameKind {
     /// Success without a payload.
     Ok = 0,
     /// A [`Failure`] as JSON.
@@ -138,7 +138,7 @@ pub enum Kind {
     Stderr = 5,
 }
 
-impl Kind {
+impl FrameKind {
     /// Decodes a frame kind, or returns `None` if it is unknown.
     pub fn from_byte(byte: u8) -> Option<Self> {
         [Self::Ok, Self::Error, Self::Output, Self::Exit, Self::State, Self::Stderr]
@@ -165,18 +165,18 @@ pub struct ShimState {
 }
 
 /// Encodes a frame header.
-pub fn header(kind: Kind, payload: &[u8]) -> [u8; 5] {
+pub fn encode_header(kind: FrameKind, payload: &[u8]) -> [u8; 5] {
     let [a, b, c, d] = (payload.len() as u32).to_le_bytes();
     [kind as u8, a, b, c, d]
 }
 
 /// Encodes a frame.
-pub fn frame(kind: Kind, payload: &[u8]) -> Vec<u8> {
-    [&header(kind, payload)[..], payload].concat()
+pub fn encode_frame(kind: FrameKind, payload: &[u8]) -> Vec<u8> {
+    [&encode_header(kind, payload)[..], payload].concat()
 }
 
 /// Encodes a frame with a JSON payload.
-pub fn json_frame<T: Serialize>(kind: Kind, value: &T) -> Vec<u8> {
+pub fn encode_json_frame<T: Serialize>(kind: FrameKind, value: &T) -> Vec<u8> {
     // Serializing structs of strings and numbers cannot fail. The reader would reject an empty payload.
-    frame(kind, &serde_json::to_vec(value).unwrap_or_default())
+    encode_frame(kind, &serde_json::to_vec(value).unwrap_or_default())
 }

@@ -14,7 +14,7 @@ use crate::process::wait_until;
 const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 
 /// Parent cgroup of all labs, in every hierarchy.
-pub(crate) const PARENT: &str = "swarm-lab";
+pub(crate) const PARENT_CGROUP: &str = "swarm-lab";
 
 /// Timeout for a cgroup to become removable after its last process is killed.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -62,15 +62,15 @@ pub(crate) fn remove(path: &str) -> Vec<String> {
             failures.push(error.to_string());
         }
         // Fails if other labs exist.
-        let _ = std::fs::remove_dir(root.join(PARENT));
+        let _ = std::fs::remove_dir(root.join(PARENT_CGROUP));
     }
     failures
 }
 
 fn hierarchies() -> Vec<PathBuf> {
     let mount = PathBuf::from(CGROUP_ROOT);
-    let inner = std::fs::read_dir(&mount).into_iter().flatten().flatten().map(|e| e.path());
-    let mut roots: Vec<_> = inner.filter(|path| path.join("cgroup.procs").exists()).collect();
+    let subdirs = std::fs::read_dir(&mount).into_iter().flatten().flatten().map(|e| e.path());
+    let mut roots: Vec<_> = subdirs.filter(|path| path.join("cgroup.procs").exists()).collect();
     roots.push(mount);
     roots
 }
@@ -84,7 +84,7 @@ fn kill_members(dir: &Path) {
 }
 
 fn remove_tree(dir: &Path) -> Result<(), LabError> {
-    let entries = std::fs::read_dir(dir).map_err(LabError::on_path("read", dir))?;
+    let entries = std::fs::read_dir(dir).map_err(LabError::with_path("read", dir))?;
     for entry in entries.flatten() {
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
             remove_tree(&entry.path())?;
@@ -93,7 +93,7 @@ fn remove_tree(dir: &Path) -> Result<(), LabError> {
     kill_members(dir);
     match std::fs::remove_dir(dir) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(LabError::on_path("remove cgroup", dir)(error))
+            Err(LabError::with_path("remove cgroup", dir)(error))
         }
         _ => Ok(()),
     }
@@ -107,7 +107,7 @@ mod tests {
 
     #[test]
     fn remove_kills_remaining_processes() {
-        let path = format!("{PARENT}/test-{}", std::process::id());
+        let path = format!("{PARENT_CGROUP}/test-{}", std::process::id());
         let Some(procs_file) = create(&path) else {
             println!("skipped: cgroups are not writable");
             return;

@@ -14,13 +14,13 @@ use nix::sys::signal::Signal;
 use crate::cgroup;
 use crate::error::LabError;
 use crate::host;
-use crate::layout::{HOST_RUN_DIR, Layout, MAX_SOCKET_PATH, SOCKET};
+use crate::layout::{HOST_RUN_DIR, Layout, MAX_SOCKET_PATH, SOCKET_FILE};
 use crate::process::{self, wait_until};
-use crate::record::{HostRecord, Record};
+use crate::record::{HostRecord, LabRecord};
 use crate::tool::spawn_error;
 
 /// Cluster management port.
-const PORT: u16 = 2377;
+const MANAGEMENT_PORT: u16 = 2377;
 
 /// Timeouts for daemon startup, exit after SIGTERM, and exit after SIGKILL.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
@@ -31,10 +31,10 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 const PREFACE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Number of log lines included in an error.
-const TAIL_LINES: usize = 8;
+const LOG_TAIL_LINES: usize = 8;
 
 /// Number of bytes read from the end of the log.
-const TAIL_BYTES: usize = 8192;
+const LOG_TAIL_BYTES: usize = 8192;
 
 /// Launcher script: joins the cgroup (if any), writes the PID file, and execs the daemon.
 const LAUNCH_SCRIPT: &str = r#"[ -z "$1" ] || echo $$ > "$1"
@@ -44,7 +44,7 @@ exec "$@"
 "#;
 
 /// Validates that the daemon binary is executable and that the control socket paths are not too long.
-pub(crate) fn validate(record: &Record, layout: &Layout) -> Result<(), LabError> {
+pub(crate) fn validate(record: &LabRecord, layout: &Layout) -> Result<(), LabError> {
     let path = &record.swarmd;
     let usable =
         fs::metadata(path).is_ok_and(|m| m.is_file() && m.permissions().mode() & 0o111 != 0);
@@ -55,7 +55,7 @@ pub(crate) fn validate(record: &Record, layout: &Layout) -> Result<(), LabError>
         )));
     }
     for host in &record.hosts {
-        let socket = layout.socket(&host.name);
+        let socket = layout.socket_path(&host.name);
         let length = socket.as_os_str().len();
         if length > MAX_SOCKET_PATH {
             return Err(LabError::Invalid(format!(
@@ -71,23 +71,28 @@ pub(crate) fn validate(record: &Record, layout: &Layout) -> Result<(), LabError>
 /// Returns the PID of the daemon if it is running.
 pub(crate) fn running_pid(layout: &Layout, host: &str) -> Option<i32> {
     let pid = fs::read_to_string(layout.pid_file(host)).ok()?.trim().parse().ok()?;
-    let pin = layout.pin(host, "mount");
-    let in_host_namespace = process::namespace_inode(pid, "mnt")
-        .is_some_and(|inode| crate::mounts::is_pin(&pin) && process::inode(&pin) == Some(inode));
+    let pin = layout.namespace_pin(host, "mount");
+    let in_host_namespace = process::namespace_inode(pid, "mnt").is_some_and(|inode| {
+        crate::mounts::is_pinned_namespace(&pin) && process::inode(&pin) == Some(inode)
+    });
     (in_host_namespace && process::is_alive(pid)).then_some(pid)
 }
 
 /// Starts the daemon, which must not already be running, and returns its PID. Startup may still fail afterward; see
 /// [`wait_ready`].
-pub(crate) fn start(layout: &Layout, record: &Record, host: &HostRecord) -> Result<i32, LabError> {
+pub(crate) fn start(
+    layout: &Layout,
+    record: &LabRecord,
+    host: &HostRecord,
+) -> Result<i32, LabError> {
     let name = host.name.as_str();
-    let (log_path, pid_file) = (layout.log(name), layout.pid_file(name));
+    let (log_path, pid_file) = (layout.log_path(name), layout.pid_file(name));
     remove_if_exists(&pid_file)?;
-    remove_if_exists(&layout.socket(name))?;
+    remove_if_exists(&layout.socket_path(name))?;
     let log = open_log(&log_path)?;
-    let stderr = log.try_clone().map_err(LabError::on_path("open", &log_path))?;
+    let stderr = log.try_clone().map_err(LabError::with_path("open", &log_path))?;
     let procs_file = cgroup::create(&format!("{}/daemon", layout.host_cgroup(name)));
-    let mut command = host::enter(layout, name);
+    let mut command = host::nsenter_command(layout, name);
     command
         .args(["setsid", "--fork", "sh", "-c", LAUNCH_SCRIPT, "swarmd"])
         .arg(procs_file.unwrap_or_default())
@@ -114,12 +119,12 @@ pub(crate) fn start(layout: &Layout, record: &Record, host: &HostRecord) -> Resu
 
 fn daemon_args(layout: &Layout, host: &HostRecord) -> Vec<std::ffi::OsString> {
     let mut args: Vec<std::ffi::OsString> =
-        vec!["--state-dir".into(), layout.state(&host.name).into()];
+        vec!["--state-dir".into(), layout.state_dir(&host.name).into()];
     let options = [
         ("--run-dir", HOST_RUN_DIR.to_owned()),
-        ("--listen-addr", format!("{}:{PORT}", host.address)),
+        ("--listen-addr", format!("{}:{MANAGEMENT_PORT}", host.address)),
         ("--advertise-addr", host.address.to_string()),
-        ("--host", format!("unix://{HOST_RUN_DIR}/{SOCKET}")),
+        ("--host", format!("unix://{HOST_RUN_DIR}/{SOCKET_FILE}")),
         ("--hostname", host.name.clone()),
         ("--cgroup-parent", layout.host_cgroup(&host.name)),
     ];
@@ -137,7 +142,7 @@ fn is_serving(socket: &Path) -> bool {
 
 /// Waits until the daemon has started and serves its control socket. Its other sockets are open by then.
 pub(crate) fn wait_ready(layout: &Layout, host: &str, timeout: Duration) -> Result<(), LabError> {
-    let socket = layout.socket(host);
+    let socket = layout.socket_path(host);
     let (mut ready, mut dead) = (false, false);
     wait_until(timeout, || {
         ready = is_serving(&socket);
@@ -169,23 +174,27 @@ pub(crate) fn terminate(layout: &Layout, host: &str, signal: Signal) -> Result<(
 }
 
 fn exit_error(layout: &Layout, host: &str) -> LabError {
-    let log = layout.log(host);
+    let log = layout.log_path(host);
     let bytes = fs::read(&log).unwrap_or_default();
-    let tail_bytes = &bytes[bytes.len().saturating_sub(TAIL_BYTES)..];
+    let tail_bytes = &bytes[bytes.len().saturating_sub(LOG_TAIL_BYTES)..];
     let text = String::from_utf8_lossy(tail_bytes);
     let lines: Vec<_> = text.lines().collect();
-    let tail = lines[lines.len().saturating_sub(TAIL_LINES)..].join("\n");
+    let tail = lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n");
     LabError::DaemonExited { host: host.to_owned(), log, tail }
 }
 
 fn open_log(path: &Path) -> Result<File, LabError> {
-    OpenOptions::new().create(true).append(true).open(path).map_err(LabError::on_path("open", path))
+    OpenOptions::new()
+        .create(true)
+        .append(true)
+        .open(path)
+        .map_err(LabError::with_path("open", path))
 }
 
 fn remove_if_exists(path: &Path) -> Result<(), LabError> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(LabError::on_path("remove", path)(error))
+            Err(LabError::with_path("remove", path)(error))
         }
         _ => Ok(()),
     }

@@ -50,7 +50,7 @@ impl LabError {
     }
 
     /// Like [`LabError::system`], for an operation on `path`.
-    pub(crate) fn on_path<E: Into<std::io::Error>>(
+    pub(crate) fn with_path<E: Into<std::io::Error>>(
         verb: &str,
         path: &Path,
     ) -> impl FnOnce(E) -> Self {

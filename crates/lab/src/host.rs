@@ -14,7 +14,7 @@ use nix::mount::{MntFlags, umount2};
 
 use crate::error::LabError;
 use crate::layout::{HOST_RUN_DIR, Layout, NAMESPACES};
-use crate::mounts::is_pin;
+use crate::mounts::is_pinned_namespace;
 use crate::process::{ProcessFilter, kill_matching};
 use crate::record::HostRecord;
 use crate::tool::run;
@@ -40,7 +40,7 @@ const RESOLV_CONF: &str = "# lab hosts have no name server\n";
 
 /// Returns whether the host's namespaces exist and are configured.
 pub(crate) fn is_up(layout: &Layout, host: &str) -> bool {
-    NAMESPACES.iter().all(|kind| is_pin(&layout.pin(host, kind)))
+    NAMESPACES.iter().all(|kind| is_pinned_namespace(&layout.namespace_pin(host, kind)))
         && layout.ready_marker(host).exists()
 }
 
@@ -51,9 +51,9 @@ pub(crate) fn write_files(
     hosts: &[HostRecord],
 ) -> Result<(), LabError> {
     let name = host.name.as_str();
-    let etc = layout.etc(name);
-    for dir in [&layout.state(name), &layout.run(name), &etc] {
-        fs::create_dir_all(dir).map_err(LabError::on_path("create", dir))?;
+    let etc = layout.etc_dir(name);
+    for dir in [&layout.state_dir(name), &layout.run_dir(name), &etc] {
+        fs::create_dir_all(dir).map_err(LabError::with_path("create", dir))?;
     }
     let files = [
         ("hosts", Layout::hosts_file(hosts)),
@@ -62,7 +62,7 @@ pub(crate) fn write_files(
     ];
     for (file, contents) in files {
         let path = etc.join(file);
-        fs::write(&path, contents).map_err(LabError::on_path("write", &path))?;
+        fs::write(&path, contents).map_err(LabError::with_path("write", &path))?;
     }
     Ok(())
 }
@@ -72,37 +72,41 @@ pub(crate) fn create(layout: &Layout, host: &str) -> Result<(), LabError> {
     cleanup(layout, host)?;
     let mut unshare = Command::new("unshare");
     for kind in NAMESPACES {
-        let pin = layout.pin(host, kind);
-        File::create(&pin).map_err(LabError::on_path("create", &pin))?;
+        let pin = layout.namespace_pin(host, kind);
+        File::create(&pin).map_err(LabError::with_path("create", &pin))?;
         unshare.arg(pin_argument(layout, host, kind));
     }
     run(unshare.args(["--propagation", "slave", "true"]), "")?;
-    let mut setup = enter(layout, host);
-    setup.args(["sh", "-c", SETUP_SCRIPT, "setup", host]).arg(layout.host(host)).arg(HOST_RUN_DIR);
+    let mut setup = nsenter_command(layout, host);
+    setup
+        .args(["sh", "-c", SETUP_SCRIPT, "setup", host])
+        .arg(layout.host_dir(host))
+        .arg(HOST_RUN_DIR);
     run(&mut setup, "").map(drop)
 }
 
 /// Marks the host as fully configured.
 pub(crate) fn mark_ready(layout: &Layout, host: &str) -> Result<(), LabError> {
     let marker = layout.ready_marker(host);
-    File::create(&marker).map(drop).map_err(LabError::on_path("create", &marker))
+    File::create(&marker).map(drop).map_err(LabError::with_path("create", &marker))
 }
 
 fn cleanup(layout: &Layout, host: &str) -> Result<(), LabError> {
     let marker = layout.ready_marker(host);
     if marker.exists() {
-        fs::remove_file(&marker).map_err(LabError::on_path("remove", &marker))?;
+        fs::remove_file(&marker).map_err(LabError::with_path("remove", &marker))?;
     }
-    let pins = NAMESPACES.map(|kind| layout.pin(host, kind));
+    let pins = NAMESPACES.map(|kind| layout.namespace_pin(host, kind));
     kill_matching(&ProcessFilter::new(&layout.host_cgroup(host), &pins), KILL_TIMEOUT);
-    for pin in pins.iter().filter(|pin| is_pin(pin)) {
-        umount2(pin.as_path(), MntFlags::MNT_DETACH).map_err(LabError::on_path("unmount", pin))?;
+    for pin in pins.iter().filter(|pin| is_pinned_namespace(pin)) {
+        umount2(pin.as_path(), MntFlags::MNT_DETACH)
+            .map_err(LabError::with_path("unmount", pin))?;
     }
     Ok(())
 }
 
 /// Returns a command that runs in the host's namespaces. The caller appends the executable and its arguments.
-pub(crate) fn enter(layout: &Layout, host: &str) -> Command {
+pub(crate) fn nsenter_command(layout: &Layout, host: &str) -> Command {
     let mut command = Command::new("nsenter");
     command.args(NAMESPACES.map(|kind| pin_argument(layout, host, kind))).arg("--");
     command
@@ -110,17 +114,20 @@ pub(crate) fn enter(layout: &Layout, host: &str) -> Command {
 
 fn pin_argument(layout: &Layout, host: &str, kind: &str) -> OsString {
     let mut argument = OsString::from(format!("--{kind}="));
-    argument.push(layout.pin(host, kind));
+    argument.push(layout.namespace_pin(host, kind));
     argument
 }
 
 /// Runs `f` on a new thread in the network namespace pinned at `pin`.
-pub(crate) fn in_network<T: Send>(pin: &Path, f: impl FnOnce() -> T + Send) -> Result<T, LabError> {
-    let namespace = File::open(pin).map_err(LabError::on_path("open", pin))?;
+pub(crate) fn run_in_netns<T: Send>(
+    pin: &Path,
+    f: impl FnOnce() -> T + Send,
+) -> Result<T, LabError> {
+    let namespace = File::open(pin).map_err(LabError::with_path("open", pin))?;
     std::thread::scope(|scope| {
         let thread = scope.spawn(move || {
             nix::sched::setns(&namespace, nix::sched::CloneFlags::CLONE_NEWNET)
-                .map_err(LabError::on_path("enter", pin))?;
+                .map_err(LabError::with_path("enter", pin))?;
             Ok(f())
         });
         match thread.join() {

@@ -16,8 +16,8 @@ use crate::layout::Layout;
 use crate::lock::{self, LockGuard};
 use crate::mounts;
 use crate::network;
-use crate::progress::{Progress, Step};
-use crate::record::{HostRecord, Record};
+use crate::progress::{ProgressCallback, ProgressEvent};
+use crate::record::{HostRecord, LabRecord};
 use crate::removal;
 use crate::subnet;
 use crate::tool::spawn_error;
@@ -48,11 +48,11 @@ pub struct HostStatus {
 #[derive(Debug, Clone)]
 pub struct Lab {
     layout: Layout,
-    record: Record,
+    record: LabRecord,
 }
 
 impl Lab {
-    pub(crate) fn new(layout: Layout, record: Record) -> Self {
+    pub(crate) fn new(layout: Layout, record: LabRecord) -> Self {
         Self { layout, record }
     }
 
@@ -83,20 +83,20 @@ impl Lab {
 
     /// Returns the current status of all hosts.
     pub fn status(&self) -> Result<Vec<HostStatus>, LabError> {
-        let connected = if mounts::is_pin(&self.layout.switch_pin()) {
+        let connected = if mounts::is_pinned_namespace(&self.layout.bridge_pin()) {
             network::connected_hosts(&self.layout)?
         } else {
             Default::default()
         };
         let status = |host: &HostRecord| HostStatus {
             host: host.clone(),
-            state: self.state(&host.name),
+            state: self.host_state(&host.name),
             is_link_down: !connected.contains(&host.name),
         };
         Ok(self.record.hosts.iter().map(status).collect())
     }
 
-    fn state(&self, host: &str) -> HostState {
+    fn host_state(&self, host: &str) -> HostState {
         match daemon::running_pid(&self.layout, host) {
             Some(pid) => HostState::Running(pid),
             None if host::is_up(&self.layout, host) => HostState::Stopped,
@@ -105,40 +105,46 @@ impl Lab {
     }
 
     /// Returns the path to a host's control socket, as accessible from the machine.
-    pub fn socket(&self, host: &str) -> Result<PathBuf, LabError> {
-        Ok(self.layout.socket(&self.record.host(host)?.name))
+    pub fn socket_path(&self, host: &str) -> Result<PathBuf, LabError> {
+        Ok(self.layout.socket_path(&self.record.host(host)?.name))
     }
 
     /// Returns the `SWARM_HOST` value (`unix:///…`) for a host.
     pub fn socket_url(&self, host: &str) -> Result<String, LabError> {
-        Ok(format!("unix://{}", self.socket(host)?.display()))
+        Ok(format!("unix://{}", self.socket_path(host)?.display()))
     }
 
     /// Returns the path to a host's daemon log.
-    pub fn log(&self, host: &str) -> Result<PathBuf, LabError> {
-        Ok(self.layout.log(&self.record.host(host)?.name))
+    pub fn log_path(&self, host: &str) -> Result<PathBuf, LabError> {
+        Ok(self.layout.log_path(&self.record.host(host)?.name))
     }
 
     /// Acquires the lock that serializes cluster formation (`init` and `join`). Does not block other lab operations.
-    pub fn lock_formation(&self, progress: Progress<'_>) -> Result<LockGuard, LabError> {
+    pub fn lock_cluster_setup(
+        &self,
+        progress: ProgressCallback<'_>,
+    ) -> Result<LockGuard, LabError> {
         let path = self.layout.dir.join("init.lock");
-        File::create(&path).map_err(LabError::on_path("create", &path))?;
-        let on_wait = || progress(Step::Waiting { lab: self.record.name.clone() });
+        File::create(&path).map_err(LabError::with_path("create", &path))?;
+        let on_wait = || progress(ProgressEvent::Waiting { lab: self.record.name.clone() });
         lock::acquire(&path, on_wait)?.ok_or_else(|| self.not_found())
     }
 
     /// Creates missing hosts and starts stopped daemons, for example after a reboot.
-    pub fn up(&self, progress: Progress<'_>) -> Result<(), LabError> {
+    pub fn up(&self, progress: ProgressCallback<'_>) -> Result<(), LabError> {
         let _guard = self.lock(progress)?;
         self.create_missing(progress)
     }
 
     /// Like [`Lab::up`], but the caller must already hold the lab lock.
-    pub(crate) fn create_missing(&self, progress: Progress<'_>) -> Result<(), LabError> {
+    pub(crate) fn create_missing(&self, progress: ProgressCallback<'_>) -> Result<(), LabError> {
         daemon::validate(&self.record, &self.layout)?;
         create_network(&self.layout, &self.record)?;
         let (net, machine) = (self.record.subnet, self.machine_address());
-        progress(Step::Network { subnet: net.to_string(), machine: machine.to_string() });
+        progress(ProgressEvent::NetworkUp {
+            subnet: net.to_string(),
+            machine: machine.to_string(),
+        });
         for host in &self.record.hosts {
             host::write_files(&self.layout, host, &self.record.hosts)?;
             if !host::is_up(&self.layout, &host.name) {
@@ -146,12 +152,15 @@ impl Lab {
                 network::connect(&self.layout, host, &net)?;
                 host::mark_ready(&self.layout, &host.name)?;
             }
-            progress(Step::Host { host: host.name.clone(), address: host.address.to_string() });
+            progress(ProgressEvent::HostUp {
+                host: host.name.clone(),
+                address: host.address.to_string(),
+            });
         }
         network::wait_forwarding(&self.layout)?;
         for host in &self.record.hosts {
             let pid = self.start_locked(host)?;
-            progress(Step::Started { host: host.name.clone(), pid });
+            progress(ProgressEvent::DaemonStarted { host: host.name.clone(), pid });
         }
         Ok(())
     }
@@ -190,17 +199,17 @@ impl Lab {
     pub fn set_address(&mut self, host: &str, address: Ipv4Addr) -> Result<(), LabError> {
         let guard = self.lock_host(host)?.1;
         let net = self.record.subnet;
-        let hosts = subnet::host_range(&net);
+        let valid_range = subnet::host_range(&net);
         let owner = self.record.hosts.iter().find(|other| other.address == address);
         if let Some(owner) = owner {
             let message = format!("address {address} is already in use by host {}", owner.name);
             return Err(LabError::Invalid(message));
         }
-        if !hosts.contains(&address) {
+        if !valid_range.contains(&address) {
             let message = format!(
                 "invalid host address {address}: expected {} to {}",
-                hosts.start(),
-                hosts.end()
+                valid_range.start(),
+                valid_range.end()
             );
             return Err(LabError::Invalid(message));
         }
@@ -219,13 +228,13 @@ impl Lab {
     }
 
     /// Disables a host's network link. The control socket remains accessible.
-    pub fn cut(&self, host: &str) -> Result<(), LabError> {
+    pub fn disconnect(&self, host: &str) -> Result<(), LabError> {
         let (record, _guard) = self.lock_host(host)?;
         network::set_link_up(&self.layout, &record.name, false)
     }
 
     /// Re-enables a host's network link. Does not remove partitions.
-    pub fn heal(&self, host: &str) -> Result<(), LabError> {
+    pub fn reconnect(&self, host: &str) -> Result<(), LabError> {
         let (record, _guard) = self.lock_host(host)?;
         network::set_link_up(&self.layout, &record.name, true)?;
         network::wait_forwarding(&self.layout)
@@ -234,12 +243,12 @@ impl Lab {
     /// Partitions the network so that hosts can only reach members of the same group. Unlisted hosts form an additional
     /// group. Replaces any existing partition. All hosts remain reachable from the machine.
     pub fn partition(&self, groups: &[Vec<String>]) -> Result<(), LabError> {
-        let groups = self.complete_groups(groups)?;
+        let groups = self.with_unlisted_group(groups)?;
         let _guard = self.lock_network()?;
         network::set_partition(&self.layout, &groups)
     }
 
-    fn complete_groups(&self, groups: &[Vec<String>]) -> Result<Vec<Vec<String>>, LabError> {
+    fn with_unlisted_group(&self, groups: &[Vec<String>]) -> Result<Vec<Vec<String>>, LabError> {
         let mut listed: Vec<&str> = Vec::new();
         for name in groups.iter().flatten() {
             let host = self.record.host(name)?.name.as_str();
@@ -277,7 +286,7 @@ impl Lab {
     pub fn command(&self, host: &str, executable: &str) -> Result<Command, LabError> {
         let host = self.record.host(host)?;
         self.require_up(host)?;
-        let mut command = host::enter(&self.layout, &host.name);
+        let mut command = host::nsenter_command(&self.layout, &host.name);
         command.arg(executable).env("SWARM_HOST", local_socket_url());
         Ok(command)
     }
@@ -292,18 +301,18 @@ impl Lab {
     }
 
     /// Runs `f` on a new thread in a host's network namespace. Sockets created by `f` belong to that host.
-    pub fn in_network<T: Send>(
+    pub fn run_in_netns<T: Send>(
         &self,
         host: &str,
         f: impl FnOnce() -> T + Send,
     ) -> Result<T, LabError> {
         let host = self.record.host(host)?;
         self.require_up(host)?;
-        host::in_network(&self.layout.pin(&host.name, "net"), f)
+        host::run_in_netns(&self.layout.namespace_pin(&host.name, "net"), f)
     }
 
     /// Removes the lab and all of its resources, invalidating this handle.
-    pub fn down(&self, progress: Progress<'_>) -> Result<(), LabError> {
+    pub fn down(&self, progress: ProgressCallback<'_>) -> Result<(), LabError> {
         let _guard = self.lock(progress)?;
         removal::remove(&self.layout, &self.record.name, progress)?;
         // Remove the root directory if this was the last lab; fails otherwise.
@@ -313,7 +322,7 @@ impl Lab {
         Ok(())
     }
 
-    fn lock(&self, progress: Progress<'_>) -> Result<LockGuard, LabError> {
+    fn lock(&self, progress: ProgressCallback<'_>) -> Result<LockGuard, LabError> {
         lock::lock_lab(&self.layout, &self.record.name, progress)?.ok_or_else(|| self.not_found())
     }
 
@@ -347,16 +356,16 @@ impl Lab {
 
 /// Returns the `SWARM_HOST` value for use inside a host.
 fn local_socket_url() -> String {
-    format!("unix://{}/{}", crate::layout::HOST_RUN_DIR, crate::layout::SOCKET)
+    format!("unix://{}/{}", crate::layout::HOST_RUN_DIR, crate::layout::SOCKET_FILE)
 }
 
 /// Creates any missing parts of the lab network. Fails if the subnet now overlaps a route on the machine, because the
 /// cluster cannot change its addresses.
-pub(crate) fn create_network(layout: &Layout, record: &Record) -> Result<(), LabError> {
-    let pins = layout.pins();
-    std::fs::create_dir_all(&pins).map_err(LabError::on_path("create", &pins))?;
+pub(crate) fn create_network(layout: &Layout, record: &LabRecord) -> Result<(), LabError> {
+    let pins = layout.pin_dir();
+    std::fs::create_dir_all(&pins).map_err(LabError::with_path("create", &pins))?;
     mounts::make_private(&pins)?;
-    if !mounts::is_pin(&layout.switch_pin()) {
+    if !mounts::is_pinned_namespace(&layout.bridge_pin()) {
         network::remove_machine_link(layout)?;
         let routes = network::routes()?;
         if let Some(other) = routes.iter().find(|net| subnet::overlaps(net, &record.subnet)) {

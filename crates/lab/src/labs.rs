@@ -9,8 +9,8 @@ use crate::lab::Lab;
 use crate::layout::Layout;
 use crate::lock;
 use crate::network;
-use crate::progress::Progress;
-use crate::record::{RECORD_FILE, Record, validate_name};
+use crate::progress::ProgressCallback;
+use crate::record::{LabRecord, RECORD_FILE, validate_name};
 use crate::removal;
 use crate::subnet;
 
@@ -22,7 +22,7 @@ const DEFAULT_ROOT: &str = "/var/lib/swarm-lab";
 
 /// Path locked during subnet allocation, because subnets must be unique across all lab roots. Locking an existing
 /// directory avoids leaving a lock file behind.
-const ADDRESS_LOCK: &str = "/run";
+const SUBNET_LOCK_PATH: &str = "/run";
 
 /// Options for creating a lab.
 #[derive(Debug, Clone)]
@@ -62,12 +62,16 @@ impl Labs {
     /// Creates a lab, or repairs and extends an existing lab with the same name. On success, every host is up and
     /// running `swarmd`. Safe to call concurrently from multiple processes. After a failure, retry or clean up with
     /// [`Labs::remove`].
-    pub fn create(&self, options: &LabOptions, progress: Progress<'_>) -> Result<Lab, LabError> {
+    pub fn create(
+        &self,
+        options: &LabOptions,
+        progress: ProgressCallback<'_>,
+    ) -> Result<Lab, LabError> {
         validate_name(&options.name)?;
         if !nix::unistd::geteuid().is_root() {
             return Err(LabError::NotRoot);
         }
-        fs::create_dir_all(&self.root).map_err(LabError::on_path("create", &self.root))?;
+        fs::create_dir_all(&self.root).map_err(LabError::with_path("create", &self.root))?;
         let layout = self.layout(&options.name)?;
         if layout.dir.starts_with("/run") || layout.dir.starts_with("/var/run") {
             return Err(LabError::Invalid(format!(
@@ -77,7 +81,7 @@ impl Labs {
         }
         let guard = loop {
             // Retry if a concurrent command removes the directory before it is locked.
-            fs::create_dir_all(&layout.dir).map_err(LabError::on_path("create", &layout.dir))?;
+            fs::create_dir_all(&layout.dir).map_err(LabError::with_path("create", &layout.dir))?;
             if let Some(guard) = lock::lock_lab(&layout, &options.name, progress)? {
                 break guard;
             }
@@ -90,32 +94,32 @@ impl Labs {
 
     /// Writes the record for a new lab, or adds hosts to an existing record, before any other resource is created. The
     /// caller must hold the lab lock.
-    fn prepare_record(&self, layout: &Layout, options: &LabOptions) -> Result<Record, LabError> {
+    fn prepare_record(&self, layout: &Layout, options: &LabOptions) -> Result<LabRecord, LabError> {
         let exists = layout.dir.join(RECORD_FILE).exists();
         let mut record = if exists {
-            Record::load(&layout.dir)?
+            LabRecord::load(&layout.dir)?
         } else {
-            let any = std::net::Ipv4Addr::UNSPECIFIED.into();
-            Record::new(&options.name, any, &options.swarmd, &options.arguments)
+            let placeholder_subnet = std::net::Ipv4Addr::UNSPECIFIED.into();
+            LabRecord::new(&options.name, placeholder_subnet, &options.swarmd, &options.arguments)
         };
         record.swarmd.clone_from(&options.swarmd);
         record.arguments.clone_from(&options.arguments);
         if exists {
-            record.grow(options.managers, options.workers)?;
+            record.add_hosts_up_to(options.managers, options.workers)?;
             daemon::validate(&record, layout)?;
             record.save(&layout.dir)?;
             return Ok(record);
         }
-        let result = record.grow(options.managers, options.workers);
+        let result = record.add_hosts_up_to(options.managers, options.workers);
         if let Err(error) = result.and_then(|()| daemon::validate(&record, layout)) {
             // Best-effort cleanup of the empty directory.
             let _ = fs::remove_dir(&layout.dir);
             return Err(error);
         }
         record.hosts.clear();
-        let _guard = lock::acquire(Path::new(ADDRESS_LOCK), || ())?;
+        let _guard = lock::acquire(Path::new(SUBNET_LOCK_PATH), || ())?;
         record.subnet = self.free_subnet(layout)?;
-        record.grow(options.managers, options.workers)?;
+        record.add_hosts_up_to(options.managers, options.workers)?;
         record.save(&layout.dir)?;
         // Hold the lock until the subnet appears in the machine's routing table.
         crate::lab::create_network(layout, &record)?;
@@ -126,7 +130,7 @@ impl Labs {
         let mut used = network::routes()?;
         // Stopped labs, for example after a reboot, keep their subnets reserved.
         used.extend(self.records()?.into_iter().map(|record| record.subnet));
-        subnet::choose(layout.seed(), &used).ok_or_else(|| {
+        subnet::choose(layout.subnet_seed(), &used).ok_or_else(|| {
             LabError::Invalid(
                 "no free subnet available in 198.18.0.0/15: remove an existing lab".into(),
             )
@@ -142,7 +146,7 @@ impl Labs {
         if !layout.dir.join(RECORD_FILE).exists() {
             return Err(not_found());
         }
-        let record = Record::load(&layout.dir)?;
+        let record = LabRecord::load(&layout.dir)?;
         Ok(Lab::new(layout, record))
     }
 
@@ -151,7 +155,7 @@ impl Labs {
         let entries = match fs::read_dir(&self.root) {
             Ok(entries) => entries,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
-            Err(error) => return Err(LabError::on_path("read", &self.root)(error)),
+            Err(error) => return Err(LabError::with_path("read", &self.root)(error)),
         };
         let dirs = entries.flatten().filter(|e| e.file_type().is_ok_and(|kind| kind.is_dir()));
         let mut names: Vec<String> = dirs
@@ -163,7 +167,7 @@ impl Labs {
     }
 
     /// Removes a lab and its processes, links, namespaces, mounts, cgroups and files. Works even if the record is corrupt.
-    pub fn remove(&self, name: &str, progress: Progress<'_>) -> Result<(), LabError> {
+    pub fn remove(&self, name: &str, progress: ProgressCallback<'_>) -> Result<(), LabError> {
         validate_name(name)?;
         if !nix::unistd::geteuid().is_root() {
             return Err(LabError::NotRoot);
@@ -177,14 +181,14 @@ impl Labs {
         Ok(())
     }
 
-    fn records(&self) -> Result<Vec<Record>, LabError> {
+    fn records(&self) -> Result<Vec<LabRecord>, LabError> {
         let names = self.list()?;
         // Labs without a readable record do not reserve a subnet.
-        Ok(names.iter().filter_map(|name| Record::load(&self.root.join(name)).ok()).collect())
+        Ok(names.iter().filter_map(|name| LabRecord::load(&self.root.join(name)).ok()).collect())
     }
 
     fn layout(&self, name: &str) -> Result<Layout, LabError> {
-        let root = self.root.canonicalize().map_err(LabError::on_path("find", &self.root))?;
+        let root = self.root.canonicalize().map_err(LabError::with_path("find", &self.root))?;
         let is_default = root == Path::new(DEFAULT_ROOT);
         Ok(Layout::new(&root, name, is_default))
     }

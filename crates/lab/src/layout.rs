@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 
 use crate::cgroup;
 use crate::record::HostRecord;
-use crate::subnet::digest;
+use crate::subnet::stable_hash;
 
 /// Runtime directory of `swarmd` inside a host. Kept short because socket paths are limited to 107 bytes.
 pub(crate) const HOST_RUN_DIR: &str = "/run/swarmd";
 
 /// File name of the control socket.
-pub(crate) const SOCKET: &str = "swarmd.sock";
+pub(crate) const SOCKET_FILE: &str = "swarmd.sock";
 
 /// Namespace types of a host, named as in `nsenter`. The names match `/proc/PID/ns` except for `mount`.
 pub(crate) const NAMESPACES: [&str; 3] = ["net", "mount", "uts"];
@@ -24,34 +24,34 @@ pub(crate) const MAX_SOCKET_PATH: usize = 107;
 pub(crate) struct Layout {
     /// Lab directory (`<root>/<lab>`).
     pub dir: PathBuf,
-    key: String,
+    unique_name: String,
 }
 
 impl Layout {
     /// Creates the layout. `root` must be canonical. Labs with the same name under different roots have different keys.
-    pub(crate) fn new(root: &Path, lab: &str, default_root: bool) -> Self {
+    pub(crate) fn new(root: &Path, lab: &str, is_default_root: bool) -> Self {
         let dir = root.join(lab);
-        let key = if default_root {
+        let unique_name = if is_default_root {
             lab.to_owned()
         } else {
-            format!("{lab}.{:06x}", digest(&dir.to_string_lossy()) & 0x00ff_ffff)
+            format!("{lab}.{:06x}", stable_hash(&dir.to_string_lossy()) & 0x00ff_ffff)
         };
-        Self { dir, key }
+        Self { dir, unique_name }
     }
 
     /// Returns the deterministic seed for subnet allocation.
-    pub(crate) fn seed(&self) -> u64 {
-        digest(&self.key)
+    pub(crate) fn subnet_seed(&self) -> u64 {
+        stable_hash(&self.unique_name)
     }
 
     /// Returns the name of the machine's veth link to the lab (at most 15 bytes).
     pub(crate) fn machine_link(&self) -> String {
-        format!("lab-{:08x}", self.seed() & 0xffff_ffff)
+        format!("lab-{:08x}", self.subnet_seed() & 0xffff_ffff)
     }
 
     /// Returns the lab cgroup, relative to the hierarchy root.
     pub(crate) fn cgroup(&self) -> String {
-        format!("{}/{}", cgroup::PARENT, self.key)
+        format!("{}/{}", cgroup::PARENT_CGROUP, self.unique_name)
     }
 
     /// Returns a host's cgroup, which `swarmd` uses as the parent cgroup for containers.
@@ -60,58 +60,58 @@ impl Layout {
     }
 
     /// Returns the private mount that contains all namespace pins.
-    pub(crate) fn pins(&self) -> PathBuf {
+    pub(crate) fn pin_dir(&self) -> PathBuf {
         self.dir.join("ns")
     }
 
     /// Returns the pin for the network namespace that contains the bridge.
-    pub(crate) fn switch_pin(&self) -> PathBuf {
-        self.pins().join("switch.net")
+    pub(crate) fn bridge_pin(&self) -> PathBuf {
+        self.pin_dir().join("switch.net")
     }
 
     /// Returns the pin for a host namespace of type `kind`.
-    pub(crate) fn pin(&self, host: &str, kind: &str) -> PathBuf {
-        self.pins().join(format!("{host}.{kind}"))
+    pub(crate) fn namespace_pin(&self, host: &str, kind: &str) -> PathBuf {
+        self.pin_dir().join(format!("{host}.{kind}"))
     }
 
     /// Returns the marker file created after a host's namespaces are configured.
     pub(crate) fn ready_marker(&self, host: &str) -> PathBuf {
-        self.pins().join(format!("{host}.ready"))
+        self.pin_dir().join(format!("{host}.ready"))
     }
 
     /// Returns a host's directory.
-    pub(crate) fn host(&self, host: &str) -> PathBuf {
-        self.dir.join(host)
+    pub(crate) fn host_dir(&self, host_dir: &str) -> PathBuf {
+        self.dir.join(host_dir)
     }
 
     /// Returns the daemon's state directory.
-    pub(crate) fn state(&self, host: &str) -> PathBuf {
-        self.host(host).join("state")
+    pub(crate) fn state_dir(&self, host: &str) -> PathBuf {
+        self.host_dir(host).join("state")
     }
 
     /// Returns the directory mounted at [`HOST_RUN_DIR`] inside the host.
-    pub(crate) fn run(&self, host: &str) -> PathBuf {
-        self.host(host).join("run")
+    pub(crate) fn run_dir(&self, host: &str) -> PathBuf {
+        self.host_dir(host).join("run")
     }
 
     /// Returns the directory with the host's `/etc/hosts`, `/etc/hostname` and `/etc/resolv.conf` overrides.
-    pub(crate) fn etc(&self, host: &str) -> PathBuf {
-        self.host(host).join("etc")
+    pub(crate) fn etc_dir(&self, host: &str) -> PathBuf {
+        self.host_dir(host).join("etc")
     }
 
     /// Returns the control socket path outside the host.
-    pub(crate) fn socket(&self, host: &str) -> PathBuf {
-        self.run(host).join(SOCKET)
+    pub(crate) fn socket_path(&self, host: &str) -> PathBuf {
+        self.run_dir(host).join(SOCKET_FILE)
     }
 
     /// Returns the log file for the daemon's stdout and stderr.
-    pub(crate) fn log(&self, host: &str) -> PathBuf {
-        self.host(host).join("swarmd.log")
+    pub(crate) fn log_path(&self, host: &str) -> PathBuf {
+        self.host_dir(host).join("swarmd.log")
     }
 
     /// Returns the PID file of the most recently started daemon.
     pub(crate) fn pid_file(&self, host: &str) -> PathBuf {
-        self.host(host).join("swarmd.pid")
+        self.host_dir(host).join("swarmd.pid")
     }
 
     /// Generates an `/etc/hosts` file with an entry for every host.

@@ -41,5 +41,5 @@ pub use error::LabError;
 pub use lab::{HostState, HostStatus, Lab};
 pub use labs::{LabOptions, Labs, ROOT_ENV_VAR};
 pub use lock::LockGuard;
-pub use progress::{Progress, Step};
+pub use progress::{ProgressCallback, ProgressEvent};
 pub use record::{HostRecord, Role};

@@ -9,7 +9,7 @@ use nix::fcntl::{Flock, FlockArg};
 
 use crate::error::LabError;
 use crate::layout::Layout;
-use crate::progress::{Progress, Step};
+use crate::progress::{ProgressCallback, ProgressEvent};
 
 /// An exclusive lock, released on drop.
 #[derive(Debug)]
@@ -21,17 +21,17 @@ pub(crate) fn acquire(path: &Path, on_wait: impl FnOnce()) -> Result<Option<Lock
     let file = match File::open(path) {
         Ok(file) => file,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(LabError::on_path("open", path)(error)),
+        Err(error) => return Err(LabError::with_path("open", path)(error)),
     };
-    let inode = file.metadata().map_err(LabError::on_path("read", path))?.ino();
+    let inode = file.metadata().map_err(LabError::with_path("read", path))?.ino();
     let lock = match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
         Ok(lock) => lock,
         Err((file, Errno::EWOULDBLOCK)) => {
             on_wait();
             Flock::lock(file, FlockArg::LockExclusive)
-                .map_err(|(_, errno)| LabError::on_path("lock", path)(errno))?
+                .map_err(|(_, errno)| LabError::with_path("lock", path)(errno))?
         }
-        Err((_, errno)) => return Err(LabError::on_path("lock", path)(errno)),
+        Err((_, errno)) => return Err(LabError::with_path("lock", path)(errno)),
     };
     let is_current = std::fs::metadata(path).is_ok_and(|metadata| metadata.ino() == inode);
     Ok(is_current.then_some(LockGuard(lock)))
@@ -41,7 +41,7 @@ pub(crate) fn acquire(path: &Path, on_wait: impl FnOnce()) -> Result<Option<Lock
 pub(crate) fn lock_lab(
     layout: &Layout,
     name: &str,
-    progress: Progress<'_>,
+    progress: ProgressCallback<'_>,
 ) -> Result<Option<LockGuard>, LabError> {
-    acquire(&layout.dir, || progress(Step::Waiting { lab: name.to_owned() }))
+    acquire(&layout.dir, || progress(ProgressEvent::Waiting { lab: name.to_owned() }))
 }

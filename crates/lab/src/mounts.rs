@@ -34,11 +34,11 @@ pub(crate) fn make_private(dir: &Path) -> Result<(), LabError> {
     let none: Option<&str> = None;
     mount(Some(dir), dir, none, MsFlags::MS_BIND, none)
         .and_then(|()| mount(none, dir, none, MsFlags::MS_PRIVATE, none))
-        .map_err(LabError::on_path("mount", dir))
+        .map_err(LabError::with_path("mount", dir))
 }
 
 /// Returns whether `file` is a mounted namespace rather than an empty mount point.
-pub(crate) fn is_pin(file: &Path) -> bool {
+pub(crate) fn is_pinned_namespace(file: &Path) -> bool {
     statfs(file).is_ok_and(|stat| stat.filesystem_type() == NSFS_MAGIC)
 }
 

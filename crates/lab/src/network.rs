@@ -13,7 +13,7 @@ use serde::Deserialize;
 
 use crate::error::LabError;
 use crate::layout::Layout;
-use crate::mounts::is_pin;
+use crate::mounts::is_pinned_namespace;
 use crate::process::wait_until;
 use crate::record::HostRecord;
 use crate::subnet;
@@ -69,7 +69,7 @@ struct Route {
 /// Returns the destinations of the machine's IPv4 routes, excluding the default route.
 pub(crate) fn routes() -> Result<Vec<Ipv4Net>, LabError> {
     let text = run(Command::new("ip").args(["-4", "-j", "route", "show", "table", "all"]), "")?;
-    let routes: Vec<Route> = parse(&text)?;
+    let routes: Vec<Route> = parse_ip_json(&text)?;
     Ok(routes.iter().filter_map(|route| parse_destination(&route.dst)).collect())
 }
 
@@ -79,11 +79,11 @@ fn parse_destination(text: &str) -> Option<Ipv4Net> {
 
 /// Creates the bridge and the machine's link if they do not exist.
 pub(crate) fn create(layout: &Layout, net: &Ipv4Net) -> Result<(), LabError> {
-    let (pin, link) = (layout.switch_pin(), layout.machine_link());
-    if !is_pin(&pin) {
-        pin_network(&pin)?;
+    let (pin, link) = (layout.bridge_pin(), layout.machine_link());
+    if !is_pinned_namespace(&pin) {
+        create_pinned_netns(&pin)?;
     }
-    let ports = ports(layout)?;
+    let ports = bridge_links(layout)?;
     let has_port = |name: &str| ports.iter().any(|port| port.ifname == name);
     if !has_port(BRIDGE) {
         run(netns_command(&pin, "sh").args(["-c", DISABLE_BRIDGE_NETFILTER]), "")?;
@@ -111,8 +111,8 @@ pub(crate) fn create(layout: &Layout, net: &Ipv4Net) -> Result<(), LabError> {
 }
 
 /// Creates a network namespace and pins it to `pin`.
-fn pin_network(pin: &Path) -> Result<(), LabError> {
-    File::create(pin).map_err(LabError::on_path("create", pin))?;
+fn create_pinned_netns(pin: &Path) -> Result<(), LabError> {
+    File::create(pin).map_err(LabError::with_path("create", pin))?;
     let mut argument = std::ffi::OsString::from("--net=");
     argument.push(pin);
     run(Command::new("unshare").arg(argument).arg("true"), "").map(drop)
@@ -120,18 +120,18 @@ fn pin_network(pin: &Path) -> Result<(), LabError> {
 
 /// Connects a host's network namespace to the bridge, replacing any stale link from a previous namespace.
 pub(crate) fn connect(layout: &Layout, host: &HostRecord, net: &Ipv4Net) -> Result<(), LabError> {
-    let (switch, name) = (layout.switch_pin(), host.name.as_str());
-    if ports(layout)?.iter().any(|port| port.ifname == name) {
-        run(netns_command(&switch, "ip").args(["link", "delete", name]), "")?;
+    let (bridge_pin, name) = (layout.bridge_pin(), host.name.as_str());
+    if bridge_links(layout)?.iter().any(|port| port.ifname == name) {
+        run(netns_command(&bridge_pin, "ip").args(["link", "delete", name]), "")?;
     }
-    let host_pin = layout.pin(name, "net");
+    let host_pin = layout.namespace_pin(name, "net");
     run(
-        netns_command(&switch, "ip")
+        netns_command(&bridge_pin, "ip")
             .args(["link", "add", name, "type", "veth", "peer", "name", "eth0", "netns"])
             .arg(&host_pin),
         "",
     )?;
-    run(netns_command(&switch, "ip").args(["link", "set", name, "master", BRIDGE, "up"]), "")?;
+    run(netns_command(&bridge_pin, "ip").args(["link", "set", name, "master", BRIDGE, "up"]), "")?;
     let (address, prefix_len) = (host.address, net.prefix_len());
     run(
         netns_command(&host_pin, "ip").args(["-batch", "-"]),
@@ -149,7 +149,7 @@ pub(crate) fn set_address(
 ) -> Result<(), LabError> {
     let (from, prefix_len) = (host.address, net.prefix_len());
     run(
-        netns_command(&layout.pin(&host.name, "net"), "ip").args(["-batch", "-"]),
+        netns_command(&layout.namespace_pin(&host.name, "net"), "ip").args(["-batch", "-"]),
         &format!(
             "address delete {from}/{prefix_len} dev eth0\naddress add {to}/{prefix_len} dev eth0\n"
         ),
@@ -160,13 +160,13 @@ pub(crate) fn set_address(
 /// Enables or disables a host's link.
 pub(crate) fn set_link_up(layout: &Layout, host: &str, up: bool) -> Result<(), LabError> {
     let state = if up { "up" } else { "down" };
-    run(netns_command(&layout.switch_pin(), "ip").args(["link", "set", host, state]), "").map(drop)
+    run(netns_command(&layout.bridge_pin(), "ip").args(["link", "set", host, state]), "").map(drop)
 }
 
 /// Waits until all enabled bridge ports are in the forwarding state.
 pub(crate) fn wait_forwarding(layout: &Layout) -> Result<(), LabError> {
     let mut result = Ok(());
-    let is_ready = wait_until(FORWARDING_TIMEOUT, || match ports(layout) {
+    let is_ready = wait_until(FORWARDING_TIMEOUT, || match bridge_links(layout) {
         Ok(ports) => ports
             .iter()
             .filter(|port| port.is_up() && ![BRIDGE, "lo"].contains(&port.ifname.as_str()))
@@ -186,14 +186,14 @@ pub(crate) fn wait_forwarding(layout: &Layout) -> Result<(), LabError> {
 
 /// Returns the names of the hosts with an enabled link.
 pub(crate) fn connected_hosts(layout: &Layout) -> Result<BTreeSet<String>, LabError> {
-    let ports = ports(layout)?;
+    let ports = bridge_links(layout)?;
     Ok(ports.into_iter().filter(Link::is_up).map(|port| port.ifname).collect())
 }
 
 /// Drops traffic between hosts in different groups, replacing any existing partition. An empty `groups` removes the
 /// partition. Traffic to and from the machine is never dropped.
 pub(crate) fn set_partition(layout: &Layout, groups: &[Vec<String>]) -> Result<(), LabError> {
-    run(netns_command(&layout.switch_pin(), "nft").args(["-f", "-"]), &partition_ruleset(groups))
+    run(netns_command(&layout.bridge_pin(), "nft").args(["-f", "-"]), &partition_ruleset(groups))
         .map(drop)
 }
 
@@ -231,13 +231,13 @@ pub(crate) fn remove_machine_link(layout: &Layout) -> Result<(), LabError> {
     run(Command::new("ip").args(["link", "delete", &link]), "").map(drop)
 }
 
-fn ports(layout: &Layout) -> Result<Vec<Link>, LabError> {
+fn bridge_links(layout: &Layout) -> Result<Vec<Link>, LabError> {
     let text =
-        run(netns_command(&layout.switch_pin(), "ip").args(["-j", "-d", "link", "show"]), "")?;
-    parse(&text)
+        run(netns_command(&layout.bridge_pin(), "ip").args(["-j", "-d", "link", "show"]), "")?;
+    parse_ip_json(&text)
 }
 
-fn parse<T: for<'de> Deserialize<'de>>(text: &str) -> Result<Vec<T>, LabError> {
+fn parse_ip_json<T: for<'de> Deserialize<'de>>(text: &str) -> Result<Vec<T>, LabError> {
     // Some versions of `ip` print no output instead of an empty list.
     if text.trim().is_empty() {
         return Ok(Vec::new());

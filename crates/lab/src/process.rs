@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::mounts::is_pin;
+use crate::mounts::is_pinned_namespace;
 
 /// Polling interval for [`wait_until`].
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -28,7 +28,8 @@ impl ProcessFilter {
     pub(crate) fn new(cgroup: &str, pins: &[PathBuf]) -> Self {
         let own_inodes: HashSet<u64> =
             ["net", "mnt"].iter().filter_map(|kind| inode(&own_namespace(kind))).collect();
-        let pinned = pins.iter().filter(|pin| is_pin(pin)).filter_map(|pin| inode(pin));
+        let pinned =
+            pins.iter().filter(|pin| is_pinned_namespace(pin)).filter_map(|pin| inode(pin));
         Self {
             cgroup: format!("/{}/", cgroup.trim_matches('/')),
             namespaces: pinned.filter(|inode| !own_inodes.contains(inode)).collect(),

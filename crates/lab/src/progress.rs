@@ -4,15 +4,15 @@ use std::fmt;
 
 /// A progress event, displayed as a single line.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Step {
+pub enum ProgressEvent {
     /// Waiting for another command to release the lab lock.
     Waiting { lab: String },
     /// The lab network is up. `machine` is the machine's address on it.
-    Network { subnet: String, machine: String },
+    NetworkUp { subnet: String, machine: String },
     /// A host's namespaces were created and connected.
-    Host { host: String, address: String },
+    HostUp { host: String, address: String },
     /// `swarmd` is running on a host.
-    Started { host: String, pid: i32 },
+    DaemonStarted { host: String, pid: i32 },
     /// The lab's processes were killed.
     Killed { processes: usize },
     /// The lab was removed completely.
@@ -20,17 +20,19 @@ pub enum Step {
 }
 
 /// Callback that receives progress events.
-pub type Progress<'a> = &'a dyn Fn(Step);
+pub type ProgressCallback<'a> = &'a dyn Fn(ProgressEvent);
 
-impl fmt::Display for Step {
+impl fmt::Display for ProgressEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Waiting { lab } => write!(f, "waiting for the lock on lab {lab}"),
-            Self::Network { subnet, machine } => {
+            Self::NetworkUp { subnet, machine } => {
                 write!(f, "network {subnet} is up (machine address {machine})")
             }
-            Self::Host { host, address } => write!(f, "host {host} is up at {address}"),
-            Self::Started { host, pid } => write!(f, "swarmd is running on {host} (pid {pid})"),
+            Self::HostUp { host, address } => write!(f, "host {host} is up at {address}"),
+            Self::DaemonStarted { host, pid } => {
+                write!(f, "swarmd is running on {host} (pid {pid})")
+            }
             Self::Killed { processes } => write!(f, "killed {processes} processes"),
             Self::Removed { lab } => write!(f, "removed lab {lab}"),
         }

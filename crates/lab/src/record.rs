@@ -39,7 +39,7 @@ pub struct HostRecord {
 
 /// Configuration of a lab.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Record {
+pub(crate) struct LabRecord {
     pub name: String,
     pub subnet: Ipv4Net,
     /// Path to the daemon binary.
@@ -49,7 +49,7 @@ pub(crate) struct Record {
     pub hosts: Vec<HostRecord>,
 }
 
-impl Record {
+impl LabRecord {
     /// Creates a record with no hosts.
     pub(crate) fn new(name: &str, subnet: Ipv4Net, swarmd: &Path, arguments: &[String]) -> Self {
         Self {
@@ -62,7 +62,7 @@ impl Record {
     }
 
     /// Adds hosts to reach the requested counts. Hosts are never removed, because the cluster may depend on any of them.
-    pub(crate) fn grow(&mut self, managers: u8, workers: u8) -> Result<(), LabError> {
+    pub(crate) fn add_hosts_up_to(&mut self, managers: u8, workers: u8) -> Result<(), LabError> {
         for (role, requested, max) in
             [(Role::Manager, managers, MAX_MANAGERS), (Role::Worker, workers, MAX_WORKERS)]
         {
@@ -112,9 +112,10 @@ impl Record {
     pub(crate) fn save(&self, dir: &Path) -> Result<(), LabError> {
         let path = dir.join(RECORD_FILE);
         let temp_path = dir.join("lab.json.new");
-        let text = serde_json::to_string_pretty(self).map_err(LabError::on_path("write", &path))?;
-        std::fs::write(&temp_path, text).map_err(LabError::on_path("write", &temp_path))?;
-        std::fs::rename(&temp_path, &path).map_err(LabError::on_path("write", &path))
+        let text =
+            serde_json::to_string_pretty(self).map_err(LabError::with_path("write", &path))?;
+        std::fs::write(&temp_path, text).map_err(LabError::with_path("write", &temp_path))?;
+        std::fs::rename(&temp_path, &path).map_err(LabError::with_path("write", &path))
     }
 }
 
@@ -143,40 +144,40 @@ pub(crate) fn validate_name(name: &str) -> Result<(), LabError> {
 mod tests {
     use super::*;
 
-    fn record() -> Record {
-        Record::new("demo", "198.18.0.0/24".parse().unwrap(), Path::new("/bin/swarmd"), &[])
+    fn record() -> LabRecord {
+        LabRecord::new("demo", "198.18.0.0/24".parse().unwrap(), Path::new("/bin/swarmd"), &[])
     }
 
-    fn names(record: &Record) -> Vec<&str> {
+    fn names(record: &LabRecord) -> Vec<&str> {
         record.hosts.iter().map(|host| host.name.as_str()).collect()
     }
 
     #[test]
-    fn grow_preserves_existing_hosts() {
+    fn adding_hosts_preserves_existing_hosts() {
         let mut record = record();
-        record.grow(2, 1).unwrap();
+        record.add_hosts_up_to(2, 1).unwrap();
         assert_eq!(names(&record), ["m1", "m2", "w1"]);
         let before = record.hosts.clone();
-        record.grow(3, 1).unwrap();
+        record.add_hosts_up_to(3, 1).unwrap();
         assert_eq!(names(&record), ["m1", "m2", "w1", "m3"]);
         assert_eq!(record.hosts[..3], before);
         assert_eq!(record.host("m3").unwrap().address, Ipv4Addr::new(198, 18, 0, 13));
     }
 
     #[test]
-    fn grow_rejects_shrinking_and_too_many_hosts() {
+    fn rejects_shrinking_and_too_many_hosts() {
         let mut record = record();
-        record.grow(3, 0).unwrap();
-        let error = record.grow(1, 0).unwrap_err().to_string();
+        record.add_hosts_up_to(3, 0).unwrap();
+        let error = record.add_hosts_up_to(1, 0).unwrap_err().to_string();
         assert!(error.contains("already has 3 managers"), "{error}");
-        let error = record.grow(91, 0).unwrap_err().to_string();
+        let error = record.add_hosts_up_to(91, 0).unwrap_err().to_string();
         assert!(error.contains("0 to 90"), "{error}");
     }
 
     #[test]
     fn unknown_host_error_lists_available_hosts() {
         let mut record = record();
-        record.grow(1, 1).unwrap();
+        record.add_hosts_up_to(1, 1).unwrap();
         let error = record.host("m9").unwrap_err().to_string();
         assert_eq!(error, r#"host "m9" not found in lab "demo" (available hosts: m1, w1)"#);
     }

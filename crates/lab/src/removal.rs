@@ -12,19 +12,23 @@ use crate::layout::Layout;
 use crate::mounts;
 use crate::network;
 use crate::process::{ProcessFilter, kill_matching};
-use crate::progress::{Progress, Step};
+use crate::progress::{ProgressCallback, ProgressEvent};
 use crate::tool::run;
 
 /// Timeout for killed processes to exit. Freeing their memory can be slow.
 const KILL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Removes all of the lab's processes, mounts, links, namespaces, cgroups and files. The caller must hold the lab lock.
-pub(crate) fn remove(layout: &Layout, name: &str, progress: Progress<'_>) -> Result<(), LabError> {
+pub(crate) fn remove(
+    layout: &Layout,
+    name: &str,
+    progress: ProgressCallback<'_>,
+) -> Result<(), LabError> {
     let mut failures = Vec::new();
     let (killed, survivors) =
         kill_matching(&ProcessFilter::new(&layout.cgroup(), &pins(layout)), KILL_TIMEOUT);
     if killed > 0 {
-        progress(Step::Killed { processes: killed });
+        progress(ProgressEvent::Killed { processes: killed });
     }
     failures.extend(survivors.iter().map(|pid| format!("process {pid} did not exit")));
     if let Err(error) = network::remove_machine_link(layout) {
@@ -44,7 +48,7 @@ pub(crate) fn remove(layout: &Layout, name: &str, progress: Progress<'_>) -> Res
     if !failures.is_empty() {
         return Err(LabError::PartialRemoval { lab: name.to_owned(), failures });
     }
-    progress(Step::Removed { lab: name.to_owned() });
+    progress(ProgressEvent::Removed { lab: name.to_owned() });
     Ok(())
 }
 
@@ -56,7 +60,7 @@ fn remove_dir(dir: &Path) -> Result<(), LabError> {
 
 /// Lists all potential namespace pins without consulting the lab record.
 fn pins(layout: &Layout) -> Vec<PathBuf> {
-    let entries = fs::read_dir(layout.pins()).into_iter().flatten().flatten();
+    let entries = fs::read_dir(layout.pin_dir()).into_iter().flatten().flatten();
     entries.map(|entry| entry.path()).collect()
 }
 

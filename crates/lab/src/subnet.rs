@@ -13,12 +13,12 @@ const FIRST_SUBNET: u32 = u32::from_be_bytes([198, 18, 0, 0]);
 const SUBNET_COUNT: u32 = 512;
 
 /// Last octet of the first manager and first worker addresses. The machine uses 1.
-const FIRST_MANAGER: u8 = 11;
-const FIRST_WORKER: u8 = 101;
+const FIRST_MANAGER_OCTET: u8 = 11;
+const FIRST_WORKER_OCTET: u8 = 101;
 
 /// Maximum number of managers and workers per subnet.
-pub(crate) const MAX_MANAGERS: u8 = FIRST_WORKER - FIRST_MANAGER;
-pub(crate) const MAX_WORKERS: u8 = 254 - FIRST_WORKER;
+pub(crate) const MAX_MANAGERS: u8 = FIRST_WORKER_OCTET - FIRST_MANAGER_OCTET;
+pub(crate) const MAX_WORKERS: u8 = 254 - FIRST_WORKER_OCTET;
 
 /// Selects a subnet that does not overlap `used`, or returns `None` if all are in use. The search starts at an offset
 /// derived from `seed`, so a recreated lab usually gets the same subnet.
@@ -42,17 +42,17 @@ pub(crate) fn machine_address(subnet: &Ipv4Net) -> Ipv4Addr {
 
 /// Returns the address of the manager at the zero-based `index`, which must be less than [`MAX_MANAGERS`].
 pub(crate) fn manager_address(subnet: &Ipv4Net, index: u8) -> Ipv4Addr {
-    nth_address(subnet, FIRST_MANAGER + index)
+    nth_address(subnet, FIRST_MANAGER_OCTET + index)
 }
 
 /// Returns the address of the worker at the zero-based `index`, which must be less than [`MAX_WORKERS`].
 pub(crate) fn worker_address(subnet: &Ipv4Net, index: u8) -> Ipv4Addr {
-    nth_address(subnet, FIRST_WORKER + index)
+    nth_address(subnet, FIRST_WORKER_OCTET + index)
 }
 
 /// Returns the range of valid host addresses.
 pub(crate) fn host_range(subnet: &Ipv4Net) -> std::ops::RangeInclusive<Ipv4Addr> {
-    nth_address(subnet, FIRST_MANAGER)..=nth_address(subnet, 253)
+    nth_address(subnet, FIRST_MANAGER_OCTET)..=nth_address(subnet, 253)
 }
 
 fn nth_address(subnet: &Ipv4Net, last_octet: u8) -> Ipv4Addr {
@@ -60,7 +60,7 @@ fn nth_address(subnet: &Ipv4Net, last_octet: u8) -> Ipv4Addr {
 }
 
 /// Computes a hash that is stable across versions.
-pub(crate) fn digest(text: &str) -> u64 {
+pub(crate) fn stable_hash(text: &str) -> u64 {
     let mut hasher = FnvHasher::default();
     hasher.write(text.as_bytes());
     hasher.finish()

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 type BenchResult<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 const NODES: usize = 10_000;
-const REPLICAS: usize = 100;
+const TASKS_PER_SERVICE: usize = 100;
 const TASKS_PER_ROUND: usize = 10;
 const ROUNDS: usize = 20;
 /// Maximum number of tasks created per transaction.
@@ -28,21 +28,21 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(600);
 async fn main() -> BenchResult<()> {
     let tasks: usize = std::env::args().nth(1).map_or(Ok(1_000_000), |n| n.parse())?;
     let store = Store::standalone();
-    fill(&store, tasks / REPLICAS).await?;
+    populate_store(&store, tasks / TASKS_PER_SERVICE).await?;
     let cancel = CancellationToken::new();
     let (reconciler_store, reconciler_cancel) = (store.clone(), cancel.clone());
     let start = Instant::now();
     let reconciler =
         tokio::spawn(async move { reconcile::run(reconciler_store, reconciler_cancel).await });
     // The reconciler creates the last service's tasks, so their assignment implies that all other services were processed.
-    wait_for_assigned(&store, tasks / REPLICAS, REPLICAS).await?;
+    wait_for_assigned(&store, tasks / TASKS_PER_SERVICE, TASKS_PER_SERVICE).await?;
     println!("first pass over {tasks} tasks\ts\t{}", start.elapsed().as_secs_f64());
     let mut latencies = Vec::new();
     for round in 1..=ROUNDS {
-        let replicas = REPLICAS + round * TASKS_PER_ROUND;
+        let replicas = TASKS_PER_SERVICE + round * TASKS_PER_ROUND;
         let start = Instant::now();
-        scale(&store, tasks / REPLICAS, replicas).await?;
-        wait_for_assigned(&store, tasks / REPLICAS, replicas).await?;
+        scale(&store, tasks / TASKS_PER_SERVICE, replicas).await?;
+        wait_for_assigned(&store, tasks / TASKS_PER_SERVICE, replicas).await?;
         latencies.push((start.elapsed().as_secs_f64() * 1000.0).to_string());
     }
     println!("{TASKS_PER_ROUND} more tasks among {tasks}\tms\t{}", latencies.join(","));
@@ -59,7 +59,7 @@ fn annotations(name: String) -> Option<Annotations> {
 }
 
 /// Creates `services` services with running tasks, some attached to a network, plus one service without tasks.
-async fn fill(store: &Store, services: usize) -> BenchResult<()> {
+async fn populate_store(store: &Store, services: usize) -> BenchResult<()> {
     let now = time::unix_nanos(std::time::SystemTime::now());
     let cluster =
         ClusterSpec { annotations: annotations("default".into()), ..ClusterSpec::default() };
@@ -82,8 +82,8 @@ async fn fill(store: &Store, services: usize) -> BenchResult<()> {
         .await?;
     for service in 0..=services {
         let has_tasks = service < services;
-        store.transact(now, |tx| tx.create(new_service(service, REPLICAS))).await?;
-        let slots: Vec<usize> = (0..if has_tasks { REPLICAS } else { 0 }).collect();
+        store.transact(now, |tx| tx.create(new_service(service, TASKS_PER_SERVICE))).await?;
+        let slots: Vec<usize> = (0..if has_tasks { TASKS_PER_SERVICE } else { 0 }).collect();
         for batch in slots.chunks(TASK_BATCH_SIZE) {
             store
                 .transact(now, |tx| {
@@ -114,7 +114,7 @@ fn node(number: usize) -> Node {
     }
 }
 
-fn template(service: usize) -> TaskSpec {
+fn task_spec(service: usize) -> TaskSpec {
     let container = ContainerSpec { image: "app:1".into(), ..ContainerSpec::default() };
     // The service that is scaled up requires address allocation.
     let network = NetworkAttachmentConfig { target: id("net", 1), ..Default::default() };
@@ -128,7 +128,7 @@ fn new_service(number: usize, replicas: usize) -> Service {
         id: id("service", number),
         spec: Some(ServiceSpec {
             annotations: annotations(id("service", number)),
-            task: Some(template(number)),
+            task: Some(task_spec(number)),
             mode: Some(service_spec::Mode::Replicated(mode)),
             ..ServiceSpec::default()
         }),
@@ -137,8 +137,8 @@ fn new_service(number: usize, replicas: usize) -> Service {
 }
 
 fn task(service: usize, slot: usize, now: i64) -> Task {
-    let number = service * REPLICAS + slot;
-    let spec = template(service);
+    let number = service * TASKS_PER_SERVICE + slot;
+    let spec = task_spec(service);
     let has_network = !spec.networks.is_empty();
     let address = std::net::Ipv4Addr::from(0x0A00_1000_u32 + number as u32 % 3000).to_string();
     let attachment = NetworkAttachment { network_id: id("net", 1), address, ..Default::default() };

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use swarm_api::audit::{DONE, UNKNOWN};
+use swarm_api::audit::{OUTCOME_DONE, OUTCOME_UNKNOWN};
 use swarm_api::{AuditBatch, AuditEvent, feature_gate, id, sanitize};
 use swarm_raft_store::{Store, StoreError};
 use tokio::sync::Notify;
@@ -25,9 +25,9 @@ pub use call::PendingEvent;
 const QUEUE_CAPACITY: usize = 4096;
 /// Queue length at which events for failed calls are dropped. Failed calls are cheap to generate and must not displace
 /// successful ones.
-const MAX_QUEUED_FAILURES: usize = QUEUE_CAPACITY / 2;
+const FAILURE_QUEUE_LIMIT: usize = QUEUE_CAPACITY / 2;
 /// Queue length at which worker reports are rejected and must be retried.
-const MAX_QUEUED_REPORTS: usize = QUEUE_CAPACITY / 4;
+const WORKER_REPORT_QUEUE_LIMIT: usize = QUEUE_CAPACITY / 4;
 /// Maximum number of events in one batch, which keeps its transaction small.
 pub(crate) const MAX_BATCH_SIZE: usize = 256;
 /// Maximum length of each text field, in bytes.
@@ -67,9 +67,10 @@ impl Recorder {
     pub(crate) fn accept_report(&self, worker_id: &str, mut events: Vec<AuditEvent>) -> bool {
         events.iter_mut().for_each(sanitize);
         let mut queue = self.0.queue.lock();
-        let queued = queue.events.iter().filter(|event| event.reported_by == worker_id).count();
-        if queue.events.len() >= MAX_QUEUED_REPORTS
-            || queued > 0 && queued + events.len() > MAX_BATCH_SIZE
+        let queued_by_worker =
+            queue.events.iter().filter(|event| event.reported_by == worker_id).count();
+        if queue.events.len() >= WORKER_REPORT_QUEUE_LIMIT
+            || queued_by_worker > 0 && queued_by_worker + events.len() > MAX_BATCH_SIZE
         {
             return false;
         }
@@ -87,7 +88,7 @@ impl Recorder {
         // Merge repeated events, so that one user cannot displace other users' events. With a backlog, also merge
         // nonadjacent repetitions.
         let lookback = if queue.events.len() < MAX_BATCH_SIZE { 1 } else { MAX_BATCH_SIZE };
-        let limit = if is_failure(&event) { MAX_QUEUED_FAILURES } else { QUEUE_CAPACITY };
+        let limit = if is_failure(&event) { FAILURE_QUEUE_LIMIT } else { QUEUE_CAPACITY };
         let mut latest = queue.events.iter_mut().rev().take(lookback);
         if let Some(duplicate) = latest.find(|queued| dedup_key(queued) == dedup_key(&event)) {
             duplicate.count = duplicate.count.max(1).saturating_add(event.count.max(1));
@@ -162,7 +163,7 @@ fn sanitize(event: &mut AuditEvent) {
 }
 
 fn is_failure(event: &AuditEvent) -> bool {
-    ![DONE, UNKNOWN].contains(&event.outcome.as_str())
+    ![OUTCOME_DONE, OUTCOME_UNKNOWN].contains(&event.outcome.as_str())
 }
 
 /// Returns the fields that identify duplicates: all except the timestamp and the count.
@@ -182,7 +183,7 @@ fn dedup_key(event: &AuditEvent) -> [&str; 7] {
 }
 
 /// Writes a batch of events and evicts expired and excess events.
-pub(crate) async fn write(
+pub(crate) async fn write_batch(
     store: &Store,
     clock: &Clock,
     events: &[AuditEvent],
@@ -217,7 +218,7 @@ mod tests {
     use super::*;
 
     fn event(user: &str, action: &str) -> AuditEvent {
-        let outcome = DONE.into();
+        let outcome = OUTCOME_DONE.into();
         AuditEvent { user: user.into(), action: action.into(), outcome, ..AuditEvent::default() }
     }
 
@@ -261,7 +262,7 @@ mod tests {
             events.extend(recorder.take_batch().0);
         }
         events.extend(recorder.take_batch().0);
-        assert_eq!(events.len(), MAX_QUEUED_FAILURES + 3);
-        assert_eq!(events[MAX_QUEUED_FAILURES].action, "exec");
+        assert_eq!(events.len(), FAILURE_QUEUE_LIMIT + 3);
+        assert_eq!(events[FAILURE_QUEUE_LIMIT].action, "exec");
     }
 }

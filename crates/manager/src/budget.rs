@@ -1,24 +1,24 @@
 //! Commit size budget. Bulk writers stop when the budget is exhausted and continue in the next commit.
 
 /// Maximum encoded commit size in bytes. Leaves headroom below the store limit for overhead.
-const MAX_BYTES: usize = 3 << 20;
+const MAX_COMMIT_BYTES: usize = 3 << 20;
 
 /// Remaining capacity of a commit, in bytes.
-pub struct Budget {
+pub struct CommitBudget {
     remaining: usize,
-    used: bool,
+    has_objects: bool,
 }
 
-impl Budget {
+impl CommitBudget {
     /// Creates the budget for an empty commit.
     pub fn new() -> Self {
-        Self { remaining: MAX_BYTES, used: false }
+        Self { remaining: MAX_COMMIT_BYTES, has_objects: false }
     }
 
     /// Reserves `size` bytes and returns whether they fit. The first object always fits because it cannot be split.
-    pub fn take(&mut self, size: usize) -> bool {
-        let fits = size <= self.remaining || !self.used;
-        self.used = true;
+    pub fn try_reserve(&mut self, size: usize) -> bool {
+        let fits = size <= self.remaining || !self.has_objects;
+        self.has_objects = true;
         self.remaining = self.remaining.saturating_sub(size);
         fits
     }
@@ -30,11 +30,11 @@ mod tests {
 
     #[test]
     fn first_object_always_fits_budget() {
-        let mut budget = Budget::new();
-        assert!(budget.take(MAX_BYTES * 2));
-        assert!(!budget.take(1));
-        let mut budget = Budget::new();
-        assert!(budget.take(MAX_BYTES - 1) && budget.take(1));
-        assert!(!budget.take(1));
+        let mut budget = CommitBudget::new();
+        assert!(budget.try_reserve(MAX_COMMIT_BYTES * 2));
+        assert!(!budget.try_reserve(1));
+        let mut budget = CommitBudget::new();
+        assert!(budget.try_reserve(MAX_COMMIT_BYTES - 1) && budget.try_reserve(1));
+        assert!(!budget.try_reserve(1));
     }
 }

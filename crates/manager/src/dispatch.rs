@@ -45,15 +45,15 @@ use self::peer_list::PeerList;
 use crate::error::ApiError;
 use crate::raft::managers::Managers;
 use crate::usage::{self, UsageRecords};
-use endpoint::Endpoints;
+use endpoint::EndpointCache;
 use register::Heartbeat;
 use session::{Session, Sessions};
 use status::Report;
 
-pub use assignments::{Key, node_assignments};
+pub use assignments::{AssignmentKey, node_assignments};
 #[cfg(test)]
 pub(crate) use endpoint::service_endpoints;
-pub(crate) use status::record;
+pub(crate) use status::record_task_statuses;
 
 /// Error message for a stale session, which causes the agent to register again.
 const SESSION_INVALID: &str = "session invalid";
@@ -69,7 +69,7 @@ pub enum DispatchError {
     Store(#[source] StoreError),
     /// The dispatcher was started twice.
     #[error("dispatcher is already running")]
-    Running,
+    AlreadyRunning,
 }
 
 /// Dispatcher service for one leadership term. Cheap to clone.
@@ -91,7 +91,7 @@ struct Shared {
     managers: Managers,
     usage: UsageRecords,
     clock: Clock,
-    term: CancellationToken,
+    leadership_lost: CancellationToken,
     sessions: Sessions,
     streams: TaskTracker,
     /// Serializes assignment computation across nodes. If thousands of agents connect to a new leader simultaneously,
@@ -102,14 +102,14 @@ struct Shared {
 /// Assignment data shared by all nodes.
 #[derive(Debug, Default)]
 struct AssignmentCache {
-    endpoints: Endpoints,
+    endpoints: EndpointCache,
     peers: PeerList,
 }
 
 impl Dispatcher {
     /// Creates a dispatcher that stops when `term` is canceled. [`Self::run`] must be running to serve requests.
-    pub fn new(store: Store, term: CancellationToken) -> Dispatcher {
-        Self::with_managers(store, Managers::Standalone, Clock::system(), term)
+    pub fn new(store: Store, leadership_lost: CancellationToken) -> Dispatcher {
+        Self::with_managers(store, Managers::Standalone, Clock::system(), leadership_lost)
     }
 
     /// Like [`Self::new`], but with the given manager group and clock.
@@ -117,14 +117,15 @@ impl Dispatcher {
         store: Store,
         managers: Managers,
         clock: Clock,
-        term: CancellationToken,
+        leadership_lost: CancellationToken,
     ) -> Dispatcher {
-        let (sender, reports) = mpsc::channel(status::MAX_REPORTS);
+        let (sender, reports) = mpsc::channel(status::REPORT_QUEUE_CAPACITY);
         let receivers = Receivers { events: store.subscribe(), reports };
         let (sessions, streams) = (Sessions::default(), TaskTracker::new());
         let usage = UsageRecords::default();
         let cache = tokio::sync::Mutex::default();
-        let shared = Shared { store, managers, usage, clock, term, sessions, streams, cache };
+        let shared =
+            Shared { store, managers, usage, clock, leadership_lost, sessions, streams, cache };
         let shared = Arc::new(shared);
         let receivers = Arc::new(Mutex::new(Some(receivers)));
         Dispatcher { shared, reports: sender, receivers }
@@ -134,13 +135,13 @@ impl Dispatcher {
     /// closed on return.
     pub async fn run(self) -> Result<(), DispatchError> {
         let receivers = self.receivers.lock().take();
-        let Receivers { events, mut reports } = receivers.ok_or(DispatchError::Running)?;
+        let Receivers { events, mut reports } = receivers.ok_or(DispatchError::AlreadyRunning)?;
         let shared = &self.shared;
         let result = tokio::select! {
-            () = shared.term.cancelled() => Ok(()),
-            result = liveness::watch(shared) => result,
-            result = status::write(shared, &mut reports) => result,
-            () = feed::feed(shared, events) => Ok(()),
+            () = shared.leadership_lost.cancelled() => Ok(()),
+            result = liveness::detect_down_nodes(shared) => result,
+            result = status::write_reports(shared, &mut reports) => result,
+            () = feed::forward_store_events(shared, events) => Ok(()),
         };
         shared.sessions.all().iter().for_each(|s| s.closed.cancel());
         shared.streams.close();
@@ -164,7 +165,7 @@ impl Dispatcher {
     }
 
     /// Removes updates for tasks assigned to other nodes and returns them as rejections.
-    fn reject_foreign(
+    fn reject_foreign_updates(
         &self,
         node_id: &str,
         updates: &mut Vec<TaskStatusUpdate>,
@@ -197,17 +198,18 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         }
         let remote = request.remote_addr().map(|addr| addr.ip());
         let description = request.into_inner().description;
-        let grace = liveness::grace(&shared.store.view());
+        let heartbeat_timeout = liveness::heartbeat_timeout(&shared.store.view());
         // Open the session first; otherwise the node could be marked down right after registering as ready.
-        let session = shared.sessions.open(&node_id, remote, &shared.term, grace);
+        let session =
+            shared.sessions.open(&node_id, remote, &shared.leadership_lost, heartbeat_timeout);
         let registered = register::register(shared, &session, description.as_ref()).await;
         if let Err(error) = registered {
             shared.sessions.close(&session);
             return Err(error.into());
         }
-        session.extend(grace);
+        session.reset_deadline(heartbeat_timeout);
         let (sender, receiver) = mpsc::channel(stream::BUFFER_SIZE);
-        shared.streams.spawn(stream::session(Arc::clone(shared), session, sender));
+        shared.streams.spawn(stream::stream_session(Arc::clone(shared), session, sender));
         Ok(Response::new(ReceiverStream::new(receiver)))
     }
 
@@ -217,8 +219,8 @@ impl dispatcher_server::Dispatcher for Dispatcher {
     ) -> Result<Response<HeartbeatResponse>, Status> {
         let session = self.find_session(&request, &request.get_ref().session_id)?;
         let view = self.shared.store.view();
-        session.extend(liveness::grace(&view));
-        register::revive(&self.shared, &session).await?;
+        session.reset_deadline(liveness::heartbeat_timeout(&view));
+        register::ensure_ready(&self.shared, &session).await?;
         let request = request.into_inner();
         let now = self.shared.clock.now_nanos();
         if let Some(usage) = request.usage {
@@ -247,7 +249,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
             lease = lease::grant(&self.shared.managers, &session.node_id).await;
         }
         let lease = lease.map(to_proto);
-        let (period, usage_period) = (to_proto(period), to_proto(usage::period(&view)));
+        let (period, usage_period) = (to_proto(period), to_proto(usage::sample_interval(&view)));
         let (period, usage_period) = (Some(period), Some(usage_period));
         Ok(Response::new(HeartbeatResponse { period, lease, usage_period }))
     }
@@ -259,9 +261,9 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         let session = self.find_session(&request, &request.get_ref().session_id)?;
         let node_id = session.node_id.clone();
         let mut updates = request.into_inner().updates;
-        let mut rejected = self.reject_foreign(&node_id, &mut updates);
-        let (done, write_result) = oneshot::channel();
-        let report = Report { node_id, updates, done };
+        let mut rejected = self.reject_foreign_updates(&node_id, &mut updates);
+        let (reply, write_result) = oneshot::channel();
+        let report = Report { node_id, updates, reply };
         let term_expired =
             || Status::from(ApiError::Unavailable("the leader's term is over".into()));
         self.reports.send(report).await.map_err(|_| term_expired())?;
@@ -283,9 +285,9 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         let session = self.find_session(&request, &request.get_ref().session_id)?;
         let (sender, receiver) = mpsc::channel(stream::BUFFER_SIZE);
         let shared = &self.shared;
-        let replaced = session.replace_stream();
-        let stream = stream::assignments(Arc::clone(shared), session, sender);
-        shared.streams.spawn(replaced.run_until_cancelled_owned(stream));
+        let cancel_token = session.replace_stream();
+        let stream = stream::stream_assignments(Arc::clone(shared), session, sender);
+        shared.streams.spawn(cancel_token.run_until_cancelled_owned(stream));
         Ok(Response::new(ReceiverStream::new(receiver)))
     }
 

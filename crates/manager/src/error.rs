@@ -5,7 +5,7 @@ use swarm_raft_store::{ResolveError, StoreError};
 use tonic::{Code, Status};
 
 /// Likely cause of a missing leader, as reported by the former leader.
-const NO_QUORUM: &str = "it is possible that too few managers are online; make sure more than \
+const NO_QUORUM_HINT: &str = "it is possible that too few managers are online; make sure more than \
      half of the managers are online";
 
 /// Error returned for a failed request. Variants are grouped by how the caller should react.
@@ -60,7 +60,7 @@ impl ApiError {
 
     /// Returns the error for a missing leader with no known cause.
     pub fn no_leader() -> Self {
-        Self::NoLeader(NO_QUORUM.into())
+        Self::NoLeader(NO_QUORUM_HINT.into())
     }
 }
 
@@ -102,7 +102,7 @@ impl From<ApiError> for Status {
 
 fn store_error_status(error: &StoreError, message: String) -> Status {
     match error {
-        StoreError::AlreadyExists { .. } | StoreError::Duplicate { .. } => {
+        StoreError::AlreadyExists { .. } | StoreError::DuplicateRequest { .. } => {
             Status::already_exists(message)
         }
         StoreError::NotFound { .. } => Status::not_found(message),

@@ -10,10 +10,10 @@ use crate::error::ApiError;
 
 /// Returns whether all managers support `feature`. A manager without support would drop the data, and its state would diverge.
 pub(crate) fn is_supported(view: &View, feature: &Feature) -> bool {
-    older_manager(view, feature).is_none()
+    manager_without_support(view, feature).is_none()
 }
 
-fn older_manager<'v>(view: &'v View, feature: &Feature) -> Option<&'v Node> {
+fn manager_without_support<'v>(view: &'v View, feature: &Feature) -> Option<&'v Node> {
     let is_manager = |node: &&Node| node.role() == NodeRole::Manager;
     view.all::<Node>().filter(is_manager).find(|node| !node.supports(feature))
 }
@@ -23,7 +23,8 @@ pub(crate) fn require_support<'f>(
     view: &View,
     mut features: impl Iterator<Item = &'f Feature>,
 ) -> Result<(), ApiError> {
-    let unsupported = features.find_map(|feature| Some((feature, older_manager(view, feature)?)));
+    let unsupported =
+        features.find_map(|feature| Some((feature, manager_without_support(view, feature)?)));
     unsupported.map_or(Ok(()), |(feature, node)| Err(unsupported_error(feature, node)))
 }
 

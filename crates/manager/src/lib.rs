@@ -41,5 +41,5 @@ pub use self::leader::bootstrap::ClusterSeed;
 pub use audit::{PendingEvent, Recorder};
 pub use manager::{Manager, ManagerConfig, ManagerError, Mode, NodeStorage};
 pub use swarm_raft_store::{
-    Change, Commit, DataKeys, Member as ManagerMember, Removal, View, quorum as quorum_of,
+    Change, Commit, DataKeys, Member as ManagerMember, RemovalImpact, View, quorum as quorum_of,
 };

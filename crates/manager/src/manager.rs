@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use swarm_ca::{Caller, Credentials};
 use swarm_raft_store::{
-    Commit, DataKeys, Lagged, Member, Removal, Replica, ReplicaConfig, Store, StoreError,
+    Commit, DataKeys, Lagged, Member, RemovalImpact, Replica, ReplicaConfig, Store, StoreError,
 };
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -17,7 +17,7 @@ use tokio_util::task::TaskTracker;
 use tonic::service::Routes;
 
 use crate::audit::Recorder;
-use crate::backup::schedule::Backup;
+use crate::backup::schedule::SnapshotScheduler;
 use crate::clock::Clock;
 use crate::control::metrics::{Metrics, RaftMetrics};
 use crate::identity::authorize::{Authorizer, RequiredRole};
@@ -29,12 +29,12 @@ use crate::leader::bootstrap::ClusterSeed;
 use crate::leader::state::LeaderState;
 use crate::leader::term::TermRunner;
 use crate::raft::address_book::AddressBook;
-use crate::raft::discovery::{AnnounceResult, Announcer, Target};
+use crate::raft::discovery::{AnnounceResult, AnnounceTarget, Announcer};
 use crate::raft::join::{RAFT_DIR, Remotes, new_raft_id};
 use crate::raft::log_limits;
 use crate::raft::managers;
 use crate::raft::not_ready::{NotReadyReason, PeerFailures};
-use crate::raft::peers::Peers;
+use crate::raft::peers::PeerChannels;
 use crate::raft::service::PeerTransport;
 
 mod routes;
@@ -71,7 +71,7 @@ pub struct NodeStorage {
     /// Persistent storage for keys.
     pub key_store: Arc<dyn KeyStore>,
     /// Directory for automatic snapshots.
-    pub snapshots: PathBuf,
+    pub snapshot_dir: PathBuf,
 }
 
 /// Manager startup mode.
@@ -81,12 +81,12 @@ pub enum Mode {
     /// Join through existing managers. No-op if this manager is already a member.
     Join {
         /// Manager addresses (`host:port`). One reachable address is sufficient.
-        remotes: Vec<String>,
+        manager_addrs: Vec<String>,
     },
     /// Restart as an existing member.
     Restart {
         /// Manager addresses used to resume an interrupted join. May be empty.
-        remotes: Vec<String>,
+        manager_addrs: Vec<String>,
     },
 }
 
@@ -108,24 +108,24 @@ pub enum ManagerError {
 
 /// Handle to a running manager. Clones share the same state.
 #[derive(Clone)]
-pub struct Manager(Arc<Inner>);
+pub struct Manager(Arc<ManagerInner>);
 
-struct Inner {
+struct ManagerInner {
     replica: Replica,
     clock: Clock,
     credentials: Credentials,
     // Connections for forwarded requests. Raft uses separate connections.
-    peers: Peers,
+    peers: PeerChannels,
     announcer: Announcer,
     remotes: Remotes,
     leader_state: watch::Receiver<LeaderState>,
     // Reason this manager has not joined the Raft group yet; `None` once it has.
     join_status: watch::Receiver<Option<String>>,
     not_ready: NotReadyReason,
-    fatal: watch::Sender<Option<String>>,
-    recorder: Recorder,
+    fatal_error: watch::Sender<Option<String>>,
+    audit_recorder: Recorder,
     cancel: CancellationToken,
-    tasks: TaskTracker,
+    task_tracker: TaskTracker,
 }
 
 /// Opens the store. A corrupted store is moved aside if other managers can replicate it again. The manager then rejoins
@@ -136,7 +136,7 @@ async fn open_store(
     mode: &Mode,
 ) -> Result<Replica, StoreError> {
     let result = Replica::open(config.clone(), transport.clone()).await;
-    let has_peers = matches!(mode, Mode::Restart { remotes } if !remotes.is_empty());
+    let has_peers = matches!(mode, Mode::Restart { manager_addrs } if !manager_addrs.is_empty());
     let reason = match result {
         Err(StoreError::Corrupted(reason)) if has_peers => reason,
         result => return result,
@@ -161,66 +161,67 @@ impl Manager {
     /// this manager's listener.
     pub async fn start(config: ManagerConfig, mode: Mode) -> Result<Self, ManagerError> {
         let identity = config.credentials.identity();
-        let peers = || Peers::new(config.credentials.clone(), config.address_book.clone());
-        let failures = PeerFailures::default();
-        let transport = PeerTransport::new(peers(), failures.clone());
-        let replica = ReplicaConfig::new(
+        let new_peers =
+            || PeerChannels::new(config.credentials.clone(), config.address_book.clone());
+        let peer_failures = PeerFailures::default();
+        let transport = PeerTransport::new(new_peers(), peer_failures.clone());
+        let replica_config = ReplicaConfig::new(
             config.state_dir.join(RAFT_DIR),
             identity.node_id.clone(),
             config.advertise_addr.clone(),
             config.data_keys,
         );
-        let replica = open_store(replica, Arc::new(transport), &mode).await?;
+        let replica = open_store(replica_config, Arc::new(transport), &mode).await?;
         let leader_state = watch::Sender::new(LeaderState::Unknown);
         let needs_join = matches!(mode, Mode::Join { .. } | Mode::Restart { .. });
         let join_status =
             watch::Sender::new(needs_join.then(|| "no manager has been contacted yet".to_owned()));
-        let fatal = watch::Sender::new(None);
-        let (seed, remotes) = match mode {
+        let fatal_error = watch::Sender::new(None);
+        let (seed, manager_addrs) = match mode {
             Mode::Bootstrap(seed) => (Some(*seed), Vec::new()),
-            Mode::Join { remotes } | Mode::Restart { remotes } => (None, remotes),
+            Mode::Join { manager_addrs } | Mode::Restart { manager_addrs } => (None, manager_addrs),
         };
-        let manager = Self(Arc::new(Inner {
+        let manager = Self(Arc::new(ManagerInner {
             replica: replica.clone(),
             clock: config.clock.clone(),
-            peers: peers(),
+            peers: new_peers(),
             announcer: Announcer {
                 credentials: config.credentials.clone(),
                 address_book: config.address_book.clone(),
                 advertise_addr: config.advertise_addr,
             },
-            remotes: Remotes::new(remotes),
+            remotes: Remotes::new(manager_addrs),
             credentials: config.credentials.clone(),
             leader_state: leader_state.subscribe(),
             join_status: join_status.subscribe(),
             not_ready: NotReadyReason {
                 replica,
-                failures,
+                peer_failures,
                 join_status: join_status.subscribe(),
-                fatal: fatal.subscribe(),
+                fatal_error: fatal_error.subscribe(),
             },
-            fatal,
-            recorder: Recorder::new(identity.node_id.clone()),
+            fatal_error,
+            audit_recorder: Recorder::new(identity.node_id.clone()),
             cancel: CancellationToken::new(),
-            tasks: TaskTracker::new(),
+            task_tracker: TaskTracker::new(),
         }));
-        manager.watch_replica();
+        manager.spawn_replica_monitor();
         if let Some(storage) = config.storage {
             manager.spawn_storage_tasks(storage);
         }
         let revocation = revoke::run(manager.store(), config.credentials.clone());
-        manager.supervise("revocation", manager.until_cancelled(revocation));
+        manager.spawn_supervised("revocation", manager.until_cancelled(revocation));
         let forwarder = AuditForwarder {
-            recorder: manager.0.recorder.clone(),
+            recorder: manager.0.audit_recorder.clone(),
             store: manager.store(),
             clock: config.clock.clone(),
             leader_state: manager.0.leader_state.clone(),
-            peers: peers(),
+            peers: new_peers(),
         };
-        manager.supervise("audit forwarder", manager.until_cancelled(forwarder.run()));
+        manager.spawn_supervised("audit forwarder", manager.until_cancelled(forwarder.run()));
         let limits = log_limits::run(manager.0.replica.clone());
-        manager.supervise("log limits", manager.until_cancelled(limits));
-        manager.sync_address_book(config.address_book);
+        manager.spawn_supervised("log limits", manager.until_cancelled(limits));
+        manager.spawn_address_book_sync(config.address_book);
         manager.spawn_term_runner(seed, leader_state);
         if !needs_join {
             manager.bootstrap().await?;
@@ -230,16 +231,16 @@ impl Manager {
     }
 
     /// Keeps the address book in sync with the Raft membership.
-    fn sync_address_book(&self, address_book: AddressBook) {
-        let (mut group, cancel) = (self.0.replica.group(), self.0.cancel.clone());
-        self.supervise("address book", async move {
+    fn spawn_address_book_sync(&self, address_book: AddressBook) {
+        let (mut members_watch, cancel) = (self.0.replica.watch_members(), self.0.cancel.clone());
+        self.spawn_supervised("address book", async move {
             loop {
-                let members = group.borrow_and_update().clone();
+                let members = members_watch.borrow_and_update().clone();
                 // The list is empty until this manager has joined.
                 if !members.is_empty() {
-                    address_book.sync(&members);
+                    address_book.sync_with_members(&members);
                 }
-                match cancel.run_until_cancelled(group.changed()).await {
+                match cancel.run_until_cancelled(members_watch.changed()).await {
                     Some(Ok(())) => {}
                     Some(Err(_)) | None => return Ok(()),
                 }
@@ -253,7 +254,7 @@ impl Manager {
             if !self.0.replica.is_initialized() {
                 self.0.replica.bootstrap(new_raft_id()).await?;
             }
-            self.ready(BOOTSTRAP_TIMEOUT).await
+            self.wait_until_ready(BOOTSTRAP_TIMEOUT).await
         };
         let outcome = startup.await;
         if outcome.is_err() {
@@ -267,33 +268,33 @@ impl Manager {
         seed: Option<ClusterSeed>,
         leader_state: watch::Sender<LeaderState>,
     ) {
-        let terms = TermRunner {
+        let term_runner = TermRunner {
             replica: self.0.replica.clone(),
             store: self.0.replica.store(),
             clock: self.0.clock.clone(),
-            local_id: self.0.credentials.identity().node_id.clone(),
+            local_node_id: self.0.credentials.identity().node_id.clone(),
             seed,
             leader_state,
             cancel: self.0.cancel.child_token(),
         };
-        self.supervise("leader", terms.run());
+        self.spawn_supervised("leader", term_runner.run());
     }
 
     /// Joins the Raft group in the background if this replica is not a member yet.
-    fn spawn_joiner(&self, state: watch::Sender<Option<String>>) {
+    fn spawn_joiner(&self, join_status: watch::Sender<Option<String>>) {
         let joiner = crate::raft::join::Joiner {
             replica: self.0.replica.clone(),
             announcer: self.0.announcer.clone(),
             remotes: self.0.remotes.clone(),
-            local_id: self.0.credentials.identity().node_id.clone(),
-            state,
+            local_node_id: self.0.credentials.identity().node_id.clone(),
+            join_status,
         };
-        self.supervise("raft join", self.until_cancelled(joiner.run()));
+        self.spawn_supervised("raft join", self.until_cancelled(joiner.run()));
     }
 
-    fn watch_replica(&self) {
-        let (mut fatal, cancel) = (self.0.replica.fatal(), self.0.cancel.clone());
-        self.supervise("replica", async move {
+    fn spawn_replica_monitor(&self) {
+        let (mut fatal, cancel) = (self.0.replica.watch_fatal_error(), self.0.cancel.clone());
+        self.spawn_supervised("replica", async move {
             match cancel.run_until_cancelled(fatal.wait_for(Option::is_some)).await {
                 Some(Ok(reason)) => Err(reason.clone().unwrap_or_default()),
                 // The replica or the manager was shut down.
@@ -307,9 +308,9 @@ impl Manager {
         let encrypted_store = Arc::new(replica.clone());
         let cancel = self.0.cancel.child_token();
         let keys = cluster_keys::run(replica.store(), storage.key_store, encrypted_store, cancel);
-        self.supervise("key store", keys);
-        let backup = Backup { replica, clock, dir: storage.snapshots };
-        self.supervise("automatic snapshots", backup.run(self.0.cancel.child_token()));
+        self.spawn_supervised("key store", keys);
+        let backup = SnapshotScheduler { replica, clock, dir: storage.snapshot_dir };
+        self.spawn_supervised("automatic snapshots", backup.run(self.0.cancel.child_token()));
     }
 
     /// Wraps `future` so that it is canceled at shutdown.
@@ -322,23 +323,23 @@ impl Manager {
     }
 
     /// Spawns an actor. An error or panic in the actor is fatal for the manager.
-    fn supervise(
+    fn spawn_supervised(
         &self,
         name: &'static str,
         actor: impl Future<Output = Result<(), String>> + Send + 'static,
     ) {
-        let fatal = self.0.fatal.clone();
+        let fatal = self.0.fatal_error.clone();
         let actor = tokio::spawn(actor);
-        self.0.tasks.spawn(async move {
+        self.0.task_tracker.spawn(async move {
             let reason = match actor.await {
                 Ok(Err(reason)) => reason,
                 Ok(Ok(())) => return,
                 Err(error) => format!("{name} panicked: {error}"),
             };
             fatal.send_if_modified(|state| {
-                let first = state.is_none();
+                let is_first_error = state.is_none();
                 state.get_or_insert(reason);
-                first
+                is_first_error
             });
         });
     }
@@ -351,7 +352,7 @@ impl Manager {
 
     /// Waits until this manager is a voter, a leader is known and requests can be served. Until then, the manager does
     /// not contribute to fault tolerance. Returns [`ManagerError::NotReady`] after `timeout`.
-    pub async fn ready(&self, timeout: Duration) -> Result<(), ManagerError> {
+    pub async fn wait_until_ready(&self, timeout: Duration) -> Result<(), ManagerError> {
         let (mut leader_state, mut join_status) =
             (self.0.leader_state.clone(), self.0.join_status.clone());
         let wait_ready = async {
@@ -371,8 +372,8 @@ impl Manager {
 
     /// Announces this manager to `addrs` and keeps retrying them until it has joined the Raft group.
     pub async fn set_managers(&self, addrs: &[String]) -> Vec<AnnounceResult> {
-        let group = self.0.replica.group().borrow().clone();
-        let targets = addrs.iter().map(Target::any).collect();
+        let group = self.0.replica.watch_members().borrow().clone();
+        let targets = addrs.iter().map(AnnounceTarget::any_manager).collect();
         let results = self.0.announcer.announce(targets, &group).await;
         self.0.remotes.add(addrs);
         results
@@ -382,12 +383,13 @@ impl Manager {
     /// announcements from non-members are ignored.
     pub fn handle_announcement(&self, caller: &Caller, addr: &str) -> Result<(), tonic::Status> {
         let cluster_id = self.0.credentials.identity().cluster_id.clone();
-        Authorizer::new(self.store(), cluster_id).authorize(caller, RequiredRole::Peers)?;
+        Authorizer::new(self.store(), cluster_id).authorize(caller, RequiredRole::RaftPeers)?;
         let Caller::Node { node_id, .. } = caller else {
             return Err(tonic::Status::permission_denied("only managers can announce an address"));
         };
-        let is_member = self.0.replica.group().borrow().iter().any(|m| m.node_id == *node_id);
-        if is_member && self.0.announcer.address_book.record(node_id, addr) {
+        let is_member =
+            self.0.replica.watch_members().borrow().iter().any(|m| m.node_id == *node_id);
+        if is_member && self.0.announcer.address_book.record_announcement(node_id, addr) {
             tracing::info!(manager = node_id, addr, "manager address changed");
         }
         Ok(())
@@ -400,13 +402,13 @@ impl Manager {
 
     /// Returns the leader's node ID and address, if there is a leader. Used by `info`.
     pub fn leader(&self) -> Option<(String, String)> {
-        let leader = self.0.replica.leadership().borrow().leader.clone()?;
+        let leader = self.0.replica.watch_leadership().borrow().leader.clone()?;
         Some((leader.node_id, leader.addr))
     }
 
     /// Returns the node IDs and addresses of all managers, including this one.
     pub fn managers(&self) -> Vec<(String, String)> {
-        let group = self.0.replica.group().borrow().clone();
+        let group = self.0.replica.watch_members().borrow().clone();
         let id_and_addr = |m: Member| {
             let addr = self.0.announcer.address_book.address(&m);
             (m.node_id, addr)
@@ -445,8 +447,8 @@ impl Manager {
 
     /// Returns the effect of removing this manager on the quorum. Uses the leader's view of the members if available,
     /// otherwise the local view.
-    pub async fn quorum_impact(&self) -> Removal {
-        let local_id = self.0.credentials.identity().node_id.clone();
+    pub async fn removal_impact(&self) -> RemovalImpact {
+        let local_node_id = self.0.credentials.identity().node_id.clone();
         let state = self.0.leader_state.borrow().clone();
         let members = match &state {
             LeaderState::Remote { leader, .. } => {
@@ -455,7 +457,7 @@ impl Manager {
             LeaderState::Local { .. } | LeaderState::Unknown => None,
         };
         let members = members.unwrap_or_else(|| self.0.replica.members());
-        Removal::new(&members, |m| m.member.node_id == local_id)
+        RemovalImpact::new(&members, |m| m.member.node_id == local_node_id)
     }
 
     /// Returns the local store replica, which may lag behind the leader.
@@ -464,13 +466,13 @@ impl Manager {
     }
 
     /// Returns a receiver that is set to the reason for a fatal error. The node must then shut down.
-    pub fn fatal(&self) -> watch::Receiver<Option<String>> {
-        self.0.fatal.subscribe()
+    pub fn watch_fatal_error(&self) -> watch::Receiver<Option<String>> {
+        self.0.fatal_error.subscribe()
     }
 
     /// Transfers leadership if possible, stops all requests and actors, and closes the store.
     pub async fn shutdown(&self) {
-        let is_leader = self.0.replica.leadership().borrow().is_leader;
+        let is_leader = self.0.replica.watch_leadership().borrow().is_leader;
         if is_leader && self.0.replica.members().len() > 1 {
             let transfer = self.0.replica.transfer_leadership();
             if let Ok(Err(error)) = tokio::time::timeout(TRANSFER_TIMEOUT, transfer).await {
@@ -478,8 +480,8 @@ impl Manager {
             }
         }
         self.0.cancel.cancel();
-        self.0.tasks.close();
-        self.0.tasks.wait().await;
+        self.0.task_tracker.close();
+        self.0.task_tracker.wait().await;
         self.0.replica.shutdown().await;
     }
 }

@@ -33,8 +33,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_api::Service;
 use swarm_raft_store::View;
 
-pub(crate) use allocate::{host_routes, usage};
-pub(crate) use connect::Connector;
+pub(crate) use allocate::{address_usage, host_routes};
+pub(crate) use connect::NetworkConnector;
 pub(crate) use explain::explain;
 pub(crate) use orchestrate::global::should_have_task;
 pub use pass::plan::Plan;
@@ -50,43 +50,52 @@ use pass::scope::Scope;
 
 /// Runs a pass over the entire view. `now_ns` is the timestamp of the plan's transaction, in nanoseconds since the
 /// epoch. `ids` generates task IDs.
-pub fn decide(view: &View, now_ns: i64, ids: &mut impl FnMut() -> String) -> Plan {
-    decide_in_scope(&PassCache::new(view), now_ns, ids, &Scope::full())
+pub fn compute_plan(view: &View, now_ns: i64, new_task_id: &mut impl FnMut() -> String) -> Plan {
+    compute_scoped_plan(&PassCache::new(view), now_ns, new_task_id, &Scope::full())
 }
 
 /// Runs a pass over `scope`, using the view of `cache`.
-fn decide_in_scope(
+fn compute_scoped_plan(
     cache: &PassCache,
     now: i64,
-    ids: &mut dyn FnMut() -> String,
+    new_task_id: &mut dyn FnMut() -> String,
     scope: &Scope,
 ) -> Plan {
     let view = cache.view();
-    let mut owned = Pass::new(cache, now, ids);
-    let pass = &mut owned;
-    if scope.full || scope.networks {
+    let mut owned_pass = Pass::new(cache, now, new_task_id);
+    let pass = &mut owned_pass;
+    if scope.full || scope.allocate_networks {
         allocate::allocate_networks(pass);
     }
     let mut services = scope.services(view);
     let mut nodes = scope.nodes(view);
     for node_id in scope.nodes_to_enforce(view) {
-        orchestrate::enforce::enforce(pass, &node_id, &mut services);
+        orchestrate::enforce::evict_ineligible_tasks(pass, &node_id, &mut services);
     }
-    let (wakes, postponed) = orchestrate_all(pass, services);
+    let (wakeup_times, postponed_services) = orchestrate_all(pass, services);
     let mut pools = None;
-    let waiting = schedule::schedule_pending(pass, &mut pools, wakes.keys().cloned());
+    let waiting_services =
+        schedule::schedule_pending(pass, &mut pools, wakeup_times.keys().cloned());
     let unattached =
         pass.tasks.values().flatten().filter(|task| allocate::needs_node_attachment(pass, task));
     nodes.extend(unattached.map(|task| task.node_id.clone()));
     nodes.iter().for_each(|node_id| allocate::attach_node(pass, &mut pools, node_id));
-    if scope.full || scope.networks || !nodes.is_empty() {
+    if scope.full || scope.allocate_networks || !nodes.is_empty() {
         allocate::release_networks(pass);
     }
-    let reconciled = || wakes.keys().filter_map(|id| pass.service(id));
-    let blocked =
+    let reconciled = || wakeup_times.keys().filter_map(|id| pass.service(id));
+    let blocked_services =
         reconciled().filter(|s| depends_on::is_blocked(s)).map(|s| s.id.clone()).collect();
-    let settled = reconciled().filter(|s| is_settled(pass, s)).map(|s| s.id.clone()).collect();
-    Plan { wakes, waiting, blocked, settled, postponed, ..Plan::from_pass(owned) }
+    let settled_services =
+        reconciled().filter(|s| is_settled(pass, s)).map(|s| s.id.clone()).collect();
+    Plan {
+        wakeup_times,
+        waiting_services,
+        blocked_services,
+        settled_services,
+        postponed_services,
+        ..Plan::from_pass(owned_pass)
+    }
 }
 
 /// Orchestrates services in priority order. Returns each service's wake-up time and the services postponed because the
@@ -98,13 +107,13 @@ fn orchestrate_all(
     let mut services: Vec<String> = services.into_iter().collect();
     // The sort is stable, so services with equal priority remain in ID order.
     services.sort_by_key(|id| Reverse(pass.service(id).map(Service::priority)));
-    let mut wakes = BTreeMap::new();
+    let mut wakeup_times = BTreeMap::new();
     let mut services = services.into_iter();
     while pass.remaining_capacity() > 0
         && let Some(id) = services.next()
     {
-        let wake = orchestrate::orchestrate(pass, &id).earliest();
-        wakes.insert(id, wake);
+        let wakeup_time = orchestrate::orchestrate(pass, &id).earliest();
+        wakeup_times.insert(id, wakeup_time);
     }
-    (wakes, services.collect())
+    (wakeup_times, services.collect())
 }

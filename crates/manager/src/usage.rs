@@ -20,18 +20,18 @@ use self::history::History;
 use crate::clock::Clock;
 
 /// Sampling interval.
-const PERIOD: Duration = Duration::from_secs(5);
+const MIN_SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum rate of task samples at the leader. Above 100,000 tasks, nodes sample less often.
-const TASKS_PER_SECOND: u32 = 20_000;
+const MAX_SAMPLES_PER_SECOND: u32 = 20_000;
 /// Number of periods after which a node's report expires.
-const EXPIRY_PERIODS: u32 = 3;
+const EXPIRY_INTERVALS: u32 = 3;
 /// Maximum number of node histories, and of service histories, at 13 KB each. Any further objects have only current values.
 const MAX_HISTORIES: usize = 5_000;
 
 /// Returns the sampling interval for nodes.
-pub fn period(view: &View) -> Duration {
+pub fn sample_interval(view: &View) -> Duration {
     let tasks = u32::try_from(view.count::<Task>()).unwrap_or(u32::MAX);
-    PERIOD.max(Duration::from_secs(1) * tasks / TASKS_PER_SECOND)
+    MIN_SAMPLE_INTERVAL.max(Duration::from_secs(1) * tasks / MAX_SAMPLES_PER_SECOND)
 }
 
 /// In-memory usage records. Clones share the same state.
@@ -52,7 +52,7 @@ struct Records {
 #[derive(Debug)]
 struct NodeReport {
     expires_at: Instant,
-    node: UsageSample,
+    node_usage: UsageSample,
     /// Service ID and usage by task ID.
     tasks: BTreeMap<String, (String, TaskUsage)>,
 }
@@ -65,7 +65,7 @@ impl UsageRecords {
         view: &View,
         node_id: &str,
         now: i64,
-        node: UsageSample,
+        node_usage: UsageSample,
         tasks: Vec<TaskUsage>,
     ) {
         let assigned_usage = |usage: TaskUsage| {
@@ -73,23 +73,26 @@ impl UsageRecords {
             Some((task.id.clone(), (task.service_id.clone(), usage)))
         };
         let tasks = tasks.into_iter().filter_map(assigned_usage).collect();
-        let node = UsageSample { timestamp: Some(from_nanos(now)), ..node };
-        let report =
-            NodeReport { expires_at: Instant::now() + period(view) * EXPIRY_PERIODS, node, tasks };
+        let node_usage = UsageSample { timestamp: Some(from_nanos(now)), ..node_usage };
+        let report = NodeReport {
+            expires_at: Instant::now() + sample_interval(view) * EXPIRY_INTERVALS,
+            node_usage,
+            tasks,
+        };
         self.0.lock().reports.insert(node_id.to_owned(), Arc::new(report));
     }
 
     /// Returns the CPU usage in nano-CPUs by task ID, for recently reported tasks of `services`.
-    pub fn loads(&self, services: &BTreeSet<&str>) -> BTreeMap<String, u64> {
+    pub fn cpu_by_task(&self, services: &BTreeSet<&str>) -> BTreeMap<String, u64> {
         let (records, now) = (self.0.lock(), Instant::now());
-        let report = records.reports.values().filter(|report| report.expires_at > now);
-        let tasks = report.flat_map(|report| report.tasks.values());
+        let reports = records.reports.values().filter(|reports| reports.expires_at > now);
+        let tasks = reports.flat_map(|report| report.tasks.values());
         let selected = tasks.filter(|(service, _)| services.contains(service.as_str()));
         selected.map(|(_, usage)| (usage.task_id.clone(), usage.nano_cpus)).collect()
     }
 
     /// Appends the current usage to the histories and drops expired reports and deleted objects.
-    fn record(&self, view: &View, now: i64) {
+    fn update_histories(&self, view: &View, now: i64) {
         let mut records = self.0.lock();
         let Records { reports, services, node_histories, service_histories } = &mut *records;
         let instant = Instant::now();
@@ -98,10 +101,10 @@ impl UsageRecords {
         node_histories.retain(|id, _| view.get::<Node>(id).is_some());
         service_histories.retain(|id, _| view.get::<Service>(id).is_some());
         for (id, report) in reports {
-            push(node_histories, id, &report.node);
+            push_to_history(node_histories, id, &report.node_usage);
         }
         for (id, sum) in services {
-            push(service_histories, id, sum);
+            push_to_history(service_histories, id, sum);
         }
     }
 
@@ -112,11 +115,15 @@ impl UsageRecords {
         let window = request.window.as_ref().map(to_std);
         let from =
             window.map(|window| from_nanos(now).seconds.saturating_sub_unsigned(window.as_secs()));
-        let nodes = records.reports.iter().map(|(id, report)| (id.clone(), report.node)).collect();
+        let nodes =
+            records.reports.iter().map(|(id, report)| (id.clone(), report.node_usage)).collect();
         let tasks = records.reports.values().filter(|_| request.include_tasks);
         let task = |report: &NodeReport, usage: &TaskUsage| UsageSeries {
             id: usage.task_id.clone(),
-            samples: vec![UsageSample { timestamp: report.node.timestamp, ..task_sample(usage) }],
+            samples: vec![UsageSample {
+                timestamp: report.node_usage.timestamp,
+                ..task_sample(usage)
+            }],
         };
         let tasks =
             tasks.flat_map(|report| report.tasks.values().map(|(_, usage)| task(report, usage)));
@@ -133,7 +140,7 @@ impl UsageRecords {
     }
 }
 
-fn push(histories: &mut BTreeMap<String, Arc<History>>, id: &str, sample: &UsageSample) {
+fn push_to_history(histories: &mut BTreeMap<String, Arc<History>>, id: &str, sample: &UsageSample) {
     if let Some(history) = histories.get_mut(id) {
         Arc::make_mut(history).push(sample);
     } else if histories.len() < MAX_HISTORIES {
@@ -195,9 +202,14 @@ fn series(
 }
 
 /// Records usage periodically until canceled.
-pub async fn run(records: UsageRecords, store: Store, clock: Clock, term: CancellationToken) {
-    while term.run_until_cancelled(sleep(PERIOD)).await.is_some() {
-        records.record(&store.view(), clock.now_nanos());
+pub async fn run(
+    records: UsageRecords,
+    store: Store,
+    clock: Clock,
+    leadership_lost: CancellationToken,
+) {
+    while leadership_lost.run_until_cancelled(sleep(MIN_SAMPLE_INTERVAL)).await.is_some() {
+        records.update_histories(&store.view(), clock.now_nanos());
     }
 }
 
@@ -248,18 +260,21 @@ mod tests {
             task_usage("unknown", 100),
         ];
         records.add_report(&view, "n", SECOND, node, tasks);
-        records.record(&view, 2 * SECOND);
+        records.update_histories(&view, 2 * SECOND);
         let response = query(&records, None, 2 * SECOND);
         assert_eq!(response.services[0].samples[0].nano_cpus, 7);
         assert_eq!(response.services[0].samples[0].memory_bytes, 20);
         assert_eq!((response.nodes[0].samples[0].nano_cpus, response.tasks.len()), (9, 2));
         let scaled = BTreeSet::from(["web"]);
-        assert_eq!(records.loads(&scaled), BTreeMap::from([("t1".into(), 3), ("t2".into(), 4)]));
-        assert!(records.loads(&BTreeSet::from(["api"])).is_empty());
+        assert_eq!(
+            records.cpu_by_task(&scaled),
+            BTreeMap::from([("t1".into(), 3), ("t2".into(), 4)])
+        );
+        assert!(records.cpu_by_task(&BTreeSet::from(["api"])).is_empty());
 
-        tokio::time::advance(PERIOD * EXPIRY_PERIODS).await;
-        assert!(records.loads(&scaled).is_empty());
-        records.record(&view, 20 * SECOND);
+        tokio::time::advance(MIN_SAMPLE_INTERVAL * EXPIRY_INTERVALS).await;
+        assert!(records.cpu_by_task(&scaled).is_empty());
+        records.update_histories(&view, 20 * SECOND);
         assert!(query(&records, None, 20 * SECOND).services.is_empty());
         assert_eq!(query(&records, Some(60), 20 * SECOND).services[0].samples.len(), 1);
         assert!(query(&records, Some(5), 20 * SECOND).services.is_empty());
@@ -275,13 +290,13 @@ mod tests {
             UsageSample::default(),
             vec![task_usage("t1", 3)],
         );
-        records.record(&store.view(), SECOND);
+        records.update_histories(&store.view(), SECOND);
         let result = store.transact(0, |tx| {
             tx.remove::<Service>("web")?;
             tx.remove::<Node>("n")
         });
         result.await.unwrap();
-        records.record(&store.view(), 2 * SECOND);
+        records.update_histories(&store.view(), 2 * SECOND);
         assert_eq!(query(&records, Some(60), 2 * SECOND), GetUsageResponse::default());
     }
 }

@@ -16,22 +16,22 @@ pub enum AddressError {
     #[error("\"{0}\" is neither an IP address nor a network interface of this host")]
     Unknown(String),
     #[error("interface {name} has {count} addresses: specify one of them")]
-    Interface { name: String, count: usize },
+    AmbiguousInterface { name: String, count: usize },
     #[error("this host has no address reachable by other nodes: specify one with --advertise-addr")]
-    None,
+    NoAddress,
     #[error("this host has multiple addresses ({0}): specify one with --advertise-addr")]
     Ambiguous(String),
     #[error("invalid port in \"{0}\": expected a number from 1 to 65535")]
-    Port(String),
+    InvalidPort(String),
     #[error("advertise address {0} must be an address that other nodes can reach")]
     Unspecified(IpAddr),
 }
 
 /// Interface name and one of its addresses.
-pub type Interface = (String, IpAddr);
+pub type InterfaceAddr = (String, IpAddr);
 
 /// Returns the host's addresses, excluding loopback and link-local addresses.
-pub fn interfaces() -> Vec<Interface> {
+pub fn interface_addrs() -> Vec<InterfaceAddr> {
     let Ok(list) = getifaddrs() else { return Vec::new() };
     list.filter_map(|interface| {
         let address = interface.address?;
@@ -50,7 +50,7 @@ pub fn interfaces() -> Vec<Interface> {
 }
 
 /// Parses an address with an optional port: `192.0.2.1`, `192.0.2.1:2377`, `eth0`, `[2001:db8::1]:2377`.
-pub fn parse(text: &str, interfaces: &[Interface]) -> Result<SocketAddr, AddressError> {
+pub fn parse(text: &str, interfaces: &[InterfaceAddr]) -> Result<SocketAddr, AddressError> {
     if let Ok(socket) = text.parse::<SocketAddr>() {
         return Ok(socket);
     }
@@ -59,7 +59,7 @@ pub fn parse(text: &str, interfaces: &[Interface]) -> Result<SocketAddr, Address
     }
     let (name, port) = match text.split_once(':') {
         Some((name, port)) => {
-            (name, port.parse().map_err(|_| AddressError::Port(text.to_owned()))?)
+            (name, port.parse().map_err(|_| AddressError::InvalidPort(text.to_owned()))?)
         }
         None => (text, DEFAULT_PORT),
     };
@@ -70,16 +70,16 @@ pub fn parse(text: &str, interfaces: &[Interface]) -> Result<SocketAddr, Address
         ([], _) => Err(AddressError::Unknown(text.to_owned())),
         ([ip], _) => Ok(SocketAddr::new(*ip, port)),
         (_, [ip]) => Ok(SocketAddr::new(**ip, port)),
-        _ => Err(AddressError::Interface { name: name.to_owned(), count: addrs.len() }),
+        _ => Err(AddressError::AmbiguousInterface { name: name.to_owned(), count: addrs.len() }),
     }
 }
 
 /// Returns the address to advertise to other nodes: `explicit` if set, otherwise the listen address unless it is a
 /// wildcard, otherwise the host's only address.
-pub fn advertised(
+pub fn advertise_addr(
     explicit: Option<&str>,
     listen: SocketAddr,
-    interfaces: &[Interface],
+    interfaces: &[InterfaceAddr],
 ) -> Result<SocketAddr, AddressError> {
     if let Some(text) = explicit {
         let address = parse(text, interfaces)?;
@@ -96,7 +96,7 @@ pub fn advertised(
     let candidates: Vec<IpAddr> =
         interfaces.iter().map(|(_, ip)| *ip).filter(IpAddr::is_ipv4).collect();
     match candidates.as_slice() {
-        [] => Err(AddressError::None),
+        [] => Err(AddressError::NoAddress),
         [ip] => Ok(SocketAddr::new(*ip, listen.port())),
         multiple => {
             let list: Vec<String> = multiple.iter().map(IpAddr::to_string).collect();
@@ -109,7 +109,7 @@ pub fn advertised(
 mod tests {
     use super::*;
 
-    fn host() -> Vec<Interface> {
+    fn host() -> Vec<InterfaceAddr> {
         vec![
             ("eth0".into(), "192.0.2.1".parse().unwrap()),
             ("eth1".into(), "198.51.100.1".parse().unwrap()),
@@ -126,17 +126,17 @@ mod tests {
     #[test]
     fn autodetection_requires_exactly_one_address() {
         let any = "0.0.0.0:2377".parse().unwrap();
-        assert!(matches!(advertised(None, any, &host()), Err(AddressError::Ambiguous(_))));
-        let one = advertised(None, any, &host()[..1]).unwrap();
+        assert!(matches!(advertise_addr(None, any, &host()), Err(AddressError::Ambiguous(_))));
+        let one = advertise_addr(None, any, &host()[..1]).unwrap();
         assert_eq!(one.to_string(), "192.0.2.1:2377");
-        assert_eq!(advertised(None, any, &[]), Err(AddressError::None));
+        assert_eq!(advertise_addr(None, any, &[]), Err(AddressError::NoAddress));
     }
 
     #[test]
     fn advertised_address_uses_listen_port_and_rejects_wildcard() {
         let any = "0.0.0.0:4000".parse().unwrap();
-        let actual = advertised(Some("eth1"), any, &host()).unwrap();
+        let actual = advertise_addr(Some("eth1"), any, &host()).unwrap();
         assert_eq!(actual.to_string(), "198.51.100.1:4000");
-        assert!(advertised(Some("0.0.0.0"), any, &host()).is_err());
+        assert!(advertise_addr(Some("0.0.0.0"), any, &host()).is_err());
     }
 }

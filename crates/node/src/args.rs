@@ -16,10 +16,11 @@ use crate::image_gc::Watermarks;
 
 /// Default log filter. The listed libraries log routine events as warnings, such as connection attempts to a down node,
 /// late netlink responses and calls to a stopped Raft instance. Their callers log the relevant failures.
-const LOG_LEVEL: &str = "info,openraft=error,openraft::raft=off,boringtun=off,netlink_proto=error";
+const DEFAULT_LOG_FILTER: &str =
+    "info,openraft=error,openraft::raft=off,boringtun=off,netlink_proto=error";
 
 /// Default directories of registry CA certificates, for swarmd and Docker.
-const REGISTRY_CERTS: [&str; 2] = ["/etc/swarmd/certs.d", "/etc/docker/certs.d"];
+const DEFAULT_REGISTRY_CERT_DIRS: [&str; 2] = ["/etc/swarmd/certs.d", "/etc/docker/certs.d"];
 
 /// Node daemon that runs the manager and the agent in one process.
 #[derive(Debug, Parser)]
@@ -83,7 +84,7 @@ pub struct Args {
     #[arg(long, value_name = "FILE", requires = "metrics_addr")]
     pub metrics_token_file: Option<PathBuf>,
     /// URL of an OTLP/HTTP trace collector, such as http://127.0.0.1:4318
-    #[arg(long, value_name = "URL", value_parser = parse_collector)]
+    #[arg(long, value_name = "URL", value_parser = parse_collector_url)]
     pub otlp: Option<String>,
     /// Serve the web UI over TLS to clients created with 'swarmctl client create'. Each NAME adds a hostname or address
     /// to the certificate. Requires a manager (format: ADDRESS:PORT[,name=NAME])
@@ -100,7 +101,7 @@ pub struct Args {
     #[arg(long, value_name = "REGISTRY")]
     pub insecure_registry: Vec<InsecureRegistry>,
     /// Directory of registry CA certificates, stored as HOST[:PORT]/NAME.crt (repeatable)
-    #[arg(long, value_name = "DIR", default_values = REGISTRY_CERTS)]
+    #[arg(long, value_name = "DIR", default_values = DEFAULT_REGISTRY_CERT_DIRS)]
     pub registry_certs: Vec<PathBuf>,
     /// Preferred registry mirror: https://HOST[:PORT] for Docker Hub, or REGISTRY=https://HOST[:PORT] (repeatable)
     #[arg(long, value_name = "[REGISTRY=]URL")]
@@ -114,7 +115,7 @@ pub struct Args {
     #[arg(long, default_value = "text", value_name = "FORMAT")]
     pub log_format: LogFormat,
     /// Log level (error, warn, info, debug, trace) or a tracing filter
-    #[arg(long, env = "SWARMD_LOG", default_value = LOG_LEVEL, value_name = "LEVEL")]
+    #[arg(long, env = "SWARMD_LOG", default_value = DEFAULT_LOG_FILTER, value_name = "LEVEL")]
     pub log_level: String,
     /// Force a new single-manager cluster from the current state after the other managers are permanently lost. A second
     /// start with this flag is rejected
@@ -236,7 +237,7 @@ impl Args {
     }
 }
 
-fn parse_collector(text: &str) -> Result<String, String> {
+fn parse_collector_url(text: &str) -> Result<String, String> {
     match text.strip_prefix("http://") {
         Some(host) if !host.is_empty() => Ok(text.to_owned()),
         _ => Err(format!("invalid collector URL \"{text}\": expected http://HOST:PORT")),

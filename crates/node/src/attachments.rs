@@ -37,21 +37,21 @@ impl ClusterNetworks for ClusterAttachments {
         self.0.rename(container, name);
     }
 
-    fn is_member(&self) -> bool {
+    fn is_cluster_member(&self) -> bool {
         self.0.is_member()
     }
 
-    fn resume(&self, attachments: Vec<ClusterAttachment>, dns: Option<Supervisor>) {
+    fn resume_attachments(&self, attachments: Vec<ClusterAttachment>, dns: Option<Supervisor>) {
         self.0.restore(attachments.into_iter().map(to_proto).collect(), dns);
     }
 }
 
 fn to_proto(attachment: ClusterAttachment) -> ProtoAttachment {
     ProtoAttachment {
-        container_id: attachment.container,
+        container_id: attachment.container_id,
         network_id: attachment.network,
         address: attachment.address.map(|address| address.to_string()).unwrap_or_default(),
-        name: attachment.name,
+        name: attachment.container_name,
         aliases: attachment.aliases,
         ..ProtoAttachment::default()
     }

@@ -47,11 +47,11 @@ impl NodeAudit {
     /// Starts an audit event for a call to a node-local service, if the call's rule requires auditing.
     pub async fn begin(&self, request: &mut Request<Body>) -> Option<PendingEvent> {
         match effect(request.uri().path())? {
-            Effect::Audited => Some(self.start(request)),
-            Effect::AuditedFirst => {
-                drop(self.start(request));
+            Effect::Audited => Some(self.new_pending_event(request)),
+            Effect::AuditedBeforeCall => {
+                drop(self.new_pending_event(request));
                 let connection = self.session.borrow().connection.clone()?;
-                self.report(connection, FLUSH_TIMEOUT).await;
+                self.report_batch(connection, FLUSH_TIMEOUT).await;
                 None
             }
             Effect::ReadOnly | Effect::Tunnel | Effect::Protocol => None,
@@ -59,16 +59,16 @@ impl NodeAudit {
     }
 
     /// Records that a client's call to a node-local service was denied.
-    pub fn deny(&self, request: &mut Request<Body>, denial: &Status) {
-        self.start(request).fail(denial);
+    pub fn record_denial(&self, request: &mut Request<Body>, denial: &Status) {
+        self.new_pending_event(request).fail(denial);
     }
 
-    fn start(&self, request: &mut Request<Body>) -> PendingEvent {
+    fn new_pending_event(&self, request: &mut Request<Body>) -> PendingEvent {
         let session = self.session.borrow();
         // For local root calls, the managers fill in the node and the user name.
         let user = match request.extensions().get() {
             Some(Caller::Client { client_id }) => {
-                let client = session.client(|client| client.id == *client_id);
+                let client = session.find_api_client(|client| client.id == *client_id);
                 client.map_or(client_id, |client| &client.name).clone()
             }
             _ => String::new(),
@@ -88,7 +88,9 @@ impl NodeAudit {
             let _ = timeout(SESSION_TIMEOUT, connected).await;
             let state = self.session.borrow().clone();
             if let Some(connection) = state.connection {
-                if self.report(connection, REPORT_TIMEOUT).await && self.recorder.has_full_batch() {
+                if self.report_batch(connection, REPORT_TIMEOUT).await
+                    && self.recorder.has_full_batch()
+                {
                     continue;
                 }
             } else if state.message.is_none() {
@@ -99,11 +101,12 @@ impl NodeAudit {
     }
 
     /// Reports one batch. Requeues the batch and returns `false` if no manager accepted it within `limit`.
-    async fn report(&self, connection: Connection, limit: Duration) -> bool {
+    async fn report_batch(&self, connection: Connection, time_limit: Duration) -> bool {
         let (events, dropped) = self.recorder.take_batch();
         let request = ReportAuditEventsRequest { events: events.clone(), dropped };
         let result =
-            timeout(limit, AuditClient::new(connection.channel).report_audit_events(request)).await;
+            timeout(time_limit, AuditClient::new(connection.channel).report_audit_events(request))
+                .await;
         let is_accepted = matches!(result, Ok(Ok(_)));
         if !is_accepted {
             tracing::debug!(?result, "failed to report audit events");

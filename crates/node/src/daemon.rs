@@ -39,9 +39,10 @@ const LOCAL_SERVICES: [&str; 4] =
 /// Runs the daemon until it is canceled or a fatal error occurs.
 pub async fn run(args: Args, budgets: Budgets, cancel: CancellationToken) -> Result<()> {
     let host = Arc::new(Host::open(args, budgets, cancel.clone()).await?);
-    let path = socket_path(&host.args.host).map_err(anyhow::Error::msg)?;
-    let listener =
-        bind_local(&path).await.with_context(|| format!("failed to bind {}", path.display()))?;
+    let socket_file = socket_path(&host.args.host).map_err(anyhow::Error::msg)?;
+    let listener = bind_local(&socket_file)
+        .await
+        .with_context(|| format!("failed to bind {}", socket_file.display()))?;
     let membership = Arc::new(Membership::resume(host.clone()).await?);
     let routes = local_routes(&host, &membership);
     let router = Router::new(routes, &LOCAL_SERVICES, host.manager_routes.clone());
@@ -63,12 +64,12 @@ pub async fn run(args: Args, budgets: Budgets, cancel: CancellationToken) -> Res
     // wait in the backlog.
     let (engine, budgets) = (host.engine.clone(), host.budgets.clone());
     let serving = tokio::spawn(serve_local(listener, engine, router, budgets, cancel.clone()));
-    tracing::info!(socket = %path.display(), "swarmd started");
-    let relocation = tokio::spawn({
+    tracing::info!(socket = %socket_file.display(), "swarmd started");
+    let address_monitor = tokio::spawn({
         let membership = membership.clone();
         async move { membership.watch_host_addresses().await }
     });
-    let mut fatal = host.fatal.subscribe();
+    let mut fatal = host.fatal_error.subscribe();
     let reason = tokio::select! {
         () = cancel.cancelled() => None,
         Ok(reason) = fatal.wait_for(Option::is_some) => reason.clone(),
@@ -78,11 +79,11 @@ pub async fn run(args: Args, budgets: Budgets, cancel: CancellationToken) -> Res
     let has_containers =
         membership.member().await.is_some() || host.engine.list().iter().any(is_running);
     membership.stop().await;
-    relocation.await.context("host address monitor failed")?;
+    address_monitor.await.context("host address monitor failed")?;
     serving.await.context("local socket server failed")?;
-    docker.finish(has_containers).await?;
+    docker.shut_down(has_containers).await?;
     containers.wait_for_tasks().await;
-    let _ = std::fs::remove_file(&path);
+    let _ = std::fs::remove_file(&socket_file);
     match reason {
         Some(reason) => Err(anyhow::anyhow!(reason)),
         None => Ok(()),
@@ -92,7 +93,7 @@ pub async fn run(args: Args, budgets: Budgets, cancel: CancellationToken) -> Res
 /// Restores the standalone containers.
 async fn open_standalone_containers(host: &Arc<Host>) -> Result<Containers> {
     let net_host = host.clone();
-    let net = move || -> BoxFuture<'static, Result<NodeNet, String>> {
+    let open_data_plane = move || -> BoxFuture<'static, Result<NodeNet, String>> {
         let host = net_host.clone();
         // The agent uses the same data plane, so its tasks must not start on an API pool.
         let runtime = host.budgets.runtime(Pool::Cluster).clone();
@@ -102,10 +103,10 @@ async fn open_standalone_containers(host: &Arc<Host>) -> Result<Containers> {
     };
     let config = ContainersConfig {
         engine: host.engine.clone(),
-        net: Box::new(net),
+        open_net: Box::new(open_data_plane),
         dns: network::dns_config(host, STANDALONE_DNS_DIR)?,
         cluster: Box::new(ClusterAttachments(host.attachments.clone())),
-        networks: host.args.state_dir.join("networks"),
+        networks_dir: host.args.state_dir.join("networks"),
         resolv_conf: "/etc/resolv.conf".into(),
         cancel: host.cancel.clone(),
     };
@@ -118,7 +119,7 @@ fn local_routes(host: &Host, membership: &Arc<Membership>) -> Routes {
         fetcher_source(membership),
         host.session.subscribe(),
     );
-    let engine = EngineService::for_users(host.docker.clone(), host.session.subscribe());
+    let engine = EngineService::for_users(host.docker_handler.clone(), host.session.subscribe());
     let mut routes = Routes::builder();
     routes
         .add_service(NodeControlServer::new(NodeService::new(membership.clone())))

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Monitors the filesystems of `dirs` until canceled. The receiver reports the filesystem under the most pressure.
-pub fn watch(dirs: Vec<PathBuf>, cancel: CancellationToken) -> watch::Receiver<DiskPressure> {
+pub fn monitor(dirs: Vec<PathBuf>, cancel: CancellationToken) -> watch::Receiver<DiskPressure> {
     let (sender, receiver) = watch::channel(DiskPressure::default());
     tokio::spawn(async move {
         let mut reported: Option<DiskSpace> = None;
@@ -56,13 +56,13 @@ fn check_disks(dirs: &[PathBuf]) -> Option<DiskSpace> {
         }
     }
     let spaces = disks.into_values().filter_map(|dir| DiskSpace::measure(dir).ok());
-    spaces.min_by_key(|space| (Reverse(space.level()), space.free))
+    spaces.min_by_key(|space| (Reverse(space.level()), space.free_bytes))
 }
 
 /// Returns whether the pressure level changed or, under pressure, the free space changed by more than 25% since the last report.
 fn should_report(reported: Option<&DiskSpace>, space: &DiskSpace) -> bool {
     let Some(reported) = reported else { return true };
-    let changed = space.free.abs_diff(reported.free) > reported.free / 4;
+    let changed = space.free_bytes.abs_diff(reported.free_bytes) > reported.free_bytes / 4;
     reported.level() != space.level() || (space.level() > Level::Normal && changed)
 }
 
@@ -97,7 +97,13 @@ mod tests {
     use super::*;
 
     fn space(free: u64) -> DiskSpace {
-        DiskSpace { dir: "/x".into(), free: free << 20, total: 1 << 40, inodes_free: 0, inodes: 0 }
+        DiskSpace {
+            dir: "/x".into(),
+            free_bytes: free << 20,
+            total_bytes: 1 << 40,
+            free_inodes: 0,
+            total_inodes: 0,
+        }
     }
 
     #[test]

@@ -26,7 +26,7 @@ use tower::ServiceExt;
 pub use self::sockets::task_sockets;
 
 use self::certificate::CertificateRenewer;
-use self::port::Port;
+use self::port::ClientPort;
 use self::sockets::Sockets;
 use crate::args::Args;
 use crate::host::Host;
@@ -39,7 +39,7 @@ const ACCEPT_QUEUE_SIZE: usize = 64;
 
 /// Handle to the running Docker API server.
 pub struct DockerApi {
-    serving: JoinSet<()>,
+    server_tasks: JoinSet<()>,
     sockets: Sockets,
 }
 
@@ -56,26 +56,28 @@ impl DockerApi {
         let api =
             Api::new(client, host.engine.clone(), containers, system_info, host.cancel.clone());
         let handler = ApiServer::new(api, client_factory(router.clone()));
-        host.docker
+        host.docker_handler
             .set(handler.clone())
             .map_err(|_| anyhow!("Docker API server is already running"))?;
         let (sender, accepted) = mpsc::channel(ACCEPT_QUEUE_SIZE);
         let ports = open_ports(host, sender).await?;
         let (sockets, listeners) =
             Sockets::open(host).await.context("failed to open Docker API sockets")?;
-        let (mut serving, cancel) = (JoinSet::new(), &host.cancel);
+        let (mut server_tasks, cancel) = (JoinSet::new(), &host.cancel);
         if !ports.is_empty() {
             let service = ClientService { router, session: host.session.subscribe() };
-            serving.spawn(service.serve(accepted, cancel.clone()));
+            server_tasks.spawn(service.serve(accepted, cancel.clone()));
         }
-        listeners.into_iter().for_each(|socket| serve(&mut serving, socket, &handler, host));
-        ports.into_iter().for_each(|port| serve(&mut serving, port, &handler, host));
-        Ok(Self { serving, sockets })
+        listeners
+            .into_iter()
+            .for_each(|socket| spawn_server(&mut server_tasks, socket, &handler, host));
+        ports.into_iter().for_each(|port| spawn_server(&mut server_tasks, port, &handler, host));
+        Ok(Self { server_tasks, sockets })
     }
 
     /// Waits for all requests to complete. The sockets are retained if containers on this node may have them mounted.
-    pub async fn finish(mut self, has_containers: bool) -> Result<()> {
-        while let Some(result) = self.serving.join_next().await {
+    pub async fn shut_down(mut self, has_containers: bool) -> Result<()> {
+        while let Some(result) = self.server_tasks.join_next().await {
             result.context("Docker API server failed")?;
         }
         self.sockets.wait_handed_over().await;
@@ -86,10 +88,15 @@ impl DockerApi {
     }
 }
 
-fn serve(serving: &mut JoinSet<()>, listener: impl Listener, handler: &ApiServer, host: &Host) {
+fn spawn_server(
+    server_tasks: &mut JoinSet<()>,
+    listener: impl Listener,
+    handler: &ApiServer,
+    host: &Host,
+) {
     // Only the accept loop runs on this pool. Each connection moves to the pool of its caller.
     let runtime = host.budgets.runtime(Pool::Admin);
-    serving.spawn_on(handler.clone().serve(listener, host.cancel.clone()), runtime);
+    server_tasks.spawn_on(handler.clone().serve(listener, host.cancel.clone()), runtime);
 }
 
 /// Returns a factory for cluster clients that act on behalf of a Docker API user.
@@ -110,7 +117,7 @@ fn client_factory(router: Router) -> ClientFactory {
 /// Returns the `HOST:PORT` client addresses of this node that are reported to the managers.
 pub fn client_addrs(args: &Args, settings: &Settings) -> Vec<String> {
     let host = settings.advertise_addr.rsplit_once(':').map_or("", |(host, _)| host);
-    args.docker_api_tcp.iter().flat_map(|port| port.addresses(host)).collect()
+    args.docker_api_tcp.iter().flat_map(|port| port.swarmctl_endpoints(host)).collect()
 }
 
 /// Binds the configured TCP ports. They accept clients once the node is in a cluster. `swarmctl` connections are sent to
@@ -118,14 +125,14 @@ pub fn client_addrs(args: &Args, settings: &Settings) -> Vec<String> {
 async fn open_ports(
     host: &Host,
     grpc_connections: mpsc::Sender<AcceptedConnection>,
-) -> Result<Vec<Port>> {
+) -> Result<Vec<ClientPort>> {
     let mut ports = Vec::new();
     for port in &host.args.docker_api_tcp {
         let listener = TcpListener::bind(port.address).await;
         let listener = listener
             .with_context(|| format!("failed to bind --docker-api-tcp {}", port.address))?;
         let (tls, session) = (host.api_tls.subscribe(), host.session.subscribe());
-        ports.push(Port::new(
+        ports.push(ClientPort::new(
             listener,
             port.access,
             tls,
@@ -140,9 +147,10 @@ async fn open_ports(
 /// Spawns a task that obtains and renews the server certificate, if the node serves remote clients.
 pub fn spawn_certificate_renewer(host: &Host) {
     if host.args.serves_clients() {
-        let names = host.args.docker_api_tcp.iter().flat_map(|port| port.names.clone()).collect();
+        let extra_names =
+            host.args.docker_api_tcp.iter().flat_map(|port| port.names.clone()).collect();
         let (session, tls) = (host.session.subscribe(), host.api_tls.clone());
-        let renewer = CertificateRenewer { names, session, tls };
+        let renewer = CertificateRenewer { extra_names, session, tls };
         tokio::spawn(host.cancel.clone().run_until_cancelled_owned(renewer.run()));
     }
 }

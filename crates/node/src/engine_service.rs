@@ -12,7 +12,7 @@ use swarm_api::impersonation::Impersonation;
 use swarm_api::node_engine_server::NodeEngine;
 use swarm_api::{EngineChunk, NodeRole};
 use swarm_ca::Caller;
-use swarm_client::engine::{incoming, outgoing};
+use swarm_client::engine::{chunk_reader, chunk_writer};
 use swarm_docker_api::{ApiServer, User};
 use tokio::io::{AsyncRead, ReadBuf, join};
 use tokio::sync::watch;
@@ -26,32 +26,32 @@ pub type HandlerCell = Arc<OnceLock<ApiServer>>;
 /// Implementation of the [`NodeEngine`] gRPC service.
 pub struct EngineService {
     handler: HandlerCell,
-    callers: Callers,
+    allowed_callers: AllowedCallers,
     /// Provides the current managers and API clients.
     session: watch::Receiver<SessionState>,
 }
 
 /// Callers that are allowed to connect.
-enum Callers {
+enum AllowedCallers {
     /// The local root user and API clients.
     Users,
     /// The current managers and this node, identified by `local_id`.
-    Managers { local_id: String },
+    Managers { local_node_id: String },
 }
 
 impl EngineService {
     /// Creates the service for the local socket and the client ports.
     pub fn for_users(handler: HandlerCell, session: watch::Receiver<SessionState>) -> Self {
-        Self { handler, callers: Callers::Users, session }
+        Self { handler, allowed_callers: AllowedCallers::Users, session }
     }
 
     /// Creates the service for other nodes. `local_id` is this node's ID.
     pub fn for_managers(
         handler: HandlerCell,
-        local_id: String,
+        local_node_id: String,
         session: watch::Receiver<SessionState>,
     ) -> Self {
-        Self { handler, callers: Callers::Managers { local_id }, session }
+        Self { handler, allowed_callers: AllowedCallers::Managers { local_node_id }, session }
     }
 
     /// Authorizes the request and returns the API client that sent it, directly or through a manager. Returns `None` if
@@ -59,16 +59,16 @@ impl EngineService {
     fn authorize<T>(&self, request: &Request<T>) -> Result<Option<User>, Status> {
         let source_addr =
             request.extensions().get::<TcpConnectInfo>().and_then(|info| info.remote_addr);
-        let impersonation = match (request.extensions().get::<Caller>(), &self.callers) {
-            (Some(Caller::Local), Callers::Users) => return Ok(None),
-            (Some(Caller::Client { client_id }), Callers::Users) => {
+        let impersonation = match (request.extensions().get::<Caller>(), &self.allowed_callers) {
+            (Some(Caller::Local), AllowedCallers::Users) => return Ok(None),
+            (Some(Caller::Client { client_id }), AllowedCallers::Users) => {
                 Impersonation { client_id: client_id.clone(), source_addr }
             }
-            (_, Callers::Users) => {
+            (_, AllowedCallers::Users) => {
                 return Err(Status::permission_denied("this operation requires root"));
             }
-            (caller, Callers::Managers { local_id }) => {
-                self.authorize_manager(caller.unwrap_or(&Caller::Anonymous), local_id)?;
+            (caller, AllowedCallers::Managers { local_node_id }) => {
+                self.authorize_manager(caller.unwrap_or(&Caller::Anonymous), local_node_id)?;
                 let Some(impersonation) = Impersonation::from_request(request) else {
                     return Ok(None);
                 };
@@ -76,7 +76,7 @@ impl EngineService {
             }
         };
         let state = self.session.borrow();
-        let client = state.client(|client| client.id == impersonation.client_id).cloned();
+        let client = state.find_api_client(|client| client.id == impersonation.client_id).cloned();
         let unknown = || Status::permission_denied("this client was removed from the swarm");
         Ok(Some(User {
             client: client.ok_or_else(unknown)?,
@@ -85,13 +85,13 @@ impl EngineService {
     }
 
     /// Denies all callers except current managers. The certificate is not sufficient, because a demoted manager still has it.
-    fn authorize_manager(&self, caller: &Caller, local_id: &str) -> Result<(), Status> {
+    fn authorize_manager(&self, caller: &Caller, local_node_id: &str) -> Result<(), Status> {
         let Caller::Node { node_id, role: NodeRole::Manager, .. } = caller else {
             return Err(Status::permission_denied("only managers may access a node's containers"));
         };
         let state = self.session.borrow();
         let mut managers = state.message.iter().flat_map(|message| &message.managers);
-        if node_id == local_id || managers.any(|manager| manager.node_id == *node_id) {
+        if node_id == local_node_id || managers.any(|manager| manager.node_id == *node_id) {
             return Ok(());
         }
         let message = format!("node {node_id} is not a known manager");
@@ -110,10 +110,10 @@ impl NodeEngine for EngineService {
         let user = self.authorize(&request)?;
         let starting = || Status::unavailable("the daemon on this node is still starting");
         let handler = self.handler.get().ok_or_else(starting)?.clone();
-        let (writer, messages) = outgoing();
+        let (writer, messages) = chunk_writer();
         let disconnected = CancellationToken::new();
         let reader = DisconnectReader {
-            reader: incoming(request.into_inner()),
+            reader: chunk_reader(request.into_inner()),
             is_eof: false,
             disconnected: Box::pin(disconnected.clone().cancelled_owned()),
         };

@@ -47,22 +47,22 @@ pub struct Host {
     /// Generic resources advertised by the node.
     pub generic_resources: Vec<GenericResource>,
     pub engine: Engine,
-    pub state: StateDir,
+    pub state_dir: StateDir,
     pub manager_routes: ManagerRoutes,
     /// Session with the managers. Empty while the node is not in a cluster.
     pub session: watch::Sender<SessionState>,
     /// Tasks and networks assigned to this node while it is in a cluster.
     pub local_state: watch::Sender<Option<LocalState>>,
     /// Set to the reason when a fatal error requires the daemon to exit.
-    pub fatal: watch::Sender<Option<String>>,
+    pub fatal_error: watch::Sender<Option<String>>,
     /// Attachments of standalone containers to cluster networks.
     pub attachments: Attachments,
     /// Data plane, initialized on first use by the `network` module.
     pub net: OnceCell<NodeNet>,
     /// Docker API handler, set once the server has started.
-    pub docker: HandlerCell,
+    pub docker_handler: HandlerCell,
     /// Disk pressure of the node.
-    pub disk: watch::Receiver<DiskPressure>,
+    pub disk_pressure: watch::Receiver<DiskPressure>,
     /// TLS configuration of the remote client ports, or `None` while the node is not in a cluster.
     pub api_tls: watch::Sender<Option<ApiTls>>,
     /// Trace exporter.
@@ -90,7 +90,7 @@ impl Host {
         let config = EngineConfig {
             root: args.state_dir.clone(),
             run_dir: args.run_dir.join("containers"),
-            shim: args.helper_path(args.shim_path.as_ref(), SHIM_BINARY, "--shim-path")?,
+            shim_path: args.helper_path(args.shim_path.as_ref(), SHIM_BINARY, "--shim-path")?,
             cgroup_parent: args.cgroup_parent.clone(),
             registries,
         };
@@ -105,22 +105,22 @@ impl Host {
         let dir = args.state_dir.clone();
         let lock = tokio::task::spawn_blocking(move || lock_state_dir(&dir)).await??;
         let engine = Engine::open(config).await.context("failed to open the container engine")?;
-        let state = StateDir::new(&args.state_dir);
+        let state_dir = StateDir::new(&args.state_dir);
         // The Raft store may be on a separate disk.
-        let disks = vec![args.state_dir.clone(), state.raft()];
+        let disks = vec![args.state_dir.clone(), state_dir.raft_dir()];
         Ok(Self {
-            disk: disk::watch(disks, cancel.clone()),
-            state,
+            disk_pressure: disk::monitor(disks, cancel.clone()),
+            state_dir,
             generic_resources,
             engine,
-            manager_routes: ManagerRoutes::absent(NO_CLUSTER),
+            manager_routes: ManagerRoutes::rejecting(NO_CLUSTER),
             audit: NodeAudit::new(session.subscribe()),
             session,
             local_state: watch::Sender::default(),
-            fatal: watch::Sender::new(None),
+            fatal_error: watch::Sender::new(None),
             attachments: Attachments::default(),
             net: OnceCell::new(),
-            docker: HandlerCell::default(),
+            docker_handler: HandlerCell::default(),
             api_tls: watch::Sender::new(None),
             traces: Traces::open(&args)?,
             rpc_metrics: RpcMetrics::default(),
@@ -132,10 +132,10 @@ impl Host {
     }
 
     /// Stops the daemon when a component fails permanently, so that the service manager can restart it.
-    pub fn exit_on_failure(&self, mut failed: watch::Receiver<Option<String>>) {
-        let fatal = self.fatal.clone();
+    pub fn exit_on_failure(&self, mut failure: watch::Receiver<Option<String>>) {
+        let fatal = self.fatal_error.clone();
         tokio::spawn(async move {
-            if let Ok(reason) = failed.wait_for(Option::is_some).await {
+            if let Ok(reason) = failure.wait_for(Option::is_some).await {
                 fatal.send_replace(reason.clone());
             }
         });

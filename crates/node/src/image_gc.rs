@@ -43,33 +43,35 @@ impl FromStr for Watermarks {
 
 /// Runs garbage collection for the filesystem that contains `dir` until dropped.
 pub async fn run(engine: Engine, watermarks: Watermarks, dir: PathBuf) {
-    let Watermarks(Some((high, low))) = watermarks else { return };
+    let Watermarks(Some((high_watermark, low_watermark))) = watermarks else { return };
     let mut last_used = HashMap::new();
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let now = SystemTime::now();
         last_used.extend(images_in_use(&engine).into_iter().map(|id| (id, now)));
-        if disk_usage_percent(&dir).await < high {
+        if disk_usage_percent(&dir).await < high_watermark {
             continue;
         }
-        if let Err(error) = collect(&engine, &dir, low, &mut last_used, now).await {
+        if let Err(error) =
+            remove_unused_images(&engine, &dir, low_watermark, &mut last_used, now).await
+        {
             tracing::warn!(%error, "failed to remove unused images");
         }
     }
 }
 
 /// Removes images one at a time until disk usage is below `low` percent.
-async fn collect(
+async fn remove_unused_images(
     engine: &Engine,
     dir: &Path,
-    low: u64,
+    low_watermark: u64,
     last_used: &mut HashMap<String, SystemTime>,
     now: SystemTime,
 ) -> swarm_engine::image::Result<()> {
     let candidates = engine.images().gc_candidates().await?;
     last_used.retain(|id, _| candidates.iter().any(|candidate| candidate.id == *id));
     for candidate in eviction_order(candidates, last_used, now) {
-        if disk_usage_percent(dir).await < low {
+        if disk_usage_percent(dir).await < low_watermark {
             break;
         }
         // A container may have been created from the image since it was listed.
@@ -109,7 +111,7 @@ async fn disk_usage_percent(dir: &Path) -> u64 {
     let dir = dir.to_owned();
     let space = tokio::task::spawn_blocking(move || DiskSpace::measure(&dir)).await;
     let Ok(Ok(space)) = space else { return 0 };
-    100 - (space.free.saturating_mul(100) / space.total.max(1)).min(100)
+    100 - (space.free_bytes.saturating_mul(100) / space.total_bytes.max(1)).min(100)
 }
 
 #[cfg(test)]

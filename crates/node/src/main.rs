@@ -85,7 +85,7 @@ fn exit_code(outcome: anyhow::Result<()>) -> ExitCode {
 }
 
 fn run(args: Args) -> anyhow::Result<()> {
-    if let Err(error) = swarm_engine::ulimit::raise_open_files() {
+    if let Err(error) = swarm_engine::ulimit::raise_nofile_limit() {
         tracing::warn!(%error, "failed to raise open file limit");
     }
     let mut runtime = tokio::runtime::Builder::new_multi_thread();

@@ -22,7 +22,7 @@ use tokio::sync::Mutex;
 
 pub use self::enrollment::with_default_port;
 pub use self::member::Member;
-pub use self::unlock::{LOCKED, LockedState};
+pub use self::unlock::{LOCKED_MESSAGE, LockedState};
 use crate::host::Host;
 use crate::recover::force;
 use crate::state::StateDir;
@@ -34,32 +34,36 @@ pub struct Membership {
     /// Locked while a membership starts or stops.
     member: Mutex<Option<Member>>,
     /// Set while the node waits for the unlock key.
-    locked: parking_lot::Mutex<Option<LockedState>>,
+    locked_state: parking_lot::Mutex<Option<LockedState>>,
 }
 
 impl Membership {
     /// Resumes the membership stored on disk, if any.
     pub async fn resume(host: Arc<Host>) -> Result<Self> {
-        force::finish(&host.state).context("failed to complete --force-new-cluster")?;
+        force::finish_store_swap(&host.state_dir)
+            .context("failed to complete --force-new-cluster")?;
         if host.args.force_new_cluster {
             force_new_cluster(&host).await?;
         }
         let membership =
-            Self { host, member: Mutex::default(), locked: parking_lot::Mutex::default() };
+            Self { host, member: Mutex::default(), locked_state: parking_lot::Mutex::default() };
         let host = &membership.host;
-        match load(&host.state)? {
-            (Some(stored), Some(settings)) => match membership.check_lock(stored, &settings)? {
-                Some(identity) => {
-                    let member = Member::resume(host, identity, settings).await?;
-                    *membership.member.lock().await = Some(member);
+        match load_identity_and_settings(&host.state_dir)? {
+            (Some(stored), Some(settings)) => {
+                match membership.identity_or_mark_locked(stored, &settings)? {
+                    Some(identity) => {
+                        let member = Member::resume(host, identity, settings).await?;
+                        *membership.member.lock().await = Some(member);
+                    }
+                    None => tracing::warn!("manager is locked; run 'swarmctl unlock' to unlock it"),
                 }
-                None => tracing::warn!("manager is locked; run 'swarmctl unlock' to unlock it"),
-            },
+            }
             (None, None) => {}
             // An init or join was interrupted before its files were used.
-            _ => {
-                host.state.wipe().context("failed to clean up after an interrupted init or join")?
-            }
+            _ => host
+                .state_dir
+                .wipe()
+                .context("failed to clean up after an interrupted init or join")?,
         }
         Ok(membership)
     }
@@ -83,7 +87,7 @@ impl Membership {
 
     /// Resumes the membership after its files were unlocked or modified.
     async fn reload(&self) -> Result<Member> {
-        let state = &self.host.state;
+        let state = &self.host.state_dir;
         let settings = state.settings().context("failed to load node settings")?;
         let settings = settings.context("the node's settings are missing")?;
         match state.identity().context("failed to load node identity")? {
@@ -97,7 +101,9 @@ impl Membership {
 }
 
 /// Loads the identity and the settings. If a member is missing either, the error includes recovery instructions.
-fn load(state: &StateDir) -> Result<(Option<StoredIdentity>, Option<Settings>)> {
+fn load_identity_and_settings(
+    state: &StateDir,
+) -> Result<(Option<StoredIdentity>, Option<Settings>)> {
     let dir = state.root().display();
     let recovery_hint = || {
         format!(
@@ -118,7 +124,7 @@ fn load(state: &StateDir) -> Result<(Option<StoredIdentity>, Option<Settings>)> 
 }
 
 async fn force_new_cluster(host: &Host) -> Result<()> {
-    let (state, advertise) = (host.state.clone(), host.args.advertise_addr.clone());
+    let (state, advertise) = (host.state_dir.clone(), host.args.advertise_addr.clone());
     let addresses = force::AddressOverrides { listen: None, advertise };
     let work = move || force::run_at_startup(&state, &addresses);
     tokio::task::spawn_blocking(work).await?.context("--force-new-cluster")
@@ -132,15 +138,15 @@ mod tests {
     fn missing_identity_reports_hint_and_preserves_state() {
         let dir = tempfile::tempdir().unwrap();
         let state = StateDir::new(dir.path());
-        assert!(matches!(load(&state), Ok((None, None))));
-        std::fs::create_dir_all(state.agent()).unwrap();
-        let error = format!("{:#}", load(&state).err().unwrap());
+        assert!(matches!(load_identity_and_settings(&state), Ok((None, None))));
+        std::fs::create_dir_all(state.agent_dir()).unwrap();
+        let error = format!("{:#}", load_identity_and_settings(&state).err().unwrap());
         assert!(error.contains("join again") && error.contains("identity is missing"), "{error}");
         let identity = state.root().join("certificates/swarm-node.pem");
         std::fs::create_dir_all(identity.parent().unwrap()).unwrap();
         std::fs::write(&identity, "").unwrap();
-        let error = format!("{:#}", load(&state).err().unwrap());
+        let error = format!("{:#}", load_identity_and_settings(&state).err().unwrap());
         assert!(error.contains("join again") && error.contains("swarm-node.pem"), "{error}");
-        assert!(state.agent().exists());
+        assert!(state.agent_dir().exists());
     }
 }

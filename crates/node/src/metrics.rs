@@ -62,7 +62,7 @@ impl Exporter {
 
     async fn node_metrics(&self, member: Option<&Member>) -> Result<NodeMetrics> {
         let host = &self.host;
-        let (images, image_bytes) = host.engine.images().total_size().await?;
+        let (images, image_bytes) = host.engine.images().count_and_size().await?;
         let dir = host.args.state_dir.clone();
         let read_usage = move || (HostUsage::read(&dir), ProcessUsage::read());
         let (usage, process) = tokio::task::spawn_blocking(read_usage).await?;
@@ -84,7 +84,7 @@ impl Exporter {
             events: self.events.snapshot(),
             images,
             image_bytes,
-            calls: host.rpc_metrics.snapshot(),
+            rpc_stats: host.rpc_metrics.snapshot(),
             rejections: host.budgets.rejections().snapshot(),
             networks,
         })
@@ -93,16 +93,17 @@ impl Exporter {
 
 async fn network_metrics(member: &Member) -> NetworkMetrics {
     let (agent, net) = (member.agent(), member.net());
-    let count = agent.assignments().borrow().as_ref().map_or(0, |set| set.networks.len());
+    let network_count =
+        agent.assignments().borrow().as_ref().map_or(0, |assignments| assignments.networks.len());
     let dns_queries = agent.networks().dns_query_count().await;
     let status = net.tunnel_status().await.ok().flatten().unwrap_or_default();
-    let open = status.peers.values().filter(|peer| peer.keys.is_some()).count();
+    let open_tunnels = status.peers.values().filter(|peer| peer.keys.is_some()).count();
     NetworkMetrics {
-        count,
+        network_count,
         dns_queries,
         tunnels: status.peers.len(),
-        open_tunnels: open,
-        dropped: status.dropped,
+        open_tunnels,
+        dropped_frames: status.dropped,
     }
 }
 

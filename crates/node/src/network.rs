@@ -34,7 +34,7 @@ pub async fn open_for_member(host: &Host, settings: &Settings) -> Result<NodeNet
 
 /// Opens the data plane with the stored settings, if any. A locked manager is still a member, and its tasks keep running.
 pub async fn open_for_host(host: &Host) -> Result<NodeNet> {
-    match host.state.settings().context("failed to read node settings")? {
+    match host.state_dir.settings().context("failed to read node settings")? {
         Some(settings) => {
             let address = settings.data_path_addr.parse().context("invalid data path address")?;
             open(host, address, settings.data_path_port).await
@@ -48,7 +48,7 @@ pub async fn reset_data_path(net: &NodeNet) -> Result<(), NetError> {
     net.set_data_path(STANDALONE_UNDERLAY, VXLAN_PORT).await
 }
 
-async fn open(host: &Host, underlay: IpAddr, vxlan_port: u16) -> Result<NodeNet> {
+async fn open(host: &Host, data_path_address: IpAddr, vxlan_port: u16) -> Result<NodeNet> {
     let init = host.net.get_or_try_init(async || {
         let tunnel = host.args.helper_path(
             host.args.wireguard_path.as_ref(),
@@ -57,9 +57,9 @@ async fn open(host: &Host, underlay: IpAddr, vxlan_port: u16) -> Result<NodeNet>
         )?;
         let config = NetConfig {
             run_dir: host.args.run_dir.join("net"),
-            underlay,
+            data_path_address,
             vxlan_port,
-            tunnel: helper_command(host, tunnel),
+            tunnel_command: helper_command(host, tunnel),
             host_netns: None,
         };
         NodeNet::open(config).await.context("failed to initialize node networking")

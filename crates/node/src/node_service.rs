@@ -13,10 +13,10 @@ use swarm_manager::raft::discovery::AnnounceResult;
 use tonic::{Request, Response, Status};
 
 use crate::host::STOPPING;
-use crate::membership::{LOCKED, LockedState, Member, Membership, with_default_port};
+use crate::membership::{LOCKED_MESSAGE, LockedState, Member, Membership, with_default_port};
 
 /// Maximum number of addresses in a manager discovery request. Exceeds any realistic manager count.
-const MAX_ADDRESSES: usize = 16;
+const MAX_MANAGER_ADDRESSES: usize = 16;
 
 /// Implementation of the [`NodeControl`] service.
 pub struct NodeService {
@@ -50,7 +50,7 @@ impl NodeControl for NodeService {
             hostname: host.args.node_name(),
             ..InfoResponse::default()
         };
-        if let Some(locked) = self.membership.locked() {
+        if let Some(locked) = self.membership.locked_state() {
             describe_locked(&mut info, locked);
         } else if let Some(member) = self.membership.member().await {
             describe_member(&mut info, &member).await;
@@ -66,7 +66,7 @@ impl NodeControl for NodeService {
         // Spawn a task so that a client disconnect cannot leave a partially initialized cluster.
         let (membership, request) = (self.membership.clone(), request.into_inner());
         let task = tokio::spawn(async move { membership.init(request).await });
-        let node_id = task.await.map_err(join_error)??;
+        let node_id = task.await.map_err(task_join_error)??;
         Ok(Response::new(InitResponse { node_id }))
     }
 
@@ -74,7 +74,7 @@ impl NodeControl for NodeService {
         audit::set_object(&request, |_| self.audit_object_name());
         let (membership, request) = (self.membership.clone(), request.into_inner());
         let task = tokio::spawn(async move { membership.join(request).await });
-        let (node_id, role) = task.await.map_err(join_error)??;
+        let (node_id, role) = task.await.map_err(task_join_error)??;
         Ok(Response::new(JoinResponse { node_id, role: role.into() }))
     }
 
@@ -84,7 +84,7 @@ impl NodeControl for NodeService {
     ) -> Result<Response<LeaveResponse>, Status> {
         let (membership, force) = (self.membership.clone(), request.into_inner().force);
         let task = tokio::spawn(async move { membership.leave(force).await });
-        let warning = task.await.map_err(join_error)??;
+        let warning = task.await.map_err(task_join_error)??;
         Ok(Response::new(LeaveResponse { warning }))
     }
 
@@ -95,7 +95,7 @@ impl NodeControl for NodeService {
         audit::set_object(&request, |_| self.audit_object_name());
         let (membership, key) = (self.membership.clone(), request.into_inner().key);
         let task = tokio::spawn(async move { membership.unlock(&key).await });
-        task.await.map_err(join_error)??;
+        task.await.map_err(task_join_error)??;
         Ok(Response::new(UnlockResponse {}))
     }
 
@@ -103,10 +103,10 @@ impl NodeControl for NodeService {
         &self,
         _: Request<ListSnapshotsRequest>,
     ) -> Result<Response<ListSnapshotsResponse>, Status> {
-        let dir = self.membership.host.state.snapshots();
+        let dir = self.membership.host.state_dir.snapshot_dir();
         let listing =
             tokio::task::spawn_blocking(move || swarm_manager::backup::schedule::list(&dir));
-        let snapshots = listing.await.map_err(join_error)?;
+        let snapshots = listing.await.map_err(task_join_error)?;
         let snapshots =
             snapshots.map_err(|e| Status::internal(format!("failed to list snapshots: {e}")))?;
         Ok(Response::new(ListSnapshotsResponse { snapshots }))
@@ -124,15 +124,15 @@ impl NodeControl for NodeService {
         request: Request<SetManagersRequest>,
     ) -> Result<Response<SetManagersResponse>, Status> {
         let addrs = request.into_inner().addrs;
-        if addrs.is_empty() || addrs.len() > MAX_ADDRESSES {
+        if addrs.is_empty() || addrs.len() > MAX_MANAGER_ADDRESSES {
             let message = format!(
-                "invalid number of addresses ({}): expected 1 to {MAX_ADDRESSES}",
+                "invalid number of addresses ({}): expected 1 to {MAX_MANAGER_ADDRESSES}",
                 addrs.len()
             );
             return Err(Status::invalid_argument(message));
         }
         let addrs: Vec<String> = addrs.iter().map(|addr| with_default_port(addr)).collect();
-        let results = self.member().await?.search_managers(&addrs).await;
+        let results = self.member().await?.probe_managers(&addrs).await;
         let requested = results.into_iter().filter(|result| addrs.contains(&result.target.addr));
         Ok(Response::new(SetManagersResponse {
             managers: requested.map(to_probe_result).collect(),
@@ -142,7 +142,7 @@ impl NodeControl for NodeService {
 
 fn describe_locked(info: &mut InfoResponse, locked: LockedState) {
     info.set_state(LocalState::Locked);
-    info.error = LOCKED.into();
+    info.error = LOCKED_MESSAGE.into();
     info.node_id = locked.subject.node_id;
     info.cluster_id = locked.subject.cluster_id;
     info.set_role(locked.subject.role);
@@ -165,7 +165,7 @@ async fn describe_member(info: &mut InfoResponse, member: &Member) {
              specify one with 'swarmctl cluster set-managers ADDRESS'"
         );
     }
-    if let Some(reason) = session.removed {
+    if let Some(reason) = session.removal_reason {
         info.set_state(LocalState::Error);
         info.error = format!("{reason}: run 'swarmctl leave' before joining again");
     }
@@ -197,6 +197,6 @@ fn to_probe_result(result: AnnounceResult) -> ManagerProbeResult {
     ManagerProbeResult { addr: result.target.addr, node_id, error }
 }
 
-fn join_error(error: tokio::task::JoinError) -> Status {
+fn task_join_error(error: tokio::task::JoinError) -> Status {
     Status::internal(format!("operation was interrupted: {error}"))
 }

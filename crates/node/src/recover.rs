@@ -13,7 +13,7 @@ use swarm_api::{data_path, id};
 use swarm_ca::{CertificateSubject, StoredIdentity};
 use swarm_manager::backup::recovery::{NewManager, RecoveredState, restore};
 
-use crate::address::{self, interfaces};
+use crate::address::{self, interface_addrs};
 use crate::args::{Args, RecoverArgs};
 use crate::state::settings::{RequestedAddresses, Settings};
 use crate::state::{CLUSTER_DIR, StateDir};
@@ -58,13 +58,13 @@ pub fn lock_state_dir(state_dir: &Path) -> Result<File> {
 /// Runs `swarmd recover`.
 pub fn run(args: &Args, options: &RecoverArgs) -> Result<()> {
     let _lock = lock_state_dir(&args.state_dir)?;
-    let local = StateDir::new(&args.state_dir);
-    let recovered = source::read(&local, options)?;
+    let local_state = StateDir::new(&args.state_dir);
+    let recovered = source::read(&local_state, options)?;
     let settings = recovery_settings(args, &recovered)?;
-    let subject = read_subject(&local)?;
+    let subject = read_subject(&local_state)?;
     let manager = new_manager(args, &recovered, subject.as_ref(), &settings);
     let now = SystemTime::now();
-    let text = report::plan(&recovered, &manager, &local, options, now);
+    let text = report::format_plan(&recovered, &manager, &local_state, options, now);
     io::stdout().write_all(text.as_bytes())?;
     if options.dry_run {
         return Ok(());
@@ -73,7 +73,7 @@ pub fn run(args: &Args, options: &RecoverArgs) -> Result<()> {
         bail!("recovery canceled; no changes were applied");
     }
     let existing = subject.filter(|subject| subject.node_id == manager.node_id);
-    install_state(&local, &recovered, &manager, &settings, existing.is_some(), now)?;
+    install_state(&local_state, &recovered, &manager, &settings, existing.is_some(), now)?;
     writeln!(
         io::stdout(),
         "\nCluster recovered. Start swarmd on this node; it is now the only manager."
@@ -83,25 +83,25 @@ pub fn run(args: &Args, options: &RecoverArgs) -> Result<()> {
 
 /// Opens a snapshot with the recovery key stored on this node or a key provided by the user.
 pub fn open_snapshot(
-    local: &StateDir,
+    local_state: &StateDir,
     file: &Path,
     key_file: Option<&Path>,
 ) -> Result<RecoveredState> {
-    source::read_snapshot(local, file, key_file)
+    source::read_snapshot(local_state, file, key_file)
 }
 
 /// Formats a summary of a snapshot as text or JSON.
-pub fn describe(recovered: &RecoveredState, file: &str, json: bool) -> String {
+pub fn format_snapshot(recovered: &RecoveredState, file: &str, json: bool) -> String {
     if json {
         format!("{}\n", report::snapshot_json(recovered, file))
     } else {
-        report::snapshot(recovered, file)
+        report::format_snapshot_text(recovered, file)
     }
 }
 
 /// Reads the subject of the local node certificate. Returns `None` if there is no certificate.
-fn read_subject(local: &StateDir) -> Result<Option<CertificateSubject>> {
-    Ok(local.identity()?.map(|stored| match stored {
+fn read_subject(local_state: &StateDir) -> Result<Option<CertificateSubject>> {
+    Ok(local_state.identity()?.map(|stored| match stored {
         StoredIdentity::Locked(subject) => subject,
         StoredIdentity::Unlocked(identity) => CertificateSubject {
             node_id: identity.node_id.clone(),
@@ -130,14 +130,14 @@ fn new_manager(
 }
 
 fn recovery_settings(args: &Args, recovered: &RecoveredState) -> Result<Settings> {
-    let interfaces = interfaces();
+    let interfaces = interface_addrs();
     let listen = address::parse(&args.listen_addr, &interfaces)?;
     let advertise_addr = args.advertise_addr.as_deref();
     let advertise_addr = advertise_addr.context(
         "--advertise-addr is required: specify the address at which other nodes can reach \
              this node",
     )?;
-    let advertise = address::advertised(Some(advertise_addr), listen, &interfaces)?;
+    let advertise = address::advertise_addr(Some(advertise_addr), listen, &interfaces)?;
     let data_path = match &args.data_path_addr {
         Some(text) => address::parse(text, &interfaces)?.ip(),
         None => advertise.ip(),
@@ -157,33 +157,33 @@ fn recovery_settings(args: &Args, recovered: &RecoveredState) -> Result<Settings
 /// Writes the recovered state to a staging directory, moves the old state to a backup and renames the staging
 /// directory into place.
 fn install_state(
-    local: &StateDir,
+    local_state: &StateDir,
     recovered: &RecoveredState,
     manager: &NewManager,
     settings: &Settings,
-    same_node: bool,
+    is_same_node: bool,
     now: SystemTime,
 ) -> Result<()> {
-    let staging = StateDir::at(sibling_path(local.root(), "new"));
+    let staging = StateDir::from_cluster_dir(cluster_dir_sibling(local_state.root(), "new"));
     // Remove leftovers from an interrupted attempt.
     staging.wipe()?;
-    let data_keys = staging.data_keys()?;
-    let identity = restore(recovered, manager, &staging.raft(), &data_keys, now)?;
-    if same_node {
+    let data_keys = staging.load_or_create_data_keys()?;
+    let identity = restore(recovered, manager, &staging.raft_dir(), &data_keys, now)?;
+    if is_same_node {
         // Keep the agent state so that local containers keep running.
-        copy_tree(&local.agent(), &staging.agent())?;
+        copy_tree(&local_state.agent_dir(), &staging.agent_dir())?;
     }
     staging.save_settings(settings)?;
     staging.save_identity(&identity)?;
-    if local.root().exists() {
-        let backup = backup_path(local.root(), now)?;
-        swarm_disk::rename(local.root(), &backup)?;
+    if local_state.root().exists() {
+        let backup = backup_path(local_state.root(), now)?;
+        swarm_disk::rename(local_state.root(), &backup)?;
         writeln!(io::stdout(), "The previous state was moved to {}.", backup.display())?;
     }
-    Ok(swarm_disk::rename(staging.root(), local.root())?)
+    Ok(swarm_disk::rename(staging.root(), local_state.root())?)
 }
 
-fn sibling_path(path: &Path, suffix: &str) -> PathBuf {
+fn cluster_dir_sibling(path: &Path, suffix: &str) -> PathBuf {
     path.with_file_name(format!("{CLUSTER_DIR}.{suffix}"))
 }
 

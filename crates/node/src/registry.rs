@@ -10,10 +10,10 @@ use tokio::sync::watch;
 
 /// Returns a lookup for the cluster registry. Lookups fail if the node is not in a cluster or the cluster has no registry.
 pub fn lookup(session: watch::Receiver<SessionState>) -> TrustedRegistries {
-    TrustedRegistries::new(Arc::new(move |host| find(&session.borrow(), host)))
+    TrustedRegistries::new(Arc::new(move |host| find_registry(&session.borrow(), host)))
 }
 
-fn find(session: &SessionState, host: &str) -> Option<TrustedRegistry> {
+fn find_registry(session: &SessionState, host: &str) -> Option<TrustedRegistry> {
     let registry = session.message.as_ref()?.registry.as_ref()?;
     let name = registry.hosts.iter().find(|name| *name == host)?;
     let (_, port) = name.rsplit_once(':')?;
@@ -43,8 +43,10 @@ mod tests {
         };
         let message = SessionMessage { registry: Some(registry), ..SessionMessage::default() };
         let session = SessionState { message: Some(message), ..SessionState::default() };
-        assert_eq!(find(&session, "m1:5000").unwrap().address, "127.0.0.1:5000");
-        assert!(find(&session, "m1:5001").is_none() && find(&session, "m1").is_none());
-        assert!(find(&SessionState::default(), "m1:5000").is_none());
+        assert_eq!(find_registry(&session, "m1:5000").unwrap().address, "127.0.0.1:5000");
+        assert!(
+            find_registry(&session, "m1:5001").is_none() && find_registry(&session, "m1").is_none()
+        );
+        assert!(find_registry(&SessionState::default(), "m1:5000").is_none());
     }
 }

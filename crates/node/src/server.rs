@@ -24,7 +24,7 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::server::grpc::Http2;
+use crate::server::grpc::Http2Server;
 use crate::server::peer::Peer;
 use crate::server::router::Router;
 
@@ -89,7 +89,8 @@ pub async fn serve_local(
             }
         };
         let (account, router) = (budgets.account(peer.caller(Tier::Admin)), router.clone());
-        let http2 = Http2 { account: account.clone(), keepalive: None, cancel: cancel.clone() };
+        let http2 =
+            Http2Server { account: account.clone(), keepalive: None, cancel: cancel.clone() };
         connections.spawn(http2.serve(stream, move |mut request| {
             request.extensions_mut().insert(Caller::Local);
             grpc::call(account.clone(), router.clone(), request)

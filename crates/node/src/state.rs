@@ -19,7 +19,7 @@ use crate::state::data_keys::DataKeyFile;
 use crate::state::settings::Settings;
 use crate::state::vault::{Vault, VaultError};
 
-const RECOVERY_FILE: &str = "recovery.key";
+const RECOVERY_KEY_FILE: &str = "recovery.key";
 /// Name of the cluster directory within the daemon's state directory.
 pub const CLUSTER_DIR: &str = "cluster";
 const CERTIFICATES_DIR: &str = "certificates";
@@ -34,13 +34,13 @@ pub struct StateDir {
 impl StateDir {
     /// Returns the cluster directory within the daemon's state directory.
     pub fn new(state_dir: &Path) -> Self {
-        Self::at(state_dir.join(CLUSTER_DIR))
+        Self::from_cluster_dir(state_dir.join(CLUSTER_DIR))
     }
 
     /// Uses `root` as the cluster directory.
-    pub fn at(root: PathBuf) -> Self {
+    pub fn from_cluster_dir(root: PathBuf) -> Self {
         let vault =
-            Vault::new(&root, &root.join(CERTIFICATES_DIR), &[data_keys::FILE, RECOVERY_FILE]);
+            Vault::new(&root, &root.join(CERTIFICATES_DIR), &[data_keys::FILE, RECOVERY_KEY_FILE]);
         Self { root, vault: Arc::new(vault) }
     }
 
@@ -67,22 +67,22 @@ impl StateDir {
     }
 
     /// Returns the directory for scheduled snapshots.
-    pub fn snapshots(&self) -> PathBuf {
+    pub fn snapshot_dir(&self) -> PathBuf {
         self.root.join("snapshots")
     }
 
     /// Returns the directory of the Raft store.
-    pub fn raft(&self) -> PathBuf {
+    pub fn raft_dir(&self) -> PathBuf {
         self.root.join("raft")
     }
 
     /// Returns the path of the file that records changed manager addresses.
-    pub fn addresses(&self) -> PathBuf {
+    pub fn address_book_path(&self) -> PathBuf {
         self.root.join("addresses")
     }
 
     /// Returns the agent's state directory.
-    pub fn agent(&self) -> PathBuf {
+    pub fn agent_dir(&self) -> PathBuf {
         self.root.join("agent")
     }
 
@@ -98,11 +98,11 @@ impl StateDir {
     /// Returns whether the node has started a membership. If not, any files are leftovers of an interrupted `init` or
     /// `join` and can be deleted.
     pub fn has_membership(&self) -> bool {
-        self.agent().exists() || self.root.join(data_keys::FILE).exists()
+        self.agent_dir().exists() || self.root.join(data_keys::FILE).exists()
     }
 
     /// Returns the store encryption keys, creating them if necessary.
-    pub fn data_keys(&self) -> Result<DataKeys, VaultError> {
+    pub fn load_or_create_data_keys(&self) -> Result<DataKeys, VaultError> {
         match self.existing_data_keys()? {
             Some(keys) => Ok(keys),
             None => Ok(DataKeyFile::create(&self.vault)?.keys),
@@ -116,8 +116,8 @@ impl StateDir {
 
     /// Returns the snapshot recovery key last received from the managers.
     pub fn recovery_key(&self) -> Result<Option<RecoveryKey>, VaultError> {
-        let Some(bytes) = self.vault.read(RECOVERY_FILE)? else { return Ok(None) };
-        let corrupt = || VaultError::Corrupt(format!("{RECOVERY_FILE} is corrupt"));
+        let Some(bytes) = self.vault.read(RECOVERY_KEY_FILE)? else { return Ok(None) };
+        let corrupt = || VaultError::Corrupt(format!("{RECOVERY_KEY_FILE} is corrupt"));
         RecoveryKey::from_slice(&bytes).map(Some).ok_or_else(corrupt)
     }
 
@@ -131,22 +131,22 @@ impl StateDir {
             Err(error) => return Err(error),
             Ok(_) => {}
         }
-        self.vault.write(RECOVERY_FILE, key.bytes())
+        self.vault.write(RECOVERY_KEY_FILE, key.bytes())
     }
 
     /// Deletes the Raft store and its keys after the node is demoted.
     pub fn remove_manager_state(&self) -> Result<(), VaultError> {
-        remove_tree(&self.raft())?;
-        remove_tree(&self.snapshots())?;
+        remove_tree(&self.raft_dir())?;
+        remove_tree(&self.snapshot_dir())?;
         self.vault.remove(data_keys::FILE)?;
-        self.vault.remove(RECOVERY_FILE)?;
-        self.vault.set_lock(self.vault.version()?, None)
+        self.vault.remove(RECOVERY_KEY_FILE)?;
+        self.vault.set_autolock(self.vault.version()?, None)
     }
 
     /// Deletes all cluster state after the node leaves the cluster.
     pub fn wipe(&self) -> io::Result<()> {
         // Delete the membership markers first, so that the next start removes the rest after a crash.
-        remove_tree(&self.agent())?;
+        remove_tree(&self.agent_dir())?;
         for name in [data_keys::FILE, settings::FILE, settings::BACKUP_FILE] {
             remove_file(&self.root.join(name))?;
         }
@@ -197,7 +197,7 @@ mod tests {
         let state = StateDir::new(dir.path());
         let key = RecoveryKey::from_slice(&[7; 32]).unwrap();
         state.save_recovery_key(&key).unwrap();
-        fs::write(state.root().join(RECOVERY_FILE), [7; 5]).unwrap();
+        fs::write(state.root().join(RECOVERY_KEY_FILE), [7; 5]).unwrap();
         assert!(state.recovery_key().is_err());
         state.save_recovery_key(&key).unwrap();
         assert!(state.recovery_key().unwrap() == Some(key));
@@ -208,13 +208,13 @@ mod tests {
         let (dir, copies) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let unlock_keys = [UnlockKey::generate().unwrap(), UnlockKey::generate().unwrap()];
         let (state, manager) = (StateDir::new(dir.path()), identity());
-        let recorder = PowerLossRecorder::record(dir.path(), copies.path());
+        let recorder = PowerLossRecorder::start(dir.path(), copies.path());
         state.save_identity(&manager).unwrap();
         state.save_settings(&settings()).unwrap();
-        state.data_keys().unwrap();
+        state.load_or_create_data_keys().unwrap();
         state.save_recovery_key(&RecoveryKey::from_slice(&[7; 32]).unwrap()).unwrap();
         for (version, key) in (1..).zip([Some(&unlock_keys[0]), Some(&unlock_keys[1]), None]) {
-            state.vault().set_lock(version, key).unwrap();
+            state.vault().set_autolock(version, key).unwrap();
         }
         state.save_identity(&manager).unwrap();
         state.save_settings(&Settings { managers: Vec::new(), ..settings() }).unwrap();
@@ -244,10 +244,10 @@ mod tests {
         let state = StateDir::new(dir.path());
         assert!(state.settings().unwrap().is_none());
         state.save_settings(&settings()).unwrap();
-        let key = state.data_keys().unwrap();
+        let key = state.load_or_create_data_keys().unwrap();
         let reopened = StateDir::new(dir.path());
         assert_eq!(reopened.settings().unwrap(), Some(settings()));
-        assert_eq!(reopened.data_keys().unwrap().to_bytes(), key.to_bytes());
+        assert_eq!(reopened.load_or_create_data_keys().unwrap().to_bytes(), key.to_bytes());
         reopened.wipe().unwrap();
         assert!(state.settings().unwrap().is_none());
     }

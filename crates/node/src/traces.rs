@@ -50,14 +50,14 @@ impl Traces {
         ];
         exporter.set_resource(&Resource::builder_empty().with_attributes(attributes).build());
         let (sender, spans) = mpsc::channel(MAX_QUEUED_SPANS);
-        tokio::spawn(export(exporter, spans));
+        tokio::spawn(export_spans(exporter, spans));
         Ok(Self(Some(sender)))
     }
 
     /// Emits spans for this node's task state transitions until the agent stops.
     pub fn trace_tasks(&self, local_state: &LocalState) {
         let Some(spans) = self.0.clone() else { return };
-        let mut changes = local_state.changes();
+        let mut changes = local_state.subscribe_changes();
         tokio::spawn(async move {
             loop {
                 match changes.recv().await {
@@ -74,7 +74,7 @@ impl Traces {
         let Some(spans) = self.0.clone() else { return };
         let manager = manager.clone();
         tokio::spawn(async move {
-            let on_change = |change: &_| enqueue(&spans, span::from_change(change));
+            let on_change = |change: &_| enqueue(&spans, span::from_store_change(change));
             manager.watch_leader_commits(|commit| commit.changes.iter().for_each(on_change)).await;
         });
     }
@@ -87,7 +87,7 @@ fn enqueue(spans: &mpsc::Sender<SpanData>, span: Option<SpanData>) {
     }
 }
 
-async fn export(exporter: SpanExporter, mut spans: mpsc::Receiver<SpanData>) {
+async fn export_spans(exporter: SpanExporter, mut spans: mpsc::Receiver<SpanData>) {
     let mut is_failing = false;
     loop {
         let mut batch = Vec::new();

@@ -10,7 +10,7 @@ use anyhow::{Context, Result};
 use parking_lot::Mutex;
 use swarm_agent::session_state::SessionState;
 use swarm_api::{ApiClient, time};
-use swarm_budget::{Budgets, Tier, origin};
+use swarm_budget::{Budgets, Tier, address_key};
 use swarm_ca::{ApiTls, Caller, ClientInfo, verify_signature};
 use swarm_client::Client;
 use swarm_web_ui::{Authenticator, BusyFlag, Connection, Proof, Server, ServerConfig, User};
@@ -44,26 +44,26 @@ pub async fn serve(host: &Host, router: Router) -> Result<()> {
     let listener = listener.with_context(|| format!("--ui-addr {}", port.address))?;
     let tls = watch::Sender::new(None);
     let tls_rx = tls.subscribe();
-    let (names, session) = (port.names.clone(), host.session.subscribe());
-    let renewer = CertificateRenewer { names, session, tls };
-    let local = router.clone().map_request(|mut request: Request<Body>| {
+    let (extra_names, session) = (port.names.clone(), host.session.subscribe());
+    let renewer = CertificateRenewer { extra_names, session, tls };
+    let local_service = router.clone().map_request(|mut request: Request<Body>| {
         request.extensions_mut().insert(Caller::Local);
         request
     });
-    let local = Client::in_process(local);
+    let local_client = Client::in_process(local_service);
     let service = Mutex::new(ClientService { router, session: host.session.subscribe() });
     let authenticator =
         ClientAuthenticator { service, session: host.session.subscribe(), tls: tls_rx.clone() };
     // Page rendering tasks are spawned on the current runtime.
     let runtime_guard = host.budgets.runtime(Tier::Browser.pool()).enter();
     let server = Server::new(ServerConfig {
-        connection: Connection::new(Arc::new(move || local.clone())),
-        hosts: Vec::new(),
-        deploy: None,
+        connection: Connection::new(Arc::new(move || local_client.clone())),
+        allowed_hosts: Vec::new(),
+        deployer: None,
         authenticator: Some(Arc::new(authenticator)),
     });
     drop(runtime_guard);
-    let accept_loop = accept(listener, tls_rx, server, host.budgets.clone());
+    let accept_loop = accept_connections(listener, tls_rx, server, host.budgets.clone());
     let serving = async { tokio::join!(renewer.run(), accept_loop) };
     let cancel = host.cancel.clone();
     tokio::spawn(async move { cancel.run_until_cancelled(serving).await });
@@ -71,7 +71,7 @@ pub async fn serve(host: &Host, router: Router) -> Result<()> {
 }
 
 /// Accepts browser connections once the managers have issued a certificate.
-async fn accept(
+async fn accept_connections(
     listener: TcpListener,
     tls: watch::Receiver<Option<ApiTls>>,
     server: Server,
@@ -88,7 +88,8 @@ async fn accept(
                 continue;
             }
         };
-        let (Some(tls), Some(permit)) = (tls.borrow().clone(), limit.acquire(origin(remote.ip())))
+        let (Some(tls), Some(permit)) =
+            (tls.borrow().clone(), limit.acquire(address_key(remote.ip())))
         else {
             continue;
         };
@@ -126,7 +127,7 @@ impl Authenticator for ClientAuthenticator {
         self.tls.borrow().as_ref().is_some_and(|tls| tls.is_valid_for(name))
     }
 
-    fn authenticate(&self, proof: &Proof, remote: Option<SocketAddr>) -> Result<User, String> {
+    fn authenticate(&self, proof: &Proof, remote_addr: Option<SocketAddr>) -> Result<User, String> {
         let message = proof.message.as_bytes();
         let digest = verify_signature(&proof.certificate, message, &proof.signature);
         let digest = digest.map_err(|error| error.to_string())?;
@@ -134,7 +135,7 @@ impl Authenticator for ClientAuthenticator {
         let client = find_client(&session.borrow(), &digest);
         let client =
             client.ok_or("this client has been removed from the cluster or has expired")?;
-        let info = ClientInfo { digest: digest.clone(), remote };
+        let info = ClientInfo { cert_digest: digest.clone(), remote_addr };
         let service = self.service.lock().clone().map_request(move |mut request: Request<Body>| {
             request.extensions_mut().insert(info.clone());
             request
@@ -148,7 +149,7 @@ impl Authenticator for ClientAuthenticator {
 
 /// Returns the client with this certificate digest, unless it was removed or has expired.
 fn find_client(session: &SessionState, digest: &str) -> Option<ApiClient> {
-    let client = session.client(|client| client.digest == digest)?;
+    let client = session.find_api_client(|client| client.digest == digest)?;
     let expires_at = client.expires_at.as_ref().map_or(0, time::to_nanos);
     (time::unix_nanos(SystemTime::now()) < expires_at).then(|| client.clone())
 }

@@ -16,7 +16,7 @@ use nix::sys::socket::{setsockopt, sockopt};
 use swarm_overlay_net::kernel::netns::NetNs;
 use swarm_overlay_net::{Balance, Vip};
 
-use crate::bed::{BenchResult, Testbed, address, container, table};
+use crate::bed::{BenchResult, Testbed, address, create_container, table};
 
 /// Number of rounds. Direct and VIP measurements are interleaved because machine performance varies over time.
 const ROUNDS: usize = 7;
@@ -25,16 +25,16 @@ const CONNECTIONS: usize = 4000;
 const ROUND_TRIPS: usize = 8000;
 const NETWORK: u8 = 9;
 /// Last octet of each container address. The remote client runs on a different host than the server.
-const SERVER: u8 = 11;
-const REMOTE_CLIENT: u8 = 10;
-const LOCAL_CLIENT: u8 = 12;
-const VIP: u8 = 5;
+const SERVER_OCTET: u8 = 11;
+const REMOTE_CLIENT_OCTET: u8 = 10;
+const LOCAL_CLIENT_OCTET: u8 = 12;
+const VIP_OCTET: u8 = 5;
 const PORT: u16 = 80;
 
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
 async fn main() -> BenchResult<()> {
     let testbed = Testbed::new().await?;
-    let clients = clients(&testbed).await?;
+    let clients = create_clients(&testbed).await?;
     for (location, client) in ["other node", "same node"].iter().zip(clients) {
         let metrics = client.run(measure).await??;
         for (name, unit, values) in metrics {
@@ -48,7 +48,8 @@ async fn main() -> BenchResult<()> {
 type Metrics = Vec<(&'static str, &'static str, Vec<f64>)>;
 
 fn measure() -> io::Result<Metrics> {
-    let (direct, via_vip) = ((address(NETWORK, SERVER), PORT), (address(NETWORK, VIP), PORT));
+    let (direct, via_vip) =
+        ((address(NETWORK, SERVER_OCTET), PORT), (address(NETWORK, VIP_OCTET), PORT));
     let (mut rates, mut times) = ([vec![], vec![]], [vec![], vec![]]);
     for _ in 0..ROUNDS {
         for (path, target) in [direct, via_vip].into_iter().enumerate() {
@@ -106,20 +107,21 @@ fn median_rtt(target: SocketAddr) -> io::Result<f64> {
 }
 
 /// Creates the server and returns two client namespaces: one on the other node and one on the server's node.
-async fn clients(testbed: &Testbed) -> BenchResult<[NetNs; 2]> {
-    for (number, remote) in [&[SERVER, LOCAL_CLIENT][..], &[REMOTE_CLIENT]].into_iter().enumerate()
+async fn create_clients(testbed: &Testbed) -> BenchResult<[NetNs; 2]> {
+    for (number, remote) in
+        [&[SERVER_OCTET, LOCAL_CLIENT_OCTET][..], &[REMOTE_CLIENT_OCTET]].into_iter().enumerate()
     {
         let mut table = table(NETWORK, number as u8, remote);
         table.vips = vec![Vip {
-            address: address(NETWORK, VIP),
-            backends: vec![address(NETWORK, SERVER)],
+            address: address(NETWORK, VIP_OCTET),
+            backends: vec![address(NETWORK, SERVER_OCTET)],
             balance: Balance::default(),
         }];
         testbed.hosts[number].net.apply(table).await?;
     }
-    let client = container(&testbed.hosts[0], NETWORK, REMOTE_CLIENT).await?;
-    let server = container(&testbed.hosts[1], NETWORK, SERVER).await?;
-    let local_client = container(&testbed.hosts[1], NETWORK, LOCAL_CLIENT).await?;
+    let client = create_container(&testbed.hosts[0], NETWORK, REMOTE_CLIENT_OCTET).await?;
+    let server = create_container(&testbed.hosts[1], NETWORK, SERVER_OCTET).await?;
+    let local_client = create_container(&testbed.hosts[1], NETWORK, LOCAL_CLIENT_OCTET).await?;
     let listener = server.run(|| TcpListener::bind((Ipv4Addr::UNSPECIFIED, PORT))).await??;
     std::thread::spawn(move || serve(&listener));
     Ok([client, local_client])

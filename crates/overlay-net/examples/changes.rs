@@ -17,7 +17,7 @@ use swarm_overlay_net::{
 type BenchResult<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
 const SERVICES: u32 = 1000;
-const BACKENDS: u32 = 3;
+const BACKENDS_PER_SERVICE: u32 = 3;
 const CHANGES: u32 = 30;
 /// Number of short-lived connections. Exceeds the number of ephemeral ports to force port reuse.
 const CONNECTIONS: usize = 100_000;
@@ -44,20 +44,20 @@ async fn measure(dir: &std::path::Path, pins: &[std::path::PathBuf; 2]) -> Bench
     let veth = Veth {
         name: "eth0",
         mac: None,
-        controller: None,
+        bridge: None,
         peer: "eth0",
         peer_mac: None,
         peer_ns: &wire,
         mtu: None,
-        gso_max: None,
+        gso_max_size: None,
     };
     links.add_veth(&veth).await?;
     links.add_address("eth0", LOCAL_UNDERLAY.into(), 24).await?;
     let node = NodeNet::open(NetConfig {
         run_dir: dir.join("run"),
-        underlay: LOCAL_UNDERLAY.into(),
+        data_path_address: LOCAL_UNDERLAY.into(),
         vxlan_port: VXLAN_PORT,
-        tunnel: vec![],
+        tunnel_command: vec![],
         host_netns: Some(pins[0].clone()),
     })
     .await?;
@@ -65,7 +65,7 @@ async fn measure(dir: &std::path::Path, pins: &[std::path::PathBuf; 2]) -> Bench
     node.apply(table.clone()).await?;
     let mut changes = vec![];
     for number in 0..CHANGES {
-        let address = address(SERVICES * (BACKENDS + 1) + number);
+        let address = address(SERVICES * (BACKENDS_PER_SERVICE + 1) + number);
         table.endpoints.push(RemoteEndpoint { address, node_address: PEER_OVERLAY });
         table.vips[7].backends.push(address);
         changes.push(timed(node.apply(table.clone())).await?);
@@ -80,7 +80,7 @@ async fn measure(dir: &std::path::Path, pins: &[std::path::PathBuf; 2]) -> Bench
     print_metric("remove endpoint with 1000 services", "ms", &changes);
     let mut setup_times = vec![];
     for number in 0..CHANGES {
-        setup_times.push(timed(container(&node, number)).await?);
+        setup_times.push(timed(create_container(&node, number)).await?);
     }
     print_metric("container network setup", "ms", &setup_times);
     let server =
@@ -89,7 +89,7 @@ async fn measure(dir: &std::path::Path, pins: &[std::path::PathBuf; 2]) -> Bench
     let target = SocketAddr::from((address(0), PORT));
     table.vips[0].backends = vec![container_address(0)];
     node.apply(table).await?;
-    let times = node.run_in_sandbox("c1", move || connect(target)).await??;
+    let times = node.run_in_sandbox("c1", move || time_connections(target)).await??;
     let longest = times.iter().copied().fold(0.0, f64::max);
     let stalls = times.iter().filter(|time| **time > 50.0).count();
     print_metric("slowest of 100,000 short connections", "ms", &[longest]);
@@ -97,8 +97,8 @@ async fn measure(dir: &std::path::Path, pins: &[std::path::PathBuf; 2]) -> Bench
     for number in 0..CHANGES {
         node.delete_sandbox(&format!("c{number}")).await?;
     }
-    node.wait_deleted().await;
-    Ok(node.remove("bench").await?)
+    node.wait_for_deletions().await;
+    Ok(node.remove_network("bench").await?)
 }
 
 fn print_metric(name: &str, unit: &str, values: &[f64]) {
@@ -113,7 +113,7 @@ async fn timed<T, E>(future: impl Future<Output = Result<T, E>>) -> Result<f64, 
     Ok(start.elapsed().as_secs_f64() * 1000.0)
 }
 
-async fn container(node: &NodeNet, number: u32) -> BenchResult<()> {
+async fn create_container(node: &NodeNet, number: u32) -> BenchResult<()> {
     let address = container_address(number);
     let attachment = Attachment::new("bench", address);
     node.create_sandbox(&format!("c{number}"), vec![attachment], vec![]).await?;
@@ -121,7 +121,7 @@ async fn container(node: &NodeNet, number: u32) -> BenchResult<()> {
 }
 
 /// Returns the duration of each connection in milliseconds, from connect until the server closes it.
-fn connect(target: SocketAddr) -> io::Result<Vec<f64>> {
+fn time_connections(target: SocketAddr) -> io::Result<Vec<f64>> {
     let mut times = Vec::with_capacity(CONNECTIONS);
     for _ in 0..CONNECTIONS {
         let start = Instant::now();
@@ -140,8 +140,9 @@ fn serve(listener: &TcpListener) {
 }
 
 fn table() -> NetworkTable {
-    let backend = |service: u32, number: u32| address(SERVICES + service * BACKENDS + number);
-    let backends = |service| (0..BACKENDS).map(move |number| backend(service, number));
+    let backend =
+        |service: u32, number: u32| address(SERVICES + service * BACKENDS_PER_SERVICE + number);
+    let backends = |service| (0..BACKENDS_PER_SERVICE).map(move |number| backend(service, number));
     let remote = |address| RemoteEndpoint { address, node_address: PEER_OVERLAY };
     let vip = |service| Vip {
         address: address(service),
@@ -159,7 +160,7 @@ fn table() -> NetworkTable {
         node_address: Ipv4Addr::new(10, 9, 255, 2),
         mtu: None,
         internal: false,
-        reachable: false,
+        host_reachable: false,
         ingress: false,
         encrypted: false,
         peers: vec![Peer {

@@ -30,7 +30,7 @@ use swarm_wireguard::cipher;
 use swarm_wireguard::client::Client;
 use swarm_wireguard::key::PrivateKey;
 
-use crate::bed::{BenchResult, Testbed, address, container, table, underlay};
+use crate::bed::{BenchResult, Testbed, address, create_container, table, underlay};
 
 /// Number of rounds. Many short rounds compensate for varying machine performance.
 const ROUNDS: usize = 15;
@@ -74,23 +74,23 @@ async fn main() -> BenchResult<()> {
         address(2, 11),
     ));
     paths.push(test_path("kernel VXLAN", kernel_vxlan_pair(&testbed).await?, address(3, 11)));
-    let peer = WireguardGo::start(&testbed).await?;
-    match &peer {
+    let wireguard_go = WireguardGo::start(&testbed).await?;
+    match &wireguard_go {
         Some(_) => {
             let namespaces = [testbed.hosts[0].ns.clone(), testbed.hosts[1].ns.clone()];
             paths.push(test_path("wireguard-go", namespaces, WireguardGo::ADDRESSES[1]));
         }
         None => println!("skipped: wireguard-go is not installed"),
     }
-    let mut ciphers = vec![];
+    let mut cipher_samples = vec![];
     for _ in 0..ROUNDS {
         for path in &mut paths {
             let throughput = measure(path).await?;
             path.samples.push(throughput);
         }
-        ciphers.push(cipher_throughput());
+        cipher_samples.push(cipher_throughput());
     }
-    report(&paths, &ciphers);
+    report(&paths, &cipher_samples);
     Ok(())
 }
 
@@ -98,7 +98,7 @@ fn test_path(name: &'static str, [from, to]: [NetNs; 2], address: Ipv4Addr) -> T
     TestPath { name, from, to, address, samples: vec![] }
 }
 
-fn report(paths: &[TestPath], ciphers: &[f64]) {
+fn report(paths: &[TestPath], cipher_samples: &[f64]) {
     let print_metric = |name: &str, unit: &str, values: &[f64]| {
         let values: Vec<String> = values.iter().map(|v| format!("{v:.3}")).collect();
         println!("{name}\t{unit}\t{}", values.join(","));
@@ -112,11 +112,14 @@ fn report(paths: &[TestPath], ciphers: &[f64]) {
         let name = format!("one stream, {} : {}", first.name, second.name);
         print_metric(&name, "", &ratios.collect::<Vec<_>>());
     }
-    print_metric("cipher throughput on all CPUs", "Gbit/s", ciphers);
+    print_metric("cipher throughput on all CPUs", "Gbit/s", cipher_samples);
     let [_, _, encrypted, vxlan, ..] = paths else { return };
     // Every bit incurs both the kernel VXLAN cost and the cipher cost.
-    let combined =
-        vxlan.samples.iter().zip(ciphers).map(|(vxlan, cipher)| 1.0 / (1.0 + vxlan / cipher));
+    let combined = vxlan
+        .samples
+        .iter()
+        .zip(cipher_samples)
+        .map(|(vxlan, cipher)| 1.0 / (1.0 + vxlan / cipher));
     let upper_bound: Vec<f64> = combined.collect();
     print_metric("encrypted upper bound : kernel VXLAN", "", &upper_bound);
     let ratios = encrypted.samples.iter().zip(&vxlan.samples).zip(&upper_bound);
@@ -135,12 +138,12 @@ fn cipher_throughput() -> f64 {
 async fn measure(path: &TestPath) -> BenchResult<f64> {
     let mut sum = 0.0;
     for _ in 0..STREAMS {
-        sum += stream(path).await?;
+        sum += measure_stream(path).await?;
     }
     Ok(sum / STREAMS as f64)
 }
 
-async fn stream(path: &TestPath) -> BenchResult<f64> {
+async fn measure_stream(path: &TestPath) -> BenchResult<f64> {
     let target = SocketAddrV4::new(path.address, PORT);
     let listener = path.to.run(|| TcpListener::bind((Ipv4Addr::UNSPECIFIED, PORT))).await??;
     let receiver = thread::spawn(move || receive(&listener));
@@ -185,8 +188,8 @@ async fn container_pair(
         table.encrypted = encrypted;
         testbed.hosts[number].net.apply(table).await?;
     }
-    let client = container(&testbed.hosts[0], network, 10).await?;
-    Ok([client, container(&testbed.hosts[1], network, 11).await?])
+    let client = create_container(&testbed.hosts[0], network, 10).await?;
+    Ok([client, create_container(&testbed.hosts[1], network, 11).await?])
 }
 
 /// Creates a namespace on each host, connected through a bridge and a kernel VXLAN device.
@@ -207,12 +210,12 @@ async fn kernel_vxlan_pair(testbed: &Testbed) -> BenchResult<[NetNs; 2]> {
         let veth = Veth {
             name: "end",
             mac: None,
-            controller: Some(bridge),
+            bridge: Some(bridge),
             peer: "eth0",
             peer_mac: None,
             peer_ns: &ns,
             mtu: Some(1450),
-            gso_max: None,
+            gso_max_size: None,
         };
         links.add_veth(&veth).await?;
         let inside = Links::open(&ns).await?;
@@ -269,7 +272,7 @@ impl WireguardGo {
                 Err(error) => return Err(error.into()),
             }
             let other = 1 - number;
-            configure(&link, &keys[number], &keys[other], other)?;
+            configure_wireguard(&link, &keys[number], &keys[other], other)?;
             let links = Links::open(&host.ns).await?;
             links.add_address(&link, Self::ADDRESSES[number].into(), 24).await?;
             links.set_up(&link).await?;
@@ -288,11 +291,11 @@ impl Drop for WireguardGo {
 }
 
 /// Configures a link through the WireGuard userspace API.
-fn configure(
+fn configure_wireguard(
     link: &str,
     private_key: &[u8; 32],
     peer_key: &[u8; 32],
-    number: usize,
+    peer_index: usize,
 ) -> BenchResult<()> {
     let hex = |bytes: &[u8]| {
         bytes.iter().fold(String::new(), |mut text, byte| {
@@ -302,13 +305,13 @@ fn configure(
         })
     };
     let public = PrivateKey::new(*peer_key).public();
-    let (port, allowed_ip) = (WireguardGo::PORT, WireguardGo::ADDRESSES[number]);
+    let (port, allowed_ip) = (WireguardGo::PORT, WireguardGo::ADDRESSES[peer_index]);
     let text = format!(
         "set=1\nprivate_key={}\nlisten_port={port}\npublic_key={}\nendpoint={}:{port}\n\
          allowed_ip={allowed_ip}/32\n\n",
         hex(private_key),
         hex(public.bytes()),
-        underlay(number as u8),
+        underlay(peer_index as u8),
     );
     let path = Path::new("/var/run/wireguard").join(format!("{link}.sock"));
     let start = Instant::now();

@@ -15,7 +15,7 @@ pub enum ObjectKind {
     /// The bind mount that pins a namespace.
     Namespace,
     /// A sysctl under `/proc/sys/net`.
-    Setting,
+    Sysctl,
     /// A link, including its MTU and state.
     Link,
     /// An address assigned to a link.
@@ -44,16 +44,16 @@ pub struct Change {
 /// Accumulates changes while a table is applied.
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
-    list: Vec<Change>,
+    repairs: Vec<Change>,
     /// Number of changes that are not repairs.
-    routine: usize,
+    routine_count: usize,
 }
 
 impl ObjectKind {
     /// All object kinds.
     pub const ALL: [Self; 9] = [
         Self::Namespace,
-        Self::Setting,
+        Self::Sysctl,
         Self::Link,
         Self::Address,
         Self::Route,
@@ -67,7 +67,7 @@ impl ObjectKind {
     pub fn name(self) -> &'static str {
         match self {
             Self::Namespace => "namespace",
-            Self::Setting => "setting",
+            Self::Sysctl => "setting",
             Self::Link => "link",
             Self::Address => "address",
             Self::Route => "route",
@@ -87,7 +87,7 @@ impl fmt::Display for ObjectKind {
 
 impl Changes {
     pub fn record(&mut self, kind: ObjectKind, name: impl ToString) {
-        self.list.push(Change { kind, name: name.to_string() });
+        self.repairs.push(Change { kind, name: name.to_string() });
     }
 
     /// Records a ruleset update. `before` is the table state prior to the update.
@@ -96,21 +96,21 @@ impl Changes {
             TableState::Changed(objects) => {
                 objects.into_iter().for_each(|object| self.record(ObjectKind::Nftables, object));
             }
-            TableState::Unchanged | TableState::Unknown => self.routine += 1,
+            TableState::Unchanged | TableState::Unknown => self.routine_count += 1,
         }
     }
 
-    pub fn len(&self) -> usize {
-        self.list.len() + self.routine
+    pub fn total_count(&self) -> usize {
+        self.repairs.len() + self.routine_count
     }
 
     pub fn into_repairs(self) -> Vec<Change> {
-        self.list
+        self.repairs
     }
 }
 
 /// Summarizes changes in one line, such as `link vx4097, route 10.0.1.9/32 and 11 more`.
-pub fn summary(changes: &[Change]) -> String {
+pub fn summarize_changes(changes: &[Change]) -> String {
     let mut kinds: BTreeMap<ObjectKind, Vec<&str>> = BTreeMap::new();
     for change in changes {
         kinds.entry(change.kind).or_default().push(&change.name);
@@ -135,7 +135,7 @@ mod tests {
         changes.record(ObjectKind::Route, "10.0.1.1/32");
         changes.record(ObjectKind::Link, "vx1");
         (2..6).for_each(|n| changes.record(ObjectKind::Route, format!("10.0.1.{n}/32")));
-        let text = summary(&changes.into_repairs());
+        let text = summarize_changes(&changes.into_repairs());
         let routes = "route 10.0.1.1/32, 10.0.1.2/32, 10.0.1.3/32 and 2 more";
         assert_eq!(text, format!("link vx1; {routes}"));
     }

@@ -95,7 +95,7 @@ pub(crate) trait Context<T> {
 
 impl<T> Context<T> for Result<T, rtnetlink::Error> {
     fn context(self, operation: impl FnOnce() -> String) -> Result<T> {
-        self.map_err(|error| NetError::kernel(operation(), netlink_io(error)))
+        self.map_err(|error| NetError::kernel(operation(), netlink_to_io_error(error)))
     }
 }
 
@@ -111,7 +111,7 @@ impl<T> Context<T> for nix::Result<T> {
     }
 }
 
-fn netlink_io(error: rtnetlink::Error) -> io::Error {
+fn netlink_to_io_error(error: rtnetlink::Error) -> io::Error {
     match error {
         rtnetlink::Error::NetlinkError(ErrorMessage { code: Some(code), .. }) => {
             io::Error::from_raw_os_error(code.get().abs())

@@ -36,7 +36,7 @@ mod uplink;
 
 pub use self::kernel::ping::ping_all;
 pub use self::network::underlay::encapsulation;
-pub use change::{Change, ObjectKind, summary};
+pub use change::{Change, ObjectKind, summarize_changes};
 pub use error::NetError;
 pub use node::{NetConfig, NodeNet, Repair, VXLAN_PORT};
 pub use probe::{PathReport, ProbeReport};
@@ -44,8 +44,8 @@ pub use swarm_wireguard::key::PublicKey;
 pub use swarm_wireguard::keyring::Secret as TunnelSecret;
 pub use swarm_wireguard::protocol::Status as TunnelStatus;
 pub use table::{
-    ApplyResult, Attachment, Balance, HostPort, IDLE_MAX, IngressPort, Ipv6Subnet, MacvlanMode,
-    MacvlanNetwork, NODE_PREFIX, NetworkTable, Peer, Policy, Protocol, RemoteEndpoint, Sandbox,
-    Vip,
+    ApplyResult, Attachment, Balance, BalancePolicy, HostPort, IngressPort, Ipv6Subnet,
+    MAX_IDLE_SECS, MacvlanMode, MacvlanNetwork, NODE_LOCAL_PREFIX, NetworkTable, Peer, Protocol,
+    RemoteEndpoint, Sandbox, Vip,
 };
-pub use tunnel::{Mesh, MeshPeer, TunnelKey, mesh_port};
+pub use tunnel::{Mesh, MeshPeer, TunnelKey, encrypted_port};

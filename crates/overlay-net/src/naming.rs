@@ -21,12 +21,12 @@ pub(crate) const ROUTER_MAC: Mac = [0x02, 0x53, 0x57, 0x41, 0x52, 0x4d];
 
 /// Returns the name of the host side of a network's uplink.
 pub(crate) fn uplink(network: &str) -> String {
-    format!("{UPLINK_PREFIX}{}", digest(&[network]))
+    format!("{UPLINK_PREFIX}{}", short_hash(&[network]))
 }
 
 /// Returns the name of a container's veth in the network's namespace.
 pub(crate) fn veth(network: &str, sandbox: &str) -> String {
-    format!("{VETH_PREFIX}{}", digest(&[network, sandbox]))
+    format!("{VETH_PREFIX}{}", short_hash(&[network, sandbox]))
 }
 
 /// Returns the name of a network's VXLAN device.
@@ -53,7 +53,7 @@ pub(crate) fn node_mac(node_address: Ipv4Addr) -> Mac {
 
 /// Returns a hash of 12 hex digits, which fits in a link name with the longest prefix. The hash must remain stable
 /// across versions.
-fn digest(parts: &[&str]) -> String {
+fn short_hash(parts: &[&str]) -> String {
     let mut hasher = FnvHasher::default();
     for part in parts {
         hasher.write(part.as_bytes());

@@ -22,13 +22,13 @@ pub(crate) use self::interfaces::LocalEndpointLink;
 use self::interfaces::{Interfaces, Uplink};
 use self::routing::Routing;
 pub(crate) use self::routing::{KernelState, ReplacedState};
-pub(crate) use self::ruleset::{NodeRuleInputs, inner_ports, ruleset};
+pub(crate) use self::ruleset::{NodeRuleInputs, assign_uplink_ports, ruleset};
 use crate::change::{Changes, ObjectKind};
 use crate::error::{Context, NetError, Result};
 use crate::kernel::netns::NetNs;
 use crate::kernel::{netns, rps, sysctl, tap};
 use crate::naming;
-use crate::netfilter::conntrack::Flows;
+use crate::netfilter::conntrack::ConntrackTable;
 use crate::netfilter::nftables::{Nftables, TableState};
 use crate::netlink::link::{Link, Links, Route, Veth, Vxlan};
 use crate::probe::EchoServer;
@@ -72,11 +72,11 @@ pub(crate) struct Network {
     /// Most recently applied table, or `None` if the network was just restored.
     pub table: Option<Arc<NetworkTable>>,
     /// Cached kernel state, or `None` if the last apply failed.
-    pub state: Option<KernelState>,
-    pub flows: Flows,
+    pub kernel_state: Option<KernelState>,
+    pub conntrack: ConntrackTable,
     nftables: Nftables,
     rules: Option<NetworkRules>,
-    echo: Option<EchoServer>,
+    echo_server: Option<EchoServer>,
 }
 
 /// Observed state of a network's namespace.
@@ -100,10 +100,10 @@ impl Network {
                 rps::enable_rps(&ns).await?;
             }
         }
-        sysctl::write(&ns, sysctl::network(record.ipv6.is_some())).await?;
-        let (flows, nftables) = (Flows::open(&ns).await?, Nftables::open(&ns).await?);
-        let (table, state, rules, echo) = (None, None, None, None);
-        Ok(Self { record, links, table, state, flows, nftables, rules, echo })
+        sysctl::write(&ns, sysctl::network_settings(record.ipv6.is_some())).await?;
+        let (conntrack, nftables) = (ConntrackTable::open(&ns).await?, Nftables::open(&ns).await?);
+        let (table, kernel_state, rules, echo_server) = (None, None, None, None);
+        Ok(Self { record, links, table, kernel_state, conntrack, nftables, rules, echo_server })
     }
 
     pub fn ns(&self) -> &NetNs {
@@ -119,11 +119,15 @@ impl Network {
         observed: ObservedState<'_>,
         changes: &mut Changes,
     ) -> Result<(KernelState, ReplacedState)> {
-        let before = changes.len();
+        let initial_change_count = changes.total_count();
         self.ensure_trunks(host, observed.links, changes).await?;
-        let refreshed = if changes.len() > before { Some(self.links.list().await?) } else { None };
-        let links = refreshed.as_deref().unwrap_or(observed.links);
-        let index = |name: &str| links.iter().find(|l| l.name == name).map(|l| l.index);
+        let refreshed_links = if changes.total_count() > initial_change_count {
+            Some(self.links.list().await?)
+        } else {
+            None
+        };
+        let links = refreshed_links.as_deref().unwrap_or(observed.links);
+        let link_index = |name: &str| links.iter().find(|l| l.name == name).map(|l| l.index);
         let lo = links.iter().find(|link| link.name == "lo");
         let lo = lo.ok_or_else(|| NetError::kernel("look up link lo", nix::Error::ENODEV))?;
         if !lo.up {
@@ -136,13 +140,16 @@ impl Network {
         }
         let containers = observed.containers;
         let interfaces = Interfaces {
-            vxlan: index(&naming::vxlan(self.record.vni)),
-            uplink: index(naming::UPLINK_PEER)
+            vxlan: link_index(&naming::vxlan(self.record.vni)),
+            uplink: link_index(naming::UPLINK_PEER)
                 .map(|index| Uplink { index, gateway: uplink::host_end(self.record.slot) }),
             containers: containers
                 .iter()
                 .filter_map(|(address, (name, attachment))| {
-                    Some((*address, LocalEndpointLink::new(attachment, *address, index(name)?)))
+                    Some((
+                        *address,
+                        LocalEndpointLink::new(attachment, *address, link_index(name)?),
+                    ))
                 })
                 .collect(),
         };
@@ -170,7 +177,7 @@ impl Network {
         self.update_echo_server(table).await;
         let replaced = ReplacedState {
             routing: old_routing,
-            backends: self.removed_backends(table, &interfaces),
+            removed_backends: self.removed_backends(table, &interfaces),
         };
         Ok((KernelState { interfaces, routing }, replaced))
     }
@@ -179,26 +186,28 @@ impl Network {
     /// retried with the next table.
     async fn update_echo_server(&mut self, table: &NetworkTable) {
         let address = self.record.node_address;
-        if self.record.vni != 0 && self.echo.as_ref().is_none_or(|echo| echo.address != address) {
+        if self.record.vni != 0
+            && self.echo_server.as_ref().is_none_or(|echo| echo.address != address)
+        {
             match EchoServer::open(self.ns(), address).await {
-                Ok(echo) => self.echo = Some(echo),
+                Ok(echo) => self.echo_server = Some(echo),
                 Err(error) => tracing::debug!(
                     network = self.record.name, %error,
                     "failed to open probe responder socket"
                 ),
             }
         }
-        if let Some(echo) = &self.echo {
+        if let Some(echo) = &self.echo_server {
             echo.set_peers(table.peers.iter().map(|peer| peer.node_address));
         }
     }
 
     /// Applies the nftables rules. Sends only the delta from the previous rules, unless another process has modified them.
     pub async fn set_rules(&mut self, rules: NetworkRules, changes: &mut Changes) -> Result<()> {
-        let state = self.nftables.state().await?;
+        let state = self.nftables.check_table().await?;
         let batch = match (&self.rules, &state) {
-            (Some(old), TableState::Unchanged) => rules.diff(old),
-            _ => rules.replace(),
+            (Some(old), TableState::Unchanged) => rules.diff_batch(old),
+            _ => rules.replacement_batch(),
         };
         if batch.is_empty() {
             return Ok(());
@@ -213,12 +222,12 @@ impl Network {
 
     /// Restores the namespace's sysctls that differ from the expected values and returns their names.
     pub async fn restore_sysctls(&self) -> Result<Vec<String>> {
-        let mut settings = sysctl::network(self.record.ipv6.is_some());
+        let mut settings = sysctl::network_settings(self.record.ipv6.is_some());
         if self.record.vni != 0 {
-            settings.extend(sysctl::trunk(&naming::vxlan(self.record.vni)));
+            settings.extend(sysctl::trunk_link_settings(&naming::vxlan(self.record.vni)));
         }
         if !self.record.internal {
-            settings.extend(sysctl::trunk(naming::UPLINK_PEER));
+            settings.extend(sysctl::trunk_link_settings(naming::UPLINK_PEER));
         }
         sysctl::restore(self.ns(), settings).await
     }
@@ -231,7 +240,7 @@ impl Network {
     /// Deletes the conntrack entries of removed containers.
     async fn delete_flows(&self, removed: Vec<Ipv4Addr>) -> Result<()> {
         if !removed.is_empty() {
-            self.flows.delete(move |flow| removed.iter().any(|a| flow.involves(*a))).await?;
+            self.conntrack.delete(move |flow| removed.iter().any(|a| flow.involves(*a))).await?;
         }
         Ok(())
     }
@@ -252,8 +261,8 @@ impl Network {
         let backends = |table: &NetworkTable| -> BTreeSet<Ipv4Addr> {
             table.vips.iter().flat_map(|vip| vip.backends.iter().copied()).collect()
         };
-        let Some(last) = &self.table else { return vec![] };
-        let (old, new) = (backends(last), backends(table));
+        let Some(previous_table) = &self.table else { return vec![] };
+        let (old, new) = (backends(previous_table), backends(table));
         let mut removed: Vec<_> = old.difference(&new).copied().collect();
         removed.retain(|address| !interfaces.containers.contains_key(address));
         if !removed.is_empty() {
@@ -270,7 +279,7 @@ impl Network {
         links: &[Link],
         changes: &mut Changes,
     ) -> Result<()> {
-        let is_trunk = |link: &&Link| link.vxlan.is_some() || link.tap;
+        let is_trunk = |link: &&Link| link.vxlan.is_some() || link.is_tap;
         for link in links.iter().filter(is_trunk).filter(|l| !self.is_trunk_valid(l, host)) {
             self.links.delete(&link.name).await?;
             changes.record(ObjectKind::Link, &link.name);
@@ -303,9 +312,9 @@ impl Network {
     /// Returns whether `link` is this network's link to other nodes and is configured correctly, ignoring the MTU.
     fn is_trunk_valid(&self, link: &Link, host: &Host) -> bool {
         let is_expected_kind = if self.record.encrypted {
-            link.tap
+            link.is_tap
         } else {
-            link.vxlan.as_ref() == Some(&self.vxlan(host))
+            link.vxlan.as_ref() == Some(&self.vxlan_config(host))
         };
         is_expected_kind
             && link.name == naming::vxlan(self.record.vni)
@@ -313,7 +322,7 @@ impl Network {
             && link.up
     }
 
-    fn vxlan(&self, host: &Host) -> Vxlan {
+    fn vxlan_config(&self, host: &Host) -> Vxlan {
         Vxlan {
             vni: self.record.vni,
             local: Some(host.endpoint().address),
@@ -329,13 +338,13 @@ impl Network {
         self.ns().run(move || tap::open_or_create(&device)).await?.context(operation)?;
         let mac = naming::node_mac(self.record.node_address);
         self.links.configure(&name, mac, self.record.mtu).await?;
-        sysctl::write(self.ns(), sysctl::trunk(&name)).await
+        sysctl::write(self.ns(), sysctl::trunk_link_settings(&name)).await
     }
 
     async fn add_vxlan(&self, host: &Host) -> Result<()> {
         let name = naming::vxlan(self.record.vni);
         let mac_and_mtu = (naming::node_mac(self.record.node_address), self.record.mtu);
-        let vxlan = self.vxlan(host);
+        let vxlan = self.vxlan_config(host);
         for attempt in 1.. {
             match host.links.add_vxlan(&name, &vxlan, mac_and_mtu, self.ns()).await {
                 Err(error) if error.is_already_exists() && attempt < VXLAN_MAX_ATTEMPTS => {
@@ -347,20 +356,20 @@ impl Network {
         }
         let device = name.clone();
         self.ns().run(move || rps::enable_link_rfs(&device)).await?;
-        sysctl::write(self.ns(), sysctl::trunk(&name)).await
+        sysctl::write(self.ns(), sysctl::trunk_link_settings(&name)).await
     }
 
     /// Creates the veth pair to the host, and its addresses and routes, if they are missing.
     async fn ensure_uplink(
         &self,
         host: &Host,
-        has_peer: bool,
+        peer_is_up: bool,
         changes: &mut Changes,
     ) -> Result<()> {
         let name = naming::uplink(&self.record.id);
         let network_end = uplink::network_end(self.record.slot);
         let host_end = uplink::host_end(self.record.slot);
-        if !has_peer || host.links.find(&name).await?.is_none_or(|link| !link.up) {
+        if !peer_is_up || host.links.find(&name).await?.is_none_or(|link| !link.up) {
             self.add_uplink(host, &name, network_end).await?;
             changes.record(ObjectKind::Link, &name);
         }
@@ -389,8 +398,8 @@ impl Network {
     ) -> Result<()> {
         let gateway = uplink::network_end(self.record.slot);
         for subnet in self.record.subnets() {
-            let Some(first) = subnet.hosts().next() else { continue };
-            let route = host.links.lookup_route(first).await.ok();
+            let Some(first_host) = subnet.hosts().next() else { continue };
+            let route = host.links.lookup_route(first_host).await.ok();
             if route.map(|route| route.link) != Some(link) {
                 host.links.set_route(subnet, Route::Via { gateway, link }).await?;
                 changes.record(ObjectKind::Route, subnet);
@@ -403,19 +412,19 @@ impl Network {
         let veth = Veth {
             name,
             mac: None,
-            controller: None,
+            bridge: None,
             peer: naming::UPLINK_PEER,
             peer_mac: None,
             peer_ns: self.ns(),
             mtu: None,
-            gso_max: None,
+            gso_max_size: None,
         };
         self.links.delete(naming::UPLINK_PEER).await?;
         host.links.add_veth(&veth).await?;
         self.links.set_up(naming::UPLINK_PEER).await?;
         host.links.wait_ready(name).await?;
-        sysctl::write(host.links.ns(), sysctl::host_uplink(name)).await?;
-        sysctl::write(self.ns(), sysctl::trunk(naming::UPLINK_PEER)).await?;
+        sysctl::write(host.links.ns(), sysctl::host_uplink_settings(name)).await?;
+        sysctl::write(self.ns(), sysctl::trunk_link_settings(naming::UPLINK_PEER)).await?;
         let peer = self.links.index(naming::UPLINK_PEER).await?;
         self.links.add_address_by_index(peer, IpAddr::V4(address), 32, true).await
     }
@@ -434,10 +443,10 @@ impl Network {
                 changes.record(ObjectKind::Address, address);
             }
         }
-        let stale = |(link, address): &&(u32, Ipv4Addr)| {
+        let is_stale = |(link, address): &&(u32, Ipv4Addr)| {
             *link == lo && !address.is_loopback() && !desired.contains(&(*link, *address))
         };
-        for (link, address) in current.iter().filter(stale) {
+        for (link, address) in current.iter().filter(is_stale) {
             self.links.delete_address(*link, *address).await?;
             changes.record(ObjectKind::Address, address);
         }

@@ -38,19 +38,20 @@ use crate::change::{Changes, ObjectKind};
 use crate::error::{NetError, Result};
 use crate::kernel::netns::NetNs;
 use crate::naming;
-use crate::netfilter::conntrack::{Flow, Flows};
+use crate::netfilter::conntrack::{ConntrackTable, Flow};
 use crate::netfilter::nftables::{Nftables, TableState};
 use crate::netlink::link::Link;
 use crate::network::underlay::Underlay;
 use crate::network::{
-    Host, KernelState, Network, NodeRuleInputs, ObservedState, ReplacedState, inner_ports, ruleset,
+    Host, KernelState, Network, NodeRuleInputs, ObservedState, ReplacedState, assign_uplink_ports,
+    ruleset,
 };
-use crate::record::{NetworkRecord, Records, SandboxRecord};
+use crate::record::{NetworkRecord, RecordStore, SandboxRecord};
 use crate::rules::host::{DataPath, HostRules};
 use crate::table::{
     ApplyResult, Attachment, IngressPort, NetworkTable, Protocol, require_ipv4, validate_id,
 };
-use crate::tunnel::{Tunnel, mesh_port};
+use crate::tunnel::{Tunnel, encrypted_port};
 use crate::uplink;
 
 /// Default VXLAN UDP port (RFC 7348).
@@ -62,11 +63,11 @@ pub struct NetConfig {
     /// Directory for namespace pins and records (`<run_dir>/net`). Must be on a filesystem that is cleared on reboot.
     pub run_dir: PathBuf,
     /// This node's data-path address, which must be assigned to a host link. A loopback address if the node is not in a cluster.
-    pub underlay: IpAddr,
+    pub data_path_address: IpAddr,
     /// VXLAN UDP port, usually [`VXLAN_PORT`]. Must be the same on all nodes.
     pub vxlan_port: u16,
     /// Command line of `swarmd-wireguard`, which forwards the traffic of encrypted networks.
-    pub tunnel: Vec<OsString>,
+    pub tunnel_command: Vec<OsString>,
     /// Path of the host network namespace. Defaults to the calling thread's namespace.
     pub host_netns: Option<PathBuf>,
 }
@@ -80,12 +81,12 @@ pub struct NodeNet {
 #[derive(Debug)]
 struct Inner {
     host: Host,
-    records: Records,
+    records: RecordStore,
     underlay: Underlay,
     tunnel: Tunnel,
     state: Mutex<State>,
     /// Background tasks that delete sandboxes.
-    background: TaskTracker,
+    deletion_tasks: TaskTracker,
 }
 
 #[derive(Debug)]
@@ -94,15 +95,15 @@ struct State {
     sandboxes: BTreeMap<String, SandboxState>,
     /// Sandboxes pending deletion. Each channel closes when the deletion finishes.
     deleting: BTreeMap<String, watch::Receiver<()>>,
-    ingress: Vec<IngressPort>,
+    ingress_ports: Vec<IngressPort>,
     /// Data-path addresses of the other nodes, or `None` until the node list is received.
-    nodes: Option<BTreeSet<Ipv4Addr>>,
+    peer_addresses: Option<BTreeSet<Ipv4Addr>>,
     /// Conntrack table of the host namespace.
-    flows: Flows,
+    conntrack: ConntrackTable,
     /// Connection to nftables in the host namespace.
     nftables: Nftables,
     /// Most recently committed host rules, or `None` if unknown.
-    rules: Option<HostRules>,
+    committed_rules: Option<HostRules>,
 }
 
 /// Source of the current state that a table is compared against.
@@ -123,14 +124,20 @@ struct SandboxState {
     /// Whether this daemon has fully created or verified the sandbox.
     ready: bool,
     /// Routed subnets for each network. A network has no entry if a previous daemon created its routes.
-    routed: BTreeMap<String, Vec<Ipv4Net>>,
+    routed_subnets: BTreeMap<String, Vec<Ipv4Net>>,
     reservations: Vec<Reservation>,
 }
 
 impl SandboxState {
     /// Creates the state for a sandbox that has no kernel resources yet.
     fn new(record: SandboxRecord) -> Self {
-        Self { record, ns: None, ready: false, routed: BTreeMap::new(), reservations: vec![] }
+        Self {
+            record,
+            ns: None,
+            ready: false,
+            routed_subnets: BTreeMap::new(),
+            reservations: vec![],
+        }
     }
 }
 
@@ -146,7 +153,10 @@ impl NodeNet {
         let table = Arc::new(table);
         self.reconcile(&mut state, &table, Baseline::Cached, &mut changes).await?;
         self.set_host_rules(&mut state, &mut changes).await?;
-        Ok(ApplyResult { changes: changes.len(), mtu: state.network(&table.id)?.record.mtu })
+        Ok(ApplyResult {
+            change_count: changes.total_count(),
+            mtu: state.network(&table.id)?.record.mtu,
+        })
     }
 
     /// Reconciles the network's namespace and its contents with `table`.
@@ -158,7 +168,8 @@ impl NodeNet {
         changes: &mut Changes,
     ) -> Result<()> {
         // Take the cached state, so that the next apply reads from the kernel if any later step fails.
-        let cached = state.networks.get_mut(&table.id).and_then(|network| network.state.take());
+        let cached =
+            state.networks.get_mut(&table.id).and_then(|network| network.kernel_state.take());
         let is_unchanged = self.open_network(state, table, changes).await?;
         let updated = match cached.filter(|_| is_unchanged && baseline == Baseline::Cached) {
             Some(cached) => {
@@ -185,7 +196,7 @@ impl NodeNet {
         state.set_network_rules(&table.id, changes).await?;
         let network = state.network_mut(&table.id)?;
         network.remove_replaced(replaced, &current, changes).await?;
-        network.state = Some(current);
+        network.kernel_state = Some(current);
         Ok(())
     }
 
@@ -197,10 +208,10 @@ impl NodeNet {
         changes: &mut Changes,
     ) -> Result<(KernelState, ReplacedState)> {
         let mut links = state.network(&table.id)?.links.list().await?;
-        let before = changes.len();
+        let initial_change_count = changes.total_count();
         self.repair_veths(state, &table.id, &links, changes).await?;
-        self.route_veths(state, &table.id, changes).await?;
-        if changes.len() > before {
+        self.update_container_routes(state, &table.id, changes).await?;
+        if changes.total_count() > initial_change_count {
             links = state.network(&table.id)?.links.list().await?;
         }
         let containers = state.local_containers(&table.id);
@@ -216,7 +227,7 @@ impl NodeNet {
     }
 
     /// Removes a network and all of its resources, if it exists. Returns [`NetError::NetworkInUse`] if a sandbox is attached.
-    pub async fn remove(&self, network_id: &str) -> Result<()> {
+    pub async fn remove_network(&self, network_id: &str) -> Result<()> {
         validate_id("network", network_id)?;
         self.wait_for_network_deletions(network_id).await;
         let mut state = self.inner.state.lock().await;
@@ -235,7 +246,7 @@ impl NodeNet {
     }
 
     /// Returns the IDs of the networks on this node.
-    pub async fn list(&self) -> Vec<String> {
+    pub async fn network_ids(&self) -> Vec<String> {
         self.inner.state.lock().await.networks.keys().cloned().collect()
     }
 
@@ -258,12 +269,12 @@ impl NodeNet {
             }
         }
         let mut state = self.inner.state.lock().await;
-        if state.ingress != ports {
+        if state.ingress_ports != ports {
             self.inner.records.update_ingress(&ports).await?;
-            state.ingress = ports;
+            state.ingress_ports = ports;
         }
         let mut changes = Changes::default();
-        if let Some(id) = state.ingress_network() {
+        if let Some(id) = state.ingress_network_id() {
             state.set_network_rules(&id, &mut changes).await?;
         }
         self.set_host_rules(&mut state, &mut changes).await
@@ -276,7 +287,7 @@ impl NodeNet {
     }
 
     /// Waits for all pending sandbox deletions. If the process exits first, the next daemon deletes the sandboxes.
-    pub async fn wait_deleted(&self) {
+    pub async fn wait_for_deletions(&self) {
         let pending: Vec<_> = self.inner.state.lock().await.deleting.values().cloned().collect();
         for mut done in pending {
             // No values are sent on the channel. `changed` fails once it is closed.
@@ -312,8 +323,8 @@ impl NodeNet {
             }
             return Ok(is_unchanged);
         }
-        let used = state.networks.values().map(|n| n.record.slot).collect();
-        let record = NetworkRecord::new(table, mtu, uplink::allocate_slot(&used)?);
+        let used_slots = state.networks.values().map(|n| n.record.slot).collect();
+        let record = NetworkRecord::new(table, mtu, uplink::allocate_slot(&used_slots)?);
         self.inner.records.save_network(&record).await?;
         let pin = self.inner.records.network_pin(&table.id);
         let network = Network::open(record, &pin).await?;
@@ -326,35 +337,36 @@ impl NodeNet {
     async fn set_host_rules(&self, state: &mut State, changes: &mut Changes) -> Result<()> {
         let data_path = state.data_path(&self.inner.host);
         let desired = HostRules { data_path, ..state.host_rules() };
-        let table_state = state.nftables.state().await?;
-        if state.rules.as_ref() == Some(&desired) && table_state == TableState::Unchanged {
+        let table_state = state.nftables.check_table().await?;
+        if state.committed_rules.as_ref() == Some(&desired) && table_state == TableState::Unchanged
+        {
             return Ok(());
         }
-        let old = state.rules.take().unwrap_or_default();
+        let old = state.committed_rules.take().unwrap_or_default();
         let operation = || "set host rules".to_owned();
-        state.nftables.commit(desired.replace(), operation).await?;
+        state.nftables.commit(desired.replacement_batch(), operation).await?;
         changes.record_rules(table_state);
-        let udp = |rules: &HostRules| -> BTreeSet<(u16, (Ipv4Addr, u16))> {
+        let udp_ports = |rules: &HostRules| -> BTreeSet<(u16, (Ipv4Addr, u16))> {
             let ports = rules.ports.iter().filter(|(key, _)| key.1 == Protocol::Udp);
             ports.map(|(key, to)| (key.2, *to)).collect()
         };
-        let (before, after) = (udp(&old), udp(&desired));
+        let (before, after) = (udp_ports(&old), udp_ports(&desired));
         let changed: Vec<_> = before.symmetric_difference(&after).copied().collect();
-        state.rules = Some(desired);
+        state.committed_rules = Some(desired);
         if !changed.is_empty() {
             // An active UDP flow keeps the destination of its first packet, so delete stale flows.
             let is_stale = move |flow: &Flow| changed.iter().any(|port| is_stale(flow, port));
-            state.flows.delete_ipv4(is_stale).await?;
+            state.conntrack.delete_ipv4(is_stale).await?;
         }
         Ok(())
     }
 }
 
 /// Returns whether a flow predates the publication of a UDP port or is forwarded to the port's previous target.
-fn is_stale(flow: &Flow, (published, (address, inner)): &(u16, (Ipv4Addr, u16))) -> bool {
+fn is_stale(flow: &Flow, (published, (address, uplink_port)): &(u16, (Ipv4Addr, u16))) -> bool {
     let is_udp = flow.original.protocol == Protocol::Udp.number();
     let is_untranslated = flow.reply.source == flow.original.destination;
-    let has_old_target = flow.reply.source == *address && flow.reply.source_port == *inner;
+    let has_old_target = flow.reply.source == *address && flow.reply.source_port == *uplink_port;
     is_udp && flow.original.destination_port == *published && (is_untranslated || has_old_target)
 }
 
@@ -374,7 +386,7 @@ impl State {
         self.networks.get_mut(id).ok_or_else(|| NetError::UnknownNetwork(id.to_owned()))
     }
 
-    fn ingress_network(&self) -> Option<String> {
+    fn ingress_network_id(&self) -> Option<String> {
         let mut networks = self.networks.values();
         networks.find(|n| n.record.ingress).map(|n| n.record.id.clone())
     }
@@ -414,9 +426,13 @@ impl State {
     async fn set_network_rules(&mut self, id: &str, changes: &mut Changes) -> Result<()> {
         let network = self.network(id)?;
         let Some(table) = &network.table else { return Ok(()) };
-        let ports = self.sandboxes.values().flat_map(|sandbox| &sandbox.record.ports).collect();
-        let node =
-            NodeRuleInputs { ingress: &self.ingress, ports, internal: self.internal_containers() };
+        let host_ports =
+            self.sandboxes.values().flat_map(|sandbox| &sandbox.record.ports).collect();
+        let node = NodeRuleInputs {
+            ingress_ports: &self.ingress_ports,
+            host_ports,
+            internal_containers: self.internal_containers(),
+        };
         let rules = ruleset(&network.record, table, node);
         self.network_mut(id)?.set_rules(rules, changes).await
     }
@@ -428,22 +444,22 @@ impl State {
         let endpoint = host.endpoint();
         Some(DataPath {
             address: endpoint.address,
-            nodes: self.nodes.clone()?,
+            nodes: self.peer_addresses.clone()?,
             unencrypted_port: endpoint.vxlan_port,
-            encrypted_port: mesh_port(endpoint.vxlan_port),
+            encrypted_port: encrypted_port(endpoint.vxlan_port),
             unencrypted_vnis: unencrypted.map(|record| record.vni).collect(),
         })
     }
 
     fn host_rules(&self) -> HostRules {
-        let active = !self.networks.is_empty();
-        let mut rules = HostRules { active, ..HostRules::default() };
+        let has_networks = !self.networks.is_empty();
+        let mut rules = HostRules { has_networks, ..HostRules::default() };
         let ingress = self.networks.values().find(|n| n.record.ingress);
         if let Some(network) = ingress {
             let to = uplink::network_end(network.record.slot);
-            for (port, inner) in inner_ports(&self.ingress) {
+            for (port, uplink_port) in assign_uplink_ports(&self.ingress_ports) {
                 let key = (port.host_ip, port.protocol, port.published);
-                rules.ports.insert(key, (to, inner));
+                rules.ports.insert(key, (to, uplink_port));
             }
         }
         for bound in self.sandboxes.values().flat_map(|sandbox| &sandbox.record.ports) {

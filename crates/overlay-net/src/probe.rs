@@ -17,9 +17,9 @@ use crate::kernel::capture::Capture;
 use crate::kernel::netns::NetNs;
 
 /// Echo protocol port (RFC 862).
-pub(crate) const PORT: u16 = 7;
+pub(crate) const ECHO_PORT: u16 = 7;
 /// Response timeout.
-const TIMEOUT: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Retransmission interval for packets without a response.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// Time to wait for the echo of a spoofed frame.
@@ -48,7 +48,7 @@ pub struct ProbeReport {
 #[derive(Clone, Debug, PartialEq)]
 pub struct PathReport {
     /// Node ID.
-    pub node: String,
+    pub node_id: String,
     /// Round-trip time of the first response, or `None` if there was no response.
     pub round_trip: Option<Duration>,
     /// Size of the largest echoed packet in bytes, or 0 if there was no response.
@@ -63,7 +63,7 @@ pub(crate) struct Probe {
     /// The network's namespace.
     pub ns: NetNs,
     /// The host's namespace.
-    pub host: NetNs,
+    pub host_ns: NetNs,
     pub vni: u32,
     pub mtu: u32,
     /// This node's address in the network.
@@ -71,18 +71,18 @@ pub(crate) struct Probe {
     /// Peers to probe.
     pub targets: Vec<Target>,
     /// Destination UDP ports for spoofed frames.
-    pub ports: [u16; 2],
+    pub spoof_ports: [u16; 2],
 }
 
 /// A peer to probe.
 #[derive(Clone, Debug)]
 pub(crate) struct Target {
     /// Node ID.
-    pub node: String,
+    pub node_id: String,
     /// Data-path address.
     pub underlay: Ipv4Addr,
     /// Node address in the network.
-    pub address: Ipv4Addr,
+    pub node_address: Ipv4Addr,
 }
 
 impl Probe {
@@ -90,18 +90,20 @@ impl Probe {
         let (marker, spoof_marker): ([u8; MARKER_LEN], [u8; MARKER_LEN]) =
             (rand::random(), rand::random());
         let operation = || "probe network".to_owned();
-        let capture = self.host.run(move || Capture::start(&marker)).await?.context(operation)?;
+        let capture =
+            self.host_ns.run(move || Capture::start(&marker)).await?.context(operation)?;
         let address = self.node_address;
         let bind = move || bind(address);
         let socket = self.ns.run(bind).await?.and_then(UdpSocket::from_std).context(operation)?;
         let paths = self.targets.iter().map(PathReport::new).collect();
         let mut session = ProbeSession { probe: &self, socket, marker, spoof_marker, paths };
         session.send_spoofed().await?;
-        session.exchange().await.context(operation)?;
+        session.check_reachability().await.context(operation)?;
         session.measure_mtu().await.context(operation)?;
         let paths = session.paths;
         let captured = tokio::task::spawn_blocking(move || capture.finish()).await;
-        let plaintext_packets = captured.map_err(io::Error::other).context(operation)?.marked;
+        let plaintext_packets =
+            captured.map_err(io::Error::other).context(operation)?.frames_with_marker;
         Ok(ProbeReport { paths, plaintext_packets, mtu: self.mtu })
     }
 }
@@ -114,7 +116,7 @@ fn bind(address: Ipv4Addr) -> io::Result<StdSocket> {
 
 impl PathReport {
     fn new(target: &Target) -> Self {
-        Self { node: target.node.clone(), round_trip: None, mtu: 0, accepts_spoofed: false }
+        Self { node_id: target.node_id.clone(), round_trip: None, mtu: 0, accepts_spoofed: false }
     }
 }
 
@@ -139,12 +141,16 @@ impl ProbeSession<'_> {
             self.socket.local_addr().map_or(0, |address| address.port()),
         );
         let (vni, spoof_marker) = (self.probe.vni, self.spoof_marker);
-        let (targets, ports) = (self.probe.targets.clone(), self.probe.ports);
+        let (targets, ports) = (self.probe.targets.clone(), self.probe.spoof_ports);
         let send = move || -> io::Result<()> {
             let socket = StdSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
-            for Target { underlay, address, .. } in &targets {
-                let frame =
-                    spoof::frame(vni, source, SocketAddrV4::new(*address, PORT), &spoof_marker);
+            for Target { underlay, node_address, .. } in &targets {
+                let frame = spoof::frame(
+                    vni,
+                    source,
+                    SocketAddrV4::new(*node_address, ECHO_PORT),
+                    &spoof_marker,
+                );
                 for port in ports {
                     // An error means that the frame was rejected, which is the expected result.
                     let _ = socket.send_to(&frame, (*underlay, port));
@@ -152,17 +158,17 @@ impl ProbeSession<'_> {
             }
             Ok(())
         };
-        for ns in [&self.probe.host, &self.probe.ns] {
+        for ns in [&self.probe.host_ns, &self.probe.ns] {
             ns.run(send.clone()).await?.context(|| "send spoofed frames".to_owned())?;
         }
         Ok(())
     }
 
     /// Sends each peer a minimum-size and an MTU-size packet until all peers have echoed both or the timeout expires.
-    async fn exchange(&mut self) -> io::Result<()> {
+    async fn check_reachability(&mut self) -> io::Result<()> {
         let (start, sizes) = (Instant::now(), [MIN_PACKET_SIZE, self.probe.mtu]);
         let mut deadline = start;
-        while start.elapsed() < TIMEOUT {
+        while start.elapsed() < RESPONSE_TIMEOUT {
             let is_pending = |path: &PathReport| path.mtu < self.probe.mtu;
             let pending: Vec<usize> =
                 (0..self.paths.len()).filter(|n| is_pending(&self.paths[*n])).collect();
@@ -186,17 +192,17 @@ impl ProbeSession<'_> {
         let is_limited = |path: &PathReport| path.round_trip.is_some() && path.mtu < self.probe.mtu;
         let limited: Vec<usize> =
             (0..self.paths.len()).filter(|n| is_limited(&self.paths[*n])).collect();
-        let mut range = self.probe.mtu - MIN_PACKET_SIZE;
-        while range > 1 && !limited.is_empty() {
-            let (start, step) = (Instant::now(), range.div_ceil(SIZES_PER_STEP));
+        let mut search_range = self.probe.mtu - MIN_PACKET_SIZE;
+        while search_range > 1 && !limited.is_empty() {
+            let (start, step) = (Instant::now(), search_range.div_ceil(SIZES_PER_STEP));
             for target in &limited {
                 let confirmed = self.paths[*target].mtu;
-                for size in (confirmed + step..confirmed + range).step_by(step as usize) {
+                for size in (confirmed + step..confirmed + search_range).step_by(step as usize) {
                     self.send(*target, size).await;
                 }
             }
             self.receive(start, start + SPOOF_TIMEOUT).await?;
-            range = step;
+            search_range = step;
         }
         Ok(())
     }
@@ -205,9 +211,9 @@ impl ProbeSession<'_> {
     async fn send(&self, target: usize, size: u32) {
         let mut packet = vec![0; (size as usize).saturating_sub(HEADERS_LEN).max(MARKER_LEN)];
         packet[..MARKER_LEN].copy_from_slice(&self.marker);
-        let address = self.probe.targets[target].address;
+        let address = self.probe.targets[target].node_address;
         // A send error is equivalent to a lost packet.
-        let _ = self.socket.send_to(&packet, (address, PORT)).await;
+        let _ = self.socket.send_to(&packet, (address, ECHO_PORT)).await;
     }
 
     /// Receives responses until `deadline`.
@@ -215,7 +221,7 @@ impl ProbeSession<'_> {
         let mut response = vec![0; usize::from(u16::MAX)];
         while let Ok(received) = timeout_at(deadline, self.socket.recv_from(&mut response)).await {
             let (length, from) = received?;
-            let is_sender = |target: &Target| IpAddr::V4(target.address) == from.ip();
+            let is_sender = |target: &Target| IpAddr::V4(target.node_address) == from.ip();
             let Some(target) = self.probe.targets.iter().position(is_sender) else { continue };
             let path = &mut self.paths[target];
             if response[..length].starts_with(&self.spoof_marker) {

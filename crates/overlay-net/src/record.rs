@@ -21,11 +21,11 @@ use crate::netlink::message::run_blocking;
 use crate::table::{Attachment, HostPort, IngressPort, Ipv6Subnet, MacvlanNetwork, NetworkTable};
 use crate::uplink::Slot;
 
-const NETWORK: &str = "network";
-const SANDBOX: &str = "sandbox";
-const INGRESS: &str = "ingress";
-const TUNNEL: &str = "tunnel";
-const NODES: &str = "nodes";
+const NETWORK_KIND: &str = "network";
+const SANDBOX_KIND: &str = "sandbox";
+const INGRESS_KIND: &str = "ingress";
+const TUNNEL_KIND: &str = "tunnel";
+const NODES_KIND: &str = "nodes";
 
 /// Persistent state of a network on this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -94,8 +94,8 @@ impl SandboxRecord {
     /// Removes an attachment. The remaining links keep their positions.
     pub fn detach(&mut self, attachment: &Attachment) {
         self.links.iter_mut().for_each(|link| drop(link.take_if(|other| other == attachment)));
-        let used = self.links.iter().rposition(Option::is_some).map_or(0, |last| last + 1);
-        self.links.truncate(used);
+        let new_len = self.links.iter().rposition(Option::is_some).map_or(0, |last| last + 1);
+        self.links.truncate(new_len);
     }
 }
 
@@ -114,13 +114,13 @@ pub(crate) struct BoundPort {
 
 /// Store for records and namespace pins.
 #[derive(Clone)]
-pub(crate) struct Records {
+pub(crate) struct RecordStore {
     dir: PathBuf,
     /// Contents of files that could not be written yet.
-    pending: Arc<Mutex<BTreeMap<PathBuf, Zeroizing<Vec<u8>>>>>,
+    pending_writes: Arc<Mutex<BTreeMap<PathBuf, Zeroizing<Vec<u8>>>>>,
 }
 
-impl fmt::Debug for Records {
+impl fmt::Debug for RecordStore {
     /// Omits pending writes, which may contain keys.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Records").field("dir", &self.dir).finish_non_exhaustive()
@@ -140,7 +140,7 @@ impl NetworkRecord {
             node_address: table.node_address,
             mtu,
             internal: table.internal,
-            reachable: table.reachable,
+            reachable: table.host_reachable,
             ingress: table.ingress,
             encrypted: table.encrypted,
             slot,
@@ -153,106 +153,106 @@ impl NetworkRecord {
     }
 }
 
-impl Records {
+impl RecordStore {
     pub async fn open(run_dir: &Path) -> Result<Self> {
         let dir = run_dir.join("net");
-        for part in [NETWORK, SANDBOX, "state"] {
+        for part in [NETWORK_KIND, SANDBOX_KIND, "state"] {
             let dir = dir.join(part);
             fs::create_dir_all(&dir).await.context(|| format!("create {}", dir.display()))?;
         }
-        Ok(Self { dir, pending: Arc::default() })
+        Ok(Self { dir, pending_writes: Arc::default() })
     }
 
     pub fn network_pin(&self, id: &str) -> PathBuf {
-        self.dir.join(NETWORK).join(id)
+        self.dir.join(NETWORK_KIND).join(id)
     }
 
     pub fn sandbox_pin(&self, id: &str) -> PathBuf {
-        self.dir.join(SANDBOX).join(id)
+        self.dir.join(SANDBOX_KIND).join(id)
     }
 
     /// Returns the directory that contains the `swarmd-wireguard` control socket.
     pub fn tunnel_dir(&self) -> PathBuf {
-        self.dir.join(TUNNEL)
+        self.dir.join(TUNNEL_KIND)
     }
 
     /// Returns the IDs of all networks with a pinned namespace, whether or not they have a record.
     pub async fn network_pins(&self) -> Result<Vec<String>> {
-        list_file_names(&self.dir.join(NETWORK)).await
+        list_file_names(&self.dir.join(NETWORK_KIND)).await
     }
 
     /// Returns the IDs of all sandboxes with a pinned namespace, whether or not they have a record.
     pub async fn sandbox_pins(&self) -> Result<Vec<String>> {
-        list_file_names(&self.dir.join(SANDBOX)).await
+        list_file_names(&self.dir.join(SANDBOX_KIND)).await
     }
 
-    pub async fn networks(&self) -> Result<Vec<NetworkRecord>> {
-        self.load_all(NETWORK).await
+    pub async fn load_networks(&self) -> Result<Vec<NetworkRecord>> {
+        self.load_all(NETWORK_KIND).await
     }
 
-    pub async fn sandboxes(&self) -> Result<Vec<SandboxRecord>> {
-        self.load_all(SANDBOX).await
+    pub async fn load_sandboxes(&self) -> Result<Vec<SandboxRecord>> {
+        self.load_all(SANDBOX_KIND).await
     }
 
-    pub async fn ingress(&self) -> Result<Vec<IngressPort>> {
-        Ok(load(&self.file(INGRESS, "ports")).await?.unwrap_or_default())
+    pub async fn load_ingress(&self) -> Result<Vec<IngressPort>> {
+        Ok(load(&self.record_path(INGRESS_KIND, "ports")).await?.unwrap_or_default())
     }
 
     /// Loads the data-path addresses of the other nodes.
-    pub async fn nodes(&self) -> Result<Option<BTreeSet<Ipv4Addr>>> {
-        load(&self.file(NODES, "addresses")).await
+    pub async fn load_nodes(&self) -> Result<Option<BTreeSet<Ipv4Addr>>> {
+        load(&self.record_path(NODES_KIND, "addresses")).await
     }
 
     pub async fn update_nodes(&self, nodes: &BTreeSet<Ipv4Addr>) -> Result<()> {
-        self.update(self.file(NODES, "addresses"), nodes).await
+        self.update(self.record_path(NODES_KIND, "addresses"), nodes).await
     }
 
     pub async fn delete_nodes(&self) -> Result<()> {
-        self.discard_and_remove(self.file(NODES, "addresses")).await
+        self.delete_record(self.record_path(NODES_KIND, "addresses")).await
     }
 
     /// Loads this node's keys for encrypted networks.
-    pub async fn keyring(&self) -> Result<Keyring> {
-        Ok(load(&self.file(TUNNEL, "keys")).await?.unwrap_or_default())
+    pub async fn load_keyring(&self) -> Result<Keyring> {
+        Ok(load(&self.record_path(TUNNEL_KIND, "keys")).await?.unwrap_or_default())
     }
 
     pub async fn update_keyring(&self, ring: &Keyring) -> Result<()> {
-        self.update(self.file(TUNNEL, "keys"), ring).await
+        self.update(self.record_path(TUNNEL_KIND, "keys"), ring).await
     }
 
     pub async fn save_network(&self, record: &NetworkRecord) -> Result<()> {
-        save(&self.file(NETWORK, &record.id), record).await
+        save(&self.record_path(NETWORK_KIND, &record.id), record).await
     }
 
     /// Updates the record of an existing network.
     pub async fn update_network(&self, record: &NetworkRecord) -> Result<()> {
-        self.update(self.file(NETWORK, &record.id), record).await
+        self.update(self.record_path(NETWORK_KIND, &record.id), record).await
     }
 
     pub async fn save_sandbox(&self, record: &SandboxRecord) -> Result<()> {
-        save(&self.file(SANDBOX, &record.id), record).await
+        save(&self.record_path(SANDBOX_KIND, &record.id), record).await
     }
 
     pub async fn update_ingress(&self, ports: &[IngressPort]) -> Result<()> {
-        self.update(self.file(INGRESS, "ports"), &ports).await
+        self.update(self.record_path(INGRESS_KIND, "ports"), &ports).await
     }
 
     pub async fn delete_network(&self, id: &str) -> Result<()> {
-        self.discard_and_remove(self.file(NETWORK, id)).await
+        self.delete_record(self.record_path(NETWORK_KIND, id)).await
     }
 
     pub async fn delete_keyring(&self) -> Result<()> {
-        self.discard_and_remove(self.file(TUNNEL, "keys")).await
+        self.delete_record(self.record_path(TUNNEL_KIND, "keys")).await
     }
 
-    async fn discard_and_remove(&self, file: PathBuf) -> Result<()> {
-        self.pending.lock().await.remove(&file);
+    async fn delete_record(&self, file: PathBuf) -> Result<()> {
+        self.pending_writes.lock().await.remove(&file);
         remove_if_exists(&file).await
     }
 
     /// Retries pending writes, stopping at the first failure.
     pub async fn write_pending(&self) {
-        let mut pending = self.pending.lock().await;
+        let mut pending = self.pending_writes.lock().await;
         while let Some((path, bytes)) = pending.first_key_value() {
             if write(path, bytes.clone()).await.is_err() {
                 return;
@@ -266,7 +266,7 @@ impl Records {
     /// instead, or a crash would orphan them.
     async fn update(&self, path: PathBuf, value: &impl Serialize) -> Result<()> {
         let bytes = encode(&path, value)?;
-        let mut pending = self.pending.lock().await;
+        let mut pending = self.pending_writes.lock().await;
         pending.remove(&path);
         if let Err(error) = write(&path, bytes.clone()).await {
             tracing::warn!(%error, "failed to write network record; will retry");
@@ -276,10 +276,10 @@ impl Records {
     }
 
     pub async fn delete_sandbox(&self, id: &str) -> Result<()> {
-        remove_if_exists(&self.file(SANDBOX, id)).await
+        remove_if_exists(&self.record_path(SANDBOX_KIND, id)).await
     }
 
-    fn file(&self, kind: &str, id: &str) -> PathBuf {
+    fn record_path(&self, kind: &str, id: &str) -> PathBuf {
         self.dir.join("state").join(format!("{kind}-{id}.json"))
     }
 

@@ -28,7 +28,7 @@ const MAX_IPV6_PREFIX_LEN: u8 = 96;
 const MAX_ID_LEN: usize = 128;
 
 /// ID prefix of node-local networks and sandboxes, which are independent of cluster membership.
-pub const NODE_PREFIX: &str = "node-";
+pub const NODE_LOCAL_PREFIX: &str = "node-";
 
 /// Complete desired state of a network on one node. Applied as a unit.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,7 +55,7 @@ pub struct NetworkTable {
     /// Whether containers are isolated from external networks.
     pub internal: bool,
     /// Whether the host has routes to the container addresses. The subnets must not overlap other host routes.
-    pub reachable: bool,
+    pub host_reachable: bool,
     /// Whether this is the ingress network, which carries published ports. At most one exists. Attached containers use
     /// it as their default route, so that replies return through the entry node.
     pub ingress: bool,
@@ -116,17 +116,17 @@ pub struct Vip {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Balance {
     /// Backend selection policy for new connections.
-    pub policy: Policy,
+    pub policy: BalancePolicy,
     /// TCP idle timeout in seconds. An expired connection is reset on its next packet. Defaults to [`IDLE_MAX`].
-    pub idle: Option<u32>,
+    pub idle_timeout_secs: Option<u32>,
 }
 
 /// Maximum TCP idle timeout in seconds, which is also the kernel default.
-pub const IDLE_MAX: u32 = 5 * 24 * 3600;
+pub const MAX_IDLE_SECS: u32 = 5 * 24 * 3600;
 
 /// Backend selection policy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Policy {
+pub enum BalancePolicy {
     /// Selects the backends in rotation.
     #[default]
     RoundRobin,
@@ -140,7 +140,7 @@ pub enum Policy {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ApplyResult {
     /// Number of kernel objects that were created, replaced or deleted.
-    pub changes: usize,
+    pub change_count: usize,
     /// Container MTU in bytes.
     pub mtu: u32,
 }
@@ -286,26 +286,28 @@ impl NetworkTable {
     pub(crate) fn validate(&self) -> Result<()> {
         validate_id("network", &self.id)?;
         if self.vni > MAX_VNI {
-            return Err(self.invalid(format!("invalid VNI {}: expected 0 to {MAX_VNI}", self.vni)));
+            return Err(
+                self.invalid_error(format!("invalid VNI {}: expected 0 to {MAX_VNI}", self.vni))
+            );
         }
         if self.vni == 0 && !self.peers.is_empty() {
-            return Err(self.invalid("a network with peers requires a VNI".to_owned()));
+            return Err(self.invalid_error("a network with peers requires a VNI".to_owned()));
         }
         if self.vni == 0 && self.encrypted {
-            return Err(self.invalid("a node-local network cannot be encrypted".to_owned()));
+            return Err(self.invalid_error("a node-local network cannot be encrypted".to_owned()));
         }
         let size: u64 = self.subnets().map(|subnet| 1_u64 << (32 - subnet.prefix_len())).sum();
         if self.ingress && size > MAX_INGRESS_ADDRESSES {
             let reason = format!(
                 "ingress network has {size} addresses; the maximum is {MAX_INGRESS_ADDRESSES}"
             );
-            return Err(self.invalid(reason));
+            return Err(self.invalid_error(reason));
         }
         if let Some(mtu) = self.mtu
             && !MTU_RANGE.contains(&mtu)
         {
             let (min, max) = MTU_RANGE.into_inner();
-            return Err(self.invalid(format!("invalid MTU {mtu}: expected {min} to {max}")));
+            return Err(self.invalid_error(format!("invalid MTU {mtu}: expected {min} to {max}")));
         }
         if let Some(ipv6) = self.ipv6
             && (ipv6.subnet.prefix_len() > MAX_IPV6_PREFIX_LEN
@@ -314,7 +316,7 @@ impl NetworkTable {
             let (subnet, gateway) = (ipv6.subnet, ipv6.gateway);
             let reason =
                 format!("IPv6 subnet {subnet} must be /96 or larger and contain gateway {gateway}");
-            return Err(self.invalid(reason));
+            return Err(self.invalid_error(reason));
         }
         for (label, address) in [("gateway", self.gateway), ("node address", self.node_address)] {
             self.ensure_in_subnet(label, address)?;
@@ -329,18 +331,19 @@ impl NetworkTable {
             self.ensure_in_subnet("endpoint", endpoint.address)?;
             if !nodes.contains(&endpoint.node_address) {
                 let (address, node) = (endpoint.address, endpoint.node_address);
-                return Err(self.invalid(format!(
+                return Err(self.invalid_error(format!(
                     "endpoint {address} is on node {node}, which is not a peer"
                 )));
             }
         }
         for vip in &self.vips {
             self.ensure_in_subnet("virtual address", vip.address)?;
-            if let Some(idle) = vip.balance.idle
-                && !(1..=IDLE_MAX).contains(&idle)
+            if let Some(idle) = vip.balance.idle_timeout_secs
+                && !(1..=MAX_IDLE_SECS).contains(&idle)
             {
-                let reason = format!("invalid idle timeout {idle} s: expected 1 to {IDLE_MAX}");
-                return Err(self.invalid(reason));
+                let reason =
+                    format!("invalid idle timeout {idle} s: expected 1 to {MAX_IDLE_SECS}");
+                return Err(self.invalid_error(reason));
             }
         }
         Ok(())
@@ -351,10 +354,11 @@ impl NetworkTable {
             return Ok(());
         }
         let subnets: Vec<String> = self.subnets().map(|subnet| subnet.to_string()).collect();
-        Err(self.invalid(format!("{label} {address} is not in subnet {}", subnets.join(", "))))
+        Err(self
+            .invalid_error(format!("{label} {address} is not in subnet {}", subnets.join(", "))))
     }
 
-    fn invalid(&self, reason: String) -> NetError {
+    fn invalid_error(&self, reason: String) -> NetError {
         NetError::Invalid(format!("network {} ({}): {reason}", self.name, self.id))
     }
 }
@@ -382,7 +386,7 @@ pub(crate) fn require_ipv4(label: &str, address: IpAddr) -> Result<Ipv4Addr> {
 #[cfg(test)]
 mod tests {
     use super::validate_id;
-    use crate::testbed::table;
+    use crate::testbed::sample_table;
 
     #[test]
     fn rejects_ids_unsafe_as_file_names() {
@@ -394,11 +398,11 @@ mod tests {
 
     #[test]
     fn rejects_unknown_peer_and_gateway_outside_subnet() {
-        let mut no_peers = table();
+        let mut no_peers = sample_table();
         no_peers.peers.clear();
         let message = no_peers.validate().unwrap_err().to_string();
         assert!(message.contains("10.0.1.9") && message.contains("10.0.1.3"), "{message}");
-        let mut wrong_gateway = table();
+        let mut wrong_gateway = sample_table();
         wrong_gateway.gateway = "10.9.0.1".parse().unwrap();
         assert!(wrong_gateway.validate().unwrap_err().to_string().contains("10.0.1.0/24"));
     }

@@ -21,7 +21,7 @@ impl TempNamespaces {
         self.dir.path().join(name)
     }
 
-    pub async fn ns(&self, name: &str) -> NetNs {
+    pub async fn create_ns(&self, name: &str) -> NetNs {
         NetNs::create(&self.path(name)).await.unwrap()
     }
 }
@@ -45,7 +45,7 @@ fn unpin_recursive(dir: PathBuf) {
 }
 
 /// Returns a network with one peer that runs one container.
-pub(crate) fn table() -> NetworkTable {
+pub(crate) fn sample_table() -> NetworkTable {
     NetworkTable {
         id: "n1".to_owned(),
         name: "web".to_owned(),
@@ -57,7 +57,7 @@ pub(crate) fn table() -> NetworkTable {
         node_address: "10.0.1.2".parse().unwrap(),
         mtu: None,
         internal: false,
-        reachable: false,
+        host_reachable: false,
         ingress: false,
         encrypted: false,
         peers: vec![Peer {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
-use swarm_wireguard::key::LENGTH;
+use swarm_wireguard::key::KEY_LEN;
 pub use swarm_wireguard::keyring::NodeKey as TunnelKey;
 use swarm_wireguard::keyring::{Epochs, Keyring, KeyringEntry, Secret};
 use swarm_wireguard::protocol::Status;
@@ -20,7 +20,7 @@ pub(crate) use self::connection::Launcher;
 use self::process::Process;
 use crate::error::{Context, NetError, Result};
 use crate::kernel::netns::NetNs;
-use crate::record::Records;
+use crate::record::RecordStore;
 use crate::table::NetworkTable;
 
 /// Cluster-wide configuration for encrypted networks.
@@ -44,7 +44,7 @@ pub struct MeshPeer {
 }
 
 /// Returns the UDP port for encrypted networks. It is the VXLAN port plus one, so a single setting covers both.
-pub fn mesh_port(vxlan_port: u16) -> u16 {
+pub fn encrypted_port(vxlan_port: u16) -> u16 {
     vxlan_port.saturating_add(1)
 }
 
@@ -66,9 +66,9 @@ pub(crate) struct LocalEndpoint {
 
 impl Tunnel {
     /// Creates the manager. `keyring` and `restored` are the keys and encrypted network VNIs left by a previous daemon.
-    pub fn new(launcher: Launcher, keyring: Keyring, restored: Vec<u32>) -> Self {
+    pub fn new(launcher: Launcher, keyring: Keyring, restored_vnis: Vec<u32>) -> Self {
         let exited = launcher.exited.clone();
-        let process = Arc::new(Mutex::new(Process::new(launcher, restored)));
+        let process = Arc::new(Mutex::new(Process::new(launcher, restored_vnis)));
         Self { keyring: tokio::sync::Mutex::new(keyring), process, exited }
     }
 
@@ -78,24 +78,25 @@ impl Tunnel {
         &self,
         local: LocalEndpoint,
         mesh: &Mesh,
-        records: &Records,
+        records: &RecordStore,
     ) -> Result<Vec<TunnelKey>> {
         let mut keyring = self.keyring.lock().await;
         if let Some(epoch) = mesh.secrets.iter().map(|secret| secret.epoch).max() {
-            let newest = mesh.peers.iter().filter_map(|p| p.keys.iter().map(|key| key.epoch).max());
-            let epochs = Epochs { newest: epoch, slowest_node: newest.min().unwrap_or(epoch) };
+            let peer_epochs =
+                mesh.peers.iter().filter_map(|p| p.keys.iter().map(|key| key.epoch).max());
+            let epochs = Epochs { newest: epoch, slowest_node: peer_epochs.min().unwrap_or(epoch) };
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-            if keyring.rotate(epochs, now, rand::random::<[u8; LENGTH]>) {
+            if keyring.rotate(epochs, now, rand::random::<[u8; KEY_LEN]>) {
                 records.update_keyring(&keyring).await?;
             }
-            let desired = plan::mesh(local, mesh, &keyring, now);
+            let desired = plan::desired_mesh(local, mesh, &keyring, now);
             self.with_process(move |process| process.set_mesh(desired)).await?;
         }
         Ok(keyring.keys.iter().map(KeyringEntry::node_key).collect())
     }
 
     /// Deletes this node's keys. New keys are generated when the next secret is received.
-    pub async fn delete_keys(&self, records: &Records) -> Result<()> {
+    pub async fn delete_keys(&self, records: &RecordStore) -> Result<()> {
         let mut keyring = self.keyring.lock().await;
         *keyring = Keyring::default();
         records.delete_keyring().await
@@ -106,7 +107,7 @@ impl Tunnel {
         if self.keyring.lock().await.keys.is_empty() {
             return Err(NetError::SecretUnavailable(table.name.clone()));
         }
-        let desired = plan::network(table);
+        let desired = plan::desired_network(table);
         self.with_process(move |process| process.set_network(desired, device)).await
     }
 

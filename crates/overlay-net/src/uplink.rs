@@ -9,7 +9,7 @@ use ipnet::Ipv4Net;
 use crate::error::{NetError, Result};
 
 /// Address range for all uplinks. Excludes the cloud metadata address 169.254.169.254.
-pub(crate) const RANGE: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(169, 254, 128, 0), 19);
+pub(crate) const ADDRESS_RANGE: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(169, 254, 128, 0), 19);
 /// The host's loopback range.
 pub(crate) const LOOPBACK: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(127, 0, 0, 0), 8);
 /// Maximum number of uplinks per node. Each uses two addresses.
@@ -27,7 +27,7 @@ pub(crate) fn allocate_slot(used: &BTreeSet<Slot>) -> Result<Slot> {
 
 /// Returns the address of the host-side end.
 pub(crate) fn host_end(slot: Slot) -> Ipv4Addr {
-    Ipv4Addr::from_bits(RANGE.network().to_bits() + u32::from(slot) * 2)
+    Ipv4Addr::from_bits(ADDRESS_RANGE.network().to_bits() + u32::from(slot) * 2)
 }
 
 /// Returns the address of the network-side end.
@@ -41,7 +41,7 @@ mod tests {
 
     #[test]
     fn allocates_lowest_free_slot_within_range() {
-        assert!(RANGE.contains(&network_end(MAX_SLOTS - 1)));
+        assert!(ADDRESS_RANGE.contains(&network_end(MAX_SLOTS - 1)));
         assert_eq!(allocate_slot(&BTreeSet::from([0, 1, 3])).unwrap(), 2);
         assert!(allocate_slot(&(0..MAX_SLOTS).collect()).is_err());
     }

@@ -50,7 +50,7 @@ pub enum StoreError {
     },
     /// A request with this ID was already applied and was not applied again.
     #[error("request {request_id} was already applied at version {version}")]
-    Duplicate {
+    DuplicateRequest {
         /// Request ID.
         request_id: String,
         /// Version at which the request was applied.

@@ -27,8 +27,8 @@ pub use member::{Leadership, Member, MemberState, ReplicaMetrics};
 pub use offline::archive::{
     ArchiveError, ArchiveMeta, archive_key_id, read_archive, write_archive,
 };
-pub use offline::recovery::{OfflineReplica, amend, create_group};
-pub use quorum::{Removal, quorum};
+pub use offline::recovery::{OfflineReplica, amend_view, create_group};
+pub use quorum::{RemovalImpact, quorum};
 pub use raft::snapshot::CHUNK_BYTES;
 pub use replica::{LogLimits, Replica, ReplicaConfig};
 pub use store::{MAX_COMMAND_BYTES, Store};

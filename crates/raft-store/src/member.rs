@@ -17,7 +17,7 @@ pub struct MemberState {
     /// Member identity and address.
     pub member: Member,
     /// Whether the member is a voter rather than a learner.
-    pub voter: bool,
+    pub is_voter: bool,
     /// Whether the member recently responded to the leader. Only accurate on the leader; a follower reports `true` for
     /// the leader and itself.
     pub reachable: bool,
@@ -31,7 +31,7 @@ pub struct ReplicaMetrics {
     /// Current Raft term.
     pub term: u64,
     /// Index of the last applied entry.
-    pub applied: u64,
+    pub applied_index: u64,
     /// Total size of the log entries in bytes.
     pub log_bytes: u64,
     /// Snapshot size in bytes.

@@ -13,7 +13,7 @@ pub const fn quorum(managers: usize) -> usize {
 
 /// Manager counts before and after a removal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Removal {
+pub struct RemovalImpact {
     /// Current number of voters.
     pub managers: usize,
     /// Current number of reachable voters.
@@ -24,11 +24,11 @@ pub struct Removal {
     pub remaining_reachable: usize,
 }
 
-impl Removal {
+impl RemovalImpact {
     /// Computes the effect of removing the voters for which `is_removed` returns `true`.
     pub fn new(members: &[MemberState], is_removed: impl Fn(&MemberState) -> bool) -> Self {
         let is_reachable = |m: &&MemberState| m.reachable || m.is_leader;
-        let voters = || members.iter().filter(|m| m.voter);
+        let voters = || members.iter().filter(|m| m.is_voter);
         let survivors = || voters().filter(|m| !is_removed(m));
         Self {
             managers: voters().count(),
@@ -44,7 +44,7 @@ impl Removal {
     }
 }
 
-impl Display for Removal {
+impl Display for RemovalImpact {
     fn fmt(&self, f: &mut Formatter<'_>) -> std::fmt::Result {
         let Self { managers, reachable, remaining, remaining_reachable } = *self;
         let noun = |count| if count == 1 { "manager" } else { "managers" };
@@ -119,15 +119,15 @@ mod tests {
     fn group(reachable: &[bool]) -> Vec<MemberState> {
         let state = |(n, reachable): (usize, &bool)| MemberState {
             member: Member { raft_id: n as u64, node_id: format!("m{n}"), addr: String::new() },
-            voter: true,
+            is_voter: true,
             reachable: *reachable,
             is_leader: n == 0,
         };
         reachable.iter().enumerate().map(state).collect()
     }
 
-    fn plan_removal(group: &[MemberState], nodes: &[&str]) -> Removal {
-        Removal::new(group, |m| nodes.contains(&m.member.node_id.as_str()))
+    fn plan_removal(group: &[MemberState], nodes: &[&str]) -> RemovalImpact {
+        RemovalImpact::new(group, |m| nodes.contains(&m.member.node_id.as_str()))
     }
 
     #[test]
@@ -167,16 +167,16 @@ mod tests {
     #[test]
     fn learners_are_not_counted() {
         let mut members = group(&[true, true, true]);
-        members[2].voter = false;
+        members[2].is_voter = false;
         let removal = plan_removal(&members, &["m2"]);
         assert_eq!((removal.managers, removal.remaining, removal.keeps_quorum()), (2, 2, true));
     }
 
     #[test]
     fn distinguishes_slow_quorum_from_lost_quorum() {
-        let late = QuorumStatus { reachable: 2, unreachable: vec!["m3"] };
+        let slow = QuorumStatus { reachable: 2, unreachable: vec!["m3"] };
         assert_eq!(
-            late.to_string(),
+            slow.to_string(),
             "2 of 3 managers are reachable, but 2 did not respond in time"
         );
         let lost = QuorumStatus { reachable: 1, unreachable: vec!["m2", "m3"] };

@@ -20,7 +20,7 @@ use crate::erased_arc::ErasedArc;
 use crate::error::StoreError;
 use crate::member::{Leadership, Member, MemberState, ReplicaMetrics};
 use crate::offline::archive::ArchiveMeta;
-use crate::raft::admission::Admission;
+use crate::raft::admission::DiskAdmission;
 use crate::raft::consensus::Consensus;
 use crate::raft::election_timer::ElectionTimer;
 use crate::raft::election_timer::timeouts::{
@@ -50,7 +50,7 @@ mod rpc;
 
 pub use compaction::LogLimits;
 #[cfg(feature = "simulation")]
-pub use inspect::{Entry, ReplicaStatus};
+pub use inspect::{EntrySummary, ReplicaStatus};
 
 /// Replica configuration. The timeouts must satisfy `4 * heartbeat < election.0 < election.1`.
 #[derive(Clone)]
@@ -65,14 +65,14 @@ pub struct ReplicaConfig {
     /// [`Replica::reseal`] completes a rotation.
     pub data_keys: DataKeys,
     /// Interval between leader heartbeats.
-    pub heartbeat: Duration,
+    pub heartbeat_interval: Duration,
     /// Range of the randomized election timeout. The leader can request a longer timeout.
-    pub election: (Duration, Duration),
+    pub election_range: (Duration, Duration),
     /// Number of entries between snapshots.
-    pub snapshot_every: u64,
+    pub snapshot_interval: u64,
     /// Total entry size in bytes that triggers a snapshot regardless of the entry count. The size of the last snapshot
     /// is used instead if it is larger. The log is bounded to about three times this threshold.
-    pub snapshot_bytes: u64,
+    pub snapshot_threshold_bytes: u64,
     /// Number of entries retained after a snapshot for slow followers.
     pub retained_entries: u64,
     /// Maximum time that a write or linearizable read waits for a majority.
@@ -99,10 +99,10 @@ impl ReplicaConfig {
             node_id: node_id.into(),
             addr: addr.into(),
             data_keys: data_keys.into(),
-            heartbeat: DEFAULT_HEARTBEAT,
-            election: Self::ELECTION_TIMEOUT,
-            snapshot_every: 10_000,
-            snapshot_bytes: 64 << 20,
+            heartbeat_interval: DEFAULT_HEARTBEAT,
+            election_range: Self::ELECTION_TIMEOUT,
+            snapshot_interval: 10_000,
+            snapshot_threshold_bytes: 64 << 20,
             retained_entries: 500,
             commit_timeout: Duration::from_secs(10),
             backend: Backend::default(),
@@ -112,20 +112,20 @@ impl ReplicaConfig {
 
     fn raft_config(&self) -> Result<Config, StoreError> {
         let millis = |d: Duration| u64::try_from(d.as_millis()).unwrap_or(u64::MAX);
-        let sticky_period = Timeouts::sticky_period(self.election.0);
+        let stickiness = Timeouts::leader_stickiness(self.election_range.0);
         let config = Config {
             cluster_name: "swarm".into(),
             // `ElectionTimer` triggers heartbeats and elections. openraft only uses these values as the heartbeat and
             // vote RPC timeouts, and as the period during which a follower rejects other candidates.
             enable_tick: false,
-            heartbeat_interval: millis(sticky_period * 4 / 5),
-            election_timeout_min: millis(sticky_period * 9 / 10),
-            election_timeout_max: millis(sticky_period),
-            snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshot_every),
+            heartbeat_interval: millis(stickiness * 4 / 5),
+            election_timeout_min: millis(stickiness * 9 / 10),
+            election_timeout_max: millis(stickiness),
+            snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshot_interval),
             // The compactor purges further according to the current log limits.
             max_in_snapshot_log_to_keep: self.retained_entries.max(LogLimits::MAX_RETAINED),
             // A follower that lags by this many entries receives a snapshot.
-            replication_lag_threshold: self.snapshot_every.saturating_mul(2),
+            replication_lag_threshold: self.snapshot_interval.saturating_mul(2),
             install_snapshot_timeout: SNAPSHOT_TIMEOUT_MS,
             // The persisted commit index may be stale, so a restarted leader must be re-elected.
             enable_leader_restore: Some(false),
@@ -148,20 +148,20 @@ struct Inner {
     config: ReplicaConfig,
     transport: Arc<dyn Transport>,
     log: Log,
-    admission: Admission,
-    snapshot: SnapshotFile,
+    admission: DiskAdmission,
+    snapshot_file: SnapshotFile,
     sealer: Arc<Sealer>,
     // Taken when the core starts.
-    machine: parking_lot::Mutex<Option<StateMachine>>,
+    state_machine: parking_lot::Mutex<Option<StateMachine>>,
     // Set once the replica has a Raft ID, which is on open if the ID is already persisted.
     consensus: Arc<OnceLock<ErasedArc<Consensus>>>,
     store: Store,
     leadership: watch::Sender<Leadership>,
     // Ordered by Raft ID.
-    group: watch::Sender<Vec<Member>>,
-    removed: RemovedMembers,
+    group_members: watch::Sender<Vec<Member>>,
+    removed_members: RemovedMembers,
     limits: watch::Sender<LogLimits>,
-    fatal: watch::Sender<Option<String>>,
+    fatal_error: watch::Sender<Option<String>>,
     // Serializes membership changes and startup.
     membership_lock: Mutex<()>,
     // Serializes data key rotations.
@@ -190,24 +190,24 @@ impl Replica {
         let consensus = Arc::default();
         let (dir, platform) = (config.dir.clone(), config.platform.clone());
         let limits = LogLimits {
-            snapshot_every: config.snapshot_every,
+            snapshot_interval: config.snapshot_interval,
             retained_entries: config.retained_entries,
         };
         let replica = Replica(ErasedArc::new(Inner {
             limits: watch::Sender::new(limits),
-            admission: Admission { dir, platform, log: opened.log.clone() },
+            admission: DiskAdmission { dir, platform, log: opened.log.clone() },
             store: Store::replicated(publisher, Arc::clone(&consensus), precomputed),
             config,
             transport,
             log: opened.log,
-            snapshot: opened.snapshot,
+            snapshot_file: opened.snapshot_file,
             sealer: opened.sealer,
-            machine: parking_lot::Mutex::new(Some(opened.machine)),
+            state_machine: parking_lot::Mutex::new(Some(opened.state_machine)),
             consensus,
             leadership: watch::Sender::new(Leadership::default()),
-            group: watch::Sender::new(Vec::new()),
-            removed: RemovedMembers::default(),
-            fatal,
+            group_members: watch::Sender::new(Vec::new()),
+            removed_members: RemovedMembers::default(),
+            fatal_error: fatal,
             membership_lock: Mutex::new(()),
             rotation_lock: Mutex::new(()),
             cancel: CancellationToken::new(),
@@ -231,7 +231,7 @@ impl Replica {
             let message = format!("{dir} belongs to node {stored_id}, but this is node {local_id}");
             return Err(StoreError::Fatal(message));
         }
-        self.start(identity.raft_id).await?;
+        self.start_core(identity.raft_id).await?;
         let consensus = self.consensus()?;
         let voters = |state: &RaftState<Types>| -> Vec<u64> {
             state.membership_state.effective().voter_ids().collect()
@@ -244,15 +244,17 @@ impl Replica {
         Ok(())
     }
 
-    async fn start(&self, raft_id: u64) -> Result<(), StoreError> {
+    async fn start_core(&self, raft_id: u64) -> Result<(), StoreError> {
         let inner = &self.0;
-        let machine = inner.machine.lock().take();
+        let machine = inner.state_machine.lock().take();
         let Some(machine) = machine else {
             return Err(StoreError::Rejected("this manager already has a raft ID".to_owned()));
         };
         let (transport, platform) = (Arc::clone(&inner.transport), inner.config.platform.clone());
-        let timeouts =
-            Timeouts { heartbeat: inner.config.heartbeat, election: inner.config.election };
+        let timeouts = Timeouts {
+            heartbeat_interval: inner.config.heartbeat_interval,
+            election_range: inner.config.election_range,
+        };
         let timer = ElectionTimer::new(timeouts, platform.clone());
         let network = PeerFactory { transport, platform, timer: timer.clone() };
         let config = Arc::new(inner.config.raft_config()?);
@@ -260,11 +262,11 @@ impl Replica {
         // Create the core on the Raft runtime, so that its tasks are spawned there.
         let raft =
             inner.runtime.handle().spawn(core).await.map_err(fatal_error)?.map_err(fatal_error)?;
-        let resumed = raft.is_initialized().await.map_err(fatal_error)?;
+        let was_in_group = raft.is_initialized().await.map_err(fatal_error)?;
         let consensus = ErasedArc::new(Consensus {
             raft,
             raft_id,
-            resumed,
+            was_in_group,
             admission: inner.admission.clone(),
             timer: timer.clone(),
             commit_timeout: inner.config.commit_timeout,
@@ -293,7 +295,7 @@ impl Replica {
     /// bootstrap is resumed with its original Raft ID.
     pub async fn bootstrap(&self, raft_id: u64) -> Result<(), StoreError> {
         if self.raft_id().is_none() {
-            self.prepare(raft_id).await?;
+            self.prepare_join(raft_id).await?;
         }
         let consensus = self.consensus()?;
         let Inner { config, .. } = &*self.0;
@@ -306,7 +308,7 @@ impl Replica {
 
     /// Persists the Raft ID assigned by the leader and starts accepting RPCs. [`Replica::add_member`] on the leader only
     /// completes after this call.
-    pub async fn prepare(&self, raft_id: u64) -> Result<(), StoreError> {
+    pub async fn prepare_join(&self, raft_id: u64) -> Result<(), StoreError> {
         let _guard = self.0.membership_lock.lock().await;
         if self.raft_id().is_some() {
             return Err(StoreError::Rejected("this manager already has a raft ID".to_owned()));
@@ -317,7 +319,7 @@ impl Replica {
         let identity = Identity { raft_id, node_id: self.0.config.node_id.clone() };
         let result = self.0.log.set_identity(&identity).await;
         result.map_err(fatal_error)?;
-        self.start(raft_id).await
+        self.start_core(raft_id).await
     }
 
     /// Returns the replicated store.
@@ -326,7 +328,7 @@ impl Replica {
     }
 
     /// Returns a receiver for leadership changes.
-    pub fn leadership(&self) -> watch::Receiver<Leadership> {
+    pub fn watch_leadership(&self) -> watch::Receiver<Leadership> {
         self.0.leadership.subscribe()
     }
 
@@ -370,24 +372,24 @@ impl Replica {
 
     /// Fails if the disk is nearly full. Callers should then avoid adding data, so that the replica can keep operating.
     pub fn check_disk_space(&self) -> Result<(), InsufficientSpace> {
-        self.0.admission.check_disk()
+        self.0.admission.check_disk_not_full()
     }
 
     /// Returns all members, ordered by Raft ID. Empty until this replica joins a group.
     pub fn members(&self) -> Vec<MemberState> {
-        self.0.consensus.get().map(|c| c.members()).unwrap_or_default()
+        self.0.consensus.get().map(|c| c.member_states()).unwrap_or_default()
     }
 
     /// Returns progress and disk usage metrics. Accesses the filesystem.
     pub fn metrics(&self) -> ReplicaMetrics {
         let metrics = self.0.consensus.get().map(|c| c.metrics());
-        let applied =
+        let applied_index =
             metrics.as_ref().and_then(|m| m.last_applied).map_or(0, |log_id| log_id.index);
         ReplicaMetrics {
             term: metrics.map_or(0, |m| m.current_term),
-            applied,
+            applied_index,
             log_bytes: self.0.log.bytes_after(None),
-            snapshot_bytes: self.0.snapshot.bytes(),
+            snapshot_bytes: self.0.snapshot_file.size_bytes(),
         }
     }
 
@@ -401,20 +403,20 @@ impl Replica {
 
     /// Returns a receiver for the member list, ordered by Raft ID. It is updated when a change reaches this replica,
     /// before the change is committed.
-    pub fn group(&self) -> watch::Receiver<Vec<Member>> {
-        self.0.group.subscribe()
+    pub fn watch_members(&self) -> watch::Receiver<Vec<Member>> {
+        self.0.group_members.subscribe()
     }
 
     /// Returns a receiver that is set to `Some` on an unrecoverable storage or Raft core failure. The node must then shut down.
-    pub fn fatal(&self) -> watch::Receiver<Option<String>> {
-        self.0.fatal.subscribe()
+    pub fn watch_fatal_error(&self) -> watch::Receiver<Option<String>> {
+        self.0.fatal_error.subscribe()
     }
 
     /// Stops the replica, flushes pending writes and closes the files. The store retains its last view.
     pub async fn shutdown(&self) {
         self.0.cancel.cancel();
-        self.0.log.stop_waiting();
-        self.0.snapshot.stop_waiting();
+        self.0.log.stop_waiting_for_space();
+        self.0.snapshot_file.cancel_retries();
         if let Some(consensus) = self.0.consensus.get() {
             // An error means that the core panicked and has already stopped.
             if let Err(error) = consensus.raft.shutdown().boxed().await {
@@ -444,9 +446,9 @@ fn open_error(error: std::io::Error) -> StoreError {
 
 struct OpenedStorage {
     log: Log,
-    snapshot: SnapshotFile,
+    snapshot_file: SnapshotFile,
     sealer: Arc<Sealer>,
-    machine: StateMachine,
+    state_machine: StateMachine,
     identity: Option<Identity>,
 }
 
@@ -461,21 +463,21 @@ async fn open_storage(
         let dir = &config.dir;
         let sealer = Arc::new(Sealer::new(&config.data_keys)?);
         let backend = config.platform.open_log(config.backend, dir)?;
-        let snapshot =
+        let snapshot_file =
             SnapshotFile::new(dir, Arc::clone(&sealer)).with_platform(config.platform.clone());
-        let machine = StateMachine::open(snapshot.clone(), publisher, precomputed)?;
+        let state_machine = StateMachine::open(snapshot_file.clone(), publisher, precomputed)?;
         // Open the log last, because it starts a thread that keeps the file open.
         let (log, identity) =
             Log::open(config.platform.clone(), backend, Arc::clone(&sealer), fatal)?;
         // Purged entries are lost unless the snapshot covers them.
-        if log.purged() > machine.applied() {
+        if log.purged_index() > state_machine.applied_index() {
             let message =
                 format!("{}: snapshot for the purged log entries is missing", dir.display());
             return Err(std::io::Error::new(std::io::ErrorKind::InvalidData, message));
         }
-        Ok(OpenedStorage { log, snapshot, sealer, machine, identity })
+        Ok(OpenedStorage { log, snapshot_file, sealer, state_machine, identity })
     };
-    let opened = platform.blocking(open).await;
+    let opened = platform.run_blocking(open).await;
     // Only redb can panic here, which it does on some kinds of corruption.
     let panicked = |_| {
         let message = format!("{} is corrupted", file.display());

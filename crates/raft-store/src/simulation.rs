@@ -8,30 +8,30 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use prost::Message;
 
 use crate::disk::platform::Platform;
-use crate::raft::snapshot::chunks;
-use crate::raft::wire::{AppendCall, TransferCall, VoteCall};
+use crate::raft::snapshot::encode_chunks;
+use crate::raft::wire::{WireAppendRequest, WireTransferRequest, WireVoteRequest};
 use crate::replica::ReplicaConfig;
 use crate::tables::view::View;
 use crate::transport::RaftRpc;
 
-pub use crate::disk::processor::Processor;
-pub use crate::disk::simulated::Disk;
-pub use crate::replica::{Entry, ReplicaStatus};
+pub use crate::disk::processor::SimulatedCpu;
+pub use crate::disk::simulated::SimulatedDisk;
+pub use crate::replica::{EntrySummary, ReplicaStatus};
 
 impl ReplicaConfig {
     /// Runs the replica on a simulated disk and CPU instead of `dir` and host threads.
-    pub fn with_simulation(mut self, disk: Disk, processor: Processor) -> Self {
+    pub fn with_simulation(mut self, disk: SimulatedDisk, processor: SimulatedCpu) -> Self {
         self.platform = Platform::Simulated(disk, processor);
         self
     }
 }
 
 /// Returns a hash of all replicated state.
-pub fn digest(view: &View) -> u64 {
+pub fn state_digest(view: &View) -> u64 {
     let mut hasher = DefaultHasher::new();
     view.version().hash(&mut hasher);
     // Hash the encoded chunks to avoid cloning objects. This is a hot path in large simulations.
-    for chunk in chunks(&view.0) {
+    for chunk in encode_chunks(&view.0) {
         hasher.write(&chunk);
     }
     hasher.finish()
@@ -54,9 +54,9 @@ pub struct RpcSummary {
 pub fn summarize_rpc(rpc: RaftRpc, body: &[u8]) -> Option<RpcSummary> {
     match rpc {
         RaftRpc::Append => {
-            let call = AppendCall::decode(body).ok()?;
+            let call = WireAppendRequest::decode(body).ok()?;
             let target = call.target;
-            let request = call.request().ok()?;
+            let request = call.into_request().ok()?;
             let (term, leader) = (request.vote.leader_id.term, request.vote.leader_id.voted_for);
             let description = format!(
                 "append from {leader} in term {term}: {} entries after {:?}, committed {:?}",
@@ -67,9 +67,9 @@ pub fn summarize_rpc(rpc: RaftRpc, body: &[u8]) -> Option<RpcSummary> {
             Some(RpcSummary { target, term, leader: Some(leader), description })
         }
         RaftRpc::Vote => {
-            let call = VoteCall::decode(body).ok()?;
+            let call = WireVoteRequest::decode(body).ok()?;
             let (target, is_pre_vote) = (call.target, call.pre_vote);
-            let request = call.request().ok()?;
+            let request = call.into_request().ok()?;
             let (term, candidate) = (request.vote.leader_id.term, request.vote.leader_id.voted_for);
             let kind = if is_pre_vote { "a pre-vote" } else { "a vote" };
             let last = request.last_log_id.map(|log_id| (log_id.leader_id.term, log_id.index));
@@ -78,7 +78,7 @@ pub fn summarize_rpc(rpc: RaftRpc, body: &[u8]) -> Option<RpcSummary> {
             Some(RpcSummary { target, term, leader: None, description })
         }
         RaftRpc::TransferLeader => {
-            let call = TransferCall::decode(body).ok()?;
+            let call = WireTransferRequest::decode(body).ok()?;
             let target = call.target;
             let description = "leadership transfer request".to_owned();
             Some(RpcSummary { target, term: 0, leader: None, description })

@@ -28,10 +28,10 @@ pub struct Store(ErasedArc<Inner>);
 
 struct Inner {
     publisher: Arc<Publisher>,
-    backend: Backend,
+    mode: StoreMode,
 }
 
-enum Backend {
+enum StoreMode {
     // The lock is held until a transaction is applied, so each transaction observes all previous ones.
     Standalone { write_lock: Mutex<()> },
     Replicated(Arc<Committer>),
@@ -52,8 +52,8 @@ impl Store {
     /// Creates an in-memory store initialized from `view`. Writes do not affect the original store.
     pub fn from_view(view: &View) -> Store {
         let publisher = Publisher::new();
-        publisher.replace(Arc::clone(&view.0));
-        Self::with_backend(publisher, Backend::Standalone { write_lock: Mutex::new(()) })
+        publisher.replace_state(Arc::clone(&view.0));
+        Self::with_mode(publisher, StoreMode::Standalone { write_lock: Mutex::new(()) })
     }
 
     /// Creates the store for a replica.
@@ -63,11 +63,11 @@ impl Store {
         precomputed: PrecomputedCell,
     ) -> Store {
         let committer = Committer::new(Arc::clone(&publisher), consensus, precomputed);
-        Self::with_backend(publisher, Backend::Replicated(committer))
+        Self::with_mode(publisher, StoreMode::Replicated(committer))
     }
 
-    fn with_backend(publisher: Arc<Publisher>, backend: Backend) -> Store {
-        Store(ErasedArc::new(Inner { publisher, backend }))
+    fn with_mode(publisher: Arc<Publisher>, mode: StoreMode) -> Store {
+        Store(ErasedArc::new(Inner { publisher, mode }))
     }
 
     /// Returns the latest locally applied view. It may be stale on a follower; see [`crate::Replica::read_barrier`].
@@ -96,23 +96,23 @@ impl Store {
         now_ns: i64,
         body: impl FnMut(&mut Transaction) -> Result<R, E>,
     ) -> Result<R, E> {
-        self.transact_once(now_ns, "", body).await
+        self.transact_idempotent(now_ns, "", body).await
     }
 
     /// Like [`Self::transact`], but applies each `request_id` at most once, even across leader changes. A repeated
     /// request fails with [`StoreError::Duplicate`], which contains the original version. The last 10,000 request IDs
     /// are retained.
-    pub async fn transact_once<R, E: From<StoreError>>(
+    pub async fn transact_idempotent<R, E: From<StoreError>>(
         &self,
         now_ns: i64,
         request_id: &str,
         body: impl FnMut(&mut Transaction) -> Result<R, E>,
     ) -> Result<R, E> {
-        match &self.0.backend {
-            Backend::Standalone { write_lock } => {
+        match &self.0.mode {
+            StoreMode::Standalone { write_lock } => {
                 transact_standalone(&self.0.publisher, write_lock, now_ns, request_id, body).await
             }
-            Backend::Replicated(committer) => committer.transact(now_ns, request_id, body).await,
+            StoreMode::Replicated(committer) => committer.transact(now_ns, request_id, body).await,
         }
     }
 }
@@ -127,9 +127,9 @@ async fn transact_standalone<R, E: From<StoreError>>(
 ) -> Result<R, E> {
     let _guard = write_lock.lock().await;
     let base = publisher.view();
-    if let Some(version) = base.request_applied(request_id) {
+    if let Some(version) = base.request_version(request_id) {
         let request_id = request_id.to_owned();
-        return Err(StoreError::Duplicate { request_id, version }.into());
+        return Err(StoreError::DuplicateRequest { request_id, version }.into());
     }
     let index = base.version() + 1;
     let mut batch = Batch::new(base, index, now_ns);

@@ -8,7 +8,7 @@ use swarm_api::{
     Annotations, Node, NodeDescription, NodeSpec, NodeState, NodeStatus, Placement,
     PlacementPreference, ResourceRequirements, Resources, TaskSpec,
 };
-use swarm_scheduler::{Candidate, ClusterView, Group, Outcome, schedule};
+use swarm_scheduler::{Candidate, ClusterView, Outcome, TaskGroup, schedule};
 
 const ROUNDS: usize = 5;
 /// Number of tasks per service.
@@ -20,9 +20,10 @@ fn main() {
         [(1_000, 500, false), (1_000, 500, true), (10_000, 200, false), (10_000, 200, true)]
     {
         let spec = if constrained { constrained_spec() } else { TaskSpec::default() };
-        let start = cluster(nodes);
-        let rates: Vec<String> =
-            (0..ROUNDS).map(|_| measure_rate(start.clone(), services, &spec).to_string()).collect();
+        let initial_cluster = build_cluster(nodes);
+        let rates: Vec<String> = (0..ROUNDS)
+            .map(|_| measure_rate(initial_cluster.clone(), services, &spec).to_string())
+            .collect();
         let variant =
             if constrained { "with reservations, constraints and spread" } else { "plain" };
         println!("placements on {nodes} nodes, {variant}\t1/s\t{}", rates.join(","));
@@ -43,10 +44,11 @@ fn measure_rate(mut cluster: ClusterView, services: usize, spec: &TaskSpec) -> u
             .map(|task_id| Candidate { task_id, node_id: None, ..Candidate::default() })
             .collect();
         let network_drivers = vec!["overlay"];
-        let group = Group { service_id, spec_version: 1, spec, ports: &[], network_drivers, tasks };
+        let group =
+            TaskGroup { service_id, spec_version: 1, spec, ports: &[], network_drivers, tasks };
         let decisions = schedule(&mut cluster, &[group], 0);
         assert!(
-            decisions.iter().all(|d| matches!(d.outcome, Outcome::Node(_))),
+            decisions.iter().all(|d| matches!(d.outcome, Outcome::Assigned(_))),
             "all tasks should be scheduled"
         );
     }
@@ -76,7 +78,7 @@ fn constrained_spec() -> TaskSpec {
 }
 
 /// Builds a cluster of ready nodes spread across zones, half of them with an SSD.
-fn cluster(nodes: usize) -> ClusterView {
+fn build_cluster(nodes: usize) -> ClusterView {
     let mut cluster = ClusterView::default();
     for n in 0..nodes {
         let labels = BTreeMap::from([

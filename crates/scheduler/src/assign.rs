@@ -5,38 +5,39 @@ use std::sync::Arc;
 use crate::cluster::ClusterView;
 use crate::group::{Candidate, Outcome};
 use crate::preempt::preempt;
-use crate::search::Search;
-use crate::spread::{Nodes, Rank};
+use crate::search::NodeSearch;
+use crate::spread::{NodeAccess, Rank};
 
 /// Assigns a task to the best eligible node, reserves its resources and returns the node ID.
 pub(crate) fn assign_best(
     cluster: &mut ClusterView,
-    search: &Search<'_>,
+    search: &NodeSearch<'_>,
     task_id: &str,
 ) -> Option<String> {
     let profile = search.profile();
     let ranking = cluster.rankings.take(&cluster.nodes, &search.requirements, &profile);
-    let chosen = search.tree(cluster, &ranking).assign(&mut Assigner { cluster, search, task_id });
+    let chosen =
+        search.spread_tree(cluster, &ranking).assign(&mut Assigner { cluster, search, task_id });
     cluster.rankings.put_back(profile, ranking);
-    chosen.map(|index| cluster.rankings.ids[index].to_string())
+    chosen.map(|index| cluster.rankings.node_ids[index].to_string())
 }
 
 /// Assigns one task to the node selected by the decision tree.
 pub(crate) struct Assigner<'a> {
     pub(crate) cluster: &'a mut ClusterView,
-    pub(crate) search: &'a Search<'a>,
+    pub(crate) search: &'a NodeSearch<'a>,
     pub(crate) task_id: &'a str,
 }
 
-impl Nodes for Assigner<'_> {
+impl NodeAccess for Assigner<'_> {
     fn rank(&self, index: usize) -> Option<Rank> {
         let ClusterView { nodes, rankings, .. } = &*self.cluster;
-        self.search.rank(nodes.get(&rankings.ids[index])?, index)
+        self.search.rank(nodes.get(&rankings.node_ids[index])?, index)
     }
 
     fn assign(&mut self, index: usize) -> Option<Rank> {
         let ClusterView { nodes, rankings, .. } = &mut *self.cluster;
-        let info = Arc::make_mut(nodes.get_mut(&rankings.ids[index])?);
+        let info = Arc::make_mut(nodes.get_mut(&rankings.node_ids[index])?);
         info.reserve(self.task_id, &self.search.requirements.reservation);
         rankings.mark_changed(index);
         self.search.rank(info, index)
@@ -47,7 +48,7 @@ impl Nodes for Assigner<'_> {
 /// unschedulable with `reason`.
 pub(crate) fn preempt_or_reject(
     cluster: &mut ClusterView,
-    search: &Search<'_>,
+    search: &NodeSearch<'_>,
     task: &Candidate<'_>,
     reason: impl FnOnce() -> String,
 ) -> Outcome {

@@ -41,15 +41,15 @@ impl ClusterView {
     /// Records the current state of a task. An assigned, non-terminal task reserves resources, and a failed task is
     /// added to the node's failure history. Tasks on unknown nodes are ignored.
     pub fn put_task(&mut self, task: &Task) {
-        let Some(info) = self.info_mut(&task.node_id) else { return };
+        let Some(info) = self.node_mut(&task.node_id) else { return };
         info.release(&task.id);
         let state = task.state();
         if task.occupies_node() {
             let not_evicted = task.eviction_reason.is_empty();
             let active = not_evicted && task.desired_state() <= TaskState::Complete;
-            let (reservation, claims) =
+            let (reservation, generic_resources) =
                 (Arc::new(Reservation::from_task(task)), task.assigned_generic_resources.clone());
-            info.insert_task(&task.id, PlacedTask { reservation, claims, active });
+            info.insert_task(&task.id, PlacedTask { reservation, generic_resources, active });
         }
         if matches!(state, TaskState::Failed | TaskState::Rejected) {
             info.record_failure(task);
@@ -57,7 +57,7 @@ impl ClusterView {
     }
 
     /// Applies a task change. Most changes do not affect scheduling and are skipped.
-    pub fn replace_task(&mut self, old: Option<&Task>, new: Option<&Task>) {
+    pub fn apply_task_change(&mut self, old: Option<&Task>, new: Option<&Task>) {
         if let (Some(old), Some(new)) = (old, new)
             && has_same_reservation(old, new)
         {
@@ -69,20 +69,20 @@ impl ClusterView {
 
     /// Releases the resources of a task.
     pub fn release_task(&mut self, node_id: &str, task_id: &str) {
-        if let Some(info) = self.info_mut(node_id) {
+        if let Some(info) = self.node_mut(node_id) {
             info.release(task_id);
         }
     }
 
     /// Removes a task, including its entry in the failure history.
     pub fn remove_task(&mut self, task: &Task) {
-        if let Some(info) = self.info_mut(&task.node_id) {
+        if let Some(info) = self.node_mut(&task.node_id) {
             info.release(&task.id);
             info.remove_failure(task);
         }
     }
 
-    pub(crate) fn info_mut(&mut self, node_id: &str) -> Option<&mut NodeInfo> {
+    pub(crate) fn node_mut(&mut self, node_id: &str) -> Option<&mut NodeInfo> {
         self.rankings.invalidate();
         self.nodes.get_mut(node_id).map(Arc::make_mut)
     }
@@ -102,7 +102,7 @@ impl ClusterView {
     /// Returns the generic resources assigned to a task.
     pub fn assigned_generic_resources(&self, node_id: &str, task_id: &str) -> &[GenericResource] {
         let placed = self.nodes.get(node_id).and_then(|info| info.tasks.get(task_id));
-        placed.map_or(&[][..], |placed| &placed.claims)
+        placed.map_or(&[][..], |placed| &placed.generic_resources)
     }
 
     /// Returns a node by ID.

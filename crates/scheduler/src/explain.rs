@@ -6,10 +6,10 @@ use swarm_api::{Node, NodeAvailability, Protocol, port};
 
 use crate::cluster::ClusterView;
 use crate::filter::{Filter, Requirements, is_driver_missing, normalize_platform};
-use crate::group::Group;
+use crate::group::TaskGroup;
 use crate::node::NodeInfo;
 use crate::resources::{ResourceKind, Shortage};
-use crate::search::Search;
+use crate::search::NodeSearch;
 
 /// Evaluation of one node for a task.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -31,8 +31,8 @@ pub struct NodeFit {
 }
 
 /// Evaluates every node for one additional task of `group`, best node first. The group's task list is ignored.
-pub fn explain(cluster: &ClusterView, group: &Group<'_>, now_ns: i64) -> Vec<NodeFit> {
-    let search = Search::new(cluster, group, now_ns);
+pub fn explain(cluster: &ClusterView, group: &TaskGroup<'_>, now_ns: i64) -> Vec<NodeFit> {
+    let search = NodeSearch::new(cluster, group, now_ns);
     let requirements = &search.requirements;
     let mut fits: Vec<NodeFit> = cluster
         .nodes
@@ -139,12 +139,12 @@ fn describe_unavailable(node: &Node) -> String {
 
 fn describe_shortage(shortage: Shortage<'_>) -> String {
     let Shortage { kind, requested, free, total } = shortage;
-    let all = [requested, free.max(0), total];
+    let amounts = [requested, free.max(0), total];
     #[expect(clippy::cast_precision_loss, reason = "used only for display")]
     let ([requested, free, total], unit) = match kind {
-        ResourceKind::Cpus => (all.map(|n| (n as f64 / 1e9).to_string()), "CPUs"),
-        ResourceKind::Memory => (all.map(|n| format_binary(n.unsigned_abs())), "memory"),
-        ResourceKind::Generic(kind) => (all.map(|n| n.to_string()), kind),
+        ResourceKind::Cpus => (amounts.map(|n| (n as f64 / 1e9).to_string()), "CPUs"),
+        ResourceKind::Memory => (amounts.map(|n| format_binary(n.unsigned_abs())), "memory"),
+        ResourceKind::Generic(kind) => (amounts.map(|n| n.to_string()), kind),
     };
     format!("{requested} {unit} requested, {free} of {total} available")
 }

@@ -55,12 +55,12 @@ impl Requirements {
         network_drivers: &[&str],
     ) -> Requirements {
         let placement = spec.placement.as_ref();
-        let texts = placement.map_or(&[][..], |p| &p.constraints);
+        let constraint_texts = placement.map_or(&[][..], |p| &p.constraints);
         let mounts = spec.container.as_ref().map_or(&[][..], |c| &c.mounts);
         Requirements {
-            drivers: drivers(spec, network_drivers),
+            drivers: required_drivers(spec, network_drivers),
             reservation: Arc::new(reservation),
-            constraints: texts.iter().map(|text| Constraint::parse(text).ok()).collect(),
+            constraints: constraint_texts.iter().map(|text| Constraint::parse(text).ok()).collect(),
             platforms: placement
                 .map_or(&[][..], |p| &p.platforms)
                 .iter()
@@ -82,7 +82,7 @@ impl Requirements {
         match filter {
             Filter::Ready => !info.is_available(),
             Filter::Disk => info.node.full_disk().is_some(),
-            Filter::Resources => !info.has_resources(&self.reservation),
+            Filter::Resources => !info.has_free_resources(&self.reservation),
             Filter::Plugin => {
                 self.drivers.iter().any(|driver| is_driver_missing(&info.node, driver))
             }
@@ -94,7 +94,7 @@ impl Requirements {
                 !self.constraints.as_ref().is_some_and(all_match)
             }
             Filter::Platform => !self.matches_platform(info),
-            Filter::HostPort => !info.has_ports(&self.reservation),
+            Filter::HostPort => !info.has_free_ports(&self.reservation),
             Filter::MaxReplicas => {
                 let replicas = || info.active_for_service(&self.reservation.service_id) as u64;
                 self.max_replicas > 0 && replicas() >= self.max_replicas
@@ -117,7 +117,7 @@ impl Requirements {
     }
 }
 
-fn drivers(spec: &TaskSpec, networks: &[&str]) -> Vec<(&'static str, String)> {
+fn required_drivers(spec: &TaskSpec, networks: &[&str]) -> Vec<(&'static str, String)> {
     let container = spec.container.as_ref();
     let mounts = container.map_or(&[][..], |c| &c.mounts).iter();
     let volumes = mounts.map(|mount| ("Volume", mount.volume_driver.as_str()));
@@ -166,7 +166,7 @@ pub(crate) fn summarize_failures(failed: impl Iterator<Item = Filter>) -> String
 impl Filter {
     /// Filters that depend only on the node. Their inputs from the task spec must be part of `ranking::Profile`, because
     /// services with equal profiles share the set of eligible nodes.
-    pub(crate) const BY_NODE: [Filter; 6] = [
+    pub(crate) const NODE_FILTERS: [Filter; 6] = [
         Filter::Ready,
         Filter::Disk,
         Filter::Plugin,
@@ -176,7 +176,7 @@ impl Filter {
     ];
 
     /// Filters that depend on the node's tasks, and can pass after tasks are removed.
-    pub(crate) const BY_TASKS: [Filter; 4] =
+    pub(crate) const CAPACITY_FILTERS: [Filter; 4] =
         [Filter::Resources, Filter::HostPort, Filter::MaxReplicas, Filter::SingleWriter];
 
     /// All filters in evaluation order.

@@ -7,7 +7,7 @@ use swarm_api::{
     ResourceRequirements, Resources, Task, TaskSpec, TaskState, TaskStatus,
 };
 
-use crate::{Candidate, ClusterView, Decision, Group, Outcome, schedule};
+use crate::{Candidate, ClusterView, Decision, Outcome, TaskGroup, schedule};
 
 pub(crate) const SECOND: i64 = 1_000_000_000;
 
@@ -21,13 +21,13 @@ pub(crate) fn node(id: &str) -> Node {
     }
 }
 
-pub(crate) fn labeled(id: &str, key: &str, value: &str) -> Node {
+pub(crate) fn labeled_node(id: &str, key: &str, value: &str) -> Node {
     let labels = BTreeMap::from([(key.to_owned(), value.to_owned())]);
     let annotations = Some(Annotations { name: String::new(), labels });
     Node { spec: Some(NodeSpec { annotations, ..Default::default() }), ..node(id) }
 }
 
-pub(crate) fn with_memory(id: &str, memory_bytes: i64) -> Node {
+pub(crate) fn node_with_memory(id: &str, memory_bytes: i64) -> Node {
     let mut node = node(id);
     node.description.as_mut().unwrap().resources =
         Some(Resources { memory_bytes, ..Default::default() });
@@ -52,13 +52,13 @@ pub(crate) fn cluster(nodes: impl IntoIterator<Item = Node>) -> ClusterView {
     cluster
 }
 
-pub(crate) fn reserving(memory_bytes: i64) -> TaskSpec {
+pub(crate) fn spec_reserving(memory_bytes: i64) -> TaskSpec {
     let reservations = Some(Resources { memory_bytes, ..Default::default() });
     let resources = Some(ResourceRequirements { reservations, ..Default::default() });
     TaskSpec { resources, ..Default::default() }
 }
 
-pub(crate) fn with_placement(placement: Placement) -> TaskSpec {
+pub(crate) fn spec_with_placement(placement: Placement) -> TaskSpec {
     TaskSpec { placement: Some(placement), ..Default::default() }
 }
 
@@ -73,10 +73,16 @@ pub(crate) fn schedule_tasks(
         .iter()
         .map(|id| Candidate { task_id: id, node_id: None, ..Candidate::default() })
         .collect();
-    let group =
-        Group { service_id: "s1", spec_version: 1, spec, ports, network_drivers: vec![], tasks };
+    let group = TaskGroup {
+        service_id: "s1",
+        spec_version: 1,
+        spec,
+        ports,
+        network_drivers: vec![],
+        tasks,
+    };
     let describe = |d: Decision| match d.outcome {
-        Outcome::Node(id) => id,
+        Outcome::Assigned(id) => id,
         Outcome::Unschedulable(reason) => reason,
         Outcome::StopFirst { node_id, .. } => {
             panic!("unexpected stop-first outcome on {node_id} for a task without a predecessor")
@@ -86,13 +92,13 @@ pub(crate) fn schedule_tasks(
     schedule(cluster, &[group], 10 * SECOND).into_iter().map(describe).collect()
 }
 
-pub(crate) fn count(placed: &[String]) -> BTreeMap<&str, usize> {
+pub(crate) fn count_per_node(placed: &[String]) -> BTreeMap<&str, usize> {
     let mut counts = BTreeMap::new();
     placed.iter().for_each(|p| *counts.entry(p.as_str()).or_default() += 1);
     counts
 }
 
-pub(crate) fn run_on(cluster: &mut ClusterView, service: &str, node: &str, n: usize) {
+pub(crate) fn add_running_tasks(cluster: &mut ClusterView, service: &str, node: &str, n: usize) {
     for i in 0..n {
         cluster.put_task(&task(&format!("{service}{node}{i}"), service, node, TaskState::Running));
     }

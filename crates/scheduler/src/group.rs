@@ -4,7 +4,7 @@ use swarm_api::{PortConfig, TaskSpec};
 
 /// Tasks of one service that share a spec.
 #[derive(Clone, Debug)]
-pub struct Group<'a> {
+pub struct TaskGroup<'a> {
     /// The service ID.
     pub service_id: &'a str,
     /// Spec version. Failures are tracked per version.
@@ -43,7 +43,7 @@ pub struct Decision {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Outcome {
     /// The task is assigned to this node. Its resources are already reserved in the cluster view.
-    Node(String),
+    Assigned(String),
     /// The task is assigned and its resources are reserved, but its predecessor must stop before it starts.
     StopFirst {
         /// The assigned node.
@@ -74,5 +74,5 @@ pub struct Preemption {
     /// The selected node.
     pub node_id: String,
     /// Tasks to preempt. Empty if the tasks that are already stopping free enough resources.
-    pub displaced: Vec<String>,
+    pub victims: Vec<String>,
 }

@@ -29,9 +29,9 @@ mod spread;
 
 pub use cluster::ClusterView;
 pub use explain::{NodeFit, explain};
-pub use group::{Candidate, Decision, Group, Outcome, Predecessor, Preemption};
+pub use group::{Candidate, Decision, Outcome, Predecessor, Preemption, TaskGroup};
 pub use node::NodeInfo;
-pub use rebalance::{Imbalance, Limits, Move, rebalance};
+pub use rebalance::{Imbalance, Move, RebalanceLimits, rebalance};
 pub use reservation::Reservation;
 pub use resources::NodeResources;
 pub use schedule::schedule;

@@ -24,7 +24,7 @@ pub struct NodeInfo {
     pub(crate) node: Arc<Node>,
     pub(crate) tasks: imbl::HashMap<Arc<str>, PlacedTask>,
     active_by_service: imbl::HashMap<Arc<str>, usize>,
-    active: usize,
+    active_count: usize,
     pub(crate) resources: NodeResources,
     /// Number of tasks using each protocol and port. The count is 2 while a replacement waits for its predecessor to stop.
     host_ports: imbl::HashMap<(i32, u32), usize>,
@@ -37,7 +37,7 @@ pub struct NodeInfo {
 pub(crate) struct PlacedTask {
     pub(crate) reservation: Arc<Reservation>,
     /// Generic resources assigned to the task.
-    pub(crate) claims: Vec<GenericResource>,
+    pub(crate) generic_resources: Vec<GenericResource>,
     /// Whether the task should keep running. Only active tasks are counted for spreading.
     pub(crate) active: bool,
 }
@@ -50,18 +50,18 @@ impl NodeInfo {
 
     /// Returns the total number of active tasks on this node.
     pub fn active_count(&self) -> usize {
-        self.active
+        self.active_count
     }
 
     pub(crate) fn is_available(&self) -> bool {
         self.node.is_available()
     }
 
-    pub(crate) fn has_resources(&self, reservation: &Reservation) -> bool {
+    pub(crate) fn has_free_resources(&self, reservation: &Reservation) -> bool {
         self.resources.shortages(reservation).next().is_none()
     }
 
-    pub(crate) fn has_ports(&self, reservation: &Reservation) -> bool {
+    pub(crate) fn has_free_ports(&self, reservation: &Reservation) -> bool {
         !reservation.host_ports.iter().any(|port| self.is_port_in_use(port))
     }
 
@@ -88,9 +88,9 @@ impl NodeInfo {
     /// Reserves the resources of a newly assigned task.
     pub(crate) fn reserve(&mut self, task_id: &str, reservation: &Arc<Reservation>) {
         self.release(task_id);
-        let claims = self.resources.claim(reservation);
+        let generic_resources = self.resources.select_generic_resources(reservation);
         let reservation = Arc::clone(reservation);
-        self.insert_task(task_id, PlacedTask { reservation, claims, active: true });
+        self.insert_task(task_id, PlacedTask { reservation, generic_resources, active: true });
     }
 
     pub(crate) fn insert_task(&mut self, task_id: &str, placed: PlacedTask) {
@@ -106,13 +106,13 @@ impl NodeInfo {
 
     fn update_counts(&mut self, placed: &PlacedTask, sign: i64) {
         let reservation = &placed.reservation;
-        self.resources.update_reserved(reservation, &placed.claims, sign);
+        self.resources.update_reserved(reservation, &placed.generic_resources, sign);
         for port in &reservation.host_ports {
             adjust_count(&mut self.host_ports, *port, sign);
         }
         if placed.active {
             adjust_count(&mut self.active_by_service, reservation.service_id.as_str().into(), sign);
-            self.active = self.active.saturating_add_signed(sign as isize);
+            self.active_count = self.active_count.saturating_add_signed(sign as isize);
         }
     }
 

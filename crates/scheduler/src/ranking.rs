@@ -22,14 +22,14 @@ const MAX_CACHED_RANKINGS: usize = 32;
 pub(crate) struct BaseRank {
     /// Negated utilization under the binpack strategy, so fuller nodes sort first; otherwise 0.
     pub(crate) binpack_score: i64,
-    pub(crate) total: usize,
-    pub(crate) index: usize,
+    pub(crate) total_tasks: usize,
+    pub(crate) node_index: usize,
 }
 
 impl BaseRank {
-    pub(crate) fn new(info: &NodeInfo, index: usize, binpack: bool) -> BaseRank {
-        let binpack_score = if binpack { -info.resources.utilization() } else { 0 };
-        BaseRank { binpack_score, total: info.active_count(), index }
+    pub(crate) fn new(info: &NodeInfo, node_index: usize, binpack: bool) -> BaseRank {
+        let binpack_score = if binpack { -info.resources.utilization_permille() } else { 0 };
+        BaseRank { binpack_score, total_tasks: info.active_count(), node_index }
     }
 }
 
@@ -51,7 +51,7 @@ pub(crate) struct Profile {
 pub(crate) struct Leaf {
     pub(crate) path: Vec<String>,
     /// Eligible nodes, best first.
-    pub(crate) order: BTreeSet<BaseRank>,
+    pub(crate) eligible_nodes: BTreeSet<BaseRank>,
 }
 
 /// Ranking of all nodes for one profile.
@@ -62,7 +62,7 @@ pub(crate) struct Ranking {
     positions: Vec<(usize, Option<BaseRank>)>,
     binpack: bool,
     /// Number of entries in [`Rankings::changed`] that have been applied.
-    applied: usize,
+    applied_changes: usize,
 }
 
 impl Ranking {
@@ -75,7 +75,7 @@ impl Ranking {
             leaves: Vec::new(),
             positions: Vec::new(),
             binpack: profile.binpack,
-            applied: 0,
+            applied_changes: 0,
         };
         let mut leaf_by_path: BTreeMap<Vec<&str>, usize> = BTreeMap::new();
         for (index, info) in nodes.enumerate() {
@@ -85,9 +85,10 @@ impl Ranking {
                 ranking.leaves.push(Leaf { path, ..Leaf::default() });
                 ranking.leaves.len() - 1
             });
-            let fits = !Filter::BY_NODE.into_iter().any(|filter| requirements.fails(filter, info));
+            let fits =
+                !Filter::NODE_FILTERS.into_iter().any(|filter| requirements.fails(filter, info));
             let base = fits.then(|| BaseRank::new(info, index, profile.binpack));
-            ranking.leaves[leaf].order.extend(base);
+            ranking.leaves[leaf].eligible_nodes.extend(base);
             ranking.positions.push((leaf, base));
         }
         ranking
@@ -103,7 +104,7 @@ impl Ranking {
         let (leaf, Some(base)) = &mut self.positions[index] else { return };
         let current = BaseRank::new(info, index, self.binpack);
         if current != *base {
-            let order = &mut self.leaves[*leaf].order;
+            let order = &mut self.leaves[*leaf].eligible_nodes;
             order.remove(base);
             order.insert(current);
             *base = current;
@@ -115,9 +116,9 @@ impl Ranking {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Rankings {
     /// Node IDs by index.
-    pub(crate) ids: Vec<Arc<str>>,
+    pub(crate) node_ids: Vec<Arc<str>>,
     cached: Vec<(Profile, Ranking)>,
-    changed: Vec<usize>,
+    changed_nodes: Vec<usize>,
 }
 
 /// Always equal: the cache is derived state and must not affect comparisons of cluster views.
@@ -130,20 +131,20 @@ impl PartialEq for Rankings {
 impl Rankings {
     /// Invalidates all rankings after an untracked change.
     pub(crate) fn invalidate(&mut self) {
-        if !self.ids.is_empty() {
+        if !self.node_ids.is_empty() {
             *self = Rankings::default();
         }
     }
 
     /// Records that a task was assigned to the node at `index`.
     pub(crate) fn mark_changed(&mut self, index: usize) {
-        self.changed.push(index);
+        self.changed_nodes.push(index);
     }
 
     /// Records that the tasks of a node have changed.
     pub(crate) fn mark_changed_by_id(&mut self, node_id: &str) {
         // The ID is missing only if no ranking has been built yet.
-        self.changed.extend(self.ids.binary_search_by(|id| (**id).cmp(node_id)));
+        self.changed_nodes.extend(self.node_ids.binary_search_by(|id| (**id).cmp(node_id)));
     }
 
     /// Removes the ranking for `profile` from the cache and updates it, or builds a new ranking. The caller returns it
@@ -154,21 +155,21 @@ impl Rankings {
         requirements: &Requirements,
         profile: &Profile,
     ) -> Ranking {
-        if self.ids.is_empty() {
-            self.ids = nodes.keys().cloned().collect();
+        if self.node_ids.is_empty() {
+            self.node_ids = nodes.keys().cloned().collect();
         }
         let position = self.cached.iter().position(|(cached, _)| cached == profile);
         let Some((_, mut ranking)) = position.map(|index| self.cached.remove(index)) else {
             let mut ranking = Ranking::new(nodes.values(), requirements, profile);
-            ranking.applied = self.changed.len();
+            ranking.applied_changes = self.changed_nodes.len();
             return ranking;
         };
-        for index in &self.changed[ranking.applied..] {
-            if let Some(info) = nodes.get(&self.ids[*index]) {
+        for index in &self.changed_nodes[ranking.applied_changes..] {
+            if let Some(info) = nodes.get(&self.node_ids[*index]) {
                 ranking.update(info, *index);
             }
         }
-        ranking.applied = self.changed.len();
+        ranking.applied_changes = self.changed_nodes.len();
         ranking
     }
 

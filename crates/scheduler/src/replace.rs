@@ -6,12 +6,12 @@ use crate::assign::{assign_best, preempt_or_reject};
 use crate::cluster::ClusterView;
 use crate::filter::summarize_failures;
 use crate::group::{Candidate, Decision, Outcome, Predecessor};
-use crate::search::Search;
+use crate::search::NodeSearch;
 
 /// Schedules one replacement task.
-pub(crate) fn replace(
+pub(crate) fn schedule_replacement(
     cluster: &mut ClusterView,
-    search: &Search<'_>,
+    search: &NodeSearch<'_>,
     task: &Candidate<'_>,
     old: Predecessor<'_>,
 ) -> Decision {
@@ -19,7 +19,7 @@ pub(crate) fn replace(
     let mut overlap_failure = String::new();
     if old.may_overlap {
         if let Some(node_id) = try_assign(cluster, search, task) {
-            return decision(Outcome::Node(node_id));
+            return decision(Outcome::Assigned(node_id));
         }
         overlap_failure = summarize_candidates(cluster, search, task);
     }
@@ -42,7 +42,7 @@ pub(crate) fn replace(
 /// Assigns the task to its preassigned node, or otherwise to the best node. Returns `None` if it does not fit.
 fn try_assign(
     cluster: &mut ClusterView,
-    search: &Search<'_>,
+    search: &NodeSearch<'_>,
     task: &Candidate<'_>,
 ) -> Option<String> {
     let Some(node_id) = task.node_id else { return assign_best(cluster, search, task.task_id) };
@@ -56,7 +56,7 @@ fn try_assign(
 /// Summarizes the failed filters of the task's candidate nodes.
 fn summarize_candidates(
     cluster: &ClusterView,
-    search: &Search<'_>,
+    search: &NodeSearch<'_>,
     task: &Candidate<'_>,
 ) -> String {
     let is_allowed = |id: &str| task.node_id.is_none_or(|preassigned| preassigned == id);

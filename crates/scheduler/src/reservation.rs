@@ -18,13 +18,18 @@ impl Reservation {
     /// Computes the reservation of a task of `service_id` from its spec and published ports.
     pub fn new(service_id: &str, spec: &TaskSpec, ports: &[PortConfig]) -> Reservation {
         let reserved = spec.resources.as_ref().and_then(reservations);
-        let host = |p: &&PortConfig| p.mode() == PublishMode::Host && p.published != 0;
+        let is_static_host_port =
+            |p: &&PortConfig| p.mode() == PublishMode::Host && p.published != 0;
         Reservation {
             service_id: service_id.to_owned(),
             nano_cpus: reserved.map_or(0, |r| r.nano_cpus),
             memory_bytes: reserved.map_or(0, |r| r.memory_bytes),
             generic: reserved.map(generic_counts).unwrap_or_default(),
-            host_ports: ports.iter().filter(host).map(|p| (p.protocol, p.published)).collect(),
+            host_ports: ports
+                .iter()
+                .filter(is_static_host_port)
+                .map(|p| (p.protocol, p.published))
+                .collect(),
         }
     }
 

@@ -20,10 +20,10 @@ pub struct NodeResources {
     total: Amounts,
     reserved: Amounts,
     /// Instance names of each named resource kind.
-    names: BTreeMap<String, Vec<String>>,
+    named_instances: BTreeMap<String, Vec<String>>,
     /// Number of tasks using each named resource, by kind and name. The count is 2 while a replacement waits for its
     /// predecessor to stop.
-    claimed: BTreeMap<(String, String), usize>,
+    instance_users: BTreeMap<(String, String), usize>,
 }
 
 /// A resource of which a node has too little available.
@@ -59,7 +59,7 @@ impl NodeResources {
     pub fn try_reserve(&mut self, task: &Task) -> bool {
         let reservation = Reservation::from_task(task);
         let exists = |claim: &GenericResource| {
-            let names = self.names.get(&claim.kind);
+            let names = self.named_instances.get(&claim.kind);
             claim.names.iter().all(|name| names.is_some_and(|names| names.contains(name)))
         };
         let fits = task.assigned_generic_resources.iter().all(exists)
@@ -79,19 +79,23 @@ impl NodeResources {
         let (nano_cpus, memory_bytes) = resources.map_or((0, 0), |r| (r.nano_cpus, r.memory_bytes));
         self.total = Amounts { nano_cpus, memory_bytes, generic };
         let named = resources.iter().flat_map(|r| &r.generic).filter(|g| !g.names.is_empty());
-        self.names = named.map(|g| (g.kind.clone(), g.names.clone())).collect();
+        self.named_instances = named.map(|g| (g.kind.clone(), g.names.clone())).collect();
     }
 
     /// Selects the generic resources for a task, choosing specific instances of named resources.
-    pub(crate) fn claim(&self, reservation: &Reservation) -> Vec<GenericResource> {
+    pub(crate) fn select_generic_resources(
+        &self,
+        reservation: &Reservation,
+    ) -> Vec<GenericResource> {
         let requested = reservation.generic.iter().filter(|(_, count)| *count > 0);
         let claim = |(kind, count): &(String, i64)| {
             let (kind, count) = (kind.clone(), *count);
-            let Some(names) = self.names.get(&kind) else {
+            let Some(names) = self.named_instances.get(&kind) else {
                 return GenericResource { kind, count, names: Vec::new() };
             };
-            let free =
-                names.iter().filter(|n| !self.claimed.contains_key(&(kind.clone(), (*n).clone())));
+            let free = names
+                .iter()
+                .filter(|n| !self.instance_users.contains_key(&(kind.clone(), (*n).clone())));
             let names = free.take(usize::try_from(count).unwrap_or(0)).cloned().collect();
             GenericResource { kind, count: 0, names }
         };
@@ -99,12 +103,12 @@ impl NodeResources {
     }
 
     /// Returns the reserved fraction of CPU or memory, whichever is higher, in thousandths.
-    pub(crate) fn utilization(&self) -> i64 {
-        let share = |reserved: i64, total: i64| {
+    pub(crate) fn utilization_permille(&self) -> i64 {
+        let permille = |reserved: i64, total: i64| {
             i128::from(reserved.max(0)) * 1000 / i128::from(total.max(1))
         };
-        let cpus = share(self.reserved.nano_cpus, self.total.nano_cpus);
-        let memory = share(self.reserved.memory_bytes, self.total.memory_bytes);
+        let cpus = permille(self.reserved.nano_cpus, self.total.nano_cpus);
+        let memory = permille(self.reserved.memory_bytes, self.total.memory_bytes);
         i64::try_from(cpus.max(memory)).unwrap_or(i64::MAX)
     }
 
@@ -112,7 +116,7 @@ impl NodeResources {
     pub(crate) fn update_reserved(
         &mut self,
         reservation: &Reservation,
-        claims: &[GenericResource],
+        generic_resources: &[GenericResource],
         sign: i64,
     ) {
         self.reserved.nano_cpus += sign * reservation.nano_cpus;
@@ -124,13 +128,13 @@ impl NodeResources {
                 self.reserved.generic.remove(kind);
             }
         }
-        for claim in claims {
+        for claim in generic_resources {
             for name in &claim.names {
                 let key = (claim.kind.clone(), name.clone());
-                let holders = self.claimed.entry(key.clone()).or_default();
+                let holders = self.instance_users.entry(key.clone()).or_default();
                 *holders = holders.saturating_add_signed(if sign > 0 { 1 } else { -1 });
                 if *holders == 0 {
-                    self.claimed.remove(&key);
+                    self.instance_users.remove(&key);
                 }
             }
         }

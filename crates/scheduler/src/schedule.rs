@@ -3,40 +3,40 @@
 use crate::assign::{Assigner, preempt_or_reject};
 use crate::cluster::ClusterView;
 use crate::filter::no_suitable_node_message;
-use crate::group::{Candidate, Decision, Group, Outcome};
-use crate::replace::replace;
-use crate::search::Search;
+use crate::group::{Candidate, Decision, Outcome, TaskGroup};
+use crate::replace::schedule_replacement;
+use crate::search::NodeSearch;
 
 /// Schedules all tasks in `groups` and reserves their resources in `cluster`. Preassigned tasks and replacements are
 /// handled first, followed by the remaining tasks in group order. `now_ns` is the current time, used to identify recent
 /// failures.
-pub fn schedule(cluster: &mut ClusterView, groups: &[Group<'_>], now_ns: i64) -> Vec<Decision> {
-    let searches: Vec<Search<'_>> =
-        groups.iter().map(|group| Search::new(cluster, group, now_ns)).collect();
+pub fn schedule(cluster: &mut ClusterView, groups: &[TaskGroup<'_>], now_ns: i64) -> Vec<Decision> {
+    let searches: Vec<NodeSearch<'_>> =
+        groups.iter().map(|group| NodeSearch::new(cluster, group, now_ns)).collect();
     let mut decisions = Vec::with_capacity(groups.iter().map(|g| g.tasks.len()).sum());
     for search in &searches {
         for task in &search.group.tasks {
             if let Some(predecessor) = task.predecessor {
-                decisions.push(replace(cluster, search, task, predecessor));
+                decisions.push(schedule_replacement(cluster, search, task, predecessor));
             } else if let Some(node_id) = task.node_id {
                 decisions.push(validate_preassigned(cluster, search, task, node_id));
             }
         }
     }
     for search in &searches {
-        spread_group(cluster, search, &mut decisions);
+        schedule_unassigned(cluster, search, &mut decisions);
     }
     decisions
 }
 
 fn validate_preassigned(
     cluster: &mut ClusterView,
-    search: &Search<'_>,
+    search: &NodeSearch<'_>,
     task: &Candidate<'_>,
     node_id: &str,
 ) -> Decision {
     let requirements = &search.requirements;
-    let outcome = match cluster.info_mut(node_id) {
+    let outcome = match cluster.node_mut(node_id) {
         None => {
             Outcome::Unschedulable("no suitable node (assigned node no longer exists)".to_owned())
         }
@@ -46,14 +46,18 @@ fn validate_preassigned(
             }),
             None => {
                 info.reserve(task.task_id, &requirements.reservation);
-                Outcome::Node(node_id.to_owned())
+                Outcome::Assigned(node_id.to_owned())
             }
         },
     };
     Decision { task_id: task.task_id.to_owned(), outcome }
 }
 
-fn spread_group(cluster: &mut ClusterView, search: &Search<'_>, decisions: &mut Vec<Decision>) {
+fn schedule_unassigned(
+    cluster: &mut ClusterView,
+    search: &NodeSearch<'_>,
+    decisions: &mut Vec<Decision>,
+) {
     let is_unassigned = |t: &&Candidate<'_>| t.node_id.is_none() && t.predecessor.is_none();
     let mut unassigned = search.group.tasks.iter().filter(is_unassigned).peekable();
     if unassigned.peek().is_none() {
@@ -61,13 +65,13 @@ fn spread_group(cluster: &mut ClusterView, search: &Search<'_>, decisions: &mut 
     }
     let profile = search.profile();
     let ranking = cluster.rankings.take(&cluster.nodes, &search.requirements, &profile);
-    let mut tree = search.tree(cluster, &ranking);
+    let mut tree = search.spread_tree(cluster, &ranking);
     let mut unscheduled = Vec::new();
     for task in unassigned {
         match tree.assign(&mut Assigner { cluster, search, task_id: task.task_id }) {
             Some(index) => decisions.push(Decision {
                 task_id: task.task_id.to_owned(),
-                outcome: Outcome::Node(cluster.rankings.ids[index].to_string()),
+                outcome: Outcome::Assigned(cluster.rankings.node_ids[index].to_string()),
             }),
             None => unscheduled.push(task),
         }

@@ -7,33 +7,37 @@ use swarm_api::{PlacementPreference, PlacementStrategy};
 
 use crate::cluster::ClusterView;
 use crate::filter::{Filter, Requirements};
-use crate::group::Group;
+use crate::group::TaskGroup;
 use crate::node::NodeInfo;
 use crate::ranking::{BaseRank, Profile, Ranking};
 use crate::reservation::Reservation;
-use crate::spread::{Branch, Nodes, Rank};
+use crate::spread::{Branch, NodeAccess, Rank};
 
 /// Requirements and ranking parameters of a group.
-pub(crate) struct Search<'g> {
-    pub(crate) group: &'g Group<'g>,
+pub(crate) struct NodeSearch<'g> {
+    pub(crate) group: &'g TaskGroup<'g>,
     pub(crate) requirements: Requirements,
     now_ns: i64,
     /// Whether to prefer the most utilized node.
     binpack: bool,
 }
 
-impl<'g> Search<'g> {
-    pub(crate) fn new(cluster: &ClusterView, group: &'g Group<'g>, now_ns: i64) -> Search<'g> {
+impl<'g> NodeSearch<'g> {
+    pub(crate) fn new(
+        cluster: &ClusterView,
+        group: &'g TaskGroup<'g>,
+        now_ns: i64,
+    ) -> NodeSearch<'g> {
         let reservation = Reservation::new(group.service_id, group.spec, group.ports);
         // Without reservations a node never fills up, so binpacking would put every task on one node.
-        let reserves = reservation.nano_cpus > 0 || reservation.memory_bytes > 0;
-        let binpack = cluster.strategy == PlacementStrategy::Binpack && reserves;
+        let has_reservations = reservation.nano_cpus > 0 || reservation.memory_bytes > 0;
+        let binpack = cluster.strategy == PlacementStrategy::Binpack && has_reservations;
         let requirements = Requirements::new(reservation, group.spec, &group.network_drivers);
-        Search { group, requirements, now_ns, binpack }
+        NodeSearch { group, requirements, now_ns, binpack }
     }
 
     /// Returns whether the most utilized node is preferred.
-    pub(crate) fn binpack(&self) -> bool {
+    pub(crate) fn uses_binpack(&self) -> bool {
         self.binpack
     }
 
@@ -44,17 +48,19 @@ impl<'g> Search<'g> {
 
     /// Returns the node's rank for one more task, or `None` if the task does not fit.
     pub(crate) fn rank(&self, info: &NodeInfo, index: usize) -> Option<Rank> {
-        if Filter::BY_TASKS.into_iter().any(|filter| self.requirements.fails(filter, info)) {
+        if Filter::CAPACITY_FILTERS.into_iter().any(|filter| self.requirements.fails(filter, info))
+        {
             return None;
         }
-        let BaseRank { binpack_score, total, index } = BaseRank::new(info, index, self.binpack);
+        let BaseRank { binpack_score, total_tasks, node_index } =
+            BaseRank::new(info, index, self.binpack);
         let service_tasks = info.active_for_service(self.group.service_id);
         Some(Rank {
             failures: self.recent_failures(info),
             binpack_score,
             service_tasks,
-            total,
-            index,
+            total_tasks,
+            node_index,
         })
     }
 
@@ -72,21 +78,26 @@ impl<'g> Search<'g> {
     }
 
     /// Builds the decision tree for the group's spread preferences from `ranking`.
-    pub(crate) fn tree<'r>(&self, cluster: &ClusterView, ranking: &'r Ranking) -> Branch<'r> {
-        let mut tasks = vec![0; ranking.leaves.len()];
+    pub(crate) fn spread_tree<'r>(
+        &self,
+        cluster: &ClusterView,
+        ranking: &'r Ranking,
+    ) -> Branch<'r> {
+        let mut leaf_task_counts = vec![0; ranking.leaves.len()];
         // With a single leaf, its task count does not affect the decision.
-        if tasks.len() > 1 {
+        if leaf_task_counts.len() > 1 {
             for (index, info) in cluster.nodes.values().enumerate() {
-                tasks[ranking.leaf_index(index)] += info.active_for_service(self.group.service_id);
+                leaf_task_counts[ranking.leaf_index(index)] +=
+                    info.active_for_service(self.group.service_id);
             }
         }
-        Branch::new(ranking, &tasks)
+        Branch::new(ranking, &leaf_task_counts)
     }
 
     /// Returns the indexes of up to `limit` eligible nodes, best first, without assigning a task.
     pub(crate) fn ranked_nodes(&self, cluster: &ClusterView, limit: usize) -> Vec<usize> {
         let ranking = Ranking::new(cluster.nodes.values(), &self.requirements, &self.profile());
-        let mut tree = self.tree(cluster, &ranking);
+        let mut tree = self.spread_tree(cluster, &ranking);
         let mut preview = Preview { search: self, infos: cluster.nodes.values().collect() };
         std::iter::from_fn(|| tree.assign(&mut preview)).take(limit).collect()
     }
@@ -98,11 +109,11 @@ impl<'g> Search<'g> {
 
 /// Visits each node once without modifying the cluster.
 struct Preview<'a> {
-    search: &'a Search<'a>,
+    search: &'a NodeSearch<'a>,
     infos: Vec<&'a Arc<NodeInfo>>,
 }
 
-impl Nodes for Preview<'_> {
+impl NodeAccess for Preview<'_> {
     fn rank(&self, index: usize) -> Option<Rank> {
         self.search.rank(self.infos[index], index)
     }

@@ -14,12 +14,12 @@ pub(crate) struct Rank {
     /// Negated utilization under the binpack strategy, so fuller nodes sort first; otherwise 0.
     pub(crate) binpack_score: i64,
     pub(crate) service_tasks: usize,
-    pub(crate) total: usize,
-    pub(crate) index: usize,
+    pub(crate) total_tasks: usize,
+    pub(crate) node_index: usize,
 }
 
 /// Access to the nodes at the leaves of the tree.
-pub(crate) trait Nodes {
+pub(crate) trait NodeAccess {
     /// Returns the node's rank for one more task, or `None` if the task does not fit.
     fn rank(&self, index: usize) -> Option<Rank>;
 
@@ -30,10 +30,10 @@ pub(crate) trait Nodes {
 /// A subtree of the decision tree. A leaf if no preferences remain.
 #[derive(Default)]
 pub(crate) struct Branch<'r> {
-    tasks: usize,
-    full: bool,
+    task_count: usize,
+    is_full: bool,
     children: BTreeMap<&'r str, Branch<'r>>,
-    queue: Option<Queue<'r>>,
+    queue: Option<NodeQueue<'r>>,
 }
 
 impl<'r> Branch<'r> {
@@ -47,32 +47,32 @@ impl<'r> Branch<'r> {
     }
 
     fn add(&mut self, path: &'r [String], tasks: usize, leaf: &'r Leaf) {
-        self.tasks += tasks;
+        self.task_count += tasks;
         match path.split_first() {
             Some((value, remaining)) => {
                 self.children.entry(value).or_default().add(remaining, tasks, leaf)
             }
-            None => self.queue = Some(Queue::new(leaf)),
+            None => self.queue = Some(NodeQueue::new(leaf)),
         }
     }
 
     /// Assigns one task and returns the index of the selected node.
-    pub(crate) fn assign(&mut self, nodes: &mut impl Nodes) -> Option<usize> {
+    pub(crate) fn assign(&mut self, nodes: &mut impl NodeAccess) -> Option<usize> {
         let chosen = match &mut self.queue {
             Some(queue) => queue.assign(nodes),
-            None => self.assign_below(nodes),
+            None => self.assign_to_child(nodes),
         };
         match chosen {
-            Some(_) => self.tasks += 1,
-            None => self.full = true,
+            Some(_) => self.task_count += 1,
+            None => self.is_full = true,
         }
         chosen
     }
 
-    fn assign_below(&mut self, nodes: &mut impl Nodes) -> Option<usize> {
+    fn assign_to_child(&mut self, nodes: &mut impl NodeAccess) -> Option<usize> {
         loop {
-            let available = self.children.values_mut().filter(|child| !child.full);
-            let child = available.min_by_key(|child| child.tasks)?;
+            let available = self.children.values_mut().filter(|child| !child.is_full);
+            let child = available.min_by_key(|child| child.task_count)?;
             if let Some(index) = child.assign(nodes) {
                 return Some(index);
             }
@@ -82,34 +82,34 @@ impl<'r> Branch<'r> {
 
 /// Priority queue of the nodes in a leaf. Per-service state can only worsen a node's base rank, so full ranks are
 /// computed lazily, starting from the front.
-struct Queue<'r> {
+struct NodeQueue<'r> {
     unranked: Peekable<btree_set::Iter<'r, BaseRank>>,
     ranked: BinaryHeap<Reverse<Rank>>,
 }
 
-impl<'r> Queue<'r> {
-    fn new(leaf: &'r Leaf) -> Queue<'r> {
-        Queue { unranked: leaf.order.iter().peekable(), ranked: BinaryHeap::new() }
+impl<'r> NodeQueue<'r> {
+    fn new(leaf: &'r Leaf) -> NodeQueue<'r> {
+        NodeQueue { unranked: leaf.eligible_nodes.iter().peekable(), ranked: BinaryHeap::new() }
     }
 
-    fn assign(&mut self, nodes: &mut impl Nodes) -> Option<usize> {
+    fn assign(&mut self, nodes: &mut impl NodeAccess) -> Option<usize> {
         while let Some(next) = self.unranked.peek() {
             if self.ranked.peek().is_some_and(|Reverse(best)| *best < Rank::lower_bound(next)) {
                 break;
             }
-            self.ranked.extend(nodes.rank(next.index).map(Reverse));
+            self.ranked.extend(nodes.rank(next.node_index).map(Reverse));
             self.unranked.next();
         }
         let Reverse(best) = self.ranked.pop()?;
-        self.ranked.extend(nodes.assign(best.index).map(Reverse));
-        Some(best.index)
+        self.ranked.extend(nodes.assign(best.node_index).map(Reverse));
+        Some(best.node_index)
     }
 }
 
 impl Rank {
     /// Returns the rank of a node with no tasks or failures of the service.
     fn lower_bound(base: &BaseRank) -> Rank {
-        let BaseRank { binpack_score, total, index } = *base;
-        Rank { failures: 0, binpack_score, service_tasks: 0, total, index }
+        let BaseRank { binpack_score, total_tasks, node_index } = *base;
+        Rank { failures: 0, binpack_score, service_tasks: 0, total_tasks, node_index }
     }
 }

@@ -20,14 +20,18 @@ pub struct Client {
 
 impl Client {
     /// Connects to the control socket at `control`.
-    pub fn connect(control: &Path) -> io::Result<Self> {
-        Ok(Self { stream: swarm_supervisor::connect(control, TIMEOUT)? })
+    pub fn connect(control_path: &Path) -> io::Result<Self> {
+        Ok(Self { stream: swarm_supervisor::connect(control_path, TIMEOUT)? })
     }
 
     /// Returns the stored socket for `path`, or `None` if no socket is stored or the path now refers to a different file.
-    pub fn take(&mut self, path: &Path) -> io::Result<Option<UnixListener>> {
-        swarm_supervisor::write(&mut self.stream, &Request::Take { path: path.to_owned() }, &[])?;
-        let (response, fds) = swarm_supervisor::read::<Response>(&mut self.stream)?;
+    pub fn fetch(&mut self, path: &Path) -> io::Result<Option<UnixListener>> {
+        swarm_supervisor::send_message(
+            &mut self.stream,
+            &Request::Take { path: path.to_owned() },
+            &[],
+        )?;
+        let (response, fds) = swarm_supervisor::receive_message::<Response>(&mut self.stream)?;
         let is_current = response.file.is_some() && FileId::from_path(path).ok() == response.file;
         Ok(fds.into_iter().next().filter(|_| is_current).map(UnixListener::from))
     }
@@ -35,13 +39,13 @@ impl Client {
     /// Stores a duplicate of `listener`, which is bound to `path`, in the keeper process.
     pub fn store(&mut self, path: &Path, listener: impl AsFd) -> io::Result<()> {
         let request = Request::Store { path: path.to_owned(), file: FileId::from_path(path)? };
-        swarm_supervisor::write(&mut self.stream, &request, &[listener.as_fd()])?;
-        swarm_supervisor::read::<Response>(&mut self.stream).map(drop)
+        swarm_supervisor::send_message(&mut self.stream, &request, &[listener.as_fd()])?;
+        swarm_supervisor::receive_message::<Response>(&mut self.stream).map(drop)
     }
 
     /// Shuts down the keeper process and waits for it to exit.
     pub fn shutdown(mut self) -> io::Result<()> {
-        swarm_supervisor::write(&mut self.stream, &Request::Shutdown, &[])?;
+        swarm_supervisor::send_message(&mut self.stream, &Request::Shutdown, &[])?;
         swarm_supervisor::wait_closed(&mut self.stream);
         Ok(())
     }

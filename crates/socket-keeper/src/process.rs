@@ -28,7 +28,7 @@ const UNAVAILABLE_RESPONSE: &str = "HTTP/1.1 503 Service Unavailable\r\nContent-
 
 /// State of the keeper process.
 struct SocketKeeper {
-    control: UnixListener,
+    control_listener: UnixListener,
     /// Control connections, oldest first.
     peers: Vec<Peer>,
     /// Time at which the last daemon disconnected.
@@ -44,18 +44,18 @@ struct Peer {
 }
 
 struct StoredSocket {
-    file: FileId,
+    file_id: FileId,
     listener: UnixListener,
 }
 
 /// Event returned by polling the sockets.
 enum Event {
     /// A new control connection is pending.
-    Connected,
+    ControlConnection,
     /// The peer at this index sent data or disconnected.
-    Peer(usize),
+    PeerReadable(usize),
     /// A client is waiting on this socket and no daemon is connected.
-    Client(PathBuf),
+    ClientWaiting(PathBuf),
     /// The grace period expired.
     Timeout,
 }
@@ -69,13 +69,13 @@ fn serve(control: &Path, grace_period: Duration) -> io::Result<()> {
     let control_socket = swarm_supervisor::listen(control)?;
     let file = FileId::from_path(control)?;
     let mut keeper = SocketKeeper {
-        control: control_socket,
+        control_listener: control_socket,
         peers: Vec::new(),
         disconnected_at: Instant::now(),
         stored: BTreeMap::new(),
         grace_period,
     };
-    while keeper.step()? {}
+    while keeper.handle_next_event()? {}
     // Another process may have replaced the control socket.
     if FileId::from_path(control).ok() == Some(file) {
         std::fs::remove_file(control)?;
@@ -85,16 +85,16 @@ fn serve(control: &Path, grace_period: Duration) -> io::Result<()> {
 
 impl SocketKeeper {
     /// Waits for one event and handles it. Returns `false` on shutdown.
-    fn step(&mut self) -> io::Result<bool> {
+    fn handle_next_event(&mut self) -> io::Result<bool> {
         match self.next_event()? {
-            Event::Connected => {
-                let (stream, _) = self.control.accept()?;
+            Event::ControlConnection => {
+                let (stream, _) = self.control_listener.accept()?;
                 stream.set_read_timeout(Some(IO_TIMEOUT))?;
                 stream.set_write_timeout(Some(IO_TIMEOUT))?;
                 self.add_peer(stream);
             }
-            Event::Peer(index) => return Ok(self.handle_peer(index)),
-            Event::Client(path) => {
+            Event::PeerReadable(index) => return Ok(self.handle_peer(index)),
+            Event::ClientWaiting(path) => {
                 // Ignore errors, because the client may have disconnected.
                 let _ = self.stored.get(&path).map(|stored| reject_client(&stored.listener));
             }
@@ -135,22 +135,23 @@ impl SocketKeeper {
     fn next_event(&self) -> io::Result<Event> {
         let timeout = (!self.has_daemon())
             .then(|| self.grace_period.saturating_sub(self.disconnected_at.elapsed()));
-        let is_expired = timeout.is_some_and(|timeout| timeout.is_zero());
-        let clients: Vec<&PathBuf> = self.stored.keys().filter(|_| is_expired).collect();
+        let is_grace_expired = timeout.is_some_and(|timeout| timeout.is_zero());
+        let watched_paths: Vec<&PathBuf> =
+            self.stored.keys().filter(|_| is_grace_expired).collect();
         let listeners =
-            clients.iter().filter_map(|path| Some(self.stored.get(*path)?.listener.as_fd()));
+            watched_paths.iter().filter_map(|path| Some(self.stored.get(*path)?.listener.as_fd()));
         let peers = self.peers.iter().map(|peer| peer.stream.as_fd());
         let fds: Vec<BorrowedFd<'_>> =
-            std::iter::once(self.control.as_fd()).chain(peers).chain(listeners).collect();
-        let Some(ready) = first_ready(&fds, timeout.filter(|_| !is_expired))? else {
+            std::iter::once(self.control_listener.as_fd()).chain(peers).chain(listeners).collect();
+        let Some(ready) = first_ready(&fds, timeout.filter(|_| !is_grace_expired))? else {
             return Ok(Event::Timeout);
         };
         Ok(match ready.checked_sub(1) {
-            None => Event::Connected,
-            Some(index) if index < self.peers.len() => Event::Peer(index),
-            Some(index) => clients
+            None => Event::ControlConnection,
+            Some(index) if index < self.peers.len() => Event::PeerReadable(index),
+            Some(index) => watched_paths
                 .get(index - self.peers.len())
-                .map_or(Event::Timeout, |path| Event::Client((*path).clone())),
+                .map_or(Event::Timeout, |path| Event::ClientWaiting((*path).clone())),
         })
     }
 }
@@ -161,23 +162,23 @@ fn handle_request(
     peer: &mut Peer,
     stored: &mut BTreeMap<PathBuf, StoredSocket>,
 ) -> io::Result<bool> {
-    let (request, mut fds) = swarm_supervisor::read::<Request>(&mut peer.stream)?;
+    let (request, mut fds) = swarm_supervisor::receive_message::<Request>(&mut peer.stream)?;
     let mut response = Response::default();
     let mut fd: Option<BorrowedFd<'_>> = None;
     match request {
         Request::Shutdown => return Ok(false),
         Request::Take { path } => {
             let stored = stored.get(&path);
-            response.file = stored.map(|stored| stored.file);
+            response.file = stored.map(|stored| stored.file_id);
             fd = stored.map(|stored| stored.listener.as_fd());
         }
-        Request::Store { path, file } => {
+        Request::Store { path, file: file_id } => {
             let listener = fds.pop().ok_or(ErrorKind::InvalidData)?;
-            stored.insert(path, StoredSocket { file, listener: listener.into() });
+            stored.insert(path, StoredSocket { file_id, listener: listener.into() });
         }
     }
     peer.is_daemon = true;
-    swarm_supervisor::write(&mut peer.stream, &response, fd.as_slice())?;
+    swarm_supervisor::send_message(&mut peer.stream, &response, fd.as_slice())?;
     Ok(true)
 }
 
@@ -237,21 +238,21 @@ mod tests {
         let control_path = control.clone();
         let process = thread::spawn(move || serve(&control_path, GRACE_PERIOD));
         let mut first = connect(&control);
-        assert!(first.take(&path).unwrap().is_none());
+        assert!(first.fetch(&path).unwrap().is_none());
         let listener = UnixListener::bind(&path).unwrap();
         first.store(&path, &listener).unwrap();
         drop((first, listener));
         // The connection is queued while no daemon is running.
         let mut client = UnixStream::connect(&path).unwrap();
         let mut second = connect(&control);
-        let listener = second.take(&path).unwrap().expect("socket should be stored");
+        let listener = second.fetch(&path).unwrap().expect("socket should be stored");
         let (mut accepted, _) = listener.accept().unwrap();
         accepted.write_all(b"x").unwrap();
         client.read_exact(&mut [0]).unwrap();
         // Bind a different socket to the same path.
         std::fs::remove_file(&path).unwrap();
         let _other = UnixListener::bind(&path).unwrap();
-        assert!(second.take(&path).unwrap().is_none());
+        assert!(second.fetch(&path).unwrap().is_none());
         second.shutdown().unwrap();
         process.join().unwrap().unwrap();
         assert!(!control.exists());
@@ -293,7 +294,7 @@ mod tests {
         let _ = other_peer.read(&mut [0]);
         let mut client = UnixStream::connect(&path).unwrap();
         // A response proves that the keeper has processed all earlier events.
-        assert!(daemon.take(&path).unwrap().is_some());
+        assert!(daemon.fetch(&path).unwrap().is_some());
         listener.set_nonblocking(true).unwrap();
         let (mut accepted, _) =
             listener.accept().expect("client should still be queued for the daemon");

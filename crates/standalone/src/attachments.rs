@@ -5,7 +5,7 @@ use swarm_engine::{ContainerState, Phase};
 use crate::cluster::{AttachError, ClusterAttachment};
 use crate::containers::Containers;
 use crate::error::{ContainersError, Result};
-use crate::host_config::{Endpoint, NetworkMode, Settings};
+use crate::host_config::{ContainerSettings, Endpoint, NetworkMode};
 
 impl Containers {
     /// Returns whether the endpoint refers to a cluster network. Any network that does not exist locally is assumed to be one.
@@ -17,7 +17,7 @@ impl Containers {
     pub(crate) async fn attach_cluster_networks(
         &self,
         container: &ContainerState,
-        settings: &mut Settings,
+        settings: &mut ContainerSettings,
     ) -> Result<()> {
         let has_links = !settings.links.is_empty();
         for endpoint in &mut settings.endpoints {
@@ -62,7 +62,7 @@ impl Containers {
         for container in
             self.list_standalone().iter().filter(|container| container.phase == Phase::Running)
         {
-            let settings = Settings::from_container(container);
+            let settings = ContainerSettings::from_container(container);
             if settings.network == NetworkMode::Private {
                 let attached =
                     settings.endpoints.iter().filter(|endpoint| endpoint.address.is_some());
@@ -74,7 +74,7 @@ impl Containers {
             }
         }
         let dns = if attachments.is_empty() { None } else { Some(self.resolver().await?.clone()) };
-        self.inner.cluster.resume(attachments, dns);
+        self.inner.cluster.resume_attachments(attachments, dns);
         Ok(())
     }
 
@@ -84,7 +84,7 @@ impl Containers {
         let entry = self.entry(container);
         let _guard = entry.op_lock.lock().await;
         let container = self.get_standalone(container)?;
-        let mut settings = Settings::from_container(&container);
+        let mut settings = ContainerSettings::from_container(&container);
         let is_attached = |endpoint: &&mut Endpoint| {
             endpoint.address.is_some() && endpoint.cluster.as_ref().is_some_and(|n| n.id == network)
         };
@@ -97,7 +97,7 @@ impl Containers {
     }
 
     /// Returns whether the container is attached to any non-internal network.
-    pub(crate) fn has_external_access(&self, settings: &Settings) -> bool {
+    pub(crate) fn has_external_access(&self, settings: &ContainerSettings) -> bool {
         settings.endpoints.iter().any(|endpoint| match &endpoint.cluster {
             Some(network) => endpoint.address.is_some() && !network.is_internal,
             None => self.network(&endpoint.network).is_ok_and(|network| !network.is_internal),
@@ -107,8 +107,8 @@ impl Containers {
 
 fn to_attachment(container: &ContainerState, endpoint: &Endpoint) -> ClusterAttachment {
     ClusterAttachment {
-        container: container.id.clone(),
-        name: container.name.clone(),
+        container_id: container.id.clone(),
+        container_name: container.name.clone(),
         network: endpoint.network.clone(),
         aliases: endpoint.aliases.clone(),
         address: endpoint.address,

@@ -34,8 +34,8 @@ impl ClusterNetwork {
 /// An existing or requested attachment of a container to a cluster network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterAttachment {
-    pub container: String,
-    pub name: String,
+    pub container_id: String,
+    pub container_name: String,
     /// Network name or ID.
     pub network: String,
     pub aliases: Vec<String>,
@@ -67,9 +67,9 @@ pub trait ClusterNetworks: Send + Sync {
     /// Updates the container's name in cluster DNS.
     fn rename(&self, container: &str, name: &str);
     /// Returns whether the node is currently in a cluster.
-    fn is_member(&self) -> bool;
+    fn is_cluster_member(&self) -> bool;
     /// Reports the existing attachments at daemon startup.
-    fn resume(&self, attachments: Vec<ClusterAttachment>, dns: Option<Supervisor>);
+    fn resume_attachments(&self, attachments: Vec<ClusterAttachment>, dns: Option<Supervisor>);
 }
 
 /// Implementation for hosts that never join a cluster.
@@ -89,9 +89,9 @@ impl ClusterNetworks for NoCluster {
 
     fn rename(&self, _: &str, _: &str) {}
 
-    fn is_member(&self) -> bool {
+    fn is_cluster_member(&self) -> bool {
         false
     }
 
-    fn resume(&self, _: Vec<ClusterAttachment>, _: Option<Supervisor>) {}
+    fn resume_attachments(&self, _: Vec<ClusterAttachment>, _: Option<Supervisor>) {}
 }

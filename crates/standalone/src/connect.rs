@@ -5,8 +5,8 @@ use swarm_engine::{ContainerState, Phase};
 
 use crate::containers::Containers;
 use crate::error::{ContainersError, Result};
-use crate::host_config::{Endpoint, NetworkMode, Settings};
-use crate::start::attachments;
+use crate::host_config::{ContainerSettings, Endpoint, NetworkMode};
+use crate::start::data_plane_attachments;
 
 impl Containers {
     /// Connects a container to a network.
@@ -16,7 +16,7 @@ impl Containers {
         let entry = self.entry(&id);
         let _guard = entry.op_lock.lock().await;
         let container = self.get_standalone(&id)?;
-        let mut settings = Settings::from_container(&container);
+        let mut settings = ContainerSettings::from_container(&container);
         if settings.endpoints.iter().any(|other| other.matches_network(&network)) {
             let (name, network) = (&container.name, self.network_name(&network));
             let message = format!("endpoint with name {name} already exists in network {network}");
@@ -31,14 +31,16 @@ impl Containers {
                 return Err(ContainersError::Invalid(message.to_owned()));
             }
         }
-        let mut added = Settings { links: settings.links.clone(), ..Settings::default() };
-        added.endpoints.push(Endpoint { network: network.clone(), ..endpoint });
-        self.validate_addresses(&added)?;
+        let mut added_settings =
+            ContainerSettings { links: settings.links.clone(), ..ContainerSettings::default() };
+        added_settings.endpoints.push(Endpoint { network: network.clone(), ..endpoint });
+        self.validate_addresses(&added_settings)?;
         if container.phase == Phase::Running {
-            self.attach_cluster_networks(&container, &mut added).await?;
+            self.attach_cluster_networks(&container, &mut added_settings).await?;
         }
-        let cluster_network = added.endpoints.iter().find_map(|endpoint| endpoint.cluster.clone());
-        settings.endpoints.append(&mut added.endpoints);
+        let cluster_network =
+            added_settings.endpoints.iter().find_map(|endpoint| endpoint.cluster.clone());
+        settings.endpoints.append(&mut added_settings.endpoints);
         let result = self.apply_endpoints(&container, settings, false).await;
         if result.is_err() {
             self.release_address(&network, &container.id);
@@ -59,7 +61,7 @@ impl Containers {
     }
 
     fn release_address(&self, network: &str, container: &str) {
-        if let Some(allocated) = self.inner.addresses.lock().get_mut(network) {
+        if let Some(allocated) = self.inner.allocated_addresses.lock().get_mut(network) {
             allocated.retain(|_, owner| owner != container);
         }
     }
@@ -70,7 +72,7 @@ impl Containers {
         let entry = self.entry(&id);
         let _guard = entry.op_lock.lock().await;
         let container = self.get_standalone(&id)?;
-        let mut settings = Settings::from_container(&container);
+        let mut settings = ContainerSettings::from_container(&container);
         let Some(index) =
             settings.endpoints.iter().position(|endpoint| endpoint.matches_network(&network))
         else {
@@ -85,9 +87,9 @@ impl Containers {
             return Ok(());
         }
         self.release_address(&network, &container.id);
-        let removed = Settings {
+        let removed = ContainerSettings {
             endpoints: vec![Endpoint { network, ..Endpoint::default() }],
-            ..Settings::default()
+            ..ContainerSettings::default()
         };
         self.update_dns_records(&removed).await
     }
@@ -97,7 +99,7 @@ impl Containers {
     pub(crate) async fn apply_endpoints(
         &self,
         container: &ContainerState,
-        mut settings: Settings,
+        mut settings: ContainerSettings,
         is_disconnect: bool,
     ) -> Result<()> {
         if container.phase == Phase::Running {
@@ -110,7 +112,7 @@ impl Containers {
             if is_disconnect {
                 net.unpublish_ports(&sandbox).await?;
             }
-            net.create_sandbox(&sandbox, attachments(&settings), Vec::new()).await?;
+            net.create_sandbox(&sandbox, data_plane_attachments(&settings), Vec::new()).await?;
             if !self.has_external_access(&settings) {
                 settings.bound_ports.clear();
             } else if is_disconnect {

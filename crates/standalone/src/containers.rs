@@ -14,16 +14,16 @@ use swarm_engine::{
     Container, ContainerSpec, ContainerState, Engine, EngineError, Owner, Phase, Resources, Rootfs,
     SecretEnv, SecretFile,
 };
-use swarm_overlay_net::{NODE_PREFIX, NodeNet};
+use swarm_overlay_net::{NODE_LOCAL_PREFIX, NodeNet};
 use tokio::sync::OnceCell;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::cluster::ClusterNetworks;
 use crate::error::{ContainersError, Result};
-use crate::host_config::{Endpoint, NetworkMode, Settings};
+use crate::host_config::{ContainerSettings, Endpoint, NetworkMode};
 use crate::name_generator;
-use crate::network::{BRIDGE, Network, NetworkOptions, NetworkStore};
+use crate::network::{DEFAULT_NETWORK_NAME, Network, NetworkOptions, NetworkStore};
 use crate::restart::RestartPolicy;
 
 /// Maximum number of attempts to generate an unused container name.
@@ -35,12 +35,12 @@ pub type NetOpener = Box<dyn Fn() -> BoxFuture<'static, Result<NodeNet, String>>
 /// Dependencies and configuration for [`Containers`].
 pub struct ContainersConfig {
     pub engine: Engine,
-    pub net: NetOpener,
+    pub open_net: NetOpener,
     /// Configuration of the DNS server process for standalone containers.
     pub dns: DnsProcessConfig,
     pub cluster: Box<dyn ClusterNetworks>,
     /// Directory for network records.
-    pub networks: PathBuf,
+    pub networks_dir: PathBuf,
     /// Path to the host's resolv.conf(5).
     pub resolv_conf: PathBuf,
     /// Stops background tasks. Containers keep running.
@@ -55,8 +55,8 @@ pub struct Containers {
 
 pub(crate) struct Inner {
     pub engine: Engine,
-    net: NetOpener,
-    dns: DnsProcessConfig,
+    open_net: NetOpener,
+    dns_config: DnsProcessConfig,
     pub host_resolv_conf: HostResolvConf,
     pub cluster: Box<dyn ClusterNetworks>,
     pub networks: NetworkStore,
@@ -64,13 +64,13 @@ pub(crate) struct Inner {
     resolver: OnceCell<Supervisor>,
     entries: Mutex<HashMap<String, Arc<ContainerEntry>>>,
     /// Allocated addresses: maps network ID and address to container ID.
-    pub addresses: Mutex<HashMap<String, BTreeMap<Ipv4Addr, String>>>,
+    pub allocated_addresses: Mutex<HashMap<String, BTreeMap<Ipv4Addr, String>>>,
     /// Serializes DNS record updates.
     pub dns_lock: tokio::sync::Mutex<()>,
     /// Serializes network creation and removal.
     network_lock: tokio::sync::Mutex<()>,
     pub cancel: CancellationToken,
-    pub tracker: TaskTracker,
+    pub background_tasks: TaskTracker,
 }
 
 /// In-memory container state that is lost when the daemon restarts.
@@ -88,9 +88,9 @@ pub(crate) struct RuntimeState {
     /// Delay before the last restart.
     pub restart_delay: Option<Duration>,
     /// Canceled when another operation overrides the pending restart.
-    pub restart: Option<CancellationToken>,
+    pub restart_token: Option<CancellationToken>,
     /// Secret files for the next start.
-    pub files: Vec<SecretFile>,
+    pub secret_files: Vec<SecretFile>,
     /// Secret environment variables for the next start.
     pub secret_env: SecretEnv,
 }
@@ -99,48 +99,52 @@ impl Containers {
     /// Loads the existing containers and networks. Running containers keep running; call [`Containers::resume`] to
     /// supervise them.
     pub async fn open(config: ContainersConfig) -> Result<Self> {
-        let dir = config.networks;
+        let dir = config.networks_dir;
         let networks = tokio::task::spawn_blocking(move || NetworkStore::open(dir)).await;
         let networks = networks.map_err(std::io::Error::other).and_then(|result| result);
         let inner = Inner {
             engine: config.engine,
-            net: config.net,
-            dns: config.dns,
+            open_net: config.open_net,
+            dns_config: config.dns,
             cluster: config.cluster,
             host_resolv_conf: HostResolvConf::open(config.resolv_conf).await,
-            networks: networks.map_err(ContainersError::State)?,
+            networks: networks.map_err(ContainersError::NetworkStore)?,
             resolver: OnceCell::new(),
             entries: Mutex::default(),
-            addresses: Mutex::default(),
+            allocated_addresses: Mutex::default(),
             dns_lock: tokio::sync::Mutex::default(),
             network_lock: tokio::sync::Mutex::default(),
             cancel: config.cancel,
-            tracker: TaskTracker::new(),
+            background_tasks: TaskTracker::new(),
         };
         Ok(Self { inner: Arc::new(inner) })
     }
 
     /// Creates a container from a local image. Generates a name if none is specified.
-    pub async fn create(&self, spec: ContainerSpec, settings: Settings) -> Result<Container> {
+    pub async fn create(
+        &self,
+        spec: ContainerSpec,
+        settings: ContainerSettings,
+    ) -> Result<Container> {
         self.create_with(spec, settings, None).await
     }
 
     /// Creates a container for a build step, on layers that do not have to form an image. The container is named after
     /// its ID, and is cleaned up if the daemon exits before the caller removes it.
-    pub async fn create_step(
+    pub async fn create_build_step(
         &self,
         spec: ContainerSpec,
-        settings: Settings,
+        settings: ContainerSettings,
         rootfs: Rootfs,
     ) -> Result<Container> {
-        let settings = Settings { is_build_step: true, ..settings };
+        let settings = ContainerSettings { is_build_step: true, ..settings };
         self.create_with(spec, settings, Some(rootfs)).await
     }
 
     async fn create_with(
         &self,
         spec: ContainerSpec,
-        mut settings: Settings,
+        mut settings: ContainerSettings,
         rootfs: Option<Rootfs>,
     ) -> Result<Container> {
         if settings.network == NetworkMode::Private && settings.endpoints.is_empty() {
@@ -166,9 +170,9 @@ impl Containers {
         if !spec.name.is_empty() {
             return Ok(self.inner.engine.create(spec).await?);
         }
-        let (random, mut attempt) = (rand::random(), 1);
+        let (seed, mut attempt) = (rand::random(), 1);
         loop {
-            let name = name_generator::generate(random, attempt);
+            let name = name_generator::generate(seed, attempt);
             // Skip names in use, even if their container is about to be removed.
             let is_taken = self.inner.engine.inspect(&name).is_ok();
             if !is_taken || attempt == MAX_NAME_ATTEMPTS {
@@ -211,13 +215,13 @@ impl Containers {
         if container.owner() == Owner::Task {
             return false;
         }
-        let settings = Settings::from_container(container);
-        let is_pending =
-            self.entry(&container.id).state.lock().restart.as_ref().is_none_or(|token| {
+        let settings = ContainerSettings::from_container(container);
+        let is_restart_pending =
+            self.entry(&container.id).state.lock().restart_token.as_ref().is_none_or(|token| {
                 // A canceled token means that the container was stopped after it exited.
                 !token.is_cancelled()
             });
-        is_pending
+        is_restart_pending
             && !settings.was_stopped
             && !self.inner.cancel.is_cancelled()
             && settings.restart.should_restart(status.code, settings.restart_count)
@@ -237,7 +241,7 @@ impl Containers {
             self.inner.engine.update_resources(&container.id, resources).await?;
         }
         if let Some(restart) = restart {
-            let change = |settings: &mut Settings| settings.restart = restart;
+            let change = |settings: &mut ContainerSettings| settings.restart = restart;
             self.update_settings(&container.id, change).await?;
         }
         Ok(())
@@ -248,17 +252,17 @@ impl Containers {
         let container = self.get_standalone(reference)?;
         self.inner.engine.rename(&container.id, name).await?;
         self.inner.cluster.rename(&container.id, name);
-        self.update_dns_records(&Settings::from_container(&container)).await
+        self.update_dns_records(&ContainerSettings::from_container(&container)).await
     }
 
     /// Applies `change` to the container's settings, saves them and returns the result.
     pub(crate) async fn update_settings(
         &self,
         id: &str,
-        change: impl FnOnce(&mut Settings),
-    ) -> Result<Settings> {
+        change: impl FnOnce(&mut ContainerSettings),
+    ) -> Result<ContainerSettings> {
         let container = self.get_standalone(id)?;
-        let before = Settings::from_container(&container);
+        let before = ContainerSettings::from_container(&container);
         let mut settings = before.clone();
         change(&mut settings);
         if settings != before {
@@ -269,12 +273,12 @@ impl Containers {
 
     /// Returns the node's data plane.
     pub(crate) async fn net(&self) -> Result<NodeNet> {
-        (self.inner.net)().await.map_err(ContainersError::NetUnavailable)
+        (self.inner.open_net)().await.map_err(ContainersError::NetUnavailable)
     }
 
     /// Returns the DNS server, starting it if necessary.
     pub(crate) async fn resolver(&self) -> Result<&Supervisor> {
-        let open = || Supervisor::open(self.inner.dns.clone());
+        let open = || Supervisor::open(self.inner.dns_config.clone());
         self.inner.resolver.get_or_try_init(open).await.map_err(ContainersError::Dns)
     }
 
@@ -300,13 +304,15 @@ impl Containers {
 
     /// Returns the default network, creating it on first use.
     pub async fn default_network(&self) -> Result<Network> {
-        match self.network(BRIDGE) {
+        match self.network(DEFAULT_NETWORK_NAME) {
             Err(ContainersError::NetworkNotFound(_)) => {
-                let options =
-                    NetworkOptions { name: BRIDGE.to_owned(), ..NetworkOptions::default() };
+                let options = NetworkOptions {
+                    name: DEFAULT_NETWORK_NAME.to_owned(),
+                    ..NetworkOptions::default()
+                };
                 match self.create_network(options).await {
                     // The network was created concurrently.
-                    Err(ContainersError::NetworkExists(_)) => self.network(BRIDGE),
+                    Err(ContainersError::NetworkExists(_)) => self.network(DEFAULT_NETWORK_NAME),
                     result => result,
                 }
             }
@@ -319,19 +325,19 @@ impl Containers {
         let _guard = self.inner.network_lock.lock().await;
         let network = self.network(reference)?;
         if network.is_default() {
-            return Err(ContainersError::Predefined(network.name));
+            return Err(ContainersError::PredefinedNetwork(network.name));
         }
-        let members = self.members(&network.id);
-        if !members.is_empty() {
+        let attached = self.attached_containers(&network.id);
+        if !attached.is_empty() {
             let containers: Vec<String> =
-                members.into_iter().map(|(container, _)| container.name).collect();
+                attached.into_iter().map(|(container, _)| container.name).collect();
             let (network, containers) = (network.name, containers.join(", "));
             return Err(ContainersError::NetworkInUse { network, containers });
         }
         self.inner.networks.remove(&network.id).await?;
-        self.inner.addresses.lock().remove(&network.id);
-        let id = network.net_id();
-        self.net().await?.remove(&id).await?;
+        self.inner.allocated_addresses.lock().remove(&network.id);
+        let id = network.data_plane_id();
+        self.net().await?.remove_network(&id).await?;
         if let Some(resolver) = self.inner.resolver.get() {
             resolver.remove_zone(&id).await.map_err(ContainersError::Dns)?;
         }
@@ -339,9 +345,9 @@ impl Containers {
     }
 
     /// Returns the containers that are currently attached to a network, with their endpoints.
-    pub fn members(&self, network: &str) -> Vec<(ContainerState, Endpoint)> {
+    pub fn attached_containers(&self, network: &str) -> Vec<(ContainerState, Endpoint)> {
         let member = |container: ContainerState| {
-            let endpoints = Settings::from_container(&container).endpoints;
+            let endpoints = ContainerSettings::from_container(&container).endpoints;
             let is_attached = |endpoint: &Endpoint| {
                 endpoint.matches_network(network) && endpoint.address.is_some()
             };
@@ -352,19 +358,20 @@ impl Containers {
 
     /// Returns the data plane's sandbox ID for a container's network namespace.
     pub(crate) fn sandbox_id(id: &str) -> String {
-        format!("{NODE_PREFIX}{id}")
+        format!("{NODE_LOCAL_PREFIX}{id}")
     }
 
     /// Waits for background tasks to exit after cancellation.
     pub async fn wait_for_tasks(&self) {
-        self.inner.tracker.close();
-        self.inner.tracker.wait().await;
+        self.inner.background_tasks.close();
+        self.inner.background_tasks.wait().await;
     }
 
     /// Returns the local networks referenced by `settings`, keyed by ID.
-    pub(crate) fn local_networks(&self, settings: &Settings) -> BTreeMap<String, Network> {
-        let local = settings.endpoints.iter().filter(|endpoint| endpoint.cluster.is_none());
-        let ids = local.map(|endpoint| endpoint.network.clone());
+    pub(crate) fn local_networks(&self, settings: &ContainerSettings) -> BTreeMap<String, Network> {
+        let local_endpoints =
+            settings.endpoints.iter().filter(|endpoint| endpoint.cluster.is_none());
+        let ids = local_endpoints.map(|endpoint| endpoint.network.clone());
         ids.filter_map(|id| self.network(&id).ok().map(|network| (id, network))).collect()
     }
 }

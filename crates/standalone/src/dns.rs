@@ -9,10 +9,10 @@ use swarm_engine::ContainerState;
 
 use crate::containers::Containers;
 use crate::error::{ContainersError, Result};
-use crate::host_config::{Endpoint, Settings};
+use crate::host_config::{ContainerSettings, Endpoint};
 use crate::links::link_records;
 use crate::network::Network;
-use crate::start::attachments;
+use crate::start::data_plane_attachments;
 
 /// Length of the short container ID, which is also a DNS name.
 const SHORT_ID_LEN: usize = 12;
@@ -20,12 +20,12 @@ const SHORT_ID_LEN: usize = 12;
 impl Containers {
     /// Updates the DNS zones of the local networks in `settings`. Zones include every container with an allocated
     /// address, even if it is still starting.
-    pub(crate) async fn update_dns_records(&self, settings: &Settings) -> Result<()> {
+    pub(crate) async fn update_dns_records(&self, settings: &ContainerSettings) -> Result<()> {
         // Serialize updates so that a stale zone cannot overwrite a newer zone.
         let _guard = self.inner.dns_lock.lock().await;
         for network in self.local_networks(settings).values() {
             let (id, zone) =
-                (network.net_id(), build_zone(network, &self.allocated_endpoints(network)));
+                (network.data_plane_id(), build_zone(network, &self.allocated_endpoints(network)));
             let result = self.resolver().await?.set_zone(&id, zone).await;
             result.map_err(ContainersError::Dns)?;
         }
@@ -34,10 +34,11 @@ impl Containers {
 
     /// Returns the containers that have an address in `network`, with their endpoints.
     fn allocated_endpoints(&self, network: &Network) -> Vec<(ContainerState, Endpoint)> {
-        let allocated = self.inner.addresses.lock().get(&network.id).cloned().unwrap_or_default();
+        let allocated =
+            self.inner.allocated_addresses.lock().get(&network.id).cloned().unwrap_or_default();
         let member = |(address, id): (Ipv4Addr, String)| {
             let container = self.get_standalone(&id).ok()?;
-            let mut endpoints = Settings::from_container(&container).endpoints.into_iter();
+            let mut endpoints = ContainerSettings::from_container(&container).endpoints.into_iter();
             // The endpoint may reference the network by name.
             let existing = endpoints.find(|e| e.network == network.id || e.network == network.name);
             let endpoint = Endpoint { address: Some(address), ..existing.unwrap_or_default() };
@@ -47,25 +48,25 @@ impl Containers {
     }
 
     /// Serves DNS on 127.0.0.11 in the container's network namespace.
-    pub(crate) async fn serve_dns(&self, id: &str, settings: &Settings) -> Result<()> {
+    pub(crate) async fn serve_dns(&self, id: &str, settings: &ContainerSettings) -> Result<()> {
         self.inner.host_resolv_conf.refresh().await;
-        let host = self.inner.host_resolv_conf.current();
+        let host_conf = self.inner.host_resolv_conf.current();
         let scope = Scope {
-            networks: attachments(settings)
+            networks: data_plane_attachments(settings)
                 .into_iter()
                 .map(|attachment| attachment.network_id)
                 .collect(),
             // Link records are scoped by treating the container as its own stack.
             stack: id.to_owned(),
-            ndots: host.for_container(&settings.dns).ndots(),
-            upstreams: host.for_host_network(&settings.dns).upstreams(),
+            ndots: host_conf.for_container(&settings.dns).ndots(),
+            upstreams: host_conf.for_host_network(&settings.dns).upstreams(),
             internal: !self.has_external_access(settings),
         };
         let (sandbox, worker) = (Self::sandbox_id(id), WorkerSpec::Resolver(scope));
         let resolver = self.resolver().await?;
-        let has_sockets = resolver.serve(&sandbox, worker.clone()).await;
+        let has_sockets = resolver.start_worker(&sandbox, worker.clone()).await;
         if !has_sockets.map_err(ContainersError::Dns)? {
-            let (udp, tcp) = self.net().await?.resolver_sockets(&sandbox).await?;
+            let (udp, tcp) = self.net().await?.open_resolver_sockets(&sandbox).await?;
             let sockets = [udp.into(), tcp.into()];
             let result = resolver.set_sockets(&sandbox, &worker, sockets).await;
             result.map_err(ContainersError::Dns)?;

@@ -43,9 +43,9 @@ pub enum ContainersError {
     #[error("network {network} has active endpoints: {containers}")]
     NetworkInUse { network: String, containers: String },
     #[error("{0} is a pre-defined network and cannot be removed")]
-    Predefined(String),
+    PredefinedNetwork(String),
     #[error("failed to write network records: {0}")]
-    State(#[source] std::io::Error),
+    NetworkStore(#[source] std::io::Error),
 }
 
 pub type Result<T, E = ContainersError> = std::result::Result<T, E>;

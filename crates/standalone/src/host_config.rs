@@ -15,7 +15,7 @@ use crate::restart::RestartPolicy;
 /// Host configuration and persistent runtime state of a standalone container.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Settings {
+pub struct ContainerSettings {
     pub restart: RestartPolicy,
     /// Whether the container and its anonymous volumes are removed when it exits.
     pub auto_remove: bool,
@@ -109,14 +109,14 @@ pub struct PortRange {
 }
 
 /// Parses a container port such as `80/tcp`.
-pub fn parse_port(text: &str) -> Option<(u16, Protocol)> {
+pub fn parse_container_port(text: &str) -> Option<(u16, Protocol)> {
     let (number, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
     let all = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp];
     let protocol = all.into_iter().find(|candidate| candidate.name() == protocol)?;
     Some((number.parse().ok()?, protocol))
 }
 
-impl Settings {
+impl ContainerSettings {
     /// Returns the settings of a container, or the defaults for a task container.
     pub fn from_container(container: &ContainerState) -> Self {
         Self::from_value(container.metadata())
@@ -156,12 +156,12 @@ mod tests {
     #[test]
     fn settings_round_trip_through_json() {
         let endpoint = Endpoint { network: "n".into(), ..Endpoint::default() };
-        let settings = Settings {
+        let settings = ContainerSettings {
             restart: RestartPolicy::OnFailure(3),
             endpoints: vec![endpoint],
-            ..Settings::default()
+            ..ContainerSettings::default()
         };
-        assert_eq!(Settings::from_value(&settings.to_value()), settings);
-        assert_eq!(Settings::from_value(&Value::Null), Settings::default());
+        assert_eq!(ContainerSettings::from_value(&settings.to_value()), settings);
+        assert_eq!(ContainerSettings::from_value(&Value::Null), ContainerSettings::default());
     }
 }

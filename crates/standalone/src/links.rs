@@ -11,7 +11,9 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::containers::Containers;
 use crate::error::{ContainersError, Result};
-use crate::host_config::{Endpoint, NetworkMode, PortRange, Protocol, Settings, parse_port};
+use crate::host_config::{
+    ContainerSettings, Endpoint, NetworkMode, PortRange, Protocol, parse_container_port,
+};
 use crate::network::Network;
 
 /// Environment variables of a linked container that are not exported.
@@ -32,12 +34,12 @@ impl Containers {
     pub(crate) async fn link_targets(
         &self,
         name: &str,
-        settings: &Settings,
+        settings: &ContainerSettings,
     ) -> Result<Vec<LinkTarget>> {
         let mut targets = Vec::new();
         for (reference, alias) in self.default_network_links(settings) {
             let container = self.get_standalone(&reference)?;
-            let endpoints = Settings::from_container(&container).endpoints;
+            let endpoints = ContainerSettings::from_container(&container).endpoints;
             let Some(address) = endpoints.iter().find_map(|endpoint| endpoint.address) else {
                 let target = &container.name;
                 return Err(ContainersError::InvalidState(format!(
@@ -51,7 +53,7 @@ impl Containers {
     }
 
     /// Returns the container's links if it is on the default network, where links are not DNS records.
-    fn default_network_links(&self, settings: &Settings) -> Vec<(String, String)> {
+    fn default_network_links(&self, settings: &ContainerSettings) -> Vec<(String, String)> {
         let is_default =
             |endpoint: &Endpoint| self.network(&endpoint.network).is_ok_and(|n| n.is_default());
         if settings.network == NetworkMode::Private && settings.endpoints.iter().any(is_default) {
@@ -66,34 +68,42 @@ impl Containers {
         &self,
         container: &ContainerState,
     ) -> BTreeSet<(u16, Protocol)> {
-        let settings = Settings::from_container(container);
+        let settings = ContainerSettings::from_container(container);
         let image = self.inner.engine.images().get(&container.image_id).await.ok();
         let image_ports = image.map(|image| image.config.exposed_ports).unwrap_or_default();
         let published =
             settings.ports.iter().map(|PortRange { target, protocol, .. }| (*target, *protocol));
         let container_ports = settings.exposed.iter().copied().chain(published);
-        image_ports.keys().filter_map(|text| parse_port(text)).chain(container_ports).collect()
+        image_ports
+            .keys()
+            .filter_map(|text| parse_container_port(text))
+            .chain(container_ports)
+            .collect()
     }
 
     /// Removes the link with the specified alias. A running container keeps the link until it exits.
     pub async fn unlink(&self, reference: &str, alias: &str) -> Result<()> {
         let container = self.get_standalone(reference)?;
-        if !Settings::from_container(&container).links.iter().any(|(_, name)| name == alias) {
+        if !ContainerSettings::from_container(&container)
+            .links
+            .iter()
+            .any(|(_, name)| name == alias)
+        {
             let message = format!("container {} has no link named {alias}", container.name);
             return Err(ContainersError::Invalid(message));
         }
         let entry = self.entry(&container.id);
         let _guard = entry.op_lock.lock().await;
         let remove_link =
-            |settings: &mut Settings| settings.links.retain(|(_, name)| name != alias);
+            |settings: &mut ContainerSettings| settings.links.retain(|(_, name)| name != alias);
         self.update_settings(&container.id, remove_link).await.map(drop)
     }
 
     /// Waits briefly for the container's link targets, which are being started concurrently.
     pub(crate) async fn wait_for_link_targets(&self, container: &ContainerState) {
-        let mut events = self.inner.engine.events();
+        let mut events = self.inner.engine.subscribe_events();
         let deadline = Instant::now() + LINK_WAIT_TIMEOUT;
-        let links = self.default_network_links(&Settings::from_container(container));
+        let links = self.default_network_links(&ContainerSettings::from_container(container));
         let is_running = |(target, _): &(String, String)| {
             self.get_standalone(target).map_or(true, |target| target.phase == Phase::Running)
         };
@@ -107,7 +117,7 @@ impl Containers {
 
 impl LinkTarget {
     /// Returns the hosts file entries for this link.
-    pub fn hosts(&self) -> impl Iterator<Item = (IpAddr, String)> {
+    pub fn hosts_entries(&self) -> impl Iterator<Item = (IpAddr, String)> {
         let names: BTreeSet<String> = [self.alias.clone(), self.container.name.clone()].into();
         let address = IpAddr::V4(self.address);
         names.into_iter().map(move |name| (address, name))
@@ -143,14 +153,14 @@ pub(crate) fn link_records(
     endpoint: &Endpoint,
     members: &[(ContainerState, Endpoint)],
 ) -> ZoneChange {
-    let settings = Settings::from_container(container);
+    let settings = ContainerSettings::from_container(container);
     let links = endpoint.links.iter().chain(&settings.links);
-    let name = |(target, alias): &(String, String)| {
+    let link_record = |(target, alias): &(String, String)| {
         let is_target = |(member, _): &&(ContainerState, Endpoint)| {
             member.name == *target || member.id.starts_with(target.as_str())
         };
         let (_, target_endpoint) = members.iter().find(is_target)?;
         Some((swarm_dns::normalize_name(alias), Some(network.addresses(target_endpoint))))
     };
-    ZoneChange { names: links.filter_map(name).collect(), ..ZoneChange::default() }
+    ZoneChange { names: links.filter_map(link_record).collect(), ..ZoneChange::default() }
 }

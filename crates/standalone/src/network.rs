@@ -15,13 +15,13 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 pub use swarm_overlay_net::Ipv6Subnet;
-use swarm_overlay_net::{NODE_PREFIX, NetworkTable};
+use swarm_overlay_net::{NODE_LOCAL_PREFIX, NetworkTable};
 
 use crate::error::{ContainersError, Result};
 use crate::host_config::Endpoint;
 
 /// Name of the default network.
-pub const BRIDGE: &str = "bridge";
+pub const DEFAULT_NETWORK_NAME: &str = "bridge";
 
 /// A node-local network.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -63,12 +63,12 @@ pub struct NetworkOptions {
 
 impl Network {
     /// Returns the network's ID in the data plane.
-    pub fn net_id(&self) -> String {
-        format!("{NODE_PREFIX}{}", self.id)
+    pub fn data_plane_id(&self) -> String {
+        format!("{NODE_LOCAL_PREFIX}{}", self.id)
     }
 
     pub fn is_default(&self) -> bool {
-        self.name == BRIDGE
+        self.name == DEFAULT_NETWORK_NAME
     }
 
     /// Returns the first unallocated address, or `None` if the range is exhausted.
@@ -102,21 +102,21 @@ impl Network {
     }
 
     /// Returns the IPv6 address of a running container: its static address, or the address derived from its IPv4 address.
-    pub fn address6(&self, endpoint: &Endpoint) -> Option<Ipv6Addr> {
+    pub fn ipv6_address(&self, endpoint: &Endpoint) -> Option<Ipv6Addr> {
         let derived = self.ipv6()?.derive_address(endpoint.address?);
         Some(endpoint.static_ipv6.unwrap_or(derived))
     }
 
     /// Returns the IPv4 and IPv6 addresses of a running container on this network.
     pub fn addresses(&self, endpoint: &Endpoint) -> Vec<IpAddr> {
-        let ipv6 = self.address6(endpoint).map(IpAddr::V6);
+        let ipv6 = self.ipv6_address(endpoint).map(IpAddr::V6);
         endpoint.address.map(IpAddr::V4).into_iter().chain(ipv6).collect()
     }
 
     /// Returns the data plane configuration for this network.
     pub fn table(&self) -> NetworkTable {
         NetworkTable {
-            id: self.net_id(),
+            id: self.data_plane_id(),
             name: self.name.clone(),
             vni: 0,
             subnet: self.subnet,
@@ -126,7 +126,7 @@ impl Network {
             node_address: self.gateway,
             mtu: None,
             internal: self.is_internal,
-            reachable: self.is_reachable,
+            host_reachable: self.is_reachable,
             ingress: false,
             encrypted: false,
             peers: Vec::new(),
@@ -189,8 +189,8 @@ impl NetworkStore {
             return Err(ContainersError::NetworkExists(options.name));
         }
         let taken: Vec<Ipv4Net> = existing.iter().map(|network| network.subnet).collect();
-        let subnet = subnet::choose(options.subnet, &taken, routes)?;
-        let gateway = subnet::gateway(subnet, options.gateway)?;
+        let subnet = subnet::choose_subnet(options.subnet, &taken, routes)?;
+        let gateway = subnet::choose_gateway(subnet, options.gateway)?;
         subnet::validate_ranges(subnet, options.range, &options.reserved)?;
         let network = Network {
             id: generate_id(&options.name),
@@ -202,45 +202,49 @@ impl NetworkStore {
             reserved: options.reserved,
             subnet6: options
                 .subnet6
-                .or_else(|| options.has_ipv6.then(|| subnet::unique_local(rand::random()))),
+                .or_else(|| options.has_ipv6.then(|| subnet::unique_local_subnet(rand::random()))),
             is_internal: options.is_internal,
             is_reachable: !options.is_internal && !subnet::overlaps_route(&subnet, routes),
             request: options.request,
         };
-        let (path, record) = (self.path(&network.id), network.clone());
+        let (path, record) = (self.record_path(&network.id), network.clone());
         let write = move || {
             let text = serde_json::to_vec(&record)?;
             swarm_disk::write_atomic(&path, 0o600, &text).map(drop)
         };
-        blocking(write).await.map_err(ContainersError::State)?;
+        run_blocking(write).await.map_err(ContainersError::NetworkStore)?;
         self.by_id.lock().insert(network.id.clone(), network.clone());
         Ok(network)
     }
 
     pub async fn remove(&self, id: &str) -> Result<()> {
-        let path = self.path(id);
-        let result = blocking(move || match fs::remove_file(path) {
+        let path = self.record_path(id);
+        let result = run_blocking(move || match fs::remove_file(path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => Ok(()),
         });
-        result.await.map_err(ContainersError::State)?;
+        result.await.map_err(ContainersError::NetworkStore)?;
         self.by_id.lock().remove(id);
         Ok(())
     }
 
-    fn path(&self, id: &str) -> PathBuf {
+    fn record_path(&self, id: &str) -> PathBuf {
         self.dir.join(format!("{id}.json"))
     }
 }
 
 /// Generates a random network ID. The default network has a fixed ID because it is referenced before the network is created.
 fn generate_id(name: &str) -> String {
-    if name == BRIDGE { default_id() } else { hex::encode(rand::random::<[u8; 32]>()) }
+    if name == DEFAULT_NETWORK_NAME {
+        default_network_id()
+    } else {
+        hex::encode(rand::random::<[u8; 32]>())
+    }
 }
 
 /// Returns the ID of the default network.
-pub fn default_id() -> String {
-    format!("{:0<64}", hex::encode(BRIDGE))
+pub fn default_network_id() -> String {
+    format!("{:0<64}", hex::encode(DEFAULT_NETWORK_NAME))
 }
 
 /// Returns the current time in nanoseconds since the Unix epoch.
@@ -249,7 +253,7 @@ fn now_nanos() -> u64 {
     u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX)
 }
 
-async fn blocking<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
@@ -265,7 +269,7 @@ mod tests {
         let networks = NetworkStore::open(dir.path().to_owned()).unwrap();
         let options =
             |name: &str| NetworkOptions { name: name.into(), ..NetworkOptions::default() };
-        let first = networks.create(options(BRIDGE), &[]).await.unwrap();
+        let first = networks.create(options(DEFAULT_NETWORK_NAME), &[]).await.unwrap();
         let second = networks.create(options("app"), &[]).await.unwrap();
         assert_ne!(first.subnet, second.subnet);
         assert!(matches!(

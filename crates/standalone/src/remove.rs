@@ -6,7 +6,7 @@ use swarm_engine::{ContainerState, EngineError, Owner, Phase, RemoveVolumes};
 
 use crate::containers::Containers;
 use crate::error::{ContainersError, Result};
-use crate::host_config::{NetworkMode, Settings};
+use crate::host_config::{ContainerSettings, NetworkMode};
 
 impl Containers {
     /// Removes a container. With `force`, a running container is killed first.
@@ -70,10 +70,10 @@ impl Containers {
     }
 
     /// Saves settings after a container exits. If saving fails, exit handling is repeated after the next daemon start.
-    pub(crate) async fn save_settings(&self, id: &str, settings: &Settings) {
+    pub(crate) async fn save_settings(&self, id: &str, settings: &ContainerSettings) {
         let is_unchanged = self
             .get_standalone(id)
-            .is_ok_and(|container| Settings::from_container(&container) == *settings);
+            .is_ok_and(|container| ContainerSettings::from_container(&container) == *settings);
         if !is_unchanged
             && let Err(error) = self.inner.engine.set_metadata(id, settings.to_value()).await
         {
@@ -83,18 +83,18 @@ impl Containers {
 
     /// Releases the container's addresses, ports, DNS records and network namespace, and returns the updated settings.
     /// Resources that cannot be released now are cleaned up at the next daemon start.
-    pub(crate) async fn release_network(&self, id: &str) -> Option<Settings> {
+    pub(crate) async fn release_network(&self, id: &str) -> Option<ContainerSettings> {
         let container = self.get_standalone(id).ok()?;
-        let before = Settings::from_container(&container);
-        Some(self.release_network_with(&container, &before).await)
+        let before = ContainerSettings::from_container(&container);
+        Some(self.release_network_using(&container, &before).await)
     }
 
     /// Like [`Containers::release_network`], but uses settings that have not been saved yet.
-    pub(crate) async fn release_network_with(
+    pub(crate) async fn release_network_using(
         &self,
         container: &ContainerState,
-        before: &Settings,
-    ) -> Settings {
+        before: &ContainerSettings,
+    ) -> ContainerSettings {
         let mut settings = before.clone();
         settings.clear_runtime_state();
         // The container may have been disconnected from all networks since it started.
@@ -112,12 +112,12 @@ impl Containers {
     async fn teardown_sandbox(
         &self,
         container: &ContainerState,
-        settings: &Settings,
+        settings: &ContainerSettings,
     ) -> Result<()> {
         let sandbox = Self::sandbox_id(&container.id);
         self.net().await?.delete_sandbox(&sandbox).await?;
         // Release the addresses only after the sandbox has been deleted, so that no traffic reaches it.
-        for allocated in self.inner.addresses.lock().values_mut() {
+        for allocated in self.inner.allocated_addresses.lock().values_mut() {
             allocated.retain(|_, owner| *owner != container.id);
         }
         self.inner.cluster.detach(&container.id, None);

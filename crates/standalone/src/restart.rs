@@ -47,7 +47,7 @@ impl RestartPolicy {
 }
 
 /// Returns the delay before the next restart, based on the previous delay and the container's uptime.
-pub fn next_delay(last: Option<Duration>, uptime: Duration) -> Duration {
+pub fn next_restart_delay(last: Option<Duration>, uptime: Duration) -> Duration {
     let last = last.filter(|_| uptime < BACKOFF_RESET_UPTIME);
     last.map_or(MIN_RESTART_DELAY, |last| (last * 2).min(MAX_RESTART_DELAY))
 }
@@ -79,10 +79,10 @@ mod tests {
     fn delay_doubles_and_resets_after_uptime() {
         let mut last = None;
         for expected in [100, 200, 400, 800] {
-            last = Some(next_delay(last, Duration::from_secs(1)));
+            last = Some(next_restart_delay(last, Duration::from_secs(1)));
             assert_eq!(last, Some(Duration::from_millis(expected)));
         }
-        assert_eq!(next_delay(Some(MAX_RESTART_DELAY), Duration::ZERO), MAX_RESTART_DELAY);
-        assert_eq!(next_delay(last, BACKOFF_RESET_UPTIME), MIN_RESTART_DELAY);
+        assert_eq!(next_restart_delay(Some(MAX_RESTART_DELAY), Duration::ZERO), MAX_RESTART_DELAY);
+        assert_eq!(next_restart_delay(last, BACKOFF_RESET_UPTIME), MIN_RESTART_DELAY);
     }
 }

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 
 use crate::containers::Containers;
 use crate::error::{ContainersError, Result};
-use crate::host_config::{Endpoint, NetworkMode, PortRange, Settings, StartFailure};
+use crate::host_config::{ContainerSettings, Endpoint, NetworkMode, PortRange, StartFailure};
 use crate::links::LinkTarget;
 use crate::network::Network;
 
@@ -41,22 +41,23 @@ impl Containers {
         env: SecretEnv,
     ) -> Result<()> {
         let entry = self.entry(&self.get_standalone(reference)?.id);
-        entry.state.lock().files = files;
+        entry.state.lock().secret_files = files;
         entry.state.lock().secret_env = env;
         self.start(reference).await
     }
 
     /// Like [`Containers::start`], but the caller must hold the container's lock.
     pub(crate) async fn start_locked(&self, id: &str) -> Result<()> {
-        let reset = |settings: &mut Settings| {
+        let reset_restart_state = |settings: &mut ContainerSettings| {
             (settings.restart_count, settings.was_stopped) = (0, false);
         };
-        let result = self.start_container(id, reset).await;
+        let result = self.start_container(id, reset_restart_state).await;
         if result.is_ok() {
             self.entry(id).state.lock().restart_delay = None;
         }
         let should_remove = |container: ContainerState| {
-            container.phase != Phase::Running && Settings::from_container(&container).auto_remove
+            container.phase != Phase::Running
+                && ContainerSettings::from_container(&container).auto_remove
         };
         if result.is_err() && self.get_standalone(id).is_ok_and(should_remove) {
             self.remove_exited_locked(id).await;
@@ -68,7 +69,7 @@ impl Containers {
     pub(crate) async fn start_container(
         &self,
         id: &str,
-        change: impl FnOnce(&mut Settings),
+        change: impl FnOnce(&mut ContainerSettings),
     ) -> Result<()> {
         let container = self.get_standalone(id)?;
         if container.phase == Phase::Running {
@@ -76,13 +77,14 @@ impl Containers {
             return Err(ContainersError::InvalidState(message));
         }
         // The previous exit may not have been handled yet, so release its resources first.
-        let mut settings =
-            self.release_network_with(&container, &Settings::from_container(&container)).await;
+        let mut settings = self
+            .release_network_using(&container, &ContainerSettings::from_container(&container))
+            .await;
         change(&mut settings);
         settings.failure = None;
         let result = self.set_up_and_start(&container, &mut settings).await;
         if let Err(error) = &result {
-            let mut settings = self.release_network_with(&container, &settings).await;
+            let mut settings = self.release_network_using(&container, &settings).await;
             let (code, message) =
                 (error.exit_code().unwrap_or(START_FAILURE_CODE), error.to_string());
             settings.failure = Some(StartFailure { code, message });
@@ -94,7 +96,7 @@ impl Containers {
     async fn set_up_and_start(
         &self,
         container: &ContainerState,
-        settings: &mut Settings,
+        settings: &mut ContainerSettings,
     ) -> Result<()> {
         let id = &container.id;
         settings.started = true;
@@ -121,7 +123,7 @@ impl Containers {
             network,
             pid,
             ipc: container.spec().ipc.clone(),
-            files: std::mem::take(&mut self.entry(id).state.lock().files),
+            files: std::mem::take(&mut self.entry(id).state.lock().secret_files),
             secret_env,
             metadata: Some(settings.to_value()),
         };
@@ -158,7 +160,7 @@ impl Containers {
     async fn reserve_network(
         &self,
         container: &ContainerState,
-        settings: &mut Settings,
+        settings: &mut ContainerSettings,
     ) -> Result<EngineNetwork> {
         match &settings.network {
             NetworkMode::Private => {
@@ -174,15 +176,15 @@ impl Containers {
             NetworkMode::Host => return Ok(EngineNetwork::Host),
             NetworkMode::Container(other) => return self.shared_network(other),
         }
-        let file = self.net().await?.sandbox_path(&Self::sandbox_id(&container.id));
-        Ok(EngineNetwork::Namespace(file))
+        let netns_path = self.net().await?.sandbox_path(&Self::sandbox_id(&container.id));
+        Ok(EngineNetwork::Namespace(netns_path))
     }
 
     /// Creates the sandbox of a container with a private network namespace. Runs concurrently with the container setup.
     async fn create_sandbox(
         &self,
         container: &ContainerState,
-        settings: &mut Settings,
+        settings: &mut ContainerSettings,
     ) -> Result<()> {
         let (net, sandbox) = match settings.network {
             NetworkMode::Private | NetworkMode::None => {
@@ -195,19 +197,20 @@ impl Containers {
             return Ok(());
         }
         let ports = self.ports_to_publish(container, settings).await;
-        let mut candidates = ports.iter().map(|port| port.published.0).collect::<Vec<_>>();
-        let created = loop {
-            let host_ports = ports.iter().zip(&candidates).map(|(port, published)| HostPort {
+        let mut candidate_ports = ports.iter().map(|port| port.published.0).collect::<Vec<_>>();
+        let created_sandbox = loop {
+            let host_ports = ports.iter().zip(&candidate_ports).map(|(port, published)| HostPort {
                 host_ip: port.host_ip,
                 published: *published,
                 target: port.target,
                 protocol: port.protocol,
             });
-            let result =
-                net.create_sandbox(&sandbox, attachments(settings), host_ports.collect()).await;
+            let result = net
+                .create_sandbox(&sandbox, data_plane_attachments(settings), host_ports.collect())
+                .await;
             let Err(NetError::PortInUse { port, holder, .. }) = &result else { break result? };
             // Try the next port in the range.
-            let ranges = ports.iter().zip(&mut candidates);
+            let ranges = ports.iter().zip(&mut candidate_ports);
             let range = ranges
                 .into_iter()
                 .find(|(range, candidate)| *candidate == port && **candidate < range.published.1);
@@ -218,13 +221,17 @@ impl Containers {
                 }
             }
         };
-        settings.bound_ports = created.host_ports;
+        settings.bound_ports = created_sandbox.host_ports;
         self.update_dns_records(settings).await?;
         self.serve_dns(&container.id, settings).await
     }
 
     /// Allocates an address in each of the container's local networks. The addresses remain allocated until released.
-    pub(crate) fn assign_addresses(&self, id: &str, settings: &mut Settings) -> Result<()> {
+    pub(crate) fn assign_addresses(
+        &self,
+        id: &str,
+        settings: &mut ContainerSettings,
+    ) -> Result<()> {
         self.validate_addresses(settings)?;
         let networks = self.local_networks(settings);
         for endpoint in &settings.endpoints {
@@ -232,12 +239,12 @@ impl Containers {
                 .get(&endpoint.network)
                 .map_or(Ok(()), |n| self.validate_static_ipv6(id, n, endpoint))?;
         }
-        let mut addresses = self.inner.addresses.lock();
+        let mut addresses = self.inner.allocated_addresses.lock();
         for endpoint in &mut settings.endpoints {
             let Some(network) = networks.get(&endpoint.network) else { continue };
             let allocated = addresses.entry(network.id.clone()).or_default();
             let is_taken =
-                |address: Ipv4Addr| allocated.get(&address).is_some_and(|owner| owner != id);
+                |address: Ipv4Addr| allocated.get(&address).is_some_and(|owner_id| owner_id != id);
             let current = endpoint
                 .address
                 .filter(|address| allocated.get(address).is_some_and(|owner| owner == id));
@@ -258,7 +265,7 @@ impl Containers {
     }
 
     /// Validates the container's static addresses. Networks that do not exist yet are skipped.
-    pub(crate) fn validate_addresses(&self, settings: &Settings) -> Result<()> {
+    pub(crate) fn validate_addresses(&self, settings: &ContainerSettings) -> Result<()> {
         for endpoint in &settings.endpoints {
             if let (Some(address), Ok(network)) =
                 (endpoint.static_ipv4, self.network(&endpoint.network))
@@ -279,8 +286,9 @@ impl Containers {
                 "address {address} is not in an IPv6 subnet of network {name}"
             ));
         }
-        let mut peers = self.members(&network.id).into_iter().filter(|(other, _)| other.id != id);
-        match peers.find(|(_, peer)| network.address6(peer) == Some(address)) {
+        let mut peers =
+            self.attached_containers(&network.id).into_iter().filter(|(other, _)| other.id != id);
+        match peers.find(|(_, peer)| network.ipv6_address(peer) == Some(address)) {
             Some((other, _)) => invalid(format!("address {address} is in use by {}", other.name)),
             None => Ok(()),
         }
@@ -290,7 +298,7 @@ impl Containers {
     async fn ports_to_publish(
         &self,
         container: &ContainerState,
-        settings: &Settings,
+        settings: &ContainerSettings,
     ) -> Vec<PortRange> {
         if !self.has_external_access(settings) {
             return Vec::new();
@@ -338,7 +346,7 @@ impl Containers {
     /// Returns the hosts file entries for extra hosts and links.
     async fn hosts_entries(
         &self,
-        settings: &Settings,
+        settings: &ContainerSettings,
         links: &[LinkTarget],
     ) -> Result<Vec<(IpAddr, String)>> {
         let mut lines = Vec::new();
@@ -352,14 +360,15 @@ impl Containers {
             };
             lines.push((address, name.clone()));
         }
-        lines.extend(links.iter().flat_map(LinkTarget::hosts));
+        lines.extend(links.iter().flat_map(LinkTarget::hosts_entries));
         Ok(lines)
     }
 
     /// Returns the address at which the container can reach the host.
-    async fn host_address(&self, settings: &Settings) -> Result<IpAddr> {
+    async fn host_address(&self, settings: &ContainerSettings) -> Result<IpAddr> {
         let mut local = self.local_networks(settings).into_values();
-        let local = local.find(|network| !network.is_internal).map(|network| network.net_id());
+        let local =
+            local.find(|network| !network.is_internal).map(|network| network.data_plane_id());
         let mut cluster = settings.endpoints.iter().filter_map(|e| e.cluster.as_ref());
         let cluster = || cluster.find(|network| !network.is_internal).map(|n| n.id.clone());
         match local.or_else(cluster) {
@@ -368,7 +377,7 @@ impl Containers {
         }
     }
 
-    fn resolv_conf(&self, settings: &Settings, network: &EngineNetwork) -> Option<String> {
+    fn resolv_conf(&self, settings: &ContainerSettings, network: &EngineNetwork) -> Option<String> {
         let host = self.inner.host_resolv_conf.current();
         match network {
             EngineNetwork::Namespace(_) if settings.network != NetworkMode::None => {
@@ -381,11 +390,11 @@ impl Containers {
 }
 
 /// Converts the container's endpoints to data plane attachments.
-pub(crate) fn attachments(settings: &Settings) -> Vec<Attachment> {
+pub(crate) fn data_plane_attachments(settings: &ContainerSettings) -> Vec<Attachment> {
     let attachment = |endpoint: &Endpoint| {
         let network_id = match &endpoint.cluster {
             Some(network) => network.id.clone(),
-            None => format!("{}{}", swarm_overlay_net::NODE_PREFIX, endpoint.network),
+            None => format!("{}{}", swarm_overlay_net::NODE_LOCAL_PREFIX, endpoint.network),
         };
         let static_ipv6 = endpoint.static_ipv6.map(IpAddr::V6);
         let extra = endpoint.link_local.iter().copied().chain(static_ipv6).collect();

@@ -7,7 +7,7 @@ use tokio::time::timeout;
 
 use crate::containers::Containers;
 use crate::error::{ContainersError, Result};
-use crate::host_config::Settings;
+use crate::host_config::ContainerSettings;
 use crate::restart::RestartPolicy;
 
 /// Maximum time to wait for a killed container to exit.
@@ -23,13 +23,13 @@ impl Containers {
         &self,
         reference: &str,
         signal: Option<i32>,
-        grace: Option<Duration>,
+        grace_period: Option<Duration>,
     ) -> Result<bool> {
         let id = self.inner.engine.inspect(reference)?.id;
         if !self.suppress_restart(&id).await? {
             return Ok(false);
         }
-        self.inner.engine.stop(&id, signal, grace).await?;
+        self.inner.engine.stop(&id, signal, grace_period).await?;
         self.handle_exit(&id).await;
         Ok(true)
     }
@@ -68,14 +68,14 @@ impl Containers {
         &self,
         reference: &str,
         signal: Option<i32>,
-        grace: Option<Duration>,
+        grace_period: Option<Duration>,
     ) -> Result<()> {
         let id = self.get_standalone(reference)?.id;
         let entry = self.entry(&id);
         // Hold the lock throughout so that exit handling cannot auto-remove the container.
         let _guard = entry.op_lock.lock().await;
         self.cancel_restart(&id);
-        self.inner.engine.stop(&id, signal, grace).await?;
+        self.inner.engine.stop(&id, signal, grace_period).await?;
         self.start_locked(&id).await?;
         Ok(self.inner.engine.publish_event(&id, ContainerAction::Restart)?)
     }
@@ -97,7 +97,7 @@ impl Containers {
 
     /// Records a manual stop. The caller must hold the container's lock.
     async fn mark_stopped(&self, container: &ContainerState) -> Result<()> {
-        if Settings::from_container(container).restart != RestartPolicy::Never {
+        if ContainerSettings::from_container(container).restart != RestartPolicy::Never {
             self.update_settings(&container.id, |settings| settings.was_stopped = true).await?;
         }
         Ok(())
@@ -105,7 +105,7 @@ impl Containers {
 
     /// Cancels a pending restart, if any.
     pub(crate) fn cancel_restart(&self, id: &str) {
-        if let Some(restart) = self.entry(id).state.lock().restart.take() {
+        if let Some(restart) = self.entry(id).state.lock().restart_token.take() {
             restart.cancel();
         }
     }

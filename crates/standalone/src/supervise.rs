@@ -5,15 +5,15 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use swarm_engine::{ContainerAction, ContainerState, Owner, Phase, RemoveVolumes};
-use swarm_overlay_net::NODE_PREFIX;
+use swarm_overlay_net::NODE_LOCAL_PREFIX;
 use tokio::sync::broadcast::error::RecvError;
 use tokio_util::sync::CancellationToken;
 
 use crate::containers::Containers;
 use crate::error::{ContainersError, Result};
-use crate::host_config::{NetworkMode, Settings};
-use crate::restart::next_delay;
-use crate::start::attachments;
+use crate::host_config::{ContainerSettings, NetworkMode};
+use crate::restart::next_restart_delay;
+use crate::start::data_plane_attachments;
 
 /// Delay before retrying a start that failed because no manager could allocate an address.
 const MANAGER_RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -22,7 +22,7 @@ impl Containers {
     /// Restores the existing containers and starts handling container exits.
     pub async fn resume(&self) {
         // Subscribe first so that no exit is missed.
-        let mut events = self.inner.engine.events();
+        let mut events = self.inner.engine.subscribe_events();
         if let Err(error) = self.remove_stale_sandboxes().await {
             tracing::warn!(%error, "failed to remove stale network sandboxes");
         }
@@ -52,26 +52,26 @@ impl Containers {
                 }
             }
         };
-        self.inner.tracker.spawn(cancel.run_until_cancelled_owned(task));
+        self.inner.background_tasks.spawn(cancel.run_until_cancelled_owned(task));
         let (containers, cancel) = (self.clone(), self.inner.cancel.clone());
-        let task = async move { containers.repair().await };
-        self.inner.tracker.spawn(cancel.run_until_cancelled_owned(task));
+        let task = async move { containers.run_repair_loop().await };
+        self.inner.background_tasks.spawn(cancel.run_until_cancelled_owned(task));
     }
 
     /// Deletes the sandboxes of stopped containers that a killed daemon left behind. Their addresses and ports are
     /// already available for reuse.
     async fn remove_stale_sandboxes(&self) -> Result<()> {
-        if self.inner.networks.list().is_empty() && !self.inner.cluster.is_member() {
+        if self.inner.networks.list().is_empty() && !self.inner.cluster.is_cluster_member() {
             return Ok(());
         }
         let running = self
             .list_standalone()
             .into_iter()
             .filter(|container| container.phase == Phase::Running);
-        let used: BTreeSet<String> = running.map(|c| Self::sandbox_id(&c.id)).collect();
+        let used_sandboxes: BTreeSet<String> = running.map(|c| Self::sandbox_id(&c.id)).collect();
         let net = self.net().await?;
-        for sandbox in net.sandboxes().await {
-            if sandbox.starts_with(NODE_PREFIX) && !used.contains(&sandbox) {
+        for sandbox in net.sandbox_ids().await {
+            if sandbox.starts_with(NODE_LOCAL_PREFIX) && !used_sandboxes.contains(&sandbox) {
                 net.delete_sandbox(&sandbox).await?;
                 self.resolver().await?.remove_task(&sandbox).await.map_err(ContainersError::Dns)?;
             }
@@ -85,7 +85,7 @@ impl Containers {
             self.remove_exited_locked(&container.id).await;
             return Ok(());
         }
-        let settings = Settings::from_container(container);
+        let settings = ContainerSettings::from_container(container);
         if settings.is_build_step {
             return self.remove(&container.id, true, RemoveVolumes::Anonymous).await;
         }
@@ -113,13 +113,17 @@ impl Containers {
     }
 
     /// Restores the container's addresses, sandbox and DNS records after a daemon restart.
-    async fn restore_network(&self, container: &ContainerState, settings: &Settings) -> Result<()> {
+    async fn restore_network(
+        &self,
+        container: &ContainerState,
+        settings: &ContainerSettings,
+    ) -> Result<()> {
         if settings.network != NetworkMode::Private {
             return Ok(());
         }
         for endpoint in settings.endpoints.iter().filter(|endpoint| endpoint.cluster.is_none()) {
             if let Some(address) = endpoint.address {
-                let mut addresses = self.inner.addresses.lock();
+                let mut addresses = self.inner.allocated_addresses.lock();
                 let allocated = addresses.entry(endpoint.network.clone()).or_default();
                 allocated.insert(address, container.id.clone());
             }
@@ -129,7 +133,12 @@ impl Containers {
             net.apply(network.table()).await?;
         }
         let sandbox = Self::sandbox_id(&container.id);
-        net.create_sandbox(&sandbox, attachments(settings), settings.bound_ports.clone()).await?;
+        net.create_sandbox(
+            &sandbox,
+            data_plane_attachments(settings),
+            settings.bound_ports.clone(),
+        )
+        .await?;
         self.update_dns_records(settings).await?;
         self.serve_dns(&container.id, settings).await
     }
@@ -137,7 +146,7 @@ impl Containers {
     fn spawn_exit_handler(&self, id: String) {
         let (containers, cancel) = (self.clone(), self.inner.cancel.clone());
         let task = async move { containers.handle_exit(&id).await };
-        self.inner.tracker.spawn(cancel.run_until_cancelled_owned(task));
+        self.inner.background_tasks.spawn(cancel.run_until_cancelled_owned(task));
     }
 
     /// Handles the exit of a container unless it has already been handled.
@@ -159,10 +168,10 @@ impl Containers {
                 .lock()
                 .started_at
                 .map_or(Duration::ZERO, |started_at| started_at.elapsed());
-            let delay = next_delay(entry.state.lock().restart_delay, uptime);
+            let delay = next_restart_delay(entry.state.lock().restart_delay, uptime);
             entry.state.lock().restart_delay = Some(delay);
             self.schedule_restart(id.to_owned(), delay, true);
-        } else if Settings::from_container(&container).auto_remove {
+        } else if ContainerSettings::from_container(&container).auto_remove {
             self.remove_exited_locked(id).await;
         } else {
             self.release_network_and_save(id).await;
@@ -171,9 +180,9 @@ impl Containers {
 
     /// Starts a container after `delay` unless the restart is canceled first. `is_restart` determines whether the
     /// restart count is incremented.
-    fn schedule_restart(&self, id: String, delay: Duration, is_restart: bool) {
+    fn schedule_restart(&self, id: String, delay: Duration, counts_as_restart: bool) {
         let token = CancellationToken::new();
-        self.entry(&id).state.lock().restart = Some(token.clone());
+        self.entry(&id).state.lock().restart_token = Some(token.clone());
         let (containers, cancel) = (self.clone(), self.inner.cancel.clone());
         let task = async move {
             if token.run_until_cancelled(tokio::time::sleep(delay)).await.is_none() {
@@ -188,7 +197,9 @@ impl Containers {
                 return;
             }
             let result = containers
-                .start_container(&id, |settings| settings.restart_count += u32::from(is_restart))
+                .start_container(&id, |settings| {
+                    settings.restart_count += u32::from(counts_as_restart)
+                })
                 .await;
             match result {
                 Ok(()) => {}
@@ -196,7 +207,7 @@ impl Containers {
                 Err(error @ ContainersError::ManagerUnavailable { .. }) => {
                     tracing::info!(container = %id, %error,
                         "container start is waiting for a manager");
-                    containers.schedule_restart(id, MANAGER_RETRY_DELAY, is_restart);
+                    containers.schedule_restart(id, MANAGER_RETRY_DELAY, counts_as_restart);
                 }
                 Err(error) => {
                     tracing::warn!(container = %id, %error, "failed to restart container");
@@ -204,7 +215,7 @@ impl Containers {
                 }
             }
         };
-        self.inner.tracker.spawn(cancel.run_until_cancelled_owned(task));
+        self.inner.background_tasks.spawn(cancel.run_until_cancelled_owned(task));
     }
 }
 
@@ -212,5 +223,5 @@ impl Containers {
 fn has_unhandled_exit(container: &ContainerState) -> bool {
     container.owner() == Owner::User
         && matches!(container.phase, Phase::Exited(_))
-        && Settings::from_container(container).started
+        && ContainerSettings::from_container(container).started
 }

@@ -58,7 +58,7 @@ pub fn wait_closed(stream: &mut UnixStream) {
 }
 
 /// Sends a message with up to [`MAX_FDS`] file descriptors.
-pub fn write(
+pub fn send_message(
     stream: &mut UnixStream,
     message: &impl Serialize,
     fds: &[BorrowedFd<'_>],
@@ -77,7 +77,9 @@ pub fn write(
 }
 
 /// Receives a message and its file descriptors.
-pub fn read<T: DeserializeOwned>(stream: &mut UnixStream) -> io::Result<(T, Vec<OwnedFd>)> {
+pub fn receive_message<T: DeserializeOwned>(
+    stream: &mut UnixStream,
+) -> io::Result<(T, Vec<OwnedFd>)> {
     let mut length = [0; 4];
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MAX_FDS))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
@@ -119,8 +121,8 @@ mod tests {
         let mut client = connect(&path, Duration::from_secs(20)).unwrap();
         let (mut server, _) = listener.accept().unwrap();
         let (mut reader, writer) = std::io::pipe().unwrap();
-        write(&mut client, &"hello", &[reader.as_fd(), writer.as_fd()]).unwrap();
-        let (message, fds) = read::<String>(&mut server).unwrap();
+        send_message(&mut client, &"hello", &[reader.as_fd(), writer.as_fd()]).unwrap();
+        let (message, fds) = receive_message::<String>(&mut server).unwrap();
         assert_eq!((message.as_str(), fds.len()), ("hello", 2));
         drop(writer);
         std::fs::File::from(fds[1].try_clone().unwrap()).write_all(b"x").unwrap();
@@ -130,6 +132,9 @@ mod tests {
         assert_eq!(text, "x");
         drop(client);
         wait_closed(&mut server);
-        assert_eq!(read::<String>(&mut server).unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
+        assert_eq!(
+            receive_message::<String>(&mut server).unwrap_err().kind(),
+            io::ErrorKind::UnexpectedEof
+        );
     }
 }

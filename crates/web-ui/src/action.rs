@@ -42,7 +42,7 @@ impl ServiceAction {
     pub async fn execute(self, client: &Client, name: &str) -> Result<String, CallError> {
         match self {
             Self::Scale(replicas) => {
-                update_spec(client, name, |spec| scale(spec, replicas)).await?;
+                update_spec(client, name, |spec| set_replicas(spec, replicas)).await?;
                 Ok(format!("Scaled {name} to {replicas}"))
             }
             Self::Restart => {
@@ -54,7 +54,7 @@ impl ServiceAction {
                 Ok(format!("Restarting {name}"))
             }
             Self::Rollback(version) => {
-                update(client, name, |_, request| {
+                update_with_retry(client, name, |_, request| {
                     (request.rollback, request.rollback_to) = (version == 0, version);
                     Ok(())
                 })
@@ -69,7 +69,7 @@ impl ServiceAction {
     }
 }
 
-fn scale(spec: &mut ServiceSpec, replicas: u64) -> Result<(), Status> {
+fn set_replicas(spec: &mut ServiceSpec, replicas: u64) -> Result<(), Status> {
     match spec.mode() {
         Mode::Replicated(_) => {
             spec.mode = Some(Mode::Replicated(ReplicatedMode { replicas }));
@@ -84,7 +84,7 @@ async fn update_spec(
     name: &str,
     change: impl Fn(&mut ServiceSpec) -> Result<(), Status>,
 ) -> Result<(), CallError> {
-    update(client, name, |service, request| {
+    update_with_retry(client, name, |service, request| {
         let mut spec = service.spec.unwrap_or_default();
         change(&mut spec)?;
         request.spec = Some(spec);
@@ -94,7 +94,7 @@ async fn update_spec(
 }
 
 /// Updates a service based on its current version, and retries on a version conflict.
-async fn update(
+async fn update_with_retry(
     client: &Client,
     name: &str,
     build_request: impl Fn(Service, &mut UpdateServiceRequest) -> Result<(), Status>,

@@ -14,8 +14,8 @@ pub struct Asset {
     pub is_gzip: bool,
 }
 
-const SCRIPT: &str = "text/javascript; charset=utf-8";
-const STYLE: &str = "text/css; charset=utf-8";
+const SCRIPT_CONTENT_TYPE: &str = "text/javascript; charset=utf-8";
+const STYLE_CONTENT_TYPE: &str = "text/css; charset=utf-8";
 
 macro_rules! asset {
     ($name:literal, $content_type:expr) => {
@@ -33,21 +33,21 @@ macro_rules! asset {
 
 /// All files served under `/assets/`.
 pub static ASSETS: [Asset; 11] = [
-    asset!("page.css", STYLE),
-    asset!("page.js", SCRIPT),
-    asset!("map.js", SCRIPT),
-    asset!("logs.js", SCRIPT),
-    asset!("terminal.js", SCRIPT),
-    asset!("deploy.js", SCRIPT),
-    asset!("login.js", SCRIPT),
+    asset!("page.css", STYLE_CONTENT_TYPE),
+    asset!("page.js", SCRIPT_CONTENT_TYPE),
+    asset!("map.js", SCRIPT_CONTENT_TYPE),
+    asset!("logs.js", SCRIPT_CONTENT_TYPE),
+    asset!("terminal.js", SCRIPT_CONTENT_TYPE),
+    asset!("deploy.js", SCRIPT_CONTENT_TYPE),
+    asset!("login.js", SCRIPT_CONTENT_TYPE),
     asset!("icon.svg", "image/svg+xml"),
-    asset!("xterm.css", STYLE, "xterm/xterm.css.gz", true),
-    asset!("xterm.js", SCRIPT, "xterm/xterm.js.gz", true),
-    asset!("xterm-fit.js", SCRIPT, "xterm/addon-fit.js.gz", true),
+    asset!("xterm.css", STYLE_CONTENT_TYPE, "xterm/xterm.css.gz", true),
+    asset!("xterm.js", SCRIPT_CONTENT_TYPE, "xterm/xterm.js.gz", true),
+    asset!("xterm-fit.js", SCRIPT_CONTENT_TYPE, "xterm/addon-fit.js.gz", true),
 ];
 
 /// Asset URLs, in the same order as [`ASSETS`].
-static PATHS: LazyLock<Vec<String>> = LazyLock::new(|| {
+static URLS: LazyLock<Vec<String>> = LazyLock::new(|| {
     let path = |asset: &Asset| {
         let content = String::from_utf8_lossy(asset.data);
         format!("/assets/{}?{:x}", asset.name, stable_hash(&content))
@@ -56,9 +56,9 @@ static PATHS: LazyLock<Vec<String>> = LazyLock::new(|| {
 });
 
 /// Returns the URL of an asset.
-pub fn path(name: &str) -> &'static str {
+pub fn url(name: &str) -> &'static str {
     let index = ASSETS.iter().position(|asset| asset.name == name);
-    index.and_then(|index| PATHS.get(index)).map_or("", String::as_str)
+    index.and_then(|index| URLS.get(index)).map_or("", String::as_str)
 }
 
 #[cfg(test)]
@@ -67,8 +67,8 @@ mod tests {
 
     #[test]
     fn asset_url_depends_on_content() {
-        let style = path("page.css");
+        let style = url("page.css");
         assert!(style.starts_with("/assets/page.css?") && style.len() > 20, "{style}");
-        assert_ne!(style.split_once('?').unwrap().1, path("page.js").split_once('?').unwrap().1);
+        assert_ne!(style.split_once('?').unwrap().1, url("page.js").split_once('?').unwrap().1);
     }
 }

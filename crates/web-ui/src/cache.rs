@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use tonic::{Code, Streaming};
 
-use crate::cluster::Cluster;
+use crate::cluster::ClusterState;
 use crate::connection::Connection;
 
 /// Interval between leader checks. Pages mark the cache as stale after two seconds without a confirmation.
@@ -57,11 +57,11 @@ pub struct ClusterCache(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
-    cluster: RwLock<Cluster>,
+    cluster: RwLock<ClusterState>,
     /// Incremented on every change.
     version: watch::Sender<u64>,
     sync_status: watch::Sender<SyncStatus>,
-    subscribers: watch::Sender<usize>,
+    subscriber_count: watch::Sender<usize>,
 }
 
 /// Guard that keeps the cache synchronized until it is dropped.
@@ -70,7 +70,7 @@ pub struct Subscriber(Arc<Shared>);
 
 impl Drop for Subscriber {
     fn drop(&mut self) {
-        self.0.subscribers.send_modify(|count| *count -= 1);
+        self.0.subscriber_count.send_modify(|count| *count -= 1);
     }
 }
 
@@ -81,25 +81,25 @@ impl ClusterCache {
             cluster: RwLock::default(),
             version: watch::Sender::default(),
             sync_status: watch::Sender::default(),
-            subscribers: watch::Sender::default(),
+            subscriber_count: watch::Sender::default(),
         });
-        tokio::spawn(run(Arc::downgrade(&shared), connection));
+        tokio::spawn(run_sync_loop(Arc::downgrade(&shared), connection));
         Self(shared)
     }
 
     /// Registers a subscriber.
     pub fn subscribe(&self) -> Subscriber {
-        self.0.subscribers.send_modify(|count| *count += 1);
+        self.0.subscriber_count.send_modify(|count| *count += 1);
         Subscriber(self.0.clone())
     }
 
     /// Locks the state for reading. The guard blocks updates, so do not hold it across an await.
-    pub fn read(&self) -> RwLockReadGuard<'_, Cluster> {
+    pub fn read(&self) -> RwLockReadGuard<'_, ClusterState> {
         self.0.cluster.read()
     }
 
     /// Returns a receiver that is notified on every change.
-    pub fn versions(&self) -> watch::Receiver<u64> {
+    pub fn watch_version(&self) -> watch::Receiver<u64> {
         self.0.version.subscribe()
     }
 
@@ -120,10 +120,10 @@ impl ClusterCache {
     }
 }
 
-async fn run(shared: Weak<Shared>, connection: Connection) {
+async fn run_sync_loop(shared: Weak<Shared>, connection: Connection) {
     loop {
         let Some(cache) = shared.upgrade() else { return };
-        let mut subscribers = cache.subscribers.subscribe();
+        let mut subscribers = cache.subscriber_count.subscribe();
         drop(cache);
         // Fails when the last clone is dropped.
         if subscribers.wait_for(|count| *count > 0).await.is_err() {
@@ -161,7 +161,7 @@ async fn wait_until_idle(subscribers: &mut watch::Receiver<usize>) {
 }
 
 impl Shared {
-    fn update(&self, change: impl FnOnce(&mut Cluster)) {
+    fn update(&self, change: impl FnOnce(&mut ClusterState)) {
         change(&mut self.cluster.write());
         self.version.send_modify(|version| *version += 1);
     }
@@ -179,7 +179,7 @@ impl Shared {
             .send_replace(SyncStatus { confirmed_at: Some(started_at), error: String::new() });
         tokio::select! {
             error = self.apply_changes(&mut changes) => error,
-            error = self.check_leader(&client) => error,
+            error = self.monitor_leader(&client) => error,
             never = self.poll_usage(&client) => match never {},
             never = self.poll_quotas(&client) => match never {},
         }
@@ -205,18 +205,18 @@ impl Shared {
         let tasks = call!(client, list_tasks, ListTasksRequest::default())?.tasks;
         let networks = call!(client, list_networks, ListNetworksRequest::default())?.networks;
         let cluster = call!(client, get_cluster, GetClusterRequest {})?.cluster.unwrap_or_default();
-        let loaded = Cluster {
+        let loaded = ClusterState {
             name: cluster.name().to_owned(),
             nodes: nodes.into_iter().map(|node| (node.id.clone(), node)).collect(),
             services: services.into_iter().map(|service| (service.id.clone(), service)).collect(),
             tasks: tasks.into_iter().map(|task| (task.id.clone(), task)).collect(),
             networks: networks.into_iter().map(|network| (network.id.clone(), network)).collect(),
-            ..Cluster::default()
+            ..ClusterState::default()
         };
         self.update(|current| {
             let usage = std::mem::take(&mut current.usage);
             let quotas = std::mem::take(&mut current.quotas);
-            *current = Cluster { usage, quotas, ..loaded };
+            *current = ClusterState { usage, quotas, ..loaded };
         });
         Ok(changes)
     }
@@ -244,12 +244,12 @@ impl Shared {
                 return "too many changes; reloading cluster state".to_owned();
             }
             let events = messages.into_iter().flat_map(|message| message.events);
-            self.update(|cluster| events.for_each(|event| cluster.apply(event)));
+            self.update(|cluster| events.for_each(|event| cluster.apply_event(event)));
         }
     }
 
     /// Confirms every second that the leader responds. Returns the error of the first failed check.
-    async fn check_leader(&self, client: &Client) -> String {
+    async fn monitor_leader(&self, client: &Client) -> String {
         let mut ticks = interval(LEADER_CHECK_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {

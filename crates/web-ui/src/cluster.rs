@@ -15,7 +15,7 @@ use swarm_api::{
 
 /// Snapshot of the cluster objects that pages display.
 #[derive(Debug, Default)]
-pub struct Cluster {
+pub struct ClusterState {
     pub name: String,
     pub nodes: BTreeMap<String, Node>,
     pub services: BTreeMap<String, Service>,
@@ -30,9 +30,9 @@ pub struct Cluster {
 /// Tasks grouped by service ID.
 pub type TaskGroups<'a> = HashMap<&'a str, Vec<&'a Task>>;
 
-impl Cluster {
+impl ClusterState {
     /// Applies a watch event.
-    pub fn apply(&mut self, event: WatchEvent) {
+    pub fn apply_event(&mut self, event: WatchEvent) {
         let is_removed = event.action() == ChangeAction::Removed;
         let Some(object) = &event.object else { return };
         let previous = Node::from_object(object).and_then(|node| self.nodes.get(&node.id));
@@ -160,32 +160,32 @@ mod tests {
 
     #[test]
     fn stale_event_does_not_overwrite_newer_state() {
-        let mut cluster = Cluster::default();
-        cluster.apply(event(ChangeAction::Created, node(5)));
-        cluster.apply(event(ChangeAction::Updated, node(4)));
+        let mut cluster = ClusterState::default();
+        cluster.apply_event(event(ChangeAction::Created, node(5)));
+        cluster.apply_event(event(ChangeAction::Updated, node(4)));
         assert_eq!(cluster.nodes["n"], node(5));
-        cluster.apply(event(ChangeAction::Updated, node(6)));
+        cluster.apply_event(event(ChangeAction::Updated, node(6)));
         assert_eq!(cluster.nodes["n"], node(6));
     }
 
     #[test]
     fn watch_event_preserves_manager_status() {
-        let mut cluster = Cluster::default();
-        cluster.apply(event(ChangeAction::Created, node(6)));
+        let mut cluster = ClusterState::default();
+        cluster.apply_event(event(ChangeAction::Created, node(6)));
         let leader_status = Some(ManagerStatus { leader: true, ..ManagerStatus::default() });
         let manager = |version| {
             let manager_status = Some(ManagerStatus::default());
             Node { manager_status, ..node(version) }
         };
-        cluster.apply(event(ChangeAction::Updated, manager(7)));
+        cluster.apply_event(event(ChangeAction::Updated, manager(7)));
         let managers = vec![Node { manager_status: leader_status.clone(), ..node(7) }];
         assert!(cluster.update_managers(managers.clone()) && !cluster.update_managers(managers));
-        cluster.apply(event(ChangeAction::Updated, manager(8)));
+        cluster.apply_event(event(ChangeAction::Updated, manager(8)));
         assert_eq!(
             cluster.nodes["n"].manager_status, leader_status,
             "node should still be the leader"
         );
-        cluster.apply(event(ChangeAction::Removed, node(8)));
+        cluster.apply_event(event(ChangeAction::Removed, node(8)));
         assert!(cluster.nodes.is_empty());
     }
 }

@@ -7,18 +7,18 @@ use parking_lot::Mutex;
 use swarm_client::Client;
 
 /// Creates a client. The client connects lazily on the first call.
-pub type Connect = dyn Fn() -> Client + Send + Sync;
+pub type ConnectFn = dyn Fn() -> Client + Send + Sync;
 
 /// A replaceable connection. Clones share the same client.
 #[derive(Clone)]
 pub struct Connection {
-    connect: Arc<Connect>,
+    connect: Arc<ConnectFn>,
     current: Arc<Mutex<Client>>,
 }
 
 impl Connection {
     /// Creates a connection, calling `connect` for the initial client.
-    pub fn new(connect: Arc<Connect>) -> Self {
+    pub fn new(connect: Arc<ConnectFn>) -> Self {
         let current = Arc::new(Mutex::new(connect()));
         Self { connect, current }
     }

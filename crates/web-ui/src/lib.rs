@@ -26,8 +26,8 @@ mod session;
 mod terminal;
 mod view;
 
-pub use connection::{Connect, Connection};
+pub use connection::{ConnectFn, Connection};
 pub use server::challenge::{Authenticator, Proof};
-pub use server::deploy::{Deploy, DeployFuture, Deployment};
+pub use server::deploy::{DeployFuture, Deployer, Deployment};
 pub use server::{BusyFlag, Server, ServerConfig};
 pub use session::User;

@@ -45,13 +45,13 @@ pub struct LiveViews(Arc<Inner>);
 struct Inner {
     cache: ClusterCache,
     /// Distinguishes this process's state IDs from the IDs of other processes.
-    epoch: String,
-    channels: Mutex<HashMap<View, Channel>>,
+    instance_id: String,
+    channels: Mutex<HashMap<View, ViewChannel>>,
     heartbeats: broadcast::Sender<Bytes>,
 }
 
 /// A rendered view and its subscribers.
-struct Channel {
+struct ViewChannel {
     version: u64,
     content: PageContent,
     /// Recent changes, each with the version that it produces.
@@ -72,9 +72,9 @@ impl LiveViews {
     /// Starts publishing updates from `cache`.
     pub fn start(cache: ClusterCache) -> Self {
         let (heartbeats, _) = broadcast::channel(QUEUE_SIZE);
-        let (epoch, channels) = (random_id(), Mutex::default());
-        let inner = Arc::new(Inner { cache: cache.clone(), epoch, channels, heartbeats });
-        let versions = cache.versions();
+        let (instance_id, channels) = (random_id(), Mutex::default());
+        let inner = Arc::new(Inner { cache: cache.clone(), instance_id, channels, heartbeats });
+        let versions = cache.watch_version();
         tokio::spawn(publish_changes(Arc::downgrade(&inner), versions));
         tokio::spawn(send_heartbeats(Arc::downgrade(&inner), cache.sync_status()));
         Self(inner)
@@ -95,13 +95,13 @@ impl LiveViews {
     }
 
     /// Returns the event stream for a client with the state ID `state`.
-    pub fn events(&self, view: &View, state: &str) -> impl Stream<Item = Bytes> + Send + use<> {
+    pub fn events(&self, view: &View, state_id: &str) -> impl Stream<Item = Bytes> + Send + use<> {
         let subscriber = self.0.cache.subscribe();
         let mut channels = self.0.channels.lock();
         let channel = self.0.channel(&mut channels, view);
         let (changes, heartbeats) = (channel.sender.subscribe(), self.0.heartbeats.subscribe());
         let missed =
-            self.0.parse_state_id(state).and_then(|version| channel.changes_since(version));
+            self.0.parse_state_id(state_id).and_then(|version| channel.changes_since(version));
         let initial = missed.unwrap_or_else(|| vec![reload_event()]);
         let initial = [Bytes::from_static(RETRY_FIELD)].into_iter().chain(initial);
         let initial: Vec<Bytes> =
@@ -121,23 +121,23 @@ impl LiveViews {
 
 impl Inner {
     fn state_id(&self, version: u64) -> String {
-        format!("{}.{version}", self.epoch)
+        format!("{}.{version}", self.instance_id)
     }
 
     fn parse_state_id(&self, state: &str) -> Option<u64> {
         let (epoch, version) = state.split_once('.')?;
-        (epoch == self.epoch).then(|| version.parse().ok())?
+        (epoch == self.instance_id).then(|| version.parse().ok())?
     }
 
     fn channel<'a>(
         &self,
-        channels: &'a mut HashMap<View, Channel>,
+        channels: &'a mut HashMap<View, ViewChannel>,
         view: &View,
-    ) -> &'a mut Channel {
+    ) -> &'a mut ViewChannel {
         if channels.len() >= MAX_CHANNELS && !channels.contains_key(view) {
             channels.retain(|_, channel| channel.sender.receiver_count() > 0);
         }
-        let channel = channels.entry(view.clone()).or_insert_with(|| Channel {
+        let channel = channels.entry(view.clone()).or_insert_with(|| ViewChannel {
             version: 0,
             content: view.render(&self.cache.read()),
             changes: VecDeque::new(),
@@ -149,7 +149,7 @@ impl Inner {
     }
 }
 
-impl Channel {
+impl ViewChannel {
     /// Returns the changes after `version`, or `None` if some are no longer retained.
     fn changes_since(&self, version: u64) -> Option<Vec<Bytes>> {
         let oldest = self.changes.front().map_or(self.version + 1, |(version, _)| *version);
@@ -230,8 +230,8 @@ mod tests {
             .fold(PageContent::new("map"), |page, (id, html)| page.with(*id, text(html)))
     }
 
-    fn channel() -> Channel {
-        Channel {
+    fn channel() -> ViewChannel {
+        ViewChannel {
             version: 0,
             content: content(&[("a", "1"), ("b", "1")]),
             changes: VecDeque::new(),

@@ -40,21 +40,21 @@ struct LogLine {
 /// Reassembles partial messages into lines and sorts the lines by timestamp.
 #[derive(Default)]
 struct LineBuffer {
-    partial: HashMap<(String, i32), Vec<u8>>,
-    ready: Vec<(i64, LogLine)>,
+    partial_lines: HashMap<(String, i32), Vec<u8>>,
+    complete_lines: Vec<(i64, LogLine)>,
 }
 
 impl LineBuffer {
     fn push(&mut self, message: LogMessage) {
         let key = (message.context.unwrap_or_default().task_id, message.stream);
-        let mut data = self.partial.remove(&key).unwrap_or_default();
+        let mut data = self.partial_lines.remove(&key).unwrap_or_default();
         let remaining = MAX_LINE_BYTES.saturating_sub(data.len());
         data.extend(&message.data[..message.data.len().min(remaining)]);
         if message.data.len() > remaining && !data.ends_with("…".as_bytes()) {
             data.extend("…".as_bytes());
         }
         if message.partial {
-            self.partial.insert(key, data);
+            self.partial_lines.insert(key, data);
             return;
         }
         let timestamp = message.timestamp.as_ref().map_or(0, to_nanos);
@@ -64,12 +64,12 @@ impl LineBuffer {
             is_error: message.stream == i32::from(LogStream::Stderr),
             text: String::from_utf8_lossy(&data).into_owned(),
         };
-        self.ready.push((timestamp, line));
+        self.complete_lines.push((timestamp, line));
     }
 
     /// Removes and returns all complete lines, oldest first.
-    fn take(&mut self) -> Vec<LogLine> {
-        let mut ready = std::mem::take(&mut self.ready);
+    fn take_complete(&mut self) -> Vec<LogLine> {
+        let mut ready = std::mem::take(&mut self.complete_lines);
         ready.sort_by_key(|(timestamp, _)| *timestamp);
         ready.into_iter().map(|(_, line)| line).collect()
     }
@@ -130,14 +130,14 @@ impl LogFollower {
         let first = self.stream.message().await;
         self.handle_message(first);
         let deadline = Instant::now() + REORDER_WINDOW;
-        while !self.is_closed && self.lines.ready.len() < MAX_PENDING_LINES {
+        while !self.is_closed && self.lines.complete_lines.len() < MAX_PENDING_LINES {
             tokio::select! {
                 message = self.stream.message() => self.handle_message(message),
                 () = sleep_until(deadline) => break,
             }
         }
         let read_errors = std::mem::take(&mut self.read_errors);
-        let mut output = encode_events(&self.lines.take(), &read_errors);
+        let mut output = encode_events(&self.lines.take_complete(), &read_errors);
         if self.is_complete {
             output.extend(sse_event("end", None, &()));
         }
@@ -197,9 +197,9 @@ mod tests {
         lines.push(message("b", 2, "second", false));
         lines.push(message("a", 3, "st", false));
         lines.push(message("b", 1, "first", false));
-        let texts: Vec<String> = lines.take().into_iter().map(|line| line.text).collect();
+        let texts: Vec<String> = lines.take_complete().into_iter().map(|line| line.text).collect();
         assert_eq!(texts, ["first", "second", "last"]);
-        assert!(lines.take().is_empty());
+        assert!(lines.take_complete().is_empty());
     }
 
     #[test]
@@ -210,7 +210,7 @@ mod tests {
             lines.push(message("a", 1, &chunk, true));
         }
         lines.push(message("a", 1, "end", false));
-        let [line] = &lines.take()[..] else { panic!("expected one line") };
+        let [line] = &lines.take_complete()[..] else { panic!("expected one line") };
         assert!(line.text.len() <= MAX_LINE_BYTES + 3 && line.text.ends_with("x…"));
     }
 
@@ -218,7 +218,7 @@ mod tests {
     fn event_id_is_last_line_timestamp() {
         let mut lines = LineBuffer::default();
         lines.push(message("a", 7, "<b>\n", false));
-        let text = String::from_utf8(encode_events(&lines.take(), &[])).unwrap();
+        let text = String::from_utf8(encode_events(&lines.take_complete(), &[])).unwrap();
         let data = r#"{"lines":[{"timestamp":"7","task":"a","is_error":false,"text":"<b>\n"}]}"#;
         assert_eq!(text, format!("event: lines\nid: 7\ndata: {data}\n\n"));
     }

@@ -49,12 +49,12 @@ impl Layout<'_> {
                     meta charset="utf-8";
                     meta name="viewport" content="width=device-width, initial-scale=1";
                     title { (self.title) " · " (self.cluster) }
-                    link rel="icon" href=(asset::path("icon.svg"));
+                    link rel="icon" href=(asset::url("icon.svg"));
                     @for style in ["page.css"].iter().chain(self.styles) {
-                        link rel="stylesheet" href=(asset::path(style));
+                        link rel="stylesheet" href=(asset::url(style));
                     }
                     @for script in ["page.js"].iter().chain(self.scripts) {
-                        script src=(asset::path(script)) defer {}
+                        script src=(asset::url(script)) defer {}
                     }
                 }
                 body {
@@ -96,7 +96,7 @@ impl Layout<'_> {
 }
 
 /// Renders the content of a live page. `state` is the state ID of `content`.
-pub fn live(view: &View, title: &str, state: &str, content: &PageContent) -> Markup {
+pub fn live_page(view: &View, title: &str, state_id: &str, content: &PageContent) -> Markup {
     let fragments: String =
         content.fragments.iter().map(|fragment| fragment.html.as_str()).collect();
     html! {
@@ -104,7 +104,7 @@ pub fn live(view: &View, title: &str, state: &str, content: &PageContent) -> Mar
             h1 { (title) }
             @if matches!(view, View::Map | View::Services | View::Events) { (filter_input()) }
         }
-        div #live class=(content.class) data-page=(view.path()) data-state=(state) {
+        div #live class=(content.class) data-page=(view.path()) data-state_id=(state_id) {
             (PreEscaped(fragments))
         }
         (panels(view))
@@ -143,7 +143,7 @@ fn panels(view: &View) -> Markup {
                 h2 { "Terminal" }
                 button type="button" data-open { "Open shell" }
                 p.muted hidden {}
-                div.screen hidden {}
+                div.output_text hidden {}
             }
             (log_panel(&format!("task={id}")))
         },
@@ -175,7 +175,7 @@ fn log_panel(query: &str) -> Markup {
 }
 
 /// Renders the usage page.
-pub fn usage() -> Markup {
+pub fn usage_page() -> Markup {
     html! {
         div.page-header { h1 { "Usage" } }
         section.panel.charts { div data-load="/panel/usage" data-interval="10" {} }
@@ -183,7 +183,7 @@ pub fn usage() -> Markup {
 }
 
 /// Renders the deploy page. If `is_enabled` is false, shows the equivalent CLI command instead.
-pub fn deploy(is_enabled: bool) -> Markup {
+pub fn deploy_page(is_enabled: bool) -> Markup {
     html! {
         div.page-header { h1 { "Deploy a stack" } }
         @if is_enabled {
@@ -224,11 +224,11 @@ pub fn deploy(is_enabled: bool) -> Markup {
 
 /// Renders a simple message page, for example for not found or access denied.
 pub fn message_page(title: &str, text: &str) -> String {
-    standalone_page(title, &html! { p { (text) } })
+    minimal_page(title, &html! { p { (text) } })
 }
 
 /// Renders the page for requests without a session. `has_form` is set for the TLS server, which provides a login form.
-pub fn login(has_form: bool) -> String {
+pub fn login_page(has_form: bool) -> String {
     if !has_form {
         let text = "Run swarmctl ui on your machine to open the web UI.";
         return message_page("Log in", text);
@@ -244,12 +244,12 @@ pub fn login(has_form: bool) -> String {
             button.primary type="submit" { "Log in" }
             p.danger role="status" {}
         }
-        script src=(asset::path("login.js")) defer {}
+        script src=(asset::url("login.js")) defer {}
     };
-    standalone_page("Log in", &form)
+    minimal_page("Log in", &form)
 }
 
-fn standalone_page(title: &str, content: &Markup) -> String {
+fn minimal_page(title: &str, content: &Markup) -> String {
     let page = html! {
         (DOCTYPE)
         html lang="en" {
@@ -257,8 +257,8 @@ fn standalone_page(title: &str, content: &Markup) -> String {
                 meta charset="utf-8";
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 title { (title) }
-                link rel="icon" href=(asset::path("icon.svg"));
-                link rel="stylesheet" href=(asset::path("page.css"));
+                link rel="icon" href=(asset::url("icon.svg"));
+                link rel="stylesheet" href=(asset::url("page.css"));
             }
             body.message-page { main { h1 { (title) } (content) } }
         }
@@ -268,7 +268,7 @@ fn standalone_page(title: &str, content: &Markup) -> String {
 
 /// Renders the page that stores the page key and redirects to the map. An HTTP redirect does not work, because browsers
 /// omit a `SameSite=Strict` cookie after a cross-site navigation.
-pub fn welcome(page_key: &str) -> String {
+pub fn post_login_page(page_key: &str) -> String {
     let page = html! {
         (DOCTYPE)
         html lang="en" {
@@ -276,7 +276,7 @@ pub fn welcome(page_key: &str) -> String {
                 meta charset="utf-8";
                 title { "Logged in" }
                 meta http-equiv="refresh" content="0; url=/";
-                script src=(asset::path("login.js")) defer {}
+                script src=(asset::url("login.js")) defer {}
             }
             body data-page-key=(page_key) { p { a href="/" { "Continue" } } }
         }

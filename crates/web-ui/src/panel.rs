@@ -14,7 +14,7 @@ use swarm_docker_types::display::without_digest;
 use swarm_docker_types::history::versions as service_versions;
 
 use crate::cache::{ClusterCache, is_unsupported_or_denied};
-use crate::cluster::Cluster;
+use crate::cluster::ClusterState;
 use crate::plot::{Chart, Unit};
 use crate::view::format;
 
@@ -50,7 +50,7 @@ pub async fn audit(client: &Client) -> Result<Markup, CallError> {
                 } }
                 tbody { @for event in &events {
                     tr {
-                        td.timestamp { (format::time(event.timestamp.as_ref())) }
+                        td.timestamp { (format::time_element(event.timestamp.as_ref())) }
                         td title=(event.source_addr) { (event.user) }
                         td {
                             (event.action.replace('_', " "))
@@ -78,8 +78,8 @@ pub async fn versions(client: &Client, name: String) -> Result<Markup, CallError
             tbody { @for (index, version) in versions.iter().enumerate() {
                 tr {
                     td.num { (version.number) }
-                    td.timestamp { (format::time(version.since.as_ref())) }
-                    td.image { (image(version.spec)) }
+                    td.timestamp { (format::time_element(version.active_since.as_ref())) }
+                    td.image { (image_name(version.spec)) }
                     td { (version.changed.join(", ")) }
                     td { @if index == 0 { span.muted { "current" } } @else {
                         button type="button" data-action="rollback" data-value=(version.number) {
@@ -107,7 +107,7 @@ pub async fn settings(
     Ok(html! { pre tabindex="0" aria-label="Settings" { (spec) } })
 }
 
-fn image(spec: &ServiceSpec) -> String {
+fn image_name(spec: &ServiceSpec) -> String {
     without_digest(spec.container().map_or("", |container| &container.image))
 }
 
@@ -138,7 +138,7 @@ pub async fn usage(
     Ok(charts(&cache.read(), response, query))
 }
 
-fn charts(cluster: &Cluster, mut usage: GetUsageResponse, query: &UsageQuery) -> Markup {
+fn charts(cluster: &ClusterState, mut usage: GetUsageResponse, query: &UsageQuery) -> Markup {
     let service = cluster.service(&query.service).map(|service| service.id.clone());
     if let Some(id) = &service {
         usage.services.retain(|series| series.id == *id);
@@ -170,14 +170,14 @@ fn charts(cluster: &Cluster, mut usage: GetUsageResponse, query: &UsageQuery) ->
 }
 
 /// Renders a row of small charts for one node or service.
-fn chart_row(cluster: &Cluster, name: &str, series: &UsageSeries, is_node: bool) -> Markup {
+fn chart_row(cluster: &ClusterState, name: &str, series: &UsageSeries, is_node: bool) -> Markup {
     let node = cluster.nodes.get(&series.id).filter(|_| is_node);
     let capacity = node.and_then(|node| node.description.as_ref()?.resources.clone());
     let capacity = capacity.unwrap_or_default();
     let (cpus, memory) = (capacity.nano_cpus.unsigned_abs(), capacity.memory_bytes.unsigned_abs());
     let disk = series.samples.last().map_or(0, |sample| sample.disk_total);
-    let chart = |title, unit, max: u64, value: fn(&UsageSample) -> u64| {
-        Chart { title, unit, max, value }.render(&series.samples)
+    let chart = |title, unit, capacity: u64, value: fn(&UsageSample) -> u64| {
+        Chart { title, unit, capacity, value }.render(&series.samples)
     };
     html! {
         div.chart-row.titled[!name.is_empty()] {

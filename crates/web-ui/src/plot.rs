@@ -4,7 +4,7 @@ use maud::{Markup, html};
 use swarm_api::UsageSample;
 use swarm_api::time::to_nanos;
 
-use crate::view::format::{size, time};
+use crate::view::format::{format_size, time_element};
 
 /// Chart size in SVG user units.
 const WIDTH: f64 = 240.0;
@@ -29,8 +29,8 @@ impl Unit {
     fn format(self, value: u64) -> String {
         match self {
             Self::Cpus => format!("{:.2}", value as f64 / NANOS_PER_CPU),
-            Self::Bytes => size(value),
-            Self::Rate => format!("{}/s", size(value)),
+            Self::Bytes => format_size(value),
+            Self::Rate => format!("{}/s", format_size(value)),
         }
     }
 }
@@ -41,7 +41,7 @@ pub struct Chart {
     pub title: &'static str,
     pub unit: Unit,
     /// Capacity, used as the top of the y-axis. If 0, the peak value is used.
-    pub max: u64,
+    pub capacity: u64,
     pub value: fn(&UsageSample) -> u64,
 }
 
@@ -54,20 +54,20 @@ impl Chart {
             .collect();
         let peak = points.iter().map(|(_, value)| *value).max().unwrap_or(0);
         let newest = points.last().map_or(0, |(_, value)| *value);
-        let top = if self.max > 0 { self.max } else { peak };
-        let scale = if self.max > 0 {
-            format!("of {}", self.unit.format(top))
+        let y_max = if self.capacity > 0 { self.capacity } else { peak };
+        let scale_label = if self.capacity > 0 {
+            format!("of {}", self.unit.format(y_max))
         } else {
             format!("peak {}", self.unit.format(peak))
         };
-        let label = format!("{}: {} {scale}", self.title, self.unit.format(newest));
+        let label = format!("{}: {} {scale_label}", self.title, self.unit.format(newest));
         html! {
             figure {
                 figcaption { (self.title)
-                    " " b { (self.unit.format(newest)) } " " small { (scale) } }
+                    " " b { (self.unit.format(newest)) } " " small { (scale_label) } }
                 svg viewBox={ "0 0 " (WIDTH) " " (HEIGHT) } preserveAspectRatio="none" role="img"
-                    aria-label=(label) { path d=(svg_path(&points, top)) {} }
-                small { (time(samples.first().and_then(|sample| sample.timestamp.as_ref())))
+                    aria-label=(label) { path d=(svg_path(&points, y_max)) {} }
+                small { (time_element(samples.first().and_then(|sample| sample.timestamp.as_ref())))
                     " ago" }
             }
         }
@@ -75,7 +75,7 @@ impl Chart {
 }
 
 /// Builds the SVG path, downsampling to the maximum of each bucket to preserve peaks.
-fn svg_path(points: &[(i64, u64)], top: u64) -> String {
+fn svg_path(points: &[(i64, u64)], y_max: u64) -> String {
     let (Some((first, _)), Some((last, _))) = (points.first(), points.last()) else {
         return String::new();
     };
@@ -85,7 +85,7 @@ fn svg_path(points: &[(i64, u64)], top: u64) -> String {
         let Some((timestamp, _)) = bucket.last() else { continue };
         let value = bucket.iter().map(|(_, value)| *value).max().unwrap_or(0);
         let x = (timestamp - first) as f64 / span * WIDTH;
-        let y = HEIGHT - (value as f64 / top.max(1) as f64).min(1.0) * (HEIGHT - 2.0) - 1.0;
+        let y = HEIGHT - (value as f64 / y_max.max(1) as f64).min(1.0) * (HEIGHT - 2.0) - 1.0;
         let is_new_segment =
             previous.is_none_or(|previous| bucket[0].0 - previous > GAP_THRESHOLD_NS);
         path += &format!("{}{x:.1} {y:.1}", if is_new_segment { 'M' } else { 'L' });

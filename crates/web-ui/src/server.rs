@@ -31,7 +31,7 @@ use swarm_api::id::random_id;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use self::challenge::{Authenticator, Challenges};
-use self::deploy::{Deploy, Deployment};
+use self::deploy::{Deployer, Deployment};
 use self::error::HttpError;
 use crate::action::{ServiceAction, set_availability};
 use crate::asset::ASSETS;
@@ -39,7 +39,7 @@ use crate::cache::ClusterCache;
 use crate::connection::Connection;
 use crate::live::LiveViews;
 use crate::page::{self, Layout};
-use crate::session::{MAX_PERMITS, Permits, Sessions, User};
+use crate::session::{MAX_PERMITS_PER_USER, Permits, Sessions, User};
 use crate::terminal::{self, ContainerRef};
 use crate::view::View;
 use crate::view::format::fill_times;
@@ -65,9 +65,9 @@ pub struct ServerConfig {
     pub connection: Connection,
     /// Allowed `Host` header values (`HOST:PORT`), to prevent DNS rebinding. With an `authenticator`, the certificate's
     /// names apply instead.
-    pub hosts: Vec<String>,
+    pub allowed_hosts: Vec<String>,
     /// Stack deployer, if deployment is enabled.
-    pub deploy: Option<Arc<dyn Deploy>>,
+    pub deployer: Option<Arc<dyn Deployer>>,
     /// Authenticator for cluster clients, if the UI is served over TLS.
     pub authenticator: Option<Arc<dyn Authenticator>>,
 }
@@ -77,15 +77,15 @@ pub struct ServerConfig {
 pub struct Server(Arc<Inner>);
 
 struct Inner {
-    live: LiveViews,
+    live_views: LiveViews,
     sessions: Sessions,
     challenges: Challenges,
-    permits: Permits,
+    busy_permits: Permits,
     /// Permits for terminals. These are counted separately, because the HTTP server no longer owns a connection after it
     /// is upgraded to a terminal.
-    terminals: Permits,
-    hosts: Vec<String>,
-    deploy: Option<Arc<dyn Deploy>>,
+    terminal_permits: Permits,
+    allowed_hosts: Vec<String>,
+    deployer: Option<Arc<dyn Deployer>>,
     authenticator: Option<Arc<dyn Authenticator>>,
     /// Name of the session cookie. Randomized, because browsers share cookies among all ports of a host.
     cookie_name: String,
@@ -94,19 +94,19 @@ struct Inner {
 impl Server {
     /// Creates a server. The cluster is not contacted until the first page is requested.
     pub fn new(config: ServerConfig) -> Self {
-        let live = LiveViews::start(ClusterCache::start(config.connection));
+        let live_views = LiveViews::start(ClusterCache::start(config.connection));
         let cookie_name = format!("swarm-{}", &random_id()[..8]);
-        let ServerConfig { hosts, deploy, authenticator, .. } = config;
-        let (sessions, permits, terminals) = Default::default();
+        let ServerConfig { allowed_hosts, deployer, authenticator, .. } = config;
+        let (sessions, busy_permits, terminal_permits) = Default::default();
         let challenges = Challenges::new();
         Self(Arc::new(Inner {
-            live,
+            live_views,
             sessions,
             challenges,
-            permits,
-            terminals,
-            hosts,
-            deploy,
+            busy_permits,
+            terminal_permits,
+            allowed_hosts,
+            deployer,
             authenticator,
             cookie_name,
         }))
@@ -140,19 +140,19 @@ impl Server {
 
     fn router(&self) -> Router {
         Router::new()
-            .route("/", get(view))
-            .route("/services", get(view))
-            .route("/events", get(view))
-            .route("/service/{name}", get(view))
-            .route("/node/{id}", get(view))
-            .route("/task/{id}", get(view))
-            .route("/usage", get(usage))
+            .route("/", get(view_page))
+            .route("/services", get(view_page))
+            .route("/events", get(view_page))
+            .route("/service/{name}", get(view_page))
+            .route("/node/{id}", get(view_page))
+            .route("/task/{id}", get(view_page))
+            .route("/usage", get(usage_page))
             .route("/deploy", get(deploy_page).post(deploy_stack))
-            .route("/live", get(live))
-            .route("/log", get(log))
+            .route("/live", get(live_events))
+            .route("/log", get(log_events))
             .route("/terminal/{task}", get(open_terminal))
-            .route("/service/{name}/{action}", post(change_service))
-            .route("/node/{id}/{action}", post(change_node))
+            .route("/service/{name}/{action}", post(run_service_action))
+            .route("/node/{id}/{action}", post(run_node_action))
             .route("/panel/audit", get(panel_audit))
             .route("/panel/usage", get(panel_usage))
             .route("/panel/versions/{name}", get(panel_versions))
@@ -160,7 +160,7 @@ impl Server {
             .route("/login", get(login::with_token).post(login::with_signature))
             .route("/login/challenge", get(login::challenge))
             .route("/logout", post(login::log_out))
-            .route("/assets/{name}", get(asset))
+            .route("/assets/{name}", get(serve_asset))
             .fallback(not_found)
             .layer(middleware::from_fn(budget::enforce))
             .layer(middleware::from_fn_with_state(self.clone(), auth::require_auth))
@@ -174,7 +174,7 @@ impl Server {
         headers: &HeaderMap,
         main: &maud::Markup,
     ) -> Response {
-        let name = self.0.live.cache().read().name.clone();
+        let name = self.0.live_views.cache().read().name.clone();
         let cluster = if name.is_empty() { "swarm" } else { &name };
         let theme = auth::cookie(headers, "theme").unwrap_or_default();
         let layout = Layout { cluster, user: &user.name, theme: &theme, ..layout };
@@ -182,16 +182,16 @@ impl Server {
     }
 }
 
-async fn view(
+async fn view_page(
     State(server): State<Server>,
     Extension(user): Extension<User>,
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Response, HttpError> {
     let view = View::from_path(uri.path()).ok_or_else(HttpError::not_found)?;
-    let (state, content) = server.0.live.snapshot(&view).await;
-    let title = view.title(&server.0.live.cache().read());
-    let main = page::live(&view, &title, &state, &content);
+    let (state, content) = server.0.live_views.snapshot(&view).await;
+    let title = view.title(&server.0.live_views.cache().read());
+    let main = page::live_page(&view, &title, &state, &content);
     let (scripts, styles): (&[&str], &[&str]) = match view {
         View::Map | View::Services | View::Events => (&["map.js"], &[]),
         View::Service(_) => (&["logs.js"], &[]),
@@ -206,13 +206,13 @@ async fn view(
     Ok(response)
 }
 
-async fn usage(
+async fn usage_page(
     State(server): State<Server>,
     Extension(user): Extension<User>,
     headers: HeaderMap,
 ) -> Response {
     let layout = Layout { title: "Usage", path: "/usage", ..Layout::default() };
-    server.render_page(layout, &user, &headers, &page::usage())
+    server.render_page(layout, &user, &headers, &page::usage_page())
 }
 
 async fn deploy_page(
@@ -222,14 +222,14 @@ async fn deploy_page(
 ) -> Response {
     let layout =
         Layout { title: "Deploy", path: "/deploy", scripts: &["deploy.js"], ..Layout::default() };
-    server.render_page(layout, &user, &headers, &page::deploy(server.0.deploy.is_some()))
+    server.render_page(layout, &user, &headers, &page::deploy_page(server.0.deployer.is_some()))
 }
 
 async fn deploy_stack(
     State(server): State<Server>,
     Form(deployment): Form<Deployment>,
 ) -> Result<String, HttpError> {
-    let deploy = server.0.deploy.as_ref().ok_or_else(HttpError::not_found)?;
+    let deploy = server.0.deployer.as_ref().ok_or_else(HttpError::not_found)?;
     deploy.deploy(deployment).await.map_err(HttpError::invalid)
 }
 
@@ -240,7 +240,7 @@ struct LiveQuery {
 }
 
 /// Streams the changes of a page as events. A reconnecting browser sends the ID of the last event it received.
-async fn live(
+async fn live_events(
     State(server): State<Server>,
     Extension(user): Extension<User>,
     Query(query): Query<LiveQuery>,
@@ -248,7 +248,7 @@ async fn live(
 ) -> Result<Response, HttpError> {
     let view = View::from_path(&query.page).ok_or_else(HttpError::not_found)?;
     let state = last_event_id(&headers).unwrap_or(&query.state);
-    Ok(sse_response(user, server.0.live.events(&view, state)))
+    Ok(sse_response(user, server.0.live_views.events(&view, state)))
 }
 
 fn last_event_id(headers: &HeaderMap) -> Option<&str> {
@@ -257,7 +257,7 @@ fn last_event_id(headers: &HeaderMap) -> Option<&str> {
 
 /// Streams events until the user's access is revoked.
 fn sse_response(user: User, events: impl Stream<Item = Bytes> + Send + 'static) -> Response {
-    let events = events.take_until(Box::pin(user.revoked())).map(Ok::<_, io::Error>);
+    let events = events.take_until(Box::pin(user.wait_revoked())).map(Ok::<_, io::Error>);
     ([(CONTENT_TYPE, "text/event-stream")], Body::from_stream(events)).into_response()
 }
 
@@ -271,7 +271,7 @@ struct LogQuery {
     after: Option<i64>,
 }
 
-async fn log(
+async fn log_events(
     State(server): State<Server>,
     Extension(user): Extension<User>,
     Query(query): Query<LogQuery>,
@@ -279,7 +279,7 @@ async fn log(
 ) -> Result<Response, HttpError> {
     let mut selector = LogSelector::default();
     {
-        let cluster = server.0.live.cache().read();
+        let cluster = server.0.live_views.cache().read();
         match cluster.service(&query.service) {
             Some(service) => selector.service_ids.push(service.id.clone()),
             None if cluster.tasks.contains_key(&query.task) => selector.task_ids.push(query.task),
@@ -297,13 +297,14 @@ async fn open_terminal(
     Path(task): Path<String>,
     upgrade: WebSocketUpgrade,
 ) -> Result<Response, HttpError> {
-    let Some(permit) = server.0.terminals.try_acquire(&user.name) else {
-        let reason =
-            format!("limit of {MAX_PERMITS} open terminals reached; close a terminal first");
+    let Some(permit) = server.0.terminal_permits.try_acquire(&user.name) else {
+        let reason = format!(
+            "limit of {MAX_PERMITS_PER_USER} open terminals reached; close a terminal first"
+        );
         return Ok(upgrade.on_upgrade(|socket| terminal::close(socket, reason)));
     };
     let target = {
-        let cluster = server.0.live.cache().read();
+        let cluster = server.0.live_views.cache().read();
         let task = cluster.tasks.get(&task).ok_or_else(HttpError::not_found)?;
         let container = task.status.as_ref().and_then(|status| status.container.as_ref());
         let container =
@@ -315,7 +316,7 @@ async fn open_terminal(
     Ok(upgrade.on_upgrade(|socket| async move {
         tokio::select! {
             () = terminal::serve(socket, client, target) => {}
-            () = user.revoked() => {}
+            () = user.wait_revoked() => {}
         }
         drop(permit);
     }))
@@ -328,7 +329,7 @@ struct ActionForm {
     value: String,
 }
 
-async fn change_service(
+async fn run_service_action(
     Extension(user): Extension<User>,
     Path((name, action)): Path<(String, String)>,
     Form(form): Form<ActionForm>,
@@ -337,19 +338,19 @@ async fn change_service(
     Ok(action.execute(&user.connection.client(), &name).await?)
 }
 
-async fn change_node(
+async fn run_node_action(
     Extension(user): Extension<User>,
     Path((id, action)): Path<(String, String)>,
 ) -> Result<String, HttpError> {
     Ok(set_availability(&user.connection.client(), &id, &action).await?)
 }
 
-fn fragment(markup: maud::Markup) -> Html<String> {
+fn fragment_response(markup: maud::Markup) -> Html<String> {
     Html(fill_times(&markup.into_string(), SystemTime::now()))
 }
 
 async fn panel_audit(Extension(user): Extension<User>) -> Result<Html<String>, HttpError> {
-    Ok(fragment(panel::audit(&user.connection.client()).await?))
+    Ok(fragment_response(panel::audit(&user.connection.client()).await?))
 }
 
 async fn panel_usage(
@@ -357,15 +358,16 @@ async fn panel_usage(
     Extension(user): Extension<User>,
     Query(query): Query<panel::UsageQuery>,
 ) -> Result<Html<String>, HttpError> {
-    let response = panel::usage(&user.connection.client(), server.0.live.cache(), &query).await?;
-    Ok(fragment(response))
+    let response =
+        panel::usage(&user.connection.client(), server.0.live_views.cache(), &query).await?;
+    Ok(fragment_response(response))
 }
 
 async fn panel_versions(
     Extension(user): Extension<User>,
     Path(name): Path<String>,
 ) -> Result<Html<String>, HttpError> {
-    Ok(fragment(panel::versions(&user.connection.client(), name).await?))
+    Ok(fragment_response(panel::versions(&user.connection.client(), name).await?))
 }
 
 async fn panel_settings(
@@ -373,10 +375,12 @@ async fn panel_settings(
     Extension(user): Extension<User>,
     Path(name): Path<String>,
 ) -> Result<Html<String>, HttpError> {
-    Ok(fragment(panel::settings(&user.connection.client(), server.0.live.cache(), name).await?))
+    Ok(fragment_response(
+        panel::settings(&user.connection.client(), server.0.live_views.cache(), name).await?,
+    ))
 }
 
-async fn asset(Path(name): Path<String>) -> Result<Response, HttpError> {
+async fn serve_asset(Path(name): Path<String>) -> Result<Response, HttpError> {
     let asset = ASSETS.iter().find(|asset| asset.name == name).ok_or_else(HttpError::not_found)?;
     let mut response = (
         [

@@ -21,9 +21,9 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(12 * 60 * 60);
 const MAX_SESSIONS: usize = 256;
 /// Maximum number of connections per user that are protected from eviction. Allows several users to share one client
 /// certificate.
-pub const MAX_PERMITS: usize = 64;
+pub const MAX_PERMITS_PER_USER: usize = 64;
 /// Interval for checking whether a user with open streams has been revoked.
-const REVOCATION_INTERVAL: Duration = Duration::from_secs(1);
+const REVOCATION_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A logged-in user.
 #[derive(Clone)]
@@ -48,9 +48,9 @@ impl User {
     }
 
     /// Waits until the user's access is revoked. Used to close open streams.
-    pub async fn revoked(self) {
+    pub async fn wait_revoked(self) {
         while !(self.is_revoked)() {
-            sleep(REVOCATION_INTERVAL).await;
+            sleep(REVOCATION_POLL_INTERVAL).await;
         }
     }
 }
@@ -67,7 +67,7 @@ pub struct Permits(Arc<Mutex<HashMap<String, usize>>>);
 /// A permit for one connection, released on drop.
 pub struct Permit {
     permits: Permits,
-    name: String,
+    user_name: String,
 }
 
 impl Permits {
@@ -75,22 +75,22 @@ impl Permits {
     pub fn try_acquire(&self, name: &str) -> Option<Permit> {
         let mut counts = self.0.lock();
         let count = counts.entry(name.to_owned()).or_default();
-        if *count >= MAX_PERMITS {
+        if *count >= MAX_PERMITS_PER_USER {
             return None;
         }
         *count += 1;
-        Some(Permit { permits: self.clone(), name: name.to_owned() })
+        Some(Permit { permits: self.clone(), user_name: name.to_owned() })
     }
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
         let mut counts = self.permits.0.lock();
-        let remaining = counts.get(&self.name).map_or(0, |count| count.saturating_sub(1));
+        let remaining = counts.get(&self.user_name).map_or(0, |count| count.saturating_sub(1));
         if remaining > 0 {
-            counts.insert(self.name.clone(), remaining);
+            counts.insert(self.user_name.clone(), remaining);
         } else {
-            counts.remove(&self.name);
+            counts.remove(&self.user_name);
         }
     }
 }
@@ -101,7 +101,7 @@ pub struct Sessions(Mutex<SessionState>);
 
 #[derive(Default)]
 struct SessionState {
-    tokens: HashMap<String, (User, Instant)>,
+    login_tokens: HashMap<String, (User, Instant)>,
     /// Sessions keyed by cookie.
     sessions: HashMap<String, Session>,
 }
@@ -145,15 +145,15 @@ impl Sessions {
     pub fn issue_token(&self, user: User) -> String {
         let token = random_id();
         let mut state = self.0.lock();
-        state.tokens.retain(|_, (_, issued_at)| issued_at.elapsed() < TOKEN_LIFETIME);
-        state.tokens.insert(token.clone(), (user, Instant::now()));
+        state.login_tokens.retain(|_, (_, issued_at)| issued_at.elapsed() < TOKEN_LIFETIME);
+        state.login_tokens.insert(token.clone(), (user, Instant::now()));
         token
     }
 
     /// Exchanges a one-time token for a session.
     pub fn redeem_token(&self, token: &str) -> Result<Credentials, InvalidToken> {
         let mut state = self.0.lock();
-        match state.tokens.remove(token) {
+        match state.login_tokens.remove(token) {
             Some((user, issued_at)) if issued_at.elapsed() < TOKEN_LIFETIME => Ok(state.open(user)),
             _ => Err(InvalidToken),
         }
@@ -264,8 +264,8 @@ mod tests {
     fn permits_are_limited_per_user() {
         let permits = Permits::default();
         let mut acquired: Vec<Permit> =
-            (0..MAX_PERMITS).filter_map(|_| permits.try_acquire("eve")).collect();
-        assert_eq!(acquired.len(), MAX_PERMITS);
+            (0..MAX_PERMITS_PER_USER).filter_map(|_| permits.try_acquire("eve")).collect();
+        assert_eq!(acquired.len(), MAX_PERMITS_PER_USER);
         assert!(permits.try_acquire("eve").is_none() && permits.try_acquire("ann").is_some());
         acquired.pop();
         assert!(permits.try_acquire("eve").is_some());

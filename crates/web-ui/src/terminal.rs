@@ -31,11 +31,11 @@ pub struct ContainerRef {
 
 /// Runs a shell in the container until the shell exits or the browser disconnects.
 pub async fn serve(mut socket: WebSocket, client: Client, container: ContainerRef) {
-    let engine = ExecClient { client, node_id: container.node_id };
-    let reason = match engine.start(&container.container_id).await {
-        Ok((exec, stream)) => {
-            engine.relay(&mut socket, &exec, stream).await;
-            engine.exit_message(&exec).await
+    let exec_client = ExecClient { client, node_id: container.node_id };
+    let reason = match exec_client.start_shell(&container.container_id).await {
+        Ok((exec_id, stream)) => {
+            exec_client.relay(&mut socket, &exec_id, stream).await;
+            exec_client.exit_message(&exec_id).await
         }
         Err(error) => error.to_string(),
     };
@@ -64,7 +64,10 @@ struct ExecClient {
 }
 
 impl ExecClient {
-    async fn start(&self, container: &str) -> Result<(String, TokioIo<Upgraded>), TerminalError> {
+    async fn start_shell(
+        &self,
+        container_id: &str,
+    ) -> Result<(String, TokioIo<Upgraded>), TerminalError> {
         let config = json!({
             "Cmd": ["/bin/sh", "-c", SHELL_COMMAND],
             "Env": ["TERM=xterm-256color"],
@@ -73,19 +76,19 @@ impl ExecClient {
             "AttachStdout": true,
             "AttachStderr": true,
         });
-        let path = format!("/containers/{container}/exec");
+        let path = format!("/containers/{container_id}/exec");
         let created = read_json(self.send(Method::POST, &path, &config, false).await?).await?;
-        let exec = created["Id"].as_str().unwrap_or_default().to_owned();
-        let start = json!({ "Detach": false, "Tty": true, "StartFirst": true });
-        let path = format!("/exec/{exec}/start");
-        let mut response = self.send(Method::POST, &path, &start, true).await?;
+        let exec_id = created["Id"].as_str().unwrap_or_default().to_owned();
+        let start_options = json!({ "Detach": false, "Tty": true, "StartFirst": true });
+        let path = format!("/exec/{exec_id}/start");
+        let mut response = self.send(Method::POST, &path, &start_options, true).await?;
         let stream =
             hyper::upgrade::on(&mut response).await.map_err(|_| TerminalError::ConnectionLost)?;
-        Ok((exec, TokioIo::new(stream)))
+        Ok((exec_id, TokioIo::new(stream)))
     }
 
     /// Copies input and output concurrently, so that heavy shell output cannot block keystrokes.
-    async fn relay(&self, socket: &mut WebSocket, exec: &str, stream: TokioIo<Upgraded>) {
+    async fn relay(&self, socket: &mut WebSocket, exec_id: &str, stream: TokioIo<Upgraded>) {
         let (mut output, mut input) = split(stream);
         let (mut sender, mut receiver) = socket.split();
         let copy_output = async {
@@ -102,7 +105,7 @@ impl ExecClient {
                 let is_closed = match message {
                     Message::Binary(keys) => input.write_all(&keys).await.is_err(),
                     Message::Text(size) => {
-                        self.resize(exec, size.as_str()).await;
+                        self.resize(exec_id, size.as_str()).await;
                         false
                     }
                     Message::Ping(_) | Message::Pong(_) => false,
@@ -121,20 +124,20 @@ impl ExecClient {
     }
 
     /// Resizes the terminal to `COLUMNS ROWS`. Errors are ignored because the terminal remains usable.
-    async fn resize(&self, exec: &str, size: &str) {
+    async fn resize(&self, exec_id: &str, size: &str) {
         let mut numbers = size.split(' ').map(|field| field.parse::<u64>().unwrap_or(0));
         let (Some(width @ 1..=MAX_DIMENSION), Some(height @ 1..=MAX_DIMENSION)) =
             (numbers.next(), numbers.next())
         else {
             return;
         };
-        let path = format!("/exec/{exec}/resize?h={height}&w={width}");
+        let path = format!("/exec/{exec_id}/resize?h={height}&w={width}");
         let _ = self.send(Method::POST, &path, &Value::Null, false).await;
     }
 
     /// Returns a message that describes the shell's exit status.
-    async fn exit_message(&self, exec: &str) -> String {
-        let path = format!("/exec/{exec}/json");
+    async fn exit_message(&self, exec_id: &str) -> String {
+        let path = format!("/exec/{exec_id}/json");
         let inspect = match self.send(Method::GET, &path, &Value::Null, false).await {
             Ok(response) => read_json(response).await.unwrap_or_default(),
             Err(error) => return error.to_string(),
@@ -150,12 +153,12 @@ impl ExecClient {
         method: Method,
         path: &str,
         body: &Value,
-        is_stream: bool,
+        upgrade: bool,
     ) -> Result<Response<Incoming>, TerminalError> {
         let text = if body.is_null() { String::new() } else { body.to_string() };
         let mut request = Request::builder().method(method).uri(path).header(HOST, "node");
         request = request.header(CONTENT_TYPE, "application/json");
-        if is_stream {
+        if upgrade {
             request = request.header(CONNECTION, "Upgrade").header(UPGRADE, "tcp");
         }
         let request =

@@ -11,7 +11,7 @@ mod services;
 mod task_details;
 
 pub use self::diff::PageContent;
-use crate::cluster::Cluster;
+use crate::cluster::ClusterState;
 
 /// Page with live updates.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -55,7 +55,7 @@ impl View {
     }
 
     /// Renders the view for `cluster`.
-    pub fn render(&self, cluster: &Cluster) -> PageContent {
+    pub fn render(&self, cluster: &ClusterState) -> PageContent {
         match self {
             Self::Map => map::render(cluster),
             Self::Services => services::render(cluster),
@@ -67,7 +67,7 @@ impl View {
     }
 
     /// Returns the page title.
-    pub fn title(&self, cluster: &Cluster) -> String {
+    pub fn title(&self, cluster: &ClusterState) -> String {
         match self {
             Self::Map => "Map".to_owned(),
             Self::Services => "Services".to_owned(),

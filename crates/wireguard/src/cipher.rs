@@ -11,9 +11,9 @@ const BUFFER_SIZE: usize = 2048;
 
 /// Measures the encrypt-and-decrypt throughput of the calling thread, in bits per second.
 pub fn measure_throughput(duration: Duration) -> f64 {
-    let (mut initiator, mut responder) = session();
+    let (mut initiator, mut responder) = connected_tunnels();
     let (mut encrypted, mut decrypted) = ([0; BUFFER_SIZE], [0; BUFFER_SIZE]);
-    let (start, packet, mut count) = (Instant::now(), packet(), 0);
+    let (start, packet, mut count) = (Instant::now(), sample_packet(), 0);
     while start.elapsed() < duration {
         let TunnResult::WriteToNetwork(bytes) = initiator.encapsulate(&packet, &mut encrypted)
         else {
@@ -28,7 +28,7 @@ pub fn measure_throughput(duration: Duration) -> f64 {
 }
 
 /// Returns an IPv4 packet with the header fields that boringtun reads.
-fn packet() -> [u8; PACKET_SIZE] {
+fn sample_packet() -> [u8; PACKET_SIZE] {
     let mut packet = [0; PACKET_SIZE];
     packet[0] = 0x45;
     packet[2..4].copy_from_slice(&(PACKET_SIZE as u16).to_be_bytes());
@@ -36,7 +36,7 @@ fn packet() -> [u8; PACKET_SIZE] {
 }
 
 /// Returns two tunnels with an established session.
-fn session() -> (Tunn, Tunn) {
+fn connected_tunnels() -> (Tunn, Tunn) {
     let keys: [[u8; 32]; 2] = [rand::random(), rand::random()];
     let [initiator, responder] = keys.map(StaticSecret::from);
     let (initiator_public, responder_public) =

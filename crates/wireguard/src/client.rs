@@ -30,8 +30,8 @@ impl Client {
         request: &Request,
         file: Option<BorrowedFd<'_>>,
     ) -> io::Result<Status> {
-        swarm_supervisor::write(&mut self.stream, request, file.as_slice())?;
-        Ok(swarm_supervisor::read(&mut self.stream)?.0)
+        swarm_supervisor::send_message(&mut self.stream, request, file.as_slice())?;
+        Ok(swarm_supervisor::receive_message(&mut self.stream)?.0)
     }
 
     /// Waits until the process exits and closes the connection.

@@ -26,7 +26,7 @@ pub enum DropReason {
     WriteError,
 }
 
-const NAMES: [(DropReason, &str); 8] = [
+const REASON_NAMES: [(DropReason, &str); 8] = [
     (DropReason::Malformed, "malformed"),
     (DropReason::UnknownDestination, "unknown-destination"),
     (DropReason::UnknownPeer, "unknown-peer"),
@@ -39,7 +39,7 @@ const NAMES: [(DropReason, &str); 8] = [
 
 /// Drop counters by reason.
 #[derive(Debug, Default)]
-pub struct DropCounters([AtomicU64; NAMES.len()]);
+pub struct DropCounters([AtomicU64; REASON_NAMES.len()]);
 
 impl DropCounters {
     pub fn increment(&self, reason: DropReason) {
@@ -50,7 +50,7 @@ impl DropCounters {
         let read = |(reason, name): &(DropReason, &str)| {
             ((*name).to_owned(), self.0[*reason as usize].load(Ordering::Relaxed))
         };
-        NAMES.iter().map(read).collect()
+        REASON_NAMES.iter().map(read).collect()
     }
 }
 

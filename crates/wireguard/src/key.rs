@@ -10,25 +10,25 @@ use serde::{Deserialize, Serialize};
 use zeroize::{Zeroize, ZeroizeOnDrop};
 
 /// Length of all keys and secrets, in bytes.
-pub const LENGTH: usize = 32;
+pub const KEY_LEN: usize = 32;
 /// Domain separation label for deriving preshared keys from the secret.
 const KDF_LABEL: &[u8] = b"swarm overlay tunnel pair 1";
 
 /// A private key. Zeroized on drop and redacted in debug output.
 #[derive(Clone, Zeroize, ZeroizeOnDrop, Serialize, Deserialize)]
-pub struct PrivateKey(#[serde(with = "hex_bytes")] [u8; LENGTH]);
+pub struct PrivateKey(#[serde(with = "hex_bytes")] [u8; KEY_LEN]);
 
 /// A public key.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct PublicKey(#[serde(with = "hex_bytes")] [u8; LENGTH]);
+pub struct PublicKey(#[serde(with = "hex_bytes")] [u8; KEY_LEN]);
 
 /// The preshared key of two nodes. Zeroized on drop.
 #[derive(Clone, PartialEq, Eq, Zeroize, ZeroizeOnDrop, Serialize, Deserialize)]
-pub struct SharedKey(#[serde(with = "hex_bytes")] [u8; LENGTH]);
+pub struct SharedKey(#[serde(with = "hex_bytes")] [u8; KEY_LEN]);
 
 impl PrivateKey {
     /// Creates a key from random bytes.
-    pub fn new(random: [u8; LENGTH]) -> Self {
+    pub fn new(random: [u8; KEY_LEN]) -> Self {
         Self(random)
     }
 
@@ -49,7 +49,7 @@ impl PublicKey {
     }
 
     /// Returns the raw key bytes.
-    pub fn bytes(&self) -> &[u8; LENGTH] {
+    pub fn bytes(&self) -> &[u8; KEY_LEN] {
         &self.0
     }
 
@@ -60,7 +60,7 @@ impl PublicKey {
 
 impl SharedKey {
     /// Derives the preshared key of two nodes from the cluster secret. The result is independent of the argument order.
-    pub fn derive(secret: &[u8; LENGTH], first: &PublicKey, second: &PublicKey) -> Self {
+    pub fn derive(secret: &[u8; KEY_LEN], first: &PublicKey, second: &PublicKey) -> Self {
         let (low, high) = if first <= second { (first, second) } else { (second, first) };
         // Infallible, because the secret has the BLAKE2s key length.
         let mut mac = Blake2sMac256::new((secret).into());
@@ -70,7 +70,7 @@ impl SharedKey {
         Self(mac.finalize_fixed().into())
     }
 
-    pub(crate) fn bytes(&self) -> [u8; LENGTH] {
+    pub(crate) fn bytes(&self) -> [u8; KEY_LEN] {
         self.0
     }
 }
@@ -123,16 +123,16 @@ mod tests {
 
     #[test]
     fn shared_key_is_symmetric_and_unique() {
-        let [a, b, c] = [1, 2, 3].map(|n| PrivateKey::new([n; LENGTH]).public());
-        let shared = SharedKey::derive(&[9; LENGTH], &a, &b);
-        assert!(shared == SharedKey::derive(&[9; LENGTH], &b, &a));
-        assert!(shared != SharedKey::derive(&[9; LENGTH], &a, &c));
-        assert!(shared != SharedKey::derive(&[8; LENGTH], &a, &b));
+        let [a, b, c] = [1, 2, 3].map(|n| PrivateKey::new([n; KEY_LEN]).public());
+        let shared = SharedKey::derive(&[9; KEY_LEN], &a, &b);
+        assert!(shared == SharedKey::derive(&[9; KEY_LEN], &b, &a));
+        assert!(shared != SharedKey::derive(&[9; KEY_LEN], &a, &c));
+        assert!(shared != SharedKey::derive(&[8; KEY_LEN], &a, &b));
     }
 
     #[test]
     fn private_key_is_redacted_in_debug_output() {
-        let output = format!("{:?}", PrivateKey::new([0xab; LENGTH]));
+        let output = format!("{:?}", PrivateKey::new([0xab; KEY_LEN]));
         assert!(!output.contains("ab") && !output.contains("171"), "{output}");
     }
 }

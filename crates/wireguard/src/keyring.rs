@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::key::{LENGTH, PrivateKey, PublicKey, SharedKey};
+use crate::key::{KEY_LEN, PrivateKey, PublicKey, SharedKey};
 
 /// Minimum time to retain the previous key while the managers distribute the new one.
-pub const OVERLAP: Duration = Duration::from_secs(60);
+pub const ROTATION_OVERLAP: Duration = Duration::from_secs(60);
 /// Maximum number of keys per node. Matches the number of secrets that the managers retain.
 const MAX_KEYS: usize = 3;
 
@@ -39,7 +39,7 @@ pub struct Secret {
     /// Incremented each time the secret is rotated.
     pub epoch: u64,
     /// The secret bytes.
-    pub secret: zeroize::Zeroizing<[u8; LENGTH]>,
+    pub secret: zeroize::Zeroizing<[u8; KEY_LEN]>,
 }
 
 /// Key rotation progress of the cluster.
@@ -73,9 +73,9 @@ impl Keyring {
         &mut self,
         epochs: Epochs,
         now: u64,
-        random: impl FnOnce() -> [u8; LENGTH],
+        random: impl FnOnce() -> [u8; KEY_LEN],
     ) -> bool {
-        let before = self.keys.len();
+        let previous_len = self.keys.len();
         let newest = self.keys.first();
         if newest.is_none_or(|key| key.epoch < epochs.newest) {
             let private = PrivateKey::new(random());
@@ -86,12 +86,12 @@ impl Keyring {
         if self.is_distributed(now) && newest.is_some_and(|key| epochs.slowest_node >= key.epoch) {
             self.keys.truncate(1);
         }
-        self.keys.len() != before
+        self.keys.len() != previous_len
     }
 
     /// Returns whether enough time has passed for all connected nodes to receive the newest key.
     pub fn is_distributed(&self, now: u64) -> bool {
-        self.keys.first().is_some_and(|key| now >= key.created_at + OVERLAP.as_secs())
+        self.keys.first().is_some_and(|key| now >= key.created_at + ROTATION_OVERLAP.as_secs())
     }
 }
 
@@ -108,33 +108,33 @@ mod tests {
     use super::*;
 
     fn secret(epoch: u64) -> Secret {
-        Secret { epoch, secret: [epoch as u8; LENGTH].into() }
+        Secret { epoch, secret: [epoch as u8; KEY_LEN].into() }
     }
 
     #[test]
     fn rotates_on_new_epoch_and_drops_old_key() {
         let mut keyring = Keyring::default();
         let progress = |newest, slowest_node| Epochs { newest, slowest_node };
-        assert!(keyring.rotate(progress(1, 1), 100, || [1; LENGTH]));
+        assert!(keyring.rotate(progress(1, 1), 100, || [1; KEY_LEN]));
         assert!(
-            !keyring.rotate(progress(1, 1), 10_000, || [2; LENGTH])
+            !keyring.rotate(progress(1, 1), 10_000, || [2; KEY_LEN])
                 && keyring.is_distributed(10_000)
         );
-        assert!(keyring.rotate(progress(2, 1), 10_000, || [3; LENGTH]));
+        assert!(keyring.rotate(progress(2, 1), 10_000, || [3; KEY_LEN]));
         let epochs = |keyring: &Keyring| keyring.keys.iter().map(|k| k.epoch).collect::<Vec<_>>();
         assert_eq!(epochs(&keyring), [2, 1]);
-        assert!(!keyring.rotate(progress(2, 2), 10_059, || [4; LENGTH]));
+        assert!(!keyring.rotate(progress(2, 2), 10_059, || [4; KEY_LEN]));
         assert!(
-            !keyring.rotate(progress(2, 1), 10_060, || [4; LENGTH]),
+            !keyring.rotate(progress(2, 1), 10_060, || [4; KEY_LEN]),
             "old key should be retained while a peer has not rotated"
         );
-        assert!(keyring.rotate(progress(2, 2), 10_060, || [4; LENGTH]));
+        assert!(keyring.rotate(progress(2, 2), 10_060, || [4; KEY_LEN]));
         assert_eq!(epochs(&keyring), [2]);
     }
 
     #[test]
     fn shared_key_matches_across_epochs() {
-        let [a, b] = [1, 2].map(|n| PrivateKey::new([n; LENGTH]).public());
+        let [a, b] = [1, 2].map(|n| PrivateKey::new([n; KEY_LEN]).public());
         let key = |public, epoch| NodeKey { public, epoch };
         let (early, late) = (vec![secret(1)], vec![secret(2), secret(1)]);
         let from_b = shared_key(&early, key(b, 1), key(a, 2));

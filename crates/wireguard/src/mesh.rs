@@ -14,14 +14,14 @@ use boringtun::noise::{Packet, Tunn, TunnResult};
 use boringtun::x25519::{PublicKey as X25519PublicKey, StaticSecret};
 
 pub use self::peer::Peer;
-pub use self::tunnel::{Decrypted, OVERHEAD, Session, Tunnel};
+pub use self::tunnel::{Decrypted, OVERHEAD, Tunnel, TunnelGuard};
 use crate::key::{PrivateKey, PublicKey};
 use crate::protocol;
 
 /// Handshake rate above which senders must prove ownership of their address with a cookie.
 const HANDSHAKES_PER_SECOND: u64 = 200;
 /// Maximum tunnel index. boringtun reserves the low 8 bits of the 32-bit index.
-const MAX_INDEX: u32 = (1 << 24) - 1;
+const MAX_TUNNEL_INDEX: u32 = (1 << 24) - 1;
 
 /// A local key and its handshake rate limiters.
 pub struct LocalKey {
@@ -31,7 +31,7 @@ pub struct LocalKey {
     /// Rate-limits handshakes before any expensive processing.
     limiter: RateLimiter,
     /// No-op limiter for boringtun's redundant internal check.
-    unlimited: Arc<RateLimiter>,
+    noop_limiter: Arc<RateLimiter>,
 }
 
 /// This node's tunnels. Immutable: reconfiguration creates a new instance.
@@ -80,7 +80,7 @@ impl Mesh {
                 let existing = old.and_then(|p| p.tunnel(pair));
                 existing.or_else(|| {
                     let key = mesh.keys.iter().find(|key| key.public == pair.local)?;
-                    Some(Arc::new(Tunnel::new(key, pair, next_index() & MAX_INDEX)))
+                    Some(Arc::new(Tunnel::new(key, pair, next_index() & MAX_TUNNEL_INDEX)))
                 })
             });
             let peer = Arc::new(Peer::new(peer, tunnels.collect(), old.map(|p| &**p)));
@@ -103,20 +103,20 @@ impl Mesh {
     }
 
     /// Resets the per-second handshake counters.
-    pub fn reset_limits(&self) {
+    pub fn reset_rate_limits(&self) {
         for key in &self.keys {
             key.limiter.reset_count();
-            key.unlimited.reset_count();
+            key.noop_limiter.reset_count();
         }
     }
 
     /// Finds the tunnel for an incoming datagram.
-    pub fn incoming(&self, datagram: &[u8], from: SocketAddr) -> Incoming {
+    pub fn classify(&self, datagram: &[u8], from: SocketAddr) -> Incoming {
         let index = match Tunn::parse_incoming_packet(datagram) {
             Ok(Packet::PacketData(p)) => p.receiver_idx,
             Ok(Packet::HandshakeResponse(p)) => p.receiver_idx,
             Ok(Packet::PacketCookieReply(p)) => p.receiver_idx,
-            Ok(Packet::HandshakeInit(_)) => return self.incoming_handshake(datagram, from),
+            Ok(Packet::HandshakeInit(_)) => return self.classify_handshake(datagram, from),
             Err(_) => return Incoming::Unknown,
         };
         match self.tunnels.get(&(index >> 8)) {
@@ -127,7 +127,7 @@ impl Mesh {
 
     /// Finds the tunnel for a handshake initiation, which has no receiver index. Its first MAC identifies the local key,
     /// and its encrypted static key identifies the sender.
-    fn incoming_handshake(&self, datagram: &[u8], from: SocketAddr) -> Incoming {
+    fn classify_handshake(&self, datagram: &[u8], from: SocketAddr) -> Incoming {
         for key in &self.keys {
             let mut cookie = [0; 64];
             let packet = match key.limiter.verify_packet(Some(from.ip()), datagram, &mut cookie) {
@@ -138,11 +138,13 @@ impl Mesh {
                 Err(_) => continue,
             };
             let Packet::HandshakeInit(packet) = packet else { return Incoming::Unknown };
-            let Ok(half) = parse_handshake_anon(&key.secret, &key.x25519_public, &packet) else {
+            let Ok(handshake) = parse_handshake_anon(&key.secret, &key.x25519_public, &packet)
+            else {
                 return Incoming::Unknown;
             };
             let is_match = |(_, tunnel): &&(Arc<Peer>, Arc<Tunnel>)| {
-                tunnel.local == key.public && *tunnel.peer.bytes() == half.peer_static_public
+                tunnel.local_key == key.public
+                    && *tunnel.peer_key.bytes() == handshake.peer_static_public
             };
             if let Some((peer, tunnel)) = self.tunnels.values().find(is_match) {
                 return Incoming::Tunnel(peer.clone(), tunnel.clone());
@@ -159,8 +161,8 @@ impl Mesh {
         }
         let (secret, x25519_public) = (key.secret(), public.to_x25519());
         let limiter = RateLimiter::new(&x25519_public, HANDSHAKES_PER_SECOND);
-        let unlimited = Arc::new(RateLimiter::new(&x25519_public, u64::MAX));
-        Arc::new(LocalKey { public, secret, x25519_public, limiter, unlimited })
+        let noop_limiter = Arc::new(RateLimiter::new(&x25519_public, u64::MAX));
+        Arc::new(LocalKey { public, secret, x25519_public, limiter, noop_limiter })
     }
 }
 

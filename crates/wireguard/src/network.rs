@@ -12,47 +12,51 @@ use crate::protocol;
 pub struct Network {
     pub vni: u32,
     pub digest: u64,
-    table: protocol::Network,
+    config: protocol::Network,
     by_node: HashMap<String, usize>,
     by_mac: HashMap<Mac, usize>,
     by_address: HashMap<IpAddr, usize>,
 }
 
 impl Network {
-    pub fn new(table: protocol::Network) -> Self {
-        let members = || table.members.iter().enumerate();
+    pub fn new(config: protocol::Network) -> Self {
+        let members = || config.members.iter().enumerate();
         let by_node = members().map(|(member, m)| (m.node.clone(), member)).collect();
         let by_mac = members().map(|(member, m)| (m.mac, member)).collect();
         let addresses =
             members().flat_map(|(member, m)| m.addresses.iter().map(move |a| (*a, member)));
         let by_address = addresses.collect();
-        let digest = protocol::digest(&table);
-        Self { vni: table.vni, digest, by_node, by_mac, by_address, table }
+        let digest = protocol::digest(&config);
+        Self { vni: config.vni, digest, by_node, by_mac, by_address, config }
     }
 
     /// Returns the ID of the node that owns `mac`.
     pub fn node_by_mac(&self, mac: Mac) -> Option<&str> {
         let member = *self.by_mac.get(&mac)?;
-        self.table.members.get(member).map(|member| member.node.as_str())
+        self.config.members.get(member).map(|member| member.node.as_str())
     }
 
     /// Returns a source address filter for frames from `node`.
     pub fn source_filter(&self, node: &str) -> SourceFilter<'_> {
-        SourceFilter { network: self, from: self.by_node.get(node).copied(), last: None }
+        SourceFilter {
+            network: self,
+            sender_index: self.by_node.get(node).copied(),
+            last_allowed: None,
+        }
     }
 
     /// Returns whether member `from` may use these source addresses. The MAC address must be the node's, and the IP
     /// address must belong to the node, one of its containers or the gateway. Transit networks also allow unassigned
     /// addresses, which belong to clients of published ports.
-    fn allows(&self, from: usize, (mac, source): (Mac, IpAddr)) -> bool {
-        if self.by_mac.get(&mac) != Some(&from) {
+    fn allows(&self, sender_index: usize, (mac, source): (Mac, IpAddr)) -> bool {
+        if self.by_mac.get(&mac) != Some(&sender_index) {
             return false;
         }
         match self.by_address.get(&source) {
-            Some(owner) => *owner == from,
+            Some(owner) => *owner == sender_index,
             None => {
-                let is_gateway = self.table.gateways.contains(&source);
-                self.table.transit || is_gateway || is_link_local(source)
+                let is_gateway = self.config.gateways.contains(&source);
+                self.config.transit || is_gateway || is_link_local(source)
             }
         }
     }
@@ -63,21 +67,22 @@ impl Network {
 pub struct SourceFilter<'a> {
     network: &'a Network,
     /// Member index, or `None` if the node is not in the network.
-    from: Option<usize>,
+    sender_index: Option<usize>,
     /// Most recently allowed source addresses.
-    last: Option<(Mac, IpAddr)>,
+    last_allowed: Option<(Mac, IpAddr)>,
 }
 
 impl SourceFilter<'_> {
     /// Returns whether the node may send `frame`.
     pub fn allows(&mut self, frame: &[u8]) -> bool {
         let (Some((_, mac)), Some(source)) = (macs(frame), source_ip(frame)) else { return false };
-        if self.last == Some((mac, source)) {
+        if self.last_allowed == Some((mac, source)) {
             return true;
         }
-        let is_allowed = self.from.is_some_and(|from| self.network.allows(from, (mac, source)));
+        let is_allowed =
+            self.sender_index.is_some_and(|from| self.network.allows(from, (mac, source)));
         if is_allowed {
-            self.last = Some((mac, source));
+            self.last_allowed = Some((mac, source));
         }
         is_allowed
     }

@@ -56,7 +56,7 @@ pub(crate) struct Process {
     workers: Workers,
     pub drops: DropCounters,
     /// Most recently allocated tunnel index.
-    index: Mutex<u32>,
+    last_tunnel_index: Mutex<u32>,
     // Serializes configuration changes.
     update_lock: Mutex<()>,
     stopped: AtomicBool,
@@ -76,19 +76,19 @@ pub fn run(dir: &Path) -> Result<(), ProcessError> {
         move |source| ProcessError::System { operation, source }
     };
     std::fs::create_dir_all(dir).map_err(system_error("create"))?;
-    let _lock = lock(dir)?;
+    let _lock = acquire_lock_file(dir)?;
     let listener = listen::listen(dir).map_err(system_error("listen in"))?;
     let process = Process::new().map_err(system_error("initialize workers for"))?;
     let process = Arc::new(process);
     Workers::start(&process).map_err(system_error("start workers for"))?;
     let timer_process = process.clone();
-    spawn("timers", move || timers::run(&timer_process))
+    spawn_thread("timers", move || timers::run(&timer_process))
         .map_err(system_error("start timers for"))?;
     listen::serve(dir, listener, &process).map_err(system_error("listen in"))?;
     Ok(())
 }
 
-fn lock(dir: &Path) -> Result<File, ProcessError> {
+fn acquire_lock_file(dir: &Path) -> Result<File, ProcessError> {
     let path = dir.join(LOCK_FILE);
     let result =
         OpenOptions::new().create(true).truncate(false).write(true).mode(0o600).open(&path);
@@ -105,7 +105,7 @@ fn lock(dir: &Path) -> Result<File, ProcessError> {
     }
 }
 
-pub(crate) fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
+pub(crate) fn spawn_thread(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
     thread::Builder::new().name(name.to_owned()).spawn(work).map(drop)
 }
 
@@ -118,7 +118,7 @@ impl Process {
             workers: Workers::new()?,
             drops: DropCounters::default(),
             // Start at a random index, because peers may still send to the tunnels of a previous process.
-            index: Mutex::new(rand::random()),
+            last_tunnel_index: Mutex::new(rand::random()),
             update_lock: Mutex::new(()),
             stopped: AtomicBool::new(false),
         })
@@ -157,8 +157,8 @@ impl Process {
         let error = match request {
             Request::Status => None,
             Request::Mesh(mesh) => self.set_mesh(&mesh).err().map(|e| e.to_string()),
-            Request::Network(table) => {
-                self.set_network(table);
+            Request::Network(network) => {
+                self.set_network(network);
                 None
             }
             Request::RemoveNetwork { vni } => {
@@ -187,7 +187,7 @@ impl Process {
             networks.entry(network.vni).or_default().digest = network.digest;
         }
         for tap in taps.values() {
-            networks.entry(tap.vni).or_default().device = tap.device;
+            networks.entry(tap.vni).or_default().device = tap.ifindex;
         }
         Status {
             version: protocol::VERSION,
@@ -203,19 +203,19 @@ impl Process {
         let _guard = self.update_lock.lock();
         let config = self.config.load_full();
         if self.socket().is_none() || config.mesh.port != desired.port {
-            let with_port = |e: io::Error| {
+            let add_port_to_error = |e: io::Error| {
                 io::Error::new(
                     e.kind(),
                     format!("failed to bind UDP port {} for encrypted networks: {e}", desired.port),
                 )
             };
-            let socket = Arc::new(udp::bind(desired.port).map_err(with_port)?);
+            let socket = Arc::new(udp::bind(desired.port).map_err(add_port_to_error)?);
             self.workers.add_socket(&*socket)?;
             if let Some(old) = self.socket.swap(Some(socket)) {
                 self.workers.remove_socket(&*old);
             }
         }
-        let mut index = self.index.lock();
+        let mut index = self.last_tunnel_index.lock();
         let mesh = config.mesh.reconfigured(desired, || {
             *index = index.wrapping_add(1);
             *index
@@ -227,11 +227,11 @@ impl Process {
         Ok(())
     }
 
-    fn set_network(&self, table: protocol::Network) {
+    fn set_network(&self, network: protocol::Network) {
         let _guard = self.update_lock.lock();
         let config = self.config.load_full();
         let mut networks = config.networks.clone();
-        networks.insert(table.vni, Arc::new(Network::new(table)));
+        networks.insert(network.vni, Arc::new(Network::new(network)));
         self.config.store(Arc::new(Config { mesh: config.mesh.clone(), networks }));
     }
 

@@ -16,9 +16,9 @@ const MAX_SEGMENTS: usize = 64;
 /// Maximum number of bytes per system call, equal to the maximum UDP payload size.
 const MAX_BATCH_BYTES: usize = 65_507;
 /// Combined size of the IPv4 and UDP headers in bytes.
-const UDP_HEADERS: u32 = 20 + 8;
+const UDP_IP_HEADERS_LEN: u32 = 20 + 8;
 /// Combined size of the IPv4 and TCP headers in bytes, including the timestamp option.
-const TCP_HEADERS: u32 = 20 + 32;
+const TCP_IP_HEADERS_LEN: u32 = 20 + 32;
 /// Header space that the kernel reserves in a GSO frame (`MAX_TCP_HEADER`), plus one byte.
 const KERNEL_HEADROOM: u32 = 321;
 /// Socket buffer size in bytes. Large enough for a few milliseconds of traffic on a fast link.
@@ -27,9 +27,10 @@ const SOCKET_BUFFER_SIZE: usize = 8 << 20;
 /// Returns the maximum size of a GSO frame that can be sent in a single system call for the given MTU. Larger frames
 /// require multiple calls.
 pub fn max_gso_size(mtu: u32) -> u32 {
-    let datagram = mtu + crate::VXLAN_OVERHEAD + crate::WIREGUARD_OVERHEAD - UDP_HEADERS;
-    let segments = (MAX_BATCH_BYTES as u32 / datagram).min(MAX_SEGMENTS as u32);
-    segments * (mtu - TCP_HEADERS) + KERNEL_HEADROOM
+    let datagram_size =
+        mtu + crate::VXLAN_OVERHEAD + crate::WIREGUARD_OVERHEAD - UDP_IP_HEADERS_LEN;
+    let segments = (MAX_BATCH_BYTES as u32 / datagram_size).min(MAX_SEGMENTS as u32);
+    segments * (mtu - TCP_IP_HEADERS_LEN) + KERNEL_HEADROOM
 }
 
 /// A range of datagrams sent in a single system call. All datagrams are `size` bytes long, except that the last may be shorter.
@@ -37,7 +38,7 @@ pub fn max_gso_size(mtu: u32) -> u32 {
 pub struct GsoBatch {
     pub start: usize,
     pub end: usize,
-    pub size: usize,
+    pub datagram_size: usize,
 }
 
 /// Groups consecutive datagrams in a buffer into the minimum number of batches.
@@ -45,7 +46,7 @@ pub struct GsoBatch {
 pub struct GsoBatches {
     batches: Vec<GsoBatch>,
     /// Whether the last batch can be extended.
-    is_open: bool,
+    can_extend_last: bool,
 }
 
 impl GsoBatches {
@@ -53,16 +54,16 @@ impl GsoBatches {
     pub fn add(&mut self, start: usize, length: usize) {
         let end = start + length;
         if let Some(batch) = self.batches.last_mut() {
-            let count = (batch.end - batch.start) / batch.size;
+            let count = (batch.end - batch.start) / batch.datagram_size;
             let fits = count < MAX_SEGMENTS && end - batch.start <= MAX_BATCH_BYTES;
-            if self.is_open && fits && length <= batch.size && batch.end == start {
+            if self.can_extend_last && fits && length <= batch.datagram_size && batch.end == start {
                 batch.end = end;
-                self.is_open = length == batch.size;
+                self.can_extend_last = length == batch.datagram_size;
                 return;
             }
         }
-        self.batches.push(GsoBatch { start, end, size: length });
-        self.is_open = length > 0;
+        self.batches.push(GsoBatch { start, end, datagram_size: length });
+        self.can_extend_last = length > 0;
     }
 
     pub fn clear(&mut self) {
@@ -120,7 +121,7 @@ pub struct GroBatch {
     /// Total length in bytes.
     pub length: usize,
     /// Datagram size in bytes. The last datagram may be shorter.
-    pub size: usize,
+    pub datagram_size: usize,
     pub from: SocketAddr,
 }
 
@@ -145,7 +146,11 @@ pub fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<Option<GroBa
             size = segment;
         }
     }
-    Ok(Some(GroBatch { length: message.bytes, size: size.max(1), from: SocketAddr::V4(from) }))
+    Ok(Some(GroBatch {
+        length: message.bytes,
+        datagram_size: size.max(1),
+        from: SocketAddr::V4(from),
+    }))
 }
 
 #[cfg(test)]
@@ -158,7 +163,7 @@ mod tests {
         for (start, length) in [(0, 100), (100, 100), (200, 50), (250, 100)] {
             batches.add(start, length);
         }
-        let actual: Vec<_> = batches.iter().map(|b| (b.start, b.end, b.size)).collect();
+        let actual: Vec<_> = batches.iter().map(|b| (b.start, b.end, b.datagram_size)).collect();
         assert_eq!(actual, [(0, 250, 100), (250, 350, 100)]);
         let mut batches = GsoBatches::default();
         (0..100).for_each(|n| batches.add(n * 1472, 1472));
@@ -172,7 +177,7 @@ mod tests {
     fn max_gso_size_fills_exactly_one_batch() {
         for mtu in [576, 1340, 1390, 8890] {
             let payload = max_gso_size(mtu) - KERNEL_HEADROOM;
-            let segments = payload.div_ceil(mtu - TCP_HEADERS) as usize;
+            let segments = payload.div_ceil(mtu - TCP_IP_HEADERS_LEN) as usize;
             let datagram = mtu as usize + 82;
             assert!(segments <= MAX_SEGMENTS && segments * datagram <= MAX_BATCH_BYTES, "{mtu}");
             assert!(
@@ -193,7 +198,7 @@ mod tests {
         while datagrams.len() < 3 {
             let Some(received) = receive(&to, &mut buffer).unwrap() else { continue };
             let bytes = &buffer[..received.length];
-            datagrams.extend(bytes.chunks(received.size).map(<[u8]>::to_vec));
+            datagrams.extend(bytes.chunks(received.datagram_size).map(<[u8]>::to_vec));
         }
         assert_eq!(datagrams, bytes.chunks(1000).map(<[u8]>::to_vec).collect::<Vec<_>>());
     }

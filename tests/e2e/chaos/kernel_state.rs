@@ -14,7 +14,7 @@ struct ExpectedState {
     /// For each service, its VIP and a map from task address to node.
     services: BTreeMap<String, (String, BTreeMap<String, String>)>,
     /// Each node's address on the network.
-    nodes: BTreeMap<String, String>,
+    node_addresses: BTreeMap<String, String>,
 }
 
 /// Waits until every node's kernel state matches the managers' state. Panics with all differences on timeout.
@@ -49,7 +49,7 @@ impl ExpectedState {
         Self {
             id: text(&inspect[0], "Id"),
             services: services.collect(),
-            nodes: pairs(&inspect[0]["Peers"], "Name", "Address"),
+            node_addresses: pairs(&inspect[0]["Peers"], "Name", "Address"),
         }
     }
 
@@ -60,7 +60,7 @@ impl ExpectedState {
                 mismatches.push(format!("{node}: {label}: got {actual:?}, expected {expected:?}"));
             }
         };
-        let client = cluster.container("client", node);
+        let client = cluster.wait_container("client", node);
         let vips = vip_backends(cluster, node, &self.id);
         for (name, (virtual_address, tasks)) in &self.services {
             let vip = Addresses::from([virtual_address.clone()]);
@@ -74,28 +74,32 @@ impl ExpectedState {
         let virtual_addresses = self.services.values().map(|(address, _)| address.clone());
         let vips: Addresses = vips.into_keys().collect();
         compare("virtual addresses".into(), &virtual_addresses.collect(), &vips);
-        compare("routes".into(), &self.routes(node), &routes(cluster, node, &self.id));
+        compare(
+            "routes".into(),
+            &self.expected_routes(node),
+            &kernel_routes(cluster, node, &self.id),
+        );
         mismatches
     }
 
     /// Returns the expected routes: `ADDRESS via GATEWAY` for remote containers and `ADDRESS` for local ones.
-    fn routes(&self, node: &str) -> Addresses {
+    fn expected_routes(&self, node: &str) -> Addresses {
         let tasks = self.services.values().flat_map(|(_, tasks)| tasks);
         let format_route = |(address, host): (&String, &String)| {
             if host == node {
                 address.clone()
             } else {
-                format!("{address} via {}", self.nodes[host])
+                format!("{address} via {}", self.node_addresses[host])
             }
         };
-        let peers = self.nodes.iter().filter(|(host, _)| *host != node);
+        let peers = self.node_addresses.iter().filter(|(host, _)| *host != node);
         tasks.map(format_route).chain(peers.map(|(_, address)| address.clone())).collect()
     }
 }
 
 fn run_in_netns(cluster: &Cluster, node: &str, network: &str, line: &str) -> String {
-    let pin = format!("/run/swarmd/net/net/network/{network}");
-    cluster.on_host(node, &format!("nsenter --net={pin} {line}")).ok()
+    let netns_path = format!("/run/swarmd/net/net/network/{network}");
+    cluster.run_on_host(node, &format!("nsenter --net={netns_path} {line}")).ok()
 }
 
 /// Returns the backends of each VIP according to the nftables rules.
@@ -117,15 +121,15 @@ fn vip_backends(cluster: &Cluster, node: &str, network: &str) -> BTreeMap<String
     vips
 }
 
-fn routes(cluster: &Cluster, node: &str, network: &str) -> Addresses {
+fn kernel_routes(cluster: &Cluster, node: &str, network: &str) -> Addresses {
     let output = run_in_netns(cluster, node, network, "ip -4 route list");
     let route = |line: &str| {
         let fields: Vec<&str> = line.split_whitespace().collect();
         let is_subnet = fields[0].contains('/') || ["default", "unreachable"].contains(&fields[0]);
-        let uplink = fields[0].starts_with("169.254.");
+        let is_uplink = fields[0].starts_with("169.254.");
         let gateway =
             fields.iter().position(|field| *field == "via").map(|index| fields[index + 1]);
-        (!is_subnet && !uplink).then(|| match gateway {
+        (!is_subnet && !is_uplink).then(|| match gateway {
             Some(gateway) => format!("{} via {gateway}", fields[0]),
             None => fields[0].to_owned(),
         })

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use support::{Cluster, Container};
-use swarm_dns::stub::SERVER;
+use swarm_dns::stub::RESOLVER_ADDR;
 
 /// Request timeout, chosen to match typical clients.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -21,10 +21,10 @@ const REQUEST_INTERVAL: Duration = Duration::from_millis(10);
 #[derive(Debug)]
 pub struct Partition {
     pub node: &'static str,
-    pub started: Instant,
+    pub started_at: Instant,
     /// Time from which the link was definitely down. Packets may have passed shortly before.
-    pub isolated: Instant,
-    pub healed: Instant,
+    pub isolated_at: Instant,
+    pub healed_at: Instant,
 }
 
 /// The clients and their recorded requests.
@@ -38,8 +38,8 @@ pub struct Load {
 struct Request {
     node: String,
     service: String,
-    started: Instant,
-    finished: Instant,
+    started_at: Instant,
+    finished_at: Instant,
     outcome: Result<(), Failure>,
 }
 
@@ -68,7 +68,7 @@ pub struct Report {
     /// Highest latency among successful requests that no partition affected.
     slowest: Duration,
     /// Number of failures explained by a partition.
-    partitioned: usize,
+    partition_failures: usize,
     pub failed: Vec<String>,
 }
 
@@ -82,17 +82,17 @@ impl Load {
     /// Sends requests until `stop` is set.
     pub fn run<'scope>(&'scope self, scope: &'scope Scope<'scope, '_>, stop: &'scope AtomicBool) {
         for client in &self.clients {
-            scope.spawn(|| client.in_network(|| self.run_client(&client.node, stop)));
+            scope.spawn(|| client.in_netns(|| self.run_client(&client.node, stop)));
         }
     }
 
     fn run_client(&self, node: &str, stop: &AtomicBool) {
         for service in self.services.iter().cycle() {
-            let started = Instant::now();
+            let started_at = Instant::now();
             let outcome = send_request(service);
-            let finished = Instant::now();
+            let finished_at = Instant::now();
             let (node, service) = (node.to_owned(), service.clone());
-            let request = Request { node, service, started, finished, outcome };
+            let request = Request { node, service, started_at, finished_at, outcome };
             self.requests.lock().push(request);
             if stop.load(Ordering::Relaxed) {
                 return;
@@ -104,14 +104,16 @@ impl Load {
     /// Summarizes the requests, taking `partitions` into account.
     pub fn report(&self, partitions: &[Partition]) -> Report {
         let requests = self.requests.lock();
-        let (mut partitioned, mut failed) = (0, Vec::new());
-        let first = requests.iter().map(|r| r.started).min();
+        let (mut partition_failures, mut failed) = (0, Vec::new());
+        let first = requests.iter().map(|r| r.started_at).min();
         for request in requests.iter() {
             match &request.outcome {
-                Err(_) if partitions.iter().any(|c| request.is_excused(c)) => partitioned += 1,
+                Err(_) if partitions.iter().any(|c| request.is_explained_by(c)) => {
+                    partition_failures += 1
+                }
                 Err(failure) => {
-                    let offset = first.map(|first| request.started - first).unwrap_or_default();
-                    let elapsed = request.finished - request.started;
+                    let offset = first.map(|first| request.started_at - first).unwrap_or_default();
+                    let elapsed = request.finished_at - request.started_at;
                     let (node, service) = (&request.node, &request.service);
                     failed.push(format!(
                         "{offset:.1?} {node} to {service}, {elapsed:.1?}: {:?}: {}",
@@ -122,12 +124,12 @@ impl Load {
             }
         }
         let unaffected =
-            |r: &&Request| r.outcome.is_ok() && !partitions.iter().any(|c| r.is_affected(c));
-        let elapsed = requests.iter().filter(unaffected).map(|r| r.finished - r.started);
+            |r: &&Request| r.outcome.is_ok() && !partitions.iter().any(|c| r.is_affected_by(c));
+        let elapsed = requests.iter().filter(unaffected).map(|r| r.finished_at - r.started_at);
         Report {
             total: requests.len(),
             slowest: elapsed.max().unwrap_or_default(),
-            partitioned,
+            partition_failures,
             failed,
         }
     }
@@ -136,33 +138,33 @@ impl Load {
 impl Request {
     /// Returns whether a partition explains the failure: the client was partitioned, or the partition started during the
     /// request. A response from the wrong service is never excused.
-    fn is_excused(&self, partition: &Partition) -> bool {
+    fn is_explained_by(&self, partition: &Partition) -> bool {
         let stage = self.outcome.as_ref().err().map(|failure| failure.stage);
-        let excused = self.client_was_isolated(partition)
+        let is_explained = self.client_was_isolated(partition)
             || stage == Some(Stage::Response) && self.was_in_flight(partition);
-        stage != Some(Stage::WrongService) && excused
+        stage != Some(Stage::WrongService) && is_explained
     }
 
     /// Returns whether the partition may have delayed the request through retransmissions.
-    fn is_affected(&self, partition: &Partition) -> bool {
+    fn is_affected_by(&self, partition: &Partition) -> bool {
         self.client_was_isolated(partition) || self.was_in_flight(partition)
     }
 
     fn client_was_isolated(&self, partition: &Partition) -> bool {
         self.node == partition.node
-            && self.started < partition.healed
-            && self.finished > partition.started
+            && self.started_at < partition.healed_at
+            && self.finished_at > partition.started_at
     }
 
     fn was_in_flight(&self, partition: &Partition) -> bool {
-        self.started < partition.isolated && self.finished > partition.started
+        self.started_at < partition.isolated_at && self.finished_at > partition.started_at
     }
 }
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (total, slowest, partitioned, failed) =
-            (self.total, self.slowest, self.partitioned, self.failed.len());
+            (self.total, self.slowest, self.partition_failures, self.failed.len());
         write!(
             f,
             "{total} requests, {failed} failed, {partitioned} partitioned, max latency \
@@ -173,23 +175,23 @@ impl fmt::Display for Report {
 
 /// Resolves a name with two attempts, like the C library resolver.
 fn lookup(name: &str) -> Result<Ipv4Addr, String> {
-    let attempt = || swarm_dns::resolve(SERVER, name, DNS_TIMEOUT);
+    let attempt = || swarm_dns::resolve(RESOLVER_ADDR, name, DNS_TIMEOUT);
     let addresses = attempt().or_else(|_| attempt()).map_err(|error| error.to_string())?;
     addresses.first().copied().ok_or_else(|| "no address returned".to_owned())
 }
 
 fn send_request(service: &str) -> Result<(), Failure> {
-    let failed = |stage| move |reason: String| Failure { stage, reason };
-    let address = lookup(service).map_err(failed(Stage::Resolve))?;
+    let failure_at = |stage| move |reason: String| Failure { stage, reason };
+    let address = lookup(service).map_err(failure_at(Stage::Resolve))?;
     let to = (address, 80).into();
-    let text = |error: io::Error| format!("{to}: {error}");
-    let stream = TcpStream::connect_timeout(&to, REQUEST_TIMEOUT).map_err(text);
-    let response = exchange(stream.map_err(failed(Stage::Connect))?).map_err(text);
-    let response = response.map_err(failed(Stage::Response))?;
+    let describe_error = |error: io::Error| format!("{to}: {error}");
+    let stream = TcpStream::connect_timeout(&to, REQUEST_TIMEOUT).map_err(describe_error);
+    let response = exchange(stream.map_err(failure_at(Stage::Connect))?).map_err(describe_error);
+    let response = response.map_err(failure_at(Stage::Response))?;
     match response.lines().last() {
         Some(line) if line == service => Ok(()),
-        Some(_) => Err(failed(Stage::WrongService)(response)),
-        None => Err(failed(Stage::Response)(format!("{to}: empty response"))),
+        Some(_) => Err(failure_at(Stage::WrongService)(response)),
+        None => Err(failure_at(Stage::Response)(format!("{to}: empty response"))),
     }
 }
 

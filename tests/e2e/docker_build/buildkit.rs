@@ -1,16 +1,16 @@
 //! Builds over the BuildKit protocol, using the upstream Docker CLI plugins.
 
-use support::{REGISTRY, Registry, eventually, find_tool};
+use support::{REGISTRY_ADDR, Registry, eventually, find_tool};
 
 use super::Docker;
 
 /// Returns a Docker CLI with its plugins enabled.
 pub(super) fn start() -> Option<Docker> {
     let plugin = find_tool("cli-plugins/docker-buildx")?;
-    let docker = Docker { buildkit: "1", ..Docker::start()? };
+    let docker = Docker { buildkit_env: "1", ..Docker::start()? };
     let dir = plugin.parent().expect("plugin should have a parent directory").display().to_string();
     let config = format!("{{\"cliPluginsExtraDirs\":[{dir:?}]}}");
-    docker.write(&[(".docker/config.json", &config)]);
+    docker.write_files(&[(".docker/config.json", &config)]);
     Some(docker)
 }
 
@@ -30,7 +30,7 @@ fn supports_stages_secrets_logs_and_incremental_context() {
         COPY --from=build /src /app/\n\
         CMD [\"sh\", \"-c\", \"cat /app/message /app/list | xargs\"]\n";
     let large = "x".repeat(3_000_000);
-    docker.write(&[
+    docker.write_files(&[
         ("app/Dockerfile", dockerfile),
         ("app/.dockerignore", "# none\n/*.log\n.dockerignore\n"),
         ("app/a.txt", "a"),
@@ -48,7 +48,7 @@ fn supports_stages_secrets_logs_and_incremental_context() {
     assert_eq!(docker.run("cat id").ok(), id);
     assert!(docker.run("cat about").ok().contains("docker.io/library/app:latest"));
 
-    docker.write(&[("app/a.txt", "other")]);
+    docker.write_files(&[("app/a.txt", "other")]);
     let second = docker.build(flags);
     assert!(second.contains("transferring context: 5B"), "{second}");
     let third = docker.build(flags);
@@ -66,7 +66,7 @@ fn supports_stages_secrets_logs_and_incremental_context() {
 fn build_and_prune_are_audited_once() {
     let Some(docker) = start() else { return };
     docker.cluster.ctl("m1", &["init"]).ok();
-    docker.write(&[("app/Dockerfile", "FROM busybox\nLABEL a=b\n")]);
+    docker.write_files(&[("app/Dockerfile", "FROM busybox\nLABEL a=b\n")]);
     docker.run("docker build -t app:1 app && docker buildx prune -f").ok();
     let format = "{{.User}}|{{.Action}}|{{.Object}}|{{.Node}}|{{.Outcome}}|{{.Count}}";
     let events = eventually("the prune is recorded", || {
@@ -88,15 +88,17 @@ fn exports_to_directories_archives_and_registries() {
         RUN mkdir -p /out/deep && echo made > /out/deep/file && ln -s deep/file /out/link\n\
         FROM scratch\n\
         COPY --from=build /out /\n";
-    docker.write(&[("app/Dockerfile", dockerfile)]);
+    docker.write_files(&[("app/Dockerfile", dockerfile)]);
     docker.run("docker build -o result app").ok();
     assert_eq!(docker.run("cat result/link; ls result").ok(), "made\ndeep\nlink");
     assert_eq!(docker.run("docker build -o - app | tar -xO deep/file").ok(), "made");
     assert_eq!(docker.run("docker images -q app").ok(), "");
 
     let Some(_registry) = Registry::start(&docker.cluster, "m1") else { return };
-    docker.run(&format!("docker build --push -t {REGISTRY}/made app")).ok();
-    docker.run(&format!("docker rmi {REGISTRY}/made && docker pull {REGISTRY}/made")).ok();
+    docker.run(&format!("docker build --push -t {REGISTRY_ADDR}/made app")).ok();
+    docker
+        .run(&format!("docker rmi {REGISTRY_ADDR}/made && docker pull {REGISTRY_ADDR}/made"))
+        .ok();
 }
 
 #[test]
@@ -104,7 +106,7 @@ fn builds_and_exports_multi_platform_images() {
     let Some(docker) = start() else { return };
     let dockerfile = "FROM scratch AS files\nCOPY Dockerfile /\n\
         FROM scratch\nARG TARGETARCH\nCOPY --from=files Dockerfile /$TARGETARCH\n";
-    docker.write(&[("app/Dockerfile", dockerfile)]);
+    docker.write_files(&[("app/Dockerfile", dockerfile)]);
     let platforms = "--platform linux/amd64,linux/arm64";
     docker.run(&format!("docker build {platforms} -o out app")).ok();
     let files = "linux_amd64/amd64\nlinux_arm64/arm64";
@@ -119,7 +121,7 @@ fn builds_and_exports_multi_platform_images() {
         docker.run("docker rmi one").ok();
     }
     let Some(_registry) = Registry::start(&docker.cluster, "m1") else { return };
-    let (image, second) = (format!("{REGISTRY}/all:1"), format!("{REGISTRY}/all:2"));
+    let (image, second) = (format!("{REGISTRY_ADDR}/all:1"), format!("{REGISTRY_ADDR}/all:2"));
     docker.run(&format!("docker build {platforms} --push -t {image} -t {second} app")).ok();
     let inspect = |name: &str| docker.cluster.ctl("m1", &["manifest", "inspect", name]).ok();
     assert!(inspect(&image).contains("\"arm64\""), "{}", inspect(&image));
@@ -141,12 +143,12 @@ fn reports_error_lines_and_rejects_unsupported_options() {
         ("FROM busybox\n", "--provenance=true", "Attestations are not supported"),
         ("FROM busybox\n", "--cache-to type=local,dest=x", "cache type local is not supported"),
     ] {
-        docker.write(&[("app/Dockerfile", dockerfile)]);
+        docker.write_files(&[("app/Dockerfile", dockerfile)]);
         let output = docker.run(&format!("docker build {flags} -t app app 2>&1 || true")).ok();
         assert!(output.contains(reason), "{dockerfile}: {output}");
     }
     assert_eq!(docker.run("docker ps -aq; docker images -q app").ok(), "");
-    docker.write(&[("app/Dockerfile", "FROM busybox\nRUN echo started; sleep 1000\n")]);
+    docker.write_files(&[("app/Dockerfile", "FROM busybox\nRUN echo started; sleep 1000\n")]);
     let line = "\"$program\" build --progress plain app > output 2>&1 & \
                 until grep -q ' started$' output; do sleep 0.1; done; docker ps -aq; kill $!";
     assert_ne!(docker.run(line).ok(), "");
@@ -160,20 +162,20 @@ fn reports_error_lines_and_rejects_unsupported_options() {
 fn named_contexts_can_reference_other_builds() {
     let Some(docker) = start() else { return };
     let dockerfile = "FROM base\nCOPY --from=files more /more\nCMD cat /own /more\n";
-    let file = "target \"base\" {\n  context = \"base\"\n}\n\
+    let bake_file = "target \"base\" {\n  context = \"base\"\n}\n\
         target \"app\" {\n  context = \"app\"\n  tags = [\"app\"]\n\
         contexts = { base = \"target:base\", files = \"files\" }\n}\n";
-    docker.write(&[
+    docker.write_files(&[
         ("base/Dockerfile", "FROM busybox\nENV KEPT=1\nRUN echo own > /own\n"),
         ("app/Dockerfile", dockerfile),
         ("files/more", "more\n"),
-        ("docker-bake.hcl", file),
+        ("docker-bake.hcl", bake_file),
     ]);
     docker.run("docker buildx bake app").ok();
     assert_eq!(docker.run("docker run --rm app").ok(), "own\nmore");
-    docker.write(&[("one/Dockerfile", "FROM alpine\nCOPY a /\n"), ("one/a", "piped")]);
-    let image = "--build-context alpine=docker-image://busybox -t one -";
-    docker.run(&format!("tar -C one -c . | docker build {image}")).ok();
+    docker.write_files(&[("one/Dockerfile", "FROM alpine\nCOPY a /\n"), ("one/a", "piped")]);
+    let build_flags = "--build-context alpine=docker-image://busybox -t one -";
+    docker.run(&format!("tar -C one -c . | docker build {build_flags}")).ok();
     assert_eq!(docker.run("docker run --rm one cat /a").ok(), "piped");
 }
 
@@ -184,7 +186,7 @@ fn compose_builds_services_sharing_one_context() {
         one:\n    image: one\n    build: { context: app, args: { WORD: first } }\n  \
         two:\n    image: two\n    build:\n      context: app\n      args: { WORD: second }\n";
     let dockerfile = "FROM busybox\nARG WORD\nRUN echo $WORD > /word\nCMD cat /word\n";
-    docker.write(&[("compose.yaml", project), ("app/Dockerfile", dockerfile)]);
+    docker.write_files(&[("compose.yaml", project), ("app/Dockerfile", dockerfile)]);
     docker.run("docker compose build").ok();
     assert_eq!(docker.run("docker run --rm one; docker run --rm two").ok(), "first\nsecond");
     docker.run("docker compose up -d --build && docker compose down --rmi all").ok();
@@ -193,15 +195,15 @@ fn compose_builds_services_sharing_one_context() {
 
 #[test]
 fn run_steps_use_client_ssh_agent() {
-    let (Some(docker), Some(add)) = (start(), find_tool("ssh-add")) else { return };
+    let (Some(docker), Some(ssh_add)) = (start(), find_tool("ssh-add")) else { return };
     let dockerfile = "FROM busybox\nCOPY root /\nRUN --mount=type=ssh ssh-add -l && env\n";
-    docker.write(&[("app/Dockerfile", dockerfile), ("app/root/note", "")]);
+    docker.write_files(&[("app/Dockerfile", dockerfile), ("app/root/note", "")]);
     let line = format!(
         "add={} && cp -L --parents $add $(ldd $add | grep -o '/[^ )]*') app/root && \
          eval $(ssh-agent) > /dev/null && ssh-keygen -q -t ed25519 -N '' -f mine && \
          ssh-add -q mine 2> /dev/null && docker build --progress plain --ssh default app 2>&1; \
          kill $SSH_AGENT_PID",
-        add.display()
+        ssh_add.display()
     );
     let output = docker.run(&line).ok();
     assert!(output.contains("(ED25519)"), "{output}");
@@ -212,7 +214,7 @@ fn run_steps_use_client_ssh_agent() {
 #[test]
 fn git_repositories_are_added_and_built() {
     let Some(docker) = start() else { return };
-    docker.write(&[
+    docker.write_files(&[
         ("source/app/Dockerfile", "FROM busybox\nADD git://127.0.0.1/source#v1:app/more /more\n"),
         ("source/app/more/file", "kept"),
     ]);
@@ -224,9 +226,9 @@ fn git_repositories_are_added_and_built() {
         "git daemon --detach --export-all --listen=127.0.0.1 --pid-file={dir}/pid \
          --base-path={dir} {dir}"
     );
-    docker.cluster.on_host("m1", &serve).ok();
+    docker.cluster.run_on_host("m1", &serve).ok();
     let built = docker.run("docker build -t app git://127.0.0.1/source#v1:app 2>&1");
-    docker.cluster.on_host("m1", &format!("kill $(cat {dir}/pid)")).ok();
+    docker.cluster.run_on_host("m1", &format!("kill $(cat {dir}/pid)")).ok();
     built.ok();
     assert_eq!(docker.run("docker run --rm app cat /more/file").ok(), "kept");
 }

@@ -14,7 +14,7 @@ fn dockerfile(docker: &Docker, prefix: &str) -> String {
 fn host_network_requires_entitlement_in_classic_builds() {
     let Some(docker) = Docker::start() else { return };
     let stack = "services: {web: {image: web, build: {context: app, no_cache: true, KEY}}}";
-    docker.write(&[
+    docker.write_files(&[
         ("app/Dockerfile", &dockerfile(&docker, "")),
         ("trigger/Dockerfile", &dockerfile(&docker, "ONBUILD ")),
         ("denied.yaml", &stack.replace("KEY", "privileged: false")),
@@ -44,7 +44,7 @@ fn host_network_requires_entitlement_in_classic_builds() {
 #[test]
 fn host_network_requires_entitlement_in_buildkit() {
     let Some(docker) = buildkit::start() else { return };
-    docker.write(&[("app/Dockerfile", &dockerfile(&docker, ""))]);
+    docker.write_files(&[("app/Dockerfile", &dockerfile(&docker, ""))]);
     let denied = docker.run("docker build app");
     assert!(denied.stderr.contains("network.host is not allowed"), "{denied:?}");
     docker.build("--allow network.host");

@@ -49,8 +49,9 @@ fn trace_logs_contain_no_secrets() {
         }
     };
     collect_tokens(&cluster);
-    let run = ["--name", "s", "--mode", "global", "--secret", "key", "busybox", "sleep", "1000"];
-    cluster.create("m1", &run);
+    let create_args =
+        ["--name", "s", "--mode", "global", "--secret", "key", "busybox", "sleep", "1000"];
+    cluster.create_service("m1", &create_args);
     cluster.wait_running("m1", "s", 3);
     let custom = swarm_ca::Root::generate("mine", std::time::SystemTime::now())
         .expect("failed to generate root CA");
@@ -62,14 +63,14 @@ fn trace_logs_contain_no_secrets() {
     for node in ["m1", "m2", "w1"] {
         let state = cluster.state_dir(node).join("cluster");
         keys.extend(key_lines(&state.join("certificates/swarm-node.pem")));
-        if let Ok(store) = std::fs::read(state.join("store.key")) {
-            secrets.push(store);
+        if let Ok(store_key) = std::fs::read(state.join("store.key")) {
+            secrets.push(store_key);
         }
     }
     secrets.extend(keys.into_iter().map(String::into_bytes));
     let logs: Vec<String> = ["m1", "m2", "w1"]
         .map(|node| {
-            std::fs::read(cluster.lab().log(node).expect("node should have a log"))
+            std::fs::read(cluster.lab().log_path(node).expect("node should have a log"))
                 .expect("failed to read log")
         })
         .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())

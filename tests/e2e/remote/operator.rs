@@ -10,7 +10,7 @@ networks:
   shared: {external: true}
 ";
 
-fn with_operator(workers: u8) -> RemoteUser {
+fn cluster_with_operator(workers: u8) -> RemoteUser {
     let remote = RemoteUser::new(1, workers);
     remote.add_client("ops", "--role operator --stack shop");
     remote.wait_authorized("ops");
@@ -19,7 +19,7 @@ fn with_operator(workers: u8) -> RemoteUser {
 
 #[test]
 fn stack_on_shared_network_cannot_hijack_dns_names() {
-    let remote = with_operator(0);
+    let remote = cluster_with_operator(0);
     let cluster = &remote.cluster;
     for network in ["shared", "private"] {
         cluster.ctl("m1", &["network", "create", "--driver", "overlay", network]).ok();
@@ -37,20 +37,22 @@ fn stack_on_shared_network_cannot_hijack_dns_names() {
         cluster.wait_running("m1", service, 1);
     }
 
-    let (client, web) = (cluster.container("client", "m1"), cluster.container("shop_web", "m1"));
+    let (client, web) =
+        (cluster.wait_container("client", "m1"), cluster.wait_container("shop_web", "m1"));
     let resolve = |name: &str| eventually(name, || client.resolve(name));
     let shop_db_addrs = resolve("shop_db");
     resolve("tasks.shop_web");
     assert_eq!(resolve("db"), resolve("bank_db"));
     assert_eq!(resolve("cache"), resolve("cache.private"));
     assert_eq!(web.resolve("db"), Ok(shop_db_addrs));
-    let squat = format!("service create -d --label {STACK} --name bank_web busybox true");
-    assert!(remote.ctl("ops", &squat).failure().contains("must start with shop_"));
+    let create_foreign_name =
+        format!("service create -d --label {STACK} --name bank_web busybox true");
+    assert!(remote.ctl("ops", &create_foreign_name).failure().contains("must start with shop_"));
 }
 
 #[test]
 fn host_access_blocks_exec_and_label_updates() {
-    let remote = with_operator(1);
+    let remote = cluster_with_operator(1);
     let cluster = &remote.cluster;
     let tenants = remote.home.path().join("tenants");
     std::fs::create_dir_all(tenants.join("shop")).expect("failed to create directory");
@@ -71,13 +73,13 @@ fn host_access_blocks_exec_and_label_updates() {
 
 #[test]
 fn operator_service_gets_user_namespace_and_quota() {
-    let remote = with_operator(0);
+    let remote = cluster_with_operator(0);
     let cluster = &remote.cluster;
     cluster.ctl("m1", &["update", "--default-userns", "host"]).ok();
     let create = format!("service create --label {STACK} --name shop_web busybox sleep 1000");
     remote.ctl("ops", &create).ok();
-    let map = remote.ctl("ops", "exec shop_web cat /proc/self/uid_map").ok();
-    assert_ne!(map.split_whitespace().nth(1), Some("0"), "{map}");
+    let uid_map = remote.ctl("ops", "exec shop_web cat /proc/self/uid_map").ok();
+    assert_ne!(uid_map.split_whitespace().nth(1), Some("0"), "{uid_map}");
 
     remote.ctl("ops", "stack quota set --replicas 9 shop").failure();
     cluster.ctl("m1", &["stack", "quota", "set", "--replicas", "2", "shop"]).ok();
@@ -94,7 +96,7 @@ fn operator_service_gets_user_namespace_and_quota() {
 
 #[test]
 fn host_directory_volume_stays_protected_after_service_removal() {
-    let remote = with_operator(0);
+    let remote = cluster_with_operator(0);
     let cluster = &remote.cluster;
     let directory = remote.home.path().join("host");
     std::fs::create_dir(&directory).expect("failed to create directory");

@@ -28,6 +28,6 @@ fuzz_target!(|text: &str| {
     let (patterns, path) = text.rsplit_once('\n').unwrap_or((text, "a/b"));
     let _ = parse_trigger(path, 1);
     if let Ok(ignore) = Ignore::parse(patterns) {
-        let _ = ignore.ignores(path);
+        let _ = ignore.is_ignored(path);
     }
 });

@@ -9,7 +9,7 @@ use std::path::Path;
 use libfuzzer_sys::fuzz_target;
 use swarm_engine::log::reader::read;
 use swarm_engine::log::segment_path;
-use swarm_engine::log::writer::{Splitter, Writer};
+use swarm_engine::log::writer::{LineSplitter, Writer};
 use swarm_engine::{LogLine, LogOptions, LogStream};
 use tokio::runtime::Builder;
 use tokio::sync::watch;
@@ -51,7 +51,7 @@ fuzz_target!(|input: &[u8]| {
 
 fn write(dir: &Path, chunks: [&[u8]; 2]) {
     let mut writer = Writer::new(dir.to_owned(), SEGMENT_SIZE, u32::MAX);
-    let mut splitter = Splitter::new(LogStream::Stdout);
+    let mut splitter = LineSplitter::new(LogStream::Stdout);
     let mut records = Vec::new();
     for chunk in chunks {
         splitter.feed(chunk, 0, &mut records);

@@ -21,7 +21,7 @@ const PORT: u16 = 5000;
 const TLS_HANDSHAKE: u8 = 22;
 /// Maximum step of the paused clock. Tokio advances it whenever all tasks are idle, even during network I/O, so short
 /// waits would otherwise trigger timeouts.
-const TICK: Duration = Duration::from_millis(20);
+const TICK_INTERVAL: Duration = Duration::from_millis(20);
 /// Separator between the head and the body of an HTTP message.
 const HEADER_END: &[u8] = b"\r\n\r\n";
 
@@ -36,7 +36,7 @@ fuzz_target!(|input: &[u8]| {
     store::with(async |store| {
         tokio::spawn(async {
             loop {
-                tokio::time::sleep(TICK).await;
+                tokio::time::sleep(TICK_INTERVAL).await;
             }
         });
         let listener =
@@ -53,12 +53,12 @@ fuzz_target!(|input: &[u8]| {
 
 /// Responses with the digests of their bodies. A response may reference the digests of later responses, which are
 /// numbered from the end.
-type Responses = VecDeque<(String, Vec<u8>)>;
+type ResponseCounts = VecDeque<(String, Vec<u8>)>;
 
-fn responses(input: &[u8]) -> Responses {
-    let (mut responses, mut digests) = (Responses::new(), Vec::new());
-    for response in input.split(|byte| *byte == generator::SEPARATOR).rev() {
-        let response = generator::with_digests(response, &digests);
+fn responses(input: &[u8]) -> ResponseCounts {
+    let (mut responses, mut digests) = (ResponseCounts::new(), Vec::new());
+    for response in input.split(|byte| *byte == generator::PORT_SEPARATOR).rev() {
+        let response = generator::references_to_untag(response, &digests);
         let body = body_offset(&response).unwrap_or(response.len());
         let digest = generator::sha256_hex(&response[body..]);
         digests.push(digest.clone());
@@ -74,7 +74,7 @@ fn body_offset(message: &[u8]) -> Option<usize> {
         .map(|end| end + HEADER_END.len())
 }
 
-async fn serve(listener: &TcpListener, responses: &mut Responses) -> io::Error {
+async fn serve(listener: &TcpListener, responses: &mut ResponseCounts) -> io::Error {
     loop {
         match listener.accept().await {
             // Ignore client disconnects.
@@ -85,7 +85,7 @@ async fn serve(listener: &TcpListener, responses: &mut Responses) -> io::Error {
 }
 
 /// Reads one request and sends the response with the requested digest, or else the next response. TLS is not supported.
-async fn respond(mut client: TcpStream, responses: &mut Responses) -> io::Result<()> {
+async fn respond(mut client: TcpStream, responses: &mut ResponseCounts) -> io::Result<()> {
     let mut request = Vec::new();
     while body_offset(&request).is_none() {
         if client.read_buf(&mut request).await? == 0 || request[0] == TLS_HANDSHAKE {

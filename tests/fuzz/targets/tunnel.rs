@@ -114,7 +114,7 @@ fn from_container(packet: &[u8]) {
 /// Processes a datagram from an unauthenticated source.
 fn from_unknown_host(datagram: &[u8]) {
     let from = SocketAddr::from((ENDPOINTS.source, 51820));
-    MESH.reset_limits();
+    MESH.reset_rate_limits();
     if let Incoming::Tunnel(_, tunnel) = MESH.incoming(datagram, from) {
         let mut out = vec![0; datagram.len() + OVERHEAD];
         let _ = tunnel.session().decrypt(from.ip(), datagram, &mut out);

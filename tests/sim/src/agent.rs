@@ -26,9 +26,9 @@ use crate::lifecycle::CLUSTER_ID;
 use crate::world::World;
 
 /// Interval between heartbeats and task state updates.
-const TICK: Duration = Duration::from_millis(400);
+const TICK_INTERVAL: Duration = Duration::from_millis(400);
 /// Task states on the path to `Running`, in order.
-const STEPS: [TaskState; 5] = [
+const STARTUP_STATES: [TaskState; 5] = [
     TaskState::Accepted,
     TaskState::Preparing,
     TaskState::Ready,
@@ -63,32 +63,32 @@ pub struct Agent {
     node_id: String,
     faults: AgentFaults,
     tasks: BTreeMap<String, LocalTask>,
-    reported: VecDeque<TaskStatusUpdate>,
+    old_reports: VecDeque<TaskStatusUpdate>,
 }
 
 impl Agent {
     pub fn new(world: &Arc<World>, node_id: &str, faults: AgentFaults) -> Self {
         let (world, node_id) = (Arc::clone(world), node_id.to_owned());
-        Self { world, node_id, faults, tasks: BTreeMap::new(), reported: VecDeque::new() }
+        Self { world, node_id, faults, tasks: BTreeMap::new(), old_reports: VecDeque::new() }
     }
 
     /// Runs until `stop` is cancelled.
     pub async fn run(mut self, stop: CancellationToken) {
         while !stop.is_cancelled() {
-            if let Some(dispatcher) = self.leader() {
-                let result = stop.run_until_cancelled(self.serve(&dispatcher)).await;
+            if let Some(dispatcher) = self.leader_dispatcher() {
+                let result = stop.run_until_cancelled(self.run_session(&dispatcher)).await;
                 if let Some(Err(status)) = result {
                     let (node_id, reason) = (&self.node_id, status.message());
                     self.world.trace.record(format!("agent {node_id} lost its session: {reason}"));
                 }
             }
-            let delay = self.world.millis(100..1500);
+            let delay = self.world.random_millis(100..1500);
             stop.run_until_cancelled(tokio::time::sleep(delay)).await;
         }
     }
 
     /// Returns the dispatcher of a random manager that considers itself leader.
-    fn leader(&self) -> Option<Dispatcher> {
+    fn leader_dispatcher(&self) -> Option<Dispatcher> {
         let instances =
             self.world.running_hosts().into_iter().filter_map(|host| self.world.instance(host));
         let dispatchers: Vec<Dispatcher> = instances
@@ -109,7 +109,7 @@ impl Agent {
         request
     }
 
-    async fn serve(&mut self, dispatcher: &Dispatcher) -> Result<(), Status> {
+    async fn run_session(&mut self, dispatcher: &Dispatcher) -> Result<(), Status> {
         let session = dispatcher.session(self.request(SessionRequest::default())).await?;
         let mut session = session.into_inner();
         let closed = || Status::unavailable("session closed");
@@ -123,22 +123,22 @@ impl Agent {
                     self.apply_assignments(message.ok_or_else(closed)??);
                 }
                 message = session.next() => drop(message.ok_or_else(closed)??),
-                () = tokio::time::sleep(TICK) => {
+                () = tokio::time::sleep(TICK_INTERVAL) => {
                     if self.world.faults_enabled() && self.world.chance(0.01) {
                         if self.faults.crashes {
                             self.crash();
                         }
-                        tokio::time::sleep(self.world.millis(500..9000)).await;
+                        tokio::time::sleep(self.world.random_millis(500..9000)).await;
                         return Err(Status::unavailable("agent disconnected"));
                     }
                     let heartbeat_session = session_id.clone();
                     let heartbeat =
                         HeartbeatRequest { session_id: heartbeat_session, ..Default::default() };
                     dispatcher.heartbeat(self.request(heartbeat)).await?;
-                    let skipped = 0..=self.faults.skipped_ticks;
-                    let idle = self.world.with_rng(|rng| rng.random_range(skipped));
-                    if idle == 0 || !self.world.faults_enabled() {
-                        self.report(dispatcher, &session_id).await?;
+                    let skip_range = 0..=self.faults.skipped_ticks;
+                    let roll = self.world.with_rng(|rng| rng.random_range(skip_range));
+                    if roll == 0 || !self.world.faults_enabled() {
+                        self.advance_and_report(dispatcher, &session_id).await?;
                     }
                 }
             }
@@ -180,23 +180,27 @@ impl Agent {
 
     /// Appends old status reports if `repeats_reports` is set.
     fn add_old_reports(&mut self, updates: &mut Vec<TaskStatusUpdate>) {
-        self.reported.extend(updates.iter().cloned());
-        while self.reported.len() > MAX_OLD_REPORTS {
-            self.reported.pop_front();
+        self.old_reports.extend(updates.iter().cloned());
+        while self.old_reports.len() > MAX_OLD_REPORTS {
+            self.old_reports.pop_front();
         }
         if self.faults.repeats_reports && self.world.faults_enabled() {
             let duplicates: Vec<_> =
-                self.reported.iter().filter(|_| self.world.chance(0.2)).cloned().collect();
+                self.old_reports.iter().filter(|_| self.world.chance(0.2)).cloned().collect();
             updates.extend(duplicates);
             self.world.with_rng(|rng| updates.shuffle(rng));
         }
     }
 
     /// Advances all tasks by one step and reports the changes.
-    async fn report(&mut self, dispatcher: &Dispatcher, session_id: &str) -> Result<(), Status> {
+    async fn advance_and_report(
+        &mut self,
+        dispatcher: &Dispatcher,
+        session_id: &str,
+    ) -> Result<(), Status> {
         let world = Arc::clone(&self.world);
         for local in self.tasks.values_mut() {
-            let next = step(&world, local);
+            let next = next_state(&world, local);
             local.is_reported &= next == local.state;
             local.state = next;
         }
@@ -232,7 +236,7 @@ fn assigned_task(assignment: Option<&swarm_api::Assignment>) -> Option<&Task> {
 }
 
 /// Returns the next state of a task.
-fn step(world: &World, local: &LocalTask) -> TaskState {
+fn next_state(world: &World, local: &LocalTask) -> TaskState {
     if local.state > TaskState::Running {
         return local.state;
     }
@@ -242,6 +246,7 @@ fn step(world: &World, local: &LocalTask) -> TaskState {
     if local.state == TaskState::Running && world.faults_enabled() && world.chance(0.01) {
         return TaskState::Failed;
     }
-    let next = STEPS.into_iter().find(|next| *next > local.state && *next <= local.desired);
+    let next =
+        STARTUP_STATES.into_iter().find(|next| *next > local.state && *next <= local.desired);
     next.filter(|_| world.chance(0.8)).unwrap_or(local.state)
 }

@@ -9,7 +9,7 @@ pub struct Options {
     /// First seed.
     pub seed: u64,
     /// Number of consecutive seeds to run.
-    pub seeds: u64,
+    pub seed_count: u64,
     /// Scenario name.
     pub scenario: String,
     /// Duration of fault injection in simulated seconds, for scenarios that use it.
@@ -23,14 +23,15 @@ impl Options {
     pub fn parse(args: &[String], scenarios: ScenarioList<'_>) -> Result<Options, String> {
         let usage = || usage(scenarios);
         let scenario = scenarios.first().map_or_else(String::new, |(name, _)| (*name).to_owned());
-        let mut options = Options { seed: 1, seeds: 1, scenario, storm_secs: 30, verbose: false };
+        let mut options =
+            Options { seed: 1, seed_count: 1, scenario, storm_secs: 30, verbose: false };
         let mut args = args.iter();
         while let Some(arg) = args.next() {
             let mut value =
                 || args.next().ok_or_else(|| format!("{arg} requires a value\n{}", usage()));
             match arg.as_str() {
                 "--seed" => options.seed = parse_number(arg, value()?)?,
-                "--seeds" => options.seeds = parse_number(arg, value()?)?.max(1),
+                "--seeds" => options.seed_count = parse_number(arg, value()?)?.max(1),
                 "--scenario" => options.scenario = value()?.clone(),
                 "--storm" => options.storm_secs = parse_number(arg, value()?)?,
                 "--verbose" => options.verbose = true,

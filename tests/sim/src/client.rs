@@ -15,9 +15,9 @@ use crate::history::{Op, Recorder, Value};
 use crate::host::{Instance, index_from_node_id};
 use crate::world::World;
 
-pub const REGISTERS: usize = 3;
+pub const REGISTER_COUNT: usize = 3;
 /// Number of config names that clients contend for.
-const NAMES: usize = 4;
+const CONTENDED_NAME_COUNT: usize = 4;
 /// Maximum number of attempts per operation.
 const MAX_ATTEMPTS: usize = 4;
 
@@ -40,7 +40,7 @@ enum Outcome {
     /// The register had a different value.
     Mismatch,
     /// The write was definitely not applied.
-    Unchanged(StoreError),
+    NotApplied(StoreError),
     /// The write may have been applied, or may still be applied later.
     Unknown,
 }
@@ -50,23 +50,23 @@ pub struct Client {
     pub recorder: Arc<Recorder>,
     pub number: usize,
     /// Host that the client assumes to be the leader.
-    target: usize,
-    count: u64,
+    target_host: usize,
+    value_counter: u64,
 }
 
 impl Client {
     pub fn new(world: &Arc<World>, recorder: &Arc<Recorder>, number: usize) -> Self {
         let (world, recorder) = (Arc::clone(world), Arc::clone(recorder));
-        Self { world, recorder, number, target: 0, count: 0 }
+        Self { world, recorder, number, target_host: 0, value_counter: 0 }
     }
 
     /// Runs until `stop` is cancelled. An operation in progress is always completed.
     pub async fn run(mut self, stop: CancellationToken) {
-        let mut last_values: [Value; REGISTERS] = [None; REGISTERS];
+        let mut last_values: [Value; REGISTER_COUNT] = [None; REGISTER_COUNT];
         while !stop.is_cancelled() {
-            let delay = self.world.millis(5..250);
+            let delay = self.world.random_millis(5..250);
             stop.run_until_cancelled(tokio::time::sleep(delay)).await;
-            let register = self.world.with_rng(|rng| rng.random_range(0..REGISTERS));
+            let register = self.world.with_rng(|rng| rng.random_range(0..REGISTER_COUNT));
             match self.world.with_rng(|rng| rng.random_range(0..10)) {
                 0..4 => {
                     if let Some(value) = self.read(register).await {
@@ -81,37 +81,37 @@ impl Client {
                         last_values[register] = to;
                     }
                 }
-                _ => self.contend().await,
+                _ => self.toggle_contended_config().await,
             }
         }
     }
 
     /// Returns a value that is unique across all clients.
     fn unique_value(&mut self) -> u64 {
-        self.count += 1;
-        self.number as u64 * 1_000_000 + self.count
+        self.value_counter += 1;
+        self.number as u64 * 1_000_000 + self.value_counter
     }
 
     /// Selects the target manager: the last known leader if it is running, otherwise a random one.
     fn pick_manager(&mut self) -> Option<(usize, Instance)> {
-        if let Some(instance) = self.world.instance(self.target) {
-            return Some((self.target, instance));
+        if let Some(instance) = self.world.instance(self.target_host) {
+            return Some((self.target_host, instance));
         }
         let running = self.world.running_hosts();
         let index = self.world.with_rng(|rng| rng.random_range(0..running.len().max(1)));
-        self.target = *running.get(index)?;
-        Some((self.target, self.world.instance(self.target)?))
+        self.target_host = *running.get(index)?;
+        Some((self.target_host, self.world.instance(self.target_host)?))
     }
 
     /// Switches to the leader named in `error`, or to a random host.
     fn redirect(&mut self, error: &StoreError) {
-        let hinted = match error {
+        let leader_hint = match error {
             StoreError::NotLeader { leader: Some(leader) } => index_from_node_id(&leader.node_id),
             _ => None,
         };
-        let hosts = self.world.settings.hosts;
-        self.target =
-            hinted.unwrap_or_else(|| self.world.with_rng(|rng| rng.random_range(0..hosts)));
+        let hosts = self.world.settings.host_count;
+        self.target_host =
+            leader_hint.unwrap_or_else(|| self.world.with_rng(|rng| rng.random_range(0..hosts)));
     }
 
     /// Reads a register. Returns `None` if all attempts fail.
@@ -123,8 +123,9 @@ impl Client {
                 match instance.terminated.run_until_cancelled(barrier).await {
                     Some(Ok(())) => {
                         let view = instance.replica.store().view();
-                        let value =
-                            view.by_name::<Secret>(&name(register)).and_then(register_value);
+                        let value = view
+                            .by_name::<Secret>(&register_name(register))
+                            .and_then(register_value);
                         self.log(format!("reads register {register}: {value:?}"));
                         self.recorder.end(pending, Op::Read(value));
                         return Some(value);
@@ -133,24 +134,25 @@ impl Client {
                     None => {}
                 }
             }
-            tokio::time::sleep(self.world.millis(20..200)).await;
+            tokio::time::sleep(self.world.random_millis(20..200)).await;
         }
         None
     }
 
     async fn swap(&mut self, register: usize, from: Value, to: Value) -> Outcome {
-        let request = format!("c-{}", self.unique_value());
+        let request_id = format!("c-{}", self.unique_value());
         let id = self.world.with_rng(swarm_api::id::new_id);
         let pending = self.recorder.begin(register, Some(Op::Unknown(from, to)));
         let mut maybe_applied = false;
         for _ in 0..MAX_ATTEMPTS {
             let outcome = match self.pick_manager() {
                 Some((host, instance)) => {
-                    let change =
-                        |tx: &mut Transaction| compare_and_swap(tx, &name(register), from, to, &id);
-                    self.write(host, &instance, &request, change).await
+                    let change = |tx: &mut Transaction| {
+                        compare_and_swap(tx, &register_name(register), from, to, &id)
+                    };
+                    self.write(host, &instance, &request_id, change).await
                 }
-                None => Outcome::Unchanged(StoreError::NotLeader { leader: None }),
+                None => Outcome::NotApplied(StoreError::NotLeader { leader: None }),
             };
             match outcome {
                 Outcome::Done => {
@@ -166,9 +168,9 @@ impl Client {
                     return Outcome::Mismatch;
                 }
                 Outcome::Unknown => maybe_applied = true,
-                Outcome::Unchanged(error) => self.redirect(&error),
+                Outcome::NotApplied(error) => self.redirect(&error),
             }
-            tokio::time::sleep(self.world.millis(20..200)).await;
+            tokio::time::sleep(self.world.random_millis(20..200)).await;
         }
         self.log(format!(
             "register {register}: outcome of swapping {from:?} for {to:?} is unknown"
@@ -185,38 +187,41 @@ impl Client {
         &self,
         host: usize,
         instance: &Instance,
-        request: &str,
+        request_id: &str,
         change: impl FnMut(&mut Transaction) -> Result<(), WriteError>,
     ) -> Outcome {
         let store = instance.replica.store();
-        let transaction = store.transact_once(self.world.now_ns(host), request, change);
+        let transaction = store.transact_idempotent(self.world.now_ns(host), request_id, change);
         let result = instance.terminated.run_until_cancelled(transaction).await;
         self.world.observe(host);
         match result {
-            Some(Ok(()) | Err(WriteError::Failed(StoreError::Duplicate { .. }))) => Outcome::Done,
+            Some(Ok(()) | Err(WriteError::Failed(StoreError::DuplicateRequest { .. }))) => {
+                Outcome::Done
+            }
             Some(Err(WriteError::Mismatch)) => Outcome::Mismatch,
             None
             | Some(Err(WriteError::Failed(StoreError::Timeout { .. } | StoreError::Fatal(_)))) => {
                 Outcome::Unknown
             }
-            Some(Err(WriteError::Failed(error))) => Outcome::Unchanged(error),
+            Some(Err(WriteError::Failed(error))) => Outcome::NotApplied(error),
         }
     }
 
     /// Creates or removes a config with a name that other clients also use.
-    async fn contend(&mut self) {
-        let name = format!("u{}", self.world.with_rng(|rng| rng.random_range(0..NAMES)));
+    async fn toggle_contended_config(&mut self) {
+        let name =
+            format!("u{}", self.world.with_rng(|rng| rng.random_range(0..CONTENDED_NAME_COUNT)));
         let id = self.world.with_rng(swarm_api::id::new_id);
         let Some((host, instance)) = self.pick_manager() else { return };
         let change = |tx: &mut Transaction| {
-            let owner = tx.view().by_name::<Config>(&name).map(|config| config.id.clone());
-            match owner {
-                Some(owner) => tx.remove::<Config>(&owner)?,
+            let existing_id = tx.view().by_name::<Config>(&name).map(|config| config.id.clone());
+            match existing_id {
+                Some(existing_id) => tx.remove::<Config>(&existing_id)?,
                 None => tx.create(config(&id, &name))?,
             }
             Ok(())
         };
-        if let Outcome::Unchanged(error) = self.write(host, &instance, "", change).await {
+        if let Outcome::NotApplied(error) = self.write(host, &instance, "", change).await {
             self.redirect(&error);
         }
     }
@@ -235,7 +240,7 @@ impl Client {
             let change = |tx: &mut Transaction| Ok(tx.create(config(&id, &id))?);
             match self.write(host, &instance, &id, change).await {
                 Outcome::Done => return Ok(start.elapsed()),
-                Outcome::Unchanged(error) => self.redirect(&error),
+                Outcome::NotApplied(error) => self.redirect(&error),
                 Outcome::Unknown | Outcome::Mismatch => {}
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
@@ -244,7 +249,7 @@ impl Client {
     }
 }
 
-fn name(register: usize) -> String {
+fn register_name(register: usize) -> String {
     format!("r{register}")
 }
 

@@ -17,9 +17,9 @@ pub async fn run(world: Arc<World>, stop: CancellationToken) {
     let tasks = TaskTracker::new();
     let membership_lock = Arc::new(tokio::sync::Mutex::new(()));
     while !stop.is_cancelled() {
-        let delay = world.millis(200..2500);
+        let delay = world.random_millis(200..2500);
         stop.run_until_cancelled(tokio::time::sleep(delay)).await;
-        let host = world.with_rng(|rng| rng.random_range(0..world.settings.hosts));
+        let host = world.with_rng(|rng| rng.random_range(0..world.settings.host_count));
         match world.with_rng(|rng| rng.random_range(0..100)) {
             0..22 => {
                 let world = Arc::clone(&world);
@@ -54,7 +54,7 @@ pub async fn run(world: Arc<World>, stop: CancellationToken) {
 }
 
 fn downtime(world: &World) -> Duration {
-    world.millis(50..6000)
+    world.random_millis(50..6000)
 }
 
 async fn crash_and_restart(world: &Arc<World>, host: usize, duration: Duration) {
@@ -82,14 +82,14 @@ async fn crash_all(world: &Arc<World>) {
 
 /// Creates a random partition: symmetric between two groups, or on individual one-way links.
 fn partition(world: &World) {
-    let mut hosts: Vec<usize> = (0..world.settings.hosts).collect();
+    let mut hosts: Vec<usize> = (0..world.settings.host_count).collect();
     world.with_rng(|rng| hosts.shuffle(rng));
     let message = match world.with_rng(|rng| rng.random_range(0..4)) {
         0 => {
             let index = world.with_rng(|rng| rng.random_range(1..hosts.len()));
             let (one, other) = hosts.split_at(index);
             world.conditions().partition(one, other);
-            format!("{} partitioned from {}", names(one), names(other))
+            format!("{} partitioned from {}", join_node_ids(one), join_node_ids(other))
         }
         1 => {
             let leader = world.leader().map_or(hosts[0], |(host, _)| host);
@@ -101,21 +101,21 @@ fn partition(world: &World) {
             let from = world.leader().map_or(hosts[0], |(host, _)| host);
             let mut conditions = world.conditions();
             for to in hosts.iter().filter(|to| **to != from).take(hosts.len() / 2) {
-                conditions.cut.insert((from, *to));
+                conditions.cut_links.insert((from, *to));
             }
             format!("{} cannot reach half of its peers", node_id(from))
         }
         _ => {
             let mut conditions = world.conditions();
-            conditions.cut.insert((hosts[0], hosts[1]));
-            conditions.cut.insert((hosts[2], hosts[0]));
+            conditions.cut_links.insert((hosts[0], hosts[1]));
+            conditions.cut_links.insert((hosts[2], hosts[0]));
             format!("one-way partitions around {}", node_id(hosts[0]))
         }
     };
     world.trace.record(message);
 }
 
-fn names(hosts: &[usize]) -> String {
+fn join_node_ids(hosts: &[usize]) -> String {
     hosts.iter().map(|host| node_id(*host)).collect::<Vec<_>>().join(", ")
 }
 
@@ -129,7 +129,8 @@ fn degrade_network(world: &World) {
          latency {max_latency} ms"
     ));
     let mut conditions = world.conditions();
-    (conditions.loss, conditions.duplication, conditions.spike) = (loss, duplication, spike);
+    (conditions.loss_rate, conditions.duplication_rate, conditions.spike_rate) =
+        (loss, duplication, spike);
     conditions.latency_ms = (1, max_latency);
 }
 

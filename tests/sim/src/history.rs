@@ -51,17 +51,17 @@ impl Specification for Register {
 /// Handle to an operation in progress.
 pub struct PendingOp {
     register: usize,
-    number: usize,
+    op_id: usize,
 }
 
 /// Thread-safe history of client operations.
 #[derive(Default)]
 pub struct Recorder {
-    inner: Mutex<Inner>,
+    state: Mutex<RecorderState>,
 }
 
 #[derive(Default)]
-struct Inner {
+struct RecorderState {
     /// Invocations (`true`) and responses (`false`) per register, in chronological order.
     events: BTreeMap<usize, Vec<(usize, bool)>>,
     outcomes: Vec<Option<Op>>,
@@ -70,42 +70,42 @@ struct Inner {
 impl Recorder {
     /// Records the invocation of an operation. `fallback` is its outcome if no response is recorded.
     pub fn begin(&self, register: usize, fallback: Option<Op>) -> PendingOp {
-        let mut inner = self.inner.lock();
-        let number = inner.outcomes.len();
-        inner.outcomes.push(fallback);
-        inner.events.entry(register).or_default().push((number, true));
-        PendingOp { register, number }
+        let mut state = self.state.lock();
+        let op_id = state.outcomes.len();
+        state.outcomes.push(fallback);
+        state.events.entry(register).or_default().push((op_id, true));
+        PendingOp { register, op_id }
     }
 
     /// Records the outcome of an operation.
     pub fn end(&self, pending: PendingOp, outcome: Op) {
-        let mut inner = self.inner.lock();
-        inner.outcomes[pending.number] = Some(outcome);
+        let mut state = self.state.lock();
+        state.outcomes[pending.op_id] = Some(outcome);
         // An operation without a response may take effect at any time until the end of the run.
         if !matches!(outcome, Op::Unknown(..)) {
-            inner.events.entry(pending.register).or_default().push((pending.number, false));
+            state.events.entry(pending.register).or_default().push((pending.op_id, false));
         }
     }
 
     /// Discards an operation that had no effect and returned no result.
     pub fn discard(&self, pending: PendingOp) {
-        let mut inner = self.inner.lock();
-        inner.outcomes[pending.number] = None;
+        let mut state = self.state.lock();
+        state.outcomes[pending.op_id] = None;
     }
 
     /// Returns the number of operations with a known and with an unknown outcome.
     pub fn counts(&self) -> (usize, usize) {
-        let inner = self.inner.lock();
+        let state = self.state.lock();
         let unknown =
-            inner.outcomes.iter().filter(|op| matches!(op, None | Some(Op::Unknown(..)))).count();
-        (inner.outcomes.len() - unknown, unknown)
+            state.outcomes.iter().filter(|op| matches!(op, None | Some(Op::Unknown(..)))).count();
+        (state.outcomes.len() - unknown, unknown)
     }
 
     /// Checks linearizability. Fails with the history of the first register that violates it.
     pub fn check(&self) -> Result<(), String> {
-        let inner = self.inner.lock();
-        for (register, events) in &inner.events {
-            let actions = actions(events, &inner.outcomes);
+        let state = self.state.lock();
+        for (register, events) in &state.events {
+            let actions = to_actions(events, &state.outcomes);
             if actions.is_empty() {
                 continue;
             }
@@ -120,21 +120,21 @@ impl Recorder {
     }
 }
 
-fn actions(events: &[(usize, bool)], outcomes: &[Option<Op>]) -> Vec<(usize, Action<Op>)> {
+fn to_actions(events: &[(usize, bool)], outcomes: &[Option<Op>]) -> Vec<(usize, Action<Op>)> {
     let mut actions = Vec::new();
-    let mut open = Vec::new();
-    for (number, is_call) in events {
+    let mut unanswered = Vec::new();
+    for (op_id, is_call) in events {
         // Skip reads that never completed.
-        let Some(op) = outcomes[*number] else { continue };
+        let Some(op) = outcomes[*op_id] else { continue };
         if *is_call {
-            actions.push((*number, Action::Call(op)));
-            open.push((*number, op));
+            actions.push((*op_id, Action::Call(op)));
+            unanswered.push((*op_id, op));
         } else {
-            actions.push((*number, Action::Response(op)));
-            open.retain(|(other, _)| other != number);
+            actions.push((*op_id, Action::Response(op)));
+            unanswered.retain(|(other, _)| other != op_id);
         }
     }
-    actions.extend(open.into_iter().map(|(number, op)| (number, Action::Response(op))));
+    actions.extend(unanswered.into_iter().map(|(number, op)| (number, Action::Response(op))));
     actions
 }
 

@@ -2,7 +2,7 @@
 
 use swarm_manager::simulation::LeaderState;
 use swarm_raft_store::Replica;
-use swarm_raft_store::simulation::{Disk, Entry, Processor, ReplicaStatus};
+use swarm_raft_store::simulation::{EntrySummary, ReplicaStatus, SimulatedCpu, SimulatedDisk};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -24,20 +24,20 @@ pub struct ObservedState {
     pub generation: u32,
     pub status: ReplicaStatus,
     /// In-memory part of the log.
-    pub log: Vec<Entry>,
+    pub log: Vec<EntrySummary>,
     /// Store version.
     pub version: u64,
 }
 
 pub struct Host {
-    pub disk: Disk,
-    pub processor: Processor,
+    pub disk: SimulatedDisk,
+    pub processor: SimulatedCpu,
     pub instance: Option<Instance>,
     pub start_count: u32,
     /// Generation of the instance that is powered on, or 0 if none. Set before the replica is opened.
-    pub powered: u32,
+    pub powered_generation: u32,
     /// Wall clock offset in nanoseconds.
-    pub skew: i64,
+    pub clock_skew_ns: i64,
     pub observed: ObservedState,
 }
 

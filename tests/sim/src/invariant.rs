@@ -2,7 +2,7 @@
 //! violations. Never weaken an invariant to make a run pass.
 
 use swarm_raft_store::View;
-use swarm_raft_store::simulation::{Entry, ReplicaStatus, RpcSummary};
+use swarm_raft_store::simulation::{EntrySummary, ReplicaStatus, RpcSummary};
 
 use crate::host::ObservedState;
 use store::LatestVersion;
@@ -30,23 +30,23 @@ mod version_monotonic;
 pub struct Observation<'a> {
     pub host: usize,
     /// Previous observation of this instance. Its `log` field already contains the current log.
-    pub before: &'a ObservedState,
+    pub previous: &'a ObservedState,
     pub status: &'a ReplicaStatus,
     /// Log entries added since the previous observation.
-    pub new_entries: &'a [Entry],
+    pub new_entries: &'a [EntrySummary],
     pub view: &'a View,
     /// Digest of the store contents; `None` if unchanged.
-    pub digest: Option<u64>,
+    pub store_digest: Option<u64>,
 }
 
 impl Observation<'_> {
     /// Returns the in-memory part of the log.
-    pub fn log(&self) -> &[Entry] {
-        &self.before.log
+    pub fn log(&self) -> &[EntrySummary] {
+        &self.previous.log
     }
 
     /// Returns the entry at `index`, if it is in memory.
-    pub fn entry(&self, index: u64) -> Option<&Entry> {
+    pub fn entry(&self, index: u64) -> Option<&EntrySummary> {
         let first = self.log().first()?.index;
         self.log().get(usize::try_from(index.checked_sub(first)?).ok()?)
     }

@@ -11,11 +11,11 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::host::{Instance, addr, node_id};
-use crate::network::Link;
+use crate::network::SimTransport;
 use crate::world::World;
 
 /// Encryption key for the simulated disks.
-const KEY: [u8; 32] = [7; 32];
+const DISK_KEY: [u8; 32] = [7; 32];
 /// ID of the simulated cluster.
 pub const CLUSTER_ID: &str = "cluster";
 
@@ -25,16 +25,16 @@ impl World {
         let (disk, processor, generation) = {
             let mut hosts = self.hosts.lock();
             let host = &mut hosts[host];
-            if host.powered != 0 {
+            if host.powered_generation != 0 {
                 return;
             }
             host.start_count += 1;
-            host.powered = host.start_count;
+            host.powered_generation = host.start_count;
             (host.disk.clone(), host.processor.clone(), host.start_count)
         };
         self.trace.record(format!("{} starts, generation {generation}", node_id(host)));
-        let config =
-            ReplicaConfig::new("", node_id(host), addr(host), KEY).with_simulation(disk, processor);
+        let config = ReplicaConfig::new("", node_id(host), addr(host), DISK_KEY)
+            .with_simulation(disk, processor);
         let world = Arc::clone(self);
         // Spawn a task so that startup completes even if the caller is cancelled.
         let startup =
@@ -51,22 +51,22 @@ impl World {
         generation: u32,
         mut config: ReplicaConfig,
     ) {
-        config.election = self.settings.election;
-        config.snapshot_every = self.settings.snapshot_every;
+        config.election_range = self.settings.election_timeout;
+        config.snapshot_interval = self.settings.snapshot_every;
         config.retained_entries = self.settings.snapshot_every / 8;
         config.commit_timeout = Duration::from_secs(4);
-        let link = Link { world: Arc::clone(self), host, generation };
+        let link = SimTransport { world: Arc::clone(self), host, generation };
         match Replica::open(config, Arc::new(link)).await {
             Ok(replica) => {
-                let (publish, leader_state) = watch::channel(LeaderState::Unknown);
+                let (leader_state_tx, leader_state) = watch::channel(LeaderState::Unknown);
                 let instance = Instance {
                     generation,
                     replica,
                     terminated: CancellationToken::new(),
                     leader_state,
                 };
-                if self.settings.managers {
-                    self.spawn_term_runner(host, &instance, publish);
+                if self.settings.full_managers {
+                    self.spawn_term_runner(host, &instance, leader_state_tx);
                 }
                 self.watch_fatal_errors(host, &instance);
                 self.hosts.lock()[host].instance = Some(instance);
@@ -86,18 +86,18 @@ impl World {
         instance: &Instance,
         leader_state: watch::Sender<LeaderState>,
     ) {
-        let terms = TermRunner {
+        let term_runner = TermRunner {
             replica: instance.replica.clone(),
             store: instance.replica.store(),
             clock: self.clock(host),
-            local_id: node_id(host),
+            local_node_id: node_id(host),
             seed: (host == 0 && instance.generation == 1).then(cluster_seed).flatten(),
             leader_state,
             cancel: instance.terminated.clone(),
         };
         let (world, terminated) = (Arc::clone(self), instance.terminated.clone());
         tokio::spawn(async move {
-            if let Err(reason) = terms.run().await
+            if let Err(reason) = term_runner.run().await
                 && !terminated.is_cancelled()
             {
                 world.trace.record(format!("{} failed: {reason}", node_id(host)));
@@ -111,7 +111,7 @@ impl World {
     fn watch_fatal_errors(self: &Arc<Self>, host: usize, instance: &Instance) {
         let (world, instance) = (Arc::clone(self), instance.clone());
         tokio::spawn(async move {
-            let mut fatal = instance.replica.fatal();
+            let mut fatal = instance.replica.watch_fatal_error();
             let result =
                 instance.terminated.run_until_cancelled(fatal.wait_for(Option::is_some)).await;
             // The error and the termination may be observed at the same time.
@@ -150,10 +150,10 @@ impl World {
     }
 
     /// Crashes a host and replaces its disk with an empty one.
-    pub fn wipe(self: &Arc<Self>, host: usize) {
+    pub fn wipe_disk(self: &Arc<Self>, host: usize) {
         self.crash(host);
         self.trace.record(format!("{} loses its disk", node_id(host)));
-        let disk = self.with_rng(|rng| self.settings.disk(rng));
+        let disk = self.with_rng(|rng| self.settings.new_disk(rng));
         self.hosts.lock()[host].disk = disk;
         self.invariants.lock().reset_host(host);
     }
@@ -168,7 +168,7 @@ impl World {
         let host = &mut hosts[host];
         let instance = host.instance.take()?;
         instance.terminated.cancel();
-        host.powered = 0;
+        host.powered_generation = 0;
         host.disk = self.with_rng(|rng| {
             let latency = self.settings.disk_latency.sampler(rng);
             host.disk.cut_power(rng, latency)
@@ -199,7 +199,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn startup_completes_after_caller_is_cancelled() {
-        let world = World::new(1, Settings { hosts: 1, ..Settings::default() }, false);
+        let world = World::new(1, Settings { host_count: 1, ..Settings::default() }, false);
         let cancelled = tokio::time::timeout(Duration::ZERO, world.start(0));
         assert!(cancelled.await.is_err());
         let up = async {

@@ -10,14 +10,14 @@ use crate::world::World;
 
 /// Starts all hosts and bootstraps a Raft group on the first `size` of them.
 pub async fn bootstrap(world: &Arc<World>, size: usize) -> Result<(), String> {
-    for host in 0..world.settings.hosts {
+    for host in 0..world.settings.host_count {
         world.start(host).await;
     }
     let first = world.instance(0).ok_or("first manager is not running")?;
     first.replica.bootstrap(random_raft_id(world)).await.map_err(|e| e.to_string())?;
     for host in 1..size {
         let instance = world.instance(host).ok_or("manager is not running")?;
-        instance.replica.prepare(random_raft_id(world)).await.map_err(|e| e.to_string())?;
+        instance.replica.prepare_join(random_raft_id(world)).await.map_err(|e| e.to_string())?;
         let member = world.member(host, &instance.replica).ok_or("manager has no Raft ID")?;
         let mut attempts = 0;
         // The leader rejects the request if its disk stalls for longer than its lease, so retry.
@@ -45,20 +45,20 @@ pub fn members(world: &World) -> Vec<MemberState> {
     world.leader().map(|(_, instance)| instance.replica.members()).unwrap_or_default()
 }
 
-fn is_member(world: &World, host: usize) -> bool {
+fn is_voting_member(world: &World, host: usize) -> bool {
     let raft_id = world.instance(host).and_then(|instance| instance.replica.raft_id());
-    let is_voter = |m: &MemberState| m.voter && Some(m.member.raft_id) == raft_id;
+    let is_voter = |m: &MemberState| m.is_voter && Some(m.member.raft_id) == raft_id;
     members(world).iter().any(is_voter)
 }
 
 /// Adds a host to the group, as a new member or with a new Raft ID.
 pub async fn add(world: &Arc<World>, host: usize) {
     let Some(instance) = world.instance(host) else { return };
-    if is_member(world, host) {
+    if is_voting_member(world, host) {
         return;
     }
     if instance.replica.raft_id().is_none() {
-        let prepared = instance.replica.prepare(random_raft_id(world));
+        let prepared = instance.replica.prepare_join(random_raft_id(world));
         if !matches!(instance.terminated.run_until_cancelled(prepared).await, Some(Ok(()))) {
             return;
         }
@@ -81,7 +81,7 @@ pub async fn add(world: &Arc<World>, host: usize) {
 /// Removes a member and wipes its disk, like a node that left the cluster.
 pub async fn remove(world: &Arc<World>, host: usize) {
     let Some((leader, leader_instance)) = world.leader() else { return };
-    if leader == host || members(world).iter().filter(|m| m.voter).count() < 3 {
+    if leader == host || members(world).iter().filter(|m| m.is_voter).count() < 3 {
         return;
     }
     let name = node_id(host);
@@ -89,7 +89,7 @@ pub async fn remove(world: &Arc<World>, host: usize) {
     let removal = leader_instance.replica.remove_member(&name);
     let message = match leader_instance.terminated.run_until_cancelled(removal).await {
         Some(Ok(())) => {
-            world.wipe(host);
+            world.wipe_disk(host);
             world.start(host).await;
             "removed".to_owned()
         }
@@ -108,20 +108,20 @@ pub fn is_intact(world: &World) -> bool {
         let instance = host.and_then(|host| world.instance(host));
         instance.and_then(|instance| instance.replica.raft_id()) == Some(m.member.raft_id)
     };
-    members.iter().filter(|m| m.voter).count() >= 3
-        && members.iter().all(|m| m.voter && is_running(m))
+    members.iter().filter(|m| m.is_voter).count() >= 3
+        && members.iter().all(|m| m.is_voter && is_running(m))
 }
 
 /// Wipes a member's disk and rejoins it with a new Raft ID.
 pub async fn lose_disk(world: &Arc<World>, host: usize) {
-    if !is_intact(world) || !is_member(world, host) {
+    if !is_intact(world) || !is_voting_member(world, host) {
         return;
     }
-    world.wipe(host);
-    tokio::time::sleep(world.millis(100..3000)).await;
+    world.wipe_disk(host);
+    tokio::time::sleep(world.random_millis(100..3000)).await;
     world.start(host).await;
-    while !is_member(world, host) && !world.aborted.is_cancelled() {
+    while !is_voting_member(world, host) && !world.aborted.is_cancelled() {
         add(world, host).await;
-        tokio::time::sleep(world.millis(500..2000)).await;
+        tokio::time::sleep(world.random_millis(500..2000)).await;
     }
 }

@@ -19,7 +19,7 @@ enum Delivery {
     Arrives(Duration),
     Lost,
     /// Rejected by a router.
-    Rejected(Duration),
+    Unroutable(Duration),
 }
 
 impl World {
@@ -27,16 +27,16 @@ impl World {
         let conditions = self.conditions().clone();
         self.with_rng(|rng| {
             let (min, max) = conditions.latency_ms;
-            let latency = if rng.random_bool(conditions.spike) {
+            let latency = if rng.random_bool(conditions.spike_rate) {
                 rng.random_range(max..=max + conditions.max_spike.as_millis() as u64)
             } else {
                 rng.random_range(min..=max)
             };
             let latency = Duration::from_millis(latency);
-            let is_cut = conditions.cut.contains(&(from, to));
+            let is_cut = conditions.cut_links.contains(&(from, to));
             if is_cut && rng.random_bool(REJECT_PROBABILITY) {
-                Delivery::Rejected(latency)
-            } else if is_cut || rng.random_bool(conditions.loss) {
+                Delivery::Unroutable(latency)
+            } else if is_cut || rng.random_bool(conditions.loss_rate) {
                 Delivery::Lost
             } else {
                 Delivery::Arrives(latency)
@@ -46,7 +46,7 @@ impl World {
 }
 
 /// A manager's Raft transport over the simulated network.
-pub struct Link {
+pub struct SimTransport {
     pub world: Arc<World>,
     pub host: usize,
     pub generation: u32,
@@ -60,7 +60,7 @@ enum Payload {
     Snapshot(Vec<Vec<u8>>),
 }
 
-impl Transport for Link {
+impl Transport for SimTransport {
     fn call<'a>(&'a self, target: &'a Member, rpc: RaftRpc, body: Vec<u8>) -> RpcFuture<'a> {
         if let Some(summary) = simulation::summarize_rpc(rpc, &body)
             && self.is_powered()
@@ -76,19 +76,19 @@ impl Transport for Link {
 
     fn install_snapshot<'a>(&'a self, target: &'a Member, chunks: ChunkStream) -> RpcFuture<'a> {
         Box::pin(async move {
-            let mut parts: Vec<Vec<u8>> = chunks.filter_map(Result::ok).collect().await;
+            let mut chunk_data: Vec<Vec<u8>> = chunks.filter_map(Result::ok).collect().await;
             // The connection may break mid-transfer.
             if self.world.chance(0.1) {
-                let len = self.world.with_rng(|rng| rng.random_range(0..parts.len()));
-                parts.truncate(len);
+                let len = self.world.with_rng(|rng| rng.random_range(0..chunk_data.len()));
+                chunk_data.truncate(len);
             }
             self.world.trace.record(format!(
                 "{} to {}: snapshot in {} chunks",
                 node_id(self.host),
                 target.node_id,
-                parts.len()
+                chunk_data.len()
             ));
-            self.send(target, Payload::Snapshot(parts)).await
+            self.send(target, Payload::Snapshot(chunk_data)).await
         })
     }
 }
@@ -98,14 +98,14 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 async fn time_out(to: usize) -> RpcResult {
     tokio::time::sleep(KEEPALIVE_TIMEOUT).await;
-    unreachable(to, "connection timed out")
+    unreachable_error(to, "connection timed out")
 }
 
-fn unreachable(to: usize, reason: &str) -> RpcResult {
+fn unreachable_error(to: usize, reason: &str) -> RpcResult {
     Err(TransportError::Unreachable { addr: addr(to), reason: reason.to_owned() })
 }
 
-impl Link {
+impl SimTransport {
     fn is_powered(&self) -> bool {
         self.world.is_powered(self.host, self.generation)
     }
@@ -117,17 +117,17 @@ impl Link {
         }
         let latency = match self.world.plan_delivery(self.host, to) {
             Delivery::Lost => return time_out(to).await,
-            Delivery::Rejected(latency) => {
+            Delivery::Unroutable(latency) => {
                 tokio::time::sleep(latency).await;
-                return unreachable(to, "no route to host");
+                return unreachable_error(to, "no route to host");
             }
             Delivery::Arrives(latency) => latency,
         };
-        let duplication = self.world.conditions().duplication;
+        let duplication = self.world.conditions().duplication_rate;
         if let Payload::Call(rpc, body) = &payload
             && self.world.chance(duplication)
         {
-            let duplicate_latency = latency + self.world.millis(1..400);
+            let duplicate_latency = latency + self.world.random_millis(1..400);
             let copy = Payload::Call(*rpc, body.clone());
             tokio::spawn(deliver(
                 Arc::clone(&self.world),
@@ -157,10 +157,10 @@ async fn deliver(
 ) {
     tokio::time::sleep(latency + world.cpu_delay(to)).await;
     let response = match world.instance(to) {
-        None => unreachable(to, "connection refused"),
+        None => unreachable_error(to, "connection refused"),
         Some(instance) => {
             let response = match payload {
-                Payload::Call(rpc, body) => instance.replica.handle(rpc, &body).await,
+                Payload::Call(rpc, body) => instance.replica.handle_rpc(rpc, &body).await,
                 Payload::Snapshot(chunks) => {
                     let chunks = tokio_stream::iter(chunks.into_iter().map(Ok));
                     instance.replica.handle_snapshot(Box::pin(chunks)).await

@@ -29,7 +29,7 @@ pub enum Workload {
 
 impl Workload {
     /// Returns the number of services and the maximum replicas per service.
-    fn sizes(self) -> (usize, u64) {
+    fn limits(self) -> (usize, u64) {
         match self {
             Self::Simple => (4, 4),
             Self::Constrained => (24, 30),
@@ -39,21 +39,24 @@ impl Workload {
 
 /// Runs until `stop` is cancelled.
 pub async fn run(world: Arc<World>, workload: Workload, stop: CancellationToken) {
-    let mut count = 0_u64;
+    let mut action_number = 0_u64;
     while !stop.is_cancelled() {
         let delay = match workload {
-            Workload::Simple => world.millis(300..3000),
-            Workload::Constrained => world.millis(50..400),
+            Workload::Simple => world.random_millis(300..3000),
+            Workload::Constrained => world.random_millis(50..400),
         };
         stop.run_until_cancelled(tokio::time::sleep(delay)).await;
         let Some((host, instance)) = world.leader() else { continue };
-        count += 1;
+        action_number += 1;
         let store = instance.replica.store();
         let managers = Managers::Replicated(instance.replica.clone());
         let control = Control::new(store, managers, world.clock(host));
-        let action = instance
-            .terminated
-            .run_until_cancelled(random_action(&world, &control, workload, count));
+        let action = instance.terminated.run_until_cancelled(random_action(
+            &world,
+            &control,
+            workload,
+            action_number,
+        ));
         let message = match action.await {
             Some(Ok(message)) => message,
             Some(Err(status)) => format!("request rejected: {}", status.message()),
@@ -67,12 +70,12 @@ async fn random_action(
     world: &World,
     control: &Control,
     workload: Workload,
-    count: u64,
+    action_number: u64,
 ) -> Result<String, Status> {
     if workload == Workload::Constrained && world.chance(0.15) {
         return toggle_drain(world, control).await;
     }
-    let (services, max_replicas) = workload.sizes();
+    let (services, max_replicas) = workload.limits();
     let (number, replicas, choice) = world.with_rng(|rng| {
         let number = rng.random_range(0..services);
         (number, rng.random_range(0..=max_replicas), rng.random_range(0..10))
@@ -84,13 +87,13 @@ async fn random_action(
         s.spec.as_ref().and_then(|spec| spec.annotations.as_ref()).is_some_and(|a| a.name == name)
     };
     let Some(service) = list.services.iter().find(has_name) else {
-        let mut spec = spec(&name, replicas, count);
+        let mut spec = service_spec(&name, replicas, action_number);
         if workload == Workload::Constrained {
             add_constraints(&mut spec, number);
         }
         let spec = Some(spec);
         let mut request = Request::new(CreateServiceRequest { spec, registry_auth: None });
-        if let Ok(id) = format!("operator-{count}").parse() {
+        if let Ok(id) = format!("operator-{action_number}").parse() {
             request.metadata_mut().insert(request_id::HEADER, id);
         }
         control.create_service(request).await?;
@@ -129,17 +132,21 @@ async fn toggle_drain(world: &World, control: &Control) -> Result<String, Status
         return Ok("found no worker".to_owned());
     };
     let mut spec = node.spec.clone().unwrap_or_default();
-    let drains = !is_drained(&node);
-    spec.set_availability(if drains { NodeAvailability::Drain } else { NodeAvailability::Active });
+    let should_drain = !is_drained(&node);
+    spec.set_availability(if should_drain {
+        NodeAvailability::Drain
+    } else {
+        NodeAvailability::Active
+    });
     let version = node.meta.as_ref().and_then(|meta| meta.version);
     let request = UpdateNodeRequest { node_id: node.id.clone(), version, spec: Some(spec) };
     control.update_node(Request::new(request)).await?;
-    Ok(format!("{} {}", if drains { "drains" } else { "activates" }, node.id))
+    Ok(format!("{} {}", if should_drain { "drains" } else { "activates" }, node.id))
 }
 
 /// Adds a placement requirement selected by `number`: a port, constraint, replica limit, reservation or spread preference.
 fn add_constraints(spec: &mut ServiceSpec, number: usize) {
-    let fast = UpdateConfig {
+    let update_config = UpdateConfig {
         parallelism: 8,
         monitor: Some(prost_types::Duration { seconds: 1, nanos: 0 }),
         failure_action: FailureAction::FailureContinue.into(),
@@ -151,7 +158,7 @@ fn add_constraints(spec: &mut ServiceSpec, number: usize) {
         .into(),
         ..UpdateConfig::default()
     };
-    (spec.update, spec.rollback) = (Some(fast), Some(fast));
+    (spec.update, spec.rollback) = (Some(update_config), Some(update_config));
     let published = 8000 + number as u32;
     let port = PortConfig { target: 80, published, ..PortConfig::default() };
     let mut publish = |mode: PublishMode| {
@@ -180,8 +187,8 @@ fn add_constraints(spec: &mut ServiceSpec, number: usize) {
     }
 }
 
-fn spec(name: &str, replicas: u64, count: u64) -> ServiceSpec {
-    let image = format!("app:{count}");
+fn service_spec(name: &str, replicas: u64, image_tag: u64) -> ServiceSpec {
+    let image = format!("app:{image_tag}");
     let container = Some(ContainerSpec { image, ..ContainerSpec::default() });
     ServiceSpec {
         annotations: Some(Annotations { name: name.to_owned(), ..Annotations::default() }),

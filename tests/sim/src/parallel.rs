@@ -11,15 +11,15 @@ use crate::cli::Options;
 /// Runs all seeds and returns whether all of them passed. Prints each failure and a final summary.
 pub fn run_all(options: &Options) -> bool {
     let start = Instant::now();
-    let next = AtomicU64::new(options.seed);
-    let end = options.seed.saturating_add(options.seeds);
+    let next_seed = AtomicU64::new(options.seed);
+    let end = options.seed.saturating_add(options.seed_count);
     let failed = Mutex::new(Vec::new());
     let workers = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| {
         for _ in 0..workers {
             scope.spawn(|| {
                 loop {
-                    let seed = next.fetch_add(1, Ordering::Relaxed);
+                    let seed = next_seed.fetch_add(1, Ordering::Relaxed);
                     if seed >= end {
                         return;
                     }
@@ -38,8 +38,8 @@ pub fn run_all(options: &Options) -> bool {
         options.scenario,
         options.seed,
         end - 1,
-        options.seeds - failed.len() as u64,
-        options.seeds
+        options.seed_count - failed.len() as u64,
+        options.seed_count
     );
     for seed in &failed {
         println!(

@@ -7,12 +7,12 @@ use std::cell::Cell;
 use std::ffi::{c_uint, c_void};
 
 thread_local! {
-    static STREAM: Cell<Option<u64>> = const { Cell::new(None) };
+    static RNG_STATE: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
 /// Seeds the current thread's randomness. Must be called before the thread uses any randomness.
 pub fn seed(seed: u64) {
-    STREAM.set(Some(seed));
+    RNG_STATE.set(Some(seed));
 }
 
 /// Advances a SplitMix64 generator.
@@ -32,7 +32,7 @@ fn next(state: &mut u64) -> u64 {
 // SAFETY: the signature and contract match the C library function that this symbol replaces.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn getrandom(buffer: *mut c_void, length: usize, flags: c_uint) -> isize {
-    let Some(mut state) = STREAM.get() else {
+    let Some(mut state) = RNG_STATE.get() else {
         // SAFETY: the arguments are forwarded unchanged, and the caller guarantees their validity.
         return unsafe { libc::syscall(libc::SYS_getrandom, buffer, length, flags) as isize };
     };
@@ -44,6 +44,6 @@ pub unsafe extern "C" fn getrandom(buffer: *mut c_void, length: usize, flags: c_
     for chunk in bytes.chunks_mut(8) {
         chunk.copy_from_slice(&next(&mut state).to_le_bytes()[..chunk.len()]);
     }
-    STREAM.set(Some(state));
+    RNG_STATE.set(Some(state));
     length as isize
 }

@@ -140,7 +140,7 @@ fn report(options: &Options, world: &World, outcome: Result<String, String>) -> 
     let panicked = PANICKED.load(Ordering::SeqCst).then(|| "a task panicked".to_owned());
     let violation = world.violation().or(outcome.as_ref().err().cloned()).or(panicked);
     let Options { seed, scenario, .. } = options;
-    let simulated = world.trace.now() as f64 / 1000.0;
+    let simulated = world.trace.elapsed_ms() as f64 / 1000.0;
     match violation {
         None => {
             let summary = outcome.unwrap_or_default();

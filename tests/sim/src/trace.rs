@@ -13,10 +13,10 @@ const TAIL_LEN: usize = 60;
 pub struct Trace {
     start: Instant,
     verbose: bool,
-    inner: Mutex<Inner>,
+    state: Mutex<TraceState>,
 }
 
-struct Inner {
+struct TraceState {
     hasher: DefaultHasher,
     count: u64,
     recent: VecDeque<String>,
@@ -24,39 +24,39 @@ struct Inner {
 
 impl Trace {
     pub fn new(verbose: bool) -> Self {
-        let inner = Inner { hasher: DefaultHasher::new(), count: 0, recent: VecDeque::new() };
-        Self { start: Instant::now(), verbose, inner: Mutex::new(inner) }
+        let state = TraceState { hasher: DefaultHasher::new(), count: 0, recent: VecDeque::new() };
+        Self { start: Instant::now(), verbose, state: Mutex::new(state) }
     }
 
     /// Returns the simulated milliseconds since the start.
-    pub fn now(&self) -> u128 {
+    pub fn elapsed_ms(&self) -> u128 {
         self.start.elapsed().as_millis()
     }
 
     /// Records an event.
     pub fn record(&self, event: impl AsRef<str>) {
-        let line = format!("{:>6} {}", self.now(), event.as_ref());
+        let line = format!("{:>6} {}", self.elapsed_ms(), event.as_ref());
         if self.verbose {
             println!("{line}");
         }
-        let mut inner = self.inner.lock();
-        line.hash(&mut inner.hasher);
-        inner.count += 1;
-        if inner.recent.len() == TAIL_LEN {
-            inner.recent.pop_front();
+        let mut state = self.state.lock();
+        line.hash(&mut state.hasher);
+        state.count += 1;
+        if state.recent.len() == TAIL_LEN {
+            state.recent.pop_front();
         }
-        inner.recent.push_back(line);
+        state.recent.push_back(line);
     }
 
     /// Returns the number of events and a hash of all of them.
     pub fn digest(&self) -> (u64, u64) {
-        let inner = self.inner.lock();
-        (inner.count, inner.hasher.finish())
+        let state = self.state.lock();
+        (state.count, state.hasher.finish())
     }
 
     /// Returns the most recent events, oldest first.
     pub fn tail(&self) -> Vec<String> {
-        let inner = self.inner.lock();
-        inner.recent.iter().cloned().collect()
+        let state = self.state.lock();
+        state.recent.iter().cloned().collect()
     }
 }

@@ -9,12 +9,12 @@ use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use swarm_manager::clock::Clock;
-use swarm_raft_store::simulation::{Disk, Processor, digest};
+use swarm_raft_store::simulation::{SimulatedCpu, SimulatedDisk, state_digest};
 use swarm_raft_store::{Member, Replica, ReplicaConfig};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use crate::conditions::Conditions;
+use crate::conditions::NetworkConditions;
 use crate::disk_latency::DiskLatency;
 use crate::host::{Host, Instance, ObservedState, addr, node_id};
 use crate::invariant::{Invariants, Observation};
@@ -26,36 +26,36 @@ const EPOCH_NS: i64 = 1_700_000_000_000_000_000;
 /// Configuration of the simulated hosts.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    pub hosts: usize,
+    pub host_count: usize,
     pub snapshot_every: u64,
-    pub election: (Duration, Duration),
+    pub election_timeout: (Duration, Duration),
     pub disk_latency: DiskLatency,
     /// Whether the disks acknowledge syncs without persisting the data.
     pub lying_disks: bool,
     /// Whether to run full managers instead of only replicas.
-    pub managers: bool,
+    pub full_managers: bool,
     /// Maximum wall clock offset of a host.
-    pub skew: Duration,
+    pub max_clock_skew: Duration,
 }
 
 impl Default for Settings {
     fn default() -> Self {
         Self {
-            hosts: 5,
+            host_count: 5,
             snapshot_every: 40,
-            election: ReplicaConfig::ELECTION_TIMEOUT,
+            election_timeout: ReplicaConfig::ELECTION_TIMEOUT,
             disk_latency: DiskLatency::default(),
             lying_disks: false,
-            managers: false,
-            skew: Duration::from_secs(3600),
+            full_managers: false,
+            max_clock_skew: Duration::from_secs(3600),
         }
     }
 }
 
 impl Settings {
     /// Creates an empty disk.
-    pub fn disk(&self, rng: &mut StdRng) -> Disk {
-        let disk = Disk::new(self.disk_latency.sampler(rng));
+    pub fn new_disk(&self, rng: &mut StdRng) -> SimulatedDisk {
+        let disk = SimulatedDisk::new(self.disk_latency.sampler(rng));
         if self.lying_disks { disk.ignoring_sync() } else { disk }
     }
 }
@@ -65,7 +65,7 @@ pub struct World {
     pub trace: Trace,
     pub settings: Settings,
     rng: Mutex<StdRng>,
-    conditions: Mutex<Conditions>,
+    conditions: Mutex<NetworkConditions>,
     pub hosts: Mutex<Vec<Host>>,
     pub invariants: Mutex<Invariants>,
     violation: Mutex<Option<String>>,
@@ -81,14 +81,14 @@ pub struct World {
 impl World {
     pub fn new(seed: u64, settings: Settings, verbose: bool) -> Arc<World> {
         let mut rng = StdRng::seed_from_u64(seed);
-        let skew = i64::try_from(settings.skew.as_nanos()).unwrap_or(i64::MAX);
-        let hosts = (0..settings.hosts).map(|_| Host {
-            disk: settings.disk(&mut rng),
-            processor: Processor::default(),
+        let skew = i64::try_from(settings.max_clock_skew.as_nanos()).unwrap_or(i64::MAX);
+        let hosts = (0..settings.host_count).map(|_| Host {
+            disk: settings.new_disk(&mut rng),
+            processor: SimulatedCpu::default(),
             instance: None,
             start_count: 0,
-            powered: 0,
-            skew: rng.random_range(-skew..=skew),
+            powered_generation: 0,
+            clock_skew_ns: rng.random_range(-skew..=skew),
             observed: ObservedState::default(),
         });
         let hosts = hosts.collect();
@@ -118,19 +118,19 @@ impl World {
     }
 
     /// Returns a random duration from a range of milliseconds.
-    pub fn millis(&self, range: std::ops::Range<u64>) -> Duration {
+    pub fn random_millis(&self, range: std::ops::Range<u64>) -> Duration {
         Duration::from_millis(self.with_rng(|rng| rng.random_range(range)))
     }
 
     /// Returns the current network conditions.
-    pub fn conditions(&self) -> MutexGuard<'_, Conditions> {
+    pub fn conditions(&self) -> MutexGuard<'_, NetworkConditions> {
         self.conditions.lock()
     }
 
     /// Returns a host's wall clock time in nanoseconds since the Unix epoch.
     pub fn now_ns(&self, host: usize) -> i64 {
-        let skew = self.hosts.lock()[host].skew;
-        EPOCH_NS + skew + i64::try_from(self.trace.now()).unwrap_or(0) * 1_000_000
+        let skew = self.hosts.lock()[host].clock_skew_ns;
+        EPOCH_NS + skew + i64::try_from(self.trace.elapsed_ms()).unwrap_or(0) * 1_000_000
     }
 
     /// Returns a host's wall clock.
@@ -170,7 +170,7 @@ impl World {
 
     /// Returns whether this generation of a host is still powered on.
     pub fn is_powered(&self, host: usize, generation: u32) -> bool {
-        self.hosts.lock()[host].powered == generation
+        self.hosts.lock()[host].powered_generation == generation
     }
 
     /// Returns the hosts with a running manager.
@@ -185,7 +185,7 @@ impl World {
             self.running_hosts().into_iter().filter_map(|host| Some((host, self.instance(host)?)));
         let leading = instances.filter_map(|(host, instance)| {
             let status = instance.replica.status().filter(|status| status.is_leader)?;
-            Some((status.core_term, host, instance))
+            Some((status.current_term, host, instance))
         });
         leading
             .max_by_key(|(term, host, _)| (*term, *host))
@@ -213,14 +213,15 @@ impl World {
                 ObservedState { generation: instance.generation, ..ObservedState::default() };
         }
         let first_new = refresh_log(observed, &instance.replica);
-        let digest = (restarted || observed.version != view.version()).then(|| digest(&view));
+        let store_digest =
+            (restarted || observed.version != view.version()).then(|| state_digest(&view));
         let obs = Observation {
             host,
-            before: observed,
+            previous: observed,
             status: &status,
             new_entries: &observed.log[first_new..],
             view: &view,
-            digest,
+            store_digest,
         };
         let outcome = self.invariants.lock().check(&obs);
         if restarted
@@ -258,10 +259,10 @@ impl World {
     }
 
     /// Returns the index, store version and store digest of each running host.
-    pub fn states(&self) -> Vec<(usize, u64, u64)> {
+    pub fn store_states(&self) -> Vec<(usize, u64, u64)> {
         let state = |host: usize| {
             let view = self.instance(host)?.replica.store().view();
-            Some((host, view.version(), digest(&view)))
+            Some((host, view.version(), state_digest(&view)))
         };
         self.running_hosts().into_iter().filter_map(state).collect()
     }
@@ -269,13 +270,13 @@ impl World {
 
 /// Updates the observed log and returns the offset of the first new entry.
 fn refresh_log(observed: &mut ObservedState, replica: &Replica) -> usize {
-    let first = replica.entries_from(0).first().map_or(u64::MAX, |entry| entry.index);
+    let first_index = replica.entries_from(0).first().map_or(u64::MAX, |entry| entry.index);
     if let Some(last) = observed.log.last().copied() {
         let newer = replica.entries_from(last.index);
         if newer.first() == Some(&last) {
             let old_len = observed.log.len();
             observed.log.extend_from_slice(&newer[1..]);
-            let purged = observed.log.iter().take_while(|entry| entry.index < first).count();
+            let purged = observed.log.iter().take_while(|entry| entry.index < first_index).count();
             observed.log.drain(..purged);
             return old_len.saturating_sub(purged);
         }

@@ -3,14 +3,14 @@
 
 use std::process::Command;
 
-fn sim(args: &[&str]) -> (bool, String) {
+fn run_sim(args: &[&str]) -> (bool, String) {
     let output = Command::new(env!("CARGO_BIN_EXE_swarm-sim")).args(args).output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     (output.status.success(), text + &String::from_utf8_lossy(&output.stderr))
 }
 
-fn run(args: &[&str]) -> String {
-    let (passed, text) = sim(args);
+fn run_passing(args: &[&str]) -> String {
+    let (passed, text) = run_sim(args);
     assert!(passed, "{text}");
     println!("{text}");
     text
@@ -18,42 +18,42 @@ fn run(args: &[&str]) -> String {
 
 #[test]
 fn chaos_preserves_invariants() {
-    run(&["--scenario", "chaos", "--seeds", "50", "--storm", "5"]);
+    run_passing(&["--scenario", "chaos", "--seeds", "50", "--storm", "5"]);
 }
 
 #[test]
 fn managers_converge_after_faults() {
-    run(&["--scenario", "managers", "--seeds", "6", "--storm", "8"]);
+    run_passing(&["--scenario", "managers", "--seeds", "6", "--storm", "8"]);
 }
 
 #[test]
 fn fleet_of_faulty_agents_converges() {
-    run(&["--scenario", "fleet", "--seeds", "30", "--storm", "4"]);
+    run_passing(&["--scenario", "fleet", "--seeds", "30", "--storm", "4"]);
 }
 
 #[test]
 fn connected_quorum_replaces_old_leader() {
-    run(&["--scenario", "old-leader", "--seeds", "3"]);
+    run_passing(&["--scenario", "old-leader", "--seeds", "3"]);
 }
 
 #[test]
 fn equal_election_timeouts_do_not_livelock() {
-    run(&["--scenario", "equal-timeouts", "--seeds", "3"]);
+    run_passing(&["--scenario", "equal-timeouts", "--seeds", "3"]);
 }
 
 #[test]
 fn starved_managers_keep_leader_and_fail_over() {
-    run(&["--scenario", "starved", "--seeds", "4"]);
+    run_passing(&["--scenario", "starved", "--seeds", "4"]);
 }
 
 #[test]
 fn busy_disks_do_not_cause_elections() {
-    run(&["--scenario", "busy-disks", "--seeds", "2"]);
+    run_passing(&["--scenario", "busy-disks", "--seeds", "2"]);
 }
 
 #[test]
 fn detects_disks_that_ignore_sync() {
-    let (passed, text) = sim(&["--scenario", "lying-disks", "--seeds", "4", "--storm", "5"]);
+    let (passed, text) = run_sim(&["--scenario", "lying-disks", "--seeds", "4", "--storm", "5"]);
     assert!(!passed && text.contains("VIOLATION"), "{text}");
 }
 
@@ -62,20 +62,21 @@ fn same_seed_is_deterministic() {
     for (scenario, seed) in [("chaos", "3"), ("chaos", "4"), ("managers", "3")] {
         let args = ["--scenario", scenario, "--seed", seed, "--storm", "5"];
         // The output includes the event count and the trace hash.
-        assert_eq!(run(&args), run(&args));
+        assert_eq!(run_passing(&args), run_passing(&args));
     }
 }
 
 #[test]
 fn different_seeds_produce_different_traces() {
-    let trace = |seed| run(&["--seed", seed, "--storm", "3"]).rsplit(' ').next().map(str::to_owned);
+    let trace =
+        |seed| run_passing(&["--seed", seed, "--storm", "3"]).rsplit(' ').next().map(str::to_owned);
     assert_ne!(trace("1"), trace("2"));
 }
 
 #[test]
 fn rejects_invalid_arguments() {
-    let (passed, text) = sim(&["--scenario", "peace"]);
+    let (passed, text) = run_sim(&["--scenario", "peace"]);
     assert!(!passed && text.contains("unknown scenario peace"), "{text}");
-    let (passed, text) = sim(&["--seed", "many"]);
+    let (passed, text) = run_sim(&["--seed", "many"]);
     assert!(!passed && text.contains("--seed many: not a number"), "{text}");
 }

@@ -59,7 +59,7 @@ pub fn run(docker: &Docker, steps: &str) -> Vec<(String, ApiResponse)> {
             }
             Step::Get { get } => {
                 if responses.is_empty() {
-                    settle(docker, &mut placeholders);
+                    wait_and_record_ids(docker, &mut placeholders);
                 }
                 let response = docker.get(&placeholders.expand(&get)).expect("request failed");
                 responses.push((get, response));
@@ -83,22 +83,22 @@ fn update(docker: &Docker, service: &str, body: &Value) {
 }
 
 /// Waits for the services to converge and records the IDs of the resulting tasks, node and containers.
-fn settle(docker: &Docker, placeholders: &mut Placeholders) {
+fn wait_and_record_ids(docker: &Docker, placeholders: &mut Placeholders) {
     let web = wait_for_tasks(docker, "web", "running", 2);
     let plain = wait_for_tasks(docker, "plain", "running", 1);
     wait_for_tasks(docker, "agent", "running", 1);
     wait_for_tasks(docker, "job", "complete", 1);
-    let text = |task: &Value, path: &str| {
+    let string_at = |task: &Value, path: &str| {
         task.pointer(path).and_then(Value::as_str).unwrap_or_default().to_owned()
     };
-    let container = "/Status/ContainerStatus/ContainerID";
+    let container_id_path = "/Status/ContainerStatus/ContainerID";
     for (name, task, path) in [
         ("task", &web, "/ID"),
         ("node", &web, "/NodeID"),
-        ("container", &web, container),
-        ("plain_container", &plain, container),
+        ("container", &web, container_id_path),
+        ("plain_container", &plain, container_id_path),
     ] {
-        placeholders.0.insert(name.to_owned(), text(task, path));
+        placeholders.0.insert(name.to_owned(), string_at(task, path));
     }
 }
 

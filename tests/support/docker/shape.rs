@@ -33,7 +33,7 @@ fn normalize_key(key: &str) -> String {
 
 fn string_format(text: &str) -> &'static str {
     let is_hex = |text: &str| text.len() == 64 && text.bytes().all(|b| b.is_ascii_hexdigit());
-    let is_id = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
+    let is_id_char = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
     let bytes = text.as_bytes();
     let is_time = bytes.len() >= 20 && bytes[4] == b'-' && bytes[10] == b'T' && bytes[13] == b':';
     let subnet = text
@@ -45,7 +45,7 @@ fn string_format(text: &str) -> &'static str {
         _ if is_time => "time",
         _ if is_hex(text) => "full id",
         _ if text.strip_prefix("sha256:").is_some_and(is_hex) => "digest",
-        _ if text.len() == 25 && text.bytes().all(is_id) => "id",
+        _ if text.len() == 25 && text.bytes().all(is_id_char) => "id",
         _ if text.parse::<IpAddr>().is_ok() => "address",
         _ if subnet.is_some() => "subnet",
         _ => "text",

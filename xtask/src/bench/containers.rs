@@ -15,7 +15,7 @@ use crate::process;
 /// Number of runs per measurement. The median is reported.
 const RUNS: usize = 25;
 /// Number of 64 KiB blocks that the container writes to the attached client.
-const BLOCKS: usize = 16_000;
+const OUTPUT_BLOCKS: usize = 16_000;
 /// Timeout for a container start.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -32,30 +32,30 @@ pub fn measure(system: &dyn System, report: &mut Report) -> Result<()> {
         command.args(["--host", &host]).args(args);
         command
     };
-    let mut add = |measure: &str, unit: &str, values: Vec<f64>| {
-        report.add(Metric::for_system(system.name(), measure, unit, values));
+    let mut add = |label: &str, unit: &str, values: Vec<f64>| {
+        report.add(Metric::for_system(system.name(), label, unit, values));
     };
-    add("docker run --rm … true", "ms", timed(|| Ok(docker(&["run", "--rm", IMAGE, "true"])))?);
+    add("docker run --rm … true", "ms", time_runs(|| Ok(docker(&["run", "--rm", IMAGE, "true"])))?);
     process::capture(&mut docker(&["run", "-d", "--name", "bench", IMAGE, "sleep", "86397"]))?;
     let exec = ["exec", "bench", "true"];
-    add("docker exec … true", "ms", timed(|| Ok(docker(&exec)))?);
-    add("exec … true, with the native CLI", "ms", timed(|| system.client(&exec))?);
+    add("docker exec … true", "ms", time_runs(|| Ok(docker(&exec)))?);
+    add("exec … true, with the native CLI", "ms", time_runs(|| system.cli_command(&exec))?);
     process::capture(&mut docker(&["rm", "-f", "bench"]))?;
     let starts = (0..RUNS).map(|_| {
         let id = process::capture(&mut docker(&["create", IMAGE, "sleep", "86397"]))?;
-        let seconds = measure_start(&socket, id.trim());
+        let millis = measure_start(&socket, id.trim());
         process::capture(&mut docker(&["rm", "-f", id.trim()]))?;
-        seconds
+        millis
     });
     add("container start through the API", "ms", starts.collect::<Result<_>>()?);
-    let count = format!("count={BLOCKS}");
-    let writes = docker(&["run", "--rm", IMAGE, "dd", "if=/dev/zero", "bs=64k", &count]);
-    add("output through attach", "MB/s", vec![throughput(writes)?]);
+    let count = format!("count={OUTPUT_BLOCKS}");
+    let dd_command = docker(&["run", "--rm", IMAGE, "dd", "if=/dev/zero", "bs=64k", &count]);
+    add("output through attach", "MB/s", vec![throughput(dd_command)?]);
     Ok(())
 }
 
 /// Returns the duration of each run of a command in milliseconds.
-fn timed(command: impl Fn() -> Result<Command>) -> Result<Vec<f64>> {
+fn time_runs(command: impl Fn() -> Result<Command>) -> Result<Vec<f64>> {
     // Warm-up run that unpacks the image and creates shared resources.
     process::capture(&mut command()?)?;
     let run_once = |_| {
@@ -85,7 +85,7 @@ fn measure_start(socket: &Path, id: &str) -> Result<f64> {
 
 /// Returns a command's output rate in MB/s. Fails if the output is incomplete.
 fn throughput(mut command: Command) -> Result<f64> {
-    let expected = BLOCKS << 16;
+    let expected = OUTPUT_BLOCKS << 16;
     let start_time = Instant::now();
     let piped = command.stdout(Stdio::piped()).stderr(Stdio::null());
     let mut child = piped.spawn().context("failed to run docker")?;

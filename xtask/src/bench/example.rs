@@ -11,10 +11,10 @@ use crate::{process, setup};
 
 /// Runs an example from the end-to-end test package against the release binaries, and prints the report. The example
 /// creates its own labs. Requires root.
-pub fn measure_labs(example: &str, mut report: Report) -> Result<()> {
+pub fn run_lab_example(example: &str, mut report: Report) -> Result<()> {
     setup::run()?;
     workspace::build_release()?;
-    let bin_dir = workspace::metadata()?.target.join("release");
+    let bin_dir = workspace::metadata()?.target_dir.join("release");
     measure("swarm-tests", example, &mut report, |command| {
         command.env("SWARM_BIN_DIR", bin_dir);
     })?;
@@ -30,11 +30,11 @@ pub fn measure(
     report: &mut Report,
     prepare: impl FnOnce(&mut Command),
 ) -> Result<()> {
-    measure_with(package, example, &[], report, prepare)
+    measure_with_features(package, example, &[], report, prepare)
 }
 
 /// Like [`measure`], but enables the given package features.
-pub fn measure_with(
+pub fn measure_with_features(
     package: &str,
     example: &str,
     features: &[&str],
@@ -43,7 +43,7 @@ pub fn measure_with(
 ) -> Result<()> {
     let selection = ["--package", package, "--example", example, "--features", &features.join(",")];
     process::run(cargo().args(["build", "--release", "--locked"]).args(selection))?;
-    let binary = workspace::metadata()?.target.join("release/examples").join(example);
+    let binary = workspace::metadata()?.target_dir.join("release/examples").join(example);
     let mut command = Command::new(binary);
     prepare(&mut command);
     command.stdout(Stdio::piped());

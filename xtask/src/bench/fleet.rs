@@ -7,20 +7,26 @@ use super::example;
 use super::report::Report;
 use crate::workspace;
 
-const AGENTS: usize = 1_000;
-const TASKS: usize = 50_000;
+const DEFAULT_AGENTS: usize = 1_000;
+const DEFAULT_TASKS: usize = 50_000;
 
 /// Runs the benchmark once, because large clusters take minutes.
 pub fn run(args: &[String]) -> Result<()> {
-    let agents = parse_size("AGENTS", args.first(), AGENTS)?;
-    let tasks = parse_size("TASKS", args.get(1), TASKS)?;
+    let agents = parse_size("AGENTS", args.first(), DEFAULT_AGENTS)?;
+    let tasks = parse_size("TASKS", args.get(1), DEFAULT_TASKS)?;
     // Use the repository's disk, as `bench store` does.
-    let target = workspace::metadata()?.target;
+    let target = workspace::metadata()?.target_dir;
     let dir = target.join(format!("bench-fleet-{}", std::process::id()));
     let mut report = Report::default();
-    example::measure_with("swarm-manager", "fleet", &["simulation"], &mut report, |command| {
-        command.arg(dir).args([agents.to_string(), tasks.to_string()]);
-    })?;
+    example::measure_with_features(
+        "swarm-manager",
+        "fleet",
+        &["simulation"],
+        &mut report,
+        |command| {
+            command.arg(dir).args([agents.to_string(), tasks.to_string()]);
+        },
+    )?;
     println!("\n{}", report.table());
     Ok(())
 }

@@ -20,7 +20,8 @@ pub fn run(args: &[String]) -> Result<()> {
     }
     setup::run()?;
     workspace::build_release()?;
-    let (bin_dir, mut report) = (workspace::metadata()?.target.join("release"), Report::default());
+    let (bin_dir, mut report) =
+        (workspace::metadata()?.target_dir.join("release"), Report::default());
     let result = example::measure("swarm-tests", "flood", &mut report, |command| {
         command.env("SWARM_BIN_DIR", bin_dir).args(args);
     });

@@ -14,7 +14,7 @@ use super::system::System;
 use crate::{process, setup};
 
 /// Number of uncached and of cached builds. The median is reported.
-const BUILDS: usize = 5;
+const BUILD_RUNS: usize = 5;
 /// Dockerfile with twelve steps.
 const DOCKERFILE: &str = "\
 FROM busybox:latest
@@ -31,13 +31,13 @@ USER 5
 CMD [\"cat\", \"size\"]
 ";
 /// Number of incompressible layers in the pushed image, which approximates a large application.
-const LAYERS: usize = 4;
+const LAYER_COUNT: usize = 4;
 /// Size of each layer in bytes.
 const LAYER_SIZE: u64 = 250_000_000;
 /// Total size of the layers in MB.
-const MEGABYTES: f64 = 1000.0;
+const IMAGE_SIZE_MB: f64 = 1000.0;
 /// Registry address, in the network namespace of the measured node.
-const REGISTRY: &str = "localhost:5999";
+const REGISTRY_ADDR: &str = "localhost:5999";
 /// Timeout for the registry to start.
 const REGISTRY_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -59,7 +59,7 @@ impl WorkDir {
             write(&format!("small/source/{number}"), &text)?;
         }
         let mut dockerfile = "FROM busybox:latest\n".to_owned();
-        for number in 0..LAYERS {
+        for number in 0..LAYER_COUNT {
             let mut file = File::create(dir.0.join(format!("large/{number}")))?;
             std::io::copy(&mut File::open("/dev/urandom")?.take(LAYER_SIZE), &mut file)?;
             dockerfile += &format!("COPY {number} /\n");
@@ -92,12 +92,12 @@ impl Registry {
         let (data, file) = (dir.path("registry"), dir.path("registry.yml"));
         let _ = fs::remove_dir_all(&data);
         let storage = format!("storage: {{filesystem: {{rootdirectory: {data}}}}}");
-        let text = format!("version: 0.1\n{storage}\nhttp: {{addr: '{REGISTRY}'}}\n");
+        let text = format!("version: 0.1\n{storage}\nhttp: {{addr: '{REGISTRY_ADDR}'}}\n");
         fs::write(&file, text)?;
         let mut command = in_netns(pid, "docker-registry");
         command.args(["serve", &file]).stdout(Stdio::null()).stderr(Stdio::null());
         let registry = Self(command.spawn().context("failed to start registry")?);
-        let (start_time, address) = (Instant::now(), format!("http://{REGISTRY}/v2/"));
+        let (start_time, address) = (Instant::now(), format!("http://{REGISTRY_ADDR}/v2/"));
         let probe = ["wget", "-q", "-O", "-", &address];
         while !process::succeeds(in_netns(pid, "busybox").args(probe)) {
             if start_time.elapsed() > REGISTRY_TIMEOUT {
@@ -137,9 +137,9 @@ fn measure_builds(
 ) -> Result<()> {
     // Warm up the page cache.
     process::capture(&mut build(&["--no-cache"]))?;
-    let mut add = |measure: &str, flags: &[&str]| -> Result<()> {
-        let values: Result<_> = (0..BUILDS).map(|_| time_command(build(flags))).collect();
-        report.add(Metric::for_system(name, measure, "s", values?));
+    let mut add = |label: &str, flags: &[&str]| -> Result<()> {
+        let values: Result<_> = (0..BUILD_RUNS).map(|_| time_command(build(flags))).collect();
+        report.add(Metric::for_system(name, label, "s", values?));
         Ok(())
     };
     add("build of 12 steps", &["--no-cache"])?;
@@ -158,7 +158,7 @@ pub fn measure(system: &dyn System, dir: &WorkDir, report: &mut Report) -> Resul
     measure_builds(system.name(), report, |flags| {
         docker(&[&["build", "-q", "-t", "small"], flags, &[&small]].concat())
     })?;
-    let image = format!("{REGISTRY}/large");
+    let image = format!("{REGISTRY_ADDR}/large");
     process::capture(&mut docker(&["build", "-q", "-t", &image, &large]))?;
     let _registry = Registry::start(dir, system.daemon_pid()?)?;
     let push = time_command(docker(&["push", &image]))?;
@@ -169,9 +169,9 @@ pub fn measure(system: &dyn System, dir: &WorkDir, report: &mut Report) -> Resul
     Ok(())
 }
 
-fn report_throughput(name: &'static str, report: &mut Report, push: f64, pull: f64) {
-    report.add(Metric::for_system(name, "push of 1 GB", "MB/s", vec![MEGABYTES / push]));
-    report.add(Metric::for_system(name, "pull of 1 GB", "MB/s", vec![MEGABYTES / pull]));
+fn report_throughput(name: &'static str, report: &mut Report, push_secs: f64, pull_secs: f64) {
+    report.add(Metric::for_system(name, "push of 1 GB", "MB/s", vec![IMAGE_SIZE_MB / push_secs]));
+    report.add(Metric::for_system(name, "pull of 1 GB", "MB/s", vec![IMAGE_SIZE_MB / pull_secs]));
 }
 
 /// Measures the daemonless tools `buildah` and `skopeo`. `base` is an archive of the base image.
@@ -181,11 +181,12 @@ pub fn measure_daemonless(base: &str, dir: &WorkDir, report: &mut Report) -> Res
     if !missing.is_empty() {
         setup::install(&missing)?;
     }
-    let (root, run) = (dir.path("containers"), dir.path("run"));
-    let storage_ref = |image: &str| format!("containers-storage:[overlay@{root}+{run}]{image}");
+    let (root, run_root) = (dir.path("containers"), dir.path("run"));
+    let storage_ref =
+        |image: &str| format!("containers-storage:[overlay@{root}+{run_root}]{image}");
     // Pull into empty storage, because existing layers would be skipped.
     let empty_storage_ref =
-        |image: &str| format!("containers-storage:[overlay@{root}-2+{run}-2]{image}");
+        |image: &str| format!("containers-storage:[overlay@{root}-2+{run_root}-2]{image}");
     let copy = |from: &str, to: &str| {
         let mut command = Command::new("skopeo");
         command.args(["copy", "-q", "--src-tls-verify=false", "--dest-tls-verify=false", from, to]);
@@ -195,7 +196,7 @@ pub fn measure_daemonless(base: &str, dir: &WorkDir, report: &mut Report) -> Res
     process::capture(&mut copy(&archive, &storage_ref("localhost/busybox:latest")))?;
     let buildah = |flags: &[&str], image: &str, path: &str| {
         let mut command = Command::new("buildah");
-        command.args(["--root", &root, "--runroot", &run, "--storage-driver", "overlay"]);
+        command.args(["--root", &root, "--runroot", &run_root, "--storage-driver", "overlay"]);
         // Use host networking. Otherwise a build step would leave a bridge and firewall rules on this machine.
         command.args(["bud", "-q", "--layers", "--pull-never", "--network", "host"]);
         command.args(["-t", image]).args(flags).arg(path);
@@ -205,7 +206,8 @@ pub fn measure_daemonless(base: &str, dir: &WorkDir, report: &mut Report) -> Res
     measure_builds("buildah", report, |flags| buildah(flags, "small", &small))?;
     process::capture(&mut buildah(&[], "large", &large))?;
     let _registry = Registry::start(dir, std::process::id())?;
-    let (local, remote) = (storage_ref("localhost/large"), format!("docker://{REGISTRY}/large"));
+    let (local, remote) =
+        (storage_ref("localhost/large"), format!("docker://{REGISTRY_ADDR}/large"));
     let push = time_command(copy(&local, &remote))?;
     let pull = time_command(copy(&remote, &empty_storage_ref("localhost/large")))?;
     report_throughput("skopeo", report, push, pull);

@@ -11,9 +11,9 @@ use super::{containers, memory};
 use crate::process;
 
 /// Command of every measured task. The unusual duration identifies the processes on the host.
-const TASK: [&str; 2] = ["sleep", "86397"];
+const TASK_COMMAND: [&str; 2] = ["sleep", "86397"];
 /// Service flags. The tasks ignore SIGTERM and are killed after one second.
-const FLAGS: [&str; 2] = ["--stop-grace-period", "1s"];
+const SERVICE_FLAGS: [&str; 2] = ["--stop-grace-period", "1s"];
 /// Cases as (nodes, tasks, runs). The median of the runs is reported.
 const CASES: &[(usize, usize, usize)] = &[(1, 1, 5), (1, 10, 3), (1, 100, 3), (3, 30, 3)];
 /// Timeout for starting or removing a service. The slowest system takes about 30 seconds.
@@ -38,15 +38,15 @@ pub fn run_all(system: &mut dyn System, report: &mut Report) -> Result<()> {
         }
         let mut seconds = Vec::new();
         for run in 0..runs {
-            let last = run + 1 == runs;
+            let is_last_run = run + 1 == runs;
             let name = format!("bench-{tasks}-{run}");
-            seconds.push(create(system, &name, tasks, &[])?);
-            if last && tasks == 100 {
+            seconds.push(time_service_create(system, &name, tasks, &[])?);
+            if is_last_run && tasks == 100 {
                 measure_memory(system, tasks, report)?;
             }
-            remove(system, &name)?;
+            remove_service(system, &name)?;
         }
-        report.add(Metric::speed(system.name(), nodes, tasks, seconds));
+        report.add(Metric::start_time(system.name(), nodes, tasks, seconds));
     }
     system.down();
     Ok(())
@@ -54,23 +54,28 @@ pub fn run_all(system: &mut dyn System, report: &mut Report) -> Result<()> {
 
 /// Runs tasks on every node once before measuring.
 pub fn warm_up(system: &dyn System, nodes: usize) -> Result<()> {
-    create(system, "bench-warm", 4 * nodes, &[])?;
-    remove(system, "bench-warm")
+    time_service_create(system, "bench-warm", 4 * nodes, &[])?;
+    remove_service(system, "bench-warm")
 }
 
 /// Creates a service and returns the seconds until `service ls` reports all tasks as running.
-pub fn create(system: &dyn System, name: &str, tasks: usize, flags: &[&str]) -> Result<f64> {
+pub fn time_service_create(
+    system: &dyn System,
+    name: &str,
+    tasks: usize,
+    flags: &[&str],
+) -> Result<f64> {
     let count = tasks.to_string();
     let mut args = vec!["service", "create", "--detach", "--name", name, "--replicas", &count];
-    args.extend(FLAGS);
+    args.extend(SERVICE_FLAGS);
     args.extend(flags);
     args.extend(system.create_flags());
     args.push(IMAGE);
-    args.extend(TASK);
-    let mut create_cmd = system.client(&args)?;
+    args.extend(TASK_COMMAND);
+    let mut create_cmd = system.cli_command(&args)?;
     let filter = format!("name={name}");
     let mut list_cmd =
-        system.client(&["service", "ls", "--filter", &filter, "--format", "{{.Replicas}}"])?;
+        system.cli_command(&["service", "ls", "--filter", &filter, "--format", "{{.Replicas}}"])?;
     let expected = format!("{tasks}/{tasks}");
     let start = Instant::now();
     process::capture(&mut create_cmd)?;
@@ -88,10 +93,12 @@ pub fn create(system: &dyn System, name: &str, tasks: usize, flags: &[&str]) -> 
 }
 
 /// Removes a service and waits for cleanup, so that it does not affect the next measurement.
-fn remove(system: &dyn System, name: &str) -> Result<()> {
-    process::capture(&mut system.client(&["service", "rm", name])?)?;
+fn remove_service(system: &dyn System, name: &str) -> Result<()> {
+    process::capture(&mut system.cli_command(&["service", "rm", name])?)?;
     let start = Instant::now();
-    while memory::processes().iter().any(|process| process.args.ends_with(&TASK.map(String::from)))
+    while memory::processes()
+        .iter()
+        .any(|process| process.args.ends_with(&TASK_COMMAND.map(String::from)))
     {
         if start.elapsed() > TIMEOUT {
             bail!("{} is still running tasks of {name} after {TIMEOUT:?}", system.name());
@@ -126,10 +133,10 @@ fn busy_ticks() -> Result<u64> {
 
 fn measure_memory(system: &dyn System, tasks: usize, report: &mut Report) -> Result<()> {
     let usage = system.measure_memory()?;
-    report.add(Metric::daemons(system.name(), tasks, usage.daemons));
+    report.add(Metric::daemon_memory(system.name(), tasks, usage.daemons_kib));
     if tasks > 0 && usage.tasks > 0 {
-        let per_task = usage.supervisors as f64 / usage.tasks as f64;
-        report.add(Metric::supervisor(system.name(), per_task));
+        let per_task = usage.shims_kib as f64 / usage.tasks as f64;
+        report.add(Metric::shim_memory(system.name(), per_task));
     }
     Ok(())
 }

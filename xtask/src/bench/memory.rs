@@ -7,21 +7,21 @@ use std::path::PathBuf;
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct MemoryUsage {
     /// Total of all daemons.
-    pub daemons: u64,
+    pub daemons_kib: u64,
     /// Total of all task supervisors.
-    pub supervisors: u64,
+    pub shims_kib: u64,
     /// Number of tasks.
     pub tasks: u64,
 }
 
 impl MemoryUsage {
     /// Measures the given processes. Exited processes contribute 0.
-    pub fn measure(daemons: &[u32], supervisors: &[u32]) -> Self {
+    pub fn measure(daemon_pids: &[u32], shim_pids: &[u32]) -> Self {
         let sum = |pids: &[u32]| pids.iter().filter_map(|pid| pss(*pid)).sum();
         Self {
-            daemons: sum(daemons),
-            supervisors: sum(supervisors),
-            tasks: supervisors.len() as u64,
+            daemons_kib: sum(daemon_pids),
+            shims_kib: sum(shim_pids),
+            tasks: shim_pids.len() as u64,
         }
     }
 }
@@ -87,6 +87,6 @@ mod tests {
         let pid = std::process::id();
         assert!(processes().iter().any(|process| process.pid == pid));
         let usage = MemoryUsage::measure(&[pid], &[u32::MAX]);
-        assert!(usage.daemons > 0 && usage.supervisors == 0 && usage.tasks == 1);
+        assert!(usage.daemons_kib > 0 && usage.shims_kib == 0 && usage.tasks == 1);
     }
 }

@@ -13,15 +13,15 @@ use crate::{process, setup};
 const LAB_DIR: &str = "docker-swarm-lab";
 
 /// The script disables this sysctl globally. The previous value is restored afterward.
-const BRIDGE_FILTER: &str = "/proc/sys/net/bridge/bridge-nf-call-iptables";
+const BRIDGE_FILTER_SYSCTL: &str = "/proc/sys/net/bridge/bridge-nf-call-iptables";
 
-const CGROUPS: &str = "/sys/fs/cgroup";
+const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 
 /// Docker daemons in namespaces, created by the script.
 pub struct Docker {
     script: PathBuf,
     nodes: usize,
-    bridge_filter: Option<String>,
+    saved_bridge_filter: Option<String>,
 }
 
 impl Docker {
@@ -37,11 +37,11 @@ impl Docker {
             }
         }
         let script = script.canonicalize().context("failed to resolve script path")?;
-        let bridge_filter = std::fs::read_to_string(BRIDGE_FILTER).ok();
-        Ok(Ok(Self { script, nodes: 0, bridge_filter }))
+        let saved_bridge_filter = std::fs::read_to_string(BRIDGE_FILTER_SYSCTL).ok();
+        Ok(Ok(Self { script, nodes: 0, saved_bridge_filter }))
     }
 
-    fn script(&self, args: &[&str]) -> Command {
+    fn script_command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(&self.script);
         command.args(args);
         command
@@ -50,28 +50,28 @@ impl Docker {
 
 /// Removes the daemon cgroups that the script leaves behind in each hierarchy.
 fn remove_cgroups(node: usize) {
-    let hierarchies = std::fs::read_dir(CGROUPS).into_iter().flatten().flatten();
-    let roots = hierarchies.map(|entry| entry.path()).chain([PathBuf::from(CGROUPS)]);
-    roots.for_each(|root| remove_empty(&root.join(format!("dsl{node}"))));
+    let hierarchies = std::fs::read_dir(CGROUP_ROOT).into_iter().flatten().flatten();
+    let roots = hierarchies.map(|entry| entry.path()).chain([PathBuf::from(CGROUP_ROOT)]);
+    roots.for_each(|root| remove_empty_dirs(&root.join(format!("dsl{node}"))));
 }
 
 /// Removes empty directories recursively. Cgroups in use are not removed.
-fn remove_empty(dir: &Path) {
+fn remove_empty_dirs(dir: &Path) {
     for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-            remove_empty(&entry.path());
+            remove_empty_dirs(&entry.path());
         }
     }
     let _ = std::fs::remove_dir(dir);
 }
 
 /// Returns the daemon process of node 1.
-fn first_daemon(all: &[Process]) -> Result<&Process> {
+fn first_daemon(processes: &[Process]) -> Result<&Process> {
     let node_dir = format!("{LAB_DIR}/n1/");
     let is_first = |process: &&Process| {
         process.exe_name() == "dockerd" && process.args.iter().any(|arg| arg.contains(&node_dir))
     };
-    all.iter().find(is_first).context("dockerd is not running on node 1")
+    processes.iter().find(is_first).context("dockerd is not running on node 1")
 }
 
 impl System for Docker {
@@ -82,9 +82,9 @@ impl System for Docker {
     fn up(&mut self, nodes: usize) -> Result<()> {
         self.down();
         self.nodes = nodes;
-        process::capture(&mut self.script(&["up", &nodes.to_string()]))?;
+        process::capture(&mut self.script_command(&["up", &nodes.to_string()]))?;
         let text =
-            process::capture(&mut self.client(&["node", "ls", "--format", "{{.Status}}"])?)?;
+            process::capture(&mut self.cli_command(&["node", "ls", "--format", "{{.Status}}"])?)?;
         let ready = text.lines().filter(|line| line.trim() == "Ready").count();
         if ready != nodes {
             bail!("{ready} of {nodes} Docker nodes are ready");
@@ -94,14 +94,14 @@ impl System for Docker {
 
     fn down(&mut self) {
         if self.nodes > 0 {
-            let _ = process::capture(&mut self.script(&["down", &self.nodes.to_string()]));
+            let _ = process::capture(&mut self.script_command(&["down", &self.nodes.to_string()]));
             (1..=self.nodes).for_each(remove_cgroups);
         }
         self.nodes = 0;
     }
 
-    fn client(&self, args: &[&str]) -> Result<Command> {
-        let mut command = self.script(&["d", "1"]);
+    fn cli_command(&self, args: &[&str]) -> Result<Command> {
+        let mut command = self.script_command(&["d", "1"]);
         command.args(args);
         Ok(command)
     }
@@ -127,11 +127,11 @@ impl System for Docker {
     }
 
     fn measure_memory(&self) -> Result<MemoryUsage> {
-        let all = memory::processes();
-        let daemon = first_daemon(&all)?;
+        let processes = memory::processes();
+        let daemon = first_daemon(&processes)?;
         let pids_named = |name: &str| -> Vec<u32> {
             let matching =
-                all.iter().filter(|p| p.mount_ns == daemon.mount_ns && p.exe_name() == name);
+                processes.iter().filter(|p| p.mount_ns == daemon.mount_ns && p.exe_name() == name);
             matching.map(|p| p.pid).collect()
         };
         let mut daemons = pids_named("containerd");
@@ -143,8 +143,8 @@ impl System for Docker {
 impl Drop for Docker {
     fn drop(&mut self) {
         self.down();
-        if let Some(value) = &self.bridge_filter {
-            let _ = std::fs::write(BRIDGE_FILTER, value);
+        if let Some(value) = &self.saved_bridge_filter {
+            let _ = std::fs::write(BRIDGE_FILTER_SYSCTL, value);
         }
     }
 }
@@ -159,7 +159,7 @@ mod tests {
         std::fs::create_dir_all(root.join("a/b")).unwrap();
         std::fs::create_dir_all(root.join("c")).unwrap();
         std::fs::write(root.join("c/file"), "").unwrap();
-        remove_empty(&root);
+        remove_empty_dirs(&root);
         let (a, c) = (root.join("a").exists(), root.join("c").exists());
         std::fs::remove_dir_all(&root).unwrap();
         assert!(!a && c);

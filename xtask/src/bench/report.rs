@@ -6,7 +6,7 @@ use serde_json::json;
 #[derive(Debug, Clone)]
 pub struct Metric {
     /// Row label, shared by all systems.
-    measure: String,
+    label: String,
     system: &'static str,
     unit: String,
     /// Samples in measurement order.
@@ -19,26 +19,26 @@ impl Metric {
     /// Parses a line of benchmark output: tab-separated name, unit and comma-separated samples. Returns `None` for any
     /// other line.
     pub fn parse(text: &str) -> Option<Self> {
-        let [measure, unit, values] = text.split('\t').collect::<Vec<_>>()[..] else { return None };
+        let [label, unit, values] = text.split('\t').collect::<Vec<_>>()[..] else { return None };
         let values = values.split(',').map(|value| value.parse().ok()).collect::<Option<_>>()?;
-        Some(Self::new(measure, unit, values))
+        Some(Self::new(label, unit, values))
     }
 
     /// Creates a metric for this project.
-    pub fn new(measure: &str, unit: &str, values: Vec<f64>) -> Self {
-        Self { measure: measure.into(), system: "swarm", unit: unit.into(), values }
+    pub fn new(label: &str, unit: &str, values: Vec<f64>) -> Self {
+        Self { label: label.into(), system: "swarm", unit: unit.into(), values }
     }
 
     /// Creates a metric for the given system.
-    pub fn for_system(system: &'static str, measure: &str, unit: &str, values: Vec<f64>) -> Self {
-        Self { system, ..Self::new(measure, unit, values) }
+    pub fn for_system(system: &'static str, label: &str, unit: &str, values: Vec<f64>) -> Self {
+        Self { system, ..Self::new(label, unit, values) }
     }
 
     /// Creates the metric for the seconds from `service create` until all tasks are running.
-    pub fn speed(system: &'static str, nodes: usize, tasks: usize, values: Vec<f64>) -> Self {
+    pub fn start_time(system: &'static str, nodes: usize, tasks: usize, values: Vec<f64>) -> Self {
         let location = if nodes == 1 { "one node".into() } else { format!("{nodes} nodes") };
         Self {
-            measure: format!("create to running: {tasks} on {location}"),
+            label: format!("create to running: {tasks} on {location}"),
             system,
             unit: "s".into(),
             values,
@@ -46,15 +46,15 @@ impl Metric {
     }
 
     /// Creates the metric for daemon memory, from KiB, on a node with `tasks` tasks.
-    pub fn daemons(system: &'static str, tasks: usize, kib: u64) -> Self {
-        let measure = format!("memory of the daemon with {tasks} tasks");
-        Self { measure, system, unit: "MB".into(), values: vec![kib as f64 / KIB_PER_MB] }
+    pub fn daemon_memory(system: &'static str, tasks: usize, kib: u64) -> Self {
+        let label = format!("memory of the daemon with {tasks} tasks");
+        Self { label, system, unit: "MB".into(), values: vec![kib as f64 / KIB_PER_MB] }
     }
 
     /// Creates the metric for supervisor memory per task, from KiB.
-    pub fn supervisor(system: &'static str, kib: f64) -> Self {
-        let measure = "memory of the shim per task".into();
-        Self { measure, system, unit: "MB".into(), values: vec![kib / KIB_PER_MB] }
+    pub fn shim_memory(system: &'static str, kib: f64) -> Self {
+        let label = "memory of the shim per task".into();
+        Self { label, system, unit: "MB".into(), values: vec![kib / KIB_PER_MB] }
     }
 
     /// Returns the median of the samples.
@@ -67,7 +67,7 @@ impl Metric {
     fn json(&self) -> String {
         let round = |value: &f64| (value * 1000.0).round() / 1000.0;
         json!({
-            "measure": self.measure,
+            "measure": self.label,
             "system": self.system,
             "unit": self.unit,
             "median": round(&self.median()),
@@ -94,20 +94,20 @@ impl Report {
     /// to the first.
     pub fn table(&self) -> String {
         let mut systems: Vec<&str> = Vec::new();
-        let mut measures: Vec<&str> = Vec::new();
+        let mut labels: Vec<&str> = Vec::new();
         for metric in &self.metrics {
             push_unique(&mut systems, metric.system);
-            push_unique(&mut measures, &metric.measure);
+            push_unique(&mut labels, &metric.label);
         }
-        let width = measures.iter().map(|measure| measure.len()).max().unwrap_or(0).max(38);
+        let width = labels.iter().map(|label| label.len()).max().unwrap_or(0).max(38);
         let mut text = format!("{:width$}", "");
         text.extend(systems.iter().map(|system| format!("{system:>12}")));
         if systems.len() == 2 {
             text.push_str(&format!("{:>9}", "ratio"));
         }
-        for measure in measures {
-            text.push_str(&format!("\n{measure:width$}"));
-            let row = systems.iter().map(|system| self.find(measure, system));
+        for label in labels {
+            text.push_str(&format!("\n{label:width$}"));
+            let row = systems.iter().map(|system| self.find(label, system));
             let values: Vec<Option<&Metric>> = row.collect();
             for value in &values {
                 let cell = value.map_or("-".into(), |l| format!("{:.2} {}", l.median(), l.unit));
@@ -120,8 +120,8 @@ impl Report {
         text
     }
 
-    fn find(&self, measure: &str, system: &str) -> Option<&Metric> {
-        self.metrics.iter().find(|metric| metric.measure == measure && metric.system == system)
+    fn find(&self, label: &str, system: &str) -> Option<&Metric> {
+        self.metrics.iter().find(|metric| metric.label == label && metric.system == system)
     }
 }
 
@@ -137,7 +137,7 @@ mod tests {
 
     #[test]
     fn json_contains_samples_and_median() {
-        let metric = Metric::speed("swarm", 3, 30, vec![0.9, 0.5, 0.6]);
+        let metric = Metric::start_time("swarm", 3, 30, vec![0.9, 0.5, 0.6]);
         let expected = [
             r#"{"measure":"create to running: 30 on 3 nodes","median":0.6,"#,
             r#""system":"swarm","unit":"s","values":[0.9,0.5,0.6]}"#,
@@ -158,9 +158,9 @@ mod tests {
     #[test]
     fn table_compares_two_systems() {
         let mut report = Report::default();
-        report.add(Metric::speed("swarm", 1, 1, vec![0.2]));
-        report.add(Metric::supervisor("swarm", 1953.125));
-        report.add(Metric::speed("docker", 1, 1, vec![0.8]));
+        report.add(Metric::start_time("swarm", 1, 1, vec![0.2]));
+        report.add(Metric::shim_memory("swarm", 1953.125));
+        report.add(Metric::start_time("docker", 1, 1, vec![0.8]));
         let table = report.table();
         let lines: Vec<&str> = table.lines().collect();
         assert!(lines[1].ends_with("0.20 s      0.80 s     4.0x"), "{table}");

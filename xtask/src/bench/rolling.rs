@@ -10,15 +10,15 @@ use super::report::Report;
 use crate::{process, setup, workspace};
 
 /// Default number of updates, split evenly between the two update orders.
-const UPDATES: usize = 100;
+const DEFAULT_UPDATES: usize = 100;
 
 /// Runs the benchmark in a new lab.
 pub fn run(updates: Option<&String>) -> Result<()> {
     let updates =
-        updates.map_or(Ok(UPDATES), |n| n.parse()).context("invalid number of updates")?;
+        updates.map_or(Ok(DEFAULT_UPDATES), |n| n.parse()).context("invalid number of updates")?;
     setup::run()?;
     workspace::build_release()?;
-    let target = workspace::metadata()?.target;
+    let target = workspace::metadata()?.target_dir;
     let (bin_dir, images) = (target.join("release"), target.join("demo"));
     let mut script = Command::new("deploy/demo/images.sh");
     script.current_dir(workspace::root()).arg(&images).arg(bin_dir.join("demo-web"));

@@ -11,18 +11,18 @@ use crate::process;
 
 /// Number of services compared at the start and at the end of a run.
 const SAMPLE_SIZE: usize = 50;
-const SERVICES: usize = 300;
+const DEFAULT_SERVICES: usize = 300;
 const RUNS: usize = 4;
-const TASKS: usize = 2;
+const TASKS_PER_SERVICE: usize = 2;
 const NODES: usize = 3;
 /// Command that creates a network with enough addresses for all tasks.
-const NETWORK: [&str; 7] =
+const CREATE_NETWORK_ARGS: [&str; 7] =
     ["network", "create", "-d", "overlay", "--subnet", "10.64.0.0/16", "scale"];
 
 /// Runs the benchmark with the given number of services (default: [`SERVICES`]).
 pub fn run(args: &[String], system: &mut Swarmd) -> Result<()> {
     let services = match args {
-        [] => SERVICES,
+        [] => DEFAULT_SERVICES,
         [number] => {
             number.parse().with_context(|| format!("invalid number of services: {number}"))?
         }
@@ -51,11 +51,11 @@ pub fn run(args: &[String], system: &mut Swarmd) -> Result<()> {
 /// Creates a new cluster and returns the start time of each service in seconds.
 fn measure_start_times(system: &mut Swarmd, services: usize) -> Result<Vec<f64>> {
     system.up(NODES)?;
-    process::capture(&mut system.client(&NETWORK)?)?;
+    process::capture(&mut system.cli_command(&CREATE_NETWORK_ARGS)?)?;
     measure::warm_up(system, NODES)?;
     let create = |number| {
         let name = format!("scale-{number}");
-        measure::create(system, &name, TASKS, &["--network", "scale"])
+        measure::time_service_create(system, &name, TASKS_PER_SERVICE, &["--network", "scale"])
     };
     (0..services).map(create).collect()
 }

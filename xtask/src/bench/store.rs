@@ -10,7 +10,7 @@ use crate::workspace;
 /// Runs the named benchmarks (`writes`, `tables`, `reopen`, `failover`), or all of them.
 pub fn run(names: &[String]) -> Result<()> {
     // Use the repository's disk. Its sync latency is measured in the same run.
-    let target = workspace::metadata()?.target;
+    let target = workspace::metadata()?.target_dir;
     let dir = target.join(format!("bench-store-{}", std::process::id()));
     let mut report = Report::default();
     example::measure("swarm-raft-store", "measure", &mut report, |command| {

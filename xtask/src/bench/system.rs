@@ -11,7 +11,7 @@ use crate::{process, workspace};
 
 /// Image of all measured tasks. It is loaded on every node before timing starts.
 pub const IMAGE: &str = "busybox:latest";
-const LAB: &str = "bench";
+const LAB_NAME: &str = "bench";
 
 /// A cluster under test. Removed on drop.
 pub trait System {
@@ -22,7 +22,7 @@ pub trait System {
     /// Removes the cluster if it exists.
     fn down(&mut self);
     /// Returns a CLI command for the first node. All systems accept the same commands.
-    fn client(&self, args: &[&str]) -> Result<Command>;
+    fn cli_command(&self, args: &[&str]) -> Result<Command>;
     /// Returns the PID of the first node's daemon.
     fn daemon_pid(&self) -> Result<u32>;
     /// Returns the path of the first node's Docker API socket.
@@ -37,17 +37,17 @@ pub trait System {
 pub struct Swarmd {
     lab: Lab,
     /// An archive of [`IMAGE`].
-    pub image: PathBuf,
-    up: bool,
+    pub image_archive: PathBuf,
+    is_up: bool,
 }
 
 impl Swarmd {
     /// Builds the image and prepares a lab that uses the release binaries.
     pub fn new(target: &Path) -> Result<Self> {
-        let image = target.join("demo/busybox.tar");
+        let image_archive = target.join("demo/busybox.tar");
         let mut script = Command::new("deploy/demo/busybox.sh");
-        process::run(script.current_dir(workspace::root()).arg(&image))?;
-        Ok(Self { lab: Lab::new(&target.join("release"), LAB), image, up: false })
+        process::run(script.current_dir(workspace::root()).arg(&image_archive))?;
+        Ok(Self { lab: Lab::new(&target.join("release"), LAB_NAME), image_archive, is_up: false })
     }
 }
 
@@ -58,9 +58,10 @@ impl System for Swarmd {
 
     fn up(&mut self, nodes: usize) -> Result<()> {
         self.down();
-        self.up = true;
+        self.is_up = true;
         process::run(&mut self.lab.command(&["up", "--managers", &nodes.to_string()]))?;
-        let image = self.image.to_str().context("target directory path is not valid UTF-8")?;
+        let image =
+            self.image_archive.to_str().context("target directory path is not valid UTF-8")?;
         for host in self.lab.hosts()? {
             let load = ["image", "load", "--quiet", "-i", image];
             process::capture(&mut self.lab.node_command(&host.name, &load)?)?;
@@ -71,10 +72,10 @@ impl System for Swarmd {
     fn down(&mut self) {
         // Also cleans up after an interrupted run.
         let _ = process::succeeds(&mut self.lab.command(&["down"]));
-        self.up = false;
+        self.is_up = false;
     }
 
-    fn client(&self, args: &[&str]) -> Result<Command> {
+    fn cli_command(&self, args: &[&str]) -> Result<Command> {
         self.lab.node_command("m1", args)
     }
 
@@ -93,7 +94,7 @@ impl System for Swarmd {
     }
 
     fn measure_memory(&self) -> Result<MemoryUsage> {
-        let node_dir = format!("/{LAB}/m1/");
+        let node_dir = format!("/{LAB_NAME}/m1/");
         let shims = memory::processes().into_iter().filter(|process| {
             process.exe_name() == "swarmd-shim"
                 && process.args.iter().any(|w| w.contains(&node_dir))
@@ -107,7 +108,7 @@ impl System for Swarmd {
 
 impl Drop for Swarmd {
     fn drop(&mut self) {
-        if self.up {
+        if self.is_up {
             self.down();
         }
     }

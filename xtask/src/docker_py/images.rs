@@ -11,13 +11,14 @@ use crate::lab::Lab;
 use crate::process;
 
 const BUSYBOX: &str = "/bin/busybox";
-const NAMES: [&str; 4] = ["alpine:3.10", "alpine:latest", "busybox:latest", "hello-world:latest"];
+const IMAGE_TAGS: [&str; 4] =
+    ["alpine:3.10", "alpine:latest", "busybox:latest", "hello-world:latest"];
 /// Contents of `/etc/passwd`. Some tests run as these users.
-const USERS: &str = "root:x:0:0:root:/root:/bin/sh
+const PASSWD_FILE: &str = "root:x:0:0:root:/root:/bin/sh
 postgres:x:70:70:postgres:/var/lib/postgresql:/bin/sh
 operator:x:11:0:operator:/root:/bin/sh
 ";
-const GROUPS: &str = "root:x:0:\npostgres:x:70:\n";
+const GROUP_FILE: &str = "root:x:0:\npostgres:x:70:\n";
 
 /// Creates the images on a node.
 pub fn create(lab: &Lab, node: &str) -> Result<()> {
@@ -38,9 +39,10 @@ fn populate_rootfs(root: &Path) -> Result<()> {
         .context("failed to set permissions of the image root")?;
     fs::set_permissions(root.join("tmp"), permissions(0o1777))
         .context("failed to set permissions of /tmp in the image")?;
-    fs::write(root.join("etc/passwd"), USERS)
+    fs::write(root.join("etc/passwd"), PASSWD_FILE)
         .context("failed to write /etc/passwd in the image")?;
-    fs::write(root.join("etc/group"), GROUPS).context("failed to write /etc/group in the image")?;
+    fs::write(root.join("etc/group"), GROUP_FILE)
+        .context("failed to write /etc/group in the image")?;
     fs::copy(BUSYBOX, root.join("bin/busybox"))
         .with_context(|| format!("failed to copy {BUSYBOX}"))?;
     let applets = process::capture(Command::new(BUSYBOX).arg("--list"))?;
@@ -57,14 +59,14 @@ fn import(lab: &Lab, node: &str, root: &Path) -> Result<()> {
     pack.args(["--create", "--directory"]).arg(root).arg(".").stdout(Stdio::piped());
     let mut child = pack.spawn().context("failed to run tar")?;
     let archive = child.stdout.take().context("tar stdout is not piped")?;
-    let args = ["image", "import", "--change", "CMD [\"sh\"]", "-", NAMES[0]];
+    let args = ["image", "import", "--change", "CMD [\"sh\"]", "-", IMAGE_TAGS[0]];
     let imported = process::run(lab.node_command(node, &args)?.stdin(archive));
     if !child.wait().context("failed to wait for tar")?.success() {
         bail!("tar failed to archive {}", root.display());
     }
     imported?;
-    for name in &NAMES[1..] {
-        process::run(&mut lab.node_command(node, &["image", "tag", NAMES[0], name])?)?;
+    for name in &IMAGE_TAGS[1..] {
+        process::run(&mut lab.node_command(node, &["image", "tag", IMAGE_TAGS[0], name])?)?;
     }
     Ok(())
 }

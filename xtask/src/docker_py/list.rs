@@ -2,7 +2,7 @@
 
 use anyhow::{Result, bail};
 
-const LIST: &str = include_str!("../../../tests/docker-py/must-pass.txt");
+const MUST_PASS_LIST: &str = include_str!("../../../tests/docker-py/must-pass.txt");
 
 /// A named group of tests.
 #[derive(Debug, PartialEq)]
@@ -14,7 +14,7 @@ pub struct Area {
 
 /// Returns the named areas, or all areas if `names` is empty.
 pub fn read(names: &[String]) -> Result<Vec<Area>> {
-    select(parse(LIST), names)
+    select(parse(MUST_PASS_LIST), names)
 }
 
 fn parse(text: &str) -> Vec<Area> {
@@ -57,7 +57,7 @@ mod tests {
 
     #[test]
     fn list_entries_are_valid_and_unique() {
-        let areas = parse(LIST);
+        let areas = parse(MUST_PASS_LIST);
         let mut tests: Vec<&String> = areas.iter().flat_map(|area| &area.tests).collect();
         assert!(tests.iter().all(|test| test.split("::").count() == 3), "{tests:?}");
         let total = tests.len();

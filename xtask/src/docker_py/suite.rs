@@ -11,7 +11,7 @@ use crate::process;
 use crate::setup::python;
 
 /// Last release of the library that includes its integration tests.
-const TESTS: &str = "docker==7.0.0";
+const TESTS_RELEASE: &str = "docker==7.0.0";
 /// Test dependencies. The client library is newer than the tests, because the matching release is incompatible with the
 /// current `requests`.
 const PACKAGES: [&str; 7] = [
@@ -37,27 +37,36 @@ impl Suite {
     /// Downloads the suite into `dir` unless it is already complete.
     pub fn prepare(dir: &Path) -> Result<Self> {
         let suite = Self { dir: dir.to_owned() };
-        let ready = dir.join("ready");
-        if ready.exists() {
+        let ready_marker = dir.join("ready");
+        if ready_marker.exists() {
             return Ok(suite);
         }
         if dir.exists() {
             fs::remove_dir_all(dir).context("failed to clean up after an interrupted run")?;
         }
         fs::create_dir_all(dir).with_context(|| format!("failed to create {}", dir.display()))?;
-        python::create_venv(&suite.environment(), &PACKAGES)?;
-        let fetch =
-            ["download", "--quiet", "--no-deps", "--no-binary", ":all:", "--dest", ".", TESTS];
-        process::run(python::pip(&suite.environment()).args(fetch).current_dir(dir))?;
+        python::create_venv(&suite.venv_dir(), &PACKAGES)?;
+        let fetch = [
+            "download",
+            "--quiet",
+            "--no-deps",
+            "--no-binary",
+            ":all:",
+            "--dest",
+            ".",
+            TESTS_RELEASE,
+        ];
+        process::run(python::pip(&suite.venv_dir()).args(fetch).current_dir(dir))?;
         let mut unpack = Command::new("tar");
         unpack.args(["-xzf", "docker-7.0.0.tar.gz", "--strip-components=1"]);
         unpack.args(["docker-7.0.0/tests", "docker-7.0.0/pytest.ini"]);
         process::run(unpack.current_dir(dir))?;
-        fs::write(&ready, "").with_context(|| format!("failed to write {}", ready.display()))?;
+        fs::write(&ready_marker, "")
+            .with_context(|| format!("failed to write {}", ready_marker.display()))?;
         Ok(suite)
     }
 
-    fn environment(&self) -> PathBuf {
+    fn venv_dir(&self) -> PathBuf {
         self.dir.join("environment")
     }
 
@@ -73,7 +82,7 @@ impl Suite {
             .context("failed to create the test home directory")?;
         fs::write(home.join(".docker/config.json"), "{}")
             .context("failed to write the Docker config file")?;
-        let mut pytest = Command::new(self.environment().join("bin/pytest"));
+        let mut pytest = Command::new(self.venv_dir().join("bin/pytest"));
         pytest.args(["-q", "-rA", "--tb=short", "--timeout", TIMEOUT_SECONDS]);
         pytest.args(tests.iter().map(|test| format!("tests/integration/{test}")));
         pytest.env("DOCKER_HOST", format!("unix://{}", socket.display()));

@@ -7,14 +7,14 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use super::tree::{INSTALLER, Tree, UNIT};
+use super::tree::{INSTALLER, InstallTree, UNIT_PATH};
 use crate::{process, workspace};
 
 /// Maintainer scripts run by dpkg.
 const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
 
 /// Builds the package from a copy of `tree`.
-pub fn build(tree: &Tree, output: &Path, version: &str) -> Result<PathBuf> {
+pub fn build(tree: &InstallTree, output: &Path, version: &str) -> Result<PathBuf> {
     let root = output.join("debian");
     if root.exists() {
         fs::remove_dir_all(&root)?;
@@ -24,13 +24,13 @@ pub fn build(tree: &Tree, output: &Path, version: &str) -> Result<PathBuf> {
     process::capture(Command::new("cp").arg("--archive").args([&tree.root, &usr]))?;
     fs::remove_file(usr.join(INSTALLER))?;
     // Packaged binaries are in `/usr/bin`; manual installations use `/usr/local/bin`.
-    let unit = fs::read_to_string(usr.join(UNIT))?.replace("/usr/local/bin/", "/usr/bin/");
-    fs::write(usr.join(UNIT), unit)?;
+    let unit = fs::read_to_string(usr.join(UNIT_PATH))?.replace("/usr/local/bin/", "/usr/bin/");
+    fs::write(usr.join(UNIT_PATH), unit)?;
 
     let architecture = process::capture(Command::new("dpkg").arg("--print-architecture"))?;
     let architecture = architecture.trim();
     let glibc = required_glibc(&usr.join("bin"))?;
-    fs::write(root.join("DEBIAN/control"), control(version, architecture, &glibc))?;
+    fs::write(root.join("DEBIAN/control"), control_file(version, architecture, &glibc))?;
     for name in SCRIPTS {
         let to = root.join("DEBIAN").join(name);
         fs::copy(workspace::root().join("deploy/debian").join(name), &to)?;
@@ -45,7 +45,7 @@ pub fn build(tree: &Tree, output: &Path, version: &str) -> Result<PathBuf> {
     Ok(package)
 }
 
-fn control(version: &str, architecture: &str, glibc: &str) -> String {
+fn control_file(version: &str, architecture: &str, glibc: &str) -> String {
     format!(
         "Package: swarmd
 Version: {version}
@@ -63,13 +63,13 @@ Description: Docker Swarm-compatible container orchestrator
 
 /// Returns the minimum glibc version that the binaries require.
 fn required_glibc(bin_dir: &Path) -> Result<String> {
-    let mut newest = Vec::new();
+    let mut versions = Vec::new();
     for binary in workspace::metadata()?.binaries {
         let symbols =
             process::capture(Command::new("objdump").arg("-T").arg(bin_dir.join(binary)))?;
-        newest.extend(glibc_versions(&symbols));
+        versions.extend(glibc_versions(&symbols));
     }
-    let newest = newest.into_iter().max().context("binaries reference no glibc symbols")?;
+    let newest = versions.into_iter().max().context("binaries reference no glibc symbols")?;
     Ok(newest.iter().map(u32::to_string).collect::<Vec<_>>().join("."))
 }
 

@@ -17,13 +17,13 @@ const COMPLETIONS: [(&str, &str); 3] = [
 ];
 const MAN_DIR: &str = "share/man/man1";
 /// Path of the systemd unit, relative to the prefix.
-pub const UNIT: &str = "lib/systemd/system/swarmd.service";
+pub const UNIT_PATH: &str = "lib/systemd/system/swarmd.service";
 /// Script that installs the tree. The script itself is not installed.
 pub const INSTALLER: &str = "install.sh";
 
 /// Directory with the files to install.
 #[derive(Debug)]
-pub struct Tree {
+pub struct InstallTree {
     pub root: PathBuf,
 }
 
@@ -32,10 +32,10 @@ pub fn symbols_dir_name(name: &str) -> String {
     format!("{name}-debug")
 }
 
-impl Tree {
+impl InstallTree {
     /// Creates the tree `name` in `output` from the built binaries, replacing any existing tree.
-    pub fn create(bin_dir: &Path, output: &Path, name: &str) -> Result<Tree> {
-        let tree = Tree { root: output.join(name) };
+    pub fn create(bin_dir: &Path, output: &Path, name: &str) -> Result<InstallTree> {
+        let tree = InstallTree { root: output.join(name) };
         let symbols = output.join(symbols_dir_name(name));
         for dir in [&tree.root, &symbols] {
             if dir.exists() {
@@ -48,7 +48,7 @@ impl Tree {
         }
         tree.add_docs()?;
         let deploy = workspace::root().join("deploy");
-        tree.copy(&deploy.join("systemd/swarmd.service"), UNIT)?;
+        tree.copy(&deploy.join("systemd/swarmd.service"), UNIT_PATH)?;
         tree.copy(&deploy.join(INSTALLER), INSTALLER)?;
         tree.copy(&workspace::root().join("LICENSE"), "share/doc/swarm/LICENSE")?;
         Ok(tree)

@@ -43,14 +43,14 @@ pub fn download_and_extract_from_release(
     dir: &Path,
 ) -> Result<()> {
     let format = "$(CODENAME) $(REPO_URI)";
-    let archives =
+    let repositories =
         apt().args(["indextargets", "--format", format, "Identifier: Packages"]).output();
-    let archives = archives.context("failed to query apt repositories")?.stdout;
-    let archives = String::from_utf8_lossy(&archives).into_owned();
+    let repositories = repositories.context("failed to query apt repositories")?.stdout;
+    let repositories = String::from_utf8_lossy(&repositories).into_owned();
     // Skip update suites such as `bookworm-updates`.
-    let mut archives = archives.lines().filter_map(|line| line.split_once(' '));
-    let archive = archives.find(|(name, _)| !name.contains('-')).map(|(_, uri)| uri);
-    let archive = archive.context("no apt repository is configured")?;
+    let mut repositories = repositories.lines().filter_map(|line| line.split_once(' '));
+    let repository = repositories.find(|(name, _)| !name.contains('-')).map(|(_, uri)| uri);
+    let repository = repository.context("no apt repository is configured")?;
     // apt-get runs in `dir`, so it needs absolute paths.
     let apt_dir =
         dir.canonicalize().with_context(|| format!("failed to resolve {}", dir.display()))?;
@@ -58,7 +58,7 @@ pub fn download_and_extract_from_release(
     let lists = apt_dir.join("lists/partial");
     fs::create_dir_all(&lists).with_context(|| format!("failed to create {}", lists.display()))?;
     let sources = apt_dir.join("sources.list");
-    fs::write(&sources, format!("deb {archive} {release} main\n"))
+    fs::write(&sources, format!("deb {repository} {release} main\n"))
         .context("failed to write sources.list")?;
     let options = [
         format!("Dir::Etc::SourceList={}", sources.display()),

@@ -11,35 +11,35 @@ use anyhow::{Context, Result};
 use crate::process;
 
 /// Script that Debian maintainer scripts consult before starting a service. Exit code 101 denies the start.
-const POLICY: &str = "/usr/sbin/policy-rc.d";
+const POLICY_PATH: &str = "/usr/sbin/policy-rc.d";
 /// Marker line that identifies a policy left behind by a killed run.
 const MARKER: &str = "# cargo xtask setup: starts nothing while it installs packages.";
 
 /// Guard that removes the policy on drop.
 pub struct PolicyGuard {
-    owned: bool,
+    remove_on_drop: bool,
 }
 
 impl Drop for PolicyGuard {
     fn drop(&mut self) {
-        if self.owned {
-            let _ = fs::remove_file(POLICY);
+        if self.remove_on_drop {
+            let _ = fs::remove_file(POLICY_PATH);
         }
     }
 }
 
 /// Installs the policy, unless the system already has a different one.
 pub fn block_service_starts() -> Result<PolicyGuard> {
-    let path = Path::new(POLICY);
+    let path = Path::new(POLICY_PATH);
     if path.exists() && !fs::read_to_string(path).is_ok_and(|text| text.contains(MARKER)) {
-        return Ok(PolicyGuard { owned: false });
+        return Ok(PolicyGuard { remove_on_drop: false });
     }
     fs::write(path, script(std::process::id()))
-        .with_context(|| format!("failed to write {POLICY}"))?;
-    let guard = PolicyGuard { owned: true };
+        .with_context(|| format!("failed to write {POLICY_PATH}"))?;
+    let guard = PolicyGuard { remove_on_drop: true };
     let executable = fs::Permissions::from_mode(0o755);
     fs::set_permissions(path, executable)
-        .with_context(|| format!("failed to make {POLICY} executable"))?;
+        .with_context(|| format!("failed to make {POLICY_PATH} executable"))?;
     Ok(guard)
 }
 

@@ -62,7 +62,7 @@ pub fn check(tree: &Tree, packages: &[Package]) -> Vec<Violation> {
 }
 
 /// Returns the path of a package's manifest, where package-level violations are reported.
-fn manifest(package: &Package) -> String {
+fn manifest_path(package: &Package) -> String {
     match package.dir.as_str() {
         "" => "Cargo.toml".into(),
         dir => format!("{dir}/Cargo.toml"),
@@ -95,7 +95,7 @@ mod fixture {
     pub fn package(name: &str, dependencies: &[&str]) -> Package {
         let dependencies = dependencies.iter().map(|spec| Dependency {
             name: spec.trim_start_matches('+').to_owned(),
-            dev: spec.starts_with('+'),
+            is_dev: spec.starts_with('+'),
         });
         let short = name.strip_prefix("swarm-").unwrap_or(name);
         Package {

@@ -82,12 +82,12 @@ pub struct Outline {
     /// Lines of `unsafe { … }`.
     pub unsafe_blocks: Vec<usize>,
     /// Lines of `#[ignore]`.
-    pub ignored: Vec<usize>,
+    pub ignore_lines: Vec<usize>,
     pub sleeps: Vec<Sleep>,
     /// Test-only items.
-    pub tests: Vec<LineRange>,
+    pub test_ranges: Vec<LineRange>,
     /// Tests that run with a paused clock.
-    pub paused: Vec<LineRange>,
+    pub paused_ranges: Vec<LineRange>,
 }
 
 /// A parsed file.
@@ -126,12 +126,12 @@ impl Source {
 
     /// Returns whether the line is in an item with a test attribute, regardless of the file's path.
     pub fn is_marked_test(&self, line: usize) -> bool {
-        self.outline.tests.iter().any(|lines| lines.contains(line))
+        self.outline.test_ranges.iter().any(|lines| lines.contains(line))
     }
 
     /// Returns whether the line is in a test with a paused clock.
-    pub fn is_paused(&self, line: usize) -> bool {
-        self.outline.paused.iter().any(|lines| lines.contains(line))
+    pub fn in_paused_test(&self, line: usize) -> bool {
+        self.outline.paused_ranges.iter().any(|lines| lines.contains(line))
     }
 
     /// Returns whether `lint` is suppressed with a reason on this line.

@@ -67,10 +67,10 @@ fn mark_test_modules(sources: &mut [Source]) {
     let modules: Vec<String> = sources.iter().flat_map(Source::test_modules).collect();
     for source in sources {
         let path = source.path.as_str();
-        let declared = modules.iter().any(|module| {
+        let is_test_module = modules.iter().any(|module| {
             path == format!("{module}.rs") || path.starts_with(&format!("{module}/"))
         });
-        source.is_test |= declared;
+        source.is_test |= is_test_module;
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use swarm_api::{Backend, EndpointAssignment, NetworkAssignment, Task};
-use swarm_dns::stub::SERVER;
+use swarm_dns::stub::RESOLVER_ADDR;
 use swarm_overlay_net::ping_all;
 
 use super::Findings;
@@ -22,7 +22,7 @@ const MAX_CONCURRENCY: usize = 16;
 
 /// Names and addresses to check from one container.
 #[derive(Debug, Default)]
-struct Checks {
+struct PlannedChecks {
     names: Vec<(String, BTreeSet<Ipv4Addr>)>,
     addresses: Vec<Ipv4Addr>,
 }
@@ -34,16 +34,17 @@ struct Failures {
     addresses: BTreeSet<Ipv4Addr>,
 }
 
-pub(super) async fn check(networks: &Networks, set: &Assignments) -> Findings {
-    let local_tasks: BTreeSet<String> = networks.sandboxes().await.into_iter().collect();
-    let mut covered = BTreeSet::new();
-    let tasks = set.tasks.values().filter(|task| local_tasks.contains(&task.id));
-    let task_checks: Vec<(Arc<Task>, Checks)> =
-        tasks.map(|task| (task.clone(), plan_checks(set, task, &mut covered))).collect();
+pub(super) async fn check(networks: &Networks, assignments: &Assignments) -> Findings {
+    let local_tasks: BTreeSet<String> = networks.sandbox_ids().await.into_iter().collect();
+    let mut checked_networks = BTreeSet::new();
+    let tasks = assignments.tasks.values().filter(|task| local_tasks.contains(&task.id));
+    let task_checks: Vec<(Arc<Task>, PlannedChecks)> = tasks
+        .map(|task| (task.clone(), plan_checks(assignments, task, &mut checked_networks)))
+        .collect();
     let mut findings = Findings::default();
     for (_, checks) in &task_checks {
-        checks.names.iter().for_each(|_| findings.count("names"));
-        checks.addresses.iter().for_each(|_| findings.count("addresses"));
+        checks.names.iter().for_each(|_| findings.count_check("names"));
+        checks.addresses.iter().for_each(|_| findings.count_check("addresses"));
     }
     let probes = task_checks.into_iter().map(|(task, checks)| {
         let networks = networks.clone();
@@ -55,7 +56,7 @@ pub(super) async fn check(networks: &Networks, set: &Assignments) -> Findings {
     let mut results = futures::stream::iter(probes).buffer_unordered(MAX_CONCURRENCY);
     while let Some((task, failures)) = results.next().await {
         match failures {
-            Ok(failures) => add_findings(set, &task, failures, &mut findings),
+            Ok(failures) => add_findings(assignments, &task, failures, &mut findings),
             // The container exited after it was listed.
             Err(error) => {
                 tracing::debug!(task = %task.id, %error, "failed to run checks inside container")
@@ -67,15 +68,20 @@ pub(super) async fn check(networks: &Networks, set: &Assignments) -> Findings {
 
 /// Returns the checks for a task. The first container in a network checks all endpoints; later containers check only
 /// their own service name.
-fn plan_checks(set: &Assignments, task: &Task, covered: &mut BTreeSet<String>) -> Checks {
-    let mut checks = Checks::default();
-    let networks = task.networks.iter().filter_map(|n| set.networks.get(&n.network_id));
+fn plan_checks(
+    assignments: &Assignments,
+    task: &Task,
+    checked_networks: &mut BTreeSet<String>,
+) -> PlannedChecks {
+    let mut checks = PlannedChecks::default();
+    let networks = task.networks.iter().filter_map(|n| assignments.networks.get(&n.network_id));
     for network in networks.filter(|n| n.spec.as_ref().is_none_or(|spec| !spec.ingress)) {
-        let first = covered.insert(network.id.clone());
-        let is_relevant = |e: &&EndpointAssignment| first || e.service_id == task.service_id;
-        for endpoint in set.endpoints_on(&network.id).filter(is_relevant) {
+        let is_first_in_network = checked_networks.insert(network.id.clone());
+        let is_relevant =
+            |e: &&EndpointAssignment| is_first_in_network || e.service_id == task.service_id;
+        for endpoint in assignments.endpoints_on(&network.id).filter(is_relevant) {
             checks.names.extend(expected_record(network, endpoint));
-            if first {
+            if is_first_in_network {
                 checks.addresses.extend(expected_addresses(endpoint));
             }
         }
@@ -114,12 +120,12 @@ fn ready_backends(endpoint: &EndpointAssignment) -> impl Iterator<Item = &Backen
     endpoint.backends.iter().filter(|backend| backend.ready)
 }
 
-impl Checks {
+impl PlannedChecks {
     /// Runs the checks. Must be called on a thread in the container's network namespace.
     fn run(self) -> Failures {
         let mut failures = Failures::default();
         for (name, expected) in self.names {
-            match swarm_dns::resolve(SERVER, &name, TIMEOUT) {
+            match swarm_dns::resolve(RESOLVER_ADDR, &name, TIMEOUT) {
                 Ok(actual) if actual == expected => {}
                 Ok(actual) => {
                     let reason = format!(
@@ -146,7 +152,12 @@ fn format_addresses(addresses: &BTreeSet<Ipv4Addr>) -> String {
     addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
-fn add_findings(set: &Assignments, task: &Task, failures: Failures, findings: &mut Findings) {
+fn add_findings(
+    assignments: &Assignments,
+    task: &Task,
+    failures: Failures,
+    findings: &mut Findings,
+) {
     let from = format!("from task {}", task.full_name());
     for (name, reason) in failures.names {
         let remedy =
@@ -155,8 +166,8 @@ fn add_findings(set: &Assignments, task: &Task, failures: Failures, findings: &m
     }
     // Group by network and node, because packet loss between two nodes affects every task on the remote node.
     let mut unreachable: BTreeMap<(&str, &str), Vec<&str>> = BTreeMap::new();
-    for endpoint in set.endpoints.values() {
-        let Some(network) = set.networks.get(&endpoint.network_id) else { continue };
+    for endpoint in assignments.endpoints.values() {
+        let Some(network) = assignments.networks.get(&endpoint.network_id) else { continue };
         let has_failed = |address: &str| {
             address.parse().is_ok_and(|address: Ipv4Addr| failures.addresses.contains(&address))
         };
@@ -177,7 +188,7 @@ fn add_findings(set: &Assignments, task: &Task, failures: Failures, findings: &m
         }
     }
     for ((network, node_id), tasks) in unreachable {
-        let hostname = set.peers.get(node_id).map_or("this node", |peer| &peer.hostname);
+        let hostname = assignments.peers.get(node_id).map_or("this node", |peer| &peer.hostname);
         let (count, first) = (tasks.len(), tasks[0]);
         let subject = format!("network {network}: {count} task(s) on {hostname}, such as {first}");
         let remedy = "check that the nodes' data path addresses can reach each other over UDP";

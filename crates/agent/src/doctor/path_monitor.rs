@@ -38,8 +38,8 @@ impl PathMonitor {
         let mut delay = INITIAL_DELAY;
         while cancel.run_until_cancelled(sleep(delay)).await.is_some() {
             delay = INTERVAL;
-            let set = self.current_assignments();
-            let overlays = set.networks.values().filter(|network| network.vni != 0);
+            let assignments = self.current_assignments();
+            let overlays = assignments.networks.values().filter(|network| network.vni != 0);
             let ids: BTreeSet<&String> = overlays.map(|network| &network.id).collect();
             self.results.lock().retain(|id, _| ids.contains(id));
             for id in ids {
@@ -64,7 +64,7 @@ impl PathMonitor {
     }
 
     /// Returns the UDP port on which this node receives container traffic from other nodes.
-    pub fn port(&self, encrypted: bool) -> u16 {
+    pub fn data_path_port(&self, encrypted: bool) -> u16 {
         self.net.data_path_port(encrypted)
     }
 
@@ -76,8 +76,8 @@ impl PathMonitor {
     async fn probe(&self, network_id: &str) -> Result<NetworkProbeResult, NetError> {
         let report = self.net.probe(network_id).await?;
         let status = self.net.tunnel_status().await?;
-        let set = self.current_assignments();
-        let network = set.networks.get(network_id);
+        let assignments = self.current_assignments();
+        let network = assignments.networks.get(network_id);
         let encrypted = network.and_then(|n| n.spec.as_ref()).is_none_or(NetworkSpec::is_encrypted);
         let has_plaintext = encrypted && report.plaintext_packets > 0;
         if has_plaintext || report.paths.iter().any(|path| path.accepts_spoofed) {
@@ -89,11 +89,11 @@ impl PathMonitor {
             );
         }
         let tunnels = status.filter(|_| encrypted);
-        let result = to_message(report, tunnels.as_ref(), SystemTime::now());
+        let result = to_probe_result(report, tunnels.as_ref(), SystemTime::now());
         let previous = self.results.lock().insert(network_id.to_owned(), result.clone());
-        for peer in newly_unreachable(previous.as_ref(), &result, &set) {
+        for peer in newly_unreachable(previous.as_ref(), &result, &assignments) {
             let (node, address, port) =
-                (&peer.hostname, &peer.data_path_addr, self.port(encrypted));
+                (&peer.hostname, &peer.data_path_addr, self.data_path_port(encrypted));
             let name = network.map_or(network_id, |n| &n.name);
             tracing::warn!(
                 network = name,
@@ -113,7 +113,7 @@ impl PathMonitor {
 fn newly_unreachable<'a>(
     previous: Option<&NetworkProbeResult>,
     current: &NetworkProbeResult,
-    set: &'a Assignments,
+    assignments: &'a Assignments,
 ) -> Vec<&'a PeerAssignment> {
     let unreachable = |result: &NetworkProbeResult| -> BTreeSet<String> {
         let paths = result.paths.iter().filter(|path| path.rtt.is_none());
@@ -121,17 +121,17 @@ fn newly_unreachable<'a>(
     };
     let previous = previous.map(unreachable).unwrap_or_default();
     let peers = unreachable(current).into_iter().filter(|id| !previous.contains(id));
-    peers.filter_map(|id| Some(&**set.peers.get(&id)?)).filter(|peer| peer.ready).collect()
+    peers.filter_map(|id| Some(&**assignments.peers.get(&id)?)).filter(|peer| peer.ready).collect()
 }
 
 /// Converts a probe report to its protobuf representation.
-fn to_message(
+fn to_probe_result(
     report: ProbeReport,
     tunnels: Option<&TunnelStatus>,
     now: SystemTime,
 ) -> NetworkProbeResult {
     let to_path = |path: PathReport| {
-        let node_id = path.node;
+        let node_id = path.node_id;
         let tunnel = tunnels.and_then(|t| t.peers.get(&node_id)).map(|peer| TunnelState {
             endpoint: peer.endpoint.clone(),
             since_handshake: peer.handshake_age.map(|age| to_proto(Duration::from_secs(age))),
@@ -160,10 +160,10 @@ mod tests {
 
     #[test]
     fn reports_unreachable_peer_once_and_skips_down_nodes() {
-        let mut set = Assignments::default();
+        let mut assignments = Assignments::default();
         for (id, ready) in [("n1", true), ("n2", false), ("n3", true)] {
             let peer = PeerAssignment { id: id.into(), ready, ..PeerAssignment::default() };
-            set.peers.insert(id.into(), peer.into());
+            assignments.peers.insert(id.into(), peer.into());
         }
         let probe_result = |unreachable: &[&str]| {
             let path = |id: &&str| PeerPath { node_id: (*id).into(), ..PeerPath::default() };
@@ -173,7 +173,7 @@ mod tests {
             }
         };
         let reported = |previous: Option<&NetworkProbeResult>, current: &[&str]| -> Vec<String> {
-            newly_unreachable(previous, &probe_result(current), &set)
+            newly_unreachable(previous, &probe_result(current), &assignments)
                 .iter()
                 .map(|peer| peer.id.clone())
                 .collect()

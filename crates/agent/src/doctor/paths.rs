@@ -23,19 +23,19 @@ const MAX_HANDSHAKE_AGE: Duration = Duration::from_secs(180);
 
 /// A problem on the path to a node, with a suggested fix.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Problem {
-    path: String,
+struct PathProblem {
+    subject: String,
     problem: String,
     remedy: String,
 }
 
 /// Names of the affected networks, by problem.
-type Problems = BTreeMap<Problem, Vec<String>>;
+type Problems = BTreeMap<PathProblem, Vec<String>>;
 
-pub(super) async fn check(monitor: &PathMonitor, set: &Assignments) -> Findings {
+pub(super) async fn check(monitor: &PathMonitor, assignments: &Assignments) -> Findings {
     let mut findings = Findings::default();
     let overlays: Vec<Arc<NetworkAssignment>> =
-        set.networks.values().filter(|network| network.vni != 0).cloned().collect();
+        assignments.networks.values().filter(|network| network.vni != 0).cloned().collect();
     let probes = overlays.into_iter().map(|network| {
         let monitor = monitor.clone();
         async move {
@@ -44,16 +44,17 @@ pub(super) async fn check(monitor: &PathMonitor, set: &Assignments) -> Findings 
         }
     });
     let mut probes = futures::stream::iter(probes).buffer_unordered(MAX_CONCURRENCY);
-    let (mut problems, mut unreachable) = (Problems::new(), BTreeSet::new());
+    let (mut problems, mut failed_encryption_modes) = (Problems::new(), BTreeSet::new());
     while let Some((network, outcome)) = probes.next().await {
         match outcome {
             Ok(probe) => {
-                probe.paths.iter().for_each(|_| findings.count("paths between nodes"));
-                add_problems(set, &network, &probe, monitor, &mut problems);
-                let is_ready = |id: &str| set.peers.get(id).is_some_and(|peer| peer.ready);
+                probe.paths.iter().for_each(|_| findings.count_check("paths between nodes"));
+                add_problems(assignments, &network, &probe, monitor, &mut problems);
+                let is_ready = |id: &str| assignments.peers.get(id).is_some_and(|peer| peer.ready);
                 let mut paths = probe.paths.iter();
                 if paths.any(|path| path.rtt.is_none() && is_ready(&path.node_id)) {
-                    unreachable.insert(network.spec.as_ref().is_none_or(NetworkSpec::is_encrypted));
+                    failed_encryption_modes
+                        .insert(network.spec.as_ref().is_none_or(NetworkSpec::is_encrypted));
                 }
             }
             // The network is not up, which is reported separately.
@@ -64,11 +65,11 @@ pub(super) async fn check(monitor: &PathMonitor, set: &Assignments) -> Findings 
             }
         }
     }
-    for (Problem { path, problem, remedy }, mut networks) in problems {
+    for (PathProblem { subject, problem, remedy }, mut networks) in problems {
         networks.sort_unstable();
-        findings.add(format!("{path} (network {})", networks.join(", ")), problem, remedy);
+        findings.add(format!("{subject} (network {})", networks.join(", ")), problem, remedy);
     }
-    for encrypted in unreachable {
+    for encrypted in failed_encryption_modes {
         check_firewall(monitor, encrypted, &mut findings).await;
     }
     findings
@@ -76,7 +77,7 @@ pub(super) async fn check(monitor: &PathMonitor, set: &Assignments) -> Findings 
 
 /// Checks whether the local firewall drops the packets from unreachable peers.
 async fn check_firewall(monitor: &PathMonitor, encrypted: bool, findings: &mut Findings) {
-    let (port, subject) = (monitor.port(encrypted), "host firewall");
+    let (port, subject) = (monitor.data_path_port(encrypted), "host firewall");
     match monitor.blocking_chains(encrypted).await {
         Ok(chains) => chains.iter().for_each(|chain| {
             let problem = format!(
@@ -91,18 +92,20 @@ async fn check_firewall(monitor: &PathMonitor, encrypted: bool, findings: &mut F
 }
 
 fn add_problems(
-    set: &Assignments,
+    assignments: &Assignments,
     network: &NetworkAssignment,
     probe: &NetworkProbeResult,
     monitor: &PathMonitor,
     problems: &mut Problems,
 ) {
     let encrypted = network.spec.as_ref().is_none_or(NetworkSpec::is_encrypted);
-    let port = monitor.port(encrypted);
+    let port = monitor.data_path_port(encrypted);
     for path in &probe.paths {
         // Nodes that are down are reported separately.
-        let Some(peer) = set.peers.get(&path.node_id).filter(|peer| peer.ready) else { continue };
-        let link = Link { peer, port, mtu: probe.mtu, encrypted };
+        let Some(peer) = assignments.peers.get(&path.node_id).filter(|peer| peer.ready) else {
+            continue;
+        };
+        let link = PathRequirements { peer, port, mtu: probe.mtu, encrypted };
         if let Some(problem) = diagnose_path(path, &link) {
             problems.entry(problem).or_default().push(network.name.clone());
         }
@@ -110,7 +113,7 @@ fn add_problems(
 }
 
 /// A network's requirements for the path to a peer.
-struct Link<'a> {
+struct PathRequirements<'a> {
     peer: &'a PeerAssignment,
     /// UDP port on which nodes receive the network's traffic.
     port: u16,
@@ -118,11 +121,11 @@ struct Link<'a> {
     encrypted: bool,
 }
 
-fn diagnose_path(path: &PeerPath, link: &Link<'_>) -> Option<Problem> {
-    let Link { peer, port, mtu, encrypted } = *link;
+fn diagnose_path(path: &PeerPath, link: &PathRequirements<'_>) -> Option<PathProblem> {
+    let PathRequirements { peer, port, mtu, encrypted } = *link;
     let (address, path_mtu) = (&peer.data_path_addr, path.path_mtu);
     let problem = |problem: String, remedy: String| {
-        Some(Problem { path: format!("path to {}", peer.hostname), problem, remedy })
+        Some(PathProblem { subject: format!("path to {}", peer.hostname), problem, remedy })
     };
     if path.accepts_spoofed && encrypted {
         return problem(
@@ -171,7 +174,7 @@ mod tests {
 
     fn diagnose(path: PeerPath, encrypted: bool) -> Option<(String, String)> {
         let peer = PeerAssignment { data_path_addr: "192.0.2.2".into(), ..Default::default() };
-        let link = Link { peer: &peer, port: 4790, mtu: 1390, encrypted };
+        let link = PathRequirements { peer: &peer, port: 4790, mtu: 1390, encrypted };
         diagnose_path(&path, &link).map(|problem| (problem.problem, problem.remedy))
     }
 

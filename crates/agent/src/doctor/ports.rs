@@ -22,15 +22,19 @@ const MAX_CONCURRENCY: usize = 64;
 #[derive(Debug, PartialEq, Eq)]
 struct PublishedPort {
     addr: SocketAddr,
-    node: String,
+    node_name: String,
     service: String,
-    target: u32,
+    target_port: u32,
 }
 
-pub(super) async fn check(set: &Assignments, local_id: &str, local_address: &str) -> Findings {
+pub(super) async fn check(
+    assignments: &Assignments,
+    local_id: &str,
+    local_address: &str,
+) -> Findings {
     let mut findings = Findings::default();
-    let ports = expected_open_ports(set, local_id, local_address);
-    ports.iter().for_each(|_| findings.count("published ports"));
+    let ports = expected_open_ports(assignments, local_id, local_address);
+    ports.iter().for_each(|_| findings.count_check("published ports"));
     let attempts = ports.into_iter().map(|port| async move {
         let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(port.addr)).await;
         let reason = match connected {
@@ -42,12 +46,13 @@ pub(super) async fn check(set: &Assignments, local_id: &str, local_address: &str
     });
     let mut attempts = futures::stream::iter(attempts).buffer_unordered(MAX_CONCURRENCY);
     while let Some(outcome) = attempts.next().await {
-        let Some((PublishedPort { addr, node, service, target }, reason)) = outcome else {
+        let Some((PublishedPort { addr, node_name, service, target_port }, reason)) = outcome
+        else {
             continue;
         };
-        let subject = format!("published port {addr} of {node} (service {service})");
+        let subject = format!("published port {addr} of {node_name} (service {service})");
         let remedy = format!(
-            "check that the tasks listen on port {target} on all addresses and that no firewall \
+            "check that the tasks listen on port {target_port} on all addresses and that no firewall \
              blocks the port"
         );
         findings.add(subject, reason, remedy);
@@ -57,24 +62,26 @@ pub(super) async fn check(set: &Assignments, local_id: &str, local_address: &str
 
 /// Returns the ports expected to be open, which belong to services with at least one ready task.
 fn expected_open_ports(
-    set: &Assignments,
+    assignments: &Assignments,
     local_id: &str,
     local_address: &str,
 ) -> Vec<PublishedPort> {
-    let peers: BTreeMap<&str, _> = set.peers.iter().map(|(id, peer)| (id.as_str(), peer)).collect();
-    let after = peers.range(local_id..).chain(peers.range(..local_id));
-    let next = after.map(|(_, peer)| peer).find(|peer| peer.ready);
+    let peers: BTreeMap<&str, _> =
+        assignments.peers.iter().map(|(id, peer)| (id.as_str(), peer)).collect();
+    let peers_in_ring_order = peers.range(local_id..).chain(peers.range(..local_id));
+    let next = peers_in_ring_order.map(|(_, peer)| peer).find(|peer| peer.ready);
     let mut open = Vec::new();
-    for endpoint in set.endpoints.values() {
+    for endpoint in assignments.endpoints.values() {
         let ports = endpoint.ports.iter().filter(|port| port.protocol() == Protocol::Tcp);
         for port in ports {
-            if let Some(address) =
-                local_address_for(port, local_address).filter(|_| is_open(endpoint, port, local_id))
+            if let Some(address) = local_address_for(port, local_address)
+                .filter(|_| is_expected_open(endpoint, port, local_id))
             {
                 open.extend(published_port(endpoint, port, address, "this node"));
             }
-            let next =
-                next.filter(|peer| port.host_ip.is_empty() && is_open(endpoint, port, &peer.id));
+            let next = next.filter(|peer| {
+                port.host_ip.is_empty() && is_expected_open(endpoint, port, &peer.id)
+            });
             if let Some(peer) = next {
                 open.extend(published_port(endpoint, port, &peer.data_path_addr, &peer.hostname));
             }
@@ -93,7 +100,7 @@ fn local_address_for<'a>(port: &'a PortConfig, local_address: &'a str) -> Option
     }
 }
 
-fn is_open(endpoint: &EndpointAssignment, port: &PortConfig, node_id: &str) -> bool {
+fn is_expected_open(endpoint: &EndpointAssignment, port: &PortConfig, node_id: &str) -> bool {
     endpoint.backends.iter().any(|b| b.ready && (!port.local || b.node_id == node_id))
 }
 
@@ -104,8 +111,8 @@ fn published_port(
     node: &str,
 ) -> Option<PublishedPort> {
     let addr = SocketAddr::new(address.parse().ok()?, u16::try_from(port.published).ok()?);
-    let (node, service) = (node.to_owned(), endpoint.service_name.clone());
-    Some(PublishedPort { addr, node, service, target: port.target })
+    let (node_name, service) = (node.to_owned(), endpoint.service_name.clone());
+    Some(PublishedPort { addr, node_name, service, target_port: port.target })
 }
 
 #[cfg(test)]
@@ -138,8 +145,8 @@ mod tests {
         }
     }
 
-    fn checked_addrs(set: &Assignments, local_id: &str) -> Vec<String> {
-        expected_open_ports(set, local_id, "192.0.2.3")
+    fn checked_addrs(assignments: &Assignments, local_id: &str) -> Vec<String> {
+        expected_open_ports(assignments, local_id, "192.0.2.3")
             .iter()
             .map(|port| port.addr.to_string())
             .collect()

@@ -41,14 +41,14 @@ struct ImageRequest<'a> {
 /// Error returned when an image cannot be fetched. The message becomes the task's error.
 #[derive(Debug, thiserror::Error)]
 pub enum FetchError {
-    #[error("{registry}; no reachable node has the image")]
-    NotFound { registry: ImageError },
+    #[error("{registry_error}; no reachable node has the image")]
+    NotFound { registry_error: ImageError },
     /// The registry requires credentials, and the service's credentials are missing or expired.
     #[error(
-        "{registry}; no reachable node has the image: run 'swarmctl login {host}', then create \
+        "{registry_error}; no reachable node has the image: run 'swarmctl login {host}', then create \
          or update the service or stack with --with-registry-auth"
     )]
-    Unauthorized { registry: ImageError, host: String },
+    Unauthorized { registry_error: ImageError, host: String },
     /// Workers fetch images from the cluster registry through the managers.
     #[error(
         "cannot pull {0}: the image is not in the cluster registry, or no manager can reach the \
@@ -57,30 +57,30 @@ pub enum FetchError {
     NotRelayed(String),
     /// An operator selected the image. The cluster may hold a copy that the task is not allowed to use.
     #[error(
-        "{registry}; no node has a copy that an operator of this stack is allowed to use (see \
+        "{registry_error}; no node has a copy that an operator of this stack is allowed to use (see \
          'swarmctl client create --image' and --with-registry-auth)"
     )]
-    Restricted { registry: ImageError },
+    Restricted { registry_error: ImageError },
     #[error(transparent)]
     Store(#[from] ImageError),
 }
 
 impl FetchError {
     /// Returns the error for an image that neither its registry nor another node supplied.
-    fn new(registry: ImageError, target: &ImageRequest<'_>) -> Self {
-        let restriction = target.restriction.as_ref();
-        match &registry {
+    fn new(registry_error: ImageError, request: &ImageRequest<'_>) -> Self {
+        let restriction = request.restriction.as_ref();
+        match &registry_error {
             ImageError::ManagersOnly { reference, .. }
                 if restriction.is_none_or(|restriction| restriction.repository_allowed) =>
             {
                 Self::NotRelayed(reference.clone())
             }
-            _ if restriction.is_some() => Self::Restricted { registry },
+            _ if restriction.is_some() => Self::Restricted { registry_error },
             ImageError::Unauthorized { registry: host, .. } => {
                 let host = host.clone();
-                Self::Unauthorized { registry, host }
+                Self::Unauthorized { registry_error, host }
             }
-            _ => Self::NotFound { registry },
+            _ => Self::NotFound { registry_error },
         }
     }
 }
@@ -108,7 +108,7 @@ impl Fetcher {
 
     /// Fetches the task's image if it is not present and returns the reference to create the container from. `auth`
     /// applies to the image's registry. `progress` receives status messages.
-    pub async fn ensure(
+    pub async fn ensure_image(
         &self,
         task: &Task,
         auth: Option<&RegistryAuth>,
@@ -117,9 +117,9 @@ impl Fetcher {
         let reference = task.container().map_or("", |container| &container.image);
         let stack = stack::namespace(task.service_annotations.as_ref());
         let restriction = restriction::from_access(task.image_access(), stack);
-        let target = ImageRequest { reference, task_id: &task.id, restriction };
-        let image = self.get_or_fetch(&target, auth, progress).await?;
-        if target.restriction.is_none() || reference.contains('@') {
+        let request = ImageRequest { reference, task_id: &task.id, restriction };
+        let image = self.get_or_fetch(&request, auth, progress).await?;
+        if request.restriction.is_none() || reference.contains('@') {
             return Ok(reference.to_owned());
         }
         // A restricted fetch creates no tag, and a local tag of that name may be another image.
@@ -128,43 +128,44 @@ impl Fetcher {
 
     async fn get_or_fetch(
         &self,
-        target: &ImageRequest<'_>,
+        request: &ImageRequest<'_>,
         auth: Option<&RegistryAuth>,
         progress: &watch::Sender<String>,
     ) -> Result<Image, FetchError> {
-        if let Some(image) = self.find_local(target).await? {
+        if let Some(image) = self.find_local(request).await? {
             return Ok(image);
         }
-        let lock = self.lock_for(target.reference);
+        let lock = self.lock_for(request.reference);
         let _fetching = lock.lock().await;
-        if let Some(image) = self.find_local(target).await? {
+        if let Some(image) = self.find_local(request).await? {
             return Ok(image);
         }
         self.images.check_disk_space()?;
         let progress = Progress::new(progress);
-        let pinned = target.reference.contains('@');
-        if pinned
-            && let Some(image) = self.fetch_from_peers(target, MinThroughput::FAST, &progress).await
+        let has_digest = request.reference.contains('@');
+        if has_digest
+            && let Some(image) =
+                self.fetch_from_peers(request, MinThroughput::FAST, &progress).await
         {
             return Ok(image);
         }
-        let auth = credentials::for_image(target.reference, auth);
-        let restriction = target.restriction.clone();
+        let auth = credentials::for_image(request.reference, auth);
+        let restriction = request.restriction.clone();
         let options = PullOptions { auth, restriction, ..PullOptions::default() };
-        let pulled = self.images.pull(target.reference, options, |step| progress.update(&step));
-        let registry_error = match pulled.await {
+        let pull = self.images.pull(request.reference, options, |step| progress.update(&step));
+        let registry_error = match pull.await {
             Ok(image) => return Ok(image),
             // Another source would not free disk space.
             Err(error @ ImageError::InsufficientSpace(_)) => return Err(error.into()),
             Err(error) => error,
         };
-        let fetched = self.fetch_from_peers(target, MinThroughput::SLOW, &progress).await;
-        fetched.ok_or_else(|| FetchError::new(registry_error, target))
+        let fetched = self.fetch_from_peers(request, MinThroughput::SLOW, &progress).await;
+        fetched.ok_or_else(|| FetchError::new(registry_error, request))
     }
 
     /// Resolves a reference to its digest if a cluster node has the image. Peers serve this request only to managers.
     pub async fn find_digest(&self, reference: &str) -> Option<String> {
-        for (peer, _) in self.sources(reference) {
+        for (peer, _) in self.candidate_peers(reference) {
             let Ok(channel) = self.credentials.peer_channel(&peer.listen_addr, &peer.id) else {
                 continue;
             };
@@ -180,18 +181,18 @@ impl Fetcher {
     }
 
     /// Returns the nodes to query, each with its timeout. Only managers resolve tags, because a worker could return any image.
-    fn sources(&self, reference: &str) -> Vec<(Arc<PeerAssignment>, Duration)> {
-        let Some(set) = self.assignments.borrow().clone() else { return Vec::new() };
+    fn candidate_peers(&self, reference: &str) -> Vec<(Arc<PeerAssignment>, Duration)> {
+        let Some(assignments) = self.assignments.borrow().clone() else { return Vec::new() };
         let session = self.session.borrow();
         let source = |peer: &Arc<PeerAssignment>| match session.is_manager(&peer.id) {
             true => Some((peer.clone(), MANAGER_TIMEOUT)),
             false => reference.contains('@').then(|| (peer.clone(), WORKER_TIMEOUT)),
         };
-        set.peers.values().filter(|peer| peer.ready).filter_map(source).collect()
+        assignments.peers.values().filter(|peer| peer.ready).filter_map(source).collect()
     }
 
-    async fn find_local(&self, target: &ImageRequest<'_>) -> Result<Option<Image>, ImageError> {
-        match self.images.get_allowed(target.reference, target.restriction.as_ref()).await {
+    async fn find_local(&self, request: &ImageRequest<'_>) -> Result<Option<Image>, ImageError> {
+        match self.images.get_allowed(request.reference, request.restriction.as_ref()).await {
             Ok(image) => Ok(Some(image)),
             Err(ImageError::NotFound(_)) => Ok(None),
             Err(error) => Err(error),
@@ -211,13 +212,13 @@ impl Fetcher {
 
     async fn fetch_from_peers(
         &self,
-        target: &ImageRequest<'_>,
+        request: &ImageRequest<'_>,
         throughput: MinThroughput,
         progress: &Progress<'_>,
     ) -> Option<Image> {
-        let reference = target.reference;
-        for (peer, timeout) in self.sources(reference) {
-            match self.fetch_from_peer((&peer, timeout), target, throughput, progress).await {
+        let reference = request.reference;
+        for (peer, timeout) in self.candidate_peers(reference) {
+            match self.fetch_from_peer((&peer, timeout), request, throughput, progress).await {
                 Ok(Some(image)) => {
                     tracing::info!(
                         image = %reference, from = %peer.hostname,
@@ -240,11 +241,13 @@ impl Fetcher {
     async fn fetch_from_peer(
         &self,
         (peer, timeout): (&PeerAssignment, Duration),
-        target: &ImageRequest<'_>,
+        request: &ImageRequest<'_>,
         throughput: MinThroughput,
         progress: &Progress<'_>,
     ) -> Result<Option<Image>, TransferError> {
         let client = PeerClient::new(self.credentials.peer_channel(&peer.listen_addr, &peer.id)?);
-        Transfer { images: &self.images, client, target, timeout, throughput, progress }.run().await
+        Transfer { images: &self.images, client, request, timeout, throughput, progress }
+            .run()
+            .await
     }
 }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use swarm_api::image::ImageRef;
-use swarm_api::image_access::ImageRule;
+use swarm_api::image_access::ImagePolicy;
 use swarm_api::images_server::Images;
 use swarm_api::sanitize;
 use swarm_api::{
@@ -52,14 +52,14 @@ impl Images for ImageService {
         let caller = request.extensions().get::<Caller>().cloned();
         let ResolveImageRequest { reference, auth, local_only } = request.into_inner();
         let auth = credentials::for_image(&reference, auth.as_ref());
-        let parsed = parse(&reference)?;
-        let restriction = self.restriction(caller, &reference).await?;
+        let parsed = parse_reference(&reference)?;
+        let restriction = self.restriction_for_caller(caller, &reference).await?;
         let (images, restriction) = (self.engine.images(), restriction.as_ref());
         let distribution = match local_only {
             true => {
                 Ok(images.local_distribution(&reference, restriction).await.map_err(to_status)?)
             }
-            false => images.distribution(&reference, auth, restriction).await,
+            false => images.resolve_distribution(&reference, auth, restriction).await,
         };
         let distribution = match distribution {
             Ok(distribution) => distribution,
@@ -110,7 +110,7 @@ impl Images for ImageService {
         let caller = request.extensions().get::<Caller>().cloned();
         let GetManifestRequest { reference, auth } = request.into_inner();
         let auth = credentials::for_image(&reference, auth.as_ref());
-        let restriction = self.restriction(caller, &reference).await?;
+        let restriction = self.restriction_for_caller(caller, &reference).await?;
         let images = self.engine.images();
         let document = images.manifest_document(&reference, auth, restriction.as_ref()).await;
         Ok(Response::new(GetManifestResponse { document: document.map_err(to_status)? }))
@@ -122,14 +122,14 @@ fn to_manifest_entry(image: ManifestListEntry) -> IndexEntrySpec {
     IndexEntrySpec { image, os, architecture, variant }
 }
 
-fn parse(reference: &str) -> Result<ImageRef, Status> {
+fn parse_reference(reference: &str) -> Result<ImageRef, Status> {
     ImageRef::parse(reference)
         .map_err(|error| Status::invalid_argument(sanitize::error_message(&error)))
 }
 
 impl ImageService {
     /// Returns the restriction that tasks with this image would have if the caller selected it.
-    async fn restriction(
+    async fn restriction_for_caller(
         &self,
         caller: Option<Caller>,
         reference: &str,
@@ -139,11 +139,11 @@ impl ImageService {
         let client = message.api_clients.iter().find(|client| client.id == client_id);
         let client = client.ok_or_else(|| Status::permission_denied("unknown client"))?;
         let stacks = message.api_clients.iter().flat_map(|client| &client.stacks);
-        let rule = ImageRule {
+        let rule = ImagePolicy {
             registry_hosts: message.registry.as_ref().map_or(&[], |registry| &registry.hosts),
             stacks: stacks.map(String::as_str).collect(),
         };
-        let access = rule.access(client, &parse(reference)?);
+        let access = rule.access(client, &parse_reference(reference)?);
         // The request names no stack. Prefer one that already has the image.
         for stack in &client.stacks {
             let restriction = restriction::from_access(access, stack);
@@ -161,8 +161,9 @@ impl ImageService {
         restriction: Option<&Restriction>,
         error: ImageError,
     ) -> Result<String, Status> {
-        let is_local = restriction.is_some() && self.engine.images().get(reference).await.is_ok();
-        let peer_digest = match (self.fetcher)().filter(|_| !is_local) {
+        let has_forbidden_local_copy =
+            restriction.is_some() && self.engine.images().get(reference).await.is_ok();
+        let peer_digest = match (self.fetcher)().filter(|_| !has_forbidden_local_copy) {
             Some(fetcher) => fetcher.find_digest(reference).await,
             None => None,
         };
@@ -172,7 +173,7 @@ impl ImageService {
             {
                 Ok(digest)
             }
-            None if !is_local => Err(to_status(error)),
+            None if !has_forbidden_local_copy => Err(to_status(error)),
             _ => {
                 let mut message = format!(
                     "operators are not allowed to use the cluster's copy of image {reference} \

@@ -37,7 +37,7 @@ pub struct ImageSource {
 
 impl ImageSource {
     /// Returns the manifest digest of the image requested by node `caller`, or `None` if this node cannot supply it.
-    pub async fn find(
+    pub async fn find_image(
         &self,
         caller: &str,
         request: FindImageRequest,
@@ -59,20 +59,20 @@ impl ImageSource {
             return Ok(None);
         };
         let restriction = restriction::from_access(grant.access(), &grant.stack);
-        let local = self.local_digest(&reference, restriction.as_ref()).await?;
-        let is_final = local.is_some() && reference.contains('@');
-        if is_final || !self.images.can_relay(&reference, restriction.as_ref()) {
-            return Ok(local);
+        let cached_digest = self.local_digest(&reference, restriction.as_ref()).await?;
+        let is_cached_by_digest = cached_digest.is_some() && reference.contains('@');
+        if is_cached_by_digest || !self.images.can_relay(&reference, restriction.as_ref()) {
+            return Ok(cached_digest);
         }
         match self.images.relay_digest(&reference).await {
             Ok(digest) => Ok(Some(digest)),
-            Err(error) => local.map(Some).ok_or_else(|| to_status(error)),
+            Err(error) => cached_digest.map(Some).ok_or_else(|| to_status(error)),
         }
     }
 
     /// Opens a manifest or blob for node `caller`. Fails with `PermissionDenied` unless it is part of the image of that node's
     /// task.
-    pub async fn open(
+    pub async fn open_blob(
         &self,
         caller: &str,
         request: FetchBlobRequest,

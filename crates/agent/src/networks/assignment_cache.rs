@@ -32,7 +32,7 @@ pub struct AssignmentCache {
 /// State of the file after the last write.
 #[derive(Debug)]
 struct CacheFile {
-    set: Assignments,
+    assignments: Assignments,
     file: File,
     /// Length of the first message, in bytes.
     base_len: usize,
@@ -56,8 +56,8 @@ impl AssignmentCache {
                 return None;
             }
         };
-        let (mut set, mut remaining) = (Assignments::default(), bytes.as_slice());
-        let mut next = || set.apply(take_message(&mut remaining)?).ok();
+        let (mut assignments, mut remaining) = (Assignments::default(), bytes.as_slice());
+        let mut next = || assignments.apply(take_message(&mut remaining)?).ok();
         if next().is_none() {
             let path = self.path.display();
             tracing::warn!(
@@ -68,16 +68,16 @@ impl AssignmentCache {
         }
         // Stop at a partially written change, which was never applied to the kernel.
         while next().is_some() {}
-        Some(set)
+        Some(assignments)
     }
 
     /// Writes the changes since the previous call.
-    pub fn write(&mut self, set: &Assignments) {
+    pub fn write(&mut self, assignments: &Assignments) {
         let result = match self.file.take() {
             Some(file) if file.appended_len < file.base_len.max(MIN_COMPACTION_SIZE) => {
-                file.append(set)
+                file.append(assignments)
             }
-            _ => self.rewrite(set),
+            _ => self.rewrite(assignments),
         };
         match result {
             Ok(file) => self.file = Some(file),
@@ -89,23 +89,28 @@ impl AssignmentCache {
         }
     }
 
-    fn rewrite(&self, set: &Assignments) -> io::Result<CacheFile> {
-        let changes = changes(&Assignments::default(), set);
+    fn rewrite(&self, assignments: &Assignments) -> io::Result<CacheFile> {
+        let changes = diff_assignments(&Assignments::default(), assignments);
         let bytes = encode(Type::Complete, changes);
         let file = swarm_disk::write_atomic(&self.path, 0o600, &bytes)?;
-        Ok(CacheFile { set: set.clone(), file, base_len: bytes.len(), appended_len: 0 })
+        Ok(CacheFile {
+            assignments: assignments.clone(),
+            file,
+            base_len: bytes.len(),
+            appended_len: 0,
+        })
     }
 }
 
 impl CacheFile {
-    fn append(mut self, set: &Assignments) -> io::Result<Self> {
-        let changes = changes(&self.set, set);
+    fn append(mut self, assignments: &Assignments) -> io::Result<Self> {
+        let changes = diff_assignments(&self.assignments, assignments);
         if !changes.is_empty() {
             let bytes = encode(Type::Incremental, changes);
             self.file.write_all(&bytes)?;
             self.appended_len += bytes.len();
         }
-        self.set = set.clone();
+        self.assignments = assignments.clone();
         Ok(self)
     }
 }
@@ -135,7 +140,7 @@ fn take_message(input: &mut &[u8]) -> Option<AssignmentsMessage> {
 }
 
 /// Returns the changes from `old` to `new`.
-fn changes(old: &Assignments, new: &Assignments) -> Vec<AssignmentChange> {
+fn diff_assignments(old: &Assignments, new: &Assignments) -> Vec<AssignmentChange> {
     let networks = diff(&old.networks, &new.networks, Item::Network);
     let endpoints = diff(&old.endpoints, &new.endpoints, Item::Endpoint);
     let peers = diff(&old.peers, &new.peers, Item::Peer);
@@ -176,7 +181,7 @@ mod tests {
     fn restores_networks_without_storing_secrets() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("networks");
-        let set = Assignments {
+        let assignments = Assignments {
             version: 7,
             networks: [("n1".into(), network("shop"))].into(),
             tasks: [("t1".into(), Arc::new(Task::default()))].into(),
@@ -184,9 +189,9 @@ mod tests {
             ..Assignments::default()
         };
         assert!(AssignmentCache::new(&path).read().is_none());
-        AssignmentCache::new(&path).write(&set);
+        AssignmentCache::new(&path).write(&assignments);
         let cached = AssignmentCache::new(&path).read().unwrap();
-        assert_eq!(cached.networks, set.networks);
+        assert_eq!(cached.networks, assignments.networks);
         assert!(cached.tasks.is_empty() && cached.secrets.is_empty());
         let bytes = fs::read(&path).unwrap();
         assert!(!bytes.windows(4).any(|part| part == b"open"));
@@ -207,11 +212,11 @@ mod tests {
         let cached = || AssignmentCache::new(&path).read().unwrap().networks;
         let mut cache = AssignmentCache::new(&path);
         cache.write(&shop);
-        let first = fs::read(&path).unwrap().len();
+        let base_len = fs::read(&path).unwrap().len();
         cache.write(&depot);
         assert_eq!(cached(), depot.networks);
         let bytes = fs::read(&path).unwrap();
-        for length in first..bytes.len() {
+        for length in base_len..bytes.len() {
             fs::write(&path, &bytes[..length]).unwrap();
             assert_eq!(cached(), shop.networks);
             // Some filesystems persist the new file length before the data.
@@ -227,14 +232,15 @@ mod tests {
         let path = dir.path().join("networks");
         let (shop, depot) = (with_network("shop"), with_network("depot"));
         AssignmentCache::new(&path).write(&shop);
-        let recorder = PowerLossRecorder::record(dir.path(), copies.path());
+        let recorder = PowerLossRecorder::start(dir.path(), copies.path());
         // A restarted daemon rewrites the whole file.
         AssignmentCache::new(&path).write(&depot);
         let read = |copy: PathBuf| AssignmentCache::new(&copy.join("networks")).read().unwrap();
         let cached: Vec<_> = recorder.finish().unwrap().into_iter().map(read).collect();
-        let is_new: Vec<bool> = cached.iter().map(|set| set.networks == depot.networks).collect();
+        let is_new: Vec<bool> =
+            cached.iter().map(|assignments| assignments.networks == depot.networks).collect();
         assert_eq!(is_new, [false, false, false, true]);
-        assert!(cached[..3].iter().all(|set| set.networks == shop.networks));
+        assert!(cached[..3].iter().all(|assignments| assignments.networks == shop.networks));
     }
 
     #[test]
@@ -246,25 +252,26 @@ mod tests {
             let peer = PeerAssignment { id: id.into(), ..PeerAssignment::default() };
             (id.to_owned(), Arc::new(peer))
         };
-        let mut set = Assignments {
+        let mut assignments = Assignments {
             networks: [("n1".into(), network("shop"))].into(),
             peers: [peer("a"), peer("b")].into(),
             ..Assignments::default()
         };
         let mut cache = AssignmentCache::new(&path);
-        cache.write(&set);
-        let first = length();
-        cache.write(&set);
-        set.peers.insert("a".into(), peer("a").1);
-        cache.write(&set);
-        assert_eq!(length(), first, "unchanged assignments should not be written");
-        set.peers.remove("a");
+        cache.write(&assignments);
+        let base_len = length();
+        cache.write(&assignments);
+        assignments.peers.insert("a".into(), peer("a").1);
+        cache.write(&assignments);
+        assert_eq!(length(), base_len, "unchanged assignments should not be written");
+        assignments.peers.remove("a");
         for round in 0..10 {
-            set.networks
+            assignments
+                .networks
                 .insert("n1".into(), network(&format!("{round}").repeat(MIN_COMPACTION_SIZE / 8)));
-            cache.write(&set);
+            cache.write(&assignments);
             let cached = AssignmentCache::new(&path).read().unwrap();
-            assert!(cached.networks == set.networks && cached.peers == set.peers);
+            assert!(cached.networks == assignments.networks && cached.peers == assignments.peers);
         }
         assert!(length() < MIN_COMPACTION_SIZE, "file should have been compacted");
     }

@@ -20,47 +20,47 @@ impl Networks {
     ) -> Result<(), NetworksError> {
         // The attached containers' DNS server may not have this network's records yet.
         self.shared.reapply.notify_one();
-        self.shared.refs.wait_ready(&[(id.to_owned(), address)]).await
+        self.shared.ref_counts.wait_ready(&[(id.to_owned(), address)]).await
     }
 
     /// Syncs a network's records to the attached containers' DNS server while the network has attachments. Sends the
     /// full zone the first time and `update` afterward.
     pub(super) async fn sync_attachment_zone(
         &self,
-        set: &Assignments,
+        assignments: &Assignments,
         network: &Arc<NetworkAssignment>,
         update: &ZoneUpdate,
-        last: &mut LastApplied,
+        last_applied: &mut LastApplied,
     ) {
         let (id, attachments) = (&network.id, &self.shared.attachments);
         if !attachments.uses_network(id) {
-            return self.remove_attachment_zone(id, last).await;
+            return self.remove_attachment_zone(id, last_applied).await;
         }
         let Some(resolver) = attachments.resolver() else { return };
-        let is_new = last.attachment_zones.insert(id.clone());
+        let is_new = last_applied.attachment_zones.insert(id.clone());
         let result = match update {
             _ if is_new => {
-                let (_, zone) = NetworkRecords::new(set, network, &self.shared.node_id);
+                let (_, zone) = NetworkRecords::new(assignments, network, &self.shared.node_id);
                 resolver.set_zone(id, zone).await
             }
             ZoneUpdate::Full(zone) => resolver.set_zone(id, zone.clone()).await,
             ZoneUpdate::Change(change) if *change == ZoneChange::default() => Ok(()),
-            ZoneUpdate::Change(change) => resolver.change_zone(id, change.clone()).await,
+            ZoneUpdate::Change(change) => resolver.update_zone(id, change.clone()).await,
         };
         match result {
             Ok(()) => attachments.set_dns_ready(id, true),
             Err(error) => {
                 // Send the full zone on the next attempt.
-                last.attachment_zones.remove(id);
+                last_applied.attachment_zones.remove(id);
                 log_update_error(id, &error);
             }
         }
     }
 
     /// Removes a network's records from the attached containers' DNS server.
-    pub(super) async fn remove_attachment_zone(&self, id: &str, last: &mut LastApplied) {
+    pub(super) async fn remove_attachment_zone(&self, id: &str, last_applied: &mut LastApplied) {
         let attachments = &self.shared.attachments;
-        if !last.attachment_zones.remove(id) {
+        if !last_applied.attachment_zones.remove(id) {
             return;
         }
         attachments.set_dns_ready(id, false);
@@ -85,7 +85,7 @@ mod tests {
 
     #[test]
     fn service_names_take_precedence_over_attachment_names() {
-        let (mut set, network) = fixture();
+        let (mut assignments, network) = fixture();
         let backend = Backend {
             task_name: "db".into(),
             address: "10.0.1.9".into(),
@@ -96,11 +96,11 @@ mod tests {
         let (id, network_id) = (format!("n2/{}", network.id), network.id.clone());
         let backends = vec![backend];
         let endpoint = EndpointAssignment { network_id, backends, ..Default::default() };
-        set.endpoints.insert(id, endpoint.into());
-        let (_, zone) = NetworkRecords::new(&set, &Arc::new(network), "n1");
+        assignments.endpoints.insert(id, endpoint.into());
+        let (_, zone) = NetworkRecords::new(&assignments, &Arc::new(network), "n1");
         let address = "10.0.1.9".parse().unwrap();
         for name in ["db", "c0ffeec0ffee"] {
-            assert_eq!(zone.attached(name).unwrap().addresses, [address], "{name}");
+            assert_eq!(zone.attached_claim(name).unwrap().addresses, [address], "{name}");
         }
         assert!(!zone.addresses("web").unwrap().contains(&address));
         assert_eq!(zone.reverse_lookup(address), Some("db"));

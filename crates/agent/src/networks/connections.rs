@@ -18,9 +18,9 @@ const LISTEN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for ports that are only exposed by the image, which the task's command often does not serve.
 const EXPOSED_LISTEN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Number of consecutive checks that must observe no change, because a connection may be in flight while none is open.
-const QUIET_CHECKS: u32 = 6;
+const MIN_QUIET_CHECKS: u32 = 6;
 /// Duration after which unchanged connections are considered idle keep-alive connections that clients will reopen.
-const IDLE_AFTER: Duration = Duration::from_millis(400);
+const IDLE_THRESHOLD: Duration = Duration::from_millis(400);
 /// Timeout for open connections to be served.
 const SERVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for sent data to be acknowledged. Allows a few retransmissions.
@@ -57,12 +57,12 @@ impl ExpectedPorts {
 }
 
 /// Monitors the connections of one task.
-pub struct Connections<'a> {
+pub struct ConnectionMonitor<'a> {
     networks: &'a Networks,
     task_id: &'a str,
 }
 
-impl<'a> Connections<'a> {
+impl<'a> ConnectionMonitor<'a> {
     /// Creates a monitor. If the task does not have its own network namespace, all waits return immediately.
     pub fn new(networks: &'a Networks, task_id: &'a str) -> Self {
         Self { networks, task_id }
@@ -83,16 +83,16 @@ impl<'a> Connections<'a> {
     pub async fn wait_until_served(&self) {
         let mut quiet = QuietPeriod::default();
         let is_served = move || {
-            quiet.is_over(TcpCounters::read(), Instant::now())
+            quiet.observe(TcpCounters::read(), Instant::now())
                 // The kernel counters exclude half-open connections. Check them last, because listing sockets is slow.
-                && !PendingIo::read().half_open
+                && !PendingIo::read().has_half_open
         };
         self.poll_until(SERVE_TIMEOUT, is_served).await;
     }
 
     /// Waits until all data sent by the task is acknowledged. The kernel discards pending data when the network is removed.
-    pub async fn wait_until_sent(&self) {
-        self.poll_until(SEND_TIMEOUT, || !PendingIo::read().unsent).await;
+    pub async fn wait_until_acked(&self) {
+        self.poll_until(SEND_TIMEOUT, || !PendingIo::read().has_unacked_data).await;
     }
 
     /// Polls `condition` on a thread in the task's network namespace until it returns `true`.
@@ -127,7 +127,7 @@ struct TcpCounters {
     /// Number of connections accepted since the namespace was created.
     accepted: u64,
     /// Number of established connections, inbound and outbound.
-    open: u64,
+    established: u64,
 }
 
 impl TcpCounters {
@@ -147,7 +147,7 @@ impl TcpCounters {
         for (name, value) in names.zip(values) {
             match name {
                 "PassiveOpens" => counters.accepted = value.parse().ok()?,
-                "CurrEstab" => counters.open = value.parse().ok()?,
+                "CurrEstab" => counters.established = value.parse().ok()?,
                 _ => {}
             }
         }
@@ -160,19 +160,20 @@ impl TcpCounters {
 struct QuietPeriod {
     last: Option<(TcpCounters, Instant)>,
     /// Number of consecutive checks without a change.
-    checks: u32,
+    unchanged_checks: u32,
 }
 
 impl QuietPeriod {
-    fn is_over(&mut self, counters: TcpCounters, now: Instant) -> bool {
+    fn observe(&mut self, counters: TcpCounters, now: Instant) -> bool {
         match self.last {
             Some((last, since)) if last == counters => {
-                self.checks += 1;
-                let is_idle = counters.open == 0 || now.duration_since(since) >= IDLE_AFTER;
-                is_idle && self.checks >= QUIET_CHECKS
+                self.unchanged_checks += 1;
+                let is_idle =
+                    counters.established == 0 || now.duration_since(since) >= IDLE_THRESHOLD;
+                is_idle && self.unchanged_checks >= MIN_QUIET_CHECKS
             }
             _ => {
-                *self = Self { last: Some((counters, now)), checks: 0 };
+                *self = Self { last: Some((counters, now)), unchanged_checks: 0 };
                 // A task that has never accepted a connection is not a server.
                 counters.accepted == 0
             }
@@ -186,13 +187,13 @@ fn listening_ports() -> Option<BTreeSet<u16>> {
     Some(
         sockets
             .iter()
-            .filter(|socket| is_reachable(socket))
+            .filter(|socket| is_non_loopback(socket))
             .map(|socket| socket.local.port())
             .collect(),
     )
 }
 
-fn is_reachable(socket: &TcpSocket) -> bool {
+fn is_non_loopback(socket: &TcpSocket) -> bool {
     !socket.local.ip().is_loopback()
 }
 
@@ -200,9 +201,9 @@ fn is_reachable(socket: &TcpSocket) -> bool {
 #[derive(Debug, Default, PartialEq, Eq)]
 struct PendingIo {
     /// Whether an inbound handshake is in progress.
-    half_open: bool,
+    has_half_open: bool,
     /// Whether any data or FIN has not been acknowledged by the peer.
-    unsent: bool,
+    has_unacked_data: bool,
 }
 
 impl PendingIo {
@@ -212,17 +213,17 @@ impl PendingIo {
         let sockets = sock_diag::connected_tcp().unwrap_or_default();
         sockets
             .iter()
-            .filter(|socket| is_reachable(socket))
+            .filter(|socket| is_non_loopback(socket))
             .fold(Self::default(), Self::with_socket)
     }
 
     fn with_socket(self, socket: &TcpSocket) -> Self {
-        let unsent = socket.unsent > 0 && socket.state != TcpState::SynSent;
+        let unsent = socket.unacked_bytes > 0 && socket.state != TcpState::SynSent;
         // Data from the task that a proxy in this namespace has not forwarded yet.
-        let unread = socket.unread > 0 && socket.state == TcpState::CloseWait;
+        let unread = socket.unread_bytes > 0 && socket.state == TcpState::CloseWait;
         Self {
-            half_open: self.half_open || socket.state == TcpState::SynReceived,
-            unsent: self.unsent || unsent || unread,
+            has_half_open: self.has_half_open || socket.state == TcpState::SynReceived,
+            has_unacked_data: self.has_unacked_data || unsent || unread,
         }
     }
 }
@@ -244,17 +245,26 @@ mod tests {
     #[test]
     fn detects_unacknowledged_data() {
         use TcpState::{CloseWait, Other, SynReceived, SynSent};
-        for (state, unsent, unread, expected) in [
+        for (state, unacked_bytes, unread_bytes, expected) in [
             (Other, 1, 0, true),
             // Connection that was never established.
             (SynSent, 1, 0, false),
             (Other, 0, 31, false),
             (CloseWait, 0, 31, true),
         ] {
-            let socket = TcpSocket { local: "10.0.0.2:80".parse().unwrap(), state, unread, unsent };
-            assert_eq!(PendingIo::default().with_socket(&socket).unsent, expected, "{socket:?}");
+            let socket = TcpSocket {
+                local: "10.0.0.2:80".parse().unwrap(),
+                state,
+                unread_bytes,
+                unacked_bytes,
+            };
+            assert_eq!(
+                PendingIo::default().with_socket(&socket).has_unacked_data,
+                expected,
+                "{socket:?}"
+            );
             let half_open = TcpSocket { state: SynReceived, ..socket };
-            assert!(PendingIo::default().with_socket(&half_open).half_open);
+            assert!(PendingIo::default().with_socket(&half_open).has_half_open);
         }
     }
 
@@ -263,7 +273,7 @@ mod tests {
         let text = "Ip: Forwarding\nIp: 1\n\
                     Tcp: RtoAlgorithm ActiveOpens PassiveOpens AttemptFails CurrEstab\n\
                     Tcp: 1 4 700 0 3\nUdp: InDatagrams\nUdp: 7\n";
-        assert_eq!(TcpCounters::parse(text), Some(TcpCounters { accepted: 700, open: 3 }));
+        assert_eq!(TcpCounters::parse(text), Some(TcpCounters { accepted: 700, established: 3 }));
         assert_eq!(TcpCounters::parse("Ip: Forwarding\nIp: 1\n"), None);
     }
 
@@ -273,8 +283,8 @@ mod tests {
         let quiet_after = |samples: &[(u64, u64, u64)]| {
             let mut quiet = QuietPeriod::default();
             samples.iter().position(|(millis, accepted, open)| {
-                let counters = TcpCounters { accepted: *accepted, open: *open };
-                quiet.is_over(counters, start + Duration::from_millis(*millis))
+                let counters = TcpCounters { accepted: *accepted, established: *open };
+                quiet.observe(counters, start + Duration::from_millis(*millis))
             })
         };
         assert_eq!(quiet_after(&[(0, 0, 2)]), Some(0), "task without clients should not wait");

@@ -12,13 +12,13 @@ use std::sync::Arc;
 
 use ipnet::Ipv4Net;
 use parking_lot::Mutex;
-use swarm_api::subnet::{is_catch_all, overlap};
+use swarm_api::subnet::{is_catch_all, subnets_overlap};
 
 /// Network ID of the default bridge.
-pub const LOCAL_NETWORK: &str = "local";
+pub const DEFAULT_BRIDGE_ID: &str = "local";
 /// Candidate subnets. The first that overlaps no host route is used. They avoid the cluster's address pool (10.0.0.0/8)
 /// and, as far as possible, Docker's networks, which start at 172.17.0.0.
-pub const LOCAL_SUBNETS: [Ipv4Net; 6] = [
+pub const DEFAULT_BRIDGE_SUBNETS: [Ipv4Net; 6] = [
     Ipv4Net::new_assert(Ipv4Addr::new(172, 30, 0, 0), 16),
     Ipv4Net::new_assert(Ipv4Addr::new(172, 29, 0, 0), 16),
     Ipv4Net::new_assert(Ipv4Addr::new(172, 28, 0, 0), 16),
@@ -30,22 +30,23 @@ pub const LOCAL_SUBNETS: [Ipv4Net; 6] = [
 
 /// Address allocator for the default bridge. Clones share the same state.
 #[derive(Clone)]
-pub struct LocalAddresses {
+pub struct DefaultBridgeAddresses {
     subnet: Ipv4Net,
     dir: Arc<Path>,
     /// Locked while an address is selected and persisted.
     alloc_lock: Arc<Mutex<()>>,
 }
 
-impl LocalAddresses {
+impl DefaultBridgeAddresses {
     /// Opens the allocator with the first of `subnets` that overlaps none of the host's `routes`. If `dir` contains
     /// allocated addresses, their subnet is retained.
     pub fn open(dir: &Path, subnets: &[Ipv4Net], routes: &[Ipv4Net]) -> io::Result<Self> {
         fs::create_dir_all(dir)?;
         let used = allocated_addresses(dir)?;
         let is_used = |subnet: &&Ipv4Net| used.iter().any(|address| subnet.contains(address));
-        let conflicts =
-            |route: &Ipv4Net, subnet: &Ipv4Net| !is_catch_all(route) && overlap(route, subnet);
+        let conflicts = |route: &Ipv4Net, subnet: &Ipv4Net| {
+            !is_catch_all(route) && subnets_overlap(route, subnet)
+        };
         let is_free = |subnet: &&Ipv4Net| !routes.iter().any(|route| conflicts(route, subnet));
         let chosen = subnets.iter().find(is_used).or_else(|| subnets.iter().find(is_free));
         let chosen = chosen.or(subnets.first()).ok_or(io::ErrorKind::InvalidInput)?;
@@ -53,7 +54,7 @@ impl LocalAddresses {
     }
 
     /// Returns whether any task has an address.
-    pub fn is_used(&self) -> bool {
+    pub fn has_allocations(&self) -> bool {
         fs::read_dir(&self.dir).is_ok_and(|mut entries| entries.next().is_some())
     }
 
@@ -68,7 +69,7 @@ impl LocalAddresses {
 
     /// Returns the task's address, allocating one if necessary. Returns `None` if the subnet is exhausted or the file
     /// cannot be written. Performs blocking I/O.
-    pub fn assign(&self, task_id: &str) -> Option<Ipv4Addr> {
+    pub fn get_or_allocate(&self, task_id: &str) -> Option<Ipv4Addr> {
         let _assigning = self.alloc_lock.lock();
         // An empty file left by a crash is treated as missing.
         if let Ok(text) = fs::read_to_string(self.path(task_id))
@@ -119,32 +120,40 @@ mod tests {
     fn allocations_are_stable_and_unique() {
         let dir = tempfile::tempdir().unwrap();
         let small: Ipv4Net = "172.30.0.0/29".parse().unwrap();
-        let addresses = LocalAddresses::open(dir.path(), &[small], &[]).unwrap();
-        let first = addresses.assign("t1").unwrap();
+        let addresses = DefaultBridgeAddresses::open(dir.path(), &[small], &[]).unwrap();
+        let first = addresses.get_or_allocate("t1").unwrap();
         assert_eq!(first, Ipv4Addr::new(172, 30, 0, 2));
-        assert_eq!(addresses.assign("t1"), Some(first));
+        assert_eq!(addresses.get_or_allocate("t1"), Some(first));
         let remaining: Vec<_> =
-            (2..=5).map(|n| addresses.assign(&format!("t{n}")).unwrap()).collect();
+            (2..=5).map(|n| addresses.get_or_allocate(&format!("t{n}")).unwrap()).collect();
         assert!(!remaining.contains(&first));
-        assert_eq!(addresses.assign("t6"), None);
+        assert_eq!(addresses.get_or_allocate("t6"), None);
         addresses.release("t1");
-        assert_eq!(addresses.assign("t6"), Some(first));
+        assert_eq!(addresses.get_or_allocate("t6"), Some(first));
     }
 
     #[test]
     fn subnet_avoids_host_routes_and_persists_while_used() {
         let dir = tempfile::tempdir().unwrap();
         let net = |text: &str| text.parse::<Ipv4Net>().unwrap();
-        let open =
-            |routes: &[Ipv4Net]| LocalAddresses::open(dir.path(), &LOCAL_SUBNETS, routes).unwrap();
-        assert_eq!(open(&[net("10.0.0.0/8"), net("172.16.0.0/12")]).subnet(), LOCAL_SUBNETS[0]);
+        let open = |routes: &[Ipv4Net]| {
+            DefaultBridgeAddresses::open(dir.path(), &DEFAULT_BRIDGE_SUBNETS, routes).unwrap()
+        };
+        assert_eq!(
+            open(&[net("10.0.0.0/8"), net("172.16.0.0/12")]).subnet(),
+            DEFAULT_BRIDGE_SUBNETS[0]
+        );
         let routes = [net("172.30.7.0/24")];
         let moved = open(&routes);
-        assert_eq!(moved.subnet(), LOCAL_SUBNETS[1]);
-        moved.assign("t1").unwrap();
-        assert_eq!(open(&[]).subnet(), LOCAL_SUBNETS[1], "subnet should not change while in use");
+        assert_eq!(moved.subnet(), DEFAULT_BRIDGE_SUBNETS[1]);
+        moved.get_or_allocate("t1").unwrap();
+        assert_eq!(
+            open(&[]).subnet(),
+            DEFAULT_BRIDGE_SUBNETS[1],
+            "subnet should not change while in use"
+        );
         moved.release("t1");
-        assert!(!moved.is_used());
-        assert_eq!(open(&[]).subnet(), LOCAL_SUBNETS[0]);
+        assert!(!moved.has_allocations());
+        assert_eq!(open(&[]).subnet(), DEFAULT_BRIDGE_SUBNETS[0]);
     }
 }

@@ -27,15 +27,15 @@ pub(crate) fn dns_overrides(dns: &DnsConfig) -> DnsOverrides {
 pub(super) struct DnsSettings {
     networks: Vec<String>,
     /// Whether the task has an address on the default bridge, which provides external connectivity.
-    has_local: bool,
+    has_default_bridge: bool,
     stack: String,
     dns: DnsConfig,
 }
 
 impl DnsSettings {
-    pub(super) fn from_spec(spec: &SandboxSpec, has_local: bool) -> Self {
+    pub(super) fn from_spec(spec: &SandboxSpec, has_default_bridge: bool) -> Self {
         let networks = spec.attachments.iter().map(|(id, _)| id.clone()).collect();
-        Self { networks, has_local, stack: spec.stack.clone(), dns: spec.dns.clone() }
+        Self { networks, has_default_bridge, stack: spec.stack.clone(), dns: spec.dns.clone() }
     }
 }
 
@@ -43,24 +43,24 @@ impl Networks {
     /// Sends a network's records to the DNS server: the full zone the first time, and incremental changes afterward.
     pub(super) async fn apply_dns_records(
         &self,
-        set: &Assignments,
+        assignments: &Assignments,
         network: &Arc<NetworkAssignment>,
-        last: &mut LastApplied,
+        last_applied: &mut LastApplied,
     ) -> io::Result<()> {
         let (id, node_id) = (&network.id, &self.shared.node_id);
-        let update = match last.dns_records.get_mut(id) {
-            Some(records) => records.update(set, network, node_id),
+        let update = match last_applied.dns_records.get_mut(id) {
+            Some(records) => records.update(assignments, network, node_id),
             None => {
-                let (records, zone) = zone::NetworkRecords::new(set, network, node_id);
-                last.dns_records.insert(id.clone(), records);
+                let (records, zone) = zone::NetworkRecords::new(assignments, network, node_id);
+                last_applied.dns_records.insert(id.clone(), records);
                 ZoneUpdate::Full(zone)
             }
         };
-        self.sync_attachment_zone(set, network, &update, last).await;
+        self.sync_attachment_zone(assignments, network, &update, last_applied).await;
         match update {
             ZoneUpdate::Full(zone) => self.shared.resolver.set_zone(id, zone).await,
             ZoneUpdate::Change(change) if change == ZoneChange::default() => Ok(()),
-            ZoneUpdate::Change(change) => self.shared.resolver.change_zone(id, change).await,
+            ZoneUpdate::Change(change) => self.shared.resolver.update_zone(id, change).await,
         }
     }
 
@@ -70,9 +70,9 @@ impl Networks {
         task_id: &str,
         settings: DnsSettings,
     ) -> Result<(), NetworksError> {
-        let scope = self.scope(&settings);
+        let scope = self.resolver_scope(&settings);
         self.shared.dns_settings.lock().insert(task_id.to_owned(), settings);
-        self.serve(task_id, WorkerSpec::Resolver(scope)).await
+        self.ensure_worker(task_id, WorkerSpec::Resolver(scope)).await
     }
 
     /// Reloads the host resolver configuration and applies any changes to running containers.
@@ -87,8 +87,8 @@ impl Networks {
         tracing::info!("host name servers or search domains changed");
         let settings = self.shared.dns_settings.lock().clone();
         for (task, settings) in settings {
-            let spec = WorkerSpec::Resolver(self.scope(&settings));
-            if let Err(error) = self.shared.resolver.update(&task, spec).await {
+            let spec = WorkerSpec::Resolver(self.resolver_scope(&settings));
+            if let Err(error) = self.shared.resolver.update_worker(&task, spec).await {
                 tracing::warn!(%task, %error, "failed to update name servers of task");
             }
         }
@@ -96,13 +96,13 @@ impl Networks {
 
     /// Relays published ports to the task using the PROXY protocol, which preserves client addresses. Each pair contains
     /// a target port and a published address.
-    pub(super) async fn serve_proxied(
+    pub(super) async fn start_proxy_relays(
         &self,
         task_id: &str,
         attachments: &[(String, Ipv4Addr)],
         published: &[(u16, SocketAddrV4)],
     ) -> Result<(), NetworksError> {
-        let ingress = self.shared.ingress.lock().clone();
+        let ingress = self.shared.ingress_network_id.lock().clone();
         // After a restart, the ingress network may not be assigned yet, but the relays are still running.
         let Some((_, address)) = attachments.iter().find(|(id, _)| Some(id) == ingress.as_ref())
         else {
@@ -110,14 +110,15 @@ impl Networks {
         };
         for (target, published) in published {
             let target = SocketAddrV4::new(*address, *target);
-            self.serve(task_id, WorkerSpec::Relay(Relay { target, published: *published })).await?;
+            self.ensure_worker(task_id, WorkerSpec::Relay(Relay { target, published: *published }))
+                .await?;
         }
         Ok(())
     }
 
-    async fn serve(&self, task_id: &str, spec: WorkerSpec) -> Result<(), NetworksError> {
+    async fn ensure_worker(&self, task_id: &str, spec: WorkerSpec) -> Result<(), NetworksError> {
         let resolver = &self.shared.resolver;
-        if !resolver.serve(task_id, spec.clone()).await.map_err(NetworksError::Dns)? {
+        if !resolver.start_worker(task_id, spec.clone()).await.map_err(NetworksError::Dns)? {
             self.open_sockets(task_id, &spec).await?;
         }
         Ok(())
@@ -127,35 +128,37 @@ impl Networks {
     async fn open_sockets(&self, task_id: &str, spec: &WorkerSpec) -> Result<(), NetworksError> {
         let sockets = match spec {
             WorkerSpec::Resolver(_) => {
-                let (udp, tcp) = self.shared.net.resolver_sockets(task_id).await?;
+                let (udp, tcp) = self.shared.net.open_resolver_sockets(task_id).await?;
                 [udp.into(), tcp.into()]
             }
-            WorkerSpec::Relay(relay) => self.shared.net.proxy_fds(task_id, relay.target).await?,
+            WorkerSpec::Relay(relay) => {
+                self.shared.net.open_proxy_fds(task_id, relay.target).await?
+            }
         };
         self.shared.resolver.set_sockets(task_id, spec, sockets).await.map_err(NetworksError::Dns)
     }
 
-    fn scope(&self, settings: &DnsSettings) -> Scope {
-        let DnsSettings { networks, has_local, stack, dns } = settings.clone();
-        let internal_networks = self.shared.internal.lock();
-        let ingress = self.shared.ingress.lock();
+    fn resolver_scope(&self, settings: &DnsSettings) -> Scope {
+        let DnsSettings { networks, has_default_bridge, stack, dns } = settings.clone();
+        let internal_networks = self.shared.internal_network_ids.lock();
+        let ingress = self.shared.ingress_network_id.lock();
         let mut non_ingress = networks.iter().filter(|id| Some(*id) != ingress.as_ref()).peekable();
         // A container without networks still has a resolver, which must not forward its queries upstream.
         let only_internal = networks.is_empty()
             || (non_ingress.peek().is_some()
                 && non_ingress.all(|id| internal_networks.contains(id)));
-        let internal = !has_local && only_internal;
-        let host = self.shared.host_resolv_conf.current();
+        let internal = !has_default_bridge && only_internal;
+        let host_resolv_conf = self.shared.host_resolv_conf.current();
         let overrides = dns_overrides(&dns);
-        let ndots = host.for_container(&overrides).ndots();
-        let upstreams = host.for_host_network(&overrides).upstreams();
+        let ndots = host_resolv_conf.for_container(&overrides).ndots();
+        let upstreams = host_resolv_conf.for_host_network(&overrides).upstreams();
         Scope { networks, stack, ndots, upstreams, internal }
     }
 
     /// Restarts the DNS server if it has exited, and reopens any container sockets that were lost.
     pub(super) async fn repair_dns(&self) {
         self.reload_host_dns().await;
-        let check = match self.shared.resolver.check().await {
+        let status = match self.shared.resolver.check_health().await {
             Ok(check) => check,
             Err(error) => {
                 return tracing::warn!(
@@ -164,10 +167,10 @@ impl Networks {
                 );
             }
         };
-        if check.restarted {
+        if status.restarted {
             self.shared.repairs.record_resolver("for all tasks");
         }
-        for (task, spec) in check.without_sockets {
+        for (task, spec) in status.needs_sockets {
             match self.open_sockets(&task, &spec).await {
                 Ok(()) => self.shared.repairs.record_resolver(&format!("for task {task}")),
                 Err(error) => tracing::warn!(task, %error, "failed to repair DNS resolver of task"),

@@ -21,7 +21,7 @@ const IN_FLIGHT_GRACE: Duration = Duration::from_millis(20);
 
 /// Version of the assignments applied to this node's networks.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Applied {
+pub struct AppliedVersion {
     /// Session in which the version is valid.
     pub session_id: String,
     pub version: u64,
@@ -29,11 +29,11 @@ pub struct Applied {
 
 /// Waits for tasks to be removed from load balancing. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct Drain {
+pub struct DrainWaiter {
     session: watch::Receiver<SessionState>,
 }
 
-impl Drain {
+impl DrainWaiter {
     pub fn new(session: watch::Receiver<SessionState>) -> Self {
         Self { session }
     }
@@ -81,13 +81,13 @@ async fn await_drained(connection: &Connection, task: &Task) -> Result<(), Statu
 }
 
 /// Reports the applied assignment version to the managers until the connection fails.
-pub async fn acknowledge(
+pub async fn report_applied_version(
     connection: Connection,
-    mut applied: watch::Receiver<Applied>,
+    mut applied: watch::Receiver<AppliedVersion>,
 ) -> Result<Infallible, Status> {
     let mut client = DispatcherClient::new(connection.channel);
     loop {
-        let Applied { session_id, version } = applied.borrow_and_update().clone();
+        let AppliedVersion { session_id, version } = applied.borrow_and_update().clone();
         // Versions are only valid within their session.
         if session_id == connection.session_id {
             client.networks_applied(NetworksAppliedRequest { session_id, version }).await?;

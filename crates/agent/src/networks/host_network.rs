@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use ipnet::Ipv4Net;
 use swarm_api::port::protocol_name;
-use swarm_api::subnet::{is_catch_all, overlap};
+use swarm_api::subnet::{is_catch_all, subnets_overlap};
 use swarm_api::{Driver, NetworkAssignment, NetworkSpec, PortConfig, Protocol};
 use swarm_overlay_net::netlink::sock_diag;
 use swarm_overlay_net::{HostPort, TunnelStatus};
@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 use self::firewall::Traffic;
 use super::{Networks, REPAIR_INTERVAL};
 use crate::assignment::Assignments;
-use crate::networks::default_bridge::LOCAL_NETWORK;
+use crate::networks::default_bridge::DEFAULT_BRIDGE_ID;
 use crate::networks::plan;
 
 /// Ratio of the check interval to the duration of the last check. Checks can be expensive on hosts with many routes and sockets.
@@ -50,7 +50,7 @@ pub struct HostNetwork {
     /// MTU in bytes of the interface with the data path address, or 0 if unknown.
     pub mtu: u32,
     /// Non-ephemeral TCP ports in use by host processes.
-    pub ports: Vec<u32>,
+    pub tcp_ports: Vec<u32>,
     /// Non-ephemeral UDP ports in use by host processes.
     pub udp_ports: Vec<u32>,
 }
@@ -165,11 +165,11 @@ impl Networks {
         }
         match tokio::task::spawn_blocking(sock_diag::listening_tcp).await {
             Ok(Ok(listening)) => {
-                state.ports = non_ephemeral_ports(listening.iter().map(|s| s.local))
+                state.tcp_ports = non_ephemeral_ports(listening.iter().map(|s| s.local))
             }
             failed => tracing::debug!(?failed, "failed to list listening sockets"),
         }
-        if let Some(ports) = self.udp_ports().await {
+        if let Some(ports) = self.host_udp_ports().await {
             state.udp_ports = ports;
         }
         self.shared.host_network.send_if_modified(|current| {
@@ -182,9 +182,9 @@ impl Networks {
 
     /// Returns the UDP ports of host processes. Sockets that only reserve a port for a container are excluded, because a
     /// single service could otherwise exhaust the limit on reported ports.
-    async fn udp_ports(&self) -> Option<Vec<u32>> {
-        let reserved = || self.shared.net.reservations(swarm_overlay_net::Protocol::Udp);
-        let before = reserved().await;
+    async fn host_udp_ports(&self) -> Option<Vec<u32>> {
+        let reserved = || self.shared.net.reserved_addresses(swarm_overlay_net::Protocol::Udp);
+        let reserved_before = reserved().await;
         let mut bound = match tokio::task::spawn_blocking(sock_diag::bound_udp).await {
             Ok(Ok(bound)) => bound,
             failed => {
@@ -193,15 +193,15 @@ impl Networks {
             }
         };
         // Reservations may change while the sockets are listed.
-        let reserved = &before | &reserved().await;
+        let reserved = &reserved_before | &reserved().await;
         bound.retain(|address| !reserved.contains(address));
         Some(non_ephemeral_ports(bound))
     }
 
     /// Returns the current conflicts.
-    pub(crate) async fn conflicts(&self, set: &Assignments) -> BTreeSet<Conflict> {
+    pub(crate) async fn conflicts(&self, assignments: &Assignments) -> BTreeSet<Conflict> {
         let HostNetwork { routes, .. } = self.refresh_host_network().await;
-        let mut conflicts = route_conflicts(set, &routes);
+        let mut conflicts = route_conflicts(assignments, &routes);
         match self.shared.net.lost_data_path_address().await {
             Ok(lost) => conflicts.extend(lost.map(|address| Conflict::MissingAddress { address })),
             Err(error) => tracing::debug!(%error, "failed to check data path address"),
@@ -212,17 +212,19 @@ impl Networks {
             }
             Err(error) => tracing::debug!(%error, "failed to read host firewall rules"),
         }
-        conflicts.extend(self.nat_conflicts(set).await);
-        conflicts.extend(container_conflicts(set, &self.shared.net.standalone_ports().await));
-        let local = self.shared.local.clone();
-        let inspect = move || (local.is_used(), sock_diag::listening_tcp());
-        let Ok((is_local_used, listening)) = tokio::task::spawn_blocking(inspect).await else {
+        conflicts.extend(self.nat_conflicts(assignments).await);
+        conflicts
+            .extend(container_conflicts(assignments, &self.shared.net.standalone_ports().await));
+        let default_bridge = self.shared.bridge_addresses.clone();
+        let inspect = move || (default_bridge.has_allocations(), sock_diag::listening_tcp());
+        let Ok((default_bridge_in_use, listening)) = tokio::task::spawn_blocking(inspect).await
+        else {
             return conflicts;
         };
-        if is_local_used {
+        if default_bridge_in_use {
             conflicts.extend(overlapping_routes(
-                LOCAL_NETWORK,
-                self.shared.local.subnet(),
+                DEFAULT_BRIDGE_ID,
+                self.shared.bridge_addresses.subnet(),
                 &routes,
             ));
         }
@@ -230,7 +232,7 @@ impl Networks {
             Ok(listening) => {
                 let listen_addrs: Vec<SocketAddr> =
                     listening.iter().map(|socket| socket.local).collect();
-                conflicts.extend(process_conflicts(set, &listen_addrs));
+                conflicts.extend(process_conflicts(assignments, &listen_addrs));
             }
             Err(error) => tracing::debug!(%error, "failed to list listening sockets"),
         }
@@ -238,12 +240,12 @@ impl Networks {
     }
 
     /// Returns conflicts for peers with a source address that differs from their data path address.
-    async fn nat_conflicts(&self, set: &Assignments) -> BTreeSet<Conflict> {
-        if unencrypted_networks(set).is_empty() {
+    async fn nat_conflicts(&self, assignments: &Assignments) -> BTreeSet<Conflict> {
+        if unencrypted_networks(assignments).is_empty() {
             return BTreeSet::new();
         }
         match self.shared.net.tunnel_status().await {
-            Ok(status) => nat_conflicts(set, &status.unwrap_or_default()),
+            Ok(status) => nat_conflicts(assignments, &status.unwrap_or_default()),
             Err(error) => {
                 tracing::debug!(%error, "failed to query peer endpoints");
                 BTreeSet::new()
@@ -254,19 +256,19 @@ impl Networks {
     pub(super) async fn watch_host(
         &self,
         assignments: watch::Receiver<Option<Arc<Assignments>>>,
-        done: &CancellationToken,
+        shutdown: &CancellationToken,
     ) {
         let mut logged = BTreeSet::new();
-        while !done.is_cancelled() {
+        while !shutdown.is_cancelled() {
             let start = Instant::now();
-            let set = assignments.borrow().clone().unwrap_or_default();
-            let conflicts = self.conflicts(&set).await;
+            let assignments = assignments.borrow().clone().unwrap_or_default();
+            let conflicts = self.conflicts(&assignments).await;
             for conflict in conflicts.difference(&logged) {
                 tracing::warn!("{}: {conflict}", conflict.subject());
             }
             logged = conflicts;
             let interval = (start.elapsed() * INTERVAL_FACTOR).clamp(REPAIR_INTERVAL, MAX_INTERVAL);
-            done.run_until_cancelled(sleep(interval)).await;
+            shutdown.run_until_cancelled(sleep(interval)).await;
         }
     }
 }
@@ -278,17 +280,22 @@ fn non_ephemeral_ports(addresses: impl IntoIterator<Item = SocketAddr>) -> Vec<u
 }
 
 /// Returns the names of the unencrypted overlay networks.
-fn unencrypted_networks(set: &Assignments) -> Vec<&str> {
+fn unencrypted_networks(assignments: &Assignments) -> Vec<&str> {
     let is_unencrypted = |network: &&Arc<NetworkAssignment>| {
         network.vni != 0 && !network.spec.as_ref().is_none_or(NetworkSpec::is_encrypted)
     };
-    set.networks.values().filter(is_unencrypted).map(|network| network.name.as_str()).collect()
+    assignments
+        .networks
+        .values()
+        .filter(is_unencrypted)
+        .map(|network| network.name.as_str())
+        .collect()
 }
 
-fn nat_conflicts(set: &Assignments, status: &TunnelStatus) -> BTreeSet<Conflict> {
-    let mut networks = unencrypted_networks(set);
+fn nat_conflicts(assignments: &Assignments, status: &TunnelStatus) -> BTreeSet<Conflict> {
+    let mut networks = unencrypted_networks(assignments);
     networks.sort_unstable();
-    let peers = set.peers.values().filter(|peer| peer.ready);
+    let peers = assignments.peers.values().filter(|peer| peer.ready);
     let conflicts = peers.filter_map(|peer| {
         let source_addr = status.peers.get(&peer.id)?.endpoint.parse::<SocketAddr>().ok()?.ip();
         (source_addr != peer.data_path_addr.parse::<IpAddr>().ok()?).then(|| Conflict::NatPeer {
@@ -301,26 +308,28 @@ fn nat_conflicts(set: &Assignments, status: &TunnelStatus) -> BTreeSet<Conflict>
     conflicts.collect()
 }
 
-fn route_conflicts(set: &Assignments, routes: &[Ipv4Net]) -> BTreeSet<Conflict> {
+fn route_conflicts(assignments: &Assignments, routes: &[Ipv4Net]) -> BTreeSet<Conflict> {
     let subnets = |network: &NetworkAssignment| -> Vec<Ipv4Net> {
         let all = std::iter::once(&network.subnet).chain(&network.extra_subnets);
         all.filter_map(|text| text.parse().ok()).collect()
     };
     // A macvlan network intentionally shares the hosts' subnet.
-    let managed = set.networks.values().filter(|network| plan::driver(network) != Driver::Macvlan);
+    let non_macvlan =
+        assignments.networks.values().filter(|network| plan::driver(network) != Driver::Macvlan);
     let pairs =
-        managed.flat_map(|n| subnets(n).into_iter().map(|subnet| (n.name.as_str(), subnet)));
+        non_macvlan.flat_map(|n| subnets(n).into_iter().map(|subnet| (n.name.as_str(), subnet)));
     pairs.flat_map(|(name, subnet)| overlapping_routes(name, subnet, routes)).collect()
 }
 
 fn overlapping_routes(network: &str, subnet: Ipv4Net, routes: &[Ipv4Net]) -> Vec<Conflict> {
-    let overlaps = routes.iter().filter(|route| !is_catch_all(route) && overlap(route, &subnet));
+    let overlaps =
+        routes.iter().filter(|route| !is_catch_all(route) && subnets_overlap(route, &subnet));
     overlaps
         .map(|route| Conflict::Route { network: network.to_owned(), subnet, route: *route })
         .collect()
 }
 
-fn process_conflicts(set: &Assignments, listen_addrs: &[SocketAddr]) -> BTreeSet<Conflict> {
+fn process_conflicts(assignments: &Assignments, listen_addrs: &[SocketAddr]) -> BTreeSet<Conflict> {
     let collides = |port: &PortConfig, addr: &SocketAddr| {
         let (host_ip, address) = (port.host_ip.parse::<IpAddr>().ok(), addr.ip().to_canonical());
         let ip_matches =
@@ -328,7 +337,7 @@ fn process_conflicts(set: &Assignments, listen_addrs: &[SocketAddr]) -> BTreeSet
         port.protocol() == Protocol::Tcp && port.published == u32::from(addr.port()) && ip_matches
     };
     let mut conflicts = BTreeSet::new();
-    for endpoint in set.endpoints.values() {
+    for endpoint in assignments.endpoints.values() {
         for port in &endpoint.ports {
             let listener = listen_addrs.iter().find(|addr| collides(port, addr));
             conflicts.extend(listener.map(|addr| Conflict::Process {
@@ -341,20 +350,25 @@ fn process_conflicts(set: &Assignments, listen_addrs: &[SocketAddr]) -> BTreeSet
     conflicts
 }
 
-fn container_conflicts(set: &Assignments, used_ports: &[(String, HostPort)]) -> BTreeSet<Conflict> {
+fn container_conflicts(
+    assignments: &Assignments,
+    standalone_ports: &[(String, HostPort)],
+) -> BTreeSet<Conflict> {
     let mut conflicts = BTreeSet::new();
-    for endpoint in set.endpoints.values() {
+    for endpoint in assignments.endpoints.values() {
         for port in &endpoint.ports {
             let protocol = protocol_name(port.protocol());
             let matches = |(_, host_port): &&(String, HostPort)| {
                 u32::from(host_port.published) == port.published
                     && host_port.protocol.name() == protocol
             };
-            conflicts.extend(used_ports.iter().find(matches).map(|(id, _)| Conflict::Container {
-                service: endpoint.service_name.clone(),
-                port: port.published,
-                protocol: port.protocol(),
-                container: id.get(..SHORT_ID_LEN).unwrap_or(id).to_owned(),
+            conflicts.extend(standalone_ports.iter().find(matches).map(|(id, _)| {
+                Conflict::Container {
+                    service: endpoint.service_name.clone(),
+                    port: port.published,
+                    protocol: port.protocol(),
+                    container: id.get(..SHORT_ID_LEN).unwrap_or(id).to_owned(),
+                }
             }));
         }
     }
@@ -377,11 +391,11 @@ mod tests {
 
     #[test]
     fn detects_overlapping_routes_except_catch_all() {
-        let (mut set, mut network) = fixture();
+        let (mut assignments, mut network) = fixture();
         network.extra_subnets = vec!["10.0.7.0/24".into()];
-        set.networks.insert(network.id.clone(), network.into());
+        assignments.networks.insert(network.id.clone(), network.into());
         let conflicts_for = |route: &str| {
-            let all = route_conflicts(&set, &[route.parse().unwrap()]);
+            let all = route_conflicts(&assignments, &[route.parse().unwrap()]);
             let subnet = |conflict| match conflict {
                 Conflict::Route { network, subnet, .. } => format!("{network} {subnet}"),
                 other => panic!("{other}"),
@@ -395,33 +409,33 @@ mod tests {
 
     #[test]
     fn detects_nat_peer_on_unencrypted_network() {
-        let (mut set, mut network) = fixture();
-        Arc::make_mut(set.peers.get_mut("n2").unwrap()).hostname = "w1".into();
+        let (mut assignments, mut network) = fixture();
+        Arc::make_mut(assignments.peers.get_mut("n2").unwrap()).hostname = "w1".into();
         let status_with = |endpoint: &str| {
             let mut status = TunnelStatus::default();
             status.peers.entry("n2".into()).or_default().endpoint = endpoint.into();
             status
         };
-        assert!(unencrypted_networks(&set).is_empty());
+        assert!(unencrypted_networks(&assignments).is_empty());
         let mut spec = network.spec.clone().unwrap_or_default();
         spec.driver_opts.insert("encrypted".into(), "false".into());
         network.spec = Some(spec);
-        set.networks.insert(network.id.clone(), network.into());
-        assert!(nat_conflicts(&set, &status_with("192.168.7.2:4790")).is_empty());
-        let conflicts = nat_conflicts(&set, &status_with("198.51.100.7:50000"));
+        assignments.networks.insert(network.id.clone(), network.into());
+        assert!(nat_conflicts(&assignments, &status_with("192.168.7.2:4790")).is_empty());
+        let conflicts = nat_conflicts(&assignments, &status_with("198.51.100.7:50000"));
         let conflicts: Vec<String> = conflicts.iter().map(Conflict::subject).collect();
         assert_eq!(conflicts, ["path from w1 (network shop)"]);
     }
 
     #[test]
     fn detects_container_using_published_port() {
-        let (mut set, _) = fixture();
-        let endpoint = Arc::make_mut(set.endpoints.get_mut("s1/net1").unwrap());
+        let (mut assignments, _) = fixture();
+        let endpoint = Arc::make_mut(assignments.endpoints.get_mut("s1/net1").unwrap());
         endpoint.ports = vec![PortConfig { published: 8080, ..PortConfig::default() }];
         let conflicts_for = |published| {
             let protocol = swarm_overlay_net::Protocol::Tcp;
             let port = HostPort { host_ip: None, published, target: 80, protocol };
-            let conflicts = container_conflicts(&set, &[("0123456789abcdef".into(), port)]);
+            let conflicts = container_conflicts(&assignments, &[("0123456789abcdef".into(), port)]);
             conflicts.iter().map(Conflict::to_string).collect::<String>()
         };
         assert!(conflicts_for(8080).contains("container 0123456789ab on this host"));
@@ -430,15 +444,15 @@ mod tests {
 
     #[test]
     fn detects_host_process_using_published_port() {
-        let (mut set, _) = fixture();
+        let (mut assignments, _) = fixture();
         let port = |published, host_ip: &str| PortConfig {
             published,
             host_ip: host_ip.into(),
             ..PortConfig::default()
         };
-        let endpoint = Arc::make_mut(set.endpoints.get_mut("s1/net1").unwrap());
+        let endpoint = Arc::make_mut(assignments.endpoints.get_mut("s1/net1").unwrap());
         endpoint.ports = vec![port(22, ""), port(80, "192.0.2.1")];
-        let count = |addr: &str| process_conflicts(&set, &[addr.parse().unwrap()]).len();
+        let count = |addr: &str| process_conflicts(&assignments, &[addr.parse().unwrap()]).len();
         assert_eq!([count("0.0.0.0:22"), count("[::]:22"), count("127.0.0.1:22")], [1, 1, 1]);
         assert_eq!([count("[::]:80"), count("127.0.0.1:80"), count("0.0.0.0:443")], [1, 0, 0]);
     }

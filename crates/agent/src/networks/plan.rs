@@ -10,9 +10,9 @@ use swarm_api::{
     PortConfig, Protocol,
 };
 use swarm_overlay_net::{
-    Balance, IDLE_MAX, IngressPort, Ipv6Subnet, MacvlanMode, MacvlanNetwork, Mesh, MeshPeer,
-    NetworkTable, Peer, Policy, Protocol as NetProtocol, PublicKey, RemoteEndpoint, TunnelKey,
-    TunnelSecret, Vip,
+    Balance, BalancePolicy, IngressPort, Ipv6Subnet, MAX_IDLE_SECS, MacvlanMode, MacvlanNetwork,
+    Mesh, MeshPeer, NetworkTable, Peer, Protocol as NetProtocol, PublicKey, RemoteEndpoint,
+    TunnelKey, TunnelSecret, Vip,
 };
 use zeroize::Zeroizing;
 
@@ -40,8 +40,8 @@ pub enum PlanError {
 }
 
 /// Builds the table of `network` for node `local_id`.
-pub fn table(
-    set: &Assignments,
+pub fn network_table(
+    assignments: &Assignments,
     network: &NetworkAssignment,
     local_id: &str,
 ) -> Result<NetworkTable, PlanError> {
@@ -55,25 +55,25 @@ pub fn table(
     };
     let spec = network.spec.as_ref();
     let is_ingress = spec.is_some_and(|s| s.ingress);
-    let peers = peers(set, network);
-    let endpoints = endpoints(set, network, local_id);
+    let peers = peers(assignments, network);
+    let endpoints = reachable_endpoints(assignments, network, local_id);
     Ok(NetworkTable {
         id: network.id.clone(),
         name: network.name.clone(),
         vni: network.vni,
-        subnet: parse(network, "subnet", &network.subnet)?,
+        subnet: parse_field(network, "subnet", &network.subnet)?,
         extra_subnets: extra_subnets(network)?,
         ipv6: ipv6_subnet(network)?,
-        gateway: parse(network, "gateway", &network.gateway)?,
-        node_address: parse(network, "node address", node_address)?,
-        mtu: mtu(network)?,
+        gateway: parse_field(network, "gateway", &network.gateway)?,
+        node_address: parse_field(network, "node address", node_address)?,
+        mtu: configured_mtu(network)?,
         internal: spec.is_some_and(|s| s.internal),
-        reachable: false,
+        host_reachable: false,
         ingress: is_ingress,
         encrypted: spec.is_none_or(NetworkSpec::is_encrypted),
-        endpoints: remote_endpoints(set, &endpoints, local_id, &peers),
+        endpoints: remote_endpoints(assignments, &endpoints, local_id, &peers),
         peers,
-        vips: endpoints.iter().filter_map(|endpoint| vip(endpoint, is_ingress)).collect(),
+        vips: endpoints.iter().filter_map(|endpoint| vip_config(endpoint, is_ingress)).collect(),
     })
 }
 
@@ -84,12 +84,12 @@ pub fn driver(network: &NetworkAssignment) -> Driver {
 
 /// Returns the services on the network with the tasks reachable from this node. On a bridge network, these are only the
 /// local tasks.
-pub fn endpoints<'a>(
-    set: &'a Assignments,
+pub fn reachable_endpoints<'a>(
+    assignments: &'a Assignments,
     network: &'a NetworkAssignment,
     local_id: &str,
 ) -> Vec<Cow<'a, EndpointAssignment>> {
-    let all = set.endpoints_on(&network.id);
+    let all = assignments.endpoints_on(&network.id);
     if driver(network) != Driver::Bridge {
         return all.map(Cow::Borrowed).collect();
     }
@@ -102,7 +102,7 @@ pub fn endpoints<'a>(
 }
 
 /// Builds the data plane configuration of a macvlan network.
-pub fn macvlan(network: &NetworkAssignment) -> Result<MacvlanNetwork, PlanError> {
+pub fn macvlan_config(network: &NetworkAssignment) -> Result<MacvlanNetwork, PlanError> {
     let spec = network.spec.clone().unwrap_or_default();
     let option = |key: &str| spec.driver_opts.get(key).map_or("", String::as_str);
     Ok(MacvlanNetwork {
@@ -112,24 +112,24 @@ pub fn macvlan(network: &NetworkAssignment) -> Result<MacvlanNetwork, PlanError>
             "vepa" => MacvlanMode::Vepa,
             _ => MacvlanMode::Bridge,
         },
-        subnet: parse(network, "subnet", &network.subnet)?,
+        subnet: parse_field(network, "subnet", &network.subnet)?,
         gateway: if spec.internal {
             None
         } else {
-            Some(parse(network, "gateway", &network.gateway)?)
+            Some(parse_field(network, "gateway", &network.gateway)?)
         },
     })
 }
 
 /// Builds the WireGuard mesh for encrypted networks from the peers and the shared secrets.
-pub fn mesh(set: &Assignments) -> Mesh {
-    let secrets = set.tunnel_secrets.iter().filter_map(|(epoch, secret)| {
+pub fn wireguard_mesh(assignments: &Assignments) -> Mesh {
+    let secrets = assignments.tunnel_secrets.iter().filter_map(|(epoch, secret)| {
         let secret = secret.as_slice().try_into().ok()?;
         Some(TunnelSecret { epoch: *epoch, secret: Zeroizing::new(secret) })
     });
     // Keep peers that report the same address. A node that left and rejoined is listed twice, and only its newer keys
     // complete a handshake.
-    let peers = set.peers.values().filter_map(|peer| mesh_peer(peer));
+    let peers = assignments.peers.values().filter_map(|peer| mesh_peer(peer));
     Mesh { secrets: secrets.collect(), peers: peers.collect() }
 }
 
@@ -145,21 +145,22 @@ fn mesh_peer(peer: &PeerAssignment) -> Option<MeshPeer> {
 }
 
 fn extra_subnets(network: &NetworkAssignment) -> Result<Vec<Ipv4Net>, PlanError> {
-    network.extra_subnets.iter().map(|text| parse(network, "subnet", text)).collect()
+    network.extra_subnets.iter().map(|text| parse_field(network, "subnet", text)).collect()
 }
 
 pub(crate) fn ipv6_subnet(network: &NetworkAssignment) -> Result<Option<Ipv6Subnet>, PlanError> {
     if network.subnet6.is_empty() {
         return Ok(None);
     }
-    let subnet = parse(network, "subnet", &network.subnet6)?;
-    let gateway = parse(network, "gateway", &network.gateway6)?;
+    let subnet = parse_field(network, "subnet", &network.subnet6)?;
+    let gateway = parse_field(network, "gateway", &network.gateway6)?;
     Ok(Some(Ipv6Subnet { subnet, gateway }))
 }
 
 /// Returns the ports published on every node.
-pub fn ingress_ports(set: &Assignments) -> Vec<IngressPort> {
-    set.endpoints
+pub fn ingress_ports(assignments: &Assignments) -> Vec<IngressPort> {
+    assignments
+        .endpoints
         .values()
         .filter(|endpoint| !endpoint.ports.is_empty())
         .filter_map(|endpoint| Some((endpoint, endpoint.virtual_ip.parse().ok()?)))
@@ -169,7 +170,7 @@ pub fn ingress_ports(set: &Assignments) -> Vec<IngressPort> {
 
 fn ingress_port(port: &PortConfig, vip: Ipv4Addr) -> Option<IngressPort> {
     Some(IngressPort {
-        protocol: protocol(port.protocol()),
+        protocol: to_net_protocol(port.protocol()),
         published: u16::try_from(port.published).ok()?,
         target: u16::try_from(port.target).ok()?,
         vip,
@@ -183,8 +184,8 @@ fn ingress_port(port: &PortConfig, vip: Ipv4Addr) -> Option<IngressPort> {
 }
 
 /// Converts a protocol to its data plane type.
-pub fn protocol(protocol: Protocol) -> NetProtocol {
-    match protocol {
+pub fn to_net_protocol(to_net_protocol: Protocol) -> NetProtocol {
+    match to_net_protocol {
         Protocol::Tcp => NetProtocol::Tcp,
         Protocol::Udp => NetProtocol::Udp,
         Protocol::Sctp => NetProtocol::Sctp,
@@ -201,34 +202,38 @@ pub(crate) fn eligible_backends<'b>(
 }
 
 /// Builds the service's virtual IP configuration. Ingress traffic is only sent to ready tasks.
-fn vip(endpoint: &EndpointAssignment, is_ingress: bool) -> Option<Vip> {
+fn vip_config(endpoint: &EndpointAssignment, is_ingress: bool) -> Option<Vip> {
     let eligible = eligible_backends(endpoint.backends.iter()).filter(|b| b.ready || !is_ingress);
     let mut backends: Vec<Ipv4Addr> = eligible.filter_map(|b| b.address.parse().ok()).collect();
     // Sort so that every node maps a client to the same backend.
     backends.sort_unstable();
-    Some(Vip { address: endpoint.virtual_ip.parse().ok()?, backends, balance: balance(endpoint) })
+    Some(Vip {
+        address: endpoint.virtual_ip.parse().ok()?,
+        backends,
+        balance: load_balancing_config(endpoint),
+    })
 }
 
-fn balance(endpoint: &EndpointAssignment) -> Balance {
+fn load_balancing_config(endpoint: &EndpointAssignment) -> Balance {
     let policy = match endpoint.lb_policy() {
-        LbPolicy::RoundRobin => Policy::RoundRobin,
-        LbPolicy::Random => Policy::Random,
-        LbPolicy::SourceHash => Policy::SourceHash,
+        LbPolicy::RoundRobin => BalancePolicy::RoundRobin,
+        LbPolicy::Random => BalancePolicy::Random,
+        LbPolicy::SourceHash => BalancePolicy::SourceHash,
     };
     // API validation only accepts whole seconds from 1 to the maximum.
-    let seconds = |d: &prost_types::Duration| u32::try_from(d.seconds).unwrap_or(IDLE_MAX);
-    let idle = endpoint.idle_timeout.as_ref().map(|d| seconds(d).clamp(1, IDLE_MAX));
-    Balance { policy, idle }
+    let seconds = |d: &prost_types::Duration| u32::try_from(d.seconds).unwrap_or(MAX_IDLE_SECS);
+    let idle_secs = endpoint.idle_timeout.as_ref().map(|d| seconds(d).clamp(1, MAX_IDLE_SECS));
+    Balance { policy, idle_timeout_secs: idle_secs }
 }
 
 fn remote_endpoints(
-    set: &Assignments,
+    assignments: &Assignments,
     services: &[Cow<'_, EndpointAssignment>],
     local_id: &str,
     nodes: &[Peer],
 ) -> Vec<RemoteEndpoint> {
     // Omit endpoints on nodes that are down, so that clients reconnect to other backends.
-    let is_up = |id: &str| set.peers.get(id).is_some_and(|peer| peer.ready);
+    let is_up = |id: &str| assignments.peers.get(id).is_some_and(|peer| peer.ready);
     // There is no route to a task until its node has joined the network.
     let routes = nodes.iter().filter(|node| node.id != local_id && is_up(&node.id));
     let routes: HashMap<&str, Ipv4Addr> =
@@ -244,8 +249,9 @@ fn remote_endpoints(
     endpoints
 }
 
-fn peers(set: &Assignments, network: &NetworkAssignment) -> Vec<Peer> {
-    set.peers
+fn peers(assignments: &Assignments, network: &NetworkAssignment) -> Vec<Peer> {
+    assignments
+        .peers
         .values()
         .filter_map(|peer| {
             let attachment = peer.attachments.iter().find(|a| a.network_id == network.id)?;
@@ -265,21 +271,21 @@ fn peers(set: &Assignments, network: &NetworkAssignment) -> Vec<Peer> {
 fn peer_mtu(network: &NetworkAssignment, reported: u32) -> Option<u32> {
     /// The minimum link MTU of IPv6 (RFC 8200), in bytes.
     const MIN_LINK_MTU: u32 = 1280;
-    if reported == 0 || !matches!(mtu(network), Ok(None)) {
+    if reported == 0 || !matches!(configured_mtu(network), Ok(None)) {
         return None;
     }
     let carries_ipv6 = network.spec.as_ref().filter(|_| !network.subnet6.is_empty());
     Some(reported.max(MIN_LINK_MTU + carries_ipv6.map_or(0, |spec| spec.encapsulation().1)))
 }
 
-fn mtu(network: &NetworkAssignment) -> Result<Option<u32>, PlanError> {
+fn configured_mtu(network: &NetworkAssignment) -> Result<Option<u32>, PlanError> {
     let options = network.spec.as_ref().map(|s| &s.driver_opts);
     let value =
         options.and_then(|o| o.get("mtu").or_else(|| o.get("com.docker.network.driver.mtu")));
-    value.map(|value| parse(network, "mtu", value)).transpose()
+    value.map(|value| parse_field(network, "mtu", value)).transpose()
 }
 
-fn parse<T: std::str::FromStr>(
+fn parse_field<T: std::str::FromStr>(
     network: &NetworkAssignment,
     field: &'static str,
     value: &str,
@@ -335,7 +341,7 @@ pub(crate) mod tests {
             ready: true,
             ..PeerAssignment::default()
         };
-        let set = Assignments {
+        let assignments = Assignments {
             endpoints: [(endpoint.id.clone(), endpoint.into())].into(),
             peers: [(peer.id.clone(), peer.into())].into(),
             ..Assignments::default()
@@ -349,7 +355,7 @@ pub(crate) mod tests {
             node_address: "10.0.1.8".into(),
             ..NetworkAssignment::default()
         };
-        (set, network)
+        (assignments, network)
     }
 
     #[test]
@@ -365,8 +371,8 @@ pub(crate) mod tests {
 
     #[test]
     fn routes_remote_tasks_before_they_are_ready() {
-        let (set, network) = fixture();
-        let table = table(&set, &network, "n1").unwrap();
+        let (assignments, network) = fixture();
+        let table = network_table(&assignments, &network, "n1").unwrap();
         let remote: Vec<_> = table.endpoints.iter().map(|e| e.address.to_string()).collect();
         assert_eq!(remote, ["10.0.1.6", "10.0.1.7"]);
         assert_eq!(table.vips[0].backends.len(), 2);
@@ -375,20 +381,20 @@ pub(crate) mod tests {
 
     #[test]
     fn omits_endpoints_on_down_nodes() {
-        let (mut set, network) = fixture();
-        Arc::make_mut(set.peers.get_mut("n2").unwrap()).ready = false;
-        let table = table(&set, &network, "n1").unwrap();
+        let (mut assignments, network) = fixture();
+        Arc::make_mut(assignments.peers.get_mut("n2").unwrap()).ready = false;
+        let table = network_table(&assignments, &network, "n1").unwrap();
         assert!(table.endpoints.is_empty());
         assert_eq!(table.peers.len(), 1, "down node should remain a peer");
     }
 
     #[test]
     fn ipv6_network_derives_task_addresses() {
-        let (set, mut network) = fixture();
+        let (assignments, mut network) = fixture();
         network.subnet6 = "fd00:1::/64".into();
         network.gateway6 = "fd00:1::1".into();
         network.extra_subnets = vec!["10.0.2.0/24".into()];
-        let table = table(&set, &network, "n1").unwrap();
+        let table = network_table(&assignments, &network, "n1").unwrap();
         assert_eq!(table.extra_subnets.len(), 1);
         let ipv6 = table.ipv6.unwrap();
         let ipv4: Ipv4Addr = "10.0.1.5".parse().unwrap();
@@ -398,31 +404,34 @@ pub(crate) mod tests {
 
     #[test]
     fn bridge_network_contains_only_local_tasks() {
-        let (set, mut network) = fixture();
+        let (assignments, mut network) = fixture();
         let spec = swarm_api::NetworkSpec { driver: "bridge".into(), ..Default::default() };
         network.spec = Some(spec);
         network.node_address.clear();
-        let table = table(&set, &network, "n2").unwrap();
+        let table = network_table(&assignments, &network, "n2").unwrap();
         assert_eq!((table.endpoints.len(), table.node_address), (0, table.gateway));
         assert_eq!(table.vips[0].backends, ["10.0.1.6".parse::<Ipv4Addr>().unwrap()]);
     }
 
     #[test]
     fn encryption_is_default_and_overhead_matches_managers() {
-        let (set, mut network) = fixture();
+        let (assignments, mut network) = fixture();
         for value in [None, Some("false")] {
             let mut spec = NetworkSpec::default();
             spec.driver_opts.extend(value.map(|v| ("encrypted".to_owned(), v.to_owned())));
             let expected = swarm_overlay_net::encapsulation(value.is_none());
             assert_eq!(spec.encapsulation(), expected);
             network.spec = Some(spec);
-            assert_eq!(table(&set, &network, "n1").unwrap().encrypted, value.is_none());
+            assert_eq!(
+                network_table(&assignments, &network, "n1").unwrap().encrypted,
+                value.is_none()
+            );
         }
     }
 
     #[test]
     fn peer_cannot_hijack_address_of_another_node() {
-        let (mut set, network) = fixture();
+        let (mut assignments, network) = fixture();
         let key = |n| swarm_api::TunnelKey { public_key: vec![n; 32], epoch: 1 };
         let impostor = PeerAssignment {
             id: "n9".into(),
@@ -435,33 +444,36 @@ pub(crate) mod tests {
             ready: true,
             ..PeerAssignment::default()
         };
-        let genuine = Arc::make_mut(set.peers.get_mut("n2").unwrap());
+        let genuine = Arc::make_mut(assignments.peers.get_mut("n2").unwrap());
         (genuine.ready, genuine.tunnel_keys) = (true, vec![key(2)]);
-        set.peers.insert("n9".into(), impostor.into());
-        set.tunnel_secrets.insert(1, Arc::new(vec![5; 32].into()));
-        let mesh = mesh(&set);
+        assignments.peers.insert("n9".into(), impostor.into());
+        assignments.tunnel_secrets.insert(1, Arc::new(vec![5; 32].into()));
+        let mesh = wireguard_mesh(&assignments);
         let keys = |id: &str| mesh.peers.iter().find(|peer| peer.id == id).unwrap().keys.clone();
         assert_eq!((mesh.secrets.len(), mesh.peers.len()), (1, 2));
         assert_eq!(
             (keys("n2")[0].public.bytes(), keys("n9")[0].public.bytes()),
             (&[2; 32], &[9; 32])
         );
-        let table = table(&set, &network, "n1").unwrap();
+        let table = network_table(&assignments, &network, "n1").unwrap();
         let node_address: Ipv4Addr = "10.0.1.9".parse().unwrap();
         assert!(table.endpoints.iter().all(|endpoint| endpoint.node_address == node_address));
     }
 
     #[test]
     fn fails_without_node_address() {
-        let (set, mut network) = fixture();
+        let (assignments, mut network) = fixture();
         network.node_address.clear();
-        assert!(matches!(table(&set, &network, "n1"), Err(PlanError::NoNodeAddress(_))));
+        assert!(matches!(
+            network_table(&assignments, &network, "n1"),
+            Err(PlanError::NoNodeAddress(_))
+        ));
     }
 
     #[test]
     fn converts_ports_and_policies_and_sorts_backends() {
-        let (mut set, network) = fixture();
-        let endpoint = Arc::make_mut(set.endpoints.get_mut("s1/net1").unwrap());
+        let (mut assignments, network) = fixture();
+        let endpoint = Arc::make_mut(assignments.endpoints.get_mut("s1/net1").unwrap());
         endpoint.backends.reverse();
         endpoint.set_lb_policy(LbPolicy::SourceHash);
         endpoint.idle_timeout = Some(prost_types::Duration { seconds: 90, nanos: 0 });
@@ -473,11 +485,14 @@ pub(crate) mod tests {
             ..PortConfig::default()
         };
         endpoint.ports = vec![port("127.0.0.1"), port("nowhere")];
-        let table = table(&set, &network, "n1").unwrap();
+        let table = network_table(&assignments, &network, "n1").unwrap();
         let service = &table.vips[0];
         assert!(service.backends.is_sorted());
-        assert_eq!(service.balance, Balance { policy: Policy::SourceHash, idle: Some(90) });
-        let ports = ingress_ports(&set);
+        assert_eq!(
+            service.balance,
+            Balance { policy: BalancePolicy::SourceHash, idle_timeout_secs: Some(90) }
+        );
+        let ports = ingress_ports(&assignments);
         assert_eq!(ports.len(), 1, "invalid host IP should not publish on all addresses");
         assert_eq!((ports[0].host_ip, ports[0].local), (Some(Ipv4Addr::LOCALHOST), true));
     }

@@ -15,47 +15,47 @@ use super::NetworksError;
 const NETWORK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Result of the last attempt to apply a network: its subnets (none for macvlan) or an error message.
-pub type Outcome = Result<Vec<Ipv4Net>, String>;
+pub type ApplyResult = Result<Vec<Ipv4Net>, String>;
 
 /// Status of each network and the tasks that reference it. Networks are identified by ID.
 #[derive(Debug, Default)]
 pub struct NetworkRefs {
-    outcomes: watch::Sender<BTreeMap<String, Outcome>>,
+    outcomes: watch::Sender<BTreeMap<String, ApplyResult>>,
     /// Referenced networks by task ID. A referenced network is never removed.
-    in_use: Mutex<HashMap<String, BTreeSet<String>>>,
+    task_refs: Mutex<HashMap<String, BTreeSet<String>>>,
 }
 
 impl NetworkRefs {
     /// Records the result of the latest attempt to apply a network.
-    pub fn publish(&self, id: &str, outcome: Outcome) {
+    pub fn set_result(&self, id: &str, outcome: ApplyResult) {
         self.outcomes.send_if_modified(|outcomes| {
             outcomes.insert(id.to_owned(), outcome.clone()).as_ref() != Some(&outcome)
         });
     }
 
     /// Returns the status of every network that is or should be up.
-    pub fn outcomes(&self) -> BTreeMap<String, Outcome> {
+    pub fn outcomes(&self) -> BTreeMap<String, ApplyResult> {
         self.outcomes.borrow().clone()
     }
 
     /// Adds references from a task to the networks, keeping its existing references.
     pub fn acquire(&self, task: &str, ids: &BTreeSet<String>) {
-        self.in_use.lock().entry(task.to_owned()).or_default().extend(ids.iter().cloned());
+        self.task_refs.lock().entry(task.to_owned()).or_default().extend(ids.iter().cloned());
     }
 
     /// Replaces a task's references. Returns whether they changed.
     pub fn replace(&self, task: &str, ids: BTreeSet<String>) -> bool {
-        self.in_use.lock().insert(task.to_owned(), ids.clone()) != Some(ids)
+        self.task_refs.lock().insert(task.to_owned(), ids.clone()) != Some(ids)
     }
 
     /// Removes all references held by a task.
     pub fn release(&self, task: &str) {
-        self.in_use.lock().remove(task);
+        self.task_refs.lock().remove(task);
     }
 
     /// Marks a network as down if no task references it. Returns whether the network may be removed.
-    pub fn try_remove(&self, id: &str) -> bool {
-        let in_use = self.in_use.lock();
+    pub fn try_mark_removed(&self, id: &str) -> bool {
+        let in_use = self.task_refs.lock();
         let is_unused = !in_use.values().any(|ids| ids.contains(id));
         if is_unused {
             self.outcomes.send_if_modified(|outcomes| outcomes.remove(id).is_some());
@@ -69,7 +69,7 @@ impl NetworkRefs {
         attachments: &[(String, Ipv4Addr)],
     ) -> Result<(), NetworksError> {
         let mut outcomes = self.outcomes.subscribe();
-        let all_up = |o: &BTreeMap<String, Outcome>| {
+        let all_up = |o: &BTreeMap<String, ApplyResult>| {
             attachments.iter().all(|attachment| is_up(o, attachment))
         };
         if tokio::time::timeout(NETWORK_TIMEOUT, outcomes.wait_for(all_up)).await.is_ok() {
@@ -89,7 +89,10 @@ impl NetworkRefs {
     }
 }
 
-fn is_up(outcomes: &BTreeMap<String, Outcome>, (network, address): &(String, Ipv4Addr)) -> bool {
+fn is_up(
+    outcomes: &BTreeMap<String, ApplyResult>,
+    (network, address): &(String, Ipv4Addr),
+) -> bool {
     let Some(Ok(subnets)) = outcomes.get(network) else { return false };
     subnets.is_empty() || subnets.iter().any(|subnet| subnet.contains(address))
 }
@@ -102,31 +105,31 @@ mod tests {
         (BTreeSet::from(["n1".to_owned()]), [("n1".to_owned(), Ipv4Addr::new(10, 0, 1, 5))])
     }
 
-    fn up() -> Outcome {
+    fn up() -> ApplyResult {
         Ok(vec!["10.0.1.0/24".parse().unwrap()])
     }
 
     #[test]
     fn referenced_network_is_not_removed() {
         let (refs, (ids, _)) = (NetworkRefs::default(), fixture());
-        refs.publish("n1", up());
+        refs.set_result("n1", up());
         refs.acquire("t1", &ids);
-        assert!(!refs.try_remove("n1"));
+        assert!(!refs.try_mark_removed("n1"));
         assert_eq!(refs.outcomes().get("n1"), Some(&up()));
         refs.release("t1");
-        assert!(refs.try_remove("n1"));
+        assert!(refs.try_mark_removed("n1"));
     }
 
     #[tokio::test(start_paused = true)]
     async fn task_waits_for_removed_network_to_be_recreated() {
         let (refs, (ids, attachments)) = (NetworkRefs::default(), fixture());
-        refs.publish("n1", up());
+        refs.set_result("n1", up());
         // A new task references the network while it is being removed.
-        assert!(refs.try_remove("n1"));
+        assert!(refs.try_mark_removed("n1"));
         refs.acquire("t2", &ids);
         let early = tokio::time::timeout(Duration::from_secs(1), refs.wait_ready(&attachments));
         assert!(early.await.is_err());
-        refs.publish("n1", up());
+        refs.set_result("n1", up());
         refs.wait_ready(&attachments).await.unwrap();
     }
 }

@@ -11,27 +11,31 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Networks, NetworksError, REPAIR_INTERVAL};
 use crate::assignment::Assignments;
-use crate::networks::repair::log::Repairs;
+use crate::networks::repair::log::RepairCounters;
 
 /// Delay after each sandbox check, which limits the load on hosts with hundreds of containers.
 const SANDBOX_CHECK_DELAY: Duration = Duration::from_millis(5);
 
 impl Networks {
     /// Returns the repair counters.
-    pub fn repairs(&self) -> Repairs {
+    pub fn repairs(&self) -> RepairCounters {
         self.shared.repairs.clone()
     }
 
     /// Runs a full repair and returns the networks that are still broken, each with its error.
-    pub async fn inspect(&self, set: &Assignments) -> Vec<(String, String)> {
+    pub async fn repair_and_list_problems(
+        &self,
+        assignments: &Assignments,
+    ) -> Vec<(String, String)> {
         let failed = self
             .repair()
             .await
             .into_iter()
             .filter_map(|r| Some((r.resource, r.outcome.err()?.to_string())));
-        let outcomes = self.shared.refs.outcomes();
-        let name =
-            |id: &String| set.networks.get(id).map_or_else(|| id.clone(), |n| n.name.clone());
+        let outcomes = self.shared.ref_counts.outcomes();
+        let name = |id: &String| {
+            assignments.networks.get(id).map_or_else(|| id.clone(), |n| n.name.clone())
+        };
         let down = outcomes
             .into_iter()
             .filter_map(|(id, outcome)| Some((format!("network {}", name(&id)), outcome.err()?)));
@@ -48,30 +52,33 @@ impl Networks {
     }
 
     /// Repairs periodically until `done` is canceled. A check in progress runs to completion.
-    pub(super) async fn repair_loop(&self, done: &CancellationToken) {
-        tokio::join!(self.repair_networks(done), self.repair_services(done));
+    pub(super) async fn repair_loop(&self, shutdown: &CancellationToken) {
+        tokio::join!(
+            self.repair_networks_loop(shutdown),
+            self.supervise_helper_processes(shutdown)
+        );
     }
 
-    async fn repair_networks(&self, done: &CancellationToken) {
-        while !done.is_cancelled() {
+    async fn repair_networks_loop(&self, shutdown: &CancellationToken) {
+        while !shutdown.is_cancelled() {
             self.record_repairs(self.shared.net.repair_networks().await);
-            for id in self.shared.net.sandboxes().await {
+            for id in self.shared.net.sandbox_ids().await {
                 self.record_repairs(self.shared.net.repair_sandbox(&id).await);
-                done.run_until_cancelled(sleep(SANDBOX_CHECK_DELAY)).await;
-                if done.is_cancelled() {
+                shutdown.run_until_cancelled(sleep(SANDBOX_CHECK_DELAY)).await;
+                if shutdown.is_cancelled() {
                     return;
                 }
             }
-            done.run_until_cancelled(sleep(REPAIR_INTERVAL)).await;
+            shutdown.run_until_cancelled(sleep(REPAIR_INTERVAL)).await;
         }
     }
 
     /// Restarts the DNS server and the WireGuard process as soon as they exit, because containers depend on them.
-    async fn repair_services(&self, done: &CancellationToken) {
+    async fn supervise_helper_processes(&self, shutdown: &CancellationToken) {
         self.repair_dns().await;
         loop {
             tokio::select! {
-                () = done.cancelled() => return,
+                () = shutdown.cancelled() => return,
                 // The repair restarts and reconfigures the WireGuard process.
                 () = self.shared.net.wait_tunnel_exit() => {
                     self.record_repairs(self.shared.net.repair_networks().await);

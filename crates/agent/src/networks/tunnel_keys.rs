@@ -7,8 +7,8 @@ use crate::assignment::Assignments;
 use crate::networks::plan;
 
 impl Networks {
-    pub(super) async fn apply_tunnel_keys(&self, set: &Assignments) {
-        let keys = match self.shared.net.set_mesh(&plan::mesh(set)).await {
+    pub(super) async fn apply_tunnel_keys(&self, assignments: &Assignments) {
+        let keys = match self.shared.net.set_mesh(&plan::wireguard_mesh(assignments)).await {
             Ok(keys) => keys,
             Err(error) => {
                 return tracing::warn!(%error, "failed to apply keys of encrypted networks");

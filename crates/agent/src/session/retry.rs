@@ -17,30 +17,30 @@ const UNREACHABLE_PENALTY: Duration = Duration::from_secs(10);
 
 /// Selects the next manager based on the time of the last attempt with each.
 pub struct ManagerPicker {
-    last_attempt: HashMap<String, Instant>,
+    last_attempt_at: HashMap<String, Instant>,
     /// Starting position in the list, which spreads the nodes across managers.
     offset: usize,
 }
 
 impl ManagerPicker {
     pub fn new(offset: usize) -> Self {
-        Self { last_attempt: HashMap::new(), offset }
+        Self { last_attempt_at: HashMap::new(), offset }
     }
 
     /// Returns the least recently tried manager. Newly discovered managers are returned first, because all previous
     /// addresses are stale if the managers have moved.
     pub fn next<'m>(&mut self, managers: &'m [String]) -> Option<&'m String> {
-        self.last_attempt.retain(|manager, _| managers.contains(manager));
+        self.last_attempt_at.retain(|manager, _| managers.contains(manager));
         let (before, after) = managers.split_at(self.offset.checked_rem(managers.len())?);
-        after.iter().chain(before).min_by_key(|manager| self.last_attempt.get(*manager))
+        after.iter().chain(before).min_by_key(|manager| self.last_attempt_at.get(*manager))
     }
 
     /// Records that a session with `manager` failed with `status`.
-    pub fn record(&mut self, manager: &str, status: &Status, now: Instant) {
+    pub fn record_failure(&mut self, manager: &str, status: &Status, now: Instant) {
         // A status sent by a manager has no source error.
         let has_responded = status.source().is_none() && status.code() != Code::DeadlineExceeded;
         let rank = if has_responded { now } else { now + UNREACHABLE_PENALTY };
-        self.last_attempt.insert(manager.to_owned(), rank);
+        self.last_attempt_at.insert(manager.to_owned(), rank);
     }
 }
 
@@ -63,7 +63,7 @@ mod tests {
         let mut next = |addrs: &[String], at: u64| {
             let next = picker.next(addrs).cloned().unwrap();
             let rejected = Status::unavailable("the swarm does not have a leader");
-            picker.record(&next, &rejected, start + Duration::from_secs(at));
+            picker.record_failure(&next, &rejected, start + Duration::from_secs(at));
             next
         };
         let addrs = managers("a b c");
@@ -80,9 +80,13 @@ mod tests {
             [Status::deadline_exceeded("no response"), Status::from_error(connect_error.into())];
         for unreachable in unreachable {
             let (mut picker, now) = (ManagerPicker::new(0), Instant::now());
-            picker.record("a", &unreachable, now);
+            picker.record_failure("a", &unreachable, now);
             let later = now + Duration::from_secs(1);
-            picker.record("b", &Status::unavailable("the swarm does not have a leader"), later);
+            picker.record_failure(
+                "b",
+                &Status::unavailable("the swarm does not have a leader"),
+                later,
+            );
             assert_eq!(picker.next(&managers("a b")).unwrap(), "b", "{unreachable:?}");
         }
     }

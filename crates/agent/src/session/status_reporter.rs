@@ -18,12 +18,12 @@ const STORE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Sends status updates until the session fails.
 pub async fn report_statuses(
-    reports: &StatusQueue,
+    status_queue: &StatusQueue,
     client: DispatcherClient<Channel>,
     session_id: &str,
 ) -> Result<Infallible, Status> {
     loop {
-        let batch = reports.take().await;
+        let batch = status_queue.take_batch().await;
         let result = match send(client.clone(), session_id, batch.updates()).await {
             Err(rejection) if is_permanent(&rejection) => {
                 send_individually(client.clone(), session_id, batch.updates()).await
@@ -34,12 +34,12 @@ pub async fn report_statuses(
             Ok(rejected) => batch.complete(rejected),
             // The managers are out of disk space, but the session is still valid.
             Err(failure) if failure.code() == Code::Aborted => {
-                reports.record_failure(failure.message());
+                status_queue.record_failure(failure.message());
                 drop(batch);
                 sleep(STORE_RETRY_DELAY).await;
             }
             Err(failure) => {
-                reports.record_failure(failure.message());
+                status_queue.record_failure(failure.message());
                 return Err(failure);
             }
         }

@@ -28,8 +28,8 @@ use tokio::sync::watch;
 use crate::assignment::Assignments;
 use crate::describe::NodeInfo;
 use crate::images::fetch::{FetchError, Fetcher};
-use crate::networks::connections::{Connections, ExpectedPorts};
-use crate::networks::drain::Drain;
+use crate::networks::connections::{ConnectionMonitor, ExpectedPorts};
+use crate::networks::drain::DrainWaiter;
 use crate::networks::plan;
 use crate::networks::{HostNetwork, Networks, NetworksError, SandboxSpec};
 use crate::tasks::controller::{Controller, Executor, Exit, StepError, desired_networks};
@@ -52,7 +52,7 @@ pub struct NodeContext {
     pub node_info: NodeInfo,
     pub node_id: String,
     pub assignments: watch::Receiver<Option<Arc<Assignments>>>,
-    pub drain: Drain,
+    pub drain: DrainWaiter,
     pub lease: Lease,
     pub docker_sockets: DockerSockets,
 }
@@ -78,7 +78,7 @@ impl Executor for NodeExecutor {
             data_path_mtu: host.mtu,
             tunnel_keys,
             host_routes: host.routes.iter().map(ToString::to_string).collect(),
-            host_ports: host.ports,
+            host_ports: host.tcp_ports,
             host_udp_ports: host.udp_ports,
             ..self.0.node_info.describe()
         }
@@ -88,7 +88,7 @@ impl Executor for NodeExecutor {
         Arc::new(ContainerController {
             node: self.0.clone(),
             task: task.clone(),
-            creating: Arc::default(),
+            create_lock: Arc::default(),
             networks: Mutex::new(desired_networks(task)),
             host_ports: Mutex::new(
                 task.status.as_ref().map(|s| s.host_ports.clone()).unwrap_or_default(),
@@ -102,7 +102,7 @@ struct ContainerController {
     node: Arc<NodeContext>,
     task: Task,
     /// Locked during container creation, which must not be interrupted.
-    creating: Arc<tokio::sync::Mutex<()>>,
+    create_lock: Arc<tokio::sync::Mutex<()>>,
     /// Required network attachments, from the spec or connected later.
     networks: Mutex<Vec<NetworkAttachment>>,
     /// Currently bound host ports.
@@ -114,9 +114,9 @@ struct ContainerController {
 #[tonic::async_trait]
 impl Controller for ContainerController {
     async fn prepare(&self) -> Result<(), StepError> {
-        let set = self.node.assignments.borrow().clone().unwrap_or_default();
-        let auth = set.registry_auths.get(&self.task.service_id).map(|auth| &**auth);
-        let fetched = self.node.fetcher.ensure(&self.task, auth, &self.progress).await;
+        let assignments = self.node.assignments.borrow().clone().unwrap_or_default();
+        let auth = assignments.registry_auths.get(&self.task.service_id).map(|auth| &**auth);
+        let fetched = self.node.fetcher.ensure_image(&self.task, auth, &self.progress).await;
         let image = fetched.map_err(|error| match error {
             FetchError::Store(ImageError::InsufficientSpace(shortage)) => {
                 self.disk_space_error(&shortage)
@@ -133,13 +133,13 @@ impl Controller for ContainerController {
         Ok(())
     }
 
-    async fn connect(&self, networks: &[NetworkAttachment]) -> Result<(), StepError> {
+    async fn set_networks(&self, networks: &[NetworkAttachment]) -> Result<(), StepError> {
         *self.networks.lock() = networks.to_vec();
         Ok(self.ensure_sandbox(false, false).await.map(drop)?)
     }
 
-    async fn release(&self) -> Result<(), StepError> {
-        self.node.networks.release(&self.task.id).await.map_err(fatal)
+    async fn release_networks(&self) -> Result<(), StepError> {
+        self.node.networks.remove_sandbox(&self.task.id).await.map_err(fatal)
     }
 
     async fn start(&self) -> Result<(), StepError> {
@@ -151,7 +151,7 @@ impl Controller for ContainerController {
             self.publish_ports().await?;
             engine.start(&container.id).await?;
         }
-        let mut health = engine.health(&container.id)?;
+        let mut health = engine.subscribe_health(&container.id)?;
         let ready = async {
             let state = health.wait_for(|h| *h != HealthState::Starting).await.map(|h| *h).ok();
             if state == Some(HealthState::None) {
@@ -178,7 +178,7 @@ impl Controller for ContainerController {
         let engine = &self.node.engine;
         let container =
             self.find_container().ok_or_else(|| fatal("the task's container no longer exists"))?;
-        let mut health = engine.health(&container.id)?;
+        let mut health = engine.subscribe_health(&container.id)?;
         let unhealthy = async {
             // The health is unknown once the sender is dropped.
             if health.wait_for(|h| *h == HealthState::Unhealthy).await.is_err() {
@@ -204,7 +204,7 @@ impl Controller for ContainerController {
     }
 
     async fn shutdown(&self) -> Result<(), StepError> {
-        drop(self.creating.lock().await);
+        drop(self.create_lock.lock().await);
         let Some(container) = self.find_container() else { return Ok(()) };
         match container.phase {
             Phase::Exited(_) => return Ok(()),
@@ -218,12 +218,12 @@ impl Controller for ContainerController {
             self.connections().wait_until_served().await;
         }
         self.stop(&container).await?;
-        self.connections().wait_until_sent().await;
+        self.connections().wait_until_acked().await;
         Ok(())
     }
 
     async fn remove(&self) -> Result<(), StepError> {
-        drop(self.creating.lock().await);
+        drop(self.create_lock.lock().await);
         if let Some(container) = self.find_container() {
             let removed = self.node.engine.remove(&container.id, RemoveVolumes::Anonymous).await;
             match removed {
@@ -231,7 +231,7 @@ impl Controller for ContainerController {
                 Err(error) => return Err(error.into()),
             }
         }
-        self.node.networks.release(&self.task.id).await.map_err(fatal)
+        self.node.networks.remove_sandbox(&self.task.id).await.map_err(fatal)
     }
 
     async fn status(&self) -> Option<ContainerStatus> {
@@ -277,8 +277,8 @@ impl ContainerController {
         }
     }
 
-    fn connections(&self) -> Connections<'_> {
-        Connections::new(&self.node.networks, &self.task.id)
+    fn connections(&self) -> ConnectionMonitor<'_> {
+        ConnectionMonitor::new(&self.node.networks, &self.task.id)
     }
 
     /// Returns the ports that the task should listen on: the published ports or, if there are none, the image's exposed ports.
@@ -298,13 +298,13 @@ impl ContainerController {
 
     /// Grants a singleton container the lease that it requires to start.
     async fn acquire_lease(&self, container: &ContainerState) -> Result<(), StepError> {
-        if !container.labels().contains_key(lease::LABEL) {
+        if !container.labels().contains_key(lease::SINGLETON_LABEL) {
             return Ok(());
         }
         let waiting =
             || StepError::Temporary("waiting for a singleton lease from the managers".into());
         let remaining = self.node.lease.remaining().ok_or_else(waiting)?;
-        Ok(self.node.engine.lease(&container.id, remaining).await?)
+        Ok(self.node.engine.renew_lease(&container.id, remaining).await?)
     }
 
     /// Stops the container with its configured signal and grace period.
@@ -318,26 +318,30 @@ impl ContainerController {
     }
 
     fn has_sandbox(&self) -> bool {
-        !matches!(self.first_target(), "host" | "none")
+        !matches!(self.first_network_target(), "host" | "none")
     }
 
-    fn first_target(&self) -> &str {
-        self.targets().next().unwrap_or_default()
+    fn first_network_target(&self) -> &str {
+        self.network_targets().next().unwrap_or_default()
     }
 
-    fn targets(&self) -> impl Iterator<Item = &str> {
+    fn network_targets(&self) -> impl Iterator<Item = &str> {
         let targets = self.task.spec.as_ref().map(|s| s.networks.as_slice()).unwrap_or_default();
         targets.iter().map(|t| t.target.as_str())
     }
 
-    async fn ensure_sandbox(&self, resumed: bool, private: bool) -> Result<Sandbox, CreateError> {
+    async fn ensure_sandbox(
+        &self,
+        resumed: bool,
+        private_userns: bool,
+    ) -> Result<Sandbox, CreateError> {
         let spec = SandboxSpec {
             attachments: self.attachments()?,
-            private,
-            needs_local: self.needs_local(),
+            private_userns,
+            needs_default_bridge: self.needs_default_bridge(),
             // The previous task may hold the ports until this task starts.
-            ports: if self.is_running() { self.requested_ports() } else { Vec::new() },
-            proxied: self.proxied_ports(),
+            host_ports: if self.is_running() { self.requested_host_ports() } else { Vec::new() },
+            proxy_protocol_ports: self.proxy_protocol_ports(),
             stack: stack::namespace(self.task.service_annotations.as_ref()).to_owned(),
             dns: self.container_spec()?.dns.clone().unwrap_or_default(),
             resumed,
@@ -355,7 +359,7 @@ impl ContainerController {
 
     /// Forwards the requested host ports to the task.
     async fn publish_ports(&self) -> Result<(), StepError> {
-        let ports = self.requested_ports();
+        let ports = self.requested_host_ports();
         if ports.is_empty() || !self.has_sandbox() {
             return Ok(());
         }
@@ -388,25 +392,26 @@ impl ContainerController {
     }
 
     /// Returns whether the task needs the default bridge, because it has no other network or requests `bridge`.
-    fn needs_local(&self) -> bool {
-        (self.first_target() != "none" && self.networks().iter().all(|n| n.dynamic))
-            || self.targets().any(|target| target == "bridge")
+    fn needs_default_bridge(&self) -> bool {
+        (self.first_network_target() != "none" && self.networks().iter().all(|n| n.dynamic))
+            || self.network_targets().any(|target| target == "bridge")
     }
 
     /// Returns the target port and published address of each PROXY protocol port. The node that accepted the connection
     /// is unknown, so this node's address is used.
-    fn proxied_ports(&self) -> Vec<(u16, SocketAddrV4)> {
-        let node = self.node.node_info.data_path_addr.parse().unwrap_or(Ipv4Addr::UNSPECIFIED);
+    fn proxy_protocol_ports(&self) -> Vec<(u16, SocketAddrV4)> {
+        let node_address =
+            self.node.node_info.data_path_addr.parse().unwrap_or(Ipv4Addr::UNSPECIFIED);
         let ports = self.task.endpoint.as_ref().map(|e| e.ports.as_slice()).unwrap_or_default();
         let proxied = ports.iter().filter(|port| port.proxy).filter_map(|port| {
-            let address = port.host_ip.parse().unwrap_or(node);
+            let address = port.host_ip.parse().unwrap_or(node_address);
             let published = SocketAddrV4::new(address, u16::try_from(port.published).ok()?);
             Some((u16::try_from(port.target).ok()?, published))
         });
         proxied.collect()
     }
 
-    fn requested_ports(&self) -> Vec<HostPort> {
+    fn requested_host_ports(&self) -> Vec<HostPort> {
         let ports = self.task.endpoint.as_ref().map(|e| e.ports.as_slice()).unwrap_or_default();
         ports
             .iter()
@@ -416,7 +421,7 @@ impl ContainerController {
                     host_ip: p.host_ip.parse::<IpAddr>().ok(),
                     published: u16::try_from(p.published).ok()?,
                     target: u16::try_from(p.target).ok()?,
-                    protocol: plan::protocol(p.protocol()),
+                    protocol: plan::to_net_protocol(p.protocol()),
                 })
             })
             .collect()

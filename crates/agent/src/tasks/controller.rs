@@ -55,9 +55,9 @@ pub trait Controller: Send + Sync + 'static {
     /// Takes over a container created by a previous daemon and restores the state that was lost when that daemon exited.
     async fn resume(&self) -> Result<(), StepError>;
     /// Attaches the running container to exactly these networks, detaching it from any other.
-    async fn connect(&self, networks: &[NetworkAttachment]) -> Result<(), StepError>;
+    async fn set_networks(&self, networks: &[NetworkAttachment]) -> Result<(), StepError>;
     /// Releases the addresses, ports and DNS names of a terminated task. The container is retained for its logs.
-    async fn release(&self) -> Result<(), StepError>;
+    async fn release_networks(&self) -> Result<(), StepError>;
     /// Sends the stop signal and kills the container after the grace period. Succeeds if the container never ran.
     async fn shutdown(&self) -> Result<(), StepError>;
     /// Removes the container and its sandbox.

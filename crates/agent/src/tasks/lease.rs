@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// Label of containers that require a lease.
-pub const LABEL: &str = "com.docker.swarm.singleton";
+pub const SINGLETON_LABEL: &str = "com.docker.swarm.singleton";
 
 /// Expiration time of this node's singleton lease, or `None` before the first heartbeat.
 #[derive(Clone, Debug)]
@@ -36,7 +36,7 @@ impl Lease {
                 changed = self.0.changed() => if changed.is_err() { return },
             }
             self.0.borrow_and_update();
-            for container in engine.list().into_iter().filter(is_leased) {
+            for container in engine.list().into_iter().filter(is_running_singleton) {
                 // Renew concurrently, so that a hung shim does not cause other leases to expire.
                 tokio::spawn(self.clone().renew(engine.clone(), container));
             }
@@ -45,7 +45,7 @@ impl Lease {
 
     async fn renew(self, engine: Engine, container: ContainerState) {
         let Some(remaining) = self.remaining() else { return };
-        if let Err(error) = engine.lease(&container.id, remaining).await {
+        if let Err(error) = engine.renew_lease(&container.id, remaining).await {
             tracing::warn!(
                 container = %container.name, %error,
                 "failed to renew container lease"
@@ -54,7 +54,7 @@ impl Lease {
     }
 }
 
-fn is_leased(container: &ContainerState) -> bool {
+fn is_running_singleton(container: &ContainerState) -> bool {
     container.phase == Phase::Running
-        && container.task_labels().is_some_and(|labels| labels.contains_key(LABEL))
+        && container.task_labels().is_some_and(|labels| labels.contains_key(SINGLETON_LABEL))
 }

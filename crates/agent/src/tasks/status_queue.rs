@@ -39,7 +39,7 @@ pub struct StatusQueue {
 /// Statuses in flight. Dropping a batch without completing it requeues them. Otherwise a session that closes during a
 /// call could lose a final status, and the managers would consider the task running indefinitely.
 pub struct Batch {
-    reports: StatusQueue,
+    status_queue: StatusQueue,
     updates: Vec<TaskStatusUpdate>,
 }
 
@@ -50,7 +50,7 @@ impl Batch {
 
     /// Marks the batch as delivered. The statuses in `rejected` are recorded and not retried.
     pub fn complete(mut self, rejected: Vec<RejectedStatus>) {
-        let mut problems = self.reports.shared.problems.lock();
+        let mut problems = self.status_queue.shared.problems.lock();
         problems.failing = None;
         for update in self.updates.drain(..) {
             problems.rejected.remove(&update.task_id);
@@ -68,7 +68,7 @@ impl Batch {
 impl Drop for Batch {
     fn drop(&mut self) {
         if !self.updates.is_empty() {
-            self.reports.requeue(std::mem::take(&mut self.updates));
+            self.status_queue.requeue(std::mem::take(&mut self.updates));
         }
     }
 }
@@ -78,14 +78,14 @@ struct Shared {
     tasks: Mutex<BTreeMap<String, Arc<Task>>>,
     pending: Mutex<BTreeMap<String, TaskStatus>>,
     changes: broadcast::Sender<StatusChange>,
-    wake: Notify,
+    status_available: Notify,
     store: TaskStore,
-    problems: Mutex<ReportProblems>,
+    problems: Mutex<DeliveryProblems>,
 }
 
 /// Status delivery failures.
 #[derive(Clone, Debug, Default)]
-pub struct ReportProblems {
+pub struct DeliveryProblems {
     /// Start time of the current run of failed calls, and the most recent error.
     pub failing: Option<(Instant, String)>,
     /// Rejection reason by task ID, for tasks with a rejected latest status.
@@ -96,14 +96,15 @@ impl StatusQueue {
     pub fn new(store: TaskStore) -> Self {
         let (tasks, pending, problems) = (Mutex::default(), Mutex::default(), Mutex::default());
         let changes = broadcast::Sender::new(CHANGE_BUFFER_SIZE);
-        let shared = Shared { tasks, pending, changes, wake: Notify::new(), store, problems };
+        let shared =
+            Shared { tasks, pending, changes, status_available: Notify::new(), store, problems };
         Self { shared: Arc::new(shared) }
     }
 
     /// Replaces the status of a task.
-    pub fn put(&self, task: &Task, mut status: TaskStatus) {
+    pub fn push(&self, task: &Task, mut status: TaskStatus) {
         status.truncate_messages();
-        self.shared.store.record(task, &status);
+        self.shared.store.save(task, &status);
         let current = Arc::new(Task { status: Some(status.clone()), ..task.clone() });
         let previous = self.shared.tasks.lock().insert(task.id.clone(), current.clone());
         if let Some(previous) = previous.filter(|previous| previous.state() != current.state()) {
@@ -111,7 +112,7 @@ impl StatusQueue {
             let _ = self.shared.changes.send(StatusChange { previous, current });
         }
         self.shared.pending.lock().insert(task.id.clone(), status);
-        self.shared.wake.notify_one();
+        self.shared.status_available.notify_one();
     }
 
     /// Removes a task that no longer exists on this node.
@@ -126,23 +127,23 @@ impl StatusQueue {
     }
 
     /// Subscribes to task state changes.
-    pub fn changes(&self) -> broadcast::Receiver<StatusChange> {
+    pub fn subscribe_changes(&self) -> broadcast::Receiver<StatusChange> {
         self.shared.changes.subscribe()
     }
 
     /// Waits for pending statuses and returns the next batch.
-    pub async fn take(&self) -> Batch {
+    pub async fn take_batch(&self) -> Batch {
         loop {
-            let updates = self.next_batch();
+            let updates = self.pop_updates();
             if !updates.is_empty() {
-                return Batch { reports: self.clone(), updates };
+                return Batch { status_queue: self.clone(), updates };
             }
-            self.shared.wake.notified().await;
+            self.shared.status_available.notified().await;
         }
     }
 
     /// Returns the current status delivery failures.
-    pub fn problems(&self) -> ReportProblems {
+    pub fn problems(&self) -> DeliveryProblems {
         self.shared.problems.lock().clone()
     }
 
@@ -161,10 +162,10 @@ impl StatusQueue {
                 pending.entry(update.task_id).or_insert(status);
             }
         }
-        self.shared.wake.notify_one();
+        self.shared.status_available.notify_one();
     }
 
-    fn next_batch(&self) -> Vec<TaskStatusUpdate> {
+    fn pop_updates(&self) -> Vec<TaskStatusUpdate> {
         let mut pending = self.shared.pending.lock();
         let (mut updates, mut bytes) = (Vec::new(), 0);
         while let Some(next) = pending.first_entry() {
@@ -191,45 +192,46 @@ mod tests {
     #[tokio::test]
     async fn sends_only_latest_status() {
         let dir = tempfile::tempdir().unwrap();
-        let reports = StatusQueue::new(TaskStore::open(dir.path()).unwrap());
+        let status_queue = StatusQueue::new(TaskStore::open(dir.path()).unwrap());
         let task = Task { id: "t1".into(), ..Task::default() };
-        reports.put(&task, status(TaskState::Accepted));
-        reports.put(&task, status(TaskState::Preparing));
-        let batch = reports.take().await;
+        status_queue.push(&task, status(TaskState::Accepted));
+        status_queue.push(&task, status(TaskState::Preparing));
+        let batch = status_queue.take_batch().await;
         assert_eq!(batch.updates().len(), 1);
         assert_eq!(batch.updates()[0].status.as_ref().unwrap().state(), TaskState::Preparing);
-        assert_eq!(reports.tasks()[0].state(), TaskState::Preparing);
-        reports.remove("t1");
-        assert!(reports.tasks().is_empty());
+        assert_eq!(status_queue.tasks()[0].state(), TaskState::Preparing);
+        status_queue.remove("t1");
+        assert!(status_queue.tasks().is_empty());
     }
 
     #[tokio::test]
     async fn truncates_long_messages_before_storing_and_sending() {
         let dir = tempfile::tempdir().unwrap();
         let store = TaskStore::open(dir.path()).unwrap();
-        let reports = StatusQueue::new(store.clone());
+        let status_queue = StatusQueue::new(store.clone());
         let text = format!("unsafe layer entry {}: too long", "x".repeat(10 << 20));
         let (message, err) = (text.clone(), text);
         let long = TaskStatus { message, err, ..status(TaskState::Rejected) };
-        reports.put(&Task { id: "long".into(), ..Task::default() }, long);
-        reports.put(&Task { id: "short".into(), ..Task::default() }, status(TaskState::Running));
-        let batch = reports.take().await;
+        status_queue.push(&Task { id: "long".into(), ..Task::default() }, long);
+        status_queue
+            .push(&Task { id: "short".into(), ..Task::default() }, status(TaskState::Running));
+        let batch = status_queue.take_batch().await;
         assert_eq!(batch.updates().len(), 2, "long status should not block the other status");
         let sent = batch.updates()[0].status.clone().unwrap();
         assert!(sent.encoded_len() < 4096 && sent.err.ends_with("x: too long"), "{}", sent.err);
-        let stored = store.tasks().unwrap();
+        let stored = store.load_tasks().unwrap();
         assert!(stored.iter().all(|task| task.encoded_len() < 4096));
     }
 
     #[tokio::test]
     async fn batch_respects_message_size_limit() {
         let dir = tempfile::tempdir().unwrap();
-        let reports = StatusQueue::new(TaskStore::open(dir.path()).unwrap());
+        let status_queue = StatusQueue::new(TaskStore::open(dir.path()).unwrap());
         let long = TaskStatus { err: "x".repeat(1024), ..status(TaskState::Failed) };
         for n in 0..3000 {
-            reports.put(&Task { id: format!("t{n}"), ..Task::default() }, long.clone());
+            status_queue.push(&Task { id: format!("t{n}"), ..Task::default() }, long.clone());
         }
-        let batch = reports.take().await;
+        let batch = status_queue.take_batch().await;
         let bytes: usize = batch.updates().iter().map(Message::encoded_len).sum();
         assert!(bytes < 3 << 20 && batch.updates().len() > 1000, "{bytes}");
     }
@@ -237,42 +239,43 @@ mod tests {
     #[tokio::test]
     async fn rejection_is_cleared_by_newer_accepted_status() {
         let dir = tempfile::tempdir().unwrap();
-        let reports = StatusQueue::new(TaskStore::open(dir.path()).unwrap());
+        let status_queue = StatusQueue::new(TaskStore::open(dir.path()).unwrap());
         let task = Task { id: "t1".into(), ..Task::default() };
-        reports.put(&task, status(TaskState::Accepted));
-        reports.record_failure("no response");
-        assert_eq!(reports.problems().failing.unwrap().1, "no response");
+        status_queue.push(&task, status(TaskState::Accepted));
+        status_queue.record_failure("no response");
+        assert_eq!(status_queue.problems().failing.unwrap().1, "no response");
         let rejected = RejectedStatus { task_id: "t1".into(), reason: "too large".into() };
-        reports.take().await.complete(vec![rejected]);
-        assert!(reports.problems().failing.is_none());
-        assert_eq!(reports.problems().rejected["t1"], "too large");
-        reports.put(&task, status(TaskState::Running));
-        reports.take().await.complete(Vec::new());
-        assert!(reports.problems().rejected.is_empty());
+        status_queue.take_batch().await.complete(vec![rejected]);
+        assert!(status_queue.problems().failing.is_none());
+        assert_eq!(status_queue.problems().rejected["t1"], "too large");
+        status_queue.push(&task, status(TaskState::Running));
+        status_queue.take_batch().await.complete(Vec::new());
+        assert!(status_queue.problems().rejected.is_empty());
     }
 
     #[tokio::test]
     async fn requeued_batch_does_not_overwrite_newer_status() {
         let dir = tempfile::tempdir().unwrap();
-        let reports = StatusQueue::new(TaskStore::open(dir.path()).unwrap());
+        let status_queue = StatusQueue::new(TaskStore::open(dir.path()).unwrap());
         let task = Task { id: "t1".into(), ..Task::default() };
-        reports.put(&task, status(TaskState::Accepted));
-        let batch = reports.take().await;
-        reports.put(&task, status(TaskState::Running));
+        status_queue.push(&task, status(TaskState::Accepted));
+        let batch = status_queue.take_batch().await;
+        status_queue.push(&task, status(TaskState::Running));
         drop(batch);
-        let retry = reports.take().await;
+        let retry = status_queue.take_batch().await;
         assert_eq!(retry.updates()[0].status.as_ref().unwrap().state(), TaskState::Running);
         retry.complete(Vec::new());
-        assert!(reports.next_batch().is_empty());
+        assert!(status_queue.pop_updates().is_empty());
     }
 
     #[tokio::test]
     async fn in_flight_batch_is_resent_by_next_session() {
         let dir = tempfile::tempdir().unwrap();
-        let reports = StatusQueue::new(TaskStore::open(dir.path()).unwrap());
-        reports.put(&Task { id: "t1".into(), ..Task::default() }, status(TaskState::Shutdown));
+        let status_queue = StatusQueue::new(TaskStore::open(dir.path()).unwrap());
+        status_queue
+            .push(&Task { id: "t1".into(), ..Task::default() }, status(TaskState::Shutdown));
         let sending = async {
-            let _batch = reports.take().await;
+            let _batch = status_queue.take_batch().await;
             std::future::pending::<()>().await;
         };
         tokio::select! {
@@ -280,6 +283,6 @@ mod tests {
             () = sending => {}
             () = std::future::ready(()) => {}
         }
-        assert_eq!(reports.take().await.updates()[0].task_id, "t1");
+        assert_eq!(status_queue.take_batch().await.updates()[0].task_id, "t1");
     }
 }

@@ -20,7 +20,7 @@ pub enum Step {
 }
 
 /// Returns the next step from `state` toward `desired`.
-pub fn next(state: TaskState, desired: TaskState) -> Step {
+pub fn next_step(state: TaskState, desired: TaskState) -> Step {
     if state > TaskState::Running {
         return Step::Idle;
     }
@@ -57,22 +57,22 @@ mod tests {
             (TaskState::Complete, Step::Idle),
         ];
         for (state, step) in steps {
-            assert_eq!(next(state, TaskState::Running), step, "{state:?}");
+            assert_eq!(next_step(state, TaskState::Running), step, "{state:?}");
         }
     }
 
     #[test]
     fn desired_ready_prepares_without_starting() {
-        assert_eq!(next(TaskState::Accepted, TaskState::Ready), Step::Prepare);
-        assert_eq!(next(TaskState::Ready, TaskState::Ready), Step::Idle);
+        assert_eq!(next_step(TaskState::Accepted, TaskState::Ready), Step::Prepare);
+        assert_eq!(next_step(TaskState::Ready, TaskState::Ready), Step::Idle);
     }
 
     #[test]
     fn shuts_down_once_from_any_active_state() {
         for state in [TaskState::Assigned, TaskState::Preparing, TaskState::Running] {
-            assert_eq!(next(state, TaskState::Remove), Step::Shutdown);
+            assert_eq!(next_step(state, TaskState::Remove), Step::Shutdown);
         }
-        assert_eq!(next(TaskState::Shutdown, TaskState::Remove), Step::Idle);
+        assert_eq!(next_step(TaskState::Shutdown, TaskState::Remove), Step::Idle);
     }
 
     #[test]

@@ -62,12 +62,12 @@ impl TaskStore {
         });
         let worker = shared.clone();
         let thread =
-            thread::Builder::new().name("task-store".into()).spawn(move || worker.write_all())?;
+            thread::Builder::new().name("task-store".into()).spawn(move || worker.run_writer())?;
         Ok(Self { writer: Arc::new(Writer { shared, thread: Some(thread) }) })
     }
 
     /// Queues a write of the task with its latest status.
-    pub fn record(&self, task: &Task, status: &TaskStatus) {
+    pub fn save(&self, task: &Task, status: &TaskStatus) {
         let entry = Task { status: Some(status.clone()), ..task.clone() };
         self.enqueue(&task.id, RecordChange::Write(entry.encode_to_vec()));
     }
@@ -79,7 +79,7 @@ impl TaskStore {
 
     /// Reads all tasks with their last recorded status. A corrupt record is logged and renamed, and the managers then
     /// treat its task as lost. Performs blocking I/O.
-    pub fn tasks(&self) -> io::Result<Vec<Task>> {
+    pub fn load_tasks(&self) -> io::Result<Vec<Task>> {
         self.flush();
         let mut tasks = Vec::new();
         for entry in fs::read_dir(&self.writer.shared.dir)? {
@@ -123,13 +123,13 @@ impl TaskStore {
 
 impl Shared {
     /// Writes changes until the queue is closed and empty.
-    fn write_all(&self) {
+    fn run_writer(&self) {
         let mut queue = self.queue.lock();
         loop {
             if !queue.changes.is_empty() {
                 let changes = std::mem::take(&mut queue.changes);
                 queue.writing = true;
-                let remaining = MutexGuard::unlocked(&mut queue, || self.write(changes));
+                let remaining = MutexGuard::unlocked(&mut queue, || self.write_changes(changes));
                 queue.writing = false;
                 if !remaining.is_empty() && !queue.closed {
                     self.wait_for_space(&mut queue, remaining);
@@ -158,7 +158,7 @@ impl Shared {
     }
 
     /// Writes the changes and returns any that failed for lack of disk space.
-    fn write(&self, changes: Changes) -> Changes {
+    fn write_changes(&self, changes: Changes) -> Changes {
         let mut disk_full = None;
         let remaining =
             write_each(changes, |task_id, change| match self.write_one(task_id, change) {
@@ -242,15 +242,15 @@ mod tests {
         let store = TaskStore::open(dir.path()).unwrap();
         let task = Task { id: "t1".into(), ..Task::default() };
         let status = |state: TaskState| TaskStatus { state: state.into(), ..TaskStatus::default() };
-        store.record(&task, &status(TaskState::Ready));
-        store.record(&task, &status(TaskState::Running));
+        store.save(&task, &status(TaskState::Ready));
+        store.save(&task, &status(TaskState::Running));
         drop(store);
         let store = TaskStore::open(dir.path()).unwrap();
-        let loaded = store.tasks().unwrap();
+        let loaded = store.load_tasks().unwrap();
         assert_eq!(loaded.len(), 1);
         assert_eq!(loaded[0].state(), TaskState::Running);
         store.remove("t1");
-        assert!(store.tasks().unwrap().is_empty());
+        assert!(store.load_tasks().unwrap().is_empty());
     }
 
     fn task_with_id(id: &str) -> Task {
@@ -258,7 +258,7 @@ mod tests {
     }
 
     fn ids(store: &TaskStore) -> Vec<String> {
-        store.tasks().unwrap().into_iter().map(|task| task.id).collect()
+        store.load_tasks().unwrap().into_iter().map(|task| task.id).collect()
     }
 
     #[test]
@@ -266,7 +266,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let store = TaskStore::open(dir.path()).unwrap();
         for id in ["t1", "t2", "t3", "t4"] {
-            store.record(&task_with_id(id), &TaskStatus::default());
+            store.save(&task_with_id(id), &TaskStatus::default());
         }
         assert_eq!(ids(&store).len(), 4);
         let path = |id: &str| dir.path().join(id);
@@ -282,11 +282,11 @@ mod tests {
     fn power_loss_does_not_corrupt_records() {
         let (dir, copies) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let store = TaskStore::open(dir.path()).unwrap();
-        store.record(&task_with_id("t1"), &TaskStatus::default());
+        store.save(&task_with_id("t1"), &TaskStatus::default());
         assert_eq!(ids(&store), ["t1"]);
-        let recorder = PowerLossRecorder::record(dir.path(), copies.path());
+        let recorder = PowerLossRecorder::start(dir.path(), copies.path());
         for id in ["t1", "t2"] {
-            store.record(
+            store.save(
                 &task_with_id(id),
                 &TaskStatus { err: "x".repeat(50), ..TaskStatus::default() },
             );

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::tasks::controller::{Controller, Exit, StepError, desired_networks};
 use crate::tasks::status_queue::StatusQueue;
-use crate::tasks::step::{Step, failure_state, next};
+use crate::tasks::step::{Step, failure_state, next_step};
 
 /// Delay before retrying a step after a transient failure.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -19,7 +19,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 const MAX_RETRIES: u32 = 30;
 
 /// Status message of a running task.
-const STARTED: &str = "started";
+const STARTED_MESSAGE: &str = "started";
 
 /// Command sent to a task actor.
 #[derive(Debug, Clone)]
@@ -36,7 +36,7 @@ pub struct TaskActor {
     status: TaskStatus,
     controller: Arc<dyn Controller>,
     commands: watch::Receiver<TaskCommand>,
-    reports: StatusQueue,
+    status_queue: StatusQueue,
     cancel: CancellationToken,
     /// The networks that the container is attached to, or is being attached to.
     networks: Vec<NetworkAttachment>,
@@ -58,7 +58,7 @@ impl TaskActor {
         task: Task,
         controller: Arc<dyn Controller>,
         commands: watch::Receiver<TaskCommand>,
-        reports: StatusQueue,
+        status_queue: StatusQueue,
         cancel: CancellationToken,
     ) -> Self {
         let status = task.status.clone().unwrap_or_default();
@@ -72,7 +72,7 @@ impl TaskActor {
             status,
             controller,
             commands,
-            reports,
+            status_queue,
             cancel,
             networks,
             is_attached,
@@ -85,11 +85,11 @@ impl TaskActor {
     pub async fn run(mut self) -> bool {
         self.resume().await;
         loop {
-            if self.read_command() {
+            if self.apply_latest_command() {
                 self.remove().await;
                 return true;
             }
-            match next(self.status.state(), self.task.desired_state()) {
+            match next_step(self.status.state(), self.task.desired_state()) {
                 Step::Accept => self.transition(TaskState::Accepted, "accepted").await,
                 Step::Prepare => self.prepare().await,
                 Step::Start => self.start().await,
@@ -115,7 +115,7 @@ impl TaskActor {
             TaskState::Ready | TaskState::Starting | TaskState::Running => {
                 self.controller.resume().await
             }
-            state if state > TaskState::Running => self.controller.release().await,
+            state if state > TaskState::Running => self.controller.release_networks().await,
             _ => return,
         };
         if let Err(error) = result {
@@ -129,12 +129,12 @@ impl TaskActor {
     /// Returns whether the task or the daemon is stopping.
     fn should_stop(&mut self) -> bool {
         self.cancel.is_cancelled()
-            || self.read_command()
+            || self.apply_latest_command()
             || self.task.desired_state() >= TaskState::Shutdown
     }
 
     /// Applies the latest command. Returns `true` if the task must be removed.
-    fn read_command(&mut self) -> bool {
+    fn apply_latest_command(&mut self) -> bool {
         match &*self.commands.borrow_and_update() {
             TaskCommand::Run(task) => {
                 // Desired states only move forward.
@@ -151,7 +151,7 @@ impl TaskActor {
     async fn prepare(&mut self) {
         self.transition(TaskState::Preparing, "preparing").await;
         let controller = self.controller.clone();
-        match self.attempt(move || prepare_once(controller.clone())).await {
+        match self.run_with_retries(move || prepare_once(controller.clone())).await {
             Some(Ok(())) => self.transition(TaskState::Ready, "prepared").await,
             Some(Err(error)) => self.fail(error.to_string()).await,
             None => {}
@@ -161,8 +161,8 @@ impl TaskActor {
     async fn start(&mut self) {
         self.transition(TaskState::Starting, "starting").await;
         let controller = self.controller.clone();
-        match self.attempt(move || start_once(controller.clone())).await {
-            Some(Ok(())) => self.transition(TaskState::Running, STARTED).await,
+        match self.run_with_retries(move || start_once(controller.clone())).await {
+            Some(Ok(())) => self.transition(TaskState::Running, STARTED_MESSAGE).await,
             Some(Err(error)) => {
                 let _ = self.controller.shutdown().await;
                 self.fail(error.to_string()).await;
@@ -192,7 +192,7 @@ impl TaskActor {
             }
         };
         match result {
-            Ok(exit) if self.has_finished(&exit) => {
+            Ok(exit) if self.is_successful_exit(&exit) => {
                 self.transition(TaskState::Complete, "finished").await;
             }
             Ok(exit) => {
@@ -207,7 +207,7 @@ impl TaskActor {
 
     /// Returns whether the exit is a successful completion. Many processes exit with code 0 when their node shuts down,
     /// which is only a completion for jobs.
-    fn has_finished(&self, exit: &Exit) -> bool {
+    fn is_successful_exit(&self, exit: &Exit) -> bool {
         let is_job = self.task.desired_state() == TaskState::Complete;
         exit.code == 0 && exit.detail.is_none() && (is_job || !exit.node_restarted)
     }
@@ -227,8 +227,8 @@ impl TaskActor {
         self.is_attached = true;
         let connected = self.networks.iter().filter(|n| n.dynamic);
         self.status.connected_networks = connected.map(|n| n.network_id.clone()).collect();
-        STARTED.clone_into(&mut self.status.message);
-        self.reports.put(&self.task, self.status.clone());
+        STARTED_MESSAGE.clone_into(&mut self.status.message);
+        self.status_queue.push(&self.task, self.status.clone());
     }
 
     /// Returns whether the task is running and its desired networks have changed.
@@ -260,7 +260,7 @@ impl TaskActor {
     }
 
     /// Runs a step, retrying transient errors. Returns `None` if a command interrupts it.
-    async fn attempt<T, F>(&mut self, step: impl Fn() -> F) -> Option<Result<T, StepError>>
+    async fn run_with_retries<T, F>(&mut self, step: impl Fn() -> F) -> Option<Result<T, StepError>>
     where
         F: Future<Output = Result<T, StepError>>,
     {
@@ -291,7 +291,7 @@ impl TaskActor {
                     }
                 }
                 changed = self.commands.changed() => {
-                    let removed = changed.is_err() || self.read_command();
+                    let removed = changed.is_err() || self.apply_latest_command();
                     let is_stopping = removed || self.task.desired_state() >= TaskState::Shutdown;
                     if is_stopping || self.networks_changed() {
                         // The main loop must also observe the command.
@@ -307,7 +307,7 @@ impl TaskActor {
     async fn set_message(&mut self, message: &str) {
         if self.status.message != message {
             self.status.message = message.to_owned();
-            self.reports.put(&self.task, self.status.clone());
+            self.status_queue.push(&self.task, self.status.clone());
         }
     }
 
@@ -329,14 +329,14 @@ impl TaskActor {
             self.status.host_ports = self.controller.host_ports().await;
         }
         if state > TaskState::Running
-            && let Err(error) = self.controller.release().await
+            && let Err(error) = self.controller.release_networks().await
         {
             tracing::warn!(
                 task = %self.task.id, %error,
                 "failed to release networks of terminated task"
             );
         }
-        self.reports.put(&self.task, self.status.clone());
+        self.status_queue.push(&self.task, self.status.clone());
     }
 }
 
@@ -355,7 +355,7 @@ async fn attach(
     networks: Option<Vec<NetworkAttachment>>,
 ) -> Result<(), StepError> {
     let Some(networks) = networks else { return std::future::pending().await };
-    let result = controller.connect(&networks).await;
+    let result = controller.set_networks(&networks).await;
     if result.is_err() {
         tokio::time::sleep(RETRY_DELAY).await;
     }

@@ -19,7 +19,7 @@ use crate::tasks::task::{TaskActor, TaskCommand};
 /// Supervises the task actors of this node.
 pub struct Worker {
     executor: Arc<dyn Executor>,
-    reports: StatusQueue,
+    status_queue: StatusQueue,
     commands: HashMap<String, watch::Sender<TaskCommand>>,
     actors: JoinSet<ActorExit>,
     cancel: CancellationToken,
@@ -37,15 +37,20 @@ impl Worker {
     pub fn restore(
         executor: Arc<dyn Executor>,
         store: &TaskStore,
-        reports: StatusQueue,
+        status_queue: StatusQueue,
         cancel: CancellationToken,
     ) -> io::Result<Self> {
-        let tasks = store.tasks()?;
-        let mut worker =
-            Self { executor, reports, commands: HashMap::new(), actors: JoinSet::new(), cancel };
+        let tasks = store.load_tasks()?;
+        let mut worker = Self {
+            executor,
+            status_queue,
+            commands: HashMap::new(),
+            actors: JoinSet::new(),
+            cancel,
+        };
         for task in tasks {
             // The managers may not have received the last status.
-            worker.reports.put(&task, task.status.clone().unwrap_or_default());
+            worker.status_queue.push(&task, task.status.clone().unwrap_or_default());
             worker.spawn(task);
         }
         Ok(worker)
@@ -55,8 +60,8 @@ impl Worker {
     pub async fn run(mut self, mut assignments: watch::Receiver<Option<Arc<Assignments>>>) {
         loop {
             // Stored tasks keep running unchanged until the first assignments arrive.
-            if let Some(set) = assignments.borrow_and_update().clone() {
-                self.sync(&set);
+            if let Some(assignments) = assignments.borrow_and_update().clone() {
+                self.sync(&assignments);
             }
             tokio::select! {
                 () = self.cancel.cancelled() => break,
@@ -67,8 +72,8 @@ impl Worker {
         while self.actors.join_next().await.is_some() {}
     }
 
-    fn sync(&mut self, set: &Assignments) {
-        for task in set.tasks.values() {
+    fn sync(&mut self, assignments: &Assignments) {
+        for task in assignments.tasks.values() {
             match self.commands.get(&task.id) {
                 Some(commands) => {
                     commands.send_if_modified(|command| update_command(command, task));
@@ -77,7 +82,7 @@ impl Worker {
             }
         }
         for (id, commands) in &self.commands {
-            if !set.tasks.contains_key(id) {
+            if !assignments.tasks.contains_key(id) {
                 commands.send_if_modified(|command| {
                     !matches!(std::mem::replace(command, TaskCommand::Remove), TaskCommand::Remove)
                 });
@@ -93,7 +98,7 @@ impl Worker {
             task.clone(),
             self.executor.controller(&task),
             receiver,
-            self.reports.clone(),
+            self.status_queue.clone(),
             self.cancel.child_token(),
         );
         self.actors.spawn(async move { ActorExit { task_id: id, removed: actor.run().await } });
@@ -104,7 +109,7 @@ impl Worker {
             Ok(ActorExit { task_id, removed }) => {
                 self.commands.remove(&task_id);
                 if removed {
-                    self.reports.remove(&task_id);
+                    self.status_queue.remove(&task_id);
                 }
             }
             // Propagate the panic to stop the daemon, because the task is in an unknown state.

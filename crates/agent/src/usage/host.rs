@@ -19,17 +19,17 @@ const INTERNAL_PREFIXES: [&str; 8] = ["lo", "su", "veth", "docker", "br-", "virb
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HostUsage {
     /// Total busy time of all CPUs.
-    pub cpu: Duration,
+    pub cpu_time: Duration,
     /// Memory in use that the kernel cannot reclaim, in bytes.
-    pub memory: u64,
+    pub memory_used: u64,
     /// Total memory, in bytes.
     pub memory_total: u64,
     /// Bytes received from other hosts.
-    pub received: u64,
+    pub rx_bytes: u64,
     /// Bytes sent to other hosts.
-    pub sent: u64,
+    pub tx_bytes: u64,
     /// Used space on the sampled filesystem, in bytes.
-    pub disk: u64,
+    pub disk_used: u64,
     /// Size of the sampled filesystem, in bytes.
     pub disk_total: u64,
 }
@@ -37,24 +37,24 @@ pub struct HostUsage {
 impl HostUsage {
     /// Reads the usage of the host and of the filesystem that contains `dir`. Performs blocking I/O.
     pub fn read(dir: &Path) -> Self {
-        let text = |path| std::fs::read_to_string(path).unwrap_or_default();
-        let meminfo = text("/proc/meminfo");
+        let read_file = |path| std::fs::read_to_string(path).unwrap_or_default();
+        let meminfo = read_file("/proc/meminfo");
         let memory_total = meminfo_bytes(&meminfo, "MemTotal:");
         let space = DiskSpace::measure(dir).ok();
-        let disk_total = space.as_ref().map_or(0, |space| space.total);
+        let disk_total = space.as_ref().map_or(0, |space| space.total_bytes);
         // The main thread is always in the host network namespace.
         let interfaces = read_traffic(std::process::id().cast_signed());
         let external = interfaces.iter().filter(|(name, _)| is_external(name));
-        let (received, sent) = external.fold((0, 0), |(received, sent), (_, traffic)| {
+        let (rx_bytes, tx_bytes) = external.fold((0, 0), |(received, sent), (_, traffic)| {
             (received + traffic.received.bytes, sent + traffic.sent.bytes)
         });
         Self {
-            cpu: parse_busy_time(&text("/proc/stat")),
-            memory: memory_total.saturating_sub(meminfo_bytes(&meminfo, "MemAvailable:")),
+            cpu_time: parse_busy_time(&read_file("/proc/stat")),
+            memory_used: memory_total.saturating_sub(meminfo_bytes(&meminfo, "MemAvailable:")),
             memory_total,
-            received,
-            sent,
-            disk: disk_total.saturating_sub(space.map_or(0, |space| space.free)),
+            rx_bytes,
+            tx_bytes,
+            disk_used: disk_total.saturating_sub(space.map_or(0, |space| space.free_bytes)),
             disk_total,
         }
     }
@@ -103,7 +103,7 @@ mod tests {
     #[test]
     fn reads_plausible_host_usage() {
         let usage = HostUsage::read(Path::new("/proc/self"));
-        assert!(usage.cpu > Duration::ZERO);
-        assert!(usage.memory > 0 && usage.memory < usage.memory_total);
+        assert!(usage.cpu_time > Duration::ZERO);
+        assert!(usage.memory_used > 0 && usage.memory_used < usage.memory_total);
     }
 }

@@ -82,17 +82,18 @@ pub(super) fn grants(container: &ContainerSpec) -> Vec<Grant> {
     dns.iter().for_each(|DnsConfig { nameservers: _, search: _, options: _ }| {});
     healthcheck.iter().for_each(allow_healthcheck);
 
-    let mut host: Vec<String> = host_access.iter().filter_map(describe_host_access).collect();
-    host.extend(mounts.iter().filter_map(restricted_mount));
-    host.extend(sysctls.keys().filter_map(|name| restricted_sysctl(name)));
-    host.extend((*oom_score_adj < 0).then(|| "a negative OOM score".into()));
-    host.extend(match container.userns() {
+    let mut host_access_reasons: Vec<String> =
+        host_access.iter().filter_map(describe_host_access).collect();
+    host_access_reasons.extend(mounts.iter().filter_map(restricted_mount));
+    host_access_reasons.extend(sysctls.keys().filter_map(|name| restricted_sysctl(name)));
+    host_access_reasons.extend((*oom_score_adj < 0).then(|| "a negative OOM score".into()));
+    host_access_reasons.extend(match container.userns() {
         // Capabilities and system calls apply only to the container's own namespaces.
         Userns::Private => None,
         Userns::Default | Userns::Auto => weakened_confinement(cap_add, privileges.as_ref()),
         Userns::Host => Some("the host's user namespace".into()),
     });
-    let mut grants: Vec<Grant> = host.into_iter().map(Grant::HostAccess).collect();
+    let mut grants: Vec<Grant> = host_access_reasons.into_iter().map(Grant::HostAccess).collect();
     grants.extend(ulimits.iter().filter_map(ulimit_grant));
     grants.extend(match container.docker_socket() {
         DockerSocket::Default | DockerSocket::ReadOnly | DockerSocket::Off => None,

@@ -18,7 +18,7 @@ fn only_namespaced_sysctls_are_allowed() {
         ("net./../kernel/core_pattern", false),
     ] {
         let task = task(|c| c.sysctls = [(name.to_owned(), "1".to_owned())].into());
-        assert_eq!(host_access(&task).is_none(), is_allowed, "{name}");
+        assert_eq!(first_host_access(&task).is_none(), is_allowed, "{name}");
     }
 }
 
@@ -30,7 +30,7 @@ fn only_listed_tmpfs_volume_options_are_allowed() {
         let pairs = [("type", "tmpfs"), ("device", "tmpfs"), ("o", options)];
         let volume_driver_opts = pairs.map(|(key, value)| (key.into(), value.into())).into();
         let task = task(|c| c.mounts = vec![Mount { volume_driver_opts, ..Mount::default() }]);
-        assert_eq!(host_access(&task).is_none(), is_allowed, "{options}");
+        assert_eq!(first_host_access(&task).is_none(), is_allowed, "{options}");
     }
 }
 
@@ -49,7 +49,7 @@ fn weakened_confinement_requires_private_userns() {
                 edit(c);
                 c.set_userns(userns);
             });
-            assert_eq!(host_access(&task).is_none(), userns == Userns::Private, "{userns:?}");
+            assert_eq!(first_host_access(&task).is_none(), userns == Userns::Private, "{userns:?}");
         }
     }
 }

@@ -19,14 +19,14 @@ pub fn random() -> String {
 fn from_id(id: &str) -> String {
     // The trailing characters of an ID have the most entropy.
     let reversed_bytes: Vec<usize> = id.bytes().rev().map(usize::from).collect();
-    let pick = |i: usize| {
+    let word_index = |i: usize| {
         reversed_bytes.get(i).copied().unwrap_or(0) + 7 * reversed_bytes.get(i + 1).unwrap_or(&0)
     };
     let suffix = id.get(id.len().saturating_sub(SUFFIX_LEN)..).unwrap_or(id);
     format!(
         "{}_{}_{suffix}",
-        ADJECTIVES[pick(4) % ADJECTIVES.len()],
-        SURNAMES[pick(6) % SURNAMES.len()]
+        ADJECTIVES[word_index(4) % ADJECTIVES.len()],
+        SURNAMES[word_index(6) % SURNAMES.len()]
     )
 }
 

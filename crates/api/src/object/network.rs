@@ -31,7 +31,7 @@ impl Network {
 
     /// Returns the Docker network scope: `swarm`, or `local` for node-local networks.
     pub fn scope(&self) -> &'static str {
-        let is_local = self.id.len() == LOCAL_ID_LEN || name::is_node_network(self.name());
+        let is_local = self.id.len() == LOCAL_ID_LEN || name::is_predefined_network(self.name());
         if is_local { "local" } else { "swarm" }
     }
 

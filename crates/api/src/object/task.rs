@@ -26,7 +26,7 @@ impl Task {
     }
 
     /// Returns whether this is a job task that completed successfully. Such a task is never replaced.
-    pub fn has_finished_job(&self) -> bool {
+    pub fn is_completed_job_task(&self) -> bool {
         self.state() == TaskState::Complete && self.desired_state() == TaskState::Complete
     }
 

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use super::syntax::{Expression, Function, Segment};
-use super::{Context, Expander, Lookup, Source, TemplateError, parse};
+use super::{Context, Expander, Lookup, LookupSource, TemplateError, parse};
 
 /// Cost of evaluating one expression, in bytes of the budget.
 const STEP_COST: usize = 16;
@@ -91,7 +91,7 @@ impl<'a, 'v: 'a> Evaluation<'a, 'v> {
         let context = self.expander.context;
         Ok(match expression {
             Expression::Text(text) => Value::Text(text),
-            Expression::Field(name) => field(context, name),
+            Expression::Field(name) => field_value(context, name),
             Expression::Label(key) => {
                 context.service_labels.get(key).map_or(Value::None, |label| Value::Text(label))
             }
@@ -133,22 +133,22 @@ impl<'a, 'v: 'a> Evaluation<'a, 'v> {
         Ok(false)
     }
 
-    fn resolve(&self, source: Source, key: &str) -> Result<&'a str, TemplateError> {
+    fn resolve(&self, source: LookupSource, key: &str) -> Result<&'a str, TemplateError> {
         let kind = match ((self.lookup)(source, key), source) {
             (Some(data), _) => {
                 // UTF-8 validation reads the entire value.
                 self.expander.charge(data.len())?;
                 return std::str::from_utf8(data).map_err(|_| TemplateError::InvalidUtf8);
             }
-            (None, Source::Env) => return Ok(""),
-            (None, Source::Secret) => "secret",
-            (None, Source::Config) => "config",
+            (None, LookupSource::Env) => return Ok(""),
+            (None, LookupSource::Secret) => "secret",
+            (None, LookupSource::Config) => "config",
         };
         Err(TemplateError::NotFound(format!("{kind} with the target \"{}\"", parse::excerpt(key))))
     }
 }
 
-fn field<'a>(context: &'a Context, name: &str) -> Value<'a> {
+fn field_value<'a>(context: &'a Context, name: &str) -> Value<'a> {
     Value::Text(match name {
         ".Service.ID" => &context.service_id,
         ".Service.Name" => &context.service_name,

@@ -14,28 +14,28 @@ const MAX_EXCERPT_LEN: usize = 80;
 
 /// An unterminated `{{if}}`, with its completed branches and the condition of the current branch.
 struct OpenConditional {
-    outer: Vec<Segment>,
+    outer_segments: Vec<Segment>,
     branches: Vec<(Option<Expression>, Vec<Segment>)>,
     condition: Option<Expression>,
 }
 
 /// Parses an environment value, a hostname or a mount.
-pub fn value(text: &str) -> Result<Template, TemplateError> {
-    Parser { is_file: false, ..Parser::default() }.parse(text)
+pub fn parse_value(text: &str) -> Result<Template, TemplateError> {
+    Parser { allows_lookups: false, ..Parser::default() }.parse(text)
 }
 
 /// Parses a config or secret.
-pub fn file(text: &str) -> Result<Template, TemplateError> {
-    Parser { is_file: true, ..Parser::default() }.parse(text)
+pub fn parse_file(text: &str) -> Result<Template, TemplateError> {
+    Parser { allows_lookups: true, ..Parser::default() }.parse(text)
 }
 
 #[derive(Default)]
 struct Parser {
     /// Number of tokens parsed so far, plus one for each placeholder.
-    tokens: usize,
-    is_file: bool,
+    token_count: usize,
+    allows_lookups: bool,
     segments: Vec<Segment>,
-    open: Vec<OpenConditional>,
+    open_conditionals: Vec<OpenConditional>,
 }
 
 impl Parser {
@@ -57,7 +57,7 @@ impl Parser {
             remaining = if trims_after { remainder.trim_start() } else { remainder };
         }
         self.push_text(remaining);
-        if self.open.is_empty() {
+        if self.open_conditionals.is_empty() {
             Ok(Template { segments: self.segments })
         } else {
             Err(TemplateError::Unbalanced("an {{if}} has no {{end}}"))
@@ -78,12 +78,16 @@ impl Parser {
         let (keyword, rest) = action.split_once(char::is_whitespace).unwrap_or((action, ""));
         match keyword {
             "if" => {
-                if self.open.len() >= MAX_DEPTH {
+                if self.open_conditionals.len() >= MAX_DEPTH {
                     return Err(TemplateError::Unbalanced("{{if}} is nested too deeply"));
                 }
                 let condition = Some(self.parse_expression(rest, action)?);
-                let outer = std::mem::take(&mut self.segments);
-                self.open.push(OpenConditional { outer, branches: Vec::new(), condition });
+                let outer_segments = std::mem::take(&mut self.segments);
+                self.open_conditionals.push(OpenConditional {
+                    outer_segments,
+                    branches: Vec::new(),
+                    condition,
+                });
             }
             "else" => {
                 let condition = match rest.trim() {
@@ -94,13 +98,13 @@ impl Parser {
                     },
                 };
                 let segments = std::mem::take(&mut self.segments);
-                let open = self.open.last_mut().ok_or(UNMATCHED_END)?;
+                let open = self.open_conditionals.last_mut().ok_or(UNMATCHED_END)?;
                 let finished = std::mem::replace(&mut open.condition, condition);
                 open.branches.push((finished, segments));
             }
             "end" => {
-                let mut open = self.open.pop().ok_or(UNMATCHED_END)?;
-                let segments = std::mem::replace(&mut self.segments, open.outer);
+                let mut open = self.open_conditionals.pop().ok_or(UNMATCHED_END)?;
+                let segments = std::mem::replace(&mut self.segments, open.outer_segments);
                 open.branches.push((open.condition, segments));
                 self.segments.push(Segment::Conditional(open.branches));
             }
@@ -119,10 +123,10 @@ impl Parser {
     }
 
     fn count_tokens(&mut self, tokens: usize) -> Result<(), TemplateError> {
-        self.tokens += tokens;
+        self.token_count += tokens;
         let (scope, max) = if tokens > MAX_ACTION_TOKENS {
             ("a placeholder", MAX_ACTION_TOKENS)
-        } else if self.tokens > MAX_TOKENS {
+        } else if self.token_count > MAX_TOKENS {
             ("a template", MAX_TOKENS)
         } else {
             return Ok(());
@@ -135,9 +139,11 @@ impl Parser {
         let unknown = || TemplateError::Unknown(excerpt(action));
         let tokens = tokenize(text).ok_or_else(unknown)?;
         self.count_tokens(tokens.len())?;
-        let mut parser =
-            ExpressionParser { tokens: tokens.into_iter().peekable(), is_file: self.is_file };
-        let expression = parser.pipeline(0).ok_or_else(unknown)?;
+        let mut parser = ExpressionParser {
+            tokens: tokens.into_iter().peekable(),
+            allows_lookups: self.allows_lookups,
+        };
+        let expression = parser.parse_pipeline(0).ok_or_else(unknown)?;
         match parser.tokens.next() {
             None => Ok(expression),
             Some(_) => Err(unknown()),
@@ -193,8 +199,8 @@ fn parse_quoted(text: &str) -> Option<(String, usize)> {
 enum Token {
     Text(String),
     Ident(String),
-    Open,
-    Close,
+    OpenParen,
+    CloseParen,
     Pipe,
 }
 
@@ -210,7 +216,8 @@ fn tokenize(text: &str) -> Option<Vec<Token>> {
                 length
             }
             '(' | ')' | '|' => {
-                let symbols = [('(', Token::Open), (')', Token::Close), ('|', Token::Pipe)];
+                let symbols =
+                    [('(', Token::OpenParen), (')', Token::CloseParen), ('|', Token::Pipe)];
                 tokens
                     .extend(symbols.into_iter().find(|(c, _)| *c == first).map(|(_, token)| token));
                 1
@@ -229,16 +236,16 @@ fn tokenize(text: &str) -> Option<Vec<Token>> {
 
 struct ExpressionParser {
     tokens: std::iter::Peekable<std::vec::IntoIter<Token>>,
-    is_file: bool,
+    allows_lookups: bool,
 }
 
 impl ExpressionParser {
     /// Parses a pipeline. `a | b` is equivalent to `b a`.
-    fn pipeline(&mut self, depth: usize) -> Option<Expression> {
-        let mut value = self.command(depth, None)?;
+    fn parse_pipeline(&mut self, depth: usize) -> Option<Expression> {
+        let mut value = self.parse_command(depth, None)?;
         let mut pipes = 0;
         while self.tokens.next_if(|token| matches!(token, Token::Pipe)).is_some() {
-            value = self.command(depth, Some(value))?;
+            value = self.parse_command(depth, Some(value))?;
             pipes += 1;
             if pipes > MAX_DEPTH {
                 return None;
@@ -248,29 +255,33 @@ impl ExpressionParser {
     }
 
     /// Parses an operand or a function call. `last` is the piped-in final argument.
-    fn command(&mut self, depth: usize, last: Option<Expression>) -> Option<Expression> {
+    fn parse_command(
+        &mut self,
+        depth: usize,
+        piped_argument: Option<Expression>,
+    ) -> Option<Expression> {
         let function = match self.tokens.peek()? {
-            Token::Ident(ident) => Function::parse(ident, self.is_file),
+            Token::Ident(ident) => Function::parse(ident, self.allows_lookups),
             _ => None,
         };
         let Some(function) = function else {
-            return if last.is_none() { self.operand(depth) } else { None };
+            return if piped_argument.is_none() { self.parse_operand(depth) } else { None };
         };
         self.tokens.next();
         let mut arguments = Vec::new();
-        while !matches!(self.tokens.peek(), None | Some(Token::Close | Token::Pipe)) {
-            arguments.push(self.operand(depth)?);
+        while !matches!(self.tokens.peek(), None | Some(Token::CloseParen | Token::Pipe)) {
+            arguments.push(self.parse_operand(depth)?);
         }
-        arguments.extend(last);
+        arguments.extend(piped_argument);
         function.accepts_arity(arguments.len()).then_some(Expression::Call(function, arguments))
     }
 
-    fn operand(&mut self, depth: usize) -> Option<Expression> {
+    fn parse_operand(&mut self, depth: usize) -> Option<Expression> {
         match self.tokens.next()? {
             Token::Text(text) => Some(Expression::Text(text)),
-            Token::Open if depth < MAX_DEPTH => {
-                let inner = self.pipeline(depth + 1)?;
-                matches!(self.tokens.next()?, Token::Close).then_some(inner)
+            Token::OpenParen if depth < MAX_DEPTH => {
+                let inner = self.parse_pipeline(depth + 1)?;
+                matches!(self.tokens.next()?, Token::CloseParen).then_some(inner)
             }
             Token::Ident(ident) => {
                 if let Some(label) = ident.strip_prefix(".Service.Labels.") {

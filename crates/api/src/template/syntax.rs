@@ -1,6 +1,6 @@
 //! The syntax tree of a template.
 
-use super::Source;
+use super::LookupSource;
 
 /// A parsed template.
 #[derive(Debug)]
@@ -64,12 +64,12 @@ pub enum Function {
     And,
     Or,
     Not,
-    Lookup(Source),
+    Lookup(LookupSource),
 }
 
 impl Function {
     /// Parses a function name. Lookup functions are available only if `is_file` is true.
-    pub fn parse(name: &str, is_file: bool) -> Option<Self> {
+    pub fn parse(name: &str, allows_lookups: bool) -> Option<Self> {
         Some(match name {
             "index" => Self::Index,
             "eq" => Self::Equal,
@@ -77,9 +77,9 @@ impl Function {
             "and" => Self::And,
             "or" => Self::Or,
             "not" => Self::Not,
-            "env" if is_file => Self::Lookup(Source::Env),
-            "secret" if is_file => Self::Lookup(Source::Secret),
-            "config" if is_file => Self::Lookup(Source::Config),
+            "env" if allows_lookups => Self::Lookup(LookupSource::Env),
+            "secret" if allows_lookups => Self::Lookup(LookupSource::Secret),
+            "config" if allows_lookups => Self::Lookup(LookupSource::Config),
             _ => return None,
         })
     }

@@ -9,7 +9,7 @@ use http_body::{Body, Frame, SizeHint};
 use tokio::time::{Sleep, sleep};
 use tonic::Status;
 
-use super::{Admitted, BoxError, Protocol};
+use super::{AdmittedRequest, BoxError, Protocol};
 use crate::exceeded::{Exceeded, Resource};
 
 /// Bytes before each gRPC message: a compression flag and a big-endian length.
@@ -18,58 +18,65 @@ const PREFIX_LEN: usize = 5;
 /// Request body that enforces the caller's budget as the handler reads it.
 pub struct RequestBody<B> {
     inner: B,
-    admitted: Arc<Admitted>,
+    admitted: Arc<AdmittedRequest>,
     deadline: Option<Pin<Box<Sleep>>>,
     /// For gRPC, the incomplete prefix of the next message.
     prefix: Vec<u8>,
     /// For gRPC, bytes of the current message that have not arrived.
-    missing: usize,
+    remaining_message_bytes: usize,
     /// For HTTP, bytes that have been reserved.
-    reserved: usize,
+    reserved_bytes: usize,
 }
 
 impl<B> RequestBody<B> {
-    pub(super) fn new(inner: B, admitted: Arc<Admitted>) -> Self {
+    pub(super) fn new(inner: B, admitted: Arc<AdmittedRequest>) -> Self {
         let deadline = admitted.account.limits().body_timeout.map(|time| Box::pin(sleep(time)));
-        Self { inner, admitted, deadline, prefix: Vec::new(), missing: 0, reserved: 0 }
+        Self {
+            inner,
+            admitted,
+            deadline,
+            prefix: Vec::new(),
+            remaining_message_bytes: 0,
+            reserved_bytes: 0,
+        }
     }
 
     /// Reserves the declared length of each message, because the decoder allocates it as soon as it reads the prefix.
-    fn count_grpc(&mut self, mut data: &[u8]) -> Result<(), Exceeded> {
+    fn reserve_grpc(&mut self, mut data: &[u8]) -> Result<(), Exceeded> {
         let mut largest = None;
         while !data.is_empty() {
-            let skipped = self.missing.min(data.len());
-            self.missing -= skipped;
+            let skipped = self.remaining_message_bytes.min(data.len());
+            self.remaining_message_bytes -= skipped;
             data = &data[skipped..];
             let (part, rest) = data.split_at((PREFIX_LEN - self.prefix.len()).min(data.len()));
             self.prefix.extend_from_slice(part);
             data = rest;
             if let [_, a, b, c, d] = self.prefix[..] {
                 self.prefix.clear();
-                self.missing = u32::from_be_bytes([a, b, c, d]) as usize;
-                largest = largest.max(Some(self.missing));
+                self.remaining_message_bytes = u32::from_be_bytes([a, b, c, d]) as usize;
+                largest = largest.max(Some(self.remaining_message_bytes));
             }
         }
         let Some(length) = largest else { return Ok(()) };
         if length > self.admitted.account.limits().message_bytes {
             return Err(self.too_large());
         }
-        let mut message = self.admitted.message.lock();
+        let mut message = self.admitted.message_reservation.lock();
         *message = None;
-        *message = Some(self.admitted.account.reserve(length)?);
+        *message = Some(self.admitted.account.reserve_request_bytes(length)?);
         Ok(())
     }
 
     /// Reserves bytes as they arrive, up to the largest body that a handler buffers.
-    fn count_http(&mut self, length: usize) -> Result<(), Exceeded> {
+    fn reserve_http(&mut self, length: usize) -> Result<(), Exceeded> {
         let account = &self.admitted.account;
-        let allowed = account.limits().message_bytes - self.reserved;
-        if length > allowed && !account.caller().tier.may_upload() {
+        let allowed = account.limits().message_bytes - self.reserved_bytes;
+        if length > allowed && !account.caller().tier.allows_large_uploads() {
             return Err(self.too_large());
         }
-        let more = account.reserve(length.min(allowed))?;
-        self.reserved += length.min(allowed);
-        match &mut *self.admitted.message.lock() {
+        let more = account.reserve_request_bytes(length.min(allowed))?;
+        self.reserved_bytes += length.min(allowed);
+        match &mut *self.admitted.message_reservation.lock() {
             Some(reservation) => reservation.merge(more),
             none => *none = Some(more),
         }
@@ -85,7 +92,7 @@ impl<B> RequestBody<B> {
     fn too_slow(&self) -> Exceeded {
         let account = &self.admitted.account;
         let seconds = account.limits().body_timeout.unwrap_or_default().as_secs();
-        account.exceeded(Resource::BodyTime, format!("at most {seconds} s to send a request"))
+        account.exceeded(Resource::BodyTimeout, format!("at most {seconds} s to send a request"))
     }
 
     fn fail(&self, exceeded: Exceeded) -> BoxError {
@@ -119,8 +126,8 @@ where
             }
         };
         let counted = match (frame.data_ref(), self.admitted.protocol) {
-            (Some(data), Protocol::Grpc) => self.count_grpc(data),
-            (Some(data), Protocol::Http) => self.count_http(data.len()),
+            (Some(data), Protocol::Grpc) => self.reserve_grpc(data),
+            (Some(data), Protocol::Http) => self.reserve_http(data.len()),
             (None, _) => Ok(()),
         };
         Poll::Ready(Some(counted.map(|()| frame).map_err(|exceeded| self.fail(exceeded))))

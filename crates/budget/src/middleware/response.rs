@@ -9,7 +9,7 @@ use http::HeaderMap;
 use http_body::{Body, Frame, SizeHint};
 use tonic::Status;
 
-use super::{Admitted, BoxError, Protocol};
+use super::{AdmittedRequest, BoxError, Protocol};
 use crate::account::Reservation;
 use crate::exceeded::Exceeded;
 
@@ -19,13 +19,13 @@ const MAX_CHUNK_SIZE: usize = 16 << 10;
 /// Response body that enforces the caller's budget as it is sent.
 pub struct ResponseBody<B> {
     inner: B,
-    admitted: Arc<Admitted>,
+    admitted: Arc<AdmittedRequest>,
     unsent: Option<(Bytes, Reservation)>,
     has_failed: bool,
 }
 
 impl<B> ResponseBody<B> {
-    pub(super) fn new(inner: B, admitted: Arc<Admitted>) -> Self {
+    pub(super) fn new(inner: B, admitted: Arc<AdmittedRequest>) -> Self {
         Self { inner, admitted, unsent: None, has_failed: false }
     }
 

@@ -33,13 +33,14 @@ fn layer_paths(line: &str) -> Result<Vec<String>> {
     let mut items = Vec::new();
     for source in &copy.sources {
         items.push(match source {
-            Source::Path(path) => Item::Files(sources::find(&context, path)?),
-            Source::Heredoc(heredoc) => {
-                Item::Text { name: heredoc.name.clone(), text: heredoc.content.clone() }
-            }
+            Source::Path(path) => CopySource::Files(sources::find(&context, path)?),
+            Source::Heredoc(heredoc) => CopySource::Heredoc {
+                name: heredoc.delimiter.clone(),
+                text: heredoc.content.clone(),
+            },
         });
     }
-    let target = crate::image_state::clean(&Path::new("/").join(&copy.target));
+    let target = crate::image_state::normalize_path(&Path::new("/").join(&copy.target));
     let entries = layer_entries(&copy, items, &target, image, 0)?;
     let mut archive = Vec::new();
     entries.write(&mut archive, None).unwrap();
@@ -79,8 +80,8 @@ fn extracted_archive_replaces_existing_entries() {
         fs::create_dir_all(dir.path().join("old").join(file)).unwrap();
     }
     let old = Tree::new(vec![dir.path().join("old")]);
-    let root = context.walk(Path::new("src"), true).unwrap().target().unwrap().clone();
-    let mut entries = Entries::new(old, 7);
+    let root = context.resolve(Path::new("src"), true).unwrap().target().unwrap().clone();
+    let mut entries = LayerEntries::new(old, 7);
     entries.add_unpacked(&root, Path::new("/")).unwrap();
     entries.add_unpacked(&root, Path::new("/new")).unwrap();
     let mut archive = Vec::new();

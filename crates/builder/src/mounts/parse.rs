@@ -2,7 +2,7 @@
 
 /// Type of a `RUN` mount.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum MountType {
     Bind,
     Cache,
     Tmpfs,
@@ -23,7 +23,7 @@ pub enum Sharing {
 /// A parsed `--mount` option.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MountSpec {
-    pub kind: Kind,
+    pub kind: MountType,
     pub target: String,
     pub source: String,
     pub from: Option<String>,
@@ -59,7 +59,7 @@ impl MountSpec {
         };
         for field in text.split(',').map(str::trim).filter(|field| !field.is_empty()) {
             let (name, value) = field.split_once('=').unwrap_or((field, ""));
-            spec.set(&name.to_ascii_lowercase(), value)?;
+            spec.set_option(&name.to_ascii_lowercase(), value)?;
         }
         spec.finalize()
     }
@@ -69,8 +69,8 @@ impl MountSpec {
         self.id.as_deref().unwrap_or("default")
     }
 
-    fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
-        use Kind::{Bind, Cache, Secret, Ssh, Tmpfs};
+    fn set_option(&mut self, name: &str, value: &str) -> Result<(), String> {
+        use MountType::{Bind, Cache, Secret, Ssh, Tmpfs};
         let parse_bool = || match value {
             "" | "true" | "1" => Ok(true),
             "false" | "0" => Ok(false),
@@ -111,7 +111,7 @@ impl MountSpec {
 
     /// Applies defaults and checks the required fields.
     fn finalize(mut self) -> Result<Self, String> {
-        if self.kind == Kind::Secret {
+        if self.kind == MountType::Secret {
             if self.id.is_none() {
                 self.id = self.target.rsplit('/').next().map(str::to_owned);
             }
@@ -121,21 +121,21 @@ impl MountSpec {
                 self.target = format!("/run/secrets/{id}");
             }
         }
-        match self.target.is_empty() && self.kind != Kind::Ssh {
+        match self.target.is_empty() && self.kind != MountType::Ssh {
             true => Err("mount requires a target".to_owned()),
             false => Ok(self),
         }
     }
 }
 
-fn parse_kind(text: &str) -> Result<Kind, String> {
+fn parse_kind(text: &str) -> Result<MountType, String> {
     let name = text.split(',').find_map(|field| field.trim().strip_prefix("type="));
     match name.unwrap_or("bind") {
-        "bind" => Ok(Kind::Bind),
-        "cache" => Ok(Kind::Cache),
-        "tmpfs" => Ok(Kind::Tmpfs),
-        "secret" => Ok(Kind::Secret),
-        "ssh" => Ok(Kind::Ssh),
+        "bind" => Ok(MountType::Bind),
+        "cache" => Ok(MountType::Cache),
+        "tmpfs" => Ok(MountType::Tmpfs),
+        "secret" => Ok(MountType::Secret),
+        "ssh" => Ok(MountType::Ssh),
         other => Err(format!("unsupported mount type \"{other}\"")),
     }
 }
@@ -162,10 +162,10 @@ mod tests {
     fn parses_mounts_with_defaults() {
         let cache =
             MountSpec::parse("type=cache,target=/c,sharing=locked,uid=5,mode=0700").unwrap();
-        assert_eq!((cache.kind, cache.sharing), (Kind::Cache, Sharing::Locked));
+        assert_eq!((cache.kind, cache.sharing), (MountType::Cache, Sharing::Locked));
         assert_eq!((cache.owner, cache.mode), ((5, 0), Some(0o700)));
         let bind = MountSpec::parse("source=a,dst=/b,rw").unwrap();
-        assert!(bind.kind == Kind::Bind && bind.is_writable && bind.source == "a");
+        assert!(bind.kind == MountType::Bind && bind.is_writable && bind.source == "a");
         let secret = MountSpec::parse("type=secret,id=key").unwrap();
         assert_eq!(secret.target, "/run/secrets/key");
         assert_eq!(MountSpec::parse("type=tmpfs,target=/t,size=64m").unwrap().size, Some(64 << 20));

@@ -9,12 +9,12 @@ use tokio::net::UnixListener;
 use tokio::task::JoinSet;
 
 use super::parse::MountSpec;
-use super::{Mounts, bind};
+use super::{RunMounts, bind_mount};
 use crate::error::{BuildError, Result};
 use crate::stage::Stage;
 
 /// File name of the socket on the host.
-const SOCKET: &str = "agent";
+const SOCKET_NAME: &str = "agent";
 /// Maximum concurrent agent connections per command. Additional connections wait.
 const MAX_CONNECTIONS: usize = 16;
 const AUTH_SOCK_VAR: &str = "SSH_AUTH_SOCK";
@@ -27,14 +27,14 @@ impl Stage {
         &self,
         spec: &MountSpec,
         target: PathBuf,
-        mounts: &mut Mounts,
+        mounts: &mut RunMounts,
     ) -> Result<()> {
         let dir = self.session.images().create_temp_dir()?;
-        let path = dir.path().join(SOCKET);
+        let path = dir.path().join(SOCKET_NAME);
         let context = || "create SSH agent socket";
         // Bind through a directory descriptor, because socket paths are limited in length.
         let dir_fd = File::open(dir.path()).map_err(BuildError::io(context()))?;
-        let short_path = format!("/proc/self/fd/{}/{SOCKET}", dir_fd.as_raw_fd());
+        let short_path = format!("/proc/self/fd/{}/{SOCKET_NAME}", dir_fd.as_raw_fd());
         let listener = UnixListener::bind(short_path).map_err(BuildError::io(context()))?;
         let (mode, (uid, gid)) = (spec.mode.unwrap_or(DEFAULT_MODE), spec.owner);
         std::fs::set_permissions(&path, Permissions::from_mode(mode))
@@ -48,13 +48,13 @@ impl Stage {
                     connections.join_next().await;
                 }
                 let (credentials, id) = (credentials.clone(), id.clone());
-                connections.spawn(async move { credentials.forward_agent(&id, stream).await });
+                connections.spawn(async move { credentials.forward_ssh_agent(&id, stream).await });
             }
         });
         if !mounts.env.iter().any(|variable| variable.starts_with(AUTH_SOCK_VAR)) {
             mounts.env.push(format!("{AUTH_SOCK_VAR}={}", target.display()));
         }
-        mounts.mounts.push(bind(path, target, false));
+        mounts.mounts.push(bind_mount(path, target, false));
         mounts._dirs.push(dir);
         Ok(())
     }

@@ -9,37 +9,37 @@ use crate::proto::Stat;
 
 /// File type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum FileKind {
     File,
     Dir,
-    Link,
-    Pipe,
+    Symlink,
+    Fifo,
     Socket,
     Device,
 }
 
 /// Go's file type bits. A character device has both the device bit and [`CHAR_DEVICE`].
-const TYPE_BITS: [(u32, Kind); 5] = [
-    (1 << 31, Kind::Dir),
-    (1 << 27, Kind::Link),
-    (1 << 26, Kind::Device),
-    (1 << 25, Kind::Pipe),
-    (1 << 24, Kind::Socket),
+const TYPE_BITS: [(u32, FileKind); 5] = [
+    (1 << 31, FileKind::Dir),
+    (1 << 27, FileKind::Symlink),
+    (1 << 26, FileKind::Device),
+    (1 << 25, FileKind::Fifo),
+    (1 << 24, FileKind::Socket),
 ];
 const CHAR_DEVICE: u32 = 1 << 21;
 /// Setuid, setgid and sticky bits, as pairs of Go and Unix values.
 const SPECIAL_BITS: [(u32, u32); 3] = [(1 << 23, 0o4000), (1 << 22, 0o2000), (1 << 20, 0o1000)];
-const PERMISSIONS: u32 = 0o777;
+const PERMISSION_BITS: u32 = 0o777;
 
 /// Returns the file type of a Go file mode.
-pub fn kind(mode: u32) -> Kind {
-    TYPE_BITS.into_iter().find(|(bit, _)| mode & bit != 0).map_or(Kind::File, |(_, kind)| kind)
+pub fn file_kind(mode: u32) -> FileKind {
+    TYPE_BITS.into_iter().find(|(bit, _)| mode & bit != 0).map_or(FileKind::File, |(_, kind)| kind)
 }
 
 /// Converts a Go file mode to Unix permission bits.
 pub fn permissions(mode: u32) -> u32 {
     let special = SPECIAL_BITS.into_iter().filter(|(go_bit, _)| mode & go_bit != 0);
-    special.fold(mode & PERMISSIONS, |bits, (_, unix_bit)| bits | unix_bit)
+    special.fold(mode & PERMISSION_BITS, |bits, (_, unix_bit)| bits | unix_bit)
 }
 
 /// Builds the `Stat` message for an image file. `target` is only set for symlinks.
@@ -74,7 +74,7 @@ fn to_go_mode(mode: u32) -> u32 {
         _ => 0,
     };
     let special = SPECIAL_BITS.into_iter().filter(|(_, unix_bit)| mode & unix_bit != 0);
-    special.fold(kind | (mode & PERMISSIONS), |bits, (go_bit, _)| bits | go_bit)
+    special.fold(kind | (mode & PERMISSION_BITS), |bits, (go_bit, _)| bits | go_bit)
 }
 
 #[cfg(test)]
@@ -84,14 +84,14 @@ mod tests {
     #[test]
     fn file_modes_round_trip() {
         for (mode, expected) in [
-            (0o100_644, Kind::File),
-            (0o041_777, Kind::Dir),
-            (0o104_755, Kind::File),
-            (0o120_777, Kind::Link),
-            (0o020_600, Kind::Device),
-            (0o010_600, Kind::Pipe),
+            (0o100_644, FileKind::File),
+            (0o041_777, FileKind::Dir),
+            (0o104_755, FileKind::File),
+            (0o120_777, FileKind::Symlink),
+            (0o020_600, FileKind::Device),
+            (0o010_600, FileKind::Fifo),
         ] {
-            assert_eq!(kind(to_go_mode(mode)), expected, "{mode:o}");
+            assert_eq!(file_kind(to_go_mode(mode)), expected, "{mode:o}");
             assert_eq!(permissions(to_go_mode(mode)), mode & 0o7777, "{mode:o}");
         }
         assert_eq!(to_go_mode(0o041_777), 0x8010_01ff);

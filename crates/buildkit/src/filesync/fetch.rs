@@ -34,7 +34,7 @@ pub struct FetchOptions<'a> {
 pub struct FetchResult {
     pub dir: Arc<TempDir>,
     /// Bytes of file content transferred.
-    pub received: u64,
+    pub received_bytes: u64,
 }
 
 /// Fetches a directory. Files that are unchanged from `previous` are not transferred again.
@@ -46,11 +46,12 @@ pub async fn fetch(
 ) -> Result<FetchResult> {
     let (replies, requests) = mpsc::channel(PACKET_QUEUE_SIZE);
     let mut request = Request::new(ReceiverStream::new(requests));
-    options.write(request.metadata_mut());
+    options.write_metadata(request.metadata_mut());
     let mut packets = session.files().diff_copy(request).await?.into_inner();
     let (sender, receiver) = mpsc::channel(PACKET_QUEUE_SIZE);
     let images = images.clone();
-    let writer = tokio::task::spawn_blocking(move || write(&images, previous, receiver, &replies));
+    let writer =
+        tokio::task::spawn_blocking(move || write_packets(&images, previous, receiver, &replies));
     while let Some(packet) = packets.message().await? {
         if sender.send(packet).await.is_err() {
             // The writer has failed; its error is returned below.
@@ -62,7 +63,7 @@ pub async fn fetch(
 }
 
 /// Writes incoming packets to a new directory. Performs blocking I/O.
-fn write(
+fn write_packets(
     images: &ImageStore,
     previous: Option<Arc<TempDir>>,
     mut packets: mpsc::Receiver<Packet>,
@@ -77,16 +78,16 @@ fn write(
         for reply in receiver.handle(packet)? {
             replies.blocking_send(reply).map_err(|_| ReceiveError::Incomplete)?;
         }
-        if receiver.received >= next_check {
+        if receiver.received_bytes >= next_check {
             images.check_disk_space()?;
-            next_check = receiver.received + DISK_CHECK_INTERVAL;
+            next_check = receiver.received_bytes + DISK_CHECK_INTERVAL;
         }
     }
-    Ok(FetchResult { dir: Arc::new(dir), received: receiver.received })
+    Ok(FetchResult { dir: Arc::new(dir), received_bytes: receiver.received_bytes })
 }
 
 impl FetchOptions<'_> {
-    fn write(&self, metadata: &mut MetadataMap) {
+    fn write_metadata(&self, metadata: &mut MetadataMap) {
         append_metadata(metadata, "dir-name", &[self.name.to_owned()]);
         append_metadata(metadata, "followpaths", &self.include);
         append_metadata(metadata, "exclude-patterns", &self.exclude);
@@ -122,7 +123,8 @@ mod tests {
     fn encodes_non_ascii_header_values() {
         let mut metadata = MetadataMap::new();
         let exclude = vec!["*.log".to_owned(), "\u{fc}ber".to_owned()];
-        FetchOptions { name: "context", include: Vec::new(), exclude }.write(&mut metadata);
+        FetchOptions { name: "context", include: Vec::new(), exclude }
+            .write_metadata(&mut metadata);
         let values = |name: &str| {
             let entries = metadata.get_all(name).into_iter();
             entries.map(|value| value.to_str().unwrap().to_owned()).collect::<Vec<_>>()

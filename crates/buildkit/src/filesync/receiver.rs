@@ -10,7 +10,7 @@ use std::path::{Component, Path, PathBuf};
 use rustix::fs::{AtFlags, CWD, FileType, Mode, Timespec, Timestamps, XattrFlags};
 use swarm_engine::image::{Node, Tree};
 
-use super::attributes::{Kind, kind, permissions};
+use super::attributes::{FileKind, file_kind, permissions};
 use crate::error::ReceiveError;
 use crate::proto::{Packet, PacketType, Stat};
 
@@ -23,7 +23,7 @@ const MAX_FILES: u32 = 2_000_000;
 const MAX_PATH: usize = 4095;
 const MAX_NAME: usize = 255;
 /// Extended attribute for file capabilities, which images preserve.
-const CAPABILITY: &str = "security.capability";
+const CAPABILITY_XATTR: &str = "security.capability";
 
 /// Receives a directory. All methods perform blocking I/O.
 pub struct Receiver {
@@ -34,16 +34,16 @@ pub struct Receiver {
     cached_parent: Option<(PathBuf, Option<Node>)>,
     /// Index of the next file.
     next_id: u32,
-    dirs: BTreeSet<PathBuf>,
-    queued: VecDeque<(u32, Stat)>,
-    open: BTreeMap<u32, (File, Stat)>,
+    created_dirs: BTreeSet<PathBuf>,
+    files_to_request: VecDeque<(u32, Stat)>,
+    requested_files: BTreeMap<u32, (File, Stat)>,
     /// Hard links and directory timestamps, which are applied last.
-    links: Vec<(PathBuf, PathBuf)>,
-    times: Vec<(PathBuf, i64)>,
+    hard_links: Vec<(PathBuf, PathBuf)>,
+    dir_mtimes: Vec<(PathBuf, i64)>,
     listing_complete: bool,
     is_done: bool,
     /// Bytes of file content received.
-    pub received: u64,
+    pub received_bytes: u64,
 }
 
 impl Receiver {
@@ -54,14 +54,14 @@ impl Receiver {
             previous,
             cached_parent: None,
             next_id: 0,
-            dirs: BTreeSet::new(),
-            queued: VecDeque::new(),
-            open: BTreeMap::new(),
-            links: Vec::new(),
-            times: Vec::new(),
+            created_dirs: BTreeSet::new(),
+            files_to_request: VecDeque::new(),
+            requested_files: BTreeMap::new(),
+            hard_links: Vec::new(),
+            dir_mtimes: Vec::new(),
             listing_complete: false,
             is_done: false,
-            received: 0,
+            received_bytes: 0,
         }
     }
 
@@ -84,15 +84,15 @@ impl Receiver {
             (PacketType::PacketReq, _) => return Err(ReceiveError::UnexpectedPacket),
         }
         let mut replies = Vec::new();
-        while self.open.len() < MAX_PENDING_REQUESTS
-            && let Some((id, stat)) = self.queued.pop_front()
+        while self.requested_files.len() < MAX_PENDING_REQUESTS
+            && let Some((id, stat)) = self.files_to_request.pop_front()
         {
             let path = self.root.join(&stat.path);
             let file = OpenOptions::new().write(true).create_new(true).open(&path);
-            self.open.insert(id, (file.map_err(write_error(&path))?, stat));
+            self.requested_files.insert(id, (file.map_err(write_error(&path))?, stat));
             replies.push(new_packet(PacketType::PacketReq, id));
         }
-        if self.listing_complete && self.open.is_empty() && !self.is_done {
+        if self.listing_complete && self.requested_files.is_empty() && !self.is_done {
             self.finish()?;
             // Send the final packet only once.
             self.listing_complete = false;
@@ -112,42 +112,42 @@ impl Receiver {
         // Later writes must use the validated path.
         stat.path = path.to_string_lossy().into_owned();
         let dest = self.root.join(&path);
-        if kind(stat.mode) == Kind::Dir {
+        if file_kind(stat.mode) == FileKind::Dir {
             self.create_dirs(&path)?;
-            self.times.push((dest.clone(), stat.mod_time));
+            self.dir_mtimes.push((dest.clone(), stat.mod_time));
             return set_mode(&dest, stat.mode);
         }
         self.create_dirs(path.parent().unwrap_or(Path::new("")))?;
-        match kind(stat.mode) {
-            Kind::File if !stat.linkname.is_empty() => {
+        match file_kind(stat.mode) {
+            FileKind::File if !stat.linkname.is_empty() => {
                 let target = validate_path(&stat.linkname)?;
                 let parent = target.parent().filter(|parent| *parent != Path::new(""));
-                if parent.is_some_and(|parent| !self.dirs.contains(parent)) {
+                if parent.is_some_and(|parent| !self.created_dirs.contains(parent)) {
                     let reason = "hard link target does not exist";
                     return Err(ReceiveError::UnsafePath { path: stat.path, reason });
                 }
-                self.links.push((self.root.join(target), dest));
+                self.hard_links.push((self.root.join(target), dest));
                 Ok(())
             }
-            Kind::File => {
+            FileKind::File => {
                 let unchanged = self.find_unchanged(&path, &stat);
                 if unchanged.is_none_or(|unchanged| fs::hard_link(unchanged, &dest).is_err()) {
-                    self.queued.push_back((id, stat));
+                    self.files_to_request.push_back((id, stat));
                 }
                 Ok(())
             }
-            Kind::Link => {
+            FileKind::Symlink => {
                 std::os::unix::fs::symlink(&stat.linkname, &dest).map_err(write_error(&dest))?;
                 set_mtime(&dest, stat.mod_time)
             }
-            Kind::Pipe => {
+            FileKind::Fifo => {
                 let mode = Mode::from_raw_mode(permissions(stat.mode));
                 rustix::fs::mknodat(CWD, &dest, FileType::Fifo, mode, 0)
                     .map_err(|error| write_error(&dest)(error.into()))
             }
             // Skip sockets, which are useless without their listener.
-            Kind::Socket => Ok(()),
-            Kind::Dir | Kind::Device => Err(ReceiveError::UnsafePath {
+            FileKind::Socket => Ok(()),
+            FileKind::Dir | FileKind::Device => Err(ReceiveError::UnsafePath {
                 path: stat.path,
                 reason: "device files are not allowed in a build context",
             }),
@@ -159,11 +159,11 @@ impl Receiver {
         let ancestors: Vec<&Path> =
             path.ancestors().filter(|path| *path != Path::new("")).collect();
         for path in ancestors.into_iter().rev() {
-            if !self.dirs.contains(path) {
+            if !self.created_dirs.contains(path) {
                 let dest = self.root.join(path);
                 // Fails if the client has already sent a non-directory with this name.
                 fs::create_dir(&dest).map_err(write_error(&dest))?;
-                self.dirs.insert(path.to_owned());
+                self.created_dirs.insert(path.to_owned());
             }
         }
         Ok(())
@@ -173,7 +173,7 @@ impl Receiver {
     fn find_unchanged(&mut self, path: &Path, stat: &Stat) -> Option<PathBuf> {
         let (parent, name) = (path.parent()?, path.file_name()?);
         if self.cached_parent.as_ref().is_none_or(|(cached, _)| cached != parent) {
-            let walk = self.previous.walk(parent, false).ok();
+            let walk = self.previous.resolve(parent, false).ok();
             let dir = walk.and_then(|walk| walk.target().cloned()).filter(Node::is_dir);
             self.cached_parent = Some((parent.to_owned(), dir));
         }
@@ -190,28 +190,29 @@ impl Receiver {
 
     /// Writes a chunk of a file. An empty chunk marks the end of the file.
     fn handle_data(&mut self, id: u32, data: &[u8]) -> Result<(), ReceiveError> {
-        let (file, stat) = self.open.get_mut(&id).ok_or(ReceiveError::UnexpectedPacket)?;
+        let (file, stat) =
+            self.requested_files.get_mut(&id).ok_or(ReceiveError::UnexpectedPacket)?;
         if !data.is_empty() {
-            self.received += data.len() as u64;
+            self.received_bytes += data.len() as u64;
             return file.write_all(data).map_err(write_error(Path::new(&stat.path)));
         }
-        let Some((file, stat)) = self.open.remove(&id) else { return Ok(()) };
+        let Some((file, stat)) = self.requested_files.remove(&id) else { return Ok(()) };
         drop(file);
         let dest = self.root.join(&stat.path);
         set_mode(&dest, stat.mode)?;
-        if let Some(value) = stat.xattrs.get(CAPABILITY) {
-            rustix::fs::lsetxattr(&dest, CAPABILITY, value, XattrFlags::empty())
+        if let Some(value) = stat.xattrs.get(CAPABILITY_XATTR) {
+            rustix::fs::lsetxattr(&dest, CAPABILITY_XATTR, value, XattrFlags::empty())
                 .map_err(|error| write_error(&dest)(error.into()))?;
         }
         set_mtime(&dest, stat.mod_time)
     }
 
     fn finish(&mut self) -> Result<(), ReceiveError> {
-        for (target, link) in self.links.drain(..) {
+        for (target, link) in self.hard_links.drain(..) {
             fs::hard_link(&target, &link).map_err(write_error(&link))?;
         }
         // Set directory times last, because creating a file updates them.
-        self.times.drain(..).rev().try_for_each(|(path, time)| set_mtime(&path, time))
+        self.dir_mtimes.drain(..).rev().try_for_each(|(path, time)| set_mtime(&path, time))
     }
 }
 

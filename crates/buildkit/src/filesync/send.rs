@@ -37,12 +37,12 @@ pub async fn send_files(
     results: &[BuildResult],
     exporter_id: usize,
 ) -> Result<()> {
-    let parts = BuildResult::files(results).await?;
-    let files = tokio::task::spawn_blocking(move || list(&parts)).await;
+    let trees = BuildResult::platform_trees(results).await?;
+    let files = tokio::task::spawn_blocking(move || list_files(&trees)).await;
     let files = files.map_err(|_| BuildkitError::Interrupted)??;
     let (sender, packets) = mpsc::channel(PACKET_QUEUE_SIZE);
     let request = exporter_request(ReceiverStream::new(packets), exporter_id);
-    let mut dir = session.dir();
+    let mut dir_client = session.dir();
     let stat_sender = sender.clone();
     let listing = &files;
     let send_stats = async move {
@@ -54,7 +54,7 @@ pub async fn send_files(
     };
     let serve_requests = async {
         let mut sender = Some(sender);
-        let mut requests = dir.diff_copy(request).await?.into_inner();
+        let mut requests = dir_client.diff_copy(request).await?.into_inner();
         while let Some(packet) = requests.message().await? {
             match packet.r#type() {
                 PacketType::PacketReq => {
@@ -84,7 +84,7 @@ pub async fn send_archive(
     results: &[BuildResult],
     exporter_id: usize,
 ) -> Result<()> {
-    send(session, exporter_id, |pipe| BuildResult::write_tar(results, pipe)).await
+    stream_to_client(session, exporter_id, |pipe| BuildResult::write_tar(results, pipe)).await
 }
 
 /// Sends an image archive with the specified names to the exporter `exporter_id`. Returns the manifest or index digest.
@@ -94,11 +94,11 @@ pub async fn send_images(
     names: &[String],
     exporter_id: usize,
 ) -> Result<String> {
-    send(session, exporter_id, |pipe| BuildResult::export(results, names, pipe)).await
+    stream_to_client(session, exporter_id, |pipe| BuildResult::export(results, names, pipe)).await
 }
 
 /// Streams the output of `write` to the client.
-async fn send<T, F>(
+async fn stream_to_client<T, F>(
     session: &Session,
     exporter_id: usize,
     write: impl FnOnce(SyncIoBridge<DuplexStream>) -> F,
@@ -109,10 +109,10 @@ where
     let (writer, reader) = tokio::io::duplex(PIPE_BUFFER_SIZE);
     let chunks = ReaderStream::with_capacity(reader, CHUNK_SIZE).map_while(std::result::Result::ok);
     let chunks = chunks.map(|data| filesync::BytesMessage { data: data.into() });
-    let mut file = session.file();
+    let mut file_client = session.file();
     let sending = async {
         let mut response =
-            file.diff_copy(exporter_request(chunks, exporter_id)).await?.into_inner();
+            file_client.diff_copy(exporter_request(chunks, exporter_id)).await?.into_inner();
         while response.message().await?.is_some() {}
         Ok::<_, BuildkitError>(())
     };
@@ -127,9 +127,9 @@ fn exporter_request<T>(content: T, exporter_id: usize) -> Request<T> {
 }
 
 /// Lists all files in the order that clients expect, with directories before their contents. Performs blocking I/O.
-fn list(parts: &[PlatformTree]) -> Result<Vec<StatEntry>> {
+fn list_files(trees: &[PlatformTree]) -> Result<Vec<StatEntry>> {
     let mut files = Vec::new();
-    for (dir, tree) in parts {
+    for (dir, tree) in trees {
         let Some(root) = tree.root()? else { continue };
         if dir != Path::new("") {
             files.push((to_stat(&root, dir, None), root.clone()));

@@ -36,7 +36,7 @@ pub(super) fn config(certified: Arc<CertifiedKey>) -> Result<ServerConfig, CaErr
 impl ApiTls {
     /// Returns whether the server certificate is valid for `name`, a DNS name or an IP address.
     pub fn is_valid_for(&self, name: &str) -> bool {
-        let leaf = self.certified.end_entity_cert().and_then(ParsedCertificate::try_from);
+        let leaf = self.certified_key.end_entity_cert().and_then(ParsedCertificate::try_from);
         match (leaf, ServerName::try_from(name)) {
             (Ok(leaf), Ok(name)) => verify_server_name(&leaf, &name).is_ok(),
             _ => false,

@@ -25,14 +25,14 @@ const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone)]
 pub struct ClientInfo {
     /// Digest of the client certificate.
-    pub digest: String,
-    pub remote: Option<SocketAddr>,
+    pub cert_digest: String,
+    pub remote_addr: Option<SocketAddr>,
 }
 
 /// An accepted TLS connection from an API client.
 pub struct ClientConnection {
     pub(crate) stream: TlsStream<TcpStream>,
-    digest: String,
+    cert_digest: String,
     revoked: Pin<Box<dyn Future<Output = ()> + Send>>,
     is_closed: bool,
 }
@@ -49,13 +49,13 @@ impl ClientConnection {
             }
         };
         let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
-        let digest = certificates.first().map(der_digest).unwrap_or_default();
-        Ok(Self { stream, digest, revoked: Box::pin(pending()), is_closed: false })
+        let cert_digest = certificates.first().map(der_digest).unwrap_or_default();
+        Ok(Self { stream, cert_digest, revoked: Box::pin(pending()), is_closed: false })
     }
 
     /// Returns the digest of the client certificate, or an empty string if none was presented.
-    pub fn digest(&self) -> &str {
-        &self.digest
+    pub fn cert_digest(&self) -> &str {
+        &self.cert_digest
     }
 
     /// Returns whether the client negotiated HTTP/2, which `swarmctl` uses for gRPC. Docker API clients use HTTP/1.1.
@@ -81,7 +81,10 @@ impl Connected for ClientConnection {
     type ConnectInfo = ClientInfo;
 
     fn connect_info(&self) -> ClientInfo {
-        ClientInfo { digest: self.digest.clone(), remote: self.stream.get_ref().0.peer_addr().ok() }
+        ClientInfo {
+            cert_digest: self.cert_digest.clone(),
+            remote_addr: self.stream.get_ref().0.peer_addr().ok(),
+        }
     }
 }
 

@@ -19,9 +19,9 @@ use crate::trust::{parse_chain, provider};
 
 /// A client's certificate, private key and trusted root CAs. Clones share the configuration.
 #[derive(Clone)]
-pub struct ClientFiles(Arc<ClientConfig>);
+pub struct ClientCredentials(Arc<ClientConfig>);
 
-impl ClientFiles {
+impl ClientCredentials {
     /// Parses the PEM-encoded root CAs, certificate and key.
     pub fn from_pem(root_pem: &str, certificate_pem: &str, key_pem: &str) -> Result<Self, CaError> {
         let malformed = |e: &dyn std::fmt::Display| CaError::malformed("root certificate", e);
@@ -78,7 +78,7 @@ fn map_tls_alert(error: io::Error) -> io::Error {
     io::Error::new(io::ErrorKind::PermissionDenied, message)
 }
 
-impl std::fmt::Debug for ClientFiles {
+impl std::fmt::Debug for ClientCredentials {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("ClientFiles")
     }

@@ -105,7 +105,7 @@ async fn accepts_listed_client_on_all_server_names() {
     let client = server.add_client(SystemTime::now() + HOUR);
     for name in ["m1", "127.0.0.1"] {
         let (accepted, connected) = server.connect(name, Some(&client)).await;
-        assert_eq!(accepted.unwrap().digest(), server.clients.lock()[0].digest);
+        assert_eq!(accepted.unwrap().cert_digest(), server.clients.lock()[0].digest);
         connected.unwrap();
     }
     let (_, connected) = server.connect("m2", Some(&client)).await;
@@ -130,7 +130,7 @@ async fn rejected_client_receives_specific_alert() {
     let other = foreign.root.issue_client_cert(&csr, "ci", ClientRole::Admin, "c2", HOUR, now);
     let other = (other.unwrap(), key.to_string());
     assert!(server.rejection(Some(&other)).await.contains("UnknownCA"));
-    let node = server.root.issue(&csr, "n2", NodeRole::Manager, "c1", HOUR, now).unwrap();
+    let node = server.root.issue_node_cert(&csr, "n2", NodeRole::Manager, "c1", HOUR, now).unwrap();
     assert!(server.rejection(Some(&(node, key.to_string()))).await.contains("AccessDenied"));
 }
 
@@ -155,7 +155,8 @@ async fn revoking_client_aborts_connection() {
 async fn alpn_distinguishes_swarmctl_from_docker_clients() {
     let server = TestServer::new();
     let (certificate, key) = server.add_client(SystemTime::now() + HOUR);
-    let files = ClientFiles::from_pem(server.root.certificate_pem(), &certificate, &key).unwrap();
+    let files =
+        ClientCredentials::from_pem(server.root.certificate_pem(), &certificate, &key).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let accept = async {
@@ -183,11 +184,11 @@ async fn optional_client_auth_still_rejects_invalid_certificates() {
     let server = TestServer::new();
     let server = TestServer { tls: server.tls.with_optional_client_auth(), ..server };
     let (accepted, connected) = server.connect("m1", None).await;
-    assert_eq!(accepted.unwrap().digest(), "");
+    assert_eq!(accepted.unwrap().cert_digest(), "");
     connected.unwrap();
     let client = server.add_client(SystemTime::now() + HOUR);
     let (accepted, _) = server.connect("m1", Some(&client)).await;
-    assert_eq!(accepted.unwrap().digest(), server.clients.lock()[0].digest);
+    assert_eq!(accepted.unwrap().cert_digest(), server.clients.lock()[0].digest);
     server.clients.lock().clear();
     assert!(server.rejection(Some(&client)).await.contains("CertificateRevoked"));
 }

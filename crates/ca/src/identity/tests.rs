@@ -7,7 +7,7 @@ const HOUR: Duration = Duration::from_secs(3600);
 
 fn identity(root: &Root, node: &str, now: SystemTime) -> Identity {
     let (key, csr) = new_csr().unwrap();
-    let pem = root.issue(&csr, node, NodeRole::Worker, "c1", HOUR, now).unwrap();
+    let pem = root.issue_node_cert(&csr, node, NodeRole::Worker, "c1", HOUR, now).unwrap();
     Identity::new(pem, key, root.certificate_pem().to_owned()).unwrap()
 }
 
@@ -100,10 +100,10 @@ fn tls_info_reports_roots_and_issuer() {
     let now = SystemTime::now();
     let (old, new) = (Root::generate("c1", now).unwrap(), Root::generate("c1", now).unwrap());
     let identity = identity(&new, "n1", now);
-    assert_eq!(identity.issuer(), new.digest());
+    assert_eq!(identity.issuer_digest(), new.digest());
     let both = format!("{}{}", old.certificate_pem(), new.certificate_pem());
     let info = identity.with_roots(&both).unwrap().tls_info();
     assert_eq!((info.trust_roots, info.issuer), (vec![old.digest(), new.digest()], new.digest()));
     // None of the trusted root CAs signed the certificate directly.
-    assert_eq!(identity.with_roots(old.certificate_pem()).unwrap().issuer(), "");
+    assert_eq!(identity.with_roots(old.certificate_pem()).unwrap().issuer_digest(), "");
 }

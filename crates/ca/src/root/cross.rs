@@ -21,7 +21,7 @@ impl Root {
     /// Returns a PEM certificate with the name and key of `new`, signed by this CA. It expires with the earlier of the
     /// two root certificates.
     pub fn cross_sign(&self, new: &Root, now: SystemTime) -> Result<String, CaError> {
-        let (old, new) = (parse(self)?, parse(new)?);
+        let (old, new) = (parse_certificate(self)?, parse_certificate(new)?);
         let mut params = CertificateParams::default();
         params.distinguished_name = copy_name(new.subject())?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -36,7 +36,7 @@ impl Root {
     }
 }
 
-pub(super) fn parse(root: &Root) -> Result<X509Certificate<'_>, CaError> {
+pub(super) fn parse_certificate(root: &Root) -> Result<X509Certificate<'_>, CaError> {
     let parsed = X509Certificate::from_der(&root.certificate);
     parsed.map(|(_, certificate)| certificate).map_err(|e| CaError::malformed(ERROR_CONTEXT, e))
 }

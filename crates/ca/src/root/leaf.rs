@@ -13,21 +13,21 @@ use time::OffsetDateTime;
 
 use super::{BACKDATE, Root};
 use crate::CaError;
-use crate::caller::{API_UNIT, client_unit, node_unit};
+use crate::caller::{API_OU, client_ou, node_ou};
 
 /// Subject and key usages of a leaf certificate.
-struct Leaf<'a> {
+struct LeafParams<'a> {
     kind: &'static str,
     common_name: &'a str,
-    unit: &'a str,
+    organizational_unit: &'a str,
     /// Subject alternative names: DNS names and IP addresses.
-    names: Vec<String>,
+    subject_alt_names: Vec<String>,
     usages: Vec<ExtendedKeyUsagePurpose>,
 }
 
 impl Root {
     /// Issues a node certificate for the key in `csr_der` and returns it as PEM.
-    pub fn issue(
+    pub fn issue_node_cert(
         &self,
         csr_der: &[u8],
         node_id: &str,
@@ -36,15 +36,15 @@ impl Root {
         validity: Duration,
         now: SystemTime,
     ) -> Result<String, CaError> {
-        let unit = node_unit(role);
-        let leaf = Leaf {
+        let organizational_unit = node_ou(role);
+        let leaf = LeafParams {
             kind: "node certificate",
             common_name: node_id,
-            unit,
-            names: vec![unit.to_owned(), node_id.to_owned()],
+            organizational_unit,
+            subject_alt_names: vec![organizational_unit.to_owned(), node_id.to_owned()],
             usages: vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth],
         };
-        self.certify(csr_der, leaf, cluster_id, validity, now)
+        self.sign_leaf(csr_der, leaf, cluster_id, validity, now)
     }
 
     /// Issues an API client certificate for the key in `csr_der`.
@@ -57,14 +57,14 @@ impl Root {
         validity: Duration,
         now: SystemTime,
     ) -> Result<String, CaError> {
-        let leaf = Leaf {
+        let leaf = LeafParams {
             kind: "client certificate",
             common_name: name,
-            unit: client_unit(role),
-            names: Vec::new(),
+            organizational_unit: client_ou(role),
+            subject_alt_names: Vec::new(),
             usages: vec![ExtendedKeyUsagePurpose::ClientAuth],
         };
-        self.certify(csr_der, leaf, cluster_id, validity, now)
+        self.sign_leaf(csr_der, leaf, cluster_id, validity, now)
     }
 
     /// Issues a server certificate for the API listener of node `node_id`, valid for the DNS names and IP addresses in `names`.
@@ -72,25 +72,25 @@ impl Root {
         &self,
         csr_der: &[u8],
         node_id: &str,
-        names: Vec<String>,
+        subject_alt_names: Vec<String>,
         cluster_id: &str,
         validity: Duration,
         now: SystemTime,
     ) -> Result<String, CaError> {
-        let leaf = Leaf {
+        let leaf = LeafParams {
             kind: "API server certificate",
             common_name: node_id,
-            unit: API_UNIT,
-            names,
+            organizational_unit: API_OU,
+            subject_alt_names,
             usages: vec![ExtendedKeyUsagePurpose::ServerAuth],
         };
-        self.certify(csr_der, leaf, cluster_id, validity, now)
+        self.sign_leaf(csr_der, leaf, cluster_id, validity, now)
     }
 
-    fn certify(
+    fn sign_leaf(
         &self,
         csr_der: &[u8],
-        leaf: Leaf<'_>,
+        leaf: LeafParams<'_>,
         cluster_id: &str,
         validity: Duration,
         now: SystemTime,
@@ -98,10 +98,10 @@ impl Root {
         let request =
             CertificateSigningRequestParams::from_der(&CertificateSigningRequestDer::from(csr_der))
                 .map_err(|e| CaError::malformed("certificate request", e))?;
-        let mut params =
-            CertificateParams::new(leaf.names).map_err(|e| CaError::malformed(leaf.kind, e))?;
+        let mut params = CertificateParams::new(leaf.subject_alt_names)
+            .map_err(|e| CaError::malformed(leaf.kind, e))?;
         params.distinguished_name.push(DnType::CommonName, leaf.common_name);
-        params.distinguished_name.push(DnType::OrganizationalUnitName, leaf.unit);
+        params.distinguished_name.push(DnType::OrganizationalUnitName, leaf.organizational_unit);
         params.distinguished_name.push(DnType::OrganizationName, cluster_id);
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = leaf.usages;

@@ -23,7 +23,7 @@ fn external_ca(configure: impl FnOnce(&mut CertificateParams)) -> (String, Strin
 
 fn leaf(root: &Root) -> String {
     let (_, csr) = new_csr().unwrap();
-    root.issue(&csr, "n1", NodeRole::Worker, "c1", HOUR, SystemTime::now()).unwrap()
+    root.issue_node_cert(&csr, "n1", NodeRole::Worker, "c1", HOUR, SystemTime::now()).unwrap()
 }
 
 #[test]
@@ -31,7 +31,7 @@ fn subject_is_set_by_ca() {
     let now = SystemTime::now();
     let root = Root::generate("c1", now).unwrap();
     let (_, csr) = new_csr().unwrap();
-    let pem = root.issue(&csr, "n1", NodeRole::Manager, "c1", YEAR, now).unwrap();
+    let pem = root.issue_node_cert(&csr, "n1", NodeRole::Manager, "c1", YEAR, now).unwrap();
     let leaf = CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();
     let subject = Subject::from_der(&leaf).unwrap();
     assert_eq!((subject.node_id.as_str(), subject.cluster_id.as_str()), ("n1", "c1"));
@@ -45,7 +45,7 @@ fn rejects_tampered_csr() {
     let (_, mut csr) = new_csr().unwrap();
     let last = csr.len() - 1;
     csr[last] ^= 1;
-    assert!(root.issue(&csr, "n1", NodeRole::Worker, "c1", HOUR, now).is_err());
+    assert!(root.issue_node_cert(&csr, "n1", NodeRole::Worker, "c1", HOUR, now).is_err());
 }
 
 #[test]
@@ -54,7 +54,7 @@ fn signing_requires_root_key() {
     let with_key = Root::generate("c1", now).unwrap();
     let public = Root::from_pem(with_key.certificate_pem(), None).unwrap();
     let (_, csr) = new_csr().unwrap();
-    let result = public.issue(&csr, "n1", NodeRole::Worker, "c1", HOUR, now);
+    let result = public.issue_node_cert(&csr, "n1", NodeRole::Worker, "c1", HOUR, now);
     assert!(matches!(result, Err(CaError::NoKey)));
     assert_eq!(public.digest(), with_key.digest());
 }
@@ -72,10 +72,14 @@ fn cross_signed_chain_verifies_against_old_root() {
         let trust = TrustStore::from_pem(old.certificate_pem()).unwrap();
         assert!(trust.verify_ignoring_time(&leaf_only).is_err());
         trust.verify_ignoring_time(&chain).unwrap();
-        assert_eq!(trust.issuer(&chain[0]), None, "old root should not be the direct issuer");
+        assert_eq!(
+            trust.issuer_digest(&chain[0]),
+            None,
+            "old root should not be the direct issuer"
+        );
         let both = format!("{}{}", old.certificate_pem(), new.certificate_pem());
         let both = TrustStore::from_pem(&both).unwrap();
-        assert_eq!(both.issuer(&chain[0]).as_deref(), Some(new.digest().as_str()));
+        assert_eq!(both.issuer_digest(&chain[0]).as_deref(), Some(new.digest().as_str()));
         assert_eq!(both.digests(), [old.digest(), new.digest()]);
     }
 }

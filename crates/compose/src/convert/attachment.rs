@@ -15,16 +15,16 @@ impl<'a> Converter<'a> {
         entry: &Entry,
         service: &View<'a>,
     ) -> Vec<NetworkAttachmentConfig> {
-        let networks = self.report.map(service, "networks");
+        let networks = self.report.map_entries(service, "networks");
         let mut attachments = Vec::new();
-        if let Some(node_network) = self.node_network(service, networks.is_empty()) {
-            return vec![NetworkAttachmentConfig { target: node_network, ..Default::default() }];
+        if let Some(predefined) = self.predefined_network(service, networks.is_empty()) {
+            return vec![NetworkAttachmentConfig { target: predefined, ..Default::default() }];
         }
         if networks.is_empty() {
             attachments.extend(self.attachment(entry, DEFAULT_NETWORK, service, None));
         }
         let (external, stack_networks): (Vec<_>, Vec<_>) =
-            networks.into_iter().partition(|(network, _)| self.is_external(&network.key));
+            networks.into_iter().partition(|(network, _)| self.is_external_network(&network.key));
         for (network, view) in stack_networks.into_iter().chain(external) {
             attachments.extend(self.attachment(entry, &network.key, &view, Some(&view)));
         }
@@ -32,10 +32,10 @@ impl<'a> Converter<'a> {
     }
 
     /// Returns the `host` or `none` network selected by `network_mode`, which replaces all other attachments.
-    fn node_network(&mut self, service: &View<'a>, no_networks: bool) -> Option<String> {
-        let mode = self.report.field(service, "network_mode", View::string)?;
+    fn predefined_network(&mut self, service: &View<'a>, has_no_networks: bool) -> Option<String> {
+        let mode = self.report.parse_field(service, "network_mode", View::string)?;
         let reason = match mode.as_str() {
-            "host" | "none" if no_networks => return Some(mode),
+            "host" | "none" if has_no_networks => return Some(mode),
             "host" | "none" => "networks takes precedence",
             "bridge" => return None,
             _ => "only host and none are supported in a cluster",
@@ -62,13 +62,13 @@ impl<'a> Converter<'a> {
         };
         self.used_networks.insert(key.to_owned());
         let mut attachment = NetworkAttachmentConfig { target, ..Default::default() };
-        if !name::is_node_network(&attachment.target) {
+        if !name::is_predefined_network(&attachment.target) {
             attachment.aliases.push(service.key.clone());
         }
         if let Some(view) = options {
-            self.report.record(view.entries());
+            self.report.ok_or_record(view.entries());
             let report = &mut *self.report;
-            let aliases = report.field(view, "aliases", View::strings).unwrap_or_default();
+            let aliases = report.parse_field(view, "aliases", View::strings).unwrap_or_default();
             attachment.aliases.extend(aliases.into_iter().filter(|alias| *alias != service.key));
         }
         Some(attachment)

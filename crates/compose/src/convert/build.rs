@@ -5,30 +5,31 @@ use super::Converter;
 use crate::stack::StackBuild;
 use crate::view::View;
 
-const DOCKERFILE: &str = "Dockerfile";
+const DEFAULT_DOCKERFILE: &str = "Dockerfile";
 
 impl<'a> Converter<'a> {
     /// Returns the build configuration, or `None` if the service has none or its build files are unavailable.
-    pub fn build(&mut self, service: &View<'a>) -> Option<StackBuild> {
+    pub fn build_config(&mut self, service: &View<'a>) -> Option<StackBuild> {
         let build = service.get("build")?;
-        self.report.record(build.entries())?;
-        self.report.record(self.context.check_access().map_err(|error| build.error(error)))?;
+        self.report.ok_or_record(build.entries())?;
+        self.report
+            .ok_or_record(self.context.check_file_access().map_err(|error| build.error(error)))?;
         let (load_context, report) = (self.context, &mut *self.report);
-        let mut text = |key| report.field(&build, key, View::string);
+        let mut text = |key| report.parse_field(&build, key, View::string);
         let context = load_context.resolve_path(text("context").as_deref().unwrap_or("."));
-        let dockerfile = context.join(text("dockerfile").as_deref().unwrap_or(DOCKERFILE));
+        let dockerfile = context.join(text("dockerfile").as_deref().unwrap_or(DEFAULT_DOCKERFILE));
         let dockerfile_inline = text("dockerfile_inline");
         let (target, network) =
             (text("target").unwrap_or_default(), text("network").unwrap_or_default());
-        let mut flag = |key| report.field(&build, key, View::boolean).unwrap_or(false);
+        let mut flag = |key| report.parse_field(&build, key, View::boolean).unwrap_or(false);
         let (no_cache, pull) = (flag("no_cache"), flag("pull"));
-        let mut strings = |key| report.field(&build, key, View::strings).unwrap_or_default();
+        let mut strings = |key| report.parse_field(&build, key, View::strings).unwrap_or_default();
         let (platforms, extra_hosts) = (strings("platforms"), strings("extra_hosts"));
         let (cache_from, tags) = (strings("cache_from"), strings("tags"));
         let entitlements = strings("entitlements");
-        let labels = report.field(&build, "labels", View::string_map).unwrap_or_default();
-        let mut args = report.field(&build, "args", View::string_map).unwrap_or_default();
-        for (entry, _) in report.map(&build, "args") {
+        let labels = report.parse_field(&build, "labels", View::string_map).unwrap_or_default();
+        let mut args = report.parse_field(&build, "args", View::string_map).unwrap_or_default();
+        for (entry, _) in report.map_entries(&build, "args") {
             // An argument without a value is read from the environment.
             if entry.node.is_null() {
                 args.remove(&entry.key);

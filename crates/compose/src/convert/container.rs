@@ -51,57 +51,66 @@ impl<'a> Converter<'a> {
     /// Applies the process settings to `container`.
     fn apply_process_settings(&mut self, service: &View<'a>, container: &mut ContainerSpec) {
         let report = &mut *self.report;
-        container.dir = report.field(service, "working_dir", parse_working_dir).unwrap_or_default();
-        let mut text = |key| report.field(service, key, View::string).unwrap_or_default();
+        container.dir =
+            report.parse_field(service, "working_dir", parse_working_dir).unwrap_or_default();
+        let mut text = |key| report.parse_field(service, key, View::string).unwrap_or_default();
         container.user = text("user");
         container.stop_signal = text("stop_signal");
-        let mut flag = |key| report.field(service, key, View::boolean);
+        let mut flag = |key| report.parse_field(service, key, View::boolean);
         container.init = flag("init");
         container.read_only = flag("read_only").unwrap_or(false);
         container.open_stdin = flag("stdin_open").unwrap_or(false);
         container.tty = flag("tty").unwrap_or(false);
-        container.image = report.field(service, "image", parse_image).unwrap_or_default();
-        container.hostname = report.field(service, "hostname", parse_template).unwrap_or_default();
+        container.image = report.parse_field(service, "image", parse_image).unwrap_or_default();
+        container.hostname =
+            report.parse_field(service, "hostname", parse_template).unwrap_or_default();
         container.command =
-            report.field(service, "entrypoint", parse_entrypoint).unwrap_or_default();
+            report.parse_field(service, "entrypoint", parse_entrypoint).unwrap_or_default();
         // A custom entrypoint already discards the image's command, so an empty command is valid.
         let has_entrypoint = !container.command.is_empty();
         let args =
             |view: &View<'_>| if has_entrypoint { view.strings() } else { parse_command(view) };
-        container.args = report.field(service, "command", args).unwrap_or_default();
+        container.args = report.parse_field(service, "command", args).unwrap_or_default();
         if container.command == [""] && container.args.is_empty() {
             let message =
                 "command is required: an empty entrypoint also clears the image's command";
-            report
-                .record(service.get("entrypoint").map_or(Ok(()), |view| Err(view.error(message))));
+            report.ok_or_record(
+                service.get("entrypoint").map_or(Ok(()), |view| Err(view.error(message))),
+            );
         }
-        container.groups = report.field(service, "group_add", View::strings).unwrap_or_default();
-        container.sysctls = report.field(service, "sysctls", View::string_map).unwrap_or_default();
-        container.stop_grace_period = report.field(service, "stop_grace_period", View::duration);
-        let oom_score = |view: &View<'_>| view.number_in(limits::OOM_SCORE);
+        container.groups =
+            report.parse_field(service, "group_add", View::strings).unwrap_or_default();
+        container.sysctls =
+            report.parse_field(service, "sysctls", View::string_map).unwrap_or_default();
+        container.stop_grace_period =
+            report.parse_field(service, "stop_grace_period", View::duration);
+        let oom_score = |view: &View<'_>| view.integer_in(limits::OOM_SCORE_ADJ_RANGE);
         container.oom_score_adj =
-            report.field(service, "oom_score_adj", oom_score).unwrap_or_default();
-        let hosts = report.list(service, "extra_hosts");
+            report.parse_field(service, "oom_score_adj", oom_score).unwrap_or_default();
+        let hosts = report.list_items(service, "extra_hosts");
         container.hosts =
-            hosts.iter().filter_map(|item| report.record(parse_extra_host(item))).collect();
+            hosts.iter().filter_map(|item| report.ok_or_record(parse_extra_host(item))).collect();
     }
 
     fn capabilities(&mut self, service: &View<'a>) -> (Vec<String>, Vec<String>) {
-        let mut names = |key| self.report.field(service, key, View::strings).unwrap_or_default();
+        let mut names =
+            |key| self.report.parse_field(service, key, View::strings).unwrap_or_default();
         effective_capabilities(&names("cap_add"), &names("cap_drop"))
     }
 
     fn userns(&mut self, service: &View<'a>) -> Userns {
         let parse = |view: &View<'_>| view.parse_with(userns::parse);
-        self.report.field(service, "userns_mode", parse).unwrap_or_default()
+        self.report.parse_field(service, "userns_mode", parse).unwrap_or_default()
     }
 
     /// Parses host access settings. Docker services do not support these keys, but Compose files commonly use them.
     fn host_access(&mut self, service: &View<'a>) -> Option<HostAccess> {
-        let privileged = self.report.field(service, "privileged", View::boolean).unwrap_or(false);
-        let devices = self.report.list(service, "devices");
+        let privileged =
+            self.report.parse_field(service, "privileged", View::boolean).unwrap_or(false);
+        let devices = self.report.list_items(service, "devices");
         let device = |item: &View<'_>| item.parse_with(host_access::parse_device);
-        let devices = devices.iter().filter_map(|item| self.report.record(device(item))).collect();
+        let devices =
+            devices.iter().filter_map(|item| self.report.ok_or_record(device(item))).collect();
         let (pid, ipc) =
             (self.uses_host_namespace(service, "pid"), self.uses_host_namespace(service, "ipc"));
         let access = HostAccess { privileged, devices, pid, ipc };
@@ -111,7 +120,7 @@ impl<'a> Converter<'a> {
     /// Returns whether the container shares the host namespace selected by `key`. Sharing with another container is
     /// unsupported because it may run on a different node.
     fn uses_host_namespace(&mut self, service: &View<'a>, key: &str) -> bool {
-        let Some(mode) = self.report.field(service, key, View::string) else { return false };
+        let Some(mode) = self.report.parse_field(service, key, View::string) else { return false };
         if !matches!(mode.as_str(), "host" | "private" | "shareable") {
             let message = format!("{mode} is ignored: only host is supported in a cluster");
             self.report.warn(&service.node.position, &format!("{}.{key}", service.path), message);
@@ -121,7 +130,7 @@ impl<'a> Converter<'a> {
 
     fn privileges(&mut self, service: &View<'a>) -> Option<Privileges> {
         let mut privileges = Privileges::default();
-        for item in self.report.list(service, "security_opt") {
+        for item in self.report.list_items(service, "security_opt") {
             let option = item.str().unwrap_or_default();
             if option.split(['=', ':']).next().map(str::trim) == Some("label") {
                 let message = "label is ignored: SELinux labeling is not supported";
@@ -129,31 +138,31 @@ impl<'a> Converter<'a> {
                 continue;
             }
             let read = |path: &str| self.context.read_text(&self.context.resolve_path(path));
-            let result = item.parse_with(|option| privileges.set(option, read));
-            self.report.record(result);
+            let result = item.parse_with(|option| privileges.apply_option(option, read));
+            self.report.ok_or_record(result);
         }
         (privileges != Privileges::default()).then_some(privileges)
     }
 
     fn dns(&mut self, service: &View<'a>) -> Option<DnsConfig> {
-        let servers = self.report.list(service, "dns");
+        let servers = self.report.list_items(service, "dns");
         let report = &mut *self.report;
         let dns = DnsConfig {
             nameservers: servers
                 .iter()
-                .filter_map(|item| report.record(parse_address(item)))
+                .filter_map(|item| report.ok_or_record(parse_address(item)))
                 .collect(),
-            search: report.field(service, "dns_search", View::strings).unwrap_or_default(),
-            options: report.field(service, "dns_opt", View::strings).unwrap_or_default(),
+            search: report.parse_field(service, "dns_search", View::strings).unwrap_or_default(),
+            options: report.parse_field(service, "dns_opt", View::strings).unwrap_or_default(),
         };
         (dns != DnsConfig::default()).then_some(dns)
     }
 
     fn ulimits(&mut self, service: &View<'a>) -> Vec<Ulimit> {
-        let entries = self.report.map(service, "ulimits");
+        let entries = self.report.map_entries(service, "ulimits");
         let limits = entries.iter().map(|(entry, view)| parse_ulimit(&entry.key, view));
         let mut limits: Vec<Ulimit> =
-            limits.filter_map(|limit| self.report.record(limit)).collect();
+            limits.filter_map(|limit| self.report.ok_or_record(limit)).collect();
         limits.sort_by(|a, b| a.name.cmp(&b.name));
         limits
     }
@@ -210,7 +219,7 @@ fn parse_working_dir(view: &View<'_>) -> Result<String, Diagnostic> {
 }
 
 fn parse_template(view: &View<'_>) -> Result<String, Diagnostic> {
-    view.parse_with(template::check)?;
+    view.parse_with(template::check_value)?;
     view.string()
 }
 
@@ -255,17 +264,17 @@ fn parse_extra_host(view: &View<'_>) -> Result<String, Diagnostic> {
 fn parse_ulimit(name: &str, view: &View<'_>) -> Result<Ulimit, Diagnostic> {
     let name = name.to_owned();
     if let Value::Scalar(_) = view.node.value {
-        let value = parse_limit(view)?;
+        let value = parse_ulimit_value(view)?;
         return Ok(Ulimit { name, soft: value, hard: value });
     }
     view.entries()?;
     let field = |key: &str| {
-        parse_limit(&view.get(key).ok_or_else(|| view.error("soft and hard are required"))?)
+        parse_ulimit_value(&view.get(key).ok_or_else(|| view.error("soft and hard are required"))?)
     };
     Ok(Ulimit { name, soft: field("soft")?, hard: field("hard")? })
 }
 
-fn parse_limit(view: &View<'_>) -> Result<i64, Diagnostic> {
+fn parse_ulimit_value(view: &View<'_>) -> Result<i64, Diagnostic> {
     let text = view.str()?;
     let number = text.parse::<i64>().ok().filter(|number| *number >= -1);
     number.ok_or_else(|| {

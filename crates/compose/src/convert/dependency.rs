@@ -26,10 +26,11 @@ struct DependsOnEntry<'a> {
 impl<'a> Converter<'a> {
     /// Returns the dependencies of the service at `view`, using cluster service names.
     pub fn dependencies(&mut self, view: &View<'a>) -> Vec<Dependency> {
-        let entries = self.report.field(view, "depends_on", parse_depends_on).unwrap_or_default();
+        let entries =
+            self.report.parse_field(view, "depends_on", parse_depends_on).unwrap_or_default();
         let mut dependencies = Vec::new();
         for entry in entries {
-            if self.top_level("services", &entry.key).is_some() {
+            if self.top_level_object("services", &entry.key).is_some() {
                 let service = scoped_name(self.stack, &entry.key, None);
                 dependencies.push(Dependency { service, condition: entry.condition.into() });
             } else if entry.required {
@@ -42,7 +43,7 @@ impl<'a> Converter<'a> {
     }
 
     /// Returns the keys of services referenced with `service_completed_successfully`.
-    pub fn find_completion_deps(&self) -> BTreeSet<String> {
+    pub fn find_must_complete_services(&self) -> BTreeSet<String> {
         let services = self.root.get("services").and_then(|s| s.entries().ok()).unwrap_or_default();
         // Invalid values are reported when the dependent service is converted.
         let entries = services

@@ -28,10 +28,10 @@ impl<'a> Converter<'a> {
         } else {
             Mode::Replicated(single_replica)
         };
-        let mode = self.report.field(deploy, "mode", |v| v.choice(&modes)).unwrap_or(default);
-        let count = |view: &View<'_>| view.number_in(0..=limits::REPLICAS);
-        let replicas = self.report.field(deploy, "replicas", count);
-        let scale = self.report.field(service, "scale", count);
+        let mode = self.report.parse_field(deploy, "mode", |v| v.choice(&modes)).unwrap_or(default);
+        let parse_count = |view: &View<'_>| view.integer_in(0..=limits::MAX_REPLICAS);
+        let replicas = self.report.parse_field(deploy, "replicas", parse_count);
+        let scale = self.report.parse_field(service, "scale", parse_count);
         if let (Some(replicas), Some(scale)) = (replicas, scale)
             && replicas != scale
         {
@@ -58,7 +58,7 @@ impl<'a> Converter<'a> {
     /// Parses `deploy.endpoint_mode`, which defaults to `vip`.
     pub fn endpoint_mode(&mut self, deploy: &View<'a>) -> EndpointMode {
         let modes = [("vip", EndpointMode::Vip), ("dnsrr", EndpointMode::Dnsrr)];
-        self.report.field(deploy, "endpoint_mode", |v| v.choice(&modes)).unwrap_or_default()
+        self.report.parse_field(deploy, "endpoint_mode", |v| v.choice(&modes)).unwrap_or_default()
     }
 
     /// Parses `update_config` or `rollback_config`. The `rollback` failure action is only valid in `update_config`.
@@ -69,7 +69,7 @@ impl<'a> Converter<'a> {
         is_job: bool,
     ) -> Option<UpdateConfig> {
         let view = deploy.get(key)?;
-        self.report.record(view.entries())?;
+        self.report.ok_or_record(view.entries())?;
         if is_job {
             let message = "update and rollback configuration is not supported for jobs";
             self.report.errors.push(view.error(message));
@@ -85,15 +85,15 @@ impl<'a> Converter<'a> {
         let orders =
             [("stop-first", UpdateOrder::StopFirst), ("start-first", UpdateOrder::StartFirst)];
         let report = &mut *self.report;
-        let action = report.field(&view, "failure_action", |v| v.choice(&actions));
-        let order = report.field(&view, "order", |v| v.choice(&orders));
+        let action = report.parse_field(&view, "failure_action", |v| v.choice(&actions));
+        let order = report.parse_field(&view, "order", |v| v.choice(&orders));
         Some(UpdateConfig {
-            parallelism: report.field(&view, "parallelism", View::number).unwrap_or(1),
-            delay: report.field(&view, "delay", View::duration),
+            parallelism: report.parse_field(&view, "parallelism", View::integer).unwrap_or(1),
+            delay: report.parse_field(&view, "delay", View::duration),
             failure_action: action.unwrap_or_default().into(),
-            monitor: report.field(&view, "monitor", View::duration),
+            monitor: report.parse_field(&view, "monitor", View::duration),
             max_failure_ratio: report
-                .field(&view, "max_failure_ratio", parse_ratio)
+                .parse_field(&view, "max_failure_ratio", parse_ratio)
                 .unwrap_or_default(),
             order: order.unwrap_or_default().into(),
         })
@@ -114,49 +114,53 @@ impl<'a> Converter<'a> {
                                deploy.restart_policy.condition: none";
                 self.report.warn(&view.node.position, &view.path, message);
             }
-            return self.report.record(parse_restart(&view)).flatten();
+            return self.report.ok_or_record(parse_restart(&view)).flatten();
         };
         if let Some(short_form) = short_form {
-            self.report.record(parse_restart(&short_form));
+            self.report.ok_or_record(parse_restart(&short_form));
             let message = "ignored: deploy.restart_policy takes precedence";
             self.report.warn(&short_form.node.position, &short_form.path, message);
         }
-        self.report.record(view.entries())?;
+        self.report.ok_or_record(view.entries())?;
         let conditions = [
             ("any", RestartCondition::Any),
             ("on-failure", RestartCondition::OnFailure),
             ("none", RestartCondition::None),
         ];
         let report = &mut *self.report;
-        let condition = report.field(&view, "condition", |v| v.choice(&conditions));
+        let condition = report.parse_field(&view, "condition", |v| v.choice(&conditions));
         Some(RestartPolicy {
             condition: condition.unwrap_or_default().into(),
-            delay: report.field(&view, "delay", View::duration),
-            max_attempts: report.field(&view, "max_attempts", View::number).unwrap_or_default(),
-            window: report.field(&view, "window", View::duration),
+            delay: report.parse_field(&view, "delay", View::duration),
+            max_attempts: report
+                .parse_field(&view, "max_attempts", View::integer)
+                .unwrap_or_default(),
+            window: report.parse_field(&view, "window", View::duration),
         })
     }
 
     /// Parses `deploy.placement` and the service's `platform`. Returns `None` if neither is set.
     pub fn placement(&mut self, service: &View<'a>, deploy: &View<'a>) -> Option<Placement> {
         let view = deploy.get("placement");
-        let platform = self.report.field(service, "platform", parse_platform);
+        let platform = self.report.parse_field(service, "platform", parse_platform);
         if view.is_none() && platform.is_none() {
             return None;
         }
         let mut placement =
             Placement { platforms: Vec::from_iter(platform), ..Placement::default() };
         if let Some(view) = view {
-            self.report.record(view.entries())?;
-            let constraints = self.report.list(&view, "constraints");
-            let preferences = self.report.list(&view, "preferences");
+            self.report.ok_or_record(view.entries())?;
+            let constraints = self.report.list_items(&view, "constraints");
+            let preferences = self.report.list_items(&view, "preferences");
             let report = &mut *self.report;
             placement.constraints = constraints
                 .iter()
-                .filter_map(|item| report.record(parse_constraint(item)))
+                .filter_map(|item| report.ok_or_record(parse_constraint(item)))
                 .collect();
             for item in &preferences {
-                let Some(preference) = report.record(parse_preference(item)) else { continue };
+                let Some(preference) = report.ok_or_record(parse_preference(item)) else {
+                    continue;
+                };
                 if constraint::is_spread_descriptor(&preference.spread) {
                     placement.preferences.push(preference)
                 } else {
@@ -168,8 +172,9 @@ impl<'a> Converter<'a> {
                     report.warn(&item.node.position, &item.path, message);
                 }
             }
-            placement.max_replicas =
-                report.field(&view, "max_replicas_per_node", View::number).unwrap_or_default();
+            placement.max_replicas = report
+                .parse_field(&view, "max_replicas_per_node", View::integer)
+                .unwrap_or_default();
         }
         Some(placement)
     }

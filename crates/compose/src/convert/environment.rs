@@ -14,20 +14,20 @@ impl<'a> Converter<'a> {
     /// Returns sorted `KEY=value` entries. A variable without a value is returned as `KEY`.
     pub fn environment(&mut self, service: &View<'a>) -> Vec<String> {
         let mut variables = BTreeMap::new();
-        for item in self.report.list(service, "env_file") {
-            let file = self.env_file(&item);
-            let file = self.report.record(file).unwrap_or_default();
+        for item in self.report.list_items(service, "env_file") {
+            let file = self.load_env_file(&item);
+            let file = self.report.ok_or_record(file).unwrap_or_default();
             variables.extend(file.into_iter().map(|(name, value)| (name, Some(value))));
         }
-        for (entry, view) in self.report.map(service, "environment") {
+        for (entry, view) in self.report.map_entries(service, "environment") {
             let value = if entry.node.is_null() {
                 self.context.env.get(&entry.key).cloned()
             } else {
-                self.report.record(view.string())
+                self.report.ok_or_record(view.string())
             };
             match &value {
                 Some(value) => {
-                    if let Err(error) = template::check(value) {
+                    if let Err(error) = template::check_value(value) {
                         self.report.errors.push(view.error(error));
                     }
                 }
@@ -49,15 +49,15 @@ impl<'a> Converter<'a> {
         variables.into_iter().map(line).collect()
     }
 
-    fn env_file(&mut self, item: &View<'a>) -> Result<Vec<(String, String)>, Diagnostic> {
+    fn load_env_file(&mut self, item: &View<'a>) -> Result<Vec<(String, String)>, Diagnostic> {
         item.entries()?;
         let path = item.get("path").ok_or_else(|| item.error("path is required"))?;
         let required = item.get("required").map(|r| r.boolean()).transpose()?.unwrap_or(true);
         let raw = item.get("format").map(|f| f.choice(&[("raw", ())])).transpose()?.is_some();
-        let hint = (!raw).then_some(" (set format: raw if this is intended)");
-        let variables = self.read_variables(&path, required, hint)?;
+        let warning_hint = (!raw).then_some(" (set format: raw if this is intended)");
+        let variables = self.read_variables(&path, required, warning_hint)?;
         for (name, value) in &variables {
-            template::check(value).map_err(|error| {
+            template::check_value(value).map_err(|error| {
                 path.error(format!("{}: {name}: {error}", path.str().unwrap_or_default()))
             })?;
         }
@@ -70,7 +70,7 @@ impl<'a> Converter<'a> {
         &mut self,
         view: &View<'a>,
         required: bool,
-        hint: Option<&str>,
+        warning_hint: Option<&str>,
     ) -> Result<Vec<(String, String)>, Diagnostic> {
         let path = self.context.resolve_path(view.str()?);
         let display_path = path.display();
@@ -84,7 +84,8 @@ impl<'a> Converter<'a> {
         let lookup = |name: &str| self.context.env.get(name).cloned();
         let EnvFile { variables, warnings } = env_file::parse(&text, lookup)
             .map_err(|error| view.error(format!("{display_path}: {error}")))?;
-        for (warning, hint) in warnings.iter().flat_map(|warning| hint.map(|hint| (warning, hint)))
+        for (warning, hint) in
+            warnings.iter().flat_map(|warning| warning_hint.map(|hint| (warning, hint)))
         {
             self.report.warn(
                 &view.node.position,
@@ -98,12 +99,14 @@ impl<'a> Converter<'a> {
     /// Returns the container labels. `labels` overrides `label_file`.
     pub fn container_labels(&mut self, service: &View<'a>) -> BTreeMap<String, String> {
         let mut labels = BTreeMap::new();
-        for item in self.report.list(service, "label_file") {
+        for item in self.report.list_items(service, "label_file") {
             let entries = self.read_variables(&item, true, Some(""));
-            let entries = self.report.record(entries).unwrap_or_default();
+            let entries = self.report.ok_or_record(entries).unwrap_or_default();
             labels.extend(entries);
         }
-        labels.extend(self.report.field(service, "labels", View::string_map).unwrap_or_default());
+        labels.extend(
+            self.report.parse_field(service, "labels", View::string_map).unwrap_or_default(),
+        );
         labels
     }
 }

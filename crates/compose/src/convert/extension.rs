@@ -11,7 +11,7 @@ use crate::node::Value;
 use crate::view::View;
 
 /// Key that sets the Docker API access level for containers that mount the Docker socket.
-pub const DOCKER_SOCKET: &str = "x-docker-socket";
+pub const DOCKER_SOCKET_KEY: &str = "x-docker-socket";
 
 impl<'a> Converter<'a> {
     /// Applies the extension settings to `spec`, which must already have its mode set.
@@ -24,19 +24,21 @@ impl<'a> Converter<'a> {
         };
         spec.schedule = self.schedule(deploy);
         spec.autoscale = self.autoscale(deploy);
-        if let (Some(rule), Some(Mode::Replicated(mode))) = (&spec.autoscale, &mut spec.mode) {
-            mode.replicas = mode.replicas.min(rule.max).max(rule.min);
+        if let (Some(autoscale), Some(Mode::Replicated(mode))) = (&spec.autoscale, &mut spec.mode) {
+            mode.replicas = mode.replicas.min(autoscale.max).max(autoscale.min);
         }
-        let singleton = self.report.field(deploy, "x-singleton", View::boolean).unwrap_or(false);
+        let singleton =
+            self.report.parse_field(deploy, "x-singleton", View::boolean).unwrap_or(false);
         let access = |view: &View<'_>| view.parse_with(docker_socket::parse);
-        let access = self.report.field(deploy, DOCKER_SOCKET, access).unwrap_or_default();
+        let access = self.report.parse_field(deploy, DOCKER_SOCKET_KEY, access).unwrap_or_default();
         if let Some(task) = &mut spec.task {
             task.singleton = singleton;
             if let Some(container) = &mut task.container {
                 container.set_docker_socket(access);
             }
         }
-        spec.priority = self.report.field(deploy, "x-priority", View::number).unwrap_or_default();
+        spec.priority =
+            self.report.parse_field(deploy, "x-priority", View::integer).unwrap_or_default();
         for (key, is_set, is_allowed, modes) in [
             ("x-schedule", spec.schedule.is_some(), is_job, "replicated-job or global-job"),
             ("x-autoscale", spec.autoscale.is_some(), is_replicated && !is_job, "replicated"),
@@ -53,10 +55,10 @@ impl<'a> Converter<'a> {
     fn schedule(&mut self, deploy: &View<'a>) -> Option<Schedule> {
         let view = deploy.get("x-schedule")?;
         if matches!(view.node.value, Value::Scalar(_)) {
-            let cron = self.report.record(view.string())?;
+            let cron = self.report.ok_or_record(view.string())?;
             return Some(Schedule { cron, ..Schedule::default() });
         }
-        self.report.record(view.entries())?;
+        self.report.ok_or_record(view.entries())?;
         let policies = [
             ("forbid", Concurrency::Forbid),
             ("allow", Concurrency::Allow),
@@ -64,37 +66,37 @@ impl<'a> Converter<'a> {
         ];
         let report = &mut *self.report;
         let cron = view.get("cron").ok_or_else(|| view.error("cron is required"));
-        let cron = report.record(cron.and_then(|cron| cron.string()))?;
-        let concurrency = report.field(&view, "concurrency", |v| v.choice(&policies));
+        let cron = report.ok_or_record(cron.and_then(|cron| cron.string()))?;
+        let concurrency = report.parse_field(&view, "concurrency", |v| v.choice(&policies));
         Some(Schedule {
             cron,
-            timezone: report.field(&view, "timezone", View::string).unwrap_or_default(),
+            timezone: report.parse_field(&view, "timezone", View::string).unwrap_or_default(),
             concurrency: concurrency.unwrap_or(Concurrency::Forbid).into(),
-            history_limit: report.field(&view, "history", View::number).unwrap_or_default(),
+            history_limit: report.parse_field(&view, "history", View::integer).unwrap_or_default(),
         })
     }
 
     fn autoscale(&mut self, deploy: &View<'a>) -> Option<Autoscale> {
         let view = deploy.get("x-autoscale")?;
-        self.report.record(view.entries())?;
+        self.report.ok_or_record(view.entries())?;
         let report = &mut *self.report;
         let missing = ["max", "cpu"].into_iter().find(|key| view.get(key).is_none());
         if let Some(key) = missing {
             report.errors.push(view.error(format!("{key} is required")));
         }
-        let count = |view: &View<'_>| view.number_in(1..=limits::REPLICAS);
+        let parse_count = |view: &View<'_>| view.integer_in(1..=limits::MAX_REPLICAS);
         Some(Autoscale {
-            min: report.field(&view, "min", count).unwrap_or(1),
-            max: report.field(&view, "max", count)?,
-            cpu_percent: report.field(&view, "cpu", parse_percent)?,
-            cooldown: report.field(&view, "cooldown", View::duration),
+            min: report.parse_field(&view, "min", parse_count).unwrap_or(1),
+            max: report.parse_field(&view, "max", parse_count)?,
+            cpu_percent: report.parse_field(&view, "cpu", parse_percent)?,
+            cooldown: report.parse_field(&view, "cooldown", View::duration),
         })
     }
 }
 
 fn parse_percent(view: &View<'_>) -> Result<u32, Diagnostic> {
     let text = view.str()?;
-    let allowed = limits::AUTOSCALE_PERCENT;
+    let allowed = limits::AUTOSCALE_PERCENT_RANGE;
     let number = text.strip_suffix('%').and_then(|number| number.parse::<u32>().ok());
     number.filter(|number| allowed.contains(number)).ok_or_else(|| {
         let (min, max) = (allowed.start(), allowed.end());

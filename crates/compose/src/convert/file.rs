@@ -5,7 +5,7 @@ use swarm_api::{
     template,
 };
 
-use super::{Converter, ExternalConflict, ObjectMeta, mode};
+use super::{Converter, ExternalConflict, ObjectMeta, file_mode};
 use crate::diagnostic::Diagnostic;
 use crate::node::Entry;
 use crate::stack::{StackConfig, StackSecret};
@@ -18,25 +18,25 @@ struct FileKind {
     /// Keys that can provide the data. An object must set exactly one.
     source_keys: &'static [&'static str],
     /// Exclusive upper bound on the data size, in bytes.
-    limit: usize,
+    size_limit: usize,
 }
 
 const SECRET: FileKind = FileKind {
     section: "secrets",
     source_keys: &["file", "environment"],
-    limit: limits::SECRET_BYTES,
+    size_limit: limits::SECRET_SIZE_LIMIT,
 };
 const CONFIG: FileKind = FileKind {
     section: "configs",
     source_keys: &["file", "environment", "content"],
-    limit: limits::CONFIG_BYTES,
+    size_limit: limits::CONFIG_SIZE_LIMIT,
 };
 
 impl<'a> Converter<'a> {
     /// Returns all secrets with their data, sorted by key.
     pub fn secrets(&mut self) -> Vec<StackSecret> {
         let mut secrets: Vec<_> = self
-            .objects(&SECRET)
+            .load_objects(&SECRET)
             .into_iter()
             .map(|(key, meta, data, template_driver)| {
                 let annotations = Some(meta.annotations());
@@ -51,7 +51,7 @@ impl<'a> Converter<'a> {
     /// Returns all configs with their data, sorted by key.
     pub fn configs(&mut self) -> Vec<StackConfig> {
         let mut configs: Vec<_> = self
-            .objects(&CONFIG)
+            .load_objects(&CONFIG)
             .into_iter()
             .map(|(key, meta, data, template_driver)| {
                 let annotations = Some(meta.annotations());
@@ -64,13 +64,14 @@ impl<'a> Converter<'a> {
     }
 
     /// Returns the key, metadata, data and template driver of every object of the given kind.
-    fn objects(&mut self, kind: &FileKind) -> Vec<(String, ObjectMeta, Vec<u8>, String)> {
+    fn load_objects(&mut self, kind: &FileKind) -> Vec<(String, ObjectMeta, Vec<u8>, String)> {
         let mut objects = Vec::new();
-        for (entry, view) in self.report.map(&self.root.clone(), kind.section) {
-            let mut create_keys = kind.source_keys.to_vec();
-            create_keys.extend(["labels", "template_driver"]);
-            let meta = self.object_meta(entry, &view, &create_keys, ExternalConflict::Ignore);
-            self.check_name(entry, &view, &meta, name::validate_file);
+        for (entry, view) in self.report.map_entries(&self.root.clone(), kind.section) {
+            let mut creation_only_keys = kind.source_keys.to_vec();
+            creation_only_keys.extend(["labels", "template_driver"]);
+            let meta =
+                self.object_meta(entry, &view, &creation_only_keys, ExternalConflict::Ignore);
+            self.check_name(entry, &view, &meta, name::validate_secret_or_config);
             let data = if meta.external { Vec::new() } else { self.load_data(kind, entry, &view) };
             let driver = self.template_driver(&view, meta.external, &data);
             objects.push((entry.key.clone(), meta, data, driver));
@@ -82,7 +83,7 @@ impl<'a> Converter<'a> {
     fn template_driver(&mut self, view: &View<'a>, external: bool, data: &[u8]) -> String {
         let driver = view.get("template_driver").filter(|_| !external);
         let Some(driver) = driver else { return String::new() };
-        if self.report.record(driver.choice(&[(template::DRIVER, ())])).is_some()
+        if self.report.ok_or_record(driver.choice(&[(template::DRIVER, ())])).is_some()
             && let Err(error) = template::check_data(data)
         {
             self.report.errors.push(driver.error(format!("invalid template: {error}")));
@@ -101,7 +102,7 @@ impl<'a> Converter<'a> {
         };
         let read = |source_view: &View<'a>| self.read_data(kind, source, source_view);
         let data = view.get(source).map(|view| read(&view));
-        data.and_then(|data| self.report.record(data)).unwrap_or_default()
+        data.and_then(|data| self.report.ok_or_record(data)).unwrap_or_default()
     }
 
     fn read_data(
@@ -114,7 +115,7 @@ impl<'a> Converter<'a> {
         let data = match source {
             "file" => {
                 let path = self.context.resolve_path(text);
-                self.context.read_bytes(&path, kind.limit).map_err(|error| {
+                self.context.read_bytes(&path, kind.size_limit).map_err(|error| {
                     view.error(format!("failed to read {}: {error}", path.display()))
                 })?
             }
@@ -124,13 +125,13 @@ impl<'a> Converter<'a> {
             },
             _ => text.as_bytes().to_vec(),
         };
-        if (1..kind.limit).contains(&data.len()) {
+        if (1..kind.size_limit).contains(&data.len()) {
             Ok(data)
         } else {
             Err(view.error(format!(
                 "invalid data size of {} bytes: must be larger than 0 and less than {}",
                 data.len(),
-                kind.limit
+                kind.size_limit
             )))
         }
     }
@@ -161,9 +162,9 @@ impl<'a> Converter<'a> {
 
     fn references(&mut self, service: &View<'a>, kind: &FileKind) -> Vec<(String, FileTarget)> {
         let mut references: Vec<(String, FileTarget)> = Vec::new();
-        for item in self.report.list(service, kind.section) {
+        for item in self.report.list_items(service, kind.section) {
             let reference = self.reference(&item, kind);
-            let Some((name, file)) = self.report.record(reference) else { continue };
+            let Some((name, file)) = self.report.ok_or_record(reference) else { continue };
             if references.iter().any(|(_, other)| other.name == file.name) {
                 let message = format!("duplicate target \"{}\"", file.name);
                 self.report.errors.push(item.error(message));
@@ -183,7 +184,7 @@ impl<'a> Converter<'a> {
         let source = item.get("source").ok_or_else(|| item.error("source is required"))?;
         let key = source.str()?;
         let singular = kind.section.trim_end_matches('s');
-        let object = self.top_level(kind.section, key);
+        let object = self.top_level_object(kind.section, key);
         let object = object.ok_or_else(|| {
             let hint = format!("declare it in the top-level {} section", kind.section);
             source.error(format!("undefined {singular} \"{key}\": {hint}"))
@@ -195,17 +196,17 @@ impl<'a> Converter<'a> {
         } else {
             super::scoped_name(self.stack, key, explicit_name.as_deref())
         };
-        let target = self.report.field(item, "target", View::string);
-        let mode = self.report.field(item, "mode", mode::parse);
+        let target = self.report.parse_field(item, "target", View::string);
+        let mode = self.report.parse_field(item, "mode", file_mode::parse);
         let mut owner =
-            |key| self.report.field(item, key, View::string).unwrap_or_else(|| "0".into());
+            |key| self.report.parse_field(item, key, View::string).unwrap_or_else(|| "0".into());
         let file = FileTarget {
             name: target.unwrap_or_else(|| key.to_owned()),
             uid: owner("uid"),
             gid: owner("gid"),
             mode: mode.unwrap_or(defaults::FILE_MODE),
         };
-        mode::warn_if_decimal(item, self.report);
+        file_mode::warn_if_decimal(item, self.report);
         Ok((name, file))
     }
 }

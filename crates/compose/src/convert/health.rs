@@ -10,17 +10,17 @@ impl<'a> Converter<'a> {
     /// Parses the service's `healthcheck`. Returns `None` if it is not set.
     pub fn healthcheck(&mut self, service: &View<'a>) -> Option<HealthConfig> {
         let view = service.get("healthcheck")?;
-        self.report.record(view.entries())?;
+        self.report.ok_or_record(view.entries())?;
         let report = &mut *self.report;
-        let test = report.field(&view, "test", parse_test);
-        let disable = report.field(&view, "disable", View::boolean).unwrap_or(false);
+        let test = report.parse_field(&view, "test", parse_test);
+        let disable = report.parse_field(&view, "disable", View::boolean).unwrap_or(false);
         let mut health = HealthConfig {
             test: test.unwrap_or_default(),
-            interval: report.field(&view, "interval", View::duration),
-            timeout: report.field(&view, "timeout", View::duration),
-            start_period: report.field(&view, "start_period", View::duration),
-            start_interval: report.field(&view, "start_interval", View::duration),
-            retries: report.field(&view, "retries", View::number).unwrap_or_default(),
+            interval: report.parse_field(&view, "interval", View::duration),
+            timeout: report.parse_field(&view, "timeout", View::duration),
+            start_period: report.parse_field(&view, "start_period", View::duration),
+            start_interval: report.parse_field(&view, "start_interval", View::duration),
+            retries: report.parse_field(&view, "retries", View::integer).unwrap_or_default(),
         };
         if disable {
             let no_test = health.test.is_empty() || health.test == ["NONE"];

@@ -3,14 +3,14 @@
 use swarm_api::mount::{Type, check_tmpfs_option, parse_csv};
 use swarm_api::{Mount, docker_socket, template};
 
-use super::extension::DOCKER_SOCKET;
-use super::{Converter, mode};
+use super::extension::DOCKER_SOCKET_KEY;
+use super::{Converter, file_mode};
 use crate::diagnostic::Diagnostic;
 use crate::stack::NAMESPACE_LABEL;
 use crate::view::View;
 
 /// Mount point of the shared memory filesystem.
-const SHARED_MEMORY: &str = "/dev/shm";
+const SHM_PATH: &str = "/dev/shm";
 /// Placeholder passed to the CSV mount parser instead of the real path, which may contain commas.
 const PLACEHOLDER_PATH: &str = "/x";
 
@@ -18,26 +18,26 @@ impl<'a> Converter<'a> {
     /// Returns the service's mounts, sorted by target.
     pub fn mounts(&mut self, service: &View<'a>) -> Vec<Mount> {
         let mut mounts = Vec::new();
-        for item in self.report.list(service, "volumes") {
-            let mount = self.mount(&item);
-            if mount.as_ref().is_ok_and(docker_socket::is_socket) {
+        for item in self.report.list_items(service, "volumes") {
+            let mount = self.convert_mount(&item);
+            if mount.as_ref().is_ok_and(docker_socket::is_socket_mount) {
                 self.warn_docker_socket(service, &item);
             }
             if let Some(tmpfs) = item.get("tmpfs") {
-                mode::warn_if_decimal(&tmpfs, self.report);
+                file_mode::warn_if_decimal(&tmpfs, self.report);
             }
-            mounts.extend(self.report.record(mount));
+            mounts.extend(self.report.ok_or_record(mount));
         }
-        for item in self.report.list(service, "tmpfs") {
-            mounts.extend(self.report.record(parse_tmpfs(&item)));
+        for item in self.report.list_items(service, "tmpfs") {
+            mounts.extend(self.report.ok_or_record(parse_tmpfs(&item)));
         }
-        let has_shm_mount = mounts.iter().any(|mount| mount.target == SHARED_MEMORY);
+        let has_shm_mount = mounts.iter().any(|mount| mount.target == SHM_PATH);
         if let Some(view) = service.get("shm_size").filter(|_| has_shm_mount) {
             // Docker Swarm only supports the explicit mount, so many files specify both.
             let message = "ignored: the service already mounts /dev/shm";
             self.report.warn(&view.node.position, &view.path, message);
-        } else if let Some(size) = self.report.field(service, "shm_size", View::size) {
-            let target = SHARED_MEMORY.to_owned();
+        } else if let Some(size) = self.report.parse_field(service, "shm_size", View::size) {
+            let target = SHM_PATH.to_owned();
             let r#type = Type::Tmpfs.into();
             mounts.push(Mount { r#type, target, tmpfs_size_bytes: size, ..Mount::default() });
         }
@@ -52,7 +52,7 @@ impl<'a> Converter<'a> {
     /// Warns once per stack about a Docker socket mount, unless the service sets an explicit access level.
     fn warn_docker_socket(&mut self, service: &View<'a>, item: &View<'a>) {
         let has_access_level =
-            service.get("deploy").is_some_and(|deploy| deploy.get(DOCKER_SOCKET).is_some());
+            service.get("deploy").is_some_and(|deploy| deploy.get(DOCKER_SOCKET_KEY).is_some());
         if has_access_level || self.warned_docker_socket {
             return;
         }
@@ -63,7 +63,7 @@ impl<'a> Converter<'a> {
         self.report.warn(&item.node.position, &item.path, message);
     }
 
-    fn mount(&mut self, item: &View<'a>) -> Result<Mount, Diagnostic> {
+    fn convert_mount(&mut self, item: &View<'a>) -> Result<Mount, Diagnostic> {
         item.entries()?;
         let source = item.get("source").map(|view| view.string()).transpose()?.unwrap_or_default();
         let target = item.get("target").ok_or_else(|| item.error("target is required"))?;
@@ -73,10 +73,10 @@ impl<'a> Converter<'a> {
         let labels = item.get("volume").and_then(|volume| volume.get("labels"));
         match mount.r#type() {
             Type::Volume if source.is_empty() => {}
-            Type::Volume => self.named_volume(item, &source, &mut mount)?,
+            Type::Volume => self.apply_named_volume(item, &source, &mut mount)?,
             Type::Bind => {
-                mount.source = self.bind_source(item, &source)?;
-                template::check(&mount.source).map_err(|error| item.error(error))?;
+                mount.source = self.resolve_bind_source(item, &source)?;
+                template::check_value(&mount.source).map_err(|error| item.error(error))?;
             }
             Type::Tmpfs if source.is_empty() => {}
             Type::Tmpfs => return Err(item.error("source is not supported for tmpfs mounts")),
@@ -87,13 +87,13 @@ impl<'a> Converter<'a> {
         Ok(mount)
     }
 
-    fn bind_source(&self, item: &View<'a>, source: &str) -> Result<String, Diagnostic> {
+    fn resolve_bind_source(&self, item: &View<'a>, source: &str) -> Result<String, Diagnostic> {
         if source.contains(":\\") || source.contains(":/") {
             return Err(item
                 .error(format!("invalid bind source \"{source}\": expected a path on the node")));
         }
         if !source.starts_with('/') {
-            self.context.check_access().map_err(|error| {
+            self.context.check_file_access().map_err(|error| {
                 item.error(format!("bind source \"{source}\" must be absolute: {error}"))
             })?;
         }
@@ -106,7 +106,7 @@ impl<'a> Converter<'a> {
         })
     }
 
-    fn named_volume(
+    fn apply_named_volume(
         &mut self,
         item: &View<'a>,
         key: &str,
@@ -117,7 +117,7 @@ impl<'a> Converter<'a> {
                 "undefined volume \"{key}\": declare it in the top-level volumes section"
             ))
         };
-        let volume = self.top_level("volumes", key).ok_or_else(undefined)?;
+        let volume = self.top_level_object("volumes", key).ok_or_else(undefined)?;
         // Errors in the volume definition are reported by `check_volumes`.
         let text = |key: &str| volume.get(key).and_then(|view| view.string().ok());
         let string_map = |key: &str| volume.get(key).and_then(|view| view.string_map().ok());
@@ -166,7 +166,7 @@ fn mount_fields(item: &View<'_>, has_source: bool) -> Result<Vec<String>, Diagno
             fields.push(csv_field("tmpfs-size", view.str()?, &view)?);
         }
         if let Some(view) = tmpfs.get("mode") {
-            fields.push(format!("tmpfs-mode={:o}", mode::parse(&view)?));
+            fields.push(format!("tmpfs-mode={:o}", file_mode::parse(&view)?));
         }
     }
     Ok(fields)

@@ -19,8 +19,8 @@ impl<'a> Converter<'a> {
     /// Returns the networks used by services, sorted by key. Must be called after `services`.
     pub fn networks(&mut self) -> Vec<StackNetwork> {
         let mut networks = Vec::new();
-        for (entry, view) in self.report.map(&self.root.clone(), "networks") {
-            let network = self.network(entry, &view);
+        for (entry, view) in self.report.map_entries(&self.root.clone(), "networks") {
+            let network = self.convert_network(entry, &view);
             if self.used_networks.remove(&entry.key) {
                 networks.push(network);
             }
@@ -34,12 +34,12 @@ impl<'a> Converter<'a> {
 
     /// Returns the cluster name of the network `key`, or `None` if it is undefined.
     pub fn network_name(&mut self, key: &str) -> Option<String> {
-        let Some(view) = self.top_level("networks", key) else {
+        let Some(view) = self.top_level_object("networks", key) else {
             return (key == DEFAULT_NETWORK).then(|| super::scoped_name(self.stack, key, None));
         };
         // Errors in the network definition are reported by `networks`.
         let explicit_name = view.get("name").and_then(|name| name.string().ok());
-        if self.is_external(key) {
+        if self.is_external_network(key) {
             Some(explicit_name.unwrap_or_else(|| key.to_owned()))
         } else {
             Some(super::scoped_name(self.stack, key, explicit_name.as_deref()))
@@ -47,17 +47,17 @@ impl<'a> Converter<'a> {
     }
 
     /// Returns whether the network `key` is external.
-    pub fn is_external(&self, key: &str) -> bool {
-        let external = self.top_level("networks", key).and_then(|view| view.get("external"));
+    pub fn is_external_network(&self, key: &str) -> bool {
+        let external = self.top_level_object("networks", key).and_then(|view| view.get("external"));
         external.is_some_and(|external| external.boolean() == Ok(true))
     }
 
-    fn network(&mut self, entry: &'a Entry, view: &View<'a>) -> StackNetwork {
-        let create_keys =
+    fn convert_network(&mut self, entry: &'a Entry, view: &View<'a>) -> StackNetwork {
+        let creation_only_keys =
             ["driver", "driver_opts", "ipam", "internal", "attachable", "enable_ipv6", "labels"];
-        let meta = self.object_meta(entry, view, &create_keys, ExternalConflict::Ignore);
+        let meta = self.object_meta(entry, view, &creation_only_keys, ExternalConflict::Ignore);
         self.check_name(entry, view, &meta, name::validate_network);
-        if !meta.external && name::is_node_network(&meta.name) {
+        if !meta.external && name::is_predefined_network(&meta.name) {
             let name = &meta.name;
             let message = format!("network \"{name}\" is predefined: set external: true");
             self.report_error(entry, view, message);
@@ -68,13 +68,14 @@ impl<'a> Converter<'a> {
             return StackNetwork { key: entry.key.clone(), name: meta.name, external: true, spec };
         }
         let report = &mut *self.report;
-        report.field(view, "driver", check_network_driver);
+        report.parse_field(view, "driver", check_network_driver);
         if let Some(driver) = view.get("driver").filter(|v| v.str() == Ok(Driver::Bridge.name())) {
             let message = "treated as overlay so that services can communicate across nodes";
             report.warn(&driver.node.position, &driver.path, message);
         }
-        report.field(view, "enable_ipv4", |v| v.require_boolean(true));
-        let mut options = report.field(view, "driver_opts", driver_options).unwrap_or_default();
+        report.parse_field(view, "enable_ipv4", |v| v.require_boolean(true));
+        let mut options =
+            report.parse_field(view, "driver_opts", driver_options).unwrap_or_default();
         if let Some(view) = view.get("driver_opts") {
             for key in options.keys().filter(|key| !OVERLAY_OPTIONS.contains(&key.as_str())) {
                 let message = format!("{key} is ignored: expected encrypted or mtu");
@@ -86,10 +87,10 @@ impl<'a> Converter<'a> {
             annotations: Some(meta.annotations()),
             driver: Driver::Overlay.name().to_owned(),
             driver_opts: options,
-            internal: report.field(view, "internal", View::boolean).unwrap_or(false),
-            attachable: report.field(view, "attachable", View::boolean).unwrap_or(false),
+            internal: report.parse_field(view, "internal", View::boolean).unwrap_or(false),
+            attachable: report.parse_field(view, "attachable", View::boolean).unwrap_or(false),
             ingress: false,
-            ipv6: report.field(view, "enable_ipv6", View::boolean).unwrap_or(false),
+            ipv6: report.parse_field(view, "enable_ipv6", View::boolean).unwrap_or(false),
             ipam: self.ipam(view),
         };
         StackNetwork { key: entry.key.clone(), name: meta.name, external: false, spec }
@@ -97,19 +98,20 @@ impl<'a> Converter<'a> {
 
     fn ipam(&mut self, network: &View<'a>) -> Vec<IpamConfig> {
         let Some(view) = network.get("ipam") else { return Vec::new() };
-        self.report.record(view.entries());
-        self.report.field(&view, "driver", |v| v.choice(&[("default", ())]));
+        self.report.ok_or_record(view.entries());
+        self.report.parse_field(&view, "driver", |v| v.choice(&[("default", ())]));
         let mut configs = Vec::new();
-        for item in self.report.list(&view, "config") {
-            self.report.record(item.entries());
-            let mut text = |key| self.report.field(&item, key, View::string).unwrap_or_default();
+        for item in self.report.list_items(&view, "config") {
+            self.report.ok_or_record(item.entries());
+            let mut text =
+                |key| self.report.parse_field(&item, key, View::string).unwrap_or_default();
             configs.push(IpamConfig {
                 subnet: text("subnet"),
                 ip_range: text("ip_range"),
                 gateway: text("gateway"),
                 reserved: self
                     .report
-                    .field(&item, "aux_addresses", View::string_map)
+                    .parse_field(&item, "aux_addresses", View::string_map)
                     .unwrap_or_default(),
             });
         }
@@ -129,9 +131,10 @@ impl<'a> Converter<'a> {
 
     /// Validates the `volumes` section. Each volume is created later by the node that first mounts it.
     pub fn check_volumes(&mut self) {
-        for (entry, view) in self.report.map(&self.root.clone(), "volumes") {
-            let create_keys = ["driver", "driver_opts", "labels"];
-            let meta = self.object_meta(entry, &view, &create_keys, ExternalConflict::Reject);
+        for (entry, view) in self.report.map_entries(&self.root.clone(), "volumes") {
+            let creation_only_keys = ["driver", "driver_opts", "labels"];
+            let meta =
+                self.object_meta(entry, &view, &creation_only_keys, ExternalConflict::Reject);
             // The node expands template placeholders in the name for each task.
             match template::mask_placeholders(&meta.name) {
                 Ok(masked) => {
@@ -141,10 +144,11 @@ impl<'a> Converter<'a> {
                 }
                 Err(error) => self.report_error(entry, &view, error),
             }
-            let is_local =
-                self.report.field(&view, "driver", |v| v.parse_with(mount::check_driver));
+            let is_local = self
+                .report
+                .parse_field(&view, "driver", |v| v.parse_with(mount::check_volume_driver));
             if view.get("driver").is_none() || is_local.is_some() {
-                self.report.field(&view, "driver_opts", check_volume_options);
+                self.report.parse_field(&view, "driver_opts", check_volume_options);
             }
         }
     }
@@ -174,7 +178,7 @@ fn driver_options(view: &View<'_>) -> Result<BTreeMap<String, String>, Diagnosti
 fn check_volume_options(view: &View<'_>) -> Result<(), Diagnostic> {
     let options = view.string_map()?;
     for value in options.values() {
-        template::check(value).map_err(|error| view.error(error))?;
+        template::check_value(value).map_err(|error| view.error(error))?;
     }
-    mount::check_options(&options).map_err(|error| view.error(error))
+    mount::check_volume_options(&options).map_err(|error| view.error(error))
 }

@@ -7,12 +7,12 @@ use crate::diagnostic::{Diagnostic, Position};
 use crate::view::View;
 
 /// Alias for the default `ingress` publish mode, used in some documentation.
-const OVERLAY: &str = "overlay";
+const OVERLAY_MODE: &str = "overlay";
 
 /// A previously converted port, retained for conflict detection.
 pub struct PublishedPort {
     /// Path of the service, such as `services.web`.
-    service: String,
+    service_path: String,
     position: Position,
     port: PortConfig,
 }
@@ -21,15 +21,15 @@ impl<'a> Converter<'a> {
     /// Returns the service's ports, sorted so that the spec does not depend on their order in the file.
     pub fn ports(&mut self, service: &View<'a>) -> Vec<PortConfig> {
         let mut ports = Vec::new();
-        for item in self.report.list(service, "ports") {
-            if let Some(mode) = item.get("mode").filter(|mode| mode.str() == Ok(OVERLAY)) {
+        for item in self.report.list_items(service, "ports") {
+            if let Some(mode) = item.get("mode").filter(|mode| mode.str() == Ok(OVERLAY_MODE)) {
                 self.report.warn(
                     &mode.node.position,
                     &mode.path,
                     "\"overlay\" is treated as ingress",
                 );
             }
-            for port in self.report.record(parse_port(&item)).unwrap_or_default() {
+            for port in self.report.ok_or_record(parse_port(&item)).unwrap_or_default() {
                 self.check_conflict(service, &item, &port);
                 ports.push(port);
             }
@@ -46,7 +46,7 @@ impl<'a> Converter<'a> {
         let position = &item.node.position;
         let same_number = self.published_ports.entry((port.published, port.protocol)).or_default();
         let conflict = same_number.iter().find(|other| {
-            let conflicts = if other.service == service.path {
+            let conflicts = if other.service_path == service.path {
                 port::conflicts_on_host
             } else {
                 port::conflicts_in_cluster
@@ -63,11 +63,11 @@ impl<'a> Converter<'a> {
             let (number, protocol) = (port.published, port::protocol_name(port.protocol()));
             self.report.errors.push(item.error(format!(
                 "port {number}/{protocol} is already published by {} ({}): choose a different port",
-                other.service, other.position
+                other.service_path, other.position
             )));
         }
-        let (service, position, port) = (service.path.clone(), position.clone(), port.clone());
-        same_number.push(PublishedPort { service, position, port });
+        let (service_path, position, port) = (service.path.clone(), position.clone(), port.clone());
+        same_number.push(PublishedPort { service_path, position, port });
     }
 }
 
@@ -82,7 +82,7 @@ fn parse_port(item: &View<'_>) -> Result<Vec<PortConfig>, Diagnostic> {
         if key == "published" && (value == "0" || value.contains('-')) {
             continue;
         }
-        if key == "mode" && value == OVERLAY {
+        if key == "mode" && value == OVERLAY_MODE {
             continue;
         }
         if value.contains(',') {

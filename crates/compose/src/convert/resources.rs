@@ -10,7 +10,7 @@ impl<'a> Converter<'a> {
     /// Parses the resource limits and reservations. Returns `None` if `deploy.resources` is not set.
     pub fn resources(&mut self, deploy: &View<'a>) -> Option<ResourceRequirements> {
         let view = deploy.get("resources")?;
-        self.report.record(view.entries())?;
+        self.report.ok_or_record(view.entries())?;
         let limits = self.resource_values(&view, "limits");
         let mut reservations = self.resource_values(&view, "reservations");
         if let (Some(reserved), Some(view)) = (&mut reservations, view.get("reservations")) {
@@ -21,21 +21,24 @@ impl<'a> Converter<'a> {
 
     fn resource_values(&mut self, resources: &View<'a>, key: &str) -> Option<Resources> {
         let view = resources.get(key)?;
-        self.report.record(view.entries())?;
+        self.report.ok_or_record(view.entries())?;
         let report = &mut *self.report;
         Some(Resources {
             nano_cpus: report
-                .field(&view, "cpus", |v| v.parse_with(resource::parse_cpus))
+                .parse_field(&view, "cpus", |v| v.parse_with(resource::parse_cpus))
                 .unwrap_or_default(),
-            memory_bytes: report.field(&view, "memory", View::size).unwrap_or_default(),
-            pids: report.field(&view, "pids", View::number).unwrap_or_default(),
+            memory_bytes: report.parse_field(&view, "memory", View::size).unwrap_or_default(),
+            pids: report.parse_field(&view, "pids", View::integer).unwrap_or_default(),
             generic: Vec::new(),
         })
     }
 
     fn generic_resources(&mut self, reservations: &View<'a>) -> Vec<GenericResource> {
-        let items = self.report.list(reservations, "generic_resources");
-        items.iter().filter_map(|item| self.report.record(parse_discrete_resource(item))).collect()
+        let items = self.report.list_items(reservations, "generic_resources");
+        items
+            .iter()
+            .filter_map(|item| self.report.ok_or_record(parse_discrete_resource(item)))
+            .collect()
     }
 }
 

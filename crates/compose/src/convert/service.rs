@@ -21,27 +21,27 @@ impl<'a> Converter<'a> {
     /// Converts all services, sorted by dependency order and then by key.
     pub fn services(&mut self) -> Vec<StackService> {
         let mut services: Vec<StackService> = Vec::new();
-        self.completion_deps = self.find_completion_deps();
-        for (entry, view) in self.report.map(&self.root.clone(), "services") {
-            if self.report.record(view.entries()).is_some() {
-                services.push(self.service(entry, &view));
+        self.must_complete_services = self.find_must_complete_services();
+        for (entry, view) in self.report.map_entries(&self.root.clone(), "services") {
+            if self.report.ok_or_record(view.entries()).is_some() {
+                services.push(self.convert_service(entry, &view));
             }
         }
         services.sort_by(|a, b| a.key.cmp(&b.key));
         self.sort_by_dependencies(services)
     }
 
-    fn service(&mut self, entry: &'a Entry, view: &View<'a>) -> StackService {
+    fn convert_service(&mut self, entry: &'a Entry, view: &View<'a>) -> StackService {
         let full_name = super::scoped_name(self.stack, &entry.key, None);
         if let Err(error) = name::validate_service(&full_name) {
             self.report_error(entry, view, error);
         }
-        let build = self.build(view);
+        let build = self.build_config(view);
         if view.get("image").is_none() && build.is_none() {
             self.report_error(entry, view, "no image specified: set the image key");
         }
         let deploy = view.get("deploy").unwrap_or_else(|| view.child("deploy", &EMPTY_SECTION));
-        self.report.record(deploy.entries());
+        self.report.ok_or_record(deploy.entries());
         let mut task = self.task(entry, view, &deploy);
         if let Some(container) =
             task.container.as_mut().filter(|container| container.image.is_empty())
@@ -49,13 +49,17 @@ impl<'a> Converter<'a> {
             // Use the same default image name as `docker compose build`.
             container.image = format!("{}-{}", self.stack, entry.key).to_lowercase();
         }
-        let mut labels = self.report.field(&deploy, "labels", View::string_map).unwrap_or_default();
+        let mut labels =
+            self.report.parse_field(&deploy, "labels", View::string_map).unwrap_or_default();
         let image = task.container.as_ref().map(|c| c.image.clone()).unwrap_or_default();
         labels.insert(IMAGE_LABEL.to_owned(), image);
         labels.insert(NAMESPACE_LABEL.to_owned(), self.stack.to_owned());
-        let is_scheduled = deploy.get("x-schedule").is_some();
-        let mode =
-            self.mode(view, &deploy, is_scheduled || self.completion_deps.contains(&entry.key));
+        let is_cron_job = deploy.get("x-schedule").is_some();
+        let mode = self.mode(
+            view,
+            &deploy,
+            is_cron_job || self.must_complete_services.contains(&entry.key),
+        );
         let is_job = matches!(mode, Mode::ReplicatedJob(_) | Mode::GlobalJob(_));
         let mut spec = ServiceSpec {
             annotations: Some(Annotations { name: full_name, labels }),
@@ -95,8 +99,8 @@ impl<'a> Converter<'a> {
             self.report.warn(&view.node.position, &format!("{}.ports", view.path), message);
             ports.clear();
         }
-        let ingress = ports.iter().any(|port| port.mode() == PublishMode::Ingress);
-        if mode == EndpointMode::Dnsrr && ingress {
+        let has_ingress_port = ports.iter().any(|port| port.mode() == PublishMode::Ingress);
+        if mode == EndpointMode::Dnsrr && has_ingress_port {
             let message = "a port published with ingress mode can't be used with dnsrr mode: \
                            publish it with mode: host";
             self.report.errors.push(deploy.error(message));
@@ -106,10 +110,13 @@ impl<'a> Converter<'a> {
 
     fn logging(&mut self, service: &View<'a>) -> Option<LogDriver> {
         let view = service.get("logging")?;
-        self.report.record(view.entries())?;
+        self.report.ok_or_record(view.entries())?;
         let driver = LogDriver {
-            name: self.report.field(&view, "driver", View::string).unwrap_or_default(),
-            options: self.report.field(&view, "options", View::string_map).unwrap_or_default(),
+            name: self.report.parse_field(&view, "driver", View::string).unwrap_or_default(),
+            options: self
+                .report
+                .parse_field(&view, "options", View::string_map)
+                .unwrap_or_default(),
         };
         if let Err(error) = log_driver::check(&driver) {
             self.report.errors.push(view.error(error));

@@ -15,7 +15,7 @@ pub fn normalize(
 ) -> Result<Option<Value>, Diagnostic> {
     expand_strings(view, normalizer, |item, text, report| {
         let volume = parse_short(text).map_err(|error| item.error(error))?;
-        for option in &volume.unknown {
+        for option in &volume.unknown_options {
             match option.as_str() {
                 "cached" | "delegated" | "consistent" => {}
                 "z" | "Z" => {
@@ -31,24 +31,24 @@ pub fn normalize(
                 }
             }
         }
-        Ok(vec![to_node(item.node, &volume)])
+        Ok(vec![to_long_syntax(item.node, &volume)])
     })
 }
 
-fn to_node(item: &Node, volume: &ShortVolume) -> Node {
+fn to_long_syntax(item: &Node, volume: &ShortVolume) -> Node {
     let position = &item.position;
     let kind = if volume.kind == Type::Bind { "bind" } else { "volume" };
-    let text = |text: &String| Node::text(text, position);
+    let text = |text: &String| Node::quoted(text, position);
     let propagation = volume.propagation.as_ref().map(text);
-    let nocopy = volume.nocopy.then(|| Node::plain(true, position));
+    let nocopy = volume.nocopy.then(|| Node::unquoted(true, position));
     let source = (!volume.source.is_empty()).then(|| text(&volume.source));
     build_map(
         item,
         [
-            ("type", Some(Node::text(kind, position))),
+            ("type", Some(Node::quoted(kind, position))),
             ("source", source),
             ("target", Some(text(&volume.target))),
-            ("read_only", volume.read_only.then(|| Node::plain(true, position))),
+            ("read_only", volume.read_only.then(|| Node::unquoted(true, position))),
             ("bind", propagation.map(|p| build_map(item, [("propagation", Some(p))]))),
             ("volume", nocopy.map(|n| build_map(item, [("nocopy", Some(n))]))),
         ],

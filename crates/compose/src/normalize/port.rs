@@ -17,24 +17,24 @@ pub fn normalize(
     expand_strings(view, normalizer, |item, text, _| {
         let ports = port::parse_short(text).map_err(|error| item.error(error))?;
         count += ports.len();
-        if count > port::MAX_PER_SERVICE {
+        if count > port::MAX_PORTS_PER_SERVICE {
             return Err(item.error(port::PortError::TooMany(text.to_owned())));
         }
-        Ok(ports.iter().map(|port| to_node(item.node, port)).collect())
+        Ok(ports.iter().map(|port| to_long_syntax(item.node, port)).collect())
     })
 }
 
-fn to_node(item: &Node, port: &swarm_api::PortConfig) -> Node {
+fn to_long_syntax(item: &Node, port: &swarm_api::PortConfig) -> Node {
     let position = &item.position;
-    let host_ip = (!port.host_ip.is_empty()).then(|| Node::text(&port.host_ip, position));
-    let published = (port.published > 0).then(|| Node::plain(port.published, position));
+    let host_ip = (!port.host_ip.is_empty()).then(|| Node::quoted(&port.host_ip, position));
+    let published = (port.published > 0).then(|| Node::unquoted(port.published, position));
     build_map(
         item,
         [
-            ("target", Some(Node::plain(port.target, position))),
+            ("target", Some(Node::unquoted(port.target, position))),
             ("published", published),
-            ("protocol", Some(Node::text(port::protocol_name(port.protocol()), position))),
-            ("mode", Some(Node::text("ingress", position))),
+            ("protocol", Some(Node::quoted(port::protocol_name(port.protocol()), position))),
+            ("mode", Some(Node::quoted("ingress", position))),
             ("host_ip", host_ip),
         ],
     )

@@ -14,7 +14,7 @@ pub fn support_matrix() -> String {
         let status = match status {
             Status::Supported => "yes",
             Status::Ignored => "ignored",
-            Status::Silent => "no effect",
+            Status::SilentlyIgnored => "no effect",
             Status::Unsupported => "**unsupported**",
         };
         // Writing to a string cannot fail.

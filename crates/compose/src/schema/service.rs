@@ -1,52 +1,57 @@
 //! Schema of the service-level keys.
 
-use super::{Key, NOT_IMPLEMENTED, ignored, silent, supported, unsupported, with_note};
+use super::{
+    Key, NOT_IMPLEMENTED, ignored, silently_ignored, supported, supported_with_note, unsupported,
+};
 
 const USE_RESOURCES: &str = "use deploy.resources";
 const USE_CPU_LIMIT: &str = "use deploy.resources.limits.cpus";
-const NO_SERVICE_SETTING: &str = "not available for services yet; remove the key";
-const NO_BUILD_SETTING: &str = "not available for builds yet";
+const NOT_FOR_SERVICES: &str = "not available for services yet; remove the key";
+const NOT_FOR_BUILDS: &str = "not available for builds yet";
 const PRIVATE_NAMESPACES: &str = "each task has its own namespaces";
 const NO_STATIC_ADDRESSES: &str =
     "addresses are allocated by the cluster; remove the key and connect to services by name";
 const USE_SERVICE_NAMES: &str = "services on the same network are reachable by name";
 
 /// All service keys outside `deploy`.
-pub const KEYS: &[Key] = &[
-    unsupported("services.*.annotations", NO_SERVICE_SETTING),
+pub const SERVICE_KEYS: &[Key] = &[
+    unsupported("services.*.annotations", NOT_FOR_SERVICES),
     ignored("services.*.attach", "only used by `compose up`; see `swarmctl service logs`"),
-    unsupported("services.*.blkio_config", NO_SERVICE_SETTING),
-    with_note(
+    unsupported("services.*.blkio_config", NOT_FOR_SERVICES),
+    supported_with_note(
         "services.*.build",
         "runs on the connected node at every deploy, if the Dockerfile exists",
     ),
-    ignored("services.*.build.additional_contexts", NO_BUILD_SETTING),
+    ignored("services.*.build.additional_contexts", NOT_FOR_BUILDS),
     supported("services.*.build.args"),
     supported("services.*.build.cache_from"),
     ignored("services.*.build.cache_to", "the build cache is stored locally on each node"),
-    with_note("services.*.build.context", "must be a directory"),
+    supported_with_note("services.*.build.context", "must be a directory"),
     supported("services.*.build.dockerfile"),
     supported("services.*.build.dockerfile_inline"),
-    with_note("services.*.build.entitlements", "network.host, which allows `RUN --network=host`"),
+    supported_with_note(
+        "services.*.build.entitlements",
+        "network.host, which allows `RUN --network=host`",
+    ),
     supported("services.*.build.extra_hosts"),
     ignored("services.*.build.isolation", "for Windows containers only"),
     supported("services.*.build.labels"),
     supported("services.*.build.network"),
     supported("services.*.build.no_cache"),
-    with_note(
+    supported_with_note(
         "services.*.build.platforms",
         "os/arch; defaults to the platform of the building node",
     ),
-    ignored("services.*.build.privileged", NO_BUILD_SETTING),
-    ignored("services.*.build.provenance", NO_BUILD_SETTING),
+    ignored("services.*.build.privileged", NOT_FOR_BUILDS),
+    ignored("services.*.build.provenance", NOT_FOR_BUILDS),
     supported("services.*.build.pull"),
-    ignored("services.*.build.sbom", NO_BUILD_SETTING),
+    ignored("services.*.build.sbom", NOT_FOR_BUILDS),
     ignored("services.*.build.secrets", "use `swarmctl build` to pass build secrets"),
-    ignored("services.*.build.shm_size", NO_BUILD_SETTING),
-    ignored("services.*.build.ssh", NO_BUILD_SETTING),
+    ignored("services.*.build.shm_size", NOT_FOR_BUILDS),
+    ignored("services.*.build.ssh", NOT_FOR_BUILDS),
     supported("services.*.build.tags"),
     supported("services.*.build.target"),
-    ignored("services.*.build.ulimits", NO_BUILD_SETTING),
+    ignored("services.*.build.ulimits", NOT_FOR_BUILDS),
     supported("services.*.cap_add"),
     supported("services.*.cap_drop"),
     ignored("services.*.cgroup", PRIVATE_NAMESPACES),
@@ -73,13 +78,13 @@ pub const KEYS: &[Key] = &[
     unsupported("services.*.cpus", USE_CPU_LIMIT),
     unsupported("services.*.cpuset", USE_CPU_LIMIT),
     unsupported("services.*.credential_spec", "for Windows containers only; remove the key"),
-    with_note(
+    supported_with_note(
         "services.*.depends_on",
         "delays the initial start and updates, but not restarts; `service ps` shows pending \
          dependencies",
     ),
     supported("services.*.depends_on.*"),
-    with_note(
+    supported_with_note(
         "services.*.depends_on.*.condition",
         "service_started, service_healthy or service_completed_successfully; a service that is \
          required to complete runs as a job unless deploy.mode is set",
@@ -87,7 +92,7 @@ pub const KEYS: &[Key] = &[
     supported("services.*.depends_on.*.required"),
     unsupported("services.*.depends_on.*.restart", "not implemented yet; remove the key"),
     ignored("services.*.develop", "only used by `compose watch`"),
-    unsupported("services.*.device_cgroup_rules", NO_SERVICE_SETTING),
+    unsupported("services.*.device_cgroup_rules", NOT_FOR_SERVICES),
     supported("services.*.devices"),
     supported("services.*.dns"),
     supported("services.*.dns_opt"),
@@ -97,14 +102,17 @@ pub const KEYS: &[Key] = &[
     supported("services.*.env_file"),
     supported("services.*.env_file.[].path"),
     supported("services.*.env_file.[].required"),
-    with_note("services.*.env_file.[].format", "raw only"),
+    supported_with_note("services.*.env_file.[].format", "raw only"),
     supported("services.*.environment"),
     ignored("services.*.expose", "all ports are reachable within a network"),
     unsupported("services.*.extends", "use a YAML anchor and << instead"),
     ignored("services.*.external_links", "attach both services to the same network"),
-    with_note("services.*.extra_hosts", "`host-gateway` resolves to the node running the task"),
+    supported_with_note(
+        "services.*.extra_hosts",
+        "`host-gateway` resolves to the node running the task",
+    ),
     unsupported("services.*.gpus", "use deploy.resources.reservations.generic_resources"),
-    with_note("services.*.group_add", "group IDs, or names defined in the image"),
+    supported_with_note("services.*.group_add", "group IDs, or names defined in the image"),
     supported("services.*.healthcheck"),
     supported("services.*.healthcheck.test"),
     supported("services.*.healthcheck.interval"),
@@ -114,58 +122,67 @@ pub const KEYS: &[Key] = &[
     supported("services.*.healthcheck.start_interval"),
     supported("services.*.healthcheck.disable"),
     supported("services.*.hostname"),
-    with_note("services.*.image", "required unless build is set"),
+    supported_with_note("services.*.image", "required unless build is set"),
     supported("services.*.init"),
-    with_note("services.*.ipc", "host; other values are ignored with a warning"),
+    supported_with_note("services.*.ipc", "host; other values are ignored with a warning"),
     ignored("services.*.isolation", "for Windows containers only"),
     supported("services.*.label_file"),
-    with_note("services.*.labels", "container labels; use deploy.labels for service labels"),
+    supported_with_note(
+        "services.*.labels",
+        "container labels; use deploy.labels for service labels",
+    ),
     ignored("services.*.links", USE_SERVICE_NAMES),
     supported("services.*.logging"),
-    with_note("services.*.logging.driver", "json-file or local"),
-    with_note(
+    supported_with_note("services.*.logging.driver", "json-file or local"),
+    supported_with_note(
         "services.*.logging.options",
         "max-size and max-file; options such as tag are ignored",
     ),
     ignored("services.*.mac_address", "addresses are allocated by the cluster"),
     unsupported("services.*.mem_limit", USE_RESOURCES),
     unsupported("services.*.mem_reservation", USE_RESOURCES),
-    unsupported("services.*.mem_swappiness", NO_SERVICE_SETTING),
-    unsupported("services.*.memswap_limit", NO_SERVICE_SETTING),
+    unsupported("services.*.mem_swappiness", NOT_FOR_SERVICES),
+    unsupported("services.*.memswap_limit", NOT_FOR_SERVICES),
     unsupported("services.*.models", NOT_IMPLEMENTED),
     unsupported("services.*.net", "use networks"),
-    with_note("services.*.network_mode", "host or none; other values are ignored with a warning"),
+    supported_with_note(
+        "services.*.network_mode",
+        "host or none; other values are ignored with a warning",
+    ),
     supported("services.*.networks"),
     supported("services.*.networks.*"),
     supported("services.*.networks.*.aliases"),
     ignored("services.*.networks.*.driver_opts", "network attachments do not support options"),
-    unsupported("services.*.networks.*.gw_priority", NO_SERVICE_SETTING),
-    unsupported("services.*.networks.*.interface_name", NO_SERVICE_SETTING),
+    unsupported("services.*.networks.*.gw_priority", NOT_FOR_SERVICES),
+    unsupported("services.*.networks.*.interface_name", NOT_FOR_SERVICES),
     unsupported("services.*.networks.*.ipv4_address", NO_STATIC_ADDRESSES),
     unsupported("services.*.networks.*.ipv6_address", NO_STATIC_ADDRESSES),
     unsupported("services.*.networks.*.link_local_ips", NO_STATIC_ADDRESSES),
     unsupported("services.*.networks.*.mac_address", NO_STATIC_ADDRESSES),
-    unsupported("services.*.networks.*.priority", NO_SERVICE_SETTING),
-    unsupported("services.*.oom_kill_disable", NO_SERVICE_SETTING),
+    unsupported("services.*.networks.*.priority", NOT_FOR_SERVICES),
+    unsupported("services.*.oom_kill_disable", NOT_FOR_SERVICES),
     supported("services.*.oom_score_adj"),
-    with_note("services.*.pid", "host; other values are ignored with a warning"),
+    supported_with_note("services.*.pid", "host; other values are ignored with a warning"),
     unsupported("services.*.pids_limit", "use deploy.resources.limits.pids"),
-    with_note("services.*.platform", "os/arch"),
+    supported_with_note("services.*.platform", "os/arch"),
     supported("services.*.ports"),
     supported("services.*.ports.[].name"),
     supported("services.*.ports.[].target"),
     supported("services.*.ports.[].published"),
     supported("services.*.ports.[].protocol"),
-    with_note(
+    supported_with_note(
         "services.*.ports.[].mode",
         "ingress (default), host or local; `overlay` is treated as ingress, with a warning",
     ),
-    with_note("services.*.ports.[].host_ip", "every node publishes the port on that address only"),
-    with_note(
+    supported_with_note(
+        "services.*.ports.[].host_ip",
+        "every node publishes the port on that address only",
+    ),
+    supported_with_note(
         "services.*.ports.[].x-proxy",
         "v2: sends the client address to the task in a PROXY protocol header",
     ),
-    unsupported("services.*.ports.[].app_protocol", NO_SERVICE_SETTING),
+    unsupported("services.*.ports.[].app_protocol", NOT_FOR_SERVICES),
     unsupported("services.*.post_start", NOT_IMPLEMENTED),
     unsupported("services.*.pre_stop", NOT_IMPLEMENTED),
     supported("services.*.privileged"),
@@ -174,23 +191,26 @@ pub const KEYS: &[Key] = &[
     ignored("services.*.pull_policy", "nodes pull missing images automatically"),
     ignored("services.*.pull_refresh_after", "nodes pull missing images automatically"),
     supported("services.*.read_only"),
-    with_note("services.*.restart", "applies if deploy.restart_policy is not set"),
+    supported_with_note("services.*.restart", "applies if deploy.restart_policy is not set"),
     unsupported("services.*.runtime", "the container runtime is not configurable"),
-    with_note("services.*.scale", "equivalent to deploy.replicas"),
+    supported_with_note("services.*.scale", "equivalent to deploy.replicas"),
     supported("services.*.secrets"),
     supported("services.*.secrets.[].source"),
     supported("services.*.secrets.[].target"),
     supported("services.*.secrets.[].uid"),
     supported("services.*.secrets.[].gid"),
     supported("services.*.secrets.[].mode"),
-    with_note("services.*.security_opt", "`no-new-privileges`, `seccomp` and `apparmor`"),
-    with_note("services.*.shm_size", "size of /dev/shm"),
+    supported_with_note("services.*.security_opt", "`no-new-privileges`, `seccomp` and `apparmor`"),
+    supported_with_note("services.*.shm_size", "size of /dev/shm"),
     supported("services.*.stdin_open"),
     supported("services.*.stop_grace_period"),
     supported("services.*.stop_signal"),
-    unsupported("services.*.storage_opt", NO_SERVICE_SETTING),
+    unsupported("services.*.storage_opt", NOT_FOR_SERVICES),
     supported("services.*.sysctls"),
-    with_note("services.*.tmpfs", "supports the options size, mode, uid, gid, exec and ro"),
+    supported_with_note(
+        "services.*.tmpfs",
+        "supports the options size, mode, uid, gid, exec and ro",
+    ),
     supported("services.*.tty"),
     supported("services.*.ulimits"),
     supported("services.*.ulimits.*"),
@@ -198,19 +218,19 @@ pub const KEYS: &[Key] = &[
     supported("services.*.ulimits.*.hard"),
     unsupported("services.*.use_api_socket", NOT_IMPLEMENTED),
     supported("services.*.user"),
-    with_note("services.*.userns_mode", "host, private, auto or default"),
+    supported_with_note("services.*.userns_mode", "host, private, auto or default"),
     ignored("services.*.uts", PRIVATE_NAMESPACES),
     unsupported("services.*.volume_driver", "set the driver in the top-level volumes section"),
     supported("services.*.volumes"),
-    with_note("services.*.volumes.[].type", "volume, bind or tmpfs"),
+    supported_with_note("services.*.volumes.[].type", "volume, bind or tmpfs"),
     supported("services.*.volumes.[].source"),
     supported("services.*.volumes.[].target"),
     supported("services.*.volumes.[].read_only"),
-    silent("services.*.volumes.[].consistency", "mounts are always consistent"),
+    silently_ignored("services.*.volumes.[].consistency", "mounts are always consistent"),
     supported("services.*.volumes.[].bind"),
-    with_note("services.*.volumes.[].bind.propagation", "[r]private or [r]slave"),
+    supported_with_note("services.*.volumes.[].bind.propagation", "[r]private or [r]slave"),
     ignored("services.*.volumes.[].bind.create_host_path", "nodes never create the source path"),
-    with_note("services.*.volumes.[].bind.recursive", "enabled or disabled"),
+    supported_with_note("services.*.volumes.[].bind.recursive", "enabled or disabled"),
     ignored("services.*.volumes.[].bind.selinux", "SELinux labeling is not supported"),
     supported("services.*.volumes.[].volume"),
     supported("services.*.volumes.[].volume.labels"),
@@ -227,9 +247,12 @@ pub const KEYS: &[Key] = &[
 ];
 
 /// Keys of the `deploy` section.
-pub const DEPLOY: &[Key] = &[
-    with_note("services.*.deploy.mode", "replicated, global, replicated-job or global-job"),
-    with_note("services.*.deploy.endpoint_mode", "vip or dnsrr"),
+pub const DEPLOY_KEYS: &[Key] = &[
+    supported_with_note(
+        "services.*.deploy.mode",
+        "replicated, global, replicated-job or global-job",
+    ),
+    supported_with_note("services.*.deploy.endpoint_mode", "vip or dnsrr"),
     supported("services.*.deploy.replicas"),
     supported("services.*.deploy.labels"),
     supported("services.*.deploy.update_config"),
@@ -267,7 +290,7 @@ pub const DEPLOY: &[Key] = &[
     ),
     unsupported("services.*.deploy.resources.reservations.devices", "use generic_resources"),
     supported("services.*.deploy.restart_policy"),
-    with_note("services.*.deploy.restart_policy.condition", "any, on-failure or none"),
+    supported_with_note("services.*.deploy.restart_policy.condition", "any, on-failure or none"),
     supported("services.*.deploy.restart_policy.delay"),
     supported("services.*.deploy.restart_policy.max_attempts"),
     supported("services.*.deploy.restart_policy.window"),
@@ -276,29 +299,38 @@ pub const DEPLOY: &[Key] = &[
     supported("services.*.deploy.placement.preferences"),
     supported("services.*.deploy.placement.preferences.[].spread"),
     supported("services.*.deploy.placement.max_replicas_per_node"),
-    with_note(
+    supported_with_note(
         "services.*.deploy.x-schedule",
         "cron schedule, such as \"30 2 * * *\"; a scheduled service runs as a job unless \
          deploy.mode is set",
     ),
     supported("services.*.deploy.x-schedule.cron"),
-    with_note("services.*.deploy.x-schedule.timezone", "such as Europe/Berlin; UTC by default"),
-    with_note("services.*.deploy.x-schedule.concurrency", "forbid, allow or replace"),
-    with_note("services.*.deploy.x-schedule.history", "number of finished runs to retain"),
-    with_note(
+    supported_with_note(
+        "services.*.deploy.x-schedule.timezone",
+        "such as Europe/Berlin; UTC by default",
+    ),
+    supported_with_note("services.*.deploy.x-schedule.concurrency", "forbid, allow or replace"),
+    supported_with_note(
+        "services.*.deploy.x-schedule.history",
+        "number of finished runs to retain",
+    ),
+    supported_with_note(
         "services.*.deploy.x-singleton",
         "runs at most one instance at a time, even during a network partition",
     ),
-    with_note("services.*.deploy.x-autoscale", "scales the number of replicas based on load"),
+    supported_with_note(
+        "services.*.deploy.x-autoscale",
+        "scales the number of replicas based on load",
+    ),
     supported("services.*.deploy.x-autoscale.min"),
     supported("services.*.deploy.x-autoscale.max"),
-    with_note("services.*.deploy.x-autoscale.cpu", "such as 70%"),
+    supported_with_note("services.*.deploy.x-autoscale.cpu", "such as 70%"),
     supported("services.*.deploy.x-autoscale.cooldown"),
-    with_note(
+    supported_with_note(
         "services.*.deploy.x-docker-socket",
         "API access level for a service that mounts /var/run/docker.sock: full, read-only or off",
     ),
-    with_note(
+    supported_with_note(
         "services.*.deploy.x-priority",
         "services with a higher priority are allocated resources first; 0 by default",
     ),

@@ -11,7 +11,7 @@ use super::*;
 
 #[test]
 fn scopes_names_labels_and_aliases_to_stack() {
-    let stack = load_text(&with_lines(
+    let stack = load_text(&compose_file_with(
         "labels: [x=y]\ndeploy: {labels: {a: b}}\nnetworks: [front, outside, host]",
     ))
     .unwrap();
@@ -42,13 +42,13 @@ fn orders_stack_networks_before_external_networks() {
 
 #[test]
 fn creates_only_used_networks_or_default() {
-    let stack = load_text(&with_lines("")).unwrap();
+    let stack = load_text(&compose_file_with("")).unwrap();
     let actual: Vec<_> = stack.networks.iter().map(|n| (n.key.as_str(), n.name.as_str())).collect();
     assert_eq!(actual, [("default", "shop_default")]);
     assert_eq!(stack.networks[0].spec.driver, "overlay");
     let labels = &stack.networks[0].spec.annotations.as_ref().unwrap().labels;
     assert_eq!(labels[NAMESPACE_LABEL], "shop");
-    let stack = load_text(&with_lines("networks: {front: {}, outside: {}}")).unwrap();
+    let stack = load_text(&compose_file_with("networks: {front: {}, outside: {}}")).unwrap();
     let actual: Vec<_> = stack.networks.iter().map(|n| (n.name.as_str(), n.external)).collect();
     assert_eq!(actual, [("shop_front", false), ("real", true)]);
 }
@@ -58,7 +58,7 @@ fn creates_only_used_networks_or_default() {
 fn explicit_name_overrides_stack_prefix() {
     assert_eq!(scoped_name("shop", "back", None), "shop_back");
     assert_eq!(scoped_name("shop", "back", Some("real")), "real");
-    let stack = load_text(&with_lines("")).unwrap();
+    let stack = load_text(&compose_file_with("")).unwrap();
     let configs: Vec<_> = stack.configs.iter().map(|c| (c.name.as_str(), c.external)).collect();
     assert_eq!(configs, [("shop_conf", false), ("real-conf", true)]);
     assert_eq!(stack.configs[0].spec.data, b"c");
@@ -66,7 +66,7 @@ fn explicit_name_overrides_stack_prefix() {
 
 #[test]
 fn converts_all_mount_forms() {
-    let data = |target: &str| Mount {
+    let data_mount = |target: &str| Mount {
         source: "shop_data".into(),
         target: target.into(),
         volume_driver: "local".into(),
@@ -80,9 +80,9 @@ fn converts_all_mount_forms() {
         ..Mount::default()
     };
     for (lines, expected) in [
-        ("volumes: ['data:/d']", data("/d")),
-        ("volumes: ['data:/d:ro']", Mount { read_only: true, ..data("/d") }),
-        ("volumes: [{type: volume, source: data, target: '/a,b'}]", data("/a,b")),
+        ("volumes: ['data:/d']", data_mount("/d")),
+        ("volumes: ['data:/d:ro']", Mount { read_only: true, ..data_mount("/d") }),
+        ("volumes: [{type: volume, source: data, target: '/a,b'}]", data_mount("/a,b")),
         (
             "volumes: ['kept:/k:nocopy']",
             Mount { volume_nocopy: true, ..mount(Type::Volume, "kept", "/k") },
@@ -108,7 +108,7 @@ fn converts_all_mount_forms() {
             Mount { tmpfs_size_bytes: 1024, tmpfs_mode: 0o1777, ..mount(Type::Tmpfs, "", "/t") },
         ),
     ] {
-        assert_eq!(container(lines).mounts, [expected], "{lines}");
+        assert_eq!(container_spec(lines).mounts, [expected], "{lines}");
     }
 }
 
@@ -125,7 +125,7 @@ fn converts_all_port_forms() {
         ),
         ("ports: [{target: 80, published: 0, protocol: sctp}]", vec![(0, 80, "sctp", 0)]),
     ] {
-        let ports = service(lines).endpoint.unwrap().ports;
+        let ports = service_spec(lines).endpoint.unwrap().ports;
         let actual: Vec<_> = ports
             .iter()
             .map(|p| (p.published, p.target, swarm_api::port::protocol_name(p.protocol()), p.mode))
@@ -137,7 +137,7 @@ fn converts_all_port_forms() {
 #[test]
 fn converts_reference_names_targets_and_modes() {
     let describe = |lines: &str| {
-        let container = container(lines);
+        let container = container_spec(lines);
         let secrets = container.secrets.into_iter().map(|s| (s.secret_name, s.file.unwrap()));
         let configs = container.configs.into_iter().map(|c| (c.config_name, c.file.unwrap()));
         let (name, file) = secrets.chain(configs).next().unwrap();
@@ -154,7 +154,7 @@ fn converts_reference_names_targets_and_modes() {
     ] {
         assert_eq!(describe(lines), expected, "{lines}");
     }
-    let stack = load_text(&with_lines("secrets: [{source: key, mode: 440}]")).unwrap();
+    let stack = load_text(&compose_file_with("secrets: [{source: key, mode: 440}]")).unwrap();
     assert_eq!(
         stack.warnings,
         ["<stdin>:4:35: services.web.secrets.mode: 440 is parsed as decimal (octal 0670): \
@@ -164,7 +164,7 @@ fn converts_reference_names_targets_and_modes() {
 
 #[test]
 fn converts_process_settings() {
-    let spec = container(
+    let spec = container_spec(
         "entrypoint: sh -c 'a b'\ncommand: [x, \"y z\"]\nextra_hosts: {h: 1.2.3.4, six: '::1'}\n\
          ulimits: {nofile: 5}\nstop_grace_period: 1m30s\nenvironment: {B: 2, A: , TAG: , C: true}\n\
          sysctls: [a.b=1]\ninit: on",
@@ -177,14 +177,14 @@ fn converts_process_settings() {
     assert_eq!(spec.env, ["A", "B=2", "C=true", "TAG=v9"]);
     assert_eq!(spec.sysctls["a.b"], "1");
     assert_eq!(spec.init, Some(true));
-    let hosts = container("extra_hosts: ['a:1.2.3.4', 'b=::1', 'c:[::2]']").hosts;
+    let hosts = container_spec("extra_hosts: ['a:1.2.3.4', 'b=::1', 'c:[::2]']").hosts;
     assert_eq!(hosts, ["1.2.3.4 a", "::1 b", "::2 c"]);
 }
 
 #[test]
 fn empty_entrypoint_clears_image_entrypoint() {
     for text in ["entrypoint: \"\"", "entrypoint: []", "entrypoint: [\"\"]"] {
-        let spec = container(&format!("{text}\ncommand: [ls, -l]\n"));
+        let spec = container_spec(&format!("{text}\ncommand: [ls, -l]\n"));
         assert_eq!(
             (spec.command, spec.args),
             (vec![String::new()], vec!["ls".into(), "-l".into()])
@@ -201,12 +201,16 @@ fn converts_all_healthcheck_forms() {
         ("healthcheck: {disable: true}", vec!["NONE"]),
         ("healthcheck: {interval: 1s}", vec![]),
     ] {
-        assert_eq!(container(lines).healthcheck.unwrap().test, expected, "{lines}");
+        assert_eq!(container_spec(lines).healthcheck.unwrap().test, expected, "{lines}");
     }
     assert!(
-        errors("healthcheck: {test: a, disable: true}").ends_with("can't be set at the same time")
+        service_errors("healthcheck: {test: a, disable: true}")
+            .ends_with("can't be set at the same time")
     );
-    assert!(errors("healthcheck: {test: [curl, x]}").contains("expected a shell command string"));
+    assert!(
+        service_errors("healthcheck: {test: [curl, x]}")
+            .contains("expected a shell command string")
+    );
 }
 
 /// `cap_add: [ALL, CAP_NET_ADMIN]` is from the Compose conformance suite.
@@ -218,7 +222,7 @@ fn normalizes_capabilities() {
         ("cap_add: [CHOWN]\ncap_drop: [chown, KILL]", vec!["CAP_CHOWN"], vec!["CAP_KILL"]),
         ("cap_drop: [KILL, ALL]", vec![], vec!["ALL"]),
     ] {
-        let spec = container(lines);
+        let spec = container_spec(lines);
         assert_eq!((spec.cap_add, spec.cap_drop), (as_strings(add), as_strings(drop)), "{lines}");
     }
 }
@@ -230,17 +234,19 @@ fn parses_security_options_and_loads_seccomp_profile() {
     std::fs::write(&profile, r#"{"defaultAction": "SCMP_ACT_ALLOW"}"#).unwrap();
     let profile_path = profile.display();
     let spec =
-        container(&format!("security_opt: [no-new-privileges:true, seccomp:{profile_path}]"));
+        container_spec(&format!("security_opt: [no-new-privileges:true, seccomp:{profile_path}]"));
     let privileges = spec.privileges.unwrap();
     assert!(privileges.no_new_privileges);
     assert!(privileges.seccomp.unwrap().profile.contains("SCMP_ACT_ALLOW"));
-    assert_eq!(container("security_opt: [seccomp:builtin]").privileges, None);
-    assert!(errors("security_opt: [systempaths=x]").ends_with("systempaths is not supported"));
+    assert_eq!(container_spec("security_opt: [seccomp:builtin]").privileges, None);
+    assert!(
+        service_errors("security_opt: [systempaths=x]").ends_with("systempaths is not supported")
+    );
 }
 
 #[test]
 fn warns_once_per_service_about_reduced_isolation() {
-    let warnings = |lines: &str| load_text(&with_lines(lines)).unwrap().warnings;
+    let warnings = |lines: &str| load_text(&compose_file_with(lines)).unwrap().warnings;
     let text = "security_opt: ['seccomp=unconfined', 'apparmor:unconfined']\nuserns_mode: host";
     let expected = "services.web: service runs with reduced isolation: seccomp=unconfined, \
          apparmor=unconfined, userns_mode: host";
@@ -269,16 +275,16 @@ fn restart_mapping_matches_docker() {
         ),
         ("deploy: {restart_policy: {max_attempts: 2}}", Some((RestartCondition::Any, 2))),
     ] {
-        let policy = service(lines).task.unwrap().restart;
+        let policy = service_spec(lines).task.unwrap().restart;
         assert_eq!(policy.map(|p| (p.condition(), p.max_attempts)), expected, "{lines}");
     }
-    let warnings = load_text(&with_lines("restart: no")).unwrap().warnings;
+    let warnings = load_text(&compose_file_with("restart: no")).unwrap().warnings;
     assert!(warnings[0].contains("deploy.restart_policy.condition: none"), "{warnings:?}");
 }
 
 #[test]
 fn converts_modes_and_replicas() {
-    let replicas = |lines: &str| match service(lines).mode {
+    let replicas = |lines: &str| match service_spec(lines).mode {
         Some(Mode::Replicated(mode)) => Some(mode.replicas),
         _ => None,
     };
@@ -286,15 +292,18 @@ fn converts_modes_and_replicas() {
     assert_eq!(replicas("deploy: {replicas: '3'}"), Some(3));
     assert_eq!(replicas("scale: 0"), Some(0));
     assert_eq!(replicas("deploy: {mode: global}"), None);
-    assert!(errors("deploy: {mode: global, replicas: 2}").contains("only be used with replicated"));
-    assert!(errors("scale: 2\ndeploy: {replicas: 3}").ends_with("remove one of them"));
+    assert!(
+        service_errors("deploy: {mode: global, replicas: 2}")
+            .contains("only be used with replicated")
+    );
+    assert!(service_errors("scale: 2\ndeploy: {replicas: 3}").ends_with("remove one of them"));
 }
 
 #[test]
 fn replicas_set_job_concurrency_and_completions() {
     let job =
         |max_concurrent| ReplicatedJobMode { max_concurrent, total_completions: max_concurrent };
-    let mode = |lines: &str| service(lines).mode;
+    let mode = |lines: &str| service_spec(lines).mode;
     assert_eq!(mode("deploy: {mode: replicated-job}"), Some(Mode::ReplicatedJob(job(1))));
     let three = "deploy: {mode: replicated-job, replicas: 3}";
     assert_eq!(mode(three), Some(Mode::ReplicatedJob(job(3))));
@@ -329,19 +338,20 @@ fn sorts_services_after_their_dependencies() {
 
 #[test]
 fn rejects_unsatisfiable_dependencies() {
-    assert!(errors("depends_on: [web]").contains("circular dependency in depends_on: web"));
-    assert!(errors("depends_on: {web: {condition: ready}}").contains("must be one of"));
+    assert!(service_errors("depends_on: [web]").contains("circular dependency in depends_on: web"));
+    assert!(service_errors("depends_on: {web: {condition: ready}}").contains("must be one of"));
 }
 
 #[test]
 fn update_parallelism_defaults_to_one() {
-    let update = service("deploy: {update_config: {delay: 1s}}").update.unwrap();
+    let update = service_spec("deploy: {update_config: {delay: 1s}}").update.unwrap();
     assert_eq!(update.parallelism, 1);
-    let update = service("deploy: {update_config: {parallelism: 0}}").update.unwrap();
+    let update = service_spec("deploy: {update_config: {parallelism: 0}}").update.unwrap();
     assert_eq!(update.parallelism, 0);
-    assert!(service("").update.is_none());
+    assert!(service_spec("").update.is_none());
     assert!(
-        errors("deploy: {rollback_config: {failure_action: rollback}}").contains("pause, continue")
+        service_errors("deploy: {rollback_config: {failure_action: rollback}}")
+            .contains("pause, continue")
     );
 }
 
@@ -352,28 +362,29 @@ fn demo_stack_loads_successfully() {
     assert!(!stack.services.is_empty());
 }
 
-fn load_deploy(deploy: &str) -> Result<ServiceSpec, String> {
-    let stack = load_text(&with_lines(&format!("deploy: {{{deploy}}}")));
+fn load_deploy_section(deploy: &str) -> Result<ServiceSpec, String> {
+    let stack = load_text(&compose_file_with(&format!("deploy: {{{deploy}}}")));
     stack.map(|mut stack| stack.services.remove(0).spec).map_err(|error| error.to_string())
 }
 
 #[test]
 fn converts_deploy_extension_keys() {
-    let nightly = load_deploy("x-schedule: 30 2 * * *").unwrap();
+    let nightly = load_deploy_section("x-schedule: 30 2 * * *").unwrap();
     assert!(matches!(nightly.mode, Some(Mode::ReplicatedJob(_))), "{:?}", nightly.mode);
     let cron = "30 2 * * *".to_owned();
     assert_eq!(nightly.schedule, Some(Schedule { cron: cron.clone(), ..Schedule::default() }));
     let long = "x-schedule: {cron: 30 2 * * *, timezone: UTC, concurrency: replace, history: 3}";
-    let schedule = load_deploy(long).unwrap().schedule.unwrap();
+    let schedule = load_deploy_section(long).unwrap().schedule.unwrap();
     let concurrency = Concurrency::Replace.into();
     let expected = Schedule { cron, timezone: "UTC".into(), concurrency, history_limit: 3 };
     assert_eq!(schedule, expected);
-    let scaled = load_deploy("x-autoscale: {min: 2, max: 10, cpu: 70%, cooldown: 30s}").unwrap();
+    let scaled =
+        load_deploy_section("x-autoscale: {min: 2, max: 10, cpu: 70%, cooldown: 30s}").unwrap();
     let rule = scaled.autoscale.unwrap();
     assert_eq!((rule.min, rule.max, rule.cpu_percent), (2, 10, 70));
     assert_eq!(rule.cooldown.unwrap().seconds, 30);
     assert_eq!(scaled.mode, Some(Mode::Replicated(ReplicatedMode { replicas: 2 })));
-    let singleton = load_deploy("x-singleton: true, x-priority: 5").unwrap();
+    let singleton = load_deploy_section("x-singleton: true, x-priority: 5").unwrap();
     assert!(singleton.task.unwrap().singleton);
     assert_eq!(singleton.priority, 5);
 }
@@ -391,7 +402,7 @@ fn validates_deploy_extension_keys() {
         ("mode: global, x-autoscale: {max: 3, cpu: 70%}", "can only be used with replicated mode"),
         ("x-priority: high", "must be an integer from -2147483648 to 2147483647, not \"high\""),
     ] {
-        let error = load_deploy(deploy).unwrap_err();
+        let error = load_deploy_section(deploy).unwrap_err();
         assert!(error.contains(expected), "{deploy}: {error}");
     }
 }

@@ -15,11 +15,16 @@ const DEFAULT_ONLY_KEYS: [&str; 3] =
 /// Location of an entry, as a sequence of map and list indices.
 type IndexPath = Vec<usize>;
 
-fn walk(node: &Node, pattern: &str, steps: &IndexPath, locations: &mut Vec<(String, IndexPath)>) {
+fn collect_locations(
+    node: &Node,
+    pattern: &str,
+    index_path: &IndexPath,
+    locations: &mut Vec<(String, IndexPath)>,
+) {
     if !schema::has_children(pattern) {
         return;
     }
-    let step = |index| [steps.as_slice(), &[index]].concat();
+    let child_path = |index| [index_path.as_slice(), &[index]].concat();
     match &node.value {
         Value::Map(entries) => {
             for (index, Entry { key, node, .. }) in entries.iter().enumerate() {
@@ -29,13 +34,18 @@ fn walk(node: &Node, pattern: &str, steps: &IndexPath, locations: &mut Vec<(Stri
                 } else {
                     view::join_path(pattern, key)
                 };
-                locations.push((pattern.clone(), step(index)));
-                walk(node, &pattern, &step(index), locations);
+                locations.push((pattern.clone(), child_path(index)));
+                collect_locations(node, &pattern, &child_path(index), locations);
             }
         }
         Value::List(items) => {
             for (index, item) in items.iter().enumerate() {
-                walk(item, &view::join_path(pattern, "[]"), &step(index), locations);
+                collect_locations(
+                    item,
+                    &view::join_path(pattern, "[]"),
+                    &child_path(index),
+                    locations,
+                );
             }
         }
         _ => {}
@@ -43,14 +53,14 @@ fn walk(node: &Node, pattern: &str, steps: &IndexPath, locations: &mut Vec<(Stri
 }
 
 /// Applies `edit` to the entry at `steps`.
-fn edit_entry(node: &mut Node, steps: &[usize], edit: &dyn Fn(&mut Vec<Entry>, usize)) {
-    match (&mut node.value, steps) {
+fn edit_entry(node: &mut Node, index_path: &[usize], edit: &dyn Fn(&mut Vec<Entry>, usize)) {
+    match (&mut node.value, index_path) {
         (Value::Map(entries), [index]) => edit(entries, *index),
         (Value::Map(entries), [index, rest @ ..]) => {
             edit_entry(&mut entries[*index].node, rest, edit);
         }
         (Value::List(items), [index, rest @ ..]) => edit_entry(&mut items[*index], rest, edit),
-        _ => panic!("no such entry: {steps:?}"),
+        _ => panic!("no such entry: {index_path:?}"),
     }
 }
 
@@ -73,23 +83,23 @@ fn supported_keys_take_effect_and_reject_invalid_values() {
     let sample = yaml::parse(&"sample".into(), SAMPLE).unwrap();
     let baseline = load_node(&context, &sample).unwrap_or_else(|errors| panic!("{errors}"));
     let mut locations = Vec::new();
-    walk(&sample, "", &Vec::new(), &mut locations);
-    let mut effective = BTreeSet::new();
-    for (pattern, steps) in &locations {
-        let mut without = sample.clone();
-        edit_entry(&mut without, steps, &|entries, index| {
+    collect_locations(&sample, "", &Vec::new(), &mut locations);
+    let mut keys_with_effect = BTreeSet::new();
+    for (pattern, index_path) in &locations {
+        let mut without_key = sample.clone();
+        edit_entry(&mut without_key, index_path, &|entries, index| {
             entries.remove(index);
         });
-        if load_node(&context, &without).ok().as_ref() != Some(&baseline) {
-            effective.insert(pattern.as_str());
+        if load_node(&context, &without_key).ok().as_ref() != Some(&baseline) {
+            keys_with_effect.insert(pattern.as_str());
         }
-        let mut broken = sample.clone();
-        edit_entry(&mut broken, steps, &|entries, index| {
+        let mut with_invalid_value = sample.clone();
+        edit_entry(&mut with_invalid_value, index_path, &|entries, index| {
             let position = entries[index].position.clone();
-            let inner = Node::new(Value::List(vec![Node::text("x", &position)]), &position);
+            let inner = Node::new(Value::List(vec![Node::quoted("x", &position)]), &position);
             entries[index].node = Node::new(Value::List(vec![inner]), &position);
         });
-        assert!(load_node(&context, &broken).is_err(), "{pattern} should reject [[x]]");
+        assert!(load_node(&context, &with_invalid_value).is_err(), "{pattern} should reject [[x]]");
     }
     for key in keys().filter(|key| key.status == Status::Supported) {
         assert!(
@@ -97,7 +107,8 @@ fn supported_keys_take_effect_and_reject_invalid_values() {
             "{} is missing",
             key.path
         );
-        let has_effect = effective.contains(key.path) || DEFAULT_ONLY_KEYS.contains(&key.path);
+        let has_effect =
+            keys_with_effect.contains(key.path) || DEFAULT_ONLY_KEYS.contains(&key.path);
         assert!(has_effect, "{} has no effect", key.path);
     }
 }

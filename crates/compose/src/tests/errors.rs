@@ -4,7 +4,7 @@ use super::*;
 
 /// Asserts that `lines` produces exactly the error `expected`.
 fn assert_error(lines: &str, expected: &str) {
-    assert_eq!(errors(lines), expected, "{lines}");
+    assert_eq!(service_errors(lines), expected, "{lines}");
 }
 
 #[test]
@@ -192,7 +192,7 @@ fn reports_invalid_mounts() {
         ("tmpfs: [/run, \"/run:size=1m\"]", "duplicate mount target /run"),
         ("tmpfs: /d\nvolumes: [\"data:/d\"]", "duplicate mount target /d"),
     ] {
-        let message = errors(lines);
+        let message = service_errors(lines);
         assert!(message.ends_with(expected) && message.lines().count() == 1, "{lines}\n{message}");
     }
 }
@@ -273,7 +273,7 @@ fn reports_interpolation_errors_and_warnings_with_position() {
     );
     let message = load_text("services:\n  web: {image: \"i:${NOPE}\"}\n").unwrap_err().to_string();
     assert!(message.ends_with(" (variable NOPE is not set)"), "{message}");
-    let stack = load_text(&with_lines("user: $NOPE\nhostname: $TAG-b")).unwrap();
+    let stack = load_text(&compose_file_with("user: $NOPE\nhostname: $TAG-b")).unwrap();
     assert_eq!(
         stack.warnings,
         [
@@ -295,7 +295,7 @@ fn missing_required_variable_produces_single_error() {
         "deploy: {replicas: \"${NOPE:?}\"}",
         "volumes: [\"${NOPE:?}:/data\"]",
     ] {
-        let message = errors(lines);
+        let message = service_errors(lines);
         assert!(message.contains("required variable NOPE"), "{lines}\n{message}");
         assert_eq!(message.lines().count(), 1, "{lines}\n{message}");
     }
@@ -362,7 +362,7 @@ fn duplicate_name_reports_both_objects() {
 
 #[test]
 fn reports_all_errors_in_one_run() {
-    let message = errors("init: maybe\nfoo: bar\nmem_limit: 1g\nnetworks: [nope]");
+    let message = service_errors("init: maybe\nfoo: bar\nmem_limit: 1g\nnetworks: [nope]");
     assert_eq!(message.lines().count(), 4, "{message}");
 }
 
@@ -374,17 +374,19 @@ fn reports_missing_and_invalid_files() {
         ("bad.env", "A=1\nB C=s3cret\n"),
     ]);
     assert_eq!(
-        dir.errors(&["c.yaml"]),
+        dir.load_errors(&["c.yaml"]),
         "c.yaml:1:38: services.web.env_file.path: failed to read no.env: No such file or \
          directory (os error 2)\nc.yaml:2:21: secrets.k.file: failed to read no.txt: No such \
          file or directory (os error 2)"
     );
     assert_eq!(
-        dir.errors(&["d.yaml"]),
+        dir.load_errors(&["d.yaml"]),
         "d.yaml:1:38: services.web.env_file.path: bad.env: line 2: variable name contains \
          whitespace: expected NAME=VALUE"
     );
-    assert!(dir.errors(&["e.yaml", "f.yaml"]).starts_with("failed to read e.yaml: No such file"));
+    assert!(
+        dir.load_errors(&["e.yaml", "f.yaml"]).starts_with("failed to read e.yaml: No such file")
+    );
 }
 
 #[test]
@@ -404,9 +406,9 @@ fn debug_output_redacts_secrets() {
 fn enforces_secret_size_limits() {
     let dir = TestDir::new(&[("c.yaml", "services: {web: {image: i}}\nsecrets: {k: {file: k}}\n")]);
     fs::write(dir.path("k"), "").unwrap();
-    assert!(dir.errors(&["c.yaml"]).contains("must be larger than 0 and less than 512000"));
+    assert!(dir.load_errors(&["c.yaml"]).contains("must be larger than 0 and less than 512000"));
     fs::write(dir.path("k"), vec![b'x'; 512_001]).unwrap();
-    assert!(dir.errors(&["c.yaml"]).contains("file is larger than 512000 bytes"));
+    assert!(dir.load_errors(&["c.yaml"]).contains("file is larger than 512000 bytes"));
 }
 
 #[test]
@@ -426,7 +428,7 @@ fn rejects_conflicting_object_options() {
 #[test]
 fn error_messages_are_single_line() {
     for key in ["command: \"a\\n$(b)\\nc\"", "labels: [\"=\\n\"]"] {
-        let message = errors(key);
+        let message = service_errors(key);
         assert_eq!(message.lines().count(), 1, "{message}");
     }
 }

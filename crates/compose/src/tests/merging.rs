@@ -3,9 +3,9 @@
 use super::*;
 
 /// Merges two service definitions and returns the resulting `web` node.
-fn merge_service(base: &str, overlay: &str) -> Node {
+fn merge_service(base: &str, overriding: &str) -> Node {
     let context = LoadContext::isolated();
-    let sources = [base, overlay].map(|text| {
+    let sources = [base, overriding].map(|text| {
         Source::Stdin(format!(
             "services:\n  web:\n    image: i\n    {}\n",
             text.replace('\n', "\n    ")
@@ -19,7 +19,7 @@ fn merge_service(base: &str, overlay: &str) -> Node {
 
 #[test]
 fn applies_merge_rule_for_each_key_type() {
-    for (base, overlay, expected) in [
+    for (base, overriding, expected) in [
         ("user: a", "user: b", "user: b"),
         ("user: a", "user:", "user: a"),
         ("environment: {A: 1, B: 2}", "environment: [B=3, C]", "environment: {A: 1, B: '3', C: }"),
@@ -58,15 +58,15 @@ fn applies_merge_rule_for_each_key_type() {
         ("dns: [1.1.1.1]", "dns: !override [2.2.2.2]", "dns: [2.2.2.2]"),
         ("user: a", "user: !reset null", ""),
     ] {
-        let actual = merge_service(base, overlay);
-        let plain = |text: &str| {
+        let actual = merge_service(base, overriding);
+        let render_expected = |text: &str| {
             let text = format!("image: i\n{}", text);
             render::render(&yaml::parse(&"f".into(), &text).unwrap())
         };
         assert_eq!(
             render::render(&actual).replace(['"', '\''], ""),
-            plain(expected).replace(['"', '\''], ""),
-            "{base} + {overlay}"
+            render_expected(expected).replace(['"', '\''], ""),
+            "{base} + {overriding}"
         );
     }
 }
@@ -83,7 +83,7 @@ fn override_replaces_port_with_same_published_number() {
         &BTreeMap::new(),
         "s",
     );
-    let ports = first_spec(stack.unwrap()).endpoint.unwrap().ports;
+    let ports = first_service_spec(stack.unwrap()).endpoint.unwrap().ports;
     let actual: Vec<_> = ports.iter().map(|p| (p.published, p.target, p.protocol)).collect();
     assert_eq!(actual, [(53, 53, 0), (0, 81, 0), (0, 99, 0), (53, 5353, 1), (80, 8080, 0)]);
 }
@@ -95,7 +95,7 @@ fn long_syntax_port_overrides_short_syntax_port() {
         "services: {web: {ports: [{target: 443, published: 8443, mode: host}]}}",
     ];
     let stack = load(&documents.map(|text| Source::Stdin(text.into())), &BTreeMap::new(), "s");
-    let ports = first_spec(stack.unwrap()).endpoint.unwrap().ports;
+    let ports = first_service_spec(stack.unwrap()).endpoint.unwrap().ports;
     let modes: Vec<_> = ports.iter().map(swarm_api::port::mode_name).collect();
     assert_eq!(modes, ["host"]);
 }
@@ -108,7 +108,7 @@ fn process_environment_overrides_dotenv() {
     ]);
     let env = [("A".to_owned(), "own".to_owned())].into();
     let stack = load(&[Source::File(dir.path("c.yaml"))], &env, "s");
-    let container = first_spec(stack.unwrap()).task.unwrap().container.unwrap();
+    let container = first_service_spec(stack.unwrap()).task.unwrap().container.unwrap();
     assert_eq!(container.image, "own");
     assert_eq!(container.env, ["A=own", "D"]);
 }
@@ -116,7 +116,7 @@ fn process_environment_overrides_dotenv() {
 #[test]
 fn dotenv_error_includes_file_and_line() {
     let dir = TestDir::new(&[("c.yaml", "services: {web: {image: i}}\n"), (".env", "A=1\nB='x\n")]);
-    assert_eq!(dir.errors(&["c.yaml"]), ".env:2:1: unterminated ' quote");
+    assert_eq!(dir.load_errors(&["c.yaml"]), ".env:2:1: unterminated ' quote");
 }
 
 #[test]
@@ -129,7 +129,8 @@ fn environment_section_overrides_env_files() {
         ("a.env", "A=1\nB=2\nC=3\n"),
         ("b.env", "B=x $A y\n"),
     ]);
-    let container = first_spec(dir.load(&["c.yaml"]).unwrap()).task.unwrap().container.unwrap();
+    let container =
+        first_service_spec(dir.load(&["c.yaml"]).unwrap()).task.unwrap().container.unwrap();
     assert_eq!(container.env, ["A=1", "B=x $A y", "C=own"]);
 }
 
@@ -137,6 +138,7 @@ fn environment_section_overrides_env_files() {
 fn paths_are_relative_to_first_file() {
     let dir =
         TestDir::new(&[("c.yaml", "services: {web: {image: i, volumes: ['./a/../b:/b']}}\n")]);
-    let container = first_spec(dir.load(&["c.yaml"]).unwrap()).task.unwrap().container.unwrap();
+    let container =
+        first_service_spec(dir.load(&["c.yaml"]).unwrap()).task.unwrap().container.unwrap();
     assert_eq!(container.mounts[0].source, dir.path("b").display().to_string());
 }

@@ -2,30 +2,30 @@
 
 /// Returns the starting column of line `number` if its indentation is inconsistent with the preceding lines. Lines and
 /// columns start at 1.
-pub fn find_invalid_indent(text: &str, number: usize) -> Option<usize> {
+pub fn find_invalid_indent(text: &str, line_number: usize) -> Option<usize> {
     // Starting columns of the open maps and lists, outermost first.
-    let mut open: Vec<usize> = Vec::new();
+    let mut open_columns: Vec<usize> = Vec::new();
     // Column of the key that introduces the current block scalar.
-    let mut block: Option<usize> = None;
-    let mut after_value = false;
-    for (index, line) in text.lines().enumerate().take(number) {
+    let mut block_scalar_column: Option<usize> = None;
+    let mut previous_has_value = false;
+    for (index, line) in text.lines().enumerate().take(line_number) {
         let content = line.trim_start_matches(' ');
         let column = line.len() - content.len();
-        let in_block_scalar = block.is_some_and(|key| column > key);
+        let in_block_scalar = block_scalar_column.is_some_and(|key| column > key);
         if content.trim().is_empty() || content.starts_with('#') || in_block_scalar {
             continue;
         }
-        let closes_block = open.last().is_some_and(|last| *last > column);
-        open.retain(|start| *start <= column);
-        if open.last() != Some(&column) {
-            if index + 1 == number && (closes_block || after_value) {
+        let closes_block = open_columns.last().is_some_and(|last| *last > column);
+        open_columns.retain(|start| *start <= column);
+        if open_columns.last() != Some(&column) {
+            if index + 1 == line_number && (closes_block || previous_has_value) {
                 return Some(column + 1);
             }
-            open.push(column);
+            open_columns.push(column);
         }
-        open.extend(item_offsets(content).map(|offset| column + offset));
-        block = starts_block_scalar(content).then_some(column);
-        after_value = has_value(content);
+        open_columns.extend(item_offsets(content).map(|offset| column + offset));
+        block_scalar_column = starts_block_scalar(content).then_some(column);
+        previous_has_value = has_value(content);
     }
     None
 }

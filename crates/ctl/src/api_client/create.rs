@@ -14,7 +14,7 @@ use crate::client::{Client, call};
 use crate::context::format::{Context, TlsFiles};
 use crate::endpoint::{DEFAULT_PORT, Endpoint};
 use crate::output;
-use crate::private_file::{StagingDir, save};
+use crate::private_file::{StagingDir, write_private_file};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -56,7 +56,7 @@ fn parse_validity(text: &str) -> Result<Duration, String> {
 impl CreateFlags {
     /// Generates a key locally, requests a certificate from a manager and prints the client ID.
     pub async fn run(self, client: &Client) -> Result<()> {
-        swarm_api::name::validate_file(&self.name)?;
+        swarm_api::name::validate_secret_or_config(&self.name)?;
         let destination = Destination::prepare(&self)?;
         let (hosts, is_listening) = match self.endpoint.as_slice() {
             [] => manager_endpoints(client).await?,
@@ -111,11 +111,11 @@ async fn manager_endpoints(client: &Client) -> Result<(Vec<String>, bool)> {
     if !endpoints.is_empty() {
         return Ok((endpoints, true));
     }
-    let host = |node: &Node| {
+    let default_endpoint = |node: &Node| {
         let addr = node.description.as_ref()?.listen_addr.clone();
         Some(tcp_url(&format!("{}:{DEFAULT_PORT}", addr.rsplit_once(':')?.0)))
     };
-    Ok((managers.iter().filter_map(host).collect(), false))
+    Ok((managers.iter().filter_map(default_endpoint).collect(), false))
 }
 
 fn tcp_url(addr: &str) -> String {
@@ -124,14 +124,14 @@ fn tcp_url(addr: &str) -> String {
 
 /// Output location for the credentials. Prepared first, so that no certificate is issued for a key that cannot be saved.
 enum Destination {
-    File(PathBuf),
-    Dir(PathBuf, StagingDir),
+    ContextArchive(PathBuf),
+    CertDir(PathBuf, StagingDir),
 }
 
 impl Destination {
     fn prepare(flags: &CreateFlags) -> Result<Self> {
         if let Some(dir) = &flags.output {
-            return Ok(Self::Dir(dir.clone(), StagingDir::new(dir)?));
+            return Ok(Self::CertDir(dir.clone(), StagingDir::new(dir)?));
         }
         let file = PathBuf::from(format!("{}.dockercontext", flags.name));
         if file.exists() {
@@ -140,17 +140,18 @@ impl Destination {
                 file.display()
             );
         }
-        Ok(Self::File(file))
+        Ok(Self::ContextArchive(file))
     }
 
     /// Writes the credentials and returns usage instructions.
     fn write(self, name: &str, hosts: Vec<String>, files: TlsFiles) -> Result<String> {
         let host = hosts.first().cloned().unwrap_or_default();
         match self {
-            Self::File(path) => {
+            Self::ContextArchive(path) => {
                 let description = format!("Client {name}");
-                let context = Context { name: name.into(), description, hosts, files: Some(files) };
-                save(&path, &context.archive()?)?;
+                let context =
+                    Context { name: name.into(), description, hosts, tls_files: Some(files) };
+                write_private_file(&path, &context.to_archive()?)?;
                 Ok(format!(
                     "{0} contains the client's credentials; keep it private. To use it, \
                      run:\n\n    swarmctl context import {name} {0} && swarmctl context use \
@@ -158,7 +159,7 @@ impl Destination {
                     path.display()
                 ))
             }
-            Self::Dir(dir, staging) => {
+            Self::CertDir(dir, staging) => {
                 files.entries().iter().try_for_each(|(name, text)| staging.write(name, text))?;
                 staging.finish()?;
                 env_hint(&dir, &host)

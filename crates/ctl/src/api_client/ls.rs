@@ -9,7 +9,7 @@ use swarm_api::ApiClient;
 use swarm_api::time::{to_nanos, unix_nanos};
 use swarm_docker_types::time::human_duration;
 
-use crate::age::ago;
+use crate::age::format_ago;
 use crate::client::Client;
 use crate::cluster::get_cluster;
 use crate::listing::{Column, ListFlags, Listing};
@@ -39,7 +39,7 @@ impl LsFlags {
         clients.sort_by(|a, b| natural_cmp(&a.name, &b.name));
         let now = SystemTime::now();
         let rows = clients.iter().map(|client| row(client, now)).collect();
-        Listing { columns: COLUMNS, rows, key: "ID" }.print(&self.list)
+        Listing { columns: COLUMNS, rows, quiet_field: "ID" }.print(&self.list)
     }
 }
 
@@ -50,7 +50,7 @@ fn row(client: &ApiClient, now: SystemTime) -> Value {
         "Role": client.role().as_str(),
         "Stacks": client.stacks.join(","),
         "Images": client.images.join(","),
-        "CreatedAt": ago(client.created_at.as_ref(), now),
+        "CreatedAt": format_ago(client.created_at.as_ref(), now),
         "ExpiresAt": format_expiry(client, now),
     })
 }

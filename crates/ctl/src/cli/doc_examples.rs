@@ -11,10 +11,10 @@ const DOC_FILES: [&str; 2] = ["README.md", "deploy/demo/README.md"];
 const DOC_DIRS: [&str; 2] = ["docs", "docs/guide"];
 const COMMAND_PREFIX: &str = "swarmctl ";
 /// Shell operators that terminate a command.
-const OPERATORS: [&str; 6] = ["|", "||", "&&", ">", "<", "2>&1"];
+const SHELL_OPERATORS: [&str; 6] = ["|", "||", "&&", ">", "<", "2>&1"];
 /// Errors allowed in inline code, which may mention a command without its arguments. Code blocks must be complete
 /// because readers copy them.
-const INCOMPLETE: [ErrorKind; 3] = [
+const INCOMPLETE_COMMAND_ERRORS: [ErrorKind; 3] = [
     ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand,
     ErrorKind::MissingRequiredArgument,
     ErrorKind::MissingSubcommand,
@@ -24,7 +24,7 @@ const INCOMPLETE: [ErrorKind; 3] = [
 struct Example {
     line: usize,
     args: Vec<String>,
-    in_block: bool,
+    in_code_block: bool,
 }
 
 impl Example {
@@ -32,7 +32,7 @@ impl Example {
     fn parse_error(&self) -> Option<String> {
         let error = Cli::try_parse_from(&self.args).err()?;
         let is_allowed = error.kind() == ErrorKind::DisplayHelp
-            || !self.in_block && INCOMPLETE.contains(&error.kind());
+            || !self.in_code_block && INCOMPLETE_COMMAND_ERRORS.contains(&error.kind());
         (!is_allowed).then(|| format!("{}: {}\n{error}", self.line, self.args.join(" ")))
     }
 }
@@ -49,7 +49,7 @@ fn doc_paths() -> Vec<PathBuf> {
 }
 
 /// Returns the arguments of each `swarmctl` invocation in a shell line.
-fn commands(line: &str) -> Vec<Vec<String>> {
+fn extract_commands(line: &str) -> Vec<Vec<String>> {
     let line = line.split(" # ").next().unwrap_or_default();
     let calls = line.match_indices(COMMAND_PREFIX);
     let calls = calls
@@ -62,7 +62,7 @@ fn split_command(line: &str, in_parens: bool) -> Vec<String> {
     let line = if in_parens { line.split(')').next().unwrap_or_default() } else { line };
     let tokens = shlex::split(line).unwrap_or_else(|| panic!("invalid shell syntax: {line}"));
     let mut command = Vec::new();
-    for token in tokens.into_iter().take_while(|token| !OPERATORS.contains(&token.as_str())) {
+    for token in tokens.into_iter().take_while(|token| !SHELL_OPERATORS.contains(&token.as_str())) {
         let is_last = token.ends_with(';');
         command.push(token.trim_end_matches(';').to_owned());
         if is_last {
@@ -74,15 +74,15 @@ fn split_command(line: &str, in_parens: bool) -> Vec<String> {
 
 /// Returns all commands in the code blocks and inline code spans of a Markdown document.
 fn find_examples(text: &str) -> Vec<Example> {
-    let mut in_block = false;
+    let mut in_code_block = false;
     let mut examples = Vec::new();
     for (line, text) in (1..).zip(text.lines()) {
         if text.trim_start().starts_with("```") {
-            in_block = !in_block;
+            in_code_block = !in_code_block;
             continue;
         }
-        let commands = if in_block {
-            commands(text)
+        let commands = if in_code_block {
+            extract_commands(text)
         } else {
             let spans = text.split('`').skip(1).step_by(2);
             spans
@@ -90,7 +90,7 @@ fn find_examples(text: &str) -> Vec<Example> {
                 .map(|span| split_command(span, false))
                 .collect()
         };
-        examples.extend(commands.into_iter().map(|args| Example { line, args, in_block }));
+        examples.extend(commands.into_iter().map(|args| Example { line, args, in_code_block }));
     }
     examples
 }
@@ -110,7 +110,8 @@ fn documented_commands_parse() {
 
 #[test]
 fn extracts_commands_from_shell_lines() {
-    let extract = |line: &str| commands(line).iter().map(|args| args.join(" ")).collect::<Vec<_>>();
+    let extract =
+        |line: &str| extract_commands(line).iter().map(|args| args.join(" ")).collect::<Vec<_>>();
     assert_eq!(extract("eval \"$(swarmctl lab env m1)\""), ["swarmctl lab env m1"]);
     assert_eq!(
         extract("$ echo x | swarmctl secret create t - && ls"),

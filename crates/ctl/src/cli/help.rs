@@ -27,11 +27,11 @@ const FOOTER: &str = "See 'swarmctl COMMAND --help' to list a command's options.
 
 /// Adds the grouped command list and the examples to the root command.
 pub fn customize(root: Command) -> Command {
-    let template = template(&root);
+    let template = root_help_template(&root);
     with_examples(root, "").help_template(template).after_help(FOOTER)
 }
 
-fn template(root: &Command) -> StyledStr {
+fn root_help_template(root: &Command) -> StyledStr {
     let (header, literal) = (root.get_styles().get_header(), root.get_styles().get_literal());
     let width = root.get_subcommands().map(|command| command.get_name().len()).max().unwrap_or(0);
     let mut text = String::from("{about-with-newline}\n{usage-heading} {usage}\n\n");

@@ -30,28 +30,28 @@ fn render() -> String {
             let name = command.get_name();
             page += &format!("| [`{name}`](#swarmctl-{name}) | {} |\n", summary(command));
         }
-        page.extend(commands.map(|command| section(&root, command, "swarmctl")));
+        page.extend(commands.map(|command| render_section(&root, command, "swarmctl")));
     }
     page
 }
 
 /// Renders the help of `command` and its subcommands. `parent` is the full name of the parent command.
-fn section(root: &Command, command: &Command, parent: &str) -> String {
+fn render_section(root: &Command, command: &Command, parent: &str) -> String {
     let name = format!("{parent} {}", command.get_name());
     let is_duplicate = |top: &Command| parent != "swarmctl" && has_same_interface(top, command);
     if root.find_subcommand(command.get_name()).is_some_and(is_duplicate) {
         let short = command.get_name();
         return format!("\n### {name}\n\nSame as [`swarmctl {short}`](#swarmctl-{short}).\n");
     }
-    let local = command.clone().mut_args(|arg| {
+    let without_global_args = command.clone().mut_args(|arg| {
         let hide = arg.is_hide_set() || arg.is_global_set() || arg.get_id() == "help";
         arg.hide(hide).hide_env_values(true)
     });
-    let help = local.clone().render_help().to_string();
+    let help = without_global_args.clone().render_help().to_string();
     let lines: Vec<&str> = help.lines().map(str::trim_end).collect();
     let mut text = format!("\n### {name}\n\n```text\n{}\n```\n", lines.join("\n"));
     let visible = command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set());
-    text.extend(visible.map(|subcommand| section(root, subcommand, &name)));
+    text.extend(visible.map(|subcommand| render_section(root, subcommand, &name)));
     text
 }
 

@@ -58,9 +58,9 @@ impl CaFlags {
         if !self.rotate {
             return print_root_ca(client).await;
         }
-        let request = self.request().await?;
+        let request = self.build_request().await?;
         if let Some(expiry) = self.cert_expiry {
-            update::SpecFlags::from_cert_expiry(expiry).apply(client).await?;
+            update::SpecFlags::from_cert_expiry(expiry).apply_to_cluster(client).await?;
         }
         let version = get_cluster(client).await?.meta.and_then(|m| m.version);
         let request = RotateRootCaRequest { version, ..request };
@@ -95,7 +95,7 @@ impl CaFlags {
         }
         reject_unsupported("--external-ca", !self.external_ca.is_empty())?;
         if let Some(expiry) = self.cert_expiry {
-            update::validate_expiry(expiry)?;
+            update::validate_cert_expiry(expiry)?;
         }
         match (&self.ca_cert, &self.ca_key) {
             (Some(_), None) => {
@@ -108,7 +108,7 @@ impl CaFlags {
         }
     }
 
-    async fn request(&self) -> Result<RotateRootCaRequest> {
+    async fn build_request(&self) -> Result<RotateRootCaRequest> {
         let (Some(certificate), Some(key)) = (&self.ca_cert, &self.ca_key) else {
             return Ok(RotateRootCaRequest::default());
         };
@@ -139,11 +139,11 @@ async fn print_root_ca(client: &Client) -> Result<()> {
 /// Warns about clients that still trust a replaced root CA. These clients continue to work, but also trust certificates
 /// forged with the old CA key.
 fn warn_stale_clients(cluster: &Cluster) {
-    let root = cluster.root_ca.as_ref().map_or("", |root| &root.digest);
+    let root_digest = cluster.root_ca.as_ref().map_or("", |root_digest| &root_digest.digest);
     let stale: Vec<&str> = cluster
         .api_clients
         .iter()
-        .filter(|c| c.root_ca_digest != root)
+        .filter(|c| c.root_ca_digest != root_digest)
         .map(|c| c.name.as_str())
         .collect();
     if !stale.is_empty() {
@@ -158,7 +158,7 @@ fn warn_stale_clients(cluster: &Cluster) {
 /// Displays progress until all nodes use the new root CA. Fails if the rotation stalls on unavailable nodes.
 async fn wait_for_rotation(client: &Client, quiet: bool) -> Result<()> {
     let mut printer = ProgressPrinter::new(quiet);
-    let (mut last, mut changed_at) = (None, Instant::now());
+    let (mut last_progress, mut changed_at) = (None, Instant::now());
     loop {
         let cluster = get_cluster(client).await?;
         let nodes = call!(client, list_nodes, ListNodesRequest::default())?.nodes;
@@ -168,10 +168,10 @@ async fn wait_for_rotation(client: &Client, quiet: bool) -> Result<()> {
         if progress.is_done() {
             return Ok(());
         }
-        if last.as_ref() != Some(&progress) {
-            (last, changed_at) = (Some(progress), Instant::now());
+        if last_progress.as_ref() != Some(&progress) {
+            (last_progress, changed_at) = (Some(progress), Instant::now());
         } else if let Some(unavailable) =
-            progress.unavailable().filter(|_| changed_at.elapsed() >= STALL_TIMEOUT)
+            progress.format_blocking_nodes().filter(|_| changed_at.elapsed() >= STALL_TIMEOUT)
         {
             bail!(
                 "root rotation is waiting for {unavailable} and continues in the background: it \

@@ -9,7 +9,7 @@ use swarm_api::{
     ListStackQuotasRequest, NodeDiagnosis, RunState, StackQuotaStatus,
 };
 
-use crate::client::{Client, call, local_response};
+use crate::client::{Client, call, into_local_response};
 use crate::error::SilentExit;
 use crate::inspect::FormatFlags;
 use crate::output;
@@ -29,15 +29,15 @@ impl DoctorFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         let format = self.format.parse()?;
         let info = client.info().await?;
-        let mut report = local_response(client.node().diagnose(DiagnoseRequest {}).await)?;
-        let response = if info.control_available {
+        let mut report = into_local_response(client.node().diagnose(DiagnoseRequest {}).await)?;
+        let services = if info.control_available {
             call!(client, list_services, ListServicesRequest::default()).ok()
         } else {
             None
         };
-        match response {
+        match services {
             Some(response) => {
-                report.findings.extend(degraded_services(&response));
+                report.findings.extend(degraded_service_findings(&response));
                 match call!(client, list_stack_quotas, ListStackQuotasRequest {}) {
                     Ok(response) => {
                         report.findings.extend(response.quotas.iter().flat_map(quota_findings))
@@ -52,15 +52,15 @@ impl DoctorFlags {
             }
         }
         match format {
-            Some(format) => output::raw(format.render(&to_json(&report))?.as_bytes())?,
-            None => output::line(pretty(&report))?,
+            Some(format) => output::write_bytes(format.render(&to_json(&report))?.as_bytes())?,
+            None => output::line(format_report(&report))?,
         }
         if is_healthy(&report) { Ok(()) } else { Err(SilentExit(EXIT_UNHEALTHY).into()) }
     }
 }
 
 /// Returns findings for services with too few running tasks and jobs with a failed last run.
-fn degraded_services(response: &ListServicesResponse) -> Vec<Finding> {
+fn degraded_service_findings(response: &ListServicesResponse) -> Vec<Finding> {
     let finding = |service: &swarm_api::Service| {
         let counts = response.counts.get(&service.id)?;
         let name = service.spec_name();
@@ -84,8 +84,8 @@ fn degraded_services(response: &ListServicesResponse) -> Vec<Finding> {
 /// Returns a finding for each resource that exceeds the stack's quota. The shared quota is skipped, because its usage
 /// includes services created by admins and it only applies to operators without `--stack`.
 fn quota_findings(quota: &StackQuotaStatus) -> impl Iterator<Item = Finding> {
-    let is_over = |r: &Resource| !quota.stack.is_empty() && quota.usage(*r) > quota.limit(*r);
-    Resource::ALL.into_iter().filter(is_over).map(|resource| {
+    let exceeds_quota = |r: &Resource| !quota.stack.is_empty() && quota.usage(*r) > quota.limit(*r);
+    Resource::ALL.into_iter().filter(exceeds_quota).map(|resource| {
         let [used, limit] =
             [quota.usage(resource), quota.limit(resource)].map(|n| resource.format(n));
         let (stack, name) = (&quota.stack, resource.name());
@@ -103,7 +103,7 @@ fn is_healthy(report: &DiagnoseResponse) -> bool {
     report.findings.is_empty() && report.nodes.iter().all(|node| node.findings.is_empty())
 }
 
-fn pretty(report: &DiagnoseResponse) -> String {
+fn format_report(report: &DiagnoseResponse) -> String {
     let mut lines = Vec::new();
     for node in &report.nodes {
         let state = match node.findings.len() {
@@ -179,7 +179,7 @@ mod tests {
         node.checks.insert("addresses".into(), 12);
         let mut report = DiagnoseResponse { nodes: vec![node], ..DiagnoseResponse::default() };
         assert!(is_healthy(&report));
-        assert_eq!(pretty(&report), "w1: healthy (checked 12 addresses, 4 names)");
+        assert_eq!(format_report(&report), "w1: healthy (checked 12 addresses, 4 names)");
         report.nodes[0].repairs.insert("route".into(), 2);
         report.nodes[0].findings.push(Finding {
             subject: "name web.net".into(),
@@ -195,7 +195,7 @@ mod tests {
             "    restart swarmd\n",
             "not checked: node w2",
         );
-        assert_eq!(pretty(&report), expected);
+        assert_eq!(format_report(&report), expected);
         assert_eq!(to_json(&report)["Nodes"][0]["Findings"][0]["Subject"], "name web.net");
     }
 
@@ -220,7 +220,7 @@ mod tests {
             services: vec![service.clone()],
             counts: [("s".into(), counts)].into(),
         };
-        assert_eq!(degraded_services(&response(counts))[0].problem, "1 of 3 tasks running");
-        assert!(degraded_services(&response(ServiceCounts::default())).is_empty());
+        assert_eq!(degraded_service_findings(&response(counts))[0].problem, "1 of 3 tasks running");
+        assert!(degraded_service_findings(&response(ServiceCounts::default())).is_empty());
     }
 }

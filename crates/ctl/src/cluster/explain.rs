@@ -36,8 +36,8 @@ impl ExplainFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         let request = ExplainPlacementRequest { reference: self.reference };
         let response = call!(client, explain_placement, request)?;
-        if self.table.is_plain() {
-            output::multiline(&heading(&response, SystemTime::now()))?;
+        if self.table.is_default_table() {
+            output::multiline(&format_heading(&response, SystemTime::now()))?;
         }
         let current_node = match (&response.service, response.tasks.as_slice()) {
             (_, [task]) => task.node_id.clone(),
@@ -51,22 +51,23 @@ impl ExplainFlags {
         });
         let is_global = response.service.as_ref().is_some_and(|s| s.is_global() && !s.is_job());
         let rows = nodes.iter().map(|node| row(node, &current_node, is_global)).collect();
-        Listing { columns: COLUMNS, rows, key: "ID" }.print(&self.table.into())
+        Listing { columns: COLUMNS, rows, quiet_field: "ID" }.print(&self.table.into())
     }
 }
 
 /// Formats the task states, followed by the table heading.
-fn heading(response: &ExplainPlacementResponse, now: SystemTime) -> String {
+fn format_heading(response: &ExplainPlacementResponse, now: SystemTime) -> String {
     let is_running = |task: &&Task| task.state() == TaskState::Running;
-    let (running, inactive): (Vec<&Task>, Vec<&Task>) = response.tasks.iter().partition(is_running);
+    let (running, not_running): (Vec<&Task>, Vec<&Task>) =
+        response.tasks.iter().partition(is_running);
     let mut lines: Vec<String> = Vec::new();
-    match (running.as_slice(), inactive.as_slice()) {
+    match (running.as_slice(), not_running.as_slice()) {
         ([task], []) => lines.push(format!("{} is running", task.slot_name())),
         (running, _) => {
             if !running.is_empty() {
                 lines.push(format!("{} tasks running", running.len()));
             }
-            lines.extend(inactive.iter().map(|task| describe_task(task, now)));
+            lines.extend(not_running.iter().map(|task| describe_task(task, now)));
         }
     }
     if !response.last_failure.is_empty() {
@@ -152,16 +153,18 @@ mod tests {
         let running = |slot| task(slot, TaskState::Running, "started");
         let tasks = vec![running(1), running(2), task(3, TaskState::Pending, "no suitable node")];
         let mut response = ExplainPlacementResponse { tasks, ..Default::default() };
-        let text = heading(&response, SystemTime::UNIX_EPOCH);
+        let text = format_heading(&response, SystemTime::UNIX_EPOCH);
         assert!(
             text.starts_with("2 tasks running\nweb.3 is pending: no suitable node\n\n"),
             "{text}"
         );
         response.last_failure = "unhealthy container".into();
-        let text = heading(&response, SystemTime::UNIX_EPOCH);
+        let text = format_heading(&response, SystemTime::UNIX_EPOCH);
         assert!(text.contains("suitable node\nlast failure: unhealthy container\n"), "{text}");
         response.last_failure.clear();
         response.tasks.truncate(1);
-        assert!(heading(&response, SystemTime::UNIX_EPOCH).starts_with("web.1 is running\n\n"));
+        assert!(
+            format_heading(&response, SystemTime::UNIX_EPOCH).starts_with("web.1 is running\n\n")
+        );
     }
 }

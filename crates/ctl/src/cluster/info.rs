@@ -14,7 +14,7 @@ use swarm_api::{
 use tokio::time::timeout;
 
 use crate::client::{Client, call};
-use crate::engine::{Engine, path};
+use crate::engine::{Engine, api_path};
 use crate::inspect::FormatFlags;
 use crate::output;
 
@@ -36,14 +36,14 @@ impl InfoFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         let format = self.format.parse()?;
         let info = client.info().await?;
-        let settings =
+        let fetch_cluster =
             async { if info.control_available { try_get_cluster(client).await } else { None } };
-        let (cluster, engine) = join(settings, engine_info(client)).await;
+        let (cluster, engine) = join(fetch_cluster, engine_info(client)).await;
         match format {
-            None => output::line(pretty(&info, cluster.as_ref(), &engine))?,
+            None => output::line(format_info(&info, cluster.as_ref(), &engine))?,
             Some(format) => {
                 let fields = to_json(&info, cluster.as_ref(), engine);
-                output::raw(format.render(&fields.into())?.as_bytes())?;
+                output::write_bytes(format.render(&fields.into())?.as_bytes())?;
             }
         }
         Ok(())
@@ -58,20 +58,21 @@ async fn try_get_cluster(client: &Client) -> Option<Cluster> {
 /// Fetches the Docker API's `/info`. Returns an empty map on error, so that the remaining information is still printed.
 async fn engine_info(client: &Client) -> Map<String, Value> {
     let engine = Engine::new(client, None);
-    match timeout(ENGINE_TIMEOUT, engine.get(path(&["info"], &[]))).await {
+    match timeout(ENGINE_TIMEOUT, engine.get(api_path(&["info"], &[]))).await {
         Ok(Ok(Value::Object(fields))) => fields,
         _ => Map::new(),
     }
 }
 
 /// Returns the default address pools with their subnet prefix lengths.
-fn pools(cluster: Option<&Cluster>) -> Vec<(String, u32)> {
+fn address_pools(cluster: Option<&Cluster>) -> Vec<(String, u32)> {
     let Some(cluster) = cluster else { return Vec::new() };
-    let size = |pool: &str| if pool.contains(':') { IPV6_PREFIX_LEN } else { cluster.subnet_size };
-    cluster.default_addr_pool.iter().map(|pool| (pool.clone(), size(pool))).collect()
+    let prefix_len =
+        |pool: &str| if pool.contains(':') { IPV6_PREFIX_LEN } else { cluster.subnet_size };
+    cluster.default_addr_pool.iter().map(|pool| (pool.clone(), prefix_len(pool))).collect()
 }
 
-fn state(info: &InfoResponse) -> &'static str {
+fn local_state_name(info: &InfoResponse) -> &'static str {
     match info.state() {
         LocalState::Inactive => "inactive",
         LocalState::Joining => "pending",
@@ -103,12 +104,15 @@ fn to_json(
 ) -> Map<String, Value> {
     let pool = |(base, size): &(String, u32)| json!({"Base": base, "Size": size});
     let mut fields = Map::new();
-    fields.insert("Swarm".into(), json!({"LocalNodeState": state(info), "NodeID": info.node_id}));
+    fields.insert(
+        "Swarm".into(),
+        json!({"LocalNodeState": local_state_name(info), "NodeID": info.node_id}),
+    );
     fields.extend(engine);
     let extra = json!({
         "Name": info.hostname,
         "ServerVersion": info.version,
-        "State": state(info),
+        "State": local_state_name(info),
         "Error": info.error,
         "NodeID": info.node_id,
         "ClusterID": info.cluster_id,
@@ -116,7 +120,7 @@ fn to_json(
         "ControlAvailable": info.control_available,
         "NodeAddr": info.addr,
         "Managers": info.managers,
-        "DefaultAddressPools": pools(cluster).iter().map(pool).collect::<Vec<_>>(),
+        "DefaultAddressPools": address_pools(cluster).iter().map(pool).collect::<Vec<_>>(),
         "DefaultUserns": cluster.map(default_userns),
         "DefaultDockerSocket": cluster.map(default_docker_socket),
     });
@@ -143,11 +147,15 @@ fn host_lines(engine: &Map<String, Value>) -> Vec<String> {
     lines.map(|(name, value)| format!("{name}: {value}")).collect()
 }
 
-fn pretty(info: &InfoResponse, cluster: Option<&Cluster>, engine: &Map<String, Value>) -> String {
+fn format_info(
+    info: &InfoResponse,
+    cluster: Option<&Cluster>,
+    engine: &Map<String, Value>,
+) -> String {
     let mut lines = vec![
         format!("Name: {}", info.hostname),
         format!("Version: {}", info.version),
-        format!("Swarm: {}", state(info)),
+        format!("Swarm: {}", local_state_name(info)),
     ];
     if !info.error.is_empty() {
         lines.push(format!(" Error: {}", info.error));
@@ -159,7 +167,7 @@ fn pretty(info: &InfoResponse, cluster: Option<&Cluster>, engine: &Map<String, V
         if info.role() == NodeRole::Manager {
             lines.push(format!(" Control Available: {}", info.control_available));
         }
-        let pools = pools(cluster);
+        let pools = address_pools(cluster);
         if !pools.is_empty() {
             lines.push(" Default Address Pools:".into());
             lines
@@ -184,7 +192,7 @@ mod tests {
     #[test]
     fn inactive_node_omits_cluster_fields() {
         let info = InfoResponse { hostname: "h".into(), version: "1".into(), ..Default::default() };
-        assert_eq!(pretty(&info, None, &Map::new()), "Name: h\nVersion: 1\nSwarm: inactive");
+        assert_eq!(format_info(&info, None, &Map::new()), "Name: h\nVersion: 1\nSwarm: inactive");
     }
 
     #[test]
@@ -194,7 +202,7 @@ mod tests {
             error: "no route".into(),
             ..Default::default()
         };
-        assert!(pretty(&info, None, &Map::new()).contains("Error: no route"));
+        assert!(format_info(&info, None, &Map::new()).contains("Error: no route"));
     }
 
     #[test]

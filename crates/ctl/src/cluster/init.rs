@@ -8,7 +8,7 @@ use swarm_api::{InitRequest, NodeAvailability, data_path};
 use tokio::time::{Instant, sleep};
 
 use super::{Availability, Role, join_command, unlock_key, update};
-use crate::client::{Client, local_response};
+use crate::client::{Client, into_local_response};
 use crate::output;
 
 /// Timeout for the first manager to become leader, which normally takes 1 to 2 seconds.
@@ -50,9 +50,9 @@ pub struct InitFlags {
 }
 
 impl InitFlags {
-    fn request(&self) -> Result<InitRequest> {
+    fn build_request(&self) -> Result<InitRequest> {
         self.spec.validate()?;
-        data_path::port(self.data_path_port)?;
+        data_path::resolve_port(self.data_path_port)?;
         Ok(InitRequest {
             listen_addr: self.listen_addr.clone(),
             advertise_addr: self.advertise_addr.clone(),
@@ -67,9 +67,10 @@ impl InitFlags {
 
     /// Creates the cluster and prints instructions for joining it.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let response = local_response(client.node().init(self.request()?).await)?;
+        let response = into_local_response(client.node().init(self.build_request()?).await)?;
         wait_until_serving(client).await?;
-        let is_locked = self.spec.has_changes() && self.spec.apply(client).await?;
+        let autolock_enabled =
+            self.spec.has_changes() && self.spec.apply_to_cluster(client).await?;
         let node_id = response.node_id;
         output::line(format_args!(
             "Swarm initialized: current node ({node_id}) is now a manager.\n"
@@ -80,7 +81,7 @@ impl InitFlags {
             "To add a manager to this swarm, run 'swarmctl join-token manager' and follow the \
              instructions.",
         )?;
-        if is_locked {
+        if autolock_enabled {
             output::line("")?;
             unlock_key::print_key(client).await?;
         }

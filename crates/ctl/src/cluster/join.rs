@@ -11,7 +11,7 @@ use swarm_api::{JoinRequest, NodeAvailability};
 use tokio::time::timeout;
 
 use super::{Availability, Role};
-use crate::client::{Client, local_response};
+use crate::client::{Client, into_local_response};
 use crate::{input, output};
 
 /// Join timeout, matching Docker.
@@ -92,7 +92,7 @@ impl JoinFlags {
                  background: run 'swarmctl info' to check its status"
             );
         };
-        let role = match local_response(result)?.role() {
+        let role = match into_local_response(result)?.role() {
             swarm_api::NodeRole::Manager => Role::Manager,
             swarm_api::NodeRole::Worker => Role::Worker,
         };

@@ -28,11 +28,11 @@ impl JoinTokenFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         let role = self.role.name();
         if self.rotate {
-            rotate(client, self.role).await?;
+            rotate_token(client, self.role).await?;
         }
         if self.quiet {
             let cluster = get_cluster(client).await?;
-            return Ok(output::line(token(&cluster, self.role)?)?);
+            return Ok(output::line(join_token(&cluster, self.role)?)?);
         }
         if self.rotate {
             output::line(format_args!("Successfully rotated {role} join token.\n"))?;
@@ -47,11 +47,11 @@ impl JoinTokenFlags {
 pub async fn join_command(client: &Client, role: Role) -> Result<String> {
     let cluster = get_cluster(client).await?;
     let addr = client.info().await?.addr;
-    Ok(format!("swarmctl join --token {} {addr}", token(&cluster, role)?))
+    Ok(format!("swarmctl join --token {} {addr}", join_token(&cluster, role)?))
 }
 
 /// Returns the join token for `role`.
-pub fn token(cluster: &Cluster, role: Role) -> Result<&str> {
+pub fn join_token(cluster: &Cluster, role: Role) -> Result<&str> {
     let tokens: &JoinTokens =
         cluster
             .root_ca
@@ -64,7 +64,7 @@ pub fn token(cluster: &Cluster, role: Role) -> Result<&str> {
     })
 }
 
-async fn rotate(client: &Client, role: Role) -> Result<Cluster> {
+async fn rotate_token(client: &Client, role: Role) -> Result<Cluster> {
     let rotate = |request: &mut UpdateClusterRequest| {
         request.rotate_worker_token = role == Role::Worker;
         request.rotate_manager_token = role == Role::Manager;

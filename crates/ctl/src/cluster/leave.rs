@@ -4,7 +4,7 @@ use anyhow::Result;
 use clap::Args;
 use swarm_api::LeaveRequest;
 
-use crate::client::{Client, local_response};
+use crate::client::{Client, into_local_response};
 use crate::output;
 
 /// Options for `leave`.
@@ -19,7 +19,7 @@ impl LeaveFlags {
     /// Leaves the cluster. The node remains listed as down until it is removed with `node rm`.
     pub async fn run(self, client: &Client) -> Result<()> {
         let response =
-            local_response(client.node().leave(LeaveRequest { force: self.force }).await)?;
+            into_local_response(client.node().leave(LeaveRequest { force: self.force }).await)?;
         if !response.warning.is_empty() {
             output::diagnostic(format_args!("warning: {}", response.warning));
         }

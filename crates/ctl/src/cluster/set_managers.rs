@@ -4,7 +4,7 @@ use anyhow::{Result, anyhow};
 use clap::Args;
 use swarm_api::{ManagerProbeResult, SetManagersRequest};
 
-use crate::client::{Client, local_response};
+use crate::client::{Client, into_local_response};
 use crate::output;
 
 /// Options for `cluster set-managers`.
@@ -19,7 +19,7 @@ impl SetManagersFlags {
     /// Instructs the node to probe the addresses for managers and prints the results.
     pub async fn run(self, client: &Client) -> Result<()> {
         let request = SetManagersRequest { addrs: self.addrs };
-        let managers = local_response(client.node().set_managers(request).await)?.managers;
+        let managers = into_local_response(client.node().set_managers(request).await)?.managers;
         let (reachable, failed): (Vec<&ManagerProbeResult>, Vec<&ManagerProbeResult>) =
             managers.iter().partition(|manager| manager.error.is_empty());
         for ManagerProbeResult { addr, node_id, .. } in reachable {

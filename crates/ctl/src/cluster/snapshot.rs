@@ -9,7 +9,7 @@ use anyhow::Result;
 use clap::Subcommand;
 
 use crate::client::Client;
-use crate::target::Target;
+use crate::target::DaemonTarget;
 
 /// Subcommands of `cluster snapshot`.
 #[derive(Subcommand, Debug)]
@@ -27,7 +27,7 @@ pub enum SnapshotCommand {
 
 impl SnapshotCommand {
     /// Runs the subcommand, connecting to `target` only if it requires a daemon.
-    pub async fn run(self, target: &Target) -> Result<()> {
+    pub async fn run(self, target: &DaemonTarget) -> Result<()> {
         match self {
             Self::Save(flags) => flags.run(&Client::connect(target).await?).await,
             Self::Inspect(flags) => flags.run(),

@@ -4,7 +4,7 @@ use anyhow::{Result, bail};
 use clap::Args;
 use swarm_api::{LocalState, UnlockRequest};
 
-use crate::client::{Client, local_response};
+use crate::client::{Client, into_local_response};
 use crate::terminal;
 
 /// Options for `unlock`. The key is read from the terminal or stdin.
@@ -21,6 +21,6 @@ impl UnlockFlags {
             _ => bail!("swarm is not locked"),
         }
         let key = terminal::prompt_password("Enter unlock key: ")?;
-        local_response(client.node().unlock(UnlockRequest { key }).await).map(drop)
+        into_local_response(client.node().unlock(UnlockRequest { key }).await).map(drop)
     }
 }

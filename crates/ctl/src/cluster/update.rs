@@ -18,13 +18,13 @@ use crate::output;
 
 /// Allowed validity period of node certificates. Shorter periods would cause constant renewals; longer periods could
 /// outlast the root CA.
-const EXPIRY_RANGE: RangeInclusive<Duration> =
+const CERT_EXPIRY_RANGE: RangeInclusive<Duration> =
     Duration::from_secs(3600)..=Duration::from_secs(10 * 365 * 24 * 3600);
 
 /// Manager default for the automatic snapshot interval. Used if only `--auto-snapshot-keep` is specified.
-const AUTO_SNAPSHOT_INTERVAL: Duration = Duration::from_secs(6 * 3600);
+const DEFAULT_AUTO_SNAPSHOT_INTERVAL: Duration = Duration::from_secs(6 * 3600);
 /// Manager default for the number of automatic snapshots. Used if only `--auto-snapshot-interval` is specified.
-const AUTO_SNAPSHOT_KEEP: u32 = 8;
+const DEFAULT_AUTO_SNAPSHOT_KEEP: u32 = 8;
 
 /// Strategy for choosing among eligible nodes.
 #[derive(ValueEnum, Clone, Copy, Debug)]
@@ -125,7 +125,7 @@ impl SpecFlags {
         if self.default_docker_socket == Some(DockerSocket::Default) {
             bail!("invalid --default-docker-socket \"default\": expected full, read-only or off");
         }
-        self.cert_expiry.map_or(Ok(()), validate_expiry)
+        self.cert_expiry.map_or(Ok(()), validate_cert_expiry)
     }
 
     /// Returns options that change only the certificate validity period.
@@ -152,7 +152,7 @@ impl SpecFlags {
             || self.allow_privileged.is_some()
     }
 
-    fn update_spec(&self, spec: &mut ClusterSpec) {
+    fn apply_to_spec(&self, spec: &mut ClusterSpec) {
         if let Some(limit) = self.task_history_limit {
             spec.task_history_limit = limit;
         }
@@ -199,8 +199,8 @@ impl SpecFlags {
             return;
         }
         let settings = spec.auto_snapshots.get_or_insert_with(|| AutoSnapshots {
-            interval: Some(swarm_api::time::to_proto(AUTO_SNAPSHOT_INTERVAL)),
-            keep: AUTO_SNAPSHOT_KEEP,
+            interval: Some(swarm_api::time::to_proto(DEFAULT_AUTO_SNAPSHOT_INTERVAL)),
+            keep: DEFAULT_AUTO_SNAPSHOT_KEEP,
         });
         if let Some(interval) = self.auto_snapshot_interval {
             settings.interval = Some(swarm_api::time::to_proto(interval));
@@ -211,12 +211,12 @@ impl SpecFlags {
     }
 
     /// Updates the cluster spec. Returns whether the update enabled autolock.
-    pub async fn apply(&self, client: &Client) -> Result<bool> {
+    pub async fn apply_to_cluster(&self, client: &Client) -> Result<bool> {
         let mut autolock_enabled = false;
         let edit = |request: &mut UpdateClusterRequest| {
             let spec = request.spec.get_or_insert_default();
             let was_enabled = spec.autolock;
-            self.update_spec(spec);
+            self.apply_to_spec(spec);
             autolock_enabled = spec.autolock && !was_enabled;
         };
         update_cluster(client, edit).await?;
@@ -225,15 +225,15 @@ impl SpecFlags {
 }
 
 /// Fails if the certificate validity period is out of range.
-pub fn validate_expiry(expiry: Duration) -> Result<()> {
-    if EXPIRY_RANGE.contains(&expiry) {
+pub fn validate_cert_expiry(expiry: Duration) -> Result<()> {
+    if CERT_EXPIRY_RANGE.contains(&expiry) {
         return Ok(());
     }
     bail!(
         "--cert-expiry {}: minimum certificate expiry time is: {}, maximum: {}",
         duration::format(expiry),
-        duration::format(*EXPIRY_RANGE.start()),
-        duration::format(*EXPIRY_RANGE.end())
+        duration::format(*CERT_EXPIRY_RANGE.start()),
+        duration::format(*CERT_EXPIRY_RANGE.end())
     )
 }
 
@@ -256,7 +256,8 @@ impl UpdateFlags {
                 "no changes specified: at least one flag is required (see 'swarmctl update --help')"
             );
         }
-        let autolock_enabled = self.spec.has_changes() && self.spec.apply(client).await?;
+        let autolock_enabled =
+            self.spec.has_changes() && self.spec.apply_to_cluster(client).await?;
         if self.rotate_data_keys {
             update_cluster(client, |request| request.rotate_data_key = true).await?;
         }
@@ -273,7 +274,7 @@ mod tests {
     fn updates_only_specified_settings() {
         let flags = SpecFlags { task_history_limit: Some(2), ..SpecFlags::default() };
         let mut spec = ClusterSpec { snapshot_interval: 7, ..ClusterSpec::default() };
-        flags.update_spec(&mut spec);
+        flags.apply_to_spec(&mut spec);
         assert_eq!((spec.task_history_limit, spec.snapshot_interval), (2, 7));
     }
 
@@ -281,7 +282,7 @@ mod tests {
     fn auto_snapshot_keep_preserves_default_interval() {
         let flags = SpecFlags { auto_snapshot_keep: Some(3), ..SpecFlags::default() };
         let mut spec = ClusterSpec::default();
-        flags.update_spec(&mut spec);
+        flags.apply_to_spec(&mut spec);
         let settings = spec.auto_snapshots.unwrap();
         assert_eq!((settings.keep, settings.interval.unwrap().seconds), (3, 6 * 3600));
     }

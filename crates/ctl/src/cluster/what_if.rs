@@ -21,6 +21,6 @@ impl WhatIfCommand {
     /// Simulates the event and prints its effect.
     pub async fn run(self, client: &Client) -> Result<()> {
         let Self::NodeDown { node } = self;
-        dry_run::show(client, Change::NodeDown(node)).await
+        dry_run::simulate_and_print(client, Change::NodeDown(node)).await
     }
 }

@@ -7,7 +7,7 @@ use clap_complete::engine::ValueCompleter;
 use clap_complete::{ArgValueCompleter, CompletionCandidate, PathCompleter};
 
 use super::names::{self, Kind};
-use crate::target::Target;
+use crate::target::DaemonTarget;
 
 /// Commands that take new names as positional arguments. Their flags still refer to existing objects.
 const CREATE_COMMANDS: [&str; 2] = ["create", "import"];
@@ -15,68 +15,73 @@ const CREATE_COMMANDS: [&str; 2] = ["create", "import"];
 const LAB_COMMAND: &str = "lab";
 
 /// Adds completers that fetch object names from the daemon selected by `target`.
-pub fn with_completers(command: Command, target: &Target) -> Command {
+pub fn with_completers(command: Command, target: &DaemonTarget) -> Command {
     let parent = command.get_name().to_owned();
     add_completers(command, &parent, target)
 }
 
-fn add_completers(command: Command, parent: &str, target: &Target) -> Command {
+fn add_completers(command: Command, parent: &str, target: &DaemonTarget) -> Command {
     if command.get_name() == LAB_COMMAND {
         return command;
     }
     let name = command.get_name().to_owned();
     let command = command.mut_args(|arg| add_completer(arg, parent, &name, target));
-    command.mut_subcommands(|inner| add_completers(inner, &name, target))
+    command.mut_subcommands(|subcommand| add_completers(subcommand, &name, target))
 }
 
 /// Adds a completer to an argument of the subcommand `name` of `parent`.
-fn add_completer(arg: Arg, parent: &str, name: &str, target: &Target) -> Arg {
-    let value = arg.get_value_names().and_then(<[_]>::first).map(|value| value.to_string());
-    let value = value.unwrap_or_default();
+fn add_completer(arg: Arg, parent: &str, name: &str, target: &DaemonTarget) -> Arg {
+    let value_name =
+        arg.get_value_names().and_then(<[_]>::first).map(|value_name| value_name.to_string());
+    let value_name = value_name.unwrap_or_default();
     let target = target.clone();
     if arg.get_id() == "filter" {
         let keys = filter_keys(&arg);
-        let listed = listed_kinds(parent, name);
-        let filters = move |prefix: &OsStr| complete_filter(prefix, &keys, listed, &target);
+        let kinds = listed_kinds(parent, name);
+        let filters = move |prefix: &OsStr| complete_filter(prefix, &keys, kinds, &target);
         return arg.add(ArgValueCompleter::new(filters));
     }
     if name == "cp" && arg.is_positional() {
         return arg
             .add(ArgValueCompleter::new(move |prefix: &OsStr| complete_cp_path(prefix, &target)));
     }
-    if ["DEST", "DIR", "FILE", "PATH"].iter().any(|path| value.starts_with(path)) {
+    if ["DEST", "DIR", "FILE", "PATH"].iter().any(|path| value_name.starts_with(path)) {
         return arg.value_hint(ValueHint::AnyPath);
     }
-    let kinds = value_kinds(&value);
-    let is_new = arg.is_positional() && CREATE_COMMANDS.contains(&name) && kinds != [Kind::Image];
-    if kinds.is_empty() || is_new {
+    let kinds = value_kinds(&value_name);
+    let names_new_object =
+        arg.is_positional() && CREATE_COMMANDS.contains(&name) && kinds != [Kind::Image];
+    if kinds.is_empty() || names_new_object {
         return arg;
     }
     // Arguments such as `SERVICE=REPLICAS` complete up to the `=`; the user types the number.
-    let suffix = if value.contains('=') { "=" } else { "" };
+    let suffix = if value_name.contains('=') { "=" } else { "" };
     let names = move |prefix: &OsStr| {
         let candidates = names::list(kinds, &target).into_iter().map(|name| name + suffix);
-        matching(candidates, prefix)
+        candidates_with_prefix(candidates, prefix)
     };
     arg.add(ArgValueCompleter::new(names))
 }
 
 /// Completes `cp` arguments with local paths and `CONTAINER:` prefixes.
-fn complete_cp_path(prefix: &OsStr, target: &Target) -> Vec<CompletionCandidate> {
+fn complete_cp_path(prefix: &OsStr, target: &DaemonTarget) -> Vec<CompletionCandidate> {
     let containers = names::list(&[Kind::Container, Kind::Task], target).into_iter();
-    let mut candidates = matching(containers.map(|name| name + ":"), prefix);
+    let mut candidates = candidates_with_prefix(containers.map(|name| name + ":"), prefix);
     candidates.extend(PathCompleter::any().complete(prefix));
     candidates
 }
 
-fn matching(names: impl Iterator<Item = String>, prefix: &OsStr) -> Vec<CompletionCandidate> {
+fn candidates_with_prefix(
+    names: impl Iterator<Item = String>,
+    prefix: &OsStr,
+) -> Vec<CompletionCandidate> {
     let prefix = prefix.to_string_lossy();
     names.filter(|name| name.starts_with(&*prefix)).map(CompletionCandidate::new).collect()
 }
 
 /// Returns the object kinds that a value name refers to.
-fn value_kinds(value: &str) -> &'static [Kind] {
-    match value {
+fn value_kinds(value_name: &str) -> &'static [Kind] {
+    match value_name {
         "CLIENT" => &[Kind::Client],
         "CONFIG" => &[Kind::Config],
         "CONTAINER" | "CONTAINER[:NAME]" | "CONTAINER[:ro]" => &[Kind::Container, Kind::Task],
@@ -141,14 +146,15 @@ fn complete_filter(
     prefix: &OsStr,
     keys: &[(String, Vec<String>)],
     kinds: &'static [Kind],
-    target: &Target,
+    target: &DaemonTarget,
 ) -> Vec<CompletionCandidate> {
     let text = prefix.to_string_lossy();
     let Some((key, _)) = text.split_once('=') else {
-        return matching(keys.iter().map(|(key, _)| format!("{key}=")), prefix);
+        return candidates_with_prefix(keys.iter().map(|(key, _)| format!("{key}=")), prefix);
     };
-    let entry = keys.iter().find(|(entry, _)| entry == key).map(|(_, values)| values.clone());
-    let values = match (entry, key) {
+    let fixed_values =
+        keys.iter().find(|(fixed_values, _)| fixed_values == key).map(|(_, values)| values.clone());
+    let values = match (fixed_values, key) {
         (Some(values), _) if !values.is_empty() => values,
         (Some(_), "before" | "name" | "since") => names::list(kinds, target),
         (Some(_), "ancestor" | "image" | "reference") => names::list(&[Kind::Image], target),
@@ -161,5 +167,5 @@ fn complete_filter(
         (Some(_), "volume") => names::list(&[Kind::Volume], target),
         _ => Vec::new(),
     };
-    matching(values.into_iter().map(|value| format!("{key}={value}")), prefix)
+    candidates_with_prefix(values.into_iter().map(|value| format!("{key}={value}")), prefix)
 }

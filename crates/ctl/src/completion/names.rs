@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::Result;
 use futures::future::join_all;
 use serde_json::Value;
-use swarm_api::name::NODE_NETWORKS;
+use swarm_api::name::PREDEFINED_NETWORKS;
 use swarm_api::object::Stored;
 use swarm_api::{
     ListConfigsRequest, ListNetworksRequest, ListNodesRequest, ListSecretsRequest,
@@ -16,10 +16,10 @@ use tokio::time::timeout;
 
 use crate::client::{Client, call};
 use crate::cluster::get_cluster;
-use crate::context::store::{ContextStore, DEFAULT};
-use crate::engine::{Engine, path};
+use crate::context::store::{ContextStore, DEFAULT_CONTEXT};
+use crate::engine::{Engine, api_path};
 use crate::natural_sort::natural_cmp;
-use crate::target::Target;
+use crate::target::DaemonTarget;
 
 /// Timeout for fetching names, so that a slow daemon does not block the prompt.
 const FETCH_TIMEOUT: Duration = Duration::from_millis(700);
@@ -42,9 +42,9 @@ pub enum Kind {
 }
 
 /// Returns the sorted names of all objects of these kinds, or an empty list on timeout.
-pub fn list(kinds: &[Kind], target: &Target) -> Vec<String> {
+pub fn list(kinds: &[Kind], target: &DaemonTarget) -> Vec<String> {
     if kinds == [Kind::Context] {
-        return contexts().unwrap_or_default();
+        return context_names().unwrap_or_default();
     }
     // Completers are synchronous, so block on a temporary runtime.
     let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {
@@ -59,29 +59,36 @@ pub fn list(kinds: &[Kind], target: &Target) -> Vec<String> {
     names
 }
 
-async fn fetch_all(kinds: &[Kind], target: &Target) -> Vec<String> {
+async fn fetch_all(kinds: &[Kind], target: &DaemonTarget) -> Vec<String> {
     let Ok(client) = Client::connect(target).await else { return Vec::new() };
-    let results = join_all(kinds.iter().map(|kind| fetch_kind(*kind, &client))).await;
+    let results = join_all(kinds.iter().map(|kind| fetch_names(*kind, &client))).await;
     // Ignore errors: a worker can list containers, but not services.
     results.into_iter().filter_map(Result::ok).flatten().collect()
 }
 
-fn contexts() -> Result<Vec<String>> {
+fn context_names() -> Result<Vec<String>> {
     let names = ContextStore::open()?.list()?.into_iter().map(|context| context.name);
-    Ok(names.chain([DEFAULT.to_owned()]).collect())
+    Ok(names.chain([DEFAULT_CONTEXT.to_owned()]).collect())
 }
 
-async fn fetch_kind(kind: Kind, client: &Client) -> Result<Vec<String>> {
+async fn fetch_names(kind: Kind, client: &Client) -> Result<Vec<String>> {
     Ok(match kind {
         Kind::Client => {
             get_cluster(client).await?.api_clients.into_iter().map(|client| client.name).collect()
         }
-        Kind::Context => contexts()?,
-        Kind::Config => names(&call!(client, list_configs, ListConfigsRequest::default())?.configs),
-        Kind::Secret => names(&call!(client, list_secrets, ListSecretsRequest::default())?.secrets),
+        Kind::Context => context_names()?,
+        Kind::Config => {
+            object_names(&call!(client, list_configs, ListConfigsRequest::default())?.configs)
+        }
+        Kind::Secret => {
+            object_names(&call!(client, list_secrets, ListSecretsRequest::default())?.secrets)
+        }
         Kind::Network => {
             let networks = call!(client, list_networks, ListNetworksRequest::default())?.networks;
-            names(&networks).into_iter().chain(NODE_NETWORKS.map(str::to_owned)).collect()
+            object_names(&networks)
+                .into_iter()
+                .chain(PREDEFINED_NETWORKS.map(str::to_owned))
+                .collect()
         }
         Kind::Node => {
             let nodes = call!(client, list_nodes, ListNodesRequest::default())?.nodes;
@@ -92,18 +99,18 @@ async fn fetch_kind(kind: Kind, client: &Client) -> Result<Vec<String>> {
             let services = call!(client, list_services, request)?.services;
             match kind {
                 Kind::Stack => services.iter().filter_map(stack_name).collect(),
-                _ => names(&services),
+                _ => object_names(&services),
             }
         }
         Kind::Task => {
             let tasks = call!(client, list_tasks, ListTasksRequest::default())?.tasks;
-            let running = tasks.iter().filter(|task| !task.is_terminal());
-            running.map(|task| task.slot_name()).collect()
+            let active = tasks.iter().filter(|task| !task.is_terminal());
+            active.map(|task| task.slot_name()).collect()
         }
         Kind::Container => list_from_engine(client, "containers", container_names).await?,
         Kind::Image => list_from_engine(client, "images", image_names).await?,
         Kind::Volume => {
-            let response = Engine::new(client, None).get(path(&["volumes"], &[])).await?;
+            let response = Engine::new(client, None).get(api_path(&["volumes"], &[])).await?;
             strings(
                 response["Volumes"].as_array().into_iter().flatten().map(|volume| &volume["Name"]),
             )
@@ -111,7 +118,7 @@ async fn fetch_kind(kind: Kind, client: &Client) -> Result<Vec<String>> {
     })
 }
 
-fn names<T: Stored>(objects: &[T]) -> Vec<String> {
+fn object_names<T: Stored>(objects: &[T]) -> Vec<String> {
     objects.iter().map(|object| object.name().to_owned()).collect()
 }
 
@@ -122,10 +129,11 @@ fn stack_name(service: &swarm_api::Service) -> Option<String> {
 async fn list_from_engine(
     client: &Client,
     kind: &str,
-    names: fn(&Value) -> Vec<String>,
+    extract_names: fn(&Value) -> Vec<String>,
 ) -> Result<Vec<String>> {
-    let response = Engine::new(client, None).get(path(&[kind, "json"], &[("all", "1")])).await?;
-    Ok(response.as_array().into_iter().flatten().flat_map(names).collect())
+    let response =
+        Engine::new(client, None).get(api_path(&[kind, "json"], &[("all", "1")])).await?;
+    Ok(response.as_array().into_iter().flatten().flat_map(extract_names).collect())
 }
 
 fn image_names(image: &Value) -> Vec<String> {
@@ -136,12 +144,12 @@ fn image_names(image: &Value) -> Vec<String> {
 fn container_names(container: &Value) -> Vec<String> {
     let is_task = !container["Labels"][TASK_LABEL].is_null();
     let names = strings(container["Names"].as_array().into_iter().flatten());
-    let short = |name: String| {
+    let short_name = |name: String| {
         let name = name.trim_start_matches('/');
         let task = name.rsplit_once('.').filter(|_| is_task).map(|(task, _)| task);
         task.unwrap_or(name).to_owned()
     };
-    names.into_iter().map(short).collect()
+    names.into_iter().map(short_name).collect()
 }
 
 fn strings<'v>(values: impl Iterator<Item = &'v Value>) -> Vec<String> {
@@ -163,6 +171,6 @@ mod tests {
 
     #[test]
     fn returns_no_names_without_daemon() {
-        assert_eq!(list(&[Kind::Service], &Target::from_host("unix:///no/such")), [""; 0]);
+        assert_eq!(list(&[Kind::Service], &DaemonTarget::from_host("unix:///no/such")), [""; 0]);
     }
 }

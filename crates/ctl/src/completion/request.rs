@@ -24,7 +24,8 @@ impl CommandLine {
         let (shell, rest) = request.split_first()?;
         match (shell.to_str()?, rest) {
             ("bash", [word_breaks, line]) => {
-                let args = split(line.to_str()?).into_iter().map(OsString::from).collect();
+                let args =
+                    split_shell_line(line.to_str()?).into_iter().map(OsString::from).collect();
                 Some((ShellKind::Bash(word_breaks.to_str()?.to_owned()), Self { args }))
             }
             ("zsh", args) => Some((ShellKind::Zsh, Self { args: args.to_vec() })),
@@ -34,7 +35,7 @@ impl CommandLine {
     }
 
     /// Returns the argument under the cursor.
-    pub fn current(&self) -> &str {
+    pub fn current_word(&self) -> &str {
         self.args.last().and_then(|arg| arg.to_str()).unwrap_or_default()
     }
 }
@@ -48,8 +49,9 @@ impl ShellKind {
         match self {
             Self::Bash(word_breaks) => {
                 // Bash treats the text before a break character as a separate word.
-                let break_index =
-                    line.current().rfind(|c: char| ":=".contains(c) && word_breaks.contains(c));
+                let break_index = line
+                    .current_word()
+                    .rfind(|c: char| ":=".contains(c) && word_breaks.contains(c));
                 let rest =
                     value.get(break_index.map_or(0, |index| index + 1)..).unwrap_or_default();
                 format!("{}\n", rest.replace(' ', "\\ "))
@@ -61,9 +63,11 @@ impl ShellKind {
 }
 
 /// Splits a shell line into arguments. The closing quote of the last argument may be missing.
-fn split(line: &str) -> Vec<String> {
-    let closed = |quote: &'static str| Some((quote, shlex::split(&format!("{line}{quote}"))?));
-    let (quote, mut args) = ["", "\"", "'"].into_iter().find_map(closed).unwrap_or_default();
+fn split_shell_line(line: &str) -> Vec<String> {
+    let split_with_closing_quote =
+        |quote: &'static str| Some((quote, shlex::split(&format!("{line}{quote}"))?));
+    let (quote, mut args) =
+        ["", "\"", "'"].into_iter().find_map(split_with_closing_quote).unwrap_or_default();
     let has_trailing_space = line.ends_with(char::is_whitespace) && !line.ends_with("\\ ");
     if quote.is_empty() && has_trailing_space {
         args.push(String::new());
@@ -77,13 +81,13 @@ mod tests {
 
     #[test]
     fn splits_incomplete_line() {
-        assert_eq!(split("swarmctl ps"), ["swarmctl", "ps"]);
-        assert_eq!(split("swarmctl ps "), ["swarmctl", "ps", ""]);
+        assert_eq!(split_shell_line("swarmctl ps"), ["swarmctl", "ps"]);
+        assert_eq!(split_shell_line("swarmctl ps "), ["swarmctl", "ps", ""]);
         assert_eq!(
-            split("swarmctl ps --filter 'name=a b"),
+            split_shell_line("swarmctl ps --filter 'name=a b"),
             ["swarmctl", "ps", "--filter", "name=a b"]
         );
-        assert_eq!(split("swarmctl ps \""), ["swarmctl", "ps", ""]);
+        assert_eq!(split_shell_line("swarmctl ps \""), ["swarmctl", "ps", ""]);
     }
 
     #[test]

@@ -30,7 +30,7 @@ pub struct CreateFlags {
 impl CreateFlags {
     /// Creates the config and prints its ID.
     pub async fn run(self, client: &Client) -> Result<()> {
-        swarm_api::name::validate_file(&self.name)?;
+        swarm_api::name::validate_secret_or_config(&self.name)?;
         let Some(file) = &self.file else { bail!("config file is required (\"-\" for stdin)") };
         let data = input::read(file).await?;
         if data.is_empty() || data.len() >= MAX_DATA_SIZE {

@@ -29,11 +29,11 @@ impl InspectFlags {
                 Err(error) => errors.push(error),
             }
         }
-        self.pretty.print(&configs, errors, swarm_docker_types::config::config, pretty)
+        self.pretty.print(&configs, errors, swarm_docker_types::config::config, format_config)
     }
 }
 
-fn pretty(config: &Config) -> String {
+fn format_config(config: &Config) -> String {
     let meta = config.meta.unwrap_or_default();
     let mut lines =
         vec![format!("ID:\t\t\t{}", config.id), format!("Name:\t\t\t{}", config.name())];

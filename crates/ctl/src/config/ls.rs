@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use swarm_api::object::Stored;
 use swarm_api::{Config, ListConfigsRequest};
 
-use crate::age::ago;
+use crate::age::format_ago;
 use crate::client::{Client, call};
 use crate::filter::{Filter, FilterKeys, FilterSet};
 use crate::labels;
@@ -34,13 +34,13 @@ impl LsFlags {
     /// Lists configs.
     pub async fn run(self, client: &Client) -> Result<()> {
         let filters = FilterSet::from(self.filter.as_slice());
-        let request = ListConfigsRequest { filters: filters.request() };
+        let request = ListConfigsRequest { filters: filters.to_proto() };
         let mut configs = call!(client, list_configs, request)?.configs;
         configs.retain(|config| filters.labels_match("label", config.labels()));
         configs.sort_by(|a, b| natural_cmp(a.name(), b.name()));
         let now = SystemTime::now();
         let rows = configs.iter().map(|config| row(config, now)).collect();
-        Listing { columns: COLUMNS, rows, key: "ID" }.print(&self.list)
+        Listing { columns: COLUMNS, rows, quiet_field: "ID" }.print(&self.list)
     }
 }
 
@@ -49,8 +49,8 @@ fn row(config: &Config, now: SystemTime) -> Value {
     json!({
         "ID": config.id,
         "Name": config.name(),
-        "CreatedAt": ago(meta.created_at.as_ref(), now),
-        "UpdatedAt": ago(meta.updated_at.as_ref(), now),
+        "CreatedAt": format_ago(meta.created_at.as_ref(), now),
+        "UpdatedAt": format_ago(meta.updated_at.as_ref(), now),
         "Labels": labels::join(config.labels()),
         "_Labels": config.labels(),
     })

@@ -8,7 +8,7 @@ use serde_json::Value;
 use swarm_api::detach_keys::DetachKeys;
 
 use super::resolve::{NodeFlag, ResolvedContainer};
-use super::signals::Signals;
+use super::signals::SignalHandlers;
 use super::streams::{RemoteTty, StreamEnd, StreamOptions};
 use super::wait::ExitWaiter;
 use crate::client::Client;
@@ -37,14 +37,14 @@ pub struct AttachFlags {
 impl AttachFlags {
     /// Attaches until the container exits, and propagates its exit code.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let container = self.node.find(client, &self.container).await?;
+        let container = self.node.find_container(client, &self.container).await?;
         if !container.is_running() {
             bail!("container {} is not running: start it first", container.name());
         }
         let session = AttachSession {
             detach_keys: self.detach_keys,
             attach_stdin: !self.no_stdin && container.inspect["Config"]["OpenStdin"] == true,
-            signals: self.sig_proxy.then(Signals::install).transpose()?,
+            signals: self.sig_proxy.then(SignalHandlers::install).transpose()?,
             exit_waiter: ExitWaiter::start(&container.engine, &container.id, "not-running").await?,
         };
         session.attach(&container, async { Ok(()) }).await
@@ -57,7 +57,7 @@ pub struct AttachSession {
     pub detach_keys: String,
     pub attach_stdin: bool,
     /// Received signals to forward.
-    pub signals: Option<Signals>,
+    pub signals: Option<SignalHandlers>,
     /// Pending wait request that yields the exit code.
     pub exit_waiter: ExitWaiter,
 }
@@ -68,37 +68,38 @@ impl AttachSession {
     pub async fn attach(
         self,
         container: &ResolvedContainer,
-        start: impl Future<Output = Result<()>>,
+        start_container: impl Future<Output = Result<()>>,
     ) -> Result<()> {
-        let signals = self.signals.filter(|_| !container.has_terminal());
+        let signals = self.signals.filter(|_| !container.has_tty());
         let streams = StreamOptions {
             attach_stdin: self.attach_stdin,
-            tty: container.has_terminal(),
-            keys: DetachKeys::parse(&self.detach_keys)?,
+            tty: container.has_tty(),
+            detach_keys: DetachKeys::parse(&self.detach_keys)?,
             proxy_signals: signals.is_some(),
         };
         streams.validate()?;
-        let input = if self.attach_stdin { "1" } else { "0" };
+        let stdin_param = if self.attach_stdin { "1" } else { "0" };
         let query = [
             ("stream", "1"),
-            ("stdin", input),
+            ("stdin", stdin_param),
             ("stdout", "1"),
             ("stderr", "1"),
             ("detachKeys", self.detach_keys.as_str()),
         ];
         let connection =
-            container.engine.upgrade(container.path("attach", &query), &Value::Null).await?;
-        start.await?;
-        let proxy = signals.map(|signals| signals.forward_to(&container.engine, &container.id));
+            container.engine.upgrade(container.api_path("attach", &query), &Value::Null).await?;
+        start_container.await?;
+        let signal_proxy =
+            signals.map(|signals| signals.forward_to(&container.engine, &container.id));
         let terminal = RemoteTty::for_container(&container.engine, &container.id);
         let aborted = async {
-            match &proxy {
+            match &signal_proxy {
                 Some(proxy) => proxy.aborted().await,
                 None => pending().await,
             }
         };
         let outcome = tokio::select! {
-            outcome = streams.run(connection, terminal) => outcome?,
+            outcome = streams.relay(connection, terminal) => outcome?,
             error = aborted => return Err(error),
         };
         if outcome == StreamEnd::Detached {

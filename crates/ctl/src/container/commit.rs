@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::resolve::NodeFlag;
 use crate::client::Client;
-use crate::engine::path;
+use crate::engine::api_path;
 use crate::output;
 
 /// Options for `commit`.
@@ -39,7 +39,7 @@ pub struct CommitFlags {
 impl CommitFlags {
     /// Creates the image on the container's node and prints its ID.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let container = self.node.find(client, &self.container).await?;
+        let container = self.node.find_container(client, &self.container).await?;
         let mut query = vec![
             ("container", container.id.as_str()),
             ("repo", &self.image),
@@ -48,7 +48,7 @@ impl CommitFlags {
             ("pause", if self.no_pause { "0" } else { "1" }),
         ];
         query.extend(self.change.iter().map(|change| ("changes", change.as_str())));
-        let response = container.engine.post(path(&["commit"], &query), &json!({})).await?;
+        let response = container.engine.post(api_path(&["commit"], &query), &json!({})).await?;
         Ok(output::line(response["Id"].as_str().unwrap_or_default())?)
     }
 }

@@ -22,7 +22,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use self::archive::{ChannelReader, ChannelWriter};
-use self::target::{Location, Target, base_name};
+use self::target::{CopyTarget, Location, base_name};
 use super::resolve::{NodeFlag, ResolvedContainer};
 use crate::client::Client;
 use crate::engine::{Body, has_status, stream_body};
@@ -63,33 +63,37 @@ pub struct CpFlags {
 impl CpFlags {
     /// Copies the files. Produces no output on success.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let open = async |name: &str| {
-            let container = self.node.find(client, name).await?;
+        let open_container_fs = async |name: &str| {
+            let container = self.node.find_container(client, name).await?;
             Ok::<_, anyhow::Error>(ContainerFs { container, keep_owners: self.archive })
         };
         match (Location::parse(&self.source), Location::parse(&self.dest)) {
             (Location::Local(path), Location::Container(name, dir)) => {
                 let path = if self.follow_link { resolve_symlink(path)? } else { path.into() };
-                open(name).await?.put(&path, base_name(&self.source), dir).await
+                open_container_fs(name)
+                    .await?
+                    .copy_from_local(&path, base_name(&self.source), dir)
+                    .await
             }
             (Location::Container(name, path), Location::Local(dir)) => {
-                let container = open(name).await?;
+                let container = open_container_fs(name).await?;
                 let source = container.resolve_source(path, self.follow_link).await?;
-                container.get(&source, path, dir).await
+                container.copy_to_local(&source, path, dir).await
             }
             (Location::Local(_), Location::Local(_)) => {
                 bail!("must specify at least one container path, such as web.1:/etc/hosts")
             }
             (Location::Container(from, source_arg), Location::Container(to, dir)) => {
-                let (from, to) = (open(from).await?, open(to).await?);
+                let (from, to) = (open_container_fs(from).await?, open_container_fs(to).await?);
                 let path = from.resolve_source(source_arg, self.follow_link).await?;
-                let target = Target::resolve(source_arg, dir, to.is_dir(dir).await?)?;
+                let target = CopyTarget::resolve(source_arg, dir, to.is_dir(dir).await?)?;
                 if from.container.id == to.container.id && target.is_within(&path) {
                     bail!("cannot copy {} into itself", self.source);
                 }
-                let Target { dir, name } = target;
-                let archive = from.read(&path, &name).await?.into_body().into_data_stream();
-                to.write(&dir, stream_body(archive.map_err(io::Error::other))).await
+                let CopyTarget { dir, name } = target;
+                let archive =
+                    from.download_archive(&path, &name).await?.into_body().into_data_stream();
+                to.upload_archive(&dir, stream_body(archive.map_err(io::Error::other))).await
             }
         }
     }
@@ -120,44 +124,49 @@ struct ContainerFs {
 
 impl ContainerFs {
     /// Copies a local path into the container. The copy is named `source_name` if `dest` is an existing directory.
-    async fn put(&self, path: &str, source_name: String, dest: &str) -> Result<()> {
+    async fn copy_from_local(&self, path: &str, source_name: String, dest: &str) -> Result<()> {
         if path == STDIO_PATH {
             let (writer, body) = upload_channel();
             let read_task = tokio::task::spawn_blocking(move || {
                 io::copy(&mut io::stdin().lock(), &mut { writer })
             });
-            self.write(dest, body).await?;
+            self.upload_archive(dest, body).await?;
             return read_task.await?.map(drop).context("failed to read archive");
         }
         fs::symlink_metadata(path).with_context(|| path.to_owned())?;
         let name_source = if path.ends_with("/.") || path == "." { path } else { &source_name };
-        let Target { dir, name } = Target::resolve(name_source, dest, self.is_dir(dest).await?)?;
+        let CopyTarget { dir, name } =
+            CopyTarget::resolve(name_source, dest, self.is_dir(dest).await?)?;
         let (writer, body) = upload_channel();
         let source = path.to_owned();
         let pack_task =
             tokio::task::spawn_blocking(move || archive::pack(Path::new(&source), &name, writer));
         // Check the upload first: if the node aborts, packing fails only as a side effect.
-        self.write(&dir, body).await?;
+        self.upload_archive(&dir, body).await?;
         pack_task.await?.with_context(|| path.to_owned())
     }
 
     /// Copies a container path to the local filesystem. The copy is named after `source_arg`, the user's argument,
     /// because with `-L` the container controls `path` and could otherwise overwrite any file below the destination.
-    async fn get(&self, path: &str, source_arg: &str, dest: &str) -> Result<()> {
+    async fn copy_to_local(&self, path: &str, source_arg: &str, dest: &str) -> Result<()> {
         if dest == STDIO_PATH {
-            let mut archive =
-                self.read(path, &base_name(source_arg)).await?.into_body().into_data_stream();
+            let mut archive = self
+                .download_archive(path, &base_name(source_arg))
+                .await?
+                .into_body()
+                .into_data_stream();
             while let Some(chunk) = archive.next().await {
-                output::raw(&chunk.context("lost connection to the container")?)?;
+                output::write_bytes(&chunk.context("lost connection to the container")?)?;
             }
             return Ok(());
         }
         let is_dir = fs::metadata(dest).ok().map(|metadata| metadata.is_dir());
-        let target = Target::resolve(source_arg, dest, is_dir)?;
+        let target = CopyTarget::resolve(source_arg, dest, is_dir)?;
         if !Path::new(&target.dir).is_dir() {
             bail!("no such directory: {}", target.dir);
         }
-        let mut archive = self.read(path, &target.name).await?.into_body().into_data_stream();
+        let mut archive =
+            self.download_archive(path, &target.name).await?.into_body().into_data_stream();
         let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
         let keep_owners = self.keep_owners;
         let unpack_task = tokio::task::spawn_blocking(move || {
@@ -195,7 +204,7 @@ impl ContainerFs {
     }
 
     async fn stat(&self, path: &str) -> Result<Option<PathStat>> {
-        let url = self.container.path("archive", &[("path", path)]);
+        let url = self.container.api_path("archive", &[("path", path)]);
         let response = match self.container.engine.request(Method::HEAD, url).await {
             Ok(response) => response,
             Err(error) if has_status(&error, StatusCode::NOT_FOUND) => return Ok(None),
@@ -214,8 +223,8 @@ impl ContainerFs {
     }
 
     /// Downloads `path` as an archive with entries under `name`. An empty `name` selects the directory's contents.
-    async fn read(&self, path: &str, name: &str) -> Result<Response<Incoming>> {
-        let url = self.container.path("archive", &[("path", path), ("name", name)]);
+    async fn download_archive(&self, path: &str, name: &str) -> Result<Response<Incoming>> {
+        let url = self.container.api_path("archive", &[("path", path), ("name", name)]);
         match self.container.engine.request(Method::GET, url).await {
             Err(error) if has_status(&error, StatusCode::NOT_FOUND) => {
                 bail!("{}:{path}: no such file or directory", self.container.name())
@@ -225,9 +234,10 @@ impl ContainerFs {
     }
 
     /// Extracts an archive into a container directory.
-    async fn write(&self, dir: &str, archive: Body) -> Result<()> {
-        let keep = if self.keep_owners { "1" } else { "0" };
-        let path = self.container.path("archive", &[("path", dir), ("copyUIDGID", keep)]);
+    async fn upload_archive(&self, dir: &str, archive: Body) -> Result<()> {
+        let copy_uid_gid = if self.keep_owners { "1" } else { "0" };
+        let path =
+            self.container.api_path("archive", &[("path", dir), ("copyUIDGID", copy_uid_gid)]);
         let request = Request::put(path).header(HOST, "node");
         let request = request.header(CONTENT_TYPE, "application/x-tar").body(archive)?;
         self.container.engine.send(request).await.map(drop)

@@ -16,7 +16,7 @@ use super::signals::interruptible;
 use super::streams::StreamOptions;
 use crate::client::Client;
 use crate::engine::json_progress::ProgressOutput;
-use crate::engine::{Engine, has_status, path};
+use crate::engine::{Engine, api_path, has_status};
 use crate::{image, output};
 
 /// Image pull policy.
@@ -99,45 +99,47 @@ impl CreateFlags {
     }
 
     /// Returns the options for attaching to the container's streams.
-    pub fn streams(&self, detach_keys: &str) -> Result<StreamOptions> {
+    pub fn stream_options(&self, detach_keys: &str) -> Result<StreamOptions> {
         Ok(StreamOptions {
             attach_stdin: self.process.interactive,
             tty: self.process.tty,
-            keys: DetachKeys::parse(detach_keys)?,
+            detach_keys: DetachKeys::parse(detach_keys)?,
             proxy_signals: false,
         })
     }
 
     /// Creates the container and returns its ID. `is_attached` indicates that a client will attach before the container starts.
-    pub async fn create(&self, client: &Client, is_attached: bool) -> Result<String> {
+    pub async fn create(&self, client: &Client, will_attach: bool) -> Result<String> {
         let engine = self.node.engine(client);
-        let (name, _) = self.command.split_first().context("an image is required")?;
-        if name.starts_with('-') {
-            bail!("unknown flag: {name} (see 'swarmctl run --help')");
+        let (image_name, _) = self.command.split_first().context("an image is required")?;
+        if image_name.starts_with('-') {
+            bail!("unknown flag: {image_name} (see 'swarmctl run --help')");
         }
-        let config = self.to_config(is_attached)?;
+        let config = self.to_config(will_attach)?;
         let query = [("name", self.name.as_str()), ("platform", self.platform.as_str())];
         let query: Vec<_> = query.into_iter().filter(|(_, value)| !value.is_empty()).collect();
-        let create = path(&["containers", "create"], &query);
+        let create_path = api_path(&["containers", "create"], &query);
         if self.pull == PullPolicy::Always {
-            self.pull(&engine, name).await?;
+            self.pull(&engine, image_name).await?;
         }
-        let response = match engine.post(create.clone(), &config).await {
+        let response = match engine.post(create_path.clone(), &config).await {
             Err(error)
                 if self.pull == PullPolicy::Missing
                     && has_status(&error, StatusCode::NOT_FOUND) =>
             {
                 // As for services, try other nodes first: a locally built image exists only on the node that built it.
                 let is_copied = self.platform.is_empty()
-                    && match image::find_source(client, name).await {
-                        Some(source) => image::copy(&source, &engine, name, true).await?,
+                    && match image::find_image_source(client, image_name).await {
+                        Some(source) => {
+                            image::copy_image(&source, &engine, image_name, true).await?
+                        }
                         None => false,
                     };
                 if !is_copied {
                     output::diagnostic(format_args!("{error}; pulling from registry"));
-                    self.pull(&engine, name).await?;
+                    self.pull(&engine, image_name).await?;
                 }
-                engine.post(create, &config).await?
+                engine.post(create_path, &config).await?
             }
             response => response?,
         };
@@ -155,21 +157,21 @@ impl CreateFlags {
     }
 
     /// Builds the body of the container create request.
-    fn to_config(&self, is_attached: bool) -> Result<Value> {
+    fn to_config(&self, will_attach: bool) -> Result<Value> {
         let (image, command) = self.command.split_first().context("an image is required")?;
-        let (mut config, mut host) = (json!({}), json!({}));
+        let (mut config, mut host_config) = (json!({}), json!({}));
         config["Image"] = json!(image);
         if !command.is_empty() {
             config["Cmd"] = json!(command);
         }
-        host["AutoRemove"] = json!(self.rm);
-        host["RestartPolicy"] = parse_restart_policy(&self.restart)?;
-        self.process.apply(is_attached, &mut config, &mut host)?;
-        self.network.apply(&mut config, &mut host)?;
-        self.storage.apply(&mut host)?;
-        self.limits.apply(&mut host)?;
-        self.security.apply(&mut host)?;
-        config["HostConfig"] = host;
+        host_config["AutoRemove"] = json!(self.rm);
+        host_config["RestartPolicy"] = parse_restart_policy(&self.restart)?;
+        self.process.apply(will_attach, &mut config, &mut host_config)?;
+        self.network.apply(&mut config, &mut host_config)?;
+        self.storage.apply(&mut host_config)?;
+        self.limits.apply(&mut host_config)?;
+        self.security.apply(&mut host_config)?;
+        config["HostConfig"] = host_config;
         Ok(config)
     }
 }

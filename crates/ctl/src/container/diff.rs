@@ -9,7 +9,7 @@ use crate::client::Client;
 use crate::output;
 
 /// Markers for changed, added and deleted paths.
-const KINDS: [&str; 3] = ["C", "A", "D"];
+const CHANGE_MARKERS: [&str; 3] = ["C", "A", "D"];
 
 /// Options for `diff`.
 #[derive(Args, Debug)]
@@ -24,11 +24,11 @@ pub struct DiffFlags {
 impl DiffFlags {
     /// Lists the changed paths.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let container = self.node.find(client, &self.container).await?;
-        let changes = container.engine.get(container.path("changes", &[])).await?;
+        let container = self.node.find_container(client, &self.container).await?;
+        let changes = container.engine.get(container.api_path("changes", &[])).await?;
         for change in changes.as_array().into_iter().flatten() {
             let kind = change["Kind"].as_u64().and_then(|kind| usize::try_from(kind).ok());
-            let kind = kind.and_then(|kind| KINDS.get(kind)).unwrap_or(&"?");
+            let kind = kind.and_then(|kind| CHANGE_MARKERS.get(kind)).unwrap_or(&"?");
             let path = escape_single_line(change["Path"].as_str().unwrap_or_default());
             output::line(format_args!("{kind} {path}"))?;
         }

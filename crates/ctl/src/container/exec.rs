@@ -6,9 +6,9 @@ use serde_json::{Value, json};
 use swarm_api::detach_keys::DetachKeys;
 
 use super::resolve::{NodeFlag, ResolvedContainer};
-use super::streams::{RemoteTty, StreamEnd, StreamOptions, size};
+use super::streams::{RemoteTty, StreamEnd, StreamOptions, console_size};
 use crate::client::Client;
-use crate::engine::{ApiError, path};
+use crate::engine::{ApiError, api_path};
 use crate::error::SilentExit;
 use crate::output;
 use crate::service::{parse_env, read_env_file};
@@ -59,27 +59,28 @@ impl ExecFlags {
         let streams = StreamOptions {
             attach_stdin: self.interactive,
             tty: self.tty,
-            keys: DetachKeys::parse(&self.detach_keys)?,
+            detach_keys: DetachKeys::parse(&self.detach_keys)?,
             proxy_signals: false,
         };
         streams.validate()?;
-        let container = self.node.find(client, &self.container).await?;
+        let container = self.node.find_container(client, &self.container).await?;
         if !container.is_running() {
             bail!("container {} is not running", container.name());
         }
         let response =
-            container.engine.post(container.path("exec", &[]), &self.to_config()?).await?;
+            container.engine.post(container.api_path("exec", &[]), &self.to_config()?).await?;
         let id = response["Id"].as_str().unwrap_or_default();
-        let start = path(&["exec", id, "start"], &[]);
+        let start_path = api_path(&["exec", id, "start"], &[]);
         let options = json!({ "Detach": self.detach, "Tty": self.tty, "StartFirst": true });
         if self.detach {
-            return container.engine.post(start, &options).await.map(drop);
+            return container.engine.post(start_path, &options).await.map(drop);
         }
-        let connection = container.engine.upgrade(start, &options).await.map_err(start_failure)?;
+        let connection =
+            container.engine.upgrade(start_path, &options).await.map_err(report_start_failure)?;
         let terminal = RemoteTty::for_exec(&container.engine, id);
-        match streams.run(connection, terminal).await? {
+        match streams.relay(connection, terminal).await? {
             StreamEnd::Detached => Ok(()),
-            StreamEnd::Closed => exit_status(&container, id).await,
+            StreamEnd::Closed => propagate_exit_code(&container, id).await,
         }
     }
 
@@ -96,7 +97,7 @@ impl ExecFlags {
             "User": self.user,
             "Privileged": self.privileged,
             "Tty": self.tty,
-            "ConsoleSize": size(),
+            "ConsoleSize": console_size(),
             "AttachStdin": self.interactive,
             "AttachStdout": !self.detach,
             "AttachStderr": !self.detach,
@@ -106,7 +107,7 @@ impl ExecFlags {
 }
 
 /// Reports a failure to start the command and converts it to a shell-style exit code.
-fn start_failure(error: anyhow::Error) -> anyhow::Error {
+fn report_start_failure(error: anyhow::Error) -> anyhow::Error {
     let api_error = error.downcast_ref::<ApiError>();
     let Some((api_error, code)) =
         api_error.and_then(|error| error.exit_code.map(|code| (error, code)))
@@ -118,8 +119,8 @@ fn start_failure(error: anyhow::Error) -> anyhow::Error {
 }
 
 /// Propagates the exit code of the exec instance.
-async fn exit_status(container: &ResolvedContainer, id: &str) -> Result<()> {
-    let inspect = container.engine.get(path(&["exec", id, "json"], &[])).await?;
+async fn propagate_exit_code(container: &ResolvedContainer, id: &str) -> Result<()> {
+    let inspect = container.engine.get(api_path(&["exec", id, "json"], &[])).await?;
     match inspect["ExitCode"].as_i64() {
         Some(0) => Ok(()),
         Some(code) => Err(SilentExit(u8::try_from(code).unwrap_or(u8::MAX)).into()),

@@ -26,9 +26,10 @@ pub struct ExportFlags {
 impl ExportFlags {
     /// Writes the archive.
     pub async fn run(self, client: &Client) -> Result<()> {
-        archive::check_output(self.output.as_deref())?;
-        let container = self.node.find(client, &self.container).await?;
-        let response = container.engine.request(Method::GET, container.path("export", &[])).await?;
+        archive::reject_terminal_output(self.output.as_deref())?;
+        let container = self.node.find_container(client, &self.container).await?;
+        let response =
+            container.engine.request(Method::GET, container.api_path("export", &[])).await?;
         archive::save(response, self.output.as_deref()).await
     }
 }

@@ -14,7 +14,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 /// Sets the fields that are not null.
-fn set<const N: usize>(object: &mut Value, fields: [(&str, Value); N]) {
+fn set_non_null<const N: usize>(object: &mut Value, fields: [(&str, Value); N]) {
     for (name, value) in fields {
         if !value.is_null() {
             object[name] = value;
@@ -23,12 +23,12 @@ fn set<const N: usize>(object: &mut Value, fields: [(&str, Value); N]) {
 }
 
 /// Returns a JSON array, or null if `values` is empty.
-fn list<T: Serialize>(values: &[T]) -> Value {
+fn array_or_null<T: Serialize>(values: &[T]) -> Value {
     if values.is_empty() { Value::Null } else { json!(values) }
 }
 
 /// Parses `KEY=VALUE` pairs into a JSON object, or null if `values` is empty.
-fn pairs(flag: &str, values: &[String]) -> Result<Value> {
+fn parse_pairs(flag: &str, values: &[String]) -> Result<Value> {
     let mut map = BTreeMap::new();
     for value in values {
         let Some((key, value)) = value.split_once('=').filter(|(key, _)| !key.is_empty()) else {

@@ -24,7 +24,7 @@ impl InspectFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         let (mut containers, mut errors) = (Vec::new(), Vec::new());
         for name in &self.containers {
-            match self.node.find(client, name).await {
+            match self.node.find_container(client, name).await {
                 Ok(container) => containers.push(container.inspect),
                 Err(error) => errors.push(error),
             }

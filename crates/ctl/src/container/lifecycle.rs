@@ -34,8 +34,8 @@ impl ContainersFlags {
         let node = &self.node;
         let calls = self.containers.iter().map(|name| async move {
             let request = async {
-                let container = node.find(client, name).await?;
-                container.engine.post(container.path(action, parameters), &Value::Null).await
+                let container = node.find_container(client, name).await?;
+                container.engine.post(container.api_path(action, parameters), &Value::Null).await
             };
             (name, request.await)
         });

@@ -11,7 +11,7 @@ use tokio_util::io::StreamReader;
 
 use super::resolve::NodeFlag;
 use super::streams::{copy_multiplexed, copy_raw};
-use crate::age::parse_for_engine;
+use crate::age::to_docker_timestamp;
 use crate::client::Client;
 use crate::engine::has_status;
 use crate::service::LogsFlags;
@@ -35,7 +35,7 @@ impl ContainerLogsFlags {
     /// Prints the logs of the named container, falling back to a service or task.
     pub async fn run(mut self, client: &Client) -> Result<()> {
         let common = &self.common;
-        let container = match self.node.find(client, &common.reference).await {
+        let container = match self.node.find_container(client, &common.reference).await {
             Ok(container) if !container.is_task() => container,
             Err(error) if has_status(&error, StatusCode::NOT_FOUND) => return Err(error),
             // The reference is a task or a service.
@@ -49,8 +49,8 @@ impl ContainerLogsFlags {
         };
         let now = SystemTime::now();
         let bool_param = |flag: bool| if flag { "1" } else { "0" };
-        let since = parse_for_engine(common.read.since.as_deref(), now)?;
-        let until = parse_for_engine(self.until.as_deref(), now)?;
+        let since = to_docker_timestamp(common.read.since.as_deref(), now)?;
+        let until = to_docker_timestamp(self.until.as_deref(), now)?;
         let query = [
             ("stdout", "1"),
             ("stderr", "1"),
@@ -61,10 +61,10 @@ impl ContainerLogsFlags {
             ("until", &until),
         ];
         let response =
-            container.engine.request(Method::GET, container.path("logs", &query)).await?;
+            container.engine.request(Method::GET, container.api_path("logs", &query)).await?;
         let body = response.into_body().into_data_stream().map_err(std::io::Error::other);
         let mut reader = StreamReader::new(body);
-        match container.has_terminal() {
+        match container.has_tty() {
             true => copy_raw(&mut reader).await?,
             false => copy_multiplexed(&mut reader).await?,
         }

@@ -11,28 +11,61 @@ use swarm_docker_types::time::{human_duration, rfc3339};
 
 use super::resolve::NodeFlag;
 use crate::client::Client;
-use crate::engine::{get_from_all_nodes, path};
+use crate::engine::{api_path, get_from_all_nodes};
 use crate::filter::{BOOL_VALUES, Filter, FilterKeys, FilterSet};
 use crate::labels;
 use crate::listing::{Column, ListFlags, Listing};
 
 const ID_COLUMN: Column = ("CONTAINER ID", "ID");
-const IMAGE: Column = ("IMAGE", "Image");
+const IMAGE_COLUMN: Column = ("IMAGE", "Image");
 const COMMAND_COLUMN: Column = ("COMMAND", "Command");
-const CREATED: Column = ("CREATED", "RunningFor");
-const STATUS: Column = ("STATUS", "Status");
-const PORTS: Column = ("PORTS", "Ports");
-const NODE: Column = ("NODE", "Node");
-const NAMES: Column = ("NAMES", "Names");
-const SIZE: Column = ("SIZE", "Size");
+const CREATED_COLUMN: Column = ("CREATED", "RunningFor");
+const STATUS_COLUMN: Column = ("STATUS", "Status");
+const PORTS_COLUMN: Column = ("PORTS", "Ports");
+const NODE_COLUMN: Column = ("NODE", "Node");
+const NAMES_COLUMN: Column = ("NAMES", "Names");
+const SIZE_COLUMN: Column = ("SIZE", "Size");
 
-const COLUMNS: &[Column] = &[ID_COLUMN, IMAGE, COMMAND_COLUMN, CREATED, STATUS, PORTS, NAMES];
-const COLUMNS_WITH_SIZE: &[Column] =
-    &[ID_COLUMN, IMAGE, COMMAND_COLUMN, CREATED, STATUS, PORTS, NAMES, SIZE];
-const CLUSTER_COLUMNS: &[Column] =
-    &[ID_COLUMN, IMAGE, COMMAND_COLUMN, CREATED, STATUS, PORTS, NODE, NAMES];
-const CLUSTER_COLUMNS_WITH_SIZE: &[Column] =
-    &[ID_COLUMN, IMAGE, COMMAND_COLUMN, CREATED, STATUS, PORTS, NODE, NAMES, SIZE];
+const COLUMNS: &[Column] = &[
+    ID_COLUMN,
+    IMAGE_COLUMN,
+    COMMAND_COLUMN,
+    CREATED_COLUMN,
+    STATUS_COLUMN,
+    PORTS_COLUMN,
+    NAMES_COLUMN,
+];
+const COLUMNS_WITH_SIZE: &[Column] = &[
+    ID_COLUMN,
+    IMAGE_COLUMN,
+    COMMAND_COLUMN,
+    CREATED_COLUMN,
+    STATUS_COLUMN,
+    PORTS_COLUMN,
+    NAMES_COLUMN,
+    SIZE_COLUMN,
+];
+const CLUSTER_COLUMNS: &[Column] = &[
+    ID_COLUMN,
+    IMAGE_COLUMN,
+    COMMAND_COLUMN,
+    CREATED_COLUMN,
+    STATUS_COLUMN,
+    PORTS_COLUMN,
+    NODE_COLUMN,
+    NAMES_COLUMN,
+];
+const CLUSTER_COLUMNS_WITH_SIZE: &[Column] = &[
+    ID_COLUMN,
+    IMAGE_COLUMN,
+    COMMAND_COLUMN,
+    CREATED_COLUMN,
+    STATUS_COLUMN,
+    PORTS_COLUMN,
+    NODE_COLUMN,
+    NAMES_COLUMN,
+    SIZE_COLUMN,
+];
 /// Length of truncated IDs in characters.
 const SHORT_ID_LEN: usize = 12;
 /// Maximum length of a displayed command in characters.
@@ -95,7 +128,7 @@ pub struct LsFlags {
 impl LsFlags {
     /// Lists the containers on one node or on all nodes.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let path = self.path(&self.filters(client).await?);
+        let path = self.request_path(&self.resolve_filters(client).await?);
         let responses = if self.nodes {
             get_from_all_nodes(client, &path).await?
         } else {
@@ -127,7 +160,7 @@ impl LsFlags {
             (true, false) => CLUSTER_COLUMNS,
             (true, true) => CLUSTER_COLUMNS_WITH_SIZE,
         };
-        Listing { columns, rows, key: "ID" }.print(&self.list)
+        Listing { columns, rows, quiet_field: "ID" }.print(&self.list)
     }
 
     /// Returns the maximum number of containers to list, if limited.
@@ -138,20 +171,20 @@ impl LsFlags {
 
     /// Returns the filters in Docker API format. `before` and `since` may refer to tasks (`web.3`) or containers on
     /// other nodes, so they are replaced by creation times.
-    async fn filters(&self, client: &Client) -> Result<Value> {
-        let mut filters = FilterSet::from(self.filter.as_slice()).json();
+    async fn resolve_filters(&self, client: &Client) -> Result<Value> {
+        let mut filters = FilterSet::from(self.filter.as_slice()).to_json();
         for key in ["before", "since"] {
             let references = filters.get_mut(key).and_then(Value::as_array_mut);
             for reference in references.into_iter().flatten() {
                 let name = reference.as_str().unwrap_or_default();
-                let container = self.node.find(client, name).await?;
+                let container = self.node.find_container(client, name).await?;
                 *reference = container.inspect["Created"].clone();
             }
         }
         Ok(filters)
     }
 
-    fn path(&self, filters: &Value) -> String {
+    fn request_path(&self, filters: &Value) -> String {
         let filters = filters.to_string();
         let limit = self.limit().map(|max| max.to_string());
         let bool_param = |flag| if flag { "1" } else { "0" };
@@ -162,7 +195,7 @@ impl LsFlags {
         if filters != "{}" {
             query.push(("filters", &filters));
         }
-        path(&["containers", "json"], &query)
+        api_path(&["containers", "json"], &query)
     }
 }
 
@@ -193,13 +226,13 @@ pub fn container_row(container: &Value, host: &str, no_trunc: bool) -> Value {
         "RunningFor": format!("{} ago", human_duration(age)),
         "Status": text("Status"),
         "State": text("State"),
-        "Ports": ports(&container["Ports"]),
+        "Ports": format_ports(&container["Ports"]),
         "Names": names.join(","),
         "Labels": labels::join_json(&container["Labels"]),
         "_Labels": container["Labels"],
         "Node": host,
-        "Networks": keys(&container["NetworkSettings"]["Networks"]),
-        "Mounts": mounts(&container["Mounts"]),
+        "Networks": join_keys(&container["NetworkSettings"]["Networks"]),
+        "Mounts": format_mounts(&container["Mounts"]),
         "Size": format!("{} (virtual {})", size("SizeRw"), size("SizeRootFs")),
     })
 }
@@ -209,21 +242,22 @@ fn without_digest(image: &str) -> &str {
     image.split_once('@').map_or(image, |(name, _)| name)
 }
 
-fn keys(object: &Value) -> String {
+fn join_keys(object: &Value) -> String {
     let keys = object.as_object().into_iter().flatten().map(|(key, _)| key.as_str());
     keys.collect::<Vec<_>>().join(",")
 }
 
 /// Formats mounts as a list of volume names and bind source paths.
-fn mounts(mounts: &Value) -> String {
+fn format_mounts(format_mounts: &Value) -> String {
     let name =
         |mount: &Value| mount["Name"].as_str().or(mount["Source"].as_str()).map(str::to_owned);
-    let names: Vec<String> = mounts.as_array().into_iter().flatten().filter_map(name).collect();
+    let names: Vec<String> =
+        format_mounts.as_array().into_iter().flatten().filter_map(name).collect();
     names.join(",")
 }
 
 /// Formats ports as `0.0.0.0:8080->80/tcp, 443/tcp`.
-fn ports(ports: &Value) -> String {
+fn format_ports(format_ports: &Value) -> String {
     let format_port = |port: &Value| {
         let (target, kind) = (&port["PrivatePort"], port["Type"].as_str().unwrap_or("tcp"));
         match (port["PublicPort"].as_u64(), port["IP"].as_str().unwrap_or("0.0.0.0")) {
@@ -234,7 +268,7 @@ fn ports(ports: &Value) -> String {
             (Some(published), ip) => format!("{ip}:{published}->{target}/{kind}"),
         }
     };
-    ports.as_array().into_iter().flatten().map(format_port).collect::<Vec<_>>().join(", ")
+    format_ports.as_array().into_iter().flatten().map(format_port).collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]
@@ -248,6 +282,6 @@ mod tests {
             {"PrivatePort": 80, "Type": "tcp", "PublicPort": 8080, "IP": "::"},
             {"PrivatePort": 53, "Type": "udp"},
         ]);
-        assert_eq!(ports(&input), "0.0.0.0:8080->80/tcp, [::]:8080->80/tcp, 53/udp");
+        assert_eq!(format_ports(&input), "0.0.0.0:8080->80/tcp, [::]:8080->80/tcp, 53/udp");
     }
 }

@@ -23,7 +23,7 @@ pub struct PortFlags {
 impl PortFlags {
     /// Lists the port mappings.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let container = self.node.find(client, &self.container).await?;
+        let container = self.node.find_container(client, &self.container).await?;
         let ports = container.inspect["NetworkSettings"]["Ports"].as_object().cloned();
         let requested = self
             .port

@@ -64,17 +64,20 @@ impl PortMapping {
 impl PortForwardFlags {
     /// Forwards connections until interrupted.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let target = Target { client: client.clone(), node: self.node, name: self.target };
-        let container = Mutex::new(Arc::new(target.find().await?));
+        let target = ForwardTarget { client: client.clone(), node: self.node, name: self.target };
+        let container = Mutex::new(Arc::new(target.find_container().await?));
         let forwarder = Forwarder { target, container };
         let mut listeners = Vec::new();
-        for ports in &self.ports {
-            let bind_addr = SocketAddr::new(self.address, ports.local);
+        for mapping in &self.ports {
+            let bind_addr = SocketAddr::new(self.address, mapping.local);
             let listener = TcpListener::bind(bind_addr).await;
             let listener = listener.with_context(|| format!("failed to listen on {bind_addr}"))?;
             let (address, name) = (listener.local_addr()?, &forwarder.target.name);
-            output::line(format_args!("Forwarding {address} to port {} of {name}", ports.remote))?;
-            listeners.push((listener, ports.remote));
+            output::line(format_args!(
+                "Forwarding {address} to port {} of {name}",
+                mapping.remote
+            ))?;
+            listeners.push((listener, mapping.remote));
         }
         join_all(listeners.iter().map(|(listener, port)| forwarder.serve(listener, *port))).await;
         Ok(())
@@ -82,16 +85,16 @@ impl PortForwardFlags {
 }
 
 /// Service, task or container specified by the user.
-struct Target {
+struct ForwardTarget {
     client: Client,
     node: NodeFlag,
     name: String,
 }
 
-impl Target {
+impl ForwardTarget {
     /// Returns the named container if it is running, or else a running task container of the named service.
-    async fn find(&self) -> Result<ResolvedContainer> {
-        let error = match self.node.find(&self.client, &self.name).await {
+    async fn find_container(&self) -> Result<ResolvedContainer> {
+        let error = match self.node.find_container(&self.client, &self.name).await {
             Ok(container) if container.is_running() => return Ok(container),
             Ok(container) => anyhow!("container {} is not running", container.name()),
             Err(error) => error,
@@ -100,19 +103,19 @@ impl Target {
             return Err(error);
         }
         match service::find(&self.client, &self.name).await {
-            Ok(service) => self.find_task(service).await,
+            Ok(service) => self.find_task_container(service).await,
             Err(_) => Err(error),
         }
     }
 
     /// Returns the container of the service's first running task.
-    async fn find_task(&self, service: Service) -> Result<ResolvedContainer> {
+    async fn find_task_container(&self, service: Service) -> Result<ResolvedContainer> {
         let request =
             ListTasksRequest { service_ids: vec![service.id], ..ListTasksRequest::default() };
         let tasks = call!(&self.client, list_tasks, request)?.tasks;
         let is_running = |task: &&Task| task.should_run() && task.state() == TaskState::Running;
         match tasks.iter().filter(is_running).min_by_key(|task| (task.slot, task.node_id.clone())) {
-            Some(task) => self.node.find(&self.client, &task.id).await,
+            Some(task) => self.node.find_container(&self.client, &task.id).await,
             None => bail!(
                 "service {name} has no running tasks: see 'swarmctl service ps {name}'",
                 name = self.name
@@ -123,7 +126,7 @@ impl Target {
 
 /// Connection forwarder that caches the container resolved from its target.
 struct Forwarder {
-    target: Target,
+    target: ForwardTarget,
     container: Mutex<Arc<ResolvedContainer>>,
 }
 
@@ -163,21 +166,21 @@ impl Forwarder {
     /// Connects to the container port, switching to the new container if the task has been replaced.
     async fn connect(&self, port: u16) -> Result<TokioIo<Upgraded>> {
         let current = self.container.lock().await.clone();
-        let error = match connect(&current, port).await {
+        let error = match connect_to_port(&current, port).await {
             Ok(connection) => return Ok(connection),
             Err(error) => error,
         };
-        let next = Arc::new(self.target.find().await?);
-        if next.id == current.id {
+        let replacement = Arc::new(self.target.find_container().await?);
+        if replacement.id == current.id {
             return Err(error);
         }
-        *self.container.lock().await = next.clone();
-        connect(&next, port).await
+        *self.container.lock().await = replacement.clone();
+        connect_to_port(&replacement, port).await
     }
 }
 
-async fn connect(container: &ResolvedContainer, port: u16) -> Result<TokioIo<Upgraded>> {
-    let path = container.path("port-forward", &[("port", &port.to_string())]);
+async fn connect_to_port(container: &ResolvedContainer, port: u16) -> Result<TokioIo<Upgraded>> {
+    let path = container.api_path("port-forward", &[("port", &port.to_string())]);
     container.engine.upgrade(path, &Value::Null).await
 }
 

@@ -7,7 +7,7 @@ use swarm_api::size::format_decimal;
 
 use super::resolve::NodeFlag;
 use crate::client::Client;
-use crate::engine::path;
+use crate::engine::api_path;
 use crate::filter::{self, Filter, FilterSet};
 use crate::input;
 use crate::output;
@@ -33,8 +33,8 @@ impl PruneFlags {
         if !self.force && !input::confirm(PRUNE_WARNING).await? {
             return Ok(());
         }
-        let filters = FilterSet::from(self.filter.as_slice()).json().to_string();
-        let path = path(&["containers", "prune"], &[("filters", &filters)]);
+        let filters = FilterSet::from(self.filter.as_slice()).to_json().to_string();
+        let path = api_path(&["containers", "prune"], &[("filters", &filters)]);
         let response = self.node.engine(client).post(path, &Value::Null).await?;
         for id in response["ContainersDeleted"].as_array().into_iter().flatten() {
             output::line(id.as_str().unwrap_or_default())?;

@@ -23,8 +23,8 @@ pub struct RenameFlags {
 impl RenameFlags {
     /// Sends the rename request.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let container = self.node.find(client, &self.container).await?;
-        let path = container.path("rename", &[("name", &self.name)]);
+        let container = self.node.find_container(client, &self.container).await?;
+        let path = container.api_path("rename", &[("name", &self.name)]);
         container.engine.post(path, &Value::Null).await.map(drop)
     }
 }

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use tonic::Code;
 
 use crate::client::{Client, call};
-use crate::engine::{ApiError, Engine, has_status, path};
+use crate::engine::{ApiError, Engine, api_path, has_status};
 
 /// Maximum number of nodes queried concurrently.
 const MAX_CONCURRENCY: usize = 32;
@@ -38,8 +38,8 @@ pub struct ResolvedContainer {
 
 impl ResolvedContainer {
     /// Returns this container's API path for `action`.
-    pub fn path(&self, action: &str, parameters: &[(&str, &str)]) -> String {
-        path(&["containers", &self.id, action], parameters)
+    pub fn api_path(&self, action: &str, parameters: &[(&str, &str)]) -> String {
+        api_path(&["containers", &self.id, action], parameters)
     }
 
     /// Returns the name without Docker's leading slash.
@@ -48,7 +48,7 @@ impl ResolvedContainer {
     }
 
     /// Returns whether the container has a TTY.
-    pub fn has_terminal(&self) -> bool {
+    pub fn has_tty(&self) -> bool {
         self.inspect["Config"]["Tty"] == true
     }
 
@@ -77,11 +77,15 @@ impl NodeFlag {
     }
 
     /// Resolves a container name or ID, a task name (`web.1`) or a single-task service.
-    pub async fn find(&self, client: &Client, reference: &str) -> Result<ResolvedContainer> {
+    pub async fn find_container(
+        &self,
+        client: &Client,
+        reference: &str,
+    ) -> Result<ResolvedContainer> {
         let engine = self.engine(client);
         match inspect_container(engine, reference).await {
             Err(error) if self.node.is_none() && has_status(&error, StatusCode::NOT_FOUND) => {
-                search(client, reference, &error).await
+                search_cluster(client, reference, &error).await
             }
             result => result,
         }
@@ -89,13 +93,13 @@ impl NodeFlag {
 }
 
 async fn inspect_container(engine: Engine, reference: &str) -> Result<ResolvedContainer> {
-    let inspect = engine.get(path(&["containers", reference, "json"], &[])).await?;
+    let inspect = engine.get(api_path(&["containers", reference, "json"], &[])).await?;
     let id = inspect["Id"].as_str().unwrap_or_default().to_owned();
     Ok(ResolvedContainer { engine, id, inspect })
 }
 
 /// Searches the cluster for a container. `not_found` is the error from the local lookup.
-async fn search(
+async fn search_cluster(
     client: &Client,
     reference: &str,
     not_found: &anyhow::Error,
@@ -120,12 +124,12 @@ async fn search(
             CallError::NotManager(_) => match find_local_task(client, reference).await? {
                 Some(id) => inspect_container(Engine::new(client, None), &id).await,
                 None => {
-                    let cause = client.explain(status).await;
+                    let cause = client.status_to_error(status).await;
                     Err(ApiError::not_found(format!("{not_found} on this node, and {cause}"))
                         .into())
                 }
             },
-            _ => Err(client.explain(status).await),
+            _ => Err(client.status_to_error(status).await),
         };
     }
     search_all_nodes(client, reference).await
@@ -133,7 +137,7 @@ async fn search(
 
 /// Returns the ID of the running local container for a task name (`web.1`) or task ID.
 async fn find_local_task(client: &Client, reference: &str) -> Result<Option<String>> {
-    let path = path(&["containers", "json"], &[("filters", r#"{"is-task":["true"]}"#)]);
+    let path = api_path(&["containers", "json"], &[("filters", r#"{"is-task":["true"]}"#)]);
     let containers = Engine::new(client, None).get(path).await?;
     let is_match = |container: &&Value| {
         let name = container["Names"][0].as_str().unwrap_or_default().trim_start_matches('/');

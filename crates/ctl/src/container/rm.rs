@@ -6,7 +6,7 @@ use hyper::{Method, StatusCode};
 
 use super::resolve::NodeFlag;
 use crate::client::Client;
-use crate::engine::{has_status, path};
+use crate::engine::{api_path, has_status};
 use crate::error::join_errors;
 use crate::output;
 
@@ -34,10 +34,10 @@ impl RmFlags {
         let mut errors = Vec::new();
         for name in &self.containers {
             let remove = async {
-                let container = self.node.find(client, name).await?;
+                let container = self.node.find_container(client, name).await?;
                 container
                     .engine
-                    .request(Method::DELETE, path(&["containers", &container.id], &query))
+                    .request(Method::DELETE, api_path(&["containers", &container.id], &query))
                     .await
             };
             match remove.await {

@@ -11,10 +11,10 @@ use serde_json::Value;
 use super::attach::AttachSession;
 use super::create::CreateFlags;
 use super::resolve::ResolvedContainer;
-use super::signals::Signals;
+use super::signals::SignalHandlers;
 use super::wait::ExitWaiter;
 use crate::client::Client;
-use crate::engine::{ApiError, path};
+use crate::engine::{ApiError, api_path};
 use crate::error::{EXIT_RUN_FAILED, SilentExit};
 use crate::output;
 
@@ -46,8 +46,8 @@ impl RunFlags {
         let create = async {
             if !self.detach {
                 // Validate the stream options before creating the container.
-                self.create.streams(&self.detach_keys)?.validate()?;
-                signals = self.sig_proxy.then(Signals::install).transpose()?;
+                self.create.stream_options(&self.detach_keys)?.validate()?;
+                signals = self.sig_proxy.then(SignalHandlers::install).transpose()?;
             }
             let id_file = self.cidfile.as_deref().map(create_cidfile).transpose()?;
             let id = self.create.create(client, !self.detach).await?;
@@ -55,12 +55,12 @@ impl RunFlags {
                 file.write_all(id.as_bytes()).context("--cidfile")?;
             }
             let engine = self.create.node.engine(client);
-            let inspect = engine.get(path(&["containers", &id, "json"], &[])).await?;
+            let inspect = engine.get(api_path(&["containers", &id, "json"], &[])).await?;
             Ok::<_, anyhow::Error>(ResolvedContainer { engine, id, inspect })
         };
-        let container = create.await.map_err(start_failure)?;
+        let container = create.await.map_err(report_start_failure)?;
         if self.detach {
-            start(&container).await?;
+            start_container(&container).await?;
             return Ok(output::line(&container.id)?);
         }
         let condition = if self.create.auto_remove() { "removed" } else { "next-exit" };
@@ -70,7 +70,7 @@ impl RunFlags {
             signals,
             exit_waiter: ExitWaiter::start(&container.engine, &container.id, condition).await?,
         };
-        session.attach(&container, start(&container)).await
+        session.attach(&container, start_container(&container)).await
     }
 }
 
@@ -80,20 +80,21 @@ fn create_cidfile(path: &std::path::Path) -> Result<std::fs::File> {
 }
 
 /// Starts the container. Removes it on failure, so that a retry can reuse the name.
-async fn start(container: &ResolvedContainer) -> Result<()> {
-    let Err(error) = container.engine.post(container.path("start", &[]), &Value::Null).await else {
+async fn start_container(container: &ResolvedContainer) -> Result<()> {
+    let Err(error) = container.engine.post(container.api_path("start", &[]), &Value::Null).await
+    else {
         return Ok(());
     };
     if error.downcast_ref::<ApiError>().is_some() {
-        let delete_path = path(&["containers", &container.id], &[("v", "1")]);
+        let delete_path = api_path(&["containers", &container.id], &[("v", "1")]);
         // With `--rm`, the container has already been removed.
         let _ = container.engine.request(Method::DELETE, delete_path).await;
     }
-    Err(start_failure(error))
+    Err(report_start_failure(error))
 }
 
 /// Reports a failure to run the container and converts it to a shell-style exit code.
-fn start_failure(error: anyhow::Error) -> anyhow::Error {
+fn report_start_failure(error: anyhow::Error) -> anyhow::Error {
     if error.downcast_ref::<SilentExit>().is_some() {
         return error;
     }

@@ -9,7 +9,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::engine::{Engine, path};
+use crate::engine::{Engine, api_path};
 use crate::error::interrupted;
 
 type SignalKindFn = fn() -> SignalKind;
@@ -26,12 +26,12 @@ const FORWARDED_SIGNALS: &[(&str, SignalKindFn)] = &[
 /// Signals that request termination.
 const TERMINATION_SIGNALS: [&str; 2] = ["INT", "TERM"];
 /// Number of termination signals after which `swarmctl` stops waiting for the container to exit.
-const MAX_INTERRUPTS: usize = 3;
+const MAX_TERMINATION_SIGNALS: usize = 3;
 
 /// Installed signal handlers, which buffer signals until they are forwarded.
-pub struct Signals(Vec<(&'static str, Signal)>);
+pub struct SignalHandlers(Vec<(&'static str, Signal)>);
 
-impl Signals {
+impl SignalHandlers {
     /// Installs the handlers, so that a signal cannot terminate `swarmctl` before it is forwarded.
     pub fn install() -> Result<Self> {
         let handlers = FORWARDED_SIGNALS.iter().map(|(name, kind)| Ok((*name, signal(kind())?)));
@@ -44,11 +44,11 @@ impl Signals {
         let interrupts = Arc::new(AtomicUsize::new(0));
         for (name, mut handler) in self.0 {
             let (engine, interrupts, abort) = (engine.clone(), interrupts.clone(), abort.clone());
-            let path = path(&["containers", container, "kill"], &[("signal", name)]);
+            let path = api_path(&["containers", container, "kill"], &[("signal", name)]);
             tasks.spawn(async move {
                 while handler.recv().await.is_some() {
                     if TERMINATION_SIGNALS.contains(&name)
-                        && interrupts.fetch_add(1, Ordering::Relaxed) + 1 >= MAX_INTERRUPTS
+                        && interrupts.fetch_add(1, Ordering::Relaxed) + 1 >= MAX_TERMINATION_SIGNALS
                     {
                         abort.cancel();
                     }
@@ -71,7 +71,9 @@ impl SignalProxy {
     /// Waits until the user has sent [`MAX_INTERRUPTS`] termination signals, and returns the error to report.
     pub async fn aborted(&self) -> Error {
         self.abort.cancelled().await;
-        anyhow!("container is still running after {MAX_INTERRUPTS} termination signals; detaching")
+        anyhow!(
+            "container is still running after {MAX_TERMINATION_SIGNALS} termination signals; detaching"
+        )
     }
 }
 

@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::attach::AttachSession;
 use super::lifecycle::ContainersFlags;
 use super::resolve::NodeFlag;
-use super::signals::Signals;
+use super::signals::SignalHandlers;
 use super::wait::ExitWaiter;
 use crate::client::Client;
 
@@ -40,17 +40,17 @@ impl StartFlags {
         let [name] = &self.containers[..] else {
             bail!("cannot start and attach to multiple containers");
         };
-        let container = self.node.find(client, name).await?;
+        let container = self.node.find_container(client, name).await?;
         if container.is_running() {
             bail!("container {} is already running: use 'swarmctl attach'", container.name());
         }
         let session = AttachSession {
             detach_keys: self.detach_keys,
             attach_stdin: self.interactive && container.inspect["Config"]["OpenStdin"] == true,
-            signals: Some(Signals::install()?),
+            signals: Some(SignalHandlers::install()?),
             exit_waiter: ExitWaiter::start(&container.engine, &container.id, "next-exit").await?,
         };
-        let start = container.engine.post(container.path("start", &[]), &Value::Null);
+        let start = container.engine.post(container.api_path("start", &[]), &Value::Null);
         session.attach(&container, async { start.await.map(drop) }).await
     }
 }

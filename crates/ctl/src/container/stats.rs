@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use super::resolve::NodeFlag;
 use crate::client::Client;
-use crate::engine::path;
+use crate::engine::api_path;
 use crate::listing::{Column, ListFlags, Listing};
 use crate::output;
 
@@ -65,17 +65,21 @@ impl StatsFlags {
         if !self.no_stream && self.list.table.output.is_some() {
             bail!("--output requires --no-stream");
         }
-        let prefix = if !self.no_stream && output::is_terminal() { CLEAR_SCREEN } else { "" };
-        let mut previous = self.sample(client).await?;
+        let prefix =
+            if !self.no_stream && output::stdout_is_terminal() { CLEAR_SCREEN } else { "" };
+        let mut previous = self.collect_samples(client).await?;
         loop {
             sleep(SAMPLE_INTERVAL).await;
-            let current = self.sample(client).await?;
+            let current = self.collect_samples(client).await?;
             let row = |(id, sample): (&String, &Value)| {
                 self.row(id, sample, previous.get(id).unwrap_or(&Value::Null))
             };
-            let listing =
-                Listing { columns: COLUMNS, rows: current.iter().map(row).collect(), key: "ID" };
-            output::raw(format!("{prefix}{}", listing.render(&self.list)?).as_bytes())?;
+            let listing = Listing {
+                columns: COLUMNS,
+                rows: current.iter().map(row).collect(),
+                quiet_field: "ID",
+            };
+            output::write_bytes(format!("{prefix}{}", listing.render(&self.list)?).as_bytes())?;
             if self.no_stream {
                 return Ok(());
             }
@@ -83,12 +87,12 @@ impl StatsFlags {
         }
     }
 
-    async fn sample(&self, client: &Client) -> Result<Samples> {
+    async fn collect_samples(&self, client: &Client) -> Result<Samples> {
         let mut targets = Vec::new();
         if self.containers.is_empty() {
             let engine = self.node.engine(client);
             let all = if self.all { "1" } else { "0" };
-            let containers = engine.get(path(&["containers", "json"], &[("all", all)])).await?;
+            let containers = engine.get(api_path(&["containers", "json"], &[("all", all)])).await?;
             let ids = containers
                 .as_array()
                 .into_iter()
@@ -97,13 +101,13 @@ impl StatsFlags {
             targets.extend(ids.map(|id| (engine.clone(), id.to_owned())));
         }
         for name in &self.containers {
-            let container = self.node.find(client, name).await?;
+            let container = self.node.find_container(client, name).await?;
             targets.push((container.engine, container.id));
         }
         let requests = targets.into_iter().map(|(engine, id)| async move {
             let query = [("stream", "0"), ("one-shot", "1")];
             // Skip containers that have been removed since they were listed.
-            let sample = engine.get(path(&["containers", &id, "stats"], &query)).await.ok()?;
+            let sample = engine.get(api_path(&["containers", &id, "stats"], &query)).await.ok()?;
             Some((id, sample))
         });
         let samples = stream::iter(requests).buffer_unordered(MAX_CONCURRENCY);
@@ -113,20 +117,21 @@ impl StatsFlags {
     fn row(&self, id: &str, current: &Value, previous: &Value) -> Value {
         let name = current["name"].as_str().unwrap_or_default().trim_start_matches('/');
         let memory = &current["memory_stats"];
-        let (used, limit) = (number(&memory["usage"]), number(&memory["limit"]));
-        let cache = number(&memory["stats"]["inactive_file"]);
-        let used = used.saturating_sub(cache.max(number(&memory["stats"]["total_inactive_file"])));
+        let (used, limit) = (u64_or_zero(&memory["usage"]), u64_or_zero(&memory["limit"]));
+        let cache = u64_or_zero(&memory["stats"]["inactive_file"]);
+        let used =
+            used.saturating_sub(cache.max(u64_or_zero(&memory["stats"]["total_inactive_file"])));
         let networks =
             current["networks"].as_object().into_iter().flat_map(|networks| networks.values());
         let (received, sent) = networks.fold((0, 0), |(received, sent), network| {
-            (received + number(&network["rx_bytes"]), sent + number(&network["tx_bytes"]))
+            (received + u64_or_zero(&network["rx_bytes"]), sent + u64_or_zero(&network["tx_bytes"]))
         });
-        let disks = current["blkio_stats"]["io_service_bytes_recursive"].as_array();
-        let disk = |op: &str| {
-            let entries = disks.into_iter().flatten();
+        let io_entries = current["blkio_stats"]["io_service_bytes_recursive"].as_array();
+        let format_io_bytes = |op: &str| {
+            let entries = io_entries.into_iter().flatten();
             let entries = entries
                 .filter(|entry| entry["op"].as_str().is_some_and(|o| o.eq_ignore_ascii_case(op)));
-            format_decimal(entries.map(|entry| number(&entry["value"])).sum())
+            format_decimal(entries.map(|entry| u64_or_zero(&entry["value"])).sum())
         };
         json!({
             "ID": if self.no_trunc { id } else { &id[..id.len().min(SHORT_ID_LEN)] },
@@ -136,13 +141,13 @@ impl StatsFlags {
             "MemUsage": format!("{} / {}", format_binary(used), format_binary(limit)),
             "MemPerc": format!("{:.2}%", percent(used, limit)),
             "NetIO": format!("{} / {}", format_decimal(received), format_decimal(sent)),
-            "BlockIO": format!("{} / {}", disk("read"), disk("write")),
-            "PIDs": number(&current["pids_stats"]["current"]),
+            "BlockIO": format!("{} / {}", format_io_bytes("read"), format_io_bytes("write")),
+            "PIDs": u64_or_zero(&current["pids_stats"]["current"]),
         })
     }
 }
 
-fn number(value: &Value) -> u64 {
+fn u64_or_zero(value: &Value) -> u64 {
     value.as_u64().unwrap_or(0)
 }
 
@@ -153,11 +158,12 @@ fn percent(part: u64, total: u64) -> f64 {
 /// Returns the CPU usage between two samples in percent of one CPU, so two busy CPUs yield 200.
 fn cpu_percent(current: &Value, previous: &Value) -> f64 {
     let delta = |key: fn(&Value) -> &Value| {
-        number(key(&current["cpu_stats"])).saturating_sub(number(key(&previous["cpu_stats"])))
+        u64_or_zero(key(&current["cpu_stats"]))
+            .saturating_sub(u64_or_zero(key(&previous["cpu_stats"])))
     };
     let used = delta(|cpu| &cpu["cpu_usage"]["total_usage"]);
     let system = delta(|cpu| &cpu["system_cpu_usage"]);
-    percent(used, system) * number(&current["cpu_stats"]["online_cpus"]) as f64
+    percent(used, system) * u64_or_zero(&current["cpu_stats"]["online_cpus"]) as f64
 }
 
 #[cfg(test)]

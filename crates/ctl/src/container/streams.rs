@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use self::raw_mode::RawMode;
-use crate::engine::{Engine, path};
+use crate::engine::{Engine, api_path};
 use crate::error::terminated as terminated_by_signal;
 
 /// Size of the copy buffer in bytes.
@@ -35,7 +35,7 @@ pub struct StreamOptions {
     /// Whether the remote process has a TTY.
     pub tty: bool,
     /// Detach key sequence.
-    pub keys: DetachKeys,
+    pub detach_keys: DetachKeys,
     /// Whether signals are forwarded. If not, SIGTERM terminates `swarmctl`.
     pub proxy_signals: bool,
 }
@@ -59,7 +59,7 @@ impl StreamOptions {
     }
 
     /// Relays the streams until the remote side closes or the user detaches. Keeps `terminal` sized to the local terminal.
-    pub async fn run(
+    pub async fn relay(
         self,
         connection: TokioIo<Upgraded>,
         terminal: RemoteTty,
@@ -70,7 +70,7 @@ impl StreamOptions {
             self.tty.then(|| AbortOnDropHandle::new(tokio::spawn(terminal.sync_size())));
         let (mut reader, writer) = split(connection);
         let detached = CancellationToken::new();
-        let keys = is_raw.then_some(self.keys);
+        let keys = is_raw.then_some(self.detach_keys);
         let input_task =
             tokio::spawn(send_input(writer, self.attach_stdin, keys, detached.clone()));
         let _input_task = AbortOnDropHandle::new(input_task);
@@ -92,7 +92,7 @@ impl StreamOptions {
 }
 
 /// Copies up to `count` bytes, stopping at EOF. Returns the number of bytes copied.
-async fn copy(
+async fn copy_up_to(
     reader: &mut (impl AsyncRead + Unpin),
     writer: &mut (impl AsyncWrite + Unpin),
     count: u64,
@@ -113,7 +113,7 @@ async fn copy(
 
 /// Copies raw TTY output to stdout until EOF.
 pub async fn copy_raw(reader: &mut (impl AsyncRead + Unpin)) -> std::io::Result<()> {
-    copy(reader, &mut stdout(), u64::MAX).await.map(drop)
+    copy_up_to(reader, &mut stdout(), u64::MAX).await.map(drop)
 }
 
 /// Demultiplexes frames to stdout and stderr until EOF.
@@ -124,9 +124,9 @@ pub async fn copy_multiplexed(reader: &mut (impl AsyncRead + Unpin)) -> std::io:
         reader.read_exact(&mut header[1..]).await?;
         let length = u32::from_be_bytes([header[4], header[5], header[6], header[7]]).into();
         let copied = if header[0] == STDERR_STREAM_ID {
-            copy(reader, &mut err, length).await?
+            copy_up_to(reader, &mut err, length).await?
         } else {
-            copy(reader, &mut out, length).await?
+            copy_up_to(reader, &mut out, length).await?
         };
         if copied < length {
             return Err(std::io::ErrorKind::UnexpectedEof.into());
@@ -160,26 +160,26 @@ async fn send_input(
 pub struct RemoteTty {
     engine: Engine,
     /// `containers` or `exec`.
-    kind: &'static str,
+    collection: &'static str,
     id: String,
 }
 
 impl RemoteTty {
     pub fn for_container(engine: &Engine, id: &str) -> Self {
-        Self { engine: engine.clone(), kind: "containers", id: id.to_owned() }
+        Self { engine: engine.clone(), collection: "containers", id: id.to_owned() }
     }
 
     pub fn for_exec(engine: &Engine, id: &str) -> Self {
-        Self { engine: engine.clone(), kind: "exec", id: id.to_owned() }
+        Self { engine: engine.clone(), collection: "exec", id: id.to_owned() }
     }
 
     async fn sync_size(self) {
         let Ok(mut sigwinch) = signal(SignalKind::window_change()) else { return };
         loop {
-            let [height, width] = size().map(|side| side.to_string());
+            let [height, width] = console_size().map(|side| side.to_string());
             let size = [("h", height.as_str()), ("w", width.as_str())];
             // Ignore errors: the process may have exited already.
-            let path = path(&[self.kind, &self.id, "resize"], &size);
+            let path = api_path(&[self.collection, &self.id, "resize"], &size);
             let _ = self.engine.post(path, &Value::Null).await;
             if sigwinch.recv().await.is_none() {
                 return;
@@ -189,6 +189,6 @@ impl RemoteTty {
 }
 
 /// Returns the rows and columns of the local terminal, or zeros if there is no terminal.
-pub fn size() -> [u16; 2] {
+pub fn console_size() -> [u16; 2] {
     terminal_size::terminal_size().map_or([0, 0], |(width, height)| [height.0, width.0])
 }

@@ -32,17 +32,17 @@ impl TopFlags {
             }
             return top::run(client).await;
         };
-        let container = self.node.find(client, container).await?;
+        let container = self.node.find_container(client, container).await?;
         let options = self.options.join(" ");
         let response =
-            container.engine.get(container.path("top", &[("ps_args", &options)])).await?;
-        let line = |cells: &Value| {
+            container.engine.get(container.api_path("top", &[("ps_args", &options)])).await?;
+        let format_row = |cells: &Value| {
             let cells = cells.as_array().into_iter().flatten().filter_map(Value::as_str);
             cells.map(|cell| escape_single_line(cell).into_owned()).collect::<Vec<_>>().join("\t")
         };
         let processes = response["Processes"].as_array().into_iter().flatten();
         let lines: Vec<String> =
-            std::iter::once(&response["Titles"]).chain(processes).map(line).collect();
-        Ok(output::raw(align(&lines).as_bytes())?)
+            std::iter::once(&response["Titles"]).chain(processes).map(format_row).collect();
+        Ok(output::write_bytes(align(&lines).as_bytes())?)
     }
 }

@@ -48,7 +48,7 @@ impl UpdateFlags {
     }
 
     async fn update(&self, client: &Client, name: &str, changes: &Value) -> Result<()> {
-        let container = self.node.find(client, name).await?;
-        container.engine.post(container.path("update", &[]), changes).await.map(drop)
+        let container = self.node.find_container(client, name).await?;
+        container.engine.post(container.api_path("update", &[]), changes).await.map(drop)
     }
 }

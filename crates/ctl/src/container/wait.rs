@@ -7,7 +7,7 @@ use hyper::{Method, Response};
 
 use super::resolve::NodeFlag;
 use crate::client::Client;
-use crate::engine::{Engine, path, read_json};
+use crate::engine::{Engine, api_path, read_json};
 use crate::error::join_errors;
 use crate::output;
 
@@ -27,7 +27,7 @@ impl WaitFlags {
         let mut errors = Vec::new();
         for name in &self.containers {
             let code = async {
-                let container = self.node.find(client, name).await?;
+                let container = self.node.find_container(client, name).await?;
                 ExitWaiter::start(&container.engine, &container.id, "not-running")
                     .await?
                     .exit_code()
@@ -48,7 +48,7 @@ pub struct ExitWaiter(Response<Incoming>);
 impl ExitWaiter {
     /// Sends the wait request. `condition` is `not-running`, `next-exit` or `removed`.
     pub async fn start(engine: &Engine, id: &str, condition: &str) -> Result<Self> {
-        let path = path(&["containers", id, "wait"], &[("condition", condition)]);
+        let path = api_path(&["containers", id, "wait"], &[("condition", condition)]);
         engine.request(Method::POST, path).await.map(Self)
     }
 

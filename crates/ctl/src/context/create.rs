@@ -26,9 +26,14 @@ pub struct CreateFlags {
 impl CreateFlags {
     /// Creates the context and prints its name.
     pub fn run(self) -> Result<()> {
-        let (hosts, files) = parse_endpoint(&self.docker)?;
+        let (hosts, tls_files) = parse_endpoint(&self.docker)?;
         let Self { name, description, .. } = self;
-        ContextStore::open()?.add(&Context { name: name.clone(), description, hosts, files })?;
+        ContextStore::open()?.add(&Context {
+            name: name.clone(),
+            description,
+            hosts,
+            tls_files,
+        })?;
         output::line(&name)?;
         output::diagnostic(format_args!("Successfully created context \"{name}\""));
         Ok(())
@@ -37,15 +42,15 @@ impl CreateFlags {
 
 fn parse_endpoint(text: &str) -> Result<(Vec<String>, Option<TlsFiles>)> {
     let (mut hosts, mut files) = (Vec::new(), [const { None }; 3]);
-    let file = |path: &str| {
+    let read_file = |path: &str| {
         input::read_text(path).map(Some).with_context(|| format!("failed to read {path}"))
     };
     for pair in text.split(',') {
         match pair.split_once('=') {
             Some(("host", host)) => hosts.push(host.parse::<Endpoint>()?.to_string()),
-            Some(("ca", path)) => files[0] = file(path)?,
-            Some(("cert", path)) => files[1] = file(path)?,
-            Some(("key", path)) => files[2] = file(path)?,
+            Some(("ca", path)) => files[0] = read_file(path)?,
+            Some(("cert", path)) => files[1] = read_file(path)?,
+            Some(("key", path)) => files[2] = read_file(path)?,
             _ => bail!("invalid endpoint option \"{pair}\": expected host, ca, cert or key"),
         }
     }

@@ -8,7 +8,7 @@ use clap::Args;
 
 use super::store::ContextStore;
 use crate::output;
-use crate::private_file::save;
+use crate::private_file::write_private_file;
 
 /// Options for `context export`.
 #[derive(Args, Debug)]
@@ -24,7 +24,7 @@ pub struct ExportFlags {
 impl ExportFlags {
     /// Writes the context archive.
     pub fn run(self) -> Result<()> {
-        let data = ContextStore::open()?.get(&self.name)?.archive()?;
+        let data = ContextStore::open()?.get(&self.name)?.to_archive()?;
         let file = self.file.unwrap_or_else(|| format!("{}.dockercontext", self.name).into());
         if file == Path::new("-") {
             if std::io::stdout().is_terminal() {
@@ -33,9 +33,9 @@ impl ExportFlags {
                      the output"
                 );
             }
-            return Ok(output::raw(&data)?);
+            return Ok(output::write_bytes(&data)?);
         }
-        save(&file, &data)?;
+        write_private_file(&file, &data)?;
         output::diagnostic(format_args!("Written file \"{}\"", file.display()));
         Ok(())
     }

@@ -37,18 +37,22 @@ pub struct Context {
     pub description: String,
     /// Equivalent daemon endpoints, such as `tcp://m1:2376`.
     pub hosts: Vec<String>,
-    pub files: Option<TlsFiles>,
+    pub tls_files: Option<TlsFiles>,
 }
 
 impl TlsFiles {
     /// Reads the files from a directory, using Docker's file names.
     pub fn read(dir: &Path) -> Result<Self> {
-        let file = |name: &str| {
+        let read_file = |name: &str| {
             let path = dir.join(name);
             std::fs::read_to_string(&path)
                 .with_context(|| format!("failed to read {}", path.display()))
         };
-        Ok(Self { ca: file(CA_FILE)?, certificate: file(CERT_FILE)?, key: file(KEY_FILE)? })
+        Ok(Self {
+            ca: read_file(CA_FILE)?,
+            certificate: read_file(CERT_FILE)?,
+            key: read_file(KEY_FILE)?,
+        })
     }
 
     /// Returns the name and content of each file.
@@ -59,7 +63,7 @@ impl TlsFiles {
 
 impl Context {
     /// Returns the content of `meta.json`. Docker supports only one host and ignores the additional `swarm` endpoint.
-    pub fn meta(&self) -> Value {
+    pub fn to_meta(&self) -> Value {
         let mut endpoints = json!({ "swarm": { "Hosts": self.hosts } });
         if let Some(host) = self.hosts.iter().find(|host| !host.starts_with("unix:")) {
             endpoints["docker"] = json!({ "Host": host, "SkipTLSVerify": false });
@@ -69,7 +73,7 @@ impl Context {
     }
 
     /// Creates a context from metadata written by [`Self::meta`] or by Docker.
-    pub fn from_meta(name: &str, meta: &Value, files: Option<TlsFiles>) -> Self {
+    pub fn from_meta(name: &str, meta: &Value, tls_files: Option<TlsFiles>) -> Self {
         let endpoints = &meta["Endpoints"];
         let swarm_hosts = endpoints["swarm"]["Hosts"].as_array().into_iter().flatten();
         let mut hosts: Vec<String> =
@@ -78,14 +82,14 @@ impl Context {
             hosts.extend(endpoints["docker"]["Host"].as_str().map(str::to_owned));
         }
         let description = meta["Metadata"]["Description"].as_str().unwrap_or_default();
-        Self { name: name.to_owned(), description: description.to_owned(), hosts, files }
+        Self { name: name.to_owned(), description: description.to_owned(), hosts, tls_files }
     }
 
     /// Serializes the context as a tar archive.
-    pub fn archive(&self) -> Result<Vec<u8>> {
+    pub fn to_archive(&self) -> Result<Vec<u8>> {
         let mut archive = Builder::new(Vec::new());
-        let meta = self.meta().to_string();
-        let files = self.files.iter().flat_map(TlsFiles::entries);
+        let meta = self.to_meta().to_string();
+        let files = self.tls_files.iter().flat_map(TlsFiles::entries);
         let files = files.map(|(name, text)| (format!("{TLS_DIR}/{name}"), text));
         for (name, text) in [(META_FILE.to_owned(), meta.as_str())].into_iter().chain(files) {
             let mut header = Header::new_gnu();
@@ -97,7 +101,7 @@ impl Context {
     }
 
     /// Parses a context archive and names the context `name`.
-    pub fn unpack(name: &str, data: &[u8]) -> Result<Self> {
+    pub fn from_archive(name: &str, data: &[u8]) -> Result<Self> {
         let (mut meta, mut contents) = (None, [const { String::new() }; 3]);
         for entry in Archive::new(Cursor::new(data)).entries()? {
             let entry = entry.context("invalid context archive")?;
@@ -134,13 +138,13 @@ mod tests {
             name: text("prod"),
             description: text("production"),
             hosts,
-            files: Some(files),
+            tls_files: Some(files),
         };
-        let actual = Context::unpack("prod", &context.archive().unwrap()).unwrap();
+        let actual = Context::from_archive("prod", &context.to_archive().unwrap()).unwrap();
         assert!(actual == context);
-        assert_eq!(context.meta()["Endpoints"]["docker"]["Host"], "tcp://m1:2376");
+        assert_eq!(context.to_meta()["Endpoints"]["docker"]["Host"], "tcp://m1:2376");
         for invalid in [&b""[..], b"text", &[0; 2048]] {
-            assert!(Context::unpack("x", invalid).is_err());
+            assert!(Context::from_archive("x", invalid).is_err());
         }
     }
 

@@ -22,7 +22,8 @@ impl ImportFlags {
     /// Imports the context and prints its name.
     pub async fn run(self) -> Result<()> {
         let data = input::read(&self.file).await?;
-        let context = Context::unpack(&self.name, &data).with_context(|| self.file.clone())?;
+        let context =
+            Context::from_archive(&self.name, &data).with_context(|| self.file.clone())?;
         if context.hosts.is_empty() {
             bail!("{} contains no endpoints", self.file);
         }

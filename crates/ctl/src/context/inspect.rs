@@ -22,13 +22,13 @@ impl InspectFlags {
     /// Prints the contexts.
     pub fn run(self) -> Result<()> {
         let store = ContextStore::open()?;
-        let names = if self.names.is_empty() { vec![store.active()?] } else { self.names };
+        let names = if self.names.is_empty() { vec![store.effective_name()?] } else { self.names };
         let (mut objects, mut errors) = (Vec::new(), Vec::new());
         for name in names {
             match store.get(&name) {
                 Ok(context) => {
-                    let mut object = context.meta();
-                    let has_files = context.files.is_some();
+                    let mut object = context.to_meta();
+                    let has_files = context.tls_files.is_some();
                     object["TLSMaterial"] = if has_files {
                         json!({ "docker": [CA_FILE, CERT_FILE, KEY_FILE] })
                     } else {

@@ -5,7 +5,7 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::format::Context;
-use super::store::{ContextStore, DEFAULT};
+use super::store::{ContextStore, DEFAULT_CONTEXT};
 use crate::listing::{Column, ListFlags, Listing};
 use crate::natural_sort::natural_cmp;
 
@@ -23,12 +23,12 @@ impl LsFlags {
     /// Lists contexts.
     pub fn run(self) -> Result<()> {
         let store = ContextStore::open()?;
-        let current = store.active()?;
+        let current = store.effective_name()?;
         let mut entries = store.list()?;
-        entries.push(store.get(DEFAULT)?);
+        entries.push(store.get(DEFAULT_CONTEXT)?);
         entries.sort_by(|a, b| natural_cmp(&a.name, &b.name));
         let rows = entries.iter().map(|context| row(context, &current)).collect();
-        Listing { columns: COLUMNS, rows, key: "Name" }.print(&self.list)
+        Listing { columns: COLUMNS, rows, quiet_field: "Name" }.print(&self.list)
     }
 }
 

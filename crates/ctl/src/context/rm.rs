@@ -3,7 +3,7 @@
 use anyhow::{Result, anyhow};
 use clap::Args;
 
-use super::store::{ContextStore, DEFAULT};
+use super::store::{ContextStore, DEFAULT_CONTEXT};
 use crate::error::join_errors;
 use crate::output;
 
@@ -33,13 +33,13 @@ impl RmFlags {
 }
 
 fn remove(store: &ContextStore, name: &str, force: bool) -> Result<()> {
-    if name != DEFAULT && store.current()? == name {
+    if name != DEFAULT_CONTEXT && store.saved_name()? == name {
         if !force {
             return Err(anyhow!(
                 "context \"{name}\" is in use: switch to another context or pass --force"
             ));
         }
-        store.set_current(DEFAULT)?;
+        store.set_current(DEFAULT_CONTEXT)?;
     }
     store.remove(name)
 }

@@ -13,6 +13,6 @@ pub struct ShowFlags {}
 impl ShowFlags {
     /// Prints the name of the active context.
     pub fn run(self) -> Result<()> {
-        Ok(output::line(ContextStore::open()?.active()?)?)
+        Ok(output::line(ContextStore::open()?.effective_name()?)?)
     }
 }

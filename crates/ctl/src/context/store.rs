@@ -11,7 +11,7 @@ use crate::endpoint::DEFAULT_SOCKET;
 use crate::private_file::StagingDir;
 
 /// Name of the built-in context for the local daemon.
-pub const DEFAULT: &str = "default";
+pub const DEFAULT_CONTEXT: &str = "default";
 /// Environment variable that overrides the current context.
 pub const CONTEXT_ENV: &str = "SWARM_CONTEXT";
 /// File that stores the current context's name.
@@ -23,41 +23,41 @@ pub struct ContextStore(PathBuf);
 impl ContextStore {
     /// Opens the store in `$SWARM_CONFIG`, or in the user's configuration directory by default.
     pub fn open() -> Result<Self> {
-        let variable = |name: &str| {
+        let env_path = |name: &str| {
             std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from)
         };
-        let config = || {
-            let home = || Some(variable("HOME")?.join(".config"));
-            Some(variable("XDG_CONFIG_HOME").or_else(home)?.join("swarmctl"))
+        let default_dir = || {
+            let home = || Some(env_path("HOME")?.join(".config"));
+            Some(env_path("XDG_CONFIG_HOME").or_else(home)?.join("swarmctl"))
         };
-        let dir = variable("SWARM_CONFIG").or_else(config);
+        let dir = env_path("SWARM_CONFIG").or_else(default_dir);
         dir.map(Self).context("failed to locate the context directory: set SWARM_CONFIG or HOME")
     }
 
-    fn dir(&self, name: &str) -> PathBuf {
+    fn context_dir(&self, name: &str) -> PathBuf {
         self.0.join("contexts").join(name)
     }
 
     /// Returns the name of the context selected with `context use`.
-    pub fn current(&self) -> Result<String> {
+    pub fn saved_name(&self) -> Result<String> {
         let path = self.0.join(CURRENT_FILE);
         match fs::read_to_string(&path) {
             Ok(name) => Ok(name.trim().to_owned()),
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(DEFAULT.to_owned()),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(DEFAULT_CONTEXT.to_owned()),
             Err(error) => Err(error).with_context(|| format!("failed to read {}", path.display())),
         }
     }
 
     /// Returns the name of the context in effect. The environment takes precedence over [`Self::current`].
-    pub fn active(&self) -> Result<String> {
+    pub fn effective_name(&self) -> Result<String> {
         let from_env = std::env::var(CONTEXT_ENV).ok().filter(|name| !name.is_empty());
-        from_env.map_or_else(|| self.current(), Ok)
+        from_env.map_or_else(|| self.saved_name(), Ok)
     }
 
     /// Sets the current context.
     pub fn set_current(&self, name: &str) -> Result<()> {
         let path = self.0.join(CURRENT_FILE);
-        let result = if name == DEFAULT {
+        let result = if name == DEFAULT_CONTEXT {
             fs::remove_file(&path).or_else(|error| match error.kind() {
                 ErrorKind::NotFound => Ok(()),
                 _ => Err(error),
@@ -83,13 +83,18 @@ impl ContextStore {
 
     /// Loads a context by name.
     pub fn get(&self, name: &str) -> Result<Context> {
-        if name == DEFAULT {
+        if name == DEFAULT_CONTEXT {
             let hosts = vec![format!("unix://{}", DEFAULT_SOCKET)];
             let description = "Local daemon".to_owned();
-            return Ok(Context { name: DEFAULT.into(), description, hosts, files: None });
+            return Ok(Context {
+                name: DEFAULT_CONTEXT.into(),
+                description,
+                hosts,
+                tls_files: None,
+            });
         }
-        swarm_api::name::validate_file(name)?;
-        let dir = self.dir(name);
+        swarm_api::name::validate_secret_or_config(name)?;
+        let dir = self.context_dir(name);
         let text = match fs::read_to_string(dir.join(META_FILE)) {
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 bail!("context {name} not found: run 'swarmctl context ls' to list contexts")
@@ -105,17 +110,17 @@ impl ContextStore {
     /// Saves a new context. Fails if the name already exists.
     pub fn add(&self, context: &Context) -> Result<()> {
         let name = &context.name;
-        swarm_api::name::validate_file(name)?;
-        let dir = self.dir(name);
-        if name == DEFAULT || dir.exists() {
+        swarm_api::name::validate_secret_or_config(name)?;
+        let dir = self.context_dir(name);
+        if name == DEFAULT_CONTEXT || dir.exists() {
             bail!("context {name} already exists: remove it first or choose another name");
         }
         let parent = self.0.join("contexts");
         fs::create_dir_all(&parent)
             .with_context(|| format!("failed to create directory {}", parent.display()))?;
         let staging = StagingDir::new(&dir)?;
-        staging.write(META_FILE, &context.meta().to_string())?;
-        for (name, text) in context.files.iter().flat_map(TlsFiles::entries) {
+        staging.write(META_FILE, &context.to_meta().to_string())?;
+        for (name, text) in context.tls_files.iter().flat_map(TlsFiles::entries) {
             staging.write(name, text)?;
         }
         staging.finish()
@@ -123,11 +128,11 @@ impl ContextStore {
 
     /// Removes a context and its credentials.
     pub fn remove(&self, name: &str) -> Result<()> {
-        if name == DEFAULT {
-            bail!("the {DEFAULT} context cannot be removed");
+        if name == DEFAULT_CONTEXT {
+            bail!("the {DEFAULT_CONTEXT} context cannot be removed");
         }
         self.get(name)?;
-        let dir = self.dir(name);
+        let dir = self.context_dir(name);
         fs::remove_dir_all(&dir).with_context(|| format!("failed to remove {}", dir.display()))
     }
 }
@@ -142,23 +147,23 @@ mod tests {
     fn tracks_current_context_and_protects_key() {
         let dir = tempfile::tempdir().unwrap();
         let store = ContextStore(dir.path().join("new"));
-        assert_eq!(store.current().unwrap(), DEFAULT);
+        assert_eq!(store.saved_name().unwrap(), DEFAULT_CONTEXT);
         let key = "key".to_owned();
         let files = TlsFiles { ca: "ca".into(), certificate: "cert".into(), key };
         let context = Context {
             name: "prod".into(),
             description: String::new(),
             hosts: vec!["tcp://m1:2376".into()],
-            files: Some(files),
+            tls_files: Some(files),
         };
         store.add(&context).unwrap();
         assert!(store.add(&context).is_err() && store.set_current("test").is_err());
         store.set_current("prod").unwrap();
-        assert_eq!(store.current().unwrap(), "prod");
+        assert_eq!(store.saved_name().unwrap(), "prod");
         assert!(store.list().unwrap() == [context]);
-        let key = store.dir("prod").join(KEY_FILE);
+        let key = store.context_dir("prod").join(KEY_FILE);
         assert_eq!(fs::metadata(key).unwrap().permissions().mode() & 0o777, 0o600);
-        store.set_current(DEFAULT).unwrap();
+        store.set_current(DEFAULT_CONTEXT).unwrap();
         store.remove("prod").unwrap();
         assert!(store.list().unwrap().is_empty() && store.get("../x").is_err());
     }

@@ -22,7 +22,7 @@ const CHUNK_SIZE: usize = 512 << 10;
 const READ_AHEAD: usize = 4;
 
 /// Fails if an archive would be written to a terminal.
-pub fn check_output(file: Option<&Path>) -> Result<()> {
+pub fn reject_terminal_output(file: Option<&Path>) -> Result<()> {
     if file.is_none() && io::stdout().is_terminal() {
         bail!("cannot write an archive to a terminal: use --output FILE or redirect the output");
     }
@@ -31,19 +31,19 @@ pub fn check_output(file: Option<&Path>) -> Result<()> {
 
 /// Writes an archive to a file or stdout. A regular file is created atomically.
 pub async fn save(response: Response<Incoming>, file: Option<&Path>) -> Result<()> {
-    let Some(path) = file else { return copy(response, &mut tokio::io::stdout()).await };
+    let Some(path) = file else { return write_body(response, &mut tokio::io::stdout()).await };
     let context = || format!("failed to write {}", path.display());
     // Write directly to devices and pipes.
     if std::fs::metadata(path).is_ok_and(|metadata| !metadata.is_file()) {
         let mut writer = tokio::fs::File::create(path).await.with_context(context)?;
-        return copy(response, &mut writer).await;
+        return write_body(response, &mut writer).await;
     }
     let dir = path.parent().filter(|parent| !parent.as_os_str().is_empty());
     let temp_file = tempfile::NamedTempFile::new_in(dir.unwrap_or(Path::new(".")));
     let temp_file = temp_file.with_context(context)?;
     let mut writer = tokio::fs::File::from_std(temp_file.reopen().with_context(context)?);
     tokio::select! {
-        result = copy(response, &mut writer) => result?,
+        result = write_body(response, &mut writer) => result?,
         // Handle Ctrl-C so that the partial file is removed.
         _ = tokio::signal::ctrl_c() => return Err(interrupted()),
     }
@@ -51,7 +51,7 @@ pub async fn save(response: Response<Incoming>, file: Option<&Path>) -> Result<(
     Ok(())
 }
 
-async fn copy(
+async fn write_body(
     response: Response<Incoming>,
     writer: &mut (dyn AsyncWrite + Unpin + Send),
 ) -> Result<()> {
@@ -65,7 +65,7 @@ async fn copy(
 
 /// Streams a file, or stdin if `None`, as a request body. After the request, the receiver yields the result of reading
 /// the input.
-pub fn upload(file: Option<&Path>) -> Result<(Body, oneshot::Receiver<io::Result<()>>)> {
+pub fn upload_body(file: Option<&Path>) -> Result<(Body, oneshot::Receiver<io::Result<()>>)> {
     let mut source: Box<dyn Read + Send> = match file {
         Some(path) => {
             let file = std::fs::File::open(path);
@@ -80,7 +80,7 @@ pub fn upload(file: Option<&Path>) -> Result<(Body, oneshot::Receiver<io::Result
     let (result_tx, result_rx) = oneshot::channel();
     // Use a detached thread, because a blocked read from stdin must not delay process exit.
     std::thread::spawn(move || {
-        let result = send(&mut source, &sender);
+        let result = send_chunks(&mut source, &sender);
         if result.is_err() {
             // Fail the body, or the engine would accept the truncated archive as complete.
             let _ = sender.blocking_send(Err(io::Error::other("failed to read archive")));
@@ -90,7 +90,7 @@ pub fn upload(file: Option<&Path>) -> Result<(Body, oneshot::Receiver<io::Result
     Ok((stream_body(ReceiverStream::new(receiver)), result_rx))
 }
 
-fn send(source: &mut dyn Read, sender: &mpsc::Sender<io::Result<Bytes>>) -> io::Result<()> {
+fn send_chunks(source: &mut dyn Read, sender: &mpsc::Sender<io::Result<Bytes>>) -> io::Result<()> {
     loop {
         let mut chunk = Vec::with_capacity(CHUNK_SIZE);
         source.take(CHUNK_SIZE as u64).read_to_end(&mut chunk)?;

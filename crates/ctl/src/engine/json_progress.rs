@@ -27,13 +27,13 @@ impl ProgressOutput {
     fn write(self, text: &str) -> io::Result<()> {
         match self {
             Self::Quiet => Ok(()),
-            Self::Stdout => crate::output::raw(text.as_bytes()),
+            Self::Stdout => crate::output::write_bytes(text.as_bytes()),
             Self::Stderr => io::stderr().lock().write_all(text.as_bytes()),
         }
     }
 
     /// Returns the columns and rows, if the destination is a terminal.
-    fn size(self) -> Option<(usize, usize)> {
+    fn terminal_size(self) -> Option<(usize, usize)> {
         let is_terminal = match self {
             Self::Quiet => false,
             Self::Stdout => io::stdout().is_terminal(),
@@ -51,33 +51,33 @@ pub async fn display_progress(
 ) -> Result<Vec<Value>> {
     let body = response.into_body().into_data_stream().map_err(io::Error::other);
     let mut lines = StreamReader::new(body).lines();
-    let mut renderer = Renderer { size: output.size(), ..Renderer::default() };
-    let mut aux = Vec::new();
+    let mut renderer = Renderer { terminal_size: output.terminal_size(), ..Renderer::default() };
+    let mut aux_messages = Vec::new();
     while let Some(line) = lines.next_line().await.map_err(connection_lost)? {
         let line: Value = serde_json::from_str(&line).unwrap_or_default();
         if let Some(error) = line["error"].as_str() {
             bail!("{}", error.trim_end());
         }
-        output.write(&renderer.draw(&line))?;
+        output.write(&renderer.render_message(&line))?;
         if !line["aux"].is_null() {
-            aux.push(line["aux"].clone());
+            aux_messages.push(line["aux"].clone());
         }
     }
-    Ok(aux)
+    Ok(aux_messages)
 }
 
 /// Tracks the layer lines that may still be updated.
 #[derive(Default)]
 struct Renderer {
     /// Columns and rows of the terminal.
-    size: Option<(usize, usize)>,
+    terminal_size: Option<(usize, usize)>,
     /// Layer IDs with their last printed lines, oldest first.
     layers: Vec<(String, String)>,
 }
 
 impl Renderer {
     /// Returns the output for one progress message.
-    fn draw(&mut self, message: &Value) -> String {
+    fn render_message(&mut self, message: &Value) -> String {
         let text = |key: &str| message[key].as_str().unwrap_or_default();
         if let Some(stream) = message["stream"].as_str() {
             self.layers.clear();
@@ -86,7 +86,7 @@ impl Renderer {
             return escape_control(uncolored.unwrap_or(stream)).into_owned();
         }
         let (id, status, progress) = (text("id"), text("status"), text("progress"));
-        if status.is_empty() || (self.size.is_none() && !progress.is_empty()) {
+        if status.is_empty() || (self.terminal_size.is_none() && !progress.is_empty()) {
             return String::new();
         }
         if id.is_empty() {
@@ -95,7 +95,7 @@ impl Renderer {
         }
         let line = format!("{id}: {status} {progress}");
         let line = escape_single_line(line.trim_end());
-        match self.size {
+        match self.terminal_size {
             Some((width, height)) => {
                 // Leave the last column empty, because some terminals wrap after it.
                 let line: String = line.chars().take(width.saturating_sub(1)).collect();
@@ -119,9 +119,13 @@ impl Renderer {
             self.layers.push((id.to_owned(), String::new()));
             return format!("{line}\n");
         };
-        let up = self.layers.len() - index;
+        let lines_up = self.layers.len() - index;
         // Lines that have scrolled off the screen cannot be updated.
-        if up >= height { String::new() } else { format!("\x1b[{up}A\x1b[2K{line}\r\x1b[{up}B") }
+        if lines_up >= height {
+            String::new()
+        } else {
+            format!("\x1b[{lines_up}A\x1b[2K{line}\r\x1b[{lines_up}B")
+        }
     }
 }
 
@@ -131,9 +135,9 @@ mod tests {
 
     use super::*;
 
-    fn render(size: Option<(usize, usize)>, messages: &[Value]) -> String {
-        let mut renderer = Renderer { size, ..Renderer::default() };
-        messages.iter().map(|message| renderer.draw(message)).collect()
+    fn render(terminal_size: Option<(usize, usize)>, messages: &[Value]) -> String {
+        let mut renderer = Renderer { terminal_size, ..Renderer::default() };
+        messages.iter().map(|message| renderer.render_message(message)).collect()
     }
 
     #[test]

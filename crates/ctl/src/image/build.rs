@@ -24,7 +24,7 @@ use super::NodeFlag;
 use super::transfer::push;
 use crate::client::Client;
 use crate::engine::json_progress::{ProgressOutput, display_progress};
-use crate::engine::{Engine, empty_body, path, stream_body};
+use crate::engine::{Engine, api_path, empty_body, stream_body};
 use crate::registry_auth::RegistryRef;
 use crate::{input, output, registry_auth};
 
@@ -160,9 +160,14 @@ impl BuildFlags {
             self.file.as_deref(),
             self.stdin_dockerfile.as_deref(),
         )?;
-        let request = self.request(self.path(&context.dockerfile_name, "", platform, tags)?)?;
+        let request = self.request_builder(self.request_path(
+            &context.dockerfile_name,
+            "",
+            platform,
+            tags,
+        )?)?;
         let request =
-            request.header("X-Registry-Config", registry_config(&context.dockerfile).await);
+            request.header("X-Registry-Config", registry_config_header(&context.dockerfile).await);
         let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
         let pack_task = tokio::task::spawn_blocking(move || context.pack(sender));
         let response = engine.send(request.body(stream_body(ReceiverStream::new(receiver)))?).await;
@@ -175,22 +180,23 @@ impl BuildFlags {
     async fn build_remote(
         &self,
         engine: &Engine,
-        address: &str,
+        context_url: &str,
         platform: &str,
         tags: &[String],
         progress: ProgressOutput,
     ) -> Result<String> {
         if self.stdin_dockerfile.is_some() {
-            bail!("cannot read a Dockerfile from stdin with the remote context {address}");
+            bail!("cannot read a Dockerfile from stdin with the remote context {context_url}");
         }
         let file = self.file.as_deref().unwrap_or(Path::new(DOCKERFILE)).display().to_string();
-        let request = self.request(self.path(&file, address, platform, tags)?)?;
+        let request =
+            self.request_builder(self.request_path(&file, context_url, platform, tags)?)?;
         let response = engine.send(request.body(empty_body())?).await?;
         Ok(image_id(&display_progress(response, progress).await?))
     }
 
-    fn request(&self, path: String) -> Result<hyper::http::request::Builder> {
-        let secrets = secrets::read(&self.secret)?;
+    fn request_builder(&self, path: String) -> Result<hyper::http::request::Builder> {
+        let secrets = secrets::read_secrets(&self.secret)?;
         let request = Request::post(path).header(HOST, "node");
         let request = request.header(CONTENT_TYPE, "application/x-tar");
         Ok(match secrets.is_empty() {
@@ -200,25 +206,26 @@ impl BuildFlags {
     }
 
     /// Returns the path and query of the build request. `remote` is empty for an uploaded context.
-    fn path(
+    fn request_path(
         &self,
         dockerfile: &str,
         remote: &str,
         platform: &str,
         tags: &[String],
     ) -> Result<String> {
-        let arguments = json!(pairs(&self.build_arg, |name| std::env::var(name).ok())).to_string();
-        let labels = json!(pairs(&self.label, |_| Some(String::new()))).to_string();
+        let build_args =
+            json!(parse_pairs(&self.build_arg, |name| std::env::var(name).ok())).to_string();
+        let labels = json!(parse_pairs(&self.label, |_| Some(String::new()))).to_string();
         let cache_from = json!(self.cache_from).to_string();
-        let flag = |is_set: bool| if is_set { "1" } else { "" };
+        let bool_param = |is_set: bool| if is_set { "1" } else { "" };
         let mut query = vec![
             ("dockerfile", dockerfile),
             ("remote", remote),
             ("target", &self.target),
-            ("buildargs", &arguments),
+            ("buildargs", &build_args),
             ("labels", &labels),
-            ("nocache", flag(self.no_cache)),
-            ("pull", flag(self.pull)),
+            ("nocache", bool_param(self.no_cache)),
+            ("pull", bool_param(self.pull)),
             ("platform", platform),
             ("networkmode", &self.network),
         ];
@@ -231,7 +238,7 @@ impl BuildFlags {
         }
         query.extend(self.allow.iter().map(|name| ("allow", name.as_str())));
         query.extend(self.add_host.iter().map(|line| ("extrahosts", line.as_str())));
-        Ok(path(&["build"], &query))
+        Ok(api_path(&["build"], &query))
     }
 }
 
@@ -258,7 +265,7 @@ async fn read_stdin_dockerfile() -> Result<String> {
 }
 
 /// Parses `NAME=VALUE` arguments, using `default` to obtain the value of a bare `NAME`.
-fn pairs(
+fn parse_pairs(
     args: &[String],
     default: impl Fn(&str) -> Option<String>,
 ) -> BTreeMap<String, Option<String>> {
@@ -270,7 +277,7 @@ fn pairs(
 }
 
 /// Encodes the user's credentials for the base images' registries as an `X-Registry-Config` value.
-async fn registry_config(dockerfile: &str) -> String {
+async fn registry_config_header(dockerfile: &str) -> String {
     let mut auths = BTreeMap::new();
     // Ignore parse errors; the node reports them.
     let stages = Dockerfile::parse(dockerfile).map(|file| file.stages).unwrap_or_default();
@@ -301,7 +308,7 @@ mod tests {
     #[test]
     fn bare_names_use_default_value() {
         let args = ["A=1=2".to_owned(), "B".to_owned()];
-        let pairs = pairs(&args, |name| Some(format!("default {name}")));
+        let pairs = parse_pairs(&args, |name| Some(format!("default {name}")));
         assert_eq!(pairs["A"].as_deref(), Some("1=2"));
         assert_eq!(pairs["B"].as_deref(), Some("default B"));
     }

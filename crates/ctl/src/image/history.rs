@@ -10,9 +10,9 @@ use swarm_api::size::format_decimal;
 use swarm_docker_types::time::rfc3339;
 
 use super::NodeFlag;
-use crate::age::ago;
+use crate::age::format_ago;
 use crate::client::Client;
-use crate::engine::path;
+use crate::engine::api_path;
 use crate::listing::{Column, ListFlags, Listing};
 
 const COLUMNS: &[Column] = &[
@@ -43,19 +43,19 @@ pub struct HistoryFlags {
 impl HistoryFlags {
     /// Lists the image history, newest first.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let path = path(&["images", &self.image, "history"], &[]);
+        let path = api_path(&["images", &self.image, "history"], &[]);
         let steps = self.node.engine(client).get(path).await?;
         let now = SystemTime::now();
         let steps = steps.as_array().into_iter().flatten();
         let rows = steps.map(|step| row(step, self.no_trunc, now)).collect();
-        Listing { columns: COLUMNS, rows, key: "ID" }.print(&self.list)
+        Listing { columns: COLUMNS, rows, quiet_field: "ID" }.print(&self.list)
     }
 }
 
 fn row(step: &Value, no_trunc: bool, now: SystemTime) -> Value {
     let text = |key: &str| step[key].as_str().unwrap_or_default();
     let command = text("CreatedBy");
-    let short = match command.char_indices().nth(MAX_COMMAND_LEN - 1) {
+    let truncated_command = match command.char_indices().nth(MAX_COMMAND_LEN - 1) {
         Some((end, _)) if command.chars().count() > MAX_COMMAND_LEN => {
             format!("{}…", &command[..end])
         }
@@ -66,9 +66,9 @@ fn row(step: &Value, no_trunc: bool, now: SystemTime) -> Value {
     let created = seconds.map(|seconds| Timestamp { seconds, nanos: 0 });
     json!({
         "ID": if no_trunc { id } else { swarm_api::id::short(id.trim_start_matches("sha256:")) },
-        "CreatedSince": created.as_ref().map_or("N/A".into(), |at| ago(Some(at), now)),
+        "CreatedSince": created.as_ref().map_or("N/A".into(), |at| format_ago(Some(at), now)),
         "CreatedAt": rfc3339(created.as_ref()),
-        "CreatedBy": if no_trunc { command } else { &short },
+        "CreatedBy": if no_trunc { command } else { &truncated_command },
         "Size": format_decimal(step["Size"].as_u64().unwrap_or(0)),
         "Comment": text("Comment"),
     })

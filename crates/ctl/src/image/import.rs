@@ -10,9 +10,9 @@ use swarm_api::image::ImageRef;
 
 use super::NodeFlag;
 use crate::client::Client;
-use crate::engine::archive::upload;
+use crate::engine::api_path;
+use crate::engine::archive::upload_body;
 use crate::engine::json_progress::{ProgressOutput, display_progress};
-use crate::engine::path;
 
 /// Options for `image import`.
 #[derive(Args, Debug)]
@@ -49,9 +49,10 @@ impl ImportFlags {
             ("platform", &self.platform),
         ];
         query.extend(self.change.iter().map(|change| ("changes", change.as_str())));
-        let request = Request::post(path(&["images", "create"], &query)).header(HOST, "node");
+        let request = Request::post(api_path(&["images", "create"], &query)).header(HOST, "node");
         let request = request.header(CONTENT_TYPE, "application/x-tar");
-        let (body, read_result) = upload((self.file.as_os_str() != "-").then_some(&self.file))?;
+        let (body, read_result) =
+            upload_body((self.file.as_os_str() != "-").then_some(&self.file))?;
         let response = self.node.engine(client).send(request.body(body)?).await;
         // Report a read error first, because it also causes the request to fail.
         if let Ok(result) = read_result.await {

@@ -5,7 +5,7 @@ use clap::Args;
 
 use super::NodeFlag;
 use crate::client::Client;
-use crate::engine::path;
+use crate::engine::api_path;
 use crate::inspect::{FormatFlags, print};
 
 /// Options for `image inspect`.
@@ -26,7 +26,7 @@ impl InspectFlags {
         let engine = self.node.engine(client);
         let (mut images, mut errors) = (Vec::new(), Vec::new());
         for image in &self.images {
-            match engine.get(path(&["images", image, "json"], &[])).await {
+            match engine.get(api_path(&["images", image, "json"], &[])).await {
                 Ok(image) => images.push(image),
                 Err(error) => errors.push(error),
             }

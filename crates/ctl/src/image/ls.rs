@@ -10,9 +10,9 @@ use swarm_api::size::format_decimal;
 use swarm_docker_types::time::rfc3339;
 
 use super::NodeFlag;
-use crate::age::ago;
+use crate::age::format_ago;
 use crate::client::Client;
-use crate::engine::{get_from_all_nodes, path};
+use crate::engine::{api_path, get_from_all_nodes};
 use crate::filter::{BOOL_VALUES, Filter, FilterKeys, FilterSet};
 use crate::listing::{Column, ListFlags, Listing};
 
@@ -30,7 +30,7 @@ const CLUSTER_COLUMNS: &[Column] = &[NODE, REPOSITORY, TAG, ID, CREATED, SIZE];
 const CLUSTER_COLUMNS_WITH_DIGEST: &[Column] = &[NODE, REPOSITORY, TAG, DIGEST, ID, CREATED, SIZE];
 
 /// Placeholder for a missing repository, tag or digest.
-const NONE: &str = "<none>";
+const NONE_PLACEHOLDER: &str = "<none>";
 const FILTERS: FilterKeys = FilterKeys(&[
     ("before", &[]),
     ("dangling", BOOL_VALUES),
@@ -70,14 +70,14 @@ pub struct LsFlags {
 impl LsFlags {
     /// Lists images by node, newest first.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let mut filters = FilterSet::from(self.filter.as_slice()).json();
+        let mut filters = FilterSet::from(self.filter.as_slice()).to_json();
         if let Some(repository) = &self.repository {
             if !filters["reference"].is_null() {
                 bail!("cannot specify both a repository ({repository}) and --filter reference");
             }
             filters["reference"] = json!([repository]);
         }
-        let path = path(&["images", "json"], &[("filters", &filters.to_string())]);
+        let path = api_path(&["images", "json"], &[("filters", &filters.to_string())]);
         let responses = if self.nodes {
             get_from_all_nodes(client, &path).await?
         } else {
@@ -98,7 +98,7 @@ impl LsFlags {
             (true, false) => CLUSTER_COLUMNS,
             (true, true) => CLUSTER_COLUMNS_WITH_DIGEST,
         };
-        Listing { columns, rows, key: "ID" }.print(&self.list)
+        Listing { columns, rows, quiet_field: "ID" }.print(&self.list)
     }
 }
 
@@ -110,18 +110,18 @@ pub fn image_rows(image: &Value, host: &str, now: SystemTime, no_trunc: bool) ->
     let digests = strings("RepoDigests");
     let find_digest = |repository: &str| {
         let mut pairs = digests.iter().filter_map(|name| name.split_once('@'));
-        pairs.find(|(name, _)| *name == repository).map_or(NONE, |(_, digest)| digest)
+        pairs.find(|(name, _)| *name == repository).map_or(NONE_PLACEHOLDER, |(_, digest)| digest)
     };
     let id = image["Id"].as_str().unwrap_or_default();
     let created = Timestamp { seconds: image["Created"].as_i64().unwrap_or(0), nanos: 0 };
-    let short = swarm_api::id::short(id.trim_start_matches("sha256:"));
+    let short_id = swarm_api::id::short(id.trim_start_matches("sha256:"));
     let row = |repository: &str, tag: &str, digest: &str| {
         json!({
             "Repository": repository,
             "Tag": tag,
             "Digest": digest,
-            "ID": if no_trunc { id } else { short },
-            "CreatedSince": ago(Some(&created), now),
+            "ID": if no_trunc { id } else { short_id },
+            "CreatedSince": format_ago(Some(&created), now),
             "CreatedAt": rfc3339(Some(&created)),
             "Size": format_decimal(image["Size"].as_u64().unwrap_or(0)),
             "Node": host,
@@ -129,18 +129,20 @@ pub fn image_rows(image: &Value, host: &str, now: SystemTime, no_trunc: bool) ->
     };
     let names = strings("RepoTags");
     if names.is_empty() {
-        let (repository, digest) =
-            digests.first().and_then(|name| name.split_once('@')).unwrap_or((NONE, NONE));
-        return vec![row(repository, NONE, digest)];
+        let (repository, digest) = digests
+            .first()
+            .and_then(|name| name.split_once('@'))
+            .unwrap_or((NONE_PLACEHOLDER, NONE_PLACEHOLDER));
+        return vec![row(repository, NONE_PLACEHOLDER, digest)];
     }
-    let split = |name: &&str| match name.rsplit_once(':') {
+    let row_for_name = |name: &&str| match name.rsplit_once(':') {
         // A colon before a slash separates the registry's port, not a tag.
         Some((repository, tag)) if !tag.contains('/') => {
             row(repository, tag, find_digest(repository))
         }
-        _ => row(name, NONE, find_digest(name)),
+        _ => row(name, NONE_PLACEHOLDER, find_digest(name)),
     };
-    names.iter().map(split).collect()
+    names.iter().map(row_for_name).collect()
 }
 
 #[cfg(test)]
@@ -156,11 +158,17 @@ mod tests {
         });
         let rows = image_rows(&image, "", SystemTime::UNIX_EPOCH, false);
         assert_eq!((&rows[0]["Repository"], &rows[0]["Tag"]), (&json!("web"), &json!("1")));
-        assert_eq!((&rows[0]["Digest"], &rows[1]["Digest"]), (&json!("sha256:ab"), &json!(NONE)));
+        assert_eq!(
+            (&rows[0]["Digest"], &rows[1]["Digest"]),
+            (&json!("sha256:ab"), &json!(NONE_PLACEHOLDER))
+        );
         assert_eq!(rows[1]["Repository"], "host:5000/web");
         assert_eq!(rows[0]["ID"], "0123456789ab");
         let dangling = json!({"Id": "sha256:01"});
         let dangling = image_rows(&dangling, "", SystemTime::UNIX_EPOCH, false);
-        assert_eq!((&dangling[0]["Repository"], &dangling[0]["Tag"]), (&json!(NONE), &json!(NONE)));
+        assert_eq!(
+            (&dangling[0]["Repository"], &dangling[0]["Tag"]),
+            (&json!(NONE_PLACEHOLDER), &json!(NONE_PLACEHOLDER))
+        );
     }
 }

@@ -7,7 +7,7 @@ use swarm_api::size::format_decimal;
 
 use super::{NodeFlag, rm};
 use crate::client::Client;
-use crate::engine::{Engine, path};
+use crate::engine::{Engine, api_path};
 use crate::filter::{Filter, FilterSet};
 use crate::{filter, input, output};
 
@@ -46,9 +46,9 @@ impl PruneFlags {
 
 /// Removes dangling images, or all unused images if `all` is set, and prints them. Returns the reclaimed space in bytes.
 pub async fn prune(engine: &Engine, all: bool, filters: &FilterSet) -> Result<u64> {
-    let mut filters = filters.json();
+    let mut filters = filters.to_json();
     filters["dangling"] = json!([if all { "false" } else { "true" }]);
-    let path = path(&["images", "prune"], &[("filters", &filters.to_string())]);
+    let path = api_path(&["images", "prune"], &[("filters", &filters.to_string())]);
     let response = engine.post(path, &Value::Null).await?;
     rm::print_removed(&response["ImagesDeleted"])?;
     Ok(response["SpaceReclaimed"].as_u64().unwrap_or(0))

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::NodeFlag;
 use crate::client::Client;
-use crate::engine::{has_status, path, read_json};
+use crate::engine::{api_path, has_status, read_json};
 use crate::error::join_errors;
 use crate::output;
 
@@ -31,7 +31,7 @@ impl RmFlags {
         let force = if self.force { "1" } else { "0" };
         let mut errors = Vec::new();
         for image in &self.images {
-            let path = path(&["images", image], &[("force", force)]);
+            let path = api_path(&["images", image], &[("force", force)]);
             let request = async { read_json(engine.request(Method::DELETE, path).await?).await };
             match request.await {
                 Ok(removed) => print_removed(&removed)?,

@@ -8,7 +8,7 @@ use hyper::Method;
 
 use super::NodeFlag;
 use crate::client::Client;
-use crate::engine::{archive, path};
+use crate::engine::{api_path, archive};
 
 /// Options for `image save`.
 #[derive(Args, Debug)]
@@ -26,9 +26,9 @@ pub struct SaveFlags {
 impl SaveFlags {
     /// Writes the images to an archive that is compatible with `docker load`.
     pub async fn run(self, client: &Client) -> Result<()> {
-        archive::check_output(self.output.as_deref())?;
+        archive::reject_terminal_output(self.output.as_deref())?;
         let names: Vec<_> = self.images.iter().map(|name| ("names", name.as_str())).collect();
-        let path = path(&["images", "get"], &names);
+        let path = api_path(&["images", "get"], &names);
         let images = self.node.engine(client).request(Method::GET, path).await?;
         archive::save(images, self.output.as_deref()).await
     }

@@ -7,7 +7,7 @@ use swarm_api::image::ImageRef;
 
 use super::NodeFlag;
 use crate::client::Client;
-use crate::engine::{Engine, path};
+use crate::engine::{Engine, api_path};
 
 /// Options for `image tag`.
 #[derive(Args, Debug)]
@@ -32,6 +32,6 @@ impl TagFlags {
 /// Tags an image on a node as `target`.
 pub async fn tag(engine: &Engine, image: &str, target: &str) -> Result<()> {
     ImageRef::parse(target)?;
-    let path = path(&["images", image, "tag"], &[("repo", target)]);
+    let path = api_path(&["images", image, "tag"], &[("repo", target)]);
     engine.post(path, &Value::Null).await.map(drop)
 }

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 use crate::client::{Client, call};
 use crate::engine::json_progress::{ProgressOutput, display_progress};
-use crate::engine::{Engine, empty_body, has_status, path, stream_body};
+use crate::engine::{Engine, api_path, empty_body, has_status, stream_body};
 use crate::registry_auth;
 
 /// Maximum number of nodes queried concurrently for an image.
@@ -44,7 +44,7 @@ pub async fn pull_with_auth(
     auth: Option<RegistryAuth>,
     progress: ProgressOutput,
 ) -> Result<()> {
-    let path = path(&["images", "create"], &[("fromImage", reference), ("platform", platform)]);
+    let path = api_path(&["images", "create"], &[("fromImage", reference), ("platform", platform)]);
     let response = engine.send(request_with_auth(path, auth).body(empty_body())?).await?;
     display_progress(response, progress).await.map(drop)
 }
@@ -53,7 +53,7 @@ pub async fn pull_with_auth(
 pub async fn push(engine: &Engine, name: &str, progress: ProgressOutput) -> Result<()> {
     let auth = registry_auth::try_auth_for(name).await;
     let request =
-        request_with_auth(path(&["images", name, "push"], &[]), auth).body(empty_body())?;
+        request_with_auth(api_path(&["images", name, "push"], &[]), auth).body(empty_body())?;
     display_progress(engine.send(request).await?, progress).await.map(drop)
 }
 
@@ -71,9 +71,9 @@ fn request_with_auth(path: String, auth: Option<RegistryAuth>) -> hyper::http::r
 
 /// Returns an engine that has the image: the connected node's, or else a manager's. Workers are not queried, because a worker
 /// could return any image under this name.
-pub async fn find_source(client: &Client, image: &str) -> Option<Engine> {
+pub async fn find_image_source(client: &Client, image: &str) -> Option<Engine> {
     let probe = |engine: Engine| async move {
-        let result = engine.get(path(&["images", image, "json"], &[])).await;
+        let result = engine.get(api_path(&["images", image, "json"], &[])).await;
         result.ok().map(|_| engine)
     };
     if let Some(local) = probe(Engine::new(client, None)).await {
@@ -98,15 +98,15 @@ pub async fn find_source(client: &Client, image: &str) -> Option<Engine> {
 
 /// Copies an image between nodes. Returns `false` if the source does not have the image. The source controls the tags in
 /// the archive, so `with_tags` must be `false` unless it is trusted.
-pub async fn copy(from: &Engine, to: &Engine, image: &str, with_tags: bool) -> Result<bool> {
+pub async fn copy_image(from: &Engine, to: &Engine, image: &str, with_tags: bool) -> Result<bool> {
     let archive =
-        match from.request(Method::GET, path(&["images", "get"], &[("names", image)])).await {
+        match from.request(Method::GET, api_path(&["images", "get"], &[("names", image)])).await {
             Ok(archive) => archive.into_body().into_data_stream(),
             Err(error) if has_status(&error, StatusCode::NOT_FOUND) => return Ok(false),
             Err(error) => return Err(error),
         };
     let query = [("quiet", "1"), ("untagged", if with_tags { "0" } else { "1" })];
-    let request = Request::post(path(&["images", "load"], &query)).header(HOST, "node");
+    let request = Request::post(api_path(&["images", "load"], &query)).header(HOST, "node");
     let request = request.header(CONTENT_TYPE, "application/x-tar");
     let body = stream_body(archive.map_err(std::io::Error::other));
     display_progress(to.send(request.body(body)?).await?, ProgressOutput::Quiet).await?;

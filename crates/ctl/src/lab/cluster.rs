@@ -11,10 +11,10 @@ use swarm_api::{
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Code;
 
-use crate::client::{Client, call, local_response};
-use crate::cluster::{Role, get_cluster, token};
+use crate::client::{Client, call, into_local_response};
+use crate::cluster::{Role, get_cluster, join_token};
 use crate::output;
-use crate::target::Target;
+use crate::target::DaemonTarget;
 
 /// Timeout for a join, which takes one or two round trips plus a snapshot transfer for a manager.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -31,7 +31,7 @@ pub struct Member {
     /// Address on the lab network.
     pub address: String,
     /// Whether the host joins as a manager.
-    pub manager: bool,
+    pub is_manager: bool,
     /// Control socket, in `SWARM_HOST` format.
     pub socket: String,
 }
@@ -41,37 +41,37 @@ pub async fn form_cluster(members: &[Member]) -> Result<()> {
     let mut clients = Vec::new();
     for member in members {
         clients.push(
-            Client::connect(&Target::from_host(&member.socket)).await?.with_leader_wait(None),
+            Client::connect(&DaemonTarget::from_host(&member.socket)).await?.with_leader_wait(None),
         );
     }
-    let seed = match find_manager(&clients).await? {
-        Some(seed) => seed,
-        None => init(members, &clients).await?,
+    let manager_index = match find_manager(&clients).await? {
+        Some(index) => index,
+        None => init_cluster(members, &clients).await?,
     };
-    let seed = clients.get(seed).context("no manager available")?;
-    let cluster = get_cluster(seed).await?;
-    let addr = seed.info().await?.addr;
-    let join = |member: &'_ Member| -> Result<JoinRequest> {
-        let role = if member.manager { Role::Manager } else { Role::Worker };
+    let manager_client = clients.get(manager_index).context("no manager available")?;
+    let cluster = get_cluster(manager_client).await?;
+    let addr = manager_client.info().await?.addr;
+    let join_request = |member: &'_ Member| -> Result<JoinRequest> {
+        let role = if member.is_manager { Role::Manager } else { Role::Worker };
         Ok(JoinRequest {
             advertise_addr: member.address.clone(),
             remote_addrs: vec![addr.clone()],
-            token: token(&cluster, role)?.to_owned(),
+            token: join_token(&cluster, role)?.to_owned(),
             ..JoinRequest::default()
         })
     };
     let pairs = || members.iter().zip(&clients);
     // Managers join sequentially, because each join changes the quorum.
-    for (member, client) in pairs().filter(|(m, _)| m.manager) {
-        join_member(member, client, join(member)?).await?;
+    for (member, client) in pairs().filter(|(m, _)| m.is_manager) {
+        join_member(member, client, join_request(member)?).await?;
     }
-    let workers = pairs().filter(|(m, _)| !m.manager);
+    let workers = pairs().filter(|(m, _)| !m.is_manager);
     try_join_all(workers.map(|(member, client)| async {
-        let request = join(member)?;
+        let request = join_request(member)?;
         join_member(member, client, request).await
     }))
     .await?;
-    wait_until_ready(seed, members).await
+    wait_until_ready(manager_client, members).await
 }
 
 /// Returns the index of the first member that serves a cluster, waiting for managers that are still starting.
@@ -96,11 +96,11 @@ async fn find_manager(clients: &[Client]) -> Result<Option<usize>> {
     }
 }
 
-async fn init(members: &[Member], clients: &[Client]) -> Result<usize> {
-    let index = members.iter().position(|m| m.manager).context("the lab has no manager")?;
+async fn init_cluster(members: &[Member], clients: &[Client]) -> Result<usize> {
+    let index = members.iter().position(|m| m.is_manager).context("the lab has no manager")?;
     let (member, client) = (&members[index], &clients[index]);
     let request = InitRequest { advertise_addr: member.address.clone(), ..InitRequest::default() };
-    local_response(client.node().init(request).await).with_context(|| member.name.clone())?;
+    into_local_response(client.node().init(request).await).with_context(|| member.name.clone())?;
     let deadline = Instant::now() + READY_TIMEOUT;
     while !client.info().await?.control_available {
         if Instant::now() >= deadline {
@@ -120,11 +120,11 @@ async fn join_member(member: &Member, client: &Client, request: JoinRequest) -> 
         let Ok(result) = timeout_at(deadline, node.join(request.clone())).await else {
             bail!("{} did not join within {} s", member.name, JOIN_TIMEOUT.as_secs());
         };
-        let is_busy = result.as_ref().is_err_and(|status| {
+        let is_unavailable = result.as_ref().is_err_and(|status| {
             status.code() == Code::Unavailable
                 || ErrorReason::from_status(status) == ErrorReason::NoLeader
         });
-        if is_busy && Instant::now() < deadline {
+        if is_unavailable && Instant::now() < deadline {
             sleep(POLL_INTERVAL).await;
             continue;
         }
@@ -133,7 +133,7 @@ async fn join_member(member: &Member, client: &Client, request: JoinRequest) -> 
             output::diagnostic(format_args!("{} is joining", member.name));
             break;
         }
-        let response = local_response(result).with_context(|| member.name.clone())?;
+        let response = into_local_response(result).with_context(|| member.name.clone())?;
         let role = match response.role() {
             NodeRole::Manager => "manager",
             NodeRole::Worker => "worker",
@@ -144,26 +144,26 @@ async fn join_member(member: &Member, client: &Client, request: JoinRequest) -> 
     Ok(())
 }
 
-async fn wait_until_ready(seed: &Client, members: &[Member]) -> Result<()> {
+async fn wait_until_ready(manager_client: &Client, members: &[Member]) -> Result<()> {
     let start = Instant::now();
     let mut reported = false;
     loop {
-        let nodes = call!(seed, list_nodes, ListNodesRequest::default())?.nodes;
-        let missing: Vec<&str> = members
+        let nodes = call!(manager_client, list_nodes, ListNodesRequest::default())?.nodes;
+        let not_ready: Vec<&str> = members
             .iter()
-            .filter(|m| !nodes.iter().any(|n| n.hostname() == m.name && is_ready(n, m.manager)))
+            .filter(|m| !nodes.iter().any(|n| n.hostname() == m.name && is_ready(n, m.is_manager)))
             .map(|m| m.name.as_str())
             .collect();
-        if missing.is_empty() {
+        if not_ready.is_empty() {
             return Ok(());
         }
         if start.elapsed() >= READY_TIMEOUT {
-            bail!("not ready after {} s: {}", READY_TIMEOUT.as_secs(), missing.join(", "));
+            bail!("not ready after {} s: {}", READY_TIMEOUT.as_secs(), not_ready.join(", "));
         }
         if !reported && start.elapsed() >= REPORT_DELAY {
             output::diagnostic(format_args!(
                 "waiting for nodes to become ready: {}",
-                missing.join(", ")
+                not_ready.join(", ")
             ));
             reported = true;
         }
@@ -171,9 +171,9 @@ async fn wait_until_ready(seed: &Client, members: &[Member]) -> Result<()> {
     }
 }
 
-fn is_ready(node: &Node, manager: bool) -> bool {
+fn is_ready(node: &Node, is_manager: bool) -> bool {
     let ready = node.status.as_ref().is_some_and(|s| s.state() == NodeState::NodeReady);
     let reachable =
         node.manager_status.as_ref().is_some_and(|s| s.reachability() == Reachability::Reachable);
-    ready && (reachable || !manager)
+    ready && (reachable || !is_manager)
 }

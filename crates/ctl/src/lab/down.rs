@@ -4,7 +4,7 @@ use anyhow::Result;
 use clap::Args;
 use swarm_lab::Labs;
 
-use super::{NameFlag, blocking, print_step};
+use super::{NameFlag, print_step, run_blocking};
 
 /// Options for `lab down`.
 #[derive(Args, Debug)]
@@ -16,6 +16,6 @@ pub struct DownFlags {
 impl DownFlags {
     /// Removes the lab, even if it is incomplete.
     pub async fn run(self) -> Result<()> {
-        blocking(move || Ok(Labs::default().remove(&self.lab.name, &print_step)?)).await
+        run_blocking(move || Ok(Labs::default().remove(&self.lab.name, &print_step)?)).await
     }
 }

@@ -5,7 +5,7 @@ use clap::Args;
 use serde_json::{Value, json};
 use swarm_lab::{HostState, HostStatus, Labs, Role};
 
-use super::blocking;
+use super::run_blocking;
 use crate::listing::{Column, ListFlags, Listing};
 use crate::output;
 
@@ -32,7 +32,7 @@ impl LsFlags {
     /// Lists the hosts of all labs or of the specified lab.
     pub async fn run(self) -> Result<()> {
         let selected = self.name;
-        let rows = blocking(move || {
+        let rows = run_blocking(move || {
             let labs = Labs::default();
             let names = match selected {
                 Some(name) => vec![name],
@@ -53,7 +53,7 @@ impl LsFlags {
             Ok(rows)
         })
         .await?;
-        Listing { columns: COLUMNS, rows, key: "Node" }.print(&self.list)
+        Listing { columns: COLUMNS, rows, quiet_field: "Node" }.print(&self.list)
     }
 }
 

@@ -19,7 +19,9 @@ impl CutFlags {
     /// Disconnects the hosts from the network.
     pub async fn run(self) -> Result<()> {
         let nodes = self.nodes;
-        self.lab.with_lab(move |lab| Ok(nodes.iter().try_for_each(|node| lab.cut(node))?)).await
+        self.lab
+            .with_lab(move |lab| Ok(nodes.iter().try_for_each(|node| lab.disconnect(node))?))
+            .await
     }
 }
 
@@ -42,7 +44,7 @@ impl HealFlags {
                 if nodes.is_empty() {
                     Ok(lab.heal_all()?)
                 } else {
-                    Ok(nodes.iter().try_for_each(|node| lab.heal(node))?)
+                    Ok(nodes.iter().try_for_each(|node| lab.reconnect(node))?)
                 }
             })
             .await

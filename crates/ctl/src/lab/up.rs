@@ -8,7 +8,7 @@ use clap::Args;
 use swarm_lab::{LabOptions, Labs, Role};
 
 use super::cluster::{self, Member};
-use super::{NameFlag, blocking, print_step};
+use super::{NameFlag, print_step, run_blocking};
 use crate::output;
 
 /// Timeout for a daemon to open its socket, which can take seconds on a busy machine.
@@ -46,12 +46,12 @@ impl UpFlags {
             swarmd: daemon_path(self.swarmd.as_deref())?,
             arguments: Vec::new(),
         };
-        let lab = blocking(move || Ok(Labs::default().create(&options, &print_step)?)).await?;
+        let lab = run_blocking(move || Ok(Labs::default().create(&options, &print_step)?)).await?;
         let lock_lab = lab.clone();
         // Hold the lock until the command returns, so that two commands cannot form the same cluster concurrently.
-        let _lock = blocking(move || Ok(lock_lab.lock_formation(&print_step)?)).await?;
+        let _lock = run_blocking(move || Ok(lock_lab.lock_cluster_setup(&print_step)?)).await?;
         let wait_lab = lab.clone();
-        blocking(move || {
+        run_blocking(move || {
             for host in wait_lab.hosts() {
                 wait_lab.wait_ready(&host.name, DAEMON_TIMEOUT)?;
             }
@@ -64,7 +64,7 @@ impl UpFlags {
                 members.push(Member {
                     name: host.name.clone(),
                     address: host.address.to_string(),
-                    manager: host.role == Role::Manager,
+                    is_manager: host.role == Role::Manager,
                     socket: lab.socket_url(&host.name)?,
                 });
             }
@@ -74,13 +74,15 @@ impl UpFlags {
     }
 
     fn print_next_steps(&self, lab: &str) -> Result<()> {
-        let name = if lab == "lab" { String::new() } else { format!(" --name {lab}") };
-        let first = if self.managers > 0 { "m1" } else { "w1" };
+        let name_flag = if lab == "lab" { String::new() } else { format!(" --name {lab}") };
+        let first_host = if self.managers > 0 { "m1" } else { "w1" };
         let (managers, workers) = (self.managers, self.workers);
         output::line(format_args!("lab {lab} is up: {managers} managers, {workers} workers"))?;
-        output::line(format_args!("  connect:    eval \"$(swarmctl lab env{name} {first})\""))?;
+        output::line(format_args!(
+            "  connect:    eval \"$(swarmctl lab env{name_flag} {first_host})\""
+        ))?;
         output::line("  list nodes: swarmctl node ls")?;
-        Ok(output::line(format_args!("  remove:     swarmctl lab down{name}"))?)
+        Ok(output::line(format_args!("  remove:     swarmctl lab down{name_flag}"))?)
     }
 }
 

@@ -4,7 +4,7 @@ use anyhow::{Result, bail};
 use clap::Args;
 use swarm_api::{CreateManifestListRequest, ManifestListEntry};
 
-use crate::client::{Client, local_response};
+use crate::client::{Client, into_local_response};
 
 /// Options for `manifest annotate`.
 #[derive(Args, Debug)]
@@ -35,6 +35,6 @@ impl AnnotateFlags {
         }
         let images = vec![ManifestListEntry { image, os, architecture, variant }];
         let request = CreateManifestListRequest { name: list, images, amend: true };
-        local_response(client.images().create_manifest_list(request).await).map(drop)
+        into_local_response(client.images().create_manifest_list(request).await).map(drop)
     }
 }

@@ -6,9 +6,9 @@ use hyper::{Method, StatusCode};
 use swarm_api::image::ImageRef;
 use swarm_api::{CreateManifestListRequest, ManifestListEntry};
 
-use crate::client::{Client, local_response};
+use crate::client::{Client, into_local_response};
 use crate::engine::json_progress::ProgressOutput;
-use crate::engine::{Engine, has_status, path};
+use crate::engine::{Engine, api_path, has_status};
 use crate::{image, output};
 
 /// Options for `manifest create`.
@@ -30,7 +30,7 @@ impl CreateFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         let engine = Engine::new(client, None);
         for image in &self.images {
-            match engine.request(Method::GET, path(&["images", image, "json"], &[])).await {
+            match engine.request(Method::GET, api_path(&["images", image, "json"], &[])).await {
                 Err(error) if has_status(&error, StatusCode::NOT_FOUND) => {
                     image::pull(&engine, image, "", ProgressOutput::Stderr).await?;
                 }
@@ -41,7 +41,7 @@ impl CreateFlags {
         let images = self.images.into_iter().map(to_entry).collect();
         let name = ImageRef::parse(&self.list)?.to_string();
         let request = CreateManifestListRequest { name: self.list, images, amend: self.amend };
-        local_response(client.images().create_manifest_list(request).await)?;
+        into_local_response(client.images().create_manifest_list(request).await)?;
         Ok(output::line(format_args!("Created manifest list {name}"))?)
     }
 }

@@ -5,7 +5,7 @@ use clap::Args;
 use serde_json::Value;
 use swarm_api::GetManifestRequest;
 
-use crate::client::{Client, local_response};
+use crate::client::{Client, into_local_response};
 use crate::inspect::{FormatFlags, InspectFormat};
 use crate::output_format::OutputFormat;
 use crate::{output, registry_auth};
@@ -25,10 +25,10 @@ impl InspectFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         let auth = registry_auth::try_auth_for(&self.name).await;
         let request = GetManifestRequest { reference: self.name, auth };
-        let document = local_response(client.images().get_manifest(request).await)?.document;
+        let document = into_local_response(client.images().get_manifest(request).await)?.document;
         let document: Value =
             serde_json::from_slice(&document).context("invalid JSON in manifest")?;
         let format = self.format.parse()?.unwrap_or(InspectFormat::Document(OutputFormat::Json));
-        Ok(output::raw(format.render(&document)?.as_bytes())?)
+        Ok(output::write_bytes(format.render(&document)?.as_bytes())?)
     }
 }

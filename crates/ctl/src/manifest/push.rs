@@ -7,7 +7,7 @@ use swarm_api::image::ImageRef;
 
 use crate::client::Client;
 use crate::engine::json_progress::ProgressOutput;
-use crate::engine::{Engine, path};
+use crate::engine::{Engine, api_path};
 use crate::image;
 
 /// Options for `manifest push`.
@@ -29,7 +29,7 @@ impl PushFlags {
         let name = ImageRef::parse(&self.list)?.to_string();
         image::push(&engine, &name, ProgressOutput::Stdout).await?;
         if self.purge {
-            engine.request(Method::DELETE, path(&["images", &self.list], &[])).await?;
+            engine.request(Method::DELETE, api_path(&["images", &self.list], &[])).await?;
         }
         Ok(())
     }

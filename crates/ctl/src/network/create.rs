@@ -96,7 +96,7 @@ impl CreateFlags {
     }
 
     /// Builds the network spec from the flags.
-    fn spec(&self) -> Result<NetworkSpec> {
+    fn to_spec(&self) -> Result<NetworkSpec> {
         self.validate()?;
         swarm_api::name::validate_network(&self.name)?;
         Ok(NetworkSpec {
@@ -110,14 +110,14 @@ impl CreateFlags {
             attachable: self.attachable,
             ingress: self.ingress,
             ipv6: self.ipv6.unwrap_or(false),
-            ipam: self.ipam()?,
+            ipam: self.ipam_configs()?,
         })
     }
 
     /// Builds the IPAM configuration, assigning ranges, gateways and reserved addresses to the subnet that contains them.
-    fn ipam(&self) -> Result<Vec<IpamConfig>> {
-        let extra = self.ip_range.len() + self.gateway.len() + self.aux_address.len();
-        if extra > 0 && self.subnet.is_empty() {
+    fn ipam_configs(&self) -> Result<Vec<IpamConfig>> {
+        let subnet_option_count = self.ip_range.len() + self.gateway.len() + self.aux_address.len();
+        if subnet_option_count > 0 && self.subnet.is_empty() {
             bail!("every ip-range or gateway must have a corresponding subnet");
         }
         let mut subnets = Vec::new();
@@ -144,7 +144,7 @@ impl CreateFlags {
 
     /// Creates the network and prints its ID.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let request = CreateNetworkRequest { spec: Some(self.spec()?) };
+        let request = CreateNetworkRequest { spec: Some(self.to_spec()?) };
         let response = call!(client, create_network, request)?;
         response
             .warnings
@@ -198,7 +198,7 @@ mod tests {
             f.gateway = vec!["10.1.0.1".into()];
             f.opt = vec!["encrypted=false".into()];
         });
-        let spec = spec.spec().unwrap();
+        let spec = spec.to_spec().unwrap();
         assert_eq!(spec.ipam[0].gateway, "10.1.0.1");
         assert_eq!(spec.driver_opts["encrypted"], "false");
     }
@@ -211,7 +211,7 @@ mod tests {
             f.ip_range = vec!["10.2.0.128/25".into()];
             f.aux_address = vec!["router=10.1.0.2".into()];
         });
-        let ipam = ipam.ipam().unwrap();
+        let ipam = ipam.ipam_configs().unwrap();
         let gateways: Vec<&str> = ipam.iter().map(|c| c.gateway.as_str()).collect();
         assert_eq!(gateways, ["10.1.0.9", "fd00:1::9", ""]);
         assert_eq!(ipam[2].ip_range, "10.2.0.128/25");
@@ -220,13 +220,13 @@ mod tests {
             f.subnet = vec!["10.1.0.0/24".into()];
             f.gateway = vec!["10.9.0.1".into()];
         });
-        let error = unmatched.ipam().unwrap_err().to_string();
+        let error = unmatched.ipam_configs().unwrap_err().to_string();
         assert_eq!(error, "no matching subnet for gateway \"10.9.0.1\"");
         let duplicate = flags(|f| {
             f.subnet = vec!["10.1.0.0/24".into()];
             f.gateway = vec!["10.1.0.1".into(), "10.1.0.2".into()];
         });
-        let error = duplicate.ipam().unwrap_err().to_string();
+        let error = duplicate.ipam_configs().unwrap_err().to_string();
         assert!(error.starts_with("cannot configure multiple gateways (10.1.0.1, 10.1.0.2)"));
     }
 
@@ -238,7 +238,7 @@ mod tests {
             (flags(|f| f.scope = Some("local".into())), "--scope"),
         ];
         for (flags, expected) in cases {
-            let error = flags.spec().unwrap_err().to_string();
+            let error = flags.to_spec().unwrap_err().to_string();
             assert!(error.starts_with(expected), "{error}");
         }
     }

@@ -34,7 +34,7 @@ pub struct DfFlags {
 }
 
 impl DfFlags {
-    fn request(&self) -> Result<GetAddressUsageRequest> {
+    fn build_request(&self) -> Result<GetAddressUsageRequest> {
         let networks = self.networks.clone();
         let Some(scale) = &self.scale else {
             return Ok(GetAddressUsageRequest { networks, ..Default::default() });
@@ -50,13 +50,13 @@ impl DfFlags {
 
     /// Prints the usage of networks and pools, and the estimate for `--scale`.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let usage = call!(client, get_address_usage, self.request()?)?;
+        let usage = call!(client, get_address_usage, self.build_request()?)?;
         let rows = usage.networks.iter().map(row).collect();
-        Listing { columns: COLUMNS, rows, key: "ID" }.print(&self.table.clone().into())?;
-        if self.table.is_plain() {
+        Listing { columns: COLUMNS, rows, quiet_field: "ID" }.print(&self.table.clone().into())?;
+        if self.table.is_default_table() {
             output::multiline(&format_pools(&usage.pools))?;
             if let Some(scale) = &self.scale {
-                output::line(format_args!("\n{}", estimate(scale, &usage)))?;
+                output::line(format_args!("\n{}", format_estimate(scale, &usage)))?;
             }
         }
         Ok(())
@@ -90,7 +90,7 @@ fn format_pools(pools: &[PoolUsage]) -> String {
 }
 
 /// Formats the `--scale` estimate, with one line per affected network.
-fn estimate(scale: &str, usage: &GetAddressUsageResponse) -> String {
+fn format_estimate(scale: &str, usage: &GetAddressUsageResponse) -> String {
     let affected = usage.networks.iter().filter(|n| n.additional_tasks > 0);
     let lines: Vec<String> = affected.map(|n| network_estimate(scale, n)).collect();
     if lines.is_empty() {
@@ -145,15 +145,15 @@ mod tests {
                 .ends_with("0 would remain")
         );
         let empty = GetAddressUsageResponse::default();
-        assert_eq!(estimate("web=1", &empty), "web=1 requires no additional addresses");
+        assert_eq!(format_estimate("web=1", &empty), "web=1 requires no additional addresses");
     }
 
     #[test]
     fn parses_scale_argument() {
         let flags = |scale: &str| DfFlags { scale: Some(scale.into()), ..DfFlags::default() };
-        assert_eq!(flags("web=9").request().unwrap().replicas, 9);
+        assert_eq!(flags("web=9").build_request().unwrap().replicas, 9);
         for invalid in ["web", "web=x", "=3"] {
-            assert!(flags(invalid).request().is_err(), "{invalid}");
+            assert!(flags(invalid).build_request().is_err(), "{invalid}");
         }
     }
 }

@@ -13,12 +13,16 @@ pub async fn network_ids(client: &Client) -> Result<BTreeSet<String>> {
     let services = call!(client, list_services, ListServicesRequest::default())?.services;
     let tasks = call!(client, list_tasks, ListTasksRequest::default())?.tasks;
     let tasks = tasks.into_iter().filter(|task| !task.is_terminal());
-    let connected = tasks.flat_map(|task| task.networks).filter(|a| a.dynamic);
-    Ok(services.iter().flat_map(service_networks).chain(connected.map(|a| a.network_id)).collect())
+    let dynamic_attachments = tasks.flat_map(|task| task.networks).filter(|a| a.dynamic);
+    Ok(services
+        .iter()
+        .flat_map(service_networks)
+        .chain(dynamic_attachments.map(|a| a.network_id))
+        .collect())
 }
 
 fn service_networks(service: &Service) -> Vec<String> {
     let targets = service.networks().iter().map(|network| network.target.clone());
-    let endpoint = service.endpoint.as_ref().map_or(&[][..], |e| &e.virtual_ips);
-    targets.chain(endpoint.iter().map(|v| v.network_id.clone())).collect()
+    let virtual_ips = service.endpoint.as_ref().map_or(&[][..], |e| &e.virtual_ips);
+    targets.chain(virtual_ips.iter().map(|v| v.network_id.clone())).collect()
 }

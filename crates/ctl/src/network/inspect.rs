@@ -8,7 +8,7 @@ use swarm_api::{
 };
 
 use super::predefined;
-use super::verify::diagnose;
+use super::verify::diagnose_networks;
 use crate::client::{Client, call};
 use crate::inspect::{self, FormatFlags};
 
@@ -54,8 +54,11 @@ async fn verbose_objects(client: &Client, networks: &[Network]) -> Result<Vec<Va
     let tasks = call!(client, list_tasks, ListTasksRequest::default())?.tasks;
     let overlays = networks.iter().filter(|network| network.vni != 0);
     let ids: Vec<String> = overlays.map(|network| network.id.clone()).collect();
-    let diagnoses =
-        if ids.is_empty() { Vec::new() } else { diagnose(client, ids, false).await?.diagnoses };
+    let diagnoses = if ids.is_empty() {
+        Vec::new()
+    } else {
+        diagnose_networks(client, ids, false).await?.diagnoses
+    };
     let members = swarm_docker_types::network::Members {
         nodes: &nodes,
         services: &services,

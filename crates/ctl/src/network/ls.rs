@@ -54,7 +54,7 @@ impl LsFlags {
         networks.retain(|network| matches_filters(network, &filters));
         networks.sort_by(|a, b| natural_cmp(a.name(), b.name()));
         let rows = networks.iter().map(|network| row(network, self.no_trunc)).collect();
-        Listing { columns: COLUMNS, rows, key: "ID" }.print(&self.list)
+        Listing { columns: COLUMNS, rows, quiet_field: "ID" }.print(&self.list)
     }
 }
 
@@ -68,8 +68,8 @@ fn is_builtin(network: &Network) -> bool {
 
 fn matches_filters(network: &Network, filters: &FilterSet) -> bool {
     let driver = network.spec.as_ref().map_or("", |s| &s.driver);
-    filters.matches("id", &network.id)
-        && filters.matches("name", network.name())
+    filters.matches_pattern("id", &network.id)
+        && filters.matches_pattern("name", network.name())
         && filters.allows("driver", |d| d == driver)
         && filters.allows("scope", |scope| scope == network.scope())
         && filters.allows("type", |t| (t == "builtin") == is_builtin(network))

@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn skips_ingress_and_filtered_networks() {
-        let filters = crate::filter::tests::set;
+        let filters = crate::filter::tests::filter_set;
         assert!(should_prune(&network("a", false), &filters(&[]), None));
         assert!(!should_prune(&network("a", true), &filters(&[]), None));
         assert!(!should_prune(&network("a", false), &filters(&["label!=a"]), None));

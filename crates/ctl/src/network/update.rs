@@ -31,8 +31,8 @@ pub struct UpdateFlags {
 
 impl UpdateFlags {
     fn has_changes(&self) -> bool {
-        let labels = self.label_add.len() + self.label_rm.len();
-        labels + self.subnet.len() + self.add_subnet.len() > 0
+        let label_changes = self.label_add.len() + self.label_rm.len();
+        label_changes + self.subnet.len() + self.add_subnet.len() > 0
     }
 
     /// Returns the network's spec with the changes applied.

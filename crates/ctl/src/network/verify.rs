@@ -13,7 +13,7 @@ use swarm_api::{
     Network, NetworkDiagnosis, NetworkProbeResult, Node, PeerPath,
 };
 
-use crate::client::{Client, call, local_response};
+use crate::client::{Client, call, into_local_response};
 use crate::error::join_errors;
 use crate::listing::{Column, Listing, TableFlags};
 use crate::output::diagnostic;
@@ -41,11 +41,11 @@ pub struct VerifyFlags {
 impl VerifyFlags {
     /// Prints the probe results and returns all violations as an error.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let response = diagnose(client, self.networks, true).await?;
-        let names = Names::fetch(client).await?;
+        let response = diagnose_networks(client, self.networks, true).await?;
+        let names = NameLookup::fetch(client).await?;
         let (mut rows, mut errors) = (Vec::new(), Vec::new());
         for diagnosis in &response.diagnoses {
-            evaluate(diagnosis, &names, &mut rows, &mut errors);
+            evaluate_diagnosis(diagnosis, &names, &mut rows, &mut errors);
         }
         if rows.is_empty() && errors.is_empty() {
             diagnostic(
@@ -56,62 +56,62 @@ impl VerifyFlags {
         // Results are ordered by node ID; sort by name for readability.
         let sort_key = |row: &Value| ["Network", "From", "To"].map(|key| row[key].to_string());
         rows.sort_by_cached_key(sort_key);
-        Listing { columns: COLUMNS, rows, key: "Network" }.print(&self.table.into())?;
+        Listing { columns: COLUMNS, rows, quiet_field: "Network" }.print(&self.table.into())?;
         join_errors(errors)
     }
 }
 
 /// Returns each node's probe results for the networks: new results if `refresh` is set, or else the most recent.
-pub async fn diagnose(
+pub async fn diagnose_networks(
     client: &Client,
     networks: Vec<String>,
     refresh: bool,
 ) -> Result<DiagnoseNetworksResponse> {
     let request = DiagnoseNetworksRequest { networks, refresh };
     match client.diagnostics().diagnose_networks(request).await {
-        Err(status) => Err(client.explain(status).await),
-        response => local_response(response),
+        Err(status) => Err(client.status_to_error(status).await),
+        response => into_local_response(response),
     }
 }
 
 /// Lookup tables for network names and hostnames by ID.
-struct Names {
+struct NameLookup {
     networks: BTreeMap<String, Network>,
-    hosts: BTreeMap<String, String>,
+    hostnames: BTreeMap<String, String>,
 }
 
-impl Names {
+impl NameLookup {
     async fn fetch(client: &Client) -> Result<Self> {
         let networks = call!(client, list_networks, ListNetworksRequest::default())?.networks;
         let nodes = call!(client, list_nodes, ListNodesRequest::default())?.nodes;
         let host = |node: &Node| (node.id.clone(), node.hostname().to_owned());
         Ok(Self {
             networks: networks.into_iter().map(|network| (network.id.clone(), network)).collect(),
-            hosts: nodes.iter().map(host).collect(),
+            hostnames: nodes.iter().map(host).collect(),
         })
     }
 
-    fn host<'n>(&'n self, id: &'n str) -> &'n str {
-        self.hosts.get(id).map_or(id, String::as_str)
+    fn hostname<'n>(&'n self, id: &'n str) -> &'n str {
+        self.hostnames.get(id).map_or(id, String::as_str)
     }
 }
 
 /// Appends the rows and errors for one node's probe results.
-fn evaluate(
+fn evaluate_diagnosis(
     diagnosis: &NetworkDiagnosis,
-    names: &Names,
+    names: &NameLookup,
     rows: &mut Vec<Value>,
     errors: &mut Vec<Error>,
 ) {
     let network = names.networks.get(&diagnosis.network_id);
     let name = network.map_or(diagnosis.network_id.as_str(), Network::name);
     let encrypted = network.is_none_or(Network::is_encrypted);
-    let from = names.host(&diagnosis.node_id);
+    let from = names.hostname(&diagnosis.node_id);
     let Some(probe) = &diagnosis.probe_result else {
         return errors.push(anyhow!("network {name}: {from} ran no probes: {}", diagnosis.error));
     };
     for path in &probe.paths {
-        let to = names.host(&path.node_id);
+        let to = names.hostname(&path.node_id);
         rows.push(row(name, (from, to), probe, path));
         let violations = find_violations(encrypted, probe, path);
         errors.extend(
@@ -124,7 +124,7 @@ fn evaluate(
 
 fn row(name: &str, (from, to): (&str, &str), probe: &NetworkProbeResult, path: &PeerPath) -> Value {
     let probe_status = match path.rtt.as_ref().map(to_std) {
-        Some(time) => format!("arrived in {}", millis(time)),
+        Some(time) => format!("arrived in {}", format_millis(time)),
         None => "lost".to_owned(),
     };
     let payload = match probe.plaintext_packets {
@@ -148,7 +148,7 @@ fn row(name: &str, (from, to): (&str, &str), probe: &NetworkProbeResult, path: &
     })
 }
 
-fn millis(time: Duration) -> String {
+fn format_millis(time: Duration) -> String {
     format!("{:.1} ms", time.as_secs_f64() * 1000.0)
 }
 

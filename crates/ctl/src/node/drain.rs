@@ -11,7 +11,7 @@ use super::find;
 use crate::client::{Client, call};
 use crate::error::interrupted;
 use crate::output;
-use crate::task_list::reason;
+use crate::task_list::status_reason;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// Time without progress after which a blocked drain is reported as an error.
@@ -36,25 +36,25 @@ async fn poll_until_drained(client: &Client, node: &str, timeout: Duration) -> R
     let client = &client.with_leader_wait((!timeout.is_zero()).then_some(timeout));
     let id = find(client, node).await?.id;
     let started = Instant::now();
-    let (mut last, mut last_progress) = (DrainStatus::default(), started);
+    let (mut last_status, mut last_progress_at) = (DrainStatus::default(), started);
     loop {
         let current = fetch_status(client, &id).await?;
         if current.remaining.is_empty() {
             output::line(format_args!("node {node} is drained"))?;
             return Ok(());
         }
-        if current != last {
+        if current != last_status {
             output::line(current.to_string())?;
-            (last, last_progress) = (current, Instant::now());
+            (last_status, last_progress_at) = (current, Instant::now());
         }
-        if !last.blockers.is_empty() && last_progress.elapsed() >= STALL_TIMEOUT {
-            bail!("draining node {node} is blocked (continuing in the background): {last}");
+        if !last_status.blockers.is_empty() && last_progress_at.elapsed() >= STALL_TIMEOUT {
+            bail!("draining node {node} is blocked (continuing in the background): {last_status}");
         }
         if !timeout.is_zero() && started.elapsed() >= timeout {
             let limit = swarm_api::duration::format(timeout);
             bail!(
                 "timed out after {limit} draining node {node} (continuing in the background): \
-                 {last}"
+                 {last_status}"
             );
         }
         sleep(POLL_INTERVAL).await;
@@ -90,25 +90,30 @@ struct DrainStatus {
 
 impl DrainStatus {
     /// Builds the status for the `remaining` tasks. `all` contains every task of their services.
-    fn new(remaining: &[Task], all: &[Task]) -> DrainStatus {
+    fn new(remaining: &[Task], service_tasks: &[Task]) -> DrainStatus {
         let is_pending = |t: &&Task| t.should_run() && t.state() < TaskState::Running;
-        let blocker = |t: &Task| match (reason(t), t.consecutive_failures) {
+        let blocker = |t: &Task| match (status_reason(t), t.consecutive_failures) {
             ("", 0) => None,
             ("", n) => Some(format!("{} failed {n} consecutive times", t.slot_name())),
             (message, _) => Some(format!("{} is waiting: {message}", t.slot_name())),
         };
-        let held_for_replacement = |last: &Task| {
+        let held_for_replacement = |task: &Task| {
             let siblings =
-                all.iter().filter(|t| t.service_id == last.service_id && t.id != last.id);
+                service_tasks.iter().filter(|t| t.service_id == task.service_id && t.id != task.id);
             let (running, not_running): (Vec<_>, Vec<_>) =
                 siblings.partition(|t| t.state() == TaskState::Running);
-            let next = not_running.into_iter().filter(is_pending).find(|t| t.slot != last.slot)?;
-            let is_held = last.desired_state() <= TaskState::Running && running.is_empty();
+            let pending_task =
+                not_running.into_iter().filter(is_pending).find(|t| t.slot != task.slot)?;
+            let is_held = task.desired_state() <= TaskState::Running && running.is_empty();
             is_held.then(|| {
-                format!("{} is kept until {} is running", last.slot_name(), next.slot_name())
+                format!(
+                    "{} is kept until {} is running",
+                    task.slot_name(),
+                    pending_task.slot_name()
+                )
             })
         };
-        let blockers = all.iter().filter(is_pending).filter_map(blocker);
+        let blockers = service_tasks.iter().filter(is_pending).filter_map(blocker);
         DrainStatus {
             remaining: remaining.iter().map(Task::slot_name).collect(),
             blockers: blockers.chain(remaining.iter().filter_map(held_for_replacement)).collect(),
@@ -118,10 +123,15 @@ impl DrainStatus {
 
 impl std::fmt::Display for DrainStatus {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let list = |names: &BTreeSet<String>| names.iter().cloned().collect::<Vec<_>>().join(", ");
+        let join_names =
+            |names: &BTreeSet<String>| names.iter().cloned().collect::<Vec<_>>().join(", ");
         let tasks = if self.remaining.len() == 1 { "task" } else { "tasks" };
-        write!(f, "{} {tasks} remaining: {}", self.remaining.len(), list(&self.remaining))?;
-        if self.blockers.is_empty() { Ok(()) } else { write!(f, " ({})", list(&self.blockers)) }
+        write!(f, "{} {tasks} remaining: {}", self.remaining.len(), join_names(&self.remaining))?;
+        if self.blockers.is_empty() {
+            Ok(())
+        } else {
+            write!(f, " ({})", join_names(&self.blockers))
+        }
     }
 }
 

@@ -30,11 +30,11 @@ impl InspectFlags {
                 Err(error) => errors.push(error),
             }
         }
-        self.pretty.print(&nodes, errors, swarm_docker_types::node::node, pretty)
+        self.pretty.print(&nodes, errors, swarm_docker_types::node::node, format_node)
     }
 }
 
-fn pretty(node: &Node) -> String {
+fn format_node(node: &Node) -> String {
     let spec = node.spec.clone().unwrap_or_default();
     let status = node.status.clone().unwrap_or_default();
     let description = node.description.clone().unwrap_or_default();

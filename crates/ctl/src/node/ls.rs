@@ -53,9 +53,9 @@ impl LsFlags {
         nodes.retain(|node| matches_filters(node, &filters));
         nodes.sort_by(|a, b| natural_cmp(a.hostname(), b.hostname()));
         let root_ca = get_cluster(client).await?.root_ca.unwrap_or_default();
-        let root_ca = root_ca.rotation.map_or(root_ca.digest, |rotation| rotation.digest);
-        let rows = nodes.iter().map(|node| row(node, &self_id, &root_ca)).collect();
-        Listing { columns: COLUMNS, rows, key: "ID" }.print(&self.list)
+        let root_digest = root_ca.rotation.map_or(root_ca.digest, |rotation| rotation.digest);
+        let rows = nodes.iter().map(|node| row(node, &self_id, &root_digest)).collect();
+        Listing { columns: COLUMNS, rows, quiet_field: "ID" }.print(&self.list)
     }
 }
 
@@ -112,9 +112,9 @@ fn row(node: &Node, self_id: &str, root_digest: &str) -> Value {
     let skew = format_skew(status.clock_skew_ms);
     let disk_available =
         status.disk.map(|disk_available| disk_available.available).unwrap_or_default();
-    let clock = if skew.is_empty() { skew.clone() } else { format!("clock {skew}") };
+    let clock_remark = if skew.is_empty() { skew.clone() } else { format!("clock {skew}") };
     let remarks: Vec<&str> =
-        [clock.as_str(), &disk_available].into_iter().filter(|n| !n.is_empty()).collect();
+        [clock_remark.as_str(), &disk_available].into_iter().filter(|n| !n.is_empty()).collect();
     let annotated_state = match remarks.as_slice() {
         [] => state.clone(),
         remarks => format!("{state} ({})", remarks.join(", ")),
@@ -169,7 +169,7 @@ mod tests {
         let node = Node { description: Some(description), ..Node::default() };
         assert_eq!(row(&node, "", "new")["TLSStatus"], "Ready");
         assert_eq!(row(&node, "", "newer")["TLSStatus"], "Needs Rotation");
-        let filter = |text: &str| crate::filter::tests::set(&[text]);
+        let filter = |text: &str| crate::filter::tests::filter_set(&[text]);
         assert!(matches_filters(&node, &filter("membership=accepted")));
         assert!(!matches_filters(&node, &filter("membership=pending")));
     }

@@ -59,6 +59,6 @@ impl StatsFlags {
             row
         });
         let columns = if self.usage.has_history() { HISTORY_COLUMNS } else { COLUMNS };
-        Listing { columns, rows: rows.collect(), key: "ID" }.print(&self.usage.list)
+        Listing { columns, rows: rows.collect(), quiet_field: "ID" }.print(&self.usage.list)
     }
 }

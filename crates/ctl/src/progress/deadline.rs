@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swarm_api::time::{or_default, to_std};
+use swarm_api::time::{to_std, to_std_or};
 use swarm_api::{Service, Task, TaskState};
 
 /// Returns the longest expected time without a task state change: the update or rollback delay, the restart delay, the
@@ -14,21 +14,26 @@ pub fn max_expected_delay(service: &Service) -> Duration {
     let updates = [&spec.update, &spec.rollback].into_iter().flatten();
     let update_delays = updates.map(|u| or_zero(u.delay.as_ref()) + or_zero(u.monitor.as_ref()));
     let task = spec.task.as_ref();
-    let restart = task.and_then(|t| t.restart).and_then(|r| r.delay);
+    let restart_delay = task.and_then(|t| t.restart).and_then(|r| r.delay);
     let container = task.and_then(|t| t.container.as_ref());
-    let health = container.and_then(|c| c.healthcheck.as_ref()).map_or(Duration::ZERO, |check| {
-        let attempt = or_default(check.interval.as_ref(), Duration::ZERO)
-            .saturating_add(or_zero(check.timeout.as_ref()));
-        or_zero(check.start_period.as_ref())
-            .saturating_add(attempt.saturating_mul(check.retries.max(1)))
-    });
-    let stop = container.map_or(Duration::ZERO, |c| or_zero(c.stop_grace_period.as_ref()));
-    update_delays.chain([or_zero(restart.as_ref()), health, stop]).max().unwrap_or_default()
+    let health_delay =
+        container.and_then(|c| c.healthcheck.as_ref()).map_or(Duration::ZERO, |check| {
+            let attempt = to_std_or(check.interval.as_ref(), Duration::ZERO)
+                .saturating_add(or_zero(check.timeout.as_ref()));
+            or_zero(check.start_period.as_ref())
+                .saturating_add(attempt.saturating_mul(check.retries.max(1)))
+        });
+    let stop_grace_period =
+        container.map_or(Duration::ZERO, |c| or_zero(c.stop_grace_period.as_ref()));
+    update_delays
+        .chain([or_zero(restart_delay.as_ref()), health_delay, stop_grace_period])
+        .max()
+        .unwrap_or_default()
 }
 
 /// Returns whether a task is in a long-running operation: running a job or pulling an image. Nodes abort stalled pulls
 /// automatically.
-pub fn is_busy(service: &Service, tasks: &[&Task]) -> bool {
+pub fn has_long_running_task(service: &Service, tasks: &[&Task]) -> bool {
     let is_busy_state = |state| match state {
         TaskState::Preparing => true,
         TaskState::Running => service.job_status.is_some(),

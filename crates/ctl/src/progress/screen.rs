@@ -30,27 +30,27 @@ pub struct ServiceView<'a> {
 /// Progress display.
 pub struct Screen {
     quiet: bool,
-    terminal: bool,
+    is_terminal: bool,
     /// Whether to display a single service in detail instead of one line per service.
-    single: bool,
+    is_single_service: bool,
     /// Number of lines to overwrite on the next redraw.
     lines_drawn: usize,
     /// Last printed text for each line key, used if stdout is not a terminal.
     last_lines: BTreeMap<String, String>,
     /// Messages already printed, by service name.
-    printed: BTreeMap<String, Vec<String>>,
+    printed_messages: BTreeMap<String, Vec<String>>,
 }
 
 impl Screen {
     /// Creates an empty display.
-    pub fn new(quiet: bool, single: bool) -> Self {
+    pub fn new(quiet: bool, is_single_service: bool) -> Self {
         Screen {
             quiet,
-            terminal: output::is_terminal(),
-            single,
+            is_terminal: output::stdout_is_terminal(),
+            is_single_service,
             lines_drawn: 0,
             last_lines: BTreeMap::new(),
-            printed: BTreeMap::new(),
+            printed_messages: BTreeMap::new(),
         }
     }
 
@@ -60,11 +60,15 @@ impl Screen {
             return Ok(());
         }
         let messages = self.new_messages(services);
-        let lines: Vec<(String, String)> = match (self.single, services) {
-            (true, [service]) => detail_lines(service.progress, self.terminal),
+        let lines: Vec<(String, String)> = match (self.is_single_service, services) {
+            (true, [service]) => detail_lines(service.progress, self.is_terminal),
             _ => services.iter().map(|s| (s.name.to_owned(), summary_line(s))).collect(),
         };
-        if self.terminal { self.redraw(&messages, &lines) } else { self.append(&messages, lines) }
+        if self.is_terminal {
+            self.redraw(&messages, &lines)
+        } else {
+            self.print_changed_lines(&messages, lines)
+        }
     }
 
     /// Returns the messages that have not been printed yet. A finished service retains its final messages, which are
@@ -72,7 +76,7 @@ impl Screen {
     fn new_messages(&mut self, services: &[ServiceView<'_>]) -> Vec<String> {
         let mut messages = Vec::new();
         for s in services {
-            let printed = self.printed.entry(s.name.to_owned()).or_default();
+            let printed = self.printed_messages.entry(s.name.to_owned()).or_default();
             if *printed != s.progress.messages {
                 messages.extend(s.progress.messages.iter().cloned());
                 printed.clone_from(&s.progress.messages);
@@ -103,7 +107,11 @@ impl Screen {
         Ok(out.flush()?)
     }
 
-    fn append(&mut self, messages: &[String], lines: Vec<(String, String)>) -> Result<()> {
+    fn print_changed_lines(
+        &mut self,
+        messages: &[String],
+        lines: Vec<(String, String)>,
+    ) -> Result<()> {
         for line in messages {
             output::line(line)?;
         }
@@ -118,8 +126,8 @@ impl Screen {
 }
 
 /// Returns the detailed view of one service as `(key, line)` pairs.
-fn detail_lines(progress: &Progress, terminal: bool) -> Vec<(String, String)> {
-    let (done, desired) = progress.overall;
+fn detail_lines(progress: &Progress, is_terminal: bool) -> Vec<(String, String)> {
+    let (done, desired) = progress.done_and_desired;
     let overall = match progress {
         Progress { is_job: true, .. } => format!("job progress: {done} out of {desired} complete"),
         Progress { rolling_back: true, .. } => {
@@ -130,14 +138,14 @@ fn detail_lines(progress: &Progress, terminal: bool) -> Vec<(String, String)> {
     let mut lines = vec![("overall".to_owned(), overall)];
     if progress.slots.len() <= MAX_BARS {
         for slot in &progress.slots {
-            lines.push((slot.label.clone(), slot_line(slot, desired, terminal)));
+            lines.push((slot.label.clone(), slot_line(slot, desired, is_terminal)));
         }
-    } else if !progress.reasons().is_empty() {
-        lines.push(("reasons".into(), format!("not running{}", progress.reasons())));
+    } else if !progress.reasons_suffix().is_empty() {
+        lines.push(("reasons".into(), format!("not running{}", progress.reasons_suffix())));
     }
     if let Status::Stabilizing { remaining, total } = &progress.status {
         // Without a terminal, a countdown would print a new line every second.
-        let seconds = ceil_seconds(if terminal { *remaining } else { *total });
+        let seconds = ceil_seconds(if is_terminal { *remaining } else { *total });
         let text = format!("verify: Waiting {seconds} seconds to verify that tasks are stable...");
         lines.push(("verify".into(), text));
     }
@@ -148,20 +156,21 @@ fn ceil_seconds(time: Duration) -> u64 {
     time.as_secs() + u64::from(time.subsec_nanos() > 0)
 }
 
-fn slot_line(slot: &Slot, desired: u64, terminal: bool) -> String {
+fn slot_line(slot: &Slot, desired: u64, is_terminal: bool) -> String {
     let numbered = slot.label.parse::<u64>().is_ok();
-    let label = if numbered && slot.label.len() < swarm_api::id::SHORT_LEN {
+    let label = if numbered && slot.label.len() < swarm_api::id::SHORT_ID_LEN {
         format!("{}/{desired}", slot.label)
     } else {
         slot.label.clone()
     };
     let name = state(slot.state);
     // Without a terminal, earlier failures were already printed on separate lines.
-    let reason = if terminal || is_current_reason(slot.state) { slot.reason.as_str() } else { "" };
+    let reason =
+        if is_terminal || is_current_reason(slot.state) { slot.reason.as_str() } else { "" };
     if !reason.is_empty() {
         return format!("{label}: {name}: {}", reason.replace('\n', " "));
     }
-    if terminal {
+    if is_terminal {
         format!("{label}: {name:<9} {}", progress_bar(slot.state))
     } else {
         format!("{label}: {name}")
@@ -195,7 +204,7 @@ fn progress_bar(task_state: TaskState) -> String {
 
 /// Returns the one-line summary used when several services are displayed.
 fn summary_line(view: &ServiceView<'_>) -> String {
-    let (done, desired) = view.progress.overall;
+    let (done, desired) = view.progress.done_and_desired;
     let name = view.name;
     match &view.progress.status {
         Status::Done if view.progress.is_job => format!("{name}: job complete"),
@@ -205,7 +214,7 @@ fn summary_line(view: &ServiceView<'_>) -> String {
             format!("{name}: {done} out of {desired} tasks: verifying stability")
         }
         Status::InProgress => {
-            format!("{name}: {done} out of {desired} tasks{}", view.progress.reasons())
+            format!("{name}: {done} out of {desired} tasks{}", view.progress.reasons_suffix())
         }
     }
 }
@@ -216,7 +225,7 @@ mod tests {
 
     fn sample_progress() -> Progress {
         Progress {
-            overall: (1, 2),
+            done_and_desired: (1, 2),
             slots: vec![
                 Slot { label: "1".into(), state: TaskState::Running, reason: String::new() },
                 Slot {

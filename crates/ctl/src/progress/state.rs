@@ -7,7 +7,7 @@ use swarm_api::{
     RestartCondition, RestartPolicy, Service, ServiceCounts, Task, TaskState, UpdateState, defaults,
 };
 
-use crate::task_list::reason;
+use crate::task_list::status_reason;
 
 /// Extra time for the manager, which monitors the tasks for the same period and may finish slightly later.
 const MONITOR_GRACE: Duration = Duration::from_secs(2);
@@ -72,7 +72,7 @@ pub struct Slot {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Progress {
     /// Number of converged tasks and number of desired tasks.
-    pub overall: (u64, u64),
+    pub done_and_desired: (u64, u64),
     /// Whether the service is being rolled back.
     pub rolling_back: bool,
     /// Whether the service is a job, which requires its tasks to complete.
@@ -87,7 +87,7 @@ pub struct Progress {
 
 impl Progress {
     /// Formats the distinct reasons of non-running slots as a single-line suffix.
-    pub fn reasons(&self) -> String {
+    pub fn reasons_suffix(&self) -> String {
         let reasons: BTreeSet<&str> = self
             .slots
             .iter()
@@ -106,16 +106,16 @@ impl Progress {
 #[derive(Debug)]
 pub struct ProgressState {
     rollback_requested: bool,
-    verify: bool,
+    verify_stability: bool,
     max_failures: Option<usize>,
     /// IDs of the tasks that existed at the start of the wait. The cause of their failures may have been fixed since.
-    initial_tasks: Option<BTreeSet<String>>,
+    initial_task_ids: Option<BTreeSet<String>>,
     stable_since: Option<Duration>,
     rolling_back: bool,
     /// Reason for the rollback, which later manager messages omit.
     rollback_reason: String,
     /// Failures already reported. Identical failures of a slot are reported once.
-    reported: BTreeSet<String>,
+    reported_failures: BTreeSet<String>,
     /// Most recent update status message.
     last_update_message: String,
 }
@@ -124,39 +124,43 @@ type Slots<'a> = BTreeMap<(u64, &'a str), Vec<&'a Task>>;
 
 impl ProgressState {
     /// Creates the initial state. With `verify`, tasks must remain running for the service's monitor period.
-    pub fn new(rollback_requested: bool, verify: bool, max_failures: Option<usize>) -> Self {
+    pub fn new(
+        rollback_requested: bool,
+        verify_stability: bool,
+        max_failures: Option<usize>,
+    ) -> Self {
         ProgressState {
             rollback_requested,
-            verify,
+            verify_stability,
             max_failures,
-            initial_tasks: None,
+            initial_task_ids: None,
             stable_since: None,
             rolling_back: rollback_requested,
             rollback_reason: String::new(),
-            reported: BTreeSet::new(),
+            reported_failures: BTreeSet::new(),
             last_update_message: String::new(),
         }
     }
 
     /// Updates the state with an observation and returns the current progress.
     pub fn advance(&mut self, observation: &Observation<'_>) -> Progress {
-        self.initial_tasks
+        self.initial_task_ids
             .get_or_insert_with(|| observation.tasks.iter().map(|t| t.id.clone()).collect());
         if let Some(status) = &observation.service.job_status {
             return self.job_progress(observation, status);
         }
-        let slots = by_slot(observation.tasks);
+        let slots = group_by_slot(observation.tasks);
         let restart = restart_policy(observation.service);
         let desired = observation.service.replicas().unwrap_or(observation.counts.desired);
         let mut messages = self.new_failures(observation.tasks);
-        let done = slots.values().filter(|tasks| is_done(tasks, &restart)).count() as u64;
+        let done = slots.values().filter(|tasks| is_slot_done(tasks, &restart)).count() as u64;
         let all_done = done >= desired;
         let status = self
             .check_update(observation.service, all_done, &mut messages)
             .or_else(|| self.check_slots(&slots, &restart))
             .unwrap_or_else(|| self.check_stability(observation, desired, all_done, &mut messages));
         Progress {
-            overall: (done.min(desired), desired),
+            done_and_desired: (done.min(desired), desired),
             rolling_back: self.rolling_back,
             is_job: false,
             slots: slots
@@ -174,7 +178,7 @@ impl ProgressState {
         let mut messages = Vec::new();
         for task in tasks.iter().filter(|t| has_failed(t)) {
             let text = describe_failure(task);
-            if self.reported.insert(text.clone()) {
+            if self.reported_failures.insert(text.clone()) {
                 messages.push(text);
             }
         }
@@ -185,7 +189,7 @@ impl ProgressState {
     fn check_update(
         &mut self,
         service: &Service,
-        done: bool,
+        all_done: bool,
         messages: &mut Vec<String>,
     ) -> Option<Status> {
         let update_status = service.update_status.as_ref()?;
@@ -204,7 +208,7 @@ impl ProgressState {
                 None
             }
             UpdateState::RollbackCompleted if self.rollback_requested => {
-                done.then_some(Status::Done)
+                all_done.then_some(Status::Done)
             }
             UpdateState::RollbackCompleted => {
                 // The reason is unknown if the rollback was already complete when first observed.
@@ -212,7 +216,7 @@ impl ProgressState {
                     if self.rollback_reason.is_empty() { message } else { &self.rollback_reason };
                 Some(self.update_failed("service rolled back", cause))
             }
-            UpdateState::UpdateCompleted => done.then_some(Status::Done),
+            UpdateState::UpdateCompleted => all_done.then_some(Status::Done),
             UpdateState::Updating | UpdateState::UpdateNone => {
                 // A longer message explains why the update is waiting.
                 if message.len() > DEFAULT_UPDATE_MESSAGE.len()
@@ -228,7 +232,8 @@ impl ProgressState {
 
     /// Builds the status of a failed update, including the reported task failures.
     fn update_failed(&self, summary: &str, message: &str) -> Status {
-        let failures: String = self.reported.iter().map(|text| format!("; {text}")).collect();
+        let failures: String =
+            self.reported_failures.iter().map(|text| format!("; {text}")).collect();
         Status::Failed(format!("{summary}: {message}{failures}"))
     }
 
@@ -246,14 +251,14 @@ impl ProgressState {
         let always_restarts = restart.condition() == RestartCondition::Any;
         let has_exited =
             |t: &Task| has_failed(t) || (always_restarts && t.state() == TaskState::Complete);
-        let failed: Vec<_> = tasks.iter().filter(|t| has_exited(t)).collect();
-        let newest = failed.first()?;
-        let is_initial = self.initial_tasks.as_ref().is_some_and(|ids| ids.contains(&newest.id));
+        let exited: Vec<_> = tasks.iter().filter(|t| has_exited(t)).collect();
+        let newest = exited.first()?;
+        let is_initial = self.initial_task_ids.as_ref().is_some_and(|ids| ids.contains(&newest.id));
         let is_running = tasks.first().is_some_and(|task| task.state() == TaskState::Running);
-        if is_running || is_initial || self.max_failures.is_none_or(|limit| failed.len() < limit) {
+        if is_running || is_initial || self.max_failures.is_none_or(|limit| exited.len() < limit) {
             return None;
         }
-        let count = failed.len();
+        let count = exited.len();
         if !has_failed(newest) {
             let text = format!(
                 "{}: process exited successfully {count} times and is restarted each time: if \
@@ -284,7 +289,7 @@ impl ProgressState {
             return Status::InProgress;
         }
         let total = match desired {
-            _ if !self.verify => Duration::ZERO,
+            _ if !self.verify_stability => Duration::ZERO,
             0 if observation.service.is_global() => GLOBAL_TASKS_DELAY,
             0 => Duration::ZERO,
             _ => monitor_period(observation.service, self.rolling_back),
@@ -309,11 +314,11 @@ fn monitor_period(service: &Service, rolling_back: bool) -> Duration {
     let spec = service.spec.as_ref();
     let config =
         spec.and_then(|s| if rolling_back { s.rollback.as_ref() } else { s.update.as_ref() });
-    swarm_api::time::or_default(config.and_then(|c| c.monitor.as_ref()), defaults::UPDATE_MONITOR)
+    swarm_api::time::to_std_or(config.and_then(|c| c.monitor.as_ref()), defaults::UPDATE_MONITOR)
 }
 
 /// Groups tasks by slot, newest first, excluding tasks that are pending removal.
-fn by_slot<'a>(tasks: &[&'a Task]) -> Slots<'a> {
+fn group_by_slot<'a>(tasks: &[&'a Task]) -> Slots<'a> {
     let mut slots = Slots::new();
     for task in tasks.iter().filter(|t| t.desired_state() < TaskState::Remove) {
         let node = if task.slot == 0 { task.node_id.as_str() } else { "" };
@@ -341,14 +346,14 @@ fn has_failed(task: &Task) -> bool {
 /// Formats the state and error of a failed task.
 fn failure_reason(task: &Task) -> String {
     let state = swarm_docker_types::task::state(task.state());
-    match reason(task) {
+    match status_reason(task) {
         "" => state.to_owned(),
         message => format!("{state}: {message}"),
     }
 }
 
 /// Returns whether the slot's task is running or has completed successfully.
-fn is_done(tasks: &[&Task], restart: &RestartPolicy) -> bool {
+fn is_slot_done(tasks: &[&Task], restart: &RestartPolicy) -> bool {
     let Some(task) = tasks.first() else { return false };
     match task.state() {
         TaskState::Running => task.desired_state() == TaskState::Running,
@@ -388,7 +393,7 @@ fn slot_status(number: u64, node: &str, tasks: &[&Task]) -> Slot {
         if number == 0 { swarm_api::id::short(node).to_owned() } else { number.to_string() };
     let task = tasks.first();
     let state = task.map_or(TaskState::New, |t| t.state());
-    let mut message = task.map_or("", |t| reason(t)).to_owned();
+    let mut message = task.map_or("", |t| status_reason(t)).to_owned();
     // Fall back to the failure of the previous task, which explains the restart.
     if message.is_empty()
         && state < TaskState::Running

@@ -58,7 +58,7 @@ impl ChangeWatcher {
     }
 
     /// Waits until the next refresh is due.
-    pub async fn next(&mut self, counting_down: bool) {
+    pub async fn wait_for_refresh(&mut self, counting_down: bool) {
         let Some(stream) = &mut self.stream else {
             sleep(if counting_down { COUNTDOWN_INTERVAL } else { POLL_INTERVAL }).await;
             return;

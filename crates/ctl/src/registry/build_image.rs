@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail};
 use crate::client::Client;
 use crate::engine::Engine;
 use crate::engine::json_progress::ProgressOutput;
-use crate::registry_auth::blocking;
+use crate::registry_auth::run_blocking;
 use crate::{image, output, service};
 
 /// Image name; must match the name in `registry.sh`.
@@ -27,17 +27,17 @@ pub async fn ensure_image(client: &Client) -> Result<&'static str> {
     output::diagnostic("Building registry image from the Debian docker-registry package");
     let dir = tempfile::tempdir()?;
     let archive = dir.path().join("registry.tar");
-    let (scripts, out) = (dir.path().to_owned(), archive.clone());
-    blocking(move || run_build_script(&scripts, &out)).await?;
+    let (script_dir, archive_path) = (dir.path().to_owned(), archive.clone());
+    run_blocking(move || run_build_script(&script_dir, &archive_path)).await?;
     image::load(&Engine::new(client, None), Some(&archive), ProgressOutput::Quiet).await?;
     Ok(IMAGE)
 }
 
-fn run_build_script(dir: &Path, out: &Path) -> Result<()> {
+fn run_build_script(dir: &Path, archive_path: &Path) -> Result<()> {
     for (name, text) in SCRIPTS {
         std::fs::write(dir.join(name), text)?;
     }
-    let result = Command::new("sh").arg(dir.join("registry.sh")).arg(out).output();
+    let result = Command::new("sh").arg(dir.join("registry.sh")).arg(archive_path).output();
     let result = result.context("failed to run sh")?;
     if result.status.success() {
         return Ok(());

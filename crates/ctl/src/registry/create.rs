@@ -17,15 +17,15 @@ use tokio::time::{Instant, sleep};
 
 use super::build_image::ensure_image;
 use super::rm;
-use crate::client::{Client, call, local_response};
+use crate::client::{Client, call, into_local_response};
 use crate::progress::{self, TimeoutFlag, WaitTarget};
-use crate::registry_auth::cluster::{LABEL, NAME};
+use crate::registry_auth::cluster::{OWNER_LABEL, REGISTRY_SERVICE};
 use crate::service::image;
 use crate::{output, service};
 
 /// Directory in which the registry container stores images.
 const STORAGE_PATH: &str = "/var/lib/registry";
-const PORT: u16 = 5000;
+const DEFAULT_PORT: u16 = 5000;
 /// Name of the secret that contains the registry configuration.
 const CONFIG_SECRET: &str = "registry.yml";
 /// Name of the secret that contains the TLS certificate and key.
@@ -37,7 +37,7 @@ const USER: &str = "swarm";
 /// Default placement constraint. The registry runs on a manager because its node can replace any stored image.
 const DEFAULT_CONSTRAINT: &str = "node.role==manager";
 /// Minimum bcrypt cost. The password is random, so it cannot be guessed, and it is verified on every request.
-const HASH_COST: u32 = 4;
+const BCRYPT_COST: u32 = 4;
 /// Maximum time for the registry to respond after its tasks have started.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -59,7 +59,7 @@ pub struct CreateFlags {
     #[arg(long, value_name = "CONSTRAINT", default_value = DEFAULT_CONSTRAINT)]
     constraint: Vec<String>,
     /// Port to publish on all nodes
-    #[arg(long, default_value_t = PORT)]
+    #[arg(long, default_value_t = DEFAULT_PORT)]
     port: u16,
     /// Additional hostname that clients outside the cluster use to reach the registry
     #[arg(long, value_name = "NAME")]
@@ -82,11 +82,11 @@ impl CreateFlags {
             );
         }
         let names = self.hostnames(client).await?;
-        let host = |name: &String| match name.contains(':') {
+        let with_port = |name: &String| match name.contains(':') {
             true => format!("[{name}]:{}", self.port),
             false => format!("{name}:{}", self.port),
         };
-        let hosts: Vec<String> = names.iter().map(host).collect();
+        let hosts: Vec<String> = names.iter().map(with_port).collect();
         let (certificate_pem, key) = registry_certificate(names, SystemTime::now())?;
         let auth = RegistryAuth {
             registry: hosts[0].clone(),
@@ -94,19 +94,19 @@ impl CreateFlags {
             password: id::random_id(),
             ..RegistryAuth::default()
         };
-        let files = [
-            (CONFIG_SECRET, config()),
+        let secret_files = [
+            (CONFIG_SECRET, registry_config()),
             (CERTIFICATE_SECRET, format!("{certificate_pem}{}", *key)),
-            (HTPASSWD_SECRET, format!("{USER}:{}\n", bcrypt::hash(&auth.password, HASH_COST)?)),
+            (HTPASSWD_SECRET, format!("{USER}:{}\n", bcrypt::hash(&auth.password, BCRYPT_COST)?)),
         ];
         let image = match &self.image {
             Some(image) => image.clone(),
             None => ensure_image(client).await?.to_owned(),
         };
-        let mut spec = self.spec(&image)?;
+        let mut spec = self.service_spec(&image)?;
         let registry = ClusterRegistry { hosts, certificate_pem, auth: Some(auth.clone()) };
         call!(client, set_registry, SetRegistryRequest { registry: Some(registry) })?;
-        let service_id = match create_service(client, files, &mut spec).await {
+        let service_id = match create_service(client, secret_files, &mut spec).await {
             Ok(service_id) => service_id,
             Err(error) => {
                 // Clean up so that leftover objects do not block the next attempt.
@@ -114,8 +114,8 @@ impl CreateFlags {
                 return Err(error);
             }
         };
-        let targets = vec![WaitTarget::converge(&service_id, NAME)];
-        progress::wait(client, targets, self.timeout.options(false)).await?;
+        let targets = vec![WaitTarget::converge(&service_id, REGISTRY_SERVICE)];
+        progress::wait(client, targets, self.timeout.to_wait_options(false)).await?;
         wait_until_ready(client, &auth).await?;
         Ok(output::line(format_args!("{}/", auth.registry))?)
     }
@@ -131,7 +131,8 @@ impl CreateFlags {
             [Some(node.hostname().to_owned()), address]
         });
         let loopback = ["localhost", "127.0.0.1"].map(str::to_owned).into_iter();
-        let is_valid = |text: &String| name::validate_hostname(text).is_ok() || text.contains(':');
+        let is_valid =
+            |text: &String| name::validate_container_hostname(text).is_ok() || text.contains(':');
         let candidates = loopback.chain(self.host.iter().cloned()).chain(manager_names.flatten());
         let mut names: Vec<String> = Vec::new();
         for name in candidates.filter(is_valid) {
@@ -142,36 +143,36 @@ impl CreateFlags {
         Ok(names)
     }
 
-    fn spec(&self, image: &str) -> Result<ServiceSpec> {
-        let mount = match self.volume.as_deref().unwrap_or(NAME) {
+    fn service_spec(&self, image: &str) -> Result<ServiceSpec> {
+        let mount = match self.volume.as_deref().unwrap_or(REGISTRY_SERVICE) {
             mount_spec if mount_spec.contains('=') => mount_spec.to_owned(),
             path if path.starts_with('/') => format!("type=bind,source={path}"),
             name => format!("type=volume,source={name}"),
         };
-        let secret = |file| format!("source={file},target={file},mode=0400");
-        let config = format!("/run/secrets/{CONFIG_SECRET}");
+        let secret_flag = |file| format!("source={file},target={file},mode=0400");
+        let config_path = format!("/run/secrets/{CONFIG_SECRET}");
         let constraints = self.constraint.iter().flat_map(|rule| ["--constraint", rule.as_str()]);
         let constraints: Vec<&str> = constraints.collect();
         let flags = [
             "--name",
-            NAME,
+            REGISTRY_SERVICE,
             "--label",
-            &format!("{LABEL}=true"),
+            &format!("{OWNER_LABEL}=true"),
             "--replicas",
             &self.replicas.to_string(),
             "--publish",
-            &format!("{}:{PORT}", self.port),
+            &format!("{}:{DEFAULT_PORT}", self.port),
             "--mount",
             &format!("{mount},target={STORAGE_PATH}"),
             "--secret",
-            &secret(CONFIG_SECRET),
+            &secret_flag(CONFIG_SECRET),
             "--secret",
-            &secret(CERTIFICATE_SECRET),
+            &secret_flag(CERTIFICATE_SECRET),
             "--secret",
-            &secret(HTPASSWD_SECRET),
+            &secret_flag(HTPASSWD_SECRET),
             image,
             "serve",
-            &config,
+            &config_path,
         ];
         service::spec_from_args(&[&constraints[..], &flags].concat())
     }
@@ -180,11 +181,11 @@ impl CreateFlags {
 /// Creates the secrets and the service. Returns the service ID.
 async fn create_service(
     client: &Client,
-    files: [(&str, String); 3],
+    secret_files: [(&str, String); 3],
     spec: &mut ServiceSpec,
 ) -> Result<String> {
-    for (name, text) in files {
-        let labels = BTreeMap::from([(LABEL.to_owned(), "true".to_owned())]);
+    for (name, text) in secret_files {
+        let labels = BTreeMap::from([(OWNER_LABEL.to_owned(), "true".to_owned())]);
         let spec = SecretSpec {
             annotations: Some(Annotations { name: name.to_owned(), labels }),
             data: text.into_bytes(),
@@ -200,8 +201,8 @@ async fn create_service(
 }
 
 /// Returns the registry configuration as JSON, which is also valid YAML.
-fn config() -> String {
-    let (certificate, users) =
+fn registry_config() -> String {
+    let (certificate_path, htpasswd_path) =
         (format!("/run/secrets/{CERTIFICATE_SECRET}"), format!("/run/secrets/{HTPASSWD_SECRET}"));
     json!({
         "version": "0.1",
@@ -211,12 +212,12 @@ fn config() -> String {
             "delete": { "enabled": true },
         },
         "http": {
-            "addr": format!(":{PORT}"),
+            "addr": format!(":{DEFAULT_PORT}"),
             // All replicas must share this secret because an upload can span several of them.
             "secret": id::random_id(),
-            "tls": { "certificate": certificate, "key": certificate },
+            "tls": { "certificate": certificate_path, "key": certificate_path },
         },
-        "auth": { "htpasswd": { "realm": NAME, "path": users } },
+        "auth": { "htpasswd": { "realm": REGISTRY_SERVICE, "path": htpasswd_path } },
     })
     .to_string()
 }
@@ -226,7 +227,7 @@ async fn wait_until_ready(client: &Client, auth: &RegistryAuth) -> Result<()> {
     let started = Instant::now();
     loop {
         let request = CheckRegistryAuthRequest { auth: Some(auth.clone()) };
-        match local_response(client.images().check_registry_auth(request).await) {
+        match into_local_response(client.images().check_registry_auth(request).await) {
             Ok(_) => return Ok(()),
             Err(error) if started.elapsed() >= STARTUP_TIMEOUT => {
                 return Err(error)
@@ -251,13 +252,13 @@ mod tests {
 
     fn mount(volume: &[&str]) -> swarm_api::Mount {
         let cli = TestCli::parse_from(std::iter::once(&"create").chain(volume));
-        let spec = cli.flags.spec("registry:2").unwrap();
+        let spec = cli.flags.service_spec("registry:2").unwrap();
         spec.task.unwrap().container.unwrap().mounts.remove(0)
     }
 
     #[test]
     fn volume_flag_accepts_name_path_or_mount() {
-        assert_eq!(mount(&[]).source, NAME);
+        assert_eq!(mount(&[]).source, REGISTRY_SERVICE);
         assert_eq!(mount(&["--volume", "own"]).source, "own");
         let dir = mount(&["--volume", "/mnt/shared"]);
         assert_eq!((dir.source.as_str(), dir.target.as_str()), ("/mnt/shared", STORAGE_PATH));

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::client::Client;
 use crate::inspect::{self, FormatFlags};
-use crate::registry_auth::cluster::{NAME, cluster_registry};
+use crate::registry_auth::cluster::{REGISTRY_SERVICE, cluster_registry};
 
 /// Options for `registry inspect`.
 #[derive(Args, Debug)]
@@ -23,7 +23,7 @@ impl InspectFlags {
         let details = json!({
             "Registry": auth.registry,
             "Hosts": registry.hosts,
-            "Service": NAME,
+            "Service": REGISTRY_SERVICE,
             "Username": auth.username,
             "Password": auth.password,
             "Certificate": registry.certificate_pem,

@@ -8,7 +8,7 @@ use swarm_api::{GetRegistryRequest, GetServiceRequest};
 use crate::client::{Client, call};
 use crate::error::is_not_found;
 use crate::listing::{Column, ListFlags, Listing};
-use crate::registry_auth::cluster::NAME;
+use crate::registry_auth::cluster::REGISTRY_SERVICE;
 
 const COLUMNS: &[Column] =
     &[("REGISTRY", "Registry"), ("SERVICE", "Service"), ("REPLICAS", "Replicas")];
@@ -25,7 +25,7 @@ impl LsFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         let mut rows = Vec::new();
         if let Some(registry) = call!(client, get_registry, GetRegistryRequest {})?.registry {
-            let request = GetServiceRequest { service: NAME.to_owned() };
+            let request = GetServiceRequest { service: REGISTRY_SERVICE.to_owned() };
             let counts = match call!(client, get_service, request) {
                 Ok(response) => response.counts.unwrap_or_default(),
                 // The registry service was removed manually.
@@ -34,10 +34,10 @@ impl LsFlags {
             };
             rows.push(json!({
                 "Registry": registry.hosts.first(),
-                "Service": NAME,
+                "Service": REGISTRY_SERVICE,
                 "Replicas": format!("{}/{}", counts.running, counts.desired),
             }));
         }
-        Listing { columns: COLUMNS, rows, key: "Registry" }.print(&self.list)
+        Listing { columns: COLUMNS, rows, quiet_field: "Registry" }.print(&self.list)
     }
 }

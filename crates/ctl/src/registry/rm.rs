@@ -13,7 +13,7 @@ use swarm_api::{
 use crate::client::{Client, call};
 use crate::error::{is_not_found, join_errors};
 use crate::output;
-use crate::registry_auth::cluster::{LABEL, NAME, cluster_registry};
+use crate::registry_auth::cluster::{OWNER_LABEL, REGISTRY_SERVICE, cluster_registry};
 
 /// Options for `registry rm`.
 #[derive(Args, Debug)]
@@ -24,13 +24,13 @@ impl RmFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         let existing = cluster_registry(client).await?;
         remove(client).await?;
-        Ok(output::line(existing.hosts.first().map_or(NAME, String::as_str))?)
+        Ok(output::line(existing.hosts.first().map_or(REGISTRY_SERVICE, String::as_str))?)
     }
 }
 
 /// Removes the registry service, secrets and cluster record, ignoring any that do not exist.
 pub async fn remove(client: &Client) -> Result<()> {
-    let labels = BTreeMap::from([(LABEL.to_owned(), "true".to_owned())]);
+    let labels = BTreeMap::from([(OWNER_LABEL.to_owned(), "true".to_owned())]);
     let filters = Some(Filters { labels, ..Filters::default() });
     let request = ListServicesRequest { filters: filters.clone(), ..Default::default() };
     let mut errors = Vec::new();

@@ -7,9 +7,9 @@ use swarm_api::{ClusterRegistry, GetRegistryRequest};
 use crate::client::{Client, call};
 
 /// Name of the registry service and of its image volume.
-pub const NAME: &str = swarm_api::stack::REGISTRY_NAME;
+pub const REGISTRY_SERVICE: &str = swarm_api::stack::REGISTRY_NAME;
 /// Label on all objects that belong to the registry.
-pub const LABEL: &str = swarm_api::stack::REGISTRY_LABEL;
+pub const OWNER_LABEL: &str = swarm_api::stack::REGISTRY_LABEL;
 
 /// Returns the cluster registry, including its credentials. Fails if none exists.
 pub async fn cluster_registry(client: &Client) -> Result<ClusterRegistry> {

@@ -20,7 +20,7 @@ const DOCKER_HUB_KEY: &str = "https://index.docker.io/v1/";
 /// Username that credential helpers use to mark an identity token.
 const TOKEN_USER: &str = "<token>";
 /// Response defined by the credential helper protocol for missing credentials.
-const NOT_FOUND: &str = "credentials not found in native keychain";
+const HELPER_NOT_FOUND: &str = "credentials not found in native keychain";
 
 /// Credential store backed by Docker's `config.json`.
 pub struct CredentialStore {
@@ -64,10 +64,10 @@ impl CredentialStore {
 
     /// Returns the credentials for `registry`, if any.
     pub fn get(&self, registry: &str) -> Result<Option<RegistryAuth>> {
-        if let Some(helper) = self.helper(registry) {
+        if let Some(helper) = self.helper_for(registry) {
             return get_from_helper(&helper, registry);
         }
-        let Some(entry) = self.entry(registry) else { return Ok(None) };
+        let Some(entry) = self.auths_entry(registry) else { return Ok(None) };
         let field = |name: &str| entry[name].as_str().unwrap_or_default().to_owned();
         let mut auth = RegistryAuth {
             registry: registry.to_owned(),
@@ -91,7 +91,7 @@ impl CredentialStore {
 
     /// Stores the credentials and returns their location.
     pub fn store(&mut self, auth: &RegistryAuth) -> Result<StorageLocation> {
-        if let Some(helper) = self.helper(&auth.registry) {
+        if let Some(helper) = self.helper_for(&auth.registry) {
             let payload = json!({
                 "ServerURL": server_key(&auth.registry), "Username": auth.username,
                 "Secret": auth.password,
@@ -110,7 +110,7 @@ impl CredentialStore {
     /// Removes the credentials for `registry`. Returns whether any existed.
     pub fn remove(&mut self, registry: &str) -> Result<bool> {
         let mut existed = false;
-        if let Some(helper) = self.helper(registry) {
+        if let Some(helper) = self.helper_for(registry) {
             existed = get_from_helper(&helper, registry)?.is_some();
             if existed {
                 run_helper(&helper, "erase", server_key(registry))?;
@@ -127,7 +127,7 @@ impl CredentialStore {
         Ok(existed)
     }
 
-    fn entry(&self, registry: &str) -> Option<&Value> {
+    fn auths_entry(&self, registry: &str) -> Option<&Value> {
         let auths = self.config.get("auths")?.as_object()?;
         let matches_host = |key: &String| parse_host(key).ok().as_deref() == Some(registry);
         auths
@@ -136,7 +136,7 @@ impl CredentialStore {
     }
 
     /// Returns the credential helper for `registry`, falling back to `credsStore`.
-    fn helper(&self, registry: &str) -> Option<String> {
+    fn helper_for(&self, registry: &str) -> Option<String> {
         let helpers = self.config.get("credHelpers").and_then(Value::as_object);
         let specific = helpers.and_then(|helpers| {
             helpers.get(server_key(registry)).or_else(|| helpers.get(registry))
@@ -203,7 +203,7 @@ fn run_helper(helper: &str, action: &str, input: &str) -> Result<Option<String>>
     if output.status.success() {
         return Ok(Some(stdout));
     }
-    if stdout == NOT_FOUND {
+    if stdout == HELPER_NOT_FOUND {
         return Ok(None);
     }
     let stderr = String::from_utf8_lossy(&output.stderr);

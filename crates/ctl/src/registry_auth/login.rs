@@ -7,8 +7,8 @@ use clap::Args;
 use swarm_api::{CheckRegistryAuthRequest, RegistryAuth};
 
 use super::credentials::{CredentialStore, StorageLocation};
-use super::{blocking, parse_host};
-use crate::client::{Client, local_response};
+use super::{parse_host, run_blocking};
+use crate::client::{Client, into_local_response};
 use crate::{input, output, terminal};
 
 /// Options for `login`.
@@ -39,15 +39,15 @@ impl LoginFlags {
     /// Verifies the credentials through the connected node, then stores them.
     pub async fn run(self, client: &Client) -> Result<()> {
         let registry = parse_host(&self.server)?;
-        let (username, password) = self.credentials().await?;
+        let (username, password) = self.read_credentials().await?;
         if username.is_empty() || password.is_empty() {
             bail!("username and password are required");
         }
         let auth = RegistryAuth { registry, username, password, ..RegistryAuth::default() };
         let request = CheckRegistryAuthRequest { auth: Some(auth.clone()) };
-        local_response(client.images().check_registry_auth(request).await)?;
+        into_local_response(client.images().check_registry_auth(request).await)?;
         if let StorageLocation::File(path) =
-            blocking(move || CredentialStore::open()?.store(&auth)).await?
+            run_blocking(move || CredentialStore::open()?.store(&auth)).await?
         {
             output::diagnostic(format_args!(
                 "warning: your password is stored unencrypted in {}; configure a credential \
@@ -59,7 +59,7 @@ impl LoginFlags {
     }
 
     /// Returns the username and password, prompting for missing values if stdin is a terminal.
-    async fn credentials(self) -> Result<(String, String)> {
+    async fn read_credentials(self) -> Result<(String, String)> {
         if self.password_stdin {
             let password = String::from_utf8(input::read("-").await?)?;
             let password = password.trim_end_matches(['\r', '\n']).to_owned();
@@ -71,7 +71,7 @@ impl LoginFlags {
                  --password-stdin"
             );
         }
-        blocking(move || {
+        run_blocking(move || {
             let username = match self.username {
                 Some(username) => username,
                 None => terminal::prompt_line("Username: ")?,

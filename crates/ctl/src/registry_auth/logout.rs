@@ -4,7 +4,7 @@ use anyhow::Result;
 use clap::Args;
 
 use super::credentials::CredentialStore;
-use super::{blocking, parse_host};
+use super::{parse_host, run_blocking};
 use crate::output;
 
 /// Options for `logout`.
@@ -20,7 +20,7 @@ impl LogoutFlags {
     pub async fn run(self) -> Result<()> {
         let registry = parse_host(&self.server)?;
         let name = registry.clone();
-        let existed = blocking(move || CredentialStore::open()?.remove(&name)).await?;
+        let existed = run_blocking(move || CredentialStore::open()?.remove(&name)).await?;
         let message = if existed { "Removing login credentials for" } else { "Not logged in to" };
         Ok(output::line(format_args!("{message} {registry}"))?)
     }

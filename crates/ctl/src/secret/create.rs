@@ -34,7 +34,7 @@ impl CreateFlags {
     /// Creates the secret and prints its ID.
     pub async fn run(self, client: &Client) -> Result<()> {
         reject_unsupported("--driver", self.driver.is_some())?;
-        swarm_api::name::validate_file(&self.name)?;
+        swarm_api::name::validate_secret_or_config(&self.name)?;
         let Some(file) = &self.file else { bail!("secret file is required (\"-\" for stdin)") };
         let data = input::read(file).await?;
         if data.is_empty() || data.len() >= MAX_DATA_SIZE {

@@ -29,11 +29,11 @@ impl InspectFlags {
                 Err(error) => errors.push(error),
             }
         }
-        self.pretty.print(&secrets, errors, swarm_docker_types::secret::secret, pretty)
+        self.pretty.print(&secrets, errors, swarm_docker_types::secret::secret, format_secret)
     }
 }
 
-fn pretty(secret: &Secret) -> String {
+fn format_secret(secret: &Secret) -> String {
     let meta = secret.meta.unwrap_or_default();
     let mut lines =
         vec![format!("ID:\t\t\t{}", secret.id), format!("Name:\t\t\t{}", secret.name())];

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use swarm_api::object::Stored;
 use swarm_api::{ListSecretsRequest, Secret};
 
-use crate::age::ago;
+use crate::age::format_ago;
 use crate::client::{Client, call};
 use crate::filter::{Filter, FilterKeys, FilterSet};
 use crate::labels;
@@ -39,13 +39,13 @@ impl LsFlags {
     /// Lists the secrets that match the filters.
     pub async fn run(self, client: &Client) -> Result<()> {
         let filters = FilterSet::from(self.filter.as_slice());
-        let request = ListSecretsRequest { filters: filters.request() };
+        let request = ListSecretsRequest { filters: filters.to_proto() };
         let mut secrets = call!(client, list_secrets, request)?.secrets;
         secrets.retain(|secret| filters.labels_match("label", secret.labels()));
         secrets.sort_by(|a, b| natural_cmp(a.name(), b.name()));
         let now = SystemTime::now();
         let rows = secrets.iter().map(|secret| row(secret, now)).collect();
-        Listing { columns: COLUMNS, rows, key: "ID" }.print(&self.list)
+        Listing { columns: COLUMNS, rows, quiet_field: "ID" }.print(&self.list)
     }
 }
 
@@ -55,8 +55,8 @@ fn row(secret: &Secret, now: SystemTime) -> Value {
         "ID": secret.id,
         "Name": secret.name(),
         "Driver": "",
-        "CreatedAt": ago(meta.created_at.as_ref(), now),
-        "UpdatedAt": ago(meta.updated_at.as_ref(), now),
+        "CreatedAt": format_ago(meta.created_at.as_ref(), now),
+        "UpdatedAt": format_ago(meta.updated_at.as_ref(), now),
         "Labels": labels::join(secret.labels()),
         "_Labels": secret.labels(),
     })

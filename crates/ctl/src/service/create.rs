@@ -9,7 +9,7 @@ use swarm_api::{
 };
 
 use super::flags::{SharedFlags, lists};
-use super::{image, is_scheduled, print_warnings};
+use super::{image, is_cron_job, print_warnings};
 use crate::client::{Client, call};
 use crate::dry_run::{self, Change};
 use crate::progress::{self, WaitTarget};
@@ -105,7 +105,7 @@ pub struct CreateFlags {
 
 impl CreateFlags {
     /// Builds the service spec from the options. The image is not yet pinned to a digest.
-    pub fn spec(&self) -> Result<ServiceSpec> {
+    pub fn to_spec(&self) -> Result<ServiceSpec> {
         let name = match &self.name {
             Some(name) => name.clone(),
             None => swarm_api::name::random(),
@@ -122,7 +122,7 @@ impl CreateFlags {
         };
         let mut spec = ServiceSpec {
             annotations: Some(Annotations { name, labels: labels::parse(&self.label)? }),
-            task: Some(self.task()?),
+            task: Some(self.task_spec()?),
             mode: Some(mode),
             ..ServiceSpec::default()
         };
@@ -134,7 +134,7 @@ impl CreateFlags {
         Ok(spec)
     }
 
-    fn task(&self) -> Result<TaskSpec> {
+    fn task_spec(&self) -> Result<TaskSpec> {
         for constraint in &self.constraint {
             Constraint::parse_satisfiable(constraint)?;
         }
@@ -144,7 +144,7 @@ impl CreateFlags {
             ..Placement::default()
         };
         let mut task = TaskSpec {
-            container: Some(self.container()?),
+            container: Some(self.container_spec()?),
             placement: (placement != Placement::default()).then_some(placement),
             networks: lists::parse_all(&self.network, lists::parse_network)?,
             ..TaskSpec::default()
@@ -157,7 +157,7 @@ impl CreateFlags {
         Ok(task)
     }
 
-    fn container(&self) -> Result<ContainerSpec> {
+    fn container_spec(&self) -> Result<ContainerSpec> {
         let (image, args) = self.command.split_first().context("an image is required")?;
         if image.starts_with('-') {
             bail!("unknown flag: {image} (see 'swarmctl service create --help')");
@@ -195,7 +195,7 @@ impl CreateFlags {
 
     /// Creates the service, prints its ID and waits for it to converge.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let mut spec = self.spec()?;
+        let mut spec = self.to_spec()?;
         self.shared.warn_ignored_options()?;
         let image = image::image_mut(&mut spec).clone();
         let pinned = self.shared.no_resolve_image || image::pin(client, &mut spec).await?;
@@ -207,7 +207,7 @@ impl CreateFlags {
         };
         let request = CreateServiceRequest { spec: Some(spec), registry_auth };
         if self.shared.dry_run {
-            dry_run::show(client, Change::CreateService(request)).await?;
+            dry_run::simulate_and_print(client, Change::CreateService(request)).await?;
             if !pinned {
                 image::warn_unpinned(&image);
             }
@@ -221,7 +221,7 @@ impl CreateFlags {
         print_warnings(&response.warnings);
         let service = response.service.unwrap_or_default();
         output::line(&service.id)?;
-        if self.shared.is_detached() || is_scheduled(&service) {
+        if self.shared.is_detached() || is_cron_job(&service) {
             return Ok(());
         }
         let options = self.shared.wait_options();

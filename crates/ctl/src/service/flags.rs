@@ -43,7 +43,7 @@ pub struct SharedFlags {
     #[command(flatten)]
     restart: policy::RestartFlags,
     #[command(flatten)]
-    update: policy::RolloutFlags,
+    update: policy::UpdatePolicyFlags,
     #[command(flatten)]
     rollback: policy::RollbackPolicyFlags,
     #[command(flatten)]
@@ -56,7 +56,7 @@ pub struct SharedFlags {
     /// Scale the service based on CPU load (format: min=2,max=10,cpu=70%[,cooldown=1m], or "off"). The percentage is
     /// relative to the task's CPU reservation, or its limit, or one CPU if neither is set
     #[arg(long, value_name = "RULE", value_parser = autoscale::parse)]
-    autoscale: Option<autoscale::Rule>,
+    autoscale: Option<autoscale::AutoscaleRule>,
     /// Per-node limit on the service's tasks (0 = unlimited)
     #[arg(long, value_name = "N")]
     replicas_max_per_node: Option<u64>,
@@ -112,7 +112,7 @@ impl SharedFlags {
 
     /// Returns the options for waiting on convergence.
     pub fn wait_options(&self) -> WaitOptions {
-        self.timeout.options(self.quiet)
+        self.timeout.to_wait_options(self.quiet)
     }
 
     /// Returns whether none of the specified options modifies the spec.
@@ -178,12 +178,12 @@ impl SharedFlags {
         {
             bail!("replicas can only be used with replicated or replicated-job mode");
         }
-        let Some(max) = self.replicas_max_per_node else { return Ok(()) };
+        let Some(max_per_node) = self.replicas_max_per_node else { return Ok(()) };
         use service_spec::Mode::{Replicated, ReplicatedJob};
         if !matches!(spec.mode, Some(Replicated(_) | ReplicatedJob(_))) {
             bail!("replicas-max-per-node can only be used with replicated or replicated-job mode");
         }
-        task_mut(spec).placement.get_or_insert_default().max_replicas = max;
+        task_mut(spec).placement.get_or_insert_default().max_replicas = max_per_node;
         Ok(())
     }
 }

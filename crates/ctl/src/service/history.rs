@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use swarm_api::Service;
 
 use super::find;
-use crate::age::ago;
+use crate::age::format_ago;
 use crate::client::Client;
 use crate::listing::{Column, ListFlags, Listing};
 use crate::task_list::without_digest;
@@ -32,7 +32,7 @@ impl HistoryFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         let service = find(client, &self.service).await?;
         let rows = rows(&service, SystemTime::now());
-        Listing { columns: COLUMNS, rows, key: "Version" }.print(&self.list)
+        Listing { columns: COLUMNS, rows, quiet_field: "Version" }.print(&self.list)
     }
 }
 
@@ -41,7 +41,7 @@ fn rows(service: &Service, now: SystemTime) -> Vec<Value> {
         let image = version.spec.container().map_or("", |container| &container.image);
         json!({
             "Version": version.number,
-            "Since": ago(version.since.as_ref(), now),
+            "Since": format_ago(version.active_since.as_ref(), now),
             "Image": without_digest(image),
             "Changed": version.changed.join(", "),
         })

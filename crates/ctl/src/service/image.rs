@@ -5,7 +5,7 @@ use swarm_api::image::ImageRef;
 use swarm_api::{ErrorReason, Platform, ResolveImageRequest, ResolveImageResponse, ServiceSpec};
 
 use super::flags::{container_mut, task_mut};
-use crate::client::{Client, local_response};
+use crate::client::{Client, into_local_response};
 use crate::{output, registry_auth};
 
 /// An image digest and its platforms, resolved from a registry or the connected node.
@@ -52,7 +52,7 @@ pub async fn resolve(client: &Client, image: &str) -> Result<Option<PinnedImage>
     let request = ResolveImageRequest { reference: image.to_owned(), auth, local_only: false };
     match client.images().resolve_image(request).await {
         Err(status) if ErrorReason::from_status(&status) == ErrorReason::ImageDenied => {
-            local_response(Err(status))
+            into_local_response(Err(status))
         }
         response => Ok(response.ok().map(|response| response.into_inner().into())),
     }

@@ -11,7 +11,7 @@ use swarm_api::{
 use swarm_docker_types::display::{capitalize, mode};
 use swarm_docker_types::service::{run_state, update_state};
 use swarm_docker_types::spec::{
-    concurrency, dependency_condition, endpoint_mode, failure_action, lb_policy, order,
+    concurrency, dependency_condition, endpoint_mode, failure_action, lb_policy, update_order,
 };
 use swarm_docker_types::time::rfc3339;
 
@@ -45,8 +45,8 @@ impl InspectFlags {
         }
         let networks = call!(client, list_networks, ListNetworksRequest::default())?.networks;
         let networks = swarm_docker_types::attachment::Networks::new(&networks);
-        let object = |service: &Service| swarm_docker_types::service::service(service, &networks);
-        self.pretty.print(&services, errors, object, pretty)
+        let to_json = |service: &Service| swarm_docker_types::service::service(service, &networks);
+        self.pretty.print(&services, errors, to_json, format_service)
     }
 }
 
@@ -66,7 +66,7 @@ impl PrettyOutput {
     }
 }
 
-fn pretty(service: &Service) -> String {
+fn format_service(service: &Service) -> String {
     let spec = service.spec.clone().unwrap_or_default();
     let mut out = PrettyOutput(Vec::new());
     out.line("ID", &service.id);
@@ -162,18 +162,18 @@ fn write_placement(out: &mut PrettyOutput, task: &TaskSpec) {
 
 fn write_update_config(out: &mut PrettyOutput, title: &str, config: Option<&UpdateConfig>) {
     let Some(config) = config else { return };
-    let time = |d: Option<&prost_types::Duration>| {
+    let format_duration = |d: Option<&prost_types::Duration>| {
         swarm_api::duration::format(d.map(swarm_api::time::to_std).unwrap_or_default())
     };
     out.0.push(format!("{title}:"));
     out.line(" Parallelism", config.parallelism);
-    out.line(" Delay", time(config.delay.as_ref()));
+    out.line(" Delay", format_duration(config.delay.as_ref()));
     out.line(" On failure", failure_action(config.failure_action()));
     if config.monitor.is_some() {
-        out.line(" Monitoring Period", format!(" {}", time(config.monitor.as_ref())));
+        out.line(" Monitoring Period", format!(" {}", format_duration(config.monitor.as_ref())));
     }
     out.line(" Max failure ratio", format!(" {}", config.max_failure_ratio));
-    out.line(" Order", order(config.order()));
+    out.line(" Order", update_order(config.order()));
 }
 
 fn write_container(out: &mut PrettyOutput, container: &ContainerSpec) {

@@ -18,7 +18,7 @@ use crate::age::parse_since;
 use crate::client::{Client, call};
 use crate::error::is_not_found;
 
-pub use reader::{LogSource, read};
+pub use reader::{LogSource, print_logs};
 
 /// Options for `service logs`.
 #[derive(Args, Debug, Default)]
@@ -66,7 +66,7 @@ pub struct ReadFlags {
 
 impl ReadFlags {
     /// Converts the options to the `LogOptions` of a request.
-    pub fn options(&self) -> Result<LogOptions> {
+    pub fn to_log_options(&self) -> Result<LogOptions> {
         crate::error::reject_unsupported("--details", self.details)?;
         let tail = match self.tail.as_str() {
             "all" => -1,
@@ -85,26 +85,27 @@ impl ReadFlags {
 impl LogsFlags {
     /// Prints the logs. Read errors are reported on stderr.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let options = self.read.options()?;
-        let (selector, tty) = select(client, &self.reference).await?;
+        let options = self.read.to_log_options()?;
+        let (selector, tty) = resolve_selector(client, &self.reference).await?;
         if tty && !self.read.raw {
             bail!("tty service logs only supported with --raw");
         }
-        read(client, &self.read, options, LogSource { selector, ..LogSource::default() }).await
+        print_logs(client, &self.read, options, LogSource { selector, ..LogSource::default() })
+            .await
     }
 }
 
 /// Returns whether the tasks of the service have a TTY.
 pub fn has_tty(service: &Service) -> bool {
-    is_tty(service.task_spec())
+    task_has_tty(service.task_spec())
 }
 
-fn is_tty(task: Option<&TaskSpec>) -> bool {
+fn task_has_tty(task: Option<&TaskSpec>) -> bool {
     task.and_then(|task| task.container.as_ref()).is_some_and(|container| container.tty)
 }
 
 /// Resolves `reference` to a log selector. Also returns whether the selected tasks have a TTY.
-async fn select(client: &Client, reference: &str) -> Result<(LogSelector, bool)> {
+async fn resolve_selector(client: &Client, reference: &str) -> Result<(LogSelector, bool)> {
     match find(client, reference).await {
         Ok(service) => {
             let tty = has_tty(&service);
@@ -118,7 +119,7 @@ async fn select(client: &Client, reference: &str) -> Result<(LogSelector, bool)>
         Ok(response) => {
             let task = response.task.unwrap_or_default();
             let selector = LogSelector { task_ids: vec![task.id], ..LogSelector::default() };
-            Ok((selector, is_tty(task.spec.as_deref())))
+            Ok((selector, task_has_tty(task.spec.as_deref())))
         }
         Err(error) if is_not_found(&error) => bail!("no such task or service: {reference}"),
         Err(error) => Err(error),
@@ -131,7 +132,7 @@ mod tests {
 
     #[test]
     fn tail_accepts_number_or_all() {
-        let tail = |t: &str| ReadFlags { tail: t.into(), ..ReadFlags::default() }.options();
+        let tail = |t: &str| ReadFlags { tail: t.into(), ..ReadFlags::default() }.to_log_options();
         assert_eq!(tail("all").unwrap().tail, -1);
         assert_eq!(tail("5").unwrap().tail, 5);
         assert!(tail("x").is_err());

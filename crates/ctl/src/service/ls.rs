@@ -58,7 +58,7 @@ pub async fn print(
 ) -> Result<usize> {
     let filters = FilterSet::from(filter);
     let request = ListServicesRequest {
-        filters: filters.request(),
+        filters: filters.to_proto(),
         omit_history: true,
         ..ListServicesRequest::default()
     };
@@ -75,7 +75,7 @@ pub async fn print(
     let to_row = |s: &Service| row(s, response.counts.get(&s.id));
     let rows: Vec<Value> = services.iter().map(to_row).collect();
     let count = rows.len();
-    Listing { columns: COLUMNS, rows, key: "ID" }.print(list)?;
+    Listing { columns: COLUMNS, rows, quiet_field: "ID" }.print(list)?;
     Ok(count)
 }
 
@@ -86,7 +86,7 @@ fn row(service: &Service, counts: Option<&ServiceCounts>) -> Value {
         "ID": swarm_api::id::short(&service.id),
         "Name": service.spec_name(),
         "Mode": mode(service),
-        "Replicas": replicas(service, counts),
+        "Replicas": format_replicas(service, counts),
         "Image": without_digest(image),
         "Ports": ports(service.endpoint.as_ref().map_or(&[], |e| &e.ports)),
         "Labels": labels::join(service.labels()),
@@ -94,7 +94,7 @@ fn row(service: &Service, counts: Option<&ServiceCounts>) -> Value {
 }
 
 /// Formats the `REPLICAS` column as running/desired.
-pub fn replicas(service: &Service, counts: Option<&ServiceCounts>) -> String {
+pub fn format_replicas(service: &Service, counts: Option<&ServiceCounts>) -> String {
     let counts = counts.cloned().unwrap_or_default();
     let placement = service.task_spec().and_then(|task| task.placement.as_ref());
     let max_per_node = placement.map_or(0, |p| p.max_replicas);
@@ -115,10 +115,10 @@ mod tests {
     #[test]
     fn formats_running_and_desired_replicas() {
         let counts = ServiceCounts { running: 1, desired: 3, completed: 7, total_completions: 10 };
-        assert_eq!(replicas(&Service::default(), Some(&counts)), "1/3");
+        assert_eq!(format_replicas(&Service::default(), Some(&counts)), "1/3");
         let mode = Some(swarm_api::service_spec::Mode::ReplicatedJob(Default::default()));
         let spec = Some(ServiceSpec { mode, ..Default::default() });
         let job = Service { spec, ..Service::default() };
-        assert_eq!(replicas(&job, Some(&counts)), "1/3 (7/10 completed)");
+        assert_eq!(format_replicas(&job, Some(&counts)), "1/3 (7/10 completed)");
     }
 }

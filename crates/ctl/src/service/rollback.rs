@@ -4,7 +4,7 @@ use anyhow::{Result, bail};
 use clap::Args;
 use swarm_api::{Service, UpdateServiceRequest};
 
-use super::{UpdateResult, find, is_scheduled, print_warnings};
+use super::{UpdateResult, find, is_cron_job, print_warnings};
 use crate::client::{Client, call};
 use crate::dry_run::{self, Change};
 use crate::output;
@@ -37,13 +37,13 @@ pub struct RollbackFlags {
 impl RollbackFlags {
     /// Rolls back the service and waits for it to converge.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let options = self.timeout.options(self.quiet);
-        let (to, detached) = (self.to.unwrap_or(0), self.detach.unwrap_or(false));
+        let options = self.timeout.to_wait_options(self.quiet);
+        let (to_version, detached) = (self.to.unwrap_or(0), self.detach.unwrap_or(false));
         if self.dry_run {
-            let request = request(&find(client, &self.service).await?, to)?;
-            return dry_run::show(client, Change::UpdateService(request)).await;
+            let request = rollback_request(&find(client, &self.service).await?, to_version)?;
+            return dry_run::simulate_and_print(client, Change::UpdateService(request)).await;
         }
-        roll_back(client, &self.service, to, detached, options).await
+        roll_back(client, &self.service, to_version, detached, options).await
     }
 }
 
@@ -51,14 +51,14 @@ impl RollbackFlags {
 pub async fn roll_back(
     client: &Client,
     reference: &str,
-    to: u64,
+    to_version: u64,
     detached: bool,
     options: WaitOptions,
 ) -> Result<()> {
-    let UpdateResult { service, warnings } = start(client, reference, to).await?;
+    let UpdateResult { service, warnings } = start_rollback(client, reference, to_version).await?;
     print_warnings(&warnings);
     output::line(reference)?;
-    if detached || is_scheduled(&service) {
+    if detached || is_cron_job(&service) {
         return Ok(());
     }
     let target = WaitTarget::roll_back(&service.id, service.spec_name());
@@ -66,11 +66,15 @@ pub async fn roll_back(
 }
 
 /// Starts a rollback, retrying on version conflicts.
-pub async fn start(client: &Client, reference: &str, to: u64) -> Result<UpdateResult> {
+pub async fn start_rollback(
+    client: &Client,
+    reference: &str,
+    to_version: u64,
+) -> Result<UpdateResult> {
     let mut service = find(client, reference).await?;
     let mut retry = Retry::new();
     loop {
-        match call!(client, update_service, request(&service, to)?) {
+        match call!(client, update_service, rollback_request(&service, to_version)?) {
             Ok(response) => {
                 let service = response.service.unwrap_or(service);
                 return Ok(UpdateResult { service, warnings: response.warnings });
@@ -90,16 +94,16 @@ pub async fn start(client: &Client, reference: &str, to: u64) -> Result<UpdateRe
 }
 
 /// Builds the request to roll back to version `to`, or to the previous spec if `to` is 0.
-pub fn request(service: &Service, to: u64) -> Result<UpdateServiceRequest> {
-    if to == 0 && service.previous_spec.is_none() {
+pub fn rollback_request(service: &Service, to_version: u64) -> Result<UpdateServiceRequest> {
+    if to_version == 0 && service.previous_spec.is_none() {
         bail!("service {} does not have a previous spec", service.spec_name());
     }
     Ok(UpdateServiceRequest {
         service_id: service.id.clone(),
         version: service.meta.as_ref().and_then(|m| m.version),
         spec: None,
-        rollback: to == 0,
-        rollback_to: to,
+        rollback: to_version == 0,
+        rollback_to: to_version,
         registry_auth: None,
     })
 }

@@ -5,7 +5,7 @@ use clap::Args;
 use swarm_api::{Service, ServiceSpec};
 
 use super::flags::set_replicas;
-use super::{edit, is_scheduled, prepare_update, print_warnings};
+use super::{edit, is_cron_job, prepare_update, print_warnings};
 use crate::client::Client;
 use crate::dry_run::{self, Change};
 use crate::error::join_errors;
@@ -25,11 +25,11 @@ pub struct ScaleFlags {
     #[command(flatten)]
     timeout: TimeoutFlag,
     /// Services and their desired replica counts
-    #[arg(value_name = "SERVICE=N", required = true, value_parser = parse)]
+    #[arg(value_name = "SERVICE=N", required = true, value_parser = parse_scale_arg)]
     services: Vec<(String, u64)>,
 }
 
-fn parse(text: &str) -> std::result::Result<(String, u64), String> {
+fn parse_scale_arg(text: &str) -> std::result::Result<(String, u64), String> {
     let parsed = text.split_once('=').and_then(|(name, n)| Some((name, n.parse().ok()?)));
     match parsed {
         Some((name, replicas)) if !name.is_empty() => Ok((name.to_owned(), replicas)),
@@ -48,14 +48,14 @@ impl ScaleFlags {
                         .await?;
                 changes.push(Change::UpdateService(request));
             }
-            return dry_run::show(client, dry_run::batch(changes)).await;
+            return dry_run::simulate_and_print(client, dry_run::batch(changes)).await;
         }
         let (mut targets, mut errors) = (Vec::new(), Vec::new());
         for (reference, replicas) in &self.services {
             match scale(client, reference, *replicas).await {
                 Ok(service) => {
                     output::line(format_args!("{reference} scaled to {replicas}"))?;
-                    if !is_scheduled(&service) {
+                    if !is_cron_job(&service) {
                         targets.push(WaitTarget::converge(&service.id, service.spec_name()));
                     }
                 }
@@ -64,7 +64,8 @@ impl ScaleFlags {
         }
         if !self.detach.unwrap_or(false)
             && !targets.is_empty()
-            && let Err(error) = progress::wait(client, targets, self.timeout.options(false)).await
+            && let Err(error) =
+                progress::wait(client, targets, self.timeout.to_wait_options(false)).await
         {
             errors.push(error);
         }
@@ -96,9 +97,9 @@ mod tests {
 
     #[test]
     fn parses_service_and_replica_count() {
-        assert_eq!(parse("web=3"), Ok(("web".into(), 3)));
+        assert_eq!(parse_scale_arg("web=3"), Ok(("web".into(), 3)));
         for invalid in ["web", "web=", "=3", "web=-1", "web=x"] {
-            assert!(parse(invalid).is_err(), "{invalid}");
+            assert!(parse_scale_arg(invalid).is_err(), "{invalid}");
         }
     }
 }

@@ -8,7 +8,7 @@ use serde_json::json;
 use swarm_api::ListServicesRequest;
 
 use super::find;
-use super::ls::replicas;
+use super::ls::format_replicas;
 use crate::client::{Client, call};
 use crate::listing::{Column, Listing};
 use crate::natural_sort::natural_cmp;
@@ -59,10 +59,10 @@ impl StatsFlags {
             let mut row = usage.cells(&usage.data.services, &service.id);
             row["ID"] = json!(swarm_api::id::short(&service.id));
             row["Name"] = json!(service.spec_name());
-            row["Replicas"] = json!(replicas(service, response.counts.get(&service.id)));
+            row["Replicas"] = json!(format_replicas(service, response.counts.get(&service.id)));
             row
         });
         let columns = if self.usage.has_history() { HISTORY_COLUMNS } else { COLUMNS };
-        Listing { columns, rows: rows.collect(), key: "ID" }.print(&self.usage.list)
+        Listing { columns, rows: rows.collect(), quiet_field: "ID" }.print(&self.usage.list)
     }
 }

@@ -12,7 +12,7 @@ use super::create::check_unique_targets;
 use super::flags::{SharedFlags, container_mut, lists, task_mut};
 use super::image::{self, image_mut};
 use super::{
-    UpdateResult, edit_with_auth, find, is_scheduled, prepare_update, print_warnings, rollback,
+    UpdateResult, edit_with_auth, find, is_cron_job, prepare_update, print_warnings, rollback,
 };
 use crate::client::{Client, call};
 use crate::dry_run::{self, Change};
@@ -35,7 +35,7 @@ pub struct UpdateFlags {
     #[arg(long)]
     rollback: bool,
     #[command(flatten)]
-    lists: ListFlags,
+    lists: CommonListFlags,
     #[command(flatten)]
     advanced: AdvancedListFlags,
     #[command(flatten)]
@@ -47,7 +47,7 @@ pub struct UpdateFlags {
 
 /// Commonly used list options.
 #[derive(Args, Debug, Default, PartialEq)]
-struct ListFlags {
+struct CommonListFlags {
     /// Set a service label
     #[arg(long, value_name = "KEY=VALUE")]
     label_add: Vec<String>,
@@ -163,7 +163,7 @@ struct AdvancedListFlags {
     ulimit_rm: Vec<String>,
 }
 
-impl ListFlags {
+impl CommonListFlags {
     fn apply(&self, spec: &mut ServiceSpec) -> Result<()> {
         let service_labels = &mut spec.annotations.get_or_insert_default().labels;
         lists::update_map(service_labels, &self.label_add, &self.label_rm)?;
@@ -273,7 +273,7 @@ impl UpdateFlags {
 
     /// Returns whether no option that conflicts with `--rollback` is specified.
     pub fn is_only_rollback(&self) -> bool {
-        self.lists == ListFlags::default()
+        self.lists == CommonListFlags::default()
             && self.advanced == AdvancedListFlags::default()
             && self.shared.has_no_spec_changes()
             && self.image.is_none()
@@ -304,8 +304,8 @@ impl UpdateFlags {
                 bail!("other flags may not be combined with --rollback");
             }
             if self.shared.dry_run {
-                let request = rollback::request(&find(client, &self.service).await?, 0)?;
-                return dry_run::show(client, Change::UpdateService(request)).await;
+                let request = rollback::rollback_request(&find(client, &self.service).await?, 0)?;
+                return dry_run::simulate_and_print(client, Change::UpdateService(request)).await;
             }
             let detached = self.shared.is_detached();
             return rollback::roll_back(client, &self.service, 0, detached, options).await;
@@ -328,7 +328,7 @@ impl UpdateFlags {
             networks.apply(task_mut(spec))
         };
         // Warn only after the manager has accepted the update.
-        let warn = || {
+        let warn_if_unpinned = || {
             if let (Some(image), None, false) = (&self.image, &pinned, self.shared.no_resolve_image)
             {
                 image::warn_unpinned(image);
@@ -336,18 +336,18 @@ impl UpdateFlags {
         };
         if self.shared.dry_run {
             let (_, request) = prepare_update(client, &self.service, change).await?;
-            dry_run::show(client, Change::UpdateService(request)).await?;
-            warn();
+            dry_run::simulate_and_print(client, Change::UpdateService(request)).await?;
+            warn_if_unpinned();
             return Ok(());
         }
         let auth = self.registry_auth(client).await?;
         let UpdateResult { service, warnings } =
             edit_with_auth(client, &self.service, auth, change).await?;
-        warn();
+        warn_if_unpinned();
         print_warnings(&warnings);
         output::line(&self.service)?;
         // An update to a scheduled job takes effect on its next run.
-        if self.shared.is_detached() || (is_scheduled(&service) && !self.force) {
+        if self.shared.is_detached() || (is_cron_job(&service) && !self.force) {
             return Ok(());
         }
         let target = WaitTarget::converge(&service.id, service.spec_name());
@@ -362,7 +362,7 @@ struct NetworkChanges {
 }
 
 impl NetworkChanges {
-    async fn resolve(client: &Client, flags: &ListFlags) -> Result<Self> {
+    async fn resolve(client: &Client, flags: &CommonListFlags) -> Result<Self> {
         let mut added = lists::parse_all(&flags.network_add, lists::parse_network)?;
         for network in &mut added {
             network.target = resolve_network_id(client, &network.target).await?;
@@ -388,7 +388,7 @@ impl NetworkChanges {
 
 /// Resolves a network to the ID used in a spec. Predefined networks are not stored and are referenced by name.
 async fn resolve_network_id(client: &Client, network: &str) -> Result<String> {
-    if swarm_api::name::is_node_network(network) {
+    if swarm_api::name::is_predefined_network(network) {
         return Ok(network.to_owned());
     }
     let request = GetNetworkRequest { network: network.to_owned() };
@@ -415,7 +415,8 @@ mod tests {
         let socket = TempFile(std::env::temp_dir().join(swarm_api::id::random_id()));
         // This listener never responds.
         let _listener = tokio::net::UnixListener::bind(&socket.0).unwrap();
-        let target = crate::target::Target::from_host(&format!("unix://{}", socket.0.display()));
+        let target =
+            crate::target::DaemonTarget::from_host(&format!("unix://{}", socket.0.display()));
         let client = Client::connect(&target).await.unwrap();
         for name in ["host", "bridge", "none"] {
             let lookup =

@@ -48,15 +48,15 @@ pub async fn build_images(
 }
 
 fn build_flags(build: &StackBuild, name: &str) -> BuildFlags {
-    let pairs = |(name, value): (&String, &String)| format!("{name}={value}");
+    let format_pair = |(name, value): (&String, &String)| format!("{name}={value}");
     let tags = std::iter::once(name.to_owned()).chain(build.tags.iter().cloned());
     BuildFlags {
         tag: tags.collect(),
         file: Some(build.dockerfile.clone()).filter(|_| build.dockerfile_inline.is_none()),
         stdin_dockerfile: build.dockerfile_inline.clone(),
         target: build.target.clone(),
-        build_arg: build.args.iter().map(pairs).collect(),
-        label: build.labels.iter().map(pairs).collect(),
+        build_arg: build.args.iter().map(format_pair).collect(),
+        label: build.labels.iter().map(format_pair).collect(),
         no_cache: build.no_cache,
         pull: build.pull,
         cache_from: build.cache_from.clone(),

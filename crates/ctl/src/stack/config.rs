@@ -3,7 +3,7 @@
 use anyhow::Result;
 use clap::Args;
 
-use super::{environment, read_sources, report_warnings};
+use super::{process_environment, read_sources, report_warnings};
 use crate::output;
 
 /// Options for `stack config`.
@@ -24,8 +24,9 @@ impl ConfigFlags {
     /// Prints the merged Compose file. Does not require a daemon.
     pub async fn run(self) -> Result<()> {
         let sources = read_sources(&self.compose_file).await?;
-        let rendered = swarm_compose::render(&sources, &environment(), !self.skip_interpolation)?;
+        let rendered =
+            swarm_compose::render(&sources, &process_environment(), !self.skip_interpolation)?;
         report_warnings(&rendered.warnings, self.strict)?;
-        Ok(output::raw(rendered.text.as_bytes())?)
+        Ok(output::write_bytes(rendered.text.as_bytes())?)
     }
 }

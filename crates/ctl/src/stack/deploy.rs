@@ -13,7 +13,7 @@ use swarm_compose::IMAGE_LABEL;
 
 use super::plan::{self, ExistingObjects, Plan};
 use super::{
-    build, environment, gc, read_sources, report_warnings, requests, rotate, validate,
+    build, gc, process_environment, read_sources, report_warnings, requests, rotate, validate,
     validate_name,
 };
 use crate::client::{Client, call};
@@ -90,21 +90,25 @@ impl DeployFlags {
         let sources = read_sources(&self.compose_file).await?;
         let mut stack = match self.isolated {
             true => swarm_compose::load_isolated(&sources, &self.stack)?,
-            false => swarm_compose::load(&sources, &environment(), &self.stack)?,
+            false => swarm_compose::load(&sources, &process_environment(), &self.stack)?,
         };
         report_warnings(&stack.warnings, self.strict)?;
         let existing = fetch_existing(client).await?;
-        let versions = gc::versions(&stack, &existing);
+        let old_versions = gc::existing_versions(&stack, &existing);
         rotate::rotate_configs(&mut stack, &existing);
         rotate::rotate_secrets(client, &mut stack, &existing).await?;
         let plan = plan::build(&stack, &existing, self.prune)?;
         let mut specs: Vec<ServiceSpec> = stack.services.iter().map(|s| s.spec.clone()).collect();
         for batch in requests::data_batches(&plan) {
-            validate::check(client, &stack, batch).await?;
+            validate::validate_batch(client, &stack, batch).await?;
         }
         let mut unchanged = BTreeSet::new();
-        validate::check(client, &stack, requests::full_batch(&plan, &specs, &existing, &unchanged))
-            .await?;
+        validate::validate_batch(
+            client,
+            &stack,
+            requests::full_batch(&plan, &specs, &existing, &unchanged),
+        )
+        .await?;
         if !self.no_build && !self.dry_run {
             build::build_images(client, &stack, &mut specs, self.quiet).await?;
         }
@@ -115,16 +119,16 @@ impl DeployFlags {
         unchanged = dry_run::unchanged_services(client, batch).await?;
         if self.dry_run {
             let batch = requests::full_batch(&plan, &specs, &existing, &unchanged);
-            return dry_run::show(client, batch).await;
+            return dry_run::simulate_and_print(client, batch).await;
         }
         apply_resources(client, &plan).await?;
         let services = DesiredServices { specs, existing: &existing, unchanged };
         let targets = self.apply_services(client, &plan, services).await?;
-        gc::remove(client, &stack, versions).await;
+        gc::remove_old_versions(client, &stack, old_versions).await;
         if self.detach.unwrap_or(false) || targets.is_empty() {
             return Ok(());
         }
-        progress::wait(client, targets, self.timeout.options(self.quiet)).await
+        progress::wait(client, targets, self.timeout.to_wait_options(self.quiet)).await
     }
 
     /// Removes, creates and updates services in a single transaction, because names and ports may move between services.
@@ -136,7 +140,7 @@ impl DeployFlags {
     ) -> Result<Vec<WaitTarget>> {
         let mut request = BatchUpdateServicesRequest::default();
         let mut targets = Vec::new();
-        for service in &plan.prune {
+        for service in &plan.services_to_remove {
             output::line(format_args!("Removing service {}", service.spec_name()))?;
             request.removals.push(requests::remove_service(service));
         }
@@ -164,7 +168,7 @@ impl DeployFlags {
                         let update = requests::update_service(stored, spec);
                         request.updates.push(UpdateServiceRequest { registry_auth, ..update });
                     } else {
-                        targets.push(WaitTarget::running(&stored.id, &name));
+                        targets.push(WaitTarget::already_running(&stored.id, &name));
                     }
                 }
             }
@@ -200,10 +204,10 @@ async fn fetch_existing(client: &Client) -> Result<ExistingObjects> {
 }
 
 async fn apply_resources(client: &Client, plan: &Plan<'_>) -> Result<()> {
-    for (secret, stored) in &plan.existing_secrets {
+    for (secret, stored) in &plan.secrets_to_update {
         call!(client, update_secret, requests::update_secret(secret, stored))?;
     }
-    for network in &plan.networks {
+    for network in &plan.new_networks {
         output::line(format_args!("Creating network {}", network.name))?;
         let response = call!(client, create_network, requests::create_network(network))?;
         response
@@ -211,15 +215,15 @@ async fn apply_resources(client: &Client, plan: &Plan<'_>) -> Result<()> {
             .iter()
             .for_each(|text| output::diagnostic(format_args!("warning: {text}")));
     }
-    for secret in &plan.secrets {
+    for secret in &plan.new_secrets {
         output::line(format_args!("Creating secret {}", secret.name))?;
         call!(client, create_secret, requests::create_secret(secret))?;
     }
-    for config in &plan.configs {
+    for config in &plan.new_configs {
         output::line(format_args!("Creating config {}", config.name))?;
         call!(client, create_config, requests::create_config(config))?;
     }
-    for (config, stored) in &plan.existing_configs {
+    for (config, stored) in &plan.configs_to_update {
         output::line(format_args!(
             "Updating labels of config {} ({})",
             config.name,

@@ -19,7 +19,7 @@ use crate::output;
 
 /// A version of a config or secret.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Version {
+pub struct ObjectVersion {
     kind: Kind,
     id: String,
     name: String,
@@ -33,7 +33,7 @@ enum Kind {
 
 /// Returns the versions created by earlier deployments. `stack` must still have the original names, before rotation adds
 /// version suffixes.
-pub fn versions(stack: &Stack, existing: &ExistingObjects) -> Vec<Version> {
+pub fn existing_versions(stack: &Stack, existing: &ExistingObjects) -> Vec<ObjectVersion> {
     let configs = stack.configs.iter().filter(|c| !c.external).map(|c| &c.name);
     let secrets = stack.secrets.iter().filter(|s| !s.external).map(|s| &s.name);
     let mut all = versions_of_kind(Kind::Config, &stack.name, configs, &existing.configs);
@@ -46,16 +46,18 @@ fn versions_of_kind<'a, T: Stored>(
     stack: &str,
     names: impl Iterator<Item = &'a String> + Clone,
     objects: &[T],
-) -> Vec<Version> {
+) -> Vec<ObjectVersion> {
     let declared = DeclaredNames::new(names.clone());
     let candidates = names.flat_map(|name| declared.versions(objects, name).into_values());
     let in_stack = candidates.filter(|object| stack_name(*object) == Some(stack));
-    in_stack.map(|o| Version { kind, id: o.id().to_owned(), name: o.name().to_owned() }).collect()
+    in_stack
+        .map(|o| ObjectVersion { kind, id: o.id().to_owned(), name: o.name().to_owned() })
+        .collect()
 }
 
 /// Removes the `versions` that are not referenced by `stack`, a service, a rollback target or an active task. Errors are
 /// only printed, because the next deployment retries.
-pub async fn remove(client: &Client, stack: &Stack, mut versions: Vec<Version>) {
+pub async fn remove_old_versions(client: &Client, stack: &Stack, mut versions: Vec<ObjectVersion>) {
     versions.retain(|version| match version.kind {
         Kind::Config => stack.configs.iter().all(|config| config.name != version.name),
         Kind::Secret => stack.secrets.iter().all(|secret| secret.name != version.name),
@@ -73,7 +75,7 @@ pub async fn remove(client: &Client, stack: &Stack, mut versions: Vec<Version>) 
 async fn remove_unused(
     client: &Client,
     stack: &Stack,
-    mut versions: Vec<Version>,
+    mut versions: Vec<ObjectVersion>,
 ) -> anyhow::Result<()> {
     let services = call!(client, list_services, ListServicesRequest::default())?.services;
     retain_unused(&mut versions, services.iter().flat_map(service_references));
@@ -85,7 +87,7 @@ async fn remove_unused(
         let tasks = call!(client, list_tasks, request)?.tasks;
         retain_unused(&mut versions, tasks.iter().flat_map(task_references));
     }
-    for Version { kind, id, name } in versions {
+    for ObjectVersion { kind, id, name } in versions {
         let result = match kind {
             Kind::Config => {
                 call!(client, remove_config, RemoveConfigRequest { config: id }).map(drop)
@@ -107,7 +109,7 @@ async fn remove_unused(
     Ok(())
 }
 
-fn retain_unused<'a>(versions: &mut Vec<Version>, used: impl Iterator<Item = &'a str>) {
+fn retain_unused<'a>(versions: &mut Vec<ObjectVersion>, used: impl Iterator<Item = &'a str>) {
     let used: BTreeSet<&str> = used.collect();
     versions.retain(|version| !used.contains(version.id.as_str()));
 }
@@ -139,7 +141,7 @@ mod tests {
     use super::*;
 
     /// Returns a task spec that references one config and one secret.
-    fn template(config: &str, secret: &str) -> TaskSpec {
+    fn task_spec(config: &str, secret: &str) -> TaskSpec {
         let config = ConfigReference { config_id: config.into(), ..ConfigReference::default() };
         let secret = SecretReference { secret_id: secret.into(), ..SecretReference::default() };
         let container = ContainerSpec {
@@ -151,7 +153,7 @@ mod tests {
     }
 
     fn unused_ids<'a>(used: impl Iterator<Item = &'a str>) -> Vec<String> {
-        let version = |id: usize| Version {
+        let version = |id: usize| ObjectVersion {
             kind: if id.is_multiple_of(2) { Kind::Secret } else { Kind::Config },
             id: id.to_string(),
             name: String::new(),
@@ -164,7 +166,7 @@ mod tests {
     #[test]
     fn keeps_versions_needed_for_rollback() {
         let spec = |config, secret| {
-            Some(ServiceSpec { task: Some(template(config, secret)), ..ServiceSpec::default() })
+            Some(ServiceSpec { task: Some(task_spec(config, secret)), ..ServiceSpec::default() })
         };
         let service = Service {
             spec: spec("7", "8"),
@@ -178,7 +180,7 @@ mod tests {
     #[test]
     fn keeps_versions_until_task_terminates() {
         let task = |state: TaskState| Task {
-            spec: Some(template("1", "2").into()),
+            spec: Some(task_spec("1", "2").into()),
             status: Some(TaskStatus { state: state.into(), ..TaskStatus::default() }),
             ..Task::default()
         };

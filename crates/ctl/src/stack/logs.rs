@@ -13,7 +13,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{list_stack_services, validate_name};
 use crate::client::Client;
 use crate::output;
-use crate::service::logs::{LogSource, ReadFlags, has_tty, read};
+use crate::service::logs::{LogSource, ReadFlags, has_tty, print_logs};
 
 /// Capacity of the channel for newly created services, which are consumed promptly.
 const CHANNEL_CAPACITY: usize = 16;
@@ -33,7 +33,7 @@ pub struct LogsFlags {
 impl LogsFlags {
     /// Prints the logs. In follow mode, services added to the stack are included.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let options = self.read.options()?;
+        let options = self.read.to_log_options()?;
         validate_name(&self.stack)?;
         let mut services = list_stack_services(client, &self.stack).await?;
         if services.is_empty() {
@@ -43,7 +43,7 @@ impl LogsFlags {
         services.sort_by(|a, b| a.spec_name().cmp(b.spec_name()));
         let seen_ids: BTreeSet<String> =
             services.iter().map(|service| service.id.clone()).collect();
-        services.retain(|service| is_readable(service, self.read.raw));
+        services.retain(|service| should_read_logs(service, self.read.raw));
         if services.is_empty() {
             bail!("all services in stack {} have a TTY: use --raw to read their logs", self.stack);
         }
@@ -55,13 +55,13 @@ impl LogsFlags {
         let service_ids = services.into_iter().map(|service| service.id).collect();
         let selector = LogSelector { service_ids, ..LogSelector::default() };
         let source = LogSource { selector, new_services: Some(receiver), colorize: true };
-        read(client, &self.read, options, source).await
+        print_logs(client, &self.read, options, source).await
     }
 }
 
 /// Returns whether to include the logs of `service`. TTY output is not line oriented, so such services are skipped with
 /// a warning unless `include_tty` is set.
-fn is_readable(service: &Service, include_tty: bool) -> bool {
+fn should_read_logs(service: &Service, include_tty: bool) -> bool {
     let skip = has_tty(service) && !include_tty;
     if skip {
         let name = service.spec_name();
@@ -94,7 +94,7 @@ impl ServiceWatcher {
                     {
                         let is_new = self.seen_ids.insert(service.id.clone());
                         if is_new
-                            && is_readable(&service, self.include_tty)
+                            && should_read_logs(&service, self.include_tty)
                             && sender.send(service.id).await.is_err()
                         {
                             return;
@@ -119,7 +119,7 @@ mod tests {
         let task = Some(TaskSpec { container, ..TaskSpec::default() });
         let spec = Some(ServiceSpec { task, ..ServiceSpec::default() });
         let service = Service { spec, ..Service::default() };
-        assert!(is_readable(&service, true) && !is_readable(&service, false));
-        assert!(is_readable(&Service::default(), false));
+        assert!(should_read_logs(&service, true) && !should_read_logs(&service, false));
+        assert!(should_read_logs(&Service::default(), false));
     }
 }

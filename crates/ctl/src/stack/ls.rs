@@ -34,6 +34,6 @@ impl LsFlags {
         let row =
             |(name, count): (&str, usize)| json!({"Name": name, "Services": count.to_string()});
         let rows = stacks.into_iter().map(row).collect();
-        Listing { columns: COLUMNS, rows, key: "Name" }.print(&self.list)
+        Listing { columns: COLUMNS, rows, quiet_field: "Name" }.print(&self.list)
     }
 }

@@ -29,17 +29,17 @@ pub struct ExistingObjects {
 #[derive(Debug, Default)]
 pub struct Plan<'a> {
     /// Services to remove because they are no longer in the Compose file.
-    pub prune: Vec<&'a Service>,
+    pub services_to_remove: Vec<&'a Service>,
     /// New networks.
-    pub networks: Vec<&'a StackNetwork>,
+    pub new_networks: Vec<&'a StackNetwork>,
     /// New secrets.
-    pub secrets: Vec<&'a StackSecret>,
+    pub new_secrets: Vec<&'a StackSecret>,
     /// Existing secrets that need a label update.
-    pub existing_secrets: Vec<(&'a StackSecret, &'a Secret)>,
+    pub secrets_to_update: Vec<(&'a StackSecret, &'a Secret)>,
     /// New configs.
-    pub configs: Vec<&'a StackConfig>,
+    pub new_configs: Vec<&'a StackConfig>,
     /// Existing configs that need a label update.
-    pub existing_configs: Vec<(&'a StackConfig, &'a Config)>,
+    pub configs_to_update: Vec<(&'a StackConfig, &'a Config)>,
 }
 
 fn find_by_name<'a, T: Stored>(objects: &'a [T], name: &str) -> Option<&'a T> {
@@ -69,7 +69,8 @@ pub fn build<'a>(stack: &'a Stack, existing: &'a ExistingObjects, prune: bool) -
     }
     if prune {
         let in_stack = existing.services.iter().filter(|s| stack_name(*s) == Some(&stack.name));
-        plan.prune = in_stack.filter(|s| !desired_names.contains(s.spec_name())).collect();
+        plan.services_to_remove =
+            in_stack.filter(|s| !desired_names.contains(s.spec_name())).collect();
     }
     join_errors(errors)?;
     Ok(plan)
@@ -84,8 +85,8 @@ fn plan_networks<'a>(
     for network in &stack.networks {
         let name = &network.name;
         match find_by_name(&existing.networks, name) {
-            None if !network.external => plan.networks.push(network),
-            None if name::is_node_network(name) => {}
+            None if !network.external => plan.new_networks.push(network),
+            None if name::is_predefined_network(name) => {}
             None => errors.push(missing_external(stack, "network", &network.key, name)),
             // Reusing the network would expose this stack's services to the stack that created it.
             Some(current) if !network.external => {
@@ -112,11 +113,11 @@ fn plan_secrets<'a>(
     for secret in &stack.secrets {
         match find_by_name(&existing.secrets, &secret.name) {
             Some(_) if secret.external => {}
-            Some(current) => plan.existing_secrets.push((secret, current)),
+            Some(current) => plan.secrets_to_update.push((secret, current)),
             None if secret.external => {
                 errors.push(missing_external(stack, "secret", &secret.key, &secret.name))
             }
-            None => plan.secrets.push(secret),
+            None => plan.new_secrets.push(secret),
         }
     }
 }
@@ -133,13 +134,13 @@ fn plan_configs<'a>(
             Some(current) => {
                 let stored = current.spec.as_ref().and_then(|spec| spec.annotations.as_ref());
                 if stored != config.spec.annotations.as_ref() {
-                    plan.existing_configs.push((config, current));
+                    plan.configs_to_update.push((config, current));
                 }
             }
             None if config.external => {
                 errors.push(missing_external(stack, "config", &config.key, &config.name))
             }
-            None => plan.configs.push(config),
+            None => plan.new_configs.push(config),
         }
     }
 }

@@ -78,22 +78,23 @@ impl QuotaCommand {
             Self::Ls(flags) => {
                 let quotas = call!(client, list_stack_quotas, ListStackQuotasRequest {})?.quotas;
                 let rows = quotas.iter().map(row).collect();
-                Listing { columns: COLUMNS, rows, key: "Stack" }.print(&flags)
+                Listing { columns: COLUMNS, rows, quiet_field: "Stack" }.print(&flags)
             }
             Self::Rm(target) => {
                 call!(
                     client,
                     remove_stack_quota,
-                    RemoveStackQuotaRequest { stack: target.key()? }
+                    RemoveStackQuotaRequest { stack: target.stack_name()? }
                 )?;
-                target.print()
+                target.print_name()
             }
             Self::Set(SetFlags { replicas, cpus, memory, objects, size, target }) => {
                 let (nano_cpus, memory_bytes, size_bytes) = (cpus, memory, size);
                 let quota = StackQuota { replicas, nano_cpus, memory_bytes, objects, size_bytes };
-                let request = SetStackQuotaRequest { stack: target.key()?, quota: Some(quota) };
+                let request =
+                    SetStackQuotaRequest { stack: target.stack_name()?, quota: Some(quota) };
                 call!(client, set_stack_quota, request)?;
-                target.print()
+                target.print_name()
             }
         }
     }
@@ -101,12 +102,12 @@ impl QuotaCommand {
 
 impl QuotaTarget {
     /// Returns the stack name for requests, which is empty for the default quota.
-    fn key(&self) -> Result<String> {
+    fn stack_name(&self) -> Result<String> {
         self.stack.as_deref().map_or(Ok(()), validate_name)?;
         Ok(self.stack.clone().unwrap_or_default())
     }
 
-    fn print(&self) -> Result<()> {
+    fn print_name(&self) -> Result<()> {
         Ok(output::line(self.stack.as_deref().unwrap_or("default"))?)
     }
 }
@@ -119,7 +120,7 @@ fn row(quota: &StackQuotaStatus) -> Value {
         "CPUs": cell(Resource::Cpu),
         "Memory": cell(Resource::Memory),
         "Objects": cell(Resource::Objects),
-        "Size": cell(Resource::Size),
+        "Size": cell(Resource::SpecBytes),
     })
 }
 

@@ -68,10 +68,14 @@ pub fn update_service(stored: &Service, spec: ServiceSpec) -> UpdateServiceReque
 
 /// Returns the create requests for new secrets and configs, in batches that each fit in one request.
 pub fn data_batches(plan: &Plan<'_>) -> Vec<Change> {
-    let secrets =
-        plan.secrets.iter().map(|s| (s.spec.data.len(), Change::CreateSecret(create_secret(s))));
-    let configs =
-        plan.configs.iter().map(|c| (c.spec.data.len(), Change::CreateConfig(create_config(c))));
+    let secrets = plan
+        .new_secrets
+        .iter()
+        .map(|s| (s.spec.data.len(), Change::CreateSecret(create_secret(s))));
+    let configs = plan
+        .new_configs
+        .iter()
+        .map(|c| (c.spec.data.len(), Change::CreateConfig(create_config(c))));
     let mut batches: Vec<(usize, Vec<Change>)> = Vec::new();
     for (size, change) in secrets.chain(configs) {
         match batches.last_mut() {
@@ -100,19 +104,19 @@ pub fn full_batch(
             None => Some(Change::CreateService(create_service(spec))),
         }
     });
-    let removals = plan.prune.iter().map(|s| Change::RemoveService(remove_service(s)));
+    let removals = plan.services_to_remove.iter().map(|s| Change::RemoveService(remove_service(s)));
     let secret_updates =
-        plan.existing_secrets.iter().map(|(s, stored)| (secret_with_data(s, b""), stored));
+        plan.secrets_to_update.iter().map(|(s, stored)| (secret_with_data(s, b""), stored));
     let config_updates =
-        plan.existing_configs.iter().map(|(c, stored)| (config_with_data(c, b""), stored));
-    let secrets = plan.secrets.iter().map(|s| secret_with_data(s, PLACEHOLDER_DATA));
-    let configs = plan.configs.iter().map(|c| config_with_data(c, PLACEHOLDER_DATA));
+        plan.configs_to_update.iter().map(|(c, stored)| (config_with_data(c, b""), stored));
+    let secrets = plan.new_secrets.iter().map(|s| secret_with_data(s, PLACEHOLDER_DATA));
+    let configs = plan.new_configs.iter().map(|c| config_with_data(c, PLACEHOLDER_DATA));
     let changes = removals
         .chain(
             secret_updates
                 .map(|(secret, stored)| Change::UpdateSecret(update_secret(&secret, stored))),
         )
-        .chain(plan.networks.iter().map(|n| Change::CreateNetwork(create_network(n))))
+        .chain(plan.new_networks.iter().map(|n| Change::CreateNetwork(create_network(n))))
         .chain(secrets.map(|s| Change::CreateSecret(create_secret(&s))))
         .chain(configs.map(|c| Change::CreateConfig(create_config(&c))))
         .chain(config_updates.map(|(c, stored)| Change::UpdateConfig(update_config(&c, stored))));
@@ -141,9 +145,11 @@ mod tests {
     }
 
     /// Returns the total data size of a request in bytes.
-    fn size(change: &Change) -> usize {
+    fn data_size(change: &Change) -> usize {
         match change {
-            Change::Batch(all) => all.changes.iter().flat_map(|part| &part.change).map(size).sum(),
+            Change::Batch(all) => {
+                all.changes.iter().flat_map(|part| &part.change).map(data_size).sum()
+            }
             Change::CreateConfig(CreateConfigRequest { spec: Some(spec), .. }) => spec.data.len(),
             other => panic!("{other:?}"),
         }
@@ -152,12 +158,12 @@ mod tests {
     #[test]
     fn batches_fit_request_size_limit() {
         let configs: Vec<_> = [900 << 10; 20].map(config_with_size).into();
-        let plan = Plan { configs: configs.iter().collect(), ..Plan::default() };
-        let sizes: Vec<usize> = data_batches(&plan).iter().map(size).collect();
+        let plan = Plan { new_configs: configs.iter().collect(), ..Plan::default() };
+        let sizes: Vec<usize> = data_batches(&plan).iter().map(data_size).collect();
         assert_eq!(sizes.iter().sum::<usize>(), 20 * (900 << 10), "all data should be validated");
         assert!(sizes.iter().all(|bytes| *bytes <= MAX_BATCH_BYTES), "{sizes:?}");
         assert_eq!(
-            size(&full_batch(&plan, &[], &ExistingObjects::default(), &BTreeSet::new())),
+            data_size(&full_batch(&plan, &[], &ExistingObjects::default(), &BTreeSet::new())),
             20 * PLACEHOLDER_DATA.len()
         );
         assert!(data_batches(&Plan::default()).is_empty());

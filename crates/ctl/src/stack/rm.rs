@@ -51,14 +51,14 @@ impl RmFlags {
         }
         let mut errors = Vec::new();
         for stack in &self.stacks {
-            if let Err(error) = self.remove(client, stack).await {
+            if let Err(error) = self.remove_stack(client, stack).await {
                 errors.push(error);
             }
         }
         join_errors(errors)
     }
 
-    async fn remove(&self, client: &Client, stack: &str) -> Result<()> {
+    async fn remove_stack(&self, client: &Client, stack: &str) -> Result<()> {
         let mut errors = Vec::new();
         let mut services = list_stack_services(client, stack).await?;
         services.sort_by(|a, b| natural_cmp(a.spec_name(), b.spec_name()));
@@ -109,7 +109,7 @@ impl RmFlags {
                 );
             }
             if remaining.len() < last_count
-                && (output::is_terminal() || started.elapsed() >= PROGRESS_DELAY)
+                && (output::stdout_is_terminal() || started.elapsed() >= PROGRESS_DELAY)
             {
                 last_count = remaining.len();
                 output::line(waiting_message(&remaining))?;

@@ -38,7 +38,7 @@ pub fn rotate_configs(stack: &mut Stack, existing: &ExistingObjects) {
             .map(|(number, _)| *number);
         let number =
             matching.unwrap_or_else(|| declared.next_unused(&stored_versions, &config.name));
-        rename(&mut renamed, &mut config.name, &mut config.spec.annotations, number);
+        rename_to_version(&mut renamed, &mut config.name, &mut config.spec.annotations, number);
     }
     for_each_container(stack, |container| {
         let names = container.configs.iter_mut().map(|reference| &mut reference.config_name);
@@ -62,7 +62,7 @@ pub async fn rotate_secrets(
             Some((number, stored)) if has_same_data(client, stored, secret).await? => number,
             _ => declared.next_unused(&stored_versions, &secret.name),
         };
-        rename(&mut renamed, &mut secret.name, &mut secret.spec.annotations, number);
+        rename_to_version(&mut renamed, &mut secret.name, &mut secret.spec.annotations, number);
     }
     for_each_container(stack, |container| {
         let names = container.secrets.iter_mut().map(|reference| &mut reference.secret_name);
@@ -85,26 +85,26 @@ async fn has_same_data(client: &Client, stored: &Secret, secret: &StackSecret) -
     let mut candidate = secret.clone();
     stored.name().clone_into(&mut candidate.spec.annotations.get_or_insert_default().name);
     let update = Change::UpdateSecret(requests::update_secret(&candidate, stored));
-    match dry_run::check(client, update).await {
+    match dry_run::validate_change(client, update).await {
         Ok(()) => Ok(true),
-        Err(error) if is_invalid(&error) => Ok(false),
+        Err(error) if is_invalid_argument(&error) => Ok(false),
         Err(error) => Err(error),
     }
 }
 
-fn is_invalid(error: &Error) -> bool {
+fn is_invalid_argument(error: &Error) -> bool {
     error
         .downcast_ref::<DaemonError>()
         .is_some_and(|rejection| rejection.code == Code::InvalidArgument)
 }
 
-fn rename(
+fn rename_to_version(
     renamed: &mut RenameMap,
     name: &mut String,
     annotations: &mut Option<Annotations>,
     number: usize,
 ) {
-    let new = versions::name(name, number);
+    let new = versions::version_name(name, number);
     annotations.get_or_insert_default().name.clone_from(&new);
     renamed.insert(std::mem::replace(name, new.clone()), new);
 }

@@ -10,8 +10,8 @@ use crate::dry_run::{self, Change};
 use crate::error::DaemonError;
 
 /// Fails if the managers would reject any change in `batch`.
-pub async fn check(client: &Client, stack: &Stack, batch: Change) -> Result<()> {
-    match dry_run::check(client, batch.clone()).await {
+pub async fn validate_batch(client: &Client, stack: &Stack, batch: Change) -> Result<()> {
+    match dry_run::validate_change(client, batch.clone()).await {
         Ok(()) => Ok(()),
         Err(error) => Err(with_position(client, stack, batch, error).await),
     }
@@ -21,8 +21,9 @@ pub async fn check(client: &Client, stack: &Stack, batch: Change) -> Result<()> 
 async fn with_position(client: &Client, stack: &Stack, batch: Change, error: Error) -> Error {
     let Change::Batch(batch) = batch else { return error };
     let Some(rejection) = error.downcast_ref::<DaemonError>() else { return error };
-    let Some(path) =
-        find_rejected_change(client, &batch, rejection).await.and_then(|c| compose_path(stack, &c))
+    let Some(path) = find_rejected_change(client, &batch, rejection)
+        .await
+        .and_then(|c| compose_key_path(stack, &c))
     else {
         return error;
     };
@@ -36,24 +37,24 @@ async fn find_rejected_change(
     batch: &SimulatedChanges,
     rejection: &DaemonError,
 ) -> Option<Change> {
-    let (mut accepted, mut rejected) = (0, batch.changes.len());
-    while rejected - accepted > 1 {
-        let middle = accepted + (rejected - accepted) / 2;
+    let (mut accepted_len, mut rejected_len) = (0, batch.changes.len());
+    while rejected_len - accepted_len > 1 {
+        let middle = accepted_len + (rejected_len - accepted_len) / 2;
         let prefix = SimulatedChanges { changes: batch.changes[..middle].to_vec() };
-        match dry_run::check(client, Change::Batch(prefix)).await {
-            Ok(()) => accepted = middle,
+        match dry_run::validate_change(client, Change::Batch(prefix)).await {
+            Ok(()) => accepted_len = middle,
             Err(error) if error.downcast_ref::<DaemonError>() == Some(rejection) => {
-                rejected = middle
+                rejected_len = middle
             }
             // Several changes are invalid, or only their combination is, so there is no single position.
             Err(_) => return None,
         }
     }
-    batch.changes.get(accepted)?.change.clone()
+    batch.changes.get(accepted_len)?.change.clone()
 }
 
 /// Returns the Compose file path of the object that `change` affects.
-fn compose_path(stack: &Stack, change: &Change) -> Option<String> {
+fn compose_key_path(stack: &Stack, change: &Change) -> Option<String> {
     let name = |annotations: Option<&Annotations>| annotations.map(|a| a.name.clone());
     match change {
         Change::CreateService(_) | Change::UpdateService(_) => {

@@ -9,7 +9,7 @@ const MAX_NAME_LEN: usize = 64;
 
 /// Returns the name of version `number` of `base`. If the name would be too long, `base` is truncated and a checksum is
 /// appended to distinguish names with the same prefix.
-pub fn name(base: &str, number: usize) -> String {
+pub fn version_name(base: &str, number: usize) -> String {
     if number == 1 {
         return base.to_owned();
     }
@@ -39,21 +39,22 @@ impl DeclaredNames {
 
     /// Returns the versions of `base` in `objects`, by number. There may be gaps because unused versions are removed.
     pub fn versions<'a, T: Stored>(&self, objects: &'a [T], base: &str) -> BTreeMap<usize, &'a T> {
-        let number = |candidate: &str| -> Option<usize> {
+        let version_number = |candidate: &str| -> Option<usize> {
             if candidate == base {
                 return Some(1);
             }
             let number = candidate.rsplit_once('-')?.1.parse().ok()?;
-            (name(base, number) == candidate && !self.0.contains(candidate)).then_some(number)
+            (version_name(base, number) == candidate && !self.0.contains(candidate))
+                .then_some(number)
         };
-        objects.iter().filter_map(|object| Some((number(object.name())?, object))).collect()
+        objects.iter().filter_map(|object| Some((version_number(object.name())?, object))).collect()
     }
 
     /// Returns the lowest available version number for `base`.
     pub fn next_unused<T>(&self, versions: &BTreeMap<usize, T>, base: &str) -> usize {
         let is_free = |number: &usize| {
             !versions.contains_key(number)
-                && (*number == 1 || !self.0.contains(&name(base, *number)))
+                && (*number == 1 || !self.0.contains(&version_name(base, *number)))
         };
         (1_usize..).find(is_free).unwrap_or(1)
     }
@@ -75,9 +76,9 @@ mod tests {
     fn maximum_length_names_have_distinct_versions() {
         let (one, other) = ("a".repeat(64), "a".repeat(63) + "b");
         for number in [2, 10, 12345] {
-            let names = [name(&one, number), name(&other, number)];
+            let names = [version_name(&one, number), version_name(&other, number)];
             assert!(
-                names.iter().all(|name| swarm_api::name::validate_file(name).is_ok()),
+                names.iter().all(|name| swarm_api::name::validate_secret_or_config(name).is_ok()),
                 "{names:?}"
             );
             assert_ne!(names[0], names[1]);
@@ -85,7 +86,7 @@ mod tests {
             let versions = DeclaredNames::new([&one].into_iter()).versions(&stored, &one);
             assert_eq!(versions, BTreeMap::from([(number, &stored[0])]));
         }
-        assert_eq!(name("s_conf", 2), "s_conf-2");
+        assert_eq!(version_name("s_conf", 2), "s_conf-2");
     }
 
     #[test]

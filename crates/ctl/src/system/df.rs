@@ -9,7 +9,7 @@ use swarm_api::size::format_decimal;
 
 use super::NodeFlag;
 use crate::client::Client;
-use crate::engine::path;
+use crate::engine::api_path;
 use crate::listing::{Column, Listing, TableFlags};
 
 const COLUMNS: &[Column] = &[
@@ -37,21 +37,22 @@ pub struct DfFlags {
 impl DfFlags {
     /// Prints disk usage by object type, or by object with `--verbose`.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let usage = self.node.engine(client).get(path(&["system", "df"], &[])).await?;
+        let usage = self.node.engine(client).get(api_path(&["system", "df"], &[])).await?;
         if self.verbose {
             return verbose::print(&usage, &self.table);
         }
-        Listing { columns: COLUMNS, rows: rows(&usage), key: "Type" }.print(&self.table.into())
+        Listing { columns: COLUMNS, rows: rows(&usage), quiet_field: "Type" }
+            .print(&self.table.into())
     }
 }
 
 /// Disk usage totals for one object type.
 #[derive(Default)]
 struct UsageSummary {
-    total: usize,
-    active: usize,
-    size: u64,
-    reclaimable: u64,
+    total_count: usize,
+    active_count: usize,
+    size_bytes: u64,
+    reclaimable_bytes: u64,
 }
 
 impl UsageSummary {
@@ -64,51 +65,53 @@ impl UsageSummary {
         let mut summary = Self::default();
         for object in objects.as_array().into_iter().flatten() {
             let (size, is_used) = (size(object), is_used(object));
-            summary.total += 1;
-            summary.active += usize::from(is_used);
-            summary.size += size;
-            summary.reclaimable += if is_used { 0 } else { size };
+            summary.total_count += 1;
+            summary.active_count += usize::from(is_used);
+            summary.size_bytes += size;
+            summary.reclaimable_bytes += if is_used { 0 } else { size };
         }
         summary
     }
 
     fn row(&self, name: &str) -> Value {
-        let percentage = (self.reclaimable * 100).checked_div(self.size);
+        let percentage = (self.reclaimable_bytes * 100).checked_div(self.size_bytes);
         let percentage = percentage.map_or(String::new(), |percent| format!(" ({percent}%)"));
         json!({
             "Type": name,
-            "TotalCount": self.total,
-            "Active": self.active,
-            "Size": format_decimal(self.size),
-            "Reclaimable": format!("{}{percentage}", format_decimal(self.reclaimable)),
+            "TotalCount": self.total_count,
+            "Active": self.active_count,
+            "Size": format_decimal(self.size_bytes),
+            "Reclaimable": format!("{}{percentage}", format_decimal(self.reclaimable_bytes)),
         })
     }
 }
 
 fn rows(usage: &Value) -> Vec<Value> {
     // Unknown sizes are reported as negative.
-    let number = |value: &Value| value.as_u64().unwrap_or(0);
-    let unique_size =
-        |image: &Value| number(&image["Size"]).saturating_sub(number(&image["SharedSize"]));
-    let mut images =
-        UsageSummary::new(&usage["Images"], unique_size, |image| number(&image["Containers"]) > 0);
+    let u64_or_zero = |value: &Value| value.as_u64().unwrap_or(0);
+    let unique_size = |image: &Value| {
+        u64_or_zero(&image["Size"]).saturating_sub(u64_or_zero(&image["SharedSize"]))
+    };
+    let mut images = UsageSummary::new(&usage["Images"], unique_size, |image| {
+        u64_or_zero(&image["Containers"]) > 0
+    });
     // Shared layers are counted once and are freed only with the last image that uses them.
-    let in_use = images.size - images.reclaimable;
-    images.size = number(&usage["LayersSize"]);
-    images.reclaimable = images.size.saturating_sub(in_use);
+    let in_use = images.size_bytes - images.reclaimable_bytes;
+    images.size_bytes = u64_or_zero(&usage["LayersSize"]);
+    images.reclaimable_bytes = images.size_bytes.saturating_sub(in_use);
     let containers = UsageSummary::new(
         &usage["Containers"],
-        |container| number(&container["SizeRw"]),
+        |container| u64_or_zero(&container["SizeRw"]),
         |container| container["State"].as_str().is_some_and(|state| ACTIVE_STATES.contains(&state)),
     );
     let volumes = UsageSummary::new(
         &usage["Volumes"],
-        |volume| number(&volume["UsageData"]["Size"]),
-        |volume| number(&volume["UsageData"]["RefCount"]) > 0,
+        |volume| u64_or_zero(&volume["UsageData"]["Size"]),
+        |volume| u64_or_zero(&volume["UsageData"]["RefCount"]) > 0,
     );
     let cache = UsageSummary::new(
         &usage["BuildCache"],
-        |record| number(&record["Size"]),
+        |record| u64_or_zero(&record["Size"]),
         |record| record["InUse"] == true,
     );
     vec![

@@ -5,7 +5,7 @@ use clap::Args;
 use tokio::io::{AsyncWriteExt, copy, stdin, stdout};
 use tokio::net::UnixStream;
 
-use crate::target::Target;
+use crate::target::DaemonTarget;
 
 /// Options for `system dial-stdio` (none).
 #[derive(Args, Debug)]
@@ -13,8 +13,8 @@ pub struct DialStdioFlags {}
 
 impl DialStdioFlags {
     /// Copies data in both directions until the daemon or the client closes the connection.
-    pub async fn run(self, target: &Target) -> Result<()> {
-        let path = target.socket()?;
+    pub async fn run(self, target: &DaemonTarget) -> Result<()> {
+        let path = target.local_socket()?;
         let daemon = UnixStream::connect(&path).await;
         let daemon = daemon.with_context(|| format!("failed to connect to {}", path.display()))?;
         let (mut reader, mut writer) = daemon.into_split();

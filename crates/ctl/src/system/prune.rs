@@ -7,7 +7,7 @@ use swarm_api::size::format_decimal;
 
 use super::NodeFlag;
 use crate::client::Client;
-use crate::engine::{Engine, path};
+use crate::engine::{Engine, api_path};
 use crate::filter::{Filter, FilterSet};
 use crate::{filter, image, input, output};
 
@@ -41,14 +41,15 @@ impl PruneFlags {
             return Ok(());
         }
         let engine = self.node.engine(client);
-        let filter = filters.json().to_string();
-        let mut reclaimed = prune(&engine, "containers", "ContainersDeleted", &filter).await?;
-        prune(&engine, "networks", "NetworksDeleted", &filter).await?;
+        let filter = filters.to_json().to_string();
+        let mut reclaimed =
+            prune_objects(&engine, "containers", "ContainersDeleted", &filter).await?;
+        prune_objects(&engine, "networks", "NetworksDeleted", &filter).await?;
         if self.volumes {
-            reclaimed += prune(&engine, "volumes", "VolumesDeleted", &filter).await?;
+            reclaimed += prune_objects(&engine, "volumes", "VolumesDeleted", &filter).await?;
         }
         reclaimed += image::prune(&engine, self.all, &filters).await?;
-        let cache = engine.post(path(&["build", "prune"], &[]), &json!({})).await?;
+        let cache = engine.post(api_path(&["build", "prune"], &[]), &json!({})).await?;
         reclaimed += cache["SpaceReclaimed"].as_u64().unwrap_or(0);
         Ok(output::line(format_args!("Total reclaimed space: {}", format_decimal(reclaimed)))?)
     }
@@ -64,9 +65,14 @@ impl PruneFlags {
 }
 
 /// Prunes one object type and prints the deleted names. Returns the reclaimed space in bytes.
-async fn prune(engine: &Engine, kind: &str, deleted_key: &str, filters: &str) -> Result<u64> {
+async fn prune_objects(
+    engine: &Engine,
+    kind: &str,
+    deleted_key: &str,
+    filters: &str,
+) -> Result<u64> {
     let response =
-        engine.post(path(&[kind, "prune"], &[("filters", filters)]), &Value::Null).await?;
+        engine.post(api_path(&[kind, "prune"], &[("filters", filters)]), &Value::Null).await?;
     for name in response[deleted_key].as_array().into_iter().flatten().filter_map(Value::as_str) {
         output::line(format_args!("Deleted {}: {name}", kind.trim_end_matches('s')))?;
     }

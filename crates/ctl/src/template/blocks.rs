@@ -1,8 +1,8 @@
 //! Checks that template blocks are balanced. `gotmpl` accepts unclosed blocks and ignores an extra `end`.
 
 /// Scans the actions and reports the first block error that Go would reject.
-pub fn check(source: &str) -> Result<(), String> {
-    let (mut rest, mut line, mut open) = (source, 1, Vec::new());
+pub fn check_balanced(source: &str) -> Result<(), String> {
+    let (mut rest, mut line, mut open_blocks) = (source, 1, Vec::new());
     while let Some(start) = rest.find("{{") {
         let (before, action) = rest.split_at(start);
         line += before.matches('\n').count();
@@ -12,11 +12,11 @@ pub fn check(source: &str) -> Result<(), String> {
         let keyword = keyword.split(|c: char| !c.is_ascii_lowercase()).next().unwrap_or_default();
         let is_expected = match keyword {
             "if" | "range" | "with" | "define" | "block" => {
-                open.push(keyword);
+                open_blocks.push(keyword);
                 true
             }
-            "end" => open.pop().is_some(),
-            "else" => matches!(open.last(), Some(&("if" | "range" | "with"))),
+            "end" => open_blocks.pop().is_some(),
+            "else" => matches!(open_blocks.last(), Some(&("if" | "range" | "with"))),
             _ => true,
         };
         if !is_expected {
@@ -25,7 +25,7 @@ pub fn check(source: &str) -> Result<(), String> {
         line += text.matches('\n').count();
         rest = action.get(2 + length..).unwrap_or_default();
     }
-    match open.last() {
+    match open_blocks.last() {
         Some(keyword) => Err(format!("{line}: missing {{{{end}}}} for {{{{{keyword}}}}}")),
         None => Ok(()),
     }
@@ -63,10 +63,10 @@ mod tests {
             "{{/* {{end}} */}}{{define \"x\"}}{{end}}",
             "}} {{.A",
         ] {
-            assert_eq!(check(valid), Ok(()), "{valid}");
+            assert_eq!(check_balanced(valid), Ok(()), "{valid}");
         }
-        assert_eq!(check("a\n{{end}}"), Err("2: unexpected {{end}}".into()));
-        assert_eq!(check("{{range .A}}"), Err("1: missing {{end}} for {{range}}".into()));
-        assert!(check("{{define \"x\"}}{{else}}{{end}}").is_err());
+        assert_eq!(check_balanced("a\n{{end}}"), Err("2: unexpected {{end}}".into()));
+        assert_eq!(check_balanced("{{range .A}}"), Err("1: missing {{end}} for {{range}}".into()));
+        assert!(check_balanced("{{define \"x\"}}{{else}}{{end}}").is_err());
     }
 }

@@ -78,7 +78,7 @@ fn lookup_field(object: &Value, parent: &str, name: &str, kind: DataKind) -> Res
         Value::Map(fields) => {
             // Go field names and JSON keys differ only in case, e.g. ID and Id, APIVersion and ApiVersion.
             let mut similar = fields.iter().filter(|(key, _)| key.eq_ignore_ascii_case(name));
-            if let Some((_, value)) = similar.next().filter(|_| is_exported(name)) {
+            if let Some((_, value)) = similar.next().filter(|_| starts_with_uppercase(name)) {
                 return Ok(value.clone());
             }
             if let Some(empty) = zero_value(name).filter(|_| kind == DataKind::Object) {
@@ -97,7 +97,7 @@ fn lookup_field(object: &Value, parent: &str, name: &str, kind: DataKind) -> Res
     Err(TemplateError::Exec(message))
 }
 
-fn is_exported(name: &str) -> bool {
+fn starts_with_uppercase(name: &str) -> bool {
     name.starts_with(|ch: char| ch.is_ascii_uppercase())
 }
 

@@ -28,7 +28,7 @@ const CELL_FUNCTIONS: [&str; 5] = ["json", "lower", "title", "truncate", "upper"
 const MAX_PADDING: usize = 10_000;
 
 /// Returns whether `name` is a defined function.
-pub fn exists(name: &str) -> bool {
+pub fn is_defined(name: &str) -> bool {
     GO_FUNCTIONS.contains(&name) || DOCKER_FUNCTIONS.iter().any(|(defined, _)| *defined == name)
 }
 
@@ -209,13 +209,13 @@ fn index(args: &[Value]) -> Result<Value> {
     };
     let mut current = object.clone();
     for key in keys {
-        let inner = current.index(key)?;
+        let element = current.index(key)?;
         let is_missing = key.as_str().is_some_and(|key| current.field(key).is_none());
         let is_string_map = match &current {
             Value::Map(fields) => fields.values().all(|value| matches!(value, Value::String(_))),
             _ => false,
         };
-        current = if is_missing && is_string_map { string_value(String::new()) } else { inner };
+        current = if is_missing && is_string_map { string_value(String::new()) } else { element };
     }
     Ok(current)
 }

@@ -31,7 +31,7 @@ fn rewrite_node(node: &mut Node) -> Result<(), String> {
         Node::Action(action) => {
             rewrite_pipeline(&mut action.pipe)?;
             if action.pipe.decl.is_empty() {
-                wrap(&mut action.pipe, OUTPUT_FN);
+                wrap_in_call(&mut action.pipe, OUTPUT_FN);
             }
             Ok(())
         }
@@ -43,7 +43,7 @@ fn rewrite_node(node: &mut Node) -> Result<(), String> {
         Node::Template(call) => {
             if let Some(pipe) = &mut call.pipe {
                 rewrite_pipeline(pipe)?;
-                wrap(pipe, COUNT_CALL_FN);
+                wrap_in_call(pipe, COUNT_CALL_FN);
             } else {
                 // `gotmpl` would pass the caller's data, but Go passes nil.
                 let args = vec![Expr::Identifier(call.pos, SmolStr::new(COUNT_CALL_FN))];
@@ -79,7 +79,7 @@ fn is_printf(command: &CommandNode) -> bool {
 }
 
 /// Passes the result of the pipeline to `function`.
-fn wrap(pipe: &mut PipeNode, function: &str) {
+fn wrap_in_call(pipe: &mut PipeNode, function: &str) {
     let inner = new_pipeline(pipe.pos, std::mem::take(&mut pipe.commands));
     let args =
         vec![Expr::Identifier(pipe.pos, SmolStr::new(function)), Expr::Pipe(pipe.pos, inner)];
@@ -100,9 +100,9 @@ fn rewrite_command(command: &mut CommandNode) -> Result<(), String> {
     // The `printf` in `gotmpl` does not support lists or maps and formats some numbers differently from Go.
     if is_printf(command) && command.args.len() > 2 {
         for arg in command.args.iter_mut().skip(2) {
-            *arg = call(command.pos, PRINTF_ARG_FN, vec![arg.clone()]);
+            *arg = call_expr(command.pos, PRINTF_ARG_FN, vec![arg.clone()]);
         }
-        command.args[1] = call(command.pos, PRINTF_FORMAT_FN, command.args[1..].to_vec());
+        command.args[1] = call_expr(command.pos, PRINTF_FORMAT_FN, command.args[1..].to_vec());
     }
     Ok(())
 }
@@ -118,7 +118,7 @@ fn is_field(expression: &Expr) -> bool {
 fn rewrite_expression(expression: &mut Expr) -> Result<(), String> {
     let (pos, object, names) = match expression {
         Expr::Pipe(_, pipe) => return rewrite_pipeline(pipe),
-        Expr::Identifier(_, name) if !functions::exists(name.as_str()) => {
+        Expr::Identifier(_, name) if !functions::is_defined(name.as_str()) => {
             return Err(format!("function \"{name}\" not defined"));
         }
         Expr::Field(pos, names) => (*pos, Expr::Dot(*pos), std::mem::take(names)),
@@ -137,10 +137,10 @@ fn rewrite_expression(expression: &mut Expr) -> Result<(), String> {
 
 fn field_lookup(pos: Pos, object: Expr, names: &[SmolStr]) -> Expr {
     let names = names.iter().map(|name| Expr::String(pos, name.as_str().into()));
-    call(pos, FIELD_FN, std::iter::once(object).chain(names).collect())
+    call_expr(pos, FIELD_FN, std::iter::once(object).chain(names).collect())
 }
 
-fn call(pos: Pos, function: &str, mut args: Vec<Expr>) -> Expr {
+fn call_expr(pos: Pos, function: &str, mut args: Vec<Expr>) -> Expr {
     args.insert(0, Expr::Identifier(pos, SmolStr::new(function)));
     Expr::Pipe(pos, new_pipeline(pos, vec![CommandNode { pos, args }]))
 }

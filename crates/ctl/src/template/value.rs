@@ -7,7 +7,7 @@ use gotmpl::Value;
 use serde_json::{Map, Value as Json};
 
 /// Row field that contains the labels as a map. Templates access them with `.Label "k"`.
-pub const LABELS: &str = "_Labels";
+pub const LABELS_FIELD: &str = "_Labels";
 
 /// 2^53, above which an `f64` cannot represent every integer.
 const MAX_EXACT_INTEGER: f64 = 9_007_199_254_740_992.0;
@@ -25,7 +25,7 @@ pub fn from_json(json: &Json) -> Value {
         Json::String(text) => Value::String(text.as_str().into()),
         Json::Array(items) => Value::List(items.iter().map(from_json).collect()),
         Json::Object(fields) => {
-            map(fields.iter().map(|(name, value)| (name.as_str(), from_json(value))))
+            map_value(fields.iter().map(|(name, value)| (name.as_str(), from_json(value))))
         }
     }
 }
@@ -33,8 +33,8 @@ pub fn from_json(json: &Json) -> Value {
 /// Converts a listing row, omitting table-only fields.
 pub fn from_row(row: &Json) -> Value {
     let Json::Object(fields) = row else { return from_json(row) };
-    map(fields.iter().filter_map(|(name, value)| match name.as_str() {
-        LABELS => Some(("Label", label(value))),
+    map_value(fields.iter().filter_map(|(name, value)| match name.as_str() {
+        LABELS_FIELD => Some(("Label", label_function(value))),
         name if name.starts_with('_') => None,
         // A null cell is an empty string.
         name if value.is_null() => Some((name, Value::String("".into()))),
@@ -42,13 +42,13 @@ pub fn from_row(row: &Json) -> Value {
     }))
 }
 
-fn map<'n>(fields: impl Iterator<Item = (&'n str, Value)>) -> Value {
+fn map_value<'n>(fields: impl Iterator<Item = (&'n str, Value)>) -> Value {
     let fields = fields.map(|(name, value)| (Arc::from(name), value));
     Value::Map(Arc::new(fields.collect::<BTreeMap<Arc<str>, Value>>()))
 }
 
 /// Returns a function that looks up a label, yielding an empty string if it is missing.
-fn label(labels: &Json) -> Value {
+fn label_function(labels: &Json) -> Value {
     let labels = from_json(labels);
     Value::Function(Arc::new(move |args| {
         let value = args.first().and_then(Value::as_str).and_then(|name| labels.field(name));

@@ -6,7 +6,7 @@ use swarm_api::{Node, Service, Task, TaskState};
 use swarm_docker_types::{node, service, task};
 
 use super::table::Highlight;
-use crate::task_list::reason;
+use crate::task_list::status_reason;
 
 /// An entry in the Events pane.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,7 +36,7 @@ pub fn task_event(previous: Option<&Task>, current: &Task, host: &str) -> EventM
         return None;
     }
     let location = if host.is_empty() { String::new() } else { format!(" on {host}") };
-    let suffix = match reason(current) {
+    let suffix = match status_reason(current) {
         "" => String::new(),
         message => format!(": {message}"),
     };

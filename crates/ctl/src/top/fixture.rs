@@ -17,7 +17,7 @@ use super::state::{Now, State, Update};
 const GIB: u64 = 1 << 30;
 
 /// Returns the time `seconds` after the test epoch.
-pub fn at(seconds: u64) -> Now {
+pub fn time_at(seconds: u64) -> Now {
     static EPOCH: std::sync::OnceLock<Instant> = std::sync::OnceLock::new();
     let elapsed = Duration::from_secs(seconds);
     let instant = *EPOCH.get_or_init(Instant::now) + elapsed;
@@ -43,24 +43,24 @@ pub fn state() -> State {
         task("web", 3, "", TaskState::Pending, message),
         task("db", 1, "m1", TaskState::Running, ""),
     ];
-    state.apply(Update::Snapshot { nodes, services, tasks }, at(900));
+    state.apply(Update::Snapshot { nodes, services, tasks }, time_at(900));
     let mut down_node = node("w2", NodeAvailability::Active, false);
     down_node.status.get_or_insert_default().set_state(NodeState::NodeDown);
     let mut failed = task("web", 2, "w1", TaskState::Failed, "non-zero exit (1)");
     (failed.id, failed.desired_state) = ("old".into(), TaskState::Shutdown.into());
-    state.apply(changed(down_node.into_object()), at(940));
-    state.apply(changed(failed.into_object()), at(990));
-    state.apply(Update::Usage(Some(usage())), at(999));
-    state.apply(Update::Unchanged, at(999));
+    state.apply(changed_update(down_node.into_object()), time_at(940));
+    state.apply(changed_update(failed.into_object()), time_at(990));
+    state.apply(Update::Usage(Some(usage())), time_at(999));
+    state.apply(Update::Unchanged, time_at(999));
     state
 }
 
-fn changed(object: swarm_api::Object) -> Update {
+fn changed_update(object: swarm_api::Object) -> Update {
     let action = ChangeAction::Updated.into();
     Update::Changed(vec![WatchEvent { action, object: Some(object), previous: None }])
 }
 
-fn named(name: &str) -> Option<Annotations> {
+fn annotations_for(name: &str) -> Option<Annotations> {
     Some(Annotations { name: name.into(), ..Annotations::default() })
 }
 
@@ -95,7 +95,7 @@ fn node(name: &str, availability: NodeAvailability, is_leader: bool) -> Node {
 fn service(name: &str, replicas: u64, image: &str) -> Service {
     let container = Some(ContainerSpec { image: image.into(), ..ContainerSpec::default() });
     let spec = ServiceSpec {
-        annotations: named(name),
+        annotations: annotations_for(name),
         mode: Some(Mode::Replicated(ReplicatedMode { replicas })),
         task: Some(TaskSpec { container, ..TaskSpec::default() }),
         ..ServiceSpec::default()
@@ -112,9 +112,9 @@ fn task(service: &str, slot: u64, node: &str, state: TaskState, message: &str) -
         service_id: format!("{service}-id"),
         slot,
         node_id: if node.is_empty() { String::new() } else { format!("{node}-id") },
-        service_annotations: named(service),
+        service_annotations: annotations_for(service),
         status: Some(TaskStatus {
-            timestamp: Some(timestamp(at(700).time)),
+            timestamp: Some(timestamp(time_at(700).time)),
             state: state.into(),
             message: message.into(),
             ..TaskStatus::default()

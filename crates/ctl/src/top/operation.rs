@@ -60,7 +60,7 @@ impl Operation {
                 (format!("restarting tasks of {name}"), update.await?.warnings)
             }
             OperationKind::RollBack => {
-                let warnings = rollback::start(client, id, 0).await?.warnings;
+                let warnings = rollback::start_rollback(client, id, 0).await?.warnings;
                 (format!("rolling back {name}"), warnings)
             }
             OperationKind::Drain => {

@@ -13,7 +13,7 @@ use swarm_api::size::format_binary;
 use super::state::State;
 use super::table::{Cell, Column, Highlight, Row};
 
-pub use tasks::{Scope, Selection};
+pub use tasks::{TaskFilter, TaskScope};
 
 /// Usage percentage at which memory and disk are highlighted.
 const HIGH_USAGE_PERCENT: u64 = 90;
@@ -49,11 +49,11 @@ impl Pane {
     }
 
     /// Returns the rows of the pane. Tasks are filtered by `selection`.
-    pub fn rows(self, state: &State, selection: &Selection, now: SystemTime) -> Vec<Row> {
+    pub fn rows(self, state: &State, task_filter: &TaskFilter, now: SystemTime) -> Vec<Row> {
         match self {
             Self::Nodes => nodes::rows(state),
             Self::Services => services::rows(state, now),
-            Self::Tasks => tasks::rows(state, selection, now),
+            Self::Tasks => tasks::rows(state, task_filter, now),
             Self::Events => events::rows(state, now),
         }
     }

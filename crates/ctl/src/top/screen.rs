@@ -9,8 +9,8 @@ use ratatui::text::{Line, Span};
 use ratatui::widgets::{Paragraph, Widget, Wrap};
 use swarm_api::{Task, TaskState};
 
-use super::pane::{Pane, Scope};
-use super::table::{GAP, Highlight, Row, layout_columns};
+use super::pane::{Pane, TaskScope};
+use super::table::{COLUMN_GAP, Highlight, Row, layout_columns};
 use super::view::{Prompt, View, ViewContext};
 
 /// Minimum terminal size in columns and lines.
@@ -50,7 +50,8 @@ impl Screen<'_> {
             return Paragraph::new(help::TEXT).render(area, self.buffer);
         }
         let rows = Pane::ALL.map(|pane| self.view.rows(pane, self.ctx));
-        let heights = pane_heights(rows.each_ref().map(Vec::len), self.view.pane, area.height);
+        let heights =
+            pane_heights(rows.each_ref().map(Vec::len), self.view.focused_pane, area.height);
         for ((pane, rows), height) in Pane::ALL.into_iter().zip(rows).zip(heights) {
             self.draw_pane(Rect { height, ..area }, pane, &rows);
             area.y += height;
@@ -87,11 +88,14 @@ impl Screen<'_> {
                 message.text.clone(),
                 if message.is_error { Highlight::Error } else { Highlight::Success },
             ),
-            (Prompt::None, None) => (help::keys(view.pane).to_owned(), Highlight::Muted),
-            (Prompt::Help, _) => ("press any key to return".to_owned(), Highlight::Muted),
-            (Prompt::Filter, _) => {
-                (format!("filter: {}_", view.pane_state(view.pane).filter), Highlight::Plain)
+            (Prompt::None, None) => {
+                (help::key_hints(view.focused_pane).to_owned(), Highlight::Muted)
             }
+            (Prompt::Help, _) => ("press any key to return".to_owned(), Highlight::Muted),
+            (Prompt::Filter, _) => (
+                format!("filter: {}_", view.pane_state(view.focused_pane).filter),
+                Highlight::Plain,
+            ),
             (Prompt::Replicas { name, input, .. }, _) => (
                 format!("scale {name} to: {input}_   Enter to confirm, Esc to cancel"),
                 Highlight::Warning,
@@ -115,21 +119,25 @@ impl Screen<'_> {
         let columns = layout_columns(pane.columns(), area.width);
         let mut x = 0;
         for (index, width) in &columns {
-            let modifier =
-                if *index == pane_state.column { Modifier::UNDERLINED } else { Modifier::empty() };
+            let modifier = if *index == pane_state.sort_column {
+                Modifier::UNDERLINED
+            } else {
+                Modifier::empty()
+            };
             let style = Style::new().add_modifier(Modifier::BOLD | modifier);
             let cell = Rect { x, y: area.y + 1, width: *width, height: 1 };
             self.draw_text(cell, pane.columns()[*index].name, style);
-            x += width + GAP;
+            x += width + COLUMN_GAP;
         }
         let capacity = usize::from(area.height - 2);
         // Keep the selected row centered.
-        let first = selected.saturating_sub(capacity / 2).min(rows.len().saturating_sub(capacity));
-        let visible = rows.iter().enumerate().skip(first).take(capacity);
+        let first_visible =
+            selected.saturating_sub(capacity / 2).min(rows.len().saturating_sub(capacity));
+        let visible = rows.iter().enumerate().skip(first_visible).take(capacity);
         for (y, (index, row)) in (area.y + 2..).zip(visible) {
             let line = Rect { y, height: 1, ..area };
             self.draw_row(line, row, &columns);
-            if index == selected && pane == self.view.pane {
+            if index == selected && pane == self.view.focused_pane {
                 self.buffer.set_style(line, Style::new().add_modifier(Modifier::REVERSED));
             }
         }
@@ -144,34 +152,38 @@ impl Screen<'_> {
                 &cell.text,
                 self.style(cell.highlight),
             );
-            x += width + GAP;
+            x += width + COLUMN_GAP;
         }
     }
 
     /// Returns the pane title with its row count and active filters.
-    fn title(&self, pane: Pane, selected: usize, rows: usize) -> Line<'static> {
-        let is_focused = pane == self.view.pane && rows > 0;
-        let mut details =
-            vec![if is_focused { format!("{}/{rows}", selected + 1) } else { rows.to_string() }];
+    fn title(&self, pane: Pane, selected: usize, row_count: usize) -> Line<'static> {
+        let is_focused = pane == self.view.focused_pane && row_count > 0;
+        let mut details = vec![if is_focused {
+            format!("{}/{row_count}", selected + 1)
+        } else {
+            row_count.to_string()
+        }];
         if pane == Pane::Tasks {
             let state = self.ctx.state;
-            details.extend(match &self.view.selection.scope {
-                Scope::All => None,
-                Scope::Service(id) => {
+            details.extend(match &self.view.task_filter.scope {
+                TaskScope::All => None,
+                TaskScope::Service(id) => {
                     state.services.get(id).map(|service| format!("of {}", service.spec_name()))
                 }
-                Scope::Node(id) => {
+                TaskScope::Node(id) => {
                     state.nodes.get(id).map(|node| format!("on {}", node.hostname()))
                 }
             });
             details.extend(
-                self.view.selection.include_terminated.then(|| "including terminated".to_owned()),
+                self.view.task_filter.include_terminated.then(|| "including terminated".to_owned()),
             );
         }
         let filter = &self.view.pane_state(pane).filter;
         details.extend((!filter.is_empty()).then(|| format!("filter \"{filter}\"")));
         let details = swarm_api::sanitize::escape_single_line(&details.join(", ")).into_owned();
-        let modifier = if pane == self.view.pane { Modifier::REVERSED } else { Modifier::BOLD };
+        let modifier =
+            if pane == self.view.focused_pane { Modifier::REVERSED } else { Modifier::BOLD };
         let name = format!(" {} {} ", pane as usize + 1, pane.name());
         let name = Span::styled(name, Style::new().add_modifier(modifier));
         Line::from(vec![name, Span::raw(format!(" {details}"))])
@@ -206,12 +218,12 @@ impl Screen<'_> {
 /// Distributes `total` lines among the panes according to their row counts. Each pane receives one title line. The
 /// `focused` pane has priority for the remaining lines.
 fn pane_heights(
-    rows: [usize; Pane::ALL.len()],
+    row_counts: [usize; Pane::ALL.len()],
     focused: Pane,
     total: u16,
 ) -> [u16; Pane::ALL.len()] {
     // A non-empty pane needs an extra line for the column headers.
-    let needed = rows.map(|rows| match rows {
+    let needed = row_counts.map(|rows| match rows {
         0 => 0,
         rows => u16::try_from(rows).unwrap_or(u16::MAX).saturating_add(1),
     });

@@ -73,9 +73,9 @@ impl State {
     pub fn apply(&mut self, update: Update, now: Now) {
         match update {
             Update::Snapshot { nodes, services, tasks } => {
-                self.nodes = by_id(nodes);
-                self.services = by_id(services);
-                self.tasks = by_id(tasks);
+                self.nodes = index_by_id(nodes);
+                self.services = index_by_id(services);
+                self.tasks = index_by_id(tasks);
             }
             Update::Managers(nodes) => {
                 for node in nodes {
@@ -118,16 +118,16 @@ impl State {
     /// Stores a changed object and returns the resulting event, if any.
     fn apply_object(&mut self, object: &Object, removed: bool) -> EventMessage {
         if let Some(task) = Task::from_object(object) {
-            let previous = upsert(&mut self.tasks, task, removed)?;
+            let previous = upsert_or_remove(&mut self.tasks, task, removed)?;
             let host = self.nodes.get(&task.node_id).map_or("", Node::hostname);
             return event::task_event(previous.as_ref(), task, host).filter(|_| !removed);
         }
         if let Some(service) = Service::from_object(object) {
-            let previous = upsert(&mut self.services, service, removed)?;
+            let previous = upsert_or_remove(&mut self.services, service, removed)?;
             return event::service_event(previous.as_ref(), service, removed);
         }
         let node = Node::from_object(object)?;
-        let previous = upsert(&mut self.nodes, node, removed)?;
+        let previous = upsert_or_remove(&mut self.nodes, node, removed)?;
         // Watch events omit leader and reachability status.
         if let Some(existing) = self.nodes.get_mut(&node.id)
             && let (Some(status), Some(previous)) = (&mut existing.manager_status, &previous)
@@ -152,13 +152,13 @@ impl State {
     }
 }
 
-fn by_id<T: Stored>(objects: Vec<T>) -> BTreeMap<String, T> {
+fn index_by_id<T: Stored>(objects: Vec<T>) -> BTreeMap<String, T> {
     objects.into_iter().map(|object| (object.id().to_owned(), object)).collect()
 }
 
 /// Stores or removes `object` and returns its previous value. Returns `None` for an outdated change, because a snapshot
 /// may be newer than the events that follow it.
-fn upsert<T: Stored>(
+fn upsert_or_remove<T: Stored>(
     existing: &mut BTreeMap<String, T>,
     object: &T,
     removed: bool,

@@ -7,7 +7,7 @@ use swarm_api::sanitize::escape_single_line;
 use crate::natural_sort::natural_cmp;
 
 /// Spacing between columns, in characters.
-pub const GAP: u16 = 1;
+pub const COLUMN_GAP: u16 = 1;
 
 /// Semantic highlight, which determines the color of a text.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -75,7 +75,7 @@ pub struct Row {
 pub struct Column {
     pub name: &'static str,
     /// Minimum width.
-    width: u16,
+    min_width: u16,
     /// Whether the column expands to fill spare width.
     grows: bool,
     /// Minimum pane width at which the column is visible.
@@ -85,8 +85,8 @@ pub struct Column {
 }
 
 impl Column {
-    pub const fn new(name: &'static str, width: u16) -> Self {
-        Self { name, width, grows: false, min_pane_width: 0, is_descending: false }
+    pub const fn new(name: &'static str, min_width: u16) -> Self {
+        Self { name, min_width, grows: false, min_pane_width: 0, is_descending: false }
     }
 
     /// Returns the column set to expand to fill spare width.
@@ -107,12 +107,12 @@ impl Column {
 pub fn layout_columns(columns: &[Column], pane_width: u16) -> Vec<(usize, u16)> {
     let visible =
         || columns.iter().enumerate().filter(|(_, column)| column.min_pane_width <= pane_width);
-    let needed: u16 = visible().map(|(_, column)| column.width + GAP).sum();
+    let needed: u16 = visible().map(|(_, column)| column.min_width + COLUMN_GAP).sum();
     let growing = u16::try_from(visible().filter(|(_, column)| column.grows).count()).unwrap_or(0);
-    let spare = (pane_width + GAP).saturating_sub(needed);
+    let spare = (pane_width + COLUMN_GAP).saturating_sub(needed);
     let extra = spare.checked_div(growing).unwrap_or(0);
     visible()
-        .map(|(index, column)| (index, column.width + if column.grows { extra } else { 0 }))
+        .map(|(index, column)| (index, column.min_width + if column.grows { extra } else { 0 }))
         .collect()
 }
 

@@ -6,7 +6,7 @@ mod pane_state;
 use crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 
 use super::operation::{Operation, OperationKind};
-use super::pane::{Pane, Scope, Selection};
+use super::pane::{Pane, TaskFilter, TaskScope};
 use super::state::{Now, State};
 use super::table::{Row, layout_columns};
 
@@ -48,8 +48,8 @@ pub struct StatusMessage {
 #[derive(Debug, Default)]
 pub struct View {
     /// The focused pane.
-    pub pane: Pane,
-    pub selection: Selection,
+    pub focused_pane: Pane,
+    pub task_filter: TaskFilter,
     pub prompt: Prompt,
     pub status: Option<StatusMessage>,
     pane_states: [PaneState; Pane::ALL.len()],
@@ -62,7 +62,7 @@ impl View {
 
     /// Returns the filtered and sorted rows of `pane`.
     pub fn rows(&self, pane: Pane, ctx: &ViewContext<'_>) -> Vec<Row> {
-        let rows = pane.rows(ctx.state, &self.selection, ctx.now.time);
+        let rows = pane.rows(ctx.state, &self.task_filter, ctx.now.time);
         self.pane_state(pane).filter_and_sort(rows, pane.columns())
     }
 
@@ -80,11 +80,11 @@ impl View {
             return Some(Action::Quit);
         }
         match std::mem::take(&mut self.prompt) {
-            Prompt::None => return self.handle_command(key.code, ctx),
+            Prompt::None => return self.handle_command_key(key.code, ctx),
             Prompt::Help => {}
-            Prompt::Filter => self.type_filter(key.code),
+            Prompt::Filter => self.handle_filter_key(key.code),
             Prompt::Replicas { id, name, input } => {
-                return self.type_replicas(key.code, id, name, input);
+                return self.handle_replicas_key(key.code, id, name, input);
             }
             Prompt::Confirm(operation) => {
                 if matches!(key.code, KeyCode::Char('y' | 'Y')) {
@@ -96,8 +96,8 @@ impl View {
         None
     }
 
-    fn type_filter(&mut self, key: KeyCode) {
-        let filter = &mut self.pane_states[self.pane as usize].filter;
+    fn handle_filter_key(&mut self, key: KeyCode) {
+        let filter = &mut self.pane_states[self.focused_pane as usize].filter;
         match key {
             KeyCode::Char(ch) => filter.push(ch),
             KeyCode::Backspace => {
@@ -111,7 +111,7 @@ impl View {
         }
     }
 
-    fn type_replicas(
+    fn handle_replicas_key(
         &mut self,
         key: KeyCode,
         id: String,
@@ -138,7 +138,7 @@ impl View {
         None
     }
 
-    fn handle_command(&mut self, key: KeyCode, ctx: &ViewContext<'_>) -> Option<Action> {
+    fn handle_command_key(&mut self, key: KeyCode, ctx: &ViewContext<'_>) -> Option<Action> {
         match key {
             KeyCode::Char('q') => return Some(Action::Quit),
             KeyCode::Char('?') => self.prompt = Prompt::Help,
@@ -146,14 +146,14 @@ impl View {
             KeyCode::Tab | KeyCode::Right => self.cycle_pane(1),
             KeyCode::BackTab | KeyCode::Left => self.cycle_pane(Pane::ALL.len() - 1),
             KeyCode::Char(digit @ '1'..='4') => {
-                self.pane = Pane::ALL[digit as usize - '1' as usize];
+                self.focused_pane = Pane::ALL[digit as usize - '1' as usize];
             }
-            KeyCode::Char('<' | '>' | 'i') => self.sort(key, ctx.width),
-            KeyCode::Char('e') => self.selection.include_terminated ^= true,
+            KeyCode::Char('<' | '>' | 'i') => self.change_sort_order(key, ctx.width),
+            KeyCode::Char('e') => self.task_filter.include_terminated ^= true,
             KeyCode::Esc => self.go_back(),
             _ => {
-                let rows = self.rows(self.pane, ctx);
-                let pane_state = &mut self.pane_states[self.pane as usize];
+                let rows = self.rows(self.focused_pane, ctx);
+                let pane_state = &mut self.pane_states[self.focused_pane as usize];
                 if !pane_state.move_selection(key, &rows) {
                     let row = rows.get(pane_state.selected_index(&rows))?;
                     return self.handle_row_key(key, &row.id, ctx.state);
@@ -165,17 +165,18 @@ impl View {
 
     /// Moves the focus forward by `offset` panes.
     fn cycle_pane(&mut self, offset: usize) {
-        self.pane = Pane::ALL[(self.pane as usize + offset) % Pane::ALL.len()];
+        self.focused_pane = Pane::ALL[(self.focused_pane as usize + offset) % Pane::ALL.len()];
     }
 
     /// Sorts by the previous or next visible column, or reverses the sort order.
-    fn sort(&mut self, key: KeyCode, width: u16) {
-        let columns: Vec<usize> = layout_columns(self.pane.columns(), width)
+    fn change_sort_order(&mut self, key: KeyCode, width: u16) {
+        let columns: Vec<usize> = layout_columns(self.focused_pane.columns(), width)
             .into_iter()
             .map(|(index, _)| index)
             .collect();
-        let pane_state = &mut self.pane_states[self.pane as usize];
-        let current = columns.iter().position(|index| *index == pane_state.column).unwrap_or(0);
+        let pane_state = &mut self.pane_states[self.focused_pane as usize];
+        let current =
+            columns.iter().position(|index| *index == pane_state.sort_column).unwrap_or(0);
         let next = match key {
             KeyCode::Char('<') => current + columns.len() - 1,
             KeyCode::Char('>') => current + 1,
@@ -184,19 +185,19 @@ impl View {
                 return;
             }
         };
-        (pane_state.column, pane_state.is_reversed) = (columns[next % columns.len()], false);
+        (pane_state.sort_column, pane_state.is_reversed) = (columns[next % columns.len()], false);
     }
 
     /// Clears the filter or, if there is none, returns from the tasks of a service or node.
     fn go_back(&mut self) {
-        let filter = &mut self.pane_states[self.pane as usize].filter;
+        let filter = &mut self.pane_states[self.focused_pane as usize].filter;
         if !filter.is_empty() {
             filter.clear();
-        } else if self.pane == Pane::Tasks {
-            self.pane = match std::mem::take(&mut self.selection.scope) {
-                Scope::All => Pane::Tasks,
-                Scope::Service(_) => Pane::Services,
-                Scope::Node(_) => Pane::Nodes,
+        } else if self.focused_pane == Pane::Tasks {
+            self.focused_pane = match std::mem::take(&mut self.task_filter.scope) {
+                TaskScope::All => Pane::Tasks,
+                TaskScope::Service(_) => Pane::Services,
+                TaskScope::Node(_) => Pane::Nodes,
             };
         }
     }

@@ -37,7 +37,7 @@ impl ClusterWatch {
     pub fn start(client: Client) -> Self {
         let (sender, updates) = mpsc::channel(CHANNEL_CAPACITY);
         let (client_tx, client) = watch::channel(client);
-        let watcher = Watcher { client_tx, updates: sender.clone(), version: 0 };
+        let watcher = Watcher { client_tx, updates: sender.clone(), store_version: 0 };
         let tasks = [tokio::spawn(watcher.run()), tokio::spawn(poll_usage(client.clone(), sender))];
         Self { updates, client, _tasks: tasks.map(AbortOnDropHandle::new) }
     }
@@ -62,7 +62,7 @@ struct Watcher {
     client_tx: watch::Sender<Client>,
     updates: mpsc::Sender<Update>,
     /// Last store version that was forwarded, or 0 if a snapshot is required.
-    version: u64,
+    store_version: u64,
 }
 
 impl Watcher {
@@ -70,7 +70,7 @@ impl Watcher {
         let (mut reconnected, mut attempts) = (true, 0);
         loop {
             let client = self.client_tx.borrow().clone();
-            match self.listen(&client, reconnected).await {
+            match self.forward_changes(&client, reconnected).await {
                 Err(ReceiverClosed) => return,
                 Ok(StreamEnd::Idle) => reconnected = false,
                 Ok(StreamEnd::Failed(error)) => {
@@ -91,12 +91,12 @@ impl Watcher {
     }
 
     /// Forwards changes until the stream is idle or fails. If `reconnected` is set, manager status is refreshed first.
-    async fn listen(
+    async fn forward_changes(
         &mut self,
         client: &Client,
         reconnected: bool,
     ) -> Result<StreamEnd, ReceiverClosed> {
-        let mut stream = match self.open(client, reconnected).await {
+        let mut stream = match self.open_stream(client, reconnected).await {
             Ok((stream, update)) => {
                 self.send(update).await?;
                 stream
@@ -107,11 +107,11 @@ impl Watcher {
             match timeout(IDLE_TIMEOUT, stream.message()).await {
                 Err(_) => return Ok(StreamEnd::Idle),
                 Ok(Ok(Some(message))) if message.resync => {
-                    self.version = 0;
+                    self.store_version = 0;
                     return Ok(StreamEnd::Idle);
                 }
                 Ok(Ok(Some(message))) => {
-                    self.version = message.version;
+                    self.store_version = message.version;
                     self.send(Update::Changed(message.events)).await?;
                 }
                 Ok(Ok(None)) => return Ok(StreamEnd::Failed(anyhow!("manager closed the stream"))),
@@ -123,7 +123,7 @@ impl Watcher {
     }
 
     /// Resumes the stream from the last version and fetches any state that the stream does not provide.
-    async fn open(
+    async fn open_stream(
         &mut self,
         client: &Client,
         reconnected: bool,
@@ -132,26 +132,26 @@ impl Watcher {
         let selector = |kind: Kind| WatchSelector { kind: kind.into(), ..WatchSelector::default() };
         let selectors = kinds.map(selector).to_vec();
         let request =
-            WatchRequest { selectors, resume_from: self.version, include_previous: false };
-        let open_stream = async {
+            WatchRequest { selectors, resume_from: self.store_version, include_previous: false };
+        let connect = async {
             let mut stream = client.watch().watch(request).await?.into_inner();
             // The first message arrives immediately and contains the version at which the stream starts.
             let first = stream.message().await?.unwrap_or_default();
             Ok::<_, Status>((stream, first))
         };
-        let (stream, first) = match timeout(REQUEST_TIMEOUT, open_stream).await {
+        let (stream, first) = match timeout(REQUEST_TIMEOUT, connect).await {
             Ok(Ok(opened)) => opened,
             Ok(Err(status)) => return Err(explain_status(client, status).await),
             Err(_) => return Err(anyhow!("no manager is responding")),
         };
-        let update = if self.version == 0 || first.resync {
+        let update = if self.store_version == 0 || first.resync {
             read_snapshot(client).await?
         } else if reconnected {
             Update::Managers(call!(client, list_nodes, ListNodesRequest::default())?.nodes)
         } else {
             Update::Unchanged
         };
-        self.version = first.version;
+        self.store_version = first.version;
         Ok((stream, update))
     }
 
@@ -163,7 +163,7 @@ impl Watcher {
 /// Converts `status` to a detailed error, falling back to its message if that times out.
 async fn explain_status(client: &Client, status: Status) -> anyhow::Error {
     let text = status.message().to_owned();
-    timeout(REQUEST_TIMEOUT, client.explain(status)).await.unwrap_or_else(|_| anyhow!(text))
+    timeout(REQUEST_TIMEOUT, client.status_to_error(status)).await.unwrap_or_else(|_| anyhow!(text))
 }
 
 async fn read_snapshot(client: &Client) -> Result<Update> {

@@ -8,7 +8,7 @@ use std::process::{Output, Stdio};
 
 use anyhow::{Context, Result};
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
-use swarm_web_ui::{Deploy, DeployFuture, Deployment};
+use swarm_web_ui::{DeployFuture, Deployer, Deployment};
 use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
 
@@ -33,16 +33,17 @@ const MAX_MEMORY_BYTES: u64 = 1 << 30;
 const MAX_CPU_SECONDS: u64 = 60;
 
 /// Deploys stacks in a subprocess.
-pub struct Subprocess {
+pub struct SubprocessDeployer {
     /// The arguments that select the cluster.
-    pub target: Vec<String>,
+    pub target_args: Vec<String>,
 }
 
-impl Deploy for Subprocess {
+impl Deployer for SubprocessDeployer {
     fn deploy(&self, deployment: Deployment) -> DeployFuture {
-        let target = self.target.clone();
+        let target_args = self.target_args.clone();
         Box::pin(async move {
-            let output = run(target, &deployment).await.map_err(|error| format!("{error:#}"))?;
+            let output =
+                run_deploy(target_args, &deployment).await.map_err(|error| format!("{error:#}"))?;
             let text =
                 String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
             match output.status.signal() {
@@ -58,11 +59,11 @@ impl Deploy for Subprocess {
     }
 }
 
-async fn run(target: Vec<String>, deployment: &Deployment) -> Result<Output> {
+async fn run_deploy(target_args: Vec<String>, deployment: &Deployment) -> Result<Output> {
     let mut command = Command::new(std::env::current_exe()?);
     let inherited = INHERITED_ENV.into_iter().chain(REGISTRY_ENV);
     command.env_clear().envs(inherited.filter_map(|name| Some((name, std::env::var_os(name)?))));
-    command.args(target).args(["stack", "deploy", "--isolated", "--compose-file=-"]);
+    command.args(target_args).args(["stack", "deploy", "--isolated", "--compose-file=-"]);
     // Detach, because the UI displays the progress separately.
     command.arg(if deployment.is_dry_run() { "--dry-run" } else { "--detach=true" });
     command.args(deployment.prune.then_some("--prune")).args(["--", &deployment.stack]);

@@ -4,7 +4,7 @@ use anyhow::Result;
 use clap::Args;
 use swarm_api::{CreateVolumeRequest, mount};
 
-use crate::client::{Client, local_response};
+use crate::client::{Client, into_local_response};
 use crate::{labels, output};
 
 /// Options for `volume create`.
@@ -26,9 +26,9 @@ pub struct CreateFlags {
 impl CreateFlags {
     /// Creates the volume and prints its name.
     pub async fn run(self, client: &Client) -> Result<()> {
-        mount::check_driver(&self.driver)?;
+        mount::check_volume_driver(&self.driver)?;
         let options = labels::parse(&self.opt)?;
-        mount::check_options(&options)?;
+        mount::check_volume_options(&options)?;
         let name = self.name.unwrap_or_else(swarm_api::id::random_id);
         swarm_api::name::validate_volume(&name)?;
         let request = CreateVolumeRequest {
@@ -36,7 +36,7 @@ impl CreateFlags {
             labels: labels::parse(&self.label)?,
             options,
         };
-        local_response(client.volumes().create_volume(request).await)?;
+        into_local_response(client.volumes().create_volume(request).await)?;
         Ok(output::line(name)?)
     }
 }

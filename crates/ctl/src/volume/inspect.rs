@@ -5,7 +5,7 @@ use clap::Args;
 
 use super::NodeFlag;
 use crate::client::Client;
-use crate::engine::path;
+use crate::engine::api_path;
 use crate::inspect::{FormatFlags, print};
 
 /// Options for `volume inspect`.
@@ -26,7 +26,7 @@ impl InspectFlags {
         let engine = self.node.engine(client);
         let (mut volumes, mut errors) = (Vec::new(), Vec::new());
         for volume in &self.volumes {
-            match engine.get(path(&["volumes", volume], &[])).await {
+            match engine.get(api_path(&["volumes", volume], &[])).await {
                 Ok(volume) => volumes.push(volume),
                 Err(error) => errors.push(error),
             }

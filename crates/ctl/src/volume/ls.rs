@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::NodeFlag;
 use crate::client::Client;
-use crate::engine::path;
+use crate::engine::api_path;
 use crate::filter::{BOOL_VALUES, Filter, FilterKeys, FilterSet};
 use crate::labels;
 use crate::listing::{Column, ListFlags, Listing};
@@ -31,15 +31,15 @@ pub struct LsFlags {
 impl LsFlags {
     /// Lists the node's volumes.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let filters = FilterSet::from(self.filter.as_slice()).json().to_string();
-        let path = path(&["volumes"], &[("filters", &filters)]);
+        let filters = FilterSet::from(self.filter.as_slice()).to_json().to_string();
+        let path = api_path(&["volumes"], &[("filters", &filters)]);
         let response = self.node.engine(client).get(path).await?;
         let mut volumes: Vec<&Value> =
             response["Volumes"].as_array().into_iter().flatten().collect();
         let name = |volume: &Value| volume["Name"].as_str().unwrap_or_default().to_owned();
         volumes.sort_by(|a, b| natural_cmp(&name(a), &name(b)));
         let rows = volumes.into_iter().map(row).collect();
-        Listing { columns: COLUMNS, rows, key: "Name" }.print(&self.list)
+        Listing { columns: COLUMNS, rows, quiet_field: "Name" }.print(&self.list)
     }
 }
 

@@ -7,7 +7,7 @@ use swarm_api::size::format_decimal;
 
 use super::NodeFlag;
 use crate::client::Client;
-use crate::engine::path;
+use crate::engine::api_path;
 use crate::filter::{Filter, FilterKeys, FilterSet};
 use crate::{input, output};
 
@@ -37,11 +37,11 @@ impl PruneFlags {
         if !self.force && !input::confirm(&prompt).await? {
             return Ok(());
         }
-        let mut filters = FilterSet::from(self.filter.as_slice()).json();
+        let mut filters = FilterSet::from(self.filter.as_slice()).to_json();
         if self.all {
             filters["all"] = json!(["true"]);
         }
-        let path = path(&["volumes", "prune"], &[("filters", &filters.to_string())]);
+        let path = api_path(&["volumes", "prune"], &[("filters", &filters.to_string())]);
         let response = self.node.engine(client).post(path, &Value::Null).await?;
         for name in response["VolumesDeleted"].as_array().into_iter().flatten() {
             output::line(name.as_str().unwrap_or_default())?;

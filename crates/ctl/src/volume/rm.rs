@@ -4,7 +4,7 @@ use anyhow::Result;
 use clap::Args;
 use swarm_api::RemoveVolumeRequest;
 
-use crate::client::{Client, local_response};
+use crate::client::{Client, into_local_response};
 use crate::error::join_errors;
 use crate::output;
 
@@ -25,7 +25,7 @@ impl RmFlags {
         let mut errors = Vec::new();
         for name in self.volumes {
             let request = RemoveVolumeRequest { name: name.clone(), force: self.force };
-            match local_response(client.volumes().remove_volume(request).await) {
+            match into_local_response(client.volumes().remove_volume(request).await) {
                 Ok(_) => output::line(name)?,
                 Err(error) => errors.push(error),
             }

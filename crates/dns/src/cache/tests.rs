@@ -24,7 +24,7 @@ fn reply(query: &[u8], code: ResponseCode, records: Vec<Record>, soa: Option<Rec
     reply.to_vec().unwrap()
 }
 
-fn address(ttl: u32) -> Record {
+fn a_record(ttl: u32) -> Record {
     Record::from_rdata(name("example.com."), ttl, RData::A(A::new(192, 0, 2, 1)))
 }
 
@@ -62,7 +62,7 @@ fn hit_rewrites_id_case_and_ttl_until_expiry() {
     let request = query(1, "Example.com.");
     fixture.put(
         &request,
-        &reply(&request, ResponseCode::NoError, vec![address(60), address(30)], None),
+        &reply(&request, ResponseCode::NoError, vec![a_record(60), a_record(30)], None),
     );
     let cached = fixture.get(&query(2, "eXample.com."), 10).unwrap();
     assert_eq!(cached.metadata.id, 2);
@@ -92,16 +92,16 @@ fn negative_entries_use_soa_minimum_ttl() {
 fn skips_failed_truncated_and_mismatched_replies() {
     let fixture = Fixture::new();
     let request = query(1, "example.com.");
-    fixture.put(&request, &reply(&request, ResponseCode::ServFail, vec![address(60)], None));
+    fixture.put(&request, &reply(&request, ResponseCode::ServFail, vec![a_record(60)], None));
     assert!(fixture.get(&request, 0).is_none());
-    let mut truncated = reply(&request, ResponseCode::NoError, vec![address(60)], None);
+    let mut truncated = reply(&request, ResponseCode::NoError, vec![a_record(60)], None);
     truncated[2] |= TRUNCATED_BIT;
     fixture.put(&request, &truncated);
     assert!(fixture.get(&request, 0).is_none());
     let other = query(1, "example.org.");
-    fixture.put(&request, &reply(&other, ResponseCode::NoError, vec![address(60)], None));
+    fixture.put(&request, &reply(&other, ResponseCode::NoError, vec![a_record(60)], None));
     assert!(fixture.get(&request, 0).is_none());
-    fixture.put(&request, &reply(&request, ResponseCode::NoError, vec![address(0)], None));
+    fixture.put(&request, &reply(&request, ResponseCode::NoError, vec![a_record(0)], None));
     assert!(fixture.get(&request, 0).is_none(), "reply with zero TTL should not be cached");
     for malformed in [&b""[..], &[0; 12], &request[..20]] {
         fixture.put(&request, malformed);
@@ -114,7 +114,7 @@ fn skips_failed_truncated_and_mismatched_replies() {
 fn entries_are_keyed_by_upstreams_and_transport() {
     let fixture = Fixture::new();
     let request = query(1, "example.com.");
-    fixture.put(&request, &reply(&request, ResponseCode::NoError, vec![address(60)], None));
+    fixture.put(&request, &reply(&request, ResponseCode::NoError, vec![a_record(60)], None));
     let tcp = fixture.cache.get(&fixture.upstreams, Transport::Tcp, &request, fixture.start);
     assert!(tcp.is_none());
     let other_upstreams: Arc<[SocketAddr]> = Arc::from(["192.0.2.54:53".parse().unwrap()]);
@@ -125,15 +125,15 @@ fn entries_are_keyed_by_upstreams_and_transport() {
 fn enforces_max_age_and_evicts_oldest_entry() {
     let fixture = Fixture::new();
     let request = query(1, "example.com.");
-    fixture.put(&request, &reply(&request, ResponseCode::NoError, vec![address(86_400)], None));
+    fixture.put(&request, &reply(&request, ResponseCode::NoError, vec![a_record(86_400)], None));
     assert!(fixture.get(&request, 299).is_some());
     assert!(fixture.get(&request, 300).is_none());
     for n in 0..MAX_ENTRIES {
         let request = query(1, &format!("n{n}.example.com."));
-        fixture.put(&request, &reply(&request, ResponseCode::NoError, vec![address(60)], None));
+        fixture.put(&request, &reply(&request, ResponseCode::NoError, vec![a_record(60)], None));
     }
     assert!(fixture.get(&request, 0).is_none(), "oldest entry should be evicted");
     assert!(fixture.get(&query(1, "n0.example.com."), 0).is_some());
     assert_eq!(fixture.cache.0.lock().entries.len(), MAX_ENTRIES);
-    assert_eq!(fixture.cache.0.lock().order.len(), MAX_ENTRIES);
+    assert_eq!(fixture.cache.0.lock().insertion_order.len(), MAX_ENTRIES);
 }

@@ -27,7 +27,7 @@ const RECURSION_AVAILABLE: u8 = 0x80;
 const QNAME_POINTER: [u8; 2] = [0xc0, HEADER_BYTES as u8];
 
 /// Builds the response. Returns `None` if the query is not eligible for the fast path or the name is unknown.
-pub(crate) fn reply(query: &[u8], zones: &[Arc<Zone>], rng: &mut impl Rng) -> Option<Vec<u8>> {
+pub(crate) fn try_reply(query: &[u8], zones: &[Arc<Zone>], rng: &mut impl Rng) -> Option<Vec<u8>> {
     let flags = query.get(2..4)?;
     if flags[0] & !RECURSION_DESIRED != 0
         || flags[1] != 0

@@ -7,11 +7,11 @@ use rand::rngs::SmallRng;
 
 use super::*;
 
-fn zones(tasks: u8) -> Vec<Arc<Zone>> {
+fn zones(task_count: u8) -> Vec<Arc<Zone>> {
     let mut zone = Zone::new("front");
     zone.insert("web", IpAddr::from([10, 0, 0, 2]));
     zone.insert_reverse(IpAddr::from([10, 0, 0, 2]), "web.1.abc");
-    for n in 0..tasks {
+    for n in 0..task_count {
         zone.insert("tasks.web", IpAddr::from([10, 0, 1, n]));
     }
     vec![Arc::new(zone)]
@@ -28,9 +28,9 @@ fn rng() -> SmallRng {
     SmallRng::seed_from_u64(1)
 }
 
-fn send_query(message: &Message, transport: Transport, tasks: u8) -> (Message, usize) {
+fn send_query(message: &Message, transport: Transport, task_count: u8) -> (Message, usize) {
     let bytes = message.to_vec().unwrap();
-    match handle_query(&bytes, transport, &zones(tasks), 0, &mut rng()) {
+    match handle_query(&bytes, transport, &zones(task_count), 0, &mut rng()) {
         Decision::Reply(reply) => (Message::from_vec(&reply).unwrap(), reply.len()),
         other => panic!("{other:?}"),
     }
@@ -100,7 +100,7 @@ fn truncates_udp_replies_but_not_tcp() {
 fn shuffles_addresses() {
     let (bytes, zones, mut rng) =
         (query("tasks.web.", RecordType::A).to_vec().unwrap(), zones(5), rng());
-    let mut first = HashSet::new();
+    let mut first_addresses = HashSet::new();
     for _ in 0..100 {
         let Decision::Reply(reply) = handle_query(&bytes, Transport::Udp, &zones, 0, &mut rng)
         else {
@@ -108,9 +108,9 @@ fn shuffles_addresses() {
         };
         let reply = Message::from_vec(&reply).unwrap();
         assert_eq!(reply.answers.len(), 5);
-        first.insert(reply.answers[0].data.to_string());
+        first_addresses.insert(reply.answers[0].data.to_string());
     }
-    assert_eq!(first.len(), 5);
+    assert_eq!(first_addresses.len(), 5);
 }
 
 #[test]
@@ -157,14 +157,14 @@ fn fast_path_matches_slow_path() {
     for (name, address) in [("both", "10.0.0.9"), ("both", "fd00::9"), ("a.b", "10.0.0.8")] {
         zone.insert(name, address.parse().unwrap());
     }
-    zone.declare("soon");
+    zone.reserve_name("soon");
     for n in 0..3 {
         zone.insert("few", IpAddr::from([10, 0, 2, n]));
     }
     let zones = [Arc::new(zone)];
     let names =
         "web. WeB. web.front. both. soon. few. a.b. tasks.web. unknown. a\\.b. . example.org.";
-    let mut fast = 0;
+    let mut fast_path_hits = 0;
     for name in names.split(' ') {
         for kind in [RecordType::A, RecordType::AAAA, RecordType::MX, RecordType::ANY] {
             let plain = query(name, kind);
@@ -175,22 +175,22 @@ fn fast_path_matches_slow_path() {
             for message in [plain, without_recursion, checking_disabled] {
                 let bytes = message.to_vec().unwrap();
                 let expected = handle_query_slow(&bytes, Transport::Udp, &zones, 0, &mut rng());
-                if let Some(reply) = fast_path::reply(&bytes, &zones, &mut rng()) {
-                    fast += 1;
+                if let Some(reply) = fast_path::try_reply(&bytes, &zones, &mut rng()) {
+                    fast_path_hits += 1;
                     assert_eq!(Decision::Reply(reply), expected, "{name} {kind}");
                 }
             }
         }
     }
     // The fast path handles A and AAAA queries, with or without RD, if the addresses fit in the response.
-    assert_eq!(fast, 7 * 2 * 2 + 2);
+    assert_eq!(fast_path_hits, 7 * 2 * 2 + 2);
 }
 
 #[test]
 fn fast_path_matches_slow_path_on_corrupt_queries() {
     let (zones, bytes) = (zones(2), query("tasks.web.", RecordType::A).to_vec().unwrap());
     let assert_consistent = |bytes: &[u8]| {
-        let fast = fast_path::reply(bytes, &zones, &mut rng()).map(Decision::Reply);
+        let fast = fast_path::try_reply(bytes, &zones, &mut rng()).map(Decision::Reply);
         let full = handle_query_slow(bytes, Transport::Udp, &zones, 0, &mut rng());
         assert!(fast.is_none_or(|fast| fast == full), "{bytes:?}");
     };

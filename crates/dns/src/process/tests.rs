@@ -58,7 +58,7 @@ impl TestServer {
     }
 }
 
-fn sockets() -> (SocketAddr, Vec<OwnedFd>) {
+fn bind_sockets() -> (SocketAddr, Vec<OwnedFd>) {
     loop {
         let udp = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let address = udp.local_addr().unwrap();
@@ -71,9 +71,9 @@ fn sockets() -> (SocketAddr, Vec<OwnedFd>) {
 #[test]
 fn handover_between_processes_drops_no_queries() {
     let dir = tempfile::tempdir().unwrap();
-    let (server, sockets) = sockets();
-    let mut first = TestServer::start(dir.path(), "1.sock");
-    first.serve(&sockets);
+    let (server, sockets) = bind_sockets();
+    let mut current = TestServer::start(dir.path(), "1.sock");
+    current.serve(&sockets);
     drop(sockets);
     let (done, query_count) = (AtomicBool::new(false), AtomicUsize::new(0));
     thread::scope(|scope| {
@@ -84,21 +84,21 @@ fn handover_between_processes_drops_no_queries() {
             }
         });
         for round in 2..20 {
-            let status = first.call(Request::Status).status.unwrap();
+            let status = current.call(Request::Status).status.unwrap();
             assert_eq!(status.networks, [("n1".to_owned(), 7)].into());
             let task = "t1".to_owned();
             assert!(status.tasks.contains_key(&task));
             let (_, sockets) =
-                first.client.call(&Request::Sockets { task: task.clone() }, &[]).unwrap();
+                current.client.call(&Request::Sockets { task: task.clone() }, &[]).unwrap();
             let mut next = TestServer::start(dir.path(), &format!("{round}.sock"));
             next.serve(&sockets);
-            first.call(Request::StopWorker { task, now: false });
-            std::mem::replace(&mut first, next).stop(false);
+            current.call(Request::StopWorker { task, now: false });
+            std::mem::replace(&mut current, next).stop(false);
         }
         done.store(true, Ordering::Relaxed);
     });
     assert!(query_count.load(Ordering::Relaxed) > 0);
-    first.stop(true);
+    current.stop(true);
 }
 
 #[test]
@@ -116,7 +116,7 @@ fn rejects_invalid_requests() {
 #[test]
 fn zone_update_requires_matching_base_version() {
     let dir = tempfile::tempdir().unwrap();
-    let (server, sockets) = sockets();
+    let (server, sockets) = bind_sockets();
     let mut instance = TestServer::start(dir.path(), "1.sock");
     instance.serve(&sockets);
     let new_addr = [10, 0, 0, 3].into();

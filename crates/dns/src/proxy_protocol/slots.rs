@@ -33,8 +33,8 @@ struct SlotTable {
 }
 
 struct Connection {
-    from: Ipv4Addr,
-    last_active: Arc<AtomicU64>,
+    client_ip: Ipv4Addr,
+    last_active_ms: Arc<AtomicU64>,
     abort: CancellationToken,
 }
 
@@ -43,7 +43,7 @@ pub(super) struct Slot {
     slots: Slots,
     id: u64,
     /// Time of the last activity, in milliseconds since the [`Slots`] was created.
-    last_active: Arc<AtomicU64>,
+    last_active_ms: Arc<AtomicU64>,
     /// Canceled when the connection is evicted.
     pub abort: CancellationToken,
 }
@@ -52,7 +52,7 @@ pub(super) struct Slot {
 #[derive(Clone, Copy)]
 struct Candidate {
     id: u64,
-    from: Ipv4Addr,
+    client_ip: Ipv4Addr,
     idle: Duration,
 }
 
@@ -62,27 +62,27 @@ impl Slots {
     }
 
     /// Acquires a slot for a connection from `from`. Returns `None` if all slots are in use and none can be evicted.
-    pub fn acquire(&self, from: Ipv4Addr) -> Option<Slot> {
-        let (now, mut table) = (self.now(), self.table.lock());
+    pub fn acquire(&self, client_ip: Ipv4Addr) -> Option<Slot> {
+        let (now, mut table) = (self.elapsed_ms(), self.table.lock());
         if table.connections.len() >= MAX_CONNECTIONS {
             let candidate = |(id, connection): (&u64, &Connection)| {
-                let idle = now.saturating_sub(connection.last_active.load(Relaxed));
-                let (id, from) = (*id, connection.from);
-                Candidate { id, from, idle: Duration::from_millis(idle) }
+                let idle = now.saturating_sub(connection.last_active_ms.load(Relaxed));
+                let (id, client_ip) = (*id, connection.client_ip);
+                Candidate { id, client_ip, idle: Duration::from_millis(idle) }
             };
             let candidates: Vec<_> = table.connections.iter().map(candidate).collect();
-            table.connections.remove(&select_victim(&candidates, from)?)?.abort.cancel();
+            table.connections.remove(&select_victim(&candidates, client_ip)?)?.abort.cancel();
         }
         let id = table.next_id;
         table.next_id += 1;
-        let (last_active, abort) = (Arc::new(AtomicU64::new(now)), CancellationToken::new());
+        let (last_active_ms, abort) = (Arc::new(AtomicU64::new(now)), CancellationToken::new());
         let connection =
-            Connection { from, last_active: last_active.clone(), abort: abort.clone() };
+            Connection { client_ip, last_active_ms: last_active_ms.clone(), abort: abort.clone() };
         table.connections.insert(id, connection);
-        Some(Slot { slots: self.clone(), id, last_active, abort })
+        Some(Slot { slots: self.clone(), id, last_active_ms, abort })
     }
 
-    fn now(&self) -> u64 {
+    fn elapsed_ms(&self) -> u64 {
         self.created_at.elapsed().as_millis() as u64
     }
 }
@@ -90,7 +90,7 @@ impl Slots {
 impl Slot {
     /// Records activity on the connection.
     pub fn touch(&self) {
-        self.last_active.store(self.slots.now(), Relaxed);
+        self.last_active_ms.store(self.slots.elapsed_ms(), Relaxed);
     }
 }
 
@@ -101,16 +101,16 @@ impl Drop for Slot {
 }
 
 /// Selects the connection to evict for a new connection from `from`, and returns its ID.
-fn select_victim(candidates: &[Candidate], from: Ipv4Addr) -> Option<u64> {
+fn select_victim(candidates: &[Candidate], client_ip: Ipv4Addr) -> Option<u64> {
     let mut counts: HashMap<Ipv4Addr, usize> = HashMap::new();
-    candidates.iter().for_each(|candidate| *counts.entry(candidate.from).or_default() += 1);
+    candidates.iter().for_each(|candidate| *counts.entry(candidate.client_ip).or_default() += 1);
     let count = |address: &Ipv4Addr| counts.get(address).copied().unwrap_or_default();
     let is_evictable = |candidate: &&Candidate| {
         candidate.idle >= IDLE_THRESHOLD
-            || (count(&candidate.from) > FAIR_SHARE && count(&from) < FAIR_SHARE)
+            || (count(&candidate.client_ip) > FAIR_SHARE && count(&client_ip) < FAIR_SHARE)
     };
     let evictable = candidates.iter().filter(is_evictable);
-    evictable.max_by_key(|candidate| (count(&candidate.from), candidate.idle)).map(|c| c.id)
+    evictable.max_by_key(|candidate| (count(&candidate.client_ip), candidate.idle)).map(|c| c.id)
 }
 
 #[cfg(test)]
@@ -125,7 +125,7 @@ mod tests {
     fn evicts_longest_idle_connection_of_busiest_address() {
         let idle = |id: u64, from: u8, seconds: u64| {
             let idle = Duration::from_secs(seconds);
-            Candidate { id, from: address(from), idle }
+            Candidate { id, client_ip: address(from), idle }
         };
         let candidates = [idle(1, 1, 900), idle(2, 2, 50), idle(3, 2, 60), idle(4, 3, 70)];
         assert_eq!(select_victim(&candidates, address(9)), Some(3));

@@ -19,7 +19,7 @@ struct TestResolver {
 }
 
 /// Binds a UDP socket and a TCP listener to the same port.
-fn sockets() -> (std::net::UdpSocket, std::net::TcpListener) {
+fn bind_sockets() -> (std::net::UdpSocket, std::net::TcpListener) {
     loop {
         let udp = std::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         if let Ok(tcp) = std::net::TcpListener::bind(udp.local_addr().unwrap()) {
@@ -28,8 +28,8 @@ fn sockets() -> (std::net::UdpSocket, std::net::TcpListener) {
     }
 }
 
-fn start(upstreams: Vec<SocketAddr>, internal: bool) -> TestResolver {
-    let (udp, tcp) = sockets();
+fn start_resolver(upstreams: Vec<SocketAddr>, internal: bool) -> TestResolver {
+    let (udp, tcp) = bind_sockets();
     let address = udp.local_addr().unwrap();
     let catalog = Catalog::default();
     let mut zone = Zone::new("front");
@@ -37,7 +37,7 @@ fn start(upstreams: Vec<SocketAddr>, internal: bool) -> TestResolver {
     for n in 0..200 {
         zone.insert("tasks.web", IpAddr::from([10, 0, 1, n]));
     }
-    catalog.set("net1", zone);
+    catalog.set_zone("net1", zone);
     let scope = Scope { networks: vec!["net1".into()], upstreams, internal, ..Scope::default() };
     let cancel = CancellationToken::new();
     let task =
@@ -47,7 +47,7 @@ fn start(upstreams: Vec<SocketAddr>, internal: bool) -> TestResolver {
 
 #[tokio::test]
 async fn resolves_all_addresses_of_large_record_set() {
-    let resolver = start(vec![], false);
+    let resolver = start_resolver(vec![], false);
     let server = resolver.address;
     let resolve = |name: &'static str| {
         tokio::task::spawn_blocking(move || crate::resolve(server, name, TIMEOUT).unwrap())
@@ -97,8 +97,8 @@ fn upstream_reply(query: &[u8], code: ResponseCode) -> Vec<u8> {
 }
 
 /// Starts a mock upstream server that responds to every query with `code`.
-fn upstream(code: ResponseCode) -> SocketAddr {
-    let (udp, tcp) = sockets();
+fn start_upstream(code: ResponseCode) -> SocketAddr {
+    let (udp, tcp) = bind_sockets();
     let address = udp.local_addr().unwrap();
     udp.set_nonblocking(true).unwrap();
     tcp.set_nonblocking(true).unwrap();
@@ -126,7 +126,7 @@ fn upstream(code: ResponseCode) -> SocketAddr {
 
 #[tokio::test]
 async fn returns_nxdomain_only_when_all_zones_are_loaded() {
-    let resolver = start(vec![upstream(ResponseCode::NXDomain)], false);
+    let resolver = start_resolver(vec![start_upstream(ResponseCode::NXDomain)], false);
     let code = async || query_udp(resolver.address, &query(6, "new.")).await.metadata.response_code;
     assert_eq!(code().await, ResponseCode::NXDomain);
     resolver.catalog.remove("net1");
@@ -136,13 +136,13 @@ async fn returns_nxdomain_only_when_all_zones_are_loaded() {
 
 #[tokio::test]
 async fn reflects_catalog_updates() {
-    let resolver = start(Vec::new(), false);
+    let resolver = start_resolver(Vec::new(), false);
     let reply = query_udp(resolver.address, &query(5, "web.")).await;
     assert_eq!(reply.answers[0].data, RData::A(A::new(10, 0, 0, 2)));
 
     let mut zone = Zone::new("front");
     zone.insert("web", IpAddr::from([10, 0, 0, 99]));
-    resolver.catalog.set("net1", zone);
+    resolver.catalog.set_zone("net1", zone);
     let reply = query_udp(resolver.address, &query(6, "web.")).await;
     assert_eq!(reply.answers[0].data, RData::A(A::new(10, 0, 0, 99)));
 
@@ -154,7 +154,7 @@ async fn reflects_catalog_updates() {
 
 #[tokio::test]
 async fn batched_replies_reach_correct_clients() {
-    let resolver = start(vec![], false);
+    let resolver = start_resolver(vec![], false);
     let clients = [0, 1].map(|_| std::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap());
     // Queue more than one batch. The resolver runs only when the test yields.
     let ids = 0..BATCH_SIZE as u16 + 9;
@@ -178,7 +178,7 @@ async fn batched_replies_reach_correct_clients() {
 
 #[tokio::test]
 async fn tcp_returns_full_reply_and_reuses_connection() {
-    let resolver = start(vec![upstream(ResponseCode::NoError)], false);
+    let resolver = start_resolver(vec![start_upstream(ResponseCode::NoError)], false);
     let truncated = query_udp(resolver.address, &query(1, "tasks.web.")).await;
     assert!(truncated.metadata.truncation);
     let mut stream = TcpStream::connect(resolver.address).await.unwrap();
@@ -194,11 +194,11 @@ async fn tcp_returns_full_reply_and_reuses_connection() {
 #[tokio::test]
 async fn tries_next_upstream_after_failure() {
     let upstreams = vec![
-        upstream(ResponseCode::ServFail),
-        upstream(ResponseCode::Refused),
-        upstream(ResponseCode::NoError),
+        start_upstream(ResponseCode::ServFail),
+        start_upstream(ResponseCode::Refused),
+        start_upstream(ResponseCode::NoError),
     ];
-    let resolver = start(upstreams, false);
+    let resolver = start_resolver(upstreams, false);
     let reply = query_udp(resolver.address, &query(9, "example.org.")).await;
     assert_eq!(reply.answers[0].data, RData::A(A::new(192, 0, 2, 1)));
     assert_eq!(reply.metadata.id, 9);
@@ -208,8 +208,9 @@ async fn tries_next_upstream_after_failure() {
 #[tokio::test]
 async fn skips_unresponsive_upstream_and_accepts_nxdomain() {
     let unresponsive = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-    let upstreams = vec![unresponsive.local_addr().unwrap(), upstream(ResponseCode::NXDomain)];
-    let resolver = start(upstreams, false);
+    let upstreams =
+        vec![unresponsive.local_addr().unwrap(), start_upstream(ResponseCode::NXDomain)];
+    let resolver = start_resolver(upstreams, false);
     let reply = query_udp(resolver.address, &query(4, "nowhere.example.")).await;
     assert_eq!(reply.metadata.response_code, ResponseCode::NXDomain);
     resolver.stop().await;
@@ -217,7 +218,7 @@ async fn skips_unresponsive_upstream_and_accepts_nxdomain() {
 
 #[tokio::test]
 async fn falls_back_to_tcp_upstream() {
-    let (udp, tcp) = sockets();
+    let (udp, tcp) = bind_sockets();
     let address = udp.local_addr().unwrap();
     tcp.set_nonblocking(true).unwrap();
     let tcp = TcpListener::from_std(tcp).unwrap();
@@ -233,7 +234,7 @@ async fn falls_back_to_tcp_upstream() {
             write_message(&mut stream, &reply).await.unwrap();
         }
     });
-    let resolver = start(vec![address], false);
+    let resolver = start_resolver(vec![address], false);
     // The server first ignores UDP queries, then closes its UDP port.
     let reply = query_udp(resolver.address, &query(4, "db.example.")).await;
     assert_eq!(reply.answers.len(), 1);
@@ -257,11 +258,11 @@ async fn respond_slowly(server: UdpSocket) {
 
 #[tokio::test]
 async fn waits_for_slow_upstream() {
-    let (udp, _tcp) = sockets();
+    let (udp, _tcp) = bind_sockets();
     let address = udp.local_addr().unwrap();
     udp.set_nonblocking(true).unwrap();
     tokio::spawn(respond_slowly(UdpSocket::from_std(udp).unwrap()));
-    let resolver = start(vec![address], false);
+    let resolver = start_resolver(vec![address], false);
     let reply = query_udp(resolver.address, &query(4, "slow.example.")).await;
     assert_eq!(reply.answers.len(), 1);
     resolver.stop().await;
@@ -269,7 +270,7 @@ async fn waits_for_slow_upstream() {
 
 #[tokio::test]
 async fn internal_scope_disables_forwarding() {
-    let resolver = start(vec![upstream(ResponseCode::NoError)], true);
+    let resolver = start_resolver(vec![start_upstream(ResponseCode::NoError)], true);
     let reply = query_udp(resolver.address, &query(4, "example.org.")).await;
     assert_eq!(reply.metadata.response_code, ResponseCode::ServFail);
     assert_eq!(reply.metadata.id, 4);
@@ -279,7 +280,7 @@ async fn internal_scope_disables_forwarding() {
 #[tokio::test]
 async fn rejects_excess_forwards_and_drains_on_shutdown() {
     let unresponsive = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-    let resolver = start(vec![unresponsive.local_addr().unwrap()], false);
+    let resolver = start_resolver(vec![unresponsive.local_addr().unwrap()], false);
     let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     socket.connect(resolver.address).await.unwrap();
     for id in 0..=u16::try_from(MAX_FORWARDS).unwrap() {

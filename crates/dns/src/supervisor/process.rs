@@ -34,29 +34,29 @@ pub(super) struct VersionedZone {
     /// Random identifier for the current contents of the zone.
     pub version: u64,
     /// Most recent update and its base version. A server at that version only needs the update.
-    pub change: Option<(u64, ZoneChange)>,
+    pub last_change: Option<(u64, ZoneChange)>,
 }
 
 /// Connection to a running `swarmd-dns` process, with its last known zone versions and workers.
 pub(super) struct Process {
-    path: PathBuf,
+    socket_path: PathBuf,
     client: Client,
     /// Second connection, used by a background thread to detect process exit.
-    watch: Client,
+    exit_watch: Client,
     /// Set when the daemon closes `watch` intentionally.
     is_closing: Arc<AtomicBool>,
     pub binary_id: BinaryId,
-    pub networks: BTreeMap<String, u64>,
-    pub tasks: BTreeMap<String, WorkerSpec>,
+    pub zone_versions: BTreeMap<String, u64>,
+    pub workers: BTreeMap<String, WorkerSpec>,
 }
 
 /// Connects to all servers with a control socket in `dir`. There is normally one, or two during an upgrade.
-pub(super) fn find(dir: &Path, exited: &Arc<Notify>) -> io::Result<Vec<Process>> {
+pub(super) fn find_processes(dir: &Path, exited: &Arc<Notify>) -> io::Result<Vec<Process>> {
     let mut processes = Vec::new();
     for path in socket_paths(dir)? {
         match Process::connect(path.clone(), exited) {
             Ok(process) => processes.push(process),
-            Err(error) if is_disconnected(&error) => remove(&path)?,
+            Err(error) if is_disconnected(&error) => remove_socket(&path)?,
             Err(error) => return Err(with_context("failed to communicate with swarmd-dns", error)),
         }
     }
@@ -72,7 +72,7 @@ pub(super) fn stop_all(dir: &Path) -> io::Result<()> {
                 let _ = client.call(&Request::Stop { now: true }, &[]);
                 wait_for_exit(&path)?;
             }
-            Err(error) if is_disconnected(&error) => remove(&path)?,
+            Err(error) if is_disconnected(&error) => remove_socket(&path)?,
             Err(error) => return Err(with_context("failed to stop swarmd-dns", error)),
         }
     }
@@ -110,7 +110,7 @@ fn is_disconnected(error: &io::Error) -> bool {
     )
 }
 
-fn remove(path: &Path) -> io::Result<()> {
+fn remove_socket(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
@@ -122,12 +122,13 @@ fn with_context(context: &str, error: io::Error) -> io::Error {
 }
 
 impl Process {
-    fn connect(path: PathBuf, exited: &Arc<Notify>) -> io::Result<Self> {
-        let mut client = Client::connect(&path)?;
+    fn connect(socket_path: PathBuf, exited: &Arc<Notify>) -> io::Result<Self> {
+        let mut client = Client::connect(&socket_path)?;
         let status = client.call(&Request::Status, &[])?.0.status;
-        let Status { binary_id, networks, tasks, .. } = status.unwrap_or_default();
-        let watch = Client::connect(&path)?;
-        let (mut monitor, exited) = (watch.try_clone()?, exited.clone());
+        let Status { binary_id, networks: zone_versions, tasks: workers, .. } =
+            status.unwrap_or_default();
+        let exit_watch = Client::connect(&socket_path)?;
+        let (mut monitor, exited) = (exit_watch.try_clone()?, exited.clone());
         let is_closing = Arc::new(AtomicBool::new(false));
         let closing = is_closing.clone();
         thread::Builder::new().name("dns-watch".to_owned()).spawn(move || {
@@ -136,7 +137,7 @@ impl Process {
                 exited.notify_one();
             }
         })?;
-        Ok(Self { path, client, watch, is_closing, binary_id, networks, tasks })
+        Ok(Self { socket_path, client, exit_watch, is_closing, binary_id, zone_versions, workers })
     }
 
     pub fn start(config: &DnsProcessConfig, exited: &Arc<Notify>) -> io::Result<Self> {
@@ -182,14 +183,15 @@ impl Process {
         self.client.call(&Request::Status, &[]).is_ok()
     }
 
-    pub fn path(&self) -> &Path {
-        &self.path
+    pub fn socket_path(&self) -> &Path {
+        &self.socket_path
     }
 
     /// Sends a zone to the server, as an incremental update if the server has the base version.
     pub fn set_zone(&mut self, network: &str, zone: &VersionedZone) -> io::Result<()> {
-        let (current, version) = (self.networks.get(network), zone.version);
-        let change = zone.change.as_ref().filter(|(base_version, _)| current == Some(base_version));
+        let (current, version) = (self.zone_versions.get(network), zone.version);
+        let change =
+            zone.last_change.as_ref().filter(|(base_version, _)| current == Some(base_version));
         let network = network.to_owned();
         let request = match change.cloned() {
             Some((base_version, change)) => {
@@ -198,41 +200,46 @@ impl Process {
             None => Request::Zone { network: network.clone(), version, zone: zone.zone.clone() },
         };
         self.client.call(&request, &[])?;
-        self.networks.insert(network, version);
+        self.zone_versions.insert(network, version);
         Ok(())
     }
 
     pub fn remove_zone(&mut self, network: &str) -> io::Result<()> {
         self.client.call(&Request::Remove { network: network.to_owned() }, &[])?;
-        self.networks.remove(network);
+        self.zone_versions.remove(network);
         Ok(())
     }
 
-    pub fn serve(&mut self, task: &str, spec: &WorkerSpec, sockets: &Sockets) -> io::Result<()> {
+    pub fn start_worker(
+        &mut self,
+        name: &str,
+        spec: &WorkerSpec,
+        sockets: &Sockets,
+    ) -> io::Result<()> {
         let sockets: Vec<BorrowedFd<'_>> = sockets.iter().map(AsFd::as_fd).collect();
-        let request = Request::Serve { task: task.to_owned(), spec: spec.clone() };
+        let request = Request::Serve { task: name.to_owned(), spec: spec.clone() };
         self.client.call(&request, &sockets)?;
-        self.tasks.insert(task.to_owned(), spec.clone());
+        self.workers.insert(name.to_owned(), spec.clone());
         Ok(())
     }
 
     /// Returns duplicates of the sockets used to serve a task.
-    pub fn sockets(&mut self, task: &str) -> io::Result<Sockets> {
-        let (_, fds) = self.client.call(&Request::Sockets { task: task.to_owned() }, &[])?;
+    pub fn sockets(&mut self, name: &str) -> io::Result<Sockets> {
+        let (_, fds) = self.client.call(&Request::Sockets { task: name.to_owned() }, &[])?;
         fds.try_into()
             .map_err(|_| io::Error::other("swarmd-dns did not return the expected sockets"))
     }
 
     /// Stops serving a task. If `immediate` is set, pending queries are dropped; otherwise another process continues
     /// serving them.
-    pub fn stop_worker(&mut self, task: &str, immediate: bool) -> io::Result<()> {
-        self.client.call(&Request::StopWorker { task: task.to_owned(), now: immediate }, &[])?;
-        self.tasks.remove(task);
+    pub fn stop_worker(&mut self, name: &str, immediate: bool) -> io::Result<()> {
+        self.client.call(&Request::StopWorker { task: name.to_owned(), now: immediate }, &[])?;
+        self.workers.remove(name);
         Ok(())
     }
 
     /// Requests a graceful shutdown after in-flight queries complete.
-    pub fn retire(mut self) {
+    pub fn stop_gracefully(mut self) {
         // The server may exit before responding.
         let _ = self.client.call(&Request::Stop { now: false }, &[]);
     }
@@ -241,6 +248,6 @@ impl Process {
 impl Drop for Process {
     fn drop(&mut self) {
         self.is_closing.store(true, Ordering::Relaxed);
-        self.watch.close();
+        self.exit_watch.close();
     }
 }

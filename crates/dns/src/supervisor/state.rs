@@ -12,12 +12,12 @@ use std::sync::Arc;
 use tokio::sync::Notify;
 
 use super::DnsProcessConfig;
-use super::process::{Process, Sockets, VersionedZone, find};
+use super::process::{Process, Sockets, VersionedZone, find_processes};
 use crate::protocol::{BinaryId, WorkerSpec};
 use crate::{Zone, ZoneChange};
 
 /// Separator between the task ID and the port in a relay name.
-pub(super) const SEPARATOR: char = '/';
+pub(super) const PORT_SEPARATOR: char = '/';
 
 /// Result of a health check.
 #[derive(Debug, Default)]
@@ -25,7 +25,7 @@ pub struct HealthCheck {
     /// Whether the server had exited and was restarted.
     pub restarted: bool,
     /// Tasks that need new sockets, with the affected worker.
-    pub without_sockets: Vec<(String, WorkerSpec)>,
+    pub needs_sockets: Vec<(String, WorkerSpec)>,
 }
 
 /// Desired zones and workers, and the server processes that serve them.
@@ -37,18 +37,18 @@ pub(super) struct SupervisorState {
     processes: Vec<Process>,
     /// Zones by network ID.
     zones: HashMap<String, VersionedZone>,
-    tasks: HashMap<String, Task>,
+    workers: HashMap<String, Worker>,
     /// Whether a server has already run the current binary. If so, the next start is a restart.
     has_run: bool,
     restarted: bool,
 }
 
-struct Task {
+struct Worker {
     spec: WorkerSpec,
     /// `None` if the sockets have not been opened yet or were lost.
     sockets: Option<Sockets>,
     /// Whether the sockets were closed unexpectedly.
-    is_lost: bool,
+    sockets_lost: bool,
 }
 
 impl SupervisorState {
@@ -56,12 +56,12 @@ impl SupervisorState {
     pub fn open(config: DnsProcessConfig, process_exited: Arc<Notify>) -> io::Result<Self> {
         let binary_id =
             config.command.first().map(|binary_id| BinaryId::from_path(Path::new(binary_id)));
-        let mut processes = find(&config.dir, &process_exited)?;
-        let mut tasks = HashMap::new();
+        let mut processes = find_processes(&config.dir, &process_exited)?;
+        let mut workers = HashMap::new();
         for process in &mut processes {
-            for (id, spec) in process.tasks.clone() {
+            for (id, spec) in process.workers.clone() {
                 let sockets = Some(process.sockets(&id)?);
-                tasks.insert(id, Task { spec, sockets, is_lost: false });
+                workers.insert(id, Worker { spec, sockets, sockets_lost: false });
             }
         }
         Ok(Self {
@@ -70,7 +70,7 @@ impl SupervisorState {
             binary_id: binary_id.transpose()?.unwrap_or_default(),
             processes,
             zones: HashMap::new(),
-            tasks,
+            workers,
             has_run: false,
             restarted: false,
         })
@@ -80,25 +80,26 @@ impl SupervisorState {
         if self.zones.get(&network).is_some_and(|existing| existing.zone == zone) {
             return Ok(());
         }
-        self.zones.insert(network, VersionedZone { zone, version: rand::random(), change: None });
+        self.zones
+            .insert(network, VersionedZone { zone, version: rand::random(), last_change: None });
         self.reconcile()
     }
 
     /// Updates an existing zone.
-    pub fn change_zone(&mut self, network: &str, change: ZoneChange) -> io::Result<()> {
+    pub fn update_zone(&mut self, network: &str, change: ZoneChange) -> io::Result<()> {
         let entry = self.zones.get_mut(network);
         let entry = entry
             .ok_or_else(|| io::Error::other("cannot update a zone that has not been created"))?;
         entry.zone.apply(change.clone());
         let base_version = std::mem::replace(&mut entry.version, rand::random());
-        entry.change = Some((base_version, change));
+        entry.last_change = Some((base_version, change));
         self.reconcile()
     }
 
     pub fn remove_zone(&mut self, network: &str) -> io::Result<()> {
         self.zones.remove(network);
         self.processes.iter_mut().try_for_each(|process| {
-            if process.networks.contains_key(network) {
+            if process.zone_versions.contains_key(network) {
                 process.remove_zone(network)
             } else {
                 Ok(())
@@ -108,35 +109,36 @@ impl SupervisorState {
 
     /// Returns the networks that have a zone, including zones created by a previous daemon.
     pub fn networks(&self) -> Vec<String> {
-        let inherited = self.processes.iter().flat_map(|process| process.networks.keys());
+        let inherited = self.processes.iter().flat_map(|process| process.zone_versions.keys());
         self.zones.keys().chain(inherited).cloned().collect()
     }
 
-    pub fn serve(&mut self, id: String, spec: WorkerSpec) -> io::Result<bool> {
-        let sockets = self.tasks.remove(&id).and_then(|task| task.sockets);
+    pub fn start_worker(&mut self, name: String, spec: WorkerSpec) -> io::Result<bool> {
+        let sockets = self.workers.remove(&name).and_then(|worker| worker.sockets);
         let has_sockets = sockets.is_some();
-        self.tasks.insert(id, Task { spec, sockets, is_lost: false });
+        self.workers.insert(name, Worker { spec, sockets, sockets_lost: false });
         self.reconcile().map(|()| has_sockets)
     }
 
-    pub fn update(&mut self, id: &str, spec: WorkerSpec) -> io::Result<()> {
-        let Some(task) = self.tasks.get_mut(id) else { return Ok(()) };
-        task.spec = spec;
+    pub fn update_worker(&mut self, name: &str, spec: WorkerSpec) -> io::Result<()> {
+        let Some(worker) = self.workers.get_mut(name) else { return Ok(()) };
+        worker.spec = spec;
         self.reconcile()
     }
 
-    pub fn set_sockets(&mut self, id: &str, sockets: Sockets) -> io::Result<()> {
+    pub fn set_sockets(&mut self, name: &str, sockets: Sockets) -> io::Result<()> {
         // The task may have been removed concurrently.
-        let Some(task) = self.tasks.get_mut(id) else { return Ok(()) };
-        (task.sockets, task.is_lost) = (Some(sockets), false);
+        let Some(worker) = self.workers.get_mut(name) else { return Ok(()) };
+        (worker.sockets, worker.sockets_lost) = (Some(sockets), false);
         self.reconcile()
     }
 
     pub fn remove_task(&mut self, id: &str) -> io::Result<()> {
-        let old_len = self.tasks.len();
-        self.tasks
-            .retain(|name, _| name != id && name.split_once(SEPARATOR).is_none_or(|n| n.0 != id));
-        if self.tasks.len() == old_len { Ok(()) } else { self.reconcile() }
+        let old_len = self.workers.len();
+        self.workers.retain(|name, _| {
+            name != id && name.split_once(PORT_SEPARATOR).is_none_or(|n| n.0 != id)
+        });
+        if self.workers.len() == old_len { Ok(()) } else { self.reconcile() }
     }
 
     /// Returns the total query count of all running servers.
@@ -145,34 +147,37 @@ impl SupervisorState {
     }
 
     /// Verifies that all servers are responsive and up to date.
-    pub fn check(&mut self) -> io::Result<HealthCheck> {
+    pub fn check_health(&mut self) -> io::Result<HealthCheck> {
         if !self.processes.iter_mut().all(Process::is_responsive) {
             self.rediscover()?;
         }
         self.reconcile()?;
-        let lost = self.tasks.iter().filter(|(_, task)| task.is_lost);
-        let without_sockets = lost.map(|(name, task)| {
-            let id = name.split(SEPARATOR).next().unwrap_or_default();
-            (id.to_owned(), task.spec.clone())
+        let lost = self.workers.iter().filter(|(_, worker)| worker.sockets_lost);
+        let needs_sockets = lost.map(|(name, worker)| {
+            let id = name.split(PORT_SEPARATOR).next().unwrap_or_default();
+            (id.to_owned(), worker.spec.clone())
         });
-        let without_sockets = without_sockets.collect();
-        Ok(HealthCheck { restarted: std::mem::take(&mut self.restarted), without_sockets })
+        let needs_sockets = needs_sockets.collect();
+        Ok(HealthCheck { restarted: std::mem::take(&mut self.restarted), needs_sockets })
     }
 
     /// Rediscovers the running servers and reloads their state. If a server has dropped a task, the task's sockets are
     /// marked as lost.
     fn rediscover(&mut self) -> io::Result<()> {
         let previous = std::mem::take(&mut self.processes);
-        self.processes = find(&self.config.dir, &self.process_exited)?;
+        self.processes = find_processes(&self.config.dir, &self.process_exited)?;
         for old_process in &previous {
-            let Some(new_process) =
-                self.processes.iter().find(|process| process.path() == old_process.path())
+            let Some(new_process) = self
+                .processes
+                .iter()
+                .find(|process| process.socket_path() == old_process.socket_path())
             else {
                 continue;
             };
-            for id in old_process.tasks.keys().filter(|id| !new_process.tasks.contains_key(*id)) {
-                if let Some(task) = self.tasks.get_mut(id) {
-                    (task.sockets, task.is_lost) = (None, true);
+            for id in old_process.workers.keys().filter(|id| !new_process.workers.contains_key(*id))
+            {
+                if let Some(worker) = self.workers.get_mut(id) {
+                    (worker.sockets, worker.sockets_lost) = (None, true);
                 }
             }
         }
@@ -189,24 +194,24 @@ impl SupervisorState {
     }
 
     fn push_state(&mut self) -> io::Result<()> {
-        if self.tasks.is_empty() && self.processes.is_empty() {
+        if self.workers.is_empty() && self.processes.is_empty() {
             return Ok(());
         }
-        let current = self.ensure_current()?;
+        let current = self.ensure_current_process()?;
         let mut current = self.processes.swap_remove(current);
         let result = self.push_state_to(&mut current);
         self.processes.push(current);
         result?;
         let (idle, busy) = std::mem::take(&mut self.processes)
             .into_iter()
-            .partition(|process| process.binary_id != self.binary_id && process.tasks.is_empty());
+            .partition(|process| process.binary_id != self.binary_id && process.workers.is_empty());
         self.processes = busy;
-        Vec::into_iter(idle).for_each(Process::retire);
+        Vec::into_iter(idle).for_each(Process::stop_gracefully);
         Ok(())
     }
 
     /// Returns the index of the server running the current binary, starting it if necessary.
-    fn ensure_current(&mut self) -> io::Result<usize> {
+    fn ensure_current_process(&mut self) -> io::Result<usize> {
         let index = self.processes.iter().position(|process| process.binary_id == self.binary_id);
         if let Some(index) = index {
             self.has_run = true;
@@ -222,31 +227,33 @@ impl SupervisorState {
 
     fn push_state_to(&mut self, current: &mut Process) -> io::Result<()> {
         for (network, entry) in &mut self.zones {
-            if current.networks.get(network) != Some(&entry.version) {
+            if current.zone_versions.get(network) != Some(&entry.version) {
                 current.set_zone(network, entry)?;
             }
-            entry.change = None;
+            entry.last_change = None;
         }
-        for (id, task) in &self.tasks {
-            let Some(sockets) = &task.sockets else { continue };
+        for (name, worker) in &self.workers {
+            let Some(sockets) = &worker.sockets else { continue };
             let mut other_processes =
-                self.processes.iter_mut().filter(|other| other.tasks.contains_key(id));
+                self.processes.iter_mut().filter(|other| other.workers.contains_key(name));
             let other = other_processes.next();
-            let has_all_zones = || match &task.spec {
+            let has_all_zones = || match &worker.spec {
                 WorkerSpec::Resolver(scope) => {
                     scope.networks.iter().all(|id| self.zones.contains_key(id))
                 }
                 WorkerSpec::Relay(_) => true,
             };
-            if current.tasks.get(id) != Some(&task.spec) && (other.is_none() || has_all_zones()) {
-                current.serve(id, &task.spec, sockets)?;
+            if current.workers.get(name) != Some(&worker.spec)
+                && (other.is_none() || has_all_zones())
+            {
+                current.start_worker(name, &worker.spec, sockets)?;
             }
-            if let Some(other) = other.filter(|_| current.tasks.contains_key(id)) {
-                other.stop_worker(id, false)?;
+            if let Some(other) = other.filter(|_| current.workers.contains_key(name)) {
+                other.stop_worker(name, false)?;
             }
         }
         for process in self.processes.iter_mut().chain([current]) {
-            let stale = process.tasks.keys().filter(|id| !self.tasks.contains_key(*id));
+            let stale = process.workers.keys().filter(|id| !self.workers.contains_key(*id));
             for id in stale.cloned().collect::<Vec<_>>() {
                 process.stop_worker(&id, true)?;
             }

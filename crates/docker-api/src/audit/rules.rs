@@ -3,8 +3,8 @@
 use axum::http::Method;
 use percent_encoding::percent_decode_str;
 
-use self::Effect::{Audited, Delegated, ReadOnly, Stream, Tunnel};
-use self::Object::{Container, Exec, NewImage, Path, Query};
+use self::Effect::{Audited, BuildkitTunnel, Delegated, ReadOnly, TerminalResize};
+use self::ObjectSource::{Container, Exec, NewImage, Path, Query};
 use crate::route_pattern::capture;
 
 /// The effect of a request, which determines whether it is audited.
@@ -13,18 +13,18 @@ pub enum Effect {
     /// Does not modify state or disclose files.
     ReadOnly,
     /// Adjusts the terminal of an already audited stream.
-    Stream,
+    TerminalResize,
     /// Recorded with this action.
-    Audited(&'static str, Object),
+    Audited(&'static str, ObjectSource),
     /// Recorded by the gRPC service that the handler calls. Recorded here only if the request is denied first.
-    Delegated(&'static str, Object),
+    Delegated(&'static str, ObjectSource),
     /// Opens a BuildKit connection. Its calls are audited individually, so it is recorded here only if it is denied.
-    Tunnel(&'static str),
+    BuildkitTunnel(&'static str),
 }
 
 /// The source of the object's name. A handler can replace it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Object {
+pub enum ObjectSource {
     /// An object of this kind, named by the wildcard of the path if there is one.
     Path(&'static str),
     /// An object of this kind, named by this query parameter.
@@ -49,8 +49,8 @@ const RULES: &[(&str, &str, Effect)] = &[
     ("GET", "/distribution/**", ReadOnly),
     ("POST", "/build", Audited("build_image", Query("image", "t"))),
     ("POST", "/build/prune", Audited("prune_build_cache", Path("build cache"))),
-    ("POST", "/grpc", Tunnel("build_image")),
-    ("POST", "/session", Tunnel("build_image")),
+    ("POST", "/grpc", BuildkitTunnel("build_image")),
+    ("POST", "/session", BuildkitTunnel("build_image")),
     ("POST", "/commit", Audited("commit", NewImage)),
     ("GET", "/containers/json", ReadOnly),
     ("POST", "/containers/create", Audited("create_container", Query("container", "name"))),
@@ -78,9 +78,9 @@ const RULES: &[(&str, &str, Effect)] = &[
     ("POST", "/containers/*/stop", Audited("stop", Container)),
     ("POST", "/containers/*/unpause", Audited("unpause", Container)),
     ("POST", "/containers/*/update", Audited("update", Container)),
-    ("POST", "/containers/*/resize", Stream),
+    ("POST", "/containers/*/resize", TerminalResize),
     ("POST", "/exec/*/start", Audited("exec_start", Exec)),
-    ("POST", "/exec/*/resize", Stream),
+    ("POST", "/exec/*/resize", TerminalResize),
     ("GET", "/exec/*/json", ReadOnly),
     ("GET", "/images/json", ReadOnly),
     ("GET", "/images/get", Audited("save_image", Query("image", "names"))),
@@ -179,7 +179,7 @@ mod tests {
     }
 
     /// Returns a request path for each operation of a route.
-    fn examples(method: &Method, route: &str) -> Vec<String> {
+    fn example_paths(method: &Method, route: &str) -> Vec<String> {
         let path = Regex::new(r"\{[^}]+\}").unwrap().replace_all(route, "x").into_owned();
         // These handlers dispatch on the last segment.
         let verbs: &[&str] = match (method.as_str(), route) {
@@ -194,7 +194,7 @@ mod tests {
     fn routes_and_rules_match_one_to_one() {
         let mut used = BTreeSet::new();
         for (method, route) in registered_routes() {
-            for path in examples(&method, &route) {
+            for path in example_paths(&method, &route) {
                 let applies = |rule: &&(&str, &str, Effect)| {
                     rule.0 == method.as_str() && capture(rule.1, &path).is_some()
                 };
@@ -209,7 +209,7 @@ mod tests {
     #[test]
     fn only_listed_unsafe_method_routes_are_exempt() {
         let exempt = RULES.iter().filter(|(method, _, effect)| {
-            !["GET", "HEAD"].contains(method) && matches!(effect, ReadOnly | Stream)
+            !["GET", "HEAD"].contains(method) && matches!(effect, ReadOnly | TerminalResize)
         });
         let exempt: Vec<&str> = exempt.map(|rule| rule.1).collect();
         assert_eq!(

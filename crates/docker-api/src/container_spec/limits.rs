@@ -5,32 +5,34 @@ use swarm_engine::{ContainerSpec, Resources, Ulimit};
 use crate::error::{Error, Result};
 use crate::fields::Fields;
 
-pub(super) fn parse(host: &mut Fields, spec: &mut ContainerSpec) -> Result<()> {
-    spec.resources = parse_resources(host, Resources::default())?;
-    let ulimit = |mut limit: Fields| {
-        let value = |number: Option<i64>| number.and_then(|n| u64::try_from(n).ok());
+pub(super) fn parse(host_config: &mut Fields, spec: &mut ContainerSpec) -> Result<()> {
+    spec.resources = parse_resources(host_config, Resources::default())?;
+    let parse_ulimit = |mut limit: Fields| {
+        let non_negative = |number: Option<i64>| number.and_then(|n| u64::try_from(n).ok());
         Ok::<_, Error>(Ulimit {
             name: limit.string("Name")?,
             // Negative values mean unlimited.
-            soft: value(limit.number("Soft")?).unwrap_or(u64::MAX),
-            hard: value(limit.number("Hard")?).unwrap_or(u64::MAX),
+            soft: non_negative(limit.number("Soft")?).unwrap_or(u64::MAX),
+            hard: non_negative(limit.number("Hard")?).unwrap_or(u64::MAX),
         })
     };
-    spec.ulimits = host.objects("Ulimits")?.into_iter().map(ulimit).collect::<Result<_>>()?;
-    spec.oom_score_adj = host.number("OomScoreAdj")?.filter(|score| *score != 0);
+    spec.ulimits =
+        host_config.objects("Ulimits")?.into_iter().map(parse_ulimit).collect::<Result<_>>()?;
+    spec.oom_score_adj = host_config.number("OomScoreAdj")?.filter(|score| *score != 0);
     if let Some(score) = spec.oom_score_adj.filter(|score| !(-1000..=1000).contains(score)) {
         let message = format!("Invalid value {score}, range for oom score adj is [-1000, 1000]");
         return Err(Error::invalid(message));
     }
-    let shm_size = host.number::<i64>("ShmSize")?.unwrap_or(0);
+    let shm_size = host_config.number::<i64>("ShmSize")?.unwrap_or(0);
     let invalid = |_| Error::invalid("SHM size can not be less than 0");
     spec.shm_size = Some(u64::try_from(shm_size).map_err(invalid)?).filter(|size| *size > 0);
     Ok(())
 }
 
 /// Parses resource limits, using `current` for any that are not specified. As in Docker, 0 means unspecified.
-pub fn parse_resources(host: &mut Fields, current: Resources) -> Result<Resources> {
-    let mut number = |key: &str| Ok::<_, Error>(host.number::<i64>(key)?.filter(|n| *n != 0));
+pub fn parse_resources(host_config: &mut Fields, current: Resources) -> Result<Resources> {
+    let mut number =
+        |key: &str| Ok::<_, Error>(host_config.number::<i64>(key)?.filter(|n| *n != 0));
     let positive = |value: Option<i64>| value.and_then(|n| u64::try_from(n).ok());
     let swappiness = number("MemorySwappiness")?.filter(|n| *n != -1);
     if swappiness.is_some_and(|n| !(0..=100).contains(&n)) {
@@ -55,8 +57,8 @@ pub fn parse_resources(host: &mut Fields, current: Resources) -> Result<Resource
         memory_swap: number("MemorySwap")?.or(current.memory_swap),
         pids: number("PidsLimit")?.or(current.pids),
         blkio_weight: weight.and_then(|n| u16::try_from(n).ok()).or(current.blkio_weight),
-        cpuset_cpus: non_empty_string(host, "CpusetCpus")?.or(current.cpuset_cpus),
-        cpuset_mems: non_empty_string(host, "CpusetMems")?.or(current.cpuset_mems),
+        cpuset_cpus: non_empty_string(host_config, "CpusetCpus")?.or(current.cpuset_cpus),
+        cpuset_mems: non_empty_string(host_config, "CpusetMems")?.or(current.cpuset_mems),
     };
     for key in [
         "BlkioDeviceReadBps",
@@ -71,14 +73,14 @@ pub fn parse_resources(host: &mut Fields, current: Resources) -> Result<Resource
         "KernelMemory",
         "KernelMemoryTCP",
     ] {
-        host.reject_if_set(key)?;
+        host_config.reject_if_set(key)?;
     }
     validate(&limits)?;
     Ok(limits)
 }
 
-fn non_empty_string(host: &mut Fields, key: &str) -> Result<Option<String>> {
-    Ok(Some(host.string(key)?).filter(|text| !text.is_empty()))
+fn non_empty_string(host_config: &mut Fields, key: &str) -> Result<Option<String>> {
+    Ok(Some(host_config.string(key)?).filter(|text| !text.is_empty()))
 }
 
 fn validate(limits: &Resources) -> Result<()> {

@@ -14,16 +14,16 @@ use crate::service_spec::mount;
 /// Parses all mounts into `spec`. Returns the `VolumesFrom` containers, each with a read-only flag.
 pub(super) fn parse(
     body: &mut Fields,
-    host: &mut Fields,
+    host_config: &mut Fields,
     spec: &mut ContainerSpec,
 ) -> Result<Vec<(String, bool)>> {
-    for bind in host.strings("Binds")? {
+    for bind in host_config.strings("Binds")? {
         spec.mounts.push(parse_bind(&bind)?);
     }
-    for fields in host.objects("Mounts")? {
+    for fields in host_config.objects("Mounts")? {
         spec.mounts.push(parse_mount(fields)?);
     }
-    for (target, options) in host.map("Tmpfs")? {
+    for (target, options) in host_config.string_map("Tmpfs")? {
         spec.mounts.push(Mount { target: target.into(), kind: parse_tmpfs(&options)? });
     }
     // Use a set, because a request may contain hundreds of thousands of volumes.
@@ -32,10 +32,10 @@ pub(super) fn parse(
     for (target, _) in body.named_objects("Volumes")? {
         let target = PathBuf::from(target);
         if targets.insert(target.clone()) {
-            spec.mounts.push(Mount { target, kind: volume("", false, false) });
+            spec.mounts.push(Mount { target, kind: volume_mount("", false, false) });
         }
     }
-    let driver = host.string("VolumeDriver")?;
+    let driver = host_config.string("VolumeDriver")?;
     let is_volume = |mount: &Mount| matches!(mount.kind, MountKind::Volume { .. });
     if !matches!(driver.as_str(), "" | "local") && spec.mounts.iter().any(is_volume) {
         let message =
@@ -45,12 +45,12 @@ pub(super) fn parse(
     if let Some(target) = find_duplicate_target(&spec.mounts) {
         return Err(Error::invalid(format!("Duplicate mount point: {}", target.display())));
     }
-    host.strings("VolumesFrom")?.iter().map(|from| parse_volumes_from(from)).collect()
+    host_config.strings("VolumesFrom")?.iter().map(|from| parse_volumes_from(from)).collect()
 }
 
 /// Returns the `Binds` source directories that do not exist. Sources in `Mounts` are required to exist.
-pub(super) fn missing_sources(host: &Fields) -> Vec<PathBuf> {
-    let binds = host.peek("Binds").and_then(Value::as_array).into_iter().flatten();
+pub(super) fn missing_bind_sources(host_config: &Fields) -> Vec<PathBuf> {
+    let binds = host_config.peek("Binds").and_then(Value::as_array).into_iter().flatten();
     let sources = binds.filter_map(|bind| bind.as_str()?.split_once(':').map(|(source, _)| source));
     let paths = sources.filter(|source| source.starts_with('/')).map(PathBuf::from);
     paths.filter(|path| !path.exists()).collect()
@@ -71,7 +71,7 @@ fn parse_volumes_from(text: &str) -> Result<(String, bool)> {
     }
 }
 
-fn volume(name: &str, read_only: bool, nocopy: bool) -> MountKind {
+fn volume_mount(name: &str, read_only: bool, nocopy: bool) -> MountKind {
     let empty = BTreeMap::new;
     MountKind::Volume {
         name: name.to_owned(),
@@ -112,7 +112,7 @@ fn parse_bind(text: &str) -> Result<Mount> {
     }
     let target = PathBuf::from(target);
     if !source.starts_with('/') {
-        return Ok(Mount { target, kind: volume(source, read_only, nocopy) });
+        return Ok(Mount { target, kind: volume_mount(source, read_only, nocopy) });
     }
     let kind = MountKind::Bind {
         source: source.into(),
@@ -126,7 +126,7 @@ fn parse_bind(text: &str) -> Result<Mount> {
 fn parse_propagation(name: &str) -> Option<Propagation> {
     use Propagation::{Private, Rprivate, Rshared, Rslave, Shared, Slave};
     let modes = [Private, Rprivate, Rshared, Rslave, Shared, Slave];
-    modes.into_iter().find(|propagation| propagation.option() == name)
+    modes.into_iter().find(|propagation| propagation.as_mount_option() == name)
 }
 
 fn parse_mount(fields: Fields) -> Result<Mount> {

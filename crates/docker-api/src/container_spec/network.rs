@@ -4,22 +4,24 @@ use std::net::IpAddr;
 use std::str::FromStr;
 
 use swarm_engine::ContainerSpec;
-use swarm_standalone::host_config::{Endpoint, NetworkMode, PortRange, Protocol, Settings};
+use swarm_standalone::host_config::{
+    ContainerSettings, Endpoint, NetworkMode, PortRange, Protocol,
+};
 
 use crate::error::{Error, Result};
 use crate::fields::Fields;
 
 /// Network modes that select the default bridge network.
-const DEFAULT_MODES: &[&str] = &["", "default", "bridge"];
+const DEFAULT_BRIDGE_MODES: &[&str] = &["", "default", "bridge"];
 
 /// Parses the network settings. Returns the networks to connect to, by name or ID.
 pub(super) fn parse(
     body: &mut Fields,
-    host: &mut Fields,
+    host_config: &mut Fields,
     spec: &mut ContainerSpec,
-    settings: &mut Settings,
+    settings: &mut ContainerSettings,
 ) -> Result<Vec<(String, Endpoint)>> {
-    let mode = host.string("NetworkMode")?;
+    let mode = host_config.string("NetworkMode")?;
     settings.network = match mode.as_str() {
         "host" => NetworkMode::Host,
         "none" => NetworkMode::None,
@@ -35,16 +37,16 @@ pub(super) fn parse(
             .ok()
             .map(|name| name.trim_end().to_owned());
     }
-    parse_ports(body, host, settings)?;
-    settings.dns.nameservers = host.strings("Dns")?;
-    settings.dns.search = host.strings("DnsSearch")?;
-    settings.dns.options = host.strings("DnsOptions")?;
-    for line in host.strings("ExtraHosts")? {
+    parse_ports(body, host_config, settings)?;
+    settings.dns.nameservers = host_config.strings("Dns")?;
+    settings.dns.search = host_config.strings("DnsSearch")?;
+    settings.dns.options = host_config.strings("DnsOptions")?;
+    for line in host_config.strings("ExtraHosts")? {
         let invalid = || Error::invalid(format!("bad format for add-host: \"{line}\""));
         let (name, address) = line.split_once([':', '=']).ok_or_else(invalid)?;
         settings.hosts.push((name.to_owned(), address.trim_matches(['[', ']']).to_owned()));
     }
-    settings.links = parse_links(host.strings("Links")?);
+    settings.links = parse_links(host_config.strings("Links")?);
     let mut endpoints = Vec::new();
     for (name, configs) in body.object("NetworkingConfig")?.named_objects("EndpointsConfig")? {
         endpoints.push((name, parse_endpoint(configs.into_iter().next().unwrap_or_default())?));
@@ -52,10 +54,11 @@ pub(super) fn parse(
     if settings.network != NetworkMode::Private {
         return Ok(Vec::new());
     }
-    let is_default = DEFAULT_MODES.contains(&mode.as_str());
-    let primary = if is_default { swarm_standalone::network::BRIDGE.to_owned() } else { mode };
+    let is_default = DEFAULT_BRIDGE_MODES.contains(&mode.as_str());
+    let primary =
+        if is_default { swarm_standalone::network::DEFAULT_NETWORK_NAME.to_owned() } else { mode };
     let is_primary = |(name, _): &(String, Endpoint)| {
-        *name == primary || (is_default && DEFAULT_MODES.contains(&name.as_str()))
+        *name == primary || (is_default && DEFAULT_BRIDGE_MODES.contains(&name.as_str()))
     };
     match endpoints.iter().position(is_primary) {
         Some(index) => {
@@ -89,18 +92,18 @@ fn parse_mac(text: &str) -> Result<Option<[u8; 6]>> {
 
 /// Parses links of the form `NAME[:ALIAS]`.
 fn parse_links(specs: Vec<String>) -> Vec<(String, String)> {
-    let link = |text: String| match text.split_once(':') {
+    let parse_link = |text: String| match text.split_once(':') {
         Some((name, alias)) => (name.to_owned(), alias.to_owned()),
         None => (text.clone(), text),
     };
-    specs.into_iter().map(link).collect()
+    specs.into_iter().map(parse_link).collect()
 }
 
 /// Parses an `EndpointConfig` object.
 pub fn parse_endpoint(mut config: Fields) -> Result<Endpoint> {
     let mut ipam = config.object("IPAMConfig")?;
     config.reject_if_set("GwPriority")?;
-    let options = config.map("DriverOpts")?;
+    let options = config.string_map("DriverOpts")?;
     // Options outside this namespace are treated as opaque user metadata.
     if let Some(key) = options.keys().find(|key| key.starts_with("com.docker.network.")) {
         return Err(Error::unsupported(&format!("endpoint option {key}")));
@@ -130,12 +133,16 @@ fn parse_address<A: FromStr>(text: &str, kind: &str) -> Result<Option<A>> {
     text.parse().map(Some).map_err(|_| Error::invalid(message))
 }
 
-fn parse_ports(body: &mut Fields, host: &mut Fields, settings: &mut Settings) -> Result<()> {
-    settings.publish_all = host.flag("PublishAllPorts")?;
+fn parse_ports(
+    body: &mut Fields,
+    host_config: &mut Fields,
+    settings: &mut ContainerSettings,
+) -> Result<()> {
+    settings.publish_all = host_config.flag("PublishAllPorts")?;
     for (name, _) in body.named_objects("ExposedPorts")? {
         settings.exposed.push(parse_port(&name)?);
     }
-    for (name, bindings) in host.named_objects("PortBindings")? {
+    for (name, bindings) in host_config.named_objects("PortBindings")? {
         let (target, protocol) = parse_port(&name)?;
         // A port without bindings is published on a dynamically assigned host port.
         let default_binding = bindings.is_empty().then(Fields::default);
@@ -166,6 +173,7 @@ fn parse_host_ports(text: &str) -> Result<(u16, u16)> {
 }
 
 fn parse_port(name: &str) -> Result<(u16, Protocol)> {
-    let port = swarm_standalone::host_config::parse_port(name).filter(|(number, _)| *number > 0);
+    let port =
+        swarm_standalone::host_config::parse_container_port(name).filter(|(number, _)| *number > 0);
     port.ok_or_else(|| Error::invalid(format!("invalid port specification: \"{name}\"")))
 }

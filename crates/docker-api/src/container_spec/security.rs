@@ -2,41 +2,43 @@
 
 use serde_json::Value;
 use swarm_engine::{ContainerSpec, Device, DeviceFile, DeviceRule, Seccomp, Sharing, TerminalSize};
-use swarm_standalone::host_config::Settings;
+use swarm_standalone::host_config::ContainerSettings;
 
 use crate::error::{Error, Result};
 use crate::fields::Fields;
 
 pub(super) fn parse(
-    host: &mut Fields,
+    host_config: &mut Fields,
     spec: &mut ContainerSpec,
-    settings: &mut Settings,
+    settings: &mut ContainerSettings,
 ) -> Result<()> {
-    spec.privileged = host.flag("Privileged")?;
-    (spec.cap_add, spec.cap_drop) = (host.strings("CapAdd")?, host.strings("CapDrop")?);
-    spec.read_only = host.flag("ReadonlyRootfs")?;
-    spec.groups = host.strings("GroupAdd")?;
-    spec.sysctls = host.map("Sysctls")?;
-    spec.init = host.flag("Init")?;
-    spec.devices = host.objects("Devices")?.into_iter().map(parse_device).collect::<Result<_>>()?;
-    spec.device_rules = host
+    spec.privileged = host_config.flag("Privileged")?;
+    (spec.cap_add, spec.cap_drop) =
+        (host_config.strings("CapAdd")?, host_config.strings("CapDrop")?);
+    spec.read_only = host_config.flag("ReadonlyRootfs")?;
+    spec.groups = host_config.strings("GroupAdd")?;
+    spec.sysctls = host_config.string_map("Sysctls")?;
+    spec.init = host_config.flag("Init")?;
+    spec.devices =
+        host_config.objects("Devices")?.into_iter().map(parse_device).collect::<Result<_>>()?;
+    spec.device_rules = host_config
         .strings("DeviceCgroupRules")?
         .iter()
         .map(|rule| parse_device_rule(rule))
         .collect::<Result<_>>()?;
-    for option in host.strings("SecurityOpt")? {
+    for option in host_config.strings("SecurityOpt")? {
         apply_security_opt(&option, spec)?;
     }
-    parse_namespaces(host, spec, settings)?;
-    spec.console = parse_console_size(&host.take("ConsoleSize"));
-    validate_runtime(&host.string("Runtime")?)?;
-    if !matches!(host.string("Isolation")?.as_str(), "" | "default") {
+    parse_namespaces(host_config, spec, settings)?;
+    spec.console = parse_console_size(&host_config.take("ConsoleSize"));
+    validate_runtime(&host_config.string("Runtime")?)?;
+    if !matches!(host_config.string("Isolation")?.as_str(), "" | "default") {
         return Err(Error::invalid("invalid isolation: only default is supported on Linux"));
     }
     // The Docker CLI sends an empty `MaskedPaths` list for `systempaths=unconfined`.
     let (has_masked_paths, read_only_paths) =
-        (host.has("MaskedPaths"), host.strings("ReadonlyPaths")?);
-    if !host.strings("MaskedPaths")?.is_empty() || !read_only_paths.is_empty() {
+        (host_config.has("MaskedPaths"), host_config.strings("ReadonlyPaths")?);
+    if !host_config.strings("MaskedPaths")?.is_empty() || !read_only_paths.is_empty() {
         return Err(Error::unsupported("setting MaskedPaths or ReadonlyPaths"));
     }
     spec.system_paths |= has_masked_paths;
@@ -62,20 +64,20 @@ pub fn parse_console_size(value: &Value) -> TerminalSize {
 }
 
 fn parse_namespaces(
-    host: &mut Fields,
+    host_config: &mut Fields,
     spec: &mut ContainerSpec,
-    settings: &mut Settings,
+    settings: &mut ContainerSettings,
 ) -> Result<()> {
     let invalid = |key: &str, mode: &str| Error::invalid(format!("invalid {key} mode: {mode}"));
-    match host.string("PidMode")?.as_str() {
+    match host_config.string("PidMode")?.as_str() {
         "" | "private" => {}
         "host" => spec.pid = Sharing::Host,
         mode => {
-            let other = mode.strip_prefix("container:").ok_or_else(|| invalid("PID", mode))?;
-            settings.pid = Some(other.to_owned());
+            let container = mode.strip_prefix("container:").ok_or_else(|| invalid("PID", mode))?;
+            settings.pid = Some(container.to_owned());
         }
     }
-    match host.string("IpcMode")?.as_str() {
+    match host_config.string("IpcMode")?.as_str() {
         // Sharing IPC between containers is not supported, so `shareable` is equivalent to `private`.
         "" | "private" | "shareable" => {}
         "host" => spec.ipc = Sharing::Host,
@@ -84,17 +86,17 @@ fn parse_namespaces(
         }
         mode => return Err(invalid("IPC", mode)),
     }
-    match host.string("UTSMode")?.as_str() {
+    match host_config.string("UTSMode")?.as_str() {
         "" => {}
         "host" => spec.uts = Sharing::Host,
         mode => return Err(invalid("UTS", mode)),
     }
-    match host.string("CgroupnsMode")?.as_str() {
+    match host_config.string("CgroupnsMode")?.as_str() {
         "" | "private" => {}
         "host" => spec.cgroup = Sharing::Host,
         mode => return Err(invalid("cgroup namespace", mode)),
     }
-    match host.string("UsernsMode")?.as_str() {
+    match host_config.string("UsernsMode")?.as_str() {
         "" | "host" => Ok(()),
         mode => Err(invalid("USER", mode)),
     }
@@ -114,20 +116,21 @@ fn parse_device(mut device: Fields) -> Result<Device> {
 
 /// Parses a device cgroup rule such as `c 7:* rwm`.
 fn parse_device_rule(text: &str) -> Result<DeviceRule> {
-    let rule = || {
+    let try_parse = || {
         let mut parts = text.split_whitespace();
         let (kind, numbers, access) = (parts.next()?, parts.next()?, parts.next()?);
         let (major, minor) = numbers.split_once(':')?;
-        let number = |text: &str| match text {
+        let parse_number = |text: &str| match text {
             "*" => Some(None),
             text => text.parse::<u32>().ok().map(Some),
         };
         let kind = kind.chars().next().filter(|k| kind.len() == 1 && "abc".contains(*k))?;
         let access = Some(access).filter(|a| a.chars().all(|letter| "rwm".contains(letter)))?;
-        let (major, minor) = (number(major)?, number(minor)?);
+        let (major, minor) = (parse_number(major)?, parse_number(minor)?);
         parts.next().is_none().then(|| DeviceRule { kind, major, minor, access: access.into() })
     };
-    rule().ok_or_else(|| Error::invalid(format!("invalid device cgroup rule format: '{text}'")))
+    try_parse()
+        .ok_or_else(|| Error::invalid(format!("invalid device cgroup rule format: '{text}'")))
 }
 
 fn apply_security_opt(option: &str, spec: &mut ContainerSpec) -> Result<()> {

@@ -5,9 +5,9 @@ use std::collections::HashMap;
 use swarm_engine::plan::PlanMount;
 use swarm_engine::{ContainerState, Engine};
 use swarm_standalone::Containers;
-use swarm_standalone::host_config::Settings;
+use swarm_standalone::host_config::ContainerSettings;
 
-use super::{Event, Events};
+use super::{Event, EventBus};
 
 /// Networks and volumes used by a container.
 #[derive(Default)]
@@ -30,7 +30,7 @@ impl AttachmentTracker {
         engine: &Engine,
         containers: &Containers,
         id: &str,
-        events: &Events,
+        events: &EventBus,
     ) {
         let Ok(container) = engine.inspect(id) else { return };
         let attachments = Attachments::from_container(&container, containers);
@@ -45,7 +45,13 @@ impl AttachmentTracker {
     }
 
     /// Emits disconnect and unmount events. Called after the `die` event, when the container may already be removed.
-    pub fn on_exit(&mut self, engine: &Engine, containers: &Containers, id: &str, events: &Events) {
+    pub fn on_exit(
+        &mut self,
+        engine: &Engine,
+        containers: &Containers,
+        id: &str,
+        events: &EventBus,
+    ) {
         let recorded = self.0.remove(id).unwrap_or_default();
         // Prefer the current state, because the container may have disconnected from networks.
         let current =
@@ -61,14 +67,14 @@ impl AttachmentTracker {
 }
 
 impl Attachments {
-    fn emit(&self, events: &Events, event: Event) {
+    fn emit(&self, events: &EventBus, event: Event) {
         events.emit(Event { is_build: self.is_build, ..event });
     }
 
     fn from_container(container: &ContainerState, containers: &Containers) -> Self {
-        let endpoints = Settings::from_container(container).endpoints.into_iter();
+        let endpoints = ContainerSettings::from_container(container).endpoints.into_iter();
         let networks = endpoints.filter_map(|endpoint| containers.network(&endpoint.network).ok());
-        let volume = |mount: &PlanMount| match mount {
+        let to_volume = |mount: &PlanMount| match mount {
             PlanMount::Bind { volume: Some(name), target, read_only, .. } => {
                 Some((name.clone(), target.to_string_lossy().into_owned(), !read_only))
             }
@@ -77,15 +83,15 @@ impl Attachments {
         Self {
             is_build: container.is_build(),
             networks: networks.map(|network| (network.id, network.name)).collect(),
-            volumes: container.plan().mounts.iter().filter_map(volume).collect(),
+            volumes: container.plan().mounts.iter().filter_map(to_volume).collect(),
         }
     }
 }
 
 /// Creates an event for a container connecting to or disconnecting from a local network.
-pub fn network_event(action: &str, network: &str, name: &str, container: &str) -> Event {
-    let event = Event::local("network", action, network).with("container", container);
-    event.with("name", name).with("type", "bridge")
+pub fn network_event(action: &str, network_id: &str, network_name: &str, container: &str) -> Event {
+    let event = Event::local("network", action, network_id).with("container", container);
+    event.with("name", network_name).with("type", "bridge")
 }
 
 fn volume_event(action: &str, name: &str, container: &str) -> Event {

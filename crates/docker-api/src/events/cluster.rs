@@ -12,7 +12,7 @@ use swarm_client::Client;
 use swarm_docker_types as json;
 use tonic::{Code, Request};
 
-use super::{Event, Events, Scope};
+use super::{Event, EventBus, Scope};
 
 /// Delay before retrying the watch. A worker keeps retrying because it may be promoted.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -20,7 +20,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 const INITIAL_VERSION: u64 = 1;
 
 /// Emits events for cluster changes while this node is a manager.
-pub async fn follow(client: &Client, events: &Events) {
+pub async fn forward_events(client: &Client, events: &EventBus) {
     let mut last_version = INITIAL_VERSION;
     loop {
         if let Err(code) = watch(client, events, &mut last_version).await
@@ -33,7 +33,7 @@ pub async fn follow(client: &Client, events: &Events) {
     }
 }
 
-async fn watch(client: &Client, events: &Events, last_version: &mut u64) -> Result<(), Code> {
+async fn watch(client: &Client, events: &EventBus, last_version: &mut u64) -> Result<(), Code> {
     let kinds = [Kind::Node, Kind::Service, Kind::Network, Kind::Secret, Kind::Config];
     let selector = |kind: Kind| WatchSelector { kind: kind.into(), ..WatchSelector::default() };
     let selectors = kinds.map(selector).to_vec();
@@ -64,21 +64,22 @@ fn convert(event: &WatchEvent, now: i64) -> Option<Event> {
         let name = if node.name().is_empty() { node.hostname() } else { node.name() };
         let base = new_event("node", &node.id, name, &node.meta)?;
         return Some(match previous.and_then(Node::from_object) {
-            Some(previous) => node_changes(base, previous, node),
+            Some(previous) => with_node_changes(base, previous, node),
             None => base,
         });
     }
     if let Some(service) = Service::from_object(object) {
         let base = new_event("service", &service.id, service.name(), &service.meta)?;
         return Some(match previous.and_then(Service::from_object) {
-            Some(previous) => service_changes(base, previous, service),
+            Some(previous) => with_service_changes(base, previous, service),
             None => base,
         });
     }
     if let Some(network) = Network::from_object(object) {
         // Read the name from the spec, because a network pending deletion no longer reports one.
-        let spec = network.spec.as_ref().and_then(|spec| spec.annotations.as_ref());
-        let name = spec.map_or("", |annotations| annotations.name.as_str());
+        let annotations =
+            network.spec.as_ref().and_then(|annotations| annotations.annotations.as_ref());
+        let name = annotations.map_or("", |annotations| annotations.name.as_str());
         return new_event("network", &network.id, name, &network.meta);
     }
     if let Some(secret) = Secret::from_object(object) {
@@ -98,7 +99,7 @@ fn action_and_time(action: ChangeAction, meta: Option<&Meta>, now: i64) -> (&'st
     (name, time.map_or(now, to_nanos))
 }
 
-fn node_changes(event: Event, previous: &Node, node: &Node) -> Event {
+fn with_node_changes(event: Event, previous: &Node, node: &Node) -> Event {
     let availability = |node: &Node| {
         let spec = node.spec.as_ref().map(NodeSpec::availability);
         json::node::availability(spec.unwrap_or_default())
@@ -113,7 +114,7 @@ fn node_changes(event: Event, previous: &Node, node: &Node) -> Event {
         .with_change("state", state(previous), state(node))
 }
 
-fn service_changes(event: Event, previous: &Service, service: &Service) -> Event {
+fn with_service_changes(event: Event, previous: &Service, service: &Service) -> Event {
     let image = |service: &Service| {
         let container = service.spec.as_ref().and_then(|spec| spec.container());
         container.map_or_else(String::new, |container| container.image.clone())

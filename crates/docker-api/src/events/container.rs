@@ -5,11 +5,11 @@ use swarm_standalone::Containers;
 use tokio::sync::broadcast::error::RecvError;
 
 use super::attachments::AttachmentTracker;
-use super::{Event, Events, Scope};
+use super::{Event, EventBus, Scope};
 
 /// Emits container events until the engine shuts down.
-pub async fn follow(engine: &Engine, containers: &Containers, events: &Events) {
-    let (mut receiver, mut attachments) = (engine.events(), AttachmentTracker::default());
+pub async fn forward_events(engine: &Engine, containers: &Containers, events: &EventBus) {
+    let (mut receiver, mut attachments) = (engine.subscribe_events(), AttachmentTracker::default());
     loop {
         match receiver.recv().await {
             Ok(event) => {

@@ -85,7 +85,8 @@ impl Event {
         let mut object = ObjectBuilder::default();
         if matches!(self.kind, "container" | "image") {
             object = object.set("status", self.action.as_str()).set("id", self.id.as_str());
-            object = object.opt("from", self.attributes.get("image").map_or("", String::as_str));
+            object = object
+                .set_non_empty("from", self.attributes.get("image").map_or("", String::as_str));
         }
         object
             .set("Type", self.kind)

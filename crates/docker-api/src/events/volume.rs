@@ -4,10 +4,10 @@ use swarm_engine::Engine;
 use swarm_engine::volume::VolumeAction;
 use tokio::sync::broadcast::error::RecvError;
 
-use super::{Event, Events};
+use super::{Event, EventBus};
 
 /// Emits volume events until the engine shuts down.
-pub async fn follow(engine: &Engine, events: &Events) {
+pub async fn forward_events(engine: &Engine, events: &EventBus) {
     let mut receiver = engine.volumes().events();
     loop {
         let (action, name) = match receiver.recv().await {

@@ -12,28 +12,28 @@ use crate::error::{Error, Result};
 impl Fields {
     /// Reads the name and labels.
     pub fn annotations(&mut self) -> Result<Annotations> {
-        Ok(Annotations { name: self.string("Name")?, labels: self.map("Labels")? })
+        Ok(Annotations { name: self.string("Name")?, labels: self.string_map("Labels")? })
     }
 
     /// Reads base64-encoded bytes.
-    pub fn bytes(&mut self, key: &str) -> Result<Vec<u8>> {
-        let name = self.field_path(key);
+    pub fn base64_bytes(&mut self, key: &str) -> Result<Vec<u8>> {
+        let path = self.field_path(key);
         let text = self.string(key)?;
         STANDARD.decode(text).map_err(|error| {
-            Error::invalid(format!("invalid JSON: {name} must be valid base64: {error}"))
+            Error::invalid(format!("invalid JSON: {path} must be valid base64: {error}"))
         })
     }
 
     /// Reads the templating driver of a secret or config. Returns an empty string if templating is disabled.
-    pub fn templating(&mut self) -> Result<String> {
+    pub fn template_driver(&mut self) -> Result<String> {
         let mut driver = self.object("Templating")?;
         driver.reject_if_set("Options")?;
         driver.string("Name")
     }
 
     /// Reads a string map if present. A map that is present replaces the existing values.
-    pub fn optional_map(&mut self, key: &str) -> Result<Option<BTreeMap<String, String>>> {
-        if self.has(key) { self.map(key).map(Some) } else { Ok(None) }
+    pub fn optional_string_map(&mut self, key: &str) -> Result<Option<BTreeMap<String, String>>> {
+        if self.has(key) { self.string_map(key).map(Some) } else { Ok(None) }
     }
 }
 
@@ -43,7 +43,7 @@ mod tests {
 
     #[test]
     fn decodes_base64_data() {
-        let decode = |json: &str| Fields::parse(json.as_bytes()).unwrap().bytes("Data");
+        let decode = |json: &str| Fields::parse(json.as_bytes()).unwrap().base64_bytes("Data");
         assert_eq!(decode(r#"{"data":"aGk="}"#).unwrap(), b"hi");
         assert_eq!(decode("{}").unwrap(), b"");
         let message = decode(r#"{"Data":"hi!"}"#).unwrap_err().message;
@@ -53,7 +53,7 @@ mod tests {
     #[test]
     fn rejects_templating_options() {
         let mut body = Fields::parse(br#"{"Templating":{"Name":"golang","Options":{"a":"b"}}}"#);
-        let message = body.as_mut().unwrap().templating().unwrap_err().message;
+        let message = body.as_mut().unwrap().template_driver().unwrap_err().message;
         assert!(message.starts_with("Templating.Options is not"), "{message}");
     }
 }

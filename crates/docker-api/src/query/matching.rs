@@ -59,18 +59,20 @@ impl Filters {
     /// in seconds, or a duration relative to the current time.
     pub fn until(&self) -> Result<Option<i64>> {
         let Some(text) = self.values("until").first() else { return Ok(None) };
-        let seconds = text.parse::<i64>().ok().and_then(|s| s.checked_mul(1_000_000_000));
-        let age = || {
+        let from_unix_seconds = text.parse::<i64>().ok().and_then(|s| s.checked_mul(1_000_000_000));
+        let from_duration = || {
             let age = swarm_api::duration::parse(text).ok()?;
             Some(unix_nanos(SystemTime::now().checked_sub(age)?))
         };
-        let time = || i64::try_from(text.parse::<jiff::Timestamp>().ok()?.as_nanosecond()).ok();
-        let until = seconds.or_else(age).or_else(time).ok_or_else(|| {
-            Error::invalid(format!(
-                "invalid filter 'until={text}': expected a timestamp (e.g. \
+        let from_rfc3339 =
+            || i64::try_from(text.parse::<jiff::Timestamp>().ok()?.as_nanosecond()).ok();
+        let until =
+            from_unix_seconds.or_else(from_duration).or_else(from_rfc3339).ok_or_else(|| {
+                Error::invalid(format!(
+                    "invalid filter 'until={text}': expected a timestamp (e.g. \
                  2026-01-02T15:04:05Z) or a duration (e.g. 10m)"
-            ))
-        })?;
+                ))
+            })?;
         Ok(Some(until))
     }
 }

@@ -11,7 +11,9 @@ use axum::extract::{Request, State};
 use axum::response::{Json, Response};
 use axum::routing::post;
 use serde_json::{Value, json};
-use swarm_builder::{BuildError, Builder, BuiltImage, Context, Usage, file_name};
+use swarm_builder::{
+    BuildError, Builder, BuiltImage, CacheRecord, Context, dockerfile_display_name,
+};
 use swarm_docker_types::time::rfc3339;
 use swarm_dockerfile::excerpt;
 use tokio::sync::mpsc;
@@ -37,27 +39,28 @@ async fn build(State(api): State<Api>, query: Query, request: Request) -> Result
     let (parts, body) = request.into_parts();
     let mut build_request = request::parse(&api, &query).await?;
     let credentials = Arc::new(request::credentials(&parts.headers)?);
-    let (task_api, is_quiet, remote) =
+    let (owned_api, is_quiet, remote_url) =
         (api.clone(), query.flag("q"), query.get("remote").to_owned());
-    let name = Some(query.get("dockerfile")).filter(|name| !name.is_empty());
-    let name = name.unwrap_or("Dockerfile").to_owned();
+    let dockerfile_name =
+        Some(query.get("dockerfile")).filter(|dockerfile_name| !dockerfile_name.is_empty());
+    let dockerfile_name = dockerfile_name.unwrap_or("Dockerfile").to_owned();
     let tags = query.get_all("t").into_iter().filter(|tag| !tag.is_empty()).map(str::to_owned);
     let tags: Vec<String> = tags.collect();
-    json_progress::respond(&api, |lines| async move {
-        let images = task_api.engine().images();
+    json_progress::respond(&api, |progress| async move {
+        let images = owned_api.engine().images();
         let unpack =
             |archive| async move { Context::unpack(images, SyncIoBridge::new(archive)).await };
-        let context = match remote.as_str() {
+        let context = match remote_url.as_str() {
             "" => upload::receive(body, |_| (), unpack).await,
             address => Context::from_url(images, address).await,
         };
         let context = context.map_err(to_api_error)?;
-        let dockerfile = context.dockerfile(&name).await.map_err(to_api_error)?;
+        let dockerfile = context.take_dockerfile(&dockerfile_name).await.map_err(to_api_error)?;
         build_request.dockerfile = dockerfile.clone();
         let (events, mut event_rx) = mpsc::channel(EVENT_QUEUE_SIZE);
         let run_build = async {
             let result =
-                task_api.builder().build(build_request, context, credentials, events).await?;
+                owned_api.builder().build(build_request, context, credentials, events).await?;
             result.store(&tags).await
         };
         let stream_output = async {
@@ -65,22 +68,22 @@ async fn build(State(api): State<Api>, query: Query, request: Request) -> Result
             while let Some(event) = event_rx.recv().await {
                 let text = formatter.format(event.kind);
                 if !is_quiet && !text.is_empty() {
-                    lines.send(json!({ "stream": text })).await;
+                    progress.send(json!({ "stream": text })).await;
                 }
             }
         };
         let (result, ()) = tokio::join!(run_build, stream_output);
         match result {
-            Ok(image) => report_success(&task_api, &lines, image, is_quiet).await,
+            Ok(image) => report_success(&owned_api, &progress, image, is_quiet).await,
             Err(error) => {
                 if let Some(span) =
                     error.lines().filter(|_| error.exit_code().is_some() || is_step_error(&error))
                 {
-                    lines
-                        .send(json!({ "stream": excerpt(&dockerfile, file_name(&name), span) }))
+                    progress
+                        .send(json!({ "stream": excerpt(&dockerfile, dockerfile_display_name(&dockerfile_name), span) }))
                         .await;
                 }
-                return report_failure(&lines, error).await;
+                return report_failure(&progress, error).await;
             }
         }
         Ok(())
@@ -94,26 +97,26 @@ fn is_step_error(error: &BuildError) -> bool {
 }
 
 /// Reports a successful build. Clients parse these messages to find the image ID.
-async fn report_success(api: &Api, lines: &ProgressWriter, output: BuiltImage, is_quiet: bool) {
+async fn report_success(api: &Api, progress: &ProgressWriter, image: BuiltImage, is_quiet: bool) {
     if is_quiet {
-        return lines.send(json!({ "stream": format!("{}\n", output.id) })).await;
+        return progress.send(json!({ "stream": format!("{}\n", image.id) })).await;
     }
-    lines.send(json!({ "aux": { "ID": output.id } })).await;
-    let text = format!("Successfully built {}\n", short_id(&output.id));
-    lines.send(json!({ "stream": text })).await;
-    for name in output.names {
-        emit_event(api, "tag", &output.id, strip_tag(&name));
-        lines.send(json!({ "stream": format!("Successfully tagged {name}\n") })).await;
+    progress.send(json!({ "aux": { "ID": image.id } })).await;
+    let text = format!("Successfully built {}\n", short_id(&image.id));
+    progress.send(json!({ "stream": text })).await;
+    for name in image.names {
+        emit_event(api, "tag", &image.id, strip_tag(&name));
+        progress.send(json!({ "stream": format!("Successfully tagged {name}\n") })).await;
     }
 }
 
-async fn report_failure(lines: &ProgressWriter, error: BuildError) -> Result<()> {
+async fn report_failure(progress: &ProgressWriter, error: BuildError) -> Result<()> {
     let Some(code) = error.exit_code() else { return Err(to_api_error(error)) };
     // Clients match the capitalized message.
     let message = error.cause().to_string().replacen("the", "The", 1);
     let detail = json!({ "code": code, "message": message });
     let line = json!({ "errorDetail": detail, "error": message });
-    lines.fail(axum::http::StatusCode::INTERNAL_SERVER_ERROR, line).await;
+    progress.send_failure(axum::http::StatusCode::INTERNAL_SERVER_ERROR, line).await;
     Ok(())
 }
 
@@ -138,15 +141,17 @@ async fn prune(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
     let filters = query.filters(&["id", "until"])?;
     let until = filters.until()?;
     let builder: &Builder = api.builder();
-    let keep_params = ["keep-storage", "reserved-space", "max-used-space"];
-    let keep_storage =
-        keep_params.iter().map(|name| query.get(name)).find(|text| !["", "0"].contains(text));
+    let keep_storage_params = ["keep-storage", "reserved-space", "max-used-space"];
+    let keep_storage = keep_storage_params
+        .iter()
+        .map(|name| query.get(name))
+        .find(|text| !["", "0"].contains(text));
     let (removed, freed) = match keep_storage {
         Some(text) => {
             let invalid = |_| {
                 Error::invalid(format!("invalid keep-storage '{text}': expected a number of bytes"))
             };
-            builder.trim(text.parse().map_err(invalid)?).await
+            builder.trim_cache(text.parse().map_err(invalid)?).await
         }
         None => {
             let is_all = query.flag("all");
@@ -154,12 +159,12 @@ async fn prune(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
             let nanos = |seconds: u64| {
                 i64::try_from(seconds).unwrap_or(i64::MAX).saturating_mul(1_000_000_000)
             };
-            let should_prune = |usage: &Usage| {
+            let should_prune = |usage: &CacheRecord| {
                 (is_all || !usage.is_shared)
                     && until.is_none_or(|until| nanos(usage.last_used) < until)
                     && (ids.is_empty() || ids.iter().any(|id| usage.id.starts_with(id)))
             };
-            builder.prune(should_prune).await
+            builder.prune_cache(should_prune).await
         }
     }
     .map_err(to_api_error)?;
@@ -167,12 +172,12 @@ async fn prune(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
 }
 
 /// Returns the build cache usage for `/system/df`.
-pub async fn usage(api: &Api) -> Result<Value> {
-    let time = |seconds: u64| {
+pub async fn cache_usage(api: &Api) -> Result<Value> {
+    let format_time = |seconds: u64| {
         let time = UNIX_EPOCH + Duration::from_secs(seconds);
         rfc3339(Some(&swarm_api::time::timestamp(time)))
     };
-    let to_json = |usage: Usage| {
+    let to_json = |usage: CacheRecord| {
         json!({
             "ID": usage.id,
             "Type": if usage.is_cache_mount { "exec.cachemount" } else { "regular" },
@@ -181,11 +186,11 @@ pub async fn usage(api: &Api) -> Result<Value> {
             "InUse": false,
             "Shared": usage.is_shared,
             "Size": usage.size,
-            "CreatedAt": time(usage.created),
-            "LastUsedAt": time(usage.last_used),
+            "CreatedAt": format_time(usage.created),
+            "LastUsedAt": format_time(usage.last_used),
             "UsageCount": usage.usage_count,
         })
     };
-    let entries = api.builder().usage().await.map_err(to_api_error)?;
+    let entries = api.builder().cache_records().await.map_err(to_api_error)?;
     Ok(entries.into_iter().map(to_json).collect())
 }

@@ -21,10 +21,10 @@ pub fn routes() -> Router<Api> {
 /// Upgrades to a connection for gRPC calls from the client to the daemon.
 async fn grpc(State(api): State<Api>, mut request: Request) -> Result<Response> {
     let upgrade = require_upgrade(&mut request)?;
-    Ok(upgrade.accept_as(PROTOCOL, move |connection| async move {
+    Ok(upgrade.accept_protocol(PROTOCOL, move |connection| async move {
         let serve =
             api.buildkit().serve_connection(connection, audit::buildkit_auditor(api.clone()));
-        api.stopping().run_until_cancelled(serve).await;
+        api.shutdown_token().run_until_cancelled(serve).await;
     }))
 }
 
@@ -32,9 +32,9 @@ async fn grpc(State(api): State<Api>, mut request: Request) -> Result<Response> 
 async fn session(State(api): State<Api>, mut request: Request) -> Result<Response> {
     let upgrade = require_upgrade(&mut request)?;
     let headers = request.into_parts().0.headers;
-    Ok(upgrade.accept_as(PROTOCOL, move |connection| async move {
+    Ok(upgrade.accept_protocol(PROTOCOL, move |connection| async move {
         let serve = api.buildkit().serve_session(&headers, connection);
-        api.stopping().run_until_cancelled(serve).await;
+        api.shutdown_token().run_until_cancelled(serve).await;
     }))
 }
 

@@ -7,7 +7,7 @@ use axum::response::Json;
 use axum::routing::post;
 use serde_json::{Value, json};
 use swarm_engine::image::{Empty, ImageConfig, NewImage, Origin};
-use swarm_standalone::host_config::Settings;
+use swarm_standalone::host_config::ContainerSettings;
 
 use crate::api::Api;
 use crate::container_spec::parse_healthcheck;
@@ -31,11 +31,12 @@ async fn commit(
     let container = containers::find(&api, query.get("container"))?;
     let mut config = parse_config(body)?;
     config.apply_changes(&query.get_all("changes"))?;
-    let exposed = Settings::from_container(&container).exposed;
-    let port = |(port, protocol): (u16, swarm_standalone::host_config::Protocol)| {
-        (format!("{port}/{}", protocol.name()), Empty {})
-    };
-    config.exposed_ports.extend(exposed.into_iter().map(port));
+    let exposed = ContainerSettings::from_container(&container).exposed;
+    let to_exposed_port =
+        |(to_exposed_port, protocol): (u16, swarm_standalone::host_config::Protocol)| {
+            (format!("{to_exposed_port}/{}", protocol.name()), Empty {})
+        };
+    config.exposed_ports.extend(exposed.into_iter().map(to_exposed_port));
     let repository = query.get("repo");
     let event_comment = query.get("comment");
     let (author, comment) = (query.get("author").to_owned(), query.get("comment").to_owned());
@@ -59,20 +60,20 @@ async fn commit(
 
 /// Parses the request body, which overrides the container's configuration in the new image.
 fn parse_config(mut body: Fields) -> Result<ImageConfig> {
-    let keys = |body: &mut Fields, key| {
+    let read_keys = |body: &mut Fields, key| {
         Ok::<_, crate::error::Error>(
             body.named_objects(key)?.into_iter().map(|(key, _)| (key, Empty {})).collect(),
         )
     };
     Ok(ImageConfig {
         user: body.string("User")?,
-        exposed_ports: keys(&mut body, "ExposedPorts")?,
+        exposed_ports: read_keys(&mut body, "ExposedPorts")?,
         env: body.strings("Env")?,
         entrypoint: body.strings("Entrypoint")?,
         cmd: body.strings("Cmd")?,
-        volumes: keys(&mut body, "Volumes")?,
+        volumes: read_keys(&mut body, "Volumes")?,
         working_dir: body.string("WorkingDir")?,
-        labels: body.map("Labels")?,
+        labels: body.string_map("Labels")?,
         stop_signal: body.string("StopSignal")?,
         healthcheck: body
             .optional_object("Healthcheck")?

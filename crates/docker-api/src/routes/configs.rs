@@ -40,8 +40,8 @@ async fn list(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
 fn parse_spec(mut body: Fields) -> Result<ConfigSpec> {
     Ok(ConfigSpec {
         annotations: Some(body.annotations()?),
-        data: body.bytes("Data")?,
-        template_driver: body.templating()?,
+        data: body.base64_bytes("Data")?,
+        template_driver: body.template_driver()?,
     })
 }
 
@@ -62,7 +62,7 @@ async fn update(
     query: Query,
     body: Fields,
 ) -> Result<()> {
-    let version = Some(query.version("config")?);
+    let version = Some(query.object_version("config")?);
     let request = UpdateConfigRequest { config_id, version, spec: Some(parse_spec(body)?) };
     call!(api, update_config, request)?;
     Ok(())

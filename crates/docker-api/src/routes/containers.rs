@@ -86,7 +86,7 @@ pub fn routes() -> Router<Api> {
         .route("/containers/{id}/json", get(inspect))
         .route(
             "/containers/{id}/archive",
-            get(archive::read).head(archive::stat).put(archive::write),
+            get(archive::get_archive).head(archive::head_archive).put(archive::put_archive),
         )
         .route("/containers/{id}/attach", post(attach::attach))
         .route("/containers/{id}/changes", get(archive::changes))
@@ -156,15 +156,16 @@ async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
     let time_filter = TimeFilter::from_filters(&api, &filters)?;
     let published = PortFilter::parse("publish", filters.checked_patterns("publish")?)?;
     let exposed = PortFilter::parse("expose", filters.checked_patterns("expose")?)?;
-    let no_port_filter = published.is_empty() && exposed.is_empty();
+    let has_no_port_filter = published.is_empty() && exposed.is_empty();
     let net_state = NetworkState::collect(&api, &containers).await;
-    let names = filters.patterns("name")?;
+    let name_patterns = filters.patterns("name")?;
     containers.reverse();
     containers.retain(|container| {
-        (include_stopped || ACTIVE_STATES.contains(&net_state.state(container)))
+        (include_stopped || ACTIVE_STATES.contains(&net_state.container_state(container)))
             && time_filter.matches(container)
-            && matches_filters(container, &filters, &names, &net_state)
-            && (no_port_filter || net_state.has_port(container, &published, &exposed))
+            && matches_filters(container, &filters, &name_patterns, &net_state)
+            && (has_no_port_filter
+                || net_state.matches_port_filters(container, &published, &exposed))
     });
     containers.truncate(limit.unwrap_or(usize::MAX));
     let now = unix_nanos(SystemTime::now());
@@ -172,7 +173,7 @@ async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
     let sizes = Sizes::measure(&api, measured).await;
     Ok(list::response(containers, move |container, buffer| {
         let size = sizes.get(&container);
-        list::write(buffer, &Summary::new(&api, &container, &net_state, size, now));
+        list::write_json(buffer, &Summary::new(&api, &container, &net_state, size, now));
     }))
 }
 
@@ -204,44 +205,44 @@ impl TimeFilter {
 fn matches_filters(
     container: &ContainerState,
     filters: &Filters,
-    names: &Patterns<'_>,
+    name_patterns: &Patterns<'_>,
     net_state: &NetworkState,
 ) -> bool {
-    let any = |key: &str, predicate: &dyn Fn(&str) -> bool| {
+    let match_any = |key: &str, predicate: &dyn Fn(&str) -> bool| {
         let values = filters.values(key);
         values.is_empty() || values.iter().any(|value| predicate(value))
     };
-    let code = match &container.phase {
+    let exit_code = match &container.phase {
         Phase::Exited(status) => Some(status.code.to_string()),
         Phase::Created | Phase::Running => None,
     };
-    let label = |filter: &String| match filter.split_once('=') {
+    let matches_label = |filter: &String| match filter.split_once('=') {
         Some((key, value)) => container.labels().get(key).is_some_and(|actual| actual == value),
         None => container.labels().contains_key(filter),
     };
     let image = &container.spec().image;
-    let is_image = |name: &str| {
-        let tagged = image.split_once('@').map_or(image.as_str(), |(name, _)| name);
+    let matches_image = |name: &str| {
+        let without_digest = image.split_once('@').map_or(image.as_str(), |(name, _)| name);
         let id = container.image_id.trim_start_matches("sha256:");
-        [image.as_str(), tagged, strip_tag(image)].contains(&name)
+        [image.as_str(), without_digest, strip_tag(image)].contains(&name)
             || name.len() >= 12 && id.starts_with(name.trim_start_matches("sha256:"))
     };
     let mounts = LazyCell::new(|| inspect::mounts(container));
     let networks = LazyCell::new(|| net_state.network_names(container));
-    filters.values("label").iter().all(label)
-        && any("id", &|id| container.id.starts_with(id))
+    filters.values("label").iter().all(matches_label)
+        && match_any("id", &|id| container.id.starts_with(id))
         // Docker names start with a slash, which is optional in a pattern.
-        && (names.matches(&container.name)
-            || names.matches(&format!("/{}", container.name)))
-        && any("status", &|status| status == net_state.state(container))
-        && any("exited", &|filter| code.as_deref() == Some(filter))
-        && any("health", &|health| health == inspect::health_name(container.health))
-        && any("ancestor", &is_image)
-        && any("is-task", &|filter| is_true(filter) == network_settings::is_task(container))
+        && (name_patterns.matches(&container.name)
+            || name_patterns.matches(&format!("/{}", container.name)))
+        && match_any("status", &|status| status == net_state.container_state(container))
+        && match_any("exited", &|filter| exit_code.as_deref() == Some(filter))
+        && match_any("health", &|health| health == inspect::health_name(container.health))
+        && match_any("ancestor", &matches_image)
+        && match_any("is-task", &|filter| is_true(filter) == network_settings::is_task(container))
         // Linux supports only the default isolation.
-        && any("isolation", &|filter| filter.eq_ignore_ascii_case("default"))
-        && any("network", &|network| networks.iter().any(|name| name == network))
-        && any("volume", &|filter| mounts.iter().any(|mount| mount.matches(filter)))
+        && match_any("isolation", &|filter| filter.eq_ignore_ascii_case("default"))
+        && match_any("network", &|network| networks.iter().any(|name| name == network))
+        && match_any("volume", &|filter| mounts.iter().any(|mount| mount.matches(filter)))
 }
 
 async fn inspect(
@@ -256,7 +257,7 @@ async fn inspect(
     let sizes = Sizes::measure(&api, if query.flag("size") { containers } else { &[] }).await;
     let mut response = inspect::inspect_response(&container, image.as_ref(), &net_state);
     if !api.can_see_details(&container) {
-        redact::container(&mut response);
+        redact::container_inspect(&mut response);
     }
     Ok(Json(sizes.add_to_response(&container, response)))
 }
@@ -269,7 +270,7 @@ async fn logs(
 ) -> Result<Response> {
     let params = LogQuery::parse(&query)?;
     let container = find(&api, &id)?;
-    api.check_details(&container)?;
+    api.ensure_can_see_details(&container)?;
     if container.spec().log.max_size == 0 {
         let message = "configured logging driver does not support reading";
         return Err(Error::new(StatusCode::NOT_IMPLEMENTED, message));

@@ -75,7 +75,7 @@ async fn events(State(api): State<Api>, query: Query) -> Result<Response> {
     };
     let lines =
         events.filter(should_send).map(|event| Bytes::from(format!("{}\n", event.to_json())));
-    Ok(([(CONTENT_TYPE, "application/json")], api.stream(lines)).into_response())
+    Ok(([(CONTENT_TYPE, "application/json")], api.stream_body(lines)).into_response())
 }
 
 /// Streams live events. As in Docker, a slow client misses events but remains connected.
@@ -103,20 +103,22 @@ fn wait_until(until: Option<i64>) -> Pin<Box<dyn Future<Output = ()> + Send>> {
 
 /// Returns whether the event matches all filters. Multiple values for a filter are ORed, except for labels.
 fn matches_filters(event: &Event, filters: &Filters) -> bool {
-    let any = |key: &str, matches: &dyn Fn(&str) -> bool| {
+    let match_any = |key: &str, matches: &dyn Fn(&str) -> bool| {
         let values = filters.values(key);
         values.is_empty() || values.iter().any(|value| matches(value))
     };
-    let value = |key: &str| event.attributes.get(key).map_or("", String::as_str);
+    let attribute = |key: &str| event.attributes.get(key).map_or("", String::as_str);
     let matches_prefix = |key: &&str| {
-        any(key, &|expected| event.id.starts_with(expected) || value("name").starts_with(expected))
+        match_any(key, &|expected| {
+            event.id.starts_with(expected) || attribute("name").starts_with(expected)
+        })
     };
-    let image = if event.kind == "image" { value("name") } else { value("image") };
-    any("type", &|kind| kind == event.kind)
-        && any("scope", &|scope| scope == event.scope.as_str())
-        && any("event", &|action| matches_action(&event.action, action))
+    let image = if event.kind == "image" { attribute("name") } else { attribute("image") };
+    match_any("type", &|kind| kind == event.kind)
+        && match_any("scope", &|scope| scope == event.scope.as_str())
+        && match_any("event", &|action| matches_action(&event.action, action))
         && PREFIX_FILTERS.iter().all(matches_prefix)
-        && any("image", &|expected| {
+        && match_any("image", &|expected| {
             [event.id.as_str(), image, strip_tag(image)].contains(&expected)
         })
         && filters.values("label").iter().all(|label| match label.split_once('=') {

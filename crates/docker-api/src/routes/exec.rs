@@ -54,7 +54,8 @@ async fn create(
         return Err(Error::invalid("No exec command specified"));
     }
     let detach_keys = body.string("DetachKeys")?;
-    let keys = DetachKeys::parse(&detach_keys).map_err(|e| Error::invalid(e.to_string()))?;
+    let parsed_detach_keys =
+        DetachKeys::parse(&detach_keys).map_err(|e| Error::invalid(e.to_string()))?;
     let non_empty = |text: String| Some(text).filter(|text| !text.is_empty());
     let command = Command {
         args,
@@ -63,19 +64,19 @@ async fn create(
         user: non_empty(body.string("User")?),
         privileged,
     };
-    let event_source = (api.events().clone(), Event::for_container(&container, ""));
+    let emitter = (api.events().clone(), Event::for_container(&container, ""));
     let config = ExecConfig {
         container: container.id,
         command,
         has_terminal: body.flag("Tty")?,
-        size: parse_console_size(&body.take("ConsoleSize")).unwrap_or_default(),
+        terminal_size: parse_console_size(&body.take("ConsoleSize")).unwrap_or_default(),
         stdin: body.flag("AttachStdin")?,
         stdout: body.flag("AttachStdout")?,
         stderr: body.flag("AttachStderr")?,
         detach_keys,
-        keys,
+        parsed_detach_keys,
     };
-    let id = api.execs().create(config, Some(event_source))?;
+    let id = api.execs().create(config, Some(emitter))?;
     Ok((StatusCode::CREATED, Json(json!({ "Id": id }))))
 }
 
@@ -96,7 +97,7 @@ async fn start(
     let upgrade = UpgradeRequest::from_request(&mut request);
     let mut body = Fields::from_request(request, &()).await?;
     let exec = api.execs().get(&id)?;
-    let size = parse_console_size(&body.take("ConsoleSize")).unwrap_or(exec.config.size);
+    let size = parse_console_size(&body.take("ConsoleSize")).unwrap_or(exec.config.terminal_size);
     if body.flag("Detach")? {
         run::start_detached(&api, exec, size).await?;
         return Ok(StatusCode::OK.into_response());
@@ -107,7 +108,7 @@ async fn start(
     if body.flag("StartFirst")?
         && let Some(upgrade) = upgrade
     {
-        return run::start_then_attach(&api, exec, size, format, upgrade).await;
+        return run::start_before_upgrade(&api, exec, size, format, upgrade).await;
     }
     run::start_attached(&api, exec, size, format, upgrade).await
 }

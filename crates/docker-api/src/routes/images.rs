@@ -25,7 +25,7 @@ use crate::query::Query;
 use crate::routes::events::strip_tag;
 use crate::{redact, registry_auth};
 
-pub use inspect::healthcheck;
+pub use inspect::healthcheck_json;
 pub use list::summary;
 
 /// Returns the `/images` routes.
@@ -61,7 +61,7 @@ async fn dispatch_get(State(api): State<Api>, Path(path): Path<String>) -> Resul
             let origin = api.engine().images().origin(&image).await?;
             let mut response = inspect::inspect_response(&image, origin);
             if api.is_restricted() {
-                redact::image(&mut response);
+                redact::image_inspect(&mut response);
             }
             Ok(Json(response).into_response())
         }

@@ -13,7 +13,7 @@ use axum::http::StatusCode;
 use axum::response::Json;
 use axum::routing::{get, post};
 use serde_json::{Value, json};
-use swarm_api::name::is_node_network;
+use swarm_api::name::is_predefined_network;
 use swarm_api::object::Stored;
 use swarm_api::time::to_nanos;
 use swarm_api::{
@@ -26,7 +26,7 @@ use swarm_docker_types::network::{Members, containers, network as to_json, peers
 use tonic::Code;
 
 use crate::api::Api;
-use crate::audit::Audit;
+use crate::audit::AuditHandle;
 use crate::error::{Error, Result};
 use crate::events::Event;
 use crate::fields::Fields;
@@ -60,29 +60,32 @@ async fn list(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
     filters.validate(&[("type", &["custom", "builtin"]), ("dangling", BOOL_VALUES)])?;
     let mut networks = cluster_networks(&api).await?;
     if !filters.values("dangling").is_empty() && !networks.is_empty() {
-        let used = used_networks(&api).await?;
-        let is_dangling = |network: &Network| !network.is_ingress() && !used.contains(&network.id);
+        let used_ids = used_networks(&api).await?;
+        let is_dangling =
+            |network: &Network| !network.is_ingress() && !used_ids.contains(&network.id);
         networks
             .retain(|n| filters.match_any("dangling", |value| is_true(value) == is_dangling(n)));
     }
     networks.retain(|network| !network.is_pending_delete());
     // Predefined networks are never dangling.
-    let is_dangling =
-        |local: &Network| !is_predefined(local) && api.containers().members(&local.id).is_empty();
-    let local = local::all(&api).into_iter();
+    let is_dangling = |local: &Network| {
+        !is_predefined(local) && api.containers().attached_containers(&local.id).is_empty()
+    };
+    let local_networks = local::all(&api).into_iter();
     networks.extend(
-        local.filter(|n| filters.match_any("dangling", |value| is_true(value) == is_dangling(n))),
+        local_networks
+            .filter(|n| filters.match_any("dangling", |value| is_true(value) == is_dangling(n))),
     );
-    let matches = matcher(&filters)?;
+    let matches = compile_filters(&filters)?;
     Ok(Json(networks.iter().filter(|network| matches(network)).map(to_json).collect()))
 }
 
 fn is_predefined(network: &Network) -> bool {
-    is_node_network(network.name())
+    is_predefined_network(network.name())
 }
 
 /// Compiles the filters into a predicate.
-fn matcher(filters: &Filters) -> Result<impl Fn(&Network) -> bool> {
+fn compile_filters(filters: &Filters) -> Result<impl Fn(&Network) -> bool> {
     let (ids, names) = (filters.patterns("id")?, filters.patterns("name")?);
     Ok(move |network: &Network| {
         let driver = network.spec.as_ref().map_or("", |spec| &spec.driver);
@@ -136,13 +139,13 @@ async fn inspect(
     query: Query,
 ) -> Result<Json<Value>> {
     let scope = query.get("scope");
-    if scope == "swarm" && is_node_network(&reference) {
+    if scope == "swarm" && is_predefined_network(&reference) {
         return Ok(Json(predefined::swarm_scoped(&reference)));
     }
     let network = find(&api, &reference, scope).await?;
     if network.scope() == "local" {
         let mut details = to_json(&network);
-        details["Containers"] = local::members(&api, &network).into();
+        details["Containers"] = local::standalone_containers(&api, &network).into();
         return Ok(Json(details));
     }
     let nodes = match call!(api.client(), list_nodes, ListNodesRequest::default()) {
@@ -151,7 +154,7 @@ async fn inspect(
             let tasks = (api.system_info().assignments)().tasks;
             let tasks: Vec<Task> = tasks.iter().map(|task| Task::clone(task)).collect();
             let mut details = to_json(&network);
-            details["Containers"] = members(&api, &network, &tasks);
+            details["Containers"] = attached_containers(&api, &network, &tasks);
             return Ok(Json(details));
         }
         Err(error) => return Err(error.into()),
@@ -164,15 +167,16 @@ async fn inspect(
     details["Peers"] = peers(&network, &nodes);
     let info = api.client().node().info(InfoRequest {}).await?.into_inner();
     let request = ListTasksRequest { node_ids: vec![info.node_id], ..ListTasksRequest::default() };
-    details["Containers"] = members(&api, &network, &call!(api, list_tasks, request)?.tasks);
+    details["Containers"] =
+        attached_containers(&api, &network, &call!(api, list_tasks, request)?.tasks);
     Ok(Json(details))
 }
 
 /// Returns the containers on this node that are attached to a swarm-scoped network. `tasks` are the node's tasks.
-fn members(api: &Api, network: &Network, tasks: &[Task]) -> Value {
+fn attached_containers(api: &Api, network: &Network, tasks: &[Task]) -> Value {
     let mut entries = containers(network, tasks);
     if let Some(entries) = entries.as_object_mut() {
-        entries.extend(local::members(api, network));
+        entries.extend(local::standalone_containers(api, network));
     }
     entries
 }
@@ -195,7 +199,7 @@ async fn inspect_verbose(api: &Api, network: &Network, nodes: &[Node]) -> Result
 
 async fn create(
     State(api): State<Api>,
-    audit: Audit,
+    audit: AuditHandle,
     body: Fields,
 ) -> Result<(StatusCode, Json<Value>)> {
     let spec = match spec::parse(body)? {
@@ -208,7 +212,7 @@ async fn create(
             return Ok((StatusCode::CREATED, Json(json!({"Id": created.id, "Warning": ""}))));
         }
     };
-    audit.delegate();
+    audit.delegate_to_grpc();
     let request = CreateNetworkRequest { spec: Some(spec) };
     let created = call!(api, create_network, request)?;
     let id = created.network.unwrap_or_default().id;
@@ -218,7 +222,7 @@ async fn create(
 
 async fn remove(
     State(api): State<Api>,
-    audit: Audit,
+    audit: AuditHandle,
     Path(reference): Path<String>,
 ) -> Result<StatusCode> {
     let network = find(&api, &reference, "").await?;
@@ -234,14 +238,14 @@ async fn remove(
         emit_event(&api, "destroy", &removed.id, &removed.name);
         return Ok(StatusCode::NO_CONTENT);
     }
-    audit.delegate();
+    audit.delegate_to_grpc();
     call!(api, remove_network, RemoveNetworkRequest { network: network.id.clone() })?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 async fn connect(
     State(api): State<Api>,
-    audit: Audit,
+    audit: AuditHandle,
     Path(reference): Path<String>,
     body: Fields,
 ) -> Result<()> {
@@ -251,7 +255,7 @@ async fn connect(
 
 async fn disconnect(
     State(api): State<Api>,
-    audit: Audit,
+    audit: AuditHandle,
     Path(reference): Path<String>,
     body: Fields,
 ) -> Result<()> {
@@ -260,14 +264,14 @@ async fn disconnect(
 }
 
 /// Removes unused networks. The managers determine whether a swarm-scoped network is in use, and reject its removal if so.
-async fn prune(State(api): State<Api>, audit: Audit, query: Query) -> Result<Json<Value>> {
+async fn prune(State(api): State<Api>, audit: AuditHandle, query: Query) -> Result<Json<Value>> {
     let filters = query.filters(&["label", "label!", "until"])?;
     let until = filters.until()?;
     let mut removed = Vec::new();
-    let local = local::all(&api)
+    let prunable = local::all(&api)
         .into_iter()
         .filter(|n| !is_predefined(n) && should_prune(n, &filters, until));
-    for network in local {
+    for network in prunable {
         // Fails if a container is attached or the network was removed concurrently.
         if let Ok(deleted) = api.containers().remove_network(&network.id).await {
             emit_event(&api, "destroy", &deleted.id, &deleted.name);
@@ -281,7 +285,7 @@ async fn prune(State(api): State<Api>, audit: Audit, query: Query) -> Result<Jso
         let request = RemoveNetworkRequest { network: network.id.clone() };
         match call!(api.client(), remove_network, request) {
             Ok(_) => removed.push(network.name().to_owned()),
-            Err(CallError::Rejected(status)) if is_skippable(status.code()) => {}
+            Err(CallError::Rejected(status)) if is_in_use_or_missing(status.code()) => {}
             Err(error) => return Err(error.into()),
         }
     }
@@ -295,7 +299,7 @@ fn emit_event(api: &Api, action: &str, id: &str, name: &str) {
 }
 
 /// Returns whether `code` indicates that the network is in use or already removed.
-fn is_skippable(code: Code) -> bool {
+fn is_in_use_or_missing(code: Code) -> bool {
     matches!(code, Code::FailedPrecondition | Code::NotFound)
 }
 
@@ -338,9 +342,11 @@ mod tests {
             (r#"{"scope":["swarm"],"driver":["overlay"],"label":["tier=db"]}"#, true),
             (r#"{"scope":["local"]}"#, false),
         ] {
-            assert_eq!(matcher(&filters(filter)).unwrap()(&net), expected, "{filter}");
+            assert_eq!(compile_filters(&filters(filter)).unwrap()(&net), expected, "{filter}");
         }
-        assert!(matcher(&filters(r#"{"type":["custom"]}"#)).unwrap()(&network("ingress", true)));
+        assert!(compile_filters(&filters(r#"{"type":["custom"]}"#)).unwrap()(&network(
+            "ingress", true
+        )));
     }
 
     #[test]

@@ -12,7 +12,7 @@ use swarm_api::{
     NodeAvailability, NodeRole, NodeSpec, RemoveNodeRequest, UpdateNodeRequest,
 };
 use swarm_client::call;
-use swarm_docker_types::node::with_roots;
+use swarm_docker_types::node::node_with_roots;
 use swarm_docker_types::tls::RootCas;
 
 use crate::api::Api;
@@ -36,7 +36,7 @@ pub fn routes() -> Router<Api> {
 }
 
 /// Fetches the cluster's root CAs. Clients compare them with each node's trust root.
-async fn fetch_roots(api: &Api) -> Result<RootCas> {
+async fn fetch_root_cas(api: &Api) -> Result<RootCas> {
     let cluster = call!(api, get_cluster, GetClusterRequest {})?.cluster.unwrap_or_default();
     Ok(RootCas::new(cluster.root_ca.as_ref()))
 }
@@ -45,20 +45,20 @@ async fn list(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
     let filters = query.filters(&["id", "label", "membership", "name", "node.label", "role"])?;
     let request = list_request(&filters)?;
     let (response, roots) =
-        try_join(async { call!(api, list_nodes, request) }, fetch_roots(&api)).await?;
+        try_join(async { call!(api, list_nodes, request) }, fetch_root_cas(&api)).await?;
     let nodes = response.nodes.iter().filter(|node| matches_filters(node, &filters));
-    Ok(Json(nodes.map(|node| with_roots(node, &roots)).collect()))
+    Ok(Json(nodes.map(|node| node_with_roots(node, &roots)).collect()))
 }
 
 fn list_request(filters: &Filters) -> Result<ListNodesRequest> {
-    let role = |name: &String| {
+    let parse_role = |name: &String| {
         let entry = ROLES.iter().find(|(value, _)| value == name);
         entry.map(|(_, role)| i32::from(*role)).ok_or_else(|| {
             Error::invalid(format!("invalid role filter '{name}': expected worker or manager"))
         })
     };
     let list_filters = ListFilters { labels: Default::default(), ..filters.to_object_filters() };
-    let roles = filters.values("role").iter().map(role).collect::<Result<_>>()?;
+    let roles = filters.values("role").iter().map(parse_role).collect::<Result<_>>()?;
     Ok(ListNodesRequest { filters: Some(list_filters), roles })
 }
 
@@ -74,8 +74,8 @@ fn matches_filters(node: &Node, filters: &Filters) -> bool {
 async fn inspect(State(api): State<Api>, Path(node): Path<String>) -> Result<Json<Value>> {
     let request = GetNodeRequest { node };
     let (response, roots) =
-        try_join(async { call!(api, get_node, request) }, fetch_roots(&api)).await?;
-    Ok(Json(with_roots(&response.node.unwrap_or_default(), &roots)))
+        try_join(async { call!(api, get_node, request) }, fetch_root_cas(&api)).await?;
+    Ok(Json(node_with_roots(&response.node.unwrap_or_default(), &roots)))
 }
 
 fn parse_spec(mut body: Fields) -> Result<NodeSpec> {
@@ -98,7 +98,7 @@ async fn update(
     query: Query,
     body: Fields,
 ) -> Result<()> {
-    let version = Some(query.version("node")?);
+    let version = Some(query.object_version("node")?);
     call!(api, update_node, UpdateNodeRequest { node_id, version, spec: Some(parse_spec(body)?) })?;
     Ok(())
 }

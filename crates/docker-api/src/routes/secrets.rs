@@ -42,8 +42,8 @@ fn parse_spec(mut body: Fields) -> Result<SecretSpec> {
     body.reject_if_set("Driver")?;
     Ok(SecretSpec {
         annotations: Some(body.annotations()?),
-        data: body.bytes("Data")?,
-        template_driver: body.templating()?,
+        data: body.base64_bytes("Data")?,
+        template_driver: body.template_driver()?,
     })
 }
 
@@ -64,7 +64,7 @@ async fn update(
     query: Query,
     body: Fields,
 ) -> Result<()> {
-    let version = Some(query.version("secret")?);
+    let version = Some(query.object_version("secret")?);
     let request = UpdateSecretRequest { secret_id, version, spec: Some(parse_spec(body)?) };
     call!(api, update_secret, request)?;
     Ok(())

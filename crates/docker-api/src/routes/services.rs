@@ -63,9 +63,9 @@ async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
     let response = call!(api, list_services, request.clone())?;
     let cache = api.service_cache();
     let cached: Vec<_> = response.services.into_iter().map(|s| (cache.get(&s), s.id)).collect();
-    let missing: Vec<&String> =
+    let uncached_ids: Vec<&String> =
         cached.iter().filter(|(json, _)| json.is_none()).map(|(_, id)| id).collect();
-    let fetched = fetch_and_cache(&api, request, &missing).await?;
+    let fetched = fetch_and_cache(&api, request, &uncached_ids).await?;
     // Skip services that were removed between the two requests.
     let json = |(json, id): (Option<Arc<str>>, String)| {
         Some((json.or_else(|| fetched.get(&id).cloned())?, id))
@@ -99,7 +99,7 @@ async fn fetch_and_cache(
     // Fetch the networks after the services, so that every referenced network is included.
     let networks = fetch_networks(api).await?;
     let serialize = |mut service: Service| {
-        omit_defaults(&mut service);
+        omit_spec_defaults(&mut service);
         let json: Arc<str> = to_json(&service, &networks).to_string().into();
         api.service_cache().insert(&service, &json);
         (service.id, json)
@@ -113,14 +113,14 @@ fn append_service(out: &mut Vec<u8>, json: &str, counts: Option<&ServiceCounts>)
         (Some(counts), Some(fields)) => {
             out.extend_from_slice(fields.as_bytes());
             out.extend_from_slice(b",\"ServiceStatus\":");
-            list::write(out, &status(counts));
+            list::write_json(out, &status(counts));
             out.push(b'}');
         }
         _ => out.extend_from_slice(json.as_bytes()),
     }
 }
 
-fn omit_defaults(service: &mut Service) {
+fn omit_spec_defaults(service: &mut Service) {
     let specs = [&mut service.spec, &mut service.previous_spec];
     specs.into_iter().flatten().for_each(ServiceSpec::omit_defaults);
 }
@@ -141,7 +141,7 @@ async fn inspect(
 ) -> Result<Json<Value>> {
     let (mut service, networks) = try_join(find(&api, &id), fetch_networks(&api)).await?;
     if !query.flag("insertDefaults") {
-        omit_defaults(&mut service);
+        omit_spec_defaults(&mut service);
     }
     Ok(Json(to_json(&service, &networks)))
 }
@@ -159,12 +159,12 @@ async fn create(State(api): State<Api>, headers: HeaderMap, body: Fields) -> Res
     };
     let response = call!(api, create_service, request)?;
     let id = response.service.unwrap_or_default().id;
-    let body = json!({"ID": id, "Warnings": or_null(response.warnings)});
+    let body = json!({"ID": id, "Warnings": none_if_empty(response.warnings)});
     Ok((StatusCode::CREATED, Json(body)).into_response())
 }
 
 /// Returns `None` for an empty list, because Go encodes a nil slice as `null`.
-fn or_null(warnings: Vec<String>) -> Option<Vec<String>> {
+fn none_if_empty(warnings: Vec<String>) -> Option<Vec<String>> {
     Some(warnings).filter(|warnings| !warnings.is_empty())
 }
 
@@ -175,7 +175,7 @@ async fn update(
     headers: HeaderMap,
     body: Fields,
 ) -> Result<Json<Value>> {
-    let version = Some(query.version("service")?);
+    let version = Some(query.object_version("service")?);
     // Credentials are stored per service, not per spec version, so both values have the same effect.
     let auth_source = query.get("registryAuthFrom");
     if !matches!(auth_source, "" | "spec" | "previous-spec") {
@@ -207,7 +207,7 @@ async fn update(
         request.spec = Some(spec);
     }
     let response = call!(api, update_service, request)?;
-    Ok(Json(json!({"Warnings": or_null(response.warnings)})))
+    Ok(Json(json!({"Warnings": none_if_empty(response.warnings)})))
 }
 
 async fn remove(State(api): State<Api>, Path(service): Path<String>) -> Result<()> {

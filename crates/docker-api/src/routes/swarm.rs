@@ -38,9 +38,9 @@ const READY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval for polling the node.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-const ALREADY_IN_SWARM: &str = "This node is already part of a swarm. Use \"docker swarm leave\" \
+const ALREADY_IN_SWARM_MESSAGE: &str = "This node is already part of a swarm. Use \"docker swarm leave\" \
                                 to leave this swarm and join another one.";
-const NOT_IN_SWARM: &str = "This node is not part of a swarm";
+const NOT_IN_SWARM_MESSAGE: &str = "This node is not part of a swarm";
 
 /// Returns the `/swarm` routes.
 pub fn routes() -> Router<Api> {
@@ -50,7 +50,7 @@ pub fn routes() -> Router<Api> {
         .route("/swarm/join", post(join))
         .route("/swarm/leave", post(leave))
         .route("/swarm/update", post(update))
-        .route("/swarm/unlockkey", get(unlock_key))
+        .route("/swarm/unlockkey", get(get_unlock_key))
         .route("/swarm/unlock", post(unlock))
 }
 
@@ -96,14 +96,14 @@ async fn init(State(api): State<Api>, mut body: Fields) -> Result<Json<Value>> {
         force_new_cluster: body.flag("ForceNewCluster")?,
     };
     if !request.force_new_cluster && local_state(&api).await? != LocalState::Inactive {
-        return Err(unavailable(ALREADY_IN_SWARM));
+        return Err(unavailable(ALREADY_IN_SWARM_MESSAGE));
     }
-    let is_new = !request.force_new_cluster;
+    let is_new_swarm = !request.force_new_cluster;
     let response = api.client().node().init(request).await.map_err(to_api_error)?.into_inner();
     // Blocks until the new manager is serving.
     let cluster = fetch_cluster(&api).await?;
     if let Err(error) = apply_initial_settings(&api, cluster, &changes).await {
-        if is_new {
+        if is_new_swarm {
             // The client receives an error, so undo the initialization.
             let result = api.client().node().leave(LeaveRequest { force: true }).await;
             result.map_err(to_api_error)?;
@@ -160,7 +160,7 @@ async fn join(State(api): State<Api>, mut body: Fields) -> Result<()> {
         availability: body.one_of("Availability", AVAILABILITIES)?.into(),
     };
     if local_state(&api).await? != LocalState::Inactive {
-        return Err(unavailable(ALREADY_IN_SWARM));
+        return Err(unavailable(ALREADY_IN_SWARM_MESSAGE));
     }
     api.client().node().join(request).await.map_err(to_api_error)?;
     Ok(())
@@ -168,7 +168,7 @@ async fn join(State(api): State<Api>, mut body: Fields) -> Result<()> {
 
 async fn leave(State(api): State<Api>, query: Query) -> Result<()> {
     if local_state(&api).await? == LocalState::Inactive {
-        return Err(unavailable(NOT_IN_SWARM));
+        return Err(unavailable(NOT_IN_SWARM_MESSAGE));
     }
     let request = LeaveRequest { force: query.flag("force") };
     api.client().node().leave(request).await.map_err(to_api_error)?;
@@ -176,10 +176,10 @@ async fn leave(State(api): State<Api>, query: Query) -> Result<()> {
 }
 
 async fn update(State(api): State<Api>, query: Query, body: Fields) -> Result<()> {
-    let mut version = query.version("swarm")?;
+    let mut version = query.object_version("swarm")?;
     let changes = SettingsUpdate::parse(body)?;
     let mut spec = fetch_cluster(&api).await?.spec.unwrap_or_default();
-    if changes.rotates_root_ca(&spec) {
+    if changes.requests_ca_rotation(&spec) {
         let request = RotateRootCaRequest {
             version: Some(version),
             certificate_pem: changes.signing_ca.certificate_pem.clone(),
@@ -201,7 +201,7 @@ async fn update(State(api): State<Api>, query: Query, body: Fields) -> Result<()
     Ok(())
 }
 
-async fn unlock_key(State(api): State<Api>) -> Result<Json<Value>> {
+async fn get_unlock_key(State(api): State<Api>) -> Result<Json<Value>> {
     let key = call!(api, get_unlock_key, GetUnlockKeyRequest {})?.unlock_key;
     Ok(Json(json!({ "UnlockKey": key })))
 }
@@ -210,7 +210,7 @@ async fn unlock(State(api): State<Api>, mut body: Fields) -> Result<()> {
     let key = body.string("UnlockKey")?;
     match local_state(&api).await? {
         LocalState::Locked => {}
-        LocalState::Inactive => return Err(unavailable(NOT_IN_SWARM)),
+        LocalState::Inactive => return Err(unavailable(NOT_IN_SWARM_MESSAGE)),
         _ => return Err(Error::new(StatusCode::CONFLICT, "swarm is not locked")),
     }
     api.client().node().unlock(UnlockRequest { key }).await.map_err(|status| {

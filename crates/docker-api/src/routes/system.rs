@@ -31,8 +31,8 @@ pub fn routes() -> Router<Api> {
 const BUILDER_VERSION: &str = "2";
 
 async fn ping(State(api): State<Api>) -> Response {
-    let membership = membership(&api).await;
-    let state = match (state_name(&membership), is_manager(&membership)) {
+    let membership = fetch_membership(&api).await;
+    let state = match (local_state_name(&membership), is_manager(&membership)) {
         ("active", true) => "active/manager",
         ("active", false) => "active/worker",
         (state, _) => state,
@@ -48,13 +48,14 @@ async fn ping(State(api): State<Api>) -> Response {
 
 async fn version(State(api): State<Api>) -> Json<Value> {
     let system = api.system_info();
-    let (engine, arch) = (server_version(&system.version), normalize_arch(std::env::consts::ARCH));
+    let (engine_version, arch) =
+        (server_version(&system.version), normalize_arch(std::env::consts::ARCH));
     Json(json!({
         "Platform": { "Name": "swarmd" },
         "Components": [
             {
                 "Name": "Engine",
-                "Version": engine,
+                "Version": engine_version,
                 "Details": {
                     "ApiVersion": MAX_VERSION.to_string(),
                     "Arch": arch,
@@ -69,7 +70,7 @@ async fn version(State(api): State<Api>) -> Json<Value> {
             },
             { "Name": "swarmd", "Version": system.version, "Details": {} },
         ],
-        "Version": engine,
+        "Version": engine_version,
         "ApiVersion": MAX_VERSION.to_string(),
         "MinAPIVersion": MIN_VERSION.to_string(),
         "GitCommit": "",
@@ -87,13 +88,13 @@ async fn plugins(query: Query) -> Result<Json<Value>> {
 }
 
 /// Returns the node's cluster membership, or the inactive state if the daemon does not respond.
-async fn membership(api: &Api) -> InfoResponse {
+async fn fetch_membership(api: &Api) -> InfoResponse {
     let result = api.client().node().info(InfoRequest {}).await;
     result.map(tonic::Response::into_inner).unwrap_or_default()
 }
 
 /// Returns Docker's name for the local node state.
-fn state_name(membership: &InfoResponse) -> &'static str {
+fn local_state_name(membership: &InfoResponse) -> &'static str {
     match membership.state() {
         LocalState::Inactive => "inactive",
         LocalState::Joining => "pending",

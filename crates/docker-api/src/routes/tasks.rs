@@ -43,7 +43,7 @@ async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
         response.tasks.iter_mut().for_each(redact_task);
     }
     Ok(list::response(response.tasks, move |task, buffer| {
-        list::write(buffer, &to_json(&task, &networks))
+        list::write_json(buffer, &to_json(&task, &networks))
     }))
 }
 

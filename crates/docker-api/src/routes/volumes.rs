@@ -44,7 +44,7 @@ async fn list(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
     let mut volumes = list_volumes(&api).await?;
     let names = filters.patterns("name")?;
     volumes.retain(|volume| {
-        let is_dangling = || api.engine().volumes().users(&volume.name).is_empty();
+        let is_dangling = || api.engine().volumes().containers_using(&volume.name).is_empty();
         filters.match_any("dangling", |value| is_true(value) == is_dangling())
             && filters.match_any("driver", |driver| driver == volume.driver)
             && names.matches(&volume.name)
@@ -66,13 +66,13 @@ fn parse_request(mut body: Fields) -> Result<CreateVolumeRequest> {
     if !matches!(driver.as_str(), "" | "local") {
         return Err(Error::not_found(format!("plugin \"{driver}\" not found")));
     }
-    let (mut name, mut labels) = (body.string("Name")?, body.map("Labels")?);
+    let (mut name, mut labels) = (body.string("Name")?, body.string_map("Labels")?);
     if name.is_empty() {
         name = anonymous_name();
         labels.insert(ANONYMOUS_LABEL.into(), String::new());
     }
-    let options = body.map("DriverOpts")?;
-    mount::check_options(&options).map_err(|error| Error::invalid(error.to_string()))?;
+    let options = body.string_map("DriverOpts")?;
+    mount::check_volume_options(&options).map_err(|error| Error::invalid(error.to_string()))?;
     Ok(CreateVolumeRequest { name, labels, options })
 }
 
@@ -131,8 +131,8 @@ async fn prune(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
 
 fn should_prune(volume: &Volume, filters: &Filters) -> bool {
     let is_anonymous = volume.anonymous || volume.labels.contains_key(ANONYMOUS_LABEL);
-    let all = filters.values("all").iter().any(|value| is_true(value));
-    (all || is_anonymous) && filters.match_prune_labels(Some(&volume.labels))
+    let include_named = filters.values("all").iter().any(|value| is_true(value));
+    (include_named || is_anonymous) && filters.match_prune_labels(Some(&volume.labels))
 }
 
 #[cfg(test)]

@@ -24,7 +24,7 @@ pub(super) fn parse(mut spec: Fields) -> Result<ContainerSpec> {
     let has_init = spec.has("Init");
     Ok(ContainerSpec {
         image: spec.string("Image")?,
-        labels: spec.map("Labels")?,
+        labels: spec.string_map("Labels")?,
         command: spec.strings("Command")?,
         args: spec.strings("Args")?,
         hostname: spec.string("Hostname")?,
@@ -45,7 +45,7 @@ pub(super) fn parse(mut spec: Fields) -> Result<ContainerSpec> {
         dns: spec.optional_object("DNSConfig")?.map(parse_dns).transpose()?,
         secrets: parse_list(&mut spec, "Secrets", parse_secret)?,
         configs: parse_list(&mut spec, "Configs", parse_config)?,
-        sysctls: spec.map("Sysctls")?,
+        sysctls: spec.string_map("Sysctls")?,
         cap_add: spec.strings("CapabilityAdd")?,
         cap_drop: spec.strings("CapabilityDrop")?,
         ulimits: parse_list(&mut spec, "Ulimits", parse_ulimit)?,

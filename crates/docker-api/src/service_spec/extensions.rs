@@ -87,11 +87,11 @@ pub(super) fn parse_docker_socket(spec: &mut Fields) -> Result<DockerSocket> {
 /// Parses the container's host access settings.
 pub(super) fn parse_host_access(mut access: Fields) -> Result<HostAccess> {
     let devices = access.strings("Devices")?;
-    let device =
+    let parse_device =
         |text: &String| host_access::parse_device(text).map_err(|e| Error::invalid(e.to_string()));
     Ok(HostAccess {
         privileged: access.flag("Privileged")?,
-        devices: devices.iter().map(device).collect::<Result<_>>()?,
+        devices: devices.iter().map(parse_device).collect::<Result<_>>()?,
         pid: access.flag("HostPID")?,
         ipc: access.flag("HostIPC")?,
     })
@@ -149,11 +149,12 @@ fn preserve_endpoint(endpoint: &mut EndpointSpec, stored: &EndpointSpec) {
     if endpoint.mode == stored.mode {
         endpoint.idle_timeout = endpoint.idle_timeout.or(stored.idle_timeout);
     }
-    let key = |port: &PortConfig| (port.protocol, port.target, port.published, port.mode);
+    let port_key = |port: &PortConfig| (port.protocol, port.target, port.published, port.mode);
     // Ports may differ only in their host IP, so match each stored port at most once.
     let mut unmatched: Vec<&PortConfig> = stored.ports.iter().collect();
     for port in endpoint.ports.iter_mut().filter(|port| port.host_ip.is_empty() && !port.proxy) {
-        let Some(index) = unmatched.iter().position(|stored| key(stored) == key(port)) else {
+        let Some(index) = unmatched.iter().position(|stored| port_key(stored) == port_key(port))
+        else {
             continue;
         };
         let stored = unmatched.remove(index);

@@ -46,11 +46,11 @@ fn parse_bind_options(options: &mut Fields, mount: &mut Mount) -> Result<()> {
 
 fn parse_volume_options(options: &mut Fields, mount: &mut Mount) -> Result<()> {
     mount.volume_nocopy = options.flag("NoCopy")?;
-    mount.volume_labels = options.map("Labels")?;
+    mount.volume_labels = options.string_map("Labels")?;
     options.reject_if_set("Subpath")?;
     let mut driver = options.object("DriverConfig")?;
     mount.volume_driver = driver.string("Name")?;
-    mount.volume_driver_opts = driver.map("Options")?;
+    mount.volume_driver_opts = driver.string_map("Options")?;
     Ok(())
 }
 

@@ -8,7 +8,7 @@ use swarm_api::{Driver, Network, NetworkDiagnosis, Node, PortConfig, Service, Ta
 
 use super::{container_id, ipv6_address};
 use crate::time::rfc3339;
-use crate::{ObjectBuilder, list};
+use crate::{ObjectBuilder, to_json_array};
 
 /// Cluster objects that may be attached to a network.
 pub struct Members<'a> {
@@ -48,9 +48,9 @@ pub fn peers(network: &Network, nodes: &[Node]) -> Value {
                 .set("Name", node.hostname())
                 .set("ID", node.id.as_str())
                 .set("IP", description.data_path_addr)
-                .opt("Address", attachment.address.as_str())
-                .opt("Address6", ipv6_address(network, &attachment.address))
-                .opt("MTU", description.data_path_mtu)
+                .set_non_empty("Address", attachment.address.as_str())
+                .set_non_empty("Address6", ipv6_address(network, &attachment.address))
+                .set_non_empty("MTU", description.data_path_mtu)
                 .build(),
         );
     }
@@ -90,10 +90,10 @@ fn paths(network: &Network, members: &Members<'_>) -> Value {
 }
 
 fn tunnel(tunnel: &TunnelState) -> Value {
-    let since = tunnel.since_handshake.as_ref();
+    let handshake_age = tunnel.since_handshake.as_ref();
     ObjectBuilder::default()
         .set("Endpoint", tunnel.endpoint.as_str())
-        .set("SecondsSinceHandshake", since.map(|age| age.seconds))
+        .set("SecondsSinceHandshake", handshake_age.map(|age| age.seconds))
         .set("BytesSent", tunnel.sent_bytes)
         .set("BytesReceived", tunnel.received_bytes)
         .build()
@@ -106,25 +106,26 @@ fn mtu(network: &Network, nodes: &[Node]) -> Value {
     let requested =
         requested.and_then(|o| o.get("mtu").or_else(|| o.get("com.docker.network.driver.mtu")));
     let is_attached = |node: &&Node| node.attachments.iter().any(|a| a.network_id == network.id);
-    let underlays = nodes.iter().filter(is_attached).filter_map(|node| {
+    let underlay_mtus = nodes.iter().filter(is_attached).filter_map(|node| {
         let mtu = node.description.as_ref()?.data_path_mtu;
         (mtu > 0).then(|| (mtu, node.hostname()))
     });
-    let builder = ObjectBuilder::default().opt("Requested", requested.map_or("", String::as_str));
-    let Some((underlay, host)) = underlays.min() else { return builder.build() };
+    let builder =
+        ObjectBuilder::default().set_non_empty("Requested", requested.map_or("", String::as_str));
+    let Some((underlay, host)) = underlay_mtus.min() else { return builder.build() };
     let (encapsulation, overhead) = network.spec.clone().unwrap_or_default().encapsulation();
     let max_mtu = underlay.saturating_sub(overhead);
-    let container = requested.and_then(|text| text.parse().ok()).unwrap_or(max_mtu);
+    let container_mtu = requested.and_then(|text| text.parse().ok()).unwrap_or(max_mtu);
     builder
         .set("Underlay", underlay)
         .set("LimitingNode", host)
         .set("Overhead", overhead)
-        .set("Container", container)
+        .set("Container", container_mtu)
         .set(
             "Calculation",
             format!(
                 "underlay {underlay} ({host}) - {encapsulation} {overhead} = {max_mtu} -> overlay \
-                 {container}"
+                 {container_mtu}"
             ),
         )
         .build()
@@ -132,7 +133,8 @@ fn mtu(network: &Network, nodes: &[Node]) -> Value {
 
 fn services(network: &Network, members: &Members<'_>) -> Value {
     let mut entries = Map::new();
-    let hosts: BTreeMap<&str, &Node> = members.nodes.iter().map(|n| (n.id.as_str(), n)).collect();
+    let nodes_by_id: BTreeMap<&str, &Node> =
+        members.nodes.iter().map(|n| (n.id.as_str(), n)).collect();
     for service in members.services {
         let endpoint = service.endpoint.clone().unwrap_or_default();
         let vip = endpoint.virtual_ips.iter().find(|v| v.network_id == network.id);
@@ -142,7 +144,9 @@ fn services(network: &Network, members: &Members<'_>) -> Value {
             .tasks
             .iter()
             .filter(is_active_task)
-            .filter_map(|task| task_entry(network, task, hosts.get(task.node_id.as_str()).copied()))
+            .filter_map(|task| {
+                task_entry(network, task, nodes_by_id.get(task.node_id.as_str()).copied())
+            })
             .collect();
         if vip.is_empty() && tasks.is_empty() {
             continue;
@@ -150,8 +154,8 @@ fn services(network: &Network, members: &Members<'_>) -> Value {
         let ports = if network.is_ingress() { &endpoint.ports[..] } else { &[] };
         let fields = ObjectBuilder::default()
             .set("VIP", vip)
-            .opt("VIP6", ipv6_address(network, vip))
-            .set("Ports", list(ports, port))
+            .set_non_empty("VIP6", ipv6_address(network, vip))
+            .set("Ports", to_json_array(ports, format_port))
             // Docker's index in the kernel load balancer. There is no equivalent here.
             .set("LocalLBIndex", 0)
             .set("Tasks", tasks)
@@ -161,8 +165,8 @@ fn services(network: &Network, members: &Members<'_>) -> Value {
     entries.into()
 }
 
-fn port(port: &PortConfig) -> Value {
-    format!("Target: {}, Publish: {}", port.target, port.published).into()
+fn format_port(format_port: &PortConfig) -> Value {
+    format!("Target: {}, Publish: {}", format_port.target, format_port.published).into()
 }
 
 fn task_entry(network: &Network, task: &Task, node: Option<&Node>) -> Option<Value> {
@@ -172,8 +176,8 @@ fn task_entry(network: &Network, task: &Task, node: Option<&Node>) -> Option<Val
         .set("Name", task.full_name())
         .set("EndpointID", container_id(task))
         .set("EndpointIP", attachment.address.as_str())
-        .opt("EndpointIP6", ipv6_address(network, &attachment.address))
-        .opt("Aliases", attachment.aliases.clone())
+        .set_non_empty("EndpointIP6", ipv6_address(network, &attachment.address))
+        .set_non_empty("Aliases", attachment.aliases.clone())
         .set("Node", node.map_or("", Node::hostname))
         .set("State", task.state().as_str_name().to_lowercase())
         .set("Info", json!({"Host IP": address}));

@@ -7,10 +7,11 @@ use swarm_api::{
     seccomp_options, userns,
 };
 
-use crate::{ObjectBuilder, base64, list, map, nanos};
+use crate::{ObjectBuilder, base64, duration_nanos, map_to_json, to_json_array};
 
 pub(super) fn container(c: &ContainerSpec) -> Value {
-    let ulimits = list(&c.ulimits, |u| json!({"Name": u.name, "Soft": u.soft, "Hard": u.hard}));
+    let ulimits =
+        to_json_array(&c.ulimits, |u| json!({"Name": u.name, "Soft": u.soft, "Hard": u.hard}));
     let secret = |s: &swarm_api::SecretReference| {
         file("Secret", &s.secret_id, &s.secret_name, s.file.as_ref())
     };
@@ -19,36 +20,39 @@ pub(super) fn container(c: &ContainerSpec) -> Value {
     };
     ObjectBuilder::default()
         .set("Image", c.image.as_str())
-        .opt("Labels", map(&c.labels))
-        .opt("Command", c.command.clone())
-        .opt("Args", c.args.clone())
-        .opt("Hostname", c.hostname.as_str())
-        .opt("Env", c.env.clone())
-        .opt("Dir", c.dir.as_str())
-        .opt("User", c.user.as_str())
-        .opt("Groups", c.groups.clone())
-        .some("Privileges", c.privileges.as_ref().map(privileges))
-        .opt("UsernsMode", userns_mode(c.userns()))
-        .opt("DockerSocket", docker_access(c.docker_socket()))
-        .opt("HostAccess", c.host_access.as_ref().map(host_access))
-        .some("Init", c.init)
-        .opt("StopSignal", c.stop_signal.as_str())
-        .opt("TTY", c.tty)
-        .opt("OpenStdin", c.open_stdin)
-        .opt("ReadOnly", c.read_only)
-        .opt("Mounts", list(&c.mounts, mount_json))
-        .some("StopGracePeriod", c.stop_grace_period.as_ref().map(|grace| nanos(Some(grace))))
-        .some("Healthcheck", c.healthcheck.as_ref().map(health))
-        .opt("Hosts", c.hosts.clone())
-        .some("DNSConfig", c.dns.as_ref().map(dns))
-        .opt("Secrets", list(&c.secrets, secret))
-        .opt("Configs", list(&c.configs, config))
+        .set_non_empty("Labels", map_to_json(&c.labels))
+        .set_non_empty("Command", c.command.clone())
+        .set_non_empty("Args", c.args.clone())
+        .set_non_empty("Hostname", c.hostname.as_str())
+        .set_non_empty("Env", c.env.clone())
+        .set_non_empty("Dir", c.dir.as_str())
+        .set_non_empty("User", c.user.as_str())
+        .set_non_empty("Groups", c.groups.clone())
+        .set_some("Privileges", c.privileges.as_ref().map(privileges))
+        .set_non_empty("UsernsMode", userns_mode(c.userns()))
+        .set_non_empty("DockerSocket", docker_socket_mode(c.docker_socket()))
+        .set_non_empty("HostAccess", c.host_access.as_ref().map(host_access))
+        .set_some("Init", c.init)
+        .set_non_empty("StopSignal", c.stop_signal.as_str())
+        .set_non_empty("TTY", c.tty)
+        .set_non_empty("OpenStdin", c.open_stdin)
+        .set_non_empty("ReadOnly", c.read_only)
+        .set_non_empty("Mounts", to_json_array(&c.mounts, mount_json))
+        .set_some(
+            "StopGracePeriod",
+            c.stop_grace_period.as_ref().map(|grace| duration_nanos(Some(grace))),
+        )
+        .set_some("Healthcheck", c.healthcheck.as_ref().map(healthcheck))
+        .set_non_empty("Hosts", c.hosts.clone())
+        .set_some("DNSConfig", c.dns.as_ref().map(dns))
+        .set_non_empty("Secrets", to_json_array(&c.secrets, secret))
+        .set_non_empty("Configs", to_json_array(&c.configs, config))
         .set("Isolation", "default")
-        .opt("Sysctls", map(&c.sysctls))
-        .opt("CapabilityAdd", c.cap_add.clone())
-        .opt("CapabilityDrop", c.cap_drop.clone())
-        .opt("Ulimits", ulimits)
-        .opt("OomScoreAdj", c.oom_score_adj)
+        .set_non_empty("Sysctls", map_to_json(&c.sysctls))
+        .set_non_empty("CapabilityAdd", c.cap_add.clone())
+        .set_non_empty("CapabilityDrop", c.cap_drop.clone())
+        .set_non_empty("Ulimits", ulimits)
+        .set_non_empty("OomScoreAdj", c.oom_score_adj)
         .build()
 }
 
@@ -57,10 +61,10 @@ fn host_access(access: &HostAccess) -> Value {
     let devices: Vec<String> =
         access.devices.iter().map(swarm_api::host_access::format_device).collect();
     ObjectBuilder::default()
-        .opt("Privileged", access.privileged)
-        .opt("Devices", devices)
-        .opt("HostPID", access.pid)
-        .opt("HostIPC", access.ipc)
+        .set_non_empty("Privileged", access.privileged)
+        .set_non_empty("Devices", devices)
+        .set_non_empty("HostPID", access.pid)
+        .set_non_empty("HostIPC", access.ipc)
         .build()
 }
 
@@ -70,15 +74,15 @@ pub fn userns_mode(userns: Userns) -> Option<&'static str> {
 }
 
 /// Returns the name of the access mode for a mounted Docker socket, or `None` for the default.
-fn docker_access(access: DockerSocket) -> Option<&'static str> {
+fn docker_socket_mode(access: DockerSocket) -> Option<&'static str> {
     (access != DockerSocket::Default).then(|| docker_socket::as_str(access))
 }
 
 fn dns(dns: &DnsConfig) -> Value {
     ObjectBuilder::default()
-        .opt("Nameservers", dns.nameservers.clone())
-        .opt("Search", dns.search.clone())
-        .opt("Options", dns.options.clone())
+        .set_non_empty("Nameservers", dns.nameservers.clone())
+        .set_non_empty("Search", dns.search.clone())
+        .set_non_empty("Options", dns.options.clone())
         .build()
 }
 
@@ -104,7 +108,7 @@ fn seccomp(options: &SeccompOptions) -> Value {
     };
     ObjectBuilder::default()
         .set("Mode", mode)
-        .opt("Profile", base64(options.profile.as_bytes()))
+        .set_non_empty("Profile", base64(options.profile.as_bytes()))
         .build()
 }
 
@@ -114,7 +118,10 @@ fn app_armor(options: &AppArmorOptions) -> Value {
         app_armor_options::Mode::Disabled => "disabled",
         app_armor_options::Mode::Profile => "profile",
     };
-    ObjectBuilder::default().set("Mode", mode).opt("Profile", options.profile.as_str()).build()
+    ObjectBuilder::default()
+        .set("Mode", mode)
+        .set_non_empty("Profile", options.profile.as_str())
+        .build()
 }
 
 fn file(kind: &str, id: &str, name: &str, target: Option<&FileTarget>) -> Value {
@@ -128,14 +135,14 @@ fn file(kind: &str, id: &str, name: &str, target: Option<&FileTarget>) -> Value 
         .build()
 }
 
-fn health(h: &HealthConfig) -> Value {
+fn healthcheck(h: &HealthConfig) -> Value {
     ObjectBuilder::default()
-        .opt("Test", h.test.clone())
-        .opt("Interval", nanos(h.interval.as_ref()))
-        .opt("Timeout", nanos(h.timeout.as_ref()))
-        .opt("StartPeriod", nanos(h.start_period.as_ref()))
-        .opt("StartInterval", nanos(h.start_interval.as_ref()))
-        .opt("Retries", h.retries)
+        .set_non_empty("Test", h.test.clone())
+        .set_non_empty("Interval", duration_nanos(h.interval.as_ref()))
+        .set_non_empty("Timeout", duration_nanos(h.timeout.as_ref()))
+        .set_non_empty("StartPeriod", duration_nanos(h.start_period.as_ref()))
+        .set_non_empty("StartInterval", duration_nanos(h.start_interval.as_ref()))
+        .set_non_empty("Retries", h.retries)
         .build()
 }
 
@@ -146,34 +153,34 @@ fn mount_json(m: &Mount) -> Value {
         mount::Type::Tmpfs => "tmpfs",
     };
     let bind = ObjectBuilder::default()
-        .opt("Propagation", m.bind_propagation.as_str())
-        .opt("NonRecursive", m.bind_nonrecursive)
+        .set_non_empty("Propagation", m.bind_propagation.as_str())
+        .set_non_empty("NonRecursive", m.bind_nonrecursive)
         .build();
     let tmpfs = ObjectBuilder::default()
-        .opt("SizeBytes", m.tmpfs_size_bytes)
-        .opt("Mode", m.tmpfs_mode)
-        .opt("Options", tmpfs_options(&m.tmpfs_options))
+        .set_non_empty("SizeBytes", m.tmpfs_size_bytes)
+        .set_non_empty("Mode", m.tmpfs_mode)
+        .set_non_empty("Options", tmpfs_options(&m.tmpfs_options))
         .build();
     ObjectBuilder::default()
         .set("Type", kind)
-        .opt("Source", m.source.as_str())
+        .set_non_empty("Source", m.source.as_str())
         .set("Target", m.target.as_str())
-        .opt("ReadOnly", m.read_only)
-        .opt("BindOptions", bind)
-        .some("VolumeOptions", volume(m))
-        .opt("TmpfsOptions", tmpfs)
+        .set_non_empty("ReadOnly", m.read_only)
+        .set_non_empty("BindOptions", bind)
+        .set_some("VolumeOptions", volume_options(m))
+        .set_non_empty("TmpfsOptions", tmpfs)
         .build()
 }
 
 /// Converts the volume options. Docker clients include `DriverConfig`, even if empty, whenever any option is set.
-fn volume(m: &Mount) -> Option<Value> {
+fn volume_options(m: &Mount) -> Option<Value> {
     let driver = ObjectBuilder::default()
-        .opt("Name", m.volume_driver.as_str())
-        .opt("Options", map(&m.volume_driver_opts))
+        .set_non_empty("Name", m.volume_driver.as_str())
+        .set_non_empty("Options", map_to_json(&m.volume_driver_opts))
         .build();
     let options = ObjectBuilder::default()
-        .opt("NoCopy", m.volume_nocopy)
-        .opt("Labels", map(&m.volume_labels));
+        .set_non_empty("NoCopy", m.volume_nocopy)
+        .set_non_empty("Labels", map_to_json(&m.volume_labels));
     let is_default = driver == json!({}) && !m.volume_nocopy && m.volume_labels.is_empty();
     (!is_default).then(|| options.set("DriverConfig", driver).build())
 }
@@ -181,5 +188,5 @@ fn volume(m: &Mount) -> Option<Value> {
 /// Converts tmpfs options to `[key, value]` or `[key]` arrays.
 fn tmpfs_options(options: &[String]) -> Value {
     let split_option = |option: &String| option.splitn(2, '=').map(Value::from).collect::<Vec<_>>();
-    list(options, |option| split_option(option).into())
+    to_json_array(options, |option| split_option(option).into())
 }

@@ -108,7 +108,7 @@ impl CdiSpec {
     }
 
     /// Returns the qualified names of the devices in this spec.
-    pub fn names(&self) -> impl Iterator<Item = String> {
+    pub fn device_names(&self) -> impl Iterator<Item = String> {
         self.devices.iter().map(|device| format!("{}={}", self.kind, device.name))
     }
 
@@ -150,15 +150,15 @@ impl Edits {
 
     /// Applies the edits to `plan`, replacing variables, devices and mounts with the same name or target.
     pub fn apply(&self, plan: &mut Plan) {
-        let name = |entry: &String| entry.split('=').next().unwrap_or_default().to_owned();
+        let variable_name = |entry: &String| entry.split('=').next().unwrap_or_default().to_owned();
         for entry in &self.env {
-            plan.env.retain(|old| name(old) != name(entry));
+            plan.env.retain(|old| variable_name(old) != variable_name(entry));
             plan.env.push(entry.clone());
         }
-        let (Devices::All(files) | Devices::Some(files, _)) = &mut plan.devices;
+        let (Devices::All(devices) | Devices::Some(devices, _)) = &mut plan.devices;
         for device in &self.devices {
-            files.retain(|old| old.target != device.target);
-            files.push(device.clone());
+            devices.retain(|old| old.target != device.target);
+            devices.push(device.clone());
         }
         for mount in &self.mounts {
             plan.mounts.retain(|old| old.target() != mount.target());

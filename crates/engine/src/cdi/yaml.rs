@@ -34,7 +34,7 @@ pub fn parse(text: &str) -> Result<Value, String> {
                 })
             }
             Event::Scalar { value, style, .. } => {
-                Some(scalar(&value, matches!(style, ScalarStyle::Plain { .. })))
+                Some(parse_scalar(&value, matches!(style, ScalarStyle::Plain { .. })))
             }
             Event::Alias { .. } => return Err("aliases are not supported".to_owned()),
             _ => None,
@@ -69,7 +69,7 @@ impl Collection {
 }
 
 /// Converts a scalar. Only plain (unquoted) scalars can have a type other than string.
-fn scalar(text: &str, is_plain: bool) -> Value {
+fn parse_scalar(text: &str, is_plain: bool) -> Value {
     let number = || {
         let octal = text.strip_prefix("0o").or_else(|| text.strip_prefix('0'));
         let octal = octal.and_then(|digits| i64::from_str_radix(digits, 8).ok());

@@ -25,19 +25,19 @@ struct Instruction {
 }
 
 /// Register that points to the kernel's access context, which has three 32-bit fields.
-const CONTEXT: u8 = 1;
+const REG_CONTEXT: u8 = 1;
 /// Register that holds the return value.
-const RESULT: u8 = 0;
-const ACCESS: u8 = 2;
-const KIND: u8 = 3;
-const MAJOR: u8 = 4;
-const MINOR: u8 = 5;
-const SCRATCH: u8 = 6;
+const REG_RESULT: u8 = 0;
+const REG_ACCESS: u8 = 2;
+const REG_KIND: u8 = 3;
+const REG_MAJOR: u8 = 4;
+const REG_MINOR: u8 = 5;
+const REG_SCRATCH: u8 = 6;
 
 // Opcodes from <linux/bpf.h>, using the 32-bit variants where available.
 const LOAD: u8 = 0x61;
-const MOVE: u8 = 0xbc;
-const SET: u8 = 0xb4;
+const MOVE_REG: u8 = 0xbc;
+const MOVE_IMM: u8 = 0xb4;
 const AND: u8 = 0x54;
 const SHIFT_RIGHT: u8 = 0x74;
 const JNE: u8 = 0x55;
@@ -54,15 +54,15 @@ const BPF_F_ALLOW_MULTI: u32 = 2;
 const LICENSE: &std::ffi::CStr = c"MIT";
 
 /// Restricts a v2 cgroup to the `allowed` devices.
-pub fn restrict(group: &Path, allowed: &[Rule]) -> io::Result<()> {
+pub fn restrict_v2(group: &Path, allowed: &[Rule]) -> io::Result<()> {
     // Before Linux 5.11, BPF filters count as locked memory. Raising the limit affects only this short-lived process.
     let _ = setrlimit(Resource::RLIMIT_MEMLOCK, RLIM_INFINITY, RLIM_INFINITY);
-    let prog_fd = load(&assemble(allowed))?;
+    let prog_fd = load_program(&assemble(allowed))?;
     let group = File::open(group)?;
     let attributes = AttachAttr {
-        target: raw_fd(&group),
+        target_fd: raw_fd(&group),
         prog_fd: raw_fd(&prog_fd),
-        kind: BPF_CGROUP_DEVICE,
+        attach_type: BPF_CGROUP_DEVICE,
         flags: BPF_F_ALLOW_MULTI,
     };
     bpf(BPF_PROG_ATTACH, &attributes).map(drop)
@@ -81,38 +81,38 @@ fn format_rule(rule: &Rule) -> String {
 
 fn assemble(allowed: &[Rule]) -> Vec<Instruction> {
     let mut insns = vec![
-        load_field(ACCESS, 0),
-        op_reg(MOVE, KIND, ACCESS),
-        op_imm(AND, KIND, 0xffff),
-        op_imm(SHIFT_RIGHT, ACCESS, 16),
-        load_field(MAJOR, 4),
-        load_field(MINOR, 8),
+        load_field(REG_ACCESS, 0),
+        op_reg(MOVE_REG, REG_KIND, REG_ACCESS),
+        op_imm(AND, REG_KIND, 0xffff),
+        op_imm(SHIFT_RIGHT, REG_ACCESS, 16),
+        load_field(REG_MAJOR, 4),
+        load_field(REG_MINOR, 8),
     ];
     for rule in allowed {
         insns.extend(assemble_rule(rule));
     }
-    insns.extend([op_imm(SET, RESULT, 0), op_imm(EXIT, 0, 0)]);
+    insns.extend([op_imm(MOVE_IMM, REG_RESULT, 0), op_imm(EXIT, 0, 0)]);
     insns
 }
 
 /// Assembles a block that allows the access if `rule` matches, and falls through otherwise.
 fn assemble_rule(rule: &Rule) -> Vec<Instruction> {
     let kind = if rule.kind == 'b' { 1 } else { 2 };
-    let bit = |letter| match letter {
+    let access_bit = |letter| match letter {
         'm' => 1,
         'r' => 2,
         _ => 4,
     };
-    let access: u32 = rule.access.chars().map(bit).fold(0, |all, bit| all | bit);
+    let access: u32 = rule.access.chars().map(access_bit).fold(0, |all, bit| all | bit);
     let mut block = vec![
-        op_imm(JNE, KIND, kind),
-        op_reg(MOVE, SCRATCH, ACCESS),
-        op_imm(AND, SCRATCH, !access),
-        op_imm(JNE, SCRATCH, 0),
+        op_imm(JNE, REG_KIND, kind),
+        op_reg(MOVE_REG, REG_SCRATCH, REG_ACCESS),
+        op_imm(AND, REG_SCRATCH, !access),
+        op_imm(JNE, REG_SCRATCH, 0),
     ];
-    block.extend(rule.major.map(|major| op_imm(JNE, MAJOR, major)));
-    block.extend(rule.minor.map(|minor| op_imm(JNE, MINOR, minor)));
-    block.extend([op_imm(SET, RESULT, 1), op_imm(EXIT, 0, 0)]);
+    block.extend(rule.major.map(|major| op_imm(JNE, REG_MAJOR, major)));
+    block.extend(rule.minor.map(|minor| op_imm(JNE, REG_MINOR, minor)));
+    block.extend([op_imm(MOVE_IMM, REG_RESULT, 1), op_imm(EXIT, 0, 0)]);
     let mut remaining = i16::try_from(block.len()).unwrap_or(i16::MAX);
     for instruction in &mut block {
         remaining -= 1;
@@ -132,19 +132,19 @@ const fn op_reg(code: u8, dst: u8, src: u8) -> Instruction {
 }
 
 const fn load_field(dst: u8, offset: i16) -> Instruction {
-    Instruction { code: LOAD, registers: dst | CONTEXT << 4, offset, immediate: 0 }
+    Instruction { code: LOAD, registers: dst | REG_CONTEXT << 4, offset, immediate: 0 }
 }
 
 /// `union bpf_attr` layout for `BPF_PROG_LOAD`.
 #[repr(C)]
 struct LoadAttr {
-    kind: u32,
-    count: u32,
+    prog_type: u32,
+    insn_count: u32,
     insns: u64,
     license: u64,
     log_level: u32,
     log_size: u32,
-    log: u64,
+    log_buf: u64,
     kernel_version: u32,
     flags: u32,
 }
@@ -152,21 +152,21 @@ struct LoadAttr {
 /// `union bpf_attr` layout for `BPF_PROG_ATTACH`.
 #[repr(C)]
 struct AttachAttr {
-    target: u32,
+    target_fd: u32,
     prog_fd: u32,
-    kind: u32,
+    attach_type: u32,
     flags: u32,
 }
 
-fn load(insns: &[Instruction]) -> io::Result<OwnedFd> {
+fn load_program(insns: &[Instruction]) -> io::Result<OwnedFd> {
     let attributes = LoadAttr {
-        kind: BPF_PROG_TYPE_CGROUP_DEVICE,
-        count: u32::try_from(insns.len()).map_err(io::Error::other)?,
+        prog_type: BPF_PROG_TYPE_CGROUP_DEVICE,
+        insn_count: u32::try_from(insns.len()).map_err(io::Error::other)?,
         insns: insns.as_ptr() as u64,
         license: LICENSE.as_ptr() as u64,
         log_level: 0,
         log_size: 0,
-        log: 0,
+        log_buf: 0,
         kernel_version: 0,
         flags: 0,
     };
@@ -192,7 +192,7 @@ fn raw_fd(file: &impl AsRawFd) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::profile::device::ALLOWED;
+    use crate::profile::device::DEFAULT_RULES;
 
     const BLOCK: u32 = 1;
     const CHARACTER: u32 = 2;
@@ -211,8 +211,8 @@ mod tests {
             next += 1;
             match code {
                 LOAD => registers[dst] = fields[usize::try_from(offset).unwrap() / 4],
-                MOVE => registers[dst] = registers[src],
-                SET => registers[dst] = immediate,
+                MOVE_REG => registers[dst] = registers[src],
+                MOVE_IMM => registers[dst] = immediate,
                 AND => registers[dst] &= immediate,
                 SHIFT_RIGHT => registers[dst] >>= immediate,
                 JNE if registers[dst] != immediate => {
@@ -227,7 +227,7 @@ mod tests {
 
     #[test]
     fn allows_safe_devices_and_mknod() {
-        let insns = assemble(ALLOWED);
+        let insns = assemble(DEFAULT_RULES);
         assert!(is_allowed(&insns, CHARACTER, READ | WRITE, (1, 3)));
         assert!(is_allowed(&insns, CHARACTER, READ, (136, 7)));
         assert!(is_allowed(&insns, CHARACTER, MKNOD, (10, 200)));
@@ -236,7 +236,7 @@ mod tests {
 
     #[test]
     fn denies_disks_memory_and_kernel_log() {
-        let insns = assemble(ALLOWED);
+        let insns = assemble(DEFAULT_RULES);
         assert!(!is_allowed(&insns, BLOCK, READ, (8, 0)));
         assert!(!is_allowed(&insns, BLOCK, READ | MKNOD, (8, 0)));
         assert!(!is_allowed(&insns, BLOCK, READ, (1, 3)));
@@ -246,14 +246,14 @@ mod tests {
 
     #[test]
     fn formats_v1_rules() {
-        let rules: Vec<String> = ALLOWED.iter().map(format_rule).collect();
+        let rules: Vec<String> = DEFAULT_RULES.iter().map(format_rule).collect();
         assert_eq!(rules[..3], ["c *:* m", "b *:* m", "c 1:3 rwm"]);
         assert!(rules.contains(&"c 136:* rwm".to_owned()));
     }
 
     #[test]
     fn kernel_accepts_filter() {
-        match load(&assemble(ALLOWED)) {
+        match load_program(&assemble(DEFAULT_RULES)) {
             Ok(_) => {}
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
                 println!("skipped: loading BPF filters requires root");

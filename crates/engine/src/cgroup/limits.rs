@@ -13,19 +13,19 @@ const CPU_PERIOD: u64 = 100_000;
 const MIN_CPU_QUOTA: u64 = 1_000;
 
 /// Returns the OCI resources object for `plan`.
-pub fn resources(plan: &Plan) -> Value {
+pub fn oci_resources(plan: &Plan) -> Value {
     let limits = &plan.resources;
-    let mut value = json!({ "devices": devices() });
+    let mut value = json!({ "devices": device_rules() });
     // Always set an explicitly requested limit so that a failure to apply it is reported.
     if limits.pids.is_some() || supports_pids_limit(&plan.cgroup) {
-        value["pids"] = json!({ "limit": limits.pids.unwrap_or(profile::PIDS_LIMIT) });
+        value["pids"] = json!({ "limit": limits.pids.unwrap_or(profile::DEFAULT_PIDS_LIMIT) });
     }
-    if let Some(memory) = memory(limits, &plan.cgroup) {
+    if let Some(memory) = memory_limits(limits, &plan.cgroup) {
         value["memory"] = memory;
     }
     let mut cpu = serde_json::Map::new();
-    if let Some(nanos) = limits.nano_cpus {
-        let quota = u128::from(nanos) * u128::from(CPU_PERIOD) / 1_000_000_000;
+    if let Some(nano_cpus) = limits.nano_cpus {
+        let quota = u128::from(nano_cpus) * u128::from(CPU_PERIOD) / 1_000_000_000;
         let quota = u64::try_from(quota).unwrap_or(u64::MAX).max(MIN_CPU_QUOTA);
         cpu.insert("quota".to_owned(), json!(quota));
         cpu.insert("period".to_owned(), json!(CPU_PERIOD));
@@ -60,7 +60,7 @@ pub fn resources(plan: &Plan) -> Value {
     value
 }
 
-fn memory(limits: &Resources, cgroup: &str) -> Option<Value> {
+fn memory_limits(limits: &Resources, cgroup: &str) -> Option<Value> {
     let mut memory = serde_json::Map::new();
     if let Some(limit) = limits.memory {
         memory.insert("limit".to_owned(), json!(limit));
@@ -79,9 +79,9 @@ fn memory(limits: &Resources, cgroup: &str) -> Option<Value> {
 }
 
 /// Returns the device rules for cgroup v1. On v2, they are compiled to a BPF filter; see `cgroup::device`.
-fn devices() -> Value {
+fn device_rules() -> Value {
     let deny_all = json!({ "allow": false, "access": "rwm" });
-    let allowed = profile::device::ALLOWED.iter().map(|rule| {
+    let allowed = profile::device::DEFAULT_RULES.iter().map(|rule| {
         json!({ "allow": true, "type": rule.kind, "major": rule.major, "minor": rule.minor,
                 "access": rule.access })
     });

@@ -11,12 +11,12 @@ use libcgroups::common::{
 use libcontainer::container::Container;
 use libcontainer::oci_spec::runtime::LinuxResources;
 
-use super::limits::resources;
+use super::limits::oci_resources;
 use super::{ROOT, is_unified, restrict_devices};
 use crate::plan::Plan;
 use crate::profile::device::rules;
 
-fn manager(cgroup: &str) -> io::Result<AnyCgroupManager> {
+fn cgroup_manager(cgroup: &str) -> io::Result<AnyCgroupManager> {
     let config = CgroupConfig {
         cgroup_path: cgroup.into(),
         systemd_cgroup: false,
@@ -27,10 +27,10 @@ fn manager(cgroup: &str) -> io::Result<AnyCgroupManager> {
 }
 
 /// Creates the plan's cgroup, moves the process `pid` into it, and applies the limits and device rules.
-pub fn attach(plan: &Plan, pid: i32) -> io::Result<()> {
+pub fn add_main_process(plan: &Plan, pid: i32) -> io::Result<()> {
     // libcgroups uses the `Pid` type of a different nix version, which can only be obtained through `Container`.
     let pid = Container::default().set_pid(pid).pid().ok_or(io::ErrorKind::InvalidInput)?;
-    manager(&plan.cgroup)?.add_task(pid).map_err(io::Error::other)?;
+    cgroup_manager(&plan.cgroup)?.add_task(pid).map_err(io::Error::other)?;
     apply_limits(plan)?;
     // On cgroup v1, the device rules are applied with the limits.
     if is_unified() { restrict_devices(&plan.cgroup, &rules(&plan.devices)) } else { Ok(()) }
@@ -38,7 +38,7 @@ pub fn attach(plan: &Plan, pid: i32) -> io::Result<()> {
 
 /// Applies the plan's resource limits to a running container.
 pub fn apply_limits(plan: &Plan) -> io::Result<()> {
-    let mut resources = resources(plan);
+    let mut resources = oci_resources(plan);
     if let Some(fields) = resources.as_object_mut().filter(|_| is_unified()) {
         fields.remove("devices");
     }
@@ -49,15 +49,15 @@ pub fn apply_limits(plan: &Plan) -> io::Result<()> {
         oom_score_adj: None,
         freezer_state: None,
     };
-    manager(&plan.cgroup)?.apply(&options).map_err(io::Error::other)?;
+    cgroup_manager(&plan.cgroup)?.apply(&options).map_err(io::Error::other)?;
     // On cgroup v1, applying limits resets the device rules. On v2, the BPF filter remains attached.
     if is_unified() { Ok(()) } else { restrict_devices(&plan.cgroup, &rules(&plan.devices)) }
 }
 
 /// Freezes or thaws all processes of a container.
-pub fn freeze(cgroup: &str, is_frozen: bool) -> io::Result<()> {
+pub fn set_frozen(cgroup: &str, is_frozen: bool) -> io::Result<()> {
     let state = if is_frozen { FreezerState::Frozen } else { FreezerState::Thawed };
-    manager(cgroup)?.freeze(state).map_err(io::Error::other)
+    cgroup_manager(cgroup)?.freeze(state).map_err(io::Error::other)
 }
 
 /// Returns whether the container's cgroup is frozen.

@@ -31,23 +31,23 @@ pub enum SubtreeError {
 
 /// Creates the cgroup `parent` under the mount point `root`, and enables the available controllers in every cgroup along
 /// the path. `current` is the caller's cgroup.
-pub fn prepare(root: &Path, current: &str, parent: &str) -> Result<(), SubtreeError> {
-    let current = root.join(current.trim_start_matches('/'));
+pub fn prepare(root: &Path, caller_cgroup: &str, parent: &str) -> Result<(), SubtreeError> {
+    let caller_cgroup = root.join(caller_cgroup.trim_start_matches('/'));
     let mut group = root.to_owned();
-    enable_controllers(&group, &current)?;
+    enable_controllers(&group, &caller_cgroup)?;
     for part in parent.split('/').filter(|part| !part.is_empty()) {
         group.push(part);
         match fs::create_dir(&group) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
                 return Err(io_error(&group)(error));
             }
-            _ => enable_controllers(&group, &current)?,
+            _ => enable_controllers(&group, &caller_cgroup)?,
         }
     }
     Ok(())
 }
 
-fn enable_controllers(group: &Path, current: &Path) -> Result<(), SubtreeError> {
+fn enable_controllers(group: &Path, caller_cgroup: &Path) -> Result<(), SubtreeError> {
     let available = read_fields(&group.join("cgroup.controllers")).map_err(io_error(group))?;
     let control = group.join("cgroup.subtree_control");
     let enabled = read_fields(&control).map_err(io_error(group))?;
@@ -59,7 +59,7 @@ fn enable_controllers(group: &Path, current: &Path) -> Result<(), SubtreeError> 
     if missing.is_empty() {
         return Ok(());
     }
-    move_to_leaf(group, current)?;
+    move_to_leaf(group, caller_cgroup)?;
     for name in missing {
         // Enable controllers individually because one may be in use by another hierarchy. Containers that require a
         // missing controller are rejected later.
@@ -74,7 +74,7 @@ fn enable_controllers(group: &Path, current: &Path) -> Result<(), SubtreeError> 
 }
 
 /// Moves all processes from a cgroup into a leaf so that the cgroup can enable controllers.
-fn move_to_leaf(group: &Path, current: &Path) -> Result<(), SubtreeError> {
+fn move_to_leaf(group: &Path, caller_cgroup: &Path) -> Result<(), SubtreeError> {
     // The root cgroup has no `cgroup.type` and may contain processes.
     if !group.join("cgroup.type").exists() {
         return Ok(());
@@ -85,8 +85,8 @@ fn move_to_leaf(group: &Path, current: &Path) -> Result<(), SubtreeError> {
         let processes = read_fields(&procs).map_err(io_error(group))?;
         let Some(first_pid) = processes.first() else { return Ok(()) };
         // PID 0 denotes a process outside the current PID namespace.
-        if group != current || processes.iter().any(|process| process == "0") {
-            return Err(occupied(group, first_pid));
+        if group != caller_cgroup || processes.iter().any(|process| process == "0") {
+            return Err(occupied_error(group, first_pid));
         }
         match fs::create_dir(&leaf) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
@@ -102,10 +102,10 @@ fn move_to_leaf(group: &Path, current: &Path) -> Result<(), SubtreeError> {
             }
         }
     }
-    Err(occupied(group, "new processes keep appearing"))
+    Err(occupied_error(group, "new processes keep appearing"))
 }
 
-fn occupied(group: &Path, process: &str) -> SubtreeError {
+fn occupied_error(group: &Path, process: &str) -> SubtreeError {
     SubtreeError::Occupied { group: display_path(group), process: process.to_owned() }
 }
 

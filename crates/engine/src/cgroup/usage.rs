@@ -5,7 +5,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::{PROCS, children, directories, directories_in, mounts};
+use super::{PROCS_FILE, children, directories, directories_in, mount_points};
 
 /// Current resource usage of a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -41,27 +41,27 @@ pub struct DiskUsage {
     pub major: u64,
     pub minor: u64,
     /// Bytes read.
-    pub read: u64,
+    pub read_bytes: u64,
     /// Bytes written.
-    pub written: u64,
+    pub written_bytes: u64,
 }
 
 /// Reads the usage of a cgroup. All values are 0 if the cgroup does not exist.
 pub fn usage(cgroup: &str) -> Usage {
     let group = CgroupDirs(directories(cgroup));
-    let (cpu, cpu_user, cpu_system) = group.cpu();
+    let (cpu, cpu_user, cpu_system) = group.cpu_times();
     Usage {
         cpu,
         cpu_user,
         cpu_system,
-        memory: group.number(&["memory.current", "memory.usage_in_bytes"]).unwrap_or(0),
+        memory: group.read_number(&["memory.current", "memory.usage_in_bytes"]).unwrap_or(0),
         // cgroup v1 reports an unlimited value as a very large number.
         memory_limit: group
-            .number(&["memory.max", "memory.limit_in_bytes"])
+            .read_number(&["memory.max", "memory.limit_in_bytes"])
             .filter(|limit| *limit < 1 << 60),
-        memory_stats: group.table("memory.stat"),
-        pids: group.number(&["pids.current"]).unwrap_or(0),
-        pids_limit: group.number(&["pids.max"]),
+        memory_stats: group.read_table("memory.stat"),
+        pids: group.read_number(&["pids.current"]).unwrap_or(0),
+        pids_limit: group.read_number(&["pids.max"]),
         disks: group.disks(),
     }
 }
@@ -69,7 +69,7 @@ pub fn usage(cgroup: &str) -> Usage {
 /// Reads the CPU and memory usage of each cgroup, in order. Values are 0 for cgroups that do not exist.
 pub fn basic_usage<'a>(cgroups: impl Iterator<Item = &'a str>) -> Vec<BasicUsage> {
     // Read the mount table once. With many containers, it is larger than all their statistics combined.
-    let mounts = mounts();
+    let mounts = mount_points();
     cgroups.map(|cgroup| CgroupDirs(directories_in(&mounts, cgroup)).basic_usage()).collect()
 }
 
@@ -78,7 +78,7 @@ pub fn processes(cgroup: &str) -> Vec<i32> {
     let mut pids = Vec::new();
     let mut pending = directories(cgroup);
     while let Some(directory) = pending.pop() {
-        let text = fs::read_to_string(directory.join(PROCS)).unwrap_or_default();
+        let text = fs::read_to_string(directory.join(PROCS_FILE)).unwrap_or_default();
         pids.extend(text.lines().filter_map(|line| line.parse::<i32>().ok()));
         pending.extend(children(&directory));
     }
@@ -97,17 +97,17 @@ impl CgroupDirs {
     }
 
     /// Returns the value of the first file in `names` that contains a number.
-    fn number(&self, names: &[&str]) -> Option<u64> {
+    fn read_number(&self, names: &[&str]) -> Option<u64> {
         names.iter().find_map(|name| self.read(name)?.trim().parse().ok())
     }
 
-    fn table(&self, name: &str) -> BTreeMap<String, u64> {
+    fn read_table(&self, name: &str) -> BTreeMap<String, u64> {
         parse_table(&self.read(name).unwrap_or_default())
     }
 
     /// Returns the value of the first key in `names` that exists in the file `table`.
-    fn entry(&self, table: &str, names: &[&str]) -> Option<u64> {
-        let table = self.read(table)?;
+    fn read_entry(&self, file: &str, names: &[&str]) -> Option<u64> {
+        let table = self.read(file)?;
         let find_value = |name: &&str| {
             let number = |line: &str| line.strip_prefix(*name)?.strip_prefix(' ')?.parse().ok();
             table.lines().find_map(number)
@@ -116,10 +116,10 @@ impl CgroupDirs {
     }
 
     fn basic_usage(&self) -> BasicUsage {
-        let nanos = self.number(&["cpuacct.usage"]).map(Duration::from_nanos);
-        let micros = || self.entry("cpu.stat", &["usage_usec"]).map(Duration::from_micros);
-        let memory = self.number(&["memory.current", "memory.usage_in_bytes"]).unwrap_or(0);
-        let inactive = self.entry("memory.stat", &["total_inactive_file", "inactive_file"]);
+        let nanos = self.read_number(&["cpuacct.usage"]).map(Duration::from_nanos);
+        let micros = || self.read_entry("cpu.stat", &["usage_usec"]).map(Duration::from_micros);
+        let memory = self.read_number(&["memory.current", "memory.usage_in_bytes"]).unwrap_or(0);
+        let inactive = self.read_entry("memory.stat", &["total_inactive_file", "inactive_file"]);
         BasicUsage {
             cpu: nanos.or_else(micros).unwrap_or_default(),
             memory: memory.saturating_sub(inactive.unwrap_or(0)),
@@ -127,13 +127,13 @@ impl CgroupDirs {
     }
 
     /// Returns the total, user and system CPU time.
-    fn cpu(&self) -> (Duration, Duration, Duration) {
-        let nanos = |name| self.number(&[name]).map(Duration::from_nanos);
+    fn cpu_times(&self) -> (Duration, Duration, Duration) {
+        let nanos = |name| self.read_number(&[name]).map(Duration::from_nanos);
         if let Some(total) = nanos("cpuacct.usage") {
             let read_time = |name| nanos(name).unwrap_or_default();
             return (total, read_time("cpuacct.usage_user"), read_time("cpuacct.usage_sys"));
         }
-        let stat = self.table("cpu.stat");
+        let stat = self.read_table("cpu.stat");
         let read_time = |name| Duration::from_micros(stat.get(name).copied().unwrap_or(0));
         (read_time("usage_usec"), read_time("user_usec"), read_time("system_usec"))
     }
@@ -167,8 +167,8 @@ fn parse_io_stat(line: &str) -> Option<DiskUsage> {
     };
     for (name, number) in fields.filter_map(|field| field.split_once('=')) {
         match name {
-            "rbytes" => usage.read = number.parse().ok()?,
-            "wbytes" => usage.written = number.parse().ok()?,
+            "rbytes" => usage.read_bytes = number.parse().ok()?,
+            "wbytes" => usage.written_bytes = number.parse().ok()?,
             _ => {}
         }
     }
@@ -188,8 +188,8 @@ fn parse_blkio_stat(text: &str) -> Vec<DiskUsage> {
         let usage = by_device.entry((major, minor)).or_default();
         (usage.major, usage.minor) = (major, minor);
         match kind {
-            "Read" => usage.read = number,
-            "Write" => usage.written = number,
+            "Read" => usage.read_bytes = number,
+            "Write" => usage.written_bytes = number,
             _ => {}
         }
     }
@@ -202,7 +202,7 @@ mod tests {
 
     #[test]
     fn parses_v1_and_v2_disk_usage() {
-        let expected = DiskUsage { major: 8, minor: 0, read: 4096, written: 512 };
+        let expected = DiskUsage { major: 8, minor: 0, read_bytes: 4096, written_bytes: 512 };
         assert_eq!(
             parse_io_stat("8:0 rbytes=4096 wbytes=512 rios=1 wios=1"),
             Some(expected.clone())

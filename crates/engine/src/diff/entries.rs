@@ -36,14 +36,14 @@ pub struct LayerWriter<W: Write> {
     /// Upper bound for modification times, in seconds since the Unix epoch.
     max_mtime: Option<u64>,
     /// First archived path of each hard-linked file, keyed by device and inode.
-    hard_links: HashMap<(u64, u64), PathBuf>,
+    hard_link_targets: HashMap<(u64, u64), PathBuf>,
 }
 
 impl<W: Write> LayerWriter<W> {
     /// Creates a writer for a new archive.
     pub fn new(output: W, userns_base: Option<u32>, max_mtime: Option<u64>) -> Self {
         let tar = Builder::new(BufWriter::new(output));
-        Self { tar, userns_base, max_mtime, hard_links: HashMap::new() }
+        Self { tar, userns_base, max_mtime, hard_link_targets: HashMap::new() }
     }
 
     /// Finishes and flushes the archive.
@@ -83,11 +83,13 @@ impl<W: Write> LayerWriter<W> {
         let meta = file.metadata()?;
         let mut header = self.header(&meta);
         if meta.nlink() > 1 {
-            let first =
-                self.hard_links.entry((meta.dev(), meta.ino())).or_insert_with(|| name.into());
-            if first != name {
+            let first_path = self
+                .hard_link_targets
+                .entry((meta.dev(), meta.ino()))
+                .or_insert_with(|| name.into());
+            if first_path != name {
                 header.set_entry_type(EntryType::Link);
-                return self.tar.append_link(&mut header, name, &*first);
+                return self.tar.append_link(&mut header, name, &*first_path);
             }
         }
         self.add_xattrs(read_xattrs(file)?, name)?;
@@ -136,8 +138,8 @@ impl<W: Write> LayerWriter<W> {
         if let Some(max_mtime) = self.max_mtime {
             header.set_mtime(u64::try_from(meta.mtime()).unwrap_or(0).min(max_mtime));
         }
-        header.set_uid(self.container_id(meta.uid()).into());
-        header.set_gid(self.container_id(meta.gid()).into());
+        header.set_uid(self.to_container_owner(meta.uid()).into());
+        header.set_gid(self.to_container_owner(meta.gid()).into());
         if meta.file_type().is_char_device() || meta.file_type().is_block_device() {
             // GNU headers have device number fields, so this cannot fail.
             let _ = header.set_device_major(major(meta.rdev()));
@@ -147,7 +149,7 @@ impl<W: Write> LayerWriter<W> {
     }
 
     /// Maps a host UID or GID to the container's ID.
-    fn container_id(&self, id: u32) -> u32 {
+    fn to_container_owner(&self, id: u32) -> u32 {
         let Some(base) = self.userns_base else { return id };
         id.checked_sub(base).filter(|id| *id < USERNS_SIZE).unwrap_or(OVERFLOW_ID)
     }

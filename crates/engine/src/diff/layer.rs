@@ -33,8 +33,8 @@ pub fn write(
                     .any(|other| is_included(other) && other.path.starts_with(&change.path))
         };
         for change in all_changes.iter().filter(should_export) {
-            match add(&mut archive, &upper, change) {
-                Err(error) if upper::is_stale(&error) => {}
+            match add_change(&mut archive, &upper, change) {
+                Err(error) if upper::is_stale_entry(&error) => {}
                 result => result?,
             }
         }
@@ -42,7 +42,11 @@ pub fn write(
     archive.finish()
 }
 
-fn add(archive: &mut LayerWriter<impl Write>, upper: &UpperDir, change: &Change) -> io::Result<()> {
+fn add_change(
+    archive: &mut LayerWriter<impl Write>,
+    upper: &UpperDir,
+    change: &Change,
+) -> io::Result<()> {
     let name = change.path.strip_prefix("/").unwrap_or(&change.path);
     if change.kind == ChangeKind::Removed {
         return archive.add_whiteout(name);
@@ -52,7 +56,7 @@ fn add(archive: &mut LayerWriter<impl Write>, upper: &UpperDir, change: &Change)
     if name.file_name().is_some_and(|name| name.as_bytes().starts_with(WHITEOUT_PREFIX)) {
         return reject("file names starting with .wh. are not allowed in images".to_owned());
     }
-    let inode = upper.find(&change.path)?;
+    let inode = upper.open_path(&change.path)?;
     let meta = inode.metadata();
     // A sparse file uses little disk space here but takes its full size in a layer.
     if meta.is_file() && meta.len() > MAX_BLOB_SIZE {

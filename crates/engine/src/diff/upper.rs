@@ -26,7 +26,7 @@ impl UpperDir {
     }
 
     /// Opens a container path with `O_PATH`, without following symlinks or crossing mounts.
-    pub fn find(&self, path: &Path) -> io::Result<Inode> {
+    pub fn open_path(&self, path: &Path) -> io::Result<Inode> {
         let path = path.strip_prefix("/").unwrap_or(path);
         let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
         let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS | ResolveFlags::NO_XDEV;
@@ -36,16 +36,16 @@ impl UpperDir {
 
     /// Lists a directory. Returns `None` if it was removed concurrently.
     pub fn entries(&self, dir: &Path) -> io::Result<Option<ReadDir>> {
-        match self.find(dir).and_then(|inode| fs::read_dir(descriptor_path(&inode))) {
+        match self.open_path(dir).and_then(|inode| fs::read_dir(descriptor_path(&inode))) {
             Ok(entries) => Ok(Some(entries)),
-            Err(error) if is_stale(&error) => Ok(None),
+            Err(error) if is_stale_entry(&error) => Ok(None),
             Err(error) => Err(error),
         }
     }
 }
 
 /// Returns whether `error` indicates that the container removed or replaced the file after it was listed.
-pub fn is_stale(error: &io::Error) -> bool {
+pub fn is_stale_entry(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
         || error.raw_os_error() == Some(libc::ELOOP)
 }

@@ -15,14 +15,14 @@ use super::client::{Response, ShimCall, send_request, with_timeout};
 use super::exec::{SessionInput, SessionTerminal, register_fd};
 use super::lifecycle::call_error;
 use super::spool::Spool;
-use super::{Engine, Entry};
+use super::{ContainerEntry, Engine};
 use crate::EngineError;
 use crate::log::LogStream;
 use crate::wire::Request;
 
 /// An attached client. The container may not be running yet.
 pub struct Attachment {
-    entry: Arc<Entry>,
+    entry: Arc<ContainerEntry>,
     /// Receives the container's stdin once it has started.
     input: oneshot::Receiver<Option<OwnedFd>>,
     output: Output,
@@ -37,7 +37,7 @@ pub struct Output {
 impl Engine {
     /// Attaches to a container. Output is captured immediately, even if the result is read later.
     pub async fn attach(&self, id: &str) -> Result<Attachment, EngineError> {
-        let entry = self.entry(id)?;
+        let entry = self.find_entry(id)?;
         let (sender, call) = oneshot::channel();
         let mut sender = Some(sender);
         {
@@ -51,7 +51,7 @@ impl Engine {
             // Cannot fail because the receiver is still in scope.
             let _ = sender.send(self.open_attach(&entry).await?);
         }
-        let (spool, dir) = (Arc::new(Spool::default()), self.dir(&entry.id));
+        let (spool, dir) = (Arc::new(Spool::default()), self.container_dir(&entry.id));
         let (input_tx, input) = oneshot::channel();
         let writer = spool.clone();
         // Start reading immediately, because the shim blocks on clients that do not read.
@@ -66,19 +66,22 @@ impl Engine {
     }
 
     /// Sends an attach request to the container's shim.
-    pub(super) async fn open_attach(&self, entry: &Entry) -> Result<ShimCall, EngineError> {
+    pub(super) async fn open_attach(
+        &self,
+        entry: &ContainerEntry,
+    ) -> Result<ShimCall, EngineError> {
         let run_dir = self.run_dir(&entry.id);
         let handshake = async {
             let mut call = ShimCall::open(&run_dir, &Request::Attach).await?;
-            call.next().await?;
+            call.next_response().await?;
             Ok(call)
         };
         with_timeout(handshake).await.map_err(|error| call_error(entry, error))
     }
 
     /// Closes the container's stdin unless it is a terminal.
-    pub async fn close_input(&self, id: &str) -> Result<(), EngineError> {
-        let entry = self.entry(id)?;
+    pub async fn close_stdin(&self, id: &str) -> Result<(), EngineError> {
+        let entry = self.find_entry(id)?;
         let result = send_request(&self.run_dir(&entry.id), &Request::CloseInput).await;
         result.map(drop).map_err(|error| call_error(&entry, error))
     }
@@ -86,7 +89,7 @@ impl Engine {
 
 impl Attachment {
     /// Waits for the container to start and returns its streams. Returns `None` if it failed to start or was removed.
-    pub async fn started(self) -> Option<(Output, SessionInput)> {
+    pub async fn wait_for_start(self) -> Option<(Output, SessionInput)> {
         let input = self.input.await.ok()?.and_then(|input| register_fd(input).ok());
         let has_terminal = self.entry.record().plan.terminal.is_some();
         let input = match input {
@@ -101,7 +104,7 @@ impl Attachment {
 
 async fn spool_output(mut call: ShimCall, spool: Arc<Spool>, dir: impl AsRef<Path> + Send) {
     loop {
-        let (stream, bytes) = match call.next().await {
+        let (stream, bytes) = match call.next_response().await {
             Ok(Response::Stdout(bytes)) => (LogStream::Stdout, bytes),
             Ok(Response::Stderr(bytes)) => (LogStream::Stderr, bytes),
             // The container has exited.

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::ExitStatus;
 use crate::plan::file;
-use crate::wire::{Failure, Kind, MAX_FRAME, Request, ShimState};
+use crate::wire::{Failure, FrameKind, MAX_FRAME_SIZE, Request, ShimState};
 
 /// Maximum socket path length in bytes. Longer paths are shortened because the kernel's limit is 107 bytes.
 const MAX_SOCKET_PATH_LEN: usize = 100;
@@ -65,8 +65,8 @@ impl ShimCall {
             UnixStream::connect(&path).await?
         } else {
             let dir = std::fs::File::open(run_dir)?;
-            let short = format!("/proc/self/fd/{}/{}", dir.as_raw_fd(), file::SOCKET);
-            UnixStream::connect(short).await?
+            let short_path = format!("/proc/self/fd/{}/{}", dir.as_raw_fd(), file::SOCKET);
+            UnixStream::connect(short_path).await?
         };
         let mut line = serde_json::to_vec(request).map_err(io::Error::from)?;
         line.push(b'\n');
@@ -75,7 +75,7 @@ impl ShimCall {
     }
 
     /// Waits until a response is available or the connection is closed.
-    pub async fn ready(&self) -> io::Result<()> {
+    pub async fn readable(&self) -> io::Result<()> {
         let peek = || -> io::Result<()> {
             recv(&self.stream, &mut [0; 1][..], RecvFlags::PEEK | RecvFlags::DONTWAIT)?;
             Ok(())
@@ -120,12 +120,12 @@ impl ShimCall {
     }
 
     /// Reads the next response.
-    pub async fn next(&mut self) -> Result<Response, CallError> {
+    pub async fn next_response(&mut self) -> Result<Response, CallError> {
         let mut header = [0; 5];
         let received = self.recv_header(&mut header).await?;
         self.stream.read_exact(&mut header[received..]).await?;
         let length = u32::from_le_bytes([header[1], header[2], header[3], header[4]]) as usize;
-        let kind = Kind::from_byte(header[0]).filter(|_| length <= MAX_FRAME);
+        let kind = FrameKind::from_byte(header[0]).filter(|_| length <= MAX_FRAME_SIZE);
         let Some(kind) = kind else {
             let error = io::Error::new(io::ErrorKind::InvalidData, "unknown frame");
             return Err(error.into());
@@ -134,12 +134,16 @@ impl ShimCall {
         self.stream.read_exact(&mut payload).await?;
         let json_error = |error: serde_json::Error| CallError::Disconnected(error.into());
         Ok(match kind {
-            Kind::Ok => Response::Ok,
-            Kind::Output => Response::Stdout(payload),
-            Kind::Stderr => Response::Stderr(payload),
-            Kind::Exit => Response::Exit(serde_json::from_slice(&payload).map_err(json_error)?),
-            Kind::State => Response::State(serde_json::from_slice(&payload).map_err(json_error)?),
-            Kind::Error => {
+            FrameKind::Ok => Response::Ok,
+            FrameKind::Output => Response::Stdout(payload),
+            FrameKind::Stderr => Response::Stderr(payload),
+            FrameKind::Exit => {
+                Response::Exit(serde_json::from_slice(&payload).map_err(json_error)?)
+            }
+            FrameKind::State => {
+                Response::State(serde_json::from_slice(&payload).map_err(json_error)?)
+            }
+            FrameKind::Error => {
                 return Err(CallError::Rejected(
                     serde_json::from_slice(&payload).map_err(json_error)?,
                 ));
@@ -180,7 +184,7 @@ fn is_resource_exhausted(error: &io::Error) -> bool {
 
 /// Sends a request that has a single, immediate response.
 pub async fn send_request(run_dir: &Path, request: &Request) -> Result<Response, CallError> {
-    with_timeout(async { ShimCall::open(run_dir, request).await?.next().await }).await
+    with_timeout(async { ShimCall::open(run_dir, request).await?.next_response().await }).await
 }
 
 /// Applies the response timeout to an exchange with a shim.

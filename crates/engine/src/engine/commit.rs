@@ -86,9 +86,9 @@ fn effective_config(spec: &ContainerSpec, image: ImageConfig) -> ImageConfig {
         healthcheck: spec.healthcheck.as_ref().map(Into::into),
         ..ImageConfig::default()
     };
-    let has_no_entrypoint = spec.entrypoint.as_ref().is_some_and(Vec::is_empty);
+    let clears_entrypoint = spec.entrypoint.as_ref().is_some_and(Vec::is_empty);
     let mut merged = overrides.with_defaults(image);
-    if has_no_entrypoint {
+    if clears_entrypoint {
         (merged.entrypoint, merged.cmd) = (Vec::new(), spec.cmd.clone());
     }
     merged

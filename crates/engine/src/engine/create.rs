@@ -14,17 +14,17 @@ use swarm_disk::Level;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::events::{ContainerAction, emit};
-use super::{Engine, Entry, blocking};
+use super::{ContainerEntry, Engine, run_blocking};
 use super::{masked_paths, resolv_conf, resolve};
 use crate::image::{ImageConfig, ImageError};
 use crate::plan::{
-    CANCEL_MARKER, Devices, Plan, PlanMount, Report, SeccompFilter, StandardStreams,
+    CANCEL_MARKER, Devices, Plan, PlanMount, SeccompFilter, SetupReport, StandardStreams,
     USERNS_ERROR_CODE, file,
 };
 use crate::profile;
 use crate::removal;
 use crate::spec::{ContainerSpec, MountKind, Owner, Propagation, Seccomp, SecretEnv, SecretFile};
-use crate::state::{Record, now};
+use crate::state::{Record, now_nanos};
 use crate::volume::{self, MountSource};
 use crate::{Container, EngineError, Phase, cdi, cgroup};
 
@@ -41,7 +41,7 @@ pub struct Rootfs {
 /// A new record and its secret files, which must not be written to disk.
 struct PendingContainer {
     record: Record,
-    files: Vec<SecretFile>,
+    secret_files: Vec<SecretFile>,
 }
 
 impl Engine {
@@ -62,7 +62,7 @@ impl Engine {
         mut spec: ContainerSpec,
         rootfs: Rootfs,
     ) -> Result<Container, EngineError> {
-        swarm_disk::check(&self.inner.config.root, Level::Full)?;
+        swarm_disk::check_space(&self.inner.config.root, Level::Full)?;
         let mut id = spec.id_prefix.clone() + &hex::encode(rand::random::<[u8; 32]>());
         id.truncate(64);
         if spec.name.is_empty() {
@@ -72,18 +72,18 @@ impl Engine {
         self.reserve_name(&name, &id)?;
         let result = self.create_entry(&id, spec, rootfs).await;
         if result.is_err() {
-            self.discard(&id, &name).await;
+            self.discard_incomplete(&id, &name).await;
         }
         result.map(|()| Container { id, name })
     }
 
     pub(super) fn reserve_name(&self, name: &str, id: &str) -> Result<(), EngineError> {
         let mut table = self.table();
-        if let Some(owner) = table.names.get(name) {
+        if let Some(owner) = table.ids_by_name.get(name) {
             let id = owner.clone();
             return Err(EngineError::AlreadyExists { name: name.to_owned(), id });
         }
-        table.names.insert(name.to_owned(), id.to_owned());
+        table.ids_by_name.insert(name.to_owned(), id.to_owned());
         Ok(())
     }
 
@@ -94,35 +94,38 @@ impl Engine {
         rootfs: Rootfs,
     ) -> Result<(), EngineError> {
         let (engine, id) = (self.clone(), id.to_owned());
-        let pending = blocking(move || engine.prepare_record(&id, spec, rootfs)).await?;
+        let pending = run_blocking(move || engine.prepare_record(&id, spec, rootfs)).await?;
         let pid = match pending.record.spec.owner {
             Owner::Task => {
                 let env = SecretEnv::default();
-                Some(self.spawn_shim(&pending.record, pending.files, env, ready(true)).await?)
+                Some(
+                    self.spawn_shim(&pending.record, pending.secret_files, env, ready(true))
+                        .await?,
+                )
             }
             Owner::User => None,
         };
-        let entry = Arc::new(Entry::new(pending.record, Phase::Created));
+        let entry = Arc::new(ContainerEntry::new(pending.record, Phase::Created));
         entry.live().pid = pid;
-        self.insert(entry.clone());
+        self.register(entry.clone());
         emit(&self.inner.events, &entry, ContainerAction::Create);
         if pid.is_some() {
-            self.watch(entry);
+            self.spawn_exit_monitor(entry);
         }
         Ok(())
     }
 
     /// Cleans up after a failed creation.
-    pub(super) async fn discard(&self, id: &str, name: &str) {
-        self.table().names.remove(name);
+    pub(super) async fn discard_incomplete(&self, id: &str, name: &str) {
+        self.table().ids_by_name.remove(name);
         self.inner.volumes.release(id).await;
-        let (dir, run_dir) = (self.dir(id), self.run_dir(id));
-        let cgroup = self.cgroup(id);
+        let (dir, run_dir) = (self.container_dir(id), self.run_dir(id));
+        let cgroup = self.cgroup_path(id);
         let engine = self.clone();
-        let cleanup = blocking(move || {
+        let cleanup = run_blocking(move || {
             engine.remove_pending_volumes(&dir);
             for dir in [dir, run_dir] {
-                let _ = removal::remove(&dir);
+                let _ = removal::remove_tree(&dir);
             }
             cgroup::remove(&cgroup).map_err(EngineError::io("remove cgroup"))
         });
@@ -134,7 +137,7 @@ impl Engine {
         }
     }
 
-    pub(super) fn cgroup(&self, id: &str) -> String {
+    pub(super) fn cgroup_path(&self, id: &str) -> String {
         format!("/{}/{id}", self.inner.config.cgroup_parent.trim_matches('/'))
     }
 
@@ -148,29 +151,33 @@ impl Engine {
         let name = spec.name.clone();
         let invalid = |message| EngineError::InvalidSpec { container: name.clone(), message };
         resolve::validate(&spec).map_err(&invalid)?;
-        let edits = self.cdi_edits(&spec)?;
+        let cdi_edits = self.cdi_edits(&spec)?;
         let image = &rootfs.config;
-        let stop = spec.stop_signal.clone().unwrap_or_else(|| image.stop_signal.clone());
-        let stop_signal =
-            if stop.is_empty() { Ok(libc::SIGTERM) } else { resolve::parse_signal(&stop) };
+        let stop_signal_name =
+            spec.stop_signal.clone().unwrap_or_else(|| image.stop_signal.clone());
+        let stop_signal = if stop_signal_name.is_empty() {
+            Ok(libc::SIGTERM)
+        } else {
+            resolve::parse_signal(&stop_signal_name)
+        };
         let stop_signal = stop_signal.map_err(&invalid)?;
-        let mut anonymous = Vec::new();
-        let mounts = self.resolve_mounts(id, &spec, image, &mut anonymous)?;
-        let dir = self.dir(id);
+        let mut anonymous_volumes = Vec::new();
+        let mounts = self.resolve_mounts(id, &spec, image, &mut anonymous_volumes)?;
+        let dir = self.container_dir(id);
         let plan = self.build_plan(id, &spec, &rootfs, mounts)?;
-        let files = std::mem::take(&mut spec.files);
+        let secret_files = std::mem::take(&mut spec.files);
         let record = Record {
             id: id.to_owned(),
             name: name.clone(),
-            created_at: now(),
+            created_at: now_nanos(),
             image_id: rootfs.id,
             healthcheck: resolve::healthcheck(&spec, image),
-            has_files: !files.is_empty(),
-            anonymous_volumes: anonymous,
+            has_files: !secret_files.is_empty(),
+            anonymous_volumes,
             stop_signal,
             spec,
             plan,
-            edits,
+            edits: cdi_edits,
             metadata: serde_json::Value::Null,
             was_set_up: false,
         };
@@ -180,7 +187,7 @@ impl Engine {
         swarm_disk::with_reserved_space(&dir, || write_files(&record, &dir))
             .and_then(|()| save_record(&record, &dir))
             .map_err(EngineError::io(format!("create container {name}")))?;
-        Ok(PendingContainer { record, files })
+        Ok(PendingContainer { record, secret_files })
     }
 
     /// Resolves the container's CDI devices against the current spec files. Performs blocking I/O.
@@ -202,14 +209,14 @@ impl Engine {
         let (name, image) = (spec.name.clone(), &rootfs.config);
         let invalid = |message| EngineError::InvalidSpec { container: spec.name.clone(), message };
         let hostname = spec.effective_hostname(id).to_owned();
-        let devices_limited = cgroup::supports_device_limits();
+        let can_restrict_devices = cgroup::supports_device_limits();
         Ok(Plan {
             id: id.to_owned(),
             name,
             layers: rootfs.layers.clone(),
-            dir: self.dir(id),
+            dir: self.container_dir(id),
             seccomp_dir: self.inner.config.root.join("filters"),
-            cgroup: self.cgroup(id),
+            cgroup: self.cgroup_path(id),
             args: resolve::args(spec, image).map_err(&invalid)?,
             env: resolve::env(spec, image, &hostname),
             run_env: Vec::new(),
@@ -230,14 +237,14 @@ impl Engine {
             uts: spec.uts.clone(),
             cgroup_namespace: spec.cgroup.clone(),
             resources: spec.resources.clone(),
-            capabilities: resolve::capabilities(spec, devices_limited).map_err(&invalid)?,
+            capabilities: resolve::capabilities(spec, can_restrict_devices).map_err(&invalid)?,
             ulimits: crate::ulimit::container_limits(&spec.ulimits),
             sysctls: spec.sysctls.clone(),
             read_only: spec.read_only,
             init: spec.init,
             oom_score_adj: spec.oom_score_adj,
             no_new_privileges: spec.no_new_privileges,
-            shm_size: spec.shm_size.unwrap_or(profile::SHM_SIZE),
+            shm_size: spec.shm_size.unwrap_or(profile::DEFAULT_SHM_SIZE),
             seccomp: match spec.seccomp {
                 Seccomp::Default if spec.privileged => SeccompFilter::None,
                 _ => self.seccomp_filter(&spec.seccomp)?,
@@ -279,7 +286,7 @@ impl Engine {
         id: &str,
         spec: &ContainerSpec,
         image: &ImageConfig,
-        anonymous: &mut Vec<String>,
+        anonymous_volumes: &mut Vec<String>,
     ) -> Result<Vec<PlanMount>, EngineError> {
         let mut mounts = Vec::new();
         for mount in &spec.mounts {
@@ -302,7 +309,8 @@ impl Engine {
                 }
                 MountKind::Volume { name, read_only, nocopy, labels, options } => {
                     let (labels, options) = (labels.clone(), options.clone());
-                    let volume = self.acquire_volume(id, name, labels, options, anonymous)?;
+                    let volume =
+                        self.acquire_volume(id, name, labels, options, anonymous_volumes)?;
                     volume_mount(volume, target, *read_only, !nocopy)
                 }
                 MountKind::Tmpfs { size, mode, options } => PlanMount::Tmpfs {
@@ -322,7 +330,7 @@ impl Engine {
             };
             if !mounts.iter().any(covers_target) {
                 let empty = BTreeMap::new;
-                let volume = self.acquire_volume(id, "", empty(), empty(), anonymous)?;
+                let volume = self.acquire_volume(id, "", empty(), empty(), anonymous_volumes)?;
                 mounts.push(volume_mount(volume, target, false, true));
             }
         }
@@ -341,7 +349,7 @@ impl Engine {
         name: &str,
         labels: BTreeMap<String, String>,
         options: BTreeMap<String, String>,
-        anonymous: &mut Vec<String>,
+        anonymous_volumes: &mut Vec<String>,
     ) -> Result<(String, MountSource), EngineError> {
         let is_anonymous = name.is_empty();
         let name =
@@ -352,9 +360,9 @@ impl Engine {
         }
         // Acquire the volume before creating it so that it cannot be removed concurrently.
         self.inner.volumes.acquire(&name, id);
-        let volume = self.inner.volumes.ensure(&name, labels, options, is_anonymous)?;
+        let volume = self.inner.volumes.ensure_exists(&name, labels, options, is_anonymous)?;
         if is_anonymous {
-            anonymous.push(name.clone());
+            anonymous_volumes.push(name.clone());
         }
         Ok((name, self.inner.volumes.mount_source(&volume)?))
     }
@@ -368,58 +376,58 @@ impl Engine {
         record: &Record,
         files: Vec<SecretFile>,
         secret_env: SecretEnv,
-        env_ready: impl Future<Output = bool>,
+        resources_ready: impl Future<Output = bool>,
     ) -> Result<i32, EngineError> {
         let context = format!("start shim for container {}", record.name);
-        let io = |error| EngineError::io(context.clone())(error);
-        let group = record.plan.cgroup.clone();
+        let io_error = |error| EngineError::io(context.clone())(error);
+        let cgroup_path = record.plan.cgroup.clone();
         let engine = self.clone();
-        let shim = blocking(move || {
-            cgroup::prepare(&group)?;
-            engine.shim()
+        let shim = run_blocking(move || {
+            cgroup::prepare_ancestors(&cgroup_path)?;
+            engine.shim_binary()
         });
         let shim = shim.await?;
-        let (dir, run_dir) = (self.dir(&record.id), self.run_dir(&record.id));
-        let stderr_log = fs::File::create(dir.join("shim.log")).map_err(io)?;
-        let limits = record.spec.log;
+        let (dir, run_dir) = (self.container_dir(&record.id), self.run_dir(&record.id));
+        let stderr_log = fs::File::create(dir.join("shim.log")).map_err(io_error)?;
+        let log_limits = record.spec.log;
         let mut child = tokio::process::Command::new(shim.path())
-            .arg0(&self.inner.config.shim)
+            .arg0(&self.inner.config.shim_path)
             .arg(&dir)
             .arg(&run_dir)
-            .arg(limits.max_size.to_string())
-            .arg(limits.max_files.to_string())
+            .arg(log_limits.max_size.to_string())
+            .arg(log_limits.max_files.to_string())
             .arg(StandardStreams::from_plan(&record.plan).as_arg())
-            .args(record.plan.shared_sources())
+            .args(record.plan.shared_mount_sources())
             .env_clear()
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(stderr_log)
             .spawn()
-            .map_err(io)?;
+            .map_err(io_error)?;
         if let Some(mut input) = child.stdin.take() {
             // This fails if the shim exited early, in which case its report contains the reason.
             let sent = super::secrets::send_secrets(&mut input, &secret_env, &files).await;
-            let trailer = if env_ready.await { &b""[..] } else { CANCEL_MARKER };
+            let trailer = if resources_ready.await { &b""[..] } else { CANCEL_MARKER };
             if sent.is_ok() {
                 let _ = input.write_all(trailer).await;
             }
         }
         let mut report = Vec::new();
         if let Some(mut output) = child.stdout.take() {
-            output.read_to_end(&mut report).await.map_err(io)?;
+            output.read_to_end(&mut report).await.map_err(io_error)?;
         }
         // Dropping the handle does not kill the shim. The runtime reaps the process later.
         drop(child);
         let container = record.name.clone();
         match serde_json::from_slice(&report) {
-            Ok(Report::Created { pid }) => Ok(pid),
-            Ok(Report::Failed { message, code: 0 }) => {
+            Ok(SetupReport::Created { pid }) => Ok(pid),
+            Ok(SetupReport::Failed { message, code: 0 }) => {
                 Err(EngineError::Shim { container, message })
             }
-            Ok(Report::Failed { message, code: USERNS_ERROR_CODE }) => {
+            Ok(SetupReport::Failed { message, code: USERNS_ERROR_CODE }) => {
                 Err(EngineError::UserNamespace { container, message })
             }
-            Ok(Report::Failed { message, code }) => {
+            Ok(SetupReport::Failed { message, code }) => {
                 Err(EngineError::NotExecutable { container, message, code })
             }
             Err(_) => {
@@ -460,7 +468,7 @@ pub(super) fn write_files(record: &Record, dir: &Path) -> std::io::Result<()> {
     };
     fs::write(dir.join(resolv_conf::FILE_NAME), resolv)?;
     // These files are not synced: they are written again when the container is set up after a reboot.
-    fs::write(dir.join(file::PLAN), serde_json::to_vec(&record.edited_plan())?)
+    fs::write(dir.join(file::PLAN), serde_json::to_vec(&record.plan_with_cdi_edits())?)
 }
 
 /// Writes the container's record.

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 
 use tokio::sync::broadcast;
 
-use super::{Engine, Entry};
-use crate::state::now;
+use super::{ContainerEntry, Engine};
+use crate::state::now_nanos;
 use crate::{EngineError, HealthState};
 
 /// Number of events buffered for a slow subscriber. Large enough for all containers on a typical node to exit simultaneously.
-pub(super) const BACKLOG: usize = 1024;
+pub(super) const EVENT_BUFFER_SIZE: usize = 1024;
 
 /// A container lifecycle event.
 #[derive(Debug, Clone)]
@@ -52,13 +52,13 @@ pub enum ContainerAction {
 
 impl Engine {
     /// Subscribes to all future events.
-    pub fn events(&self) -> broadcast::Receiver<ContainerEvent> {
+    pub fn subscribe_events(&self) -> broadcast::Receiver<ContainerEvent> {
         self.inner.events.subscribe()
     }
 
     /// Publishes an event for an action performed by the container's owner.
     pub fn publish_event(&self, id: &str, action: ContainerAction) -> Result<(), EngineError> {
-        let entry = self.entry(id)?;
+        let entry = self.find_entry(id)?;
         emit(&self.inner.events, &entry, action);
         Ok(())
     }
@@ -67,7 +67,7 @@ impl Engine {
 /// Sends an event to all subscribers.
 pub(super) fn emit(
     events: &broadcast::Sender<ContainerEvent>,
-    entry: &Entry,
+    entry: &ContainerEntry,
     action: ContainerAction,
 ) {
     if events.receiver_count() == 0 {
@@ -76,7 +76,7 @@ pub(super) fn emit(
     let record = &entry.record();
     // This fails only if the last subscriber was just dropped.
     let _ = events.send(ContainerEvent {
-        timestamp: now(),
+        timestamp: now_nanos(),
         action,
         id: record.id.clone(),
         name: record.name.clone(),

@@ -19,7 +19,7 @@ use super::client::{CallError, Response, ShimCall, with_timeout};
 use super::exec_sync::reject_nul_bytes;
 use super::lifecycle::call_error;
 use crate::log::LogStream;
-use crate::wire::{Command, FileAction, Request, Streams, TerminalSize};
+use crate::wire::{Command, FileAction, Request, StreamOptions, TerminalSize};
 use crate::{EngineError, ExitStatus};
 
 /// Exit code reported for a process that was killed by a signal.
@@ -34,7 +34,7 @@ const MAX_DRAIN_SIZE: usize = 1 << 20;
 #[derive(Debug)]
 pub struct Session {
     process: Process,
-    outputs: [Option<Stream>; 2],
+    outputs: [Option<AsyncStream>; 2],
     exit_status: Option<ExitStatus>,
     /// Number of bytes that may still be read from each output after the exit.
     drain_limits: [usize; 2],
@@ -53,16 +53,16 @@ pub enum SessionEvent {
 /// Standard input of a command.
 #[derive(Debug)]
 pub struct SessionInput {
-    pub(super) pipe: Option<Stream>,
+    pub(super) pipe: Option<AsyncStream>,
     /// Set if the command has a terminal.
     pub terminal: Option<SessionTerminal>,
 }
 
 /// Terminal of a command. Clones refer to the same terminal.
 #[derive(Debug, Clone)]
-pub struct SessionTerminal(pub(super) Stream);
+pub struct SessionTerminal(pub(super) AsyncStream);
 
-type Stream = Arc<AsyncFd<OwnedFd>>;
+type AsyncStream = Arc<AsyncFd<OwnedFd>>;
 
 /// Source of the command's exit status.
 #[derive(Debug)]
@@ -70,21 +70,21 @@ pub(super) enum Process {
     /// The command runs under the container's shim.
     Shim(ShimCall),
     /// The command is a child process of the daemon. The container cannot be started until this is dropped.
-    Helper { child: Box<Child>, _stopped: OwnedMutexGuard<()> },
+    Helper { child: Box<Child>, _start_guard: OwnedMutexGuard<()> },
 }
 
 impl Process {
     /// Waits until the exit status is available.
     async fn ready(&mut self) -> std::io::Result<()> {
         match self {
-            Self::Shim(call) => call.ready().await,
+            Self::Shim(call) => call.readable().await,
             Self::Helper { child, .. } => child.wait().await.map(drop),
         }
     }
 
     async fn wait(&mut self) -> Result<Response, CallError> {
         match self {
-            Self::Shim(call) => call.next().await,
+            Self::Shim(call) => call.next_response().await,
             Self::Helper { child, .. } => {
                 let code = child.wait().await?.code().unwrap_or(KILLED_EXIT_CODE);
                 Ok(Response::Exit(ExitStatus { code, ..ExitStatus::default() }))
@@ -99,20 +99,20 @@ impl Engine {
         &self,
         id: &str,
         command: Command,
-        streams: Streams,
+        streams: StreamOptions,
     ) -> Result<(Session, SessionInput), EngineError> {
         reject_nul_bytes(id, &command)?;
         self.start_session(id, Request::Open { command, streams }, streams.terminal.is_some()).await
     }
 
     /// Starts a file operation in a container. Its input and output use the session's streams.
-    pub async fn open_files(
+    pub async fn start_file_operation(
         &self,
         id: &str,
         action: FileAction,
     ) -> Result<(Session, SessionInput), EngineError> {
         match self.lock_if_stopped(id).await? {
-            Some(guard) => self.open_files_offline(guard, &action).await,
+            Some(guard) => self.start_offline_file_op(guard, &action).await,
             None => self.start_session(id, Request::Files(action), false).await,
         }
     }
@@ -127,7 +127,7 @@ impl Engine {
         let run_dir = self.run_dir(&entry.id);
         let handshake = async {
             let mut call = ShimCall::open(&run_dir, &request).await?;
-            call.next().await?;
+            call.next_response().await?;
             Ok(call)
         };
         let mut call = with_timeout(handshake).await.map_err(|error| call_error(&entry, error))?;
@@ -171,11 +171,11 @@ impl Session {
     pub async fn next(&mut self) -> Result<SessionEvent, EngineError> {
         while self.exit_status.is_none() {
             tokio::select! {
-                output = read(&self.outputs[0]) => match output {
+                output = read_chunk(&self.outputs[0]) => match output {
                     Some(bytes) => return Ok(SessionEvent::Output(LogStream::Stdout, bytes)),
                     None => self.outputs[0] = None,
                 },
-                output = read(&self.outputs[1]) => match output {
+                output = read_chunk(&self.outputs[1]) => match output {
                     Some(bytes) => return Ok(SessionEvent::Output(LogStream::Stderr, bytes)),
                     None => self.outputs[1] = None,
                 },
@@ -204,8 +204,8 @@ impl Session {
     fn drain(&mut self) -> SessionEvent {
         let outputs = self.outputs.iter_mut().zip(&mut self.drain_limits);
         for ((output, remaining), stream) in outputs.zip([LogStream::Stdout, LogStream::Stderr]) {
-            let open = output.as_ref().filter(|_| *remaining > 0);
-            let bytes = open.and_then(|open| try_read(open.get_ref()).ok()).unwrap_or_default();
+            let readable = output.as_ref().filter(|_| *remaining > 0);
+            let bytes = readable.and_then(|open| try_read(open.get_ref()).ok()).unwrap_or_default();
             if !bytes.is_empty() {
                 *remaining = remaining.saturating_sub(bytes.len());
                 return SessionEvent::Output(stream, bytes);
@@ -260,7 +260,7 @@ impl SessionTerminal {
     }
 }
 
-pub(super) fn register_fd(descriptor: OwnedFd) -> std::io::Result<Stream> {
+pub(super) fn register_fd(descriptor: OwnedFd) -> std::io::Result<AsyncStream> {
     let flags = fcntl_getfl(&descriptor)?;
     fcntl_setfl(&descriptor, flags | OFlags::NONBLOCK)?;
     // SAFETY: the descriptor is open and remains open for the lifetime of its `OwnedFd`.
@@ -268,7 +268,7 @@ pub(super) fn register_fd(descriptor: OwnedFd) -> std::io::Result<Stream> {
 }
 
 /// Waits for output. Returns `None` at EOF. Never completes if `stream` is `None`.
-async fn read(stream: &Option<Stream>) -> Option<Bytes> {
+async fn read_chunk(stream: &Option<AsyncStream>) -> Option<Bytes> {
     let Some(stream) = stream else { return std::future::pending().await };
     loop {
         let mut ready = stream.readable().await.ok()?;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::client::{CallError, Response, ShimCall};
 use super::lifecycle::{call_error, invalid_state};
-use super::{Engine, Entry};
+use super::{ContainerEntry, Engine};
 use crate::spec::{ExecResult, ExecSpec};
 use crate::wire::{Command, Request};
 use crate::{EngineError, Phase};
@@ -24,8 +24,8 @@ impl Engine {
     }
 
     /// Returns the container's entry, or an error if it is not running.
-    pub(super) fn running_entry(&self, id: &str) -> Result<Arc<Entry>, EngineError> {
-        let entry = self.entry(id)?;
+    pub(super) fn running_entry(&self, id: &str) -> Result<Arc<ContainerEntry>, EngineError> {
+        let entry = self.find_entry(id)?;
         if *entry.phase.borrow() == Phase::Running {
             return Ok(entry);
         }
@@ -34,7 +34,7 @@ impl Engine {
 
     pub(super) async fn run_command(
         &self,
-        entry: &Entry,
+        entry: &ContainerEntry,
         spec: ExecSpec,
     ) -> Result<ExecResult, EngineError> {
         let ExecSpec { cmd: args, env, workdir, user, .. } = spec;
@@ -81,7 +81,7 @@ async fn collect_output(
 ) -> Result<i32, CallError> {
     let mut call = ShimCall::open(run_dir, request).await?;
     loop {
-        match call.next().await? {
+        match call.next_response().await? {
             Response::Stdout(bytes) => {
                 let len = limit.saturating_sub(output.len()).min(bytes.len());
                 output.extend_from_slice(&bytes[..len]);

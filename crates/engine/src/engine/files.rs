@@ -7,7 +7,7 @@ use std::sync::Arc;
 use tokio::sync::OwnedMutexGuard;
 
 use super::exec::Process;
-use super::{Engine, Entry, Session, SessionInput, blocking};
+use super::{ContainerEntry, Engine, Session, SessionInput, run_blocking};
 use crate::diff::{Change, changes};
 use crate::shim::FILES_SUBCOMMAND;
 use crate::wire::FileAction;
@@ -15,7 +15,7 @@ use crate::{EngineError, Phase};
 
 /// Guard that prevents a stopped container from being started.
 pub(super) struct StoppedGuard {
-    entry: Arc<Entry>,
+    entry: Arc<ContainerEntry>,
     guard: OwnedMutexGuard<()>,
 }
 
@@ -25,7 +25,7 @@ impl Engine {
         &self,
         id: &str,
     ) -> Result<Option<StoppedGuard>, EngineError> {
-        let entry = self.entry(id)?;
+        let entry = self.find_entry(id)?;
         if *entry.phase.borrow() == Phase::Running {
             return Ok(None);
         }
@@ -34,25 +34,26 @@ impl Engine {
         Ok((!is_active).then_some(StoppedGuard { entry, guard }))
     }
 
-    pub(super) async fn open_files_offline(
+    pub(super) async fn start_offline_file_op(
         &self,
         StoppedGuard { entry, guard }: StoppedGuard,
         action: &FileAction,
     ) -> Result<(Session, SessionInput), EngineError> {
         let container = entry.name();
-        let io = |error| EngineError::io(format!("open files of container {container}"))(error);
+        let io_error =
+            |error| EngineError::io(format!("open files of container {container}"))(error);
         let engine = self.clone();
-        let group = entry.record().plan.cgroup.clone();
-        let shim = blocking(move || {
-            crate::cgroup::prepare(&group)?;
-            engine.shim()
+        let cgroup_path = entry.record().plan.cgroup.clone();
+        let shim = run_blocking(move || {
+            crate::cgroup::prepare_ancestors(&cgroup_path)?;
+            engine.shim_binary()
         });
         let shim = shim.await?;
-        let action = serde_json::to_string(action).map_err(|error| io(error.into()))?;
+        let action = serde_json::to_string(action).map_err(|error| io_error(error.into()))?;
         let mut child = tokio::process::Command::new(shim.path())
-            .arg0(&self.inner.config.shim)
+            .arg0(&self.inner.config.shim_path)
             .arg(FILES_SUBCOMMAND)
-            .arg(self.dir(&entry.id))
+            .arg(self.container_dir(&entry.id))
             .arg(self.run_dir(&entry.id))
             .arg(action)
             .env_clear()
@@ -61,25 +62,25 @@ impl Engine {
             .stderr(Stdio::piped())
             .kill_on_drop(true)
             .spawn()
-            .map_err(io)?;
+            .map_err(io_error)?;
         let mut fds: Vec<OwnedFd> = Vec::new();
         if let Some(output) = child.stdout.take() {
-            fds.push(output.into_owned_fd().map_err(io)?);
+            fds.push(output.into_owned_fd().map_err(io_error)?);
         }
         if let Some(errors) = child.stderr.take() {
-            fds.push(errors.into_owned_fd().map_err(io)?);
+            fds.push(errors.into_owned_fd().map_err(io_error)?);
         }
         if let Some(input) = child.stdin.take() {
-            fds.push(input.into_owned_fd().map_err(io)?);
+            fds.push(input.into_owned_fd().map_err(io_error)?);
         }
-        let process = Process::Helper { child: Box::new(child), _stopped: guard };
+        let process = Process::Helper { child: Box::new(child), _start_guard: guard };
         Session::new(container, process, fds, false)
     }
 
     /// Returns the container's filesystem changes relative to its image, sorted by path.
     pub async fn changes(&self, id: &str) -> Result<Vec<Change>, EngineError> {
-        let record = self.entry(id)?.record();
+        let record = self.find_entry(id)?.record();
         let compare = move || changes(&record.plan).map_err(EngineError::io("compare files"));
-        blocking(compare).await
+        run_blocking(compare).await
     }
 }

@@ -7,10 +7,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::events::{ContainerAction, emit};
-use super::{Engine, Entry};
+use super::{ContainerEntry, Engine};
 use crate::excerpt::excerpt;
 use crate::spec::{ExecResult, ExecSpec, Healthcheck};
-use crate::state::now;
+use crate::state::now_nanos;
 use crate::{CheckResult, EngineError, HealthLog, HealthState, Phase};
 
 /// Defaults that match Docker.
@@ -28,12 +28,12 @@ const NO_EXIT_CODE: i32 = -1;
 
 impl Engine {
     /// Starts the health checks of a running container. They stop when the container exits or the engine is closed.
-    pub(super) fn start_health_checks(&self, entry: &Arc<Entry>) {
+    pub(super) fn start_health_checks(&self, entry: &Arc<ContainerEntry>) {
         let Some(check) = entry.record().healthcheck.clone() else { return };
         entry.health.send_replace(HealthState::Starting);
         *entry.health_log.lock() = Arc::default();
-        let (entry, weak) = (entry.clone(), Arc::downgrade(&self.inner));
-        let closed = self.inner.closed.clone();
+        let (entry, weak_engine) = (entry.clone(), Arc::downgrade(&self.inner));
+        let closed = self.inner.shutdown.clone();
         tokio::spawn(async move {
             let mut phase = entry.phase.subscribe();
             let checks = async {
@@ -41,13 +41,13 @@ impl Engine {
                 loop {
                     tokio::time::sleep(tracker.next_delay()).await;
                     // The task must not keep the engine alive.
-                    let Some(inner) = weak.upgrade() else { return };
+                    let Some(inner) = weak_engine.upgrade() else { return };
                     let engine = Engine { inner };
-                    let (failure, result) = engine.probe(&entry, &check).await;
-                    let change = tracker.record(failure.is_none());
+                    let (failure, result) = engine.run_check(&entry, &check).await;
+                    let change = tracker.record_result(failure.is_none());
                     // Store the reason first, because subscribers read it when the state changes.
                     *entry.health_failure.lock() = failure.unwrap_or_default();
-                    append_log(&entry, tracker.failures, result);
+                    append_log(&entry, tracker.consecutive_failures, result);
                     if let Some(state) = change
                         && entry.health.send_replace(state) != state
                     {
@@ -67,15 +67,19 @@ impl Engine {
 
     /// Runs the check once and returns the failure reason, if any, with the result. As in Docker, a check that cannot be
     /// executed has failed.
-    async fn probe(&self, entry: &Entry, check: &Healthcheck) -> (Option<String>, CheckResult) {
-        let started_at = now();
+    async fn run_check(
+        &self,
+        entry: &ContainerEntry,
+        check: &Healthcheck,
+    ) -> (Option<String>, CheckResult) {
+        let started_at = now_nanos();
         let timeout = or_default(check.timeout, DEFAULT_TIMEOUT);
         let (cmd, timeout) = (command_line(&check.test), Some(timeout));
         let spec = ExecSpec { cmd, timeout, ..ExecSpec::default() };
         let (failure, code, output) = match self.run_command(entry, spec).await {
             Ok(result) => {
                 let code = if result.timed_out { NO_EXIT_CODE } else { result.code };
-                (evaluate(&result).err(), code, truncate_output(&result.output))
+                (check_outcome(&result).err(), code, truncate_output(&result.output))
             }
             Err(error) => {
                 let reason = match error {
@@ -85,7 +89,7 @@ impl Engine {
                 (Some(excerpt(&reason)), NO_EXIT_CODE, reason)
             }
         };
-        (failure, CheckResult { started_at, finished_at: now(), code, output })
+        (failure, CheckResult { started_at, finished_at: now_nanos(), code, output })
     }
 }
 
@@ -99,18 +103,18 @@ fn truncate_output(output: &[u8]) -> String {
     text
 }
 
-fn append_log(entry: &Entry, failures: u32, result: CheckResult) {
+fn append_log(entry: &ContainerEntry, failing_streak: u32, result: CheckResult) {
     let mut log = entry.health_log.lock();
     let mut checks = log.checks.clone();
     if checks.len() == MAX_LOG_ENTRIES {
         checks.pop_front();
     }
     checks.push_back(result);
-    *log = Arc::new(HealthLog { failures, checks });
+    *log = Arc::new(HealthLog { failing_streak, checks });
 }
 
 /// Returns an error with the exit status and the last output line if the check failed.
-fn evaluate(result: &ExecResult) -> Result<(), String> {
+fn check_outcome(result: &ExecResult) -> Result<(), String> {
     let status = match result {
         ExecResult { timed_out: true, .. } => "timed out".to_owned(),
         ExecResult { code: 0, .. } => return Ok(()),
@@ -143,10 +147,10 @@ fn command_line(test: &[String]) -> Vec<String> {
 struct HealthTracker {
     interval: Duration,
     start_interval: Duration,
-    start_deadline: Instant,
+    start_period_end: Instant,
     retries: u32,
-    failures: u32,
-    passed: bool,
+    consecutive_failures: u32,
+    has_passed: bool,
 }
 
 impl HealthTracker {
@@ -155,15 +159,15 @@ impl HealthTracker {
         Self {
             interval: or_default(check.interval, DEFAULT_INTERVAL),
             start_interval: or_default(check.start_interval, DEFAULT_START_INTERVAL),
-            start_deadline: Instant::now() + period,
+            start_period_end: Instant::now() + period,
             retries: check.retries.filter(|n| *n > 0).unwrap_or(DEFAULT_RETRIES),
-            failures: 0,
-            passed: false,
+            consecutive_failures: 0,
+            has_passed: false,
         }
     }
 
     fn in_start_period(&self) -> bool {
-        !self.passed && Instant::now() < self.start_deadline
+        !self.has_passed && Instant::now() < self.start_period_end
     }
 
     /// Returns the delay until the next check.
@@ -173,17 +177,17 @@ impl HealthTracker {
     }
 
     /// Records a result and returns the resulting state, or `None` if the state is unaffected.
-    fn record(&mut self, healthy: bool) -> Option<HealthState> {
+    fn record_result(&mut self, healthy: bool) -> Option<HealthState> {
         if healthy {
-            self.failures = 0;
-            self.passed = true;
+            self.consecutive_failures = 0;
+            self.has_passed = true;
             return Some(HealthState::Healthy);
         }
         if self.in_start_period() {
             return None;
         }
-        self.failures += 1;
-        (self.failures >= self.retries).then_some(HealthState::Unhealthy)
+        self.consecutive_failures += 1;
+        (self.consecutive_failures >= self.retries).then_some(HealthState::Unhealthy)
     }
 }
 
@@ -207,20 +211,20 @@ mod tests {
         };
         let mut tracker = HealthTracker::new(&check);
         assert_eq!(tracker.next_delay(), DEFAULT_START_INTERVAL);
-        assert_eq!(tracker.record(false), None);
+        assert_eq!(tracker.record_result(false), None);
         tokio::time::advance(Duration::from_secs(11)).await;
         assert_eq!(tracker.next_delay(), DEFAULT_INTERVAL);
-        assert_eq!(tracker.record(false), None);
-        assert_eq!(tracker.record(false), Some(HealthState::Unhealthy));
-        assert_eq!(tracker.record(true), Some(HealthState::Healthy));
-        assert_eq!(tracker.record(false), None);
+        assert_eq!(tracker.record_result(false), None);
+        assert_eq!(tracker.record_result(false), Some(HealthState::Unhealthy));
+        assert_eq!(tracker.record_result(true), Some(HealthState::Healthy));
+        assert_eq!(tracker.record_result(false), None);
     }
 
     #[test]
     fn failure_reason_includes_last_output_line() {
         let describe = |code, timed_out, output: &str| {
             let output = output.as_bytes().to_vec();
-            evaluate(&ExecResult { code, output, timed_out }).err().unwrap_or_default()
+            check_outcome(&ExecResult { code, output, timed_out }).err().unwrap_or_default()
         };
         assert_eq!(describe(0, false, "fine\n"), "");
         assert_eq!(describe(7, false, ""), "exit code 7");

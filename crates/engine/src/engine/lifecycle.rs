@@ -11,27 +11,27 @@ use tokio::time::timeout;
 use super::client::{CallError, send_request};
 use super::create::write_files;
 use super::events::{ContainerAction, emit};
-use super::{Engine, Entry, LiveState, blocking};
+use super::{ContainerEntry, Engine, LiveState, run_blocking};
 use crate::plan::file;
 use crate::spec::{RemoveVolumes, SecretEnv, StartOptions};
-use crate::state::{Record, now};
+use crate::state::{Record, now_nanos};
 use crate::wire::Request;
 use crate::{EngineError, ExitStatus, Phase, cgroup, removal};
 
 /// Default grace period for stopping a container.
-pub const STOP_GRACE: Duration = Duration::from_secs(10);
+pub const DEFAULT_STOP_GRACE_PERIOD: Duration = Duration::from_secs(10);
 /// Time for a killed container to exit before its processes are considered stuck in the kernel.
 const KILL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for a shim to forward a signal. A command that fails to start can block the shim for 10 s.
 const SIGNAL_TIMEOUT: Duration = Duration::from_secs(12);
 /// Time for a shim to respond after its container was killed, before it is considered unresponsive.
-const SHIM_TIMEOUT: Duration = Duration::from_secs(3);
+const SHIM_PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Engine {
     /// Starts a container's command. An exited container is set up again first, which fails if it had secrets or configs
     /// because they are not persisted.
     pub async fn start(&self, id: &str) -> Result<(), EngineError> {
-        let entry = self.entry(id)?;
+        let entry = self.find_entry(id)?;
         let _guard = entry.op_lock.lock().await;
         let phase = entry.phase.borrow().clone();
         match phase {
@@ -56,9 +56,9 @@ impl Engine {
         &self,
         id: &str,
         options: StartOptions,
-        env_ready: impl Future<Output = bool>,
+        resources_ready: impl Future<Output = bool>,
     ) -> Result<(), EngineError> {
-        let entry = self.entry(id)?;
+        let entry = self.find_entry(id)?;
         let _guard = entry.op_lock.lock().await;
         let phase = entry.phase.borrow().clone();
         match phase {
@@ -67,17 +67,17 @@ impl Engine {
             Phase::Created if entry.is_set_up() => drop(self.terminate(&entry, None, None).await?),
             Phase::Created | Phase::Exited(_) => {}
         }
-        let result = self.set_up(&entry, Some(options), env_ready).await;
+        let result = self.set_up(&entry, Some(options), resources_ready).await;
         if result.is_err() {
             entry.live().attach_waiters.clear();
         }
         result
     }
 
-    async fn start_process(&self, entry: &Arc<Entry>) -> Result<(), EngineError> {
+    async fn start_process(&self, entry: &Arc<ContainerEntry>) -> Result<(), EngineError> {
         let run_dir = self.run_dir(&entry.id);
         send_request(&run_dir, &Request::Start).await.map_err(|error| call_error(entry, error))?;
-        entry.live().started_at = Some(now());
+        entry.live().started_at = Some(now_nanos());
         emit(&self.inner.events, entry, ContainerAction::Start);
         // The container may already have exited.
         entry.phase.send_if_modified(|phase| {
@@ -94,9 +94,9 @@ impl Engine {
     /// Sets up the container through a new shim and connects the clients waiting for its output.
     async fn set_up(
         &self,
-        entry: &Arc<Entry>,
+        entry: &Arc<ContainerEntry>,
         options: Option<StartOptions>,
-        env_ready: impl Future<Output = bool>,
+        resources_ready: impl Future<Output = bool>,
     ) -> Result<(), EngineError> {
         let mut record = Record::clone(&entry.record());
         record.was_set_up = true;
@@ -107,7 +107,7 @@ impl Engine {
             record.apply_start_options(options);
         }
         let engine = self.clone();
-        let prepared = blocking(move || {
+        let prepared = run_blocking(move || {
             // Resolve CDI devices again, because a driver update may have changed the library paths.
             record.edits = engine.cdi_edits(&record.spec)?;
             engine.prepare_run(&record).map(|()| record)
@@ -116,13 +116,13 @@ impl Engine {
         // The record only has to be on disk before the command starts, so write it concurrently.
         let (write_result, spawn_result) = tokio::join!(
             self.write_record(record.clone()),
-            self.spawn_shim(&record, files, secret_env, env_ready)
+            self.spawn_shim(&record, files, secret_env, resources_ready)
         );
         let pid = spawn_result?;
         *entry.record.write() = record;
         entry.exited.send_replace(false);
         entry.phase.send_replace(Phase::Created);
-        self.watch(entry.clone());
+        self.spawn_exit_monitor(entry.clone());
         let waiters = {
             let mut live = entry.live();
             *live = LiveState { pid: Some(pid), ..mem::take(&mut *live) };
@@ -143,7 +143,7 @@ impl Engine {
 
     /// Recreates the files and mounts that a previous run or a reboot removed.
     fn prepare_run(&self, record: &Record) -> Result<(), EngineError> {
-        let (dir, run_dir) = (self.dir(&record.id), self.run_dir(&record.id));
+        let (dir, run_dir) = (self.container_dir(&record.id), self.run_dir(&record.id));
         for name in record.volumes() {
             let volume = self.inner.volumes.load(name)?;
             self.inner.volumes.mount_source(&volume)?;
@@ -161,13 +161,13 @@ impl Engine {
 
     /// Waits for the container to exit.
     pub async fn wait(&self, id: &str) -> Result<ExitStatus, EngineError> {
-        let entry = self.entry(id)?;
+        let entry = self.find_entry(id)?;
         wait_for_exit(&entry).await
     }
 
     /// Sends a signal to the container's main process.
     pub async fn kill(&self, id: &str, signal: i32) -> Result<(), EngineError> {
-        let entry = self.entry(id)?;
+        let entry = self.find_entry(id)?;
         if !entry.is_set_up() {
             return Err(invalid_state(&entry, "kill"));
         }
@@ -176,13 +176,15 @@ impl Engine {
 
     /// Renews the container's lease: the container is killed unless this is called again within `ttl`. The shim enforces
     /// the lease even while the daemon is down. If the shim is unresponsive, the container is killed immediately.
-    pub async fn lease(&self, id: &str, ttl: Duration) -> Result<(), EngineError> {
-        let entry = self.entry(id)?;
+    pub async fn renew_lease(&self, id: &str, ttl: Duration) -> Result<(), EngineError> {
+        let entry = self.find_entry(id)?;
         // The previous lease has also expired by this deadline.
-        let deadline = ttl.max(SIGNAL_TIMEOUT);
-        let within = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
+        let response_timeout = ttl.max(SIGNAL_TIMEOUT);
+        let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
         let run_dir = self.run_dir(&entry.id);
-        match timeout(deadline, send_request(&run_dir, &Request::Lease { within })).await {
+        match timeout(response_timeout, send_request(&run_dir, &Request::Lease { within: ttl_ms }))
+            .await
+        {
             Err(_) => self.force_terminate(&entry).await.map(drop),
             // The container has just exited.
             Ok(Ok(_) | Err(CallError::Disconnected(_))) => Ok(()),
@@ -190,10 +192,10 @@ impl Engine {
         }
     }
 
-    async fn send_signal(&self, entry: &Entry, signal: i32) -> Result<(), EngineError> {
+    async fn send_signal(&self, entry: &ContainerEntry, signal: i32) -> Result<(), EngineError> {
         let run_dir = self.run_dir(&entry.id);
         // Unpause first, because a frozen process cannot handle signals.
-        self.resume(entry).await?;
+        self.unpause_if_paused(entry).await?;
         emit(&self.inner.events, entry, ContainerAction::Kill(signal));
         match send_request(&run_dir, &Request::Kill { signal }).await {
             Ok(_) => Ok(()),
@@ -209,36 +211,38 @@ impl Engine {
         &self,
         id: &str,
         signal: Option<i32>,
-        grace: Option<Duration>,
+        grace_period: Option<Duration>,
     ) -> Result<ExitStatus, EngineError> {
-        let entry = self.entry(id)?;
+        let entry = self.find_entry(id)?;
         if let Phase::Exited(status) = &*entry.phase.borrow() {
             return Ok(status.clone());
         }
         if !entry.is_set_up() {
             return Ok(ExitStatus::default());
         }
-        let status = self.terminate(&entry, signal, grace).await?;
+        let status = self.terminate(&entry, signal, grace_period).await?;
         emit(&self.inner.events, &entry, ContainerAction::Stop);
         Ok(status)
     }
 
     async fn terminate(
         &self,
-        entry: &Entry,
+        entry: &ContainerEntry,
         signal: Option<i32>,
-        grace: Option<Duration>,
+        grace_period: Option<Duration>,
     ) -> Result<ExitStatus, EngineError> {
         let phase = entry.phase.borrow().clone();
-        let grace = grace.or(entry.record().spec.stop_grace).unwrap_or(STOP_GRACE);
-        let graceful = match phase {
+        let grace_period =
+            grace_period.or(entry.record().spec.stop_grace).unwrap_or(DEFAULT_STOP_GRACE_PERIOD);
+        let graceful_step = match phase {
             Phase::Exited(status) => return Ok(status),
             // The container was never started, so its process would ignore a stop signal.
             Phase::Created => None,
-            Phase::Running if grace.is_zero() => None,
-            Phase::Running => Some((signal.unwrap_or(entry.record().stop_signal), grace)),
+            Phase::Running if grace_period.is_zero() => None,
+            Phase::Running => Some((signal.unwrap_or(entry.record().stop_signal), grace_period)),
         };
-        for (signal, wait_time) in graceful.into_iter().chain([(libc::SIGKILL, KILL_TIMEOUT)]) {
+        for (signal, wait_time) in graceful_step.into_iter().chain([(libc::SIGKILL, KILL_TIMEOUT)])
+        {
             let Ok(sent) = timeout(SIGNAL_TIMEOUT, self.send_signal(entry, signal)).await else {
                 break;
             };
@@ -252,17 +256,17 @@ impl Engine {
 
     /// Kills a container through its cgroup after the shim failed to stop it. An unresponsive shim is also killed,
     /// because it would hold the container's mounts and never report the exit.
-    async fn force_terminate(&self, entry: &Entry) -> Result<ExitStatus, EngineError> {
+    async fn force_terminate(&self, entry: &ContainerEntry) -> Result<ExitStatus, EngineError> {
         let container = entry.name();
         tracing::warn!(container, "shim failed to stop container; killing its cgroup");
-        let group = entry.record().plan.cgroup.clone();
-        let killed = blocking(move || {
-            cgroup::kill(&group);
+        let cgroup_path = entry.record().plan.cgroup.clone();
+        let killed = run_blocking(move || {
+            cgroup::kill(&cgroup_path);
             Ok(())
         });
         killed.await?;
         let run_dir = self.run_dir(&entry.id);
-        if timeout(SHIM_TIMEOUT, send_request(&run_dir, &Request::State)).await.is_err() {
+        if timeout(SHIM_PROBE_TIMEOUT, send_request(&run_dir, &Request::State)).await.is_err() {
             tracing::warn!(container, "shim is not responding; killing it");
             entry.shim_hung.notify_one();
         }
@@ -275,7 +279,7 @@ impl Engine {
 
     /// Removes a container that is not running.
     pub async fn remove(&self, id: &str, volumes: RemoveVolumes) -> Result<(), EngineError> {
-        let entry = self.entry(id)?;
+        let entry = self.find_entry(id)?;
         let _guard = entry.op_lock.lock().await;
         let phase = entry.phase.borrow().clone();
         match phase {
@@ -284,10 +288,10 @@ impl Engine {
             Phase::Exited(_) => {}
         }
         let id = entry.id.clone();
-        let (dir, run_dir) = (self.dir(&id), self.run_dir(&id));
+        let (dir, run_dir) = (self.container_dir(&id), self.run_dir(&id));
         let record = entry.record();
         let (cgroup, name) = (record.plan.cgroup.clone(), record.name.clone());
-        blocking(move || {
+        run_blocking(move || {
             let context = |resource: &str| EngineError::io(format!("remove {resource} of {name}"));
             cgroup::remove(&cgroup).map_err(context("cgroup"))?;
             cgroup::remove(&cgroup::file_helper_cgroup(&cgroup)).map_err(context("cgroup"))?;
@@ -296,14 +300,14 @@ impl Engine {
                 .map_err(context("pending volume list"))?;
             // Remove the record next. After a crash, the next start removes directories without a record.
             ignore_not_found(fs::remove_file(dir.join(file::RECORD))).map_err(context("record"))?;
-            removal::remove(&run_dir).map_err(context("run directory"))?;
-            removal::remove(&dir).map_err(context("directory"))
+            removal::remove_tree(&run_dir).map_err(context("run directory"))?;
+            removal::remove_tree(&dir).map_err(context("directory"))
         })
         .await?;
         {
             let mut table = self.table();
             table.by_id.remove(&id);
-            table.names.remove(&record.name);
+            table.ids_by_name.remove(&record.name);
         }
         emit(&self.inner.events, &entry, ContainerAction::Destroy);
         entry.live().attach_waiters.clear();
@@ -322,7 +326,7 @@ impl Engine {
     }
 }
 
-async fn wait_for_exit(entry: &Entry) -> Result<ExitStatus, EngineError> {
+async fn wait_for_exit(entry: &ContainerEntry) -> Result<ExitStatus, EngineError> {
     let mut phase = entry.phase.subscribe();
     let result = phase.wait_for(|phase| matches!(phase, Phase::Exited(_))).await;
     match result.as_deref() {
@@ -339,13 +343,13 @@ fn ignore_not_found(result: std::io::Result<()>) -> std::io::Result<()> {
 }
 
 /// Returns the error for an operation that is invalid in the container's current phase.
-pub(super) fn invalid_state(entry: &Entry, operation: &'static str) -> EngineError {
+pub(super) fn invalid_state(entry: &ContainerEntry, operation: &'static str) -> EngineError {
     let container = entry.name();
     EngineError::InvalidState { container, state: entry.phase.borrow().as_str(), operation }
 }
 
 /// Converts a shim request error into an engine error.
-pub(super) fn call_error(entry: &Entry, error: CallError) -> EngineError {
+pub(super) fn call_error(entry: &ContainerEntry, error: CallError) -> EngineError {
     let container = entry.name();
     match error {
         CallError::Rejected(failure) if failure.code != 0 => {

@@ -7,21 +7,26 @@ use crate::plan::{MaskedPath, PlanMount};
 /// Returns the paths to mask so that no directory bind mount exposes a path in `hidden`. Explicitly bound files and
 /// paths replaced by another mount are not masked. Volumes under the engine directory `root` remain visible even if
 /// `root` is inside a hidden path. Performs blocking I/O.
-pub fn masked_paths(mounts: &[PlanMount], hidden: &[PathBuf], root: &Path) -> Vec<MaskedPath> {
-    if hidden.is_empty() {
+pub fn masked_paths(
+    mounts: &[PlanMount],
+    hidden_paths: &[PathBuf],
+    engine_root: &Path,
+) -> Vec<MaskedPath> {
+    if hidden_paths.is_empty() {
         return Vec::new();
     }
-    let hidden: Vec<PathBuf> = hidden.iter().filter_map(|path| path.canonicalize().ok()).collect();
-    let root = root.canonicalize().unwrap_or_else(|_| root.to_owned());
+    let hidden_paths: Vec<PathBuf> =
+        hidden_paths.iter().filter_map(|path| path.canonicalize().ok()).collect();
+    let engine_root = engine_root.canonicalize().unwrap_or_else(|_| engine_root.to_owned());
     let mut masked = Vec::new();
     for mount in mounts {
         let PlanMount::Bind { source, target, .. } = mount else { continue };
         let Ok(source) = source.canonicalize() else { continue };
-        if !source.is_dir() || source.starts_with(&root) {
+        if !source.is_dir() || source.starts_with(&engine_root) {
             continue;
         }
         let candidates =
-            hidden.iter().filter_map(|hidden_path| mask_for(&source, target, hidden_path));
+            hidden_paths.iter().filter_map(|hidden_path| mask_for(&source, target, hidden_path));
         let is_replaced = |mask: &MaskedPath| {
             mounts.iter().map(PlanMount::target).any(|path| path != target && *path == mask.target)
         };

@@ -16,7 +16,7 @@ use crate::plan::file;
 impl Engine {
     /// Records a volume that is about to be created for a container that has no record yet.
     pub(super) fn record_pending_volume(&self, id: &str, name: &str) -> Result<(), EngineError> {
-        let dir = self.dir(id);
+        let dir = self.container_dir(id);
         let append = || {
             DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
             let mut list =

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use crate::spec::Propagation;
 
 /// Fails with Docker's error message if `source` cannot be mounted with `propagation`.
-pub fn check(source: &Path, propagation: Propagation) -> Result<(), String> {
+pub fn validate(source: &Path, propagation: Propagation) -> Result<(), String> {
     // A missing source is reported when the mounts are resolved.
     let Ok(path) = source.canonicalize() else { return Ok(()) };
     let table = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();

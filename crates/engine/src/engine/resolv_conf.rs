@@ -19,7 +19,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 impl Engine {
     /// Starts a task that updates the files until the engine is closed.
     pub(super) fn watch_resolv_conf(&self) {
-        let (inner, closed) = (Arc::downgrade(&self.inner), self.inner.closed.clone());
+        let (inner, closed) = (Arc::downgrade(&self.inner), self.inner.shutdown.clone());
         tokio::spawn(closed.run_until_cancelled_owned(async move {
             loop {
                 tokio::time::sleep(POLL_INTERVAL).await;
@@ -38,7 +38,7 @@ impl Engine {
         let running =
             self.list().into_iter().filter(|c| c.phase == Phase::Running && uses_host_file(c));
         for container in running {
-            sync_file(Path::new(HOST_PATH), &self.dir(&container.id).join(FILE_NAME))?;
+            sync_file(Path::new(HOST_PATH), &self.container_dir(&container.id).join(FILE_NAME))?;
         }
         Ok(())
     }
@@ -47,13 +47,13 @@ impl Engine {
 /// Copies the host's file unless the container's copy was modified more recently. Writes in place because the file is
 /// bind-mounted.
 fn sync_file(host: &Path, copy: &Path) -> io::Result<()> {
-    let modified = match fs::metadata(copy) {
+    let copy_mtime = match fs::metadata(copy) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         file => file.map(|file| (file.mtime(), file.mtime_nsec()))?,
     };
     // Compare ctimes, because a file restored from a backup or the new target of a symlink can have an old mtime.
     let host_metadata = [fs::metadata(host)?, fs::symlink_metadata(host)?];
-    if host_metadata.iter().any(|file| (file.ctime(), file.ctime_nsec()) > modified) {
+    if host_metadata.iter().any(|file| (file.ctime(), file.ctime_nsec()) > copy_mtime) {
         fs::write(copy, fs::read(host)?)?;
     }
     Ok(())

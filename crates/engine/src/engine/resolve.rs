@@ -96,8 +96,9 @@ pub fn parse_signal(text: &str) -> Result<i32, String> {
     if let Some(offset) = name.strip_prefix("RTMIN") {
         let offset = offset.strip_prefix('+').unwrap_or(offset);
         let number: Option<i32> = if offset.is_empty() { Some(0) } else { offset.parse().ok() };
-        let last = libc::SIGRTMAX() - libc::SIGRTMIN();
-        let number = number.filter(|number| (0..=last).contains(number)).ok_or_else(unknown)?;
+        let max_offset = libc::SIGRTMAX() - libc::SIGRTMIN();
+        let number =
+            number.filter(|number| (0..=max_offset).contains(number)).ok_or_else(unknown)?;
         return Ok(libc::SIGRTMIN() + number);
     }
     let signal: Result<nix::sys::signal::Signal, _> = format!("SIG{name}").parse();
@@ -124,7 +125,7 @@ pub fn validate(spec: &ContainerSpec) -> Result<(), String> {
         }
     }
     if let Some(profile) = &spec.apparmor {
-        crate::apparmor::check(profile)?;
+        crate::apparmor::check_profile(profile)?;
     }
     for limit in &spec.ulimits {
         if ulimit::resource(&limit.name).is_none() {
@@ -142,7 +143,7 @@ pub fn validate(spec: &ContainerSpec) -> Result<(), String> {
             return Err(format!("mount target {target} must be an absolute path"));
         }
         if let MountKind::Bind { source, propagation, recursive, .. } = &mount.kind {
-            propagation::check(source, *propagation)?;
+            propagation::validate(source, *propagation)?;
             if propagation.is_shared() && !recursive {
                 return Err(format!(
                     "non-recursive bind mount on {target} does not support shared propagation"
@@ -167,15 +168,18 @@ pub fn validate(spec: &ContainerSpec) -> Result<(), String> {
 
 /// Returns the container's capabilities. If the host cannot restrict devices, `CAP_MKNOD` is dropped unless the spec
 /// explicitly adds it.
-pub fn capabilities(spec: &ContainerSpec, devices_limited: bool) -> Result<Vec<String>, String> {
+pub fn capabilities(
+    spec: &ContainerSpec,
+    can_restrict_devices: bool,
+) -> Result<Vec<String>, String> {
     if spec.privileged {
         return Ok(profile::available_capabilities());
     }
-    let mut caps = profile::capabilities(&spec.cap_add, &spec.cap_drop)?;
+    let mut caps = profile::resolve_capabilities(&spec.cap_add, &spec.cap_drop)?;
     let grants_mknod = |name: &String| {
         matches!(name.to_ascii_uppercase().as_str(), "MKNOD" | "CAP_MKNOD" | "ALL" | "CAP_ALL")
     };
-    if !devices_limited && !spec.cap_add.iter().any(grants_mknod) {
+    if !can_restrict_devices && !spec.cap_add.iter().any(grants_mknod) {
         caps.retain(|name| name != "CAP_MKNOD");
     }
     Ok(caps)

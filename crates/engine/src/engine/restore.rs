@@ -9,11 +9,11 @@ use tokio::sync::broadcast;
 
 use super::client::{Response, ShimCall, retry_transient, send_request};
 use super::events::{ContainerAction, ContainerEvent, emit};
-use super::{Engine, Entry, blocking};
+use super::{ContainerEntry, Engine, run_blocking};
 use crate::plan::file;
 use crate::shim::write_exit;
 use crate::spec::Owner;
-use crate::state::{Record, now};
+use crate::state::{Record, now_nanos};
 use crate::wire::Request;
 use crate::{EngineError, ExitStatus, Phase, cgroup, removal};
 
@@ -24,12 +24,12 @@ impl Engine {
     pub(super) async fn restore(&self) -> Result<(), EngineError> {
         let root = self.inner.config.root.join("containers");
         let engine = self.clone();
-        let records = blocking(move || {
+        let records = run_blocking(move || {
             let entries = std::fs::read_dir(&root).map_err(EngineError::io("list containers"))?;
-            let record = |entry: std::io::Result<std::fs::DirEntry>| {
+            let load_entry = |entry: std::io::Result<std::fs::DirEntry>| {
                 engine.load_record(&entry.map_err(EngineError::io("list containers"))?.path())
             };
-            entries.filter_map(|entry| record(entry).transpose()).collect::<Result<Vec<_>, _>>()
+            entries.filter_map(|entry| load_entry(entry).transpose()).collect::<Result<Vec<_>, _>>()
         });
         for record in records.await? {
             self.restore_container(record).await;
@@ -56,7 +56,7 @@ impl Engine {
                 // A crash interrupted the creation or removal of this container.
                 self.kill_orphan(id);
                 self.remove_pending_volumes(path);
-                if let Err(error) = removal::remove(path) {
+                if let Err(error) = removal::remove_tree(path) {
                     tracing::warn!(%error, "failed to remove incomplete container {location}");
                 }
                 return Ok(None);
@@ -79,17 +79,17 @@ impl Engine {
 
     /// Kills a container that has no readable record. Blocks until its processes have exited.
     fn kill_orphan(&self, id: &str) {
-        let group = self.cgroup(id);
-        cgroup::kill(&group);
-        if let Err(error) = cgroup::remove(&group) {
-            tracing::warn!(%error, "failed to remove cgroup {group}");
+        let cgroup_path = self.cgroup_path(id);
+        cgroup::kill(&cgroup_path);
+        if let Err(error) = cgroup::remove(&cgroup_path) {
+            tracing::warn!(%error, "failed to remove cgroup {cgroup_path}");
         }
         // A reboot may already have removed the directory.
         let _ = std::fs::remove_dir_all(self.run_dir(id));
     }
 
     async fn restore_container(&self, record: Record) {
-        let (dir, run_dir) = (self.dir(&record.id), self.run_dir(&record.id));
+        let (dir, run_dir) = (self.container_dir(&record.id), self.run_dir(&record.id));
         for name in record.volumes() {
             self.inner.volumes.acquire(name, &record.id);
         }
@@ -107,8 +107,8 @@ impl Engine {
                 None
             }
         };
-        if state.is_none() && is_unfinished(&record, &dir, &run_dir).await {
-            return self.discard(&record.id, &record.name).await;
+        if state.is_none() && was_never_set_up(&record, &dir, &run_dir).await {
+            return self.discard_incomplete(&record.id, &record.name).await;
         }
         let phase = match &state {
             Some(state) if state.started_at.is_some() => Phase::Running,
@@ -122,7 +122,7 @@ impl Engine {
                 Phase::Exited(ExitStatus { node_restarted, ..status })
             }
         };
-        let entry = Arc::new(Entry::new(record, phase.clone()));
+        let entry = Arc::new(ContainerEntry::new(record, phase.clone()));
         if let Some(state) = state {
             let is_paused = cgroup::running::is_frozen(&entry.record().plan.cgroup);
             let mut live = entry.live();
@@ -132,29 +132,29 @@ impl Engine {
             let started = tokio::fs::read_to_string(run_dir.join(file::STARTED)).await;
             entry.live().started_at = started.ok().and_then(|text| text.parse().ok());
         }
-        self.insert(entry.clone());
+        self.register(entry.clone());
         match phase {
             Phase::Exited(_) => {}
             Phase::Created if !entry.is_set_up() => {}
-            Phase::Created => self.watch(entry),
+            Phase::Created => self.spawn_exit_monitor(entry),
             Phase::Running => {
-                self.watch(entry.clone());
+                self.spawn_exit_monitor(entry.clone());
                 self.start_health_checks(&entry);
             }
         }
     }
 
-    pub(super) fn insert(&self, entry: Arc<Entry>) {
+    pub(super) fn register(&self, entry: Arc<ContainerEntry>) {
         let mut table = self.table();
         let (id, name) = (entry.id.clone(), entry.name());
-        table.names.insert(name, id.clone());
+        table.ids_by_name.insert(name, id.clone());
         table.by_id.insert(id, entry);
     }
 
     /// Monitors a live container until it exits or the engine is dropped.
-    pub(super) fn watch(&self, entry: Arc<Entry>) {
-        let (dir, run_dir) = (self.dir(&entry.id), self.run_dir(&entry.id));
-        let (closed, events) = (self.inner.closed.clone(), self.inner.events.clone());
+    pub(super) fn spawn_exit_monitor(&self, entry: Arc<ContainerEntry>) {
+        let (dir, run_dir) = (self.container_dir(&entry.id), self.run_dir(&entry.id));
+        let (closed, events) = (self.inner.shutdown.clone(), self.inner.events.clone());
         tokio::spawn(async move {
             tokio::select! {
                 () = closed.cancelled() => {}
@@ -166,7 +166,7 @@ impl Engine {
 
 /// Returns whether the previous daemon was killed before a shim set up this task container. Such a container never ran
 /// and can be created again.
-async fn is_unfinished(record: &Record, dir: &Path, run_dir: &Path) -> bool {
+async fn was_never_set_up(record: &Record, dir: &Path, run_dir: &Path) -> bool {
     let is_missing =
         async |path: PathBuf| tokio::fs::try_exists(path).await.is_ok_and(|exists| !exists);
     record.spec.owner == Owner::Task
@@ -177,7 +177,7 @@ async fn is_unfinished(record: &Record, dir: &Path, run_dir: &Path) -> bool {
 }
 
 async fn monitor_exit(
-    entry: &Entry,
+    entry: &ContainerEntry,
     dir: PathBuf,
     run_dir: PathBuf,
     events: &broadcast::Sender<ContainerEvent>,
@@ -185,7 +185,7 @@ async fn monitor_exit(
     if let Ok(mut call) = retry_transient(|| ShimCall::open(&run_dir, &Request::Wait)).await {
         tokio::select! {
             // Both a response and a closed connection indicate an exit. The details are in the exit file.
-            _ = call.next() => {}
+            _ = call.next_response() => {}
             () = entry.shim_hung.notified() => call.kill_shim(),
         }
     }
@@ -216,7 +216,7 @@ async fn read_exit_status(dir: PathBuf, run_dir: PathBuf, cgroup: String) -> Exi
     {
         return status;
     }
-    let result = blocking(move || {
+    let result = run_blocking(move || {
         let rebooted = !run_dir.exists();
         cgroup::kill(&cgroup);
         cgroup::remove(&cgroup).map_err(EngineError::io(format!("remove cgroup {cgroup}")))?;
@@ -233,7 +233,7 @@ async fn read_exit_status(dir: PathBuf, run_dir: PathBuf, cgroup: String) -> Exi
 
 /// Returns the status for a container with an unobserved exit.
 fn unknown_exit(reason: String) -> ExitStatus {
-    let (code, finished_at) = (UNKNOWN_EXIT_CODE, now());
+    let (code, finished_at) = (UNKNOWN_EXIT_CODE, now_nanos());
     ExitStatus { code, finished_at, error: Some(reason), ..ExitStatus::default() }
 }
 

@@ -19,7 +19,7 @@ use rustix::mount::{
 };
 
 /// File name of the copy, which appears in the host's process list.
-const NAME: &str = "swarmd-shim";
+const FILE_NAME: &str = "swarmd-shim";
 
 /// Maximum time to wait for other processes to close the copy. Spawning a process takes milliseconds.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -43,10 +43,10 @@ impl ShimBinary {
         let root = fsmount(&tmpfs, FsMountFlags::FSMOUNT_CLOEXEC, attributes)?;
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
         // Restrict the copy to root so that other users in a container cannot read or execute it.
-        let copy = openat(&root, NAME, flags, Mode::RUSR | Mode::XUSR)?;
+        let copy = openat(&root, FILE_NAME, flags, Mode::RUSR | Mode::XUSR)?;
         io::copy(&mut source, &mut File::from(copy))?;
         remount_read_only(&root)?;
-        let file = openat(&root, NAME, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
+        let file = openat(&root, FILE_NAME, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
         Ok(Self { file })
     }
 

@@ -43,14 +43,14 @@ pub struct Spool {
 
 #[derive(Default)]
 struct Queue {
-    memory: VecDeque<Chunk>,
-    bytes: usize,
+    in_memory: VecDeque<Chunk>,
+    memory_bytes: usize,
     /// Chunks that follow the chunks in memory.
-    file: Option<Overflow>,
+    overflow: Option<OverflowFile>,
     is_closed: bool,
 }
 
-struct Overflow {
+struct OverflowFile {
     file: Arc<File>,
     read_offset: u64,
     write_offset: u64,
@@ -78,7 +78,7 @@ impl Spool {
     async fn wait_for_capacity(&self, length: usize) {
         loop {
             let queue = self.queue.lock().await;
-            if queue.file.is_some() || queue.has_capacity(length) {
+            if queue.overflow.is_some() || queue.has_capacity(length) {
                 return;
             }
             drop(queue);
@@ -88,22 +88,22 @@ impl Spool {
 
     async fn try_push(&self, dir: &Path, stream: LogStream, bytes: &Bytes) -> io::Result<()> {
         let mut queue = self.queue.lock().await;
-        if queue.file.is_none() && queue.has_capacity(bytes.len()) {
-            queue.bytes += bytes.len();
-            queue.memory.push_back((stream, bytes.clone()));
+        if queue.overflow.is_none() && queue.has_capacity(bytes.len()) {
+            queue.memory_bytes += bytes.len();
+            queue.in_memory.push_back((stream, bytes.clone()));
             return Ok(());
         }
-        if queue.file.is_none() {
+        if queue.overflow.is_none() {
             let dir = dir.to_owned();
             let file = blocking(move || tempfile::tempfile_in(dir)).await?;
-            queue.file = Some(Overflow {
+            queue.overflow = Some(OverflowFile {
                 file: Arc::new(file),
                 read_offset: 0,
                 write_offset: 0,
                 punched_offset: 0,
             });
         }
-        let Some(overflow) = &mut queue.file else { return Ok(()) };
+        let Some(overflow) = &mut queue.overflow else { return Ok(()) };
         if overflow.write_offset - overflow.read_offset > MAX_BACKLOG {
             return Err(io::Error::other(format!("unread output exceeds {MAX_BACKLOG} bytes")));
         }
@@ -115,7 +115,7 @@ impl Spool {
             (overflow.file.clone(), overflow.write_offset, record.len() as u64);
         let dir = dir.to_owned();
         blocking(move || {
-            swarm_disk::check(&dir, Level::Critical).map_err(io::Error::other)?;
+            swarm_disk::check_space(&dir, Level::Critical).map_err(io::Error::other)?;
             file.write_all_at(&record, offset)
         })
         .await?;
@@ -149,15 +149,15 @@ impl Spool {
 
 impl Queue {
     fn has_capacity(&self, length: usize) -> bool {
-        self.bytes + length <= MAX_MEMORY.max(length)
+        self.memory_bytes + length <= MAX_MEMORY.max(length)
     }
 
     async fn pop(&mut self) -> Option<Chunk> {
-        if let Some(chunk) = self.memory.pop_front() {
-            self.bytes -= chunk.1.len();
+        if let Some(chunk) = self.in_memory.pop_front() {
+            self.memory_bytes -= chunk.1.len();
             return Some(chunk);
         }
-        let overflow = self.file.as_mut()?;
+        let overflow = self.overflow.as_mut()?;
         let (file, offset) = (overflow.file.clone(), overflow.read_offset);
         let read_chunk = blocking(move || {
             let mut header = [0; HEADER_LEN];
@@ -172,9 +172,9 @@ impl Queue {
         overflow.read_offset +=
             chunk.as_ref().map_or(0, |(_, bytes)| (HEADER_LEN + bytes.len()) as u64);
         if overflow.read_offset == overflow.write_offset || chunk.is_err() {
-            self.file = None;
+            self.overflow = None;
         } else if overflow.read_offset - overflow.punched_offset >= PUNCH_HOLE_SIZE {
-            let (file, from, length) = (
+            let (file, start, length) = (
                 overflow.file.clone(),
                 overflow.punched_offset,
                 overflow.read_offset - overflow.punched_offset,
@@ -182,7 +182,7 @@ impl Queue {
             overflow.punched_offset = overflow.read_offset;
             // If the filesystem cannot punch holes, the space is released when the file is closed.
             let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
-            let _ = blocking(move || Ok(fallocate(&*file, flags, from, length)?)).await;
+            let _ = blocking(move || Ok(fallocate(&*file, flags, start, length)?)).await;
         }
         // Chunks that cannot be read from disk are lost.
         chunk.ok()
@@ -207,12 +207,15 @@ mod tests {
             let stream = if n % 2 == 0 { LogStream::Stdout } else { LogStream::Stderr };
             assert!(spool.push(dir.path(), stream, chunk(n)).await);
         }
-        assert!(spool.queue.lock().await.file.is_some());
+        assert!(spool.queue.lock().await.overflow.is_some());
         for n in 0..12 {
             let (stream, bytes) = spool.next().await.unwrap();
             assert_eq!((stream == LogStream::Stderr, bytes), (n % 2 == 1, chunk(n)));
         }
-        assert!(spool.queue.lock().await.file.is_none(), "spool should return to memory buffering");
+        assert!(
+            spool.queue.lock().await.overflow.is_none(),
+            "spool should return to memory buffering"
+        );
         assert!(spool.push(dir.path(), LogStream::Stdout, chunk(99)).await);
         spool.close().await;
         assert_eq!((spool.next().await.unwrap().1, spool.next().await), (chunk(99), None));

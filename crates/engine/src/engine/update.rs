@@ -6,7 +6,7 @@ use super::client::send_request;
 use super::create::save_record;
 use super::events::{ContainerAction, emit};
 use super::lifecycle::{call_error, invalid_state};
-use super::{Engine, Entry, blocking};
+use super::{ContainerEntry, Engine, run_blocking};
 use crate::cgroup::running;
 use crate::spec::Resources;
 use crate::state::Record;
@@ -16,7 +16,7 @@ use crate::{EngineError, Phase};
 impl Engine {
     /// Renames a container.
     pub async fn rename(&self, id: &str, name: &str) -> Result<(), EngineError> {
-        let entry = self.entry(id)?;
+        let entry = self.find_entry(id)?;
         let _guard = entry.op_lock.lock().await;
         let old_name = entry.name();
         self.reserve_name(name, &entry.id)?;
@@ -26,7 +26,7 @@ impl Engine {
             }
         });
         let result = result.await;
-        self.table().names.remove(if result.is_ok() { old_name.as_str() } else { name });
+        self.table().ids_by_name.remove(if result.is_ok() { old_name.as_str() } else { name });
         result?;
         emit(&self.inner.events, &entry, ContainerAction::Rename(old_name));
         Ok(())
@@ -38,7 +38,7 @@ impl Engine {
         id: &str,
         metadata: serde_json::Value,
     ) -> Result<(), EngineError> {
-        let entry = self.entry(id)?;
+        let entry = self.find_entry(id)?;
         let _guard = entry.op_lock.lock().await;
         self.update_record(&entry, |record| record.metadata = metadata).await
     }
@@ -49,13 +49,13 @@ impl Engine {
         id: &str,
         resources: Resources,
     ) -> Result<(), EngineError> {
-        let entry = self.entry(id)?;
+        let entry = self.find_entry(id)?;
         let _guard = entry.op_lock.lock().await;
         if entry.is_set_up() {
-            let mut plan = entry.record().edited_plan();
+            let mut plan = entry.record().plan_with_cdi_edits();
             plan.resources.clone_from(&resources);
             let context = EngineError::io(format!("update resource limits of {}", entry.name()));
-            blocking(move || running::apply_limits(&plan).map_err(context)).await?;
+            run_blocking(move || running::apply_limits(&plan).map_err(context)).await?;
         }
         let change = |record: &mut Record| {
             record.plan.resources.clone_from(&resources);
@@ -69,7 +69,7 @@ impl Engine {
     /// Updates a container's record, first on disk and then in memory.
     async fn update_record(
         &self,
-        entry: &Entry,
+        entry: &ContainerEntry,
         change: impl FnOnce(&mut Record),
     ) -> Result<(), EngineError> {
         let mut record = Record::clone(&entry.record());
@@ -81,45 +81,50 @@ impl Engine {
     }
 
     pub(super) async fn write_record(&self, record: Arc<Record>) -> Result<(), EngineError> {
-        let dir = self.dir(&record.id);
+        let dir = self.container_dir(&record.id);
         let context = EngineError::io(format!("write record of {}", record.name));
-        blocking(move || save_record(&record, &dir).map_err(context)).await
+        run_blocking(move || save_record(&record, &dir).map_err(context)).await
     }
 
     /// Pauses all processes of a running container.
     pub async fn pause(&self, id: &str) -> Result<(), EngineError> {
-        let entry = self.entry(id)?;
+        let entry = self.find_entry(id)?;
         let _guard = entry.op_lock.lock().await;
         if *entry.phase.borrow() != Phase::Running || entry.live().is_paused {
             return Err(invalid_state(&entry, "pause"));
         }
-        self.freeze(&entry, true).await?;
+        self.set_frozen(&entry, true).await?;
         emit(&self.inner.events, &entry, ContainerAction::Pause);
         Ok(())
     }
 
     /// Unpauses a paused container.
     pub async fn unpause(&self, id: &str) -> Result<(), EngineError> {
-        let entry = self.entry(id)?;
+        let entry = self.find_entry(id)?;
         if !entry.live().is_paused {
             return Err(invalid_state(&entry, "unpause"));
         }
-        self.resume(&entry).await
+        self.unpause_if_paused(&entry).await
     }
 
     /// Unpauses the container if it is paused.
-    pub(super) async fn resume(&self, entry: &Entry) -> Result<(), EngineError> {
+    pub(super) async fn unpause_if_paused(
+        &self,
+        entry: &ContainerEntry,
+    ) -> Result<(), EngineError> {
         if entry.live().is_paused {
-            self.freeze(entry, false).await?;
+            self.set_frozen(entry, false).await?;
             emit(&self.inner.events, entry, ContainerAction::Unpause);
         }
         Ok(())
     }
 
-    async fn freeze(&self, entry: &Entry, is_frozen: bool) -> Result<(), EngineError> {
-        let (group, context) = (entry.record().plan.cgroup.clone(), "freeze or thaw container");
-        let freeze = move || running::freeze(&group, is_frozen).map_err(EngineError::io(context));
-        blocking(freeze).await?;
+    async fn set_frozen(&self, entry: &ContainerEntry, is_frozen: bool) -> Result<(), EngineError> {
+        let (cgroup_path, context) =
+            (entry.record().plan.cgroup.clone(), "freeze or thaw container");
+        let freeze =
+            move || running::set_frozen(&cgroup_path, is_frozen).map_err(EngineError::io(context));
+        run_blocking(freeze).await?;
         entry.live().is_paused = is_frozen;
         Ok(())
     }

@@ -4,21 +4,21 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use std::{fs, io};
 
-use super::{Engine, blocking};
+use super::{Engine, run_blocking};
 use crate::cgroup::usage::{self, Usage};
-use crate::disk_usage::{dir_size, scan_permit};
+use crate::disk_usage::{acquire_scan_permit, dir_size};
 use crate::{ContainerState, EngineError, NetworkMode};
 
 /// Traffic counters of a network interface.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Traffic {
-    pub received: Counters,
-    pub sent: Counters,
+    pub received: TrafficCounters,
+    pub sent: TrafficCounters,
 }
 
 /// Traffic counters for one direction.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Counters {
+pub struct TrafficCounters {
     pub bytes: u64,
     pub packets: u64,
     pub errors: u64,
@@ -33,9 +33,9 @@ pub struct Sample {
     /// Working set in bytes, excluding reclaimable memory.
     pub memory: u64,
     /// Bytes received on the container's own network interfaces.
-    pub received: u64,
+    pub received_bytes: u64,
     /// Bytes sent on the container's own network interfaces.
-    pub sent: u64,
+    pub sent_bytes: u64,
 }
 
 /// Process flag that is set once a process starts exiting (`include/linux/sched.h`).
@@ -44,35 +44,39 @@ const PF_EXITING: u32 = 0x4;
 impl Engine {
     /// Returns the container's current resource usage.
     pub async fn usage(&self, id: &str) -> Result<Usage, EngineError> {
-        let group = self.entry(id)?.record().plan.cgroup.clone();
-        blocking(move || Ok(usage::usage(&group))).await
+        let cgroup_path = self.find_entry(id)?.record().plan.cgroup.clone();
+        run_blocking(move || Ok(usage::usage(&cgroup_path))).await
     }
 
     /// Samples the containers, in order. Designed for batches of hundreds of containers.
-    pub async fn samples(&self, containers: &[ContainerState]) -> Result<Vec<Sample>, EngineError> {
-        let source = |container: &ContainerState| {
+    pub async fn sample_usage(
+        &self,
+        containers: &[ContainerState],
+    ) -> Result<Vec<Sample>, EngineError> {
+        let cgroup_and_pid = |container: &ContainerState| {
             let plan = container.plan();
             // Host interfaces are not attributed to a container.
             let has_netns = !matches!(plan.network, NetworkMode::Host);
             (plan.cgroup.clone(), container.pid.filter(|_| has_netns))
         };
-        let sources: Vec<_> = containers.iter().map(source).collect();
-        blocking(move || {
-            let basics = usage::basic_usage(sources.iter().map(|(cgroup, _)| cgroup.as_str()));
+        let sources: Vec<_> = containers.iter().map(cgroup_and_pid).collect();
+        run_blocking(move || {
+            let usages = usage::basic_usage(sources.iter().map(|(cgroup, _)| cgroup.as_str()));
             let sample = |((_, pid), basics): (&(_, Option<i32>), usage::BasicUsage)| {
-                let (received, sent) = pid.map_or((0, 0), |pid| total_bytes(&read_traffic(pid)));
-                Sample { cpu: basics.cpu, memory: basics.memory, received, sent }
+                let (received_bytes, sent_bytes) =
+                    pid.map_or((0, 0), |pid| total_bytes(&read_traffic(pid)));
+                Sample { cpu: basics.cpu, memory: basics.memory, received_bytes, sent_bytes }
             };
-            Ok(sources.iter().zip(basics).map(sample).collect())
+            Ok(sources.iter().zip(usages).map(sample).collect())
         })
         .await
     }
 
     /// Returns the disk usage of the container's writable layer in bytes, excluding volumes.
     pub async fn writable_layer_size(&self, id: &str) -> Result<u64, EngineError> {
-        let upper = self.entry(id)?.record().plan.dir.join("upper");
-        let permit = scan_permit().await;
-        blocking(move || {
+        let upper = self.find_entry(id)?.record().plan.dir.join("upper");
+        let permit = acquire_scan_permit().await;
+        run_blocking(move || {
             // The walk continues if the client disconnects, so it must own the permit.
             let _permit = permit;
             dir_size(&upper).map_err(EngineError::io("measure container disk usage"))
@@ -82,8 +86,8 @@ impl Engine {
 
     /// Returns the host PIDs of a container's processes.
     pub async fn processes(&self, id: &str) -> Result<Vec<i32>, EngineError> {
-        let group = self.entry(id)?.record().plan.cgroup.clone();
-        blocking(move || Ok(usage::processes(&group))).await
+        let cgroup_path = self.find_entry(id)?.record().plan.cgroup.clone();
+        run_blocking(move || Ok(usage::processes(&cgroup_path))).await
     }
 
     /// Returns the container that a host process belongs to, based on its cgroups, which it cannot leave. Fails if the
@@ -103,8 +107,8 @@ impl Engine {
 
     /// Returns the container's traffic counters by interface name. Empty if the container is not running.
     pub async fn traffic(&self, id: &str) -> Result<BTreeMap<String, Traffic>, EngineError> {
-        let Some(pid) = self.entry(id)?.live().pid else { return Ok(BTreeMap::new()) };
-        blocking(move || Ok(read_traffic(pid))).await
+        let Some(pid) = self.find_entry(id)?.live().pid else { return Ok(BTreeMap::new()) };
+        run_blocking(move || Ok(read_traffic(pid))).await
     }
 }
 
@@ -138,7 +142,7 @@ fn parse_interface(line: &str) -> Option<(String, Traffic)> {
     let (received, sent) = numbers.split_at_checked(8)?;
     let counters = |values: &[u64]| {
         let [bytes, packets, errors, dropped, ..] = *values else { return None };
-        Some(Counters { bytes, packets, errors, dropped })
+        Some(TrafficCounters { bytes, packets, errors, dropped })
     };
     let traffic = Traffic { received: counters(received)?, sent: counters(sent)? };
     Some((name.trim().to_owned(), traffic))

@@ -7,7 +7,7 @@ use crate::{EngineError, ExitStatus, Phase};
 
 /// Condition to wait for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Condition {
+pub enum WaitCondition {
     /// The container is not running, including if it was never started.
     NotRunning,
     /// The container's next exit.
@@ -22,16 +22,16 @@ impl Engine {
     pub fn wait_for(
         &self,
         id: &str,
-        condition: Condition,
+        condition: WaitCondition,
     ) -> Result<impl Future<Output = ExitStatus> + Send + use<>, EngineError> {
-        let entry = self.entry(id)?;
+        let entry = self.find_entry(id)?;
         let (mut phase, mut last_exit) = (entry.phase.subscribe(), entry.last_exit.subscribe());
         let mut removed = entry.removed.subscribe();
         Ok(async move {
             // A dropped sender also indicates that the container was removed.
             let removal = async { drop(removed.wait_for(|removed| *removed).await) };
             match condition {
-                Condition::NotRunning => {
+                WaitCondition::NotRunning => {
                     // `phase` is updated before `last_exit`.
                     if let Ok(phase) = phase.wait_for(|phase| *phase != Phase::Running).await
                         && let Phase::Exited(status) = &*phase
@@ -39,11 +39,11 @@ impl Engine {
                         return status.clone();
                     }
                 }
-                Condition::NextExit => tokio::select! {
+                WaitCondition::NextExit => tokio::select! {
                     _ = last_exit.changed() => {}
                     () = removal => {}
                 },
-                Condition::Removed => removal.await,
+                WaitCondition::Removed => removal.await,
             }
             last_status(&entry.last_exit)
         })

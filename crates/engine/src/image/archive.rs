@@ -39,7 +39,7 @@ const MAX_LINK_HOPS: usize = 8;
 /// documents. Real archives need a few megabytes.
 const MAX_DOCUMENT_BYTES: u64 = 256 << 20;
 /// Top-level documents that are held in memory and parsed.
-const DOCUMENTS: [&str; 3] = ["manifest.json", "index.json", "oci-layout"];
+const TOP_LEVEL_DOCUMENTS: [&str; 3] = ["manifest.json", "index.json", "oci-layout"];
 
 /// A tag loaded from an archive. An untagged image also has one entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,11 +61,11 @@ impl ImageStore {
     async fn load_archive(
         &self,
         archive: impl Read + Send + 'static,
-        with_names: bool,
+        keep_tags: bool,
     ) -> Result<Vec<LoadedImage>> {
         let inner = self.inner.clone();
-        let contents = super::blocking(move || ArchiveContents::read(&inner, archive)).await?;
-        self.with_catalog_lock(move |inner| contents.load(inner, with_names)).await
+        let contents = super::run_blocking(move || ArchiveContents::read(&inner, archive)).await?;
+        self.with_catalog_lock(move |inner| contents.load(inner, keep_tags)).await
     }
 
     /// Like [`Self::load`], for an asynchronous stream. Unless `with_names` is set, the tags in the archive are ignored
@@ -73,9 +73,9 @@ impl ImageStore {
     pub async fn load_stream(
         &self,
         archive: impl AsyncRead + Send + Unpin + 'static,
-        with_names: bool,
+        keep_tags: bool,
     ) -> Result<Vec<LoadedImage>> {
-        self.load_archive(SyncIoBridge::new(archive), with_names).await
+        self.load_archive(SyncIoBridge::new(archive), keep_tags).await
     }
 }
 
@@ -89,7 +89,7 @@ struct ArchiveContents {
 
 impl ArchiveContents {
     fn read(inner: &Inner, archive: impl Read) -> Result<Self> {
-        let malformed = |e| entries::malformed("image archive", &e);
+        let malformed = |e| entries::malformed_error("image archive", &e);
         let decompressed = compression::decompress_any(archive).map_err(malformed)?;
         let (mut contents, mut count) = (Self::default(), 0);
         entries::for_each(decompressed, "image archive", |entry| {
@@ -98,7 +98,7 @@ impl ArchiveContents {
                 let subject = "the number of files in the image archive".to_owned();
                 return Err(ImageError::LimitExceeded { subject, limit: MAX_FILES as u64 });
             }
-            let name = normalize(&entry_name(&entry.path_bytes())?);
+            let name = normalize_name(&entry_name(&entry.path_bytes())?);
             let target = entry.link_name_bytes().map(|target| entry_name(&target)).transpose()?;
             match entry.header().entry_type() {
                 EntryType::Regular | EntryType::Continuous => {
@@ -107,10 +107,10 @@ impl ArchiveContents {
                 EntryType::Symlink => {
                     let dir = name.rsplit_once('/').map_or("", |(dir, _)| dir);
                     let target = format!("{dir}/{}", target.unwrap_or_default());
-                    contents.links.insert(name, normalize(&target));
+                    contents.links.insert(name, normalize_name(&target));
                 }
                 EntryType::Link => {
-                    contents.links.insert(name, normalize(&target.unwrap_or_default()));
+                    contents.links.insert(name, normalize_name(&target.unwrap_or_default()));
                 }
                 _ => {}
             }
@@ -121,7 +121,7 @@ impl ArchiveContents {
 
     fn add_file(&mut self, inner: &Inner, name: String, content: &mut impl Read) -> Result<()> {
         let subject = format!("\"{}\" in the image archive", excerpt(&name));
-        if DOCUMENTS.contains(&name.as_str()) {
+        if TOP_LEVEL_DOCUMENTS.contains(&name.as_str()) {
             let mut bytes = Vec::new();
             content
                 .take(MAX_JSON_SIZE + 1)
@@ -139,11 +139,11 @@ impl ArchiveContents {
     }
 
     /// The caller must hold the store's `catalog_lock`.
-    fn load(mut self, inner: &Inner, with_names: bool) -> Result<Vec<LoadedImage>> {
+    fn load(mut self, inner: &Inner, keep_tags: bool) -> Result<Vec<LoadedImage>> {
         let images = if self.documents.contains_key("index.json") {
-            layout::images(&mut self, inner)?
+            layout::store_images(&mut self, inner)?
         } else if self.documents.contains_key("manifest.json") {
-            docker::images(&mut self, inner)?
+            docker::store_images(&mut self, inner)?
         } else {
             return Err(ImageError::Invalid(
                 "the archive contains neither manifest.json nor index.json; use import instead \
@@ -153,9 +153,9 @@ impl ArchiveContents {
         };
         let mut loaded = Vec::new();
         for (digest, names) in images {
-            let names = if with_names { names } else { Names::default() };
+            let names = if keep_tags { names } else { Names::default() };
             check_count("the number of tags of an image", names.tags.len())?;
-            let image = inner.record(&digest, &names)?;
+            let image = inner.register_image(&digest, &names)?;
             let to_loaded = |reference| LoadedImage {
                 reference,
                 digest: image.digest.clone(),
@@ -171,13 +171,13 @@ impl ArchiveContents {
     }
 
     /// Parses a document, which must be in the archive.
-    fn document<T: for<'de> serde::Deserialize<'de>>(&self, name: &str) -> Result<T> {
+    fn parse_document<T: for<'de> serde::Deserialize<'de>>(&self, name: &str) -> Result<T> {
         parse_json(self.documents.get(name).map(Vec::as_slice).unwrap_or_default(), name)
     }
 
     /// Resolves links from `name` to the name of a regular file.
     fn resolve_links(&self, name: &str) -> Result<String> {
-        let mut name = normalize(name);
+        let mut name = normalize_name(name);
         for _ in 0..MAX_LINK_HOPS {
             match self.links.get(&name) {
                 Some(target) => name.clone_from(target),
@@ -206,18 +206,18 @@ impl ArchiveContents {
 /// Reads documents from the blob store, up to a total size limit.
 struct DocumentReader<'a> {
     inner: &'a Inner,
-    remaining: u64,
+    remaining_bytes: u64,
 }
 
 impl<'a> DocumentReader<'a> {
     fn new(inner: &'a Inner) -> Self {
-        Self { inner, remaining: MAX_DOCUMENT_BYTES }
+        Self { inner, remaining_bytes: MAX_DOCUMENT_BYTES }
     }
 
     fn read(&mut self, digest: &str) -> Result<Vec<u8>> {
         let bytes = self.inner.blobs.read_json(digest)?;
-        let remaining = self.remaining.checked_sub(bytes.len() as u64);
-        self.remaining = remaining.ok_or_else(|| {
+        let remaining_bytes = self.remaining_bytes.checked_sub(bytes.len() as u64);
+        self.remaining_bytes = remaining_bytes.ok_or_else(|| {
             let subject = "the total size of the documents in the image archive".to_owned();
             ImageError::LimitExceeded { subject, limit: MAX_DOCUMENT_BYTES }
         })?;
@@ -250,7 +250,7 @@ fn check_layers(
             Some(cached) => cached.clone(),
             None => inspect_layer(inner, digest)?,
         };
-        super::blobs::verify(&format!("the uncompressed layer {digest}"), diff_id, &actual)?;
+        super::blobs::verify_digest(&format!("the uncompressed layer {digest}"), diff_id, &actual)?;
         layer_cache.insert(digest.clone(), (actual, compression));
         compressions.push(compression);
     }
@@ -284,7 +284,7 @@ fn check_count(subject: &str, count: usize) -> Result<()> {
 }
 
 /// Removes `.`, `..` and repeated slashes from a name. The result is only used as a map key, never as a filesystem path.
-fn normalize(name: &str) -> String {
+fn normalize_name(name: &str) -> String {
     let mut parts: Vec<&str> = Vec::new();
     for part in name.split('/') {
         match part {
@@ -307,13 +307,13 @@ type NamedManifest = (String, Names);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::image::tests::fixture::store;
+    use crate::image::tests::fixture::temp_store;
 
     #[tokio::test]
     async fn limits_total_size_of_documents_read() {
-        let (_dir, store) = store().await;
+        let (_dir, store) = temp_store().await;
         let (digest, _) = store.inner.blobs.put_bytes(&[b' '; 1000]).unwrap();
-        let mut reader = DocumentReader { inner: &store.inner, remaining: 2500 };
+        let mut reader = DocumentReader { inner: &store.inner, remaining_bytes: 2500 };
         let errors: Vec<_> = (0..1000).filter_map(|_| reader.read(&digest).err()).collect();
         assert_eq!(errors.len(), 998);
         assert!(

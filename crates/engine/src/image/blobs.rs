@@ -24,7 +24,7 @@ const CHUNK_SIZE: usize = 256 * 1024;
 #[derive(Clone, Debug)]
 pub(super) struct Blobs {
     dir: PathBuf,
-    tmp: PathBuf,
+    staging_dir: PathBuf,
 }
 
 /// A blob that is written and hashed but not yet committed. The file is deleted on drop.
@@ -37,8 +37,8 @@ pub(super) struct StagedBlob {
 
 impl Blobs {
     pub(super) fn open(root: &Path) -> Result<Self> {
-        let blobs = Self { dir: root.join("blobs/sha256"), tmp: root.join("tmp") };
-        for dir in [&blobs.dir, &blobs.tmp] {
+        let blobs = Self { dir: root.join("blobs/sha256"), staging_dir: root.join("tmp") };
+        for dir in [&blobs.dir, &blobs.staging_dir] {
             create_private_dir(dir)?;
         }
         Ok(blobs)
@@ -79,7 +79,7 @@ impl Blobs {
         file.take(MAX_JSON_SIZE)
             .read_to_end(&mut bytes)
             .context(|| format!("read blob {digest}"))?;
-        verify(&format!("blob {digest}"), digest, &digest::from_bytes(&bytes))?;
+        verify_digest(&format!("blob {digest}"), digest, &digest::from_bytes(&bytes))?;
         Ok(bytes)
     }
 
@@ -98,7 +98,7 @@ impl Blobs {
 
     /// Writes a stream to a temporary file while computing its digest.
     pub(super) fn stage(&self, mut reader: impl Read, subject: &str) -> Result<StagedBlob> {
-        let mut space = SpaceCheck::new(&self.tmp);
+        let mut space_check = SpaceCheck::new(&self.staging_dir);
         let mut file = self.temp_file()?;
         let mut hasher = Hasher::new();
         let mut size = 0;
@@ -117,7 +117,7 @@ impl Blobs {
                     limit: MAX_BLOB_SIZE,
                 });
             }
-            space.before_write(n as u64)?;
+            space_check.before_write(n as u64)?;
             hasher.update(&chunk[..n]);
             file.write_all(&chunk[..n]).context(|| format!("store {subject}"))?;
         }
@@ -142,7 +142,11 @@ impl Blobs {
     pub(super) fn put(&self, expected: &str, reader: impl Read) -> Result<()> {
         digest::hex_part(expected)?;
         let staged = self.stage(reader, &format!("blob {expected}"))?;
-        verify(&format!("the content received as blob {expected}"), expected, &staged.digest)?;
+        verify_digest(
+            &format!("the content received as blob {expected}"),
+            expected,
+            &staged.digest,
+        )?;
         self.commit(staged).map(drop)
     }
 
@@ -162,7 +166,7 @@ impl Blobs {
     }
 
     /// Returns the digests of all blobs that are small enough to be a manifest.
-    pub(super) fn list_small(&self) -> Result<Vec<String>> {
+    pub(super) fn list_manifest_candidates(&self) -> Result<Vec<String>> {
         let context = || format!("list {}", self.dir.display());
         let mut digests = Vec::new();
         for entry in fs::read_dir(&self.dir).context(context)? {
@@ -177,20 +181,21 @@ impl Blobs {
     }
 
     /// Returns the digests of all blobs written before `deadline`.
-    pub(super) fn older_than(&self, deadline: std::time::SystemTime) -> Result<Vec<String>> {
-        let old = older_than(&self.dir, deadline)?;
+    pub(super) fn older_than(&self, cutoff: std::time::SystemTime) -> Result<Vec<String>> {
+        let old = files_older_than(&self.dir, cutoff)?;
         let names = old.iter().filter_map(|path| path.file_name()?.to_str());
         Ok(names.map(|name| format!("sha256:{name}")).collect())
     }
 
     /// Creates an empty file on the store's filesystem that is removed on drop.
     pub(super) fn temp_file(&self) -> Result<NamedTempFile> {
-        NamedTempFile::new_in(&self.tmp).context(|| "create a temporary image file".to_owned())
+        NamedTempFile::new_in(&self.staging_dir)
+            .context(|| "create a temporary image file".to_owned())
     }
 }
 
 /// Returns the files in `dir` that were last modified before `deadline`. Empty if the directory does not exist.
-pub(super) fn older_than(dir: &Path, deadline: std::time::SystemTime) -> Result<Vec<PathBuf>> {
+pub(super) fn files_older_than(dir: &Path, cutoff: std::time::SystemTime) -> Result<Vec<PathBuf>> {
     let context = || format!("list {}", dir.display());
     let entries = match fs::read_dir(dir) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -199,7 +204,7 @@ pub(super) fn older_than(dir: &Path, deadline: std::time::SystemTime) -> Result<
     let mut old = Vec::new();
     for entry in entries {
         let entry = entry.context(context)?;
-        if entry.metadata().and_then(|meta| meta.modified()).context(context)? < deadline {
+        if entry.metadata().and_then(|meta| meta.modified()).context(context)? < cutoff {
             old.push(entry.path());
         }
     }
@@ -207,7 +212,7 @@ pub(super) fn older_than(dir: &Path, deadline: std::time::SystemTime) -> Result<
 }
 
 /// Fails if the digests differ.
-pub(super) fn verify(subject: &str, expected: &str, actual: &str) -> Result<()> {
+pub(super) fn verify_digest(subject: &str, expected: &str, actual: &str) -> Result<()> {
     if expected == actual {
         return Ok(());
     }

@@ -83,10 +83,10 @@ impl BuildCache {
 
 impl ImageStore {
     /// Returns the cached step for `key` if its layers still exist. `now` is in seconds since the Unix epoch.
-    pub async fn cached_step(&self, key: &str, now: u64) -> Result<Option<CachedStep>> {
+    pub async fn find_cached_step(&self, key: &str, now: u64) -> Result<Option<CachedStep>> {
         let key = key.to_owned();
         self.with_inner(move |inner| {
-            let mut entries = inner.steps.entries.lock();
+            let mut entries = inner.build_cache.entries.lock();
             let Some(step) = entries.get_mut(&key) else { return Ok(None) };
             if !step.layers.iter().all(|layer| inner.blobs.has(&layer.digest)) {
                 entries.remove(&key);
@@ -100,11 +100,11 @@ impl ImageStore {
     }
 
     /// Adds a step to the cache, evicting the least recently used steps if the cache is full.
-    pub async fn cache_step(&self, step: CachedStep) -> Result<()> {
+    pub async fn add_cached_step(&self, step: CachedStep) -> Result<()> {
         self.with_catalog_lock(move |inner| {
             let mut removed = Vec::new();
             {
-                let mut entries = inner.steps.entries.lock();
+                let mut entries = inner.build_cache.entries.lock();
                 entries.insert(step.key.clone(), step);
                 while entries.len() > MAX_STEPS {
                     let oldest = entries.values().min_by_key(|step| step.used_at);
@@ -112,7 +112,7 @@ impl ImageStore {
                     removed.extend(entries.remove(&key));
                 }
             }
-            inner.steps.save()?;
+            inner.build_cache.save()?;
             inner.remove_layers(&removed).map(drop)
         })
         .await
@@ -120,7 +120,7 @@ impl ImageStore {
 
     /// Returns all cached steps, sorted by key.
     pub fn cached_steps(&self) -> Vec<CachedStep> {
-        self.inner.steps.entries.lock().values().cloned().collect()
+        self.inner.build_cache.entries.lock().values().cloned().collect()
     }
 
     /// Removes the steps that match `filter`, along with their unreferenced layers. Returns the removed keys and the
@@ -131,7 +131,7 @@ impl ImageStore {
     ) -> Result<(Vec<String>, u64)> {
         self.with_catalog_lock(move |inner| {
             let removed: Vec<CachedStep> = {
-                let mut entries = inner.steps.entries.lock();
+                let mut entries = inner.build_cache.entries.lock();
                 let keys: Vec<String> =
                     entries.values().filter(|step| filter(step)).map(|s| s.key.clone()).collect();
                 keys.iter().filter_map(|key| entries.remove(key)).collect()
@@ -139,7 +139,7 @@ impl ImageStore {
             if removed.is_empty() {
                 return Ok((Vec::new(), 0));
             }
-            inner.steps.save()?;
+            inner.build_cache.save()?;
             let freed = inner.remove_layers(&removed)?;
             Ok((removed.into_iter().map(|step| step.key).collect(), freed))
         })
@@ -153,13 +153,14 @@ impl Inner {
         if steps.is_empty() {
             return Ok(0);
         }
-        let (blobs, chains) = self.referenced_content(&self.catalog.records());
+        let (referenced_blobs, referenced_chain_ids) =
+            self.referenced_content(&self.catalog.records());
         let mut freed = 0;
         for layer in steps.iter().flat_map(|step| &step.layers) {
-            if !chains.contains(&layer.chain_id) {
+            if !referenced_chain_ids.contains(&layer.chain_id) {
                 self.layers.remove(&layer.chain_id)?;
             }
-            if !blobs.contains(&layer.digest) && self.blobs.has(&layer.digest) {
+            if !referenced_blobs.contains(&layer.digest) && self.blobs.has(&layer.digest) {
                 self.blobs.remove(&layer.digest)?;
                 freed += layer.size;
             }

@@ -19,11 +19,11 @@ use super::reference::Reference;
 
 /// Minimum length of an ID prefix that can select an untagged image supplied by an operator. Without this limit, an
 /// operator could brute-force an ID that starts with an image name such as `db`.
-const MIN_UNTRUSTED_PREFIX: usize = 12;
+const MIN_UNTRUSTED_PREFIX_LEN: usize = 12;
 
 /// Catalog entry for an image.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Record {
+pub(super) struct ImageRecord {
     /// Manifest digest.
     pub digest: String,
     /// Config digest.
@@ -41,7 +41,7 @@ pub(super) struct Record {
     pub stacks: BTreeSet<String>,
 }
 
-impl Record {
+impl ImageRecord {
     /// Returns the digests from the `name@digest` references, which may identify indexes.
     pub(super) fn pinned_digests(&self) -> impl Iterator<Item = &str> {
         self.digests.iter().filter_map(|name| name.split_once('@')).map(|(_, digest)| digest)
@@ -66,7 +66,7 @@ pub(super) fn repository(name: &str) -> &str {
 /// Catalog snapshot. Immutable once published.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Records {
-    pub images: Vec<Record>,
+    pub images: Vec<ImageRecord>,
     /// Maps each multi-platform `name:tag` to its index digest. The image for the host platform carries the same tag.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub lists: BTreeMap<String, String>,
@@ -74,35 +74,35 @@ pub(super) struct Records {
 
 impl Records {
     /// Finds an image by name, `name@digest`, digest, ID or ID prefix.
-    pub(super) fn find(&self, name: &str) -> Result<&Record> {
+    pub(super) fn find(&self, name: &str) -> Result<&ImageRecord> {
         let not_found = || ImageError::NotFound(name.to_owned());
         if name.starts_with("sha256:") {
             let exact = self.images.iter().find(|image| image.id == name || image.has_digest(name));
-            return exact.map_or_else(|| self.find_prefix(name), Ok);
+            return exact.map_or_else(|| self.find_by_id_prefix(name), Ok);
         }
         match Reference::parse(name) {
             Ok(Reference { digest: Some(digest), .. }) => {
                 self.images.iter().find(|image| image.has_digest(&digest)).ok_or_else(not_found)
             }
-            Ok(reference) => match self.find_tag(&reference.familiar()) {
+            Ok(reference) => match self.find_by_tag(&reference.familiar()) {
                 Some(image) => Ok(image),
-                None => self.find_prefix(name),
+                None => self.find_by_id_prefix(name),
             },
             Err(error) => Err(error),
         }
     }
 
     /// Finds the image tagged with the familiar `name:tag`.
-    pub(super) fn find_tag(&self, familiar: &str) -> Option<&Record> {
+    pub(super) fn find_by_tag(&self, familiar: &str) -> Option<&ImageRecord> {
         self.images.iter().find(|image| image.tags.contains(familiar))
     }
 
-    fn find_prefix(&self, name: &str) -> Result<&Record> {
+    fn find_by_id_prefix(&self, name: &str) -> Result<&ImageRecord> {
         let prefix = name.strip_prefix("sha256:").unwrap_or(name);
         let has_prefix =
             |digest: &str| digest::hex_part(digest).is_ok_and(|hex| hex.starts_with(prefix));
-        let is_short = name.len() < MIN_UNTRUSTED_PREFIX && prefix == name;
-        let is_match = |image: &&Record| {
+        let is_short = name.len() < MIN_UNTRUSTED_PREFIX_LEN && prefix == name;
+        let is_match = |image: &&ImageRecord| {
             let is_untrusted = image.tags.is_empty() && !image.stacks.is_empty();
             !(is_short && is_untrusted) && (has_prefix(&image.id) || has_prefix(&image.digest))
         };
@@ -122,7 +122,7 @@ impl Records {
 
     /// Adds an image or merges its names into an existing record, moving tags from other images as needed. Returns the
     /// merged record.
-    pub(super) fn add(&mut self, mut record: Record) -> &Record {
+    pub(super) fn add(&mut self, mut record: ImageRecord) -> &ImageRecord {
         for image in &mut self.images {
             let moved =
                 image.tags.intersection(&record.tags).filter(|_| image.digest != record.digest);
@@ -199,12 +199,12 @@ fn quarantine(path: &Path, error: &ImageError) -> Result<Records> {
 mod tests {
     use super::*;
 
-    fn record(seed: &str, tags: &[&str]) -> Record {
-        Record {
+    fn record(seed: &str, tags: &[&str]) -> ImageRecord {
+        ImageRecord {
             digest: digest::from_bytes(format!("m{seed}").as_bytes()),
             id: digest::from_bytes(format!("c{seed}").as_bytes()),
             tags: tags.iter().map(|tag| (*tag).to_owned()).collect(),
-            ..Record::default()
+            ..ImageRecord::default()
         }
     }
 
@@ -212,7 +212,11 @@ mod tests {
     fn operator_image_does_not_match_short_prefix() {
         let id = format!("sha256:db{}", "0".repeat(62));
         let mut records = Records::default();
-        records.add(Record { id: id.clone(), stacks: ["shop".into()].into(), ..record("1", &[]) });
+        records.add(ImageRecord {
+            id: id.clone(),
+            stacks: ["shop".into()].into(),
+            ..record("1", &[])
+        });
         assert!(matches!(records.find("db"), Err(ImageError::NotFound(_))));
         // A config digest must not be accepted as a manifest digest.
         assert!(matches!(records.find(&format!("app@{id}")), Err(ImageError::NotFound(_))));

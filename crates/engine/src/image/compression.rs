@@ -4,7 +4,7 @@
 
 use std::io::{self, BufRead, BufReader, Read};
 
-use super::manifest::{LAYER, LAYER_GZIP, LAYER_ZSTD};
+use super::manifest::{LAYER_GZIP, LAYER_TAR, LAYER_ZSTD};
 
 /// Read buffer size in bytes.
 const BUFFER_SIZE: usize = 128 * 1024;
@@ -28,7 +28,7 @@ impl Compression {
     /// Returns the OCI layer media type for this format.
     pub(super) fn layer_media_type(self) -> &'static str {
         match self {
-            Self::None => LAYER,
+            Self::None => LAYER_TAR,
             Self::Gzip => LAYER_GZIP,
             Self::Zstd => LAYER_ZSTD,
         }

@@ -116,7 +116,7 @@ impl ConfigFile {
         for diff_id in &config.rootfs.diff_ids {
             digest::hex_part(diff_id)?;
         }
-        limits::check(&config.config)?;
+        limits::check_config(&config.config)?;
         limits::check_platform(&config)?;
         Ok(config)
     }

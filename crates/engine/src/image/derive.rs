@@ -7,7 +7,7 @@ use std::thread;
 use super::blobs::StagedBlob;
 use super::config::{ConfigFile, History};
 use super::error::{ImageError, IoContext, Result};
-use super::manifest::{Descriptor, Image, LAYER};
+use super::manifest::{Descriptor, Image, LAYER_TAR};
 use super::new_image::NewImage;
 use super::{ImageStore, Inner};
 
@@ -18,12 +18,12 @@ const EMPTY_ARCHIVE_SIZE: u64 = 1024;
 /// sparse file.
 struct CancellableReader {
     reader: PipeReader,
-    alive: Weak<()>,
+    cancel_guard: Weak<()>,
 }
 
 impl Read for CancellableReader {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        match self.alive.strong_count() {
+        match self.cancel_guard.strong_count() {
             0 => Err(io::Error::other("operation canceled")),
             _ => self.reader.read(buf),
         }
@@ -36,14 +36,16 @@ impl ImageStore {
     pub async fn derive(
         &self,
         parent: &Image,
-        new: NewImage,
+        new_image: NewImage,
         created_by: String,
-        write: impl FnOnce(PipeWriter) -> io::Result<()> + Send + 'static,
+        write_layer: impl FnOnce(PipeWriter) -> io::Result<()> + Send + 'static,
     ) -> Result<Image> {
-        let names = new.names()?;
+        let names = new_image.names()?;
         let (inner, parent) = (self.inner.clone(), parent.clone());
-        let digest = super::blocking(move || inner.derive(&parent, new, created_by, write)).await?;
-        self.with_catalog_lock(move |inner| inner.record(&digest, &names)).await
+        let digest =
+            super::run_blocking(move || inner.derive(&parent, new_image, created_by, write_layer))
+                .await?;
+        self.with_catalog_lock(move |inner| inner.register_image(&digest, &names)).await
     }
 }
 
@@ -52,43 +54,44 @@ impl Inner {
     fn derive(
         &self,
         parent: &Image,
-        new: NewImage,
+        new_image: NewImage,
         created_by: String,
-        write: impl FnOnce(PipeWriter) -> io::Result<()> + Send,
+        write_layer: impl FnOnce(PipeWriter) -> io::Result<()> + Send,
     ) -> Result<String> {
-        let mut layers = self.manifest(&parent.digest)?.layers;
+        let mut layers = self.read_manifest(&parent.digest)?.layers;
         let mut config = ConfigFile::parse(&self.blobs.read_json(&parent.id)?)?;
         let guard = Arc::new(());
-        let staged = self.stage_layer(write, Arc::downgrade(&guard))?;
+        let staged = self.stage_layer(write_layer, Arc::downgrade(&guard))?;
         let empty_layer = staged.is_none();
         if let Some(staged) = staged {
             let (digest, size) = self.blobs.commit(staged)?;
             config.rootfs.diff_ids.push(digest.clone());
-            layers.push(Descriptor::new(LAYER, digest, size));
+            layers.push(Descriptor::new(LAYER_TAR, digest, size));
         }
         config.history.push(History {
-            created: new.created.clone(),
+            created: new_image.created.clone(),
             created_by,
-            comment: new.origin.comment.clone(),
+            comment: new_image.origin.comment.clone(),
             empty_layer,
         });
-        (config.created, config.config) = (new.created, new.config);
-        Ok(self.store_documents(&config, &new.origin, layers)?.0)
+        (config.created, config.config) = (new_image.created, new_image.config);
+        Ok(self.store_documents(&config, &new_image.origin, layers)?.0)
     }
 
     /// Stages the archive produced by `write`. Returns `None` if the archive is empty. Fails if `write` fails or `alive`
     /// can no longer be upgraded.
     pub(super) fn stage_layer(
         &self,
-        write: impl FnOnce(PipeWriter) -> io::Result<()> + Send,
-        alive: Weak<()>,
+        write_layer: impl FnOnce(PipeWriter) -> io::Result<()> + Send,
+        cancel_guard: Weak<()>,
     ) -> Result<Option<StagedBlob>> {
         let context = || "read the contents of the new layer".to_owned();
         let (reader, writer) = io::pipe().context(context)?;
         thread::scope(|scope| {
-            let writer_thread = scope.spawn(|| write(writer));
+            let writer_thread = scope.spawn(|| write_layer(writer));
             // On failure the pipe is closed, which also stops the writer thread.
-            let staged = self.blobs.stage(CancellableReader { reader, alive }, "the new layer")?;
+            let staged =
+                self.blobs.stage(CancellableReader { reader, cancel_guard }, "the new layer")?;
             writer_thread.join().map_err(|_| ImageError::Interrupted)?.context(context)?;
             Ok(Some(staged).filter(|staged| staged.size > EMPTY_ARCHIVE_SIZE))
         })

@@ -47,20 +47,20 @@ impl Hasher {
 pub(super) struct HashingReader<R> {
     inner: R,
     hasher: Hasher,
-    count: u64,
+    bytes_read: u64,
     limit: u64,
 }
 
 impl<R: Read> HashingReader<R> {
     pub(super) fn new(inner: R, limit: u64) -> Self {
-        Self { inner, hasher: Hasher::new(), count: 0, limit }
+        Self { inner, hasher: Hasher::new(), bytes_read: 0, limit }
     }
 
     /// Drains the reader and returns the digest and total length.
     pub(super) fn finish(mut self) -> io::Result<(String, u64)> {
         let mut buffer = [0; 16 * 1024];
         while self.read(&mut buffer)? > 0 {}
-        Ok((self.hasher.finish(), self.count))
+        Ok((self.hasher.finish(), self.bytes_read))
     }
 }
 
@@ -68,8 +68,8 @@ impl<R: Read> Read for HashingReader<R> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         let n = self.inner.read(buf)?;
         self.hasher.update(&buf[..n]);
-        self.count += n as u64;
-        if self.count > self.limit {
+        self.bytes_read += n as u64;
+        if self.bytes_read > self.limit {
             let message = format!("content exceeds {} bytes", self.limit);
             return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
         }

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use swarm_disk::{Level, check, check_for};
+use swarm_disk::{Level, check_space, check_space_for};
 
 use super::error::Result;
 use super::manifest::Descriptor;
@@ -12,12 +12,12 @@ use super::{ImageStore, Inner};
 const CHECK_INTERVAL_BYTES: u64 = 4 << 20;
 /// Estimated ratio of on-disk size to registry size: the compressed layers plus the unpacked files, which are about
 /// twice as large.
-const DISK_FACTOR: u64 = 3;
+const DISK_USAGE_FACTOR: u64 = 3;
 
 impl ImageStore {
     /// Fails if the node does not have enough disk space for more images.
     pub fn check_disk_space(&self) -> Result<()> {
-        Ok(check(&self.inner.root, Level::Critical)?)
+        Ok(check_space(&self.inner.root, Level::Critical)?)
     }
 }
 
@@ -29,7 +29,7 @@ impl Inner {
     ) -> Result<()> {
         let missing = blobs.filter(|blob| !self.blobs.has(&blob.digest));
         let bytes = missing.fold(0_u64, |sum, blob| sum.saturating_add(blob.size));
-        Ok(check_for(&self.root, Level::Critical, bytes.saturating_mul(DISK_FACTOR))?)
+        Ok(check_space_for(&self.root, Level::Critical, bytes.saturating_mul(DISK_USAGE_FACTOR))?)
     }
 }
 
@@ -50,7 +50,7 @@ impl SpaceCheck {
         self.unchecked_bytes = self.unchecked_bytes.saturating_add(bytes);
         if self.unchecked_bytes >= CHECK_INTERVAL_BYTES {
             self.unchecked_bytes = 0;
-            check_for(&self.dir, Level::Critical, bytes)?;
+            check_space_for(&self.dir, Level::Critical, bytes)?;
         }
         Ok(())
     }

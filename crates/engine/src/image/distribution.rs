@@ -28,7 +28,7 @@ impl ImageStore {
     ///
     /// Local images take precedence for digests, and for names without a registry host that were built, loaded or tagged
     /// on this node. This prevents an unrelated Docker Hub repository from replacing such an image.
-    pub async fn distribution(
+    pub async fn resolve_distribution(
         &self,
         name: &str,
         auth: Option<RegistryAuth>,
@@ -39,7 +39,7 @@ impl ImageStore {
             result => Some(result?),
         };
         match local {
-            Some(local) if !self.inner.catalog.records().tracks_registry(name) => Ok(local),
+            Some(local) if !self.inner.catalog.records().may_be_outdated(name) => Ok(local),
             local => {
                 let remote = self.registry_distribution(name, auth, restriction).await;
                 remote.or_else(|error| local.ok_or(error))
@@ -54,7 +54,7 @@ impl ImageStore {
         restriction: Option<&Restriction>,
     ) -> Result<Distribution> {
         let image = self.get_allowed(name, restriction).await?;
-        let bytes = self.document(name).await?;
+        let bytes = self.read_document(name).await?;
         let (document, digest) = (Document::parse(&bytes)?, digest::from_bytes(&bytes));
         let distribution = Distribution::new(&document, digest, bytes.len());
         let platforms = match document {
@@ -101,7 +101,7 @@ impl ImageStore {
                 Ok(bytes.to_vec())
             }
             Err(error) => Err(error),
-            Ok(_) => self.document(name).await,
+            Ok(_) => self.read_document(name).await,
         }
     }
 
@@ -113,25 +113,25 @@ impl ImageStore {
     ) -> Result<(Registry, Bytes, String)> {
         let reference = Reference::parse(name)?;
         let access = &self.inner.registries.with_restriction(restriction);
-        let (mirrors, upstream) = Registry::sources(access, &reference, auth, None).await?;
+        let (mirrors, upstream) = Registry::pull_sources(access, &reference, auth, None).await?;
         for mirror in mirrors {
-            if let Ok((bytes, digest)) = mirror.manifest(reference.digest.as_deref()).await {
+            if let Ok((bytes, digest)) = mirror.fetch_manifest(reference.digest.as_deref()).await {
                 return Ok((mirror, bytes, digest));
             }
         }
-        let (bytes, digest) = upstream.manifest(reference.digest.as_deref()).await?;
+        let (bytes, digest) = upstream.fetch_manifest(reference.digest.as_deref()).await?;
         Ok((upstream, bytes, digest))
     }
 }
 
 impl Records {
     /// Returns whether `name` is a local tag for which the registry may have a newer image.
-    fn tracks_registry(&self, name: &str) -> bool {
+    fn may_be_outdated(&self, name: &str) -> bool {
         let Ok(reference @ Reference { digest: None, .. }) = Reference::parse(name) else {
             return false;
         };
         let tag = reference.familiar();
-        let Some(record) = self.find_tag(&tag) else { return false };
+        let Some(record) = self.find_by_tag(&tag) else { return false };
         let was_pulled = record.digests.iter().any(|name| repository(name) == repository(&tag));
         reference.has_registry_host() || (was_pulled && !self.lists.contains_key(&tag))
     }
@@ -155,7 +155,7 @@ impl Distribution {
 /// Downloads a small blob into memory and verifies its digest.
 async fn fetch_small_blob(registry: &Registry, blob: &Descriptor) -> Result<Bytes> {
     let subject = || format!("blob {}", blob.digest);
-    let mut stream = registry.blob(blob, 0).await?;
+    let mut stream = registry.open_blob(blob, 0).await?;
     let mut bytes = BytesMut::new();
     let registry_error = |reason| {
         let reference = registry.reference();
@@ -168,7 +168,7 @@ async fn fetch_small_blob(registry: &Registry, blob: &Descriptor) -> Result<Byte
         }
         bytes.extend_from_slice(&chunk);
     }
-    super::blobs::verify(&subject(), &blob.digest, &digest::from_bytes(&bytes))?;
+    super::blobs::verify_digest(&subject(), &blob.digest, &digest::from_bytes(&bytes))?;
     Ok(bytes.freeze())
 }
 

@@ -26,7 +26,7 @@ const BLOCK_SIZE: usize = 512;
 /// Reader with an adjustable byte limit. Pads the final block with zeros because Go clients may omit the trailing padding.
 pub(super) struct LimitedReader<R> {
     inner: R,
-    remaining: Rc<Cell<u64>>,
+    remaining_bytes: Rc<Cell<u64>>,
     /// Read offset within the current block.
     block_offset: usize,
     /// Whether the input was truncated in the middle of a file.
@@ -35,7 +35,7 @@ pub(super) struct LimitedReader<R> {
 
 impl<R: Read> Read for LimitedReader<R> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        let remaining = self.remaining.get();
+        let remaining = self.remaining_bytes.get();
         if remaining == 0 && !buf.is_empty() {
             let message = format!("entry headers exceed {MAX_HEADER_BYTES} bytes");
             return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
@@ -51,14 +51,14 @@ impl<R: Read> Read for LimitedReader<R> {
             }
         }
         self.block_offset = (self.block_offset + count) % BLOCK_SIZE;
-        self.remaining.set(remaining - count as u64);
+        self.remaining_bytes.set(remaining - count as u64);
         Ok(count)
     }
 }
 
 /// Converts a tar read error. The `tar` crate echoes unparsable numeric fields, which can contain arbitrary bytes if the
 /// input is not an archive.
-pub(super) fn malformed(subject: &str, error: &io::Error) -> ImageError {
+pub(super) fn malformed_error(subject: &str, error: &io::Error) -> ImageError {
     // The `tar` crate distinguishes these errors only by their text.
     let tar_text = error.to_string();
     let reason = if tar_text.starts_with("numeric field")
@@ -80,11 +80,11 @@ pub(super) fn for_each<R: Read>(
     subject: &str,
     mut visit: impl FnMut(&mut Entry<'_, LimitedReader<R>>) -> Result<()>,
 ) -> Result<()> {
-    let malformed = |e: io::Error| malformed(subject, &e);
+    let malformed = |e: io::Error| malformed_error(subject, &e);
     let remaining = Rc::new(Cell::new(MAX_HEADER_BYTES));
     let limited = LimitedReader {
         inner: reader,
-        remaining: Rc::clone(&remaining),
+        remaining_bytes: Rc::clone(&remaining),
         block_offset: 0,
         is_truncated: false,
     };

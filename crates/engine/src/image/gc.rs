@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use super::ImageStore;
-use super::catalog::{Record, Records, repository};
+use super::catalog::{ImageRecord, Records, repository};
 use super::error::Result;
 
 /// Image that is untagged, or that was transferred to or from a registry or another node.
@@ -42,11 +42,11 @@ impl Records {
     /// Returns whether the image is untagged or every tag can be fetched again. Pulls and pushes record a digest
     /// reference for the repository, which shows that a remote copy exists. Manifest lists are excluded because they
     /// have a digest reference from creation.
-    fn is_collectable(&self, record: &Record) -> bool {
-        let is_list = record.tags.iter().any(|tag| self.lists.contains_key(tag));
+    fn is_collectable(&self, record: &ImageRecord) -> bool {
+        let is_manifest_list = record.tags.iter().any(|tag| self.lists.contains_key(tag));
         let has_repo_digest =
             |tag: &String| record.digests.iter().any(|name| repository(name) == repository(tag));
-        !is_list && record.tags.iter().all(has_repo_digest)
+        !is_manifest_list && record.tags.iter().all(has_repo_digest)
     }
 }
 
@@ -63,7 +63,11 @@ mod tests {
             ("web:1 web:2", "web@sha256:a", true),
             ("web:1 localhost:5000/web:1", "localhost:5000/web@sha256:a", false),
         ] {
-            let record = Record { tags: names(tags), digests: names(digests), ..Record::default() };
+            let record = ImageRecord {
+                tags: names(tags),
+                digests: names(digests),
+                ..ImageRecord::default()
+            };
             assert_eq!(Records::default().is_collectable(&record), is_collectable, "{tags}");
         }
     }

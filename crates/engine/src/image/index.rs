@@ -45,14 +45,15 @@ impl ImageStore {
         let (name, platform) = (name.to_owned(), platform.clone());
         self.with_inner(move |inner| {
             let records = inner.catalog.records();
-            let image = inner.image(records.find(&name)?)?;
+            let image = inner.load_image(records.find(&name)?)?;
             if image.platform.is_compatible_with(&platform) {
                 return Ok(image);
             }
-            let index = records.index_digest(&name).map(|index| inner.index(index)).transpose()?;
+            let index =
+                records.index_digest(&name).map(|index| inner.read_index(index)).transpose()?;
             let entry = index.as_ref().and_then(|index| index.select(&name, &platform).ok());
             let entry = entry.ok_or_else(|| ImageError::NotFound(name.clone()))?;
-            let manifest = inner.manifest(&entry.digest)?;
+            let manifest = inner.read_manifest(&entry.digest)?;
             let config = ConfigFile::parse(&inner.blobs.read_json(&manifest.config.digest)?)?;
             Image::build(&entry.digest, &manifest, config)
         })
@@ -60,7 +61,7 @@ impl ImageStore {
     }
 
     /// Returns the index for `name`, or the image manifest if the name does not refer to an index.
-    pub async fn document(&self, name: &str) -> Result<Vec<u8>> {
+    pub async fn read_document(&self, name: &str) -> Result<Vec<u8>> {
         let name = name.to_owned();
         self.with_inner(move |inner| {
             let records = inner.catalog.records();
@@ -92,7 +93,7 @@ impl Inner {
     ) -> Result<String> {
         let (records, name) = (self.catalog.records(), reference.familiar());
         let mut entries = match records.index_digest(&name).filter(|_| amend) {
-            Some(index) => self.index(index)?.manifests,
+            Some(index) => self.read_index(index)?.manifests,
             None => Vec::new(),
         };
         for spec in images {
@@ -113,9 +114,11 @@ impl Inner {
         let host_entry = index
             .select(&name, &Platform::host())
             .or_else(|error| index.manifests.first().ok_or(error))?;
-        let names =
-            Names { list: Some(digest.clone()), ..Names::from_reference(reference, &digest) };
-        self.record(&host_entry.digest, &names)?;
+        let names = Names {
+            index_digest: Some(digest.clone()),
+            ..Names::from_reference(reference, &digest)
+        };
+        self.register_image(&host_entry.digest, &names)?;
         self.remove_unnamed_records(&index)?;
         Ok(digest)
     }
@@ -140,10 +143,10 @@ impl Inner {
         let existing = entries.iter().find(|entry| entry.digest == digest);
         if [&os, &architecture, &variant].iter().all(|value| value.is_empty()) {
             return existing
-                .map_or_else(|| self.index_entry(&digest), |existing| Ok(existing.clone()));
+                .map_or_else(|| self.build_index_entry(&digest), |existing| Ok(existing.clone()));
         }
-        let unknown = || ImageError::Invalid(format!("{image} is not in manifest list {name}"));
-        let mut entry = existing.ok_or_else(unknown)?.clone();
+        let not_in_list = || ImageError::Invalid(format!("{image} is not in manifest list {name}"));
+        let mut entry = existing.ok_or_else(not_in_list)?.clone();
         let previous = entry.platform.unwrap_or_else(Platform::host);
         let or_previous = |value: String, previous| if value.is_empty() { previous } else { value };
         entry.platform = Some(Platform {
@@ -165,8 +168,8 @@ impl Inner {
     }
 
     /// Builds an index entry from the image's manifest and config.
-    pub(super) fn index_entry(&self, digest: &str) -> Result<Descriptor> {
-        let manifest = self.manifest(digest)?;
+    pub(super) fn build_index_entry(&self, digest: &str) -> Result<Descriptor> {
+        let manifest = self.read_manifest(digest)?;
         let config = ConfigFile::parse(&self.blobs.read_json(&manifest.config.digest)?)?;
         let (_, size) = self.blobs.open_blob(digest)?;
         let media_type = manifest.media_type.as_deref().unwrap_or(OCI_MANIFEST);
@@ -187,7 +190,7 @@ impl Inner {
         self.catalog.publish(records)
     }
 
-    pub(super) fn index(&self, digest: &str) -> Result<Index> {
+    pub(super) fn read_index(&self, digest: &str) -> Result<Index> {
         match Document::parse(&self.blobs.read_json(digest)?)? {
             Document::Index(index) => Ok(index),
             Document::Manifest(_) => {
@@ -199,9 +202,9 @@ impl Inner {
     /// Returns the digests of the index and all of its locally stored content.
     pub(super) fn index_blobs(&self, index: &str) -> Vec<String> {
         let mut blobs = vec![index.to_owned()];
-        let entries = self.index(index).map(|index| index.manifests).unwrap_or_default();
+        let entries = self.read_index(index).map(|index| index.manifests).unwrap_or_default();
         for entry in entries {
-            if let Ok(manifest) = self.manifest(&entry.digest) {
+            if let Ok(manifest) = self.read_manifest(&entry.digest) {
                 blobs.extend(manifest.blobs().map(|blob| blob.digest.clone()));
             }
             blobs.push(entry.digest);
@@ -235,12 +238,12 @@ impl Inner {
 mod tests {
     use super::*;
     use crate::image::NewImage;
-    use crate::image::tests::fixture::{RawTar, count, load, store};
+    use crate::image::tests::fixture::{RawTar, count_entries, load_image, temp_store};
 
     #[tokio::test]
     async fn manifest_list_lifecycle() {
-        let (dir, store) = store().await;
-        load(&store, "app:1", &RawTar::default().file("a", b"a").finish()).await;
+        let (dir, store) = temp_store().await;
+        load_image(&store, "app:1", &RawTar::default().file("a", b"a").finish()).await;
         let native = store.get("app:1").await.unwrap();
         let platform: Platform = "linux/riscv64".parse().unwrap();
         let new = NewImage { platform: Some(platform.clone()), ..NewImage::default() };
@@ -256,20 +259,23 @@ mod tests {
             1,
             "unnamed list member should not be listed"
         );
-        let distribution = store.distribution("both:1", None, None).await.unwrap();
+        let distribution = store.resolve_distribution("both:1", None, None).await.unwrap();
         assert_eq!((&distribution.digest, distribution.platforms.len()), (&digest, 2));
         assert_eq!(
-            store.distribution(&format!("both:1@{digest}"), None, None).await.unwrap(),
+            store.resolve_distribution(&format!("both:1@{digest}"), None, None).await.unwrap(),
             distribution
         );
 
         // Saving and loading preserves all platforms.
         let archive = store.save(&["both:1".into()], Vec::new()).await.unwrap();
-        let (_dir, other_store) = crate::image::tests::fixture::store().await;
+        let (_dir, other_store) = crate::image::tests::fixture::temp_store().await;
         let loaded = other_store.load(std::io::Cursor::new(archive)).await.unwrap();
         assert_eq!((loaded.len(), loaded[0].reference.as_deref()), (1, Some("both:1")));
         assert_eq!(other_store.get_for_platform("both:1", &platform).await.unwrap().id, other.id);
-        assert_eq!(other_store.distribution("both:1", None, None).await.unwrap().digest, digest);
+        assert_eq!(
+            other_store.resolve_distribution("both:1", None, None).await.unwrap().digest,
+            digest
+        );
 
         let variant = IndexEntrySpec { variant: "v9".into(), ..spec(&other.digest) };
         let amended = store.create_index("both:1", vec![variant], true).await.unwrap();
@@ -280,6 +286,6 @@ mod tests {
         }
         assert_eq!(store.get_for_platform("same:1", &platform).await.unwrap().id, other.id);
         store.remove("same:1", false, [].into()).await.unwrap();
-        assert_eq!(count(&dir.path().join("images/blobs/sha256")), 0);
+        assert_eq!(count_entries(&dir.path().join("images/blobs/sha256")), 0);
     }
 }

@@ -55,16 +55,19 @@ impl KeyedLocks {
 #[derive(Debug)]
 pub(super) struct Layers {
     dir: PathBuf,
-    tmp: PathBuf,
+    staging_dir: PathBuf,
     pub(super) locks: KeyedLocks,
 }
 
 impl Layers {
     pub(super) fn open(root: &Path) -> Result<Self> {
-        let layers =
-            Self { dir: root.join("layers"), tmp: root.join("tmp"), locks: KeyedLocks::default() };
+        let layers = Self {
+            dir: root.join("layers"),
+            staging_dir: root.join("tmp"),
+            locks: KeyedLocks::default(),
+        };
         create_private_dir(&layers.dir)?;
-        create_private_dir(&layers.tmp)?;
+        create_private_dir(&layers.staging_dir)?;
         layers.remove_unsynced()?;
         Ok(layers)
     }
@@ -72,14 +75,14 @@ impl Layers {
     /// Removes layers that were not synced before the last shutdown, because their files may be empty. They are unpacked
     /// again on demand.
     fn remove_unsynced(&self) -> Result<()> {
-        let boot = fs::read_to_string(BOOT_ID_PATH).unwrap_or_default();
-        for chain in self.chain_ids()? {
-            let dir = self.dir.join(digest::hex_part(&chain)?);
+        let boot_id = fs::read_to_string(BOOT_ID_PATH).unwrap_or_default();
+        for chain_id in self.chain_ids()? {
+            let dir = self.dir.join(digest::hex_part(&chain_id)?);
             if fs::read_to_string(dir.join(UNSYNCED_FILE))
-                .is_ok_and(|layer_boot| layer_boot != boot)
+                .is_ok_and(|layer_boot| layer_boot != boot_id)
             {
-                tracing::info!("removing layer {chain}: not synced before the last shutdown");
-                self.remove(&chain)?;
+                tracing::info!("removing layer {chain_id}: not synced before the last shutdown");
+                self.remove(&chain_id)?;
             }
         }
         Ok(())
@@ -116,42 +119,44 @@ impl Layers {
             return Ok(path);
         }
         let context = || format!("unpack layer {}", layer.digest);
-        let temp = tempfile::TempDir::new_in(&self.tmp).context(context)?;
+        let temp = tempfile::TempDir::new_in(&self.staging_dir).context(context)?;
         let diff = temp.path().join(DIFF_DIR);
         fs::create_dir(&diff)
             .and_then(|()| fs::set_permissions(&diff, fs::Permissions::from_mode(0o755)))
             .context(context)?;
-        let remaining = || -> Result<u64> {
+        let remaining_quota = || -> Result<u64> {
             let sizes = image_layers.iter().map(|layer| self.size(&layer.chain_id));
             Ok(MAX_UNPACKED_SIZE.saturating_sub(sizes.sum::<Result<_>>()?))
         };
-        let size = unpack_verified(blobs, layer, &diff, remaining()?)?;
+        let size = unpack_verified(blobs, layer, &diff, remaining_quota()?)?;
         // Check again because other layers may have been unpacked concurrently.
-        if size > remaining()? {
+        if size > remaining_quota()? {
             let subject = "unpacked image size".to_owned();
             return Err(ImageError::LimitExceeded { subject, limit: MAX_UNPACKED_SIZE });
         }
         fs::write(temp.path().join(SIZE_FILE), size.to_string())
             .and_then(|()| fs::copy(BOOT_ID_PATH, temp.path().join(UNSYNCED_FILE)))
             .context(context)?;
-        let chain = path.parent().unwrap_or(&path);
-        fs::rename(temp.path(), chain).context(context)?;
+        let layer_dir = path.parent().unwrap_or(&path);
+        fs::rename(temp.path(), layer_dir).context(context)?;
         // Disarm the guard now that the directory has been renamed.
         let _moved = temp.keep();
         sync_dir(&self.dir)?;
-        sync_in_background(chain.to_owned());
+        sync_in_background(layer_dir.to_owned());
         Ok(path)
     }
 
     pub(super) fn remove(&self, chain_id: &str) -> Result<()> {
         let path = self.dir.join(digest::hex_part(chain_id)?);
         // Rename first so that a crash cannot leave a partially deleted layer that appears complete.
-        let trash = tempfile::TempDir::new_in(&self.tmp)
+        let trash = tempfile::TempDir::new_in(&self.staging_dir)
             .context(|| "create a temporary image directory".to_owned())?;
         match fs::rename(&path, trash.path().join("removed")) {
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(()),
             Err(e) => Err(e).context(|| format!("remove layer {chain_id}")),
-            Ok(()) => removal::remove(&trash.keep()).context(|| format!("remove layer {chain_id}")),
+            Ok(()) => {
+                removal::remove_tree(&trash.keep()).context(|| format!("remove layer {chain_id}"))
+            }
         }
     }
 
@@ -170,13 +175,13 @@ impl Layers {
 }
 
 /// Syncs the filesystem on a background thread, because `syncfs` is slow under heavy write load.
-fn sync_in_background(layer: PathBuf) {
+fn sync_in_background(layer_dir: PathBuf) {
     let sync = move || {
-        let synced = fs::File::open(&layer)
+        let synced = fs::File::open(&layer_dir)
             .and_then(|dir| Ok(rustix::fs::syncfs(dir)?))
-            .and_then(|()| fs::remove_file(layer.join(UNSYNCED_FILE)));
+            .and_then(|()| fs::remove_file(layer_dir.join(UNSYNCED_FILE)));
         if let Err(error) = synced {
-            tracing::warn!(%error, "failed to sync {}", layer.display());
+            tracing::warn!(%error, "failed to sync {}", layer_dir.display());
         }
     };
     // If the thread cannot be spawned, the marker remains and the layer is unpacked again after the next boot.
@@ -196,7 +201,7 @@ fn unpack_verified(blobs: &Blobs, layer: &Layer, diff: &Path, quota: u64) -> Res
     let mut decoded = HashingReader::new(decoded, MAX_BLOB_SIZE);
     let size = unpack::unpack(&mut decoded, diff, quota)?;
     let (diff_id, _) = decoded.finish().context(|| format!("read {subject}"))?;
-    blobs::verify(&format!("uncompressed {subject}"), &layer.diff_id, &diff_id)?;
+    blobs::verify_digest(&format!("uncompressed {subject}"), &layer.diff_id, &diff_id)?;
     Ok(size)
 }
 

@@ -13,7 +13,7 @@ use super::{ImageStore, Inner};
 /// Components of an image.
 #[derive(Clone, Debug, Default)]
 pub struct ImageParts {
-    pub new: NewImage,
+    pub new_image: NewImage,
     pub layers: Vec<Layer>,
     pub history: Vec<History>,
 }
@@ -41,7 +41,7 @@ impl Drop for LayerLease {
 
 impl ImageStore {
     /// Creates an empty lease.
-    pub fn lease(&self) -> LayerLease {
+    pub fn create_lease(&self) -> LayerLease {
         let mut leases = self.inner.leases.lock();
         let id = leases.last_key_value().map_or(0, |(last, _)| last + 1);
         leases.insert(id, Vec::new());
@@ -57,13 +57,13 @@ impl ImageStore {
     ) -> Result<Option<Layer>> {
         let parent = parents.last().map(|layer| layer.chain_id.clone());
         // Holding this lock prevents the blob from being deleted before it is leased.
-        let lock = self.inner.catalog_lock.clone();
-        let guard = Arc::new(());
-        let alive = Arc::downgrade(&guard);
-        let staged = self.with_inner(move |inner| inner.stage_layer(write, alive)).await?;
-        drop(guard);
+        let catalog_lock = self.inner.catalog_lock.clone();
+        let cancel_guard = Arc::new(());
+        let weak_guard = Arc::downgrade(&cancel_guard);
+        let staged = self.with_inner(move |inner| inner.stage_layer(write, weak_guard)).await?;
+        drop(cancel_guard);
         let Some(staged) = staged else { return Ok(None) };
-        let _lock = lock.lock_owned().await;
+        let _lock = catalog_lock.lock_owned().await;
         let (digest, size) = self.with_inner(move |inner| inner.blobs.commit(staged)).await?;
         let chain_id = Layer::compute_chain_id(parent.as_deref(), &digest);
         let layer = Layer { diff_id: digest.clone(), digest, size, chain_id };
@@ -74,14 +74,14 @@ impl ImageStore {
     /// Creates an image from locally stored layers.
     pub async fn assemble(
         &self,
-        new: NewImage,
+        new_image: NewImage,
         layers: Vec<Layer>,
         history: Vec<History>,
     ) -> Result<Image> {
-        let names = new.names()?;
+        let names = new_image.names()?;
         self.with_catalog_lock(move |inner| {
-            let digest = inner.assemble(new, &layers, history)?;
-            inner.record(&digest, &names)
+            let digest = inner.assemble(new_image, &layers, history)?;
+            inner.register_image(&digest, &names)
         })
         .await
     }
@@ -91,29 +91,29 @@ impl Inner {
     /// Stores the config and manifest for existing layers and returns the manifest digest.
     pub(super) fn assemble(
         &self,
-        new: NewImage,
+        new_image: NewImage,
         layers: &[Layer],
         history: Vec<History>,
     ) -> Result<String> {
-        let platform = new.platform.unwrap_or_else(Platform::host);
+        let platform = new_image.platform.unwrap_or_else(Platform::host);
         let config = ConfigFile {
             architecture: platform.architecture,
             os: platform.os,
             variant: platform.variant,
-            created: new.created,
-            config: new.config,
+            created: new_image.created,
+            config: new_image.config,
             rootfs: RootFs {
                 kind: "layers".to_owned(),
                 diff_ids: layers.iter().map(|layer| layer.diff_id.clone()).collect(),
             },
             history,
         };
-        let descriptors = layers.iter().map(|layer| self.descriptor(layer));
+        let descriptors = layers.iter().map(|layer| self.layer_descriptor(layer));
         let descriptors = descriptors.collect::<Result<_>>()?;
-        Ok(self.store_documents(&config, &new.origin, descriptors)?.0)
+        Ok(self.store_documents(&config, &new_image.origin, descriptors)?.0)
     }
 
-    fn descriptor(&self, layer: &Layer) -> Result<Descriptor> {
+    fn layer_descriptor(&self, layer: &Layer) -> Result<Descriptor> {
         let format = if layer.digest == layer.diff_id {
             Compression::None
         } else {

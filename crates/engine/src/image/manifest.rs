@@ -17,8 +17,9 @@ pub(super) const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+jso
 pub(super) const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
 pub(super) const OCI_CONFIG: &str = "application/vnd.oci.image.config.v1+json";
 pub(super) const DOCKER_MANIFEST: &str = "application/vnd.docker.distribution.manifest.v2+json";
-pub(super) const DOCKER_LIST: &str = "application/vnd.docker.distribution.manifest.list.v2+json";
-pub(super) const LAYER: &str = "application/vnd.oci.image.layer.v1.tar";
+pub(super) const DOCKER_MANIFEST_LIST: &str =
+    "application/vnd.docker.distribution.manifest.list.v2+json";
+pub(super) const LAYER_TAR: &str = "application/vnd.oci.image.layer.v1.tar";
 pub(super) const LAYER_GZIP: &str = "application/vnd.oci.image.layer.v1.tar+gzip";
 pub(super) const LAYER_ZSTD: &str = "application/vnd.oci.image.layer.v1.tar+zstd";
 
@@ -97,11 +98,12 @@ impl Manifest {
 
     /// Fails if the manifest describes a non-image artifact, such as a Helm chart.
     pub(super) fn check_config_type(&self) -> Result<()> {
-        let kind = self.config.media_type.as_str();
-        if CONFIG_MEDIA_TYPES.contains(&kind) {
+        let media_type = self.config.media_type.as_str();
+        if CONFIG_MEDIA_TYPES.contains(&media_type) {
             return Ok(());
         }
-        let message = format!("not a container image: config media type is {}", excerpt(kind));
+        let message =
+            format!("not a container image: config media type is {}", excerpt(media_type));
         Err(ImageError::Unsupported(message))
     }
 
@@ -229,14 +231,14 @@ impl std::str::FromStr for Platform {
                 && part.bytes().all(|b| b.is_ascii_alphanumeric() || b"_-.".contains(&b))
         };
         let parts: Vec<&str> = lower.split('/').filter(is_name).collect();
-        let architecture =
+        let find_aliases =
             |name: &str| ARCHITECTURES.iter().find(|aliases| aliases.contains(&name));
         let (os, arch, variant) = match parts.as_slice() {
             _ if parts.len() != lower.split('/').count() => ("", "", None),
             [os] if OPERATING_SYSTEMS.contains(os) => {
                 (*os, host.architecture.as_str(), host.variant)
             }
-            [arch] if architecture(arch).is_some() => ("linux", *arch, None),
+            [arch] if find_aliases(arch).is_some() => ("linux", *arch, None),
             [os, arch] => (*os, *arch, None),
             [os, arch, variant] => (*os, *arch, Some((*variant).to_owned())),
             _ => ("", "", None),
@@ -244,7 +246,7 @@ impl std::str::FromStr for Platform {
         if os.is_empty() {
             return Err(ImageError::InvalidPlatform(text.to_owned()));
         }
-        let arch = architecture(arch).map_or(arch, |names| names[0]);
+        let arch = find_aliases(arch).map_or(arch, |names| names[0]);
         Ok(Self { os: os.to_owned(), architecture: arch.to_owned(), variant })
     }
 }
@@ -313,11 +315,11 @@ impl Image {
                 diff_ids.len()
             )));
         }
-        let mut chain: Option<String> = None;
+        let mut parent_chain_id: Option<String> = None;
         let mut layers = Vec::with_capacity(diff_ids.len());
         for (descriptor, diff_id) in manifest.layers.iter().zip(diff_ids) {
-            let chain_id = Layer::compute_chain_id(chain.as_deref(), &diff_id);
-            chain = Some(chain_id.clone());
+            let chain_id = Layer::compute_chain_id(parent_chain_id.as_deref(), &diff_id);
+            parent_chain_id = Some(chain_id.clone());
             let (digest, size) = (descriptor.digest.clone(), descriptor.size);
             layers.push(Layer { digest, size, diff_id, chain_id });
         }
@@ -376,7 +378,7 @@ mod tests {
     #[test]
     fn chain_id_includes_parent_layers() {
         let (a, b) = (digest::from_bytes(b"a"), digest::from_bytes(b"b"));
-        let blob = |d: &str| Descriptor::new(LAYER, d.to_owned(), 1);
+        let blob = |d: &str| Descriptor::new(LAYER_TAR, d.to_owned(), 1);
         let manifest = Manifest::oci(blob(&a), vec![blob(&a), blob(&b)]);
         let config = ConfigFile {
             architecture: "amd64".into(),

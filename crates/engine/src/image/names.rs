@@ -13,7 +13,7 @@ pub(super) struct Names {
     /// Stack that is granted access to the image.
     pub stack: Option<String>,
     /// Digest of the index that the tags refer to, for multi-platform images.
-    pub list: Option<String>,
+    pub index_digest: Option<String>,
 }
 
 impl Names {
@@ -24,7 +24,7 @@ impl Names {
             tags: reference.digest.is_none().then(|| reference.familiar()).into_iter().collect(),
             digests: [format!("{}@{digest}", reference.familiar_name())].into(),
             stack: None,
-            list: None,
+            index_digest: None,
         }
     }
 
@@ -39,7 +39,7 @@ impl Names {
         let name =
             |tag: &String| tag.rsplit_once(':').map_or(tag.clone(), |(name, _)| name.to_owned());
         self.digests.extend(self.tags.iter().map(|tag| format!("{}@{digest}", name(tag))));
-        self.list = Some(digest);
+        self.index_digest = Some(digest);
     }
 
     pub(super) fn display_name(&self) -> String {

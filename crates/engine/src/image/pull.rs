@@ -82,7 +82,7 @@ impl ImageStore {
         let access = &self.inner.registries.with_restriction(options.restriction.as_ref());
         let timeout = options.response_timeout;
         let (auth, platform) = (options.auth.clone(), options.platform.clone());
-        let (mirrors, upstream) = Registry::sources(access, &reference, auth, timeout).await?;
+        let (mirrors, upstream) = Registry::pull_sources(access, &reference, auth, timeout).await?;
         let platform = platform.unwrap_or_else(Platform::host);
         for mirror in mirrors {
             match self.pull_from(&mirror, &platform, &options, &progress).await {
@@ -107,9 +107,9 @@ impl ImageStore {
         let resolved = self.resolve_manifest(registry, reference, platform).await?;
         resolved.manifest.check_config_type()?;
 
-        let config = &resolved.manifest.config.digest;
+        let config_digest = &resolved.manifest.config.digest;
         let progress = |step: PullProgress| {
-            if step.digest != *config {
+            if step.digest != *config_digest {
                 progress(step);
             }
         };
@@ -119,15 +119,15 @@ impl ImageStore {
         self.with_inner(move |inner| inner.check_disk_space_for(required.iter())).await?;
         let unique_blobs = blobs.into_iter().filter(|blob| seen.insert(blob.digest.clone()));
         let restriction = options.restriction.as_ref();
-        let reusable = match restriction {
+        let reusable_blobs = match restriction {
             Some(restriction) => Some(self.stack_blobs(&restriction.stack).await?),
             None => None,
         };
         stream::iter(unique_blobs)
             .map(|blob| {
                 let allow_reuse =
-                    reusable.as_ref().is_none_or(|digests| digests.contains(&blob.digest));
-                self.fetch(registry, blob, allow_reuse, &progress)
+                    reusable_blobs.as_ref().is_none_or(|digests| digests.contains(&blob.digest));
+                self.fetch_blob(registry, blob, allow_reuse, &progress)
             })
             .buffer_unordered(MAX_CONCURRENT_LAYERS)
             .try_collect::<()>()
@@ -135,13 +135,12 @@ impl ImageStore {
 
         let names = match options.unnamed {
             true => Names::default(),
-            false => {
-                Names::from_reference(reference, &resolved.pinned).with_restriction(restriction)
-            }
+            false => Names::from_reference(reference, &resolved.pinned_digest)
+                .with_restriction(restriction),
         };
-        let (digest, task_names) = (resolved.digest.clone(), names.clone());
+        let (digest, names_copy) = (resolved.digest.clone(), names.clone());
         let image =
-            self.with_inner(move |inner| inner.verify_complete(&digest, &task_names)).await?;
+            self.with_inner(move |inner| inner.verify_complete(&digest, &names_copy)).await?;
         self.verify_layers(&image, restriction).await?;
         if let Some(top) = image.layers.last() {
             let (digest, step) = (top.digest.clone(), PullStep::Unpacking);
@@ -162,28 +161,32 @@ impl ImageStore {
         reference: &Reference,
         platform: &Platform,
     ) -> Result<ResolvedManifest> {
-        let (bytes, pinned) = registry.manifest(reference.digest.as_deref()).await?;
+        let (bytes, pinned_digest) = registry.fetch_manifest(reference.digest.as_deref()).await?;
         let document = Document::parse(&bytes)?;
         self.with_inner(move |inner| inner.blobs.put_bytes(&bytes)).await?;
         let index = match document {
             Document::Manifest(manifest) => {
-                return Ok(ResolvedManifest { digest: pinned.clone(), pinned, manifest });
+                return Ok(ResolvedManifest {
+                    digest: pinned_digest.clone(),
+                    pinned_digest,
+                    manifest,
+                });
             }
             Document::Index(index) => index,
         };
         let entry = index.select(&reference.to_string(), platform)?;
-        let (bytes, digest) = registry.manifest(Some(&entry.digest)).await?;
+        let (bytes, digest) = registry.fetch_manifest(Some(&entry.digest)).await?;
         let Document::Manifest(manifest) = Document::parse(&bytes)? else {
             let reason = format!("nested index {digest}");
             return Err(ImageError::Unsupported(reason));
         };
         self.with_inner(move |inner| inner.blobs.put_bytes(&bytes)).await?;
-        Ok(ResolvedManifest { digest, pinned, manifest })
+        Ok(ResolvedManifest { digest, pinned_digest, manifest })
     }
 
     /// Downloads a blob if it is missing. Concurrent downloads of a blob are serialized per registry, so that a slow
     /// registry cannot block pulls from other registries.
-    async fn fetch(
+    async fn fetch_blob(
         &self,
         registry: &Registry,
         blob: Descriptor,
@@ -194,19 +197,20 @@ impl ImageStore {
             let (digest, total) = (blob.digest.clone(), blob.size);
             progress(PullProgress { digest, step, current, total });
         };
-        let part = self.partial_path(&registry.reference().registry, &blob.digest)?;
-        let lock = Arc::new(self.inner.downloads.lock(&part.to_string_lossy()).await);
+        let partial_path = self.partial_path(&registry.reference().registry, &blob.digest)?;
+        let lock = Arc::new(self.inner.download_locks.lock(&partial_path.to_string_lossy()).await);
         if allow_reuse && self.has_blob(&blob.digest).await {
             report(PullStep::Exists, blob.size);
             return Ok(());
         }
         let on_bytes = |current| report(PullStep::Downloading, current);
-        let path = self.inner.blobs.path(&blob.digest)?;
-        let download = Download { registry, blob: &blob, part: part.clone(), path, lock };
+        let blob_path = self.inner.blobs.path(&blob.digest)?;
+        let download =
+            Download { registry, blob: &blob, partial_path: partial_path.clone(), blob_path, lock };
         tokio::select! {
             result = download.run(&on_bytes) => result?,
             () = self.wait_for_blob(&blob.digest), if allow_reuse => {
-                drop(tokio::fs::remove_file(part).await);
+                drop(tokio::fs::remove_file(partial_path).await);
             }
         }
         report(PullStep::Complete, blob.size);
@@ -239,6 +243,6 @@ struct ResolvedManifest {
     /// Manifest digest.
     digest: String,
     /// Digest of the manifest or index that the name resolves to.
-    pinned: String,
+    pinned_digest: String,
     manifest: Manifest,
 }

@@ -53,20 +53,20 @@ impl ImageStore {
     ) -> Result<PushResult> {
         let reference = Reference::parse(name)?;
         let name = reference.familiar();
-        let image = self.get(&name).await?.digest;
-        let bytes = self.document(&name).await?;
+        let manifest_digest = self.get(&name).await?.digest;
+        let bytes = self.read_document(&name).await?;
         let (digest, size) = (digest::from_bytes(&bytes), bytes.len() as u64);
         let document = Document::parse(&bytes)?;
         let push = async {
             let registry = Registry::for_push(&self.inner.registries, &reference, auth).await?;
             let media_type = match document {
                 Document::Manifest(manifest) => {
-                    self.send_content(&registry, &manifest, &progress).await?;
+                    self.upload_content(&registry, &manifest, &progress).await?;
                     manifest.media_type.unwrap_or_else(|| OCI_MANIFEST.to_owned())
                 }
                 Document::Index(index) => {
                     for entry in &index.manifests {
-                        self.send_index_entry(&registry, entry, &progress).await?;
+                        self.upload_index_entry(&registry, entry, &progress).await?;
                     }
                     index.media_type.unwrap_or_else(|| OCI_INDEX.to_owned())
                 }
@@ -75,13 +75,13 @@ impl ImageStore {
         };
         push.await.map_err(|error| to_push_error(&reference, error))?;
         let mut names = Names::from_reference(&reference, &digest);
-        names.list = Some(digest.clone()).filter(|digest| *digest != image);
-        self.with_catalog_lock(move |inner| inner.record(&image, &names)).await?;
+        names.index_digest = Some(digest.clone()).filter(|digest| *digest != manifest_digest);
+        self.with_catalog_lock(move |inner| inner.register_image(&manifest_digest, &names)).await?;
         Ok(PushResult { digest, size })
     }
 
     /// Uploads an index member by digest, without a tag.
-    async fn send_index_entry(
+    async fn upload_index_entry(
         &self,
         registry: &Registry,
         entry: &Descriptor,
@@ -93,41 +93,41 @@ impl ImageStore {
             let reason = format!("nested index {}", entry.digest);
             return Err(ImageError::Unsupported(reason));
         };
-        self.send_content(registry, &manifest, progress).await?;
+        self.upload_content(registry, &manifest, progress).await?;
         let media_type = manifest.media_type.as_deref().unwrap_or(OCI_MANIFEST);
         registry.put_manifest(Some(&entry.digest), media_type, bytes).await
     }
 
     /// Uploads an image's layers and config.
-    async fn send_content(
+    async fn upload_content(
         &self,
         registry: &Registry,
         manifest: &Manifest,
         progress: &(impl Fn(PushProgress) + Clone + Send + Sync + 'static),
     ) -> Result<()> {
         stream::iter(manifest.layers.clone())
-            .map(|blob| self.send(registry, blob, progress.clone()))
+            .map(|blob| self.upload_blob(registry, blob, progress.clone()))
             .buffer_unordered(MAX_CONCURRENT_LAYERS)
             .try_collect::<()>()
             .await?;
-        self.send(registry, manifest.config.clone(), |_| ()).await
+        self.upload_blob(registry, manifest.config.clone(), |_| ()).await
     }
 
     /// Uploads a blob unless it already exists, retrying if the registry is busy.
-    async fn send(
+    async fn upload_blob(
         &self,
         registry: &Registry,
         blob: Descriptor,
         progress: impl Fn(PushProgress) + Clone + Send + Sync + 'static,
     ) -> Result<()> {
         let mut failures = 0;
-        while let Err(error) = self.send_once(registry, &blob, progress.clone()).await {
+        while let Err(error) = self.try_upload_blob(registry, &blob, progress.clone()).await {
             retry::backoff(error, &mut failures).await?;
         }
         Ok(())
     }
 
-    async fn send_once(
+    async fn try_upload_blob(
         &self,
         registry: &Registry,
         blob: &Descriptor,
@@ -143,8 +143,8 @@ impl ImageStore {
         }
         let (content, size) = self.open_blob(&blob.digest).await?;
         let report = std::sync::Arc::new(report);
-        let sending = report.clone();
-        let on_bytes = move |sent| sending(PushStep::Sending, sent);
+        let report_sent = report.clone();
+        let on_bytes = move |sent| report_sent(PushStep::Sending, sent);
         registry.put_blob(&blob.digest, content, size, on_bytes).await?;
         report(PushStep::Complete, total);
         Ok(())

@@ -2,7 +2,7 @@
 //! only names are lost. Without recovery, all content would be treated as orphaned and deleted.
 
 use super::Inner;
-use super::catalog::{Record, Records};
+use super::catalog::{ImageRecord, Records};
 use super::error::Result;
 
 impl Inner {
@@ -12,7 +12,7 @@ impl Inner {
             return Ok(());
         }
         let mut records = Records::default();
-        for digest in self.blobs.list_small()? {
+        for digest in self.blobs.list_manifest_candidates()? {
             if let Some(record) = self.recover_record(digest) {
                 records.add(record);
             }
@@ -29,12 +29,12 @@ impl Inner {
     }
 
     /// Returns a record for `digest` if it identifies an image manifest with complete content.
-    fn recover_record(&self, digest: String) -> Option<Record> {
-        let manifest = self.manifest(&digest).ok()?;
+    fn recover_record(&self, digest: String) -> Option<ImageRecord> {
+        let manifest = self.read_manifest(&digest).ok()?;
         let id = manifest.config.digest.clone();
-        let record = Record { digest, id, ..Record::default() };
+        let record = ImageRecord { digest, id, ..ImageRecord::default() };
         let is_complete =
-            self.blobs.find_missing(&manifest).is_none() && self.image(&record).is_ok();
+            self.blobs.find_missing(&manifest).is_none() && self.load_image(&record).is_ok();
         is_complete.then_some(record)
     }
 }

@@ -47,20 +47,20 @@ impl Reference {
             Some((name, tag)) if !tag.contains('/') => (name, Some(tag)),
             _ => (rest, None),
         };
-        if tag.is_some_and(|tag| !is_tag(tag)) {
+        if tag.is_some_and(|tag| !is_valid_tag(tag)) {
             return Err(invalid("tag must be 1 to 128 letters, digits, '_', '.' or '-'"));
         }
         if name.is_empty() {
             return Err(invalid("repository name is empty"));
         }
         let (registry, repository) = split_registry(name);
-        if !is_host(&registry) {
+        if !is_valid_host(&registry) {
             return Err(invalid("invalid registry host"));
         }
         if repository.len() + registry.len() >= MAX_NAME_LEN {
             return Err(invalid("repository name exceeds 255 characters"));
         }
-        if !repository.split('/').all(is_component) {
+        if !repository.split('/').all(is_valid_component) {
             return Err(invalid(
                 "repository name must be lowercase letters and digits, separated by '.', '_', \
                  '-' or '/'",
@@ -123,7 +123,7 @@ fn split_registry(name: &str) -> (String, String) {
     (DEFAULT_HOST.to_owned(), repository)
 }
 
-fn is_tag(tag: &str) -> bool {
+fn is_valid_tag(tag: &str) -> bool {
     let is_word_char = |b: u8| b.is_ascii_alphanumeric() || b == b'_';
     !tag.is_empty()
         && tag.len() <= MAX_TAG_LEN
@@ -132,12 +132,12 @@ fn is_tag(tag: &str) -> bool {
 }
 
 /// Returns whether `host` is a valid `host[:port]` prefix for a reference.
-pub(super) fn is_host(host: &str) -> bool {
+pub(super) fn is_valid_host(host: &str) -> bool {
     let (name, port) = match host.rsplit_once(':') {
         Some((name, port)) if !port.contains(']') => (name, Some(port)),
         _ => (host, None),
     };
-    let name_ok = if let Some(v6) = name.strip_prefix('[').and_then(|n| n.strip_suffix(']')) {
+    let is_valid_name = if let Some(v6) = name.strip_prefix('[').and_then(|n| n.strip_suffix(']')) {
         v6.parse::<std::net::Ipv6Addr>().is_ok()
     } else {
         name.split('.').all(|label| {
@@ -147,11 +147,11 @@ pub(super) fn is_host(host: &str) -> bool {
                 && label.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-')
         })
     };
-    name_ok && port.is_none_or(|port| port.parse::<u16>().is_ok())
+    is_valid_name && port.is_none_or(|port| port.parse::<u16>().is_ok())
 }
 
 /// Returns whether `component` consists of `[a-z0-9]` runs separated by one `.`, one or two `_`, or any number of `-`.
-fn is_component(component: &str) -> bool {
+fn is_valid_component(component: &str) -> bool {
     let alnum = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
     let has_valid_edges = component.starts_with(alnum) && component.ends_with(alnum);
     has_valid_edges

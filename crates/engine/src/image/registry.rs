@@ -27,11 +27,11 @@ pub use self::auth::RegistryAuth;
 pub use self::mirror::Mirror;
 use self::tls_error::TlsHints;
 pub use self::trusted::{RegistryLookup, TrustedRegistries, TrustedRegistry};
-use super::blobs::verify;
+use super::blobs::verify_digest;
 use super::digest;
 use super::error::{ImageError, Result};
 use super::json::MAX_JSON_SIZE;
-use super::manifest::{DOCKER_LIST, DOCKER_MANIFEST, Descriptor, OCI_INDEX, OCI_MANIFEST};
+use super::manifest::{DOCKER_MANIFEST, DOCKER_MANIFEST_LIST, Descriptor, OCI_INDEX, OCI_MANIFEST};
 use super::reference::Reference;
 
 /// Docker Hub's host in image references, and its actual registry host.
@@ -42,7 +42,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// registry from stalling a pull.
 const REQUEST_TIMEOUT_FACTOR: u32 = 4;
 /// Accepted manifest media types, in order of preference.
-const MANIFEST_MEDIA_TYPES: [&str; 4] = [OCI_MANIFEST, OCI_INDEX, DOCKER_MANIFEST, DOCKER_LIST];
+const MANIFEST_MEDIA_TYPES: [&str; 4] =
+    [OCI_MANIFEST, OCI_INDEX, DOCKER_MANIFEST, DOCKER_MANIFEST_LIST];
 
 /// Registry client for a single repository.
 pub(super) struct Registry {
@@ -71,7 +72,7 @@ pub(super) struct BlobStream {
 impl BlobStream {
     /// Returns the next chunk, or `None` at the end of the stream.
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, String> {
-        self.response.chunk().await.map_err(|error| response::reason(&error))
+        self.response.chunk().await.map_err(|error| response::failure_reason(&error))
     }
 }
 
@@ -84,7 +85,7 @@ impl Registry {
         response_timeout: Option<Duration>,
     ) -> Result<Self> {
         let timeout = response_timeout.unwrap_or(READ_TIMEOUT);
-        let route = access.route(&reference.registry, timeout).await?;
+        let route = access.resolve_route(&reference.registry, timeout).await?;
         let auth = auth.or_else(|| access.default_credentials(&reference.registry));
         if auth.is_none() && access.trusted.find(&reference.registry).is_some() {
             let (registry, reference) = (reference.registry.clone(), reference.to_string());
@@ -101,8 +102,9 @@ impl Registry {
         response_timeout: Option<Duration>,
     ) -> Result<Self> {
         let response_timeout = response_timeout.unwrap_or(READ_TIMEOUT);
-        let http =
-            route.client(response_timeout).map_err(|reason| registry_error(reference, reason))?;
+        let http = route
+            .build_client(response_timeout)
+            .map_err(|reason| registry_error(reference, reason))?;
         Ok(Self {
             http,
             url: format!("{}{}", route.url(&reference.registry), reference.repository),
@@ -117,14 +119,14 @@ impl Registry {
     }
 
     /// Creates pull clients for the registry's mirrors and for the upstream registry. Mirrors do not receive credentials.
-    pub(super) async fn sources(
+    pub(super) async fn pull_sources(
         access: &RegistryAccess,
         reference: &Reference,
         auth: Option<RegistryAuth>,
         response_timeout: Option<Duration>,
     ) -> Result<(Vec<Self>, Self)> {
         let mut mirrors = Vec::new();
-        for route in access.mirrors(&reference.registry).await? {
+        for route in access.mirror_routes(&reference.registry).await? {
             mirrors.push(Self::with_route(route, access, reference, None, response_timeout)?);
         }
         Ok((mirrors, Self::for_pull(access, reference, auth, response_timeout).await?))
@@ -132,17 +134,17 @@ impl Registry {
 
     /// Fetches the manifest or index identified by `digest`, or by the reference if `digest` is `None`. Returns the
     /// content and its digest.
-    pub(super) async fn manifest(&self, digest: Option<&str>) -> Result<(Bytes, String)> {
+    pub(super) async fn fetch_manifest(&self, digest: Option<&str>) -> Result<(Bytes, String)> {
         let mut failures = 0;
         loop {
-            match self.manifest_once(digest).await {
+            match self.try_fetch_manifest(digest).await {
                 Err(error) => retry::backoff(error, &mut failures).await?,
                 result => return result,
             }
         }
     }
 
-    async fn manifest_once(&self, digest: Option<&str>) -> Result<(Bytes, String)> {
+    async fn try_fetch_manifest(&self, digest: Option<&str>) -> Result<(Bytes, String)> {
         let expected = digest.or(self.reference.digest.as_deref());
         let name = expected.or(self.reference.tag.as_deref()).unwrap_or_default();
         let request = self.http.get(format!("{}/manifests/{name}", self.url));
@@ -150,7 +152,7 @@ impl Registry {
             request.header(ACCEPT, MANIFEST_MEDIA_TYPES.join(", ")).timeout(self.request_timeout);
         let response = self.send(request).await?;
         let subject = || format!("manifest for {}", self.reference);
-        let bytes = response::read(response, MAX_JSON_SIZE)
+        let bytes = response::read_limited(response, MAX_JSON_SIZE)
             .await
             .map_err(|error| self.transport_error(&error))?;
         let Some(bytes) = bytes else {
@@ -158,14 +160,18 @@ impl Registry {
         };
         let actual = digest::from_bytes(&bytes);
         if let Some(expected) = expected {
-            verify(&subject(), expected, &actual)?;
+            verify_digest(&subject(), expected, &actual)?;
         }
         Ok((bytes, actual))
     }
 
     /// Opens a blob at `offset`. URLs in the descriptor are ignored because they can point to arbitrary hosts.
-    pub(super) async fn blob(&self, blob: &Descriptor, offset: u64) -> Result<BlobStream> {
-        let request = self.http.get(format!("{}/blobs/{}", self.url, blob.digest));
+    pub(super) async fn open_blob(
+        &self,
+        open_blob: &Descriptor,
+        offset: u64,
+    ) -> Result<BlobStream> {
+        let request = self.http.get(format!("{}/blobs/{}", self.url, open_blob.digest));
         let request = match offset {
             0 => request,
             offset => request.header(RANGE, format!("bytes={offset}-")),
@@ -181,18 +187,19 @@ impl Registry {
     /// Sends a request and fails on a non-success status. On a 401 response, authenticates and retries once; later
     /// requests reuse the authorization.
     async fn send(&self, request: RequestBuilder) -> Result<Response> {
-        let retry = request.try_clone();
+        let retry_request = request.try_clone();
         let mut response = self.send_once(request).await?;
-        if let (StatusCode::UNAUTHORIZED, Some(retry)) = (response.status(), retry) {
+        if let (StatusCode::UNAUTHORIZED, Some(retry_request)) = (response.status(), retry_request)
+        {
             let (url, headers, auth) = (response.url(), response.headers(), self.auth.as_ref());
             let result = auth::authorize(&self.http, url, headers, auth, &self.scope).await;
             let header = result.map_err(|error| match error {
-                AuthError::Denied(reason) => self.unauthorized(reason),
+                AuthError::Denied(reason) => self.unauthorized_error(reason),
                 AuthError::Failed(reason) => registry_error(&self.reference, reason),
                 AuthError::Transport(error) => self.transport_error(&error),
             })?;
             *self.authorization.lock() = Some(header);
-            response = self.send_once(retry).await?;
+            response = self.send_once(retry_request).await?;
         }
         if response.status().is_success() {
             Ok(response)
@@ -234,7 +241,7 @@ impl Registry {
                 busy(format!("status {}: {}", status.as_u16(), error.description))
             }
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-                self.unauthorized(error.description)
+                self.unauthorized_error(error.description)
             }
             StatusCode::NOT_FOUND if error.code != "BLOB_UNKNOWN" => {
                 let reference = self.reference.to_string();
@@ -256,7 +263,7 @@ impl Registry {
         if let Some(reason) = self.tls_hints.explain(error) {
             return ImageError::Untrusted { reference, reason };
         }
-        let reason = response::reason(error);
+        let reason = response::failure_reason(error);
         if error.is_connect() && self.is_cluster_registry {
             // Retryable: on a node that has just joined, the cluster networks may not be ready yet.
             let reason = format!("not reachable from this node: {reason}");
@@ -268,7 +275,7 @@ impl Registry {
         }
     }
 
-    fn unauthorized(&self, reason: String) -> ImageError {
+    fn unauthorized_error(&self, reason: String) -> ImageError {
         let (registry, reference) = (self.reference.registry.clone(), self.reference.to_string());
         ImageError::Unauthorized { registry, reference, reason }
     }
@@ -285,10 +292,10 @@ pub(super) async fn log_in(
     registry: &str,
     auth: &RegistryAuth,
 ) -> Result<()> {
-    let route = access.route(registry, READ_TIMEOUT).await?;
+    let route = access.resolve_route(registry, READ_TIMEOUT).await?;
     let result = async {
-        let http = route.client(READ_TIMEOUT).map_err(AuthError::Failed)?;
-        auth::check(&http, &route.url(registry), auth).await
+        let http = route.build_client(READ_TIMEOUT).map_err(AuthError::Failed)?;
+        auth::verify_credentials(&http, &route.url(registry), auth).await
     };
     result.await.map_err(|error| {
         let reason = match error {
@@ -296,7 +303,7 @@ pub(super) async fn log_in(
             AuthError::Transport(error) => access
                 .tls_hints(registry, &route)
                 .explain(&error)
-                .unwrap_or_else(|| response::reason(&error)),
+                .unwrap_or_else(|| response::failure_reason(&error)),
         };
         ImageError::Login { registry: registry.to_owned(), reason }
     })

@@ -24,7 +24,7 @@ impl ImageStore {
 
     /// Returns the digest of the manifest or index that `name` refers to in its registry.
     pub async fn relay_digest(&self, name: &str) -> Result<String> {
-        Ok(self.relay_source(name).await?.manifest(None).await?.1)
+        Ok(self.relay_client(name).await?.fetch_manifest(None).await?.1)
     }
 
     /// Opens a manifest or blob of the image `name` in its registry. Fails with [`ImageError::NotFound`] if `digest` is
@@ -34,19 +34,19 @@ impl ImageStore {
         name: &str,
         digest: &str,
     ) -> Result<BoxStream<'static, io::Result<Bytes>>> {
-        let registry = self.relay_source(name).await?;
+        let registry = self.relay_client(name).await?;
         // `None` represents the top-level document. Index entries are queued after it is fetched.
         let mut pending: Vec<Option<String>> = vec![None];
         while let Some(next) = pending.pop() {
-            let (bytes, actual) = registry.manifest(next.as_deref()).await?;
-            if actual == digest {
+            let (bytes, actual_digest) = registry.fetch_manifest(next.as_deref()).await?;
+            if actual_digest == digest {
                 return Ok(stream::iter([Ok(bytes)]).boxed());
             }
             match Document::parse(&bytes)? {
                 Document::Manifest(manifest) => {
                     let blob = manifest.blobs().find(|blob| blob.digest == digest).cloned();
                     if let Some(blob) = blob {
-                        return open(&registry, &blob).await;
+                        return stream_blob(&registry, &blob).await;
                     }
                 }
                 Document::Index(index) if next.is_none() => {
@@ -59,16 +59,16 @@ impl ImageStore {
         Err(ImageError::NotFound(digest.to_owned()))
     }
 
-    async fn relay_source(&self, name: &str) -> Result<Registry> {
+    async fn relay_client(&self, name: &str) -> Result<Registry> {
         Registry::for_pull(&self.inner.registries, &Reference::parse(name)?, None, None).await
     }
 }
 
-async fn open(
+async fn stream_blob(
     registry: &Registry,
     blob: &Descriptor,
 ) -> Result<BoxStream<'static, io::Result<Bytes>>> {
-    let chunks = stream::try_unfold(registry.blob(blob, 0).await?, |mut body| async move {
+    let chunks = stream::try_unfold(registry.open_blob(blob, 0).await?, |mut body| async move {
         let chunk = body.next().await.map_err(io::Error::other)?;
         Ok(chunk.map(|chunk| (chunk, body)))
     });

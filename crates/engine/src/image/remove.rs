@@ -5,7 +5,7 @@
 use std::collections::{BTreeSet, HashSet};
 use std::time::SystemTime;
 
-use super::catalog::{Record, Records, repository};
+use super::catalog::{ImageRecord, Records, repository};
 use super::error::{ImageError, IoContext, Result};
 use super::pull::PARTIAL_DIR;
 use super::reference::Reference;
@@ -49,12 +49,12 @@ impl Inner {
             return conflict("image has multiple tags; remove them individually or use force");
         }
         let untagged = match tag {
-            Some(tag) if record.tags.len() > 1 => with_digests(&record, tag),
+            Some(tag) if record.tags.len() > 1 => references_to_untag(&record, tag),
             _ => record.tags.iter().chain(&record.digests).cloned().collect(),
         };
-        let is_last = record.tags.iter().all(|tag| untagged.contains(tag));
-        let is_used = in_use.contains(&record.id);
-        if is_last && is_used && !force {
+        let removes_last_tag = record.tags.iter().all(|tag| untagged.contains(tag));
+        let is_in_use = in_use.contains(&record.id);
+        if removes_last_tag && is_in_use && !force {
             return conflict(
                 "image is in use by a container; remove the container first or use force",
             );
@@ -65,8 +65,10 @@ impl Inner {
                 return true;
             }
             image.tags.retain(|tag| !untagged.contains(tag));
-            image.digests.retain(|digest| is_last && is_used || !untagged.contains(digest));
-            !is_last || is_used
+            image
+                .digests
+                .retain(|digest| removes_last_tag && is_in_use || !untagged.contains(digest));
+            !removes_last_tag || is_in_use
         });
         records.lists.retain(|tag, _| !untagged.contains(tag));
         let (remaining, mut orphaned) =
@@ -74,7 +76,7 @@ impl Inner {
         orphaned
             .extend(untagged.iter().filter_map(|name| Some(name.split_once('@')?.1.to_owned())));
         self.catalog.publish(records)?;
-        if is_last && !is_used {
+        if removes_last_tag && !is_in_use {
             self.remove_content(&record, &remaining)?;
             removed.push(Removed::Deleted(record.id));
         }
@@ -83,9 +85,9 @@ impl Inner {
     }
 
     /// Deletes an image's blobs and layers that are not referenced by other images.
-    pub(super) fn remove_content(&self, record: &Record, remaining: &Records) -> Result<()> {
-        let manifest = self.manifest(&record.digest)?;
-        let image = self.image(record)?;
+    pub(super) fn remove_content(&self, record: &ImageRecord, remaining: &Records) -> Result<()> {
+        let manifest = self.read_manifest(&record.digest)?;
+        let image = self.load_image(record)?;
         let (live_blobs, live_chains) = self.referenced_content(remaining);
         for layer in &image.layers {
             if !live_chains.contains(&layer.chain_id) {
@@ -109,7 +111,7 @@ impl Inner {
         for record in &records.images {
             blobs.extend([record.digest.clone(), record.id.clone()]);
             blobs.extend(record.pinned_digests().map(str::to_owned));
-            match (self.manifest(&record.digest), self.image(record)) {
+            match (self.read_manifest(&record.digest), self.load_image(record)) {
                 (Ok(manifest), Ok(image)) => {
                     blobs.extend(manifest.layers.into_iter().map(|layer| layer.digest));
                     chains.extend(image.layers.into_iter().map(|layer| layer.chain_id));
@@ -121,7 +123,7 @@ impl Inner {
         }
         blobs.extend(records.lists.values().flat_map(|index| self.index_blobs(index)));
         let leased = self.leases.lock().values().flatten().cloned().collect::<Vec<_>>();
-        for layer in self.steps.layers().into_iter().chain(leased) {
+        for layer in self.build_cache.layers().into_iter().chain(leased) {
             blobs.insert(layer.digest);
             chains.insert(layer.chain_id);
         }
@@ -130,15 +132,15 @@ impl Inner {
 
     /// Cleans up after crashes and abandoned transfers: removes unreferenced unpacked layers, plus unreferenced blobs
     /// and partial downloads older than `deadline`. Requires exclusive access to the store.
-    pub(super) fn remove_orphans(&self, deadline: SystemTime) -> Result<()> {
+    pub(super) fn remove_orphans(&self, cutoff: SystemTime) -> Result<()> {
         let (blobs, chains) = self.referenced_content(&self.catalog.records());
         for chain in self.layers.chain_ids()?.iter().filter(|chain| !chains.contains(*chain)) {
             self.layers.remove(chain)?;
         }
-        for digest in self.blobs.older_than(deadline)?.iter().filter(|d| !blobs.contains(*d)) {
+        for digest in self.blobs.older_than(cutoff)?.iter().filter(|d| !blobs.contains(*d)) {
             self.blobs.remove(digest)?;
         }
-        for path in blobs::older_than(&self.root.join(PARTIAL_DIR), deadline)? {
+        for path in blobs::files_older_than(&self.root.join(PARTIAL_DIR), cutoff)? {
             std::fs::remove_file(&path).context(|| format!("remove {}", path.display()))?;
         }
         Ok(())
@@ -146,10 +148,10 @@ impl Inner {
 }
 
 /// Returns `tag`, plus the image's digest references in the same repository if this is its last tag there.
-fn with_digests(record: &Record, tag: String) -> BTreeSet<String> {
+fn references_to_untag(record: &ImageRecord, tag: String) -> BTreeSet<String> {
     let in_repository = |name: &&String| repository(name) == repository(&tag);
-    let is_last = record.tags.iter().filter(in_repository).count() == 1;
-    let mut untagged: BTreeSet<String> = match is_last {
+    let is_last_in_repository = record.tags.iter().filter(in_repository).count() == 1;
+    let mut untagged: BTreeSet<String> = match is_last_in_repository {
         true => record.digests.iter().filter(in_repository).cloned().collect(),
         false => BTreeSet::new(),
     };
@@ -158,7 +160,7 @@ fn with_digests(record: &Record, tag: String) -> BTreeSet<String> {
 }
 
 /// Returns the image's familiar tag that matches `name`, or `None` if `name` is an ID or digest.
-fn matching_tag(record: &Record, name: &str) -> Option<String> {
+fn matching_tag(record: &ImageRecord, name: &str) -> Option<String> {
     let familiar = Reference::parse(name).ok().filter(|r| r.digest.is_none())?.familiar();
     record.tags.contains(&familiar).then_some(familiar)
 }

@@ -7,15 +7,15 @@
 
 use std::collections::HashSet;
 
-use super::blobs::{MAX_BLOB_SIZE, verify};
-use super::catalog::{Record, Records, repository};
+use super::blobs::{MAX_BLOB_SIZE, verify_digest};
+use super::catalog::{ImageRecord, Records, repository};
 use super::digest::HashingReader;
 use super::error::{ImageError, IoContext, Result};
 use super::reference::Reference;
 use super::{Image, ImageStore, Inner, Layer, compression};
 
 /// Size of a tar header in bytes. No archive with content is shorter.
-const TAR_BLOCK: u64 = 512;
+const TAR_BLOCK_SIZE: u64 = 512;
 
 /// Limits on the sources of a task's image.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,7 +36,7 @@ impl ImageStore {
     ) -> Result<Image> {
         let (name, restriction) = (name.to_owned(), restriction.cloned());
         self.with_inner(move |inner| {
-            inner.image(inner.catalog.records().find_allowed(&name, restriction.as_ref())?)
+            inner.load_image(inner.catalog.records().find_allowed(&name, restriction.as_ref())?)
         })
         .await
     }
@@ -60,7 +60,7 @@ impl ImageStore {
             let index_blobs = records.index_digest(&name).map(|index| inner.index_blobs(index));
             let is_pinned = name.split_once('@').is_some_and(|(_, pinned)| pinned == digest);
             Ok((is_pinned && record.has_digest(&digest))
-                || inner.record_blobs(record).contains(&digest)
+                || inner.image_blobs(record).contains(&digest)
                 || index_blobs.is_some_and(|blobs| blobs.contains(&digest)))
         })
         .await
@@ -71,7 +71,7 @@ impl ImageStore {
         let stack = stack.to_owned();
         self.with_inner(move |inner| {
             let records = inner.catalog.records();
-            Ok(records.stack_images(&stack).flat_map(|record| inner.record_blobs(record)).collect())
+            Ok(records.stack_images(&stack).flat_map(|record| inner.image_blobs(record)).collect())
         })
         .await
     }
@@ -87,46 +87,47 @@ impl ImageStore {
         let (layers, stack) = (image.layers.clone(), restriction.stack.clone());
         self.with_inner(move |inner| {
             let records = inner.catalog.records();
-            let images = records.stack_images(&stack).filter_map(|record| inner.image(record).ok());
+            let images =
+                records.stack_images(&stack).filter_map(|record| inner.load_image(record).ok());
             let key = |layer: &Layer| (layer.digest.clone(), layer.diff_id.clone());
             let mut verified: HashSet<_> =
                 images.flat_map(|image| image.layers).map(|layer| key(&layer)).collect();
-            let mut new = layers.iter().filter(|layer| verified.insert(key(layer)));
-            new.try_for_each(|layer| inner.verify_layer(layer))
+            let mut unverified = layers.iter().filter(|layer| verified.insert(key(layer)));
+            unverified.try_for_each(|layer| inner.verify_layer(layer))
         })
         .await
     }
 }
 
 impl Records {
-    fn find_allowed(&self, name: &str, restriction: Option<&Restriction>) -> Result<&Record> {
+    fn find_allowed(&self, name: &str, restriction: Option<&Restriction>) -> Result<&ImageRecord> {
         let Some(restriction) = restriction else { return self.find(name) };
         let reference = Reference::parse(name)?;
         let (tag, requested_repository) = (reference.familiar(), reference.familiar_name());
-        let is_named = |record: &&Record| match &reference.digest {
+        let matches_name = |record: &&ImageRecord| match &reference.digest {
             Some(digest) => record.has_digest(digest),
             None => record.tags.contains(&tag),
         };
-        let is_allowed = |record: &&Record| {
+        let is_allowed = |record: &&ImageRecord| {
             let mut names = record.tags.iter().chain(&record.digests);
             let is_in_repository = names.any(|name| repository(name) == requested_repository)
                 || record.former_repositories.contains(&requested_repository);
             record.stacks.contains(&restriction.stack)
                 || (restriction.repository_allowed && is_in_repository)
         };
-        let result = self.images.iter().filter(is_named).find(is_allowed);
+        let result = self.images.iter().filter(matches_name).find(is_allowed);
         result.ok_or_else(|| ImageError::NotFound(name.to_owned()))
     }
 
-    fn stack_images<'a>(&'a self, stack: &'a str) -> impl Iterator<Item = &'a Record> {
+    fn stack_images<'a>(&'a self, stack: &'a str) -> impl Iterator<Item = &'a ImageRecord> {
         self.images.iter().filter(move |record| record.stacks.contains(stack))
     }
 }
 
 impl Inner {
     /// Returns the digests of an image's manifest, configuration and layers; none if the manifest is unreadable.
-    fn record_blobs(&self, record: &Record) -> Vec<String> {
-        let Ok(manifest) = self.manifest(&record.digest) else { return Vec::new() };
+    fn image_blobs(&self, record: &ImageRecord) -> Vec<String> {
+        let Ok(manifest) = self.read_manifest(&record.digest) else { return Vec::new() };
         manifest.blobs().map(|blob| &blob.digest).chain([&record.digest]).cloned().collect()
     }
 
@@ -138,10 +139,10 @@ impl Inner {
             HashingReader::new(decoded, MAX_BLOB_SIZE).finish().context(context)?;
         // A chain ID is the digest of a short string. Used as a base layer, that string would select another image's
         // unpacked layer.
-        if (1..TAR_BLOCK).contains(&size) {
+        if (1..TAR_BLOCK_SIZE).contains(&size) {
             return Err(ImageError::Invalid(format!("layer {} is not an archive", layer.digest)));
         }
-        verify(&format!("uncompressed layer {}", layer.digest), &layer.diff_id, &actual)
+        verify_digest(&format!("uncompressed layer {}", layer.digest), &layer.diff_id, &actual)
     }
 }
 

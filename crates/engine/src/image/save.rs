@@ -66,11 +66,11 @@ impl Inner {
         writer: impl Write,
     ) -> Result<(String, BTreeSet<String>)> {
         let (mut entries, mut documents) = (Vec::new(), BTreeSet::new());
-        for ImageParts { new, layers, history } in images {
-            let digest = self.assemble(new, &layers, history)?;
-            documents.insert(self.manifest(&digest)?.config.digest);
+        for ImageParts { new_image, layers, history } in images {
+            let digest = self.assemble(new_image, &layers, history)?;
+            documents.insert(self.read_manifest(&digest)?.config.digest);
             documents.insert(digest.clone());
-            entries.push(self.index_entry(&digest)?);
+            entries.push(self.build_index_entry(&digest)?);
         }
         let no_images = || ImageError::Invalid("no images to export".to_owned());
         let first = entries.first().ok_or_else(no_images)?;
@@ -92,25 +92,26 @@ impl Inner {
     }
 
     fn write_archive<W: Write>(&self, selection: Selection, writer: W) -> Result<W> {
-        let mut archive = Archive { builder: tar::Builder::new(writer), written: BTreeSet::new() };
-        let (mut index, mut items) = (Vec::new(), Vec::new());
-        for ((digest, list), tags) in selection {
-            let manifest = self.manifest(&digest)?;
+        let mut archive =
+            Archive { builder: tar::Builder::new(writer), written_digests: BTreeSet::new() };
+        let (mut index, mut docker_manifest) = (Vec::new(), Vec::new());
+        for ((digest, index_digest), tags) in selection {
+            let manifest = self.read_manifest(&digest)?;
             for digest in manifest.blobs().map(|b| b.digest.as_str()).chain([&*digest]) {
                 archive.add_blob(self, digest)?;
             }
             // Other platforms in the index may exist only in the registry.
-            let index_blobs = list.iter().flat_map(|list| self.index_blobs(list));
+            let index_blobs = index_digest.iter().flat_map(|list| self.index_blobs(list));
             for digest in index_blobs.filter(|digest| self.blobs.has(digest)) {
                 archive.add_blob(self, &digest)?;
             }
             index.extend(named_entries(
-                &self.top_level_descriptor(list.as_ref().unwrap_or(&digest))?,
+                &self.top_level_descriptor(index_digest.as_ref().unwrap_or(&digest))?,
                 &tags,
             )?);
             let path = |digest: &str| Ok(format!("blobs/sha256/{}", digest::hex_part(digest)?));
             let layers = manifest.layers.iter().map(|layer| path(&layer.digest));
-            items.push(json!({
+            docker_manifest.push(json!({
                 "Config": path(&manifest.config.digest)?,
                 "RepoTags": tags,
                 "Layers": layers.collect::<Result<Vec<_>>>()?,
@@ -119,7 +120,7 @@ impl Inner {
         let media_type = Some(OCI_INDEX.to_owned());
         let index = Index { schema_version: 2, media_type, manifests: index };
         archive.add_document("index.json", &index)?;
-        archive.add_document("manifest.json", &items)?;
+        archive.add_document("manifest.json", &docker_manifest)?;
         archive.add_document("oci-layout", &json!({ "imageLayoutVersion": "1.0.0" }))?;
         archive.builder.into_inner().context(|| "write the image archive".to_owned())
     }
@@ -154,12 +155,12 @@ fn named_entries(entry: &Descriptor, tags: &BTreeSet<String>) -> Result<Vec<Desc
 
 struct Archive<W: Write> {
     builder: tar::Builder<W>,
-    written: BTreeSet<String>,
+    written_digests: BTreeSet<String>,
 }
 
 impl<W: Write> Archive<W> {
     fn add_blob(&mut self, inner: &Inner, digest: &str) -> Result<()> {
-        if self.written.insert(digest.to_owned()) {
+        if self.written_digests.insert(digest.to_owned()) {
             let (file, size) = inner.blobs.open_blob(digest)?;
             let name = format!("blobs/sha256/{}", digest::hex_part(digest)?);
             self.add_file(&name, size, file)?;

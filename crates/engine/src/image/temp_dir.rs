@@ -22,7 +22,7 @@ impl Drop for TempDir {
     fn drop(&mut self) {
         let path = std::mem::take(&mut self.0);
         let remove = move || {
-            if let Err(error) = removal::remove(&path) {
+            if let Err(error) = removal::remove_tree(&path) {
                 tracing::warn!(%error, "failed to remove {}", path.display());
             }
         };
@@ -51,7 +51,7 @@ impl ImageStore {
         preserve_owners: bool,
     ) -> Result<()> {
         let dir = dir.to_owned();
-        super::blocking(move || {
+        super::run_blocking(move || {
             let decoded =
                 compression::decompress_any(archive).context(|| "read the archive".to_owned())?;
             unpack::unpack_plain(decoded, &dir, entries::MAX_UNPACKED_SIZE, preserve_owners)

@@ -7,7 +7,7 @@ use std::io::{Cursor, Write};
 
 use tokio::io::AsyncReadExt;
 
-use self::fixture::{RawTar, count, docker_archive, load, store};
+use self::fixture::{RawTar, count_entries, docker_archive, load_image, temp_store};
 use super::*;
 
 fn layer(content: &str) -> Vec<u8> {
@@ -22,10 +22,10 @@ fn gzip(bytes: &[u8]) -> Vec<u8> {
 
 #[tokio::test]
 async fn docker_archive_digest_is_deterministic() {
-    let (_a, one) = store().await;
-    let (_b, two) = store().await;
-    let first = load(&one, "web:1", &layer("x")).await;
-    let second = load(&two, "web:1", &layer("x")).await;
+    let (_a, one) = temp_store().await;
+    let (_b, two) = temp_store().await;
+    let first = load_image(&one, "web:1", &layer("x")).await;
+    let second = load_image(&two, "web:1", &layer("x")).await;
     assert_eq!(first, second);
     assert_eq!(first.reference.as_deref(), Some("web:1"));
     for name in ["web:1", "docker.io/library/web:1", &format!("web:1@{}", first.digest)] {
@@ -37,7 +37,7 @@ async fn docker_archive_digest_is_deterministic() {
 
 #[tokio::test]
 async fn loads_compressed_layers_and_archives() {
-    let (_dir, store) = store().await;
+    let (_dir, store) = temp_store().await;
     let (low, high) = (layer("low"), RawTar::default().file("etc/.wh.name", b"").finish());
     let high_zstd = zstd::encode_all(&high[..], 0).unwrap();
     let archive = docker_archive("two:1", &[(low.clone(), gzip(&low)), (high, high_zstd)]);
@@ -54,24 +54,24 @@ async fn loads_compressed_layers_and_archives() {
 
 #[tokio::test]
 async fn concurrent_callers_unpack_layer_once() {
-    let (dir, store) = store().await;
-    load(&store, "web:1", &layer("x")).await;
+    let (dir, store) = temp_store().await;
+    load_image(&store, "web:1", &layer("x")).await;
     let image = store.get("web:1").await.unwrap();
     let callers = (0..8).map(|_| store.layer_dirs(&image));
     let results = futures::future::join_all(callers).await;
     assert!(results.iter().all(|r| r.as_ref().unwrap() == results[0].as_ref().unwrap()));
-    assert_eq!(count(&dir.path().join("images/layers")), 1);
-    assert_eq!(count(&dir.path().join("images/tmp")), 0);
+    assert_eq!(count_entries(&dir.path().join("images/layers")), 1);
+    assert_eq!(count_entries(&dir.path().join("images/tmp")), 0);
 }
 
 #[tokio::test]
 async fn rejects_invalid_archives() {
-    let (dir, store) = store().await;
+    let (dir, store) = temp_store().await;
     let archive = docker_archive("bad:1", &[(layer("promised"), layer("delivered"))]);
     let error = store.load(Cursor::new(archive)).await.unwrap_err();
     assert!(matches!(error, ImageError::DigestMismatch { .. }), "{error}");
     assert!(store.list().await.unwrap().is_empty());
-    assert_eq!(count(&dir.path().join("images/tmp")), 0);
+    assert_eq!(count_entries(&dir.path().join("images/tmp")), 0);
     let error = store.load(Cursor::new(b"not an archive".repeat(100))).await.unwrap_err();
     assert!(error.to_string().starts_with("invalid image: image archive"), "{error}");
     let error = store.load(Cursor::new(layer("x"))).await.unwrap_err();
@@ -80,7 +80,7 @@ async fn rejects_invalid_archives() {
 
 #[tokio::test]
 async fn rejects_too_many_names_before_reading_config() {
-    let (_dir, store) = store().await;
+    let (_dir, store) = temp_store().await;
     let names: Vec<String> = (0..2000).map(|number| format!("z{number}:1")).collect();
     // The config is missing, but the name limit is checked first.
     let manifest = serde_json::json!([{ "Config": "config.json", "RepoTags": names }]);
@@ -91,14 +91,14 @@ async fn rejects_too_many_names_before_reading_config() {
 
 #[tokio::test]
 async fn restart_keeps_images_and_removes_temp_files() {
-    let (dir, store) = store().await;
-    load(&store, "web:1", &layer("x")).await;
+    let (dir, store) = temp_store().await;
+    load_image(&store, "web:1", &layer("x")).await;
     store.tag("web:1", "registry.example/team/web:stable").await.unwrap();
     let root = dir.path().join("images");
     std::fs::create_dir_all(root.join("tmp/half/diff")).unwrap();
     drop(store);
     let reopened = ImageStore::open(root.clone(), RegistryAccess::default()).await.unwrap();
-    assert_eq!(count(&root.join("tmp")), 0);
+    assert_eq!(count_entries(&root.join("tmp")), 0);
     let list = reopened.list().await.unwrap();
     assert_eq!(list[0].repo_tags, ["registry.example/team/web:stable", "web:1"]);
     let image = reopened.get(&list[0].id[7..15]).await.unwrap();
@@ -107,11 +107,11 @@ async fn restart_keeps_images_and_removes_temp_files() {
 
 #[tokio::test]
 async fn images_survive_power_loss_at_any_write() {
-    let (dir, store) = store().await;
+    let (dir, store) = temp_store().await;
     let copies = tempfile::tempdir().unwrap();
-    let digest = load(&store, "web:1", &layer("x")).await.digest;
-    let recorder = swarm_disk::PowerLossRecorder::record(dir.path(), copies.path());
-    load(&store, "web:2", &layer("y")).await;
+    let digest = load_image(&store, "web:1", &layer("x")).await.digest;
+    let recorder = swarm_disk::PowerLossRecorder::start(dir.path(), copies.path());
+    load_image(&store, "web:2", &layer("y")).await;
     store.tag("web:1", "web:3").await.unwrap();
     store.remove("web:2", false, HashSet::new()).await.unwrap();
     let copies = recorder.finish().unwrap();
@@ -134,8 +134,8 @@ async fn lost_catalog_preserves_image_content() {
         |file| std::fs::remove_file(file).unwrap(),
     ];
     for corrupt in corruptions {
-        let (dir, store) = store().await;
-        let digest = load(&store, "web:1", &layer("x")).await.digest;
+        let (dir, store) = temp_store().await;
+        let digest = load_image(&store, "web:1", &layer("x")).await.digest;
         store.layer_dirs(&store.get("web:1").await.unwrap()).await.unwrap();
         drop(store);
         let root = dir.path().join("images");
@@ -144,13 +144,13 @@ async fn lost_catalog_preserves_image_content() {
         assert!(matches!(reopened.get("web:1").await, Err(ImageError::NotFound(_))));
         reopened.tag(&digest, "web:1").await.unwrap();
         assert_eq!(reopened.get("web:1").await.unwrap().digest, digest);
-        assert_eq!(count(&root.join("layers")), 1);
+        assert_eq!(count_entries(&root.join("layers")), 1);
     }
 }
 
 #[tokio::test]
 async fn import_applies_config_changes() {
-    let (_dir, store) = store().await;
+    let (_dir, store) = temp_store().await;
     let new = |name| {
         let mut new = NewImage::named(name);
         new.config.apply_changes(&["CMD [\"sh\"]", "USER 7:8", "EXPOSE 80 53/udp"]).unwrap();
@@ -171,21 +171,21 @@ async fn import_applies_config_changes() {
 
 #[tokio::test]
 async fn failed_import_keeps_existing_tag_and_blobs() {
-    let (dir, store) = store().await;
-    let good = load(&store, "web:1", &layer("x")).await;
-    let blobs = count(&dir.path().join("images/blobs/sha256"));
+    let (dir, store) = temp_store().await;
+    let good = load_image(&store, "web:1", &layer("x")).await;
+    let blobs = count_entries(&dir.path().join("images/blobs/sha256"));
     let malicious = RawTar::default().file("../evil", b"x").finish();
     let error = store.import(Cursor::new(malicious), NewImage::named("web:1")).await;
     assert!(matches!(error.unwrap_err(), ImageError::UnsafeEntry { .. }));
     assert_eq!(store.get("web:1").await.unwrap().digest, good.digest);
-    assert_eq!(count(&dir.path().join("images/blobs/sha256")), blobs);
+    assert_eq!(count_entries(&dir.path().join("images/blobs/sha256")), blobs);
 }
 
 #[tokio::test]
 async fn transfers_image_between_stores_by_digest() {
-    let (_a, source) = store().await;
-    let (_b, target) = store().await;
-    let digest = load(&source, "web:1", &layer("x")).await.digest;
+    let (_a, source) = temp_store().await;
+    let (_b, target) = temp_store().await;
+    let digest = load_image(&source, "web:1", &layer("x")).await.digest;
     let name = format!("web:1@{digest}");
     let error = target.commit(&name, &digest, None).await.unwrap_err().to_string();
     assert_eq!(error, format!("image web@{digest} is incomplete: blob {digest} is missing"));
@@ -210,18 +210,18 @@ async fn transfers_image_between_stores_by_digest() {
 
 #[tokio::test]
 async fn discards_blob_with_digest_mismatch() {
-    let (dir, store) = store().await;
+    let (dir, store) = temp_store().await;
     let expected = digest::from_bytes(b"wanted");
     let error = store.put_blob(&expected, &b"other"[..]).await.unwrap_err();
     assert!(matches!(error, ImageError::DigestMismatch { .. }), "{error}");
     assert!(!store.has_blob(&expected).await && !store.has_blob("sha256:../../x").await);
-    assert_eq!(count(&dir.path().join("images/tmp")), 0);
+    assert_eq!(count_entries(&dir.path().join("images/tmp")), 0);
 }
 
 #[tokio::test]
 async fn remove_keeps_shared_and_in_use_content() {
-    let (dir, store) = store().await;
-    let one = load(&store, "one:1", &layer("x")).await;
+    let (dir, store) = temp_store().await;
+    let one = load_image(&store, "one:1", &layer("x")).await;
     store.tag("one:1", "alias:1").await.unwrap();
     let shared = RawTar::default().file("b", b"").finish();
     let both = [(layer("x"), layer("x")), (shared.clone(), shared)];
@@ -249,16 +249,16 @@ async fn remove_keeps_shared_and_in_use_content() {
     assert_eq!(store.layer_dirs(&two).await.unwrap().len(), 2);
     let (blobs, layers) =
         (dir.path().join("images/blobs/sha256"), dir.path().join("images/layers"));
-    assert_eq!((count(&blobs), count(&layers)), (4, 2));
+    assert_eq!((count_entries(&blobs), count_entries(&layers)), (4, 2));
     store.remove("two:1", false, HashSet::new()).await.unwrap();
-    assert_eq!((count(&blobs), count(&layers)), (0, 0));
+    assert_eq!((count_entries(&blobs), count_entries(&layers)), (0, 0));
 }
 
 #[tokio::test]
 async fn save_and_load_preserve_digest() {
-    let (_a, source) = store().await;
-    let (_b, target) = store().await;
-    let original = load(&source, "web:1", &layer("x")).await;
+    let (_a, source) = temp_store().await;
+    let (_b, target) = temp_store().await;
+    let original = load_image(&source, "web:1", &layer("x")).await;
     let archive = source.save(&["web:1".into()], Vec::new()).await.unwrap();
     assert_eq!(archive, source.save(&["web:1".into()], Vec::new()).await.unwrap());
     assert_eq!(target.load(Cursor::new(archive)).await.unwrap(), [original]);

@@ -11,7 +11,7 @@ use std::path::{Component, Path, PathBuf};
 use rustix::fs::lgetxattr;
 
 /// Maximum number of symlinks followed per lookup. Matches the kernel limit.
-const MAX_LINKS: u32 = 40;
+const MAX_SYMLINKS: u32 = 40;
 /// Extended attribute that hides a directory's contents in lower layers.
 const OPAQUE_XATTR: &str = "trusted.overlay.opaque";
 
@@ -34,14 +34,14 @@ pub struct Node {
 
 /// Result of resolving a path.
 #[derive(Clone, Debug)]
-pub struct Walk {
+pub struct Resolution {
     /// Existing components, starting with the root.
     pub resolved: Vec<Node>,
     /// Trailing components that do not exist.
     pub missing: Vec<OsString>,
 }
 
-impl Walk {
+impl Resolution {
     /// Returns the final node if the entire path exists.
     pub fn target(&self) -> Option<&Node> {
         self.resolved.last().filter(|_| self.missing.is_empty())
@@ -102,9 +102,9 @@ impl Tree {
                 None if is_whiteout => return Ok(None),
                 None => {
                     let (path, is_dir) = (dir.path.join(name), meta.is_dir());
-                    let is_last = !is_dir || is_opaque(&host_path);
+                    let hides_lower_layers = !is_dir || is_opaque(&host_path);
                     let node = Node { path, meta, host_paths: vec![host_path] };
-                    if is_last {
+                    if hides_lower_layers {
                         return Ok(Some(node));
                     }
                     merged = Some(node);
@@ -112,9 +112,9 @@ impl Tree {
                 // A directory hides non-directory entries in lower layers.
                 Some(_) if is_whiteout || !meta.is_dir() => break,
                 Some(node) => {
-                    let is_last = is_opaque(&host_path);
+                    let hides_lower_layers = is_opaque(&host_path);
                     node.host_paths.push(host_path);
-                    if is_last {
+                    if hides_lower_layers {
                         break;
                     }
                 }
@@ -142,19 +142,20 @@ impl Tree {
 
     /// Resolves a path from the root, following symlinks. A symlink in the final component is followed only if
     /// `follow_last` is set.
-    pub fn walk(&self, path: &Path, follow_last: bool) -> io::Result<Walk> {
+    pub fn resolve(&self, path: &Path, follow_last: bool) -> io::Result<Resolution> {
         let mut pending: Vec<OsString> = reversed_components(path);
-        let mut walk = Walk { resolved: self.root()?.into_iter().collect(), missing: Vec::new() };
-        let mut links = 0;
+        let mut resolution =
+            Resolution { resolved: self.root()?.into_iter().collect(), missing: Vec::new() };
+        let mut symlinks_followed = 0;
         while let Some(name) = pending.pop() {
             if name == ".." {
-                if walk.missing.pop().is_none() && walk.resolved.len() > 1 {
-                    walk.resolved.pop();
+                if resolution.missing.pop().is_none() && resolution.resolved.len() > 1 {
+                    resolution.resolved.pop();
                 }
                 continue;
             }
-            let child = match walk.resolved.last() {
-                Some(dir) if walk.missing.is_empty() => {
+            let child = match resolution.resolved.last() {
+                Some(dir) if resolution.missing.is_empty() => {
                     if !dir.is_dir() {
                         let message = format!("{} is not a directory", dir.path.display());
                         return Err(io::Error::new(ErrorKind::NotADirectory, message));
@@ -164,25 +165,25 @@ impl Tree {
                 _ => None,
             };
             let Some(child) = child else {
-                walk.missing.push(name);
+                resolution.missing.push(name);
                 continue;
             };
             if !child.meta.is_symlink() || (pending.is_empty() && !follow_last) {
-                walk.resolved.push(child);
+                resolution.resolved.push(child);
                 continue;
             }
-            links += 1;
-            if links > MAX_LINKS {
+            symlinks_followed += 1;
+            if symlinks_followed > MAX_SYMLINKS {
                 let message = format!("too many levels of symbolic links in {}", path.display());
                 return Err(io::Error::other(message));
             }
             let target = fs::read_link(child.host_path())?;
             if target.is_absolute() {
-                walk.resolved.truncate(1);
+                resolution.resolved.truncate(1);
             }
             pending.extend(reversed_components(&target));
         }
-        Ok(walk)
+        Ok(resolution)
     }
 }
 
@@ -228,24 +229,26 @@ mod tests {
     fn symlinks_resolve_within_image() {
         let dir = tempfile::tempdir().unwrap();
         let tree = tree(dir.path());
-        let walk = tree.walk(Path::new("/link"), true).unwrap();
-        let node = walk.target().unwrap();
+        let resolution = tree.resolve(Path::new("/link"), true).unwrap();
+        let node = resolution.target().unwrap();
         assert_eq!((node.path.as_path(), node.is_dir()), (Path::new("/usr/lib/a"), false));
         assert_eq!(io::read_to_string(node.open().unwrap()).unwrap(), "low");
-        assert!(tree.walk(Path::new("/link"), false).unwrap().target().unwrap().meta.is_symlink());
-        let new = tree.walk(Path::new("lib/b/../c/d"), true).unwrap();
+        assert!(
+            tree.resolve(Path::new("/link"), false).unwrap().target().unwrap().meta.is_symlink()
+        );
+        let new = tree.resolve(Path::new("lib/b/../c/d"), true).unwrap();
         assert_eq!((new.path(), new.missing.len()), (PathBuf::from("/usr/lib/c/d"), 2));
-        assert!(tree.walk(Path::new("/loop"), true).is_err());
-        assert!(tree.walk(Path::new("/link/x"), true).is_err());
+        assert!(tree.resolve(Path::new("/loop"), true).is_err());
+        assert!(tree.resolve(Path::new("/link/x"), true).is_err());
     }
 
     #[test]
     fn directories_merge_all_layers() {
         let dir = tempfile::tempdir().unwrap();
         let tree = tree(dir.path());
-        let app = tree.walk(Path::new("/app"), true).unwrap().target().unwrap().clone();
+        let app = tree.resolve(Path::new("/app"), true).unwrap().target().unwrap().clone();
         let names: Vec<_> = Tree::children(&app).unwrap().into_keys().collect();
         assert_eq!((names, app.is_single_layer()), (vec!["new".into(), "old".into()], false));
-        assert!(Tree::default().walk(Path::new("/a"), true).unwrap().resolved.is_empty());
+        assert!(Tree::default().resolve(Path::new("/a"), true).unwrap().resolved.is_empty());
     }
 }

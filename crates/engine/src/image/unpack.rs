@@ -18,7 +18,7 @@ use nix::sys::time::TimeSpec;
 use tar::{Entry, EntryType};
 
 use self::path::EntryPath;
-use self::root::{LayerRoot, Meta, Node};
+use self::root::{LayerRoot, Meta, SpecialFile};
 use super::disk_pressure::SpaceCheck;
 use super::entries;
 use super::error::{ImageError, IoContext, Result};
@@ -68,12 +68,12 @@ enum ArchiveKind {
 fn unpack_as(reader: impl Read, dest: &Path, quota: u64, kind: ArchiveKind) -> Result<u64> {
     let mut root = LayerRoot::open(dest)?;
     let mut space_check = SpaceCheck::new(dest);
-    let mut dirs = DirTimes::default();
-    let (mut count, mut size) = (0, 0_u64);
+    let mut dir_times = DirTimes::default();
+    let (mut entry_count, mut total_size) = (0, 0_u64);
     entries::for_each(reader, "layer archive", |entry| {
-        count += 1;
+        entry_count += 1;
         // Implicitly created parent directories are included in the limit.
-        if count + root.implicit_dirs() > MAX_ENTRIES {
+        if entry_count + root.implicit_dir_count() > MAX_ENTRIES {
             let subject = "number of layer entries".to_owned();
             return Err(ImageError::LimitExceeded { subject, limit: MAX_ENTRIES });
         }
@@ -82,40 +82,40 @@ fn unpack_as(reader: impl Read, dest: &Path, quota: u64, kind: ArchiveKind) -> R
         }
         let path = EntryPath::parse(&entry.path_bytes())?;
         // Include the holes in sparse files, because they are written as zeros.
-        size = size.saturating_add(entry.size());
-        if size > quota {
+        total_size = total_size.saturating_add(entry.size());
+        if total_size > quota {
             let subject = "unpacked image size".to_owned();
             return Err(ImageError::LimitExceeded { subject, limit: entries::MAX_UNPACKED_SIZE });
         }
         space_check.before_write(entry.size())?;
-        let mut meta = metadata(entry, &path)?;
+        let mut meta = read_metadata(entry, &path)?;
         if kind == (ArchiveKind::Files { preserve_owners: false }) {
             (meta.uid, meta.gid) = (0, 0);
         }
         let is_whiteout = kind == ArchiveKind::Layer && apply_whiteout(&mut root, &path)?;
         if !is_whiteout && create_entry(&mut root, entry, &path, &meta)? {
-            dirs.record(path, meta.mtime)?;
+            dir_times.record(path, meta.mtime)?;
         }
         Ok(())
     })?;
     // Set directory times last, because creating a file updates its parent's mtime.
-    for (path, mtime) in dirs.times.iter().rev() {
-        root.set_dir_time(path, *mtime)?;
+    for (path, mtime) in dir_times.times.iter().rev() {
+        root.set_dir_mtime(path, *mtime)?;
     }
-    Ok(size)
+    Ok(total_size)
 }
 
 /// Directory modification times to apply after all files are written.
 #[derive(Default)]
 struct DirTimes {
     times: Vec<(EntryPath, TimeSpec)>,
-    bytes: usize,
+    path_bytes: usize,
 }
 
 impl DirTimes {
     fn record(&mut self, path: EntryPath, mtime: TimeSpec) -> Result<()> {
-        self.bytes += path.full_path().as_os_str().len();
-        if self.bytes > MAX_DIR_PATH_BYTES {
+        self.path_bytes += path.full_path().as_os_str().len();
+        if self.path_bytes > MAX_DIR_PATH_BYTES {
             let subject = "total length of the layer's directory paths".to_owned();
             return Err(ImageError::LimitExceeded { subject, limit: MAX_DIR_PATH_BYTES as u64 });
         }
@@ -132,7 +132,7 @@ fn apply_whiteout(root: &mut LayerRoot, path: &EntryPath) -> Result<bool> {
     } else if let Some(hidden) = name.strip_prefix(WHITEOUT_PREFIX)
         && !name.starts_with(AUFS_META_PREFIX)
     {
-        root.whiteout(&path.sibling(hidden)?)?;
+        root.create_whiteout(&path.sibling(hidden)?)?;
     }
     Ok(name.starts_with(WHITEOUT_PREFIX))
 }
@@ -144,7 +144,7 @@ fn create_entry<R: Read>(
     path: &EntryPath,
     meta: &Meta,
 ) -> Result<bool> {
-    let node = match entry.header().entry_type() {
+    let special_file = match entry.header().entry_type() {
         EntryType::Directory => {
             root.create_dir(path, meta)?;
             return Ok(true);
@@ -154,13 +154,13 @@ fn create_entry<R: Read>(
             return Ok(false);
         }
         EntryType::Link => {
-            root.hard_link(path, &EntryPath::parse(&link_target(entry, path)?)?)?;
+            root.create_hard_link(path, &EntryPath::parse(&link_target(entry, path)?)?)?;
             return Ok(false);
         }
-        EntryType::Symlink => Node::Symlink(link_target(entry, path)?),
-        EntryType::Fifo => Node::Fifo,
-        EntryType::Char => Node::Char(device(entry, path)?),
-        EntryType::Block => Node::Block(device(entry, path)?),
+        EntryType::Symlink => SpecialFile::Symlink(link_target(entry, path)?),
+        EntryType::Fifo => SpecialFile::Fifo,
+        EntryType::Char => SpecialFile::Char(device_numbers(entry, path)?),
+        EntryType::Block => SpecialFile::Block(device_numbers(entry, path)?),
         other => {
             return Err(ImageError::Unsupported(format!(
                 "layer entry \"{path}\" has unknown type {:?}",
@@ -168,35 +168,36 @@ fn create_entry<R: Read>(
             )));
         }
     };
-    root.create_node(path, meta, &node)?;
+    root.create_special_file(path, meta, &special_file)?;
     Ok(false)
 }
 
 fn link_target<R: Read>(entry: &Entry<'_, R>, path: &EntryPath) -> Result<Vec<u8>> {
     match entry.link_name_bytes() {
         Some(target) if !target.is_empty() && !target.contains(&0) => Ok(target.into_owned()),
-        _ => Err(path.reject("link target is missing or invalid")),
+        _ => Err(path.unsafe_entry_error("link target is missing or invalid")),
     }
 }
 
-fn device<R: Read>(entry: &Entry<'_, R>, path: &EntryPath) -> Result<(u32, u32)> {
+fn device_numbers<R: Read>(entry: &Entry<'_, R>, path: &EntryPath) -> Result<(u32, u32)> {
     let header = entry.header();
     let number = |n: std::io::Result<Option<u32>>| n.ok().flatten();
     let numbers = number(header.device_major()).zip(number(header.device_minor()));
     match numbers {
         // Overlayfs uses this device number for whiteouts.
-        Some((0, 0)) => Err(path.reject("device 0:0 is reserved for whiteouts")),
+        Some((0, 0)) => Err(path.unsafe_entry_error("device 0:0 is reserved for whiteouts")),
         Some(numbers) => Ok(numbers),
-        None => Err(path.reject("invalid device number")),
+        None => Err(path.unsafe_entry_error("invalid device number")),
     }
 }
 
 /// Reads the owner, mode, mtime and extended attributes. PAX values override the ustar header.
-fn metadata<R: Read>(entry: &mut Entry<'_, R>, path: &EntryPath) -> Result<Meta> {
+fn read_metadata<R: Read>(entry: &mut Entry<'_, R>, path: &EntryPath) -> Result<Meta> {
     let malformed = |e: std::io::Error| ImageError::Invalid(format!("layer entry \"{path}\": {e}"));
     let header = entry.header();
-    let id =
-        |id: u64| u32::try_from(id).map_err(|_| path.reject("owner ID does not fit in 32 bits"));
+    let id = |id: u64| {
+        u32::try_from(id).map_err(|_| path.unsafe_entry_error("owner ID does not fit in 32 bits"))
+    };
     let mut meta = Meta {
         mode: header.mode().map_err(malformed)? & 0o7777,
         uid: id(header.uid().map_err(malformed)?)?,
@@ -220,32 +221,32 @@ fn metadata<R: Read>(entry: &mut Entry<'_, R>, path: &EntryPath) -> Result<Meta>
                 "layer entry \"{path}\" is a sparse file in PAX format"
             )));
         } else if key == b"mtime" {
-            meta.mtime =
-                parse_pax_time(value).ok_or_else(|| path.reject("invalid modification time"))?;
+            meta.mtime = parse_pax_time(value)
+                .ok_or_else(|| path.unsafe_entry_error("invalid modification time"))?;
         } else if key == b"size" {
-            check_size(value, header_size, path)?;
+            check_pax_size(value, header_size, path)?;
         }
     }
     Ok(meta)
 }
 
 /// Rejects conflicting PAX and ustar sizes, which would cause different tar parsers to extract different entries.
-fn check_size(pax: &[u8], header: u64, path: &EntryPath) -> Result<()> {
-    let size = std::str::from_utf8(pax).ok().and_then(|text| text.parse::<u64>().ok());
+fn check_pax_size(pax_size: &[u8], header_size: u64, path: &EntryPath) -> Result<()> {
+    let size = std::str::from_utf8(pax_size).ok().and_then(|text| text.parse::<u64>().ok());
     match size {
-        Some(size) if size == header || size > USTAR_MAX_SIZE => Ok(()),
-        Some(size) => {
-            Err(path.reject(&format!("PAX size {size} does not match header size {header}")))
-        }
-        None => Err(path.reject("invalid size")),
+        Some(size) if size == header_size || size > USTAR_MAX_SIZE => Ok(()),
+        Some(size) => Err(path.unsafe_entry_error(&format!(
+            "PAX size {size} does not match header size {header_size}"
+        ))),
+        None => Err(path.unsafe_entry_error("invalid size")),
     }
 }
 
 /// Returns whether a layer may set this extended attribute. Other `trusted.*` and `security.*` attributes control
 /// overlayfs and the host's security labels.
 fn is_allowed_xattr(name: &[u8]) -> bool {
-    let user = name.starts_with(b"user.") && !name.starts_with(b"user.overlay.");
-    (user || name == b"security.capability") && !name.contains(&0)
+    let is_user_xattr = name.starts_with(b"user.") && !name.starts_with(b"user.overlay.");
+    (is_user_xattr || name == b"security.capability") && !name.contains(&0)
 }
 
 /// Parses `seconds[.fraction]`, which may be negative.
@@ -262,6 +263,6 @@ fn parse_pax_time(value: &[u8]) -> Option<TimeSpec> {
 }
 
 /// Adds the operation and entry path to a system call error.
-fn with_entry<T>(path: &EntryPath, action: &str, result: nix::Result<T>) -> Result<T> {
+fn with_entry_context<T>(path: &EntryPath, action: &str, result: nix::Result<T>) -> Result<T> {
     result.context(|| format!("{action} layer entry \"{path}\""))
 }

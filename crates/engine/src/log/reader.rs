@@ -14,7 +14,8 @@ use tokio::io::unix::AsyncFd;
 use tokio::sync::{mpsc, watch};
 
 use super::{
-    HEADER_SIZE, LogLine, LogOptions, MAX_DATA, TRAILER_SIZE, decode_header, segment_path, segments,
+    HEADER_SIZE, LogLine, LogOptions, MAX_PAYLOAD_SIZE, TRAILER_SIZE, decode_header,
+    segment_numbers, segment_path,
 };
 
 /// Maximum number of lines buffered per reader. At 16 KiB per line, this uses at most 4 MiB.
@@ -27,7 +28,7 @@ const STREAM_COUNT: usize = 3;
 /// line are written close together.
 const MAX_SKIPPED_RECORDS: u32 = 64;
 
-type Line = io::Result<LogLine>;
+type LineResult = io::Result<LogLine>;
 
 /// Spawns a reader on the current Tokio runtime. `exited` must become true after the container has exited and its log is
 /// complete. Dropping the returned stream stops the reader.
@@ -43,13 +44,13 @@ pub fn read(dir: PathBuf, options: LogOptions, exited: watch::Receiver<bool>) ->
 }
 
 /// Stream of log lines.
-pub type Lines = tokio_stream::wrappers::ReceiverStream<Line>;
+pub type Lines = tokio_stream::wrappers::ReceiverStream<LineResult>;
 
 async fn stream_lines(
     dir: PathBuf,
     options: LogOptions,
     mut exited: watch::Receiver<bool>,
-    sender: &mpsc::Sender<Line>,
+    sender: &mpsc::Sender<LineResult>,
 ) -> io::Result<()> {
     let watcher = options.follow.then(|| Watcher::new(&dir)).transpose().unwrap_or_else(|error| {
         // The inotify watch limit may be exhausted; fall back to polling.
@@ -114,21 +115,21 @@ async fn initial_cursor(dir: &Path, options: &LogOptions) -> io::Result<Cursor> 
 /// Read position in the log.
 pub(super) struct Cursor {
     dir: PathBuf,
-    number: u64,
+    segment: u64,
     offset: u64,
 }
 
 impl Cursor {
     pub(super) fn oldest(dir: PathBuf) -> Self {
-        let number = segments(&dir).first().copied().unwrap_or(1);
-        Self { dir, number, offset: 0 }
+        let segment = segment_numbers(&dir).first().copied().unwrap_or(1);
+        Self { dir, segment, offset: 0 }
     }
 
     /// Creates a cursor positioned before the last `lines` lines that match `options`.
     pub(super) fn before_end(dir: PathBuf, lines: u64, options: &LogOptions) -> io::Result<Self> {
-        let numbers = segments(&dir);
+        let numbers = segment_numbers(&dir);
         let mut position = (numbers.last().copied().unwrap_or(1), 0);
-        let mut tail = Tail { remaining: lines, ..Tail::default() };
+        let mut tail = TailScan { remaining: lines, ..TailScan::default() };
         for (index, number) in numbers.iter().rev().enumerate() {
             let mut file = match File::open(segment_path(&dir, *number)) {
                 Ok(file) => file,
@@ -144,7 +145,7 @@ impl Cursor {
                     continue;
                 };
                 end = start;
-                if tail.include(&record, options.matches(&record)) {
+                if tail.visit_record(&record, options.matches(&record)) {
                     position = (*number, start);
                 }
             }
@@ -152,26 +153,26 @@ impl Cursor {
                 break;
             }
         }
-        Ok(Self { dir, number: position.0, offset: position.1 })
+        Ok(Self { dir, segment: position.0, offset: position.1 })
     }
 
     /// Reads up to [`READ_AHEAD_LINES`] lines. The returned flag indicates whether more data may be available immediately.
     pub(super) fn read_batch(&mut self, options: &LogOptions) -> io::Result<(Vec<LogLine>, bool)> {
         let mut lines = Vec::new();
-        let mut file = match File::open(segment_path(&self.dir, self.number)) {
+        let mut file = match File::open(segment_path(&self.dir, self.segment)) {
             Ok(file) => file,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return Ok((lines, self.next_segment()));
+                return Ok((lines, self.advance_segment()));
             }
             Err(error) => return Err(error),
         };
         // Check before reading: once a newer segment exists, this segment is immutable.
-        let finished = segments(&self.dir).last().is_some_and(|last| *last > self.number);
+        let is_sealed = segment_numbers(&self.dir).last().is_some_and(|last| *last > self.segment);
         file.seek(SeekFrom::Start(self.offset))?;
         let mut reader = BufReader::with_capacity(64 << 10, file);
         while lines.len() < READ_AHEAD_LINES {
             let Some((line, length)) = next_record(&mut reader)? else {
-                return Ok((lines, finished && self.next_segment()));
+                return Ok((lines, is_sealed && self.advance_segment()));
             };
             self.offset += length;
             if options.matches(&line) {
@@ -181,10 +182,10 @@ impl Cursor {
         Ok((lines, true))
     }
 
-    fn next_segment(&mut self) -> bool {
-        match segments(&self.dir).into_iter().find(|number| *number > self.number) {
+    fn advance_segment(&mut self) -> bool {
+        match segment_numbers(&self.dir).into_iter().find(|number| *number > self.segment) {
             Some(number) => {
-                self.number = number;
+                self.segment = number;
                 self.offset = 0;
                 true
             }
@@ -196,14 +197,14 @@ impl Cursor {
 /// Reads the next record and its encoded size. Returns `None` at EOF or if the record is incomplete.
 fn next_record(reader: &mut impl Read) -> io::Result<Option<(LogLine, u64)>> {
     let mut header = [0; HEADER_SIZE];
-    if !fill(reader, &mut header)? {
+    if !try_read_exact(reader, &mut header)? {
         return Ok(None);
     }
     let Some((time, stream, partial, length)) = decode_header(&header) else {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "corrupt log record"));
     };
     let mut data = vec![0; length + TRAILER_SIZE];
-    if !fill(reader, &mut data)? {
+    if !try_read_exact(reader, &mut data)? {
         return Ok(None);
     }
     data.truncate(length);
@@ -211,7 +212,7 @@ fn next_record(reader: &mut impl Read) -> io::Result<Option<(LogLine, u64)>> {
     Ok(Some((line, (HEADER_SIZE + length + TRAILER_SIZE) as u64)))
 }
 
-fn fill(reader: &mut impl Read, buffer: &mut [u8]) -> io::Result<bool> {
+fn try_read_exact(reader: &mut impl Read, buffer: &mut [u8]) -> io::Result<bool> {
     match reader.read_exact(buffer) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(false),
@@ -221,30 +222,31 @@ fn fill(reader: &mut impl Read, buffer: &mut [u8]) -> io::Result<bool> {
 
 /// State for scanning backward to find the last lines of a log.
 #[derive(Default)]
-struct Tail {
+struct TailScan {
     /// Number of lines still to find.
     remaining: u64,
     /// Per stream, whether the earliest line found so far may start in an earlier record.
-    is_open: [bool; STREAM_COUNT],
+    may_start_earlier: [bool; STREAM_COUNT],
     /// Number of consecutive records that are not part of the tail.
     skipped: u32,
 }
 
-impl Tail {
+impl TailScan {
     fn is_complete(&self) -> bool {
-        self.remaining == 0 && (self.skipped > MAX_SKIPPED_RECORDS || !self.is_open.contains(&true))
+        self.remaining == 0
+            && (self.skipped > MAX_SKIPPED_RECORDS || !self.may_start_earlier.contains(&true))
     }
 
     /// Processes the preceding record and returns whether it is part of the tail.
-    fn include(&mut self, record: &LogLine, is_match: bool) -> bool {
-        let is_open = &mut self.is_open[record.stream as usize];
+    fn visit_record(&mut self, record: &LogLine, is_match: bool) -> bool {
+        let may_start_earlier = &mut self.may_start_earlier[record.stream as usize];
         let included = match (is_match, record.partial) {
-            (true, true) => self.remaining > 0 || *is_open,
+            (true, true) => self.remaining > 0 || *may_start_earlier,
             (true, false) => self.remaining > 0,
             (false, _) => false,
         };
         if is_match {
-            *is_open = included;
+            *may_start_earlier = included;
             self.remaining -= u64::from(included && !record.partial);
         }
         self.skipped = if included { 0 } else { self.skipped + 1 };
@@ -262,7 +264,8 @@ fn record_before(file: &mut File, end: u64) -> io::Result<Option<(u64, LogLine)>
     file.seek(SeekFrom::Start(end - TRAILER_SIZE as u64))?;
     file.read_exact(&mut length)?;
     let length = u32::from_le_bytes(length) as usize;
-    let Some(start) = end.checked_sub(min_size + length as u64).filter(|_| length <= MAX_DATA)
+    let Some(start) =
+        end.checked_sub(min_size + length as u64).filter(|_| length <= MAX_PAYLOAD_SIZE)
     else {
         return Ok(None);
     };

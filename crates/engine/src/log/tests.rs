@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use super::reader::Cursor;
-use super::writer::{Splitter, Writer};
+use super::writer::{LineSplitter, Writer};
 use super::*;
 
 fn write_lines(dir: &Path, max_size: u64, max_files: u32, lines: std::ops::Range<u32>) {
     let mut writer = Writer::new(dir.to_owned(), max_size, max_files);
-    let mut splitter = Splitter::new(LogStream::Stdout);
+    let mut splitter = LineSplitter::new(LogStream::Stdout);
     for number in lines {
         let mut records = Vec::new();
         splitter.feed(format!("line {number}\n").as_bytes(), u64::from(number), &mut records);
@@ -41,7 +41,7 @@ fn reads_lines_in_order_across_segments() {
 fn rotation_keeps_newest_segments() {
     let dir = tempfile::tempdir().unwrap();
     write_lines(dir.path(), 1000, 3, 0..2000);
-    assert_eq!(segments(dir.path()).len(), 3);
+    assert_eq!(segment_numbers(dir.path()).len(), 3);
     let messages = read_all(Cursor::oldest(dir.path().to_owned()), &LogOptions::default());
     assert_eq!(messages.last().unwrap(), "line 1999");
 }
@@ -61,9 +61,9 @@ fn tail_spans_segments_and_applies_filters() {
 
 #[test]
 fn splits_long_line_into_partial_records() {
-    let mut splitter = Splitter::new(LogStream::Stderr);
+    let mut splitter = LineSplitter::new(LogStream::Stderr);
     let mut records = Vec::new();
-    splitter.feed(&vec![b'x'; MAX_DATA + 5], 7, &mut records);
+    splitter.feed(&vec![b'x'; MAX_PAYLOAD_SIZE + 5], 7, &mut records);
     splitter.feed(b"end\nrest", 8, &mut records);
     splitter.finish(9, &mut records);
     let dir = tempfile::tempdir().unwrap();
@@ -71,7 +71,7 @@ fn splits_long_line_into_partial_records() {
     let (lines, _) =
         Cursor::oldest(dir.path().to_owned()).read_batch(&LogOptions::default()).unwrap();
     let shape: Vec<(usize, bool)> = lines.iter().map(|l| (l.data.len(), l.partial)).collect();
-    assert_eq!(shape, [(MAX_DATA, true), (8, false), (4, false)]);
+    assert_eq!(shape, [(MAX_PAYLOAD_SIZE, true), (8, false), (4, false)]);
 }
 
 #[test]
@@ -118,7 +118,7 @@ fn reports_output_dropped_on_full_disk() {
     let mut records = Vec::new();
     encode(&mut records, 1, LogStream::Stdout, false, b"lost");
     writer.append(&records, 1);
-    assert_eq!(writer.dropped(), records.len() as u64);
+    assert_eq!(writer.dropped_bytes(), records.len() as u64);
     let next_segment = segment_path(dir.path(), 3);
     records.clear();
     encode(&mut records, 2, LogStream::Stdout, false, b"kept");

@@ -8,22 +8,22 @@ use std::path::PathBuf;
 use memchr::memchr;
 use swarm_disk::Level;
 
-use super::{LogStream, MAX_DATA, encode, segment_path, segments};
+use super::{LogStream, MAX_PAYLOAD_SIZE, encode, segment_numbers, segment_path};
 
 /// Appends records and rotates segments according to the size and count limits.
 pub struct Writer {
     dir: PathBuf,
     max_size: u64,
     max_files: u32,
-    number: u64,
-    size: u64,
+    segment: u64,
+    segment_size: u64,
     file: Option<File>,
-    dropped: u64,
-    reported: u64,
+    dropped_bytes: u64,
+    reported_bytes: u64,
     /// Whether the last check detected disk pressure.
     disk_pressure: bool,
     /// Time of the last check, in nanoseconds since the Unix epoch.
-    last_check: u64,
+    last_disk_check: u64,
 }
 
 /// Interval between disk space checks, in nanoseconds.
@@ -33,25 +33,25 @@ impl Writer {
     /// Creates a writer that starts a new segment in `dir`. `max_size` is the segment size limit in bytes; 0 disables
     /// logging. At least one segment is retained.
     pub fn new(dir: PathBuf, max_size: u64, max_files: u32) -> Self {
-        let number = segments(&dir).last().map_or(1, |last| last + 1);
+        let segment = segment_numbers(&dir).last().map_or(1, |last| last + 1);
         let max_files = max_files.max(1);
         Self {
             dir,
             max_size,
             max_files,
-            number,
-            size: 0,
+            segment,
+            segment_size: 0,
             file: None,
-            dropped: 0,
-            reported: 0,
+            dropped_bytes: 0,
+            reported_bytes: 0,
             disk_pressure: false,
-            last_check: 0,
+            last_disk_check: 0,
         }
     }
 
     /// Returns the total number of record bytes that could not be written.
-    pub fn dropped(&self) -> u64 {
-        self.dropped
+    pub fn dropped_bytes(&self) -> u64 {
+        self.dropped_bytes
     }
 
     /// Appends complete, encoded records.
@@ -60,53 +60,53 @@ impl Writer {
             return;
         }
         if self.is_under_disk_pressure(now) {
-            self.dropped += records.len() as u64;
+            self.dropped_bytes += records.len() as u64;
             return;
         }
-        if self.dropped > self.reported {
+        if self.dropped_bytes > self.reported_bytes {
             self.report_dropped(now);
         }
         if !self.write(records) {
-            self.dropped += records.len() as u64;
+            self.dropped_bytes += records.len() as u64;
         }
     }
 
     /// Returns whether the disk is low on space. Output is then dropped to preserve space for more important writes.
     fn is_under_disk_pressure(&mut self, now: u64) -> bool {
-        if now.abs_diff(self.last_check) >= CHECK_INTERVAL_NANOS {
-            self.last_check = now;
-            self.disk_pressure = swarm_disk::check(&self.dir, Level::Critical).is_err();
+        if now.abs_diff(self.last_disk_check) >= CHECK_INTERVAL_NANOS {
+            self.last_disk_check = now;
+            self.disk_pressure = swarm_disk::check_space(&self.dir, Level::Critical).is_err();
         }
         self.disk_pressure
     }
 
     fn report_dropped(&mut self, now: u64) {
-        let missing = self.dropped - self.reported;
+        let missing = self.dropped_bytes - self.reported_bytes;
         let message =
             format!("{missing} bytes of output were dropped: the log could not be written");
         let mut record = Vec::new();
         encode(&mut record, now, LogStream::Engine, false, message.as_bytes());
         if self.write(&record) {
-            self.reported = self.dropped;
+            self.reported_bytes = self.dropped_bytes;
         }
     }
 
     fn write(&mut self, records: &[u8]) -> bool {
-        if self.size > 0 && self.size + records.len() as u64 > self.max_size {
+        if self.segment_size > 0 && self.segment_size + records.len() as u64 > self.max_size {
             self.rotate();
         }
-        if self.file.is_none() && !self.open() {
+        if self.file.is_none() && !self.open_segment() {
             return false;
         }
         let Some(file) = self.file.as_mut() else { return false };
         match file.write_all(records) {
             Ok(()) => {
-                self.size += records.len() as u64;
+                self.segment_size += records.len() as u64;
                 true
             }
             Err(_) => {
                 // Remove the partial record, which would prevent readers from locating the next one.
-                if file.set_len(self.size).is_err() {
+                if file.set_len(self.segment_size).is_err() {
                     self.rotate();
                 }
                 false
@@ -114,20 +114,20 @@ impl Writer {
         }
     }
 
-    fn open(&mut self) -> bool {
-        let path = segment_path(&self.dir, self.number);
+    fn open_segment(&mut self) -> bool {
+        let path = segment_path(&self.dir, self.segment);
         self.file = OpenOptions::new().create(true).append(true).open(path).ok();
-        self.size = 0;
+        self.segment_size = 0;
         self.file.is_some()
     }
 
     fn rotate(&mut self) {
         self.file = None;
-        self.size = 0;
-        self.number += 1;
+        self.segment_size = 0;
+        self.segment += 1;
         let max_files = u64::from(self.max_files);
-        for old in segments(&self.dir) {
-            if old + max_files <= self.number {
+        for old in segment_numbers(&self.dir) {
+            if old + max_files <= self.segment {
                 // A failed removal is retried on the next rotation.
                 let _ = fs::remove_file(segment_path(&self.dir, old));
             }
@@ -136,12 +136,12 @@ impl Writer {
 }
 
 /// Splits a byte stream into lines and encodes them as records.
-pub struct Splitter {
+pub struct LineSplitter {
     stream: LogStream,
     pending: Vec<u8>,
 }
 
-impl Splitter {
+impl LineSplitter {
     /// Creates a splitter for `stream`.
     pub fn new(stream: LogStream) -> Self {
         Self { stream, pending: Vec::new() }
@@ -173,8 +173,8 @@ impl Splitter {
         now: u64,
         out: &mut Vec<u8>,
     ) -> &'a [u8] {
-        while self.pending.len() + bytes.len() > MAX_DATA {
-            let (head, tail) = bytes.split_at(MAX_DATA - self.pending.len());
+        while self.pending.len() + bytes.len() > MAX_PAYLOAD_SIZE {
+            let (head, tail) = bytes.split_at(MAX_PAYLOAD_SIZE - self.pending.len());
             self.emit_record(head, true, now, out);
             bytes = tail;
         }

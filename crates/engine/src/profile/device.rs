@@ -22,7 +22,7 @@ pub struct Rule {
 }
 
 /// Default rules for all containers. Access to other devices is denied.
-pub const ALLOWED: &[Rule] = &[
+pub const DEFAULT_RULES: &[Rule] = &[
     Rule { kind: 'c', major: None, minor: None, access: "m" },
     Rule { kind: 'b', major: None, minor: None, access: "m" },
     char_device(1, Some(3)),
@@ -51,10 +51,10 @@ pub fn rules(devices: &Devices) -> Vec<Rule> {
     let all = |kind| Rule { kind, major: None, minor: None, access: "rwm" };
     match devices {
         Devices::All(_) => vec![all('c'), all('b')],
-        Devices::Some(files, rules) => {
+        Devices::Some(listed, rules) => {
             let extra =
-                files.iter().filter_map(device_rule).chain(rules.iter().flat_map(expand_rule));
-            ALLOWED.iter().copied().chain(extra).collect()
+                listed.iter().filter_map(device_rule).chain(rules.iter().flat_map(expand_rule));
+            DEFAULT_RULES.iter().copied().chain(extra).collect()
         }
     }
 }
@@ -96,7 +96,7 @@ pub fn resolve_node(device: &Device) -> Option<DeviceNode> {
     });
     let host_device = metadata.as_ref().map(|metadata| {
         let kind = if metadata.file_type().is_block_device() { 'b' } else { 'c' };
-        (kind, numbers(metadata.rdev()))
+        (kind, major_minor(metadata.rdev()))
     });
     Some(DeviceNode {
         kind: requested.kind.or(host_device.map(|(kind, _)| kind))?,
@@ -110,7 +110,7 @@ pub fn resolve_node(device: &Device) -> Option<DeviceNode> {
 }
 
 /// Splits a device ID into its major and minor numbers.
-pub fn numbers(device: u64) -> (u32, u32) {
+pub fn major_minor(device: u64) -> (u32, u32) {
     (libc::major(device), libc::minor(device))
 }
 
@@ -167,7 +167,7 @@ mod tests {
     fn rules_include_defaults_and_extra_devices() {
         let rule = |kind| DeviceRule { kind, major: Some(10), minor: None, access: "r".into() };
         let actual = rules(&Devices::Some(Vec::new(), vec![rule('c'), rule('a')]));
-        assert_eq!(actual.len(), ALLOWED.len() + 3);
+        assert_eq!(actual.len(), DEFAULT_RULES.len() + 3);
         assert_eq!(rules(&Devices::All(Vec::new())).len(), 2);
     }
 }

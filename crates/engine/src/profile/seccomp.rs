@@ -122,11 +122,11 @@ pub fn allow_rules(capabilities: &[String]) -> (Vec<AllowRule>, bool) {
     );
     let family = |(mask, value): &(u64, u64)| Condition::Masked(0, *mask, *value);
     rules.extend(ALLOWED_FAMILIES.iter().map(|bits| ("socket", Some(family(bits)))));
-    let admin = has_capability("CAP_SYS_ADMIN");
-    if !admin {
+    let has_sys_admin = has_capability("CAP_SYS_ADMIN");
+    if !has_sys_admin {
         rules.push(("clone", Some(Condition::Masked(0, CLONE_NAMESPACES, 0))));
     }
-    (rules, !admin)
+    (rules, !has_sys_admin)
 }
 
 #[cfg(test)]

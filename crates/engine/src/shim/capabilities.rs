@@ -5,7 +5,7 @@ use crate::profile::ALL_CAPABILITIES;
 /// `_LINUX_CAPABILITY_VERSION_3`, which stores each set in two 32-bit values.
 const CAPABILITY_VERSION: u32 = 0x2008_0522;
 /// Number of bits in a capability set.
-const BITS: u32 = u64::BITS;
+const CAPABILITY_BITS: u32 = u64::BITS;
 
 #[repr(C)]
 struct Header {
@@ -21,7 +21,7 @@ struct CapData {
 }
 
 /// Converts capability names to a kernel bit mask.
-pub fn mask(names: &[String]) -> u64 {
+pub fn to_mask(names: &[String]) -> u64 {
     let bit = |name: &String| ALL_CAPABILITIES.iter().position(|cap| cap == name);
     names.iter().filter_map(bit).fold(0, |mask, number| mask | 1 << number)
 }
@@ -46,7 +46,7 @@ pub fn drop_all() {
 /// Restricts the bounding set to `mask` and clears the ambient set, so that this process and its children cannot gain
 /// other capabilities.
 pub fn restrict_bounding_set(mask: u64) {
-    for number in (0..BITS).filter(|number| mask & (1 << number) == 0) {
+    for number in (0..CAPABILITY_BITS).filter(|number| mask & (1 << number) == 0) {
         // SAFETY: the call takes only integers. Unknown capability numbers fail harmlessly.
         unsafe { libc::prctl(libc::PR_CAPBSET_DROP, number, 0, 0, 0) };
     }

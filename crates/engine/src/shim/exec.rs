@@ -19,9 +19,9 @@ use nix::unistd::{ForkResult, Gid, Pid, Uid, fchown};
 use super::pipe::{pipe, read_available, set_nonblocking};
 use super::process::{
     Confinement, change_directory, environment, execute, find_executable, reset_signals,
-    search_path, set_environment, set_limit, set_oom_score,
+    search_path, set_environment, set_oom_score, set_ulimit,
 };
-use super::status::{exit, fail};
+use super::status::{exit, exit_with_failure};
 use super::stdio::{ChildStdio, ParentStdio, pipes, receive_terminal};
 use super::user::{self, CurrentRoot};
 use super::user_namespace::check_user;
@@ -29,13 +29,13 @@ use super::{failure, files, seccomp, stdio, terminal};
 use crate::apparmor;
 use crate::plan::{Plan, SeccompFilter, file};
 use crate::profile;
-use crate::wire::{Command, Failure, FileAction, Streams, TerminalSize};
+use crate::wire::{Command, Failure, FileAction, StreamOptions, TerminalSize};
 
 /// Spawned exec process.
-pub struct ExecProcess {
+pub struct SpawnedExec {
     pub pid: Pid,
     /// Status pipe. Closed on a successful exec; otherwise contains the failure.
-    pub status: OwnedFd,
+    pub status_pipe: OwnedFd,
     pub streams: ParentStdio,
 }
 
@@ -54,9 +54,9 @@ const START_TIMEOUT_MS: u16 = 10_000;
 pub struct ExecTarget<'a> {
     /// Persistent container directory.
     pub dir: &'a Path,
-    pub init: Pid,
+    pub init_pid: Pid,
     /// Socket used to register seccomp listeners.
-    pub notifier: &'a OwnedFd,
+    pub notifier_socket: &'a OwnedFd,
 }
 
 /// Operation to execute in the container.
@@ -71,22 +71,22 @@ pub enum ExecKind<'a> {
 pub fn spawn(
     target: &ExecTarget<'_>,
     kind: ExecKind<'_>,
-    streams: Option<Streams>,
-) -> Result<ExecProcess, Failure> {
-    let size = streams.and_then(|streams| streams.terminal);
-    if size.is_some() {
-        let (child_stdio, socket) = stdio::terminal().map_err(failure)?;
-        let (pid, status) = start(target, kind, child_stdio, size)?;
+    streams: Option<StreamOptions>,
+) -> Result<SpawnedExec, Failure> {
+    let terminal_size = streams.and_then(|streams| streams.terminal);
+    if terminal_size.is_some() {
+        let (child_stdio, socket) = stdio::terminal_socket().map_err(failure)?;
+        let (pid, status_pipe) = start(target, kind, child_stdio, terminal_size)?;
         let streams = receive_terminal(&socket).ok_or_else(|| {
             let _ = kill(pid, Signal::SIGKILL);
             failure("failed to receive the exec terminal")
         })?;
-        return Ok(ExecProcess { pid, status, streams });
+        return Ok(SpawnedExec { pid, status_pipe, streams });
     }
     let with_input = streams.is_some_and(|streams| streams.stdin);
     let (child_stdio, streams) = pipes(with_input, streams.is_some()).map_err(failure)?;
-    let (pid, status) = start(target, kind, child_stdio, size)?;
-    Ok(ExecProcess { pid, status, streams })
+    let (pid, status_pipe) = start(target, kind, child_stdio, terminal_size)?;
+    Ok(SpawnedExec { pid, status_pipe, streams })
 }
 
 /// Starts the command and returns its PID and status pipe.
@@ -94,7 +94,7 @@ fn start(
     target: &ExecTarget<'_>,
     kind: ExecKind<'_>,
     child_stdio: ChildStdio,
-    size: Option<TerminalSize>,
+    terminal_size: Option<TerminalSize>,
 ) -> Result<(Pid, OwnedFd), Failure> {
     let (status, status_write) = pipe().map_err(failure)?;
     let (pid_read, pid_write) = pipe().map_err(failure)?;
@@ -102,12 +102,12 @@ fn start(
     let helper = match unsafe { nix::unistd::fork() }.map_err(|e| failure(format!("fork: {e}")))? {
         ForkResult::Child => {
             let [stdin, stdout, stderr] = &child_stdio;
-            let fds = [stdin, stdout, stderr, &status_write, &pid_write, target.notifier];
+            let fds = [stdin, stdout, stderr, &status_write, &pid_write, target.notifier_socket];
             let is_privileged = matches!(kind, ExecKind::Command(command) if command.privileged);
             match (join_container(target, is_privileged, fds), kind) {
-                (Err(err), _) => fail(status_write.as_raw_fd(), &err),
+                (Err(err), _) => exit_with_failure(status_write.as_raw_fd(), &err),
                 (Ok((plan, confinement)), ExecKind::Command(command)) => {
-                    exec_command(&plan, command, size, &confinement)
+                    exec_command(&plan, command, terminal_size, &confinement)
                 }
                 (Ok((_, confinement)), ExecKind::Files(action)) => {
                     run_file_action(action, confinement)
@@ -170,16 +170,16 @@ fn join_container(
     let capabilities =
         if is_privileged { profile::available_capabilities() } else { plan.capabilities.clone() };
     let confinement = Confinement {
-        filter: seccomp::load(&plan, &capabilities).map_err(failure)?,
+        filter: seccomp::compiled_filter(&plan, &capabilities).map_err(failure)?,
         capabilities,
         no_new_privileges: plan.no_new_privileges,
-        notifier: seccomp::needs_notifier(&plan).then_some(NOTIFIER_FD),
+        notifier_socket: seccomp::needs_notifier(&plan).then_some(NOTIFIER_FD),
     };
-    crate::cgroup::join(&plan.cgroup, target.init.as_raw())
+    crate::cgroup::join(&plan.cgroup, target.init_pid.as_raw())
         .map_err(|e| failure(format!("failed to join cgroup: {e}")))?;
     set_oom_score(plan.oom_score_adj)?;
     for limit in &plan.ulimits {
-        set_limit(limit)?;
+        set_ulimit(limit)?;
     }
     if plan.userns_root_id.is_some() {
         // Allow the container's root user to open /dev/stdout and change its owner.
@@ -188,13 +188,14 @@ fn join_container(
             let _ = fchown(stream, Some(Uid::from_raw(root)), Some(Gid::from_raw(root)));
         }
     }
-    join_namespaces(&plan, target.init)?;
-    keep_only(fds).map_err(|e| failure(format!("failed to renumber file descriptors: {e}")))?;
+    join_namespaces(&plan, target.init_pid)?;
+    renumber_descriptors(fds)
+        .map_err(|e| failure(format!("failed to renumber file descriptors: {e}")))?;
     Ok((plan, confinement))
 }
 
 /// Renumbers `fds` starting at 0 and closes all other descriptors. Descriptors above stderr are marked close-on-exec.
-fn keep_only(fds: [&OwnedFd; 6]) -> nix::Result<()> {
+fn renumber_descriptors(fds: [&OwnedFd; 6]) -> nix::Result<()> {
     let count = RawFd::try_from(fds.len()).unwrap_or(RawFd::MAX);
     // Duplicate to unused numbers first, because a source may occupy another descriptor's target number.
     let moved = fds.map(|fd| fcntl(fd, FcntlArg::F_DUPFD_CLOEXEC(count)));
@@ -213,26 +214,27 @@ fn keep_only(fds: [&OwnedFd; 6]) -> nix::Result<()> {
 fn exec_command(
     plan: &Plan,
     command: &Command,
-    size: Option<TerminalSize>,
+    terminal_size: Option<TerminalSize>,
     confinement: &Confinement,
 ) -> ! {
     // The terminal is owned by the user that opens it. In a user namespace, the container's root can change its owner,
     // but this process, which is still host root, cannot.
-    if let Some(Err(err)) = size.map(|size| terminal::allocate(size, 0)) {
-        fail(STATUS_FD, &err);
+    if let Some(Err(err)) = terminal_size.map(|size| terminal::allocate(size, 0)) {
+        exit_with_failure(STATUS_FD, &err);
     }
-    let command = &with_terminal_type(plan, command, size.is_some());
-    let confine =
-        || confine(plan, command, confinement).unwrap_or_else(|err| fail(STATUS_FD, &err));
+    let command = &with_terminal_type(plan, command, terminal_size.is_some());
+    let confine = || {
+        confine(plan, command, confinement).unwrap_or_else(|err| exit_with_failure(STATUS_FD, &err))
+    };
     // A custom profile may deny fork, so it is loaded after forking. However, if container processes can use ptrace, the
     // new process must be confined from the start.
-    let can_trace = plan.capabilities.iter().any(|name| name == "CAP_SYS_PTRACE");
-    let path = (can_trace || !matches!(plan.seccomp, SeccompFilter::Custom(_))).then(confine);
+    let can_ptrace = plan.capabilities.iter().any(|name| name == "CAP_SYS_PTRACE");
+    let path = (can_ptrace || !matches!(plan.seccomp, SeccompFilter::Custom(_))).then(confine);
     fork_into_container();
-    if size.is_some() {
+    if terminal_size.is_some() {
         let _ = terminal::set_controlling();
     }
-    fail(STATUS_FD, &execute(&path.unwrap_or_else(confine), &command.args))
+    exit_with_failure(STATUS_FD, &execute(&path.unwrap_or_else(confine), &command.args))
 }
 
 /// Forks a process into the container's PID namespace and reports its PID. Returns only in the child.
@@ -255,16 +257,17 @@ fn fork_into_container() {
         }
         Err(Errno::EAGAIN) => {
             let message = "container has reached its process limit";
-            fail(STATUS_FD, &failure(message))
+            exit_with_failure(STATUS_FD, &failure(message))
         }
-        Err(error) => fail(STATUS_FD, &failure(format!("fork: {error}"))),
+        Err(error) => exit_with_failure(STATUS_FD, &failure(format!("fork: {error}"))),
     }
 }
 
 /// Runs a file action as the container's root user with only the file capabilities, regardless of the container's
 /// capability set.
 fn run_file_action(action: &FileAction, confinement: Confinement) -> ! {
-    let confined = files::confine(action, confinement).unwrap_or_else(|err| fail(STATUS_FD, &err));
+    let confined = files::confine(action, confinement)
+        .unwrap_or_else(|err| exit_with_failure(STATUS_FD, &err));
     fork_into_container();
     let _ = nix::unistd::close(STATUS_FD);
     exit(confined.run())

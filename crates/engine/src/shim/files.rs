@@ -26,10 +26,10 @@ use crate::inode::Inode;
 use crate::wire::{EXIT_NOT_FOUND, EXIT_READ_ONLY, Failure, FileAction, FileInfo};
 
 /// Capabilities for reading and writing all files.
-const CAPABILITIES: [&str; 4] = ["CAP_CHOWN", "CAP_DAC_OVERRIDE", "CAP_FOWNER", "CAP_FSETID"];
+const FILE_CAPABILITIES: [&str; 4] = ["CAP_CHOWN", "CAP_DAC_OVERRIDE", "CAP_FOWNER", "CAP_FSETID"];
 
 /// File action that is ready to run in a confined process.
-pub struct Confined<'a> {
+pub struct ConfinedAction<'a> {
     action: &'a FileAction,
     /// Keeps the detached root mount of an export alive.
     _bare_root: Option<OwnedFd>,
@@ -37,20 +37,20 @@ pub struct Confined<'a> {
 
 /// Switches to the container's root user with only the file capabilities, and loads the seccomp filter from `container`.
 /// The process must already be in the container's cgroup and mount namespace.
-pub fn confine(action: &FileAction, container: Confinement) -> Result<Confined<'_>, Failure> {
+pub fn confine(action: &FileAction, container: Confinement) -> Result<ConfinedAction<'_>, Failure> {
     let bare_root = if matches!(action, FileAction::Export) { enter_bare_root() } else { None };
     // This process never calls exec, so `no_new_privileges` would have no effect.
-    let capabilities = CAPABILITIES.map(str::to_owned).to_vec();
+    let capabilities = FILE_CAPABILITIES.map(str::to_owned).to_vec();
     let confinement = Confinement { capabilities, no_new_privileges: false, ..container };
     confinement.apply(|| User::root().apply())?;
-    Ok(Confined { action, _bare_root: bare_root })
+    Ok(ConfinedAction { action, _bare_root: bare_root })
 }
 
-impl Confined<'_> {
+impl ConfinedAction<'_> {
     /// Performs the action and returns the exit code. Errors are written to standard error.
     pub fn run(self) -> i32 {
         let (path, result) = match self.action {
-            FileAction::Describe { path } => (path.as_path(), describe(&from_root(path))),
+            FileAction::Describe { path } => (path.as_path(), write_file_info(&from_root(path))),
             FileAction::Pack { path, name } => {
                 (path.as_path(), output().and_then(|to| pack::pack(&from_root(path), name, to)))
             }
@@ -60,12 +60,12 @@ impl Confined<'_> {
                 (dir.as_path(), input().and_then(unpack))
             }
         };
-        result.map_or_else(|error| report(path, &error), |()| 0)
+        result.map_or_else(|error| report_error(path, &error), |()| 0)
     }
 }
 
 /// Writes an error to standard error and returns its exit code.
-fn report(path: &Path, error: &io::Error) -> i32 {
+fn report_error(path: &Path, error: &io::Error) -> i32 {
     // Errors of the tar crate name the file and have the cause as their source.
     let cause = error.get_ref().and_then(std::error::Error::source);
     let cause = cause.map_or_else(String::new, |cause| format!(": {cause}"));
@@ -91,7 +91,7 @@ fn output() -> io::Result<BufWriter<File>> {
     Ok(BufWriter::new(File::from(io::stdout().as_fd().try_clone_to_owned()?)))
 }
 
-fn describe(path: &Path) -> io::Result<()> {
+fn write_file_info(path: &Path) -> io::Result<()> {
     let inode = Inode::lookup(path)?;
     let metadata = inode.metadata();
     let text = |path: &Path| path.to_string_lossy().into_owned();

@@ -14,11 +14,11 @@ use nix::sys::signal::Signal;
 use nix::sys::wait::{WaitStatus, waitpid};
 use pathrs::Root;
 
-use super::open_tree::SharedTrees;
+use super::open_tree::SharedMounts;
 use super::process::Confinement;
 use super::setup::launch::{self, Channel};
 use super::setup::mounts::{self, Sources};
-use super::setup::{fill_volumes, namespaces, rootfs};
+use super::setup::{namespaces, populate_volumes, rootfs};
 use super::{files, seccomp};
 use crate::cgroup;
 use crate::plan::{Plan, SeccompFilter, file};
@@ -83,7 +83,7 @@ fn supervise(plan: &Plan, run_dir: &Path, action: &FileAction) -> Result<i32, St
         // Run copy-up first, as on container start, because it is skipped once the action has written to the volume.
         let image =
             Root::open(&root_path).map_err(|e| format!("failed to open root filesystem: {e}"))?;
-        fill_volumes(plan, &image, None).map_err(|failure| failure.message)?;
+        populate_volumes(plan, &image, None).map_err(|failure| failure.message)?;
     }
     let status =
         launch::spawn(plan, |parent| exit_code(run_helper(plan, &root_path, action, &parent)))
@@ -109,16 +109,16 @@ fn run_helper(
     nix::sys::prctl::set_pdeathsig(Signal::SIGKILL).map_err(|e| format!("prctl: {e}"))?;
     parent.notify()?;
     let confinement = Confinement {
-        filter: seccomp::load(plan, &plan.capabilities)?,
+        filter: seccomp::compiled_filter(plan, &plan.capabilities)?,
         capabilities: Vec::new(),
         no_new_privileges: false,
-        notifier: None,
+        notifier_socket: None,
     };
     namespaces::enter(plan)?;
     let filesystem = mounts::Filesystem::new(plan, root)?;
     // Exports exclude volumes and must not contain new mount points for them.
     if !matches!(action, FileAction::Export) {
-        let shared = SharedTrees::default();
+        let shared = SharedMounts::default();
         filesystem.mount_all(Sources { secrets: Vec::new(), userns: None, shared: &shared })?;
         // Clients copy into the working directory before the first start. An invalid directory is reported when the
         // container starts.

@@ -23,7 +23,7 @@ const PRESERVED_FLAGS: StatVfsMountFlags = StatVfsMountFlags::RDONLY
     .union(StatVfsMountFlags::NOEXEC);
 
 /// A detached mount clone.
-pub struct Tree {
+pub struct DetachedMount {
     root: OwnedFd,
     attributes: Attributes,
     /// Whether the attributes must be set after the clone is attached.
@@ -32,9 +32,9 @@ pub struct Tree {
 
 /// Clones of host mounts that remain in the host's peer group, so that submounts propagate in both directions.
 #[derive(Default)]
-pub struct SharedTrees(Vec<(PathBuf, OwnedFd)>);
+pub struct SharedMounts(Vec<(PathBuf, OwnedFd)>);
 
-impl SharedTrees {
+impl SharedMounts {
     /// Recursively clones the mounts at `paths`. Must be called in the host's mount namespace.
     pub fn open(paths: &[PathBuf]) -> Result<Self, String> {
         let flags = OpenTreeFlags::OPEN_TREE_CLONE
@@ -82,7 +82,7 @@ pub struct Attributes {
     pub user_namespace: Option<RawFd>,
 }
 
-impl Tree {
+impl DetachedMount {
     /// Clones the mount at `source`, including submounts if `recursive` is set.
     pub fn open(source: &Path, recursive: bool, attributes: Attributes) -> io::Result<Self> {
         let mut flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;

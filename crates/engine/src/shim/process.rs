@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, SigmaskHow, Signal};
 
 use super::pipe::send_descriptors;
-use super::status::{NOT_EXECUTABLE, NOT_FOUND};
+use super::status::{EXIT_NOT_EXECUTABLE, NOT_FOUND};
 use super::user::User;
 use super::{capabilities, failure};
 use crate::excerpt::excerpt;
@@ -44,7 +44,7 @@ pub fn set_environment(env: &[String]) {
 }
 
 /// Sets a resource limit of this process.
-pub fn set_limit(limit: &Ulimit) -> Result<(), Failure> {
+pub fn set_ulimit(limit: &Ulimit) -> Result<(), Failure> {
     crate::ulimit::raise_hard_limit(limit).map_err(failure)?;
     let Some(resource) = crate::ulimit::resource(&limit.name) else { return Ok(()) };
     nix::sys::resource::setrlimit(resource, limit.soft, limit.hard)
@@ -58,13 +58,13 @@ pub fn change_directory(workdir: &str) -> Result<(), Failure> {
         Failure { message, code }
     };
     if !workdir.starts_with('/') {
-        return Err(invalid("must be an absolute path", NOT_EXECUTABLE));
+        return Err(invalid("must be an absolute path", EXIT_NOT_EXECUTABLE));
     }
     // `current_dir` fails if the directory is outside the container's root.
     let entered = std::env::set_current_dir(workdir).and_then(|()| std::env::current_dir());
     entered.map(drop).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => invalid("does not exist", NOT_FOUND),
-        _ => invalid(&format!("is not accessible: {error}"), NOT_EXECUTABLE),
+        _ => invalid(&format!("is not accessible: {error}"), EXIT_NOT_EXECUTABLE),
     })
 }
 
@@ -74,7 +74,7 @@ pub fn search_path(env: &[String]) -> &str {
 }
 
 /// Resolves an executable like a shell, with the same exit codes on failure.
-pub fn find_executable(name: &str, search: &str) -> Result<PathBuf, Failure> {
+pub fn find_executable(name: &str, search_path: &str) -> Result<PathBuf, Failure> {
     if name.contains('/') {
         return match check_executable(Path::new(name)) {
             Ok(()) => Ok(PathBuf::from(name)),
@@ -86,7 +86,7 @@ pub fn find_executable(name: &str, search: &str) -> Result<PathBuf, Failure> {
         };
     }
     let mut found_denied = false;
-    for dir in search.split(':') {
+    for dir in search_path.split(':') {
         let path = Path::new(if dir.is_empty() { "." } else { dir }).join(name);
         match check_executable(&path) {
             Ok(()) => return Ok(path),
@@ -107,7 +107,10 @@ pub fn find_executable(name: &str, search: &str) -> Result<PathBuf, Failure> {
 }
 
 fn permission_denied(name: &str) -> Failure {
-    Failure { message: format!("permission denied: \"{}\"", excerpt(name)), code: NOT_EXECUTABLE }
+    Failure {
+        message: format!("permission denied: \"{}\"", excerpt(name)),
+        code: EXIT_NOT_EXECUTABLE,
+    }
 }
 
 fn check_executable(path: &Path) -> io::Result<()> {
@@ -139,14 +142,14 @@ pub struct Confinement {
     /// Whether to prevent privilege escalation through binaries such as `sudo`.
     pub no_new_privileges: bool,
     /// Close-on-exec socket for sending the seccomp listener to the shim.
-    pub notifier: Option<RawFd>,
+    pub notifier_socket: Option<RawFd>,
 }
 
 impl Confinement {
     /// Irreversibly confines this process, which must still be privileged. `become_user` is called before the final
     /// capabilities are set.
     pub fn apply(&self, become_user: impl FnOnce() -> Result<(), Failure>) -> Result<(), Failure> {
-        let mask = capabilities::mask(&self.capabilities);
+        let mask = capabilities::to_mask(&self.capabilities);
         capabilities::restrict_bounding_set(mask);
         // Loading a filter requires privileges or `no_new_privileges`. With the latter, load it last so that the filter
         // does not have to allow the intermediate system calls.
@@ -154,20 +157,20 @@ impl Confinement {
             self.load_filter()?;
         }
         become_user()?;
-        capabilities::set(mask).map_err(|()| last_error("failed to set capabilities"))?;
+        capabilities::set(mask).map_err(|()| last_os_failure("failed to set capabilities"))?;
         if self.no_new_privileges { self.load_filter() } else { Ok(()) }
     }
 
     fn load_filter(&self) -> Result<(), Failure> {
         match self.filter.as_slice() {
             [] => Ok(()),
-            filter => load_filter(filter, self.notifier)
-                .map_err(|()| last_error("failed to load seccomp filter")),
+            filter => load_filter(filter, self.notifier_socket)
+                .map_err(|()| last_os_failure("failed to load seccomp filter")),
         }
     }
 }
 
-fn last_error(message: &str) -> Failure {
+fn last_os_failure(message: &str) -> Failure {
     Failure { message: format!("{message}: {}", io::Error::last_os_error()), code: 0 }
 }
 
@@ -209,7 +212,7 @@ pub fn execute(path: &Path, args: &[String]) -> Failure {
     let executable = c_string(path.as_os_str().as_encoded_bytes());
     let args: Vec<CString> = args.iter().map(|arg| c_string(arg.as_bytes())).collect();
     let Err(error) = nix::unistd::execv(&executable, &args);
-    let code = if error == nix::errno::Errno::ENOENT { NOT_FOUND } else { NOT_EXECUTABLE };
+    let code = if error == nix::errno::Errno::ENOENT { NOT_FOUND } else { EXIT_NOT_EXECUTABLE };
     Failure {
         message: format!("exec {}: {}", excerpt(path.as_os_str().as_encoded_bytes()), error.desc()),
         code,

@@ -23,8 +23,8 @@ pub fn needs_notifier(plan: &Plan) -> bool {
 }
 
 /// Returns the compiled filter for a process with the specified capabilities. The result is empty if seccomp is disabled.
-pub fn load(plan: &Plan, caps: &[String]) -> Result<Vec<u8>, String> {
-    let mask = capabilities::mask(caps);
+pub fn compiled_filter(plan: &Plan, caps: &[String]) -> Result<Vec<u8>, String> {
+    let mask = capabilities::to_mask(caps);
     let name = match &plan.seccomp {
         SeccompFilter::None => return Ok(Vec::new()),
         SeccompFilter::Default => format!("{mask:010x}-{CACHE_VERSION}.bpf"),
@@ -57,7 +57,7 @@ fn compile(plan: &Plan, caps: &[String], file: &mut File) -> io::Result<()> {
         }
         _ => {
             prelude = NOTIFY_SOCKETCALL;
-            build(caps).map_err(io::Error::other)?
+            build_default_filter(caps).map_err(io::Error::other)?
         }
     };
     for Instruction(code, if_true, if_false, value) in prelude {
@@ -82,35 +82,37 @@ const ARCH_OFFSET: u32 = 4;
 /// Offset of the first argument in `seccomp_data`.
 const FIRST_ARG_OFFSET: u32 = 16;
 /// `AUDIT_ARCH_I386`, used by 32-bit x86 binaries.
-const I386: u32 = 0x4000_0003;
+const AUDIT_ARCH_I386: u32 = 0x4000_0003;
 /// System call number of `socketcall` on 32-bit x86.
 const SOCKETCALL: u32 = 102;
 /// `SYS_SOCKET`, the `socketcall` operation that creates a socket.
-const OPEN_SOCKET: u32 = 1;
+const SYS_SOCKET: u32 = 1;
 
 /// Filter prelude that forwards 32-bit `socketcall(SYS_SOCKET)` calls to the shim. The address family is passed by
 /// pointer, so the filter cannot inspect it. See `serve::seccomp_notifier`.
 #[cfg(target_arch = "x86_64")]
 const NOTIFY_SOCKETCALL: &[Instruction] = &[
     Instruction(LOAD, 0, 0, ARCH_OFFSET),
-    Instruction(JUMP_IF_EQUAL, 0, 5, I386),
+    Instruction(JUMP_IF_EQUAL, 0, 5, AUDIT_ARCH_I386),
     Instruction(LOAD, 0, 0, SYSCALL_NR_OFFSET),
     Instruction(JUMP_IF_EQUAL, 0, 3, SOCKETCALL),
     Instruction(LOAD, 0, 0, FIRST_ARG_OFFSET),
-    Instruction(JUMP_IF_EQUAL, 0, 1, OPEN_SOCKET),
+    Instruction(JUMP_IF_EQUAL, 0, 1, SYS_SOCKET),
     Instruction(RETURN, 0, 0, libc::SECCOMP_RET_USER_NOTIF),
 ];
 #[cfg(not(target_arch = "x86_64"))]
 const NOTIFY_SOCKETCALL: &[Instruction] = &[];
 
-fn build(capabilities: &[String]) -> Result<ScmpFilterContext, libseccomp::error::SeccompError> {
+fn build_default_filter(
+    capabilities: &[String],
+) -> Result<ScmpFilterContext, libseccomp::error::SeccompError> {
     let mut context = ScmpFilterContext::new(ScmpAction::Errno(libc::EPERM))?;
-    for arch in foreign_architectures() {
+    for arch in compat_architectures() {
         context.add_arch(*arch)?;
     }
     // Level 2 generates a binary tree instead of a linear chain, which keeps lookups fast for every system call.
     context.set_ctl_optimize(2)?;
-    let (mut rules, hide_clone3) = allow_rules(capabilities);
+    let (mut rules, clone3_returns_enosys) = allow_rules(capabilities);
     rules.sort_by_key(|(name, condition)| (*name, condition.is_some()));
     rules.dedup();
     for (name, condition) in rules {
@@ -125,7 +127,7 @@ fn build(capabilities: &[String]) -> Result<ScmpFilterContext, libseccomp::error
             )?,
         };
     }
-    if hide_clone3 && let Ok(call) = ScmpSyscall::from_name("clone3") {
+    if clone3_returns_enosys && let Ok(call) = ScmpSyscall::from_name("clone3") {
         context.add_rule(ScmpAction::Errno(libc::ENOSYS), call)?;
     }
     Ok(context)
@@ -141,7 +143,7 @@ fn to_comparison(condition: Condition) -> ScmpArgCompare {
 }
 
 /// Returns the 32-bit architectures that are supported under the same rules.
-fn foreign_architectures() -> &'static [ScmpArch] {
+fn compat_architectures() -> &'static [ScmpArch] {
     match std::env::consts::ARCH {
         "x86_64" => &[ScmpArch::X86, ScmpArch::X32],
         "aarch64" => &[ScmpArch::Arm],

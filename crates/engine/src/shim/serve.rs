@@ -21,24 +21,24 @@ use super::setup;
 use super::streams::Streams;
 use super::terminal::resize;
 use crate::log::LogStream;
-use crate::log::writer::{Splitter, Writer};
+use crate::log::writer::{LineSplitter, Writer};
 use crate::plan::file;
-use crate::state::{ExitStatus, now};
-use crate::wire::{self, Failure, Kind, Request, ShimState};
+use crate::state::{ExitStatus, now_nanos};
+use crate::wire::{self, Failure, FrameKind, Request, ShimState};
 
 mod client;
 mod command;
 mod seccomp_notifier;
 
-use client::{Client, Role};
-use command::{Command, Reader};
+use client::{Client, ClientState};
+use command::{OutputReader, RunningExec};
 pub use seccomp_notifier::SeccompNotifier;
 
 /// Read buffer size in bytes. Matches the default pipe capacity.
 const CHUNK_SIZE: usize = 64 << 10;
 
 /// Number of reads required to drain a terminal, which has much smaller buffers than a pipe.
-const TERMINAL_READS: usize = 64;
+const TERMINAL_DRAIN_READS: usize = 64;
 
 /// Delay after a failed accept, to avoid spinning while descriptors or memory are exhausted.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -51,15 +51,15 @@ pub struct Container {
     /// Persistent container directory.
     pub dir: PathBuf,
     pub cgroup: String,
-    pub init: Pid,
+    pub init_pid: Pid,
     /// Status pipe of the main process. `None` once the container has started.
-    pub status: Option<OwnedFd>,
+    pub status_pipe: Option<OwnedFd>,
     pub started_at: Option<u64>,
 }
 
 struct Output {
     pipe: Option<OwnedFd>,
-    lines: Splitter,
+    line_splitter: LineSplitter,
 }
 
 struct Server {
@@ -70,15 +70,15 @@ struct Server {
     is_terminal: bool,
     log: Writer,
     clients: Vec<Client>,
-    commands: Vec<Command>,
+    execs: Vec<RunningExec>,
     notifier: SeccompNotifier,
     exit_status: Option<ExitStatus>,
     /// Deadline at which the container is killed unless its lease is renewed. Ensures that the container never runs
     /// twice in the cluster, even while the local daemon is down.
-    lease: Option<Instant>,
-    expired: bool,
+    lease_deadline: Option<Instant>,
+    lease_expired: bool,
     buffer: Box<[u8; CHUNK_SIZE]>,
-    records: Vec<u8>,
+    log_records: Vec<u8>,
 }
 
 /// Runs the event loop until the container exits.
@@ -101,20 +101,20 @@ pub fn run(
     let mut server = Server {
         container,
         outputs: [
-            Output { pipe: out, lines: Splitter::new(LogStream::Stdout) },
-            Output { pipe: err, lines: Splitter::new(LogStream::Stderr) },
+            Output { pipe: out, line_splitter: LineSplitter::new(LogStream::Stdout) },
+            Output { pipe: err, line_splitter: LineSplitter::new(LogStream::Stderr) },
         ],
         is_terminal,
         input,
         log,
         clients: Vec::new(),
-        commands: Vec::new(),
+        execs: Vec::new(),
         notifier,
         exit_status: None,
-        lease: None,
-        expired: false,
+        lease_deadline: None,
+        lease_expired: false,
         buffer: Box::new([0; CHUNK_SIZE]),
-        records: Vec::new(),
+        log_records: Vec::new(),
     };
     // The container may have exited before the signalfd was created.
     server.reap();
@@ -127,92 +127,93 @@ pub fn run(
 
 /// Owner of a poll entry.
 #[derive(Clone, Copy)]
-enum Source {
+enum PollSource {
     Signals,
     Listener,
     Output(usize),
     Client(usize),
-    CommandStatus(usize),
+    ExecStatus(usize),
     /// Command index and output index.
-    CommandOutput(usize, usize),
+    ExecOutput(usize, usize),
     Notifier(usize),
 }
 
 impl Server {
     fn handle_events(&mut self, listener: &UnixListener, signals: &SignalFd) -> Result<(), String> {
-        let ready = self.wait(listener, signals)?;
+        let ready = self.poll_events(listener, signals)?;
         for (source, events) in ready {
             match source {
-                Source::Signals => while matches!(signals.read_signal(), Ok(Some(_))) {},
-                Source::Listener => self.accept(listener),
-                Source::Output(index) => self.read_output(index),
-                Source::Client(index) => self.serve_client(index, events),
-                Source::CommandStatus(index) => self.report_command_status(index),
-                Source::CommandOutput(index, output) => self.read_command_output(index, output),
-                Source::Notifier(index) => {
+                PollSource::Signals => while matches!(signals.read_signal(), Ok(Some(_))) {},
+                PollSource::Listener => self.accept(listener),
+                PollSource::Output(index) => self.read_output(index),
+                PollSource::Client(index) => self.serve_client(index, events),
+                PollSource::ExecStatus(index) => self.report_exec_status(index),
+                PollSource::ExecOutput(index, output) => self.read_exec_output(index, output),
+                PollSource::Notifier(index) => {
                     self.notifier.handle_event(index, events, &self.container);
                 }
             }
         }
-        self.check_lease();
+        self.kill_if_lease_expired();
         self.reap();
         self.cleanup();
         Ok(())
     }
 
-    fn check_lease(&mut self) {
-        if self.lease.is_some_and(|deadline| deadline <= Instant::now()) {
-            self.lease = None;
-            self.expired = true;
-            let _ = kill(self.container.init, Signal::SIGKILL);
+    fn kill_if_lease_expired(&mut self) {
+        if self.lease_deadline.is_some_and(|deadline| deadline <= Instant::now()) {
+            self.lease_deadline = None;
+            self.lease_expired = true;
+            let _ = kill(self.container.init_pid, Signal::SIGKILL);
         }
     }
 
-    fn wait(
+    fn poll_events(
         &self,
         listener: &UnixListener,
         signals: &SignalFd,
-    ) -> Result<Vec<(Source, PollFlags)>, String> {
-        let mut sources = vec![Source::Signals, Source::Listener];
-        let mut fds = vec![watch(signals.as_fd()), watch(listener.as_fd())];
+    ) -> Result<Vec<(PollSource, PollFlags)>, String> {
+        let mut sources = vec![PollSource::Signals, PollSource::Listener];
+        let mut fds = vec![poll_readable(signals.as_fd()), poll_readable(listener.as_fd())];
         // Apply backpressure: stop reading output while an attached client's buffer is full.
-        let clients_ready =
-            self.clients.iter().all(|c| c.role != Role::Attached || c.has_capacity());
+        let clients_have_capacity =
+            self.clients.iter().all(|c| c.state != ClientState::Attached || c.has_capacity());
         for (index, output) in self.outputs.iter().enumerate() {
-            if let Some(pipe) = output.pipe.as_ref().filter(|_| clients_ready) {
-                sources.push(Source::Output(index));
-                fds.push(watch(pipe.as_fd()));
+            if let Some(pipe) = output.pipe.as_ref().filter(|_| clients_have_capacity) {
+                sources.push(PollSource::Output(index));
+                fds.push(poll_readable(pipe.as_fd()));
             }
         }
         for (index, client) in self.clients.iter().enumerate() {
-            sources.push(Source::Client(index));
+            sources.push(PollSource::Client(index));
             fds.push(PollFd::new(client.stream.as_fd(), client.interest()));
         }
-        for (index, command) in self.commands.iter().enumerate() {
-            if let Some(status) = &command.status {
-                sources.push(Source::CommandStatus(index));
-                fds.push(watch(status.as_fd()));
+        for (index, command) in self.execs.iter().enumerate() {
+            if let Some(status) = &command.status_pipe {
+                sources.push(PollSource::ExecStatus(index));
+                fds.push(poll_readable(status.as_fd()));
             }
             let should_read = match command.reader {
-                Reader::Shim => self
+                OutputReader::Shim => self
                     .clients
                     .iter()
-                    .any(|c| c.role == Role::Exec(command.pid) && c.has_capacity()),
-                Reader::Client => false,
-                Reader::Discard => true,
+                    .any(|c| c.state == ClientState::Exec(command.pid) && c.has_capacity()),
+                OutputReader::Client => false,
+                OutputReader::Discard => true,
             };
             for (number, output) in command.streams.outputs.iter().enumerate() {
                 if let Some(output) = output.as_ref().filter(|_| should_read) {
-                    sources.push(Source::CommandOutput(index, number));
-                    fds.push(watch(output.as_fd()));
+                    sources.push(PollSource::ExecOutput(index, number));
+                    fds.push(poll_readable(output.as_fd()));
                 }
             }
         }
         for (index, fd) in self.notifier.sources().enumerate() {
-            sources.push(Source::Notifier(index));
-            fds.push(watch(fd));
+            sources.push(PollSource::Notifier(index));
+            fds.push(poll_readable(fd));
         }
-        let timeout = self.lease.map(|deadline| deadline.saturating_duration_since(Instant::now()));
+        let timeout =
+            self.lease_deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
         // Round up, because a sub-millisecond timeout would cause a busy loop.
         let timeout = timeout.map(|timeout| timeout + Duration::from_millis(1));
         let timeout = timeout
@@ -243,30 +244,30 @@ impl Server {
     fn read_output(&mut self, index: usize) {
         let output = &mut self.outputs[index];
         let Some(pipe) = &output.pipe else { return };
-        let time = now();
+        let time = now_nanos();
         match nix::unistd::read(pipe, &mut self.buffer[..]) {
             Ok(0) => {
-                output.lines.finish(time, &mut self.records);
+                output.line_splitter.finish(time, &mut self.log_records);
                 output.pipe = None;
             }
             Ok(count) => {
-                output.lines.feed(&self.buffer[..count], time, &mut self.records);
-                let kind = if index == 0 { Kind::Output } else { Kind::Stderr };
-                for client in self.clients.iter_mut().filter(|c| c.role == Role::Attached) {
+                output.line_splitter.feed(&self.buffer[..count], time, &mut self.log_records);
+                let kind = if index == 0 { FrameKind::Output } else { FrameKind::Stderr };
+                for client in self.clients.iter_mut().filter(|c| c.state == ClientState::Attached) {
                     client.send_output(kind, &self.buffer[..count]);
                 }
             }
             Err(nix::errno::Errno::EAGAIN | nix::errno::Errno::EINTR) => return,
             // Reading a terminal fails once all processes have closed it.
             Err(_) => {
-                output.lines.finish(time, &mut self.records);
+                output.line_splitter.finish(time, &mut self.log_records);
                 output.pipe = None;
             }
         }
-        self.log.append(&self.records, time);
-        self.records.clear();
+        self.log.append(&self.log_records, time);
+        self.log_records.clear();
         // Shrink the buffer after a burst of output.
-        self.records.shrink_to(2 * CHUNK_SIZE);
+        self.log_records.shrink_to(2 * CHUNK_SIZE);
     }
 
     fn serve_client(&mut self, index: usize, events: PollFlags) {
@@ -277,9 +278,9 @@ impl Server {
         if events.intersects(PollFlags::POLLIN | PollFlags::POLLHUP | PollFlags::POLLERR) {
             match client.read_request() {
                 Ok(Some(request)) => self.handle_request(index, request),
-                Ok(None) if client.detach_requested => self.detach_command(index),
+                Ok(None) if client.detach_requested => self.detach_exec(index),
                 Ok(None) => {}
-                Err(failure) => client.fail(&failure),
+                Err(failure) => client.send_error(&failure),
             }
         }
     }
@@ -292,28 +293,28 @@ impl Server {
             }
             Request::Kill { signal } => {
                 let result = match Signal::try_from(signal) {
-                    Ok(signal) => kill(self.container.init, signal).map_err(|e| e.to_string()),
+                    Ok(signal) => kill(self.container.init_pid, signal).map_err(|e| e.to_string()),
                     Err(_) => Err(format!("no such signal: {signal}")),
                 };
                 self.clients[index].send_result(result.map_err(super::failure));
             }
             Request::Lease { within } => {
-                self.lease = Some(Instant::now() + Duration::from_millis(within));
+                self.lease_deadline = Some(Instant::now() + Duration::from_millis(within));
                 self.clients[index].send_result(Ok(()));
             }
             Request::State => {
                 let state = ShimState {
-                    pid: self.container.init.as_raw(),
+                    pid: self.container.init_pid.as_raw(),
                     started_at: self.container.started_at,
-                    dropped: self.log.dropped(),
+                    dropped: self.log.dropped_bytes(),
                 };
                 self.clients[index].send_state(&state);
             }
-            Request::Wait => self.clients[index].role = Role::Waiting,
+            Request::Wait => self.clients[index].state = ClientState::Waiting,
             Request::Attach => {
                 let input: Vec<_> = self.input.iter().map(AsRawFd::as_raw_fd).collect();
-                self.clients[index].role = Role::Attached;
-                self.clients[index].confirm(&input);
+                self.clients[index].state = ClientState::Attached;
+                self.clients[index].send_ok_with_fds(&input);
             }
             Request::CloseInput => {
                 // A terminal's input cannot be closed without affecting other clients.
@@ -332,7 +333,7 @@ impl Server {
                 self.exec(index, ExecKind::Command(&command), Some(streams));
             }
             Request::Files(action) => {
-                let streams = wire::Streams { stdin: true, ..wire::Streams::default() };
+                let streams = wire::StreamOptions { stdin: true, ..wire::StreamOptions::default() };
                 self.exec(index, ExecKind::Files(&action), Some(streams));
             }
         }
@@ -340,10 +341,10 @@ impl Server {
 
     /// Releases the main process and waits until it has executed its command.
     fn start(&mut self) -> Result<(), Failure> {
-        let Some(status) = self.container.status.take() else {
+        let Some(status) = self.container.status_pipe.take() else {
             return Err(super::failure("container has already been started"));
         };
-        setup::release().map_err(super::failure)?;
+        setup::unblock_first_process().map_err(super::failure)?;
         let mut text = String::new();
         // The pipe closes on a successful exec or when the process exits.
         let _ = File::from(status).read_to_string(&mut text);
@@ -351,7 +352,7 @@ impl Server {
             let failure = serde_json::from_str(&text);
             return Err(failure.unwrap_or_else(|_| super::failure(text)));
         }
-        let time = now();
+        let time = now_nanos();
         self.container.started_at = Some(time);
         // Persist the start time for a daemon that restarts after the container has exited.
         let path = Path::new(file::STARTED);
@@ -370,10 +371,10 @@ impl Server {
                 Ok(WaitStatus::StillAlive) | Err(_) => return,
                 Ok(_) => continue,
             };
-            if pid == self.container.init {
+            if pid == self.container.init_pid {
                 self.exit_status = Some(status);
-            } else if let Some(index) = self.commands.iter().position(|c| c.pid == pid) {
-                self.handle_command_exit(index, &status);
+            } else if let Some(index) = self.execs.iter().position(|c| c.pid == pid) {
+                self.handle_exec_exit(index, &status);
             } else {
                 self.notifier.handle_child_exit(pid, &status);
             }
@@ -382,7 +383,7 @@ impl Server {
 
     /// Removes finished and disconnected clients, and terminates abandoned commands.
     fn cleanup(&mut self) {
-        self.kill_abandoned_commands();
+        self.kill_abandoned_execs();
         self.clients.retain(|client| !client.disconnected && !client.is_finished());
         self.notifier.cleanup();
     }
@@ -393,11 +394,11 @@ impl Server {
             for _ in 0..max_drain_reads(&self.outputs[index].pipe) {
                 self.read_output(index);
             }
-            self.outputs[index].lines.finish(now(), &mut self.records);
+            self.outputs[index].line_splitter.finish(now_nanos(), &mut self.log_records);
         }
-        self.log.append(&self.records, now());
+        self.log.append(&self.log_records, now_nanos());
         let mut status = self.exit_status.take().unwrap_or_default();
-        status.error = self.expired.then(|| LEASE_EXPIRED.to_owned());
+        status.error = self.lease_expired.then(|| LEASE_EXPIRED.to_owned());
         status.oom_killed = crate::cgroup::oom_kills(&self.container.cgroup) > 0;
         // If the cgroup is still busy, it is removed later with the container.
         let _ = crate::cgroup::remove(&self.container.cgroup);
@@ -409,7 +410,7 @@ impl Server {
 }
 
 fn exit_status(code: i32, signal: Option<i32>) -> ExitStatus {
-    ExitStatus { code, signal, finished_at: now(), ..ExitStatus::default() }
+    ExitStatus { code, signal, finished_at: now_nanos(), ..ExitStatus::default() }
 }
 
 /// Atomically writes the exit status file. The file is not synced, because a busy disk would delay the exit
@@ -420,7 +421,7 @@ pub fn write_exit(dir: &Path, status: &ExitStatus) -> io::Result<()> {
     fs::rename(partial, dir.join(file::EXIT))
 }
 
-fn watch(fd: BorrowedFd<'_>) -> PollFd<'_> {
+fn poll_readable(fd: BorrowedFd<'_>) -> PollFd<'_> {
     PollFd::new(fd, PollFlags::POLLIN)
 }
 
@@ -431,6 +432,6 @@ fn max_drain_reads(pipe: &Option<OwnedFd>) -> usize {
     match fcntl(pipe, FcntlArg::F_GETPIPE_SZ).map(usize::try_from) {
         Ok(Ok(size)) => size.div_ceil(CHUNK_SIZE),
         // Terminal reads return less than a page at a time.
-        _ => TERMINAL_READS,
+        _ => TERMINAL_DRAIN_READS,
     }
 }

@@ -21,17 +21,17 @@ use nix::sys::signal::{SigSet, SigmaskHow, sigprocmask};
 use nix::unistd::{Gid, Uid};
 use pathrs::Root;
 
-use self::config::Config;
+use self::config::OciConfig;
 use self::copy_up::CopyError;
 use self::first_process::FirstProcess;
 use self::mounts::Sources;
-use super::open_tree::{HostRoot, SharedTrees};
+use super::open_tree::{HostRoot, SharedMounts};
 use super::pipe::read_available;
 use super::process::{Confinement, set_oom_score};
 use super::stdio::ChildStdio;
 use super::user_namespace::{UserNamespace, check_file_owner, check_user};
 use super::{failure, seccomp, user};
-use crate::plan::{Plan, PlanMount, Report, USERNS_ERROR_CODE, file};
+use crate::plan::{Plan, PlanMount, SetupReport, USERNS_ERROR_CODE, file};
 use crate::spec::NetworkMode;
 use crate::wire::Failure;
 
@@ -41,30 +41,30 @@ pub const CGROUP_FILE: &str = "cgroup";
 const START_SOCKET: &str = "start.sock";
 
 /// Pipe on which the first process reports exec failures. Closed without data on a successful exec.
-pub struct Status {
+pub struct StatusPipe {
     pub read: OwnedFd,
     pub write: OwnedFd,
 }
 
 /// Creates the container described by the plan in `dir` and registers its seccomp listener with `notifier`. The mounts
 /// are not visible on the host.
-pub fn build(
+pub fn create_container(
     dir: &Path,
-    run: &Path,
+    run_dir: &Path,
     stdio: ChildStdio,
-    status: Status,
+    status: StatusPipe,
     notifier: &OwnedFd,
-    host: (&SharedTrees, HostRoot),
-) -> Report {
+    host: (&SharedMounts, HostRoot),
+) -> SetupReport {
     let status_read = status.read.try_clone();
-    match create(dir, run, stdio, status, notifier, host) {
-        Ok(pid) => Report::Created { pid },
+    match try_create(dir, run_dir, stdio, status, notifier, host) {
+        Ok(pid) => SetupReport::Created { pid },
         Err(err) => {
             let reported = status_read.ok().and_then(reported_failure);
             let Failure { message, code } = reported.unwrap_or(err);
             let cgroup = fs::read_to_string(CGROUP_FILE).unwrap_or_default();
             let _ = crate::cgroup::remove(&cgroup);
-            Report::Failed { message, code }
+            SetupReport::Failed { message, code }
         }
     }
 }
@@ -74,13 +74,13 @@ fn reported_failure(status: OwnedFd) -> Option<Failure> {
     serde_json::from_str(&read_available(status)).ok()
 }
 
-fn create(
+fn try_create(
     dir: &Path,
-    run: &Path,
+    run_dir: &Path,
     stdio: ChildStdio,
-    status: Status,
+    status: StatusPipe,
     notifier: &OwnedFd,
-    (shared, host): (&SharedTrees, HostRoot),
+    (shared, host): (&SharedMounts, HostRoot),
 ) -> Result<i32, Failure> {
     sigprocmask(SigmaskHow::SIG_SETMASK, Some(&SigSet::empty()), None)
         .map_err(|e| failure(format!("failed to unblock signals: {e}")))?;
@@ -90,32 +90,33 @@ fn create(
         serde_json::from_slice(&text).map_err(|e| failure(format!("failed to parse plan: {e}")))?;
     fs::write(CGROUP_FILE, &plan.cgroup)
         .map_err(|e| failure(format!("failed to write cgroup file: {e}")))?;
-    let filter = seccomp::load(&plan, &plan.capabilities).map_err(failure)?;
+    let filter = seccomp::compiled_filter(&plan, &plan.capabilities).map_err(failure)?;
 
-    let namespace = UserNamespace::open(&plan)?;
-    let root_path = rootfs::mount(&plan, run, namespace.as_ref()).map_err(|reason| {
-        if namespace.is_some() {
+    let userns = UserNamespace::open(&plan)?;
+    let root_path = rootfs::mount(&plan, run_dir, userns.as_ref()).map_err(|reason| {
+        if userns.is_some() {
             Failure { message: reason, code: USERNS_ERROR_CODE }
         } else {
             failure(reason)
         }
     })?;
     let secret_env = secrets::read_env(std::io::stdin().lock()).map_err(failure)?;
-    let secrets = secrets::mount(&plan, run, std::io::stdin().lock()).map_err(failure)?;
+    let secrets = secrets::mount(&plan, run_dir, std::io::stdin().lock()).map_err(failure)?;
     let _network = open_network_namespace(&mut plan, host);
     let root = Root::open(&root_path)
         .map_err(|e| failure(format!("failed to open root filesystem: {e}")))?;
-    let user = user::resolve(&user::InRoot(&root), &plan.user, &plan.groups).map_err(failure)?;
-    if let Some(namespace) = &namespace {
+    let user =
+        user::resolve(&user::ContainerRoot(&root), &plan.user, &plan.groups).map_err(failure)?;
+    if let Some(namespace) = &userns {
         check_user(&user)?;
         crate::cgroup::create(&plan.cgroup)
             .map_err(|e| failure(format!("failed to create cgroup: {e}")))?;
         namespace.set_fs_ids_to_root()?;
     }
-    fill_volumes(&plan, &root, namespace.as_ref())?;
+    populate_volumes(&plan, &root, userns.as_ref())?;
     chown_streams(&plan, &stdio, &user)?;
     check_sysctls(&plan.sysctls).map_err(failure)?;
-    let config = Config::new(&plan, &user, run, &root_path).map_err(failure)?;
+    let config = OciConfig::new(&plan, &user, run_dir, &root_path).map_err(failure)?;
     set_oom_score(plan.oom_score_adj)?;
     let first = FirstProcess {
         plan: &plan,
@@ -127,14 +128,14 @@ fn create(
             capabilities: plan.capabilities.clone(),
             filter,
             no_new_privileges: plan.no_new_privileges,
-            notifier: seccomp::needs_notifier(&plan).then(|| notifier.as_raw_fd()),
+            notifier_socket: seccomp::needs_notifier(&plan).then(|| notifier.as_raw_fd()),
         },
-        userns_entry: namespace.as_ref().map(|namespace| namespace.entry(&plan, &user)),
-        status: status.write.as_raw_fd(),
-        start: UnixListener::bind(START_SOCKET)
+        userns_entry: userns.as_ref().map(|namespace| namespace.prepare_entry(&plan, &user)),
+        status_pipe: status.write.as_raw_fd(),
+        start_listener: UnixListener::bind(START_SOCKET)
             .map_err(|e| failure(format!("failed to bind {START_SOCKET}: {e}")))?,
     };
-    fork_first_process(&first, stdio, Sources { secrets, userns: namespace.as_ref(), shared })
+    fork_first_process(&first, stdio, Sources { secrets, userns: userns.as_ref(), shared })
         .map_err(failure)
 }
 
@@ -173,30 +174,29 @@ fn fork_first_process(
 }
 
 /// Signals the first process to execute the command.
-pub fn release() -> Result<(), String> {
+pub fn unblock_first_process() -> Result<(), String> {
     UnixStream::connect(START_SOCKET)
         .map(drop)
         .map_err(|e| format!("failed to notify container process: {e}"))
 }
 
 /// Populates empty volumes with the image's content.
-pub(super) fn fill_volumes(
+pub(super) fn populate_volumes(
     plan: &Plan,
     root: &Root,
-    namespace: Option<&UserNamespace>,
+    userns: Option<&UserNamespace>,
 ) -> Result<(), Failure> {
     for mount in &plan.mounts {
         let PlanMount::Bind { source, target, copy_up: true, .. } = mount else { continue };
-        let result = match namespace {
-            Some(namespace) => {
-                namespace.with_mapped(source, |mapped| copy_up::fill(root, target, mapped))
-            }
-            None => copy_up::fill(root, target, source),
+        let result = match userns {
+            Some(namespace) => namespace
+                .with_idmapped_volume(source, |mapped| copy_up::populate(root, target, mapped)),
+            None => copy_up::populate(root, target, source),
         };
         result.map_err(|CopyError { reason, file }| {
             let mount_point = mounts::resolve_path(root, target).unwrap_or_else(|_| target.clone());
             let path: PathBuf = mount_point.join(file).components().collect();
-            namespace.and_then(|_| check_file_owner(plan, &path)).unwrap_or_else(|| {
+            userns.and_then(|_| check_file_owner(plan, &path)).unwrap_or_else(|| {
                 failure(format!(
                     "failed to copy {} from the image into a volume: {reason}",
                     path.display()

@@ -5,7 +5,7 @@ use std::os::fd::RawFd;
 use crate::wire::Failure;
 
 /// Shell exit code for a command that was found but could not be executed.
-pub const NOT_EXECUTABLE: i32 = 126;
+pub const EXIT_NOT_EXECUTABLE: i32 = 126;
 /// Shell exit code for a command that was not found.
 pub const NOT_FOUND: i32 = 127;
 
@@ -16,14 +16,14 @@ pub fn exit(code: i32) -> ! {
 }
 
 /// Writes a failure to the shim's status pipe and exits with the failure's exit code.
-pub fn fail(status: RawFd, failure: &Failure) -> ! {
-    report(status, failure);
-    exit(if failure.code == 0 { NOT_EXECUTABLE } else { failure.code })
+pub fn exit_with_failure(status_pipe: RawFd, failure: &Failure) -> ! {
+    report_failure(status_pipe, failure);
+    exit(if failure.code == 0 { EXIT_NOT_EXECUTABLE } else { failure.code })
 }
 
 /// Writes a failure to the shim's status pipe.
-pub fn report(status: RawFd, failure: &Failure) {
+pub fn report_failure(status_pipe: RawFd, failure: &Failure) {
     let json = serde_json::to_vec(failure).unwrap_or_default();
     // SAFETY: the buffer is valid for its length. A closed descriptor only causes an error.
-    unsafe { libc::write(status, json.as_ptr().cast(), json.len()) };
+    unsafe { libc::write(status_pipe, json.as_ptr().cast(), json.len()) };
 }

@@ -41,7 +41,7 @@ pub fn pipes(with_input: bool, separate_stderr: bool) -> Result<(ChildStdio, Par
 }
 
 /// Creates the socket over which the child sends its PTY master. Until then, the socket serves as all three standard streams.
-pub fn terminal() -> Result<(ChildStdio, OwnedFd), String> {
+pub fn terminal_socket() -> Result<(ChildStdio, OwnedFd), String> {
     let (parent, child) =
         socketpair(AddressFamily::Unix, SockType::Datagram, None, SockFlag::SOCK_CLOEXEC)
             .map_err(|e| format!("failed to create socket pair: {e}"))?;

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::os::fd::OwnedFd;
 
 use super::pipe::{pipe, receive_descriptors};
-use super::stdio::{ChildStdio, terminal};
+use super::stdio::{ChildStdio, terminal_socket};
 use crate::plan::StandardStreams;
 
 /// The shim's ends of the streams.
@@ -26,10 +26,10 @@ impl Streams {
     /// Creates the streams.
     pub fn open(kind: StandardStreams) -> Result<(ChildStdio, PendingStreams), String> {
         if kind == StandardStreams::Terminal {
-            let (child, socket) = terminal()?;
+            let (child, socket) = terminal_socket()?;
             return Ok((child, PendingStreams::Terminal(socket)));
         }
-        let (stdin, input) = if kind == StandardStreams::Input {
+        let (stdin, input) = if kind == StandardStreams::InputAndOutput {
             let (stdin, input) = pipe()?;
             (stdin, Some(input))
         } else {

@@ -22,7 +22,7 @@ const PTMX: &str = "ptmx";
 ///
 /// `owner` is the UID of the terminal's owner in the current user namespace.
 pub fn allocate(size: TerminalSize, owner: u32) -> Result<(), Failure> {
-    open_pair(size, owner)
+    open_pty_pair(size, owner)
         .and_then(|(master, terminal)| {
             send_descriptors(libc::STDIN_FILENO, b"t", &[master.as_raw_fd()])?;
             for target in 0..=2 {
@@ -48,7 +48,7 @@ pub fn resize(terminal: &OwnedFd, size: TerminalSize) {
     unsafe { libc::ioctl(terminal.as_raw_fd(), libc::TIOCSWINSZ, &raw const size) };
 }
 
-fn open_pair(size: TerminalSize, owner: u32) -> nix::Result<(OwnedFd, OwnedFd)> {
+fn open_pty_pair(size: TerminalSize, owner: u32) -> nix::Result<(OwnedFd, OwnedFd)> {
     // A container process may have replaced the directory. Verify that it is a devpts, in which only the kernel creates files.
     let flags = OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
     let dir = open(DEVPTS_DIR, flags, Mode::empty())?;

@@ -46,15 +46,15 @@ impl User {
 }
 
 /// Source of the `passwd` and `group` files.
-pub trait Accounts {
+pub trait AccountFiles {
     /// Returns the file's contents, or an empty string if it cannot be read.
     fn read(&self, path: &str) -> String;
 }
 
 /// Reads from a root filesystem from the outside. Symlinks cannot escape the root.
-pub struct InRoot<'a>(pub &'a Root);
+pub struct ContainerRoot<'a>(pub &'a Root);
 
-impl Accounts for InRoot<'_> {
+impl AccountFiles for ContainerRoot<'_> {
     fn read(&self, path: &str) -> String {
         let inode = self.0.resolve(path).ok().and_then(|handle| Inode::new(handle.into()).ok());
         inode.and_then(|inode| inode.open().ok()).map(read_limited).unwrap_or_default()
@@ -64,7 +64,7 @@ impl Accounts for InRoot<'_> {
 /// Reads from the root filesystem of this process.
 pub struct CurrentRoot;
 
-impl Accounts for CurrentRoot {
+impl AccountFiles for CurrentRoot {
     fn read(&self, path: &str) -> String {
         // The caller is subject to the container's device rules but still has all capabilities, so a symlink into /proc
         // could expose the kernel log or, in a shared PID namespace, host files.
@@ -86,7 +86,11 @@ fn read_limited(file: File) -> String {
 }
 
 /// Resolves `user`, which is `name|uid[:group|gid]` or empty for root, and `extra` groups.
-pub fn resolve(accounts: &impl Accounts, user: &str, extra: &[String]) -> Result<User, String> {
+pub fn resolve(
+    accounts: &impl AccountFiles,
+    user: &str,
+    extra_groups: &[String],
+) -> Result<User, String> {
     let passwd = accounts.read("/etc/passwd");
     let group_file = accounts.read("/etc/group");
     let (name, group) = match user.split_once(':') {
@@ -94,7 +98,7 @@ pub fn resolve(accounts: &impl Accounts, user: &str, extra: &[String]) -> Result
         None => (user, None),
     };
     let name = if name.is_empty() { "0" } else { name };
-    let entry = passwd.lines().map(fields).find(|f| f.len() >= 4 && entry_matches(f, name));
+    let entry = passwd.lines().map(split_fields).find(|f| f.len() >= 4 && entry_matches(f, name));
     let (account, uid, primary_gid, home) = match &entry {
         Some(f) => (f[0], parse_id(f[2]), parse_id(f[3]), f.get(5).copied().unwrap_or("/")),
         None => ("", parse_id(name), Some(0), "/"),
@@ -108,9 +112,9 @@ pub fn resolve(accounts: &impl Accounts, user: &str, extra: &[String]) -> Result
     };
     let mut groups = vec![gid];
     if group.is_none() && !account.is_empty() {
-        groups.extend(memberships(&group_file, account));
+        groups.extend(member_group_ids(&group_file, account));
     }
-    for group in extra {
+    for group in extra_groups {
         groups.push(group_id(&group_file, group)?);
     }
     groups.sort_unstable();
@@ -119,7 +123,7 @@ pub fn resolve(accounts: &impl Accounts, user: &str, extra: &[String]) -> Result
     Ok(User { uid, gid, groups, home: home.to_owned() })
 }
 
-fn fields(line: &str) -> Vec<&str> {
+fn split_fields(line: &str) -> Vec<&str> {
     line.split(':').collect()
 }
 
@@ -133,16 +137,16 @@ fn entry_matches(entry: &[&str], name: &str) -> bool {
 }
 
 fn group_id(groups: &str, group: &str) -> Result<u32, String> {
-    let entry = groups.lines().map(fields).find(|f| f.len() >= 3 && entry_matches(f, group));
+    let entry = groups.lines().map(split_fields).find(|f| f.len() >= 3 && entry_matches(f, group));
     entry.and_then(|f| parse_id(f[2])).or_else(|| parse_id(group)).ok_or_else(|| {
         format!("unable to find group {}: no matching entry in group file", excerpt(group))
     })
 }
 
-fn memberships(groups: &str, account: &str) -> Vec<u32> {
+fn member_group_ids(groups: &str, account: &str) -> Vec<u32> {
     groups
         .lines()
-        .map(fields)
+        .map(split_fields)
         .filter(|f| f.len() >= 4 && f[3].split(',').any(|member| member == account))
         .filter_map(|f| parse_id(f[2]))
         .collect()
@@ -154,7 +158,7 @@ mod tests {
 
     struct FakeAccounts;
 
-    impl Accounts for FakeAccounts {
+    impl AccountFiles for FakeAccounts {
         fn read(&self, path: &str) -> String {
             match path {
                 "/etc/passwd" => "root:x:0:0:root:/root:/bin/sh\nweb:x:33:34::/srv:/bin/sh\n",

@@ -23,11 +23,11 @@ use nix::unistd::{Gid, Uid, setfsgid, setfsuid};
 use pathrs::Root;
 
 use super::failure;
-use super::open_tree::{Attributes, Tree};
+use super::open_tree::{Attributes, DetachedMount};
 use super::user::User;
 use crate::plan::{Plan, PlanMount, USERNS_ERROR_CODE};
 use crate::spec::NetworkMode;
-use crate::volume::DATA;
+use crate::volume::DATA_DIR;
 use crate::wire::Failure;
 
 /// Request that opens the user namespace owning another namespace; see ioctl_ns(2).
@@ -50,20 +50,20 @@ impl UserNamespace {
     /// if the host cannot provide one.
     pub fn open(plan: &Plan) -> Result<Option<Self>, Failure> {
         let Some(base_id) = plan.userns_root_id else { return Ok(None) };
-        let namespace = open_owner(&plan.network).map_err(userns_failure)?;
+        let namespace = open_owning_userns(&plan.network).map_err(userns_failure)?;
         let userns = Self { namespace, base_id };
-        userns.check(plan).map_err(userns_failure)?;
+        userns.check_mounts(plan).map_err(userns_failure)?;
         Ok(Some(userns))
     }
 
     /// Verifies that the filesystems of all bind mounts and volumes support ID mapping.
-    fn check(&self, plan: &Plan) -> Result<(), String> {
+    fn check_mounts(&self, plan: &Plan) -> Result<(), String> {
         for mount in &plan.mounts {
             let PlanMount::Bind { source, recursive, .. } = mount else { continue };
-            let Some(namespace) = self.mapping(source) else { continue };
+            let Some(namespace) = self.idmap_fd(source) else { continue };
             // A missing source is reported when it is mounted.
             let mapped = Attributes { user_namespace: Some(namespace), ..Attributes::default() };
-            match Tree::open(source, *recursive, mapped) {
+            match DetachedMount::open(source, *recursive, mapped) {
                 Err(error) if source.exists() => {
                     let source = source.display();
                     return Err(format!(
@@ -78,7 +78,7 @@ impl UserNamespace {
 
     /// Returns the namespace for an ID-mapped mount of `source`, or `None` for devices and pseudo-filesystems such as
     /// `/proc`, which cannot be ID-mapped.
-    pub fn mapping(&self, source: &Path) -> Option<RawFd> {
+    pub fn idmap_fd(&self, source: &Path) -> Option<RawFd> {
         let unmapped = [PROC_SUPER_MAGIC, SYSFS_MAGIC, CGROUP_SUPER_MAGIC, CGROUP2_SUPER_MAGIC];
         let is_pseudo_fs =
             statfs(source).is_ok_and(|stat| unmapped.contains(&stat.filesystem_type()));
@@ -88,26 +88,26 @@ impl UserNamespace {
     }
 
     /// Calls `f` with an ID-mapped path to the volume, so that its files have the same IDs as the container's root filesystem.
-    pub fn with_mapped<E: From<String>>(
+    pub fn with_idmapped_volume<E: From<String>>(
         &self,
         volume: &Path,
         f: impl FnOnce(&Path) -> Result<(), E>,
     ) -> Result<(), E> {
         let target = Path::new("./volume");
         // The parent of a volume's data directory belongs to the volume, but the parent of a host directory does not.
-        let (dir, content) = match volume.parent() {
-            Some(dir) if volume.ends_with(DATA) => (dir, target.join(DATA)),
+        let (dir, mapped_volume) = match volume.parent() {
+            Some(dir) if volume.ends_with(DATA_DIR) => (dir, target.join(DATA_DIR)),
             _ => (volume, target.to_owned()),
         };
         let mapped = fs::create_dir_all(target).and_then(|()| {
-            let user_namespace = self.mapping(dir);
+            let user_namespace = self.idmap_fd(dir);
             let mapped = Attributes { private: true, user_namespace, ..Attributes::default() };
-            let tree = Tree::open(dir, dir != volume, mapped)?;
+            let tree = DetachedMount::open(dir, dir != volume, mapped)?;
             tree.attach(File::open(target)?.as_fd())
         });
         mapped
             .map_err(|e| format!("failed to create ID-mapped mount of {}: {e}", dir.display()))?;
-        let result = f(&content);
+        let result = f(&mapped_volume);
         let _ = umount2(target, MntFlags::MNT_DETACH);
         result
     }
@@ -129,9 +129,9 @@ impl UserNamespace {
     }
 
     /// Prepares the main process to enter the namespace as `user`.
-    pub fn entry(&self, plan: &Plan, user: &User) -> Entry {
-        let owns_mounts = plan.capabilities.iter().any(|name| name == "CAP_SYS_ADMIN");
-        Entry { namespace: self.namespace.as_raw_fd(), user: user.clone(), owns_mounts }
+    pub fn prepare_entry(&self, plan: &Plan, user: &User) -> UsernsEntry {
+        let unshare_mounts = plan.capabilities.iter().any(|name| name == "CAP_SYS_ADMIN");
+        UsernsEntry { namespace: self.namespace.as_raw_fd(), user: user.clone(), unshare_mounts }
     }
 }
 
@@ -178,7 +178,7 @@ fn owner_on_disk(plan: &Plan, path: &Path) -> Option<(u32, u32)> {
 }
 
 /// Opens the user namespace that owns the container's network namespace.
-fn open_owner(network: &NetworkMode) -> Result<OwnedFd, String> {
+fn open_owning_userns(network: &NetworkMode) -> Result<OwnedFd, String> {
     let NetworkMode::Namespace(path) = network else {
         return Err("container uses the host network".to_owned());
     };
@@ -198,27 +198,27 @@ fn open_owner(network: &NetworkMode) -> Result<OwnedFd, String> {
 
 /// Parameters for moving a container's main process into its user namespace.
 #[derive(Clone)]
-pub struct Entry {
+pub struct UsernsEntry {
     namespace: RawFd,
     user: User,
     /// Whether to also create a mount namespace owned by the container's root user, which is required for mounting.
-    owns_mounts: bool,
+    unshare_mounts: bool,
 }
 
-impl AsRawFd for Entry {
+impl AsRawFd for UsernsEntry {
     fn as_raw_fd(&self) -> RawFd {
         self.namespace
     }
 }
 
-impl Entry {
+impl UsernsEntry {
     /// Enters the namespace. The process gains all capabilities inside it and loses all capabilities outside.
     pub fn enter(&self) -> Result<(), Failure> {
         // SAFETY: the process that created the container keeps the descriptor open for this process.
         let namespace = unsafe { std::os::fd::BorrowedFd::borrow_raw(self.namespace) };
         setns(namespace, CloneFlags::CLONE_NEWUSER)
             .and_then(|()| {
-                if self.owns_mounts {
+                if self.unshare_mounts {
                     unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWUTS)
                 } else {
                     Ok(())

@@ -17,7 +17,7 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 const MAX_STACKED_MOUNTS: usize = 16;
 
 /// Option names, their mount(2) flags, and whether the option sets or clears the flag.
-const FLAGS: [(&str, MsFlags, bool); 17] = [
+const FLAG_OPTIONS: [(&str, MsFlags, bool); 17] = [
     ("defaults", MsFlags::empty(), true),
     ("ro", MsFlags::MS_RDONLY, true),
     ("rw", MsFlags::MS_RDONLY, false),
@@ -40,14 +40,14 @@ const FLAGS: [(&str, MsFlags, bool); 17] = [
 
 /// External storage of a volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Device {
+pub enum ExternalStorage {
     /// A host directory, with the `MOUNT_ATTR_*` flags other than read-only.
-    Path { path: PathBuf, read_only: bool, recursive: bool, flags: u64 },
+    HostPath { path: PathBuf, read_only: bool, recursive: bool, flags: u64 },
     /// A filesystem to mount. `data` may contain a password and must not be displayed.
-    FileSystem { kind: String, device: String, flags: MsFlags, data: Vec<String> },
+    FileSystem { fs_type: String, device: String, flags: MsFlags, data: Vec<String> },
 }
 
-impl Device {
+impl ExternalStorage {
     /// Parses driver options. Returns `None` if they are empty, in which case the data is stored in the volume's directory.
     pub fn parse(options: &BTreeMap<String, String>) -> Result<Option<Self>, String> {
         if options.is_empty() {
@@ -72,7 +72,7 @@ impl Device {
                 return Err("device must be an absolute path on the node".to_owned());
             }
             let (read_only, flags) = (mount_opts.contains(&"ro"), bind_flags(&mount_opts));
-            return Ok(Some(Self::Path { path, read_only, recursive, flags }));
+            return Ok(Some(Self::HostPath { path, read_only, recursive, flags }));
         }
         // Device nodes on an external filesystem could grant access to the node's devices.
         if mount_opts.contains(&"dev") {
@@ -81,12 +81,12 @@ impl Device {
         let mut flags = MsFlags::MS_NODEV;
         let mut data = Vec::new();
         for option in mount_opts {
-            match FLAGS.iter().find(|(name, ..)| *name == option) {
+            match FLAG_OPTIONS.iter().find(|(name, ..)| *name == option) {
                 Some((_, flag, set)) => flags.set(*flag, *set),
                 None => data.push(option.to_owned()),
             }
         }
-        Ok(Some(Self::FileSystem { kind: kind.clone(), device: device.clone(), flags, data }))
+        Ok(Some(Self::FileSystem { fs_type: kind.clone(), device: device.clone(), flags, data }))
     }
 }
 
@@ -104,18 +104,26 @@ fn bind_flags(options: &[&str]) -> u64 {
 
 /// Mounts a filesystem on `target`, a path that containers cannot replace. For a network filesystem, blocks until the
 /// server responds.
-pub fn mount_on(target: &Path, device: &Device) -> Result<(), String> {
-    let Device::FileSystem { kind, device, flags, data } = device else { return Ok(()) };
-    let data = with_address(kind, device, data)?.join(",");
+pub fn mount_on(target: &Path, device: &ExternalStorage) -> Result<(), String> {
+    let ExternalStorage::FileSystem { fs_type, device, flags, data } = device else {
+        return Ok(());
+    };
+    let data = with_server_address(fs_type, device, data)?.join(",");
     let dir = open_dir(target).map_err(|e| format!("failed to open {}: {e}", target.display()))?;
     let fd_path = format!("/proc/self/fd/{}", dir.as_raw_fd());
-    mount(Some(device.as_str()), fd_path.as_str(), Some(kind.as_str()), *flags, Some(data.as_str()))
-        .map_err(|errno| match errno {
-            Errno::ENODEV => {
-                format!("filesystem type {kind} is not supported by this node's kernel")
-            }
-            errno => format!("failed to mount {} as {kind}: {}", redact(device), errno.desc()),
-        })
+    mount(
+        Some(device.as_str()),
+        fd_path.as_str(),
+        Some(fs_type.as_str()),
+        *flags,
+        Some(data.as_str()),
+    )
+    .map_err(|errno| match errno {
+        Errno::ENODEV => {
+            format!("filesystem type {fs_type} is not supported by this node's kernel")
+        }
+        errno => format!("failed to mount {} as {fs_type}: {}", redact(device), errno.desc()),
+    })
 }
 
 /// Returns a device or host for an error message, redacted if it may contain credentials. Users with the viewer role can
@@ -138,8 +146,8 @@ pub fn unmount(target: &Path) -> io::Result<()> {
 /// Returns whether `target` is a mount point. Avoids stat(2), which can block on a network server.
 pub fn is_mounted(target: &Path) -> io::Result<bool> {
     let mountinfo = fs::read_to_string("/proc/self/mountinfo")?;
-    let points = mountinfo.lines().filter_map(|line| line.split(' ').nth(4));
-    Ok(points.map(unescape).any(|point| Path::new(&point) == target))
+    let mount_points = mountinfo.lines().filter_map(|line| line.split(' ').nth(4));
+    Ok(mount_points.map(unescape).any(|point| Path::new(&point) == target))
 }
 
 /// Decodes the octal escapes in a mountinfo path, such as `\040` for a space.
@@ -154,7 +162,7 @@ fn open_dir(path: &Path) -> io::Result<File> {
 }
 
 /// Adds the server's IP address to the options. The kernel requires it; mount(8) relies on helpers to resolve the name.
-fn with_address(kind: &str, device: &str, data: &[String]) -> Result<Vec<String>, String> {
+fn with_server_address(kind: &str, device: &str, data: &[String]) -> Result<Vec<String>, String> {
     let mut data = data.to_vec();
     let host = match kind {
         "nfs" | "nfs4" => device.split(":/").next().unwrap_or_default(),
@@ -193,15 +201,17 @@ fn resolve_host(host: &str, display_name: &str) -> Result<IpAddr, String> {
 mod tests {
     use super::*;
 
-    fn parse(options: &[(&str, &str)]) -> Result<Option<Device>, String> {
-        Device::parse(&options.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect())
+    fn parse(options: &[(&str, &str)]) -> Result<Option<ExternalStorage>, String> {
+        ExternalStorage::parse(
+            &options.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect(),
+        )
     }
 
     #[test]
     fn parses_bind_and_filesystem_options() {
         assert_eq!(parse(&[]), Ok(None));
         let bound = parse(&[("type", "none"), ("o", "rbind,ro"), ("device", "/srv/x")]);
-        let expected = Device::Path {
+        let expected = ExternalStorage::HostPath {
             path: "/srv/x".into(),
             read_only: true,
             recursive: true,
@@ -213,8 +223,8 @@ mod tests {
             ("o", "addr=10.0.0.9,ro,soft,noexec,exec"),
             ("device", ":/x"),
         ]);
-        let expected = Device::FileSystem {
-            kind: "nfs".into(),
+        let expected = ExternalStorage::FileSystem {
+            fs_type: "nfs".into(),
             device: ":/x".into(),
             flags: MsFlags::MS_NODEV | MsFlags::MS_RDONLY,
             data: vec!["addr=10.0.0.9".into(), "soft".into()],
@@ -239,7 +249,7 @@ mod tests {
     fn adds_server_address_to_options() {
         let options = |kind, device: &str, data: &[&str]| {
             let data: Vec<String> = data.iter().map(|option| (*option).to_owned()).collect();
-            with_address(kind, device, &data).map(|data| data.join(","))
+            with_server_address(kind, device, &data).map(|data| data.join(","))
         };
         assert_eq!(
             options("nfs", ":/x", &["addr=10.0.0.9", "rw"]).as_deref(),

@@ -6,7 +6,7 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use super::{DATA, Volume, check_name, device};
+use super::{DATA_DIR, Volume, check_name, device};
 
 const RECORD_FILE: &str = "volume.json";
 /// File name to which a corrupt record is moved.
@@ -17,7 +17,7 @@ pub fn read(dir: &Path) -> io::Result<Volume> {
     let json = fs::read(dir.join(RECORD_FILE))?;
     let volume = serde_json::from_slice(&json);
     let volume: Volume = volume.map_err(|e| io::Error::new(ErrorKind::InvalidData, e))?;
-    Ok(Volume { mountpoint: dir.join(DATA), ..volume })
+    Ok(Volume { mountpoint: dir.join(DATA_DIR), ..volume })
 }
 
 /// Writes the record. Only root can read it, because options may contain a password.
@@ -50,9 +50,9 @@ fn recover_volume(dir: &Path, name: &str) -> io::Result<()> {
         Err(error) if error.kind() == ErrorKind::NotFound => {}
         other => return other.map(drop),
     }
-    let content = dir.join(DATA);
+    let data_dir = dir.join(DATA_DIR);
     // A volume without local data is recreated, with its labels and options, by the next container that uses it.
-    if !has_local_data(&content)? {
+    if !has_local_data(&data_dir)? {
         return Ok(());
     }
     tracing::warn!(volume = name, "volume labels and options were lost; data is preserved");
@@ -60,20 +60,20 @@ fn recover_volume(dir: &Path, name: &str) -> io::Result<()> {
         name: name.to_owned(),
         labels: BTreeMap::new(),
         options: BTreeMap::new(),
-        created_at: crate::state::now(),
+        created_at: crate::state::now_nanos(),
         // Anonymous volumes are removed with their container, which could delete the content.
         anonymous: false,
-        mountpoint: content,
+        mountpoint: data_dir,
     };
     write(dir, &volume)
 }
 
 /// Returns whether the volume has local data, ignoring files on a mounted filesystem.
-fn has_local_data(content: &Path) -> io::Result<bool> {
-    if device::is_mounted(content)? {
+fn has_local_data(data_dir: &Path) -> io::Result<bool> {
+    if device::is_mounted(data_dir)? {
         return Ok(false);
     }
-    match fs::read_dir(content) {
+    match fs::read_dir(data_dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
         entries => Ok(entries?.next().is_some()),
     }

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 
-use crate::node::Node;
+use crate::node::TestNode;
 
 /// The content of the files in the canary directory, and the start of the device.
 const SECRET: &str = "secret of the host";
@@ -26,12 +26,12 @@ const LO_FLAGS_AUTOCLEAR: u32 = 4;
 pub struct Canary {
     /// Contains the files `ptmx` and `secret`.
     pub directory: PathBuf,
-    events: File,
+    inotify: File,
     device: File,
 }
 
 impl Canary {
-    pub fn new(node: &Node) -> Self {
+    pub fn new(node: &TestNode) -> Self {
         let directory = node.dir().join("canary");
         fs::create_dir(&directory).unwrap();
         for name in ["ptmx", "secret"] {
@@ -39,7 +39,7 @@ impl Canary {
         }
         let events = inotify::init(CreateFlags::NONBLOCK | CreateFlags::CLOEXEC).unwrap();
         inotify::add_watch(&events, &directory, WatchFlags::ALL_EVENTS).unwrap();
-        Self { directory, events: events.into(), device: loop_device() }
+        Self { directory, inotify: events.into(), device: loop_device() }
     }
 
     /// Creates a node for the canary device.
@@ -61,7 +61,7 @@ impl Canary {
     /// Panics if the directory was accessed or the device was written since the last call.
     pub fn assert_untouched(&self) {
         let mut buffer = vec![0; 1 << 16];
-        let length = (&self.events).read(&mut buffer).unwrap_or(0);
+        let length = (&self.inotify).read(&mut buffer).unwrap_or(0);
         let events = String::from_utf8_lossy(&buffer[..length]).replace(char::is_control, "");
         assert!(length == 0, "the canary directory was accessed: {events}");
         let mut start = [0; SECRET.len()];

@@ -5,12 +5,12 @@ use std::fs;
 use swarm_engine::ContainerSpec;
 use swarm_engine::image::NewImage;
 
-use crate::node::{Node, node, sh};
-use crate::userns::Network;
+use crate::node::{TestNode, node, sh};
+use crate::userns::UsernsNetwork;
 
-impl Node {
+impl TestNode {
     /// Imports the test root filesystem as an image.
-    async fn import(&self, name: &str) {
+    async fn import_rootfs(&self, name: &str) {
         let mut archive = tar::Builder::new(Vec::new());
         archive.follow_symlinks(false);
         archive.append_dir_all(".", &self.rootfs().layers[0]).unwrap();
@@ -22,8 +22,8 @@ impl Node {
     async fn run_image(&self, image: &str, script: &str) -> String {
         let container = self.engine.create(image_spec(image, script)).await.unwrap();
         self.engine.start(&container.id).await.unwrap();
-        self.wait(&container).await;
-        self.output(&container).await
+        self.wait_for_exit(&container).await;
+        self.log_output(&container).await
     }
 }
 
@@ -43,8 +43,8 @@ const EXPECTED_OUTPUT: &str = "/data:\nlink\nown\nsame\nsub\n\n/etc:\nhostname\n
 #[tokio::test]
 async fn commit_preserves_files_with_and_without_userns() {
     let Some(node) = node().await else { return };
-    node.import("base").await;
-    let network = Network::new();
+    node.import_rootfs("base").await;
+    let network = UsernsNetwork::new();
     for (name, spec) in [
         ("plain", image_spec("base", MODIFY_SCRIPT)),
         ("own", network.with_userns(image_spec("base", MODIFY_SCRIPT))),
@@ -60,13 +60,13 @@ async fn commit_preserves_files_with_and_without_userns() {
         );
         assert_eq!(node.run_image(name, INSPECT_SCRIPT).await, EXPECTED_OUTPUT, "{name}");
     }
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
 async fn commit_skips_empty_layer_and_keeps_symlinks() {
     let Some(node) = node().await else { return };
-    node.import("base").await;
+    node.import_rootfs("base").await;
     let unchanged = node.engine.create(image_spec("base", "true")).await.unwrap();
     let image = node.engine.commit(&unchanged.id, NewImage::named("same"), true).await.unwrap();
     assert_eq!((image.layers.len(), image.history.last().unwrap().empty_layer), (1, true));
@@ -77,12 +77,12 @@ async fn commit_skips_empty_layer_and_keeps_symlinks() {
     let script = format!("ln -s {} /out; ln -s {0}/file /one", secret.display());
     let linked = node.engine.create(image_spec("base", &script)).await.unwrap();
     node.engine.start(&linked.id).await.unwrap();
-    node.wait(&linked).await;
+    node.wait_for_exit(&linked).await;
     node.engine.commit(&linked.id, NewImage::named("linked"), true).await.unwrap();
     let output = node.run_image("linked", "readlink /one; cat /one /out/file 2>&1").await;
     assert!(
         output.starts_with(secret.to_str().unwrap()) && !output.contains("host data"),
         "{output}"
     );
-    node.clear().await;
+    node.remove_all_containers().await;
 }

@@ -28,7 +28,7 @@ async fn applies_default_capabilities_and_seccomp() {
         output.starts_with(expected),
         "exec should be confined like the main process: {output}"
     );
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -46,7 +46,7 @@ async fn applies_user_groups_and_ulimits() {
     let (status, output) = node.run_to_exit(spec).await;
     let expected = "33\n34\n34 110\n100\n/new/dir\n/srv\nhi\nNoNewPrivs:\t1\nSeccomp:\t2\n";
     assert_eq!((status.code, output.as_str()), (0, expected));
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -56,7 +56,7 @@ async fn starts_with_minimum_memory_limit() {
         Resources { memory: Some(4 << 20), memory_swap: Some(4 << 20), ..Resources::default() };
     let (status, output) = node.run_to_exit(ContainerSpec { resources, ..sh("echo up") }).await;
     assert_eq!((status.code, output.as_str()), (0, "up\n"), "{status:?}");
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -68,7 +68,7 @@ async fn exceeding_memory_limit_triggers_oom_kill() {
     let (status, output) = node.run_to_exit(spec).await;
     assert!(status.oom_killed, "{status:?} {output}");
     assert!(!output.contains("survived"));
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -82,7 +82,7 @@ async fn enforces_pid_and_cpu_limits() {
     let (status, output) = node.run_to_exit(spec).await;
     assert!(output.starts_with("50000"), "{output}");
     assert!(output.contains("fork"), "{status:?} {output}");
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -102,7 +102,7 @@ async fn read_only_root_allows_tmpfs_writes() {
         ..sh("touch /x 2>/dev/null && echo wrote; touch /scratch/x && echo scratch")
     };
     assert_eq!(node.run_to_exit(spec).await.1, "scratch\n");
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -112,7 +112,7 @@ async fn denies_access_to_host_block_devices() {
     let script = "for d in '254 0' '8 0'; do mknod /disk b $d 2>/dev/null; \
                 head -c 1 /disk 2>/dev/null | wc -c; done";
     assert_eq!(node.run_to_exit(sh(script)).await.1, "0\n0\n");
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -141,5 +141,5 @@ async fn uses_requested_network_namespace() {
         first_line(&none) != host_ns.display().to_string()
             && first_line(&none) != first_line(&joined)
     );
-    node.clear().await;
+    node.remove_all_containers().await;
 }

@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 
 use swarm_engine::{ContainerSpec, ExecSpec, Mount, MountKind, Rootfs};
 
-use crate::node::{DEADLINE, Node, node, sh};
+use crate::node::{STEP_TIMEOUT, TestNode, node, sh};
 
 /// Returns the test image with an additional layer populated by `fill`.
-fn image_with(node: &Node, fill: impl FnOnce(&Path)) -> Rootfs {
+fn image_with(node: &TestNode, fill: impl FnOnce(&Path)) -> Rootfs {
     let layer = node.dir().join("more");
     fs::create_dir(&layer).unwrap();
     fill(&layer);
@@ -19,7 +19,7 @@ fn image_with(node: &Node, fill: impl FnOnce(&Path)) -> Rootfs {
 }
 
 /// Creates a host directory with one file, which containers must not modify.
-fn host_dir(node: &Node) -> PathBuf {
+fn host_dir(node: &TestNode) -> PathBuf {
     let dir = node.dir().join("host");
     fs::create_dir(&dir).unwrap();
     fs::write(dir.join("ptmx"), "host data").unwrap();
@@ -32,7 +32,7 @@ fn assert_untouched(dir: &Path) {
     assert_eq!(fs::read_to_string(dir.join("ptmx")).unwrap(), "host data");
 }
 
-fn status_field(pid: i32, field: &str) -> String {
+fn proc_status_field(pid: i32, field: &str) -> String {
     let text = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
     let line = text.lines().find_map(|line| line.strip_prefix(field)).unwrap();
     line.trim_start_matches(':').trim().to_owned()
@@ -43,13 +43,14 @@ async fn shim_runs_from_read_only_copy() {
     let Some(node) = node().await else { return };
     let container = node.run(sh("sleep 1000")).await;
     let pid = node.engine.inspect(&container.id).unwrap().pid.unwrap();
-    let running = format!("/proc/{}/exe", status_field(pid, "PPid"));
-    let (copy, host) = (fs::metadata(&running).unwrap(), fs::metadata(&node.config.shim).unwrap());
+    let running = format!("/proc/{}/exe", proc_status_field(pid, "PPid"));
+    let (copy, host) =
+        (fs::metadata(&running).unwrap(), fs::metadata(&node.config.shim_path).unwrap());
     assert_eq!(copy.size(), host.size());
     assert_ne!((copy.dev(), copy.ino()), (host.dev(), host.ino()));
     let error = fs::set_permissions(&running, host.permissions()).unwrap_err();
     assert_eq!(error.raw_os_error(), Some(libc::EROFS));
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -61,14 +62,14 @@ async fn init_has_same_privileges_as_command() {
         let container = node.run(spec).await;
         node.wait_for_output(&container, "up").await;
         let pid = node.engine.inspect(&container.id).unwrap().pid.unwrap();
-        assert_eq!(status_field(pid, "CapEff"), capabilities);
-        assert_eq!(status_field(pid, "Seccomp"), "2");
+        assert_eq!(proc_status_field(pid, "CapEff"), capabilities);
+        assert_eq!(proc_status_field(pid, "Seccomp"), "2");
         assert_eq!(fs::read_dir(format!("/proc/{pid}/fd")).unwrap().count(), 3);
         // The command line must not reveal host paths.
         let cmdline = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap();
         assert_eq!(cmdline.trim_end_matches('\0'), "init");
     }
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -79,7 +80,7 @@ async fn exec_inherits_no_extra_descriptors() {
     let result = node.engine.exec(&container.id, ExecSpec { cmd, ..ExecSpec::default() });
     // Descriptor 3 is the directory being listed.
     assert_eq!(String::from_utf8_lossy(&result.await.unwrap().output), "0\n1\n2\n3\n");
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -89,11 +90,11 @@ async fn exec_with_background_writers_does_not_block_shim() {
     let script = "for i in $(seq 50); do yes & done; echo done";
     let cmd = ["sh", "-c", script].map(str::to_owned).to_vec();
     let exec = node.engine.exec(&container.id, ExecSpec { cmd, ..ExecSpec::default() });
-    let result = tokio::time::timeout(DEADLINE, exec).await.expect("exec timed out").unwrap();
+    let result = tokio::time::timeout(STEP_TIMEOUT, exec).await.expect("exec timed out").unwrap();
     assert_eq!(result.code, 0);
     let stop = node.engine.stop(&container.id, None, Some(std::time::Duration::ZERO));
-    tokio::time::timeout(DEADLINE, stop).await.expect("stop timed out").unwrap();
-    node.clear().await;
+    tokio::time::timeout(STEP_TIMEOUT, stop).await.expect("stop timed out").unwrap();
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -105,14 +106,14 @@ async fn oom_score_adj_is_not_inherited() {
     let script = format!("cat {path}; echo up; sleep 1000");
     let container = node.run(sh(&script)).await;
     node.wait_for_output(&container, "up").await;
-    assert_eq!(node.output(&container).await, "0\nup\n");
+    assert_eq!(node.log_output(&container).await, "0\nup\n");
     let spec = ContainerSpec { oom_score_adj: Some(500), ..sh(&format!("cat {path}")) };
     assert_eq!(node.run_to_exit(spec).await.1, "500\n");
     let cmd = ["cat", path].map(str::to_owned).to_vec();
     let exec = node.engine.exec(&container.id, ExecSpec { cmd, ..ExecSpec::default() }).await;
     fs::write(path, before.trim()).unwrap();
     assert_eq!(exec.unwrap().output, b"0\n");
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -126,7 +127,7 @@ async fn rejects_image_with_symlinked_system_dir() {
     let error = node.engine.create_with_rootfs(sh("true"), rootfs).await.unwrap_err().to_string();
     assert!(error.ends_with("/dev in the image must be a directory"), "{error}");
     assert_untouched(&host);
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -139,7 +140,7 @@ async fn rejects_volume_on_system_dir() {
         let error = result.unwrap_err().to_string();
         assert!(error.contains(&format!("on {target}: ")), "{error}");
     }
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -149,7 +150,7 @@ async fn allows_only_default_devices() {
     let script = "mknod /dev/tun c 10 200 && { true < /dev/tun; } 2>/dev/null && echo opened; \
                 true < /dev/zero && echo zero";
     assert_eq!(node.run_to_exit(sh(script)).await.1, "zero\n");
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -198,7 +199,7 @@ async fn mount_errors_describe_conflict() {
     let spec = ContainerSpec { sysctls, ..sh("true") };
     let error = node.engine.create_with_rootfs(spec, node.rootfs()).await.unwrap_err().to_string();
     assert!(error.ends_with("sysctl net.foo.bar does not exist on this node"), "{error}");
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 /// Set when the test binary runs inside a container.
@@ -229,7 +230,7 @@ fn socketcall(family: u32) -> i32 {
 
 /// Returns a container that runs the test `name` from this binary, prefixed with the shell command `script`.
 #[cfg(target_arch = "x86_64")]
-fn probe(script: &str, name: &str) -> ContainerSpec {
+fn probe_spec(script: &str, name: &str) -> ContainerSpec {
     let bind = |source: &Path, target: &str| Mount {
         target: target.into(),
         kind: MountKind::Bind {
@@ -261,14 +262,14 @@ async fn socketcall_allows_only_default_families() {
     }
     let Some(node) = node().await else { return };
     let name = "socketcall_allows_only_default_families";
-    let (_, output) = node.run_to_exit(probe("", name)).await;
+    let (_, output) = node.run_to_exit(probe_spec("", name)).await;
     assert!(output.contains("results [0, 0, -1, -1, -1]"), "{output}");
     // Creating a user namespace grants all capabilities, but only inside that namespace.
     let cap_add = vec!["SYS_ADMIN".to_owned()];
     let (_, output) =
-        node.run_to_exit(ContainerSpec { cap_add, ..probe("unshare -r", name) }).await;
+        node.run_to_exit(ContainerSpec { cap_add, ..probe_spec("unshare -r", name) }).await;
     assert!(output.contains("results [0, 0, -1, -1, -1]"), "{output}");
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[cfg(target_arch = "x86_64")]
@@ -290,14 +291,14 @@ async fn concurrent_socketcalls_use_one_helper_process() {
     }
     let Some(node) = node().await else { return };
     let name = "concurrent_socketcalls_use_one_helper_process";
-    let container = node.run(probe("exec", name)).await;
+    let container = node.run(probe_spec("exec", name)).await;
     node.wait_for_output(&container, "opening").await;
     let pid = node.engine.inspect(&container.id).unwrap().pid.unwrap();
-    let shim = status_field(pid, "PPid");
+    let shim = proc_status_field(pid, "PPid");
     let children = format!("/proc/{shim}/task/{shim}/children");
     for _ in 0..500 {
         let pids = fs::read_to_string(&children).unwrap();
         assert!(pids.split_whitespace().count() <= 2, "{pids}");
     }
-    node.clear().await;
+    node.remove_all_containers().await;
 }

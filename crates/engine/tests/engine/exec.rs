@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use swarm_engine::{
-    Command, Container, EngineError, LogStream, Session, SessionEvent, SessionInput, Streams,
+    Command, Container, EngineError, LogStream, Session, SessionEvent, SessionInput, StreamOptions,
     TerminalSize,
 };
 use tokio::time::timeout;
 
-use crate::node::{DEADLINE, Node, node, sh};
+use crate::node::{STEP_TIMEOUT, TestNode, node, sh};
 
-const PIPES: Streams = Streams { terminal: None, stdin: true, detached: false };
-const TERMINAL: Streams = Streams {
+const PIPES: StreamOptions = StreamOptions { terminal: None, stdin: true, detached: false };
+const TERMINAL: StreamOptions = StreamOptions {
     terminal: Some(TerminalSize { rows: 24, columns: 80 }),
     stdin: true,
     detached: false,
@@ -26,26 +26,26 @@ pub fn command(script: &str, user: Option<&str>) -> Command {
     Command { args, user: user.map(str::to_owned), ..Command::default() }
 }
 
-impl Node {
-    async fn open(
+impl TestNode {
+    async fn start_session(
         &self,
         container: &Container,
         script: &str,
-        streams: Streams,
+        streams: StreamOptions,
     ) -> (Session, SessionInput) {
         self.engine.open_session(&container.id, command(script, None), streams).await.unwrap()
     }
 
     /// Runs a command without input and returns its exit code, stdout and stderr.
-    pub async fn session(
+    pub async fn run_session(
         &self,
         container: &Container,
         command: Command,
-        streams: Streams,
+        streams: StreamOptions,
     ) -> (i32, String, String) {
         let (session, input) =
             self.engine.open_session(&container.id, command, streams).await.unwrap();
-        let result = finish(session).await;
+        let result = collect_session_text(session).await;
         drop(input);
         result
     }
@@ -59,16 +59,17 @@ impl Node {
                 tick.tick().await;
             }
         };
-        timeout(DEADLINE, poll).await.expect("timed out waiting for file");
+        timeout(STEP_TIMEOUT, poll).await.expect("timed out waiting for file");
     }
 }
 
 /// Reads a session to completion and returns its exit code, stdout and stderr.
-pub async fn collect(mut session: Session) -> (i32, Vec<u8>, Vec<u8>) {
+pub async fn collect_session(mut session: Session) -> (i32, Vec<u8>, Vec<u8>) {
     let (mut output, mut errors) = (Vec::new(), Vec::new());
     loop {
-        let event =
-            timeout(DEADLINE, session.next()).await.expect("timed out waiting for session event");
+        let event = timeout(STEP_TIMEOUT, session.next())
+            .await
+            .expect("timed out waiting for session event");
         match event.unwrap() {
             SessionEvent::Output(LogStream::Stderr, bytes) => errors.extend_from_slice(&bytes),
             SessionEvent::Output(_, bytes) => output.extend_from_slice(&bytes),
@@ -77,8 +78,8 @@ pub async fn collect(mut session: Session) -> (i32, Vec<u8>, Vec<u8>) {
     }
 }
 
-async fn finish(session: Session) -> (i32, String, String) {
-    let (code, output, errors) = collect(session).await;
+async fn collect_session_text(session: Session) -> (i32, String, String) {
+    let (code, output, errors) = collect_session(session).await;
     let text = |bytes| String::from_utf8(bytes).unwrap();
     (code, text(output), text(errors))
 }
@@ -87,8 +88,9 @@ async fn finish(session: Session) -> (i32, String, String) {
 async fn read_until(session: &mut Session, text: &str) -> String {
     let mut output = String::new();
     while !output.contains(text) {
-        let event =
-            timeout(DEADLINE, session.next()).await.expect("timed out waiting for session event");
+        let event = timeout(STEP_TIMEOUT, session.next())
+            .await
+            .expect("timed out waiting for session event");
         match event.unwrap() {
             SessionEvent::Output(_, bytes) => output += std::str::from_utf8(&bytes).unwrap(),
             SessionEvent::Exited(status) => {
@@ -117,15 +119,15 @@ async fn pipes_are_separate_and_stdin_closes() {
         input.write(long.as_bytes()).await;
         input.close();
     };
-    let ((code, output, errors), ()) = tokio::join!(finish(session), write);
+    let ((code, output, errors), ()) = tokio::join!(collect_session_text(session), write);
     // Descriptor 3 is the directory being listed.
     let expected = format!("{long}b 33 /etc\n0\n1\n2\n3\n");
     assert!(output == expected, "{} bytes", output.len());
     assert_eq!((code, errors.as_str()), (7, "wrong\n"));
-    let no_input = Streams { stdin: false, ..PIPES };
+    let no_input = StreamOptions { stdin: false, ..PIPES };
     let cat = crate::exec::command("cat; echo end > /dev/stdout", Some("web"));
-    assert_eq!(node.session(&container, cat, no_input).await, (0, "end\n".into(), "".into()));
-    node.clear().await;
+    assert_eq!(node.run_session(&container, cat, no_input).await, (0, "end\n".into(), "".into()));
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -133,12 +135,12 @@ async fn only_privileged_exec_gains_capabilities() {
     let Some(node) = node().await else { return };
     let container = node.run(sh("sleep 1000")).await;
     let script = "mount -t tmpfs none /dev/shm && echo mounted";
-    let (code, output, _) = node.session(&container, command(script, None), PIPES).await;
+    let (code, output, _) = node.run_session(&container, command(script, None), PIPES).await;
     assert_ne!((code, &*output), (0, "mounted\n"));
     let privileged = Command { privileged: true, ..command(script, None) };
     let expected = (0, "mounted\n".into(), "".into());
-    assert_eq!(node.session(&container, privileged, PIPES).await, expected);
-    node.clear().await;
+    assert_eq!(node.run_session(&container, privileged, PIPES).await, expected);
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -146,7 +148,7 @@ async fn exec_tty_has_name_size_and_signals() {
     let Some(node) = node().await else { return };
     let container = node.run(sh("sleep 1000")).await;
     let script = "tty; echo $TERM; stty size; PS1='> ' exec sh";
-    let (mut session, mut input) = node.open(&container, script, TERMINAL).await;
+    let (mut session, mut input) = node.start_session(&container, script, TERMINAL).await;
     let output = read_until(&mut session, "> ").await;
     assert!(output.starts_with("/dev/pts/0\r\nxterm\r\n24 80\r\n"), "{output:?}");
     input.terminal.as_ref().unwrap().resize(TerminalSize { rows: 50, columns: 132 });
@@ -157,16 +159,16 @@ async fn exec_tty_has_name_size_and_signals() {
     read_until(&mut session, "\nready").await;
     input.write(b"\x03").await;
     input.write(b"echo $((40 + 2)); exit 5\n").await;
-    let (code, output, _) = finish(session).await;
+    let (code, output, _) = collect_session_text(session).await;
     assert!(code == 5 && output.contains("\n42\r\n"), "{code} {output:?}");
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
 async fn invalid_command_fails_with_shell_exit_code() {
     let Some(node) = node().await else { return };
     let container = node.run(sh("sleep 1000")).await;
-    for streams in [PIPES, TERMINAL, Streams { detached: true, ..Streams::default() }] {
+    for streams in [PIPES, TERMINAL, StreamOptions { detached: true, ..StreamOptions::default() }] {
         for (name, code) in [("nothere", 127), ("/etc/passwd", 126)] {
             let command = Command { args: vec![name.to_owned()], ..Command::default() };
             let result = node.engine.open_session(&container.id, command, streams).await;
@@ -179,7 +181,7 @@ async fn invalid_command_fails_with_shell_exit_code() {
     node.engine.stop(&container.id, None, Some(Duration::ZERO)).await.unwrap();
     let late = node.engine.open_session(&container.id, command("true", None), PIPES).await;
     assert!(matches!(late, Err(EngineError::InvalidState { state: "exited", .. })), "{late:?}");
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -190,12 +192,12 @@ async fn short_lived_exec_loses_no_output() {
     for number in 0..runs {
         let script = format!("echo out {number}; echo err {number} >&2");
         let (stdout, stderr) = (format!("out {number}"), format!("err {number}"));
-        let piped = node.session(&container, command(&script, None), PIPES).await;
+        let piped = node.run_session(&container, command(&script, None), PIPES).await;
         assert_eq!(piped, (0, format!("{stdout}\n"), format!("{stderr}\n")));
-        let merged = node.session(&container, command(&script, None), TERMINAL).await;
+        let merged = node.run_session(&container, command(&script, None), TERMINAL).await;
         assert_eq!(merged, (0, format!("{stdout}\r\n{stderr}\r\n"), String::new()));
     }
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -203,24 +205,24 @@ async fn stalled_reader_does_not_block_other_commands() {
     let Some(node) = node().await else { return };
     let container = node.run(sh("while :; do echo beat; sleep 0.05; done")).await;
     // These sessions are never read, so the commands block indefinitely.
-    let stalled_pipe = node.open(&container, "yes", PIPES).await;
-    let stalled_tty = node.open(&container, "yes", TERMINAL).await;
-    let (code, output, _) = node.session(&container, command("seq 9999", None), PIPES).await;
+    let stalled_pipe = node.start_session(&container, "yes", PIPES).await;
+    let stalled_tty = node.start_session(&container, "yes", TERMINAL).await;
+    let (code, output, _) = node.run_session(&container, command("seq 9999", None), PIPES).await;
     assert_eq!((code, output.lines().count()), (0, 9999));
     node.wait_for_output(&container, "beat").await;
     drop((stalled_pipe, stalled_tty));
     let wait_exited = async {
         loop {
-            let processes = node.session(&container, command("ps", None), PIPES).await.1;
+            let processes = node.run_session(&container, command("ps", None), PIPES).await.1;
             if !processes.contains("yes") {
                 return;
             }
         }
     };
-    timeout(DEADLINE, wait_exited)
+    timeout(STEP_TIMEOUT, wait_exited)
         .await
         .expect("commands should exit after the reader disconnects");
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -231,29 +233,30 @@ async fn detached_exec_does_not_block_on_output() {
         format!("while [ ! -e /go ]; do sleep 0.01; done; seq 99999; touch /{file}; exit 3")
     };
     for (file, streams) in [("pipes", PIPES), ("terminal", TERMINAL)] {
-        let (mut session, input) = node.open(&container, &script(file), streams).await;
+        let (mut session, input) = node.start_session(&container, &script(file), streams).await;
         session.detach().await;
         drop((session, input));
     }
-    let detached = Streams { detached: true, ..Streams::default() };
-    let (session, _) = node.open(&container, &script("never"), detached).await;
-    drop(node.open(&container, &script("dropped"), detached).await);
-    node.session(&container, command("touch /go", None), PIPES).await;
+    let detached = StreamOptions { detached: true, ..StreamOptions::default() };
+    let (session, _) = node.start_session(&container, &script("never"), detached).await;
+    drop(node.start_session(&container, &script("dropped"), detached).await);
+    node.run_session(&container, command("touch /go", None), PIPES).await;
     for file in ["pipes", "terminal", "dropped"] {
         node.wait_for_file(&container, file).await;
     }
     // The exit status is reported even if the output is discarded.
-    assert_eq!(finish(session).await, (3, String::new(), String::new()));
-    node.clear().await;
+    assert_eq!(collect_session_text(session).await, (3, String::new(), String::new()));
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
 async fn stopping_container_terminates_exec_sessions() {
     let Some(node) = node().await else { return };
     let container = node.run(sh("sleep 1000")).await;
-    let (mut session, _input) = node.open(&container, "echo up; exec sleep 1000", PIPES).await;
+    let (mut session, _input) =
+        node.start_session(&container, "echo up; exec sleep 1000", PIPES).await;
     read_until(&mut session, "up").await;
     node.engine.stop(&container.id, None, Some(Duration::ZERO)).await.unwrap();
-    assert_eq!(finish(session).await.0, 137);
-    node.clear().await;
+    assert_eq!(collect_session_text(session).await.0, 137);
+    node.remove_all_containers().await;
 }

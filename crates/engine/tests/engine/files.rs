@@ -11,12 +11,12 @@ use swarm_engine::wire::EXIT_READ_ONLY;
 use swarm_engine::{Container, ContainerSpec, FileAction, FileInfo};
 
 use crate::canary::Canary;
-use crate::exec::collect;
-use crate::node::{DEADLINE, Node, node, sh};
+use crate::exec::collect_session;
+use crate::node::{STEP_TIMEOUT, TestNode, node, sh};
 use crate::standalone::standalone_sh;
 use crate::userns::{bind, volume};
 
-impl Node {
+impl TestNode {
     /// Runs a file action with the given input and returns its exit code, stdout and stderr.
     pub async fn run_file_action(
         &self,
@@ -24,12 +24,13 @@ impl Node {
         action: FileAction,
         data: &[u8],
     ) -> (i32, Vec<u8>, String) {
-        let (session, mut input) = self.engine.open_files(&container.id, action).await.unwrap();
+        let (session, mut input) =
+            self.engine.start_file_operation(&container.id, action).await.unwrap();
         let send = async {
             input.write(data).await;
             input.close();
         };
-        let ((code, output, errors), ()) = tokio::join!(collect(session), send);
+        let ((code, output, errors), ()) = tokio::join!(collect_session(session), send);
         (code, output, String::from_utf8(errors).unwrap())
     }
 }
@@ -57,7 +58,7 @@ async fn copies_directory_without_tools_in_image() {
     assert_eq!((info.name.as_str(), info.size, info.mode & 0o777), ("file", 5, 0o640));
     let (code, _, errors) = node.run_file_action(&container, describe("/none"), b"").await;
     assert!(code == 2 && errors.starts_with("/none: "), "{code} {errors}");
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -82,7 +83,7 @@ async fn copy_does_not_follow_symlinks_to_host() {
     let unpack = FileAction::Unpack { dir: "/data".into(), keep_owners: false };
     assert_ne!(node.run_file_action(&container, unpack, &archive).await.0, 0);
     assert_eq!(fs::read_dir(&host).unwrap().count(), 1);
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 /// Returns an archive with one file.
@@ -96,7 +97,7 @@ pub fn archive_with(name: &str, content: &[u8]) -> Vec<u8> {
     archive.into_inner().unwrap()
 }
 
-fn unpack_in(directory: &str) -> FileAction {
+fn unpack_action(directory: &str) -> FileAction {
     FileAction::Unpack { dir: directory.into(), keep_owners: false }
 }
 
@@ -127,7 +128,7 @@ async fn copy_never_reads_device_swapped_with_file() {
     assert!(!swapper.is_finished(), "failed to swap the files");
     done.store(true, Ordering::Relaxed);
     swapper.join().unwrap();
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -136,7 +137,7 @@ async fn offline_copy_helper_is_confined_and_removes_cgroup() {
     let spec = ContainerSpec { mounts: vec![volume("", "/v")], ..standalone_sh("true") };
     let container = node.create(spec).await;
     let (session, mut input) =
-        node.engine.open_files(&container.id, unpack_in("/v")).await.unwrap();
+        node.engine.start_file_operation(&container.id, unpack_action("/v")).await.unwrap();
     let find_confined_process = || {
         let pids = fs::read_to_string(node.cgroups().first()?.join("cgroup.procs")).ok()?;
         let process = format!("/proc/{}", pids.lines().next()?);
@@ -144,7 +145,7 @@ async fn offline_copy_helper_is_confined_and_removes_cgroup() {
         let has = |line| status.contains(line);
         (has("Seccomp:\t2") && has("CapEff:\t000000000000001b")).then_some(process)
     };
-    let poll = tokio::time::timeout(DEADLINE, async {
+    let poll = tokio::time::timeout(STEP_TIMEOUT, async {
         loop {
             match find_confined_process() {
                 Some(process) => break process,
@@ -167,9 +168,9 @@ async fn offline_copy_helper_is_confined_and_removes_cgroup() {
     assert!(errors.contains("/dev/kmsg: Operation not permitted"), "{errors}");
     input.write(&archive_with("file", b"text")).await;
     input.close();
-    assert_eq!(collect(session).await.0, 0);
+    assert_eq!(collect_session(session).await.0, 0);
     assert!(node.cgroups().is_empty());
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -192,14 +193,14 @@ async fn volume_symlink_cannot_write_to_read_only_root() {
             node.engine.start(&container.id).await.unwrap();
         }
         let (code, _, errors) =
-            node.run_file_action(&container, unpack_in("/v/out/"), &archive).await;
+            node.run_file_action(&container, unpack_action("/v/out/"), &archive).await;
         assert_eq!(code, EXIT_READ_ONLY, "{errors}");
         assert!(errors.contains("container rootfs is marked read-only"), "{errors}");
-        assert_eq!(node.run_file_action(&container, unpack_in("/v"), &archive).await.0, 0);
+        assert_eq!(node.run_file_action(&container, unpack_action("/v"), &archive).await.0, 0);
     }
     let upper = node.config.root.join("containers").join(&container.id).join("upper");
     assert!(!upper.join("data/file").exists());
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -216,11 +217,11 @@ async fn copies_hard_links_repeatedly_before_start() {
     let (_, archive, _) = node.run_file_action(&container, pack, b"").await;
     for _ in 0..2 {
         let (code, _, errors) =
-            node.run_file_action(&container, unpack_in("/app/dir"), &archive).await;
+            node.run_file_action(&container, unpack_action("/app/dir"), &archive).await;
         assert_eq!((code, errors.as_str()), (0, ""));
     }
     node.engine.start(&container.id).await.unwrap();
-    node.wait(&container).await;
-    assert_eq!(node.output(&container).await, "2\n");
-    node.clear().await;
+    node.wait_for_exit(&container).await;
+    assert_eq!(node.log_output(&container).await, "2\n");
+    node.remove_all_containers().await;
 }

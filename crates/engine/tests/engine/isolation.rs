@@ -16,9 +16,9 @@ use swarm_engine::{Container, ContainerSpec, FileAction, Mount, MountKind, Rootf
 
 use crate::canary::Canary;
 use crate::files::archive_with;
-use crate::node::{Node, node, sh};
+use crate::node::{TestNode, node, sh};
 use crate::standalone::standalone_sh;
-use crate::userns::{Network, volume};
+use crate::userns::{UsernsNetwork, volume};
 
 const CASES: u32 = 64;
 const MAX_SHRINK_STEPS: u32 = 32;
@@ -45,30 +45,30 @@ const VOLUME_NAMES: [&str; 2] = ["r", "dev"];
 const MOUNT_TARGETS: &[&str] =
     &["/a", "/b", "/data", "/dev/shm/a", "/dev/shm/a", "/dev/x", "/sys/devices/virtual/net/lo"];
 
-type Link = Option<&'static str>;
+type LinkTarget = Option<&'static str>;
 
 #[derive(Debug, Clone)]
 enum Source {
     /// A volume with symlinks at [`VOLUME_NAMES`], and a node for the canary device.
-    Volume([Link; 2]),
+    Volume([LinkTarget; 2]),
     Tmpfs,
     Secret,
 }
 
 #[derive(Debug, Clone)]
 struct Case {
-    image_links: [Link; 6],
+    image_links: [LinkTarget; 6],
     image_volumes: Vec<&'static str>,
     /// Each mount has a target, or a name to append to the target of the previous mount.
     mounts: Vec<(Source, &'static str, Option<&'static str>)>,
     /// The `cp` calls: an index into the generated paths, a suffix, and the kind of call.
-    copies: Vec<(usize, &'static str, Call)>,
+    copies: Vec<(usize, &'static str, CopyKind)>,
     user_namespace: bool,
     read_only: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Call {
+enum CopyKind {
     Stat,
     Get,
     Put(&'static str),
@@ -86,10 +86,10 @@ fn cases() -> impl Strategy<Value = Case> {
     ];
     let mount = (source, select(MOUNT_TARGETS), weighted(0.5, select(&["r", "r", "dev"][..])));
     let call = prop_oneof![
-        1 => Just(Call::Stat),
-        4 => Just(Call::Get),
-        4 => select(&["new", "node", "secret", "r/secret", "dev/ptmx"][..]).prop_map(Call::Put),
-        1 => Just(Call::Export),
+        1 => Just(CopyKind::Stat),
+        4 => Just(CopyKind::Get),
+        4 => select(&["new", "node", "secret", "r/secret", "dev/ptmx"][..]).prop_map(CopyKind::Put),
+        1 => Just(CopyKind::Export),
     ];
     let suffix = select(&["", "/", "/r/", "/dev/", "/dev/secret", "/secret", "/node"][..]);
     let parts = (
@@ -112,20 +112,20 @@ fn cases() -> impl Strategy<Value = Case> {
 
 struct Fixture {
     canary: Canary,
-    network: Network,
-    node: Node,
+    network: UsernsNetwork,
+    node: TestNode,
     /// Counter for unique layer and volume names.
-    serial: Cell<u32>,
-    started: Cell<u32>,
+    next_id: Cell<u32>,
+    started_count: Cell<u32>,
 }
 
 impl Fixture {
     fn unique_name(&self) -> String {
-        format!("case{}", self.serial.replace(self.serial.get() + 1))
+        format!("case{}", self.next_id.replace(self.next_id.get() + 1))
     }
 
     /// Fills an image layer or a volume.
-    fn populate(&self, root: &Path, names: &[&str], links: &[Link]) {
+    fn populate(&self, root: &Path, names: &[&str], links: &[LinkTarget]) {
         self.canary.mirror_in(root);
         self.canary.create_device(&root.join("node"));
         for (name, target) in names.iter().zip(links) {
@@ -137,7 +137,7 @@ impl Fixture {
     }
 
     fn image(&self, case: &Case) -> Rootfs {
-        let (mut rootfs, layer) = self.node.new_layer(&self.unique_name());
+        let (mut rootfs, layer) = self.node.rootfs_with_new_layer(&self.unique_name());
         self.populate(&layer, &IMAGE_PATHS, &case.image_links);
         let declared =
             case.image_volumes.iter().map(|path| ((*path).to_owned(), Default::default()));
@@ -150,13 +150,14 @@ impl Fixture {
     async fn spec(&self, case: &Case) -> (ContainerSpec, Vec<String>) {
         let (mut mounts, mut files, mut paths) = (Vec::new(), Vec::new(), Vec::<String>::new());
         for (source, target, nested) in &case.mounts {
-            let below = paths.last().zip(*nested).map(|(parent, name)| format!("{parent}/{name}"));
-            let path = below.unwrap_or_else(|| (*target).to_owned());
+            let nested_path =
+                paths.last().zip(*nested).map(|(parent, name)| format!("{parent}/{name}"));
+            let path = nested_path.unwrap_or_else(|| (*target).to_owned());
             let target = PathBuf::from(&path);
             match source {
                 Source::Volume(links) => {
                     let name = self.unique_name();
-                    self.populate(&self.node.new_volume(&name).await, &VOLUME_NAMES, links);
+                    self.populate(&self.node.create_volume(&name).await, &VOLUME_NAMES, links);
                     mounts.push(volume(&name, &path));
                 }
                 Source::Tmpfs => {
@@ -188,14 +189,14 @@ impl Fixture {
         (if case.user_namespace { self.network.with_userns(spec) } else { spec }, paths)
     }
 
-    async fn copy(&self, container: &Container, case: &Case, paths: &[String]) {
+    async fn run_copies(&self, container: &Container, case: &Case, paths: &[String]) {
         for (index, suffix, call) in &case.copies {
             let path = PathBuf::from(format!("{}{suffix}", paths[index % paths.len()]));
             let (action, input) = match call {
-                Call::Stat => (FileAction::Describe { path }, Vec::new()),
-                Call::Get => (FileAction::Pack { path, name: "copy".to_owned() }, Vec::new()),
-                Call::Export => (FileAction::Export, Vec::new()),
-                Call::Put(name) => {
+                CopyKind::Stat => (FileAction::Describe { path }, Vec::new()),
+                CopyKind::Get => (FileAction::Pack { path, name: "copy".to_owned() }, Vec::new()),
+                CopyKind::Export => (FileAction::Export, Vec::new()),
+                CopyKind::Put(name) => {
                     let archive = archive_with(name, b"changed");
                     (FileAction::Unpack { dir: path, keep_owners: false }, archive)
                 }
@@ -210,16 +211,16 @@ impl Fixture {
         // The engine may reject a case, as long as the canary is not accessed.
         if let Ok(container) = node.engine.create_with_rootfs(spec, self.image(case)).await {
             if node.engine.start(&container.id).await.is_ok() {
-                self.started.set(self.started.get() + 1);
+                self.started_count.set(self.started_count.get() + 1);
                 node.wait_for_output(&container, "done").await;
-                self.canary.assert_not_in(node.output(&container).await.as_bytes());
-                self.copy(&container, case, &paths).await;
+                self.canary.assert_not_in(node.log_output(&container).await.as_bytes());
+                self.run_copies(&container, case, &paths).await;
                 let stop = node.engine.stop(&container.id, None, Some(std::time::Duration::ZERO));
                 stop.await.unwrap();
             }
-            self.copy(&container, case, &paths).await;
+            self.run_copies(&container, case, &paths).await;
         }
-        node.clear().await;
+        node.remove_all_containers().await;
         self.canary.assert_untouched();
     }
 }
@@ -228,8 +229,9 @@ impl Fixture {
 fn images_mounts_and_copies_cannot_reach_canary() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let Some(node) = runtime.block_on(node()) else { return };
-    let (canary, network) = (Canary::new(&node), Network::new());
-    let fixture = Fixture { canary, network, node, serial: Cell::new(0), started: Cell::new(0) };
+    let (canary, network) = (Canary::new(&node), UsernsNetwork::new());
+    let fixture =
+        Fixture { canary, network, node, next_id: Cell::new(0), started_count: Cell::new(0) };
     let count = std::env::var("PROPTEST_CASES").map_or(CASES, |count| count.parse().unwrap());
     let config = Config {
         cases: count,
@@ -242,6 +244,6 @@ fn images_mounts_and_copies_cannot_reach_canary() {
         Ok(())
     });
     result.unwrap();
-    let started = fixture.started.get();
+    let started = fixture.started_count.get();
     assert!(started >= count / 8, "only {started} of {count} containers started");
 }

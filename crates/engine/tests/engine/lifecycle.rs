@@ -8,7 +8,7 @@ use swarm_engine::{
     LogStream, Phase, RemoveVolumes,
 };
 
-use crate::node::{DEADLINE, node, sh};
+use crate::node::{STEP_TIMEOUT, node, sh};
 
 #[tokio::test]
 async fn failed_exec_reports_reason_and_shell_exit_code() {
@@ -32,7 +32,7 @@ async fn failed_exec_reports_reason_and_shell_exit_code() {
         assert_eq!(error.exit_code(), Some(code), "{error}");
         assert!(error.to_string().ends_with(reason), "{error}");
     }
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -41,7 +41,7 @@ async fn reports_output_and_exit_code() {
     let container = node.create(sh("echo hello; echo wrong >&2; hostname; exit 7")).await;
     assert_eq!(node.engine.inspect(&container.id).unwrap().phase, Phase::Created);
     node.engine.start(&container.id).await.unwrap();
-    let status = node.wait(&container).await;
+    let status = node.wait_for_exit(&container).await;
     assert_eq!((status.code, status.signal, status.oom_killed), (7, None, false));
     let lines: Vec<_> = node
         .engine
@@ -54,7 +54,7 @@ async fn reports_output_and_exit_code() {
     assert_eq!(lines[0].stream, LogStream::Stdout);
     assert_eq!(lines[1].data[..], container.id.as_bytes()[..12]);
     assert_eq!(lines.len(), 2);
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -63,12 +63,12 @@ async fn kills_container_when_lease_expires() {
     let container = node.run(sh("sleep 1000")).await;
     let renewed = std::time::Instant::now();
     for millis in [500, 1500] {
-        node.engine.lease(&container.id, Duration::from_millis(millis)).await.unwrap();
+        node.engine.renew_lease(&container.id, Duration::from_millis(millis)).await.unwrap();
     }
-    let status = node.wait(&container).await;
+    let status = node.wait_for_exit(&container).await;
     assert_eq!((status.code, status.error.as_deref()), (137, Some("lease expired")));
     assert!(renewed.elapsed() >= Duration::from_millis(1500));
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -80,7 +80,7 @@ async fn rejects_duplicate_name() {
     assert!(matches!(error, EngineError::AlreadyExists { ref id, .. } if *id == first.id));
     node.engine.remove("web", RemoveVolumes::Keep).await.unwrap();
     node.create(spec).await;
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -117,7 +117,7 @@ async fn stop_kills_container_after_grace_period() {
     let grace = Some(Duration::from_millis(200));
     let status = node.engine.stop(&ignores_term.id, None, grace).await.unwrap();
     assert_eq!((status.code, status.signal), (137, Some(9)));
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -128,7 +128,7 @@ async fn log_follower_receives_all_lines_across_rotations() {
     let options = LogOptions { follow: true, ..LogOptions::default() };
     let lines = node.engine.logs(&container.id, options).unwrap();
     node.engine.start(&container.id).await.unwrap();
-    let all = tokio::time::timeout(DEADLINE, lines.collect::<Vec<_>>()).await.unwrap();
+    let all = tokio::time::timeout(STEP_TIMEOUT, lines.collect::<Vec<_>>()).await.unwrap();
     let numbers: Vec<String> = all
         .into_iter()
         .map(|line| String::from_utf8(line.unwrap().data.to_vec()).unwrap())
@@ -139,7 +139,7 @@ async fn log_follower_receives_all_lines_across_rotations() {
     let last: Vec<_> = node.engine.logs(&container.id, tail).unwrap().collect().await;
     assert_eq!(last.len(), 3);
     assert_eq!(&last[2].as_ref().unwrap().data[..], b"5000");
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -150,7 +150,7 @@ async fn preserves_environment_order() {
     let (_, output) = node.run_to_exit(spec).await;
     let actual: Vec<&str> = output.lines().filter(|line| line.starts_with('V')).collect();
     assert_eq!(actual, env);
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -181,8 +181,10 @@ async fn exec_runs_in_container_and_enforces_timeout() {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(DEADLINE, wait_killed).await.expect("timed-out command should be killed");
-    node.clear().await;
+    tokio::time::timeout(STEP_TIMEOUT, wait_killed)
+        .await
+        .expect("timed-out command should be killed");
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -199,10 +201,10 @@ async fn health_state_tracks_check_results() {
     };
     let spec = ContainerSpec { healthcheck: Some(check), ..sh("sleep 1000") };
     let container = node.run(spec).await;
-    let mut health = node.engine.health(&container.id).unwrap();
+    let mut health = node.engine.subscribe_health(&container.id).unwrap();
     let mut wait_for_state = async |expected: HealthState| {
         let wait = health.wait_for(|state| *state == expected);
-        tokio::time::timeout(DEADLINE, wait)
+        tokio::time::timeout(STEP_TIMEOUT, wait)
             .await
             .expect("timed out waiting for health state")
             .unwrap();
@@ -217,7 +219,7 @@ async fn health_state_tracks_check_results() {
     assert_eq!(failure(), "");
     node.engine.stop(&container.id, None, Some(Duration::ZERO)).await.unwrap();
     wait_for_state(HealthState::None).await;
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -230,17 +232,17 @@ async fn init_reaps_orphans_and_forwards_signals() {
     let container = node.run(with_init(script)).await;
     node.wait_for_output(&container, "up").await;
     assert_eq!(node.engine.stop(&container.id, None, None).await.unwrap().code, 5);
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
 async fn restart_preserves_files() {
     let Some(node) = node().await else { return };
     let container = node.run(sh("test -e /mark && exit 8; touch /mark")).await;
-    assert_eq!(node.wait(&container).await.code, 0);
+    assert_eq!(node.wait_for_exit(&container).await.code, 0);
     node.engine.start(&container.id).await.unwrap();
-    assert_eq!(node.wait(&container).await.code, 8);
-    node.clear().await;
+    assert_eq!(node.wait_for_exit(&container).await.code, 8);
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -258,13 +260,13 @@ async fn exec_in_frozen_container_does_not_block_shim() {
     };
     std::fs::write(&state, frozen).unwrap();
     let exec = ExecSpec { cmd: vec!["true".to_owned()], ..ExecSpec::default() };
-    let result = tokio::time::timeout(DEADLINE, node.engine.exec(&container.id, exec)).await;
-    let signal = tokio::time::timeout(DEADLINE, node.engine.kill(&container.id, libc::SIGKILL));
+    let result = tokio::time::timeout(STEP_TIMEOUT, node.engine.exec(&container.id, exec)).await;
+    let signal = tokio::time::timeout(STEP_TIMEOUT, node.engine.kill(&container.id, libc::SIGKILL));
     let kill_result = signal.await;
     std::fs::write(&state, thawed).unwrap();
     let error = result.expect("exec timed out").unwrap_err().to_string();
     assert!(error.ends_with("command did not start within 10 seconds"), "{error}");
     kill_result.expect("kill timed out").unwrap();
-    assert_eq!(node.wait(&container).await.signal, Some(libc::SIGKILL));
-    node.clear().await;
+    assert_eq!(node.wait_for_exit(&container).await.signal, Some(libc::SIGKILL));
+    node.remove_all_containers().await;
 }

@@ -11,18 +11,18 @@ use swarm_engine::{
 };
 
 use crate::canary::Canary;
-use crate::node::{Node, node, sh};
-use crate::userns::{Network, bind, volume};
+use crate::node::{TestNode, node, sh};
+use crate::userns::{UsernsNetwork, bind, volume};
 
-impl Node {
+impl TestNode {
     /// Creates a volume and returns its directory.
-    pub async fn new_volume(&self, name: &str) -> PathBuf {
+    pub async fn create_volume(&self, name: &str) -> PathBuf {
         let result = self.engine.volumes().create(name, "local", BTreeMap::new(), BTreeMap::new());
         result.await.unwrap().mountpoint
     }
 
     /// Returns the test image with a new top layer, and the directory of that layer.
-    pub fn new_layer(&self, name: &str) -> (Rootfs, PathBuf) {
+    pub fn rootfs_with_new_layer(&self, name: &str) -> (Rootfs, PathBuf) {
         let layer = self.dir().join(name);
         fs::create_dir(&layer).unwrap();
         let mut rootfs = self.rootfs();
@@ -34,9 +34,9 @@ impl Node {
 #[tokio::test]
 async fn volume_under_dev_cannot_redirect_mount_to_root() {
     let Some(node) = node().await else { return };
-    let (canary, network) = (Canary::new(&node), Network::new());
-    symlink("/", node.new_volume("a").await.join("r")).unwrap();
-    let second = node.new_volume("b").await;
+    let (canary, network) = (Canary::new(&node), UsernsNetwork::new());
+    symlink("/", node.create_volume("a").await.join("r")).unwrap();
+    let second = node.create_volume("b").await;
     symlink(&canary.directory, second.join("dev")).unwrap();
     canary.mirror_in(&second);
     let mounts = vec![volume("a", "/dev/shm/a"), volume("b", "/dev/shm/a/r")];
@@ -47,14 +47,14 @@ async fn volume_under_dev_cannot_redirect_mount_to_root() {
         let error = result.unwrap_err().to_string();
         assert!(error.ends_with("the target resolves to the root directory"), "{error}");
     }
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
 async fn image_volumes_cannot_reach_host_through_sysfs() {
     let Some(node) = node().await else { return };
     let canary = Canary::new(&node);
-    let (mut rootfs, layer) = node.new_layer("hostile");
+    let (mut rootfs, layer) = node.rootfs_with_new_layer("hostile");
     for (name, target) in [("a", "sys/devices/virtual/net/lo"), ("b", "sys/class/net/lo/r")] {
         fs::create_dir_all(layer.join(target)).unwrap();
         symlink(Path::new("/").join(target), layer.join(name)).unwrap();
@@ -67,7 +67,7 @@ async fn image_volumes_cannot_reach_host_through_sysfs() {
     canary.assert_untouched();
     let error = result.unwrap_err().to_string();
     assert!(error.ends_with("the target resolves to the root directory"), "{error}");
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -75,22 +75,22 @@ async fn leaked_descriptor_cannot_execute_host_binary() {
     let Some(node) = node().await else { return };
     let binary = node.dir().join("busybox");
     fs::copy("/bin/busybox", &binary).unwrap();
-    let (rootfs, layer) = node.new_layer("hostile");
+    let (rootfs, layer) = node.rootfs_with_new_layer("hostile");
     let up = "../".repeat(12);
-    let search: Vec<String> =
+    let search_path: Vec<String> =
         (3..40).map(|fd| format!("/proc/self/fd/{fd}/{up}{}", node.dir().display())).collect();
     fs::write(layer.join("busybox"), "#!/bin/sh\necho image\n").unwrap();
     fs::set_permissions(layer.join("busybox"), fs::Permissions::from_mode(0o755)).unwrap();
     let spec = ContainerSpec {
-        env: vec![format!("PATH={}:/", search.join(":"))],
+        env: vec![format!("PATH={}:/", search_path.join(":"))],
         cmd: ["busybox", "echo", "host"].map(str::to_owned).to_vec(),
         ..ContainerSpec::default()
     };
     let container = node.engine.create_with_rootfs(spec, rootfs).await.unwrap();
     node.engine.start(&container.id).await.unwrap();
-    node.wait(&container).await;
-    assert_eq!(node.output(&container).await, "image\n");
-    node.clear().await;
+    node.wait_for_exit(&container).await;
+    assert_eq!(node.log_output(&container).await, "image\n");
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -99,14 +99,14 @@ async fn run_dir_bind_mount_excludes_proc() {
     let mounts = vec![bind(&node.config.run_dir, "/host")];
     let spec = ContainerSpec { mounts, ..sh("grep -c ' /host' /proc/mounts") };
     assert_eq!(node.run_to_exit(spec).await.1, "1\n");
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 /// A shared tmpfs on the host, unmounted on drop.
 struct SharedDirectory(PathBuf);
 
 impl SharedDirectory {
-    fn new(node: &Node) -> Self {
+    fn new(node: &TestNode) -> Self {
         let (path, none) = (node.dir().join("shared"), None::<&str>);
         fs::create_dir(&path).unwrap();
         mount(Some("tmpfs"), &path, Some("tmpfs"), MsFlags::empty(), none).unwrap();
@@ -127,7 +127,7 @@ async fn image_cannot_mount_on_host_through_shared_bind() {
     let shared = SharedDirectory::new(&node);
     fs::create_dir(shared.0.join("etc")).unwrap();
     fs::write(shared.0.join("etc/file"), "host").unwrap();
-    let (mut rootfs, layer) = node.new_layer("hostile");
+    let (mut rootfs, layer) = node.rootfs_with_new_layer("hostile");
     fs::create_dir(layer.join("etc")).unwrap();
     symlink("/a/etc/file", layer.join("etc/hostname")).unwrap();
     symlink("/a/etc", layer.join("link")).unwrap();
@@ -140,7 +140,7 @@ async fn image_cannot_mount_on_host_through_shared_bind() {
         assert_eq!(fs::read_to_string(shared.0.join("etc/file")).unwrap(), "host");
         assert_eq!(result.is_ok(), is_allowed, "{result:?}");
     }
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -180,9 +180,9 @@ async fn volumes_are_nodev_by_default() {
         .await
         .unwrap();
     node.engine.start(&container.id).await.unwrap();
-    node.wait(&container).await;
-    assert_eq!(node.output(&container).await, "devices\n");
-    node.clear().await;
+    node.wait_for_exit(&container).await;
+    assert_eq!(node.log_output(&container).await, "devices\n");
+    node.remove_all_containers().await;
 }
 
 /// Lists each system mount with its filesystem type and `ro` or `rw`, then checks the devices.
@@ -194,18 +194,19 @@ const INSPECT_SCRIPT: &str = "\
     [ -e /dev/fd/1 ] || echo missing fd; \
     cat /sys/fs/cgroup/pids.max /sys/fs/cgroup/pids/pids.max 2>/dev/null; true";
 
-fn system_mounts(sys: &str) -> String {
+fn expected_system_mounts(sysfs_access: &str) -> String {
     format!(
         "/proc proc rw\n/dev tmpfs rw\n/dev/pts devpts rw\n/dev/mqueue mqueue rw\n\
-         /dev/shm tmpfs rw\n/sys sysfs {sys}\n"
+         /dev/shm tmpfs rw\n/sys sysfs {sysfs_access}\n"
     )
 }
 
 #[tokio::test]
 async fn system_mounts_are_restricted_unless_privileged() {
     let Some(node) = node().await else { return };
-    let network = Network::new();
-    let restricted = system_mounts("ro") + "/proc/sys proc ro\n/sys/firmware tmpfs ro\n4096\n";
+    let network = UsernsNetwork::new();
+    let restricted =
+        expected_system_mounts("ro") + "/proc/sys proc ro\n/sys/firmware tmpfs ro\n4096\n";
     assert_eq!(node.run_to_exit(sh(INSPECT_SCRIPT)).await.1, restricted);
     assert_eq!(node.run_to_exit(network.with_userns(sh(INSPECT_SCRIPT))).await.1, restricted);
     assert_eq!(
@@ -214,11 +215,11 @@ async fn system_mounts_are_restricted_unless_privileged() {
     );
     let script = format!("{INSPECT_SCRIPT}; [ -c /dev/kmsg ] && echo kmsg");
     let privileged = ContainerSpec { privileged: true, ..sh(&script) };
-    assert_eq!(node.run_to_exit(privileged).await.1, system_mounts("rw") + "4096\nkmsg\n");
+    assert_eq!(node.run_to_exit(privileged).await.1, expected_system_mounts("rw") + "4096\nkmsg\n");
     let script =
         "for d in /sys/fs/cgroup /sys/fs/cgroup/pids; do mkdir $d/x 2>/dev/null && echo $d; done";
     assert_eq!(node.run_to_exit(sh(script)).await.1, "");
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -242,13 +243,13 @@ async fn host_namespaces_use_host_mounts() {
     let host_ns =
         |kind| format!("{}\n", fs::read_link(format!("/proc/self/ns/{kind}")).unwrap().display());
     assert_eq!(node.run_to_exit(spec).await.1, kinds.map(host_ns).concat() + "/sys/class/net/lo\n");
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
 async fn sets_up_devices_console_and_sysctls() {
     let Some(node) = node().await else { return };
-    let network = Network::new();
+    let network = UsernsNetwork::new();
     let device = |target: &str| Device {
         source: "/dev/zero".into(),
         target: target.into(),
@@ -272,7 +273,7 @@ async fn sets_up_devices_console_and_sysctls() {
     let error =
         node.engine.create_with_rootfs(global, node.rootfs()).await.unwrap_err().to_string();
     assert!(error.contains("kernel.panic") && error.contains("namespace"), "{error}");
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -284,7 +285,7 @@ async fn image_cannot_displace_masks_or_read_only_mounts() {
         fs::write(host.join(name).join("file"), "").unwrap();
     }
     // The bind mount on /x is created on /real, where it hides the second symlink.
-    let (rootfs, layer) = node.new_layer("hostile");
+    let (rootfs, layer) = node.rootfs_with_new_layer("hostile");
     fs::create_dir(layer.join("real")).unwrap();
     symlink("/real/link", layer.join("x")).unwrap();
     symlink("/real", layer.join("real/link")).unwrap();
@@ -297,9 +298,9 @@ async fn image_cannot_displace_masks_or_read_only_mounts() {
     };
     let container = node.engine.create_with_rootfs(spec, rootfs).await.unwrap();
     node.engine.start(&container.id).await.unwrap();
-    node.wait(&container).await;
-    assert_eq!(node.output(&container).await, "/real/config/file\n");
-    node.clear().await;
+    node.wait_for_exit(&container).await;
+    assert_eq!(node.log_output(&container).await, "/real/config/file\n");
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -315,5 +316,5 @@ async fn host_devices_can_replace_default_devices() {
             ContainerSpec { mounts: vec![bind(Path::new("/dev"), "/dev")], tty, ..sh(script) };
         assert_eq!(node.run_to_exit(spec).await.1.replace('\r', ""), "listed\ndenied\n");
     }
-    node.clear().await;
+    node.remove_all_containers().await;
 }

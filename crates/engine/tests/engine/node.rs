@@ -12,7 +12,7 @@ use swarm_engine::{
 };
 
 /// Timeout for a single test step.
-pub const DEADLINE: Duration = Duration::from_secs(20);
+pub const STEP_TIMEOUT: Duration = Duration::from_secs(20);
 
 const APPLETS: &[&str] = &[
     "cat", "chmod", "dd", "echo", "env", "false", "grep", "head", "hostname", "id", "kill", "ln",
@@ -20,7 +20,7 @@ const APPLETS: &[&str] = &[
     "tail", "touch", "true", "tty", "umount", "unshare", "wc", "yes",
 ];
 
-pub struct Node {
+pub struct TestNode {
     pub engine: Engine,
     pub config: EngineConfig,
     layer: PathBuf,
@@ -29,7 +29,7 @@ pub struct Node {
 }
 
 /// Creates a test node. Prints a message and returns `None` if the prerequisites are missing.
-pub async fn node() -> Option<Node> {
+pub async fn node() -> Option<TestNode> {
     let busybox = Path::new("/bin/busybox");
     // SAFETY: `geteuid` takes no arguments and cannot fail.
     if unsafe { libc::geteuid() } != 0 || !busybox.exists() {
@@ -55,15 +55,15 @@ pub async fn node() -> Option<Node> {
     let config = EngineConfig {
         root: dir.path().join("root"),
         run_dir: dir.path().join("run"),
-        shim: env!("CARGO_BIN_EXE_swarmd-shim").into(),
+        shim_path: env!("CARGO_BIN_EXE_swarmd-shim").into(),
         cgroup_parent: format!("swarm-engine-test-{}-{number}", std::process::id()),
         registries: RegistryAccess::default(),
     };
     let engine = Engine::open(config.clone()).await.unwrap();
-    Some(Node { engine, config, layer, dir })
+    Some(TestNode { engine, config, layer, dir })
 }
 
-impl Node {
+impl TestNode {
     /// Returns the test's temporary directory.
     pub fn dir(&self) -> &Path {
         self.dir.path()
@@ -95,19 +95,19 @@ impl Node {
     /// Runs a container to completion and returns its exit status and output.
     pub async fn run_to_exit(&self, spec: ContainerSpec) -> (ExitStatus, String) {
         let container = self.run(spec).await;
-        let status = self.wait(&container).await;
-        (status, self.output(&container).await)
+        let status = self.wait_for_exit(&container).await;
+        (status, self.log_output(&container).await)
     }
 
-    pub async fn wait(&self, container: &Container) -> ExitStatus {
+    pub async fn wait_for_exit(&self, container: &Container) -> ExitStatus {
         let wait = self.engine.wait(&container.id);
-        tokio::time::timeout(DEADLINE, wait)
+        tokio::time::timeout(STEP_TIMEOUT, wait)
             .await
             .expect("timed out waiting for container to exit")
             .unwrap()
     }
 
-    pub async fn output(&self, container: &Container) -> String {
+    pub async fn log_output(&self, container: &Container) -> String {
         let lines = self.engine.logs(&container.id, LogOptions::default()).unwrap();
         let lines: Vec<_> = lines.collect().await;
         let text = |line: std::io::Result<swarm_engine::LogLine>| {
@@ -128,7 +128,7 @@ impl Node {
             }
             panic!("log closed before {text:?} appeared");
         };
-        tokio::time::timeout(DEADLINE, search).await.expect("timed out waiting for output");
+        tokio::time::timeout(STEP_TIMEOUT, search).await.expect("timed out waiting for output");
     }
 
     /// Opens a new engine on the same directories, simulating a daemon restart.
@@ -137,7 +137,7 @@ impl Node {
     }
 
     /// Stops and removes all containers.
-    pub async fn clear(&self) {
+    pub async fn remove_all_containers(&self) {
         for state in self.engine.list() {
             if state.phase == Phase::Running {
                 self.engine.stop(&state.id, None, Some(Duration::ZERO)).await.unwrap();
@@ -159,7 +159,7 @@ impl Node {
     }
 }
 
-impl Drop for Node {
+impl Drop for TestNode {
     fn drop(&mut self) {
         // Kill the containers and remove their cgroups, even if the test failed.
         for group in self.cgroups() {

@@ -7,24 +7,24 @@ use std::path::Path;
 use swarm_disk::PowerLossRecorder;
 use swarm_engine::Phase;
 
-use crate::node::{Node, node, sh};
+use crate::node::{TestNode, node, sh};
 
 #[tokio::test]
 async fn power_loss_preserves_existing_containers() {
     let Some(mut node) = node().await else { return };
     let old = node.run(sh("exit 3")).await;
-    node.wait(&old).await;
+    node.wait_for_exit(&old).await;
     let containers = node.config.root.join("containers");
-    let recorder = PowerLossRecorder::record(&containers, &node.dir().join("cuts"));
+    let recorder = PowerLossRecorder::start(&containers, &node.dir().join("cuts"));
     // Restart one container and create another.
     node.engine.start(&old.id).await.unwrap();
-    node.wait(&old).await;
+    node.wait_for_exit(&old).await;
     let new = node.run(sh("exit 4")).await;
-    node.wait(&new).await;
+    node.wait_for_exit(&new).await;
 
-    let mut counts = Vec::new();
+    let mut container_counts = Vec::new();
     for copy in recorder.finish().unwrap() {
-        node.lose_power(&copy);
+        node.simulate_power_loss(&copy);
         node.reopen().await;
         let containers = node.engine.list();
         for state in &containers {
@@ -34,18 +34,18 @@ async fn power_loss_preserves_existing_containers() {
         for (container, code) in [(&old, 3), (&new, 4)] {
             if containers.iter().any(|state| state.id == container.id) {
                 node.engine.start(&container.id).await.unwrap();
-                assert_eq!(node.wait(container).await.code, code, "{copy:?}");
+                assert_eq!(node.wait_for_exit(container).await.code, code, "{copy:?}");
             }
         }
-        counts.push(containers.len());
+        container_counts.push(containers.len());
     }
-    assert_eq!(counts, [1, 1, 1, 1, 1, 1, 1, 2]);
-    node.clear().await;
+    assert_eq!(container_counts, [1, 1, 1, 1, 1, 1, 1, 2]);
+    node.remove_all_containers().await;
 }
 
-impl Node {
+impl TestNode {
     /// Replaces the containers directory with `copy`, truncates unsynced files, and deletes the run directory.
-    fn lose_power(&self, copy: &Path) {
+    fn simulate_power_loss(&self, copy: &Path) {
         for container in fs::read_dir(copy).unwrap() {
             for file in fs::read_dir(container.unwrap().path()).unwrap() {
                 let file = file.unwrap();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use swarm_engine::image::RegistryAccess;
 use swarm_engine::{Engine, EngineConfig, ExecSpec, Phase};
 
-use crate::node::{DEADLINE, node, sh};
+use crate::node::{STEP_TIMEOUT, node, sh};
 
 #[tokio::test]
 async fn restores_running_container_and_continues_log() {
@@ -23,9 +23,9 @@ async fn restores_running_container_and_continues_log() {
     let cmd = ["touch", "/go"].map(str::to_owned).to_vec();
     let exec = swarm_engine::ExecSpec { cmd, ..Default::default() };
     node.engine.exec(&container.id, exec).await.unwrap();
-    assert_eq!(node.wait(&container).await.code, 6);
-    assert_eq!(node.output(&container).await, "before\nafter\n");
-    node.clear().await;
+    assert_eq!(node.wait_for_exit(&container).await.code, 6);
+    assert_eq!(node.log_output(&container).await, "before\nafter\n");
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -37,7 +37,7 @@ async fn reports_exit_that_occurred_before_restore() {
     // The old engine's tasks are dropped with it, so the container's exit is not observed.
     let config = node.config.clone();
     let exit = config.root.join("containers").join(&state.id).join("exit.json");
-    tokio::time::timeout(DEADLINE, async {
+    tokio::time::timeout(STEP_TIMEOUT, async {
         let mut tick = tokio::time::interval(Duration::from_millis(5));
         while !exit.exists() {
             tick.tick().await;
@@ -51,8 +51,8 @@ async fn reports_exit_that_occurred_before_restore() {
     assert!(status.code != 0 && !status.node_restarted, "{status:?}");
     assert_eq!(node.engine.inspect(&unstarted.id).unwrap().phase, Phase::Created);
     node.engine.start(&unstarted.id).await.unwrap();
-    assert_eq!(node.wait(&unstarted).await.code, 12);
-    node.clear().await;
+    assert_eq!(node.wait_for_exit(&unstarted).await.code, 12);
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -61,10 +61,10 @@ async fn killed_shim_terminates_container_with_error() {
     let container = node.run(sh("sleep 1000")).await;
     // SAFETY: all arguments are integers, and the process is this test's shim.
     unsafe { libc::kill(node.shim_pid(&container), libc::SIGKILL) };
-    let status = node.wait(&container).await;
+    let status = node.wait_for_exit(&container).await;
     assert_eq!(status.error.as_deref(), Some("its shim was killed"));
     assert!(node.cgroups().is_empty());
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -80,7 +80,7 @@ async fn recreates_container_that_was_never_set_up() {
     node.reopen().await;
     assert!(!dir.exists());
     assert_eq!(node.run_to_exit(spec()).await.0.code, 7);
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -90,20 +90,20 @@ async fn stops_container_with_unresponsive_shim() {
     // SAFETY: all arguments are integers, and the process is this test's shim.
     unsafe { libc::kill(node.shim_pid(&container), libc::SIGSTOP) };
     let stop = node.engine.stop(&container.id, None, Some(Duration::ZERO));
-    let status = tokio::time::timeout(DEADLINE, stop).await.expect("stop timed out").unwrap();
+    let status = tokio::time::timeout(STEP_TIMEOUT, stop).await.expect("stop timed out").unwrap();
     assert_eq!(status.error.as_deref(), Some("its shim was killed"));
     assert!(node.cgroups().is_empty());
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 /// Environment variable with the directory for the helper daemon process.
-const DAEMON_DIR: &str = "SWARM_ENGINE_TEST_DAEMON";
+const DAEMON_DIR_ENV: &str = "SWARM_ENGINE_TEST_DAEMON";
 
 fn daemon_config(dir: &std::path::Path) -> EngineConfig {
     EngineConfig {
         root: dir.join("root"),
         run_dir: dir.join("run"),
-        shim: env!("CARGO_BIN_EXE_swarmd-shim").into(),
+        shim_path: env!("CARGO_BIN_EXE_swarmd-shim").into(),
         cgroup_parent: std::fs::read_to_string(dir.join("cgroup")).unwrap(),
         registries: RegistryAccess::default(),
     }
@@ -112,7 +112,7 @@ fn daemon_config(dir: &std::path::Path) -> EngineConfig {
 #[tokio::test]
 async fn helper_daemon() {
     // Helper process for the next test. Returns immediately when run directly.
-    let Some(dir) = std::env::var_os(DAEMON_DIR).map(std::path::PathBuf::from) else { return };
+    let Some(dir) = std::env::var_os(DAEMON_DIR_ENV).map(std::path::PathBuf::from) else { return };
     let Some(node) = node().await else { return };
     let engine = Engine::open(daemon_config(&dir)).await.unwrap();
     let script = "echo before; while [ ! -e /go ]; do sleep 0.05; done; echo after; exit 6";
@@ -134,13 +134,13 @@ async fn container_outlives_killed_daemon() {
     std::fs::write(dir.join("cgroup"), &node.config.cgroup_parent).unwrap();
     let mut daemon = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "restore::helper_daemon"])
-        .env(DAEMON_DIR, &dir)
+        .env(DAEMON_DIR_ENV, &dir)
         // The killed helper cannot clean up its temporary files.
         .env("TMPDIR", &dir)
         .stdout(std::process::Stdio::null())
         .spawn()
         .unwrap();
-    let ready = tokio::time::timeout(DEADLINE, async {
+    let ready = tokio::time::timeout(STEP_TIMEOUT, async {
         let mut tick = tokio::time::interval(Duration::from_millis(5));
         while !dir.join("ready").exists() {
             tick.tick().await;
@@ -157,9 +157,9 @@ async fn container_outlives_killed_daemon() {
     let cmd = ["touch", "/go"].map(str::to_owned).to_vec();
     node.engine.exec(&id, ExecSpec { cmd, ..ExecSpec::default() }).await.unwrap();
     let container = swarm_engine::Container { name: id[..12].to_owned(), id };
-    assert_eq!(node.wait(&container).await.code, 6);
-    assert_eq!(node.output(&container).await, "before\nafter\n");
-    node.clear().await;
+    assert_eq!(node.wait_for_exit(&container).await.code, 6);
+    assert_eq!(node.log_output(&container).await, "before\nafter\n");
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -177,7 +177,7 @@ async fn engine_opens_despite_invalid_container_dirs() {
     for name in ["stdin", "lost+found", &corrupt.id] {
         assert!(containers.join(name).exists(), "{name}");
     }
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -195,7 +195,7 @@ async fn unreadable_record_does_not_affect_container() {
     std::fs::rename(&backup, &record).unwrap();
     node.reopen().await;
     assert_eq!(node.engine.inspect(&container.id).unwrap().phase, Phase::Running);
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -212,5 +212,5 @@ async fn lost_record_affects_only_its_container() {
     assert!(containers.join(&empty.id).exists());
     let groups = node.cgroups();
     assert!(groups.iter().all(|group| group.ends_with(&intact.id)), "{groups:?}");
-    node.clear().await;
+    node.remove_all_containers().await;
 }

@@ -4,13 +4,13 @@ use std::future::ready;
 use std::time::Duration;
 
 use swarm_engine::{
-    Attachment, Condition, Container, ContainerSpec, FileAction, LogStream, Output, Owner, Phase,
-    Resources, SessionInput, StartOptions, TerminalSize,
+    Attachment, Container, ContainerSpec, FileAction, LogStream, Output, Owner, Phase, Resources,
+    SessionInput, StartOptions, TerminalSize, WaitCondition,
 };
 use tokio::time::timeout;
 
-use crate::exec::collect;
-use crate::node::{DEADLINE, Node, node, sh};
+use crate::exec::collect_session;
+use crate::node::{STEP_TIMEOUT, TestNode, node, sh};
 
 pub fn standalone_sh(script: &str) -> ContainerSpec {
     ContainerSpec { owner: Owner::User, ..sh(script) }
@@ -19,7 +19,7 @@ pub fn standalone_sh(script: &str) -> ContainerSpec {
 /// Environment variable with the number of short-lived containers to run. Higher values detect rare output loss.
 const RUNS_ENV: &str = "SWARM_ENGINE_TEST_RUNS";
 
-impl Node {
+impl TestNode {
     async fn attach(&self, container: &Container) -> Attachment {
         self.engine.attach(&container.id).await.unwrap()
     }
@@ -29,7 +29,7 @@ impl Node {
 async fn read_all(mut output: Output) -> (String, String) {
     let (mut out, mut errors) = (Vec::new(), Vec::new());
     while let Some((stream, bytes)) =
-        timeout(DEADLINE, output.next()).await.expect("timed out waiting for output")
+        timeout(STEP_TIMEOUT, output.next()).await.expect("timed out waiting for output")
     {
         let buffer = if stream == LogStream::Stderr { &mut errors } else { &mut out };
         buffer.extend_from_slice(&bytes);
@@ -38,7 +38,10 @@ async fn read_all(mut output: Output) -> (String, String) {
 }
 
 async fn wait_for_start(attachment: Attachment) -> (Output, SessionInput) {
-    timeout(DEADLINE, attachment.started()).await.expect("timed out waiting for start").unwrap()
+    timeout(STEP_TIMEOUT, attachment.wait_for_start())
+        .await
+        .expect("timed out waiting for start")
+        .unwrap()
 }
 
 #[tokio::test]
@@ -58,7 +61,7 @@ async fn attach_before_start_receives_all_output() {
             } else {
                 assert_eq!(received, (format!("{stdout}\n"), format!("{stderr}\n")));
             }
-            node.clear().await;
+            node.remove_all_containers().await;
         }
     }
 }
@@ -74,9 +77,9 @@ async fn attached_stdin_delivers_data_and_eof() {
     let long = "0123456789abcdef".repeat(1 << 14);
     input.write(long.as_bytes()).await;
     input.close();
-    node.engine.close_input(&container.id).await.unwrap();
+    node.engine.close_stdin(&container.id).await.unwrap();
     assert!(read_all(output).await.0 == format!("{long}end\n"));
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -87,10 +90,10 @@ async fn slow_reader_loses_no_output_and_does_not_block() {
     node.engine.start(&container.id).await.unwrap();
     let (output, _input) = wait_for_start(attachment).await;
     // The container exits even though its output has not been read.
-    assert_eq!(node.wait(&container).await.code, 0);
+    assert_eq!(node.wait_for_exit(&container).await.code, 0);
     let received = read_all(output).await.0;
     assert!(received.lines().count() == 1_000_000 && received.ends_with("\n1000000\n"));
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -113,8 +116,8 @@ async fn main_process_tty_has_name_size_and_signals() {
         node.engine.resize(&container.id, TerminalSize { rows: 5, columns: 6 }).await.unwrap();
         input.write(b"\x03").await;
         assert!(read_all(output).await.0.contains("caught"));
-        assert_eq!(node.wait(&container).await.code, 3);
-        node.clear().await;
+        assert_eq!(node.wait_for_exit(&container).await.code, 3);
+        node.remove_all_containers().await;
     }
 }
 
@@ -131,20 +134,20 @@ async fn restart_keeps_files_and_applies_start_options() {
         "container should not be started yet"
     );
     for run in 1..=2 {
-        let next = node.engine.wait_for(&container.id, Condition::NextExit).unwrap();
+        let next = node.engine.wait_for(&container.id, WaitCondition::NextExit).unwrap();
         let hosts = vec![("192.0.2.7".parse().unwrap(), format!("other{run}"))];
         let options = StartOptions { hosts, ..StartOptions::default() };
         node.engine.set_up_with(&container.id, options, ready(true)).await.unwrap();
         node.engine.start(&container.id).await.unwrap();
-        assert_eq!(timeout(DEADLINE, next).await.unwrap().code, 4);
+        assert_eq!(timeout(STEP_TIMEOUT, next).await.unwrap().code, 4);
     }
     let canceled = node.engine.set_up_with(&container.id, StartOptions::default(), ready(false));
     assert!(canceled.await.unwrap_err().to_string().contains("setup canceled"));
-    let output = node.output(&container).await;
+    let output = node.log_output(&container).await;
     assert_eq!(output, "run\n192.0.2.7\tother1\nrun\nrun\n192.0.2.7\tother2\n");
-    let removed = node.engine.wait_for(&container.id, Condition::Removed).unwrap();
-    node.clear().await;
-    assert_eq!(timeout(DEADLINE, removed).await.unwrap().code, 4);
+    let removed = node.engine.wait_for(&container.id, WaitCondition::Removed).unwrap();
+    node.remove_all_containers().await;
+    assert_eq!(timeout(STEP_TIMEOUT, removed).await.unwrap().code, 4);
 }
 
 #[tokio::test]
@@ -162,23 +165,24 @@ async fn copies_files_before_start_and_after_exit() {
     archive.append_data(&mut header, "motd", &b"hello\n"[..]).unwrap();
     let archive = archive.into_inner().unwrap();
     let unpack = FileAction::Unpack { dir: "/etc".into(), keep_owners: true };
-    let (session, mut input) = node.engine.open_files(&container.id, unpack).await.unwrap();
+    let (session, mut input) =
+        node.engine.start_file_operation(&container.id, unpack).await.unwrap();
     input.write(&archive).await;
     input.close();
-    let result = collect(session).await;
+    let result = collect_session(session).await;
     assert_eq!((result.0, String::from_utf8_lossy(&result.2)), (0, "".into()));
     node.engine.start(&container.id).await.unwrap();
-    node.wait(&container).await;
-    assert_eq!(node.output(&container).await, "hello\n");
+    node.wait_for_exit(&container).await;
+    assert_eq!(node.log_output(&container).await, "hello\n");
     let pack = FileAction::Pack { path: "/left".into(), name: "left".into() };
-    let (session, _) = node.engine.open_files(&container.id, pack).await.unwrap();
-    let (_, packed, _) = collect(session).await;
+    let (session, _) = node.engine.start_file_operation(&container.id, pack).await.unwrap();
+    let (_, packed, _) = collect_session(session).await;
     assert!(packed.windows(5).any(|text| text == b"left\n"));
     let changes = node.engine.changes(&container.id).await.unwrap();
     let changes: Vec<_> =
         changes.iter().map(|c| (c.path.to_str().unwrap(), c.kind as u8)).collect();
     assert_eq!(changes, [("/etc", 0), ("/etc/group", 2), ("/etc/motd", 1), ("/left", 1)]);
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -201,5 +205,5 @@ async fn pauses_updates_and_renames_running_container() {
     // A paused container can be stopped.
     let status = node.engine.stop("other", None, Some(Duration::ZERO)).await.unwrap();
     assert_eq!(status.code, 137);
-    node.clear().await;
+    node.remove_all_containers().await;
 }

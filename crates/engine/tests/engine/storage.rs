@@ -32,15 +32,15 @@ async fn volume_can_bind_host_directory() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("file"), "shared\n").unwrap();
     let device = dir.path().to_str().unwrap();
-    let spec = |script: &str, o: &str| {
-        let options = [("type", "none"), ("o", o), ("device", device)];
+    let spec = |script: &str, mount_options: &str| {
+        let options = [("type", "none"), ("o", mount_options), ("device", device)];
         ContainerSpec { mounts: vec![volume_with_options("shared", &options)], ..sh(script) }
     };
     let script = "cat /data/file; touch /data/new 2>/dev/null && echo wrote; true";
     assert_eq!(node.run_to_exit(spec(script, "bind,ro")).await.1, "shared\n");
     // The options of a volume without local data can change.
     assert_eq!(node.run_to_exit(spec(script, "bind")).await.1, "shared\nwrote\n");
-    node.clear().await;
+    node.remove_all_containers().await;
     node.engine.volumes().remove("shared").await.unwrap();
     assert!(dir.path().join("file").exists() && dir.path().join("new").exists());
 }
@@ -62,7 +62,7 @@ async fn volume_filesystem_is_mounted_while_in_use() {
         mountinfo.contains(mountpoint.to_str().unwrap())
     };
     assert!(is_mounted());
-    node.clear().await;
+    node.remove_all_containers().await;
     assert!(!is_mounted());
     let error =
         node.engine.create_with_rootfs(spec("true", "nosuchfs"), node.rootfs()).await.unwrap_err();
@@ -81,7 +81,7 @@ async fn rejects_options_for_volume_with_local_data() {
     let other = volume_with_options("mine", &[("type", "tmpfs"), ("device", "tmpfs")]);
     let error = node.engine.create_with_rootfs(spec(other), node.rootfs()).await.unwrap_err();
     assert!(error.to_string().contains("already exists on this node with local data"), "{error}");
-    node.clear().await;
+    node.remove_all_containers().await;
     node.engine.volumes().remove("mine").await.unwrap();
 }
 
@@ -94,7 +94,7 @@ async fn populates_empty_volume_from_image_once() {
     assert_eq!(node.run_to_exit(spec("cat /data/sub/file")).await.1, "changed\n");
     let error = node.engine.volumes().remove("v").await.unwrap_err();
     assert!(matches!(error, EngineError::VolumeInUse { .. }), "{error}");
-    node.clear().await;
+    node.remove_all_containers().await;
     node.engine.volumes().remove("v").await.unwrap();
 }
 
@@ -120,7 +120,7 @@ async fn bind_mount_honors_read_only_and_requires_source() {
     let error = node.engine.create_with_rootfs(spec, node.rootfs()).await.unwrap_err();
     let expected = format!("bind source path does not exist: {}", missing.display());
     assert_eq!(error.to_string(), expected);
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -145,7 +145,7 @@ async fn bind_mount_masks_hidden_paths() {
                 touch /bound/own/x 2>/dev/null && echo wrote; true";
     let spec = ContainerSpec { mounts, hidden: hidden.to_vec(), ..sh(script) };
     assert_eq!(node.run_to_exit(spec).await.1, "/bound:\nfile\nown\n\n/bound/own:\nvisible\n");
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
@@ -168,13 +168,13 @@ async fn secrets_are_read_only_and_never_on_disk() {
     let container = node.run(spec).await;
     node.wait_for_output(&container, &marker.len().to_string()).await;
     let expected = format!("33:34:400\n1\n{}\n", marker.len());
-    assert_eq!(node.output(&container).await, expected);
+    assert_eq!(node.log_output(&container).await, expected);
     assert!(!dir_contains_bytes(&node.config.root, marker.as_bytes()), "a secret is on disk");
     assert!(
         !dir_contains_bytes(&node.config.run_dir, marker.as_bytes()),
         "a secret is in the run directory"
     );
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 fn dir_contains_bytes(dir: &std::path::Path, needle: &[u8]) -> bool {
@@ -197,7 +197,7 @@ async fn remove_cleans_up_all_resources() {
     let pid = node.engine.inspect(&container.id).unwrap().pid.unwrap();
     let mountinfo = std::fs::read_to_string("/proc/self/mountinfo").unwrap();
     assert!(!mountinfo.contains(node.config.root.to_str().unwrap()), "mount leaked to the host");
-    node.clear().await;
+    node.remove_all_containers().await;
     assert!(!std::path::Path::new(&format!("/proc/{pid}")).exists());
     assert!(node.cgroups().is_empty());
     let entry_count = |dir: std::path::PathBuf| std::fs::read_dir(dir).unwrap().count();

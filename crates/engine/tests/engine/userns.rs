@@ -9,20 +9,20 @@ use std::process::{Child, Command};
 
 use swarm_engine::spec::ExecSpec;
 use swarm_engine::{
-    ContainerSpec, EngineError, Mount, MountKind, NetworkMode, Propagation, SecretFile, Streams,
-    TerminalSize,
+    ContainerSpec, EngineError, Mount, MountKind, NetworkMode, Propagation, SecretFile,
+    StreamOptions, TerminalSize,
 };
 
 use crate::exec::command;
-use crate::node::{Node, node, sh};
+use crate::node::{TestNode, node, sh};
 
 /// First host ID of a range that no other test uses.
 const BASE_ID: u32 = 0x4300_0000;
 
 /// A network namespace owned by a new user namespace. Both exist as long as the child process runs.
-pub struct Network(Child);
+pub struct UsernsNetwork(Child);
 
-impl Network {
+impl UsernsNetwork {
     pub fn new() -> Self {
         let mut command = Command::new("/bin/busybox");
         command.args(["sleep", "1000"]);
@@ -49,7 +49,7 @@ impl Network {
     }
 }
 
-impl Drop for Network {
+impl Drop for UsernsNetwork {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -77,7 +77,7 @@ pub fn bind(source: &Path, target: &str) -> Mount {
 #[tokio::test]
 async fn container_root_owns_image_but_is_unprivileged_on_host() {
     let Some(node) = node().await else { return };
-    let network = Network::new();
+    let network = UsernsNetwork::new();
     let script = "id -u; stat -c %u:%g / /data /etc /etc/hosts /dev /dev/shm /new/deep /tmp; \
                 touch /data/x /dev/x && echo >> /etc/hosts && chmod 700 /data && \
                 echo done > /dev/stdout; sleep 1000";
@@ -90,39 +90,40 @@ async fn container_root_owns_image_but_is_unprivileged_on_host() {
         node.run(network.with_userns(ContainerSpec { mounts, workdir, ..sh(script) })).await;
     node.wait_for_output(&container, "done").await;
     let expected = "0\n0:0\n33:34\n0:0\n0:0\n0:0\n0:0\n0:0\n0:0\ndone\n";
-    assert_eq!(node.output(&container).await, expected);
+    assert_eq!(node.log_output(&container).await, expected);
     let pid = node.engine.inspect(&container.id).unwrap().pid.unwrap();
     assert_eq!(fs::metadata(format!("/proc/{pid}")).unwrap().uid(), BASE_ID);
     for group in node.cgroups() {
         assert_eq!(fs::metadata(&group).unwrap().uid(), 0, "{}", group.display());
     }
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
 async fn exec_tty_is_owned_by_exec_user() {
     let Some(node) = node().await else { return };
-    let network = Network::new();
+    let network = UsernsNetwork::new();
     let container = node.run(network.with_userns(sh("sleep 1000"))).await;
-    let streams = Streams { terminal: Some(TerminalSize::default()), ..Streams::default() };
+    let streams =
+        StreamOptions { terminal: Some(TerminalSize::default()), ..StreamOptions::default() };
     for (user, owner) in [("root", "0:5"), ("web", "33:5")] {
         let script = "stat -c %u:%g $(tty); echo done > $(tty)";
         let command = command(script, Some(user));
-        let (code, output, _) = node.session(&container, command, streams).await;
+        let (code, output, _) = node.run_session(&container, command, streams).await;
         assert_eq!((code, output), (0, format!("{owner}\r\ndone\r\n")));
     }
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
 async fn exec_and_init_share_user_namespace() {
     let Some(mut node) = node().await else { return };
-    let network = Network::new();
+    let network = UsernsNetwork::new();
     let user = Some("web".to_owned());
     let spec = ContainerSpec { user, init: true, ..sh("id; echo up; sleep 1000") };
     let container = node.run(network.with_userns(spec)).await;
     node.wait_for_output(&container, "up").await;
-    assert!(node.output(&container).await.starts_with("uid=33(web) gid=34"));
+    assert!(node.log_output(&container).await.starts_with("uid=33(web) gid=34"));
     node.reopen().await;
     let run = async |script: &str, user: Option<&str>| {
         let cmd = ["sh", "-c", script].map(str::to_owned).to_vec();
@@ -134,13 +135,13 @@ async fn exec_and_init_share_user_namespace() {
     let script = "touch /etc/new && stat -c %u:%g /etc/new && echo done > /dev/stdout";
     assert_eq!(run(script, Some("root")).await, "0:0\ndone\n");
     assert!(run("cat /proc/self/uid_map", None).await.contains(&BASE_ID.to_string()));
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
 async fn volume_is_shared_with_and_without_userns() {
     let Some(node) = node().await else { return };
-    let network = Network::new();
+    let network = UsernsNetwork::new();
     // Nested volumes, with a missing mount point.
     let mounts = vec![volume("v", "/data"), volume("w", "/data/in/side")];
     let spec = |script: &str| ContainerSpec { mounts: mounts.clone(), ..sh(script) };
@@ -152,7 +153,7 @@ async fn volume_is_shared_with_and_without_userns() {
     assert_eq!(node.run_to_exit(spec(script)).await.1, "33:34\n0:0\n0:0\n");
     let script = "stat -c %u:%g /data/plain; echo x >> /data/plain && echo wrote";
     assert_eq!(node.run_to_exit(network.with_userns(spec(script))).await.1, "0:0\nwrote\n");
-    node.clear().await;
+    node.remove_all_containers().await;
     for name in ["v", "w"] {
         node.engine.volumes().remove(name).await.unwrap();
     }
@@ -161,7 +162,7 @@ async fn volume_is_shared_with_and_without_userns() {
 #[tokio::test]
 async fn bind_mounts_and_secrets_keep_owners() {
     let Some(node) = node().await else { return };
-    let network = Network::new();
+    let network = UsernsNetwork::new();
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("file"), "").unwrap();
     chown(dir.path().join("file"), Some(33), Some(34)).unwrap();
@@ -174,24 +175,24 @@ async fn bind_mounts_and_secrets_keep_owners() {
     let spec = ContainerSpec { mounts, files, ..sh(script) };
     assert_eq!(node.run_to_exit(network.with_userns(spec)).await.1, "33:34\n33:34\ntoken\n");
     assert_eq!(fs::metadata(dir.path().join("new")).unwrap().uid(), 0);
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
 async fn sys_admin_applies_only_to_own_mounts() {
     let Some(node) = node().await else { return };
-    let network = Network::new();
+    let network = UsernsNetwork::new();
     let script = "mount -t tmpfs none /data && ls /data && echo mounted; \
                 umount /proc 2>/dev/null || echo kept";
     let spec = ContainerSpec { cap_add: vec!["SYS_ADMIN".to_owned()], ..sh(script) };
     assert_eq!(node.run_to_exit(network.with_userns(spec)).await.1, "mounted\nkept\n");
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
 async fn reports_unmapped_file_owner() {
     let Some(node) = node().await else { return };
-    let network = Network::new();
+    let network = UsernsNetwork::new();
     let mut rootfs = node.rootfs();
     // The file in the upper layer takes precedence.
     let layer = node.dir().join("more");
@@ -225,9 +226,9 @@ async fn reports_unmapped_file_owner() {
     chown(layer.join("data/sub/file"), Some(70_000), None).unwrap();
     let container = node.engine.create_with_rootfs(spec, rootfs).await.unwrap();
     node.engine.start(&container.id).await.unwrap();
-    node.wait(&container).await;
-    assert_eq!(node.output(&container).await, "70000\n");
-    node.clear().await;
+    node.wait_for_exit(&container).await;
+    assert_eq!(node.log_output(&container).await, "70000\n");
+    node.remove_all_containers().await;
     node.engine.volumes().remove("v").await.unwrap();
 }
 
@@ -250,7 +251,7 @@ impl Drop for Ramfs {
 }
 
 /// Asserts that creation fails with `reason`, and that a retry without a user namespace succeeds.
-async fn assert_rejected(node: &Node, spec: ContainerSpec, reason: &str) {
+async fn assert_rejected(node: &TestNode, spec: ContainerSpec, reason: &str) {
     let name = "same".to_owned();
     let spec = ContainerSpec { name, ..spec };
     let error = node.engine.create_with_rootfs(spec.clone(), node.rootfs()).await.unwrap_err();
@@ -258,13 +259,13 @@ async fn assert_rejected(node: &Node, spec: ContainerSpec, reason: &str) {
     assert!(error.to_string().contains(reason), "{error}");
     let plain = ContainerSpec { users: None, network: NetworkMode::None, ..spec };
     assert_eq!(node.run_to_exit(plain).await.0.code, 0);
-    node.clear().await;
+    node.remove_all_containers().await;
 }
 
 #[tokio::test]
 async fn reports_reason_for_unavailable_userns() {
     let Some(node) = node().await else { return };
-    let network = Network::new();
+    let network = UsernsNetwork::new();
     let on_host = ContainerSpec { users: Some(BASE_ID), ..sh("true") };
     assert_rejected(&node, on_host, "container uses the host network").await;
     // ramfs does not support ID-mapped mounts, whereas overlayfs does on newer kernels.

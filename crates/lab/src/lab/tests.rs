@@ -81,16 +81,16 @@ impl Fixture {
 }
 
 impl Lab {
-    fn pid(&self, host: &str) -> i32 {
-        match self.state(host) {
+    fn daemon_pid(&self, host: &str) -> i32 {
+        match self.host_state(host) {
             HostState::Running(pid) => pid,
             other => panic!("{host} is {other:?}"),
         }
     }
 
     /// Returns the PID of the daemon's child, waiting for the PID file if necessary.
-    fn child(&self, host: &str) -> i32 {
-        let path = self.layout.state(host).join("child");
+    fn child_pid(&self, host: &str) -> i32 {
+        let path = self.layout.state_dir(host).join("child");
         let mut pid = None;
         crate::process::wait_until(Duration::from_secs(20), || {
             pid = fs::read_to_string(&path).ok().and_then(|text| text.trim().parse().ok());
@@ -101,7 +101,7 @@ impl Lab {
 
     fn listen(&self, host: &str) -> TcpListener {
         let address = self.record.host(host).unwrap().address;
-        self.in_network(host, || TcpListener::bind((address, PORT)).unwrap()).unwrap()
+        self.run_in_netns(host, || TcpListener::bind((address, PORT)).unwrap()).unwrap()
     }
 
     /// Retries until `to` is reachable. Address resolution can take a second after a link is restored.
@@ -111,7 +111,8 @@ impl Lab {
 
     fn reaches(&self, from: &str, to: &str) -> bool {
         let to = SocketAddr::from((self.record.host(to).unwrap().address, PORT));
-        self.in_network(from, || TcpStream::connect_timeout(&to, CONNECT_TIMEOUT).is_ok()).unwrap()
+        self.run_in_netns(from, || TcpStream::connect_timeout(&to, CONNECT_TIMEOUT).is_ok())
+            .unwrap()
     }
 
     fn machine_reaches(&self, host: &str) -> bool {
@@ -141,11 +142,13 @@ fn starts_all_daemons_and_cleans_up() {
     let names: Vec<_> = status.iter().map(|s| (s.host.name.as_str(), s.host.role)).collect();
     assert_eq!(names, [("m1", Role::Manager), ("m2", Role::Manager), ("w1", Role::Worker)]);
     assert!(status.iter().all(|s| matches!(s.state, HostState::Running(_)) && !s.is_link_down));
-    let pids: Vec<i32> =
-        ["m1", "m2", "w1"].iter().flat_map(|host| [lab.pid(host), lab.child(host)]).collect();
+    let pids: Vec<i32> = ["m1", "m2", "w1"]
+        .iter()
+        .flat_map(|host| [lab.daemon_pid(host), lab.child_pid(host)])
+        .collect();
     assert_eq!(pids.iter().collect::<BTreeSet<_>>().len(), 6);
 
-    let log = fs::read_to_string(lab.log("m2").unwrap()).unwrap();
+    let log = fs::read_to_string(lab.log_path("m2").unwrap()).unwrap();
     let address = lab.hosts()[1].address;
     for part in [
         "--run-dir /run/swarmd".to_owned(),
@@ -202,14 +205,14 @@ fn host_has_private_hostname_run_dir_and_resolver() {
 fn restart_preserves_mounts_and_child_processes() {
     let Some(fixture) = fixture() else { return };
     let lab = fixture.up("again", 1, 0);
-    let (first, child) = (lab.pid("m1"), lab.child("m1"));
+    let (first, child) = (lab.daemon_pid("m1"), lab.child_pid("m1"));
     let namespaces = |pid| ["mnt", "net", "uts"].map(|kind| namespace_inode(pid, kind));
     let before = namespaces(first);
     let mounted = lab.exec("m1", &["mount", "-t", "tmpfs", "kept", "/mnt"]).unwrap();
     assert!(mounted.status.success());
 
     lab.kill("m1").unwrap();
-    assert_eq!(lab.state("m1"), HostState::Stopped);
+    assert_eq!(lab.host_state("m1"), HostState::Stopped);
     assert!(is_alive(child), "child should survive killing the daemon");
     let second = lab.start("m1").unwrap();
     assert_ne!(second, first);
@@ -226,18 +229,18 @@ fn restart_preserves_mounts_and_child_processes() {
 }
 
 #[test]
-fn cut_host_is_unreachable_until_healed() {
+fn disconnected_host_is_unreachable_until_reconnected() {
     let Some(fixture) = fixture() else { return };
     let lab = fixture.up("cut", 2, 1);
     let _listeners = ["m1", "m2", "w1"].map(|host| lab.listen(host));
     assert!(lab.machine_reaches("m1") && lab.reaches("m1", "m2") && lab.reaches("w1", "m1"));
 
-    lab.cut("m1").unwrap();
+    lab.disconnect("m1").unwrap();
     assert!(lab.status().unwrap()[0].is_link_down);
     assert!(!lab.reaches("m2", "m1") && !lab.reaches("m1", "m2") && !lab.machine_reaches("m1"));
     assert!(lab.reaches("m2", "w1"));
 
-    lab.heal("m1").unwrap();
+    lab.reconnect("m1").unwrap();
     assert!(lab.eventually_reaches("m2", "m1") && lab.eventually_reaches("m1", "m2"));
 }
 
@@ -279,12 +282,12 @@ fn concurrent_labs_are_isolated() {
     let listener = two.listen("m1");
     let address = listener.local_addr().unwrap();
     let reached =
-        one.in_network("m1", || TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).is_ok());
+        one.run_in_netns("m1", || TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).is_ok());
     assert!(!reached.unwrap());
 
     one.down(&|_| ()).unwrap();
     assert!(two.machine_reaches("m1"));
-    assert!(is_alive(two.pid("m1")));
+    assert!(is_alive(two.daemon_pid("m1")));
     two.down(&|_| ()).unwrap();
     assert_eq!((one.leftovers(), two.leftovers()), (Vec::new(), Vec::new()));
 }
@@ -296,13 +299,13 @@ fn concurrent_create_is_idempotent_and_can_add_hosts() {
         let handles = [(); 2].map(|()| scope.spawn(|| fixture.up("same", 2, 0)));
         handles.map(|handle| {
             let lab = handle.join().unwrap();
-            (lab.subnet(), lab.pid("m1"), lab.pid("m2"))
+            (lab.subnet(), lab.daemon_pid("m1"), lab.daemon_pid("m2"))
         })
     });
     assert_eq!(pids[0], pids[1]);
 
     let lab = fixture.up("same", 2, 1);
-    assert_eq!((lab.subnet(), lab.pid("m1"), lab.pid("m2")), pids[0]);
+    assert_eq!((lab.subnet(), lab.daemon_pid("m1"), lab.daemon_pid("m2")), pids[0]);
     let _listener = lab.listen("w1");
     assert!(lab.reaches("m1", "w1"));
     let hosts = lab.exec("m1", &["getent", "hosts", "w1"]).unwrap();
@@ -329,14 +332,15 @@ fn up_recovers_after_reboot() {
     lab.up(&|_| ()).unwrap();
     let _listener = lab.listen("w1");
     assert!(lab.reaches("m1", "w1") && lab.machine_reaches("w1"));
-    lab.pid("m1");
+    lab.daemon_pid("m1");
 }
 
 #[test]
 fn removes_corrupt_lab_and_reports_missing_lab() {
     let Some(fixture) = fixture() else { return };
     let lab = fixture.up("wreck", 1, 1);
-    let pids = [lab.pid("m1"), lab.child("m1"), lab.pid("w1"), lab.child("w1")];
+    let pids =
+        [lab.daemon_pid("m1"), lab.child_pid("m1"), lab.daemon_pid("w1"), lab.child_pid("w1")];
     lab.kill("m1").unwrap();
     lab.exec("w1", &["mount", "-t", "tmpfs", "busy", "/mnt"]).unwrap();
     let mut sleeper = lab.command("w1", "sleep").unwrap();

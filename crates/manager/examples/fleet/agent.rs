@@ -34,7 +34,7 @@ pub async fn run(dispatcher: Dispatcher, node_id: String, cancel: CancellationTo
 
 fn node_request<T>(node_id: &str, message: T) -> Request<T> {
     let mut request = Request::new(message);
-    let (node_id, cluster_id) = (node_id.to_owned(), crate::CLUSTER.to_owned());
+    let (node_id, cluster_id) = (node_id.to_owned(), crate::CLUSTER_ID.to_owned());
     request.extensions_mut().insert(Caller::Node { node_id, role: NodeRole::Worker, cluster_id });
     request
 }

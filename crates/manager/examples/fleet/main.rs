@@ -33,9 +33,9 @@ use tokio_util::sync::CancellationToken;
 
 use progress::Progress;
 
-const CLUSTER: &str = "fleet";
+const CLUSTER_ID: &str = "fleet";
 /// Number of tasks per service.
-const REPLICAS: usize = 1_000;
+const TASKS_PER_SERVICE: usize = 1_000;
 /// Number of nodes created per transaction.
 const NODE_BATCH_SIZE: usize = 500;
 /// Number of services created per transaction.
@@ -111,7 +111,7 @@ async fn run_workload(
     print_metric("all tasks assigned", "s", start.elapsed().as_secs_f64());
     progress.wait(tasks, |count| count.running).await;
     print_metric("all tasks reported running", "s", start.elapsed().as_secs_f64());
-    let (current, peak) = progress::memory();
+    let (current, peak) = progress::memory_usage_mib();
     print_metric("leader memory including agents", "MiB", current);
     print_metric("peak leader memory including agents", "MiB", peak);
 }
@@ -123,10 +123,10 @@ async fn start_leader(
 ) -> watch::Receiver<LeaderState> {
     let (sender, mut state) = watch::channel(LeaderState::Unknown);
     let seed = ClusterSeed {
-        root: Root::generate(CLUSTER, SystemTime::now()).unwrap(),
-        cluster_id: CLUSTER.to_owned(),
-        node_id: replicas::name(1),
-        hostname: replicas::name(1),
+        root: Root::generate(CLUSTER_ID, SystemTime::now()).unwrap(),
+        cluster_id: CLUSTER_ID.to_owned(),
+        node_id: replicas::manager_name(1),
+        hostname: replicas::manager_name(1),
         availability: swarm_api::NodeAvailability::Drain,
         default_addr_pool: Vec::new(),
         // Every node needs an address in the ingress network.
@@ -137,7 +137,7 @@ async fn start_leader(
         replica: replica.clone(),
         store: replica.store(),
         clock: Clock::system(),
-        local_id: replicas::name(1),
+        local_node_id: replicas::manager_name(1),
         seed: Some(seed),
         leader_state: sender,
         cancel: cancel.clone(),
@@ -184,9 +184,9 @@ fn node(number: usize) -> Node {
 
 /// Creates services with `tasks` tasks in total. Several services share each commit to model concurrent clients.
 async fn deploy(store: &Store, tasks: usize) {
-    let numbers: Vec<usize> = (0..tasks.div_ceil(REPLICAS)).collect();
+    let numbers: Vec<usize> = (0..tasks.div_ceil(TASKS_PER_SERVICE)).collect();
     for batch in numbers.chunks(SERVICE_BATCH_SIZE) {
-        let replicas = |number: usize| REPLICAS.min(tasks - number * REPLICAS);
+        let replicas = |number: usize| TASKS_PER_SERVICE.min(tasks - number * TASKS_PER_SERVICE);
         let result = store.transact(now(), |tx| {
             batch.iter().try_for_each(|number| tx.create(service(*number, replicas(*number))))
         });

@@ -17,19 +17,19 @@ pub struct TaskCounts {
 pub struct Progress {
     store: Store,
     commits: Subscription,
-    count: TaskCounts,
+    counts: TaskCounts,
 }
 
 impl Progress {
     /// Starts tracking. The store must not contain tasks yet.
     pub fn new(store: &Store) -> Progress {
-        Progress { store: store.clone(), commits: store.subscribe(), count: TaskCounts::default() }
+        Progress { store: store.clone(), commits: store.subscribe(), counts: TaskCounts::default() }
     }
 
     /// Waits until the counter selected by `reached` is at least `tasks`.
-    pub async fn wait(&mut self, tasks: usize, reached: impl Fn(TaskCounts) -> usize) {
+    pub async fn wait(&mut self, tasks: usize, select_count: impl Fn(TaskCounts) -> usize) {
         let done = async {
-            while reached(self.count) < tasks {
+            while select_count(self.counts) < tasks {
                 match self.commits.next().await {
                     Ok(commit) => commit.changes.iter().for_each(|change| self.record(change)),
                     Err(_) => self.recount(),
@@ -44,8 +44,8 @@ impl Progress {
         let entered = |state| {
             task.state() >= state && change.old::<Task>().is_none_or(|old| old.state() < state)
         };
-        self.count.assigned += usize::from(entered(TaskState::Assigned));
-        self.count.running += usize::from(entered(TaskState::Running));
+        self.counts.assigned += usize::from(entered(TaskState::Assigned));
+        self.counts.running += usize::from(entered(TaskState::Running));
     }
 
     fn recount(&mut self) {
@@ -56,7 +56,7 @@ impl Progress {
             Err(_) => return,
         }
         let count_at = |state| view.all::<Task>().filter(|task| task.state() >= state).count();
-        self.count = TaskCounts {
+        self.counts = TaskCounts {
             assigned: count_at(TaskState::Assigned),
             running: count_at(TaskState::Running),
         };
@@ -77,7 +77,7 @@ pub async fn wait_for_nodes(store: &Store, nodes: usize) {
 }
 
 /// Returns the current and peak resident memory in MiB.
-pub fn memory() -> (f64, f64) {
+pub fn memory_usage_mib() -> (f64, f64) {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let read_mib = |key: &str| {
         let line = status.lines().find_map(|line| line.strip_prefix(key)).unwrap();

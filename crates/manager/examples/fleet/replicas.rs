@@ -21,7 +21,7 @@ impl Drop for Follower {
     }
 }
 
-pub fn name(id: u64) -> String {
+pub fn manager_name(id: u64) -> String {
     format!("manager{id}")
 }
 
@@ -29,7 +29,7 @@ pub fn name(id: u64) -> String {
 pub async fn start(dir: &Path) -> (Replica, Vec<Follower>) {
     let leader = open(1, &free_addr(), dir).await;
     leader.bootstrap(1).await.unwrap();
-    leader.leadership().wait_for(|l| l.is_leader).await.unwrap();
+    leader.watch_leadership().wait_for(|l| l.is_leader).await.unwrap();
     let mut followers = Vec::new();
     for id in 2..=3 {
         let addr = free_addr();
@@ -44,7 +44,7 @@ pub async fn start(dir: &Path) -> (Replica, Vec<Follower>) {
         BufReader::new(child.stdout.take().unwrap()).read_line(&mut ready).unwrap();
         followers.push(Follower(child));
         assert_eq!(ready.trim_end(), "ready");
-        leader.add_member(Member { raft_id: id, node_id: name(id), addr }).await.unwrap();
+        leader.add_member(Member { raft_id: id, node_id: manager_name(id), addr }).await.unwrap();
     }
     (leader, followers)
 }
@@ -53,7 +53,7 @@ pub async fn start(dir: &Path) -> (Replica, Vec<Follower>) {
 pub async fn run_follower(id: &str, addr: &str, dir: &Path) {
     let id = id.parse().unwrap();
     let replica = open(id, addr, dir).await;
-    replica.prepare(id).await.unwrap();
+    replica.prepare_join(id).await.unwrap();
     println!("ready");
     // The parent never writes to stdin, so this blocks until the pipe closes.
     tokio::task::spawn_blocking(|| std::io::stdin().read_line(&mut String::new()))
@@ -63,7 +63,7 @@ pub async fn run_follower(id: &str, addr: &str, dir: &Path) {
 }
 
 async fn open(id: u64, addr: &str, dir: &Path) -> Replica {
-    let config = ReplicaConfig::new(dir.join(name(id)), name(id), addr, [7; 32]);
+    let config = ReplicaConfig::new(dir.join(manager_name(id)), manager_name(id), addr, [7; 32]);
     let replica = Replica::open(config, Arc::new(Tcp::default())).await.unwrap();
     let listener = TcpListener::bind(addr).await.unwrap();
     tokio::spawn(tcp::serve(listener, replica.clone()));

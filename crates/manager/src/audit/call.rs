@@ -1,6 +1,6 @@
 //! The audit event of one gRPC call, from the request to the response. Managers and node-local services both use it.
 
-use swarm_api::audit::{DONE, ObjectName, UNKNOWN};
+use swarm_api::audit::{OUTCOME_DONE, OUTCOME_UNKNOWN, ObjectName};
 use swarm_api::time::from_nanos;
 use swarm_api::{AuditEvent, Node};
 use swarm_ca::Caller;
@@ -28,7 +28,7 @@ impl PendingEvent {
         // A handler's error is a response with the status in its headers.
         match Status::from_header_map(response.headers()).filter(|s| s.code() != Code::Ok) {
             Some(status) => self.fail(&status),
-            None => self.event.outcome = DONE.into(),
+            None => self.event.outcome = OUTCOME_DONE.into(),
         }
     }
 
@@ -70,19 +70,19 @@ impl Recorder {
                 .map(|remote| remote.ip().to_canonical().to_string())
                 .unwrap_or_default(),
             action: action_name(request.uri().path()),
-            outcome: UNKNOWN.into(),
+            outcome: OUTCOME_UNKNOWN.into(),
             ..origin
         };
         PendingEvent { recorder: self.clone(), event, object, is_anonymous }
     }
 
     /// Returns an event with only the caller and the manager that received the call, which may have forwarded it.
-    pub(crate) fn origin(&self, view: &View, extensions: &http::Extensions) -> AuditEvent {
-        let host = |id: &str| view.get::<Node>(id).map_or(id, Node::trusted_name).to_owned();
-        let node = host(extensions.get::<ForwardedBy>().map_or(&self.0.node_id, |by| &by.0));
+    pub(crate) fn caller_event(&self, view: &View, extensions: &http::Extensions) -> AuditEvent {
+        let node_name = |id: &str| view.get::<Node>(id).map_or(id, Node::trusted_name).to_owned();
+        let node = node_name(extensions.get::<ForwardedBy>().map_or(&self.0.node_id, |by| &by.0));
         let user = match extensions.get::<Caller>().unwrap_or(&Caller::Anonymous) {
             Caller::Local => format!("root@{node}"),
-            Caller::Node { node_id, .. } => format!("node@{}", host(node_id)),
+            Caller::Node { node_id, .. } => format!("node@{}", node_name(node_id)),
             Caller::Client { client_id } => {
                 let clients = view.cluster().map_or(&[][..], |cluster| &cluster.api_clients);
                 let client = clients.iter().find(|client| client.id == *client_id);

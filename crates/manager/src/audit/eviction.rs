@@ -47,14 +47,14 @@ fn owner(actor: Actor<'_>) -> Actor<'_> {
 impl Eviction {
     /// Selects the events to evict so that `incoming` fits: first expired events, then events above their owner's share.
     pub fn plan(view: &View, now: i64, incoming: &[AuditEvent]) -> Self {
-        let oldest = now.saturating_sub(i64::try_from(MAX_AGE.as_nanos()).unwrap_or(i64::MAX));
-        let oldest = id::base36(u128::try_from(oldest).unwrap_or(0), id::ID_LEN);
+        let cutoff = now.saturating_sub(i64::try_from(MAX_AGE.as_nanos()).unwrap_or(i64::MAX));
+        let cutoff = id::base36(u128::try_from(cutoff).unwrap_or(0), id::ID_LEN);
         let (expired, retained): (Vec<&AuditBatch>, Vec<&AuditBatch>) =
-            view.all::<AuditBatch>().partition(|batch| batch.id < oldest);
+            view.all::<AuditBatch>().partition(|batch| batch.id < cutoff);
         let removed = expired.into_iter().map(|batch| batch.id.clone()).collect();
         let mut eviction = Self { removed, ..Self::default() };
-        let mut surplus = surplus(&retained, incoming, false);
-        surplus.extend(self::surplus(&retained, incoming, true));
+        let mut surplus = count_surplus(&retained, incoming, false);
+        surplus.extend(self::count_surplus(&retained, incoming, true));
         for batch in retained {
             if surplus.is_empty() {
                 break;
@@ -87,7 +87,7 @@ fn consume_surplus<'v>(surplus: &mut HashMap<ActionKey<'v>, usize>, key: &Action
 }
 
 /// Returns the number of events to evict per key so that `incoming` fits, for either worker or manager events.
-fn surplus<'v>(
+fn count_surplus<'v>(
     batches: &[&'v AuditBatch],
     incoming: &[AuditEvent],
     from_workers: bool,
@@ -99,19 +99,20 @@ fn surplus<'v>(
         return HashMap::new();
     }
     let mut counts: HashMap<ActionKey<'v>, usize> = HashMap::new();
-    let mut actors: HashMap<Actor<'v>, usize> = HashMap::new();
-    let mut owners: HashMap<Actor<'v>, usize> = HashMap::new();
+    let mut events_by_actor: HashMap<Actor<'v>, usize> = HashMap::new();
+    let mut events_by_owner: HashMap<Actor<'v>, usize> = HashMap::new();
     for key in stored().map(action_key) {
         *counts.entry(key).or_default() += 1;
-        *actors.entry(key.0).or_default() += 1;
-        *owners.entry(owner(key.0)).or_default() += 1;
+        *events_by_actor.entry(key.0).or_default() += 1;
+        *events_by_owner.entry(owner(key.0)).or_default() += 1;
     }
     let capacity = MAX_EVENTS.saturating_sub(EVICTION_MARGIN + added);
-    let share = fair_share(owners.values().copied().collect(), capacity);
+    let share = fair_share(events_by_owner.values().copied().collect(), capacity);
     let mut counts: Vec<(ActionKey<'v>, usize)> = counts.into_iter().collect();
-    counts.sort_unstable_by_key(|(key, count)| Reverse((actors.get(&key.0), *count, *key)));
+    counts
+        .sort_unstable_by_key(|(key, count)| Reverse((events_by_actor.get(&key.0), *count, *key)));
     let evict = |(key, count): (ActionKey<'v>, usize)| {
-        let owned = owners.get_mut(&owner(key.0))?;
+        let owned = events_by_owner.get_mut(&owner(key.0))?;
         let evicted = count.min(owned.saturating_sub(share));
         *owned -= evicted;
         (evicted > 0).then_some((key, evicted))
@@ -139,7 +140,7 @@ mod tests {
     use swarm_raft_store::Store;
 
     use super::*;
-    use crate::audit::write;
+    use crate::audit::write_batch;
     use crate::clock::Clock;
 
     const DAY: u64 = 86_400;
@@ -157,7 +158,7 @@ mod tests {
 
     async fn write_at(store: &Store, seconds: u64, events: &[AuditEvent]) {
         let clock = Clock::new(move || SystemTime::UNIX_EPOCH + Duration::from_secs(seconds));
-        write(store, &clock, events, 0).await.unwrap();
+        write_batch(store, &clock, events, 0).await.unwrap();
     }
 
     /// Returns the number of events in each batch.

@@ -15,7 +15,7 @@ use swarm_api::time::{to_nanos, unix_nanos};
 use swarm_api::*;
 use swarm_ca::{CaError, Identity, RecoveryKey, new_csr};
 use swarm_raft_store::{
-    DataKeys, Member, OfflineReplica, StoreError, Transaction, View, amend, create_group,
+    DataKeys, Member, OfflineReplica, StoreError, Transaction, View, amend_view, create_group,
     read_archive,
 };
 
@@ -38,7 +38,7 @@ pub enum RecoveryError {
     Archive(#[from] ArchiveError),
     /// The state does not contain a complete cluster.
     #[error("state does not contain a cluster: {0}")]
-    Empty(&'static str),
+    IncompleteState(&'static str),
     /// Installing the new manager failed.
     #[error(transparent)]
     Install(#[from] ApiError),
@@ -55,7 +55,7 @@ pub struct RecoveredState {
     /// Raft term of the last entry.
     pub term: u64,
     /// Highest index known to be committed. Only set when loaded from a state directory.
-    pub committed: Option<u64>,
+    pub committed_index: Option<u64>,
     /// Snapshot creation time in Unix nanoseconds. Only set when loaded from a snapshot.
     pub saved_at_ns: Option<i64>,
     /// Raft members before recovery.
@@ -72,9 +72,9 @@ impl RecoveredState {
     pub fn from_dir(dir: &Path, data_keys: &DataKeys) -> Result<Self, RecoveryError> {
         let replica = OfflineReplica::read(&dir.join(RAFT_DIR), data_keys)?;
         Self {
-            next_term: replica.term.max(replica.last_term) + 1,
-            term: replica.last_term,
-            committed: Some(replica.committed.min(replica.view.version())),
+            next_term: replica.term.max(replica.last_log_term) + 1,
+            term: replica.last_log_term,
+            committed_index: Some(replica.commit_index.min(replica.view.version())),
             saved_at_ns: None,
             members: replica.members,
             node_id: Some(replica.node_id),
@@ -90,7 +90,7 @@ impl RecoveredState {
         Self {
             view,
             term: metadata.term,
-            committed: None,
+            committed_index: None,
             saved_at_ns: Some(metadata.saved_at_ns),
             members: metadata.members,
             node_id: None,
@@ -101,15 +101,17 @@ impl RecoveredState {
     }
 
     fn validated(self) -> Result<Self, RecoveryError> {
-        let cluster =
-            self.view.cluster().ok_or(RecoveryError::Empty("the cluster was not initialized"))?;
+        let cluster = self
+            .view
+            .cluster()
+            .ok_or(RecoveryError::IncompleteState("the cluster was not initialized"))?;
         let root = cluster.root_ca.as_ref().filter(|root| !root.key_pem.is_empty());
-        root.ok_or(RecoveryError::Empty("the root CA key is missing"))?;
+        root.ok_or(RecoveryError::IncompleteState("the root CA key is missing"))?;
         Ok(self)
     }
 
     /// Returns the Raft index of the last entry.
-    pub fn index(&self) -> u64 {
+    pub fn last_index(&self) -> u64 {
         self.view.version()
     }
 
@@ -143,7 +145,7 @@ impl RecoveredState {
     }
 
     /// Returns object counts keyed by the plural name of each kind.
-    pub fn counts(&self) -> BTreeMap<&'static str, usize> {
+    pub fn object_counts(&self) -> BTreeMap<&'static str, usize> {
         BTreeMap::from([
             ("nodes", self.view.count::<Node>()),
             ("services", self.view.count::<Service>()),
@@ -186,8 +188,11 @@ pub fn restore(
     now: SystemTime,
 ) -> Result<Identity, RecoveryError> {
     let raft_id = new_raft_id();
-    let view = amend(&recovered.view, unix_nanos(now), |tx| install(tx, new_manager, raft_id))?;
-    let cluster = view.cluster().ok_or(RecoveryError::Empty("the cluster was not initialized"))?;
+    let view = amend_view(&recovered.view, unix_nanos(now), |tx| {
+        install_sole_manager(tx, new_manager, raft_id)
+    })?;
+    let cluster =
+        view.cluster().ok_or(RecoveryError::IncompleteState("the cluster was not initialized"))?;
     let (key, csr) = new_csr()?;
     let pem = sign(&view, cluster, &csr, &new_manager.node_id, NodeRole::Manager, now)?;
     let roots = cluster.root_ca.as_ref().map(trusted_roots).unwrap_or_default();
@@ -199,7 +204,11 @@ pub fn restore(
 }
 
 /// Installs `new_manager` as the only manager. Former managers are demoted and can be promoted again.
-fn install(tx: &mut Transaction, new_manager: &NewManager, raft_id: u64) -> Result<(), ApiError> {
+fn install_sole_manager(
+    tx: &mut Transaction,
+    new_manager: &NewManager,
+    raft_id: u64,
+) -> Result<(), ApiError> {
     let nodes: Vec<Node> = tx.view().all::<Node>().cloned().collect();
     for mut node in nodes {
         if node.id == new_manager.node_id {

@@ -27,11 +27,11 @@ const INITIAL_DELAY: Duration = Duration::from_secs(600);
 /// Maximum time between wall clock checks, because the clock may be adjusted.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
-const PREFIX: &str = "auto-";
-const SUFFIX: &str = ".snapshot";
+const FILE_PREFIX: &str = "auto-";
+const FILE_SUFFIX: &str = ".snapshot";
 
 /// Returns the snapshot interval and retention count, applying defaults.
-pub fn policy(settings: Option<&AutoSnapshots>) -> (Duration, u32) {
+pub fn interval_and_retention(settings: Option<&AutoSnapshots>) -> (Duration, u32) {
     match settings {
         None => (DEFAULT_INTERVAL, DEFAULT_RETENTION),
         Some(s) => (s.interval.as_ref().map_or(DEFAULT_INTERVAL, to_std), s.keep.max(1)),
@@ -39,13 +39,13 @@ pub fn policy(settings: Option<&AutoSnapshots>) -> (Duration, u32) {
 }
 
 /// Snapshot scheduler for one manager.
-pub struct Backup {
+pub struct SnapshotScheduler {
     pub replica: Replica,
     pub clock: Clock,
     pub dir: PathBuf,
 }
 
-impl Backup {
+impl SnapshotScheduler {
     /// Runs until canceled. Failed snapshots are logged and retried.
     pub async fn run(self, cancel: CancellationToken) -> Result<(), String> {
         let mut commits = self.replica.store().subscribe();
@@ -75,7 +75,7 @@ impl Backup {
     async fn next_delay(&self, started_at: SystemTime) -> Option<Duration> {
         let view = self.replica.store().view();
         let settings = view.cluster()?.spec.as_ref()?.auto_snapshots.as_ref();
-        let (interval, _) = policy(settings);
+        let (interval, _) = interval_and_retention(settings);
         if interval.is_zero() {
             return None;
         }
@@ -97,11 +97,11 @@ impl Backup {
         let key = ManagerKeys::from_view(&view).and_then(|c| c.recovery_key);
         let key = key.ok_or_else(|| io::Error::other("the cluster has no recovery key"))?;
         let settings = view.cluster().and_then(|c| c.spec.as_ref()?.auto_snapshots.as_ref());
-        let (_, keep) = policy(settings);
+        let (_, keep) = interval_and_retention(settings);
         let metadata = self.replica.archive_meta(&view, unix_nanos(self.clock.now()));
         let dir = self.dir.clone();
         let work = move || {
-            let path = write(&dir, &view, &metadata, &key)?;
+            let path = write_snapshot(&dir, &view, &metadata, &key)?;
             tracing::info!(path = %path.display(), index = view.version(), "saved snapshot");
             Ok(prune(&dir, keep as usize)?)
         };
@@ -145,24 +145,24 @@ pub fn list(dir: &Path) -> io::Result<Vec<SnapshotFile>> {
 
 /// Returns the snapshot file name. Names sort chronologically.
 fn file_name(seconds: i64, index: u64) -> String {
-    format!("{PREFIX}{seconds:012}-{index}{SUFFIX}")
+    format!("{FILE_PREFIX}{seconds:012}-{index}{FILE_SUFFIX}")
 }
 
 fn parse_file_name(name: &str) -> Option<(i64, u64)> {
-    let middle = name.strip_prefix(PREFIX)?.strip_suffix(SUFFIX)?;
+    let middle = name.strip_prefix(FILE_PREFIX)?.strip_suffix(FILE_SUFFIX)?;
     let (seconds, index) = middle.split_once('-')?;
     Some((seconds.parse().ok()?, index.parse().ok()?))
 }
 
 /// Atomically writes a snapshot that only root can read. Fails instead of using the disk's reserved space.
-fn write(
+fn write_snapshot(
     dir: &Path,
     view: &View,
     metadata: &ArchiveMeta,
     key: &RecoveryKey,
 ) -> Result<PathBuf, ArchiveError> {
     let storage_full = |error| io::Error::new(io::ErrorKind::StorageFull, error);
-    swarm_disk::check(dir, Level::Critical).map_err(storage_full)?;
+    swarm_disk::check_space(dir, Level::Critical).map_err(storage_full)?;
     fs::create_dir_all(dir)?;
     let path = dir.join(file_name(metadata.saved_at_ns.div_euclid(1_000_000_000), view.version()));
     // Use a fixed temporary name so that the next attempt reuses any file left by a crash.
@@ -197,7 +197,7 @@ mod tests {
         for seconds in [100, 300, 200] {
             let metadata =
                 ArchiveMeta { saved_at_ns: seconds * 1_000_000_000, ..ArchiveMeta::default() };
-            write(dir.path(), &View::default(), &metadata, &key).unwrap();
+            write_snapshot(dir.path(), &View::default(), &metadata, &key).unwrap();
         }
         fs::write(dir.path().join("mine"), "x").unwrap();
         let seconds = |dir: &Path| -> Vec<i64> {
@@ -211,8 +211,8 @@ mod tests {
 
     #[test]
     fn policy_applies_defaults_and_zero_disables() {
-        assert_eq!(policy(None), (DEFAULT_INTERVAL, DEFAULT_RETENTION));
+        assert_eq!(interval_and_retention(None), (DEFAULT_INTERVAL, DEFAULT_RETENTION));
         let off = AutoSnapshots { interval: Some(time::to_proto(Duration::ZERO)), keep: 3 };
-        assert_eq!(policy(Some(&off)), (Duration::ZERO, 3));
+        assert_eq!(interval_and_retention(Some(&off)), (Duration::ZERO, 3));
     }
 }

@@ -28,7 +28,7 @@ pub async fn create(
     context: &ControlContext,
     request: CreateApiClientRequest,
 ) -> Result<CreateApiClientResponse, ApiError> {
-    name::validate_file(&request.name).map_err(|e| ApiError::Invalid(e.to_string()))?;
+    name::validate_secret_or_config(&request.name).map_err(|e| ApiError::Invalid(e.to_string()))?;
     let validity = request.validity.as_ref().map(to_std).unwrap_or_default();
     if validity.is_zero() || validity > MAX_VALIDITY {
         let (validity, max) = (duration::format(validity), duration::format(MAX_VALIDITY));
@@ -39,9 +39,9 @@ pub async fn create(
         return Err(ApiError::Invalid(message));
     }
     check_stacks(&request)?;
-    check_images(&request)?;
-    let (id, now) = (context.new_id(0), context.clock.now());
-    match context.write_once(|tx| add_client(tx, &id, &request, validity, now)).await? {
+    check_image_patterns(&request)?;
+    let (id, now) = (context.nth_new_id(0), context.clock.now());
+    match context.write_idempotent(|tx| add_client(tx, &id, &request, validity, now)).await? {
         Some(response) => Ok(response),
         // Certificates are not stored, so a retried request receives a new certificate for the same key.
         None => context.write(|tx| reissue_certificate(tx, &id, &request, validity, now)).await,
@@ -62,7 +62,7 @@ fn check_stacks(request: &CreateApiClientRequest) -> Result<(), ApiError> {
     stacks.iter().try_for_each(|stack| name::validate_service(stack)).map_err(invalid)
 }
 
-fn check_images(request: &CreateApiClientRequest) -> Result<(), ApiError> {
+fn check_image_patterns(request: &CreateApiClientRequest) -> Result<(), ApiError> {
     let (role, patterns) = (request.role(), &request.images);
     let message = if role != ClientRole::Operator && !patterns.is_empty() {
         format!("image patterns apply only to operators, not to the role {}", role.as_str())
@@ -163,7 +163,7 @@ pub async fn remove(
     context: &ControlContext,
     request: RemoveApiClientRequest,
 ) -> Result<RemoveApiClientResponse, ApiError> {
-    let removed = context.write_once(|tx| {
+    let removed = context.write_idempotent(|tx| {
         let mut cluster = stored_cluster(tx.view())?.clone();
         let is_match =
             |existing: &ApiClient| [&existing.id, &existing.name].contains(&&request.client);

@@ -16,21 +16,21 @@ use crate::clock::Clock;
 use crate::error::ApiError;
 use crate::feature_gate::require_support;
 use crate::identity::authorize::calling_node;
-use crate::reconcile::Connector;
+use crate::reconcile::NetworkConnector;
 
 /// Maximum encoded size of a node's attachments in bytes, enough for a few thousand. Every manager stores them.
 const MAX_ATTACHMENT_BYTES: usize = 128 << 10;
 /// Maximum number of attachments per node. Admission compares them pairwise.
 const MAX_ATTACHMENTS: usize = 2048;
 /// Length of a container ID, in hexadecimal digits.
-const ID_DIGITS: usize = 64;
+const CONTAINER_ID_LEN: usize = 64;
 
 /// Implementation of the attachments gRPC service, called by nodes.
 pub struct AttachmentService {
     store: Store,
     clock: Clock,
     /// Address allocator, initialized on first use. Locked for the duration of each transaction.
-    connector: Mutex<Option<Connector>>,
+    connector: Mutex<Option<NetworkConnector>>,
 }
 
 #[tonic::async_trait]
@@ -72,7 +72,7 @@ impl AttachmentService {
         if connector.is_none() {
             let view = self.store.view();
             // Reading all tasks would block the runtime.
-            let result = tokio::task::spawn_blocking(move || Connector::new(&view)).await;
+            let result = tokio::task::spawn_blocking(move || NetworkConnector::new(&view)).await;
             *connector = Some(result.map_err(|e| ApiError::Internal(format!("addresses: {e}")))?);
         }
         let Some(connector) = connector.as_mut() else { return Err(ApiError::no_leader()) };
@@ -83,7 +83,7 @@ impl AttachmentService {
 
 fn sync_attachments(
     tx: &mut Transaction,
-    connector: &mut Connector,
+    connector: &mut NetworkConnector,
     node_id: &str,
     request: &SyncAttachmentsRequest,
 ) -> Result<SyncAttachmentsResponse, ApiError> {
@@ -96,7 +96,7 @@ fn sync_attachments(
     }
     let (mut requested, mut desired, mut rejected) = (Vec::new(), Vec::new(), Vec::new());
     for attachment in &request.attachments {
-        match admit(&view, node, attachment, &desired) {
+        match validate_attachment(&view, node, attachment, &desired) {
             Ok(admitted) => {
                 requested.push(attachment);
                 desired.push(ContainerAttachment {
@@ -145,19 +145,23 @@ fn claimed_at(view: &View, node: &Node, attachment: &ContainerAttachment) -> u64
 /// Validates the container's ID, name and aliases.
 fn check_names(node: &Node, attachment: &ContainerAttachment) -> Result<(), ApiError> {
     let id = &attachment.container_id;
-    if !(1..=ID_DIGITS).contains(&id.len()) || !id.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+    if !(1..=CONTAINER_ID_LEN).contains(&id.len())
+        || !id.bytes().all(|byte| byte.is_ascii_hexdigit())
+    {
         let message =
-            format!("invalid container ID: expected up to {ID_DIGITS} hexadecimal digits");
+            format!("invalid container ID: expected up to {CONTAINER_ID_LEN} hexadecimal digits");
         return Err(ApiError::Invalid(message));
     }
     for name in std::iter::once(&attachment.name).chain(&attachment.aliases) {
-        name::validate_hostname(name).map_err(|error| ApiError::Invalid(error.to_string()))?;
+        name::validate_container_hostname(name)
+            .map_err(|error| ApiError::Invalid(error.to_string()))?;
     }
     let is_new = |alias: &String| {
         !node.container_attachments.iter().any(|existing| existing.aliases.contains(alias))
     };
-    let dotted = attachment.aliases.iter().find(|alias| alias.contains('.') && is_new(alias));
-    match dotted.filter(|_| node.role() == NodeRole::Worker) {
+    let new_dotted_alias =
+        attachment.aliases.iter().find(|alias| alias.contains('.') && is_new(alias));
+    match new_dotted_alias.filter(|_| node.role() == NodeRole::Worker) {
         Some(alias) => Err(ApiError::Denied(format!(
             "alias {alias} is not allowed on a worker, because it would shadow an external domain \
              name: use an alias without dots, a service, or a container on a manager"
@@ -167,26 +171,28 @@ fn check_names(node: &Node, attachment: &ContainerAttachment) -> Result<(), ApiE
 }
 
 /// Validates an attachment and resolves its network ID. `accepted` contains the attachments admitted so far.
-fn admit(
+fn validate_attachment(
     view: &View,
     node: &Node,
     attachment: &ContainerAttachment,
     accepted: &[ContainerAttachment],
 ) -> Result<ContainerAttachment, ApiError> {
-    let is_in = |other: &ContainerAttachment, network_id: &str| {
+    let is_same_attachment = |other: &ContainerAttachment, network_id: &str| {
         other.container_id == attachment.container_id && other.network_id == network_id
     };
     check_names(node, attachment)?;
     // Existing attachments remain valid regardless of later changes to the network.
-    let exists =
-        node.container_attachments.iter().any(|existing| is_in(existing, &attachment.network_id));
-    if exists && !accepted.iter().any(|other| is_in(other, &attachment.network_id)) {
+    let exists = node
+        .container_attachments
+        .iter()
+        .any(|existing| is_same_attachment(existing, &attachment.network_id));
+    if exists && !accepted.iter().any(|other| is_same_attachment(other, &attachment.network_id)) {
         return Ok(attachment.clone());
     }
     require_support(view, std::iter::once(&feature_gate::CONTAINER_ATTACHMENTS))?;
     let network = view.resolve::<Network>(&attachment.network_id)?;
     let name = network.name();
-    if accepted.iter().any(|other| is_in(other, &network.id)) {
+    if accepted.iter().any(|other| is_same_attachment(other, &network.id)) {
         let message =
             format!("container {} is already attached to network {name}", attachment.name);
         return Err(ApiError::AlreadyExists(message));

@@ -1,6 +1,6 @@
 //! The audit service: lists events for admins, and accepts the events that nodes report.
 
-use swarm_api::audit::UNKNOWN;
+use swarm_api::audit::OUTCOME_UNKNOWN;
 use swarm_api::time::{from_nanos, to_nanos};
 use swarm_api::*;
 use swarm_ca::Caller;
@@ -55,7 +55,7 @@ impl audit_server::Audit for AuditService {
                 .for_each(|event| self.recorder.record(fill_defaults(node, event)));
             self.recorder.record_dropped(report.dropped);
         } else {
-            let events = attribute(node, report, self.clock.now_nanos());
+            let events = attribute_to_worker(node, report, self.clock.now_nanos());
             if !self.recorder.accept_report(&node.id, events) {
                 return Err(Status::resource_exhausted("the audit queue is full: retry later"));
             }
@@ -76,11 +76,15 @@ fn fill_defaults(node: &Node, mut event: AuditEvent) -> AuditEvent {
 }
 
 /// Returns a worker's events, attributed to that worker regardless of their content.
-fn attribute(worker: &Node, report: ReportAuditEventsRequest, now: i64) -> Vec<AuditEvent> {
+fn attribute_to_worker(
+    worker: &Node,
+    report: ReportAuditEventsRequest,
+    now: i64,
+) -> Vec<AuditEvent> {
     // Record an event instead of incrementing the log's counter, which does not identify the node.
     let overflow = (report.dropped > 0).then(|| AuditEvent {
         action: "drop_audit_events".into(),
-        outcome: UNKNOWN.into(),
+        outcome: OUTCOME_UNKNOWN.into(),
         count: u32::try_from(report.dropped).unwrap_or(u32::MAX),
         ..AuditEvent::default()
     });

@@ -11,7 +11,7 @@ use super::stack_quota;
 /// Maximum number of services listed in one audit event.
 const MAX_LISTED_SERVICES: usize = 20;
 
-macro_rules! subjects {
+macro_rules! audited_resources {
     ($view:ident; $($request:ident($binding:ident) => $object:expr;)*) => {
         /// Returns the resource kind and name, or `None` if the request is not audited.
         pub fn describe(request: &dyn Any, $view: &View) -> Option<String> {
@@ -26,7 +26,7 @@ macro_rules! subjects {
     };
 }
 
-subjects! { view;
+audited_resources! { view;
     UpdateClusterRequest(_request) => "cluster".into();
     GetUnlockKeyRequest(_request) => "unlock key".into();
     GetRecoveryKeyRequest(_request) => "recovery key".into();
@@ -35,8 +35,8 @@ subjects! { view;
     RemoveApiClientRequest(request) => format!("client {}", request.client);
     GetRegistryRequest(_request) => "registry".into();
     SetRegistryRequest(_request) => "registry".into();
-    SetStackQuotaRequest(request) => stack_quota::subject(&request.stack);
-    RemoveStackQuotaRequest(request) => stack_quota::subject(&request.stack);
+    SetStackQuotaRequest(request) => stack_quota::display_name(&request.stack);
+    RemoveStackQuotaRequest(request) => stack_quota::display_name(&request.stack);
     UpdateNodeRequest(request) => describe_node(view, &request.node_id);
     RemoveNodeRequest(request) => describe_node(view, &request.node);
     CreateServiceRequest(request) =>
@@ -99,7 +99,7 @@ mod tests {
 
     #[test]
     fn every_audited_rpc_has_resource() {
-        let calls = swarm_api::rpc::all();
+        let calls = swarm_api::rpc::methods();
         let control = calls.iter().filter(|rpc| rpc.service == "Control");
         for rpc in control {
             let call = rpc.path.rsplit('/').next().unwrap();

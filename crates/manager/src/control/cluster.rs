@@ -17,7 +17,7 @@ pub mod keys;
 pub mod root_ca;
 
 /// Name of the singleton cluster object.
-pub const NAME: &str = "default";
+pub const CLUSTER_NAME: &str = "default";
 
 /// Allowed node certificate validity. Shorter values cause excessive renewals. The maximum is half the root CA's
 /// lifetime, because a certificate must not outlive its root CA.
@@ -25,7 +25,7 @@ const CERT_EXPIRY_RANGE: std::ops::RangeInclusive<Duration> =
     Duration::from_secs(3600)..=Duration::from_secs(10 * 365 * 24 * 3600);
 
 /// Maximum target manager count. Every write waits for a quorum, so more managers only add latency.
-const MAX_MANAGERS: u64 = 31;
+const MAX_TARGET_MANAGERS: u64 = 31;
 
 /// Minimum delay before a manager is replaced. Allows enough time for a host to reboot.
 const MIN_REPLACE_AFTER: Duration = Duration::from_secs(10);
@@ -51,7 +51,7 @@ pub async fn update(
         validate_spec(spec)?;
     }
     let cluster = context
-        .update_object(NAME, |tx| {
+        .update_object(CLUSTER_NAME, |tx| {
             let mut cluster = stored_cluster(tx.view())?.clone();
             let id = cluster.id.clone();
             if let Some(spec) = &request.spec {
@@ -72,7 +72,7 @@ pub async fn update(
             if request.rotate_tunnel_secret {
                 tunnel_secret::rotate(&mut cluster, context.clock.now(), rand::random());
             }
-            context.expect_version(tx.view(), &mut cluster, request.version);
+            context.set_expected_version(tx.view(), &mut cluster, request.version);
             tx.update(cluster)?;
             Ok(id)
         })
@@ -82,8 +82,8 @@ pub async fn update(
 
 fn validate_spec(spec: &ClusterSpec) -> Result<(), ApiError> {
     let name = spec.annotations.as_ref().map_or("", |a| &a.name);
-    if name != NAME {
-        let message = format!("the swarm's name must be \"{NAME}\", not \"{name}\"");
+    if name != CLUSTER_NAME {
+        let message = format!("the swarm's name must be \"{CLUSTER_NAME}\", not \"{name}\"");
         return Err(ApiError::Invalid(message));
     }
     let expiry = spec.node_cert_expiry.as_ref().map(to_std);
@@ -108,10 +108,10 @@ fn validate_spec(spec: &ClusterSpec) -> Result<(), ApiError> {
         }
     }
     keys::check_auto_snapshots(spec)?;
-    if spec.target_manager_count > MAX_MANAGERS {
+    if spec.target_manager_count > MAX_TARGET_MANAGERS {
         let count = spec.target_manager_count;
         let message =
-            format!("spare managers: {count} is out of range, expected 0 to {MAX_MANAGERS}");
+            format!("spare managers: {count} is out of range, expected 0 to {MAX_TARGET_MANAGERS}");
         return Err(ApiError::Invalid(message));
     }
     let replace_after = spec.manager_replace_after.as_ref().map(to_std);

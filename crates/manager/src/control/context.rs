@@ -27,7 +27,7 @@ pub(crate) struct ControlContext {
     pub(super) managers: Managers,
     pub(super) clock: Clock,
     /// Idempotency key consisting of the RPC name and request ID. Empty if the client sent no ID.
-    request_key: String,
+    idempotency_key: String,
     /// Set if this manager is a follower serving the read from its local replica.
     replica_read: Option<ReplicaRead>,
     /// The calling API client, if any.
@@ -36,19 +36,23 @@ pub(crate) struct ControlContext {
 
 impl ControlContext {
     pub(crate) fn new(store: Store, managers: Managers, clock: Clock) -> Self {
-        let (request_key, replica_read, client) = (String::new(), None, None);
-        Self { store, managers, clock, request_key, replica_read, client }
+        let (idempotency_key, replica_read, client) = (String::new(), None, None);
+        Self { store, managers, clock, idempotency_key, replica_read, client }
     }
 
     /// Creates the context for one request to the RPC `call`, using the client's request ID.
-    pub(super) fn for_request<T>(&self, call: &str, request: &Request<T>) -> Result<Self, Status> {
+    pub(super) fn for_request<T>(
+        &self,
+        rpc_name: &str,
+        request: &Request<T>,
+    ) -> Result<Self, Status> {
         let replica_read = request.extensions().get::<ReplicaRead>().cloned();
         let client = calling_client(&self.store.view(), request)?;
         let id = request.metadata().get(request_id::HEADER);
         let id = id.map(|id| id.to_str().ok().filter(|id| request_id::is_valid(id)));
-        let request_key = match id {
+        let idempotency_key = match id {
             None => String::new(),
-            Some(Some(id)) => format!("{call}/{id}"),
+            Some(Some(id)) => format!("{rpc_name}/{id}"),
             Some(None) => {
                 let message =
                     format!("{}: expected 1 to 64 alphanumeric characters", request_id::HEADER);
@@ -57,18 +61,18 @@ impl ControlContext {
         };
         let (store, managers, clock) =
             (self.store.clone(), self.managers.clone(), self.clock.clone());
-        Ok(Self { store, managers, clock, request_key, replica_read, client })
+        Ok(Self { store, managers, clock, idempotency_key, replica_read, client })
     }
 
     /// Returns a context backed by an isolated copy of `view`. The same validation applies, but writes do not affect the
     /// cluster.
-    pub(super) fn simulated(&self, view: &View) -> Self {
+    pub(super) fn for_simulation(&self, view: &View) -> Self {
         let store = Store::from_view(view);
         Self {
             store,
             managers: Managers::Standalone,
             clock: self.clock.clone(),
-            request_key: String::new(),
+            idempotency_key: String::new(),
             replica_read: None,
             client: self.client.clone(),
         }
@@ -111,7 +115,7 @@ impl ControlContext {
 
     /// Like [`Self::write`], but runs at most once per request ID. Returns `None` if an earlier attempt already
     /// committed. Each RPC may call this only once.
-    pub(super) async fn write_once<R: Send>(
+    pub(super) async fn write_idempotent<R: Send>(
         &self,
         mut callback: impl FnMut(&mut Transaction) -> Result<R, ApiError> + Send,
     ) -> Result<Option<R>, ApiError> {
@@ -119,9 +123,10 @@ impl ControlContext {
             let output = callback(tx)?;
             self.check_writes(tx).map(|()| output)
         };
-        let commit = self.store.transact_once(self.clock.now_nanos(), &self.request_key, checked);
+        let commit =
+            self.store.transact_idempotent(self.clock.now_nanos(), &self.idempotency_key, checked);
         match commit.await {
-            Err(ApiError::Store(StoreError::Duplicate { .. })) => Ok(None),
+            Err(ApiError::Store(StoreError::DuplicateRequest { .. })) => Ok(None),
             result => result.map(Some),
         }
     }
@@ -133,18 +138,18 @@ impl ControlContext {
         reference: &str,
         callback: impl FnMut(&mut Transaction) -> Result<String, ApiError> + Send,
     ) -> Result<T, ApiError> {
-        match self.write_once(callback).await? {
+        match self.write_idempotent(callback).await? {
             Some(id) => self.read_back(&id),
             None => Ok(self.store.view().resolve::<T>(reference)?.clone()),
         }
     }
 
     /// Returns the ID for the `index`-th object created by this request. The ID is stable across retries.
-    pub(super) fn new_id(&self, index: usize) -> String {
-        if self.request_key.is_empty() {
+    pub(super) fn nth_new_id(&self, index: usize) -> String {
+        if self.idempotency_key.is_empty() {
             return id::random_id();
         }
-        object_id::from_request(format!("{}/{index}", self.request_key).as_bytes())
+        object_id::from_request(format!("{}/{index}", self.idempotency_key).as_bytes())
     }
 
     /// Reads back a newly written object, including its version.

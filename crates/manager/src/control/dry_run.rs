@@ -21,7 +21,7 @@ mod no_tasks;
 use apply::{Affected, ApplyResult, apply, require_change};
 
 /// Limits concurrent simulations, because each occupies one of the leader's CPUs.
-static SIMULATIONS: Semaphore = Semaphore::const_new(2);
+static SIMULATION_PERMITS: Semaphore = Semaphore::const_new(2);
 
 /// Reports, for each node, whether it can run the task and which filters failed.
 pub async fn explain(
@@ -36,15 +36,15 @@ pub async fn explain(
         Some(task) => vec![task.clone()],
         None => current_tasks(&view, &service.id).into_values().cloned().collect(),
     };
-    let fit = |fit: swarm_scheduler::NodeFit| NodeFit {
-        hostname: hostname(&view, &fit.node_id),
-        has_volumes: fit.has_volumes,
-        node_id: fit.node_id,
-        failed_filters: fit.failed_filters,
-        rank: fit.rank as u64,
-        service_tasks: fit.service_tasks as u64,
-        total_tasks: fit.total_tasks as u64,
-        recent_failures: fit.recent_failures as u64,
+    let to_proto = |to_proto: swarm_scheduler::NodeFit| NodeFit {
+        hostname: hostname(&view, &to_proto.node_id),
+        has_volumes: to_proto.has_volumes,
+        node_id: to_proto.node_id,
+        failed_filters: to_proto.failed_filters,
+        rank: to_proto.rank as u64,
+        service_tasks: to_proto.service_tasks as u64,
+        total_tasks: to_proto.total_tasks as u64,
+        recent_failures: to_proto.recent_failures as u64,
     };
     let last_failure = last_failure(&view, &service.id, &tasks);
     let no_tasks_reason =
@@ -52,7 +52,7 @@ pub async fn explain(
     Ok(ExplainPlacementResponse {
         service: Some(redact::service(service.clone())),
         tasks,
-        nodes: fits.into_iter().map(fit).collect(),
+        nodes: fits.into_iter().map(to_proto).collect(),
         no_tasks_reason,
         last_failure,
     })
@@ -77,7 +77,7 @@ pub async fn simulate(
     request: SimulateChangeRequest,
 ) -> Result<SimulateChangeResponse, ApiError> {
     let before = context.view().await?;
-    let simulated = context.simulated(&before);
+    let simulated = context.for_simulation(&before);
     let applied = apply(&simulated, require_change(request.change)?).await?;
     let ApplyResult { affected, unchanged_services } = applied;
     if request.validate_only {
@@ -89,7 +89,8 @@ pub async fn simulate(
         return Ok(quorum_loss_response(&before, id));
     }
     // Acquiring fails only if the semaphore is closed, which never happens.
-    let permit = SIMULATIONS.acquire().await.map_err(|e| ApiError::Internal(e.to_string()))?;
+    let permit =
+        SIMULATION_PERMITS.acquire().await.map_err(|e| ApiError::Internal(e.to_string()))?;
     let (store, now) = (simulated.store.clone(), context.clock.now_nanos());
     // Simulating a large cluster takes seconds and would block the runtime.
     let cancel = CancellationToken::new();
@@ -103,9 +104,9 @@ pub async fn simulate(
         converged.await.map_err(|e| ApiError::Internal(format!("simulation failed: {e}")))?;
     let converged = converged.map_err(|e| ApiError::Internal(e.to_string()))?;
     let after = simulated.store.view();
-    let mut response = compare(&before, &after, &affected);
+    let mut response = compare_slots(&before, &after, &affected);
     if let Affected::Services(ids) = &affected {
-        response.slots.extend(ids.iter().filter_map(|id| idle_slot(&before, &after, id, now)));
+        response.slots.extend(ids.iter().filter_map(|id| no_tasks_slot(&before, &after, id, now)));
     }
     response.incomplete = !converged;
     response.unchanged_services = unchanged_services;
@@ -132,7 +133,7 @@ fn quorum_loss_response(view: &View, node_id: &str) -> SimulateChangeResponse {
 }
 
 /// Compares the tasks in each affected slot before and after the change.
-fn compare(before: &View, after: &View, affected: &Affected) -> SimulateChangeResponse {
+fn compare_slots(before: &View, after: &View, affected: &Affected) -> SimulateChangeResponse {
     let mut response = SimulateChangeResponse::default();
     let services: Vec<String> = match affected {
         Affected::Services(ids) => ids.clone(),
@@ -165,7 +166,7 @@ fn compare(before: &View, after: &View, affected: &Affected) -> SimulateChangeRe
 }
 
 /// Explains why a service has no tasks before and after the change.
-fn idle_slot(before: &View, after: &View, service_id: &str, now: i64) -> Option<SimulatedSlot> {
+fn no_tasks_slot(before: &View, after: &View, service_id: &str, now: i64) -> Option<SimulatedSlot> {
     let service = after.get::<Service>(service_id)?;
     let is_idle =
         live_tasks(before, service_id).is_empty() && live_tasks(after, service_id).is_empty();
@@ -218,8 +219,8 @@ fn live_tasks<'v>(view: &'v View, service_id: &str) -> BTreeMap<String, &'v Task
 /// Like [`live_tasks`], but falls back to the slot's last task that exited without being shut down.
 fn current_tasks<'v>(view: &'v View, service_id: &str) -> BTreeMap<String, &'v Task> {
     let is_current = |t: &&Task| {
-        let failed = t.is_terminal() && t.state() != TaskState::Shutdown;
-        is_live(t) || (failed && t.desired_state() < TaskState::Remove)
+        let has_exited = t.is_terminal() && t.state() != TaskState::Shutdown;
+        is_live(t) || (has_exited && t.desired_state() < TaskState::Remove)
     };
     let mut tasks: Vec<&Task> = view.tasks_by_service(service_id).filter(is_current).collect();
     // If two tasks share a slot name, the later one in this order wins.

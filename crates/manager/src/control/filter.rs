@@ -62,9 +62,9 @@ impl<'a> Filter<'a> {
         names: &[&str],
         labels: Option<&BTreeMap<String, String>>,
     ) -> bool {
-        self.ids.allows(id)
+        self.ids.matches_or_empty(id)
             && (self.names.is_empty() || names.iter().any(|name| self.names.contains(name)))
-            && names.iter().any(|name| self.name_prefixes.allows(name))
+            && names.iter().any(|name| self.name_prefixes.matches_or_empty(name))
             && self.labels.iter().all(|(key, value)| has_label(labels, key, value))
     }
 }
@@ -83,7 +83,7 @@ impl<'a> Prefixes<'a> {
     }
 
     /// Returns whether there are no prefixes, or `value` starts with one.
-    fn allows(&self, value: &str) -> bool {
+    fn matches_or_empty(&self, value: &str) -> bool {
         let before = &self.0[..self.0.partition_point(|prefix| *prefix <= value)];
         self.0.is_empty() || before.last().is_some_and(|prefix| value.starts_with(prefix))
     }
@@ -119,7 +119,7 @@ mod tests {
             input in "[ab]{0,4}",
         ) {
             let expected = prefixes.iter().any(|prefix| input.starts_with(prefix));
-            proptest::prop_assert_eq!(Prefixes::new(&prefixes).allows(&input), expected);
+            proptest::prop_assert_eq!(Prefixes::new(&prefixes).matches_or_empty(&input), expected);
         }
     }
 

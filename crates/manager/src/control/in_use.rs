@@ -6,7 +6,7 @@ use swarm_raft_store::View;
 
 /// Returns the names of the `current` services, plus updating services that could roll back to a spec for which
 /// `uses_object` is true.
-pub fn services<'a>(
+pub fn service_names<'a>(
     current: impl Iterator<Item = &'a Service>,
     view: &'a View,
     uses_object: impl Fn(&ServiceSpec) -> bool,

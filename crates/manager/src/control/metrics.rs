@@ -10,25 +10,25 @@ use swarm_api::{
 use swarm_raft_store::{ReplicaMetrics, View};
 
 use super::operator::quota;
-use super::service::counts;
+use super::service::task_counts;
 
 /// Maximum number of services with individual metrics, selected by name. Bounds label cardinality.
 const MAX_SERVICES: usize = 2_000;
 
 /// Counts grouped by key.
-pub type Count<K> = BTreeMap<K, u64>;
+pub type Counts<K> = BTreeMap<K, u64>;
 
 /// Point-in-time cluster metrics.
 #[derive(Debug, Default)]
 pub struct Metrics {
-    pub nodes: Count<(NodeState, NodeAvailability, NodeRole)>,
+    pub nodes: Counts<(NodeState, NodeAvailability, NodeRole)>,
     /// Task counts by current state.
-    pub tasks: Count<TaskState>,
+    pub tasks: Counts<TaskState>,
     /// Service counts by update state.
-    pub updates: Count<UpdateState>,
+    pub updates: Counts<UpdateState>,
     pub services: Vec<ServiceMetrics>,
     /// Stored objects by kind.
-    pub objects: Count<&'static str>,
+    pub objects: Counts<&'static str>,
     /// Limits and usage of the stack quotas.
     pub quotas: Vec<StackQuotaStatus>,
     pub raft: RaftMetrics,
@@ -59,31 +59,31 @@ impl Metrics {
     /// Collects metrics from `view`. `usage` is keyed by service ID.
     pub fn collect(view: &View, usage: &BTreeMap<String, UsageSample>, raft: RaftMetrics) -> Self {
         let mut services: Vec<&Service> = view.all::<Service>().collect();
-        let updates = count(services.iter().map(|service| service.update_state()));
+        let updates = count_by_key(services.iter().map(|service| service.update_state()));
         services.sort_by_key(|service| service.spec_name());
         services.truncate(MAX_SERVICES);
         let service = |service: &Service| ServiceMetrics {
             name: service.spec_name().to_owned(),
             is_job: service.is_job(),
-            counts: counts(view, service),
+            counts: task_counts(view, service),
             usage: usage.get(&service.id).copied(),
         };
-        let kind = |node: &Node| {
+        let node_key = |node: &Node| {
             let availability = node.spec.as_ref().map(|spec| spec.availability());
             (node.state(), availability.unwrap_or_default(), node.role())
         };
         Self {
-            nodes: count(view.all::<Node>().map(kind)),
-            tasks: count(view.all::<Task>().map(Task::state)),
+            nodes: count_by_key(view.all::<Node>().map(node_key)),
+            tasks: count_by_key(view.all::<Task>().map(Task::state)),
             updates,
             services: services.into_iter().map(service).collect(),
             objects: BTreeMap::from([
-                objects::<Node>(view),
-                objects::<Service>(view),
-                objects::<Task>(view),
-                objects::<Network>(view),
-                objects::<Secret>(view),
-                objects::<Config>(view),
+                object_count::<Node>(view),
+                object_count::<Service>(view),
+                object_count::<Task>(view),
+                object_count::<Network>(view),
+                object_count::<Secret>(view),
+                object_count::<Config>(view),
             ]),
             quotas: quota::statuses(view),
             raft,
@@ -91,12 +91,12 @@ impl Metrics {
     }
 }
 
-fn objects<T: Stored>(view: &View) -> (&'static str, u64) {
+fn object_count<T: Stored>(view: &View) -> (&'static str, u64) {
     (T::NOUN, view.count::<T>() as u64)
 }
 
-fn count<K: Ord>(keys: impl Iterator<Item = K>) -> Count<K> {
-    let mut counts = Count::new();
+fn count_by_key<K: Ord>(keys: impl Iterator<Item = K>) -> Counts<K> {
+    let mut counts = Counts::new();
     for key in keys {
         *counts.entry(key).or_default() += 1;
     }
@@ -112,8 +112,8 @@ mod tests {
     #[test]
     fn counts_objects_and_sorts_services_by_name() {
         let mut world = World::new(&["a", "b"]);
-        world.service("web", 3, |_| {});
-        world.service("api", 1, |_| {});
+        world.create_service("web", 3, |_| {});
+        world.create_service("api", 1, |_| {});
         world.run_passes();
         let id = world.store.view().by_name::<Service>("web").unwrap().id.clone();
         let usage = BTreeMap::from([(id, UsageSample { nano_cpus: 7, ..Default::default() })]);
@@ -121,7 +121,7 @@ mod tests {
         assert_eq!(metrics.nodes.values().sum::<u64>(), 2);
         assert_eq!(metrics.tasks.values().sum::<u64>(), 4);
         assert_eq!(metrics.objects["service"], 2);
-        assert_eq!(metrics.updates, Count::from([(UpdateState::UpdateNone, 2)]));
+        assert_eq!(metrics.updates, Counts::from([(UpdateState::UpdateNone, 2)]));
         let [api, web] = &metrics.services[..] else { panic!("{:?}", metrics.services) };
         assert_eq!((api.name.as_str(), api.counts.desired, api.usage), ("api", 1, None));
         assert_eq!((web.counts.desired, web.usage.unwrap().nano_cpus), (3, 7));

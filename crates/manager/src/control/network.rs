@@ -30,10 +30,10 @@ pub async fn create(
     let spec =
         request.spec.ok_or_else(|| ApiError::Invalid("network spec must be provided".into()))?;
     let spec = validate_spec(spec)?;
-    let id = context.new_id(0);
+    let id = context.nth_new_id(0);
     let network = Network { id: id.clone(), spec: Some(spec), ..Network::default() };
     context
-        .write_once(|tx| {
+        .write_idempotent(|tx| {
             check_conflicts(tx.view(), &network)?;
             Ok(tx.create(network.clone())?)
         })
@@ -58,12 +58,12 @@ pub async fn update(
             let mut network = tx.view().resolve::<Network>(&request.network_id)?.clone();
             let id = network.id.clone();
             let spec = network.spec.clone().unwrap_or_default();
-            let immutable = |spec: &NetworkSpec| {
+            let immutable_fields = |spec: &NetworkSpec| {
                 let annotations = spec.annotations.clone().unwrap_or_default();
                 let annotations = Annotations { labels: Default::default(), ..annotations };
                 NetworkSpec { annotations: Some(annotations), ipam: vec![], ..spec.clone() }
             };
-            if immutable(&spec) != immutable(&new_spec) {
+            if immutable_fields(&spec) != immutable_fields(&new_spec) {
                 let name = network.name();
                 return Err(ApiError::Invalid(format!(
                     "network {name}: only label updates and subnet expansion are allowed"
@@ -72,8 +72,8 @@ pub async fn update(
             ipam::check_not_shrinking(&network, &new_spec)?;
             network.spec = Some(new_spec.clone());
             ipam::check_ingress_overlap(tx.view(), &network)?;
-            ipam::check_shared_overlap(tx.view(), &network)?;
-            context.expect_version(tx.view(), &mut network, request.version);
+            ipam::check_attached_overlap(tx.view(), &network)?;
+            context.set_expected_version(tx.view(), &mut network, request.version);
             tx.update(network)?;
             Ok(id)
         })
@@ -96,7 +96,7 @@ pub async fn usage(
     for network in &request.networks {
         network_ids.insert(view.resolve::<Network>(network)?.id.clone());
     }
-    let mut usage = reconcile::usage(&view, service.map(|s| (s, request.replicas)));
+    let mut usage = reconcile::address_usage(&view, service.map(|s| (s, request.replicas)));
     usage.networks.retain(|n| network_ids.is_empty() || network_ids.contains(&n.network_id));
     Ok(usage)
 }
@@ -126,12 +126,12 @@ pub async fn remove(
     request: RemoveNetworkRequest,
 ) -> Result<RemoveNetworkResponse, ApiError> {
     let reference = request.network;
-    if name::is_node_network(&reference) {
+    if name::is_predefined_network(&reference) {
         let message = format!("{reference} is a pre-defined network and cannot be removed");
         return Err(ApiError::Conflict(message));
     }
     context
-        .write_once(|tx| {
+        .write_idempotent(|tx| {
             let network = tx.view().resolve::<Network>(&reference)?.clone();
             check_not_in_use(tx.view(), &network)?;
             // Delete an ingress network immediately so that it can be replaced; only one may exist. Older managers do
@@ -159,12 +159,13 @@ fn check_not_in_use(view: &View, network: &Network) -> Result<(), ApiError> {
         };
     }
     let uses_network = |spec: &ServiceSpec| spec.networks().iter().any(|n| n.target == network.id);
-    let users = in_use::services(view.services_using_network(&network.id), view, uses_network);
-    if !users.is_empty() {
+    let service_names =
+        in_use::service_names(view.services_using_network(&network.id), view, uses_network);
+    if !service_names.is_empty() {
         return Err(ApiError::Conflict(format!(
             "network {} is in use by the following service(s): {}",
             network.name(),
-            users.join(", ")
+            service_names.join(", ")
         )));
     }
     if let Some((node, attachment)) = in_use::attached_containers(view, &network.id).next() {
@@ -187,7 +188,7 @@ fn check_not_in_use(view: &View, network: &Network) -> Result<(), ApiError> {
 fn validate_spec(mut spec: NetworkSpec) -> Result<NetworkSpec, ApiError> {
     let name = spec.annotations.as_ref().map_or("", |a| &a.name).to_owned();
     name::validate_network(&name).map_err(|e| ApiError::Invalid(e.to_string()))?;
-    if name::is_node_network(&name) {
+    if name::is_predefined_network(&name) {
         let message = format!("operation is not permitted on predefined {name} network");
         return Err(ApiError::Invalid(message));
     }
@@ -210,14 +211,14 @@ fn validate_spec(mut spec: NetworkSpec) -> Result<NetworkSpec, ApiError> {
         return Err(ApiError::Invalid("ingress network cannot be attachable".into()));
     }
     match driver {
-        Driver::Overlay => check_options(&name, &spec)?,
+        Driver::Overlay => check_overlay_options(&name, &spec)?,
         Driver::Bridge | Driver::Macvlan => local::check(&name, &spec, driver)?,
     }
     ipam::check(&name, &spec)?;
     Ok(spec)
 }
 
-fn check_options(name: &str, spec: &NetworkSpec) -> Result<(), ApiError> {
+fn check_overlay_options(name: &str, spec: &NetworkSpec) -> Result<(), ApiError> {
     for (key, value) in &spec.driver_opts {
         match (key.as_str(), value.as_str()) {
             // As in Docker, an option without a value means true.

@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use prost::Message;
 use swarm_api::object::Stored;
-use swarm_api::time::{or_default, timestamp, to_nanos};
+use swarm_api::time::{timestamp, to_nanos, to_std_or};
 use swarm_api::*;
 use swarm_raft_store::{MemberState, Transaction, View};
 
 use super::context::ControlContext;
 use super::filter;
-use crate::budget::Budget;
+use crate::budget::CommitBudget;
 use crate::error::ApiError;
-use crate::identity::ca::CERT_EXPIRY;
+use crate::identity::ca::DEFAULT_CERT_VALIDITY;
 use crate::identity::hostname;
 use crate::raft::membership::desired_workers;
 use crate::raft::quorum::{check_removal, describe_removal};
@@ -34,7 +34,7 @@ pub async fn list(
         filter.matches(*node, &names) && (roles.is_empty() || roles.contains(&node.role))
     };
     let nodes = view.all::<Node>().filter(is_match).cloned();
-    let nodes = nodes.map(|node| with_status(node, &statuses)).collect();
+    let nodes = nodes.map(|node| with_manager_status(node, &statuses)).collect();
     Ok(ListNodesResponse { nodes })
 }
 
@@ -44,13 +44,13 @@ pub async fn get(
 ) -> Result<GetNodeResponse, ApiError> {
     let view = context.view().await?;
     let node = view.resolve::<Node>(&request.node)?.clone();
-    Ok(GetNodeResponse { node: Some(with_status(node, &context.manager_statuses())) })
+    Ok(GetNodeResponse { node: Some(with_manager_status(node, &context.manager_statuses())) })
 }
 
 type Statuses = std::collections::BTreeMap<String, ManagerStatus>;
 
 /// Adds the current manager status, which is not persisted.
-fn with_status(mut node: Node, statuses: &Statuses) -> Node {
+fn with_manager_status(mut node: Node, statuses: &Statuses) -> Node {
     if let Some(status) = statuses.get(&node.id) {
         node.manager_status = Some(status.clone());
     }
@@ -80,12 +80,12 @@ pub async fn update(
             }
             check_label_prefixes(&node, &spec)?;
             node.spec = Some(spec.clone());
-            context.expect_version(tx.view(), &mut node, request.version);
+            context.set_expected_version(tx.view(), &mut node, request.version);
             tx.update(node)?;
             Ok(id)
         })
         .await?;
-    let node = with_status(node, &context.manager_statuses());
+    let node = with_manager_status(node, &context.manager_statuses());
     Ok(UpdateNodeResponse { node: Some(node) })
 }
 
@@ -137,7 +137,7 @@ pub async fn remove(
     context.view().await?;
     let members = context.managers.members();
     context
-        .write_once(|tx| {
+        .write_idempotent(|tx| {
             let node = resolve_for_removal(tx.view(), &request.node)?.clone();
             check_removable(&node, &members, request.force)?;
             revoke_certificate(tx, &node, now)?;
@@ -170,7 +170,9 @@ fn check_removable(node: &Node, members: &[MemberState], force: bool) -> Result<
     {
         // Removing a non-voter does not affect quorum.
         let effect = match member {
-            Some(member) if member.voter => format!(" ({})", describe_removal(members, &node.id)),
+            Some(member) if member.is_voter => {
+                format!(" ({})", describe_removal(members, &node.id))
+            }
             _ => String::new(),
         };
         let id = &node.id;
@@ -204,7 +206,7 @@ fn revoke_certificate(
 ) -> Result<(), ApiError> {
     let Some(mut cluster) = tx.view().cluster().cloned() else { return Ok(()) };
     let expiry = cluster.spec.as_ref().and_then(|s| s.node_cert_expiry.as_ref());
-    let until = timestamp(now + or_default(expiry, CERT_EXPIRY) + REVOCATION_MARGIN);
+    let until = timestamp(now + to_std_or(expiry, DEFAULT_CERT_VALIDITY) + REVOCATION_MARGIN);
     let now = to_nanos(&timestamp(now));
     let is_active = |r: &RemovedNode| r.revoked_until.as_ref().is_none_or(|t| to_nanos(t) > now);
     cluster.removed_nodes.retain(is_active);
@@ -220,9 +222,9 @@ fn orphan_tasks(
     now: std::time::SystemTime,
 ) -> Result<(), ApiError> {
     let tasks: Vec<Task> = tx.view().tasks_by_node(node_id).cloned().collect();
-    let mut budget = Budget::new();
+    let mut budget = CommitBudget::new();
     for mut task in tasks.into_iter().filter(|t| !t.is_terminal()) {
-        if !budget.take(task.encoded_len()) {
+        if !budget.try_reserve(task.encoded_len()) {
             return Ok(());
         }
         let status = task.status.get_or_insert_default();

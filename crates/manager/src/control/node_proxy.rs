@@ -30,7 +30,7 @@ const READ_BARRIER_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_LISTED_TASKS: usize = 10;
 /// Minimum container ID prefix length for cluster-wide lookups, equal to the short ID length. Shorter prefixes could
 /// match another container or a name.
-const MIN_ID_LEN: usize = 12;
+const MIN_ID_PREFIX_LEN: usize = 12;
 
 /// Memory charged to the caller for each connection to a node, in bytes: TLS, HTTP/2 and relay buffers.
 const CONNECTION_BYTES: usize = 120 << 10;
@@ -61,9 +61,9 @@ impl engine_proxy_server::EngineProxy for EngineProxyService {
         let _ = timeout(READ_BARRIER_TIMEOUT, self.managers.read_barrier()).await;
         let node = self.store.view().resolve::<Node>(&first.node).cloned();
         let node = node.map_err(ApiError::from)?;
-        let host = node.hostname().to_owned();
+        let hostname = node.hostname().to_owned();
         if !node.is_ready() {
-            return Err(ApiError::Conflict(format!("node {host} is down")).into());
+            return Err(ApiError::Conflict(format!("node {hostname} is down")).into());
         }
         tracing::debug!(node = node.id, ?caller, "proxying connection to node engine");
         if client.is_some() && !node.supports(&API_CLIENTS) {
@@ -91,12 +91,16 @@ impl engine_proxy_server::EngineProxy for EngineProxyService {
         }
         let response =
             NodeEngineClient::new(channel).connect_engine(outbound).await.map_err(|status| {
-                map_node_error(status, |reason| format!("node {host} is not responding: {reason}"))
+                map_node_error(status, |reason| {
+                    format!("node {hostname} is not responding: {reason}")
+                })
             })?;
         let chunks = response.into_inner().map(move |chunks| {
             let _reservation = &reservation;
             chunks.map_err(|status| {
-                map_node_error(status, |reason| format!("lost connection to node {host}: {reason}"))
+                map_node_error(status, |reason| {
+                    format!("lost connection to node {hostname}: {reason}")
+                })
             })
         });
         Ok(Response::new(Box::pin(chunks)))
@@ -145,7 +149,7 @@ pub(crate) fn resolve_task<'v>(view: &'v View, reference: &str) -> Result<&'v Ta
     }
     match find::service_or_task(view, reference) {
         Ok((_, Some(task))) => Ok(task),
-        Ok((service, None)) => only_task(view, service),
+        Ok((service, None)) => single_task(view, service),
         Err(ApiError::NotFound(message)) => {
             by_container_id(view, reference)?.ok_or(ApiError::NotFound(message))
         }
@@ -168,7 +172,7 @@ fn locate_container(view: &View, task: &Task) -> Result<TaskContainer, ApiError>
 
 /// Finds a task by container ID prefix. Fails if the prefix is ambiguous.
 fn by_container_id<'v>(view: &'v View, id: &str) -> Result<Option<&'v Task>, ApiError> {
-    if id.len() < MIN_ID_LEN {
+    if id.len() < MIN_ID_PREFIX_LEN {
         return Ok(None);
     }
     let has_id = |task: &&Task| {
@@ -188,7 +192,7 @@ fn by_container_id<'v>(view: &'v View, id: &str) -> Result<Option<&'v Task>, Api
 
 /// Returns the service's only running task, or its latest task if none is running. Fails if several are running or the
 /// service has no tasks.
-fn only_task<'v>(view: &'v View, service: &Service) -> Result<&'v Task, ApiError> {
+fn single_task<'v>(view: &'v View, service: &Service) -> Result<&'v Task, ApiError> {
     let tasks = || view.tasks_by_service(&service.id);
     let mut running: Vec<&Task> =
         tasks().filter(|task| task.should_run() && task.state() == TaskState::Running).collect();

@@ -25,8 +25,9 @@ use volume::ProtectedVolumes;
 /// Rejects a transaction that `client` is not allowed to commit. `client` is `None` for the local root user.
 pub fn check(client: Option<&ApiClient>, tx: &Transaction) -> Result<(), ApiError> {
     if let Some(client) = restricted_client(client) {
-        let (stacks, volumes) = (OnceCell::new(), OnceCell::new());
-        Operator { client, view: tx.view(), stacks, volumes }.check_writes(tx)?;
+        let (stacks, protected_volumes) = (OnceCell::new(), OnceCell::new());
+        OperatorAuthorizer { client, view: tx.view(), stacks, protected_volumes }
+            .check_writes(tx)?;
         quota::check(tx)?;
     }
     // These checks also protect admins from names that an operator claimed earlier.
@@ -71,16 +72,16 @@ fn admin_only(client: &ApiClient, reason: &str) -> ApiError {
 }
 
 /// Authorization context: an operator and the cluster state after its transaction.
-struct Operator<'a> {
+struct OperatorAuthorizer<'a> {
     client: &'a ApiClient,
     view: &'a View,
     /// Computed lazily because it scans every object.
     stacks: OnceCell<Stacks<'a>>,
     /// Computed lazily because it scans every service.
-    volumes: OnceCell<ProtectedVolumes<'a>>,
+    protected_volumes: OnceCell<ProtectedVolumes<'a>>,
 }
 
-impl<'a> Operator<'a> {
+impl<'a> OperatorAuthorizer<'a> {
     fn stacks(&self) -> &Stacks<'a> {
         self.stacks.get_or_init(|| Stacks::from_view(self.view))
     }
@@ -120,14 +121,15 @@ impl<'a> Operator<'a> {
         &self,
         before: Option<&T>,
         after: Option<&T>,
-        grant: fn(&T) -> Option<String>,
+        restricted_setting: fn(&T) -> Option<String>,
     ) -> Result<(), ApiError> {
         self.check_ownership(before, after)?;
-        before.into_iter().chain(after).try_for_each(|object| match grant(object) {
+        before.into_iter().chain(after).try_for_each(|object| match restricted_setting(object) {
             None => Ok(()),
-            Some(grant) => {
-                Err(admin_only(self.client, &format!("{} {} has {grant}", T::NOUN, object.name())))
-            }
+            Some(setting) => Err(admin_only(
+                self.client,
+                &format!("{} {} has {setting}", T::NOUN, object.name()),
+            )),
         })
     }
 

@@ -1,7 +1,7 @@
 //! Rebalances tasks across nodes on request.
 
 use swarm_api::{RebalanceRequest, RebalanceResponse, TaskMove};
-use swarm_scheduler::Limits;
+use swarm_scheduler::RebalanceLimits;
 
 use crate::control::context::ControlContext;
 use crate::error::ApiError;
@@ -23,18 +23,20 @@ pub async fn rebalance(
         )));
     }
     let (view, now) = (context.view().await?, context.clock.now_nanos());
-    let limits =
-        Limits { moves: usize::try_from(max_moves).unwrap_or(usize::MAX), slack: MIN_IMBALANCE };
+    let limits = RebalanceLimits {
+        max_moves: usize::try_from(max_moves).unwrap_or(usize::MAX),
+        min_task_difference: MIN_IMBALANCE,
+    };
     // Comparing all services on all nodes would block the runtime.
     let moves = tokio::task::spawn_blocking(move || plan_relocations(&view, now, limits)).await;
     let moves = moves.map_err(|e| ApiError::Internal(format!("failed to plan task moves: {e}")))?;
     if !request.dry_run && !moves.is_empty() {
-        context.write_once(|tx| Ok(relocate(tx, &moves)?)).await?;
+        context.write_idempotent(|tx| Ok(relocate(tx, &moves)?)).await?;
     }
     Ok(RebalanceResponse { moves: moves.into_iter().map(to_task_move).collect() })
 }
 
 fn to_task_move(relocation: Relocation) -> TaskMove {
-    let Relocation { task, from, to, reason } = relocation;
-    TaskMove { name: task.slot_name(), from, to, reason }
+    let Relocation { task, from_hostname, to_hostname, reason } = relocation;
+    TaskMove { name: task.slot_name(), from: from_hostname, to: to_hostname, reason }
 }

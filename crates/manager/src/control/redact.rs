@@ -63,24 +63,24 @@ pub fn cluster(mut cluster: Cluster, client: Option<&ApiClient>) -> Cluster {
 }
 
 /// Redacts an object of any kind for `client`.
-pub fn any(object: &Object, client: Option<&ApiClient>) -> Object {
-    if let Some(inner) = Secret::from_object(object) {
-        return secret(inner.clone()).into_object();
+pub fn object(object: &Object, client: Option<&ApiClient>) -> Object {
+    if let Some(typed) = Secret::from_object(object) {
+        return secret(typed.clone()).into_object();
     }
-    if let Some(inner) = Service::from_object(object) {
-        let mut service = service(inner.clone());
+    if let Some(typed) = Service::from_object(object) {
+        let mut service = service(typed.clone());
         if is_restricted(client) {
             redact_service(&mut service);
         }
         return service.into_object();
     }
-    if let Some(inner) = Task::from_object(object).filter(|_| is_restricted(client)) {
-        let mut task = inner.clone();
+    if let Some(typed) = Task::from_object(object).filter(|_| is_restricted(client)) {
+        let mut task = typed.clone();
         redact_task(&mut task);
         return task.into_object();
     }
-    if let Some(inner) = Cluster::from_object(object) {
-        return cluster(inner.clone(), client).into_object();
+    if let Some(typed) = Cluster::from_object(object) {
+        return cluster(typed.clone(), client).into_object();
     }
     object.clone()
 }

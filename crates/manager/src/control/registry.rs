@@ -26,7 +26,7 @@ pub async fn set(
     request: SetRegistryRequest,
 ) -> Result<SetRegistryResponse, ApiError> {
     request.registry.as_ref().map_or(Ok(()), validate)?;
-    let commit = context.write_once(|tx| {
+    let commit = context.write_idempotent(|tx| {
         require_support(tx.view(), std::iter::once(&feature_gate::REGISTRY))?;
         let mut cluster = stored_cluster(tx.view())?.clone();
         if let (Some(existing), Some(_)) = (&cluster.registry, &request.registry) {

@@ -16,13 +16,13 @@ pub trait SecretOrConfig: Updatable {
     const MAX_DATA_BYTES: usize;
 
     /// Returns the spec's annotations and data.
-    fn parts(&self) -> Option<(&Annotations, &[u8])>;
+    fn annotations_and_data(&self) -> Option<(&Annotations, &[u8])>;
     /// Returns the driver that expands the data for each task, or an empty string if the data is not a template.
     fn template_driver(&self) -> &str;
     /// Returns a copy with the labels of `desired`. If other fields differ, returns their names as the error.
-    fn relabeled(&self, desired: &Self) -> Result<Self, Vec<&'static str>>;
+    fn with_labels_from(&self, desired: &Self) -> Result<Self, Vec<&'static str>>;
     /// Returns the names of the services that use the object.
-    fn users(view: &View, id: &str) -> Vec<String>;
+    fn services_using(view: &View, id: &str) -> Vec<String>;
 }
 
 macro_rules! secret_or_config {
@@ -30,14 +30,14 @@ macro_rules! secret_or_config {
         impl SecretOrConfig for $type {
             const MAX_DATA_BYTES: usize = $limit;
 
-            fn parts(&self) -> Option<(&Annotations, &[u8])> {
+            fn annotations_and_data(&self) -> Option<(&Annotations, &[u8])> {
                 let spec = self.spec.as_ref()?;
                 Some((spec.annotations.as_ref()?, &spec.data))
             }
             fn template_driver(&self) -> &str {
                 self.spec.as_ref().map_or("", |spec| &spec.template_driver)
             }
-            fn relabeled(&self, desired: &Self) -> Result<Self, Vec<&'static str>> {
+            fn with_labels_from(&self, desired: &Self) -> Result<Self, Vec<&'static str>> {
                 let (mut new, mut desired) =
                     (self.clone(), desired.spec.clone().unwrap_or_default());
                 let spec = new.spec.get_or_insert_default();
@@ -76,19 +76,19 @@ macro_rules! secret_or_config {
     };
 }
 
-secret_or_config!(Secret, limits::SECRET_BYTES, services_using_secret, secrets, secret_id);
-secret_or_config!(Config, limits::CONFIG_BYTES, services_using_config, configs, config_id);
+secret_or_config!(Secret, limits::SECRET_SIZE_LIMIT, services_using_secret, secrets, secret_id);
+secret_or_config!(Config, limits::CONFIG_SIZE_LIMIT, services_using_config, configs, config_id);
 
 /// Validates and stores the object that `build` creates for a new ID.
 pub async fn create<T: SecretOrConfig>(
     context: &ControlContext,
     build: impl FnOnce(String) -> T,
 ) -> Result<T, ApiError> {
-    let id = context.new_id(0);
+    let id = context.nth_new_id(0);
     let new = build(id.clone());
     validate(&new)?;
     context
-        .write_once(|tx| {
+        .write_idempotent(|tx| {
             if !new.template_driver().is_empty() {
                 require_support(tx.view(), std::iter::once(&TEMPLATE_DRIVER))?;
             }
@@ -100,8 +100,9 @@ pub async fn create<T: SecretOrConfig>(
 
 fn validate<T: SecretOrConfig>(new: &T) -> Result<(), ApiError> {
     let missing = || ApiError::Invalid(format!("{} name must be provided", T::NOUN));
-    let (annotations, data) = new.parts().ok_or_else(missing)?;
-    name::validate_file(&annotations.name).map_err(|e| ApiError::Invalid(e.to_string()))?;
+    let (annotations, data) = new.annotations_and_data().ok_or_else(missing)?;
+    name::validate_secret_or_config(&annotations.name)
+        .map_err(|e| ApiError::Invalid(e.to_string()))?;
     if data.is_empty() || data.len() >= T::MAX_DATA_BYTES {
         return Err(ApiError::Invalid(format!(
             "{noun} data must be larger than 0 and less than {limit} bytes: {noun} {name} has \
@@ -139,7 +140,7 @@ pub async fn update<T: SecretOrConfig>(
             let stored = tx.view().resolve::<T>(id)?;
             // Comparing the data would let an unauthorized caller guess its content.
             operator::check_readable(context.client.as_ref(), stored)?;
-            let mut new = stored.relabeled(&desired).map_err(|differences| {
+            let mut new = stored.with_labels_from(&desired).map_err(|differences| {
                 ApiError::Invalid(format!(
                     "{} {}: only updates to labels are allowed; cannot change {}",
                     T::NOUN,
@@ -147,7 +148,7 @@ pub async fn update<T: SecretOrConfig>(
                     differences.join(" and ")
                 ))
             })?;
-            context.expect_version(tx.view(), &mut new, version);
+            context.set_expected_version(tx.view(), &mut new, version);
             let id = new.id().to_owned();
             tx.update(new)?;
             Ok(id)
@@ -160,15 +161,15 @@ pub async fn remove<T: SecretOrConfig>(
     context: &ControlContext,
     reference: &str,
 ) -> Result<(), ApiError> {
-    let removed = context.write_once(|tx| {
+    let removed = context.write_idempotent(|tx| {
         let stored = tx.view().resolve::<T>(reference)?;
         let (id, name) = (stored.id().to_owned(), stored.name().to_owned());
-        let users = T::users(tx.view(), &id);
-        if !users.is_empty() {
+        let service_names = T::services_using(tx.view(), &id);
+        if !service_names.is_empty() {
             return Err(ApiError::Conflict(format!(
                 "{} '{name}' is in use by the following service(s): {}",
                 T::NOUN,
-                users.join(", ")
+                service_names.join(", ")
             )));
         }
         Ok(tx.remove::<T>(&id)?)

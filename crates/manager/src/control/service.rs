@@ -10,7 +10,7 @@ use swarm_raft_store::{Transaction, View};
 
 use super::context::{ControlContext, stored_cluster};
 use super::operator::dns_scope;
-use super::operator::update::require_private_userns;
+use super::operator::update::enforce_private_userns;
 use super::{filter, redact};
 use crate::error::ApiError;
 use crate::reconcile;
@@ -43,19 +43,19 @@ pub async fn batch_update(
     let now = context.clock.now_nanos();
     let new_services = creations.into_iter().enumerate();
     let new_services =
-        new_services.map(|(index, request)| new_service(context.new_id(index), request));
+        new_services.map(|(index, request)| new_service(context.nth_new_id(index), request));
     let new_services: Vec<Service> = new_services.collect::<Result<_, ApiError>>()?;
-    let updates: Vec<Update> =
-        updates.into_iter().map(Update::from_request).collect::<Result<_, _>>()?;
+    let updates: Vec<ServiceUpdate> =
+        updates.into_iter().map(ServiceUpdate::from_request).collect::<Result<_, _>>()?;
     let references = updates.iter().map(|u| u.request.service_id.clone());
     let references: Vec<String> =
         new_services.iter().map(|service| service.id.clone()).chain(references).collect();
-    let commit = context.write_once(|tx| {
+    let commit = context.write_idempotent(|tx| {
         let before = tx.view().clone();
         for request in &removals {
             remove_one(tx, &request.service)?;
         }
-        let (mut ids, mut batch) = (Vec::new(), batch::Batch::new(context.client.as_ref()));
+        let (mut ids, mut batch) = (Vec::new(), batch::BatchLimiter::new(context.client.as_ref()));
         for service in &new_services {
             create_one(context, tx, service.clone(), now)?;
             batch.add(tx.view(), &service.id)?;
@@ -93,7 +93,7 @@ fn new_service(id: String, request: CreateServiceRequest) -> Result<Service, Api
 
 /// Converts a requested spec to its stored form: resolves names to IDs and applies the settings required by the client's
 /// role. `stored` is the service being updated.
-fn admit(
+fn prepare_spec(
     context: &ControlContext,
     view: &View,
     stored: Option<&Service>,
@@ -101,7 +101,7 @@ fn admit(
 ) -> Result<ServiceSpec, ApiError> {
     let mut spec = resolve::service(view, spec)?;
     let before = stored.and_then(|service| service.spec.as_ref());
-    require_private_userns(context.client.as_ref(), before, &mut spec)?;
+    enforce_private_userns(context.client.as_ref(), before, &mut spec)?;
     Ok(spec)
 }
 
@@ -111,9 +111,10 @@ fn create_one(
     mut service: Service,
     now: i64,
 ) -> Result<(), ApiError> {
-    service.spec = Some(admit(context, tx.view(), None, service.spec.take().unwrap_or_default())?);
-    dns_scope::refresh(context.client.as_ref(), None, &mut service);
-    image_access::record(context, tx.view(), &mut service, false)?;
+    service.spec =
+        Some(prepare_spec(context, tx.view(), None, service.spec.take().unwrap_or_default())?);
+    dns_scope::update_scope(context.client.as_ref(), None, &mut service);
+    image_access::update_records(context, tx.view(), &mut service, false)?;
     if service.is_job() && service.schedule().is_none() {
         job::start_run(&mut service, now, "");
     }
@@ -139,7 +140,7 @@ pub async fn list(
         (false, false) => redact::service(Service::clone(service)),
     };
     let services: Vec<&Service> = view.all::<Service>().filter(is_match).collect();
-    let counts = services.iter().map(|s| (s.id.clone(), counts(&view, s))).collect();
+    let counts = services.iter().map(|s| (s.id.clone(), task_counts(&view, s))).collect();
     Ok(ListServicesResponse { services: services.iter().map(to_response).collect(), counts })
 }
 
@@ -170,7 +171,7 @@ pub async fn get(
 ) -> Result<GetServiceResponse, ApiError> {
     let view = context.view().await?;
     let service = view.resolve::<Service>(&request.service)?;
-    let counts = Some(counts(&view, service));
+    let counts = Some(task_counts(&view, service));
     Ok(GetServiceResponse { service: Some(redact::service(service.clone())), counts })
 }
 
@@ -185,14 +186,14 @@ pub async fn update(
 }
 
 /// A validated update of one service.
-struct Update {
+struct ServiceUpdate {
     request: UpdateServiceRequest,
     /// The new spec; `None` for a rollback.
     spec: Option<ServiceSpec>,
 }
 
-impl Update {
-    fn from_request(mut request: UpdateServiceRequest) -> Result<Update, ApiError> {
+impl ServiceUpdate {
+    fn from_request(mut request: UpdateServiceRequest) -> Result<ServiceUpdate, ApiError> {
         let is_rollback = request.rollback || request.rollback_to > 0;
         let spec = if is_rollback {
             None
@@ -200,7 +201,7 @@ impl Update {
             Some(validate::service(require_spec(request.spec.take())?)?)
         };
         validate::registry_auth(request.registry_auth.as_ref())?;
-        Ok(Update { request, spec })
+        Ok(ServiceUpdate { request, spec })
     }
 
     /// Returns whether the service already matches the update. Rewriting the spec of a paused update resumes it, so that
@@ -208,7 +209,7 @@ impl Update {
     fn is_noop(&self, context: &ControlContext, view: &View) -> Result<bool, ApiError> {
         let Some(spec) = &self.spec else { return Ok(false) };
         let stored = view.resolve::<Service>(&self.request.service_id)?;
-        let is_same = stored.spec == Some(admit(context, view, Some(stored), spec.clone())?);
+        let is_same = stored.spec == Some(prepare_spec(context, view, Some(stored), spec.clone())?);
         Ok(is_same && !stored.is_update_paused())
     }
 
@@ -222,7 +223,8 @@ impl Update {
         let stored = tx.view().resolve::<Service>(&self.request.service_id)?.clone();
         let id = stored.id.clone();
         let auth = &self.request.registry_auth;
-        let spec = self.spec.clone().map(|spec| admit(context, tx.view(), Some(&stored), spec));
+        let spec =
+            self.spec.clone().map(|spec| prepare_spec(context, tx.view(), Some(&stored), spec));
         let mut changed = match spec.transpose()? {
             // New credentials with an unchanged spec do not replace tasks or create a revision.
             Some(spec) if auth.is_some() && stored.spec.as_ref() == Some(&spec) => {
@@ -233,26 +235,26 @@ impl Update {
             Some(spec) => apply_spec(stored, spec, now)?,
             None => roll_back(context, tx, stored, self.request.rollback_to, now)?,
         };
-        image_access::record(context, tx.view(), &mut changed, self.spec.is_none())?;
+        image_access::update_records(context, tx.view(), &mut changed, self.spec.is_none())?;
         changed.registry_auth = auth.clone().or(changed.registry_auth);
-        dns_scope::refresh(context.client.as_ref(), tx.view().get(&id), &mut changed);
+        dns_scope::update_scope(context.client.as_ref(), tx.view().get(&id), &mut changed);
         check_feature_level(tx.view(), &changed)?;
         check_host_access(tx.view(), &changed)?;
-        context.expect_version(tx.view(), &mut changed, self.request.version);
+        context.set_expected_version(tx.view(), &mut changed, self.request.version);
         tx.update(changed)?;
         Ok(id)
     }
 }
 
 /// Returns the IDs of services that already match their updates.
-pub fn unchanged(
+pub fn unchanged_ids(
     context: &ControlContext,
     view: &View,
     updates: &[UpdateServiceRequest],
 ) -> Result<Vec<String>, ApiError> {
     let mut unchanged = Vec::new();
     for request in updates {
-        if Update::from_request(request.clone())?.is_noop(context, view)? {
+        if ServiceUpdate::from_request(request.clone())?.is_noop(context, view)? {
             unchanged.push(request.service_id.clone());
         }
     }
@@ -290,7 +292,7 @@ pub async fn remove(
     context: &ControlContext,
     request: RemoveServiceRequest,
 ) -> Result<RemoveServiceResponse, ApiError> {
-    context.write_once(|tx| remove_one(tx, &request.service)).await?;
+    context.write_idempotent(|tx| remove_one(tx, &request.service)).await?;
     Ok(RemoveServiceResponse {})
 }
 
@@ -320,23 +322,23 @@ fn apply_spec(mut service: Service, spec: ServiceSpec, now: i64) -> Result<Servi
     }
     let before = service.spec.clone().unwrap_or_default();
     service.previous_spec_version = service.spec_version;
-    if template(&spec) != template(&before) {
+    if task_defining_fields(&spec) != task_defining_fields(&before) {
         service.spec_version = service.version();
     }
-    revision::replace(&mut service, spec.clone(), from_nanos(now));
+    revision::replace_spec(&mut service, spec.clone(), from_nanos(now));
     service.update_status = None;
     if service.is_job() {
-        rerun(&mut service, &before, &spec, now);
+        rerun_job(&mut service, &before, &spec, now);
     }
     Ok(service)
 }
 
 /// Reruns an updated job. A scheduled job waits for its next run unless the update is forced.
-fn rerun(service: &mut Service, before: &ServiceSpec, after: &ServiceSpec, time: i64) {
-    let forced = |spec: &ServiceSpec| spec.task.as_ref().map_or(0, |t| t.force_update);
-    let scheduled = after.schedule.is_some() || before.schedule.is_some();
-    if !scheduled || forced(before) != forced(after) {
-        job::start_run(service, time, "");
+fn rerun_job(service: &mut Service, before: &ServiceSpec, after: &ServiceSpec, now: i64) {
+    let force_update = |spec: &ServiceSpec| spec.task.as_ref().map_or(0, |t| t.force_update);
+    let is_cron_job = after.schedule.is_some() || before.schedule.is_some();
+    if !is_cron_job || force_update(before) != force_update(after) {
+        job::start_run(service, now, "");
     }
     if after.schedule != before.schedule {
         service.job_status.get_or_insert_default().next_run_at = None;
@@ -349,22 +351,22 @@ fn roll_back(
     context: &ControlContext,
     tx: &Transaction,
     mut service: Service,
-    number: u64,
+    revision_number: u64,
     now: i64,
 ) -> Result<Service, ApiError> {
     let conflict =
         |reason: String| ApiError::Conflict(format!("service {} {reason}", service.name()));
-    let target = match number {
+    let target = match revision_number {
         0 => service.previous_spec.clone().ok_or_else(|| "does not have a previous spec".into()),
-        _ => revision::restore_spec(&service, number),
+        _ => revision::restore_spec(&service, revision_number),
     };
     // Secrets or networks referenced by the target spec may have been removed.
-    let target = admit(context, tx.view(), Some(&service), target.map_err(conflict)?)?;
+    let target = prepare_spec(context, tx.view(), Some(&service), target.map_err(conflict)?)?;
     service.previous_spec_version = service.spec_version;
     service.spec_version = service.version();
     // Dependencies were met when this spec ran before.
     service.dependencies_met_version = Some(service.spec_version);
-    revision::replace(&mut service, target, from_nanos(now));
+    revision::replace_spec(&mut service, target, from_nanos(now));
     if service.is_job() {
         if service.schedule().is_none() {
             job::start_run(&mut service, now, "");
@@ -372,7 +374,8 @@ fn roll_back(
         service.job_status.get_or_insert_default().next_run_at = None;
         return Ok(service);
     }
-    let to = if number > 0 { format!(" to version {number}") } else { String::new() };
+    let to =
+        if revision_number > 0 { format!(" to version {revision_number}") } else { String::new() };
     service.update_status = Some(UpdateStatus {
         state: UpdateState::RollbackStarted.into(),
         started_at: Some(from_nanos(now)),
@@ -384,13 +387,13 @@ fn roll_back(
 }
 
 /// Returns the parts of a spec that require replacing tasks when changed.
-fn template(spec: &ServiceSpec) -> Option<(&TaskSpec, Option<&EndpointSpec>)> {
+fn task_defining_fields(spec: &ServiceSpec) -> Option<(&TaskSpec, Option<&EndpointSpec>)> {
     Some((spec.task.as_ref()?, spec.endpoint.as_ref()))
 }
 
 /// Counts a service's tasks. A task is running if its desired and actual states are running and its node is not down.
 /// Only tasks of a job's latest run count as completed.
-pub(super) fn counts(view: &View, service: &Service) -> ServiceCounts {
+pub(super) fn task_counts(view: &View, service: &Service) -> ServiceCounts {
     let iteration = service.latest_run().map_or(0, |run| run.iteration);
     let mut counts = ServiceCounts::default();
     for task in view.tasks_by_service(&service.id) {

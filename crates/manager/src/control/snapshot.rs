@@ -47,7 +47,7 @@ impl snapshots_server::Snapshots for SnapshotService {
         let metadata = self.replica.archive_meta(&view, self.clock.now_nanos());
         let (sender, chunks) = mpsc::channel(BUFFERED_CHUNKS);
         // Encoding a large store would block the runtime.
-        tokio::task::spawn_blocking(move || send(&sender, &view, &metadata, key.bytes()));
+        tokio::task::spawn_blocking(move || send_snapshot(&sender, &view, &metadata, key.bytes()));
         Ok(Response::new(Box::pin(ReceiverStream::new(chunks))))
     }
 }
@@ -55,7 +55,7 @@ impl snapshots_server::Snapshots for SnapshotService {
 type Sender = mpsc::Sender<Result<SnapshotChunk, Status>>;
 
 /// Encodes and sends the snapshot. Stops early if the client disconnects.
-fn send(sender: &Sender, view: &View, metadata: &ArchiveMeta, key: &[u8; 32]) {
+fn send_snapshot(sender: &Sender, view: &View, metadata: &ArchiveMeta, key: &[u8; 32]) {
     let mut size_bytes = 0;
     let result = write_archive(view, metadata, key, |chunk| {
         size_bytes += chunk.len() as u64;
@@ -68,9 +68,9 @@ fn send(sender: &Sender, view: &View, metadata: &ArchiveMeta, key: &[u8; 32]) {
         saved_at: Some(time::from_nanos(metadata.saved_at_ns)),
         size_bytes,
     };
-    let last = match result {
+    let final_chunk = match result {
         Ok(()) => Ok(SnapshotChunk { data: Vec::new(), info: Some(info) }),
         Err(error) => Err(Status::internal(format!("failed to save snapshot: {error}"))),
     };
-    let _ = sender.blocking_send(last);
+    let _ = sender.blocking_send(final_chunk);
 }

@@ -25,7 +25,7 @@ pub async fn set(
         name::validate_service(&stack)
             .map_err(|error| ApiError::Invalid(format!("stack: {error}")))?;
     }
-    let commit = context.write_once(|tx| {
+    let commit = context.write_idempotent(|tx| {
         let mut cluster = stored_cluster(tx.view())?.clone();
         let entry = cluster.stack_quotas.entry(stack.clone()).or_default();
         *entry = quota.unwrap_or_default().or(entry);
@@ -42,10 +42,10 @@ pub async fn remove(
     context: &ControlContext,
     request: RemoveStackQuotaRequest,
 ) -> Result<RemoveStackQuotaResponse, ApiError> {
-    let commit = context.write_once(|tx| {
+    let commit = context.write_idempotent(|tx| {
         let mut cluster = stored_cluster(tx.view())?.clone();
         if cluster.stack_quotas.remove(&request.stack).is_none() {
-            return Err(ApiError::NotFound(format!("no {} is set", subject(&request.stack))));
+            return Err(ApiError::NotFound(format!("no {} is set", display_name(&request.stack))));
         }
         Ok(tx.update(cluster)?)
     });
@@ -53,6 +53,6 @@ pub async fn remove(
 }
 
 /// Returns the quota's display name for errors and audit events.
-pub fn subject(stack: &str) -> String {
+pub fn display_name(stack: &str) -> String {
     if stack.is_empty() { "default quota".to_owned() } else { format!("quota {stack}") }
 }

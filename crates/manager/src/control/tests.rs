@@ -21,7 +21,7 @@ mod requests;
 mod services;
 
 /// Returns a context for a swarm with a cluster object and an ingress network.
-async fn context() -> ControlContext {
+async fn test_context() -> ControlContext {
     let store = Store::standalone();
     let named = |name: &str| Some(Annotations { name: name.into(), ..Annotations::default() });
     let cluster = Cluster {
@@ -81,7 +81,7 @@ async fn create_network(
 
 #[tokio::test]
 async fn responses_omit_secret_data_and_root_key() {
-    let context = context().await;
+    let context = test_context().await;
     let secret = create_secret(&context, "password").await;
     assert!(secret.spec.unwrap().data.is_empty());
     let request = GetSecretRequest { secret: "password".into() };
@@ -95,7 +95,7 @@ async fn responses_omit_secret_data_and_root_key() {
 
 #[tokio::test]
 async fn responses_omit_registry_credentials() {
-    let context = context().await;
+    let context = test_context().await;
     let registry_auth = RegistryAuth {
         registry: "docker.io".into(),
         password: "hidden".into(),
@@ -120,7 +120,7 @@ async fn responses_omit_registry_credentials() {
 
 #[tokio::test]
 async fn only_secret_labels_are_mutable() {
-    let context = context().await;
+    let context = test_context().await;
     let secret = create_secret(&context, "password").await;
     let update = |spec| UpdateSecretRequest {
         secret_id: secret.id.clone(),
@@ -146,7 +146,7 @@ async fn only_secret_labels_are_mutable() {
 
 #[tokio::test]
 async fn label_update_preserves_template_driver() {
-    let context = context().await;
+    let context = test_context().await;
     let template_driver = template::DRIVER.to_owned();
     let data = b"{{.Node.Hostname}}".to_vec();
     let spec = ConfigSpec { annotations: annotations("conf"), data, template_driver };
@@ -170,7 +170,7 @@ async fn label_update_preserves_template_driver() {
 
 #[tokio::test]
 async fn internal_writes_do_not_invalidate_client_version() {
-    let context = context().await;
+    let context = test_context().await;
     let network = create_network(&context, "net", "").await.unwrap();
     let allocated = context.write(|tx| {
         let network = tx.view().resolve::<Network>("net")?.clone();
@@ -190,7 +190,7 @@ async fn internal_writes_do_not_invalidate_client_version() {
 
 #[tokio::test]
 async fn rejects_snapshot_interval_out_of_range() {
-    let context = context().await;
+    let context = test_context().await;
     let update = async |snapshot_interval| {
         let annotations = annotations("default");
         let spec = ClusterSpec { annotations, snapshot_interval, ..ClusterSpec::default() };
@@ -204,7 +204,7 @@ async fn rejects_snapshot_interval_out_of_range() {
 
 #[tokio::test]
 async fn rejects_spare_manager_settings_out_of_range() {
-    let context = context().await;
+    let context = test_context().await;
     let update = async |target_manager_count, secs| {
         let manager_replace_after = Some(swarm_api::time::to_proto(Duration::from_secs(secs)));
         let annotations = annotations("default");
@@ -224,8 +224,8 @@ async fn rejects_spare_manager_settings_out_of_range() {
 
 #[tokio::test]
 async fn labels_count_toward_object_size_limit() {
-    let context = context().await;
-    let labels = [("large".to_owned(), "x".repeat(limits::OBJECT_BYTES))].into();
+    let context = test_context().await;
+    let labels = [("large".to_owned(), "x".repeat(limits::MAX_OBJECT_BYTES))].into();
     let annotations = Some(Annotations { name: "large".into(), labels });
     let data = b"x".to_vec();
     let secret =
@@ -244,13 +244,13 @@ async fn labels_count_toward_object_size_limit() {
 #[tokio::test]
 async fn truncates_errors_for_large_requests() {
     let request = GetServiceRequest { service: "x".repeat(1 << 20) };
-    let error = service::get(&context().await, request).await.unwrap_err();
-    assert!(Status::from(error).message().len() <= limits::ERROR_BYTES);
+    let error = service::get(&test_context().await, request).await.unwrap_err();
+    assert!(Status::from(error).message().len() <= limits::MAX_ERROR_BYTES);
 }
 
 #[tokio::test]
 async fn rejects_empty_or_oversized_secret_data() {
-    let context = context().await;
+    let context = test_context().await;
     for data in [Vec::new(), vec![0; 500 << 10]] {
         let spec = SecretSpec { annotations: annotations("s"), data, ..Default::default() };
         let request = CreateSecretRequest { spec: Some(spec) };
@@ -261,7 +261,7 @@ async fn rejects_empty_or_oversized_secret_data() {
 
 #[tokio::test]
 async fn networks_are_encrypted_unless_disabled() {
-    let context = context().await;
+    let context = test_context().await;
     for (value, encrypted) in [
         (None, Some(true)),
         (Some(""), Some(true)),
@@ -287,7 +287,7 @@ async fn networks_are_encrypted_unless_disabled() {
 
 #[tokio::test]
 async fn rotates_only_requested_join_token() {
-    let context = context().await;
+    let context = test_context().await;
     let root = swarm_ca::Root::generate("c1", SystemTime::now()).unwrap();
     let tokens = JoinTokens { worker: "old".into(), manager: "old".into() };
     let root_ca = RootCa {

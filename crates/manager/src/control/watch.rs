@@ -33,16 +33,19 @@ impl WatchService {
     }
 }
 
-type Messages = Pin<Box<dyn Stream<Item = Result<WatchMessage, Status>> + Send>>;
+type MessageStream = Pin<Box<dyn Stream<Item = Result<WatchMessage, Status>> + Send>>;
 
 #[tonic::async_trait]
 impl watch_server::Watch for WatchService {
-    type WatchStream = Messages;
+    type WatchStream = MessageStream;
 
-    async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Messages>, Status> {
-        let selectors = request.get_ref().selectors.len();
-        filter::check_count("selectors", selectors, MAX_SELECTORS)?;
-        let reservation = swarm_budget::reserve(selectors * SELECTOR_BYTES)?;
+    async fn watch(
+        &self,
+        request: Request<WatchRequest>,
+    ) -> Result<Response<MessageStream>, Status> {
+        let selector_count = request.get_ref().selectors.len();
+        filter::check_count("selectors", selector_count, MAX_SELECTORS)?;
+        let reservation = swarm_budget::reserve(selector_count * SELECTOR_BYTES)?;
         if request.extensions().get::<ReplicaRead>().is_none() {
             self.managers.read_barrier().await.map_err(ApiError::Store)?;
         }
@@ -77,8 +80,8 @@ fn watch(
     };
     let version = subscription.version();
     let initial = Some(WatchMessage { version, resync, events: Vec::new() });
-    let selectors = request.selectors.into_iter().map(selector).collect();
-    let subscription = subscription.select(selectors);
+    let selectors = request.selectors.into_iter().map(to_store_selector).collect();
+    let subscription = subscription.with_selectors(selectors);
     let include_previous = request.include_previous;
     let watcher = Watcher { subscription, include_previous, client, initial };
     futures::stream::unfold(watcher, |mut watcher| async move {
@@ -94,7 +97,8 @@ impl Watcher {
         }
         match self.subscription.next().await {
             Ok(commit) => {
-                let to_event = |change| event(change, self.include_previous, self.client.as_ref());
+                let to_event =
+                    |change| to_watch_event(change, self.include_previous, self.client.as_ref());
                 let events = commit.changes.iter().filter_map(to_event).collect();
                 WatchMessage { events, version: commit.version, resync: false }
             }
@@ -106,7 +110,7 @@ impl Watcher {
     }
 }
 
-fn selector(requested: WatchSelector) -> Selector {
+fn to_store_selector(requested: WatchSelector) -> Selector {
     let kind = Some(requested.kind());
     let WatchSelector { id, service_id, node_id, .. } = requested;
     Selector { kind, id, service_id, node_id, ..Selector::default() }
@@ -114,7 +118,7 @@ fn selector(requested: WatchSelector) -> Selector {
 
 /// Converts a change to an event. Returns `None` for audit batches hidden from the client, and for networks already
 /// reported as removed.
-fn event(
+fn to_watch_event(
     change: &Change,
     include_previous: bool,
     client: Option<&ApiClient>,
@@ -133,8 +137,8 @@ fn event(
     };
     let previous =
         change.old.as_ref().filter(|_| include_previous && change.action == Action::Updated);
-    let previous = previous.map(|object| redact::any(object, client));
-    let object = Some(redact::any(&change.object, client));
+    let previous = previous.map(|object| redact::object(object, client));
+    let object = Some(redact::object(&change.object, client));
     Some(WatchEvent { action: action.into(), object, previous })
 }
 

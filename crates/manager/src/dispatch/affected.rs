@@ -7,7 +7,7 @@ use swarm_api::{Cluster, Config, ContainerAttachment, Network, Node, Secret, Ser
 use swarm_raft_store::{Action, Change, View};
 
 use super::assignments::{Scope, is_self_contained};
-use super::endpoint::{ingress, is_ready, is_routable, is_starting, service_networks};
+use super::endpoint::{ingress_network, is_ready, is_routable, is_starting, service_networks};
 use super::peer_list;
 use crate::dispatch::lease;
 
@@ -15,15 +15,15 @@ use crate::dispatch::lease;
 #[derive(Debug, Default)]
 pub(super) struct Affected {
     /// Nodes with changes to their tasks or task dependencies.
-    local: BTreeSet<String>,
+    nodes_with_local_changes: BTreeSet<String>,
     /// Changed tasks that have no dependencies, keyed by node.
-    tasks: BTreeMap<String, BTreeSet<String>>,
+    tasks_by_node: BTreeMap<String, BTreeSet<String>>,
     /// Nodes that gained or lost a singleton task.
-    leased: BTreeSet<String>,
+    nodes_with_lease_changes: BTreeSet<String>,
     /// Nodes with changed network attachments.
-    all: BTreeSet<String>,
-    all_local: bool,
-    peers: BTreeSet<String>,
+    nodes_to_recompute: BTreeSet<String>,
+    all_nodes_have_local_changes: bool,
+    changed_peers: BTreeSet<String>,
     /// Changed services, each with its affected networks.
     services: BTreeMap<String, BTreeSet<String>>,
     /// Nodes with a changed session message.
@@ -43,42 +43,44 @@ impl Affected {
             // Revoke a removed service's credentials immediately; later task changes no longer reference them.
             let is_removed = change.action == Action::Removed && service.registry_auth.is_some();
             if is_removed || change.old().is_some_and(differs) {
-                self.local.extend(view.tasks_by_service(&service.id).map(|t| t.node_id.clone()));
+                self.nodes_with_local_changes
+                    .extend(view.tasks_by_service(&service.id).map(|t| t.node_id.clone()));
             }
         } else if let Some(node) = change.object::<Node>() {
             self.record_node(view, node, change.action, change.old());
         } else if let Some(cluster) = change.object::<Cluster>() {
             self.all_sessions = true;
             let secrets = |c: &Cluster| c.keys.as_ref().map(|c| c.tunnel_secrets.clone());
-            self.all_local |= change.old().and_then(secrets) != secrets(cluster);
+            self.all_nodes_have_local_changes |= change.old().and_then(secrets) != secrets(cluster);
         } else {
             // A network pending deletion is unchanged for the tasks still attached to it.
             let is_network = change.object::<Network>().is_some_and(|n| !n.pending_delete);
             let is_file =
                 change.object::<Secret>().is_some() || change.object::<Config>().is_some();
             // Newly created objects are not in use yet.
-            self.all_local |= (is_network || is_file) && change.action == Action::Updated;
+            self.all_nodes_have_local_changes |=
+                (is_network || is_file) && change.action == Action::Updated;
         }
     }
 
     fn record_task(&mut self, view: &View, task: &Task, action: Action, old: Option<&Task>) {
         let removed = action == Action::Removed;
-        let same = |old: &Task| {
+        let is_same_assignment = |old: &Task| {
             (old.desired_state, old.is_terminal(), &old.node_id, &old.networks)
                 == (task.desired_state, task.is_terminal(), &task.node_id, &task.networks)
                 && is_routable(view, old) == is_routable(view, task)
         };
-        if removed || !old.is_some_and(same) {
+        if removed || !old.is_some_and(is_same_assignment) {
             let nodes = old.into_iter().chain([task]).map(|t| t.node_id.clone());
             if old.into_iter().chain([task]).any(lease::is_singleton) {
-                self.leased.extend(nodes.clone());
+                self.nodes_with_lease_changes.extend(nodes.clone());
             }
             if old.into_iter().chain([task]).all(|task| is_self_contained(view, task)) {
                 for node in nodes {
-                    self.tasks.entry(node).or_default().insert(task.id.clone());
+                    self.tasks_by_node.entry(node).or_default().insert(task.id.clone());
                 }
             } else {
-                self.local.extend(nodes);
+                self.nodes_with_local_changes.extend(nodes);
             }
         }
         let state = |t: &Task| (is_ready(view, t), is_starting(view, t));
@@ -110,10 +112,10 @@ impl Affected {
         self.all_sessions |=
             node.manager_status.is_some() || old.is_some_and(|o| o.manager_status.is_some());
         if peer_list::differs(old, Some(node).filter(|_| action != Action::Removed)) {
-            self.peers.insert(node.id.clone());
+            self.changed_peers.insert(node.id.clone());
         }
         if old.is_none_or(|o| o.attachments != node.attachments) {
-            self.all.insert(node.id.clone());
+            self.nodes_to_recompute.insert(node.id.clone());
         }
         if action != Action::Updated || old.is_some_and(|o| o.is_down() != node.is_down()) {
             view.tasks_by_node(&node.id).for_each(|task| self.mark_task(task));
@@ -132,21 +134,26 @@ impl Affected {
 
     /// Returns the affected nodes, or `None` if any node may be affected.
     pub(super) fn nodes(&self) -> Option<BTreeSet<&String>> {
-        let affects_all = self.all_local || self.all_sessions;
-        if affects_all || !self.services.is_empty() || !self.peers.is_empty() {
+        let affects_all = self.all_nodes_have_local_changes || self.all_sessions;
+        if affects_all || !self.services.is_empty() || !self.changed_peers.is_empty() {
             return None;
         }
-        let sets = [&self.local, &self.leased, &self.all, &self.sessions];
-        Some(sets.into_iter().flatten().chain(self.tasks.keys()).collect())
+        let sets = [
+            &self.nodes_with_local_changes,
+            &self.nodes_with_lease_changes,
+            &self.nodes_to_recompute,
+            &self.sessions,
+        ];
+        Some(sets.into_iter().flatten().chain(self.tasks_by_node.keys()).collect())
     }
 
     /// Returns the scope of assignments to recompute for this node.
     pub(super) fn scope_for(&self, view: &View, node_id: &str) -> Scope {
-        if self.all.contains(node_id) {
+        if self.nodes_to_recompute.contains(node_id) {
             return Scope::all();
         }
         let attachments = view.get::<Node>(node_id).map_or(&[][..], |n| &n.attachments);
-        let ingress = ingress(view).map(|n| n.id.as_str());
+        let ingress = ingress_network(view).map(|n| n.id.as_str());
         let is_attached = |id: &String| {
             Some(id.as_str()) == ingress || attachments.iter().any(|a| a.network_id == *id)
         };
@@ -154,11 +161,12 @@ impl Affected {
             self.services.iter().filter(|(_, networks)| networks.iter().any(is_attached));
         Scope {
             all: false,
-            node_assignments: self.all_local || self.local.contains(node_id),
-            leased: self.leased.contains(node_id),
-            tasks: self.tasks.get(node_id).cloned().unwrap_or_default(),
+            node_assignments: self.all_nodes_have_local_changes
+                || self.nodes_with_local_changes.contains(node_id),
+            lease_changed: self.nodes_with_lease_changes.contains(node_id),
+            tasks: self.tasks_by_node.get(node_id).cloned().unwrap_or_default(),
             services: affected.map(|(id, _)| id.clone()).collect(),
-            peers: self.peers.iter().any(|id| id != node_id),
+            peers: self.changed_peers.iter().any(|id| id != node_id),
         }
     }
 

@@ -10,7 +10,7 @@ use swarm_api::assignment_change::Action;
 use swarm_api::assignments_message::Type;
 use swarm_api::{Assignment, AssignmentChange, AssignmentsMessage, assignment};
 
-use super::assignments::{Key, Scope, key_only};
+use super::assignments::{AssignmentKey, Scope, removal_assignment};
 use super::peer_list;
 use super::peer_list::PeerList;
 
@@ -21,16 +21,21 @@ const MAX_MESSAGE_BYTES: usize = 2 << 20;
 #[derive(Debug)]
 pub(super) struct AssignmentSet {
     node_id: String,
-    digests: BTreeMap<Key, u64>,
+    digests: BTreeMap<AssignmentKey, u64>,
     /// Number of the last peer list change sent.
-    peers: u64,
+    last_peer_change: u64,
     version: u64,
 }
 
 impl AssignmentSet {
     /// Creates the state for a new stream that continues from `version` of the session's previous stream.
     pub(super) fn new(version: u64, node_id: &str) -> AssignmentSet {
-        AssignmentSet { node_id: node_id.to_owned(), digests: BTreeMap::new(), peers: 0, version }
+        AssignmentSet {
+            node_id: node_id.to_owned(),
+            digests: BTreeMap::new(),
+            last_peer_change: 0,
+            version,
+        }
     }
 
     /// Returns the version of the last message.
@@ -39,9 +44,9 @@ impl AssignmentSet {
     }
 
     /// Builds the first message of a stream, containing the complete set.
-    pub(super) fn complete(
+    pub(super) fn complete_message(
         &mut self,
-        desired: BTreeMap<Key, Assignment>,
+        desired: BTreeMap<AssignmentKey, Assignment>,
         peers: &mut PeerList,
     ) -> AssignmentsMessage {
         self.digests = desired.iter().map(|(key, item)| (key.clone(), digest(item))).collect();
@@ -51,58 +56,64 @@ impl AssignmentSet {
             r#type: Type::Complete.into(),
             applies_to: 0,
             results_in: self.version,
-            changes: exclude_self.into_iter().chain(desired.into_values().map(update)).collect(),
+            changes: exclude_self
+                .into_iter()
+                .chain(desired.into_values().map(update_change))
+                .collect(),
             shared_changes,
         }
     }
 
     /// Returns the unsent peer changes, plus a change that removes the node from its own peer list if needed.
     fn peer_changes(&mut self, peers: &mut PeerList) -> (Bytes, Option<AssignmentChange>) {
-        let after = std::mem::replace(&mut self.peers, peers.last());
+        let after = std::mem::replace(&mut self.last_peer_change, peers.last_change());
         let exclude_self = peers.changed_since(&self.node_id, after);
-        (peers.since(after), exclude_self.then(|| peer_list::exclude(&self.node_id)))
+        (
+            peers.changes_since(after),
+            exclude_self.then(|| peer_list::remove_self_change(&self.node_id)),
+        )
     }
 
     /// Returns the messages that update the agent to `desired` within `scope`. Updates are in dependency order and
     /// removals in reverse order.
-    pub(super) fn incremental(
+    pub(super) fn incremental_messages(
         &mut self,
         scope: &Scope,
-        desired: BTreeMap<Key, Assignment>,
+        desired: BTreeMap<AssignmentKey, Assignment>,
         peers: &mut PeerList,
     ) -> Vec<AssignmentsMessage> {
         let (shared_changes, exclude_self) =
             if scope.all || scope.peers { self.peer_changes(peers) } else { Default::default() };
-        let is_stale = |key: &&Key| scope.covers(key) && !desired.contains_key(*key);
-        let removed: Vec<Key> = if scope.all || scope.node_assignments || !scope.services.is_empty()
-        {
-            self.digests.keys().rev().filter(is_stale).cloned().collect()
-        } else {
-            let tasks = scope.tasks.iter().map(|id| Key::Task(id.clone()));
-            tasks.filter(|key| is_stale(&key) && self.digests.contains_key(key)).collect()
-        };
+        let is_stale = |key: &&AssignmentKey| scope.covers(key) && !desired.contains_key(*key);
+        let removed: Vec<AssignmentKey> =
+            if scope.all || scope.node_assignments || !scope.services.is_empty() {
+                self.digests.keys().rev().filter(is_stale).cloned().collect()
+            } else {
+                let tasks = scope.tasks.iter().map(|id| AssignmentKey::Task(id.clone()));
+                tasks.filter(|key| is_stale(&key) && self.digests.contains_key(key)).collect()
+            };
         let mut changes: Vec<AssignmentChange> = exclude_self.into_iter().collect();
         for (key, item) in desired {
             let digest = digest(&item);
             if self.digests.insert(key, digest) != Some(digest) {
-                changes.push(update(item));
+                changes.push(update_change(item));
             }
         }
         for key in removed {
             self.digests.remove(&key);
-            let assignment = Some(key_only(&key));
+            let assignment = Some(removal_assignment(&key));
             changes.push(AssignmentChange { action: Action::Remove.into(), assignment });
         }
-        self.messages(shared_changes, changes)
+        self.split_into_messages(shared_changes, changes)
     }
 
     /// Returns whether the set of networks in `desired` differs from the set that was sent.
-    pub(super) fn networks_differ(&self, desired: &BTreeMap<Key, Assignment>) -> bool {
-        let is_network = |key: &&Key| matches!(key, Key::Network(_));
+    pub(super) fn networks_differ(&self, desired: &BTreeMap<AssignmentKey, Assignment>) -> bool {
+        let is_network = |key: &&AssignmentKey| matches!(key, AssignmentKey::Network(_));
         !self.digests.keys().filter(is_network).eq(desired.keys().filter(is_network))
     }
 
-    fn messages(
+    fn split_into_messages(
         &mut self,
         shared_changes: Bytes,
         changes: Vec<AssignmentChange>,
@@ -110,12 +121,12 @@ impl AssignmentSet {
         let mut messages: Vec<AssignmentsMessage> = Vec::new();
         let mut remaining = MAX_MESSAGE_BYTES.saturating_sub(shared_changes.len());
         if !shared_changes.is_empty() {
-            messages.push(AssignmentsMessage { shared_changes, ..self.next() });
+            messages.push(AssignmentsMessage { shared_changes, ..self.next_message() });
         }
         for change in changes {
             let size = change.encoded_len();
             if size > remaining || messages.is_empty() {
-                messages.push(self.next());
+                messages.push(self.next_message());
                 remaining = MAX_MESSAGE_BYTES;
             }
             remaining = remaining.saturating_sub(size);
@@ -127,7 +138,7 @@ impl AssignmentSet {
     }
 
     /// Returns an empty incremental message with the next version.
-    fn next(&mut self) -> AssignmentsMessage {
+    fn next_message(&mut self) -> AssignmentsMessage {
         let applies_to = self.version;
         self.version += 1;
         AssignmentsMessage {
@@ -139,7 +150,7 @@ impl AssignmentSet {
     }
 }
 
-fn update(assignment: Assignment) -> AssignmentChange {
+fn update_change(assignment: Assignment) -> AssignmentChange {
     AssignmentChange { action: Action::Update.into(), assignment: Some(assignment) }
 }
 

@@ -11,11 +11,11 @@ use swarm_api::{
 };
 use swarm_raft_store::View;
 
-use super::endpoint::{Endpoints, ingress};
+use super::endpoint::{EndpointCache, ingress_network};
 
 /// Identifies an assignment. Variants are in dependency order, so a task sorts after all of its dependencies.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Key {
+pub enum AssignmentKey {
     /// Secret ID.
     Secret(String),
     /// Config ID.
@@ -39,7 +39,7 @@ pub(super) struct Scope {
     /// The node's tasks, secrets, configs, networks and tunnel secrets.
     pub(super) node_assignments: bool,
     /// Whether the node may have gained its first singleton or lost its last.
-    pub(super) leased: bool,
+    pub(super) lease_changed: bool,
     /// IDs of changed tasks that have no dependencies.
     pub(super) tasks: BTreeSet<String>,
     /// IDs of the services with changed endpoints.
@@ -60,38 +60,38 @@ impl Scope {
     pub(super) fn merge(&mut self, other: Scope) {
         self.all |= other.all;
         self.node_assignments |= other.node_assignments;
-        self.leased |= other.leased;
+        self.lease_changed |= other.lease_changed;
         self.tasks.extend(other.tasks);
         self.services.extend(other.services);
         self.peers |= other.peers;
     }
 
-    pub(super) fn covers(&self, key: &Key) -> bool {
+    pub(super) fn covers(&self, key: &AssignmentKey) -> bool {
         self.all
             || match key {
-                Key::Secret(_)
-                | Key::Config(_)
-                | Key::RegistryAuth(_)
-                | Key::Network(_)
-                | Key::Tunnel => self.node_assignments,
-                Key::Task(id) => self.node_assignments || self.tasks.contains(id),
-                Key::Endpoint(service_id, _) => self.services.contains(service_id),
+                AssignmentKey::Secret(_)
+                | AssignmentKey::Config(_)
+                | AssignmentKey::RegistryAuth(_)
+                | AssignmentKey::Network(_)
+                | AssignmentKey::Tunnel => self.node_assignments,
+                AssignmentKey::Task(id) => self.node_assignments || self.tasks.contains(id),
+                AssignmentKey::Endpoint(service_id, _) => self.services.contains(service_id),
             }
     }
 }
 
 /// Returns all assignments of the node.
-pub fn node_assignments(view: &View, node_id: &str) -> BTreeMap<Key, Assignment> {
-    assignments_in_scope(view, &mut Endpoints::default(), node_id, &Scope::all())
+pub fn node_assignments(view: &View, node_id: &str) -> BTreeMap<AssignmentKey, Assignment> {
+    assignments_in_scope(view, &mut EndpointCache::default(), node_id, &Scope::all())
 }
 
 /// Returns the node's assignments within `scope`. Advances the `endpoints` cache to `view`.
 pub(super) fn assignments_in_scope(
     view: &View,
-    endpoints: &mut Endpoints,
+    endpoints: &mut EndpointCache,
     node_id: &str,
     scope: &Scope,
-) -> BTreeMap<Key, Assignment> {
+) -> BTreeMap<AssignmentKey, Assignment> {
     endpoints.advance(view);
     let Some(node) = view.get::<Node>(node_id) else { return BTreeMap::new() };
     let mut assignments = BTreeMap::new();
@@ -102,10 +102,11 @@ pub(super) fn assignments_in_scope(
     }
     let networks = node_networks(view, node);
     if scope.all || scope.node_assignments {
-        add_local(view, node, &networks, &mut assignments);
+        add_node_assignments(view, node, &networks, &mut assignments);
     }
     if scope.all {
-        let extra_ids = endpoints.removed_services().into_iter().chain(endpoints.hosts());
+        let extra_ids =
+            endpoints.removed_services().into_iter().chain(endpoints.nodes_with_containers());
         let services = view.all::<Service>().map(|s| s.id.clone()).chain(extra_ids);
         services.for_each(|id| add_endpoints(endpoints, &id, &networks, &mut assignments));
         return assignments;
@@ -121,15 +122,15 @@ pub(super) fn node_networks(view: &View, node: &Node) -> BTreeSet<String> {
     let used = live.flat_map(|t| t.networks.iter().map(|a| &*a.network_id));
     // Hundreds of tasks share a few networks.
     let networks: BTreeSet<&str> =
-        attached.chain(used).chain(ingress(view).map(|n| &*n.id)).collect();
+        attached.chain(used).chain(ingress_network(view).map(|n| &*n.id)).collect();
     networks.into_iter().map(str::to_owned).collect()
 }
 
-fn add_local(
+fn add_node_assignments(
     view: &View,
     node: &Node,
     networks: &BTreeSet<String>,
-    assignments: &mut BTreeMap<Key, Assignment>,
+    assignments: &mut BTreeMap<AssignmentKey, Assignment>,
 ) {
     for task in view.tasks_by_node(&node.id) {
         if !task.is_terminal() && task.state() >= TaskState::Assigned {
@@ -140,8 +141,10 @@ fn add_local(
     }
     if let Some(keys) = view.cluster().and_then(|c| c.keys.as_ref()) {
         let secrets = keys.tunnel_secrets.clone();
-        assignments
-            .insert(Key::Tunnel, wrap(assignment::Item::Tunnel(TunnelAssignment { secrets })));
+        assignments.insert(
+            AssignmentKey::Tunnel,
+            to_assignment(assignment::Item::Tunnel(TunnelAssignment { secrets })),
+        );
     }
     for network in networks.iter().filter_map(|id| view.get_including_deleted::<Network>(id)) {
         let address = node.attachments.iter().find(|a| a.network_id == network.id);
@@ -157,24 +160,28 @@ fn add_local(
             gateway6: network.gateway6.clone(),
             node_address: address.map_or_else(String::new, |a| a.address.clone()),
         });
-        assignments.insert(Key::Network(network.id.clone()), wrap(item));
+        assignments.insert(AssignmentKey::Network(network.id.clone()), to_assignment(item));
     }
 }
 
-fn add_task(task: &Task, assignments: &mut BTreeMap<Key, Assignment>) {
+fn add_task(task: &Task, assignments: &mut BTreeMap<AssignmentKey, Assignment>) {
     if task.state() >= TaskState::Assigned {
         let item = assignment::Item::Task(task.clone());
-        assignments.insert(Key::Task(task.id.clone()), wrap(item));
+        assignments.insert(AssignmentKey::Task(task.id.clone()), to_assignment(item));
     }
 }
 
 /// Adds the registry credentials for the task's image.
-fn add_registry_auth(view: &View, task: &Task, assignments: &mut BTreeMap<Key, Assignment>) {
+fn add_registry_auth(
+    view: &View,
+    task: &Task,
+    assignments: &mut BTreeMap<AssignmentKey, Assignment>,
+) {
     let Some(auth) = registry_auth(view, task) else { return };
     let service_id = task.service_id.clone();
-    assignments.entry(Key::RegistryAuth(service_id.clone())).or_insert_with(|| {
+    assignments.entry(AssignmentKey::RegistryAuth(service_id.clone())).or_insert_with(|| {
         let auth = Some(auth.clone());
-        wrap(assignment::Item::RegistryAuth(RegistryAuthAssignment { service_id, auth }))
+        to_assignment(assignment::Item::RegistryAuth(RegistryAuthAssignment { service_id, auth }))
     });
 }
 
@@ -186,73 +193,77 @@ fn registry_auth<'a>(view: &'a View, task: &Task) -> Option<&'a RegistryAuth> {
 /// attached to.
 pub(super) fn is_self_contained(view: &View, task: &Task) -> bool {
     let container = task.spec.as_ref().and_then(|s| s.container.as_ref());
-    let mounts = container.is_some_and(|c| !c.secrets.is_empty() || !c.configs.is_empty());
+    let mounts_files = container.is_some_and(|c| !c.secrets.is_empty() || !c.configs.is_empty());
     let attached = view.get::<Node>(&task.node_id).map_or(&[][..], |node| &node.attachments);
     let is_attached = |id: &String| attached.iter().any(|a| a.network_id == *id);
-    !mounts
+    !mounts_files
         && registry_auth(view, task).is_none()
         && task.networks.iter().all(|network| is_attached(&network.network_id))
 }
 
 /// Adds only the secrets and configs that the task mounts.
-fn add_secrets_and_configs(view: &View, task: &Task, assignments: &mut BTreeMap<Key, Assignment>) {
+fn add_secrets_and_configs(
+    view: &View,
+    task: &Task,
+    assignments: &mut BTreeMap<AssignmentKey, Assignment>,
+) {
     let Some(container) = task.spec.as_ref().and_then(|s| s.container.as_ref()) else { return };
     for id in container.secrets.iter().map(|r| &r.secret_id) {
-        let key = Key::Secret(id.clone());
+        let key = AssignmentKey::Secret(id.clone());
         let Some(secret) = view.get::<Secret>(id) else { continue };
         assignments.entry(key).or_insert_with(|| {
             let spec = secret.spec.clone().unwrap_or_default();
             let is_template = !spec.template_driver.is_empty();
             let (id, data) = (id.clone(), spec.data);
-            wrap(assignment::Item::Secret(SecretAssignment { id, data, is_template }))
+            to_assignment(assignment::Item::Secret(SecretAssignment { id, data, is_template }))
         });
     }
     for id in container.configs.iter().map(|r| &r.config_id) {
-        let key = Key::Config(id.clone());
+        let key = AssignmentKey::Config(id.clone());
         let Some(config) = view.get::<Config>(id) else { continue };
         assignments.entry(key).or_insert_with(|| {
             let spec = config.spec.clone().unwrap_or_default();
             let is_template = !spec.template_driver.is_empty();
             let (id, data) = (id.clone(), spec.data);
-            wrap(assignment::Item::Config(ConfigAssignment { id, data, is_template }))
+            to_assignment(assignment::Item::Config(ConfigAssignment { id, data, is_template }))
         });
     }
 }
 
 fn add_endpoints(
-    endpoints: &mut Endpoints,
+    endpoints: &mut EndpointCache,
     service_id: &str,
     networks: &BTreeSet<String>,
-    assignments: &mut BTreeMap<Key, Assignment>,
+    assignments: &mut BTreeMap<AssignmentKey, Assignment>,
 ) {
     let is_local = |e: &EndpointAssignment| networks.contains(&e.network_id);
     for endpoint in endpoints.get(service_id).iter().filter(|e| is_local(e)) {
-        let key = Key::Endpoint(service_id.to_owned(), endpoint.network_id.clone());
-        assignments.insert(key, wrap(assignment::Item::Endpoint(endpoint.clone())));
+        let key = AssignmentKey::Endpoint(service_id.to_owned(), endpoint.network_id.clone());
+        assignments.insert(key, to_assignment(assignment::Item::Endpoint(endpoint.clone())));
     }
 }
 
-fn wrap(item: assignment::Item) -> Assignment {
+fn to_assignment(item: assignment::Item) -> Assignment {
     Assignment { item: Some(item) }
 }
 
 /// Returns an assignment that contains only its key, for a removal.
-pub(super) fn key_only(key: &Key) -> Assignment {
+pub(super) fn removal_assignment(key: &AssignmentKey) -> Assignment {
     use assignment::Item;
-    wrap(match key.clone() {
-        Key::Secret(id) => Item::Secret(SecretAssignment { id, ..Default::default() }),
-        Key::Config(id) => Item::Config(ConfigAssignment { id, ..Default::default() }),
-        Key::RegistryAuth(service_id) => {
+    to_assignment(match key.clone() {
+        AssignmentKey::Secret(id) => Item::Secret(SecretAssignment { id, ..Default::default() }),
+        AssignmentKey::Config(id) => Item::Config(ConfigAssignment { id, ..Default::default() }),
+        AssignmentKey::RegistryAuth(service_id) => {
             Item::RegistryAuth(RegistryAuthAssignment { service_id, auth: None })
         }
-        Key::Tunnel => Item::Tunnel(TunnelAssignment::default()),
-        Key::Network(id) => Item::Network(NetworkAssignment { id, ..Default::default() }),
-        Key::Endpoint(service_id, network_id) => Item::Endpoint(EndpointAssignment {
+        AssignmentKey::Tunnel => Item::Tunnel(TunnelAssignment::default()),
+        AssignmentKey::Network(id) => Item::Network(NetworkAssignment { id, ..Default::default() }),
+        AssignmentKey::Endpoint(service_id, network_id) => Item::Endpoint(EndpointAssignment {
             id: format!("{service_id}/{network_id}"),
             service_id,
             network_id,
             ..Default::default()
         }),
-        Key::Task(id) => Item::Task(Task { id, ..Default::default() }),
+        AssignmentKey::Task(id) => Item::Task(Task { id, ..Default::default() }),
     })
 }

@@ -40,7 +40,7 @@ pub(super) async fn wait_drained(shared: &Shared, node_id: &str, request: &Await
 /// Forces the node's assignments for `scope` to be recomputed and waits until the node has applied them.
 async fn wait_applied(shared: &Shared, node_id: &str, scope: &Scope) {
     while let Some(session) = wait_for_session(shared, node_id).await {
-        if session.wait_settled(session.touch(scope.clone())).await {
+        if session.wait_settled(session.queue_changes(scope.clone())).await {
             return;
         }
     }

@@ -13,27 +13,27 @@ use swarm_api::{
 use swarm_raft_store::View;
 
 /// Length of a container ID in hexadecimal digits.
-const ID_DIGITS: usize = 64;
+const CONTAINER_ID_LEN: usize = 64;
 
 /// Cache of service endpoints for one view. Without it, every agent that connects to a new leader would trigger a scan
 /// of all tasks.
 #[derive(Debug, Default)]
-pub(super) struct Endpoints {
+pub(super) struct EndpointCache {
     view: View,
     /// Contains only existing services and removed services with running tasks.
     by_service: HashMap<String, Arc<[EndpointAssignment]>>,
     /// IDs of removed services that may still have running tasks.
     removed_services: BTreeSet<String>,
     /// IDs of nodes with attached containers.
-    hosts: BTreeSet<String>,
+    nodes_with_containers: BTreeSet<String>,
 }
 
-impl Endpoints {
+impl EndpointCache {
     /// Advances to `view` and invalidates changed entries. The cost is proportional to the number of changes.
     pub(super) fn advance(&mut self, view: &View) {
         let before = std::mem::replace(&mut self.view, view.clone());
         self.track_removed_services(&before);
-        self.track_hosts(&before);
+        self.track_nodes_with_containers(&before);
         if self.by_service.is_empty() {
             return;
         }
@@ -62,7 +62,7 @@ impl Endpoints {
     fn track_removed_services(&mut self, before: &View) {
         let view = &self.view;
         if before.version() == 0 {
-            let owners = view.first_tasks().map(|task| &task.service_id);
+            let owners = view.first_task_per_service().map(|task| &task.service_id);
             let removed = owners.filter(|id| view.get::<Service>(id).is_none());
             return self.removed_services.extend(removed.cloned());
         }
@@ -70,19 +70,19 @@ impl Endpoints {
         self.removed_services.extend(removed.filter_map(|(old, _)| Some(old?.id.clone())));
     }
 
-    fn track_hosts(&mut self, before: &View) {
+    fn track_nodes_with_containers(&mut self, before: &View) {
         for (old, new) in self.view.changes_since::<Node>(before) {
             if let Some(node) = old {
-                self.hosts.remove(&node.id);
+                self.nodes_with_containers.remove(&node.id);
             }
             let hosts = new.filter(|node| !node.container_attachments.is_empty());
-            self.hosts.extend(hosts.map(|node| node.id.clone()));
+            self.nodes_with_containers.extend(hosts.map(|node| node.id.clone()));
         }
     }
 
     /// Returns the IDs of nodes with attached containers. The node ID serves as the service ID of these containers.
-    pub(super) fn hosts(&self) -> impl Iterator<Item = String> + use<> {
-        self.hosts.clone().into_iter()
+    pub(super) fn nodes_with_containers(&self) -> impl Iterator<Item = String> + use<> {
+        self.nodes_with_containers.clone().into_iter()
     }
 
     /// Returns the IDs of removed services that still have running tasks.
@@ -105,7 +105,7 @@ impl Endpoints {
         }
         let endpoints = match find_service(&self.view, service_id) {
             Some(service) => service_endpoints(&self.view, &service),
-            None if self.hosts.contains(service_id) => {
+            None if self.nodes_with_containers.contains(service_id) => {
                 attachments::node_endpoints(&self.view, service_id)
             }
             None => return Arc::default(),
@@ -153,11 +153,11 @@ pub(crate) fn service_endpoints(view: &View, service: &Service) -> Vec<EndpointA
     networks.extend(backends.keys().cloned());
     networks
         .into_iter()
-        .map(|id| endpoint(view, service, backends.remove(&id).unwrap_or_default(), id))
+        .map(|id| build_endpoint(view, service, backends.remove(&id).unwrap_or_default(), id))
         .collect()
 }
 
-fn endpoint(
+fn build_endpoint(
     view: &View,
     service: &Service,
     backends: Vec<Backend>,
@@ -243,7 +243,7 @@ fn container_dns_names(view: &View, task: &Task) -> Vec<String> {
 /// Returns the short form of a container ID, or an empty string if `text` is not a full ID. Names such as `db` and
 /// `cafe` are also hexadecimal.
 fn short_id(text: &str) -> &str {
-    let is_id = text.len() == ID_DIGITS && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let is_id = text.len() == CONTAINER_ID_LEN && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     if is_id { id::short(text) } else { "" }
 }
 
@@ -269,10 +269,10 @@ fn expanded_hostname(view: &View, task: &Task) -> String {
         os: platform.os,
         architecture: platform.architecture,
     };
-    let hostname = template::Expander::new(&context).hostname(configured).ok();
+    let hostname = template::Expander::new(&context).expand_hostname(configured).ok();
     // The node rejects the task if the result is invalid.
     hostname
-        .filter(|hostname| swarm_api::name::validate_hostname(hostname).is_ok())
+        .filter(|hostname| swarm_api::name::validate_container_hostname(hostname).is_ok())
         .unwrap_or_default()
 }
 
@@ -322,12 +322,12 @@ pub(super) fn service_networks(view: &View, service: &Service) -> BTreeSet<Strin
         targets.chain(virtual_ips.iter().map(|v| &v.network_id)).cloned().collect();
     let ports = service.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
     if ports.iter().any(|p| p.mode() == PublishMode::Ingress) {
-        networks.extend(ingress(view).map(|n| n.id.clone()));
+        networks.extend(ingress_network(view).map(|n| n.id.clone()));
     }
     networks
 }
 
-pub(super) fn ingress(view: &View) -> Option<&Network> {
+pub(super) fn ingress_network(view: &View) -> Option<&Network> {
     view.all::<Network>().find(|n| n.is_ingress())
 }
 

@@ -9,17 +9,17 @@ use super::Shared;
 use super::affected::Affected;
 
 /// Maximum number of commits coalesced before sessions are notified.
-const MAX_COALESCED: usize = 1000;
+const MAX_COALESCED_COMMITS: usize = 1000;
 
 /// Number of sessions notified before yielding to other tasks, especially Raft.
 const NOTIFY_BATCH_SIZE: usize = 16;
 
 /// Runs until dropped.
-pub(super) async fn feed(shared: &Shared, mut events: Subscription) {
+pub(super) async fn forward_store_events(shared: &Shared, mut events: Subscription) {
     loop {
         let mut changes = Affected::default();
         let mut event = Some(events.next().await);
-        for _ in 0..MAX_COALESCED {
+        for _ in 0..MAX_COALESCED_COMMITS {
             let Some(next) = event else { break };
             let commit = next.unwrap_or_else(|Lagged| Arc::new(events.catch_up()));
             let view = shared.store.view();
@@ -43,7 +43,7 @@ async fn notify(shared: &Shared, changes: &Affected) {
         if changes.affects_session(&session.node_id) {
             session.message_changed.notify_one();
         }
-        let _ = session.touch(changes.scope_for(&view, &session.node_id));
+        let _ = session.queue_changes(changes.scope_for(&view, &session.node_id));
     }
     // Advance the caches so that they do not retain an old view and all of its tasks. If the lock is held, its holder
     // has just advanced them.

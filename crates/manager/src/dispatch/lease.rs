@@ -9,9 +9,9 @@ use swarm_raft_store::View;
 use crate::raft::managers::Managers;
 
 /// Lease duration, measured from a heartbeat. Long enough to elect and discover a new leader.
-pub(crate) const DURATION: Duration = Duration::from_secs(15);
+pub(crate) const LEASE_DURATION: Duration = Duration::from_secs(15);
 /// Extra delay before another node may run the singleton, to allow for clock drift and container shutdown.
-pub(crate) const SKEW: Duration = Duration::from_secs(2);
+pub(crate) const EXPIRY_MARGIN: Duration = Duration::from_secs(2);
 
 /// Maximum heartbeat period for a lease holder. Two responses can be lost before the lease expires.
 pub(crate) const RENEW_INTERVAL: Duration = Duration::from_secs(5);
@@ -25,7 +25,7 @@ pub(crate) fn is_needed(view: &View, node_id: &str) -> bool {
 /// leader may have marked the node down.
 pub(crate) async fn grant(managers: &Managers, node_id: &str) -> Option<Duration> {
     match managers.read_barrier().await {
-        Ok(()) => Some(DURATION),
+        Ok(()) => Some(LEASE_DURATION),
         Err(error) => {
             tracing::warn!(node = node_id, %error, "failed to renew singleton lease");
             None

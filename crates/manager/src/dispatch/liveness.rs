@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use swarm_api::time::{from_nanos, or_default};
+use swarm_api::time::{from_nanos, to_std_or};
 use swarm_api::{Node, NodeState};
 use swarm_raft_store::{StoreError, View};
 use tokio::time::Instant;
@@ -15,9 +15,9 @@ const DEFAULT_PERIOD: Duration = Duration::from_secs(1);
 /// Minimum heartbeat period. Shorter periods would overload managers with liveness checks.
 const MIN_PERIOD: Duration = Duration::from_millis(100);
 /// Maximum heartbeats per second at the leader. The period increases for clusters above 1,000 nodes.
-const MAX_PER_SECOND: u32 = 1000;
+const MAX_HEARTBEATS_PER_SECOND: u32 = 1000;
 /// Number of missed heartbeats after which a node is marked down.
-const MAX_MISSED: u32 = 4;
+const MAX_MISSED_HEARTBEATS: u32 = 4;
 /// Additional grace period for agents to discover a new leader.
 const DISCOVERY_GRACE: Duration = Duration::from_secs(5);
 /// Grace period for a node that closed its session. Its containers keep running, and a restarted daemon reconnects
@@ -29,22 +29,22 @@ const CHECKS_PER_PERIOD: u32 = 4;
 /// Returns the heartbeat period.
 pub(super) fn heartbeat_period(view: &View) -> Duration {
     let spec = view.cluster().and_then(|c| c.spec.as_ref());
-    let configured = or_default(spec.and_then(|s| s.heartbeat_period.as_ref()), DEFAULT_PERIOD);
+    let configured = to_std_or(spec.and_then(|s| s.heartbeat_period.as_ref()), DEFAULT_PERIOD);
     configured.max(MIN_PERIOD).max(min_period(view.count::<Node>()))
 }
 
 /// Returns the minimum heartbeat period for a cluster of this size.
 fn min_period(nodes: usize) -> Duration {
-    Duration::from_secs(1) * u32::try_from(nodes).unwrap_or(u32::MAX) / MAX_PER_SECOND
+    Duration::from_secs(1) * u32::try_from(nodes).unwrap_or(u32::MAX) / MAX_HEARTBEATS_PER_SECOND
 }
 
 /// Returns how long a node is considered alive after a heartbeat.
-pub(super) fn grace(view: &View) -> Duration {
-    heartbeat_period(view) * MAX_MISSED
+pub(super) fn heartbeat_timeout(view: &View) -> Duration {
+    heartbeat_period(view) * MAX_MISSED_HEARTBEATS
 }
 
 /// Marks unresponsive nodes down. Runs until the store fails permanently.
-pub(super) async fn watch(shared: &Shared) -> Result<(), DispatchError> {
+pub(super) async fn detect_down_nodes(shared: &Shared) -> Result<(), DispatchError> {
     let mut missing_since: HashMap<String, Instant> = HashMap::new();
     loop {
         let interval = heartbeat_period(&shared.store.view()) / CHECKS_PER_PERIOD;
@@ -57,7 +57,7 @@ pub(super) async fn watch(shared: &Shared) -> Result<(), DispatchError> {
                 delay = ?delay,
                 "node liveness check was delayed; manager may be overloaded"
             );
-            shared.sessions.extend_for_stall(delay, grace(&shared.store.view()));
+            shared.sessions.extend_for_stall(delay, heartbeat_timeout(&shared.store.view()));
             missing_since.values_mut().for_each(|since| *since += delay);
         }
         let view = shared.store.view();
@@ -82,7 +82,7 @@ fn missing_nodes(
     view: &View,
     missing_since: &mut HashMap<String, Instant>,
 ) -> Vec<String> {
-    let default_limit = grace(view) + DISCOVERY_GRACE;
+    let default_limit = heartbeat_timeout(view) + DISCOVERY_GRACE;
     let limit = |n: &Node| match n.state() {
         NodeState::NodeDisconnected => default_limit.max(RESTART_GRACE),
         _ => default_limit,

@@ -19,8 +19,8 @@ pub(crate) struct PeerList {
     /// Encoded [`AssignmentsMessage`]s keyed by change number.
     changes: BTreeMap<u64, Bytes>,
     /// Latest change number of each node.
-    last_by_node: HashMap<String, u64>,
-    last: u64,
+    last_change_by_node: HashMap<String, u64>,
+    last_change: u64,
     /// Manager addresses keyed by node ID.
     managers: BTreeMap<String, ManagerPeer>,
     /// Cached result of the last [`Self::since`] call and its change range. Most nodes request the same range.
@@ -33,8 +33,10 @@ impl PeerList {
         let before = std::mem::replace(&mut self.view, view.clone());
         for (old, new) in view.changes_since::<Node>(&before) {
             old.iter().for_each(|node| drop(self.managers.remove(&node.id)));
-            self.managers.extend(new.and_then(manager).map(|peer| (peer.node_id.clone(), peer)));
-            let (old_peer, new_peer) = (old.and_then(peer), new.and_then(peer));
+            self.managers
+                .extend(new.and_then(manager_peer).map(|peer| (peer.node_id.clone(), peer)));
+            let (old_peer, new_peer) =
+                (old.and_then(peer_assignment), new.and_then(peer_assignment));
             if old_peer == new_peer {
                 continue;
             }
@@ -43,18 +45,18 @@ impl PeerList {
                     (Action::Remove, PeerAssignment { id: peer.id, ..Default::default() })
                 })
             });
-            change.into_iter().for_each(|(action, peer)| self.put(action, peer));
+            change.into_iter().for_each(|(action, peer)| self.record_change(action, peer));
         }
     }
 
-    fn put(&mut self, action: Action, peer: PeerAssignment) {
-        self.last += 1;
-        if let Some(previous) = self.last_by_node.insert(peer.id.clone(), self.last) {
+    fn record_change(&mut self, action: Action, peer: PeerAssignment) {
+        self.last_change += 1;
+        if let Some(previous) = self.last_change_by_node.insert(peer.id.clone(), self.last_change) {
             self.changes.remove(&previous);
         }
         let changes = vec![change(action, peer)];
         let message = AssignmentsMessage { changes, ..AssignmentsMessage::default() };
-        self.changes.insert(self.last, message.encode_to_vec().into());
+        self.changes.insert(self.last_change, message.encode_to_vec().into());
     }
 
     /// Returns the managers that nodes can connect to.
@@ -63,29 +65,29 @@ impl PeerList {
     }
 
     /// Returns the latest change number.
-    pub(crate) fn last(&self) -> u64 {
-        self.last
+    pub(crate) fn last_change(&self) -> u64 {
+        self.last_change
     }
 
     /// Returns whether [`Self::since`] includes this node.
     pub(crate) fn changed_since(&self, node_id: &str, after: u64) -> bool {
-        self.last_by_node.get(node_id).is_some_and(|last| *last > after)
+        self.last_change_by_node.get(node_id).is_some_and(|last| *last > after)
     }
 
     /// Returns the encoded changes after number `after`, for [`AssignmentsMessage::shared_changes`]. Pass 0 for the full list.
-    pub(crate) fn since(&mut self, after: u64) -> Bytes {
-        if (self.cached.0, self.cached.1) != (after, self.last) {
+    pub(crate) fn changes_since(&mut self, after: u64) -> Bytes {
+        if (self.cached.0, self.cached.1) != (after, self.last_change) {
             // Concatenated protobuf messages decode as one message containing all changes.
             let changes: Vec<&[u8]> =
                 self.changes.range(after + 1..).map(|(_, change)| &change[..]).collect();
-            self.cached = (after, self.last, changes.concat().into());
+            self.cached = (after, self.last_change, changes.concat().into());
         }
         self.cached.2.clone()
     }
 }
 
 /// Returns a change that removes the receiving node from its own peer list.
-pub(crate) fn exclude(node_id: &str) -> AssignmentChange {
+pub(crate) fn remove_self_change(node_id: &str) -> AssignmentChange {
     change(Action::Remove, PeerAssignment { id: node_id.to_owned(), ..Default::default() })
 }
 
@@ -94,13 +96,13 @@ fn change(action: Action, peer: PeerAssignment) -> AssignmentChange {
     AssignmentChange { action: action.into(), assignment }
 }
 
-fn manager(node: &Node) -> Option<ManagerPeer> {
+fn manager_peer(node: &Node) -> Option<ManagerPeer> {
     let addr = node.manager_status.as_ref().map(|m| m.addr.clone()).filter(|a| !a.is_empty())?;
     Some(ManagerPeer { node_id: node.id.clone(), addr })
 }
 
 /// Returns the node's peer entry, or `None` if it has not reported a description and so has no address.
-fn peer(node: &Node) -> Option<PeerAssignment> {
+fn peer_assignment(node: &Node) -> Option<PeerAssignment> {
     let description = node.description.as_ref()?;
     Some(PeerAssignment {
         id: node.id.clone(),
@@ -117,5 +119,5 @@ fn peer(node: &Node) -> Option<PeerAssignment> {
 
 /// Returns whether the node's peer entry has changed.
 pub(crate) fn differs(old: Option<&Node>, new: Option<&Node>) -> bool {
-    old.and_then(peer) != new.and_then(peer)
+    old.and_then(peer_assignment) != new.and_then(peer_assignment)
 }

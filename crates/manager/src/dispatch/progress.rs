@@ -9,7 +9,7 @@ pub(super) struct Progress {
     change_count: u64,
     sent: VecDeque<SentMessage>,
     version: u64,
-    applied: u64,
+    applied_version: u64,
 }
 
 /// A sent message and the number of changes that it covers.
@@ -44,14 +44,16 @@ impl Progress {
     /// Records that the node applied `version`. Returns the number of settled changes if it advanced.
     pub(super) fn record_applied(&mut self, version: u64) -> Option<u64> {
         // Ignore versions that were never sent.
-        self.applied = self.applied.max(version.min(self.version));
+        self.applied_version = self.applied_version.max(version.min(self.version));
         self.settle()
     }
 
     /// Discards acknowledged messages and returns the number of settled changes if it advanced.
     pub(super) fn settle(&mut self) -> Option<u64> {
         let mut settled = None;
-        while let Some(first) = self.sent.front().filter(|sent| sent.version <= self.applied) {
+        while let Some(first) =
+            self.sent.front().filter(|sent| sent.version <= self.applied_version)
+        {
             settled = Some(first.change_count);
             self.sent.pop_front();
         }

@@ -33,13 +33,13 @@ pub(super) async fn register(
         };
         if let Some(description) = description {
             let (view, keys) = (tx.view(), &description.tunnel_keys);
-            validate_node::check_key_ownership(view, &node, keys, session.remote)?;
+            validate_node::check_key_ownership(view, &node, keys, session.remote_addr)?;
         }
         let conflict = description.and_then(|description| {
-            AddressConflict::find(tx.view(), &node, description, session.remote, now)
+            AddressConflict::find(tx.view(), &node, description, session.remote_addr, now)
         });
         let Some(conflict) = conflict else {
-            admit(tx, &node, session, description, now)?;
+            accept_registration(tx, &node, session, description, now)?;
             return Ok(Registration::Accepted);
         };
         if !owns_address(shared, session, &conflict) {
@@ -55,7 +55,7 @@ pub(super) async fn register(
             set_state(&mut other, NodeState::NodeDown, &conflict.eviction_message(&node), now);
             tx.update(other)?;
         }
-        admit(tx, &node, session, description, now)?;
+        accept_registration(tx, &node, session, description, now)?;
         Ok(Registration::Replaced(conflict.node_id))
     });
     match commit.await? {
@@ -83,12 +83,14 @@ enum Registration {
 /// Otherwise the existing node wins, unless it is disconnected and its host has rejoined as the new node.
 fn owns_address(shared: &Shared, session: &Session, conflict: &AddressConflict) -> bool {
     let other_remote =
-        shared.sessions.get(&conflict.node_id).and_then(|other| other.active_remote());
+        shared.sessions.get(&conflict.node_id).and_then(|other| other.active_remote_addr());
     let has_rejoined = conflict.is_same_host && other_remote.is_none();
-    has_rejoined || conflict.is_address_of(session.remote) && !conflict.is_address_of(other_remote)
+    has_rejoined
+        || conflict.matches_source_ip(session.remote_addr)
+            && !conflict.matches_source_ip(other_remote)
 }
 
-fn admit(
+fn accept_registration(
     tx: &mut Transaction,
     node: &Node,
     session: &Session,
@@ -97,11 +99,11 @@ fn admit(
 ) -> Result<(), ApiError> {
     let mut updated = node.clone();
     if let Some(description) = description {
-        updated.description = Some(sanitize(description, node));
+        updated.description = Some(sanitize_description(description, node));
     }
-    let previous_owner = hostname::claim(tx.view(), node, &mut updated, session.remote);
+    let previous_owner = hostname::claim(tx.view(), node, &mut updated, session.remote_addr);
     let data_path_addr = updated.description.as_ref().map_or("", |d| d.data_path_addr.as_str());
-    let remote = session.remote.map(|addr| addr.to_string()).unwrap_or_default();
+    let remote = session.remote_addr.map(|addr| addr.to_string()).unwrap_or_default();
     let addr = if data_path_addr.is_empty() { remote } else { data_path_addr.to_owned() };
     set_state(&mut updated, NodeState::NodeReady, "", now);
     updated.status.get_or_insert_default().addr = addr;
@@ -118,7 +120,7 @@ fn admit(
 }
 
 /// Marks a node ready again after a heartbeat. Performs no write if it is already ready.
-pub(super) async fn revive(shared: &Shared, session: &Session) -> Result<(), ApiError> {
+pub(super) async fn ensure_ready(shared: &Shared, session: &Session) -> Result<(), ApiError> {
     let unready_node = |view: &View| {
         let node = view.get::<Node>(&session.node_id)?;
         (!node.is_ready()).then(|| node.clone())
@@ -164,7 +166,7 @@ const MIN_ROUTE_PREFIX_LEN: u8 = 8;
 
 /// Truncates lists and drops invalid routes. A newly started daemon has not loaded its keys yet, so the stored keys are
 /// preserved to prevent another node from claiming them.
-fn sanitize(reported: &NodeDescription, node: &Node) -> NodeDescription {
+fn sanitize_description(reported: &NodeDescription, node: &Node) -> NodeDescription {
     let mut sanitized =
         NodeDescription { host_routes: sanitize_routes(&reported.host_routes), ..reported.clone() };
     sanitized.client_addrs.truncate(MAX_CLIENT_ADDRS);
@@ -201,7 +203,7 @@ pub(super) async fn record_heartbeat(
     if let Some(node) = view.get::<Node>(&session.node_id) {
         let description_keys = heartbeat.description.as_ref().map_or(&[][..], |d| &d.tunnel_keys);
         for keys in [description_keys, &heartbeat.tunnel_keys[..]] {
-            validate_node::check_key_ownership(&view, node, keys, session.remote)?;
+            validate_node::check_key_ownership(&view, node, keys, session.remote_addr)?;
         }
     }
     if apply_heartbeat(&view, session, heartbeat).is_none() || !session.try_reserve_write() {
@@ -238,11 +240,13 @@ fn apply_heartbeat(view: &View, session: &Session, heartbeat: &Heartbeat) -> Opt
             data_path_addr,
             listen_addr,
             tls,
-            ..sanitize(description, node)
+            ..sanitize_description(description, node)
         });
         hostname::claim(view, node, &mut updated, None);
     }
-    if let Some(tls) = heartbeat.tls.as_ref().filter(|tls| validate_node::is_within_limit(*tls)) {
+    if let Some(tls) =
+        heartbeat.tls.as_ref().filter(|tls| validate_node::is_within_size_limit(*tls))
+    {
         updated.description.get_or_insert_default().tls = Some(tls.clone());
     }
     if !heartbeat.tunnel_keys.is_empty() {
@@ -253,7 +257,8 @@ fn apply_heartbeat(view: &View, session: &Session, heartbeat: &Heartbeat) -> Opt
         updated.status.get_or_insert_default().clock_skew_ms = skew;
     }
     // Available space changes constantly, so the node reports it only when relevant.
-    if let Some(disk) = heartbeat.disk.as_ref().filter(|disk| validate_node::is_within_limit(*disk))
+    if let Some(disk) =
+        heartbeat.disk.as_ref().filter(|disk| validate_node::is_within_size_limit(*disk))
     {
         let stored = &mut updated.status.get_or_insert_default().disk;
         if stored.clone().unwrap_or_default() != *disk {

@@ -20,20 +20,20 @@ pub(super) struct Session {
     pub(super) id: String,
     pub(super) node_id: String,
     /// Source address of the node's connection, if available.
-    pub(super) remote: Option<IpAddr>,
+    pub(super) remote_addr: Option<IpAddr>,
     /// Canceled when the session is replaced, times out, or the leadership term expires.
     pub(super) closed: CancellationToken,
     /// Notified when the session message may have changed.
     pub(super) message_changed: Notify,
     /// Notified when assignments may have changed.
-    pub(super) changed: Notify,
+    pub(super) assignments_changed: Notify,
     /// Held only briefly and never across an await.
     pending: Mutex<Pending>,
     /// Number of changes that the node has applied.
     settled: watch::Sender<u64>,
     deadline: Mutex<Instant>,
     /// Cached lease requirement, with the singleton change count at which it was computed.
-    leased: Mutex<Option<(u64, bool)>>,
+    lease_cache: Mutex<Option<(u64, bool)>>,
     /// Time of the last write caused by a heartbeat.
     last_write: Mutex<Option<Instant>>,
     /// Whether the node has closed its stream, in which case its host may have rejoined as another node.
@@ -48,7 +48,7 @@ struct Pending {
     scope: Scope,
     progress: Progress,
     /// Number of changes to the node's singletons.
-    singletons: u64,
+    singleton_changes: u64,
 }
 
 /// Minimum interval between writes caused by heartbeats.
@@ -56,15 +56,15 @@ const MIN_WRITE_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Session {
     /// Records that the node closed its stream, and keeps it alive for at least `grace`.
-    pub(super) fn disconnect(&self, grace: Duration) {
+    pub(super) fn mark_disconnected(&self, grace: Duration) {
         self.disconnected.store(true, Ordering::Relaxed);
         let mut deadline = self.deadline.lock();
         *deadline = (*deadline).max(Instant::now() + grace);
     }
 
     /// Returns the node's source address, or `None` if it has disconnected.
-    pub(super) fn active_remote(&self) -> Option<IpAddr> {
-        self.remote.filter(|_| !self.disconnected.load(Ordering::Relaxed))
+    pub(super) fn active_remote_addr(&self) -> Option<IpAddr> {
+        self.remote_addr.filter(|_| !self.disconnected.load(Ordering::Relaxed))
     }
 
     /// Cancels the previous assignments stream and returns the token for a new one. Only one stream may exist, because
@@ -76,13 +76,13 @@ impl Session {
     }
 
     /// Queues `scope` for recomputation. Returns the change number to pass to [`Self::wait_settled`].
-    pub(super) fn touch(&self, scope: Scope) -> u64 {
+    pub(super) fn queue_changes(&self, scope: Scope) -> u64 {
         let mut pending = self.pending.lock();
         if !scope.is_empty() {
-            pending.singletons += u64::from(scope.leased);
+            pending.singleton_changes += u64::from(scope.lease_changed);
             pending.scope.merge(scope);
             pending.progress.touch();
-            self.changed.notify_one();
+            self.assignments_changed.notify_one();
         }
         pending.progress.change_count()
     }
@@ -97,14 +97,14 @@ impl Session {
     /// `compute` is called only after its singletons change. Any view read by `compute` includes the changes passed to
     /// [`Self::touch`].
     pub(super) fn needs_lease(&self, compute: impl FnOnce() -> bool) -> bool {
-        let changes = self.pending.lock().singletons;
+        let changes = self.pending.lock().singleton_changes;
         if let Some((_, cached)) =
-            self.leased.lock().filter(|(computed_at, _)| *computed_at == changes)
+            self.lease_cache.lock().filter(|(computed_at, _)| *computed_at == changes)
         {
             return cached;
         }
         let needed = compute();
-        *self.leased.lock() = Some((changes, needed));
+        *self.lease_cache.lock() = Some((changes, needed));
         needed
     }
 
@@ -139,8 +139,8 @@ impl Session {
     }
 
     /// Resets the liveness deadline to `grace` from now.
-    pub(super) fn extend(&self, grace: Duration) {
-        *self.deadline.lock() = Instant::now() + grace;
+    pub(super) fn reset_deadline(&self, timeout: Duration) {
+        *self.deadline.lock() = Instant::now() + timeout;
     }
 
     /// Returns whether a heartbeat may cause a write now, and if so restarts the interval.
@@ -176,21 +176,21 @@ impl Sessions {
     pub(super) fn open(
         &self,
         node_id: &str,
-        remote: Option<IpAddr>,
-        term: &CancellationToken,
+        remote_addr: Option<IpAddr>,
+        leadership_lost: &CancellationToken,
         grace: Duration,
     ) -> Arc<Session> {
         let session = Arc::new(Session {
             id: swarm_api::id::random_id(),
             node_id: node_id.to_owned(),
-            remote,
-            closed: term.child_token(),
+            remote_addr,
+            closed: leadership_lost.child_token(),
             message_changed: Notify::new(),
-            changed: Notify::new(),
+            assignments_changed: Notify::new(),
             pending: Mutex::default(),
             settled: watch::Sender::new(0),
             deadline: Mutex::new(Instant::now() + grace),
-            leased: Mutex::default(),
+            lease_cache: Mutex::default(),
             last_write: Mutex::default(),
             disconnected: AtomicBool::new(false),
             assignments_stream: Mutex::default(),
@@ -254,12 +254,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn stall_extends_deadlines_up_to_grace() {
         let sessions = Sessions::default();
-        let term = CancellationToken::new();
-        let silent = sessions.open("silent", None, &term, GRACE);
-        let active = sessions.open("active", None, &term, GRACE);
+        let leadership_lost = CancellationToken::new();
+        let silent = sessions.open("silent", None, &leadership_lost, GRACE);
+        let active = sessions.open("active", None, &leadership_lost, GRACE);
         let delay = Duration::from_secs(600);
         tokio::time::advance(delay).await;
-        active.extend(GRACE);
+        active.reset_deadline(GRACE);
         sessions.extend_for_stall(delay, GRACE);
         assert!(sessions.overdue().is_empty());
         tokio::time::advance(GRACE).await;

@@ -13,29 +13,29 @@ use swarm_raft_store::{Store, StoreError, Transaction};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{DispatchError, Shared};
-use crate::budget::Budget;
+use crate::budget::CommitBudget;
 use crate::clock::Clock;
 
 /// Batching delay. Short enough to be unnoticeable, while letting one commit cover a burst.
 const BATCH_DELAY: Duration = Duration::from_millis(5);
 /// Maximum number of updates per batch.
-const MAX_UPDATES: usize = 5000;
+const MAX_BATCH_UPDATES: usize = 5000;
 /// Maximum encoded size of a reported host port in bytes, including its address and name.
-const MAX_PORT_BYTES: usize = 256;
+const MAX_HOST_PORT_BYTES: usize = 256;
 /// Maximum encoded size of a container status in bytes, including its ID and hostname.
-const MAX_CONTAINER_BYTES: usize = 512;
+const MAX_CONTAINER_STATUS_BYTES: usize = 512;
 /// Capacity of the report queue. Agents wait when it is full.
-pub(super) const MAX_REPORTS: usize = 1024;
+pub(super) const REPORT_QUEUE_CAPACITY: usize = 1024;
 
 /// Status updates from one agent request.
 pub(super) struct Report {
     pub(super) node_id: String,
     pub(super) updates: Vec<TaskStatusUpdate>,
-    pub(super) done: oneshot::Sender<Result<Vec<RejectedStatus>, StoreError>>,
+    pub(super) reply: oneshot::Sender<Result<Vec<RejectedStatus>, StoreError>>,
 }
 
 /// Writes reports until the store fails permanently.
-pub(super) async fn write(
+pub(super) async fn write_reports(
     shared: &Shared,
     reports: &mut mpsc::Receiver<Report>,
 ) -> Result<(), DispatchError> {
@@ -49,7 +49,7 @@ pub(super) async fn write(
             let response =
                 result.as_ref().map(|rejected| rejected.iter().filter(is_in_report).cloned());
             // An agent that has stopped waiting will resend its report.
-            let _ = report.done.send(response.map(Iterator::collect).map_err(StoreError::clone));
+            let _ = report.reply.send(response.map(Iterator::collect).map_err(StoreError::clone));
         }
         if let Err(error) = result
             && error.is_leadership_lost()
@@ -62,12 +62,12 @@ pub(super) async fn write(
 
 async fn write_batch(shared: &Shared, batch: &[Report]) -> Result<Vec<RejectedStatus>, StoreError> {
     let updates = batch.iter().flat_map(|r| r.updates.iter().map(|u| (r.node_id.as_str(), u)));
-    record(&shared.store, &shared.clock, &updates.collect::<Vec<_>>()).await
+    record_task_statuses(&shared.store, &shared.clock, &updates.collect::<Vec<_>>()).await
 }
 
 /// Writes task status updates, split into commits by size because each update rewrites the whole task. Returns the
 /// updates that are too large for any commit; these do not block the rest.
-pub(crate) async fn record(
+pub(crate) async fn record_task_statuses(
     store: &Store,
     clock: &Clock,
     updates: &[(&str, &TaskStatusUpdate)],
@@ -97,10 +97,10 @@ fn write_partial_batch(
     updates: &[(&str, &TaskStatusUpdate)],
     now: i64,
 ) -> Result<usize, StoreError> {
-    let mut budget = Budget::new();
+    let mut budget = CommitBudget::new();
     for (index, (node_id, update)) in updates.iter().enumerate() {
         let Some(task) = apply_update(tx, node_id, update, now) else { continue };
-        if !budget.take(task.encoded_len()) {
+        if !budget.try_reserve(task.encoded_len()) {
             return Ok(index);
         }
         tx.update(task)?;
@@ -112,7 +112,7 @@ async fn collect_batch(first: Report, reports: &mut mpsc::Receiver<Report>) -> V
     let mut count = first.updates.len();
     let mut batch = vec![first];
     let deadline = tokio::time::Instant::now() + BATCH_DELAY;
-    while count < MAX_UPDATES {
+    while count < MAX_BATCH_UPDATES {
         match tokio::time::timeout_at(deadline, reports.recv()).await {
             Ok(Some(report)) => {
                 count += report.updates.len();
@@ -137,14 +137,14 @@ fn apply_update(
         return None;
     }
     let status = sanitize(task, update.status.as_ref()?);
-    if !is_change(task, &status) {
+    if !should_store(task, &status) {
         return None;
     }
     let mut task = task.clone();
-    let advances = status.state() > task.state();
-    let previous = task.status.as_ref().and_then(|s| s.timestamp);
-    let timestamp = if advances { Some(from_nanos(now)) } else { previous };
-    if advances && status.state() == TaskState::Running {
+    let state_advances = status.state() > task.state();
+    let previous_timestamp = task.status.as_ref().and_then(|s| s.timestamp);
+    let timestamp = if state_advances { Some(from_nanos(now)) } else { previous_timestamp };
+    if state_advances && status.state() == TaskState::Running {
         task.running_since = timestamp;
     }
     task.networks.retain(|attachment| !is_detached(attachment, &status));
@@ -163,8 +163,8 @@ fn sanitize(task: &Task, status: &TaskStatus) -> TaskStatus {
     }
     status.truncate_messages();
     status.host_ports.truncate(task.endpoint.as_ref().map_or(0, |endpoint| endpoint.ports.len()));
-    status.host_ports.retain(|port| port.encoded_len() <= MAX_PORT_BYTES);
-    if status.container.as_ref().is_some_and(|c| c.encoded_len() > MAX_CONTAINER_BYTES) {
+    status.host_ports.retain(|port| port.encoded_len() <= MAX_HOST_PORT_BYTES);
+    if status.container.as_ref().is_some_and(|c| c.encoded_len() > MAX_CONTAINER_STATUS_BYTES) {
         status.container = None;
     }
     let prefix = id::container_prefix(&task.id);
@@ -185,15 +185,16 @@ fn is_detached(attachment: &NetworkAttachment, status: &TaskStatus) -> bool {
     attachment.detaching && !status.connected_networks.contains(&attachment.network_id)
 }
 
-fn is_change(task: &Task, status: &TaskStatus) -> bool {
+fn should_store(task: &Task, status: &TaskStatus) -> bool {
     let reportable = TaskState::Assigned..=TaskState::Rejected;
     if !reportable.contains(&status.state()) || task.is_terminal() {
         return false;
     }
-    let same = |previous: &TaskStatus| {
+    let is_unchanged = |previous: &TaskStatus| {
         let timestamp = previous.timestamp;
         TaskStatus { timestamp, ..status.clone() } == *previous
     };
-    let detaches = task.networks.iter().any(|attachment| is_detached(attachment, status));
-    status.state() >= task.state() && (detaches || !task.status.as_ref().is_some_and(same))
+    let completes_detach = task.networks.iter().any(|attachment| is_detached(attachment, status));
+    status.state() >= task.state()
+        && (completes_detach || !task.status.as_ref().is_some_and(is_unchanged))
 }

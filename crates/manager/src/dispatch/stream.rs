@@ -19,12 +19,12 @@ use crate::error::ApiError;
 pub(super) const BUFFER_SIZE: usize = 4;
 
 /// Sends the session message initially and on every change, until the session closes or the agent disconnects.
-pub(super) async fn session(
+pub(super) async fn stream_session(
     shared: Arc<Shared>,
     session: Arc<Session>,
     sender: mpsc::Sender<Result<SessionMessage, Status>>,
 ) {
-    let mut last = None;
+    let mut last_sent = None;
     loop {
         let (view, managers) = {
             let AssignmentCache { peers, .. } = &mut *shared.cache.lock().await;
@@ -35,22 +35,22 @@ pub(super) async fn session(
         let Some(next) = session_message(&view, managers, &session) else {
             shared.sessions.close(&session);
             let error = ApiError::NodeRemoved(session.node_id.clone());
-            return send_final(&sender, error.into());
+            return send_final_error(&sender, error.into());
         };
-        if last.as_ref() != Some(&next) {
-            last = Some(next.clone());
-            match push(&session, &sender, next).await {
+        if last_sent.as_ref() != Some(&next) {
+            last_sent = Some(next.clone());
+            match send_unless_closed(&session, &sender, next).await {
                 SendOutcome::Sent => {}
                 SendOutcome::Disconnected => return handle_disconnect(&shared, &session).await,
                 SendOutcome::SessionClosed => {
-                    return send_final(&sender, Status::unavailable(SESSION_INVALID));
+                    return send_final_error(&sender, Status::unavailable(SESSION_INVALID));
                 }
             }
         }
         tokio::select! {
             () = session.message_changed.notified() => {}
             () = session.closed.cancelled() => {
-                return send_final(&sender, Status::unavailable(SESSION_INVALID));
+                return send_final_error(&sender, Status::unavailable(SESSION_INVALID));
             }
             () = sender.closed() => return handle_disconnect(&shared, &session).await,
         }
@@ -66,7 +66,7 @@ enum SendOutcome {
 }
 
 /// Sends a message, waiting for buffer space. Returns early if the session closes, so a stuck agent cannot block it.
-async fn push<T>(
+async fn send_unless_closed<T>(
     session: &Session,
     sender: &mpsc::Sender<Result<T, Status>>,
     message: T,
@@ -81,48 +81,48 @@ async fn push<T>(
 }
 
 /// Sends a final error if the buffer has space. The stream closes either way.
-fn send_final<T>(sender: &mpsc::Sender<Result<T, Status>>, status: Status) {
+fn send_final_error<T>(sender: &mpsc::Sender<Result<T, Status>>, status: Status) {
     let _ = sender.try_send(Err(status));
 }
 
 /// Handles an agent closing its stream. The node is marked disconnected unless it reconnects within one heartbeat
 /// period, and down only after its session deadline.
 async fn handle_disconnect(shared: &Shared, session: &Session) {
-    session.disconnect(RESTART_GRACE);
+    session.mark_disconnected(RESTART_GRACE);
     tokio::select! {
         () = session.closed.cancelled() => return,
         () = tokio::time::sleep(heartbeat_period(&shared.store.view())) => {}
     }
-    let node = [session.node_id.clone()];
+    let node_ids = [session.node_id.clone()];
     let is_current = |node_id: &str| shared.sessions.find(node_id, &session.id).is_some();
     let (state, reason) = (NodeState::NodeDisconnected, "session closed by the node");
-    if let Err(error) = update_states(shared, &node, state, reason, is_current).await {
+    if let Err(error) = update_states(shared, &node_ids, state, reason, is_current).await {
         tracing::debug!(%error, "failed to mark node as disconnected");
     }
 }
 
 /// Sends the complete assignment set, then incremental updates, until the session closes or the agent disconnects.
-pub(super) async fn assignments(
+pub(super) async fn stream_assignments(
     shared: Arc<Shared>,
     session: Arc<Session>,
     sender: mpsc::Sender<Result<AssignmentsMessage, Status>>,
 ) {
     let mut assignment_set = AssignmentSet::new(session.version(), &session.node_id);
     let first = complete_message(&shared, &session, &mut assignment_set).await;
-    if push(&session, &sender, first).await != SendOutcome::Sent {
-        return send_final(&sender, Status::unavailable(SESSION_INVALID));
+    if send_unless_closed(&session, &sender, first).await != SendOutcome::Sent {
+        return send_final_error(&sender, Status::unavailable(SESSION_INVALID));
     }
     loop {
         tokio::select! {
-            () = session.changed.notified() => {}
+            () = session.assignments_changed.notified() => {}
             () = session.closed.cancelled() => {
-                return send_final(&sender, Status::unavailable(SESSION_INVALID));
+                return send_final_error(&sender, Status::unavailable(SESSION_INVALID));
             }
             () = sender.closed() => return,
         }
         for message in incremental_messages(&shared, &session, &mut assignment_set).await {
-            if push(&session, &sender, message).await != SendOutcome::Sent {
-                return send_final(&sender, Status::unavailable(SESSION_INVALID));
+            if send_unless_closed(&session, &sender, message).await != SendOutcome::Sent {
+                return send_final_error(&sender, Status::unavailable(SESSION_INVALID));
             }
         }
     }
@@ -139,7 +139,7 @@ async fn complete_message(
     let view = shared.store.view();
     peers.advance(&view);
     let all = assignments_in_scope(&view, endpoints, &session.node_id, &Scope::all());
-    let first = assignment_set.complete(all, peers);
+    let first = assignment_set.complete_message(all, peers);
     session.record_sent(assignment_set.version(), change_seq);
     first
 }
@@ -162,7 +162,7 @@ async fn incremental_messages(
         scope = Scope::all();
         desired = assignments_in_scope(&view, endpoints, &session.node_id, &scope);
     }
-    let messages = assignment_set.incremental(&scope, desired, peers);
+    let messages = assignment_set.incremental_messages(&scope, desired, peers);
     session.record_sent(assignment_set.version(), change_seq);
     messages
 }

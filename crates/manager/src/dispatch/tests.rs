@@ -24,7 +24,7 @@ mod status_reports;
 mod streaming;
 
 /// A running dispatcher that stops when dropped.
-struct Term {
+struct TestDispatcher {
     dispatcher: Dispatcher,
     _guard: DropGuard,
 }
@@ -35,12 +35,16 @@ fn clock() -> Clock {
     Clock::new(move || SystemTime::UNIX_EPOCH + Duration::from_secs(1000) + start.elapsed())
 }
 
-fn start_term(store: &Store) -> Term {
-    let term = CancellationToken::new();
-    let dispatcher =
-        Dispatcher::with_managers(store.clone(), Managers::Standalone, clock(), term.clone());
+fn start_dispatcher(store: &Store) -> TestDispatcher {
+    let leadership_lost = CancellationToken::new();
+    let dispatcher = Dispatcher::with_managers(
+        store.clone(),
+        Managers::Standalone,
+        clock(),
+        leadership_lost.clone(),
+    );
     tokio::spawn(dispatcher.clone().run());
-    Term { dispatcher, _guard: term.drop_guard() }
+    TestDispatcher { dispatcher, _guard: leadership_lost.drop_guard() }
 }
 
 fn request_from<T>(node: &str, message: T) -> Request<T> {
@@ -51,27 +55,32 @@ fn request_from<T>(node: &str, message: T) -> Request<T> {
     request
 }
 
-impl Term {
+impl TestDispatcher {
     /// Registers a node using its stored description.
-    async fn open(&self, node: &str) -> Agent {
+    async fn open_session(&self, node: &str) -> Agent {
         let view = self.dispatcher.shared.store.view();
         let description = view.get::<Node>(node).and_then(|n| n.description.clone());
         let request = request_from(node, SessionRequest { description });
         let mut messages = self.dispatcher.session(request).await.unwrap().into_inner();
-        let first = messages.next().await.unwrap().unwrap();
-        Agent { node: node.into(), session: first.session_id.clone(), first, messages }
+        let first_message = messages.next().await.unwrap().unwrap();
+        Agent {
+            node_id: node.into(),
+            session_id: first_message.session_id.clone(),
+            first_message,
+            messages,
+        }
     }
 
     async fn heartbeat(&self, agent: &Agent) -> Result<(), Status> {
-        let session_id = agent.session.clone();
+        let session_id = agent.session_id.clone();
         let request = request_from(
-            &agent.node,
+            &agent.node_id,
             HeartbeatRequest { session_id, ..HeartbeatRequest::default() },
         );
         self.dispatcher.heartbeat(request).await.map(drop)
     }
 
-    async fn report(
+    async fn report_states(
         &self,
         agent: &Agent,
         reports: &[(&str, TaskState)],
@@ -88,8 +97,8 @@ impl Term {
         agent: &Agent,
         updates: Vec<TaskStatusUpdate>,
     ) -> Result<Vec<RejectedStatus>, Status> {
-        let session_id = agent.session.clone();
-        let request = request_from(&agent.node, UpdateTaskStatusRequest { session_id, updates });
+        let session_id = agent.session_id.clone();
+        let request = request_from(&agent.node_id, UpdateTaskStatusRequest { session_id, updates });
         let response = self.dispatcher.update_task_status(request).await?;
         Ok(response.into_inner().rejected)
     }
@@ -98,20 +107,20 @@ impl Term {
         &self,
         agent: &Agent,
     ) -> ReceiverStream<Result<AssignmentsMessage, Status>> {
-        let session_id = agent.session.clone();
-        let request = request_from(&agent.node, AssignmentsRequest { session_id });
+        let session_id = agent.session_id.clone();
+        let request = request_from(&agent.node_id, AssignmentsRequest { session_id });
         self.dispatcher.assignments(request).await.unwrap().into_inner()
     }
 }
 
 struct Agent {
-    node: String,
-    session: String,
-    first: SessionMessage,
+    node_id: String,
+    session_id: String,
+    first_message: SessionMessage,
     messages: ReceiverStream<Result<SessionMessage, Status>>,
 }
 
-fn state(world: &World, node: &str) -> NodeState {
+fn node_state(world: &World, node: &str) -> NodeState {
     world.get_node(node).status.unwrap().state()
 }
 

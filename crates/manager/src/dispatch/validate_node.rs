@@ -16,11 +16,11 @@ const MAX_DESCRIPTION_BYTES: usize = 64 << 10;
 /// Time for which an unreachable node keeps its addresses. Long enough for a host to reboot.
 const ADDRESS_RETENTION: Duration = Duration::from_secs(15 * 60);
 /// Maximum encoded size in bytes of a heartbeat field, such as root CA digests or disk status.
-const MAX_FIELD_BYTES: usize = 4 << 10;
+const MAX_HEARTBEAT_FIELD_BYTES: usize = 4 << 10;
 /// Maximum number of WireGuard keys per node. Covers the current, previous and next keys during rotation.
-const MAX_KEYS: usize = 4;
+const MAX_TUNNEL_KEYS: usize = 4;
 /// Size of a WireGuard key in bytes.
-const KEY_BYTES: usize = 32;
+const TUNNEL_KEY_BYTES: usize = 32;
 /// Maximum length of an OS or architecture name, in bytes.
 const MAX_PLATFORM_LEN: usize = 32;
 /// Upper bound for CPU capacity. This and the following bounds exceed any real host and keep cluster-wide sums from overflowing.
@@ -57,12 +57,12 @@ pub(super) fn check(description: &NodeDescription) -> Result<(), ApiError> {
         return Err(ApiError::Invalid(message));
     }
     let addr = &description.listen_addr;
-    if !addr.is_empty() && !is_canonical(addr) {
+    if !addr.is_empty() && !is_canonical_addr(addr) {
         return Err(ApiError::Invalid(format!(
             "invalid advertise address {addr:?}: expected ADDRESS:PORT"
         )));
     }
-    if description.resources.as_ref().is_none_or(is_plausible) {
+    if description.resources.as_ref().is_none_or(are_resources_in_range) {
         Ok(())
     } else {
         Err(ApiError::Invalid("node resources are out of range".into()))
@@ -81,18 +81,18 @@ fn is_unicast(addr: Ipv4Addr) -> bool {
 }
 
 /// Returns whether the address is in canonical form, which conflict detection relies on.
-fn is_canonical(text: &str) -> bool {
+fn is_canonical_addr(text: &str) -> bool {
     let canonical = |addr: SocketAddr| {
         SocketAddr::new(addr.ip().to_canonical(), addr.port()).to_string() == text
     };
     text.parse().is_ok_and(canonical)
 }
 
-fn is_plausible(resources: &Resources) -> bool {
-    let is_count = |count: i64| (0..=MAX_RESOURCE_COUNT).contains(&count);
+fn are_resources_in_range(resources: &Resources) -> bool {
+    let is_valid_count = |count: i64| (0..=MAX_RESOURCE_COUNT).contains(&count);
     (0..=MAX_NANO_CPUS).contains(&resources.nano_cpus)
         && (0..=MAX_MEMORY_BYTES).contains(&resources.memory_bytes)
-        && resources.generic.iter().all(|resource| is_count(resource.count))
+        && resources.generic.iter().all(|resource| is_valid_count(resource.count))
 }
 
 /// Returns whether the node changed state recently enough to keep its addresses reserved.
@@ -103,17 +103,19 @@ fn retains_addresses(node: &Node, now: i64) -> bool {
 }
 
 /// Returns whether a heartbeat field is within the size limit.
-pub(super) fn is_within_limit(field: &impl Message) -> bool {
-    field.encoded_len() <= MAX_FIELD_BYTES
+pub(super) fn is_within_size_limit(field: &impl Message) -> bool {
+    field.encoded_len() <= MAX_HEARTBEAT_FIELD_BYTES
 }
 
 /// Rejects too many or malformed WireGuard keys. Every other node receives them and keeps state for each.
 fn check_keys(keys: &[TunnelKey]) -> Result<(), ApiError> {
-    if keys.len() <= MAX_KEYS && keys.iter().all(|key| key.public_key.len() == KEY_BYTES) {
+    if keys.len() <= MAX_TUNNEL_KEYS
+        && keys.iter().all(|key| key.public_key.len() == TUNNEL_KEY_BYTES)
+    {
         return Ok(());
     }
     Err(ApiError::Invalid(format!(
-        "invalid WireGuard keys: a node has at most {MAX_KEYS}, of {KEY_BYTES} bytes each"
+        "invalid WireGuard keys: a node has at most {MAX_TUNNEL_KEYS}, of {TUNNEL_KEY_BYTES} bytes each"
     )))
 }
 
@@ -123,7 +125,7 @@ pub(super) fn check_key_ownership(
     view: &View,
     node: &Node,
     keys: &[TunnelKey],
-    remote: Option<IpAddr>,
+    remote_ip: Option<IpAddr>,
 ) -> Result<(), ApiError> {
     check_keys(keys)?;
     let has_key = |owner: &Node, key: &TunnelKey| {
@@ -131,14 +133,15 @@ pub(super) fn check_key_ownership(
         announced.iter().any(|announced| announced.public_key == key.public_key)
     };
     // Scan all nodes only if there are new keys.
-    let new: Vec<&TunnelKey> = keys.iter().filter(|key| !has_key(node, key)).collect();
-    if new.is_empty() {
+    let new_keys: Vec<&TunnelKey> = keys.iter().filter(|key| !has_key(node, key)).collect();
+    if new_keys.is_empty() {
         return Ok(());
     }
-    let is_stale =
-        |other: &Node| !other.is_ready() && remote.is_some_and(|ip| other.has_address(ip));
-    let mut candidates = view.all::<Node>().filter(|other| other.id != node.id && !is_stale(other));
-    match candidates.find(|other| new.iter().any(|key| has_key(other, key))) {
+    let is_previous_identity =
+        |other: &Node| !other.is_ready() && remote_ip.is_some_and(|ip| other.has_address(ip));
+    let mut candidates =
+        view.all::<Node>().filter(|other| other.id != node.id && !is_previous_identity(other));
+    match candidates.find(|other| new_keys.iter().any(|key| has_key(other, key))) {
         None => Ok(()),
         Some(other) => Err(ApiError::Conflict(format!(
             "WireGuard key is already used by node {} ({})",
@@ -156,7 +159,7 @@ pub(super) struct AddressConflict {
     /// Address kind and value.
     address: (&'static str, String),
     /// Whether the other node is currently not ready.
-    is_absent: bool,
+    is_not_ready: bool,
     /// Whether the registering node connects from the other node's host.
     pub(super) is_same_host: bool,
 }
@@ -168,7 +171,7 @@ impl AddressConflict {
         view: &View,
         node: &Node,
         description: &NodeDescription,
-        remote: Option<IpAddr>,
+        remote_ip: Option<IpAddr>,
         now: i64,
     ) -> Option<Self> {
         let addrs = |d: &NodeDescription| [d.data_path_addr.clone(), d.listen_addr.clone()];
@@ -178,16 +181,17 @@ impl AddressConflict {
             return None;
         }
         let candidates = view.all::<Node>().filter(|other| other.id != node.id);
-        let (ready, absent): (Vec<&Node>, Vec<&Node>) = candidates.partition(|n| n.is_ready());
-        let mut absent = absent.into_iter().filter(|n| !is_unchanged && retains_addresses(n, now));
-        let conflict = |other: &Node| Self::with_node(other, description, remote);
-        ready.into_iter().find_map(conflict).or_else(|| absent.find_map(conflict))
+        let (ready, not_ready): (Vec<&Node>, Vec<&Node>) = candidates.partition(|n| n.is_ready());
+        let mut not_ready =
+            not_ready.into_iter().filter(|n| !is_unchanged && retains_addresses(n, now));
+        let conflict = |other: &Node| Self::with_node(other, description, remote_ip);
+        ready.into_iter().find_map(conflict).or_else(|| not_ready.find_map(conflict))
     }
 
     fn with_node(
         other: &Node,
         description: &NodeDescription,
-        remote: Option<IpAddr>,
+        remote_ip: Option<IpAddr>,
     ) -> Option<Self> {
         let existing = other.description.as_ref()?;
         let same = |a: &str, b: &str| !a.is_empty() && a == b;
@@ -202,16 +206,16 @@ impl AddressConflict {
             node_id: other.id.clone(),
             hostname: other.hostname().to_owned(),
             address,
-            is_absent: !other.is_ready(),
-            is_same_host: remote.is_some_and(|ip| other.has_address(ip)),
+            is_not_ready: !other.is_ready(),
+            is_same_host: remote_ip.is_some_and(|ip| other.has_address(ip)),
         })
     }
 
     /// Returns whether the conflicting address is `remote`.
-    pub(super) fn is_address_of(&self, remote: Option<IpAddr>) -> bool {
+    pub(super) fn matches_source_ip(&self, remote_ip: Option<IpAddr>) -> bool {
         let (_, addr) = &self.address;
         let ip = addr.parse().ok().or_else(|| addr.rsplit_once(':')?.0.parse().ok());
-        ip.is_some() && ip == remote
+        ip.is_some() && ip == remote_ip
     }
 
     /// Formats the conflict message. `hostname` and `id` identify the owner of the address.
@@ -226,7 +230,7 @@ impl AddressConflict {
     /// Returns the reason for rejecting the registering node.
     pub(super) fn rejection_message(&self) -> String {
         let message = self.describe(&self.hostname, &self.node_id);
-        if self.is_absent {
+        if self.is_not_ready {
             format!("{message}, or remove that node if it is permanently down")
         } else {
             message
@@ -283,7 +287,7 @@ mod tests {
                 ..Resources::default()
             },
         ] {
-            assert!(!is_plausible(&resources), "{resources:?}");
+            assert!(!are_resources_in_range(&resources), "{resources:?}");
         }
     }
 

@@ -35,28 +35,28 @@ pub enum RequiredRole {
     Admins,
     /// Raft peers. A manager certificate is sufficient unless the node is recorded as demoted, because a lagging
     /// follower may not have applied its leader's promotion yet and must accept its messages to catch up.
-    Peers,
+    RaftPeers,
     /// Local root, for operations on this host.
-    Host,
+    LocalRoot,
 }
 
 impl RequiredRole {
     /// Denies a client that does not have this role. `path` is used in the error message.
     pub fn check_client(self, client: &ApiClient, path: &str) -> Result<(), Status> {
         let role = client.role();
-        let (allowed, is_allowed) = match self {
+        let (allowed_callers, is_allowed) = match self {
             Self::Anyone | Self::Viewers => return Ok(()),
             Self::Operators => ("operators and admins", role != ClientRole::Viewer),
             Self::Admins => ("admins", role == ClientRole::Admin),
-            Self::Host => ("root on the local node", false),
-            Self::Nodes | Self::Peers => ("nodes", false),
+            Self::LocalRoot => ("root on the local node", false),
+            Self::Nodes | Self::RaftPeers => ("nodes", false),
         };
         if is_allowed {
             return Ok(());
         }
-        let call = path.rsplit('/').next().unwrap_or_default();
+        let method = path.rsplit('/').next().unwrap_or_default();
         let message = format!(
-            "client {} has the role {}: {call} is restricted to {allowed}",
+            "client {} has the role {}: {method} is restricted to {allowed_callers}",
             client.name,
             role.as_str()
         );
@@ -106,7 +106,10 @@ impl Authorizer {
     /// Authorizes a request. For an audited RPC, returns the pending audit event, which must be finished with the response.
     ///
     /// Denied client requests are recorded regardless of the RPC's effect.
-    pub fn check(&self, request: &mut http::Request<Body>) -> Result<Option<PendingEvent>, Status> {
+    pub fn authorize_request(
+        &self,
+        request: &mut http::Request<Body>,
+    ) -> Result<Option<PendingEvent>, Status> {
         let path = request.uri().path();
         let caller = request.extensions().get::<Caller>().unwrap_or(&Caller::Anonymous);
         let Some(required) = required_role(path) else {
@@ -114,13 +117,13 @@ impl Authorizer {
         };
         let result = self.authorize_call(caller, required, path);
         let is_recorded = match result {
-            Ok(()) => matches!(effect(path), Some(Effect::Audited | Effect::AuditedFirst)),
+            Ok(()) => matches!(effect(path), Some(Effect::Audited | Effect::AuditedBeforeCall)),
             Err(_) => matches!(caller, Caller::Client { .. }),
         };
         if !is_recorded {
             return result.map(|()| None);
         }
-        let origin = self.recorder.origin(&self.store.view(), request.extensions());
+        let origin = self.recorder.caller_event(&self.store.view(), request.extensions());
         let event = self.recorder.begin(request, origin, self.clock.now_nanos());
         match result {
             Ok(()) => Ok(Some(event)),
@@ -170,14 +173,14 @@ pub fn calling_node<T>(request: &Request<T>) -> Result<String, Status> {
 /// Authorizes a caller based on its certificate and stored node object.
 fn authorize(
     view: &View,
-    cluster: &str,
+    local_cluster_id: &str,
     caller: &Caller,
     required: RequiredRole,
 ) -> Result<(), Status> {
     if required == RequiredRole::Anyone {
         return Ok(());
     }
-    let (node_id, role, cluster_id) = match caller {
+    let (node_id, role, caller_cluster_id) = match caller {
         Caller::Anonymous => {
             return Err(Status::unauthenticated(
                 "this call requires a certificate issued by the swarm",
@@ -189,9 +192,9 @@ fn authorize(
         }
         Caller::Node { node_id, role, cluster_id } => (node_id, *role, cluster_id),
     };
-    if cluster_id != cluster {
+    if caller_cluster_id != local_cluster_id {
         return Err(Status::permission_denied(format!(
-            "node {node_id} belongs to swarm {cluster_id}, this is swarm {cluster}"
+            "node {node_id} belongs to swarm {caller_cluster_id}, this is swarm {local_cluster_id}"
         )));
     }
     if is_removed(view, node_id) {
@@ -199,12 +202,12 @@ fn authorize(
     }
     let is_authorized = match required {
         RequiredRole::Nodes => return authorize_member(view, node_id),
-        RequiredRole::Host => {
+        RequiredRole::LocalRoot => {
             return Err(Status::permission_denied(
                 "this call is restricted to root on the local node",
             ));
         }
-        RequiredRole::Peers => role == NodeRole::Manager && !was_manager(view, node_id),
+        RequiredRole::RaftPeers => role == NodeRole::Manager && !is_demoted(view, node_id),
         _ => role == NodeRole::Manager && is_manager(view, node_id),
     };
     if is_authorized {
@@ -218,7 +221,7 @@ fn authorize(
 
 fn authorize_local(required: RequiredRole) -> Result<(), Status> {
     match required {
-        RequiredRole::Peers => {
+        RequiredRole::RaftPeers => {
             Err(Status::permission_denied("this call requires a manager certificate"))
         }
         RequiredRole::Nodes => {
@@ -255,7 +258,7 @@ fn is_manager(view: &View, node_id: &str) -> bool {
 
 /// Returns whether the node is stored as a former manager. This is not the negation of [`is_manager`]: a node that is
 /// missing or stored as a worker may have been promoted since.
-pub(crate) fn was_manager(view: &View, node_id: &str) -> bool {
+pub(crate) fn is_demoted(view: &View, node_id: &str) -> bool {
     view.get::<Node>(node_id).is_some_and(|n| n.was_manager && n.role() == NodeRole::Worker)
 }
 

@@ -19,9 +19,9 @@ use crate::identity::authorize::{calling_node, is_removed};
 use crate::identity::hostname;
 use crate::object_id;
 use failures::FailureLimit;
-use join_rate::{JoinRate, MAX_NODES};
+use join_rate::{JoinRateLimiter, MAX_NODES};
 
-pub use recovery::Recovery;
+pub use recovery::RecoveryService;
 pub use signer::{Signer, issuing_digest, trusted_roots};
 
 mod api_port;
@@ -33,25 +33,25 @@ mod signer;
 mod tests;
 
 /// Default validity of a node certificate.
-pub const CERT_EXPIRY: Duration = Duration::from_secs(90 * 24 * 3600);
+pub const DEFAULT_CERT_VALIDITY: Duration = Duration::from_secs(90 * 24 * 3600);
 
 /// Implementation of the node CA gRPC service.
 pub struct NodeCa {
     store: Store,
     clock: Clock,
-    failures: Mutex<FailureLimit>,
-    join_rate: Mutex<JoinRate>,
+    failure_limit: Mutex<FailureLimit>,
+    join_limiter: Mutex<JoinRateLimiter>,
 }
 
 impl NodeCa {
     /// Creates a service that signs with the root CA in `store`.
     pub fn new(store: Store, clock: Clock) -> Self {
-        Self { store, clock, failures: Mutex::default(), join_rate: Mutex::default() }
+        Self { store, clock, failure_limit: Mutex::default(), join_limiter: Mutex::default() }
     }
 
     /// Signs the certificate and creates the node object in one transaction, unless an earlier attempt already created
     /// it. A concurrent root CA rotation therefore cannot leave an orphaned node.
-    async fn issue(
+    async fn issue_for_join(
         &self,
         request: IssueCertificateRequest,
         audit_object: &audit::ObjectName,
@@ -61,8 +61,9 @@ impl NodeCa {
         let now = self.clock.now();
         let node_id = object_id::from_request(&request.csr_der);
         // Reject invalid tokens before starting a transaction.
-        let is_valid = self.store.view().cluster().map(|c| token_role(c, &request.token).is_some());
-        if !is_valid.ok_or_else(ApiError::initializing)? {
+        let is_token_valid =
+            self.store.view().cluster().map(|c| role_for_token(c, &request.token).is_some());
+        if !is_token_valid.ok_or_else(ApiError::initializing)? {
             return Err(self.reject_token(now));
         }
         if self.store.view().get::<Node>(&node_id).is_none() {
@@ -73,7 +74,8 @@ impl NodeCa {
         let issued = self.store.transact(self.clock.now_nanos(), |tx| {
             let view = tx.view().clone();
             let cluster = view.cluster().ok_or_else(ApiError::initializing)?;
-            let role = token_role(cluster, &request.token).ok_or_else(|| self.reject_token(now))?;
+            let role =
+                role_for_token(cluster, &request.token).ok_or_else(|| self.reject_token(now))?;
             if let Some(node) = view.get::<Node>(&node_id) {
                 // The role may have changed since the first attempt.
                 return issue_node_certificate(
@@ -115,7 +117,7 @@ impl NodeCa {
                 "the swarm has reached the limit of {MAX_NODES} nodes: remove unused nodes"
             )));
         }
-        if self.join_rate.lock().try_acquire(now) {
+        if self.join_limiter.lock().try_acquire(now) {
             Ok(())
         } else {
             Err(ApiError::RateLimited(
@@ -135,8 +137,8 @@ impl NodeCa {
 
     /// Records a failure and returns `error`, or a rate limit error after too many failures.
     fn record_failure(&self, now: SystemTime, error: ApiError) -> ApiError {
-        let mut failures = self.failures.lock();
-        if failures.record(now) {
+        let mut failures = self.failure_limit.lock();
+        if failures.record_failure(now) {
             error
         } else {
             ApiError::RateLimited("too many failed attempts to join: wait a minute".into())
@@ -161,10 +163,10 @@ fn issue_for_member(
     csr_der: &[u8],
     now: SystemTime,
 ) -> Result<IssuedCertificate, ApiError> {
-    issue_node_certificate(view, cluster, csr_der, node_id, member(view, node_id)?.role(), now)
+    issue_node_certificate(view, cluster, csr_der, node_id, find_member(view, node_id)?.role(), now)
 }
 
-fn member<'v>(view: &'v View, node_id: &str) -> Result<&'v Node, ApiError> {
+fn find_member<'v>(view: &'v View, node_id: &str) -> Result<&'v Node, ApiError> {
     view.get::<Node>(node_id).ok_or_else(|| {
         ApiError::Denied(format!("node {node_id} is not part of this swarm: join it again"))
     })
@@ -218,7 +220,7 @@ pub fn new_node(node_id: &str, hostname: &str, spec: NodeSpec) -> Node {
     }
 }
 
-fn token_role(cluster: &Cluster, text: &str) -> Option<NodeRole> {
+fn role_for_token(cluster: &Cluster, text: &str) -> Option<NodeRole> {
     let provided: JoinToken = text.parse().ok()?;
     let tokens = cluster.root_ca.as_ref()?.join_tokens.as_ref()?;
     let matches = |expected: &str| {
@@ -248,7 +250,7 @@ impl node_ca_server::NodeCa for NodeCa {
         request: Request<IssueCertificateRequest>,
     ) -> Result<Response<IssueCertificateResponse>, Status> {
         let audit_object = request.extensions().get().cloned().unwrap_or_default();
-        Ok(Response::new(self.issue(request.into_inner(), &audit_object).await?))
+        Ok(Response::new(self.issue_for_join(request.into_inner(), &audit_object).await?))
     }
 
     async fn renew_certificate(
@@ -265,7 +267,7 @@ impl node_ca_server::NodeCa for NodeCa {
     ) -> Result<Response<IssueApiCertificateResponse>, Status> {
         let node_id = calling_node(&request)?;
         let (view, now) = (self.store.view(), self.clock.now());
-        let remote = request.remote_addr().map(|remote| remote.ip());
-        Ok(Response::new(api_port::issue(&view, &node_id, remote, request.into_inner(), now)?))
+        let remote_ip = request.remote_addr().map(|remote_ip| remote_ip.ip());
+        Ok(Response::new(api_port::issue(&view, &node_id, remote_ip, request.into_inner(), now)?))
     }
 }

@@ -59,7 +59,7 @@ pub trait KeyStore: Send + Sync + 'static {
 
     /// Returns the pending data key, if any: a new key if `epoch` has increased, or the key of an interrupted rotation.
     /// The key is persisted alongside the old one before returning. Blocking.
-    fn next_data_key(&self, epoch: u64) -> Result<Option<DataKey>, String>;
+    fn pending_data_key(&self, epoch: u64) -> Result<Option<DataKey>, String>;
 
     /// Deletes all data keys except the latest. Blocking.
     fn prune_data_keys(&self) -> Result<(), String>;
@@ -69,13 +69,13 @@ pub trait KeyStore: Send + Sync + 'static {
 #[tonic::async_trait]
 pub trait EncryptedStore: Send + Sync + 'static {
     /// Re-encrypts all data on disk with `new`. May be called again with the same key.
-    async fn rotate(&self, new: &DataKey) -> Result<(), StoreError>;
+    async fn reencrypt(&self, new_key: &DataKey) -> Result<(), StoreError>;
 }
 
 #[tonic::async_trait]
 impl EncryptedStore for Replica {
-    async fn rotate(&self, new: &DataKey) -> Result<(), StoreError> {
-        self.rotate_data_key(new).await
+    async fn reencrypt(&self, new_key: &DataKey) -> Result<(), StoreError> {
+        self.rotate_data_key(new_key).await
     }
 }
 
@@ -90,10 +90,10 @@ async fn sync_keys(
     let epoch = keys.data_key_epoch;
     loop {
         let storage = Arc::clone(key_store);
-        let Some(key) = run_blocking(move || storage.next_data_key(epoch)).await? else {
+        let Some(key) = run_blocking(move || storage.pending_data_key(epoch)).await? else {
             return Ok(());
         };
-        let rotated = encrypted_store.rotate(&key).await;
+        let rotated = encrypted_store.reencrypt(&key).await;
         rotated.map_err(|error| format!("failed to re-encrypt the store: {error}"))?;
         let storage = Arc::clone(key_store);
         run_blocking(move || storage.prune_data_keys()).await?;
@@ -119,9 +119,9 @@ pub async fn run(
     let mut applied: Option<ManagerKeys> = None;
     loop {
         let keys = ManagerKeys::from_view(&store.view());
-        let changed = keys.filter(|c| !applied.as_ref().is_some_and(|k| k.same_keys(c)));
+        let changed_keys = keys.filter(|c| !applied.as_ref().is_some_and(|k| k.same_keys(c)));
         let mut should_retry = false;
-        if let Some(keys) = changed {
+        if let Some(keys) = changed_keys {
             match sync_keys(&key_store, &encrypted_store, &keys).await {
                 Ok(()) => applied = Some(keys),
                 Err(reason) => {
@@ -170,7 +170,7 @@ mod tests {
 
     struct FakeKeyStore {
         sender: mpsc::UnboundedSender<ManagerKeys>,
-        failures: Mutex<u32>,
+        remaining_failures: Mutex<u32>,
         // Epoch and data keys, newest first.
         data_keys: Mutex<(u64, Vec<DataKey>)>,
     }
@@ -179,17 +179,20 @@ mod tests {
         fn new(failures: u32) -> (Arc<Self>, mpsc::UnboundedReceiver<ManagerKeys>) {
             let (sender, receiver) = mpsc::unbounded_channel();
             let data_keys = Mutex::new((0, vec![[0; DATA_KEY_BYTES].into()]));
-            (Arc::new(Self { sender, failures: Mutex::new(failures), data_keys }), receiver)
+            (
+                Arc::new(Self { sender, remaining_failures: Mutex::new(failures), data_keys }),
+                receiver,
+            )
         }
 
-        fn keys(&self) -> Vec<u8> {
+        fn data_key_ids(&self) -> Vec<u8> {
             self.data_keys.lock().1.iter().map(|key| key[0]).collect()
         }
     }
 
     impl KeyStore for FakeKeyStore {
         fn save(&self, keys: &ManagerKeys) -> Result<(), String> {
-            let mut failures = self.failures.lock();
+            let mut failures = self.remaining_failures.lock();
             if *failures > 0 {
                 *failures -= 1;
                 return Err("the disk is full".into());
@@ -197,7 +200,7 @@ mod tests {
             self.sender.send(keys.clone()).map_err(|e| e.to_string())
         }
 
-        fn next_data_key(&self, epoch: u64) -> Result<Option<DataKey>, String> {
+        fn pending_data_key(&self, epoch: u64) -> Result<Option<DataKey>, String> {
             let mut state = self.data_keys.lock();
             if state.1.len() == 1 && state.0 < epoch {
                 let new = [u8::try_from(epoch).unwrap(); DATA_KEY_BYTES];
@@ -216,14 +219,14 @@ mod tests {
     struct FakeEncryptedStore {
         fake_keys: Arc<FakeKeyStore>,
         sender: mpsc::UnboundedSender<(u8, Vec<u8>)>,
-        fails: Mutex<u32>,
+        attempts_until_success: Mutex<u32>,
     }
 
     #[tonic::async_trait]
     impl EncryptedStore for FakeEncryptedStore {
-        async fn rotate(&self, new: &DataKey) -> Result<(), StoreError> {
-            self.sender.send((new[0], self.fake_keys.keys())).unwrap();
-            let mut fails = self.fails.lock();
+        async fn reencrypt(&self, new_key: &DataKey) -> Result<(), StoreError> {
+            self.sender.send((new_key[0], self.fake_keys.data_key_ids())).unwrap();
+            let mut fails = self.attempts_until_success.lock();
             *fails = fails.saturating_sub(1);
             if *fails == 0 { Ok(()) } else { Err(StoreError::Rejected("not now".into())) }
         }
@@ -231,20 +234,20 @@ mod tests {
 
     fn fake_encrypted_store(
         fake_keys: &Arc<FakeKeyStore>,
-        fails: u32,
+        attempts_until_success: u32,
     ) -> (Arc<FakeEncryptedStore>, mpsc::UnboundedReceiver<(u8, Vec<u8>)>) {
         let (sender, receiver) = mpsc::unbounded_channel();
         (
             Arc::new(FakeEncryptedStore {
                 fake_keys: Arc::clone(fake_keys),
                 sender,
-                fails: Mutex::new(fails),
+                attempts_until_success: Mutex::new(attempts_until_success),
             }),
             receiver,
         )
     }
 
-    fn keys(data_key_epoch: u64) -> ManagerKeys {
+    fn manager_keys(data_key_epoch: u64) -> ManagerKeys {
         ManagerKeys { version: 1, unlock_key: None, recovery_key: None, data_key_epoch }
     }
 
@@ -254,12 +257,12 @@ mod tests {
         let (encrypted, mut rotations) = fake_encrypted_store(&fake_keys, 0);
         let (key_store, store): (Arc<dyn KeyStore>, Arc<dyn EncryptedStore>) =
             (fake_keys.clone(), encrypted);
-        sync_keys(&key_store, &store, &keys(0)).await.unwrap();
+        sync_keys(&key_store, &store, &manager_keys(0)).await.unwrap();
         assert!(rotations.try_recv().is_err(), "no rotation should be requested");
-        sync_keys(&key_store, &store, &keys(3)).await.unwrap();
+        sync_keys(&key_store, &store, &manager_keys(3)).await.unwrap();
         assert_eq!(rotations.recv().await.unwrap(), (3, vec![3, 0]));
-        assert_eq!(fake_keys.keys(), [3]);
-        sync_keys(&key_store, &store, &keys(3)).await.unwrap();
+        assert_eq!(fake_keys.data_key_ids(), [3]);
+        sync_keys(&key_store, &store, &manager_keys(3)).await.unwrap();
         assert!(rotations.try_recv().is_err(), "key should not be rotated twice");
     }
 
@@ -269,17 +272,17 @@ mod tests {
         let (encrypted, mut rotations) = fake_encrypted_store(&fake_keys, 2);
         let (key_store, store): (Arc<dyn KeyStore>, Arc<dyn EncryptedStore>) =
             (fake_keys.clone(), encrypted);
-        let error = sync_keys(&key_store, &store, &keys(1)).await.unwrap_err();
+        let error = sync_keys(&key_store, &store, &manager_keys(1)).await.unwrap_err();
         assert!(error.contains("not now"), "{error}");
-        assert_eq!(fake_keys.keys(), [1, 0]);
+        assert_eq!(fake_keys.data_key_ids(), [1, 0]);
         // Another rotation is requested before the retry.
-        sync_keys(&key_store, &store, &keys(2)).await.unwrap();
+        sync_keys(&key_store, &store, &manager_keys(2)).await.unwrap();
         let actual: Vec<_> = std::iter::from_fn(|| rotations.try_recv().ok()).collect();
         assert_eq!(actual, [(1, vec![1, 0]), (1, vec![1, 0]), (2, vec![2, 1])]);
-        assert_eq!(fake_keys.keys(), [2]);
+        assert_eq!(fake_keys.data_key_ids(), [2]);
     }
 
-    async fn write(store: &Store, autolock: bool, key: u8) {
+    async fn write_cluster_keys(store: &Store, autolock: bool, key: u8) {
         let commit = store.transact(0, |tx| {
             let annotations = Some(Annotations { name: "default".into(), ..Default::default() });
             let spec = ClusterSpec { annotations, autolock, ..ClusterSpec::default() };
@@ -303,14 +306,14 @@ mod tests {
         let (encrypted, _) = fake_encrypted_store(&fake_keys, 0);
         let cancel = CancellationToken::new();
         let running = tokio::spawn(run(store.clone(), fake_keys, encrypted, cancel.clone()));
-        write(&store, false, 1).await;
+        write_cluster_keys(&store, false, 1).await;
         assert_eq!(saved.recv().await.unwrap().unlock_key, None);
-        write(&store, true, 1).await;
+        write_cluster_keys(&store, true, 1).await;
         let key = saved.recv().await.unwrap().unlock_key.unwrap();
         assert_eq!(key.bytes(), &[1; 32]);
         // Identical keys are not saved again.
-        write(&store, true, 1).await;
-        write(&store, true, 2).await;
+        write_cluster_keys(&store, true, 1).await;
+        write_cluster_keys(&store, true, 2).await;
         let key = saved.recv().await.unwrap().unlock_key.unwrap();
         assert_eq!(key.bytes(), &[2; 32]);
         cancel.cancel();

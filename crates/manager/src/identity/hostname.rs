@@ -16,33 +16,36 @@ pub(crate) fn claim(
     view: &View,
     stored: &Node,
     updated: &mut Node,
-    remote: Option<IpAddr>,
+    remote_ip: Option<IpAddr>,
 ) -> Vec<Node> {
     let hostname = updated.hostname().to_owned();
-    let has_description = stored.description.as_ref().is_some_and(|d| d.platform.is_some());
-    if has_description && stored.hostname() == hostname {
+    let has_registered = stored.description.as_ref().is_some_and(|d| d.platform.is_some());
+    if has_registered && stored.hostname() == hostname {
         return Vec::new();
     }
-    let is_stale =
-        |other: &&Node| !other.is_ready() && remote.is_some_and(|ip| other.has_address(ip));
-    let (stale, conflicting): (Vec<&Node>, Vec<&Node>) =
-        owners(view, &updated.id, &hostname).partition(is_stale);
+    let is_previous_identity =
+        |other: &&Node| !other.is_ready() && remote_ip.is_some_and(|ip| other.has_address(ip));
+    let (previous_identities, conflicting): (Vec<&Node>, Vec<&Node>) =
+        other_owners(view, &updated.id, &hostname).partition(is_previous_identity);
     let has_conflict = !conflicting.is_empty()
-        || !is_join_hostname(updated, &hostname) && was_removed(view, &hostname)
+        || !is_join_hostname(updated, &hostname) && belonged_to_removed_node(view, &hostname)
         || is_confusable(view, updated);
     updated.status.get_or_insert_default().hostname_conflict = has_conflict;
     if has_conflict {
         return Vec::new();
     }
-    let mut stale: Vec<Node> = stale.into_iter().cloned().collect();
-    stale.iter_mut().for_each(|node| node.status.get_or_insert_default().hostname_conflict = true);
-    stale
+    let mut previous_identities: Vec<Node> = previous_identities.into_iter().cloned().collect();
+    previous_identities
+        .iter_mut()
+        .for_each(|node| node.status.get_or_insert_default().hostname_conflict = true);
+    previous_identities
 }
 
 /// Transfers the hostname of a removed or renamed `node` to the oldest node that joined with the same hostname.
 pub(crate) fn release(tx: &mut Transaction, node: &Node) -> Result<(), StoreError> {
     let hostname = node.hostname();
-    if node.has_hostname_conflict() || owners(tx.view(), &node.id, hostname).next().is_some() {
+    if node.has_hostname_conflict() || other_owners(tx.view(), &node.id, hostname).next().is_some()
+    {
         return Ok(());
     }
     let is_candidate = |other: &&Node| {
@@ -51,17 +54,21 @@ pub(crate) fn release(tx: &mut Transaction, node: &Node) -> Result<(), StoreErro
             && is_join_hostname(other, hostname)
     };
     let created_index = |other: &&Node| other.meta.as_ref().map_or(0, |meta| meta.created_index);
-    let Some(mut next) =
+    let Some(mut next_owner) =
         tx.view().all::<Node>().filter(is_candidate).min_by_key(created_index).cloned()
     else {
         return Ok(());
     };
-    next.status.get_or_insert_default().hostname_conflict = false;
-    tx.update(next)
+    next_owner.status.get_or_insert_default().hostname_conflict = false;
+    tx.update(next_owner)
 }
 
 /// Returns the other nodes that own `hostname`. There is at most one.
-fn owners<'v>(view: &'v View, node_id: &str, hostname: &str) -> impl Iterator<Item = &'v Node> {
+fn other_owners<'v>(
+    view: &'v View,
+    node_id: &str,
+    hostname: &str,
+) -> impl Iterator<Item = &'v Node> {
     view.all::<Node>().filter(move |other| {
         other.id != node_id
             && !other.has_hostname_conflict()
@@ -73,7 +80,7 @@ fn owners<'v>(view: &'v View, node_id: &str, hostname: &str) -> impl Iterator<It
 /// invisible characters, or is another node's ID.
 fn is_confusable(view: &View, node: &Node) -> bool {
     let hostname = node.hostname();
-    let is_valid = name::validate_hostname(hostname).is_ok() && !hostname.ends_with('.');
+    let is_valid = name::validate_container_hostname(hostname).is_ok() && !hostname.ends_with('.');
     let is_id = view.get::<Node>(&hostname.to_ascii_lowercase()).is_some_and(|n| n.id != node.id);
     // Users abbreviate IDs, and a hostname takes precedence over an ID prefix. The join hostname is exempt because it
     // may match a prefix by chance.
@@ -87,7 +94,7 @@ fn is_join_hostname(node: &Node, hostname: &str) -> bool {
     node.join_hostname.is_empty() || hostnames_match(&node.join_hostname, hostname)
 }
 
-fn was_removed(view: &View, hostname: &str) -> bool {
+fn belonged_to_removed_node(view: &View, hostname: &str) -> bool {
     let removed = view.cluster().map_or(&[][..], |cluster| &cluster.removed_nodes);
     removed.iter().any(|node| hostnames_match(&node.hostname, hostname))
 }

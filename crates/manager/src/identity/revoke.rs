@@ -7,7 +7,7 @@ use swarm_api::{Cluster, Node, NodeRole};
 use swarm_ca::{Caller, Credentials};
 use swarm_raft_store::{Action, Change, Store, View};
 
-use crate::identity::authorize::{is_removed, was_manager};
+use crate::identity::authorize::{is_demoted, is_removed};
 
 /// Watches the store and closes revoked connections until the future is dropped.
 pub async fn run(store: Store, credentials: Credentials) -> Result<(), String> {
@@ -30,17 +30,18 @@ pub async fn run(store: Store, credentials: Credentials) -> Result<(), String> {
 }
 
 fn affects_authorization(change: &Change) -> bool {
-    let lost_role = |node: &Node| {
+    let is_removed_or_role_changed = |node: &Node| {
         change.action == Action::Removed
             || change.old::<Node>().is_some_and(|old| old.role() != node.role())
     };
-    change.object::<Cluster>().is_some() || change.object::<Node>().is_some_and(lost_role)
+    change.object::<Cluster>().is_some()
+        || change.object::<Node>().is_some_and(is_removed_or_role_changed)
 }
 
 fn is_revoked(view: &View, caller: &Caller) -> bool {
     match caller {
         Caller::Node { node_id, role, .. } => {
-            is_removed(view, node_id) || (*role == NodeRole::Manager && was_manager(view, node_id))
+            is_removed(view, node_id) || (*role == NodeRole::Manager && is_demoted(view, node_id))
         }
         // API client connections are closed by the nodes that accepted them.
         Caller::Anonymous | Caller::Local | Caller::Client { .. } => false,

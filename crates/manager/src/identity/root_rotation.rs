@@ -24,12 +24,12 @@ const MAX_CROSS_SIGNED: usize = 8;
 
 /// Starts a rotation to the root CA `new`. If `new` has the key of the current root CA, cancels the rotation in
 /// progress, or fails if there is none.
-pub fn start(cluster: &mut Cluster, new: &Root, now: SystemTime) -> Result<(), ApiError> {
+pub fn start(cluster: &mut Cluster, new_root: &Root, now: SystemTime) -> Result<(), ApiError> {
     let root_ca = cluster.root_ca.as_mut().ok_or_else(ApiError::initializing)?;
     let internal_error = |e: swarm_ca::CaError| ApiError::Internal(e.to_string());
     let current =
         Root::from_pem(&root_ca.certificate_pem, Some(&root_ca.key_pem)).map_err(internal_error)?;
-    if current.has_same_key(new) {
+    if current.has_same_key(new_root) {
         // Every node still trusts the current root CA. Nodes with a certificate from the abandoned one renew it again.
         return match root_ca.rotation.take() {
             Some(_) => Ok(()),
@@ -39,16 +39,17 @@ pub fn start(cluster: &mut Cluster, new: &Root, now: SystemTime) -> Result<(), A
             )),
         };
     }
-    if root_ca.rotation.as_ref().is_some_and(|r| r.digest == new.digest()) {
+    if root_ca.rotation.as_ref().is_some_and(|r| r.digest == new_root.digest()) {
         return Ok(());
     }
-    let key_pem =
-        new.key_pem().ok_or_else(|| ApiError::Internal("new root CA has no private key".into()))?;
+    let key_pem = new_root
+        .key_pem()
+        .ok_or_else(|| ApiError::Internal("new root CA has no private key".into()))?;
     root_ca.rotation = Some(RootRotation {
-        certificate_pem: new.certificate_pem().to_owned(),
+        certificate_pem: new_root.certificate_pem().to_owned(),
         key_pem: key_pem.to_owned(),
-        cross_signed_pem: current.cross_sign(new, now).map_err(internal_error)?,
-        digest: new.digest(),
+        cross_signed_pem: current.cross_sign(new_root, now).map_err(internal_error)?,
+        digest: new_root.digest(),
     });
     Ok(())
 }
@@ -60,9 +61,10 @@ fn is_complete(view: &View) -> Option<bool> {
 }
 
 /// Returns whether the node reports that it trusts `root` and holds a certificate issued by it.
-fn uses_root(node: &Node, root: &str) -> bool {
+fn uses_root(node: &Node, root_digest: &str) -> bool {
     let tls = node.description.as_ref().and_then(|d| d.tls.as_ref());
-    let is_rotated = |t: &NodeTlsInfo| t.issuer == root && t.trust_roots.iter().any(|r| r == root);
+    let is_rotated =
+        |t: &NodeTlsInfo| t.issuer == root_digest && t.trust_roots.iter().any(|r| r == root_digest);
     tls.is_some_and(is_rotated)
 }
 
@@ -113,7 +115,7 @@ impl RotationReconciler {
             }
             tokio::select! {
                 () = cancel.cancelled() => return Ok(()),
-                () = wait_for_relevant_commit(&mut commits) => {}
+                () = wait_for_node_or_cluster_change(&mut commits) => {}
             }
         }
     }
@@ -140,7 +142,7 @@ impl RotationReconciler {
 }
 
 /// Waits for a commit that changes a node or the cluster.
-async fn wait_for_relevant_commit(commits: &mut Subscription) {
+async fn wait_for_node_or_cluster_change(commits: &mut Subscription) {
     loop {
         let Ok(commit) = commits.next().await else {
             commits.resync();

@@ -24,11 +24,11 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Adds a new current secret and discards the oldest if the limit is exceeded.
-pub fn rotate(cluster: &mut Cluster, now: SystemTime, random: [u8; SECRET_LEN]) {
+pub fn rotate(cluster: &mut Cluster, now: SystemTime, secret_bytes: [u8; SECRET_LEN]) {
     let secrets = &mut cluster.keys.get_or_insert_default().tunnel_secrets;
     let epoch = secrets.first().map_or(1, |newest| newest.epoch + 1);
     let created_at = Some(timestamp(now));
-    secrets.insert(0, TunnelSecret { epoch, secret: random.to_vec(), created_at });
+    secrets.insert(0, TunnelSecret { epoch, secret: secret_bytes.to_vec(), created_at });
     secrets.truncate(MAX_SECRETS);
 }
 
@@ -66,7 +66,7 @@ pub async fn run(store: Store, clock: Clock, cancel: CancellationToken) -> Resul
 }
 
 async fn rotate_if_due(store: &Store, clock: &Clock) -> Result<(), ApiError> {
-    let (now, random) = (clock.now(), rand::random());
+    let (now, secret_bytes) = (clock.now(), rand::random());
     store
         .transact(clock.now_nanos(), |tx| {
             let Some(mut cluster) = tx.view().cluster().cloned() else { return Ok(()) };
@@ -74,7 +74,7 @@ async fn rotate_if_due(store: &Store, clock: &Clock) -> Result<(), ApiError> {
             if !time_until_rotation(&cluster, now).is_zero() {
                 return Ok(());
             }
-            rotate(&mut cluster, now, random);
+            rotate(&mut cluster, now, secret_bytes);
             Ok::<_, ApiError>(tx.update(cluster)?)
         })
         .await

@@ -7,10 +7,10 @@ use swarm_api::{AuditEvent, ReportAuditEventsRequest};
 use swarm_raft_store::Store;
 use tokio::time::{sleep, timeout};
 
-use crate::audit::{Recorder, write};
+use crate::audit::{Recorder, write_batch};
 use crate::clock::Clock;
 use crate::leader::state::{LeaderState, LeaderWatch};
-use crate::raft::peers::Peers;
+use crate::raft::peers::PeerChannels;
 
 /// Delay between batches. Limits the audit log to one extra transaction per interval.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
@@ -23,7 +23,7 @@ pub struct AuditForwarder {
     pub store: Store,
     pub clock: Clock,
     pub leader_state: LeaderWatch,
-    pub peers: Peers,
+    pub peers: PeerChannels,
 }
 
 impl AuditForwarder {
@@ -47,9 +47,9 @@ impl AuditForwarder {
     async fn flush(&self, events: &[AuditEvent], dropped: u64) -> Result<(), String> {
         let state = self.leader_state.borrow().clone();
         match state {
-            LeaderState::Local { .. } => {
-                write(&self.store, &self.clock, events, dropped).await.map_err(|e| e.to_string())
-            }
+            LeaderState::Local { .. } => write_batch(&self.store, &self.clock, events, dropped)
+                .await
+                .map_err(|e| e.to_string()),
             LeaderState::Remote { leader, .. } => {
                 let channel = self.peers.channel(&leader).map_err(|error| error.to_string())?;
                 let request = ReportAuditEventsRequest { events: events.to_vec(), dropped };

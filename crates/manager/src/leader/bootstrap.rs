@@ -11,14 +11,14 @@ use swarm_raft_store::Store;
 
 use crate::clock::Clock;
 use crate::error::ApiError;
-use crate::identity::ca::{CERT_EXPIRY, new_node};
+use crate::identity::ca::{DEFAULT_CERT_VALIDITY, new_node};
 
 /// Name of the cluster object.
 const CLUSTER_NAME: &str = "default";
 /// Name of the network for published ports.
 const INGRESS_NAME: &str = "ingress";
 
-const HEARTBEAT_PERIOD: Duration = Duration::from_secs(1);
+const DEFAULT_HEARTBEAT_PERIOD: Duration = Duration::from_secs(1);
 /// Matches Docker. A /24 holds 254 endpoints; networks get additional subnets on demand.
 const DEFAULT_SUBNET_SIZE: u32 = 24;
 
@@ -44,7 +44,7 @@ pub struct ClusterSeed {
 
 /// Creates the initial objects in an empty store. No-op if the cluster object already exists. Fails if the store is
 /// empty and `seed` is `None`.
-pub async fn ensure(
+pub async fn ensure_initialized(
     store: &Store,
     clock: &Clock,
     seed: Option<&ClusterSeed>,
@@ -59,8 +59,8 @@ pub async fn ensure(
                 .into(),
         ));
     };
-    let cluster = cluster(seed)?;
-    let ingress = ingress();
+    let cluster = new_cluster(seed)?;
+    let ingress = new_ingress_network();
     store
         .transact(clock.now_nanos(), |tx| {
             if tx.view().cluster().is_some() {
@@ -77,7 +77,7 @@ fn annotations(name: &str) -> Option<Annotations> {
     Some(Annotations { name: name.into(), ..Annotations::default() })
 }
 
-fn cluster(seed: &ClusterSeed) -> Result<Cluster, ApiError> {
+fn new_cluster(seed: &ClusterSeed) -> Result<Cluster, ApiError> {
     let key = seed.root.key_pem().ok_or_else(|| {
         ApiError::Internal("root CA of the new cluster has no private key".into())
     })?;
@@ -85,8 +85,8 @@ fn cluster(seed: &ClusterSeed) -> Result<Cluster, ApiError> {
     let spec = ClusterSpec {
         annotations: annotations(CLUSTER_NAME),
         task_history_limit: defaults::TASK_HISTORY,
-        heartbeat_period: Some(to_proto(HEARTBEAT_PERIOD)),
-        node_cert_expiry: Some(to_proto(CERT_EXPIRY)),
+        heartbeat_period: Some(to_proto(DEFAULT_HEARTBEAT_PERIOD)),
+        node_cert_expiry: Some(to_proto(DEFAULT_CERT_VALIDITY)),
         snapshot_interval: defaults::SNAPSHOT_INTERVAL,
         default_userns: Userns::Auto.into(),
         ..ClusterSpec::default()
@@ -119,7 +119,7 @@ fn cluster(seed: &ClusterSeed) -> Result<Cluster, ApiError> {
     })
 }
 
-fn ingress() -> Network {
+fn new_ingress_network() -> Network {
     let spec = NetworkSpec {
         annotations: annotations(INGRESS_NAME),
         driver: "overlay".into(),

@@ -21,7 +21,7 @@ impl DispatcherService {
         Self { leader_state }
     }
 
-    fn current(&self) -> Result<Dispatcher, Status> {
+    fn current_dispatcher(&self) -> Result<Dispatcher, Status> {
         let state = self.leader_state.borrow();
         let dispatcher = state.services().map(|services| services.dispatcher.clone());
         dispatcher.ok_or_else(|| ApiError::no_leader().into())
@@ -37,41 +37,41 @@ impl DispatcherRpc for DispatcherService {
         &self,
         request: Request<SessionRequest>,
     ) -> Result<Response<Self::SessionStream>, Status> {
-        self.current()?.session(request).await
+        self.current_dispatcher()?.session(request).await
     }
 
     async fn heartbeat(
         &self,
         request: Request<HeartbeatRequest>,
     ) -> Result<Response<HeartbeatResponse>, Status> {
-        self.current()?.heartbeat(request).await
+        self.current_dispatcher()?.heartbeat(request).await
     }
 
     async fn update_task_status(
         &self,
         request: Request<UpdateTaskStatusRequest>,
     ) -> Result<Response<UpdateTaskStatusResponse>, Status> {
-        self.current()?.update_task_status(request).await
+        self.current_dispatcher()?.update_task_status(request).await
     }
 
     async fn assignments(
         &self,
         request: Request<AssignmentsRequest>,
     ) -> Result<Response<Self::AssignmentsStream>, Status> {
-        self.current()?.assignments(request).await
+        self.current_dispatcher()?.assignments(request).await
     }
 
     async fn networks_applied(
         &self,
         request: Request<NetworksAppliedRequest>,
     ) -> Result<Response<NetworksAppliedResponse>, Status> {
-        self.current()?.networks_applied(request).await
+        self.current_dispatcher()?.networks_applied(request).await
     }
 
     async fn await_drained(
         &self,
         request: Request<AwaitDrainedRequest>,
     ) -> Result<Response<AwaitDrainedResponse>, Status> {
-        self.current()?.await_drained(request).await
+        self.current_dispatcher()?.await_drained(request).await
     }
 }

@@ -16,8 +16,8 @@ use crate::raft::managers::Managers;
 
 type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-fn broker(leader_state: &LeaderWatch) -> Result<Broker, Status> {
-    let broker = leader_state.borrow().services().map(|services| services.broker.clone());
+fn current_broker(leader_state: &LeaderWatch) -> Result<Broker, Status> {
+    let broker = leader_state.borrow().services().map(|services| services.log_broker.clone());
     broker.ok_or_else(|| ApiError::no_leader().into())
 }
 
@@ -44,7 +44,7 @@ impl logs_server::Logs for LogsService {
         request: Request<SubscribeLogsRequest>,
     ) -> Result<Response<Self::SubscribeLogsStream>, Status> {
         self.managers.read_barrier().await.map_err(ApiError::Store)?;
-        let messages = broker(&self.leader_state)?.subscribe(request.into_inner())?;
+        let messages = current_broker(&self.leader_state)?.subscribe(request.into_inner())?;
         Ok(Response::new(Box::pin(ReceiverStream::new(messages).map(Ok))))
     }
 }
@@ -70,7 +70,7 @@ impl log_broker_server::LogBroker for LogBrokerService {
         request: Request<ListenSubscriptionsRequest>,
     ) -> Result<Response<Self::ListenSubscriptionsStream>, Status> {
         let node_id = calling_node(&request)?;
-        let requests = broker(&self.leader_state)?.listen(&node_id);
+        let requests = current_broker(&self.leader_state)?.listen(&node_id);
         Ok(Response::new(Box::pin(ReceiverStream::new(requests).map(Ok))))
     }
 
@@ -79,7 +79,7 @@ impl log_broker_server::LogBroker for LogBrokerService {
         request: Request<Streaming<PublishLogsMessage>>,
     ) -> Result<Response<PublishLogsResponse>, Status> {
         let node_id = calling_node(&request)?;
-        let broker = broker(&self.leader_state)?;
+        let broker = current_broker(&self.leader_state)?;
         let mut batches = request.into_inner();
         while let Some(batch) = batches.message().await? {
             if !broker.publish(&node_id, batch).await {

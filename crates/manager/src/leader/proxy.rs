@@ -27,8 +27,8 @@ use crate::identity::authorize::{Authorizer, RequiredRole};
 use crate::leader::state::{LeaderState, LeaderWatch};
 use crate::raft::discovery::root_cause;
 use crate::raft::not_ready::NotReadyReason;
-use crate::raft::peers::{ChannelClass, Peers};
-use crate::raft::replica_read::{ReadKind, ReplicaReads};
+use crate::raft::peers::{ChannelClass, PeerChannels};
+use crate::raft::replica_read::{ReadKind, ReplicaReadGate};
 use term_body::bind_to_term;
 
 mod term_body;
@@ -39,7 +39,7 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(4);
 /// Header that identifies the original caller of a forwarded request.
 const CALLER_HEADER: &str = "swarm-caller";
 /// Header with the original source address of a forwarded request.
-const REMOTE_HEADER: &str = "swarm-remote";
+const REMOTE_ADDR_HEADER: &str = "swarm-remote";
 
 /// Middleware that routes a service's requests to the leader.
 #[derive(Clone)]
@@ -47,8 +47,8 @@ pub struct LeaderProxy<S> {
     inner: S,
     leader_state: LeaderWatch,
     authorizer: Authorizer,
-    peers: Peers,
-    replica_reads: ReplicaReads,
+    peers: PeerChannels,
+    replica_reads: ReplicaReadGate,
     not_ready: NotReadyReason,
 }
 
@@ -59,8 +59,8 @@ impl<S> LeaderProxy<S> {
         inner: S,
         leader_state: LeaderWatch,
         authorizer: Authorizer,
-        peers: Peers,
-        replica_reads: ReplicaReads,
+        peers: PeerChannels,
+        replica_reads: ReplicaReadGate,
         not_ready: NotReadyReason,
     ) -> Self {
         Self { inner, leader_state, authorizer, peers, replica_reads, not_ready }
@@ -100,10 +100,10 @@ where
     async fn handle(mut self, mut request: Request<Body>) -> Result<Response<Body>, Status> {
         let is_forwarded = restore_caller(&self.authorizer, &mut request)?;
         match wait_for_leader(&mut self.leader_state, &self.not_ready).await? {
-            LeaderState::Local { term, .. } => {
+            LeaderState::Local { term_ended, .. } => {
                 // Only the leader authorizes, because a follower's node list may be stale.
-                let mut response = self.handle_locally(request, term).await?;
-                self.replica_reads.set_version(&mut response);
+                let mut response = self.handle_locally(request, term_ended).await?;
+                self.replica_reads.add_version_header(&mut response);
                 Ok(response)
             }
             // Prevent a forwarding loop between two managers that each consider the other the leader.
@@ -111,20 +111,22 @@ where
                 let message = "the leader changed while the request was being forwarded: try again";
                 Err(ErrorReason::NoLeader.status(Code::Unavailable, message, ""))
             }
-            LeaderState::Remote { leader, term } => {
+            LeaderState::Remote { leader, term_ended } => {
                 if let Some(read) = ReadKind::from_request(&request)
                     && let Some(read) = self.replica_reads.admit(read, &leader).await
                 {
                     request.extensions_mut().insert(read);
-                    return self.handle_locally(request, term).await;
+                    return self.handle_locally(request, term_ended).await;
                 }
-                let response =
-                    run_in_term(&term, forward(self.peers, &self.not_ready, &leader, request))
-                        .await??;
+                let response = run_in_term(
+                    &term_ended,
+                    forward(self.peers, &self.not_ready, &leader, request),
+                )
+                .await??;
                 self.replica_reads.observe_version(&response);
                 match version_skew_error(&self.authorizer, &leader.node_id, &response) {
                     Some(status) => Err(status),
-                    None => Ok(bind_to_term(term, response)),
+                    None => Ok(bind_to_term(term_ended, response)),
                 }
             }
             LeaderState::Unknown => Err(no_leader(&self.not_ready)),
@@ -134,14 +136,14 @@ where
     async fn handle_locally(
         &mut self,
         mut request: Request<Body>,
-        term: CancellationToken,
+        term_ended: CancellationToken,
     ) -> Result<Response<Body>, Status> {
-        let event = self.authorizer.check(&mut request)?;
-        let Ok(response) = run_in_term(&term, self.inner.call(request)).await?;
-        if let Some(event) = event {
+        let audit_event = self.authorizer.authorize_request(&mut request)?;
+        let Ok(response) = run_in_term(&term_ended, self.inner.call(request)).await?;
+        if let Some(event) = audit_event {
             event.finish(&response);
         }
-        Ok(bind_to_term(term, response))
+        Ok(bind_to_term(term_ended, response))
     }
 }
 
@@ -151,12 +153,12 @@ fn no_leader(not_ready: &NotReadyReason) -> Status {
 
 /// Forwards the request to the leader along with the caller's identity.
 async fn forward(
-    peers: Peers,
+    peers: PeerChannels,
     not_ready: &NotReadyReason,
     leader: &Member,
     mut request: Request<Body>,
 ) -> Result<Response<Body>, Status> {
-    let unreachable = |error: &dyn std::error::Error| {
+    let unreachable_error = |error: &dyn std::error::Error| {
         let (node_id, addr) = (&leader.node_id, peers.address(leader));
         let message = format!(
             "last known leader {node_id} at {addr} is unreachable ({}); {}",
@@ -166,20 +168,20 @@ async fn forward(
         Status::from(ApiError::NoLeader(message))
     };
     let account = swarm_budget::current();
-    let caller = account.as_ref().map(swarm_budget::Account::caller);
-    let class = ChannelClass::for_request(caller, request.uri().path());
-    let mut channel = peers.class_channel(leader, class).map_err(|e| unreachable(&e))?;
+    let budget_caller = account.as_ref().map(swarm_budget::Account::caller);
+    let class = ChannelClass::for_request(budget_caller, request.uri().path());
+    let mut channel = peers.channel_for_class(leader, class).map_err(|e| unreachable_error(&e))?;
     request.headers_mut().remove(swarm_budget::CALLER_HEADER);
-    if let Some(caller) = caller {
+    if let Some(caller) = budget_caller {
         caller.write_header(request.headers_mut());
     }
     set_caller_headers(&mut request)?;
-    std::future::poll_fn(|cx| channel.poll_ready(cx)).await.map_err(|e| unreachable(&e))?;
+    std::future::poll_fn(|cx| channel.poll_ready(cx)).await.map_err(|e| unreachable_error(&e))?;
     channel.call(request).await.map_err(|error| {
         if request_id::was_never_sent(&error) {
-            unreachable(&error)
+            unreachable_error(&error)
         } else {
-            request_id::mark_indeterminate(unreachable(&error))
+            request_id::mark_indeterminate(unreachable_error(&error))
         }
     })
 }
@@ -187,12 +189,12 @@ async fn forward(
 /// Rewrites an `Unimplemented` response from a leader on an older release to point out the version mismatch.
 fn version_skew_error(
     authorizer: &Authorizer,
-    leader: &str,
+    leader_id: &str,
     response: &Response<Body>,
 ) -> Option<Status> {
     let status = Status::from_header_map(response.headers())?;
     let release =
-        authorizer.older_release(leader).filter(|_| status.code() == Code::Unimplemented)?;
+        authorizer.older_release(leader_id).filter(|_| status.code() == Code::Unimplemented)?;
     Some(Status::unimplemented(format!(
         "request is not supported by the leader, possibly because {release}, which is older \
          than this manager's version: upgrade the leader ({})",
@@ -213,16 +215,19 @@ async fn wait_for_leader(
 }
 
 /// Runs `future` to completion. Fails if the term is over first.
-async fn run_in_term<F: Future>(term: &CancellationToken, future: F) -> Result<F::Output, Status> {
+async fn run_in_term<F: Future>(
+    term_ended: &CancellationToken,
+    future: F,
+) -> Result<F::Output, Status> {
     tokio::select! {
         output = future => Ok(output),
-        () = term.cancelled() => Err(term_body::leader_changed_status()),
+        () = term_ended.cancelled() => Err(term_body::leader_changed_status()),
     }
 }
 
 /// Restores the original caller in the extensions of a forwarded request. Returns whether the request was forwarded.
 fn restore_caller(authorizer: &Authorizer, request: &mut Request<Body>) -> Result<bool, Status> {
-    let remote = request.headers_mut().remove(REMOTE_HEADER);
+    let remote = request.headers_mut().remove(REMOTE_ADDR_HEADER);
     let Some(header) = request.headers_mut().remove(CALLER_HEADER) else {
         return Ok(false);
     };
@@ -236,7 +241,7 @@ fn restore_caller(authorizer: &Authorizer, request: &mut Request<Body>) -> Resul
         Caller::Node { node_id, .. } => ForwardedBy(node_id.clone()),
         _ => ForwardedBy(String::new()),
     };
-    let caller = header.to_str().ok().and_then(decode);
+    let caller = header.to_str().ok().and_then(decode_caller);
     let caller = caller.ok_or_else(|| Status::invalid_argument("malformed caller header"))?;
     let remote_addr = remote.and_then(|remote| remote.to_str().ok()?.parse().ok());
     // Overwrite the forwarding manager's address.
@@ -248,19 +253,19 @@ fn restore_caller(authorizer: &Authorizer, request: &mut Request<Body>) -> Resul
 
 fn set_caller_headers(request: &mut Request<Body>) -> Result<(), Status> {
     let caller = request.extensions().get::<Caller>().unwrap_or(&Caller::Anonymous);
-    let value = HeaderValue::try_from(encode(caller))
+    let value = HeaderValue::try_from(encode_caller(caller))
         .map_err(|_| Status::internal("caller identity is not a valid header value"))?;
     let connection = request.extensions().get::<TcpConnectInfo>();
     let remote = connection.and_then(|connection| connection.remote_addr);
     let remote = remote.and_then(|remote| HeaderValue::try_from(remote.to_string()).ok());
     request.headers_mut().insert(CALLER_HEADER, value);
     if let Some(remote) = remote {
-        request.headers_mut().insert(REMOTE_HEADER, remote);
+        request.headers_mut().insert(REMOTE_ADDR_HEADER, remote);
     }
     Ok(())
 }
 
-fn encode(caller: &Caller) -> String {
+fn encode_caller(caller: &Caller) -> String {
     match caller {
         Caller::Anonymous => "anonymous".into(),
         Caller::Local => "local".into(),
@@ -274,7 +279,7 @@ fn encode(caller: &Caller) -> String {
     }
 }
 
-fn decode(text: &str) -> Option<Caller> {
+fn decode_caller(text: &str) -> Option<Caller> {
     let mut parts = text.split('/');
     let caller = match (parts.next()?, parts.next(), parts.next()) {
         ("anonymous", None, None) => Caller::Anonymous,
@@ -317,10 +322,10 @@ mod tests {
             node(NodeRole::Manager),
         ];
         for caller in callers {
-            assert_eq!(decode(&encode(&caller)), Some(caller));
+            assert_eq!(decode_caller(&encode_caller(&caller)), Some(caller));
         }
         for text in ["", "root", "manager/n1", "manager/n1/c1/x", "boss/n1/c1"] {
-            assert_eq!(decode(text), None, "{text}");
+            assert_eq!(decode_caller(text), None, "{text}");
         }
     }
 
@@ -412,7 +417,7 @@ mod tests {
         };
         assert_eq!(source_addr(&request), connect_info("10.0.0.7:40000").remote_addr);
         let spoofed = HeaderValue::from_static("10.0.0.9:1");
-        request.headers_mut().insert(REMOTE_HEADER, spoofed);
+        request.headers_mut().insert(REMOTE_ADDR_HEADER, spoofed);
         assert!(!restore_caller(&authorizer, &mut request).unwrap());
         assert_eq!(
             source_addr(&request),

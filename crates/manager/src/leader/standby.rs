@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use swarm_api::time::{nanos, or_default};
+use swarm_api::time::{nanos, to_std_or};
 use swarm_api::{ClusterSpec, Node, NodeAvailability, NodeRole};
-use swarm_raft_store::{MemberState, Removal, Store, StoreError, View};
+use swarm_raft_store::{MemberState, RemovalImpact, Store, StoreError, View};
 use tokio_util::sync::CancellationToken;
 
 use crate::clock::Clock;
@@ -17,7 +17,7 @@ use crate::error::ApiError;
 use crate::raft::managers::Managers;
 
 /// Node label that marks a worker as eligible for automatic promotion. The value must be `true`.
-pub const LABEL: &str = "swarm.spare-manager";
+pub const SPARE_MANAGER_LABEL: &str = "swarm.spare-manager";
 /// Default time a manager must be unreachable before it is replaced.
 pub const DEFAULT_REPLACE_AFTER: Duration = Duration::from_secs(600);
 /// Interval between manager reachability checks.
@@ -38,10 +38,10 @@ pub struct Outages(BTreeMap<String, i64>);
 
 impl Outages {
     /// Records which managers are currently unreachable.
-    pub fn record(&mut self, members: &[MemberState], now: i64) {
-        let unreachable = |m: &&MemberState| m.voter && !m.reachable && !m.is_leader;
+    pub fn update(&mut self, members: &[MemberState], now: i64) {
+        let is_unreachable = |m: &&MemberState| m.is_voter && !m.reachable && !m.is_leader;
         let unreachable: Vec<&str> =
-            members.iter().filter(unreachable).map(|m| m.member.node_id.as_str()).collect();
+            members.iter().filter(is_unreachable).map(|m| m.member.node_id.as_str()).collect();
         self.0.retain(|node_id, _| unreachable.contains(&node_id.as_str()));
         for node_id in unreachable {
             self.0.entry(node_id.to_owned()).or_insert(now);
@@ -49,12 +49,12 @@ impl Outages {
     }
 
     /// Returns the managers that have been unreachable for at least `threshold`, longest first.
-    fn expired(&self, now: i64, threshold: Duration) -> Vec<&str> {
+    fn unreachable_for(&self, now: i64, threshold: Duration) -> Vec<&str> {
         let threshold = nanos(threshold);
-        let mut expired: Vec<(&String, &i64)> =
+        let mut overdue: Vec<(&String, &i64)> =
             self.0.iter().filter(|(_, since)| now.saturating_sub(**since) >= threshold).collect();
-        expired.sort_by_key(|(node_id, since)| (**since, (*node_id).clone()));
-        expired.into_iter().map(|(node_id, _)| node_id.as_str()).collect()
+        overdue.sort_by_key(|(node_id, since)| (**since, (*node_id).clone()));
+        overdue.into_iter().map(|(node_id, _)| node_id.as_str()).collect()
     }
 }
 
@@ -68,27 +68,27 @@ pub fn next_role_change(
 ) -> Option<RoleChange> {
     let spec = view.cluster()?.spec.as_ref()?;
     let target = usize::try_from(spec.target_manager_count).unwrap_or(usize::MAX);
-    let expired = outages.expired(now, replace_after(spec));
-    if target == 0 || expired.is_empty() || has_pending_role_change(view, members) {
+    let overdue = outages.unreachable_for(now, replace_after(spec));
+    if target == 0 || overdue.is_empty() || has_pending_role_change(view, members) {
         return None;
     }
-    let is_reachable = |m: &&MemberState| m.voter && (m.reachable || m.is_leader);
+    let is_reachable = |m: &&MemberState| m.is_voter && (m.reachable || m.is_leader);
     if members.iter().filter(is_reachable).count() < target {
         return find_spare(view).map(|node| RoleChange::Promote(node.id.clone()));
     }
-    let candidate = expired
+    let candidate = overdue
         .into_iter()
-        .find(|id| Removal::new(members, |m| m.member.node_id == **id).keeps_quorum());
+        .find(|id| RemovalImpact::new(members, |m| m.member.node_id == **id).keeps_quorum());
     candidate.map(|node_id| RoleChange::Demote(node_id.to_owned()))
 }
 
 fn replace_after(spec: &ClusterSpec) -> Duration {
-    or_default(spec.manager_replace_after.as_ref(), DEFAULT_REPLACE_AFTER)
+    to_std_or(spec.manager_replace_after.as_ref(), DEFAULT_REPLACE_AFTER)
 }
 
 /// Returns whether any node's role differs from its desired role, or a manager is not yet a voter.
 fn has_pending_role_change(view: &View, members: &[MemberState]) -> bool {
-    let is_voter = |node: &Node| members.iter().any(|m| m.voter && m.member.node_id == node.id);
+    let is_voter = |node: &Node| members.iter().any(|m| m.is_voter && m.member.node_id == node.id);
     view.all::<Node>().any(|node| {
         let is_converged = node.spec.as_ref().is_some_and(|s| s.desired_role() == node.role());
         // A promoted node that went down before joining the Raft group does not block other changes.
@@ -100,7 +100,7 @@ fn has_pending_role_change(view: &View, members: &[MemberState]) -> bool {
 fn find_spare(view: &View) -> Option<&Node> {
     view.all::<Node>().find(|node| {
         let Some(spec) = &node.spec else { return false };
-        let label = spec.annotations.as_ref().and_then(|a| a.labels.get(LABEL));
+        let label = spec.annotations.as_ref().and_then(|a| a.labels.get(SPARE_MANAGER_LABEL));
         label.is_some_and(|value| value == "true")
             && spec.desired_role() == NodeRole::Worker
             && spec.availability() != NodeAvailability::Drain
@@ -128,7 +128,7 @@ impl StandbyController {
         let mut ticker = tokio::time::interval(CHECK_INTERVAL);
         while cancel.run_until_cancelled(ticker.tick()).await.is_some() {
             let (members, now) = (self.managers.members(), self.clock.now_nanos());
-            outages.record(&members, now);
+            outages.update(&members, now);
             let Some(change) = next_role_change(&self.store.view(), &members, &outages, now) else {
                 continue;
             };

@@ -17,7 +17,7 @@ pub struct LeaderServices {
     /// Agent sessions and assignments.
     pub dispatcher: Dispatcher,
     /// Log subscriptions.
-    pub broker: Broker,
+    pub log_broker: Broker,
 }
 
 /// The current leader, from this manager's perspective.
@@ -30,14 +30,14 @@ pub enum LeaderState {
         /// The leader's Raft member.
         leader: Member,
         /// Canceled at the end of the leader's term.
-        term: CancellationToken,
+        term_ended: CancellationToken,
     },
     /// This manager is the leader.
     Local {
         /// Services started for this term.
         services: Arc<LeaderServices>,
         /// Canceled at the end of the term.
-        term: CancellationToken,
+        term_ended: CancellationToken,
     },
 }
 

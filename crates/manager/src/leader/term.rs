@@ -38,7 +38,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Maximum time for the replica to report a leadership loss that an actor detected first, even on a busy host.
 const LOSS_DETECTION_TIMEOUT: Duration = Duration::from_secs(2);
 /// Number of consecutive failed terms after which the failure is considered permanent.
-const MAX_FAILURES: u32 = 5;
+const MAX_FAILED_TERMS: u32 = 5;
 /// Minimum duration of a term that resets the count of consecutive failures.
 const MIN_STABLE_TERM: Duration = Duration::from_secs(60);
 
@@ -47,7 +47,7 @@ pub struct TermRunner {
     pub replica: Replica,
     pub store: Store,
     pub clock: Clock,
-    pub local_id: String,
+    pub local_node_id: String,
     /// Initial state for an empty store. Set only on the first manager of a new cluster.
     pub seed: Option<ClusterSeed>,
     pub leader_state: watch::Sender<LeaderState>,
@@ -57,12 +57,12 @@ pub struct TermRunner {
 impl TermRunner {
     /// Runs until canceled. An error is fatal for the node.
     pub async fn run(self) -> Result<(), String> {
-        let mut leadership = self.replica.leadership();
+        let mut leadership = self.replica.watch_leadership();
         let mut failures = 0;
         while !self.cancel.is_cancelled() {
             let state = leadership.borrow_and_update().clone();
             if !state.is_leader {
-                self.follow(&state);
+                self.publish_remote_leader(&state);
                 tokio::select! {
                     () = self.cancel.cancelled() => break,
                     changed = leadership.changed() => {
@@ -78,7 +78,7 @@ impl TermRunner {
                 continue;
             };
             failures = if start.elapsed() >= MIN_STABLE_TERM { 1 } else { failures + 1 };
-            if failures >= MAX_FAILURES {
+            if failures >= MAX_FAILED_TERMS {
                 return Err(format!("this manager cannot act as leader: {reason}"));
             }
             self.step_down(&reason).await;
@@ -87,26 +87,26 @@ impl TermRunner {
         Ok(())
     }
 
-    fn follow(&self, state: &Leadership) {
+    fn publish_remote_leader(&self, state: &Leadership) {
         let Some(leader) = &state.leader else { return self.publish(LeaderState::Unknown) };
         let current = self.leader_state.borrow().clone();
         let is_unchanged =
             matches!(current, LeaderState::Remote { leader: current, .. } if current == *leader);
         // This manager was elected but has not started its services yet.
-        if leader.node_id == self.local_id {
+        if leader.node_id == self.local_node_id {
             self.publish(LeaderState::Unknown);
         } else if !is_unchanged {
-            let term = self.cancel.child_token();
-            self.publish(LeaderState::Remote { leader: leader.clone(), term });
+            let term_ended = self.cancel.child_token();
+            self.publish(LeaderState::Remote { leader: leader.clone(), term_ended });
         }
     }
 
     /// Publishes the new leader state and cancels the previous term.
     fn publish(&self, state: LeaderState) {
-        if let LeaderState::Remote { term, .. } | LeaderState::Local { term, .. } =
+        if let LeaderState::Remote { term_ended, .. } | LeaderState::Local { term_ended, .. } =
             self.leader_state.send_replace(state)
         {
-            term.cancel();
+            term_ended.cancel();
         }
     }
 
@@ -116,7 +116,7 @@ impl TermRunner {
         leadership: &mut watch::Receiver<Leadership>,
         raft_term: u64,
     ) -> Result<(), String> {
-        let term = self.cancel.child_token();
+        let term_ended = self.cancel.child_token();
         let mut actors = JoinSet::new();
         let term_changed = |l: &Leadership| !l.is_leader || l.term != raft_term;
         let mut outcome = tokio::select! {
@@ -125,13 +125,13 @@ impl TermRunner {
             result = leadership.wait_for(term_changed) => {
                 result.map(|_| ()).map_err(|_| "Raft replica stopped".to_owned())
             }
-            reason = self.lead(&term, &mut actors) => Err(reason),
+            reason = self.run_actors(&term_ended, &mut actors) => Err(reason),
         };
-        if outcome.is_err() && self.term_was_lost(leadership, term_changed).await {
+        if outcome.is_err() && self.is_shutdown_or_leadership_lost(leadership, term_changed).await {
             outcome = Ok(());
         }
         self.publish(LeaderState::Unknown);
-        term.cancel();
+        term_ended.cancel();
         let join_all = async { while actors.join_next().await.is_some() {} };
         if tokio::time::timeout(SHUTDOWN_TIMEOUT, join_all).await.is_err() {
             actors.shutdown().await;
@@ -140,7 +140,7 @@ impl TermRunner {
     }
 
     /// Returns whether an actor exited only because of a shutdown or leadership loss.
-    async fn term_was_lost(
+    async fn is_shutdown_or_leadership_lost(
         &self,
         leadership: &mut watch::Receiver<Leadership>,
         term_changed: impl FnMut(&Leadership) -> bool,
@@ -154,7 +154,11 @@ impl TermRunner {
     }
 
     /// Starts and supervises the actors. Returns the reason for the first failure.
-    async fn lead(&self, term: &CancellationToken, actors: &mut JoinSet<ActorExit>) -> String {
+    async fn run_actors(
+        &self,
+        term_ended: &CancellationToken,
+        actors: &mut JoinSet<ActorExit>,
+    ) -> String {
         while let Err(error) = self.take_over().await {
             if !is_timeout(&error) {
                 return format!("failed to assume leadership: {error}");
@@ -162,8 +166,8 @@ impl TermRunner {
             tracing::info!(%error, "waiting for quorum before assuming leadership");
             tokio::time::sleep(RETRY_DELAY).await;
         }
-        let services = Arc::new(self.start(term, actors));
-        self.publish(LeaderState::Local { services, term: term.clone() });
+        let services = Arc::new(self.start_actors(term_ended, actors));
+        self.publish(LeaderState::Local { services, term_ended: term_ended.clone() });
         tracing::info!("this manager is now the leader");
         match actors.join_next().await {
             Some(Ok((name, Ok(())))) => format!("{name} exited unexpectedly"),
@@ -176,63 +180,79 @@ impl TermRunner {
     /// Applies all committed entries, then writes the initial cluster state and manager addresses if needed.
     async fn take_over(&self) -> Result<(), ApiError> {
         self.replica.read_barrier().await?;
-        bootstrap::ensure(&self.store, &self.clock, self.seed.as_ref()).await?;
+        bootstrap::ensure_initialized(&self.store, &self.clock, self.seed.as_ref()).await?;
         let members: Vec<_> = self.replica.members().into_iter().map(|m| m.member).collect();
-        membership::record_addresses(&self.store, &self.clock, &members).await
+        membership::store_manager_addresses(&self.store, &self.clock, &members).await
     }
 
-    fn start(&self, term: &CancellationToken, actors: &mut JoinSet<ActorExit>) -> LeaderServices {
+    fn start_actors(
+        &self,
+        term_ended: &CancellationToken,
+        actors: &mut JoinSet<ActorExit>,
+    ) -> LeaderServices {
         let store = &self.store;
         let managers = Managers::Replicated(self.replica.clone());
-        let reconciler = reconcile::run_with_clock(store.clone(), self.clock.clone(), term.clone());
+        let reconciler =
+            reconcile::run_with_clock(store.clone(), self.clock.clone(), term_ended.clone());
         actors.spawn(async { ("reconciler", reconciler.await.map_err(|e| e.to_string())) });
         let address_sync =
             sync_manager_addresses(self.replica.clone(), store.clone(), self.clock.clone());
-        let address_sync = term.clone().run_until_cancelled_owned(address_sync);
+        let address_sync = term_ended.clone().run_until_cancelled_owned(address_sync);
         actors.spawn(async { ("manager address sync", address_sync.await.unwrap_or(Ok(()))) });
         let dispatcher = Dispatcher::with_managers(
             store.clone(),
             managers.clone(),
             self.clock.clone(),
-            term.clone(),
+            term_ended.clone(),
         );
-        let scaler =
-            autoscale::run(store.clone(), self.clock.clone(), dispatcher.usage(), term.clone());
+        let scaler = autoscale::run(
+            store.clone(),
+            self.clock.clone(),
+            dispatcher.usage(),
+            term_ended.clone(),
+        );
         actors.spawn(async { ("autoscaler", scaler.await.map_err(|e| e.to_string())) });
         let usage_recorder =
-            usage::run(dispatcher.usage(), store.clone(), self.clock.clone(), term.clone());
+            usage::run(dispatcher.usage(), store.clone(), self.clock.clone(), term_ended.clone());
         actors.spawn(async {
             usage_recorder.await;
             ("usage recorder", Ok(()))
         });
         let standby = StandbyController::new(store.clone(), managers.clone(), self.clock.clone());
-        let standby = standby.run(term.clone());
+        let standby = standby.run(term_ended.clone());
         actors.spawn(async { ("standby controller", standby.await.map_err(|e| e.to_string())) });
-        let roles =
-            RoleManager::new(store.clone(), managers, self.clock.clone(), self.local_id.clone());
-        let roles = roles.run(term.clone());
+        let roles = RoleManager::new(
+            store.clone(),
+            managers,
+            self.clock.clone(),
+            self.local_node_id.clone(),
+        );
+        let roles = roles.run(term_ended.clone());
         actors.spawn(async { ("role manager", roles.await.map_err(|e| e.to_string())) });
-        let transfer = transfer::run(self.replica.clone(), store.clone(), term.clone());
+        let transfer = transfer::run(self.replica.clone(), store.clone(), term_ended.clone());
         actors.spawn(async {
             transfer.await;
             ("leadership transfer", Ok(()))
         });
-        let rotation = RotationReconciler::new(store.clone(), self.clock.clone()).run(term.clone());
+        let rotation =
+            RotationReconciler::new(store.clone(), self.clock.clone()).run(term_ended.clone());
         actors.spawn(async { ("root CA rotation", rotation.await.map_err(|e| e.to_string())) });
-        let secrets = tunnel_secret::run(store.clone(), self.clock.clone(), term.clone());
-        actors
-            .spawn(async { ("tunnel secret rotation", secrets.await.map_err(|e| e.to_string())) });
-        let balancer = automatic::run(store.clone(), self.clock.clone(), term.clone());
+        let secret_rotation =
+            tunnel_secret::run(store.clone(), self.clock.clone(), term_ended.clone());
+        actors.spawn(async {
+            ("tunnel secret rotation", secret_rotation.await.map_err(|e| e.to_string()))
+        });
+        let balancer = automatic::run(store.clone(), self.clock.clone(), term_ended.clone());
         actors.spawn(async { ("balancer", balancer.await.map_err(|e| e.to_string())) });
-        let liveness = dispatcher.clone().run();
-        actors.spawn(async { ("dispatcher", liveness.await.map_err(|e| e.to_string())) });
-        let broker = Broker::new(store.clone(), term.clone());
-        let broker_task = broker.clone().run();
+        let dispatcher_task = dispatcher.clone().run();
+        actors.spawn(async { ("dispatcher", dispatcher_task.await.map_err(|e| e.to_string())) });
+        let log_broker = Broker::new(store.clone(), term_ended.clone());
+        let broker_task = log_broker.clone().run();
         actors.spawn(async {
             broker_task.await;
             ("log broker", Ok(()))
         });
-        LeaderServices { dispatcher, broker }
+        LeaderServices { dispatcher, log_broker }
     }
 
     async fn step_down(&self, reason: &str) {
@@ -262,15 +282,15 @@ async fn sync_manager_addresses(
     store: Store,
     clock: Clock,
 ) -> Result<(), String> {
-    let mut group = replica.group();
+    let mut members_watch = replica.watch_members();
     loop {
-        let members = group.borrow_and_update().clone();
-        if let Err(error) = membership::record_addresses(&store, &clock, &members).await {
+        let members = members_watch.borrow_and_update().clone();
+        if let Err(error) = membership::store_manager_addresses(&store, &clock, &members).await {
             tracing::info!(%error, "failed to save manager addresses; retrying");
             tokio::time::sleep(RETRY_DELAY).await;
             continue;
         }
-        if group.changed().await.is_err() {
+        if members_watch.changed().await.is_err() {
             return Ok(());
         }
     }

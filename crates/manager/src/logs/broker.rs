@@ -51,7 +51,7 @@ struct State {
 struct Subscriber {
     subscription: Subscription,
     /// Wakes the subscriber's task when a node finishes or reconnects.
-    wake: Arc<Notify>,
+    wakeup: Arc<Notify>,
 }
 
 impl Shared {
@@ -78,11 +78,19 @@ impl Broker {
         let commits = self.shared.store.subscribe();
         let selector = resolve_selector(commits.view(), &request.selector.unwrap_or_default())?;
         let (sink, messages) = mpsc::channel(BUFFERED_BATCHES);
-        let (id, wake) = (id::random_id(), Arc::new(Notify::new()));
-        let subscription = Subscription::new(id.clone(), selector, options, sink.clone());
-        let subscriber = Subscriber { subscription, wake: Arc::clone(&wake) };
-        self.shared.state().subscribers.insert(id.clone(), subscriber);
-        let driver = Driver { shared: Arc::clone(&self.shared), id, sink, wake, commits, follow };
+        let (subscription_id, wakeup) = (id::random_id(), Arc::new(Notify::new()));
+        let subscription =
+            Subscription::new(subscription_id.clone(), selector, options, sink.clone());
+        let subscriber = Subscriber { subscription, wakeup: Arc::clone(&wakeup) };
+        self.shared.state().subscribers.insert(subscription_id.clone(), subscriber);
+        let driver = SubscriptionDriver {
+            shared: Arc::clone(&self.shared),
+            subscription_id,
+            sink,
+            wakeup,
+            commits,
+            follow,
+        };
         let cancel = self.cancel.clone();
         // Per-commit work is charged to the subscriber's budget. The end of the term aborts the task instead of waiting
         // for a throttled subscriber.
@@ -97,8 +105,8 @@ impl Broker {
         let requests = state.listeners.open(node_id);
         let now = Instant::now();
         for subscriber in state.subscribers.values_mut() {
-            subscriber.subscription.listener_opened(node_id, now);
-            subscriber.wake.notify_one();
+            subscriber.subscription.on_listener_opened(node_id, now);
+            subscriber.wakeup.notify_one();
         }
         requests
     }
@@ -112,16 +120,16 @@ impl Broker {
                 return false;
             };
             let subscription = &mut subscriber.subscription;
-            let lines = subscription.accept(node_id, message.messages, Instant::now());
+            let lines = subscription.filter_messages(node_id, message.messages, Instant::now());
             lines.map(|lines| (lines, subscription.sink()))
         };
         let Some((messages, sink)) = accepted else { return false };
         let read_errors =
             sanitize_read_errors(&self.shared.store.view(), node_id, message.read_errors);
         let batch = SubscribeLogsMessage { messages, read_errors };
-        let empty = batch.messages.is_empty() && batch.read_errors.is_empty();
+        let is_empty = batch.messages.is_empty() && batch.read_errors.is_empty();
         // A slow subscriber applies backpressure only to its own publishers.
-        if !empty && sink.send(batch).await.is_err() {
+        if !is_empty && sink.send(batch).await.is_err() {
             return false;
         }
         let mut state = self.shared.state();
@@ -129,8 +137,8 @@ impl Broker {
             return false;
         };
         if message.done {
-            subscriber.subscription.finish(node_id);
-            subscriber.wake.notify_one();
+            subscriber.subscription.mark_node_done(node_id);
+            subscriber.wakeup.notify_one();
         }
         true
     }
@@ -186,21 +194,21 @@ fn resolve_selector(view: &View, selector: &LogSelector) -> Result<LogSelector, 
 }
 
 /// State of the background task that drives one subscription.
-struct Driver {
+struct SubscriptionDriver {
     shared: Arc<Shared>,
-    id: String,
+    subscription_id: String,
     sink: mpsc::Sender<SubscribeLogsMessage>,
-    wake: Arc<Notify>,
+    wakeup: Arc<Notify>,
     commits: swarm_raft_store::Subscription,
     follow: bool,
 }
 
-impl Driver {
+impl SubscriptionDriver {
     async fn run(mut self) {
         let mut view = self.commits.view().clone();
-        let mut discover = true;
+        let mut should_discover = true;
         loop {
-            let (read_errors, finished) = self.step(&view, discover);
+            let (read_errors, finished) = self.step(&view, should_discover);
             if !read_errors.is_empty() {
                 let message =
                     SubscribeLogsMessage { read_errors, ..SubscribeLogsMessage::default() };
@@ -211,9 +219,9 @@ impl Driver {
             if finished {
                 return;
             }
-            discover = tokio::select! {
+            should_discover = tokio::select! {
                 () = self.sink.closed() => return,
-                () = self.wake.notified() => false,
+                () = self.wakeup.notified() => false,
                 () = tokio::time::sleep(POLL_INTERVAL) => false,
                 // Only follow mode picks up new tasks, but every subscription needs the new view to detect down nodes.
                 commit = self.commits.next() => {
@@ -228,25 +236,27 @@ impl Driver {
     }
 
     /// Advances the subscription. Returns new read errors and whether it is finished.
-    fn step(&self, view: &View, discover: bool) -> (Vec<String>, bool) {
+    fn step(&self, view: &View, should_discover: bool) -> (Vec<String>, bool) {
         let now = Instant::now();
         let mut guard = self.shared.state();
         let State { listeners, subscribers } = &mut *guard;
-        let Some(Subscriber { subscription, .. }) = subscribers.get_mut(&self.id) else {
+        let Some(Subscriber { subscription, .. }) = subscribers.get_mut(&self.subscription_id)
+        else {
             return (Vec::new(), true);
         };
-        let mut read_errors = if discover { subscription.discover(view, now) } else { Vec::new() };
+        let mut read_errors =
+            if should_discover { subscription.discover_tasks(view, now) } else { Vec::new() };
         read_errors.extend(subscription.advance(listeners, view, now));
         (read_errors, subscription.is_finished())
     }
 }
 
 /// Notifies the nodes and closes the subscriber's stream, including on cancellation.
-impl Drop for Driver {
+impl Drop for SubscriptionDriver {
     fn drop(&mut self) {
         let mut guard = self.shared.state();
         let State { listeners, subscribers } = &mut *guard;
-        if let Some(subscriber) = subscribers.remove(&self.id) {
+        if let Some(subscriber) = subscribers.remove(&self.subscription_id) {
             subscriber.subscription.close(listeners);
         }
     }

@@ -11,25 +11,25 @@ const QUEUE_CAPACITY: usize = 256;
 /// Open streams by node ID. A node's new stream replaces its previous one.
 #[derive(Default)]
 pub struct Listeners {
-    nodes: HashMap<String, mpsc::Sender<SubscriptionMessage>>,
+    senders: HashMap<String, mpsc::Sender<SubscriptionMessage>>,
 }
 
 impl Listeners {
     /// Registers a stream for the node.
     pub fn open(&mut self, node_id: &str) -> mpsc::Receiver<SubscriptionMessage> {
         let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
-        self.nodes.insert(node_id.to_owned(), sender);
+        self.senders.insert(node_id.to_owned(), sender);
         receiver
     }
 
     /// Queues `message` for the node. Returns whether it was queued.
     pub fn send(&mut self, node_id: &str, message: SubscriptionMessage) -> bool {
-        let Some(sender) = self.nodes.get(node_id) else { return false };
+        let Some(sender) = self.senders.get(node_id) else { return false };
         match sender.try_send(message) {
             Ok(()) => true,
             // The agent is stuck or disconnected. Dropping the sender forces it to reconnect.
             Err(_) => {
-                self.nodes.remove(node_id);
+                self.senders.remove(node_id);
                 false
             }
         }
@@ -37,6 +37,6 @@ impl Listeners {
 
     /// Returns whether the node has an open stream.
     pub fn is_connected(&self, node_id: &str) -> bool {
-        self.nodes.get(node_id).is_some_and(|sender| !sender.is_closed())
+        self.senders.get(node_id).is_some_and(|sender| !sender.is_closed())
     }
 }

@@ -23,11 +23,11 @@ pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A node's selected tasks and read progress.
 struct NodeProgress {
     // Service ID by task ID.
-    tasks: BTreeMap<String, String>,
-    pending: BTreeSet<String>,
+    service_by_task: BTreeMap<String, String>,
+    unrequested_tasks: BTreeSet<String>,
     // The node reconnected. Its existing lines were already read, so only new lines are requested.
-    resumed: bool,
-    requested: bool,
+    is_resuming: bool,
+    has_sent_request: bool,
     done: bool,
     reported_unavailable: bool,
     last_activity: Instant,
@@ -40,7 +40,7 @@ pub struct Subscription {
     options: LogOptions,
     sink: mpsc::Sender<SubscribeLogsMessage>,
     nodes: BTreeMap<String, NodeProgress>,
-    unscheduled: BTreeSet<String>,
+    reported_unscheduled: BTreeSet<String>,
 }
 
 impl Subscription {
@@ -51,8 +51,8 @@ impl Subscription {
         options: LogOptions,
         sink: mpsc::Sender<SubscribeLogsMessage>,
     ) -> Self {
-        let (nodes, unscheduled) = (BTreeMap::new(), BTreeSet::new());
-        Self { id, selector, options, sink, nodes, unscheduled }
+        let (nodes, reported_unscheduled) = (BTreeMap::new(), BTreeSet::new());
+        Self { id, selector, options, sink, nodes, reported_unscheduled }
     }
 
     /// Returns the sender for the subscriber's messages.
@@ -61,11 +61,11 @@ impl Subscription {
     }
 
     /// Adds newly selected tasks from `view`. Returns read errors.
-    pub fn discover(&mut self, view: &View, now: Instant) -> Vec<String> {
+    pub fn discover_tasks(&mut self, view: &View, now: Instant) -> Vec<String> {
         let mut read_errors = Vec::new();
         for task in selected_tasks(view, &self.selector, self.options.include_replaced) {
             if task.node_id.is_empty() {
-                if !self.options.follow && self.unscheduled.insert(task.id.clone()) {
+                if !self.options.follow && self.reported_unscheduled.insert(task.id.clone()) {
                     read_errors.push(format!("task {} has not been scheduled", task.full_name()));
                 }
                 continue;
@@ -75,8 +75,8 @@ impl Subscription {
             }
             let progress =
                 self.nodes.entry(task.node_id.clone()).or_insert_with(|| NodeProgress::new(now));
-            if progress.tasks.insert(task.id.clone(), task.service_id.clone()).is_none() {
-                progress.pending.insert(task.id.clone());
+            if progress.service_by_task.insert(task.id.clone(), task.service_id.clone()).is_none() {
+                progress.unrequested_tasks.insert(task.id.clone());
                 progress.last_activity = now;
             }
         }
@@ -95,8 +95,8 @@ impl Subscription {
         // Do not time out nodes that are blocked by a stalled subscriber.
         let stalled = self.sink.capacity() == 0;
         for (node_id, progress) in &mut self.nodes {
-            if !progress.pending.is_empty() {
-                let message = progress.request(&self.id, &self.options);
+            if !progress.unrequested_tasks.is_empty() {
+                let message = progress.build_request(&self.id, &self.options);
                 if listeners.send(node_id, message) {
                     progress.mark_requested(now);
                 } else if !progress.reported_unavailable
@@ -127,12 +127,12 @@ impl Subscription {
     }
 
     /// Handles a node reconnecting. The node has lost its earlier requests, so follow mode repeats them.
-    pub fn listener_opened(&mut self, node_id: &str, now: Instant) {
+    pub fn on_listener_opened(&mut self, node_id: &str, now: Instant) {
         let follow = self.options.follow;
         let Some(progress) = self.nodes.get_mut(node_id) else { return };
-        if follow && progress.requested {
-            progress.pending = progress.tasks.keys().cloned().collect();
-            progress.resumed = true;
+        if follow && progress.has_sent_request {
+            progress.unrequested_tasks = progress.service_by_task.keys().cloned().collect();
+            progress.is_resuming = true;
         }
         progress.reported_unavailable = false;
         progress.last_activity = now;
@@ -140,7 +140,7 @@ impl Subscription {
 
     /// Filters `messages` to the tasks requested from `node_id` and overwrites their node and service IDs with trusted
     /// values. Returns `None` if the node is not part of the subscription.
-    pub fn accept(
+    pub fn filter_messages(
         &mut self,
         node_id: &str,
         mut messages: Vec<LogMessage>,
@@ -150,7 +150,9 @@ impl Subscription {
         progress.last_activity = now;
         messages.retain_mut(|message| {
             let Some(context) = &mut message.context else { return false };
-            let Some(service_id) = progress.tasks.get(&context.task_id) else { return false };
+            let Some(service_id) = progress.service_by_task.get(&context.task_id) else {
+                return false;
+            };
             node_id.clone_into(&mut context.node_id);
             service_id.clone_into(&mut context.service_id);
             // An embedded newline could be used to forge a line from another task.
@@ -162,7 +164,7 @@ impl Subscription {
     }
 
     /// Marks the node's logs as complete.
-    pub fn finish(&mut self, node_id: &str) {
+    pub fn mark_node_done(&mut self, node_id: &str) {
         if let Some(progress) = self.nodes.get_mut(node_id) {
             progress.done = true;
         }
@@ -171,7 +173,7 @@ impl Subscription {
     /// Sends a close request to the nodes that are still publishing.
     pub fn close(&self, listeners: &mut Listeners) {
         for (node_id, progress) in &self.nodes {
-            if progress.requested && !progress.done {
+            if progress.has_sent_request && !progress.done {
                 let id = self.id.clone();
                 let close = SubscriptionMessage { id, close: true, ..Default::default() };
                 listeners.send(node_id, close);
@@ -183,10 +185,10 @@ impl Subscription {
 impl NodeProgress {
     fn new(now: Instant) -> Self {
         Self {
-            tasks: BTreeMap::new(),
-            pending: BTreeSet::new(),
-            resumed: false,
-            requested: false,
+            service_by_task: BTreeMap::new(),
+            unrequested_tasks: BTreeSet::new(),
+            is_resuming: false,
+            has_sent_request: false,
             done: false,
             reported_unavailable: false,
             last_activity: now,
@@ -197,23 +199,23 @@ impl NodeProgress {
         now.duration_since(self.last_activity) >= limit
     }
 
-    fn request(&self, id: &str, options: &LogOptions) -> SubscriptionMessage {
+    fn build_request(&self, id: &str, options: &LogOptions) -> SubscriptionMessage {
         let mut options = options.clone();
-        if self.resumed {
+        if self.is_resuming {
             options.tail = 0;
         }
         SubscriptionMessage {
             id: id.to_owned(),
             options: Some(options),
-            task_ids: self.pending.iter().cloned().collect(),
+            task_ids: self.unrequested_tasks.iter().cloned().collect(),
             close: false,
         }
     }
 
     fn mark_requested(&mut self, now: Instant) {
-        self.pending.clear();
-        self.requested = true;
-        self.resumed = false;
+        self.unrequested_tasks.clear();
+        self.has_sent_request = true;
+        self.is_resuming = false;
         self.done = false;
         self.last_activity = now;
     }
@@ -241,8 +243,8 @@ fn has_started(task: &Task) -> bool {
 fn current_tasks<'a>(tasks: impl Iterator<Item = &'a Task>) -> Vec<&'a Task> {
     let mut slots: BTreeMap<(u64, &str), Vec<&Task>> = BTreeMap::new();
     for task in tasks {
-        let node = if task.slot == 0 { task.node_id.as_str() } else { "" };
-        slots.entry((task.slot, node)).or_default().push(task);
+        let global_task_node = if task.slot == 0 { task.node_id.as_str() } else { "" };
+        slots.entry((task.slot, global_task_node)).or_default().push(task);
     }
     let selected = slots.into_values().flat_map(|tasks| {
         let (terminated, mut selected): (Vec<&Task>, Vec<&Task>) =

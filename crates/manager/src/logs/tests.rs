@@ -61,7 +61,9 @@ fn log_line(subscription: &str, task: &str, text: &str, done: bool) -> PublishLo
 }
 
 /// Collects all lines and read errors until the stream closes.
-async fn drain(mut messages: mpsc::Receiver<SubscribeLogsMessage>) -> (Vec<String>, Vec<String>) {
+async fn collect_logs(
+    mut messages: mpsc::Receiver<SubscribeLogsMessage>,
+) -> (Vec<String>, Vec<String>) {
     let (mut lines, mut read_errors) = (Vec::new(), Vec::new());
     while let Some(batch) = messages.recv().await {
         read_errors.extend(batch.read_errors);
@@ -75,14 +77,14 @@ async fn reads_all_nodes_then_closes_stream() {
     let (store, broker) = setup().await;
     add_task(&store, task("t1", "n1")).await;
     add_task(&store, task("t2", "n2")).await;
-    let (mut first, mut second) = (broker.listen("n1"), broker.listen("n2"));
+    let (mut n1_requests, mut n2_requests) = (broker.listen("n1"), broker.listen("n2"));
     let messages = subscribe(&broker, false);
-    for (node, task, requests) in [("n1", "t1", &mut first), ("n2", "t2", &mut second)] {
+    for (node, task, requests) in [("n1", "t1", &mut n1_requests), ("n2", "t2", &mut n2_requests)] {
         let request = requests.recv().await.unwrap();
         assert_eq!(request.task_ids, [task]);
         assert!(broker.publish(node, log_line(&request.id, task, node, true)).await);
     }
-    let (mut lines, read_errors) = drain(messages).await;
+    let (mut lines, read_errors) = collect_logs(messages).await;
     lines.sort();
     assert_eq!((lines, read_errors), (vec!["n1".to_owned(), "n2".to_owned()], Vec::new()));
 }
@@ -92,7 +94,7 @@ async fn reports_unavailable_node_and_unscheduled_task() {
     let (store, broker) = setup().await;
     add_task(&store, task("t1", "n1")).await;
     add_task(&store, task("t2", "")).await;
-    let (lines, mut read_errors) = drain(subscribe(&broker, false)).await;
+    let (lines, mut read_errors) = collect_logs(subscribe(&broker, false)).await;
     read_errors.sort();
     assert!(lines.is_empty());
     assert_eq!(read_errors, ["node n1 is not available", "task web.1.t2 has not been scheduled"]);
@@ -103,7 +105,7 @@ async fn reports_unresponsive_node() {
     let (store, broker) = setup().await;
     add_task(&store, task("t1", "n1")).await;
     let _requests = broker.listen("n1");
-    let (_, read_errors) = drain(subscribe(&broker, false)).await;
+    let (_, read_errors) = collect_logs(subscribe(&broker, false)).await;
     assert_eq!(read_errors, ["node n1 did not respond within 10 s"]);
 }
 
@@ -111,18 +113,18 @@ async fn reports_unresponsive_node() {
 async fn follow_adds_new_tasks_until_subscriber_disconnects() {
     let (store, broker) = setup().await;
     add_task(&store, task("t1", "n1")).await;
-    let (mut first, mut second) = (broker.listen("n1"), broker.listen("n2"));
+    let (mut n1_requests, mut n2_requests) = (broker.listen("n1"), broker.listen("n2"));
     let mut messages = subscribe(&broker, true);
-    let request = first.recv().await.unwrap();
+    let request = n1_requests.recv().await.unwrap();
     add_task(&store, task("t2", "n2")).await;
-    assert_eq!(second.recv().await.unwrap().task_ids, ["t2"]);
+    assert_eq!(n2_requests.recv().await.unwrap().task_ids, ["t2"]);
     assert!(broker.publish("n2", log_line(&request.id, "t2", "hello", false)).await);
     let batch = messages.recv().await.unwrap();
     let context = batch.messages[0].context.as_ref().unwrap();
     assert_eq!((context.node_id.as_str(), context.service_id.as_str()), ("n2", "s1"));
     drop(messages);
-    assert!(first.recv().await.unwrap().close);
-    assert!(second.recv().await.unwrap().close);
+    assert!(n1_requests.recv().await.unwrap().close);
+    assert!(n2_requests.recv().await.unwrap().close);
     assert!(!broker.publish("n1", log_line(&request.id, "t1", "late", false)).await);
 }
 
@@ -136,7 +138,7 @@ async fn node_cannot_publish_for_foreign_tasks() {
     assert!(!broker.publish("n2", log_line(&id, "t1", "forged", true)).await);
     assert!(broker.publish("n1", log_line(&id, "t9", "forged", false)).await);
     assert!(broker.publish("n1", log_line(&id, "t1", "true", true)).await);
-    assert_eq!(drain(messages).await.0, ["true"]);
+    assert_eq!(collect_logs(messages).await.0, ["true"]);
 }
 
 #[tokio::test]
@@ -149,7 +151,7 @@ async fn sanitizes_lines_and_read_errors_from_nodes() {
     let read_errors = vec!["gap\nw1: forged ".repeat(1_000); 100];
     let message = log_line(&id, "t1", "true\ndb.1.t9@n2 | forged", true);
     assert!(broker.publish("n1", PublishLogsMessage { read_errors, ..message }).await);
-    let (lines, read_errors) = drain(messages).await;
+    let (lines, read_errors) = collect_logs(messages).await;
     assert_eq!(lines, ["true db.1.t9@n2 | forged"]);
     assert_eq!(read_errors.len(), 16);
     assert!(

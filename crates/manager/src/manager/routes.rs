@@ -20,7 +20,7 @@ use swarm_api::usage_server::UsageServer;
 use swarm_api::watch_server::WatchServer;
 use tonic::service::Routes;
 
-use super::Inner;
+use super::ManagerInner;
 use crate::control::Control;
 use crate::control::attachments::AttachmentService;
 use crate::control::audit::AuditService;
@@ -30,14 +30,14 @@ use crate::control::node_proxy::EngineProxyService;
 use crate::control::snapshot::SnapshotService;
 use crate::control::watch::WatchService;
 use crate::identity::authorize::{AuthService, Authorizer};
-use crate::identity::ca::{NodeCa, Recovery};
+use crate::identity::ca::{NodeCa, RecoveryService};
 use crate::leader::dispatcher::DispatcherService;
 use crate::leader::logs::{LogBrokerService, LogsService};
 use crate::leader::proxy::LeaderProxy;
 use crate::leader::usage::UsageService;
 use crate::raft::managers::Managers;
 use crate::raft::membership::MembershipService;
-use crate::raft::replica_read::ReplicaReads;
+use crate::raft::replica_read::ReplicaReadGate;
 use crate::raft::service::{MAX_MESSAGE_SIZE, RaftService};
 
 /// Maximum size of a client or agent request, in bytes. Fits a 1,000 KiB config or a batch of task statuses.
@@ -48,8 +48,8 @@ const MAX_REQUEST_SIZE: usize = 8 << 20;
 const MAX_LOG_MESSAGE_SIZE: usize = 2 << 20;
 
 /// Builds the routes for all gRPC services of the manager.
-pub fn routes(inner: &Inner) -> Routes {
-    let (store, clock, recorder) = (inner.replica.store(), &inner.clock, &inner.recorder);
+pub fn routes(inner: &ManagerInner) -> Routes {
+    let (store, clock, recorder) = (inner.replica.store(), &inner.clock, &inner.audit_recorder);
     let authorizer =
         Authorizer::new(store.clone(), inner.credentials.identity().cluster_id.clone());
     let authorizer = authorizer.with_recorder(recorder.clone());
@@ -68,7 +68,7 @@ pub fn routes(inner: &Inner) -> Routes {
         clock: clock.clone(),
     };
     let ca = Arc::new(NodeCa::new(store.clone(), clock.clone()));
-    let recovery = NodeRecoveryServer::new(Recovery(ca.clone()));
+    let recovery = NodeRecoveryServer::new(RecoveryService(ca.clone()));
     let snapshots = SnapshotService::new(inner.replica.clone(), clock.clone());
     let diagnostics = DiagnosticsService {
         store: store.clone(),
@@ -87,8 +87,8 @@ pub fn routes(inner: &Inner) -> Routes {
     let logs = LogsService::new(leader_state.clone(), managers);
     let broker = LogBrokerService::new(leader_state.clone());
     let usage = UsageService { leader_state: leader_state.clone(), clock: clock.clone() };
-    let replica_reads = ReplicaReads::new(inner.replica.store(), inner.peers.clone());
-    let proxies = Proxies { inner, authorizer, replica_reads };
+    let replica_reads = ReplicaReadGate::new(inner.replica.store(), inner.peers.clone());
+    let proxies = ProxyFactory { inner, authorizer, replica_reads };
 
     Routes::new(AuthService::new(raft, proxies.authorizer.clone()))
         .add_service(AuthService::new(recovery, proxies.authorizer.clone()))
@@ -119,16 +119,16 @@ pub fn routes(inner: &Inner) -> Routes {
 }
 
 /// Factory for [`LeaderProxy`] wrappers.
-struct Proxies<'a> {
-    inner: &'a Inner,
+struct ProxyFactory<'a> {
+    inner: &'a ManagerInner,
     authorizer: Authorizer,
-    replica_reads: ReplicaReads,
+    replica_reads: ReplicaReadGate,
 }
 
-impl Proxies<'_> {
+impl ProxyFactory<'_> {
     /// Wraps `service` in a leader proxy.
     fn wrap<S>(&self, service: S) -> LeaderProxy<S> {
-        let Inner { leader_state, peers, not_ready, .. } = self.inner;
+        let ManagerInner { leader_state, peers, not_ready, .. } = self.inner;
         LeaderProxy::new(
             service,
             leader_state.clone(),

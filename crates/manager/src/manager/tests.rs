@@ -41,17 +41,17 @@ impl manager_discovery_server::ManagerDiscovery for DiscoveryService {
 }
 
 /// A manager with a listener. Stops serving when dropped.
-struct Host {
+struct TestManager {
     manager: Manager,
     credentials: Credentials,
     addr: SocketAddr,
     dir: tempfile::TempDir,
-    serving: CancellationToken,
+    stop_serving: CancellationToken,
 }
 
-impl Drop for Host {
+impl Drop for TestManager {
     fn drop(&mut self) {
-        self.serving.cancel();
+        self.stop_serving.cancel();
     }
 }
 
@@ -65,7 +65,7 @@ async fn listen() -> (TcpListener, SocketAddr) {
 
 /// Accepts connections until canceled, like a node's listener.
 fn serve(manager: &Manager, credentials: &Credentials, listener: TcpListener) -> CancellationToken {
-    let serving = CancellationToken::new();
+    let stop_serving = CancellationToken::new();
     let (sender, connections) = tokio::sync::mpsc::channel(16);
     let credentials = credentials.clone();
     let accept = async move {
@@ -78,13 +78,13 @@ fn serve(manager: &Manager, credentials: &Credentials, listener: TcpListener) ->
             });
         }
     };
-    tokio::spawn(serving.clone().run_until_cancelled_owned(accept));
+    tokio::spawn(stop_serving.clone().run_until_cancelled_owned(accept));
     let server = Server::builder()
         .add_routes(manager.routes())
         .add_service(ManagerDiscoveryServer::new(DiscoveryService(manager.clone())))
         .serve_with_incoming(ReceiverStream::new(connections));
-    tokio::spawn(serving.clone().run_until_cancelled_owned(server));
-    serving
+    tokio::spawn(stop_serving.clone().run_until_cancelled_owned(server));
+    stop_serving
 }
 
 fn config(credentials: &Credentials, dir: &tempfile::TempDir, addr: SocketAddr) -> ManagerConfig {
@@ -99,13 +99,14 @@ fn config(credentials: &Credentials, dir: &tempfile::TempDir, addr: SocketAddr) 
     }
 }
 
-async fn bootstrap() -> Host {
+async fn bootstrap() -> TestManager {
     let (cluster_id, node_id) = (id::random_id(), id::random_id());
     let (now, validity) = (SystemTime::now(), Duration::from_secs(86_400));
     let root = Root::generate(&cluster_id, now).unwrap();
     let (key, csr) = new_csr().unwrap();
-    let certificate =
-        root.issue(&csr, &node_id, NodeRole::Manager, &cluster_id, validity, now).unwrap();
+    let certificate = root
+        .issue_node_cert(&csr, &node_id, NodeRole::Manager, &cluster_id, validity, now)
+        .unwrap();
     let identity = Identity::new(certificate, key, root.certificate_pem().into()).unwrap();
     let credentials = Credentials::new(identity);
     let seed = ClusterSeed {
@@ -122,12 +123,12 @@ async fn bootstrap() -> Host {
     let (listener, addr) = listen().await;
     let mode = Mode::Bootstrap(Box::new(seed));
     let manager = Manager::start(config(&credentials, &dir, addr), mode).await.unwrap();
-    let serving = serve(&manager, &credentials, listener);
-    Host { manager, credentials, addr, dir, serving }
+    let stop_serving = serve(&manager, &credentials, listener);
+    TestManager { manager, credentials, addr, dir, stop_serving }
 }
 
 /// Joins as a manager through `remote` using a join token.
-async fn join(remote: &Host, token: &str) -> Host {
+async fn join(remote: &TestManager, token: &str) -> TestManager {
     let token: JoinToken = token.parse().unwrap();
     let root = fetch_root(&remote.addr.to_string(), &token).await.unwrap();
     let channel = anonymous_channel(&remote.addr.to_string(), &root).await.unwrap();
@@ -144,29 +145,29 @@ async fn join(remote: &Host, token: &str) -> Host {
     let credentials = Credentials::new(identity);
     let dir = tempfile::tempdir().unwrap();
     let (listener, addr) = listen().await;
-    let mode = Mode::Join { remotes: vec![remote.addr.to_string()] };
+    let mode = Mode::Join { manager_addrs: vec![remote.addr.to_string()] };
     let manager = Manager::start(config(&credentials, &dir, addr), mode).await.unwrap();
-    let serving = serve(&manager, &credentials, listener);
-    manager.ready(TIMEOUT).await.unwrap();
-    Host { manager, credentials, addr, dir, serving }
+    let stop_serving = serve(&manager, &credentials, listener);
+    manager.wait_until_ready(TIMEOUT).await.unwrap();
+    TestManager { manager, credentials, addr, dir, stop_serving }
 }
 
-impl Host {
-    fn control(&self) -> ControlClient<Channel> {
-        let channel = self.credentials.channel(&self.addr.to_string()).unwrap();
+impl TestManager {
+    fn control_client(&self) -> ControlClient<Channel> {
+        let channel = self.credentials.manager_channel(&self.addr.to_string()).unwrap();
         ControlClient::new(channel)
     }
 
     async fn manager_token(&self) -> String {
-        let get_cluster = async || self.control().get_cluster(GetClusterRequest {}).await;
+        let get_cluster = async || self.control_client().get_cluster(GetClusterRequest {}).await;
         let cluster = retry(get_cluster).await;
         let root_ca = cluster.into_inner().cluster.unwrap().root_ca.unwrap();
         assert!(root_ca.key_pem.is_empty());
         root_ca.join_tokens.unwrap().manager
     }
 
-    async fn nodes(&self) -> Result<Vec<Node>, tonic::Status> {
-        let response = self.control().list_nodes(ListNodesRequest::default()).await?;
+    async fn list_nodes(&self) -> Result<Vec<Node>, tonic::Status> {
+        let response = self.control_client().list_nodes(ListNodesRequest::default()).await?;
         Ok(response.into_inner().nodes)
     }
 
@@ -175,7 +176,7 @@ impl Host {
         let spec = Some(SecretSpec { annotations, data: b"hidden".to_vec(), ..Default::default() });
         let mut request = tonic::Request::new(CreateSecretRequest { spec });
         request.metadata_mut().insert(request_id::HEADER, name.parse().unwrap());
-        self.control().create_secret(request).await.map(|_| ())
+        self.control_client().create_secret(request).await.map(|_| ())
     }
 
     fn node_id(&self) -> String {
@@ -185,17 +186,17 @@ impl Host {
     /// Restarts the manager on a different port.
     async fn restart_on_new_port(&mut self) {
         let (listener, addr) = listen().await;
-        let remotes = Vec::new();
+        let manager_addrs = Vec::new();
         let config = config(&self.credentials, &self.dir, addr);
-        self.manager = Manager::start(config, Mode::Restart { remotes }).await.unwrap();
+        self.manager = Manager::start(config, Mode::Restart { manager_addrs }).await.unwrap();
         self.addr = addr;
-        self.serving = serve(&self.manager, &self.credentials, listener);
+        self.stop_serving = serve(&self.manager, &self.credentials, listener);
     }
 
     async fn stop(&self) {
         // Close the listener last, so that the manager is notified of its successor before it exits.
         self.manager.shutdown().await;
-        self.serving.cancel();
+        self.stop_serving.cancel();
     }
 }
 
@@ -211,18 +212,18 @@ async fn retry<T, E: std::fmt::Display>(attempt: impl AsyncFn() -> Result<T, E>)
     }
 }
 
-async fn demote(host: &Host, node_id: &str) -> Result<(), tonic::Status> {
+async fn demote(host: &TestManager, node_id: &str) -> Result<(), tonic::Status> {
     let request = GetNodeRequest { node: node_id.to_owned() };
-    let node = host.control().get_node(request).await?.into_inner().node.unwrap();
+    let node = host.control_client().get_node(request).await?.into_inner().node.unwrap();
     let mut spec = node.spec.unwrap();
     spec.set_desired_role(NodeRole::Worker);
     let version = node.meta.unwrap().version;
     let demotion = UpdateNodeRequest { node_id: node.id, version, spec: Some(spec) };
-    host.control().update_node(demotion).await.map(|_| ())
+    host.control_client().update_node(demotion).await.map(|_| ())
 }
 
-async fn check_role(host: &Host, node_id: &str, role: NodeRole) -> Result<(), String> {
-    let nodes = host.nodes().await.map_err(|s| s.to_string())?;
+async fn check_role(host: &TestManager, node_id: &str, role: NodeRole) -> Result<(), String> {
+    let nodes = host.list_nodes().await.map_err(|s| s.to_string())?;
     let node = nodes.iter().find(|n| n.id == node_id).ok_or("no such node")?;
     (node.role() == role).then_some(()).ok_or_else(|| format!("role is {:?}", node.role()))
 }
@@ -235,12 +236,12 @@ async fn follower_forwards_requests_and_takes_over_leadership() {
     let third = join(&second, &token).await;
     // The follower forwards the write to the leader.
     retry(|| third.add_secret("one")).await;
-    let nodes = retry(|| second.nodes()).await;
+    let nodes = retry(|| second.list_nodes()).await;
     let leaders = nodes.iter().filter(|n| n.manager_status.as_ref().is_some_and(|s| s.leader));
     assert_eq!((nodes.len(), leaders.count()), (3, 1));
     first.stop().await;
     retry(|| second.add_secret("two")).await;
-    let list = async || third.control().list_secrets(ListSecretsRequest::default()).await;
+    let list = async || third.control_client().list_secrets(ListSecretsRequest::default()).await;
     assert_eq!(retry(list).await.into_inner().secrets.len(), 2);
     second.stop().await;
     third.stop().await;
@@ -253,13 +254,13 @@ async fn restarted_manager_restores_cluster_state() {
     host.stop().await;
     let (listener, addr) = listen().await;
     let config = config(&host.credentials, &host.dir, addr);
-    let mode = Mode::Restart { remotes: vec![addr.to_string()] };
+    let mode = Mode::Restart { manager_addrs: vec![addr.to_string()] };
     host.manager = Manager::start(config, mode).await.unwrap();
     host.addr = addr;
-    host.serving = serve(&host.manager, &host.credentials, listener);
-    host.manager.ready(TIMEOUT).await.unwrap();
+    host.stop_serving = serve(&host.manager, &host.credentials, listener);
+    host.manager.wait_until_ready(TIMEOUT).await.unwrap();
     retry(|| host.add_secret("two")).await;
-    let secrets = host.control().list_secrets(ListSecretsRequest::default()).await.unwrap();
+    let secrets = host.control_client().list_secrets(ListSecretsRequest::default()).await.unwrap();
     assert_eq!(secrets.into_inner().secrets.len(), 2);
     host.stop().await;
 }
@@ -276,7 +277,7 @@ async fn demoted_manager_leaves_raft_and_loses_access() {
     assert_eq!(first.manager.managers().len(), 2);
     // The certificate still has the manager role, but the store takes precedence.
     let mut control =
-        ControlClient::new(third.credentials.channel(&first.addr.to_string()).unwrap());
+        ControlClient::new(third.credentials.manager_channel(&first.addr.to_string()).unwrap());
     let status = control.list_nodes(ListNodesRequest::default()).await.unwrap_err();
     assert_eq!(status.code(), tonic::Code::PermissionDenied);
     third.stop().await;
@@ -307,7 +308,7 @@ async fn forwarded_stream_fails_when_leader_stops() {
     let first = bootstrap().await;
     let second = join(&first, &first.manager_token().await).await;
     let third = join(&first, &first.manager_token().await).await;
-    let channel = second.credentials.channel(&second.addr.to_string()).unwrap();
+    let channel = second.credentials.manager_channel(&second.addr.to_string()).unwrap();
     let mut client = swarm_api::watch_client::WatchClient::new(channel);
     let selector = WatchSelector { kind: Kind::Secret.into(), ..WatchSelector::default() };
     let request = WatchRequest { selectors: vec![selector], ..WatchRequest::default() };
@@ -335,7 +336,7 @@ async fn acknowledged_writes_survive_leader_crash() {
     runtime.shutdown_background();
     drop(first);
     retry(|| second.add_secret("four")).await;
-    let list = async || third.control().list_secrets(ListSecretsRequest::default()).await;
+    let list = async || third.control_client().list_secrets(ListSecretsRequest::default()).await;
     assert_eq!(retry(list).await.into_inner().secrets.len(), 4);
     third.stop().await;
     second.stop().await;

@@ -36,7 +36,7 @@ struct Inner {
 struct AddressEntry {
     addr: String,
     /// Address in the Raft membership when `addr` was announced, or empty if unknown.
-    committed: String,
+    committed_addr: String,
 }
 
 impl AddressBook {
@@ -51,7 +51,7 @@ impl AddressBook {
                 String::new()
             }
         };
-        let entries = Mutex::new(text.lines().filter_map(parse).collect());
+        let entries = Mutex::new(text.lines().filter_map(parse_line).collect());
         Self(Arc::new(Inner { file: Some(file.to_owned()), entries }))
     }
 
@@ -70,14 +70,15 @@ impl AddressBook {
     }
 
     /// Applies the Raft membership. An unchanged membership address does not override a later announcement.
-    pub fn sync(&self, members: &[Member]) {
+    pub fn sync_with_members(&self, members: &[Member]) {
         let mut entries = self.entries();
         let before = serialize(&entries);
         entries.retain(|node_id, _| members.iter().any(|m| m.node_id == *node_id));
         for Member { node_id, addr, .. } in members {
-            let is_unchanged = entries.get(node_id).is_some_and(|entry| entry.committed == *addr);
+            let is_unchanged =
+                entries.get(node_id).is_some_and(|entry| entry.committed_addr == *addr);
             if !is_unchanged {
-                let entry = AddressEntry { addr: addr.clone(), committed: addr.clone() };
+                let entry = AddressEntry { addr: addr.clone(), committed_addr: addr.clone() };
                 entries.insert(node_id.clone(), entry);
             }
         }
@@ -85,15 +86,15 @@ impl AddressBook {
     }
 
     /// Records an address announced by a node. Returns whether the entry changed.
-    pub fn record(&self, node_id: &str, addr: &str) -> bool {
+    pub fn record_announcement(&self, node_id: &str, addr: &str) -> bool {
         let mut entries = self.entries();
-        let full = entries.len() >= MAX_MANAGERS && !entries.contains_key(node_id);
-        if full || !is_valid_field(node_id) || !is_valid_field(addr) {
+        let is_full = entries.len() >= MAX_MANAGERS && !entries.contains_key(node_id);
+        if is_full || !is_valid_field(node_id) || !is_valid_field(addr) {
             return false;
         }
         let before = serialize(&entries);
-        let new = || AddressEntry { addr: String::new(), committed: String::new() };
-        let entry = entries.entry(node_id.to_owned()).or_insert_with(new);
+        let empty_entry = || AddressEntry { addr: String::new(), committed_addr: String::new() };
+        let entry = entries.entry(node_id.to_owned()).or_insert_with(empty_entry);
         if entry.addr == addr {
             return false;
         }
@@ -119,24 +120,24 @@ impl AddressBook {
 
 /// Serializes the addresses that differ from the Raft membership.
 fn serialize(entries: &BTreeMap<String, AddressEntry>) -> String {
-    let overrides = entries.iter().filter(|(_, entry)| entry.addr != entry.committed);
+    let overrides = entries.iter().filter(|(_, entry)| entry.addr != entry.committed_addr);
     let line = |(node_id, entry): (&String, &AddressEntry)| {
-        let committed = if entry.committed.is_empty() { "-" } else { &entry.committed };
+        let committed = if entry.committed_addr.is_empty() { "-" } else { &entry.committed_addr };
         format!("{node_id} {} {committed}\n", entry.addr)
     };
     overrides.map(line).collect()
 }
 
-fn parse(line: &str) -> Option<(String, AddressEntry)> {
+fn parse_line(line: &str) -> Option<(String, AddressEntry)> {
     let mut fields = line.split(' ');
-    let (node_id, addr, committed) = (fields.next()?, fields.next()?, fields.next()?);
+    let (node_id, addr, committed_addr) = (fields.next()?, fields.next()?, fields.next()?);
     if fields.next().is_some() || !is_valid_field(node_id) || !is_valid_field(addr) {
         return None;
     }
-    let committed = if committed == "-" { "" } else { committed };
+    let committed_addr = if committed_addr == "-" { "" } else { committed_addr };
     Some((
         node_id.to_owned(),
-        AddressEntry { addr: addr.to_owned(), committed: committed.to_owned() },
+        AddressEntry { addr: addr.to_owned(), committed_addr: committed_addr.to_owned() },
     ))
 }
 
@@ -157,20 +158,23 @@ mod tests {
         let address_book = AddressBook::default();
         let old = member("m1", "a:1");
         assert_eq!(address_book.address(&old), "a:1");
-        address_book.sync(std::slice::from_ref(&old));
-        assert!(address_book.record("m1", "b:1") && !address_book.record("m1", "b:1"));
+        address_book.sync_with_members(std::slice::from_ref(&old));
+        assert!(
+            address_book.record_announcement("m1", "b:1")
+                && !address_book.record_announcement("m1", "b:1")
+        );
         // The membership is unchanged.
-        address_book.sync(std::slice::from_ref(&old));
+        address_book.sync_with_members(std::slice::from_ref(&old));
         assert_eq!(address_book.address(&old), "b:1");
         // The membership catches up, then changes again without an announcement.
-        address_book.sync(&[member("m1", "b:1")]);
-        address_book.sync(&[member("m1", "c:1")]);
+        address_book.sync_with_members(&[member("m1", "b:1")]);
+        address_book.sync_with_members(&[member("m1", "c:1")]);
         assert_eq!(
             address_book.address(&old),
             "c:1",
             "the caller's stale address should be ignored"
         );
-        address_book.sync(&[]);
+        address_book.sync_with_members(&[]);
         assert_eq!(
             (address_book.addresses().len(), address_book.address(&old).as_str()),
             (0, "a:1")
@@ -182,14 +186,14 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("addresses");
         let address_book = AddressBook::open(&file);
-        address_book.sync(&[member("m1", "a:1"), member("m2", "a:2")]);
+        address_book.sync_with_members(&[member("m1", "a:1"), member("m2", "a:2")]);
         assert!(!file.exists());
-        address_book.record("m2", "b:2");
-        address_book.record("m3", "b:3");
+        address_book.record_announcement("m2", "b:2");
+        address_book.record_announcement("m3", "b:3");
         let reopened = AddressBook::open(&file);
         assert_eq!(reopened.address(&member("m2", "a:2")), "b:2");
         assert_eq!(reopened.address(&member("m3", "x:3")), "b:3");
-        reopened.sync(&[member("m1", "a:1"), member("m2", "b:2")]);
+        reopened.sync_with_members(&[member("m1", "a:1"), member("m2", "b:2")]);
         assert_eq!(std::fs::read_to_string(&file).unwrap(), "");
     }
 
@@ -197,10 +201,10 @@ mod tests {
     fn rejects_invalid_addresses_and_limits_entries() {
         let address_book = AddressBook::default();
         for bad in ["", "a b", "a:1\nm9 evil:1 -", &"x".repeat(MAX_ADDRESS_LEN + 1)] {
-            assert!(!address_book.record("m1", bad), "{bad}");
+            assert!(!address_book.record_announcement("m1", bad), "{bad}");
         }
         for n in 0..2 * MAX_MANAGERS {
-            address_book.record(&format!("m{n}"), "a:1");
+            address_book.record_announcement(&format!("m{n}"), "a:1");
         }
         assert_eq!(address_book.addresses().len(), MAX_MANAGERS);
     }

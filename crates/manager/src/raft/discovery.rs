@@ -21,21 +21,21 @@ const MAX_HINTS: usize = 16;
 
 /// Recipient of an announcement.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Target {
+pub struct AnnounceTarget {
     /// Address as `host:port`.
     pub addr: String,
     /// Expected node ID. `None` accepts any manager.
     pub node_id: Option<String>,
 }
 
-impl Target {
+impl AnnounceTarget {
     /// Creates a target that accepts any manager at `addr`.
-    pub fn any(addr: impl Into<String>) -> Self {
+    pub fn any_manager(addr: impl Into<String>) -> Self {
         Self { addr: addr.into(), node_id: None }
     }
 
     /// Creates a target that accepts only the node `node_id`.
-    pub fn node(addr: impl Into<String>, node_id: impl Into<String>) -> Self {
+    pub fn for_node(addr: impl Into<String>, node_id: impl Into<String>) -> Self {
         Self { addr: addr.into(), node_id: Some(node_id.into()) }
     }
 }
@@ -43,7 +43,7 @@ impl Target {
 /// Result of an announcement.
 pub struct AnnounceResult {
     /// The recipient.
-    pub target: Target,
+    pub target: AnnounceTarget,
     /// The response or error message.
     pub response: Result<AnnounceResponse, String>,
 }
@@ -58,12 +58,12 @@ impl AnnounceResult {
 /// Queries `target` for manager addresses and announces `local_addr`, unless it is empty.
 pub async fn announce(
     credentials: &Credentials,
-    target: &Target,
+    target: &AnnounceTarget,
     local_addr: &str,
 ) -> Result<AnnounceResponse, String> {
     let channel = match &target.node_id {
         Some(node_id) => credentials.peer_channel(&target.addr, node_id),
-        None => credentials.channel(&target.addr),
+        None => credentials.manager_channel(&target.addr),
     };
     let mut client = ManagerDiscoveryClient::new(channel.map_err(|e| e.to_string())?);
     let call = client.announce(AnnounceRequest { addr: local_addr.to_owned() });
@@ -104,7 +104,11 @@ pub struct Announcer {
 
 impl Announcer {
     /// Announces to all `targets` concurrently, then to any `members` that the targets report at other addresses.
-    pub async fn announce(&self, targets: Vec<Target>, members: &[Member]) -> Vec<AnnounceResult> {
+    pub async fn announce(
+        &self,
+        targets: Vec<AnnounceTarget>,
+        members: &[Member],
+    ) -> Vec<AnnounceResult> {
         let results = join_all(targets.into_iter().map(|target| self.announce_to(target))).await;
         let contacted: BTreeSet<&str> = results.iter().map(|t| t.target.addr.as_str()).collect();
         let mut hints = BTreeSet::new();
@@ -115,14 +119,15 @@ impl Announcer {
                     && peer.addr != self.advertise_addr
                     && !contacted.contains(peer.addr.as_str())
             });
-            hints.extend(candidates.map(|peer| Target::node(&peer.addr, &peer.node_id)));
+            hints
+                .extend(candidates.map(|peer| AnnounceTarget::for_node(&peer.addr, &peer.node_id)));
         }
         let hints = hints.into_iter().take(MAX_HINTS).map(|target| self.announce_to(target));
         let hint_results = join_all(hints).await;
         results.into_iter().chain(hint_results).collect()
     }
 
-    async fn announce_to(&self, target: Target) -> AnnounceResult {
+    async fn announce_to(&self, target: AnnounceTarget) -> AnnounceResult {
         let response = match announce(&self.credentials, &target, &self.advertise_addr).await {
             Ok(response) => self.verify_and_record(&target, response).await,
             Err(reason) => Err(reason),
@@ -133,17 +138,17 @@ impl Announcer {
     /// Records a manager's address after verifying its node ID.
     async fn verify_and_record(
         &self,
-        target: &Target,
+        target: &AnnounceTarget,
         response: AnnounceResponse,
     ) -> Result<AnnounceResponse, String> {
         if response.addr.is_empty() {
             return Ok(response);
         }
         if target.node_id.is_none() {
-            let pinned = Target::node(&target.addr, &response.node_id);
-            announce(&self.credentials, &pinned, &self.advertise_addr).await?;
+            let target_with_id = AnnounceTarget::for_node(&target.addr, &response.node_id);
+            announce(&self.credentials, &target_with_id, &self.advertise_addr).await?;
         }
-        if self.address_book.record(&response.node_id, &target.addr) {
+        if self.address_book.record_announcement(&response.node_id, &target.addr) {
             tracing::info!(manager = response.node_id, addr = target.addr, "discovered manager");
         }
         Ok(response)

@@ -12,7 +12,7 @@ use swarm_api::{Node, RaftJoinRequest, RaftJoinResponse};
 use swarm_raft_store::{Member, Replica};
 use tokio::sync::{Notify, watch};
 
-use crate::raft::discovery::{AnnounceResult, Announcer, Target, status_cause};
+use crate::raft::discovery::{AnnounceResult, AnnounceTarget, Announcer, status_cause};
 
 /// Timeout for a join request, which may include a snapshot transfer.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(150);
@@ -51,7 +51,7 @@ impl Remotes {
         self.changed.notify_one();
     }
 
-    fn get(&self) -> BTreeSet<String> {
+    fn addresses(&self) -> BTreeSet<String> {
         self.addrs.lock().clone()
     }
 }
@@ -61,9 +61,9 @@ pub struct Joiner {
     pub replica: Replica,
     pub announcer: Announcer,
     pub remotes: Remotes,
-    pub local_id: String,
+    pub local_node_id: String,
     /// Reason the replica has not joined yet; `None` once it has.
-    pub state: watch::Sender<Option<String>>,
+    pub join_status: watch::Sender<Option<String>>,
 }
 
 impl Joiner {
@@ -73,18 +73,18 @@ impl Joiner {
             Some(raft_id) => raft_id,
             None => {
                 let raft_id = new_raft_id();
-                self.replica.prepare(raft_id).await.map_err(|e| e.to_string())?;
+                self.replica.prepare_join(raft_id).await.map_err(|e| e.to_string())?;
                 raft_id
             }
         };
-        let mut group = self.replica.group();
+        let mut members_watch = self.replica.watch_members();
         loop {
-            self.join(raft_id).await;
-            self.state.send_replace(None);
+            self.join_with_retries(raft_id).await;
+            self.join_status.send_replace(None);
             // The watched member list may lag behind the state observed by `join`.
             let is_removed =
-                |group: &Vec<Member>| !self.is_listed(group, raft_id) && !self.is_member(raft_id);
-            if group.wait_for(is_removed).await.is_err() {
+                |group: &Vec<Member>| !self.is_listed(group, raft_id) && !self.is_voter(raft_id);
+            if members_watch.wait_for(is_removed).await.is_err() {
                 return Ok(());
             }
             // A demoted node stops its manager within seconds. If it is promoted again first, it must rejoin.
@@ -92,17 +92,17 @@ impl Joiner {
         }
     }
 
-    async fn join(&self, raft_id: u64) {
+    async fn join_with_retries(&self, raft_id: u64) {
         let mut backoff = INITIAL_BACKOFF;
-        while !self.is_member(raft_id) {
+        while !self.is_voter(raft_id) {
             match self.try_join(raft_id).await {
                 Ok(()) => return,
                 Err(reason) => {
-                    let changed = self.state.borrow().as_ref() != Some(&reason);
-                    if changed {
+                    let reason_changed = self.join_status.borrow().as_ref() != Some(&reason);
+                    if reason_changed {
                         tracing::info!(reason, "failed to join the Raft group; retrying");
                     }
-                    self.state.send_replace(Some(reason));
+                    self.join_status.send_replace(Some(reason));
                 }
             }
             tokio::select! {
@@ -114,16 +114,18 @@ impl Joiner {
 
     /// Runs one join round: announces this manager's address if it changed, then sends join requests.
     async fn try_join(&self, raft_id: u64) -> Result<(), String> {
-        let group = self.replica.group().borrow().clone();
+        let group = self.replica.watch_members().borrow().clone();
         let committed_addr = group.iter().find(|m| m.raft_id == raft_id).map(|m| m.addr.clone());
         let moved_from = committed_addr.filter(|addr| *addr != self.announcer.advertise_addr);
         let (mut addrs, mut failures) = match moved_from {
             Some(_) => self.announce(&group).await,
-            None => (self.targets(&group).into_iter().map(|t| t.addr).collect(), Vec::new()),
+            None => {
+                (self.manager_targets(&group).into_iter().map(|t| t.addr).collect(), Vec::new())
+            }
         };
         let has_managers = !addrs.is_empty();
         // This manager may be the only member, or may already have been elected.
-        if self.replica.leadership().borrow().is_leader {
+        if self.replica.watch_leadership().borrow().is_leader {
             addrs.push(self.announcer.advertise_addr.clone());
         }
         for addr in addrs {
@@ -143,43 +145,46 @@ impl Joiner {
     /// Returns the addresses of discovered managers and the errors from other targets. Non-manager nodes are queried
     /// only if no manager responds.
     async fn announce(&self, group: &[Member]) -> (Vec<String>, Vec<String>) {
-        let mut results = self.announcer.announce(self.targets(group), group).await;
+        let mut results = self.announcer.announce(self.manager_targets(group), group).await;
         if !results.iter().any(AnnounceResult::is_manager) {
-            results.extend(self.announcer.announce(self.other_nodes(group), group).await);
+            results.extend(self.announcer.announce(self.worker_targets(group), group).await);
         }
         let managers = results.iter().filter(|t| t.is_manager()).map(|t| t.target.addr.clone());
         (managers.collect(), results.iter().filter_map(failure_message).collect())
     }
 
     /// Returns the other Raft members and the configured remotes.
-    fn targets(&self, group: &[Member]) -> Vec<Target> {
-        let peers = group.iter().filter(|m| m.node_id != self.local_id);
-        let peers = peers.map(|m| Target::node(self.announcer.address_book.address(m), &m.node_id));
-        let mut targets: Vec<Target> = peers.collect();
-        for addr in self.remotes.get() {
+    fn manager_targets(&self, group: &[Member]) -> Vec<AnnounceTarget> {
+        let peers = group.iter().filter(|m| m.node_id != self.local_node_id);
+        let peers = peers
+            .map(|m| AnnounceTarget::for_node(self.announcer.address_book.address(m), &m.node_id));
+        let mut targets: Vec<AnnounceTarget> = peers.collect();
+        for addr in self.remotes.addresses() {
             if addr != self.announcer.advertise_addr && !targets.iter().any(|t| t.addr == addr) {
-                targets.push(Target::any(addr));
+                targets.push(AnnounceTarget::any_manager(addr));
             }
         }
         targets
     }
 
-    fn other_nodes(&self, group: &[Member]) -> Vec<Target> {
+    fn worker_targets(&self, group: &[Member]) -> Vec<AnnounceTarget> {
         let view = self.replica.store().view();
         let nodes = view.all::<Node>().filter(|n| !group.iter().any(|m| m.node_id == n.id));
         let mut nodes: Vec<&Node> = nodes.collect();
         nodes.sort_by_key(|n| n.is_down());
-        let addr = |n: &&Node| {
+        let to_target = |n: &&Node| {
             let addr = n.description.as_ref().map(|d| d.listen_addr.clone());
-            addr.filter(|addr| !addr.is_empty()).map(|addr| Target::node(addr, &n.id))
+            addr.filter(|addr| !addr.is_empty()).map(|addr| AnnounceTarget::for_node(addr, &n.id))
         };
-        nodes.iter().filter_map(addr).take(MAX_WORKER_QUERIES).collect()
+        nodes.iter().filter_map(to_target).take(MAX_WORKER_QUERIES).collect()
     }
 
-    fn is_member(&self, raft_id: u64) -> bool {
+    fn is_voter(&self, raft_id: u64) -> bool {
         let members = self.replica.members();
         members.iter().any(|m| {
-            m.voter && m.member.raft_id == raft_id && m.member.addr == self.announcer.advertise_addr
+            m.is_voter
+                && m.member.raft_id == raft_id
+                && m.member.addr == self.announcer.advertise_addr
         })
     }
 
@@ -189,7 +194,8 @@ impl Joiner {
     }
 
     async fn request_join(&self, remote: &str, raft_id: u64) -> Result<RaftJoinResponse, String> {
-        let channel = self.announcer.credentials.channel(remote).map_err(|e| e.to_string())?;
+        let channel =
+            self.announcer.credentials.manager_channel(remote).map_err(|e| e.to_string())?;
         let request = RaftJoinRequest { addr: self.announcer.advertise_addr.clone(), raft_id };
         let mut client = RaftMembershipClient::new(channel);
         let response = tokio::time::timeout(JOIN_TIMEOUT, client.join(request)).await;

@@ -7,13 +7,17 @@ use swarm_raft_store::{LogLimits, Replica};
 pub async fn run(replica: Replica) -> Result<(), String> {
     let store = replica.store();
     let mut commits = store.subscribe();
-    let mut last = None;
+    let mut applied_limits = None;
     loop {
-        let limits = store.view().cluster().and_then(|cluster| cluster.spec.as_ref()).map(limits);
-        if let Some(limits) = limits.filter(|_| limits != last) {
+        let limits = store
+            .view()
+            .cluster()
+            .and_then(|cluster| cluster.spec.as_ref())
+            .map(log_limits_from_spec);
+        if let Some(limits) = limits.filter(|_| limits != applied_limits) {
             replica.set_log_limits(limits);
         }
-        last = limits;
+        applied_limits = limits;
         if commits.next().await.is_err() {
             drop(commits.resync());
         }
@@ -21,10 +25,10 @@ pub async fn run(replica: Replica) -> Result<(), String> {
 }
 
 /// Zero values select the defaults.
-fn limits(spec: &ClusterSpec) -> LogLimits {
+fn log_limits_from_spec(spec: &ClusterSpec) -> LogLimits {
     let or_default = |value: u64, default: u64| if value == 0 { default } else { value };
     LogLimits {
-        snapshot_every: or_default(spec.snapshot_interval, defaults::SNAPSHOT_INTERVAL),
+        snapshot_interval: or_default(spec.snapshot_interval, defaults::SNAPSHOT_INTERVAL),
         retained_entries: or_default(
             spec.log_entries_for_slow_followers,
             defaults::LOG_ENTRIES_FOR_SLOW_FOLLOWERS,

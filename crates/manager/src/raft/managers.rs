@@ -11,10 +11,10 @@ use swarm_api::{ListNodesRequest, ManagerStatus, Node, NodeRole, Reachability};
 use swarm_disk::InsufficientSpace;
 use swarm_raft_store::{Member, MemberState, Replica, StoreError};
 
-use crate::raft::peers::Peers;
+use crate::raft::peers::PeerChannels;
 
 /// Timeout for fetching member states from the leader.
-const LIST_TIMEOUT: Duration = Duration::from_secs(3);
+const FETCH_MEMBERS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Handle to the group of managers.
 #[derive(Clone)]
@@ -35,7 +35,7 @@ impl Managers {
     }
 
     /// Removes the node's Raft member, if any. Leader only.
-    pub async fn remove(&self, node_id: &str) -> Result<(), StoreError> {
+    pub async fn remove_member(&self, node_id: &str) -> Result<(), StoreError> {
         let Self::Replicated(replica) = self else { return Ok(()) };
         if !replica.members().iter().any(|m| m.member.node_id == node_id) {
             return Ok(());
@@ -50,7 +50,7 @@ impl Managers {
 
     /// Adds a member or updates its address. If the node rejoins with a new Raft ID after losing its log, the old member
     /// is removed first. Leader only.
-    pub async fn add(&self, member: Member) -> Result<(), StoreError> {
+    pub async fn add_member(&self, member: Member) -> Result<(), StoreError> {
         let Self::Replicated(replica) = self else { return Ok(()) };
         let addition: BoxFuture<'_, _> = Box::pin(replica.add_member(member));
         addition.await
@@ -91,26 +91,32 @@ pub(crate) fn statuses(members: Vec<MemberState>) -> BTreeMap<String, ManagerSta
 }
 
 /// Fetches the member states from the leader. Returns `None` on error or timeout.
-pub(crate) async fn fetch_members(peers: &Peers, leader: &Member) -> Option<Vec<MemberState>> {
+pub(crate) async fn fetch_members(
+    peers: &PeerChannels,
+    leader: &Member,
+) -> Option<Vec<MemberState>> {
     let channel = peers.channel(leader).ok()?;
     let mut control = ControlClient::new(channel);
     let request = ListNodesRequest { roles: vec![NodeRole::Manager.into()], ..Default::default() };
-    let nodes = tokio::time::timeout(LIST_TIMEOUT, control.list_nodes(request)).await.ok()?.ok()?;
-    let state = |node: Node| {
+    let nodes = tokio::time::timeout(FETCH_MEMBERS_TIMEOUT, control.list_nodes(request))
+        .await
+        .ok()?
+        .ok()?;
+    let to_member_state = |node: Node| {
         let status = node.manager_status?;
         let reachability = status.reachability();
         Some(MemberState {
             member: Member { raft_id: status.raft_id, node_id: node.id, addr: status.addr },
-            voter: reachability != Reachability::Unknown,
+            is_voter: reachability != Reachability::Unknown,
             reachable: reachability == Reachability::Reachable,
             is_leader: status.leader,
         })
     };
-    Some(nodes.into_inner().nodes.into_iter().filter_map(state).collect())
+    Some(nodes.into_inner().nodes.into_iter().filter_map(to_member_state).collect())
 }
 
 fn manager_status(state: MemberState) -> ManagerStatus {
-    let reachability = if !state.voter {
+    let reachability = if !state.is_voter {
         // A learner does not contribute to the quorum yet.
         Reachability::Unknown
     } else if state.reachable || state.is_leader {

@@ -30,13 +30,13 @@ pub struct RoleManager {
     store: Store,
     managers: Managers,
     clock: Clock,
-    local_id: String,
+    local_node_id: String,
 }
 
 impl RoleManager {
     /// Creates a role manager. `local_id` is the node ID of this manager, the leader.
-    pub fn new(store: Store, managers: Managers, clock: Clock, local_id: String) -> Self {
-        Self { store, managers, clock, local_id }
+    pub fn new(store: Store, managers: Managers, clock: Clock, local_node_id: String) -> Self {
+        Self { store, managers, clock, local_node_id }
     }
 
     /// Runs until canceled. An error means that this manager cannot continue as leader.
@@ -79,11 +79,11 @@ impl RoleManager {
     async fn demote(&self, node_id: &str) -> Result<(), ApiError> {
         check_removal(&self.managers.members(), node_id, &[])?;
         // The leader cannot remove itself. It transfers leadership, and the next leader completes the demotion.
-        if node_id == self.local_id {
+        if node_id == self.local_node_id {
             self.managers.transfer_leadership().await?;
             return Err(ApiError::Unavailable("leadership was transferred before demotion".into()));
         }
-        self.managers.remove(node_id).await?;
+        self.managers.remove_member(node_id).await?;
         self.set_role(node_id, NodeRole::Worker).await
     }
 
@@ -115,7 +115,7 @@ pub(crate) fn apply_role(node: &mut Node, role: NodeRole) {
 }
 
 /// Stores each manager's Raft ID and address in its node object, from which agents read them.
-pub async fn record_addresses(
+pub async fn store_manager_addresses(
     store: &Store,
     clock: &Clock,
     members: &[Member],

@@ -58,13 +58,13 @@ pub struct PendingCall {
 
 impl PendingCall {
     /// Records a response from the peer.
-    pub fn succeeded(mut self) {
+    pub fn record_success(mut self) {
         self.completed = true;
         self.failures.record_success(&self.node_id);
     }
 
     /// Records a failure. Returns the peer's address.
-    pub fn failed(mut self, reason: &str) -> String {
+    pub fn record_failure(mut self, reason: &str) -> String {
         self.completed = true;
         self.failures.record_failure(&self.node_id, &self.addr, reason);
         std::mem::take(&mut self.addr)
@@ -83,27 +83,27 @@ impl Drop for PendingCall {
 #[derive(Clone)]
 pub struct NotReadyReason {
     pub replica: Replica,
-    pub failures: PeerFailures,
+    pub peer_failures: PeerFailures,
     /// Reason this manager has not joined the Raft group yet; `None` once it has.
     pub join_status: watch::Receiver<Option<String>>,
-    pub fatal: watch::Receiver<Option<String>>,
+    pub fatal_error: watch::Receiver<Option<String>>,
 }
 
 impl NotReadyReason {
     /// Returns the reason as a single line.
     pub fn message(&self) -> String {
-        let fatal = self.fatal.borrow().clone();
+        let fatal = self.fatal_error.borrow().clone();
         let reason = fatal.or_else(|| self.join_status.borrow().clone());
         reason.unwrap_or_else(|| self.quorum_message())
     }
 
     fn quorum_message(&self) -> String {
-        let group = self.replica.group().borrow().clone();
+        let group = self.replica.watch_members().borrow().clone();
         let view = self.replica.store().view();
         let unreachable: Vec<String> = group
             .iter()
             .filter_map(|member| {
-                let PeerFailure { addr, reason } = self.failures.get(&member.node_id)?;
+                let PeerFailure { addr, reason } = self.peer_failures.get(&member.node_id)?;
                 let name = view.get::<Node>(&member.node_id).map_or("", Node::hostname);
                 let name = if name.is_empty() { &member.node_id } else { name };
                 Some(format!("{name} at {addr}: {reason}"))
@@ -113,15 +113,15 @@ impl NotReadyReason {
     }
 }
 
-fn format_quorum_message(managers: usize, unreachable: &[String]) -> String {
+fn format_quorum_message(manager_count: usize, unreachable: &[String]) -> String {
     if unreachable.is_empty() {
         return "an election is in progress".into();
     }
     format!(
-        "{} of {managers} managers are reachable and {} are required; no response from {}; if a \
+        "{} of {manager_count} managers are reachable and {} are required; no response from {}; if a \
          manager's address has changed, specify it with 'swarmctl cluster set-managers ADDRESS'",
-        managers.saturating_sub(unreachable.len()),
-        quorum(managers),
+        manager_count.saturating_sub(unreachable.len()),
+        quorum(manager_count),
         unreachable.join(", ")
     )
 }
@@ -151,10 +151,10 @@ mod tests {
         let reason = || failures.get("m2").map(|failure| failure.reason);
         drop(call());
         assert_eq!(reason().as_deref(), Some("request timed out"));
-        assert_eq!(call().failed("refused"), "a:1");
+        assert_eq!(call().record_failure("refused"), "a:1");
         drop(call());
         assert_eq!(reason().as_deref(), Some("refused"));
-        call().succeeded();
+        call().record_success();
         assert_eq!(reason(), None);
     }
 }

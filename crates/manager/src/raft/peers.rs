@@ -21,7 +21,7 @@ const MAX_CHANNELS: usize = 256;
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum ChannelClass {
     /// This manager's own requests.
-    Local,
+    OwnRequests,
     /// Forwarded node sessions and heartbeats.
     Sessions,
     /// Other forwarded node requests.
@@ -39,7 +39,7 @@ impl ChannelClass {
             _ if path.starts_with("/swarm.v1.Dispatcher/") && caller.is_none_or(is_node) => {
                 Self::Sessions
             }
-            None => Self::Local,
+            None => Self::OwnRequests,
             Some(caller) if is_node(caller) => Self::Nodes,
             Some(caller) if caller.tier == Tier::Anonymous => Self::Anonymous,
             Some(caller) => Self::User(caller.clone()),
@@ -56,13 +56,13 @@ type Channels = HashMap<(String, ChannelClass), (String, Channel)>;
 
 /// Channel pool. Clones are cheap and share the channels.
 #[derive(Clone)]
-pub struct Peers {
+pub struct PeerChannels {
     credentials: Credentials,
     address_book: AddressBook,
     channels: Arc<Mutex<Channels>>,
 }
 
-impl Peers {
+impl PeerChannels {
     /// Creates an empty pool that resolves peer addresses through `address_book`.
     pub fn new(credentials: Credentials, address_book: AddressBook) -> Self {
         Self { credentials, address_book, channels: Arc::default() }
@@ -75,11 +75,15 @@ impl Peers {
 
     /// Returns a channel to `member` that verifies its node ID. A new channel is created if the address has changed.
     pub fn channel(&self, member: &Member) -> Result<Channel, CaError> {
-        self.class_channel(member, ChannelClass::Local)
+        self.channel_for_class(member, ChannelClass::OwnRequests)
     }
 
     /// Like [`Self::channel`], but uses the connection for `class`.
-    pub fn class_channel(&self, member: &Member, class: ChannelClass) -> Result<Channel, CaError> {
+    pub fn channel_for_class(
+        &self,
+        member: &Member,
+        class: ChannelClass,
+    ) -> Result<Channel, CaError> {
         let (addr, key) = (self.address(member), (member.node_id.clone(), class));
         let mut channels = self.channels.lock();
         if let Some((_, channel)) =

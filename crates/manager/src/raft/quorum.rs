@@ -1,6 +1,6 @@
 //! Quorum checks for removing managers. `swarm_raft_store` does the calculation; this module builds the errors.
 
-use swarm_raft_store::{MemberState, Removal};
+use swarm_raft_store::{MemberState, RemovalImpact};
 
 use crate::error::ApiError;
 
@@ -12,11 +12,11 @@ pub fn check_removal(
     node_id: &str,
     leaving: &[String],
 ) -> Result<(), ApiError> {
-    let is_voter = members.iter().any(|m| m.voter && m.member.node_id == node_id);
+    let is_voter = members.iter().any(|m| m.is_voter && m.member.node_id == node_id);
     if !is_voter {
         return Ok(());
     }
-    let (removal, suffix) = quorum_impact(members, node_id, leaving);
+    let (removal, suffix) = removal_impact(members, node_id, leaving);
     if removal.remaining == 0 {
         let message =
             "attempting to demote the last manager of the swarm: promote another node first";
@@ -32,23 +32,27 @@ pub fn check_removal(
 }
 
 /// Returns the effect of removing `node_id` and the `leaving` nodes, and a message suffix that lists the latter.
-fn quorum_impact(members: &[MemberState], node_id: &str, leaving: &[String]) -> (Removal, String) {
+fn removal_impact(
+    members: &[MemberState],
+    node_id: &str,
+    leaving: &[String],
+) -> (RemovalImpact, String) {
     let is_removed =
         |m: &MemberState| m.member.node_id == node_id || leaving.contains(&m.member.node_id);
     let is_other_voter = |id: &&String| {
-        *id != node_id && members.iter().any(|m| m.voter && m.member.node_id == **id)
+        *id != node_id && members.iter().any(|m| m.is_voter && m.member.node_id == **id)
     };
     let demoting: Vec<&str> = leaving.iter().filter(is_other_voter).map(String::as_str).collect();
     let suffix = match demoting.as_slice() {
         [] => String::new(),
         demoting => format!("; already being demoted: {}", demoting.join(", ")),
     };
-    (Removal::new(members, is_removed), suffix)
+    (RemovalImpact::new(members, is_removed), suffix)
 }
 
 /// Formats the quorum calculation for removing `node_id`, for use in other errors.
 pub fn describe_removal(members: &[MemberState], node_id: &str) -> String {
-    Removal::new(members, |m| m.member.node_id == node_id).to_string()
+    RemovalImpact::new(members, |m| m.member.node_id == node_id).to_string()
 }
 
 #[cfg(test)]
@@ -59,7 +63,7 @@ mod tests {
 
     fn member(node: &str, reachable: bool) -> MemberState {
         let member = Member { raft_id: 1, node_id: node.into(), addr: String::new() };
-        MemberState { member, voter: true, reachable, is_leader: node == "a" }
+        MemberState { member, is_voter: true, reachable, is_leader: node == "a" }
     }
 
     #[test]

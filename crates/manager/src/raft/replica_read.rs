@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use http::{HeaderValue, Request, Response};
 use swarm_api::ManagerStatus;
-use swarm_api::replica_read::{HEADER, VERSION};
+use swarm_api::replica_read::{OPT_IN_HEADER, STORE_VERSION_HEADER};
 use swarm_raft_store::{Member, Store};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::raft::managers;
-use crate::raft::peers::Peers;
+use crate::raft::peers::PeerChannels;
 
 /// Maximum wait for the replica to catch up before the read is forwarded to the leader.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -33,9 +33,9 @@ pub(crate) struct ReplicaRead {
 
 /// Admission of reads to the local replica. Clones share the same state.
 #[derive(Clone)]
-pub(crate) struct ReplicaReads {
+pub(crate) struct ReplicaReadGate {
     store: Store,
-    peers: Peers,
+    peers: PeerChannels,
     /// Highest store version that a client of this manager may have observed.
     min_version: Arc<AtomicU64>,
     cached_statuses: Arc<Mutex<Option<CachedStatuses>>>,
@@ -48,28 +48,30 @@ struct CachedStatuses {
     statuses: Arc<BTreeMap<String, ManagerStatus>>,
 }
 
-impl ReplicaReads {
+impl ReplicaReadGate {
     /// Creates an instance for the local `store`. `peers` is used to query the leader.
-    pub fn new(store: Store, peers: Peers) -> Self {
+    pub fn new(store: Store, peers: PeerChannels) -> Self {
         Self { store, peers, min_version: Arc::default(), cached_statuses: Arc::default() }
     }
 
     /// Adds the store version to a leader's response.
-    pub fn set_version<B>(&self, response: &mut Response<B>) {
+    pub fn add_version_header<B>(&self, response: &mut Response<B>) {
         let version = HeaderValue::from(self.store.view().version());
-        response.headers_mut().insert(VERSION, version);
+        response.headers_mut().insert(STORE_VERSION_HEADER, version);
     }
 
     /// Records the version in a leader's response, so that later local reads are at least as recent.
     pub fn observe_version<B>(&self, response: &Response<B>) {
-        let version =
-            response.headers().get(VERSION).and_then(|value| value.to_str().ok()?.parse().ok());
+        let version = response
+            .headers()
+            .get(STORE_VERSION_HEADER)
+            .and_then(|value| value.to_str().ok()?.parse().ok());
         self.min_version.fetch_max(version.unwrap_or(0), Ordering::AcqRel);
     }
 
     /// Prepares a local read. Returns `None` if the request must be forwarded to the leader.
     pub async fn admit(&self, kind: ReadKind, leader: &Member) -> Option<ReplicaRead> {
-        timeout(CATCH_UP_TIMEOUT, self.catch_up()).await.ok()?;
+        timeout(CATCH_UP_TIMEOUT, self.wait_for_min_version()).await.ok()?;
         let statuses = match kind {
             ReadKind::Nodes => {
                 // Spawn a task, so that a throttled caller does not hold the lock that other callers need.
@@ -82,7 +84,7 @@ impl ReplicaReads {
         Some(ReplicaRead { statuses })
     }
 
-    async fn catch_up(&self) {
+    async fn wait_for_min_version(&self) {
         let target = self.min_version.load(Ordering::Acquire);
         if self.store.view().version() >= target {
             return;
@@ -125,7 +127,10 @@ pub(crate) enum ReadKind {
 impl ReadKind {
     /// Classifies `request` if it is read-only and the client allows replica reads.
     pub fn from_request<B>(request: &Request<B>) -> Option<Self> {
-        request.headers().contains_key(HEADER).then(|| Self::from_path(request.uri().path()))?
+        request
+            .headers()
+            .contains_key(OPT_IN_HEADER)
+            .then(|| Self::from_path(request.uri().path()))?
     }
 
     fn from_path(path: &str) -> Option<Self> {

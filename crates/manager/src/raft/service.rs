@@ -18,7 +18,7 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::identity::authorize::calling_node;
 use crate::raft::discovery::status_cause;
 use crate::raft::not_ready::{PeerFailures, PendingCall};
-use crate::raft::peers::Peers;
+use crate::raft::peers::PeerChannels;
 
 /// Maximum size of a Raft message, in bytes: a framed snapshot chunk or a batch of log entries.
 pub const MAX_MESSAGE_SIZE: usize =
@@ -26,7 +26,7 @@ pub const MAX_MESSAGE_SIZE: usize =
 
 /// Raft transport over mutually authenticated gRPC.
 pub struct PeerTransport {
-    peers: Peers,
+    peers: PeerChannels,
     failures: PeerFailures,
 }
 
@@ -36,7 +36,7 @@ type TransportFuture<'a> =
 impl PeerTransport {
     /// Creates a transport. `peers` must be a dedicated pool, so that snapshots and heartbeats do not queue behind
     /// client requests.
-    pub fn new(peers: Peers, failures: PeerFailures) -> Self {
+    pub fn new(peers: PeerChannels, failures: PeerFailures) -> Self {
         Self { peers, failures }
     }
 
@@ -47,13 +47,13 @@ impl PeerTransport {
     ) -> Result<Vec<u8>, TransportError> {
         let status = match response {
             Ok(response) => {
-                call.succeeded();
+                call.record_success();
                 return Ok(response.into_inner().body);
             }
             Err(status) => status,
         };
         let reason = status_cause(&status);
-        let addr = call.failed(&reason);
+        let addr = call.record_failure(&reason);
         Err(match status.code() {
             tonic::Code::Unavailable => TransportError::Unreachable { addr, reason },
             _ => TransportError::Failed { addr, reason },
@@ -129,8 +129,9 @@ impl RaftService {
         rpc: RaftRpc,
     ) -> Result<Response<RaftEnvelope>, Status> {
         // A node can send messages only for its own replica.
-        let from = calling_node(&request)?;
-        let body = self.replica.handle_from(&from, rpc, &request.into_inner().body).await;
+        let caller_node_id = calling_node(&request)?;
+        let body =
+            self.replica.handle_rpc_from(&caller_node_id, rpc, &request.into_inner().body).await;
         let body = body.map_err(|error| Status::internal(error.to_string()))?;
         Ok(Response::new(RaftEnvelope { body }))
     }
@@ -161,14 +162,14 @@ impl raft_server::Raft for RaftService {
         request: Request<Streaming<RaftEnvelope>>,
     ) -> Result<Response<RaftEnvelope>, Status> {
         // A node can send messages only for its own replica.
-        let from = calling_node(&request)?;
+        let caller_node_id = calling_node(&request)?;
         let chunks = request.into_inner().map(|chunk| {
             chunk.map(|envelope| envelope.body).map_err(|status| TransportError::Failed {
                 addr: "snapshot sender".into(),
                 reason: status.message().to_owned(),
             })
         });
-        let body = self.replica.handle_snapshot_from(&from, Box::pin(chunks)).await;
+        let body = self.replica.handle_snapshot_from(&caller_node_id, Box::pin(chunks)).await;
         let body = body.map_err(|error| Status::internal(error.to_string()))?;
         Ok(Response::new(RaftEnvelope { body }))
     }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use swarm_api::defaults::AUTOSCALE_COOLDOWN;
-use swarm_api::time::{from_nanos, nanos, or_default, to_nanos};
+use swarm_api::time::{from_nanos, nanos, to_nanos, to_std_or};
 use swarm_api::{Autoscale, ScaleEvent, Service, Task, TaskState, service_spec::Mode};
 use swarm_raft_store::{Store, StoreError, View};
 use tokio_util::sync::CancellationToken;
@@ -28,7 +28,7 @@ const ONE_CPU: i64 = 1_000_000_000;
 /// Autoscaler state: timestamped replica recommendations by service ID.
 #[derive(Default)]
 pub(crate) struct Scaler {
-    history: BTreeMap<String, Vec<(i64, u64)>>,
+    recommendations: BTreeMap<String, Vec<(i64, u64)>>,
 }
 
 impl Scaler {
@@ -56,21 +56,21 @@ impl Scaler {
                 format!("replica count must be between {} and {}", config.min, config.max),
             );
         }
-        let (desired, usage) = recommend(view, service, config, loads)?;
-        let cooldown = or_default(config.cooldown.as_ref(), AUTOSCALE_COOLDOWN);
+        let (desired, cpu_percent) = recommend(view, service, config, loads)?;
+        let cooldown = to_std_or(config.cooldown.as_ref(), AUTOSCALE_COOLDOWN);
         let window_start = now.saturating_sub(nanos(cooldown));
-        let history = self.history.entry(service.id.clone()).or_default();
+        let history = self.recommendations.entry(service.id.clone()).or_default();
         // Keep one sample from before the window to show that the history covers the entire window.
-        let covered = history.iter().rposition(|(time, _)| *time <= window_start);
-        history.drain(..covered.unwrap_or(0));
+        let last_before_window = history.iter().rposition(|(time, _)| *time <= window_start);
+        history.drain(..last_before_window.unwrap_or(0));
         history.push((now, desired));
         let last_scaled = service
             .scale_events
             .last()
             .and_then(|s| s.timestamp.as_ref())
             .map_or(i64::MIN, to_nanos);
-        let peak = history.iter().map(|(_, desired)| *desired).max().unwrap_or(desired);
-        let reason = format!("cpu at {usage}%, target {}%", config.cpu_percent);
+        let max_recommended = history.iter().map(|(_, desired)| *desired).max().unwrap_or(desired);
+        let reason = format!("cpu at {cpu_percent}%, target {}%", config.cpu_percent);
         if last_scaled > window_start {
             return None;
         }
@@ -78,7 +78,8 @@ impl Scaler {
             return scale_to(desired.min(config.max), reason);
         }
         // Scale down only if the load has been low for an entire cooldown period.
-        covered.and_then(|_| scale_to(peak.clamp(config.min, mode.replicas), reason))
+        last_before_window
+            .and_then(|_| scale_to(max_recommended.clamp(config.min, mode.replicas), reason))
     }
 }
 
@@ -118,22 +119,26 @@ pub(crate) async fn run(
     store: Store,
     clock: Clock,
     usage: UsageRecords,
-    term: CancellationToken,
+    leadership_lost: CancellationToken,
 ) -> Result<(), StoreError> {
     let mut scaler = Scaler::default();
-    while term.run_until_cancelled(tokio::time::sleep(EVALUATION_INTERVAL)).await.is_some() {
+    while leadership_lost
+        .run_until_cancelled(tokio::time::sleep(EVALUATION_INTERVAL))
+        .await
+        .is_some()
+    {
         let (view, now) = (store.view(), clock.now_nanos());
-        scaler.history.retain(|id, _| view.get::<Service>(id).is_some());
-        let is_scaled = |s: &&Service| s.spec.as_ref().is_some_and(|s| s.autoscale.is_some());
-        let scaled: Vec<&Service> = view.all::<Service>().filter(is_scaled).collect();
-        if scaled.is_empty() {
+        scaler.recommendations.retain(|id, _| view.get::<Service>(id).is_some());
+        let is_autoscaled = |s: &&Service| s.spec.as_ref().is_some_and(|s| s.autoscale.is_some());
+        let autoscaled: Vec<&Service> = view.all::<Service>().filter(is_autoscaled).collect();
+        if autoscaled.is_empty() {
             continue;
         }
-        let ids: BTreeSet<&str> = scaled.iter().map(|service| service.id.as_str()).collect();
-        let loads = usage.loads(&ids);
-        for service in scaled {
+        let ids: BTreeSet<&str> = autoscaled.iter().map(|service| service.id.as_str()).collect();
+        let loads = usage.cpu_by_task(&ids);
+        for service in autoscaled {
             if let Some(event) = scaler.decide(&view, service, &loads, now) {
-                scale(&store, service, event, now).await?;
+                apply_scale_event(&store, service, event, now).await?;
             }
         }
     }
@@ -141,14 +146,14 @@ pub(crate) async fn run(
 }
 
 /// Applies `event` unless the replica count has changed, in which case the next evaluation decides again.
-async fn scale(
+async fn apply_scale_event(
     store: &Store,
-    snapshot: &Service,
+    evaluated_service: &Service,
     event: ScaleEvent,
     now: i64,
 ) -> Result<(), StoreError> {
     let result = store.transact(now, |tx| {
-        let Some(mut service) = tx.view().get::<Service>(&snapshot.id).cloned() else {
+        let Some(mut service) = tx.view().get::<Service>(&evaluated_service.id).cloned() else {
             return Ok(());
         };
         let mode = service.spec.as_mut().and_then(|s| s.mode.as_mut());
@@ -164,7 +169,7 @@ async fn scale(
     });
     match result.await {
         Ok(()) => {
-            let name = snapshot.spec_name();
+            let name = evaluated_service.spec_name();
             tracing::info!(service = name, event.from, event.to, event.reason, "scaled service");
             Ok(())
         }
@@ -207,7 +212,7 @@ mod tests {
             let loads = (0..replicas).map(|n| (format!("t{n}"), percent * 10_000_000)).collect();
             let service = store.view().get::<Service>("s").cloned().unwrap();
             if let Some(event) = scaler.decide(&store.view(), &service, &loads, now) {
-                block_on(scale(&store, &service, event, now)).unwrap();
+                block_on(apply_scale_event(&store, &service, event, now)).unwrap();
             }
             counts.push(sync_tasks(&store, now));
         }

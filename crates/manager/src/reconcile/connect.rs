@@ -6,7 +6,7 @@ mod attachments;
 use swarm_api::{Network, NetworkAttachment, Node, Task};
 use swarm_raft_store::View;
 
-use super::allocate::{Pools, allocate_address};
+use super::allocate::{IpPools, allocate_address};
 use super::pass::Pass;
 use super::pass::cache::PassCache;
 
@@ -20,9 +20,9 @@ pub(crate) struct ConnectResult {
 }
 
 /// Allocates addresses outside the reconciler. Scans the full state once and then updates incrementally.
-pub(crate) struct Connector(PassCache);
+pub(crate) struct NetworkConnector(PassCache);
 
-impl Connector {
+impl NetworkConnector {
     pub(crate) fn new(view: &View) -> Self {
         Self(PassCache::new(view))
     }
@@ -37,7 +37,7 @@ impl Connector {
         self.0.update(view);
         let mut no_ids = String::new;
         let mut pass = Pass::new(&self.0, 0, &mut no_ids);
-        let mut pools = Pools::new(&pass);
+        let mut pools = IpPools::new(&pass);
         let address =
             allocate_address(&mut pass, &mut pools, &task.node_id, &attachment.network_id)?;
         let mut task = task.clone();

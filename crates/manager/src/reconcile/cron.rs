@@ -18,13 +18,13 @@ pub(crate) enum ScheduleError {
         "invalid schedule \"{0}\": {1}; expected minute, hour, day of month, month and day of \
          week, such as \"*/5 * * * *\""
     )]
-    Cron(String, String),
+    InvalidCron(String, String),
     /// The expression matches no date, such as February 30.
     #[error("schedule \"{0}\" never matches any date")]
-    Never(String),
+    NeverMatches(String),
     /// The time zone is not in the IANA database.
     #[error("unknown time zone \"{0}\": expected a name such as Europe/Berlin or UTC")]
-    Zone(String),
+    UnknownTimeZone(String),
 }
 
 /// A validated cron schedule.
@@ -40,18 +40,18 @@ impl CronSchedule {
         let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed);
         let cron = parser.build().parse(text).map_err(|error| {
             let reason = error.to_string();
-            ScheduleError::Cron(text.clone(), reason.trim_end_matches('.').to_owned())
+            ScheduleError::InvalidCron(text.clone(), reason.trim_end_matches('.').to_owned())
         })?;
         let zone = match schedule.timezone.as_str() {
             "" => TimeZone::UTC,
             name => TimeZoneDatabase::bundled()
                 .get(name)
-                .map_err(|_| ScheduleError::Zone(name.to_owned()))?,
+                .map_err(|_| ScheduleError::UnknownTimeZone(name.to_owned()))?,
         };
         let parsed = CronSchedule { cron, zone };
         match parsed.next_after(0) {
             Some(_) => Ok(parsed),
-            None => Err(ScheduleError::Never(text.clone())),
+            None => Err(ScheduleError::NeverMatches(text.clone())),
         }
     }
 
@@ -64,7 +64,7 @@ impl CronSchedule {
     }
 
     /// Counts the occurrences from `first` to `now`, inclusive. `first` must be an occurrence.
-    pub(crate) fn count(&self, first: i64, now: i64) -> u64 {
+    pub(crate) fn count_occurrences(&self, first: i64, now: i64) -> u64 {
         let times = std::iter::successors(Some(first), |time| self.next_after(*time));
         times.take_while(|time| *time <= now).zip(0..MAX_OCCURRENCES).count() as u64
     }
@@ -118,7 +118,7 @@ mod tests {
         {
             let first = parse_nanos(before);
             assert_eq!(
-                night.count(night.next_after(first).unwrap(), first + 86_400 * SECOND),
+                night.count_occurrences(night.next_after(first).unwrap(), first + 86_400 * SECOND),
                 1,
                 "{day}"
             );
@@ -128,8 +128,8 @@ mod tests {
     #[test]
     fn caps_count_of_missed_occurrences() {
         let minutely = schedule("* * * * *", "").unwrap();
-        assert_eq!(minutely.count(0, 180 * SECOND), 4);
-        assert_eq!(minutely.count(0, i64::MAX / 2), MAX_OCCURRENCES);
+        assert_eq!(minutely.count_occurrences(0, 180 * SECOND), 4);
+        assert_eq!(minutely.count_occurrences(0, i64::MAX / 2), MAX_OCCURRENCES);
     }
 
     #[test]

@@ -68,14 +68,14 @@ mod tests {
     }
 
     #[test]
-    fn unscheduled_job_retains_only_newest_run() {
+    fn job_without_schedule_retains_only_newest_run() {
         let mut service = job(None);
         (0..3).for_each(|now| start_run(&mut service, now, ""));
         assert_eq!(iterations(&service), [3]);
     }
 
     #[test]
-    fn scheduled_job_retains_active_and_recent_runs() {
+    fn cron_job_retains_active_and_recent_runs() {
         let schedule = Schedule {
             history_limit: 2,
             concurrency: Concurrency::Allow.into(),

@@ -18,45 +18,45 @@ mod update;
 use swarm_api::{Task, TaskState};
 
 use super::pass::Pass;
-use super::pass::wake::Wake;
+use super::pass::wake::WakeupTime;
 
 /// Orchestrates one service. Returns the time at which it must be reconciled again even without changes.
-pub(crate) fn orchestrate(pass: &mut Pass<'_>, service_id: &str) -> Wake {
+pub(crate) fn orchestrate(pass: &mut Pass<'_>, service_id: &str) -> WakeupTime {
     match pass.service(service_id) {
-        Some(service) if settled::is_settled(pass, service) => Wake::default(),
+        Some(service) if settled::is_settled(pass, service) => WakeupTime::default(),
         _ => orchestrate_full(pass, service_id),
     }
 }
 
 /// Like [`orchestrate`], but without the shortcut for settled services.
-pub(crate) fn orchestrate_full(pass: &mut Pass<'_>, service_id: &str) -> Wake {
-    let mut wake = Wake::default();
-    orphan::orphan_tasks(pass, service_id, &mut wake);
+pub(crate) fn orchestrate_full(pass: &mut Pass<'_>, service_id: &str) -> WakeupTime {
+    let mut wakeup = WakeupTime::default();
+    orphan::orphan_tasks(pass, service_id, &mut wakeup);
     let Some(service) = pass.service(service_id).cloned() else {
         remove_all_tasks(pass, service_id);
         reap::shut_down_unassigned(pass, service_id);
-        reap::reap(pass, service_id, None);
-        return wake;
+        reap::reap_tasks(pass, service_id, None);
+        return wakeup;
     };
-    restart::restart(pass, &service, &mut wake);
+    restart::restart_tasks(pass, &service, &mut wakeup);
     depends_on::mark_if_met(pass, &service);
     if service.is_job() {
-        job::reconcile(pass, &service, &mut wake);
+        job::reconcile(pass, &service, &mut wakeup);
     } else {
         if service.is_global() {
             global::reconcile(pass, &service);
         } else {
             replicated::scale(pass, &service);
         }
-        update::adopt(pass, &service);
-        update::update(pass, &service, &mut wake);
+        update::adopt_matching_tasks(pass, &service);
+        update::advance_update(pass, &service, &mut wakeup);
     }
     let service = pass.service(service_id).cloned().unwrap_or(service);
-    restart::remove_surplus(pass, &service);
-    restart::promote(pass, &service, &mut wake);
+    restart::shut_down_redundant(pass, &service);
+    restart::start_prepared_tasks(pass, &service, &mut wakeup);
     reap::shut_down_unassigned(pass, service_id);
-    reap::reap(pass, service_id, Some(&service));
-    wake
+    reap::reap_tasks(pass, service_id, Some(&service));
+    wakeup
 }
 
 /// Marks all tasks of a deleted service for removal.

@@ -12,7 +12,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::rc::Rc;
 
-use swarm_api::interned::Interned;
+use swarm_api::cow_arc::CowArc;
 use swarm_api::object::Stored;
 use swarm_api::time::{from_nanos, to_nanos};
 use swarm_api::{Network, Node, Service, Task, TaskSpec, TaskState};
@@ -21,7 +21,7 @@ use swarm_raft_store::View;
 use cache::PassCache;
 
 /// Maximum number of tasks written per pass. More would be unlikely to fit in one commit and would have to be recomputed.
-const MAX_TASKS: usize = 5_000;
+const MAX_TASKS_PER_PASS: usize = 5_000;
 
 /// Working copy of one pass.
 pub(crate) struct Pass<'a> {
@@ -30,16 +30,16 @@ pub(crate) struct Pass<'a> {
     pub(crate) view: &'a View,
     /// Timestamp of the pass, in nanoseconds since the epoch.
     pub(crate) now: i64,
-    ids: &'a mut dyn FnMut() -> String,
+    id_generator: &'a mut dyn FnMut() -> String,
     /// Pending task changes by ID. `None` marks a deletion.
     pub(crate) tasks: HashMap<String, Option<Task>>,
     created_by_service: BTreeMap<String, Vec<String>>,
     /// IDs of tasks assigned to a different node in this pass, by node ID.
-    moved_to: BTreeMap<String, BTreeSet<String>>,
+    assigned_by_node: BTreeMap<String, BTreeSet<String>>,
     /// Stored tasks of the most recently queried service. Consecutive steps iterate over the same service.
-    recent: RefCell<(String, Rc<[&'a Task]>)>,
+    last_service_tasks: RefCell<(String, Rc<[&'a Task]>)>,
     /// The most recently interned spec, shared by tasks created from the same template.
-    template: Interned<TaskSpec>,
+    last_spec: CowArc<TaskSpec>,
     pub(crate) services: BTreeMap<String, Service>,
     pub(crate) nodes: BTreeMap<String, Node>,
     pub(crate) networks: BTreeMap<String, Network>,
@@ -49,17 +49,21 @@ pub(crate) struct Pass<'a> {
 
 impl<'a> Pass<'a> {
     /// Creates a pass over the view of `cache`.
-    pub(crate) fn new(cache: &'a PassCache, now: i64, ids: &'a mut dyn FnMut() -> String) -> Self {
+    pub(crate) fn new(
+        cache: &'a PassCache,
+        now: i64,
+        id_generator: &'a mut dyn FnMut() -> String,
+    ) -> Self {
         Pass {
             cache,
             view: cache.view(),
             now,
-            ids,
+            id_generator,
             tasks: HashMap::new(),
             created_by_service: BTreeMap::new(),
-            moved_to: BTreeMap::new(),
-            recent: RefCell::new((String::new(), Rc::new([]))),
-            template: Interned::default(),
+            assigned_by_node: BTreeMap::new(),
+            last_service_tasks: RefCell::new((String::new(), Rc::new([]))),
+            last_spec: CowArc::default(),
             services: BTreeMap::new(),
             nodes: BTreeMap::new(),
             networks: BTreeMap::new(),
@@ -69,19 +73,19 @@ impl<'a> Pass<'a> {
 
     /// Returns the number of additional tasks that this pass can write.
     pub(crate) fn remaining_capacity(&self) -> usize {
-        MAX_TASKS.saturating_sub(self.tasks.len())
+        MAX_TASKS_PER_PASS.saturating_sub(self.tasks.len())
     }
 
     pub(crate) fn new_id(&mut self) -> String {
-        (self.ids)()
+        (self.id_generator)()
     }
 
     /// Returns a shared copy of `template`.
-    pub(crate) fn intern_spec(&mut self, template: &TaskSpec) -> Interned<TaskSpec> {
-        if *self.template != *template {
-            self.template = template.clone().into();
+    pub(crate) fn intern_spec(&mut self, template: &TaskSpec) -> CowArc<TaskSpec> {
+        if *self.last_spec != *template {
+            self.last_spec = template.clone().into();
         }
-        self.template.clone()
+        self.last_spec.clone()
     }
 
     pub(crate) fn task(&self, id: &str) -> Option<&Task> {
@@ -123,18 +127,19 @@ impl<'a> Pass<'a> {
     /// Returns the stored tasks with pending changes applied, followed by the tasks created in this pass.
     pub(crate) fn all_tasks(&self) -> impl Iterator<Item = &Task> {
         let created = self.created_by_service.values().flatten();
-        self.overlaid(self.view.all::<Task>()).chain(created.filter_map(|id| self.task(id)))
+        self.with_pending_changes(self.view.all::<Task>())
+            .chain(created.filter_map(|id| self.task(id)))
     }
 
     pub(crate) fn tasks_of_service(&self, service_id: &str) -> impl Iterator<Item = &Task> {
         let created = self.created_by_service.get(service_id).into_iter().flatten();
         let stored = self.stored_tasks(service_id);
         let stored = (0..stored.len()).map(move |index| stored[index]);
-        self.overlaid(stored).chain(created.filter_map(|id| self.task(id)))
+        self.with_pending_changes(stored).chain(created.filter_map(|id| self.task(id)))
     }
 
     fn stored_tasks(&self, service_id: &str) -> Rc<[&'a Task]> {
-        let mut recent = self.recent.borrow_mut();
+        let mut recent = self.last_service_tasks.borrow_mut();
         if recent.0 != service_id {
             *recent = (service_id.to_owned(), self.view.tasks_by_service(service_id).collect());
         }
@@ -143,12 +148,12 @@ impl<'a> Pass<'a> {
 
     /// Returns the tasks assigned or preassigned to the node.
     pub(crate) fn tasks_of_node(&self, node_id: &str) -> impl Iterator<Item = &Task> {
-        let moved = self.moved_to.get(node_id).into_iter().flatten();
+        let moved = self.assigned_by_node.get(node_id).into_iter().flatten();
         let moved = moved.filter_map(|id| self.task(id)).filter(move |t| t.node_id == node_id);
-        self.overlaid(self.view.tasks_by_node(node_id)).chain(moved)
+        self.with_pending_changes(self.view.tasks_by_node(node_id)).chain(moved)
     }
 
-    fn overlaid<'s>(
+    fn with_pending_changes<'s>(
         &'s self,
         stored: impl Iterator<Item = &'s Task>,
     ) -> impl Iterator<Item = &'s Task> {
@@ -177,7 +182,7 @@ impl<'a> Pass<'a> {
 
     fn record_move(&mut self, id: &str, node_id: &str) {
         if !node_id.is_empty() {
-            self.moved_to.entry(node_id.to_owned()).or_default().insert(id.to_owned());
+            self.assigned_by_node.entry(node_id.to_owned()).or_default().insert(id.to_owned());
         }
     }
 
@@ -236,7 +241,7 @@ impl<'a> Pass<'a> {
     }
 
     /// Returns a sort key for task age; higher is newer. Uses the store index because manager clocks may differ.
-    pub(crate) fn age_rank(&self, task: &Task) -> u64 {
+    pub(crate) fn creation_order(&self, task: &Task) -> u64 {
         task.meta().map_or(u64::MAX, |m| m.created_index)
     }
 

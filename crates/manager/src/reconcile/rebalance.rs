@@ -5,7 +5,7 @@ pub(crate) mod automatic;
 
 use swarm_api::{Node, Service, Task, TaskState, UpdateState};
 use swarm_raft_store::{StoreError, Transaction, View};
-use swarm_scheduler::{Imbalance, Limits, Move, rebalance};
+use swarm_scheduler::{Imbalance, Move, RebalanceLimits, rebalance};
 
 use super::pass::Pass;
 use super::pass::cache::PassCache;
@@ -17,15 +17,15 @@ use super::slot::{may_overlap, replicas};
 pub(crate) struct Relocation {
     pub(crate) task: Task,
     /// Hostname of the current node.
-    pub(crate) from: String,
+    pub(crate) from_hostname: String,
     /// Hostname of the destination node.
-    pub(crate) to: String,
+    pub(crate) to_hostname: String,
     /// Description of the imbalance that the move reduces.
     pub(crate) reason: String,
 }
 
 /// Returns the best moves within `limits`.
-pub(crate) fn plan_relocations(view: &View, now: i64, limits: Limits) -> Vec<Relocation> {
+pub(crate) fn plan_relocations(view: &View, now: i64, limits: RebalanceLimits) -> Vec<Relocation> {
     let mut no_ids = String::new;
     let cache = PassCache::new(view);
     let pass = Pass::new(&cache, now, &mut no_ids);
@@ -39,32 +39,37 @@ pub(crate) fn plan_relocations(view: &View, now: i64, limits: Limits) -> Vec<Rel
 
 /// Returns the service's movable tasks, or `None` unless all replicas are running and no update is in progress.
 fn movable_tasks<'d>(pass: &'d Pass<'_>, service: &Service) -> Option<Vec<&'d Task>> {
-    let busy =
+    let is_updating =
         matches!(service.update_state(), UpdateState::Updating | UpdateState::RollbackStarted);
-    if busy || service.is_global() || !may_overlap(service) {
+    if is_updating || service.is_global() || !may_overlap(service) {
         return None;
     }
     let is_running = |t: &&Task| t.should_run() && t.state() == TaskState::Running;
     let mut tasks: Vec<&Task> = pass.tasks_of_service(&service.id).filter(is_running).collect();
-    let is_complete = tasks.len() as u64 >= replicas(service);
+    let has_all_replicas = tasks.len() as u64 >= replicas(service);
     // Skip tasks that are already being moved.
     tasks.retain(|t| t.eviction_reason.is_empty());
-    (is_complete && !tasks.is_empty()).then_some(tasks)
+    (has_all_replicas && !tasks.is_empty()).then_some(tasks)
 }
 
 fn relocation(view: &View, task_move: &Move) -> Option<Relocation> {
     let host = |id: &str| view.get::<Node>(id).map_or(id, Node::hostname).to_owned();
-    let (from, to) = (host(&task_move.from), host(&task_move.to));
-    let (from_count, to_count) = task_move.counts;
-    let (subject, preposition) = match task_move.fixes {
-        Imbalance::Branches => ("tasks of the service", "around"),
-        Imbalance::Service => ("tasks of the service", "on"),
-        Imbalance::Nodes => ("tasks", "on"),
+    let (from_hostname, to_hostname) = (host(&task_move.from), host(&task_move.to));
+    let (from_count, to_count) = task_move.task_counts;
+    let (subject, preposition) = match task_move.imbalance {
+        Imbalance::SpreadBranches => ("tasks of the service", "around"),
+        Imbalance::ServiceTasks => ("tasks of the service", "on"),
+        Imbalance::TotalTasks => ("tasks", "on"),
     };
     let reason = format!(
-        "rebalanced: {from_count} {subject} are {preposition} {from}, {to_count} {preposition} {to}"
+        "rebalanced: {from_count} {subject} are {preposition} {from_hostname}, {to_count} {preposition} {to_hostname}"
     );
-    Some(Relocation { task: view.get::<Task>(&task_move.task_id)?.clone(), from, to, reason })
+    Some(Relocation {
+        task: view.get::<Task>(&task_move.task_id)?.clone(),
+        from_hostname,
+        to_hostname,
+        reason,
+    })
 }
 
 /// Marks the tasks for relocation if they are still running. Returns the number of marked tasks.

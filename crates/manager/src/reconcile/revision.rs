@@ -7,9 +7,9 @@ use swarm_api::{Revision, Service, ServiceSpec};
 const MAX_REVISIONS: usize = 10;
 
 /// Replaces the service's spec. The old spec becomes the previous spec and, unless only the scale changed, a revision.
-pub(crate) fn replace(service: &mut Service, spec: ServiceSpec, now: Timestamp) {
+pub(crate) fn replace_spec(service: &mut Service, spec: ServiceSpec, now: Timestamp) {
     let Some(old) = service.spec.replace(spec.clone()) else { return };
-    if without_scale(&old) != without_scale(&spec) {
+    if without_routine_changes(&old) != without_routine_changes(&spec) {
         let number = current_number(service);
         service.history.push(Revision { number, spec: Some(old.clone()), replaced_at: Some(now) });
         let excess = service.history.len().saturating_sub(MAX_REVISIONS);
@@ -45,7 +45,7 @@ pub(crate) fn restore_spec(service: &Service, number: u64) -> Result<ServiceSpec
 }
 
 /// Returns the spec without the fields that change routinely: the mode (replica count) and the force-update counter.
-fn without_scale(spec: &ServiceSpec) -> ServiceSpec {
+fn without_routine_changes(spec: &ServiceSpec) -> ServiceSpec {
     let mut spec = ServiceSpec { mode: None, ..spec.clone() };
     if let Some(task) = &mut spec.task {
         task.force_update = 0;
@@ -68,7 +68,7 @@ mod tests {
 
     fn service_after(specs: impl Iterator<Item = ServiceSpec>) -> Service {
         let mut service = Service { spec: Some(spec_with(0, 1)), ..Service::default() };
-        specs.for_each(|spec| replace(&mut service, spec, Timestamp::default()));
+        specs.for_each(|spec| replace_spec(&mut service, spec, Timestamp::default()));
         service
     }
 

@@ -11,16 +11,16 @@ use swarm_api::Task;
 use swarm_raft_store::{Action, Change, Commit, Lagged, Store, StoreError, Subscription};
 use tokio_util::sync::CancellationToken;
 
-use super::orchestrate::settled::is_progress;
+use super::orchestrate::settled::is_normal_progress;
 use super::pass::backlog::Backlog;
-use super::{PassCache, Plan, Scope, decide_in_scope};
+use super::{PassCache, Plan, Scope, compute_scoped_plan};
 use crate::clock::Clock;
 
 /// Number of consecutive writing passes before the loop is throttled. Even large updates need fewer, so more indicate
 /// conflicting rules that would otherwise saturate the CPU.
-const MAX_BURST: u32 = 1000;
+const MAX_CONSECUTIVE_WRITES: u32 = 1000;
 /// Delay between passes while throttled.
-const BURST_DELAY: Duration = Duration::from_millis(100);
+const THROTTLE_DELAY: Duration = Duration::from_millis(100);
 /// Delay before retrying a pass after a write failed to reach a quorum.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// Maximum number of commits batched into one pass.
@@ -63,34 +63,48 @@ pub(super) struct Runner {
     scope: Scope,
     backlog: Backlog,
     cache: PassCache,
-    wakes: BTreeMap<String, i64>,
-    waiting: BTreeSet<String>,
-    blocked: BTreeSet<String>,
-    settled: BTreeSet<String>,
+    wakeup_times: BTreeMap<String, i64>,
+    waiting_services: BTreeSet<String>,
+    blocked_services: BTreeSet<String>,
+    settled_services: BTreeSet<String>,
 }
 
 impl Runner {
     pub(super) fn new(store: Store, clock: Clock) -> Runner {
         let scope = Scope::full();
-        let (wakes, waiting, blocked) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
-        let settled = BTreeSet::new();
+        let (wakeup_times, waiting_services, blocked_services) =
+            (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
+        let settled_services = BTreeSet::new();
         let (backlog, cache) = (Backlog::default(), PassCache::default());
-        Runner { store, clock, scope, backlog, cache, wakes, waiting, blocked, settled }
+        Runner {
+            store,
+            clock,
+            scope,
+            backlog,
+            cache,
+            wakeup_times,
+            waiting_services,
+            blocked_services,
+            settled_services,
+        }
     }
 
     async fn run(&mut self, mut events: Subscription) -> Result<(), ReconcileError> {
-        let mut burst = 0;
+        let mut consecutive_writes = 0;
         loop {
             if !self.collect_work(&mut events) {
-                burst = 0;
-                self.wait(&mut events).await;
+                consecutive_writes = 0;
+                self.wait_for_commit_or_timer(&mut events).await;
                 continue;
             }
-            let wrote = self.step().await?;
-            burst = if wrote { burst + 1 } else { 0 };
-            if burst > MAX_BURST {
-                tracing::error!(passes = burst, "reconciler is not converging; throttling passes");
-                tokio::time::sleep(BURST_DELAY).await;
+            let wrote = self.run_pass().await?;
+            consecutive_writes = if wrote { consecutive_writes + 1 } else { 0 };
+            if consecutive_writes > MAX_CONSECUTIVE_WRITES {
+                tracing::error!(
+                    passes = consecutive_writes,
+                    "reconciler is not converging; throttling passes"
+                );
+                tokio::time::sleep(THROTTLE_DELAY).await;
             }
         }
     }
@@ -98,7 +112,7 @@ impl Runner {
     /// Collects new commits and expired timers. Returns whether a pass is needed.
     pub(super) fn collect_work(&mut self, events: &mut Subscription) -> bool {
         self.drain_events(events);
-        self.wake_due();
+        self.add_due_services();
         !self.scope.is_empty() || !self.backlog.is_empty()
     }
 
@@ -125,25 +139,26 @@ impl Runner {
             return false;
         };
         change.action == Action::Updated
-            && self.blocked.is_empty()
-            && self.settled.contains(&new.service_id)
-            && is_progress(old, new)
+            && self.blocked_services.is_empty()
+            && self.settled_services.contains(&new.service_id)
+            && is_normal_progress(old, new)
     }
 
-    fn wake_due(&mut self) {
+    fn add_due_services(&mut self) {
         let now = self.clock.now_nanos();
-        let due = self.wakes.iter().filter(|(_, time)| **time <= now).map(|(id, _)| id.clone());
+        let due =
+            self.wakeup_times.iter().filter(|(_, time)| **time <= now).map(|(id, _)| id.clone());
         self.scope.services.extend(due);
     }
 
     /// Returns the pending wake-up times by service ID.
-    pub(super) fn wakes(&self) -> impl Iterator<Item = (&str, i64)> {
-        self.wakes.iter().map(|(service_id, time)| (service_id.as_str(), *time))
+    pub(super) fn wakeup_times(&self) -> impl Iterator<Item = (&str, i64)> {
+        self.wakeup_times.iter().map(|(service_id, time)| (service_id.as_str(), *time))
     }
 
-    async fn wait(&mut self, events: &mut Subscription) {
+    async fn wait_for_commit_or_timer(&mut self, events: &mut Subscription) {
         let now = self.clock.now_nanos();
-        let next = self.wakes().map(|(_, time)| time).min();
+        let next = self.wakeup_times().map(|(_, time)| time).min();
         let delay = next.map(|time| time.saturating_sub(now).max(0).unsigned_abs());
         let timer = async {
             match delay {
@@ -158,45 +173,45 @@ impl Runner {
     }
 
     /// Runs one pass in one transaction. Returns whether the pass wrote any changes.
-    pub(super) async fn step(&mut self) -> Result<bool, ReconcileError> {
+    pub(super) async fn run_pass(&mut self) -> Result<bool, ReconcileError> {
         let mut scope = std::mem::take(&mut self.scope);
         let view = self.store.view();
         // Update the cache outside the transaction, so that a large update does not block other writers.
         self.cache.update(&view);
-        self.backlog.defer(&mut scope, &view);
+        self.backlog.defer_full_scope(&mut scope, &view);
         self.backlog.take_batch(&mut scope);
         // With preemption, pending tasks keep their reservations only if they are included in every pass.
         let spec = view.cluster().and_then(|c| c.spec.clone());
         if scope.retry_waiting || spec.is_some_and(|s| s.preemption) {
-            scope.services.extend(self.waiting.iter().cloned());
+            scope.services.extend(self.waiting_services.iter().cloned());
         }
         // The dependencies of blocked services may have changed.
-        scope.services.extend(self.blocked.iter().cloned());
+        scope.services.extend(self.blocked_services.iter().cloned());
         let now = self.clock.now_nanos();
         let result = self
             .store
             .transact(now, |tx| {
                 self.cache.update(tx.view());
-                let mut plan = decide_in_scope(
+                let mut plan = compute_scoped_plan(
                     &self.cache,
                     now,
                     &mut swarm_api::id::common_prefix_ids(),
                     &scope,
                 );
-                let writes = !plan.is_empty();
-                let complete = plan.apply(tx)?;
-                Ok::<_, StoreError>((plan, writes, complete))
+                let has_writes = !plan.is_empty();
+                let is_fully_applied = plan.apply(tx)?;
+                Ok::<_, StoreError>((plan, has_writes, is_fully_applied))
             })
             .await;
         match result {
-            Ok((plan, writes, complete)) => {
+            Ok((plan, has_writes, is_fully_applied)) => {
                 self.record_plan(&plan);
-                if complete {
-                    self.scope.services.extend(plan.postponed.iter().cloned());
+                if is_fully_applied {
+                    self.scope.services.extend(plan.postponed_services.iter().cloned());
                 } else {
                     self.scope = scope;
                 }
-                Ok(writes)
+                Ok(has_writes)
             }
             Err(error) => {
                 self.scope = scope;
@@ -206,18 +221,18 @@ impl Runner {
     }
 
     fn record_plan(&mut self, plan: &Plan) {
-        for (service_id, wake) in &plan.wakes {
-            self.waiting.remove(service_id);
-            self.blocked.remove(service_id);
-            self.settled.remove(service_id);
-            match wake {
-                Some(time) => self.wakes.insert(service_id.clone(), *time),
-                None => self.wakes.remove(service_id),
+        for (service_id, wakeup) in &plan.wakeup_times {
+            self.waiting_services.remove(service_id);
+            self.blocked_services.remove(service_id);
+            self.settled_services.remove(service_id);
+            match wakeup {
+                Some(time) => self.wakeup_times.insert(service_id.clone(), *time),
+                None => self.wakeup_times.remove(service_id),
             };
         }
-        self.waiting.extend(plan.waiting.iter().cloned());
-        self.blocked.extend(plan.blocked.iter().cloned());
-        self.settled.extend(plan.settled.iter().cloned());
+        self.waiting_services.extend(plan.waiting_services.iter().cloned());
+        self.blocked_services.extend(plan.blocked_services.iter().cloned());
+        self.settled_services.extend(plan.settled_services.iter().cloned());
     }
 }
 

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use swarm_api::{
     GenericResource, NetworkAttachmentConfig, Node, PlacementStrategy, Service, Task, TaskState,
 };
-use swarm_scheduler::{Candidate, ClusterView, Group, Outcome, Preemption, schedule};
+use swarm_scheduler::{Candidate, ClusterView, Outcome, Preemption, TaskGroup, schedule};
 
-use super::allocate::{Pools, allocate_service, attach_task};
+use super::allocate::{IpPools, allocate_service, attach_task};
 use super::orchestrate::depends_on;
 use super::pass::Pass;
 
@@ -23,7 +23,7 @@ type PendingTasks = BTreeMap<(String, u64), Vec<Task>>;
 /// Schedules the pending tasks of `services`. Returns the services that still have pending tasks.
 pub(crate) fn schedule_pending(
     pass: &mut Pass<'_>,
-    pools: &mut Option<Pools>,
+    pools: &mut Option<IpPools>,
     services: impl Iterator<Item = String>,
 ) -> std::collections::BTreeSet<String> {
     let mut pending = PendingTasks::new();
@@ -48,7 +48,7 @@ pub(crate) fn schedule_pending(
         }
     }
     if !pending.is_empty() {
-        assign(pass, pools, &pending);
+        assign_pending_tasks(pass, pools, &pending);
     }
     // Include tasks that remain pending without any change.
     let has_pending = |id: &String| pass.tasks_of_service(id).any(is_pending);
@@ -67,17 +67,17 @@ fn pending_tasks(pass: &Pass<'_>, service_id: &str) -> Vec<Task> {
     tasks
 }
 
-fn assign(pass: &mut Pass<'_>, pools: &mut Option<Pools>, pending: &PendingTasks) {
-    let mut cluster = pass.cache.take_cluster();
-    apply_pending(pass, &mut cluster);
+fn assign_pending_tasks(pass: &mut Pass<'_>, pools: &mut Option<IpPools>, pending: &PendingTasks) {
+    let mut cluster = pass.cache.take_scheduler_view();
+    apply_pass_changes(pass, &mut cluster);
     place_tasks(pass, pools, pending, &mut cluster);
-    revert_pending(pass, &mut cluster);
-    pass.cache.restore_cluster(cluster);
+    revert_pass_changes(pass, &mut cluster);
+    pass.cache.restore_scheduler_view(cluster);
 }
 
 fn place_tasks(
     pass: &mut Pass<'_>,
-    pools: &mut Option<Pools>,
+    pools: &mut Option<IpPools>,
     pending: &PendingTasks,
     cluster: &mut ClusterView,
 ) {
@@ -86,7 +86,7 @@ fn place_tasks(
         .filter_map(|(id, _)| Some((id.as_str(), pass.service(id)?.clone())))
         .collect();
     let drivers = network_drivers(pass);
-    let mut groups: Vec<Group<'_>> = pending
+    let mut groups: Vec<TaskGroup<'_>> = pending
         .iter()
         .filter_map(|((service_id, _), tasks)| {
             let tasks: Vec<&Task> = tasks.iter().collect();
@@ -114,11 +114,18 @@ fn place_tasks(
                 cluster.release_task(&preemption.node_id, &task.id);
                 Err(preempt(pass, service, &task, &preemption))
             }
-            Outcome::Node(node_id) | Outcome::StopFirst { node_id, .. } => {
-                let claims = cluster.assigned_generic_resources(&node_id, &task.id).to_vec();
-                assign_to_node(pass, pools, service, &task, (&node_id, claims, &stop_first_reason))
-                    .inspect_err(|_| cluster.release_task(&node_id, &task.id))
-                    .map_err(|reason| predecessor::reclaim_address(pass, pools, &task, reason))
+            Outcome::Assigned(node_id) | Outcome::StopFirst { node_id, .. } => {
+                let generic_resources =
+                    cluster.assigned_generic_resources(&node_id, &task.id).to_vec();
+                assign_to_node(
+                    pass,
+                    pools,
+                    service,
+                    &task,
+                    (&node_id, generic_resources, &stop_first_reason),
+                )
+                .inspect_err(|_| cluster.release_task(&node_id, &task.id))
+                .map_err(|reason| predecessor::reclaim_address(pass, pools, &task, reason))
             }
         };
         if let Err(reason) = result {
@@ -132,11 +139,11 @@ pub(crate) fn task_group<'a>(
     service: &'a Service,
     tasks: &[&'a Task],
     drivers: &'a BTreeMap<String, String>,
-) -> Option<Group<'a>> {
+) -> Option<TaskGroup<'a>> {
     let first = tasks.first();
     let spec = first.map_or_else(|| service.task_spec(), |task| task.spec.as_deref())?;
     let network = |config: &'a NetworkAttachmentConfig| drivers.get(&config.target);
-    Some(Group {
+    Some(TaskGroup {
         service_id: &service.id,
         spec_version: first.map_or(service.spec_version, |task| task.spec_version),
         spec,
@@ -154,12 +161,12 @@ pub(crate) fn network_drivers(pass: &Pass<'_>) -> BTreeMap<String, String> {
 /// Shuts down the tasks displaced by a higher-priority task. Returns that task's pending message.
 fn preempt(pass: &mut Pass<'_>, service: &Service, task: &Task, preemption: &Preemption) -> String {
     let reason = format!("displaced by {}, priority {}", task.slot_name(), service.priority());
-    for id in &preemption.displaced {
+    for id in &preemption.victims {
         pass.edit_task(id, |t| t.eviction_reason.clone_from(&reason));
         pass.raise_desired_state(id, TaskState::Shutdown);
     }
     let host = pass.node(&preemption.node_id).map_or("", Node::hostname);
-    if preemption.displaced.is_empty() {
+    if preemption.victims.is_empty() {
         format!("waiting for tasks to stop on {host}")
     } else {
         format!("waiting for lower-priority tasks to stop on {host}")
@@ -173,12 +180,12 @@ fn candidate(task: &Task) -> Candidate<'_> {
 
 fn assign_to_node(
     pass: &mut Pass<'_>,
-    pools: &mut Option<Pools>,
+    pools: &mut Option<IpPools>,
     service: &Service,
     task: &Task,
-    (node_id, claims, stop_first_reason): (&str, Vec<GenericResource>, &str),
+    (node_id, generic_resources, stop_first_reason): (&str, Vec<GenericResource>, &str),
 ) -> Result<(), String> {
-    let pools = pools.get_or_insert_with(|| Pools::new(pass));
+    let pools = pools.get_or_insert_with(|| IpPools::new(pass));
     let networks = attach_task(pass, pools, service, task, node_id)?;
     let message = if task.node_id.is_empty() {
         "scheduler assigned task to node"
@@ -188,7 +195,7 @@ fn assign_to_node(
     pass.edit_task(&task.id, |t| {
         node_id.clone_into(&mut t.node_id);
         t.networks = networks;
-        t.assigned_generic_resources = claims;
+        t.assigned_generic_resources = generic_resources;
         stop_first_reason.clone_into(&mut t.stop_first_reason);
         t.endpoint.clone_from(&service.endpoint);
     });
@@ -203,16 +210,16 @@ fn assign_to_node(
 
 /// Returns a copy of the scheduler view with the pass's pending changes applied.
 pub(crate) fn scheduler_view(pass: &Pass<'_>) -> ClusterView {
-    let mut cluster = pass.cache.cluster().clone();
-    apply_pending(pass, &mut cluster);
+    let mut cluster = pass.cache.scheduler_view().clone();
+    apply_pass_changes(pass, &mut cluster);
     cluster
 }
 
 /// Applies the pass's pending changes to the scheduler view.
-fn apply_pending(pass: &Pass<'_>, cluster: &mut ClusterView) {
+fn apply_pass_changes(pass: &Pass<'_>, cluster: &mut ClusterView) {
     // Pending node changes do not affect scheduling.
     for (id, task) in &pass.tasks {
-        cluster.replace_task(pass.view.get(id), task.as_ref());
+        cluster.apply_task_change(pass.view.get(id), task.as_ref());
     }
     let spec = pass.view.cluster().and_then(|c| c.spec.as_ref());
     cluster.strategy = spec.map_or(PlacementStrategy::Spread, |s| s.placement_strategy());
@@ -223,7 +230,7 @@ fn apply_pending(pass: &Pass<'_>, cluster: &mut ClusterView) {
 }
 
 /// Reverts the pending changes and placements, restoring the scheduler view to the stored state.
-fn revert_pending(pass: &Pass<'_>, cluster: &mut ClusterView) {
+fn revert_pass_changes(pass: &Pass<'_>, cluster: &mut ClusterView) {
     for (id, task) in &pass.tasks {
         task.iter().for_each(|task| cluster.remove_task(task));
         pass.view.get::<Task>(id).into_iter().for_each(|task| cluster.put_task(task));

@@ -13,14 +13,14 @@ use tokio_util::sync::CancellationToken;
 
 use super::runner::{ReconcileError, Runner};
 use crate::clock::Clock;
-use crate::dispatch::record;
+use crate::dispatch::record_task_statuses;
 
 /// Maximum number of simulation steps. Sufficient for updating several hundred tasks one at a time.
 const MAX_STEPS: usize = 5000;
 /// Maximum simulated time. Sufficient for updates with delays of several minutes.
-const HORIZON: Duration = Duration::from_secs(12 * 3600);
+const MAX_SIMULATED_TIME: Duration = Duration::from_secs(12 * 3600);
 /// Maximum real time for a simulation, which occupies a thread while the client waits.
-const TIMEOUT: Duration = Duration::from_secs(20);
+const MAX_REAL_TIME: Duration = Duration::from_secs(20);
 
 /// Simulates the cluster in `store` until it converges, a limit is reached or `cancel` fires. Returns whether it converged.
 pub(crate) async fn simulate(
@@ -33,25 +33,25 @@ pub(crate) async fn simulate(
     let clock = Clock::new(move || {
         UNIX_EPOCH + Duration::from_nanos(clock_time.load(Ordering::Relaxed).unsigned_abs())
     });
-    let end = start.saturating_add(nanos(HORIZON));
+    let end = start.saturating_add(nanos(MAX_SIMULATED_TIME));
     let started = Instant::now();
     let mut runner = Runner::new(store.clone(), clock.clone());
     let mut events = store.subscribe();
-    let mut agents = SimulatedAgents { pending: None, events: store.subscribe() };
+    let mut agents = SimulatedAgents { changed_task_ids: None, events: store.subscribe() };
     for _ in 0..MAX_STEPS {
-        if started.elapsed() > TIMEOUT || cancel.is_cancelled() {
+        if started.elapsed() > MAX_REAL_TIME || cancel.is_cancelled() {
             return Ok(false);
         }
         let now = time.load(Ordering::Relaxed);
         if runner.collect_work(&mut events) {
-            runner.step().await?;
+            runner.run_pass().await?;
         } else if !agents.report(store, &clock).await.map_err(ReconcileError::Store)? {
             let view = store.view();
             // Ignore scheduled jobs, which never converge.
             let next_wake = |(id, wake_at): (&str, i64)| {
-                (!is_scheduled(&view, id) && wake_at <= end).then_some(wake_at)
+                (!is_cron_job(&view, id) && wake_at <= end).then_some(wake_at)
             };
-            match runner.wakes().filter_map(next_wake).min() {
+            match runner.wakeup_times().filter_map(next_wake).min() {
                 Some(wake_at) => time.store(wake_at.max(now.saturating_add(1)), Ordering::Relaxed),
                 None => return Ok(true),
             }
@@ -60,7 +60,7 @@ pub(crate) async fn simulate(
     Ok(false)
 }
 
-fn is_scheduled(view: &View, service_id: &str) -> bool {
+fn is_cron_job(view: &View, service_id: &str) -> bool {
     let spec = view.get::<Service>(service_id).and_then(|service| service.spec.as_ref());
     spec.is_some_and(|spec| spec.schedule.is_some())
 }
@@ -68,7 +68,7 @@ fn is_scheduled(view: &View, service_id: &str) -> bool {
 /// Simulated agents for all reachable nodes.
 struct SimulatedAgents {
     /// IDs of tasks that may need a status report. `None` selects all tasks.
-    pending: Option<Vec<String>>,
+    changed_task_ids: Option<Vec<String>>,
     events: Subscription,
 }
 
@@ -77,7 +77,7 @@ impl SimulatedAgents {
     async fn report(&mut self, store: &Store, clock: &Clock) -> Result<bool, StoreError> {
         self.collect_changes();
         let view = store.view();
-        let pending: Vec<String> = match self.pending.replace(Vec::new()) {
+        let pending: Vec<String> = match self.changed_task_ids.replace(Vec::new()) {
             Some(ids) => ids,
             None => {
                 view.all::<Task>().filter(|t| t.occupies_node()).map(|t| t.id.clone()).collect()
@@ -88,7 +88,7 @@ impl SimulatedAgents {
             .filter_map(|task| Some((task.node_id.as_str(), next_status(&view, task)?)))
             .collect();
         let updates: Vec<_> = updates.iter().map(|(node_id, update)| (*node_id, update)).collect();
-        record(store, clock, &updates).await?;
+        record_task_statuses(store, clock, &updates).await?;
         Ok(!updates.is_empty())
     }
 
@@ -96,11 +96,11 @@ impl SimulatedAgents {
         while let Some(event) = self.events.next().now_or_never() {
             let Ok(commit) = event else {
                 self.events.resync();
-                self.pending = None;
+                self.changed_task_ids = None;
                 return;
             };
             let tasks = commit.changes.iter().filter_map(|change| change.object::<Task>());
-            if let Some(pending) = &mut self.pending {
+            if let Some(pending) = &mut self.changed_task_ids {
                 pending.extend(tasks.map(|task| task.id.clone()));
             }
         }

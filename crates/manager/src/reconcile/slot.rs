@@ -21,7 +21,7 @@ use node_condition::NodeCondition;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Slot {
     /// Job iteration, or 0 if the service is not a job.
-    pub(crate) run: u64,
+    pub(crate) job_iteration: u64,
     pub(crate) number: u64,
     pub(crate) node_id: String,
 }
@@ -29,19 +29,22 @@ pub(crate) struct Slot {
 impl Slot {
     pub(crate) fn for_task(task: &Task) -> Slot {
         let node_id = if task.slot == 0 { task.node_id.clone() } else { String::new() };
-        Slot { run: task.job_iteration, number: task.slot, node_id }
+        Slot { job_iteration: task.job_iteration, number: task.slot, node_id }
     }
 }
 
 /// Returns the service's tasks by slot, oldest first.
-pub(crate) fn slots<'d>(pass: &'d Pass<'_>, service_id: &str) -> BTreeMap<Slot, Vec<&'d Task>> {
+pub(crate) fn tasks_by_slot<'d>(
+    pass: &'d Pass<'_>,
+    service_id: &str,
+) -> BTreeMap<Slot, Vec<&'d Task>> {
     let mut slots: BTreeMap<Slot, Vec<&Task>> = BTreeMap::new();
     // Include tasks marked for removal, because a new task in the slot must wait for them to stop.
     for task in pass.tasks_of_service(service_id) {
         slots.entry(Slot::for_task(task)).or_default().push(task);
     }
     for tasks in slots.values_mut() {
-        tasks.sort_by(|a, b| (pass.age_rank(a), &a.id).cmp(&(pass.age_rank(b), &b.id)));
+        tasks.sort_by(|a, b| (pass.creation_order(a), &a.id).cmp(&(pass.creation_order(b), &b.id)));
     }
     slots
 }
@@ -69,7 +72,7 @@ fn termination_reason(task: &Task) -> TerminationReason {
 }
 
 /// Returns the timestamp of the task's status, in nanoseconds since the epoch.
-pub(crate) fn status_at(task: &Task) -> i64 {
+pub(crate) fn status_time(task: &Task) -> i64 {
     let timestamp = task.status.as_ref().and_then(|s| s.timestamp.as_ref());
     timestamp.map_or(0, to_nanos)
 }
@@ -123,6 +126,6 @@ pub(crate) fn mounts(spec: &TaskSpec) -> &[Mount] {
     spec.container.as_ref().map_or(&[], |container| &container.mounts)
 }
 
-pub(crate) fn ingress<'d>(pass: &'d Pass<'_>) -> Option<&'d Network> {
+pub(crate) fn ingress_network<'d>(pass: &'d Pass<'_>) -> Option<&'d Network> {
     pass.all_networks().find(|n| n.is_ingress())
 }

@@ -13,7 +13,7 @@ use swarm_api::{
 };
 use swarm_raft_store::{Store, StoreError};
 
-use super::{PassCache, Plan, Scope, decide, decide_in_scope};
+use super::{PassCache, Plan, Scope, compute_plan, compute_scoped_plan};
 use crate::reconcile::job;
 
 mod allocation;
@@ -62,8 +62,8 @@ impl World {
             }),
             ..Default::default()
         });
-        world.network("ingress", |spec| spec.ingress = true);
-        nodes.iter().for_each(|id| world.node(id));
+        world.create_network("ingress", |spec| spec.ingress = true);
+        nodes.iter().for_each(|id| world.add_node(id));
         world
     }
 
@@ -85,7 +85,7 @@ impl World {
         block_on(self.store.transact(self.now, |tx| tx.remove::<T>(id))).unwrap();
     }
 
-    pub(crate) fn node(&self, id: &str) {
+    pub(crate) fn add_node(&self, id: &str) {
         self.create(Node {
             id: id.into(),
             spec: Some(NodeSpec { annotations: annotations(id), ..Default::default() }),
@@ -95,7 +95,7 @@ impl World {
         });
     }
 
-    pub(crate) fn set_state(&self, node: &str, state: NodeState) {
+    pub(crate) fn set_node_state(&self, node: &str, state: NodeState) {
         let since = Some(from_nanos(self.now));
         self.edit::<Node>(node, |n| {
             let status = n.status.as_mut().unwrap();
@@ -108,14 +108,14 @@ impl World {
         self.edit::<Node>(node, |n| n.spec.as_mut().unwrap().set_availability(availability));
     }
 
-    pub(crate) fn label(&self, node: &str, key: &str, value: &str) {
+    pub(crate) fn set_node_label(&self, node: &str, key: &str, value: &str) {
         self.edit::<Node>(node, |n| {
             let annotations = n.spec.as_mut().unwrap().annotations.as_mut().unwrap();
             annotations.labels.insert(key.into(), value.into());
         });
     }
 
-    pub(crate) fn network(&self, id: &str, change: impl Fn(&mut NetworkSpec)) {
+    pub(crate) fn create_network(&self, id: &str, change: impl Fn(&mut NetworkSpec)) {
         let mut spec = NetworkSpec {
             annotations: annotations(id),
             driver: "overlay".into(),
@@ -126,7 +126,12 @@ impl World {
     }
 
     /// Creates a replicated service that uses `name` as its ID.
-    pub(crate) fn service(&self, name: &str, replicas: u64, change: impl Fn(&mut ServiceSpec)) {
+    pub(crate) fn create_service(
+        &self,
+        name: &str,
+        replicas: u64,
+        change: impl Fn(&mut ServiceSpec),
+    ) {
         let container = Some(ContainerSpec { image: "app:1".into(), ..Default::default() });
         let mut spec = ServiceSpec {
             annotations: annotations(name),
@@ -144,7 +149,7 @@ impl World {
     }
 
     /// Updates a service like `control`: saves the previous spec and increments the version if the task template changed.
-    pub(crate) fn update(&self, name: &str, change: impl Fn(&mut ServiceSpec)) {
+    pub(crate) fn update_service(&self, name: &str, change: impl Fn(&mut ServiceSpec)) {
         self.edit::<Service>(name, |s| {
             let previous = s.spec.clone().unwrap();
             change(s.spec.as_mut().unwrap());
@@ -158,11 +163,13 @@ impl World {
     }
 
     pub(crate) fn set_image(&self, name: &str, image: &str) {
-        self.update(name, |s| template(s).container.as_mut().unwrap().image = image.into());
+        self.update_service(name, |s| {
+            task_template(s).container.as_mut().unwrap().image = image.into()
+        });
     }
 
     /// Runs and commits one pass.
-    pub(crate) fn pass(&mut self) -> Plan {
+    pub(crate) fn run_pass(&mut self) -> Plan {
         let (now, task_count) = (self.now, &mut self.task_count);
         let result = self.store.transact(now, |tx| {
             let mut ids = || {
@@ -170,8 +177,8 @@ impl World {
                 format!("t{task_count:04}")
             };
             let cache = PassCache::new(tx.view());
-            let plan = decide_in_scope(&cache, now, &mut ids, &Scope::full());
-            let unchanged = *cache.cluster() == *PassCache::new(tx.view()).cluster();
+            let plan = compute_scoped_plan(&cache, now, &mut ids, &Scope::full());
+            let unchanged = *cache.scheduler_view() == *PassCache::new(tx.view()).scheduler_view();
             assert!(unchanged, "pass should restore the cached scheduler view");
             plan.clone().apply(tx)?;
             Ok::<_, StoreError>(plan)
@@ -182,7 +189,7 @@ impl World {
     /// Runs passes until there are no more writes. Returns the final, empty plan.
     pub(crate) fn run_passes(&mut self) -> Plan {
         for _ in 0..MAX_PASSES {
-            let plan = self.pass();
+            let plan = self.run_pass();
             if plan.is_empty() {
                 return plan;
             }
@@ -196,7 +203,7 @@ impl World {
         tasks
     }
 
-    pub(crate) fn live_tasks(&self, service: &str) -> Vec<Task> {
+    pub(crate) fn active_tasks(&self, service: &str) -> Vec<Task> {
         let mut tasks = self.tasks(service);
         tasks.retain(|t| t.desired_state() <= TaskState::Running && !t.is_terminal());
         tasks
@@ -219,7 +226,7 @@ impl World {
     }
 
     /// Reports a task state like the dispatcher.
-    pub(crate) fn report(&self, task: &str, state: TaskState) {
+    pub(crate) fn report_state(&self, task: &str, state: TaskState) {
         let now = Some(from_nanos(self.now));
         self.edit::<Task>(task, |t| {
             t.status =
@@ -231,9 +238,9 @@ impl World {
     }
 
     /// Completes all running tasks of a service successfully.
-    pub(crate) fn finish(&self, service: &str) {
+    pub(crate) fn complete_running_tasks(&self, service: &str) {
         for task in self.tasks(service).iter().filter(|t| t.state() == TaskState::Running) {
-            self.report(&task.id, TaskState::Complete);
+            self.report_state(&task.id, TaskState::Complete);
         }
     }
 
@@ -257,7 +264,7 @@ impl World {
                 _ => TaskState::Shutdown,
             };
             if next != task.state() {
-                self.report(&task.id, next);
+                self.report_state(&task.id, next);
             }
         }
     }
@@ -276,11 +283,11 @@ impl World {
     }
 
     /// Advances time by `seconds`, converging at each wake-up.
-    pub(crate) fn advance(&mut self, seconds: i64) {
+    pub(crate) fn advance_secs(&mut self, seconds: i64) {
         let end = self.now + seconds * SECOND;
         loop {
             let plan = self.converge();
-            match plan.wake_at() {
+            match plan.next_wakeup() {
                 Some(time) if time <= end => self.now = time.max(self.now + 1),
                 _ => break,
             }
@@ -292,8 +299,8 @@ impl World {
 
 impl Plan {
     /// Returns the earliest wake-up time.
-    fn wake_at(&self) -> Option<i64> {
-        self.wakes.values().flatten().min().copied()
+    fn next_wakeup(&self) -> Option<i64> {
+        self.wakeup_times.values().flatten().min().copied()
     }
 }
 
@@ -307,22 +314,22 @@ impl UnwrapState for Option<NodeStatus> {
     }
 }
 
-pub(crate) fn template(spec: &mut ServiceSpec) -> &mut TaskSpec {
+pub(crate) fn task_template(spec: &mut ServiceSpec) -> &mut TaskSpec {
     spec.task.as_mut().unwrap()
 }
 
 pub(crate) fn on_network(spec: &mut ServiceSpec, network: &str) {
     let target = network.to_owned();
-    template(spec).networks.push(NetworkAttachmentConfig { target, ..Default::default() });
+    task_template(spec).networks.push(NetworkAttachmentConfig { target, ..Default::default() });
 }
 
 /// Adds a writable volume, which prevents tasks from overlapping.
 pub(crate) fn with_volume(spec: &mut ServiceSpec) {
     let volume = Mount { source: "data".into(), target: "/data".into(), ..Default::default() };
-    template(spec).container.as_mut().unwrap().mounts.push(volume);
+    task_template(spec).container.as_mut().unwrap().mounts.push(volume);
 }
 
-pub(crate) fn publish(spec: &mut ServiceSpec, target: u32, published: u32) {
+pub(crate) fn publish_port(spec: &mut ServiceSpec, target: u32, published: u32) {
     let endpoint = spec.endpoint.get_or_insert_with(EndpointSpec::default);
     endpoint.ports.push(PortConfig { target, published, ..Default::default() });
 }
@@ -332,7 +339,7 @@ pub(crate) fn as_global(spec: &mut ServiceSpec) {
 }
 
 pub(crate) fn set_restart_policy(spec: &mut ServiceSpec, policy: RestartPolicy) {
-    template(spec).restart = Some(policy);
+    task_template(spec).restart = Some(policy);
 }
 
 pub(crate) fn set_update_config(spec: &mut ServiceSpec, config: UpdateConfig) {

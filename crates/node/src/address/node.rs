@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use crate::address::{self, AddressError, Interface};
+use crate::address::{self, AddressError, InterfaceAddr};
 use crate::state::settings::{RequestedAddresses, Settings};
 
 /// Listen, advertise and data path addresses of this node.
@@ -17,12 +17,12 @@ impl NodeAddresses {
     /// Resolves `request` against the host's interfaces.
     pub fn resolve(
         request: &RequestedAddresses,
-        interfaces: &[Interface],
+        interfaces: &[InterfaceAddr],
     ) -> Result<Self, AddressError> {
         let non_empty = |text: &str| (!text.is_empty()).then(|| text.to_owned());
         let listen = address::parse(&request.listen, interfaces)?;
         let advertise =
-            address::advertised(non_empty(&request.advertise).as_deref(), listen, interfaces)?;
+            address::advertise_addr(non_empty(&request.advertise).as_deref(), listen, interfaces)?;
         let data_path = match non_empty(&request.data_path) {
             Some(text) => address::parse(&text, interfaces)?.ip(),
             None => advertise.ip(),
@@ -34,7 +34,7 @@ impl NodeAddresses {
     pub fn current(
         saved: &Settings,
         flags: &RequestedAddresses,
-        interfaces: &[Interface],
+        interfaces: &[InterfaceAddr],
     ) -> Result<Self, AddressError> {
         let request = effective_request(saved, flags);
         Self::resolve(&pin_detected_address(request, saved, interfaces), interfaces)
@@ -63,7 +63,11 @@ impl NodeAddresses {
 
 /// Returns the settings for this start. A flag overrides the saved request only if it has changed since the last start.
 /// An autodetected address is retained while the host still has it. If resolution fails, the saved addresses are kept.
-pub fn refresh(saved: &Settings, flags: &RequestedAddresses, interfaces: &[Interface]) -> Settings {
+pub fn refresh_settings(
+    saved: &Settings,
+    flags: &RequestedAddresses,
+    interfaces: &[InterfaceAddr],
+) -> Settings {
     let mut settings = saved.clone();
     settings.requested = effective_request(saved, flags);
     settings.flags.clone_from(flags);
@@ -101,7 +105,7 @@ fn effective_request(saved: &Settings, flags: &RequestedAddresses) -> RequestedA
 fn pin_detected_address(
     mut request: RequestedAddresses,
     saved: &Settings,
-    interfaces: &[Interface],
+    interfaces: &[InterfaceAddr],
 ) -> RequestedAddresses {
     let last = saved.advertise_addr.parse::<SocketAddr>().ok();
     let present = last.filter(|last| interfaces.iter().any(|(_, ip)| *ip == last.ip()));
@@ -120,7 +124,7 @@ fn pin_detected_address(
 mod tests {
     use super::*;
 
-    fn host(addresses: &[&str]) -> Vec<Interface> {
+    fn host(addresses: &[&str]) -> Vec<InterfaceAddr> {
         let interface = |(n, ip): (usize, &&str)| (format!("eth{n}"), ip.parse().unwrap());
         addresses.iter().enumerate().map(interface).collect()
     }
@@ -147,7 +151,7 @@ mod tests {
     #[test]
     fn address_change_updates_settings_and_manager_list() {
         let saved = saved(request(ANY, ""), request(ANY, ""));
-        let updated = refresh(&saved, &request(ANY, ""), &host(&["192.0.2.7"]));
+        let updated = refresh_settings(&saved, &request(ANY, ""), &host(&["192.0.2.7"]));
         assert_eq!(updated.advertise_addr, "192.0.2.7:2377");
         assert_eq!(updated.data_path_addr, "192.0.2.7");
         assert_eq!(updated.managers, ["192.0.2.7:2377", "192.0.2.9:2377"]);
@@ -157,7 +161,7 @@ mod tests {
     fn keeps_address_if_still_present_or_unresolvable() {
         let saved = saved(request(ANY, ""), request(ANY, ""));
         for addresses in [&["198.51.100.1", "192.0.2.1"][..], &[], &["192.0.2.7", "192.0.2.8"]] {
-            let updated = refresh(&saved, &request(ANY, ""), &host(addresses));
+            let updated = refresh_settings(&saved, &request(ANY, ""), &host(addresses));
             assert_eq!(updated, saved, "{addresses:?}");
         }
     }
@@ -165,7 +169,7 @@ mod tests {
     #[test]
     fn interface_resolves_to_current_address() {
         let saved = saved(request(ANY, "eth0"), request(ANY, ""));
-        let updated = refresh(&saved, &request(ANY, ""), &host(&["192.0.2.7"]));
+        let updated = refresh_settings(&saved, &request(ANY, ""), &host(&["192.0.2.7"]));
         assert_eq!(updated.advertise_addr, "192.0.2.7:2377");
     }
 
@@ -173,14 +177,18 @@ mod tests {
     fn only_changed_flags_override_saved_request() {
         let saved = saved(request(ANY, "192.0.2.1"), request(ANY, "203.0.113.1"));
         let interfaces = host(&["192.0.2.7"]);
-        let same = refresh(&saved, &request(ANY, "203.0.113.1"), &interfaces);
+        let same = refresh_settings(&saved, &request(ANY, "203.0.113.1"), &interfaces);
         assert_eq!(same.advertise_addr, "192.0.2.1:2377");
         let flags = request("192.0.2.7:99", "192.0.2.7");
-        let moved = refresh(&saved, &flags, &interfaces);
+        let moved = refresh_settings(&saved, &flags, &interfaces);
         assert_eq!(
             (moved.listen_addr.as_str(), moved.advertise_addr.as_str()),
             ("192.0.2.7:99", "192.0.2.7:99")
         );
-        assert_eq!(refresh(&moved, &flags, &interfaces), moved, "refresh should be idempotent");
+        assert_eq!(
+            refresh_settings(&moved, &flags, &interfaces),
+            moved,
+            "refresh should be idempotent"
+        );
     }
 }

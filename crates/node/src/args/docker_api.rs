@@ -48,13 +48,16 @@ pub struct PortArg {
 impl PortArg {
     /// Returns the `HOST:PORT` addresses at which a remote `swarmctl` can reach this port, starting with the configured
     /// names. `host` is the node's advertised address.
-    pub fn addresses(&self, host: &str) -> Vec<String> {
+    pub fn swarmctl_endpoints(&self, advertise_host: &str) -> Vec<String> {
         let ip = self.address.ip();
         if self.access == Access::ReadOnly || ip.is_loopback() {
             return Vec::new();
         }
-        let primary =
-            if ip.is_unspecified() { host.to_owned() } else { bracket_ipv6(&ip.to_string()) };
+        let primary = if ip.is_unspecified() {
+            advertise_host.to_owned()
+        } else {
+            bracket_ipv6(&ip.to_string())
+        };
         let names = self.names.iter().map(|name| bracket_ipv6(name)).chain([primary]);
         names.map(|name| format!("{name}:{}", self.address.port())).collect()
     }
@@ -78,7 +81,7 @@ impl FromStr for PortArg {
         for option in options {
             match option.split_once('=') {
                 None if option == READ_ONLY => access = Access::ReadOnly,
-                Some(("name", name)) => names.push(parse_hostname(name)?),
+                Some(("name", name)) => names.push(parse_subject_alt_name(name)?),
                 _ => {
                     return Err(format!(
                         "invalid option \"{option}\": expected read-only or name=NAME"
@@ -103,9 +106,9 @@ pub fn parse_ui_addr(text: &str) -> Result<PortArg, String> {
     }
 }
 
-fn parse_hostname(text: &str) -> Result<String, String> {
+fn parse_subject_alt_name(text: &str) -> Result<String, String> {
     if text.parse::<IpAddr>().is_err() {
-        name::validate_hostname(text).map_err(|error| error.to_string())?;
+        name::validate_container_hostname(text).map_err(|error| error.to_string())?;
     }
     Ok(text.to_owned())
 }
@@ -132,7 +135,7 @@ mod tests {
         assert_eq!(port.access, Access::ReadOnly);
         assert_eq!(port.names, ["swarm.example.com", "203.0.113.7"]);
         assert_eq!(arg("0.0.0.0:2376").unwrap().access, Access::Full);
-        let addresses = |text: &str| arg(text).unwrap().addresses("10.0.0.7");
+        let addresses = |text: &str| arg(text).unwrap().swarmctl_endpoints("10.0.0.7");
         assert_eq!(addresses("0.0.0.0:2376,name=a.example"), ["a.example:2376", "10.0.0.7:2376"]);
         assert_eq!(addresses("[2001:db8::1]:99"), ["[2001:db8::1]:99"]);
         assert!(addresses("127.0.0.1:1").is_empty() && addresses("0.0.0.0:1,read-only").is_empty());

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::port::find_client;
-use crate::address::interfaces;
+use crate::address::interface_addrs;
 
 /// Interval between checks of the host's names and the renewal time. Timers do not advance while the host is suspended.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
@@ -22,7 +22,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// Timeout for a manager's response.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Names used by clients on the same host or behind a tunnel.
-const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
+const LOOPBACK_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 /// Inputs that a certificate was issued for. Any change triggers a renewal.
 #[derive(Debug, PartialEq)]
@@ -35,7 +35,7 @@ struct CertificateInputs {
 /// Obtains and renews the server certificate.
 pub struct CertificateRenewer {
     /// Additional names from the command line.
-    pub names: Vec<String>,
+    pub extra_names: Vec<String>,
     pub session: watch::Receiver<SessionState>,
     pub tls: watch::Sender<Option<ApiTls>>,
 }
@@ -102,7 +102,7 @@ impl CertificateRenewer {
         let find = move |digest: &str| find_client(&state.borrow(), digest);
         let tls = ApiTls::new(&response.certificate_pem, &key, Arc::new(find));
         self.tls.send_replace(Some(tls.map_err(|error| error.to_string())?));
-        let missing = self.names.iter().filter(|name| !response.names.contains(name));
+        let missing = self.extra_names.iter().filter(|name| !response.names.contains(name));
         for name in missing {
             tracing::warn!(
                 name,
@@ -115,9 +115,10 @@ impl CertificateRenewer {
 
     fn subject_names(&self, message: &SessionMessage) -> Vec<String> {
         let hostname = message.node.iter().map(|node| node.hostname().to_owned());
-        let addresses = interfaces().into_iter().map(|(_, address)| address.to_string());
-        let preferred =
-            hostname.chain(LOOPBACK.map(str::to_owned)).chain(self.names.iter().cloned());
+        let addresses = interface_addrs().into_iter().map(|(_, address)| address.to_string());
+        let preferred = hostname
+            .chain(LOOPBACK_NAMES.map(str::to_owned))
+            .chain(self.extra_names.iter().cloned());
         let mut names: Vec<String> = Vec::new();
         for name in preferred.chain(addresses) {
             if !names.contains(&name) {

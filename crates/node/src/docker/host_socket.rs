@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use swarm_api::DockerSocket;
 use swarm_budget::{Budgets, ConnectionLimit, Permit, Tier};
-use swarm_docker_api::{Access, ClientConn, Listener, Socket, TOO_MANY_CONNECTIONS};
+use swarm_docker_api::{
+    Access, ClientConn, Listener, TOO_MANY_CONNECTIONS_RESPONSE, UnixSocketListener,
+};
 use swarm_engine::Engine;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::UnixStream;
@@ -22,12 +24,12 @@ use crate::server::peer;
 /// connection can always be accepted and evict an idle one.
 const MAX_CONNECTIONS: usize = 2048;
 /// Maximum number of connections per container, or for the host. Large enough for tools that hold many streaming connections.
-const CONNECTIONS_PER_PEER: usize = 1024;
+const MAX_CONNECTIONS_PER_PEER: usize = 1024;
 /// Number of connections allowed above a read-only caller's request limit, so that its requests are rejected before its
 /// connections are.
 const EXTRA_CONNECTIONS: usize = 32;
 /// Maximum number of concurrent lookups of a peer's container. Each uses a blocking thread.
-const PEER_LOOKUPS: usize = 4;
+const MAX_PEER_LOOKUPS: usize = 4;
 /// Connections reserved for the host's root user when the limit is reached. A new connection evicts the oldest if
 /// necessary, because commands are short-lived and streaming clients can reconnect.
 const RESERVED_CONNECTIONS: usize = 64;
@@ -40,23 +42,31 @@ const FORBIDDEN_RESPONSE: &[u8] =
 
 /// Socket that accepts clients from the host and from containers.
 pub struct HostSocket {
-    socket: Socket,
+    socket: UnixSocketListener,
     engine: Engine,
     /// Connections by container ID. Host processes use an empty ID.
     connections: ConnectionLimit<String>,
-    reserve: ConnectionLimit<String>,
-    lookups: Semaphore,
+    root_connections: ConnectionLimit<String>,
+    peer_lookups: Semaphore,
     budgets: Budgets,
 }
 
 impl HostSocket {
     /// Wraps `socket` with connection limits. `engine` identifies the container of each peer.
-    pub fn new(socket: Socket, engine: Engine, budgets: &Budgets) -> Self {
-        let connections = budgets.connection_limit("socket", MAX_CONNECTIONS, CONNECTIONS_PER_PEER);
-        let reserve =
+    pub fn new(socket: UnixSocketListener, engine: Engine, budgets: &Budgets) -> Self {
+        let connections =
+            budgets.connection_limit("socket", MAX_CONNECTIONS, MAX_CONNECTIONS_PER_PEER);
+        let root_connections =
             budgets.connection_limit("socket", RESERVED_CONNECTIONS, RESERVED_CONNECTIONS);
-        let lookups = Semaphore::new(PEER_LOOKUPS);
-        Self { socket, engine, connections, reserve, lookups, budgets: budgets.clone() }
+        let peer_lookups = Semaphore::new(MAX_PEER_LOOKUPS);
+        Self {
+            socket,
+            engine,
+            connections,
+            root_connections,
+            peer_lookups,
+            budgets: budgets.clone(),
+        }
     }
 }
 
@@ -69,15 +79,15 @@ impl Listener for HostSocket {
     }
 
     async fn admit(&self, mut incoming: UnixStream) -> Option<ClientConn<HostConnection>> {
-        let lookup = self.lookups.acquire().await;
+        let lookup = self.peer_lookups.acquire().await;
         let peer = peer::identify(&self.engine, &incoming).await;
         drop(lookup);
         let access = match peer.access {
             DockerSocket::Full | DockerSocket::Default => self.socket.access,
             DockerSocket::ReadOnly | DockerSocket::Off => Access::ReadOnly,
         };
-        let (tier, max) = match access {
-            Access::Full => (Tier::Admin, CONNECTIONS_PER_PEER),
+        let (tier, max_connections) = match access {
+            Access::Full => (Tier::Admin, MAX_CONNECTIONS_PER_PEER),
             Access::ReadOnly => {
                 (Tier::ReadOnly, Tier::ReadOnly.limits().requests + EXTRA_CONNECTIONS)
             }
@@ -86,15 +96,16 @@ impl Listener for HostSocket {
             && access == Access::Full
             && incoming.peer_cred().is_ok_and(|cred| cred.uid() == 0);
         let key = peer.container.clone().unwrap_or_default();
-        let permit = self.connections.acquire_up_to(key, max);
-        let permit = permit.or_else(|| is_root.then(|| self.reserve.force_acquire(String::new())));
+        let permit = self.connections.acquire_up_to(key, max_connections);
+        let permit =
+            permit.or_else(|| is_root.then(|| self.root_connections.force_acquire(String::new())));
         let Some(permit) = permit else {
             // Respond without waiting for the request, because no permit is held. The response fits in the socket buffer.
-            let _ = incoming.write_all(TOO_MANY_CONNECTIONS).await;
+            let _ = incoming.write_all(TOO_MANY_CONNECTIONS_RESPONSE).await;
             return None;
         };
         if peer.access == DockerSocket::Off {
-            permit.activity.evicted.run_until_cancelled(deny(incoming)).await;
+            permit.activity.evicted.run_until_cancelled(send_forbidden(incoming)).await;
             return None;
         }
         let account = Some(self.budgets.account(peer.caller(tier)));
@@ -106,12 +117,12 @@ impl Listener for HostSocket {
     }
 
     fn dup_socket(connection: &HostConnection) -> Option<UnixStream> {
-        Socket::dup_socket(&connection.stream)
+        UnixSocketListener::dup_socket(&connection.stream)
     }
 }
 
 /// Responds to the first request with 403. Most clients would ignore a response sent before their request.
-async fn deny(mut client: UnixStream) {
+async fn send_forbidden(mut client: UnixStream) {
     let mut request = [0; 4096];
     if let Ok(Ok(_)) = timeout(REQUEST_TIMEOUT, client.read(&mut request)).await {
         // An error means that the client has disconnected.
@@ -132,7 +143,7 @@ impl Drop for HostConnection {
     fn drop(&mut self) {
         if self.permit.activity.evicted.is_cancelled() && !self.has_responded {
             // The socket is non-blocking and its buffer is empty. An error means that the client has disconnected.
-            let _ = nix::unistd::write(&self.stream, TOO_MANY_CONNECTIONS);
+            let _ = nix::unistd::write(&self.stream, TOO_MANY_CONNECTIONS_RESPONSE);
         }
     }
 }

@@ -8,9 +8,9 @@ use std::time::{Duration, SystemTime};
 use swarm_agent::session_state::SessionState;
 use swarm_api::time::unix_nanos;
 use swarm_api::{ApiClient, time};
-use swarm_budget::{Budgets, Caller, ConnectionLimit, Tier, origin};
+use swarm_budget::{Budgets, Caller, ConnectionLimit, Tier, address_key};
 use swarm_ca::{ApiTls, CaError, ClientConnection, close_gracefully};
-use swarm_docker_api::{Access, ClientConn, Listener, TOO_MANY_CONNECTIONS, User};
+use swarm_docker_api::{Access, ClientConn, Listener, TOO_MANY_CONNECTIONS_RESPONSE, User};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
@@ -23,12 +23,12 @@ use crate::server::clients::AcceptedConnection;
 /// Maximum number of unauthenticated connections, limited to leave capacity for authenticated clients.
 const MAX_HANDSHAKES: usize = 512;
 /// Maximum number of concurrent handshakes per source address, so that one address cannot block other clients.
-const HANDSHAKES_PER_ADDRESS: usize = 64;
+const MAX_HANDSHAKES_PER_ADDRESS: usize = 64;
 /// Maximum number of authenticated connections. Together with the handshakes it is below the server's limit, so that a
 /// new connection can always be accepted and evict an idle one.
 const MAX_CONNECTIONS: usize = 448;
 /// Maximum number of connections per client. Several processes may share one certificate.
-const CONNECTIONS_PER_CLIENT: usize = 128;
+const MAX_CONNECTIONS_PER_CLIENT: usize = 128;
 /// Timeout for a client to authenticate.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Content type of a TLS handshake record, the first byte of a TLS connection (RFC 8446, section 5.1).
@@ -39,11 +39,11 @@ const PLAINTEXT_RESPONSE: &[u8] =
 
 /// Returns the client with this certificate digest from the latest session message.
 pub fn find_client(session: &SessionState, digest: &str) -> Option<ApiClient> {
-    session.client(|client| client.digest == digest).cloned()
+    session.find_api_client(|client| client.digest == digest).cloned()
 }
 
 /// Listening TCP port.
-pub struct Port {
+pub struct ClientPort {
     listener: TcpListener,
     access: Access,
     /// TLS configuration, or `None` while the node is not in a cluster.
@@ -57,7 +57,7 @@ pub struct Port {
     budgets: Budgets,
 }
 
-impl Port {
+impl ClientPort {
     /// Creates a port that accepts the clients listed in `session` and limits them to `access`.
     pub fn new(
         listener: TcpListener,
@@ -68,9 +68,9 @@ impl Port {
         budgets: &Budgets,
     ) -> Self {
         let handshakes =
-            budgets.connection_limit("handshake", MAX_HANDSHAKES, HANDSHAKES_PER_ADDRESS);
+            budgets.connection_limit("handshake", MAX_HANDSHAKES, MAX_HANDSHAKES_PER_ADDRESS);
         let connections =
-            budgets.connection_limit("client", MAX_CONNECTIONS, CONNECTIONS_PER_CLIENT);
+            budgets.connection_limit("client", MAX_CONNECTIONS, MAX_CONNECTIONS_PER_CLIENT);
         Self {
             listener,
             access,
@@ -90,10 +90,10 @@ impl Port {
         remote: SocketAddr,
     ) -> Result<Option<ClientConn<ClientConnection>>, CaError> {
         let rejected = |reason: &str| CaError::Handshake(reason.to_owned());
-        let mut first = [0];
+        let mut first_byte = [0];
         let bytes_read =
-            tcp.peek(&mut first).await.map_err(|error| rejected(&error.to_string()))?;
-        if bytes_read > 0 && first[0] != HANDSHAKE_RECORD {
+            tcp.peek(&mut first_byte).await.map_err(|error| rejected(&error.to_string()))?;
+        if bytes_read > 0 && first_byte[0] != HANDSHAKE_RECORD {
             reject_plaintext(tcp).await;
             return Err(rejected("client did not use TLS"));
         }
@@ -103,7 +103,7 @@ impl Port {
         let handshake = account.run(async move { ClientConnection::accept(&tls, tcp).await });
         let mut connection =
             handshake.await.ok_or_else(|| rejected("the daemon is stopping"))??;
-        let client = find_client(&self.session.borrow(), connection.digest());
+        let client = find_client(&self.session.borrow(), connection.cert_digest());
         let client = client.ok_or_else(|| rejected("the client was removed"))?;
         let is_swarmctl = connection.is_grpc();
         if is_swarmctl && self.access == Access::ReadOnly {
@@ -112,7 +112,7 @@ impl Port {
         let Some(permit) = self.connections.acquire_fair(client.digest.clone()) else {
             // Read the request first, so that the kernel does not discard the response on close.
             if !is_swarmctl && connection.read(&mut [0; 4096]).await.is_ok() {
-                let _ = connection.write_all(TOO_MANY_CONNECTIONS).await;
+                let _ = connection.write_all(TOO_MANY_CONNECTIONS_RESPONSE).await;
                 let _ = connection.shutdown().await;
             }
             return Err(rejected("the client has too many connections"));
@@ -125,7 +125,7 @@ impl Port {
             // `swarmctl` closes its connection after its last request.
             permit.activity.mark_busy();
         }
-        let remote_addr = connection.connect_info().remote;
+        let remote_addr = connection.connect_info().remote_addr;
         let revoked = wait_revoked(self.session.clone(), client.clone());
         let stream = connection.close_on(async move {
             // The permit is held until the connection closes.
@@ -167,7 +167,7 @@ async fn reject_plaintext(mut tcp: TcpStream) {
     }
 }
 
-impl Listener for Port {
+impl Listener for ClientPort {
     type Incoming = (TcpStream, SocketAddr);
     type Stream = ClientConnection;
 
@@ -176,7 +176,7 @@ impl Listener for Port {
     }
 
     async fn admit(&self, (tcp, remote): Self::Incoming) -> Option<ClientConn<ClientConnection>> {
-        let permit = self.handshakes.acquire(origin(remote.ip()))?;
+        let permit = self.handshakes.acquire(address_key(remote.ip()))?;
         // Disable Nagle's algorithm so that small responses are not delayed.
         let _ = tcp.set_nodelay(true);
         let handshake = timeout(HANDSHAKE_TIMEOUT, self.authenticate(tcp, remote));

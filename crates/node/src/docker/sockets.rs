@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use nix::unistd::{Group, chown};
 use swarm_agent::DockerSockets;
-use swarm_docker_api::{Access, Socket};
+use swarm_docker_api::{Access, UnixSocketListener};
 use swarm_socket_keeper::client::Client;
 use tokio::net::UnixListener;
 use tokio::time::timeout;
@@ -26,7 +26,7 @@ use crate::host::Host;
 use crate::server::bind_local;
 
 /// Group that may use the Docker API, if it exists on the host.
-const GROUP: &str = "docker";
+const DOCKER_GROUP: &str = "docker";
 /// Name of the socket keeper binary, located next to the daemon binary.
 const KEEPER_BINARY: &str = "swarmd-sockets";
 /// Name of the socket keeper's control socket in the task socket directory.
@@ -56,7 +56,7 @@ pub fn task_sockets(args: &Args) -> DockerSockets {
         full: dir.join("full.sock"),
         read_only: dir.join("read-only.sock"),
         host: args.run_dir.join("docker.sock"),
-        named: args.docker_api_socket.iter().map(|arg| arg.path.clone()).collect(),
+        extra: args.docker_api_socket.iter().map(|arg| arg.path.clone()).collect(),
         dir: args.run_dir.clone(),
     }
 }
@@ -79,7 +79,7 @@ fn socket_specs(args: &Args) -> Vec<SocketSpec> {
 
 /// Handle to the open sockets, used to remove them on shutdown.
 pub struct Sockets {
-    control: PathBuf,
+    control_socket: PathBuf,
     paths: Vec<PathBuf>,
     handed_over: CancellationToken,
 }
@@ -89,16 +89,16 @@ impl Sockets {
     pub async fn open(host: &Host) -> Result<(Self, Vec<HostSocket>)> {
         let dir = socket_dir(&host.args);
         fs::create_dir_all(&dir).with_context(|| format!("failed to create {}", dir.display()))?;
-        let (control, specs) = (dir.join(CONTROL_SOCKET), socket_specs(&host.args));
-        let control_path = control.clone();
-        let (previous, specs) =
+        let (control_socket, specs) = (dir.join(CONTROL_SOCKET), socket_specs(&host.args));
+        let control_path = control_socket.clone();
+        let (previous_keeper, specs) =
             tokio::task::spawn_blocking(move || take_over(&control_path, specs)).await?;
         let (mut listeners, mut fds) = (Vec::new(), Vec::new());
         for (spec, inherited) in specs {
             let Some(socket) = bind(&spec, inherited).await? else { continue };
             set_permissions(&spec)?;
             fds.push((spec.path, socket.as_fd().try_clone_to_owned()?));
-            let socket = Socket { listener: socket, access: spec.access };
+            let socket = UnixSocketListener { listener: socket, access: spec.access };
             listeners.push(HostSocket::new(socket, host.engine.clone(), &host.budgets));
         }
         let paths = fds.iter().map(|(path, _)| path.clone()).collect();
@@ -108,11 +108,18 @@ impl Sockets {
             "--sockets-path",
         )?;
         let (cancel, handed_over) = (host.cancel.clone(), CancellationToken::new());
-        let control_path = control.clone();
-        let keeper =
-            Keeper { binary, control: control_path, fds, cancel, handed_over: handed_over.clone() };
-        thread::Builder::new().name("sockets".to_owned()).spawn(move || keeper.run(previous))?;
-        Ok((Self { control, paths, handed_over }, listeners))
+        let control_path = control_socket.clone();
+        let keeper = KeeperSupervisor {
+            binary,
+            control_socket: control_path,
+            fds,
+            cancel,
+            handed_over: handed_over.clone(),
+        };
+        thread::Builder::new()
+            .name("sockets".to_owned())
+            .spawn(move || keeper.run(previous_keeper))?;
+        Ok((Self { control_socket, paths, handed_over }, listeners))
     }
 
     /// Waits until the socket keeper holds the sockets, in case the daemon is stopped during startup.
@@ -128,7 +135,7 @@ impl Sockets {
     /// Stops the socket keeper and removes the sockets.
     pub async fn remove(self) {
         let work = move || {
-            let result = Client::connect(&self.control).and_then(Client::shutdown);
+            let result = Client::connect(&self.control_socket).and_then(Client::shutdown);
             if let Err(error) = result {
                 tracing::warn!(%error, "failed to stop {KEEPER_BINARY}");
             }
@@ -146,17 +153,18 @@ impl Sockets {
 
 /// Retrieves the sockets held by the previous daemon's socket keeper.
 fn take_over(
-    control: &Path,
+    control_socket: &Path,
     specs: Vec<SocketSpec>,
 ) -> (Option<Client>, Vec<(SocketSpec, Option<StdListener>)>) {
-    let mut previous = Client::connect(control).ok();
+    let mut previous_keeper = Client::connect(control_socket).ok();
     let inherited = specs.into_iter().map(|spec| {
         // A socket that cannot be retrieved is recreated.
-        let inherited = previous.as_mut().and_then(|previous| previous.take(&spec.path).ok()?);
+        let inherited =
+            previous_keeper.as_mut().and_then(|previous| previous.fetch(&spec.path).ok()?);
         (spec, inherited)
     });
     let inherited = inherited.collect();
-    (previous, inherited)
+    (previous_keeper, inherited)
 }
 
 /// Returns the `inherited` socket or binds a new one. Returns `None` if an optional socket cannot be bound.
@@ -180,7 +188,7 @@ fn set_permissions(spec: &SocketSpec) -> Result<()> {
     let path = &spec.path;
     let mode = if spec.is_for_tasks { 0o666 } else { 0o660 };
     let apply = || -> io::Result<()> {
-        if let Some(group) = Group::from_name(GROUP)?.filter(|_| !spec.is_for_tasks) {
+        if let Some(group) = Group::from_name(DOCKER_GROUP)?.filter(|_| !spec.is_for_tasks) {
             chown(path, None, Some(group.gid))?;
         }
         fs::set_permissions(path, Permissions::from_mode(mode))
@@ -189,19 +197,19 @@ fn set_permissions(spec: &SocketSpec) -> Result<()> {
 }
 
 /// Supervises the process that holds duplicates of the sockets while the daemon is running.
-struct Keeper {
+struct KeeperSupervisor {
     binary: PathBuf,
-    control: PathBuf,
+    control_socket: PathBuf,
     fds: Vec<(PathBuf, OwnedFd)>,
     cancel: CancellationToken,
     /// Canceled once the process holds the sockets or fails to start.
     handed_over: CancellationToken,
 }
 
-impl Keeper {
+impl KeeperSupervisor {
     /// Stops the `previous` daemon's process, which may be an older version, and runs a new one. Blocks until the daemon stops.
-    fn run(self, previous: Option<Client>) {
-        if let Some(Err(error)) = previous.map(Client::shutdown) {
+    fn run(self, previous_keeper: Option<Client>) {
+        if let Some(Err(error)) = previous_keeper.map(Client::shutdown) {
             tracing::warn!(%error, "failed to stop the previous {KEEPER_BINARY}");
         }
         loop {
@@ -228,7 +236,7 @@ impl Keeper {
     fn run_process(&self) -> io::Result<()> {
         let mut command = Command::new(&self.binary);
         // Do not inherit stdio, so that readers of the daemon's output do not wait for this process.
-        command.arg(&self.control).current_dir("/");
+        command.arg(&self.control_socket).current_dir("/");
         let mut process =
             command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
         let result = self.hand_over(&mut process);
@@ -240,7 +248,7 @@ impl Keeper {
     }
 
     fn hand_over(&self, process: &mut Child) -> io::Result<()> {
-        let mut client = connect(&self.control, process)?;
+        let mut client = connect_to_keeper(&self.control_socket, process)?;
         for (path, listener) in &self.fds {
             match client.store(path, listener) {
                 // The socket file was removed, so it can no longer accept connections.
@@ -255,10 +263,10 @@ impl Keeper {
 }
 
 /// Connects to the process once it is listening.
-fn connect(control: &Path, process: &mut Child) -> io::Result<Client> {
+fn connect_to_keeper(control_socket: &Path, process: &mut Child) -> io::Result<Client> {
     let start = Instant::now();
     loop {
-        match Client::connect(control) {
+        match Client::connect(control_socket) {
             Ok(client) => return Ok(client),
             Err(error) if start.elapsed() > START_TIMEOUT => return Err(error),
             Err(_) => {}

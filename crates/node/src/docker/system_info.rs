@@ -23,7 +23,7 @@ pub async fn collect(host: &Host) -> Result<SystemInfo> {
         let release = std::fs::read_to_string(OS_RELEASE).unwrap_or_default();
         Ok((
             load_or_create_id(&root.join(ID_FILE))?,
-            distribution(&release),
+            parse_distribution(&release),
             filesystem_type(&root),
         ))
     };
@@ -46,10 +46,10 @@ pub async fn collect(host: &Host) -> Result<SystemInfo> {
         version: env!("CARGO_PKG_VERSION").into(),
         kernel: kernel.release().to_string_lossy().into_owned(),
         distribution,
-        root: args.state_dir.clone(),
+        state_dir: args.state_dir.clone(),
         filesystem,
         insecure_registries: insecure.iter().map(registry_name).collect(),
-        describe: Box::new(move || node_info.describe()),
+        describe_node: Box::new(move || node_info.describe()),
         assignments: Box::new(move || node_assignments(local_state.borrow().as_ref())),
         record_audit: Box::new(move |event| audit.record(event)),
     })
@@ -74,13 +74,13 @@ fn load_or_create_id(file: &Path) -> io::Result<String> {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
-    let id = uuid(rand::random());
+    let id = format_uuid(rand::random());
     swarm_disk::write_atomic(file, 0o600, id.as_bytes())?;
     Ok(id)
 }
 
 /// Formats random bits as a UUID.
-fn uuid(bits: u128) -> String {
+fn format_uuid(bits: u128) -> String {
     // Version 4, variant 1 (RFC 9562, section 5.4).
     let bits = bits & !(0xf << 76) & !(0x3 << 62) | 0x4 << 76 | 0x2 << 62;
     let digits = format!("{bits:032x}");
@@ -89,7 +89,7 @@ fn uuid(bits: u128) -> String {
 }
 
 /// Parses the display name and version of the distribution from the contents of `os-release`.
-fn distribution(release: &str) -> [String; 2] {
+fn parse_distribution(release: &str) -> [String; 2] {
     let value = |key: &str| {
         let line = release.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='));
         line.unwrap_or_default().trim_matches(['"', '\'']).to_owned()
@@ -121,14 +121,14 @@ mod tests {
         let file = dir.path().join(ID_FILE);
         let first = load_or_create_id(&file).unwrap();
         assert_eq!(load_or_create_id(&file).unwrap(), first);
-        assert_eq!(uuid(u128::MAX), "ffffffff-ffff-4fff-bfff-ffffffffffff");
-        assert_eq!(uuid(0), "00000000-0000-4000-8000-000000000000");
+        assert_eq!(format_uuid(u128::MAX), "ffffffff-ffff-4fff-bfff-ffffffffffff");
+        assert_eq!(format_uuid(0), "00000000-0000-4000-8000-000000000000");
     }
 
     #[test]
     fn parses_quoted_and_unquoted_os_release() {
         let text = "PRETTY_NAME=\"Debian GNU/Linux 12 (bookworm)\"\nVERSION_ID=\"12\"\nID=debian\n";
-        assert_eq!(distribution(text), ["Debian GNU/Linux 12 (bookworm)", "12"]);
-        assert_eq!(distribution("VERSION_ID=9"), ["", "9"]);
+        assert_eq!(parse_distribution(text), ["Debian GNU/Linux 12 (bookworm)", "12"]);
+        assert_eq!(parse_distribution("VERSION_ID=9"), ["", "9"]);
     }
 }

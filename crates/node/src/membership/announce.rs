@@ -12,7 +12,7 @@ use tonic::{Request, Response, Status};
 use crate::membership::managers::KnownManagers;
 
 /// Timeout for a request while the local manager is starting.
-const TIMEOUT: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Implementation of the [`ManagerDiscovery`] gRPC service.
 pub struct AnnounceService {
@@ -28,13 +28,13 @@ impl AnnounceService {
         if !addr.is_empty() {
             self.managers.record_announcement(caller, addr).await?;
         }
-        let addr = match self.managers.local().await {
+        let addr = match self.managers.local_manager().await {
             Some(_) => self.managers.settings().await.advertise_addr,
             None => String::new(),
         };
         let addresses = self.managers.address_book().addresses().into_iter();
         let managers = addresses.map(|(node_id, addr)| ManagerAddress { node_id, addr }).collect();
-        Ok(AnnounceResponse { node_id: self.managers.local_id(), addr, managers })
+        Ok(AnnounceResponse { node_id: self.managers.local_node_id(), addr, managers })
     }
 }
 
@@ -52,7 +52,7 @@ impl ManagerDiscovery for AnnounceService {
         if !addr.is_empty() && *role != NodeRole::Manager {
             return Err(Status::permission_denied("only managers may announce an address"));
         }
-        let response = tokio::time::timeout(TIMEOUT, self.handle(&caller, &addr)).await;
+        let response = tokio::time::timeout(REQUEST_TIMEOUT, self.handle(&caller, &addr)).await;
         let busy = |_| Status::unavailable("the manager on this node is starting");
         Ok(Response::new(response.map_err(busy)??))
     }

@@ -46,9 +46,9 @@ pub struct CertificateRenewer {
     state: StateDir,
     /// Locked during identity updates, so that a slow response cannot overwrite a newer identity.
     update_lock: Mutex<()>,
-    urgent: Notify,
+    urgent_renewal: Notify,
     /// Whether the key may be compromised because it was stored unencrypted.
-    exposed: AtomicBool,
+    is_key_exposed: AtomicBool,
     /// Digest of the root CA that must sign the certificate. Empty until received from the managers.
     required_issuer: watch::Sender<String>,
 }
@@ -59,8 +59,8 @@ impl CertificateRenewer {
             credentials,
             state,
             update_lock: Mutex::default(),
-            urgent: Notify::new(),
-            exposed: AtomicBool::new(false),
+            urgent_renewal: Notify::new(),
+            is_key_exposed: AtomicBool::new(false),
             required_issuer: watch::Sender::new(String::new()),
         }
     }
@@ -68,25 +68,25 @@ impl CertificateRenewer {
     /// Renews the certificate on schedule until dropped.
     pub async fn run(&self, managers: watch::Receiver<Vec<String>>) {
         loop {
-            let due = renewal_time(&self.credentials.identity(), rand::random());
-            let wait = due.duration_since(SystemTime::now()).unwrap_or_default();
-            let urgent = tokio::select! {
+            let renew_at = renewal_time(&self.credentials.identity(), rand::random());
+            let wait = renew_at.duration_since(SystemTime::now()).unwrap_or_default();
+            let is_urgent = tokio::select! {
                 () = tokio::time::sleep(wait.min(CHECK_INTERVAL)) => false,
-                () = self.urgent.notified() => {
+                () = self.urgent_renewal.notified() => {
                     tokio::time::sleep(MAX_JITTER.mul_f64(rand::random())).await;
                     // The certificate may have been renewed during the delay.
                     self.is_urgent()
                 }
             };
-            if !urgent && SystemTime::now() < due {
+            if !is_urgent && SystemTime::now() < renew_at {
                 continue;
             }
             let addrs = managers.borrow().clone();
             if let Err(error) = self.renew(&addrs).await {
                 tracing::warn!(%error, "failed to renew certificate");
                 tokio::time::sleep(RETRY_DELAY).await;
-                if urgent {
-                    self.urgent.notify_one();
+                if is_urgent {
+                    self.urgent_renewal.notify_one();
                 }
             }
         }
@@ -99,23 +99,23 @@ impl CertificateRenewer {
         }
         self.required_issuer.send_replace(message.issuer.clone());
         if self.has_outdated_issuer() {
-            self.urgent.notify_one();
+            self.urgent_renewal.notify_one();
         }
     }
 
     /// Schedules a renewal with a new key, because the current key may have been read from disk.
-    pub fn replace_key(&self) {
-        self.exposed.store(true, Ordering::Relaxed);
-        self.urgent.notify_one();
+    pub fn request_new_key(&self) {
+        self.is_key_exposed.store(true, Ordering::Relaxed);
+        self.urgent_renewal.notify_one();
     }
 
     fn is_urgent(&self) -> bool {
-        self.exposed.load(Ordering::Relaxed) || self.has_outdated_issuer()
+        self.is_key_exposed.load(Ordering::Relaxed) || self.has_outdated_issuer()
     }
 
     fn has_outdated_issuer(&self) -> bool {
         let required = self.required_issuer.borrow();
-        !required.is_empty() && self.credentials.identity().issuer() != *required
+        !required.is_empty() && self.credentials.identity().issuer_digest() != *required
     }
 
     async fn update_roots(&self, root_pem: &str) -> Result<(), CaError> {
@@ -146,7 +146,7 @@ impl CertificateRenewer {
                     self.state.save_identity(&next)?;
                     tracing::info!(role = ?next.role, "renewed certificate");
                     self.credentials.replace(next);
-                    self.exposed.store(false, Ordering::Relaxed);
+                    self.is_key_exposed.store(false, Ordering::Relaxed);
                     return Ok(());
                 }
                 Err(status) => reason = format!("{addr}: {}", status.message()),
@@ -195,7 +195,7 @@ async fn renew_by_certificate(
     addr: &str,
     csr_der: &[u8],
 ) -> Result<RenewCertificateResponse, Status> {
-    let channel = credentials.channel(addr).map_err(|e| Status::internal(e.to_string()))?;
+    let channel = credentials.manager_channel(addr).map_err(|e| Status::internal(e.to_string()))?;
     let request = RenewCertificateRequest { csr_der: csr_der.to_vec() };
     let mut client = NodeCaClient::new(channel);
     let response = tokio::time::timeout(RENEW_TIMEOUT, client.renew_certificate(request)).await;

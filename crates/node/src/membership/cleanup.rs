@@ -3,7 +3,7 @@
 
 use anyhow::Result;
 use swarm_dns::supervisor::stop_server;
-use swarm_overlay_net::{NODE_PREFIX, NodeNet};
+use swarm_overlay_net::{NODE_LOCAL_PREFIX, NodeNet};
 
 use crate::host::{Host, TASK_DNS_DIR};
 use crate::network;
@@ -13,35 +13,35 @@ pub async fn clean_up(host: &Host, net: &NodeNet) -> Result<()> {
     host.attachments.detach_all().await;
     let failures = swarm_agent::remove_containers(&host.engine).await;
     let mut failures: Vec<String> = failures.iter().map(ToString::to_string).collect();
-    let mut record = |context: &str, error: &dyn std::fmt::Display| {
+    let mut record_failure = |context: &str, error: &dyn std::fmt::Display| {
         failures.push(format!("{context}: {error}"));
     };
-    let is_cluster_owned = |id: &String| !id.starts_with(NODE_PREFIX);
+    let is_cluster_owned = |id: &String| !id.starts_with(NODE_LOCAL_PREFIX);
     if let Err(error) = stop_server(&host.args.run_dir.join(TASK_DNS_DIR)).await {
-        record("failed to stop the DNS server", &error);
+        record_failure("failed to stop the DNS server", &error);
     }
-    for sandbox in net.sandboxes().await.into_iter().filter(is_cluster_owned) {
+    for sandbox in net.sandbox_ids().await.into_iter().filter(is_cluster_owned) {
         if let Err(error) = net.delete_sandbox(&sandbox).await {
-            record("failed to remove a sandbox", &error);
+            record_failure("failed to remove a sandbox", &error);
         }
     }
     if let Err(error) = net.set_ingress(Vec::new()).await {
-        record("failed to unpublish ports", &error);
+        record_failure("failed to unpublish ports", &error);
     }
-    for network in net.list().await.into_iter().filter(is_cluster_owned) {
-        if let Err(error) = net.remove(&network).await {
-            record("failed to remove a network", &error);
+    for network in net.network_ids().await.into_iter().filter(is_cluster_owned) {
+        if let Err(error) = net.remove_network(&network).await {
+            record_failure("failed to remove a network", &error);
         }
     }
     if let Err(error) = net.delete_keys().await {
-        record("failed to delete the keys of encrypted networks", &error);
+        record_failure("failed to delete the keys of encrypted networks", &error);
     }
-    net.wait_deleted().await;
+    net.wait_for_deletions().await;
     if let Err(error) = network::reset_data_path(net).await {
-        record("failed to leave the data path", &error);
+        record_failure("failed to leave the data path", &error);
     }
-    if let Err(error) = host.state.wipe() {
-        record("failed to remove the cluster state", &error);
+    if let Err(error) = host.state_dir.wipe() {
+        record_failure("failed to remove the cluster state", &error);
     }
     anyhow::ensure!(
         failures.is_empty(),

@@ -25,7 +25,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 pub struct Enrollment {
     pub identity: Identity,
     /// Address of the manager that issued the certificate.
-    pub remote: String,
+    pub manager_addr: String,
     pub data_path_port: u16,
 }
 
@@ -46,16 +46,16 @@ pub async fn enroll(
     token: &JoinToken,
 ) -> Result<Enrollment, Status> {
     // Use one key for all attempts, so that the managers recognize retries from the same node.
-    let (key, csr_der) = new_csr().map_err(internal)?;
-    let issue = IssueCertificateRequest {
+    let (key, csr_der) = new_csr().map_err(internal_error)?;
+    let issue_request = IssueCertificateRequest {
         csr_der,
         token: token.to_string(),
         availability: NodeAvailability::try_from(request.availability).unwrap_or_default().into(),
         hostname: host.args.node_name(),
     };
     let deadline = Instant::now() + LEADER_TIMEOUT;
-    let (remote, response) = loop {
-        match try_managers(&request.remote_addrs, token, &issue).await {
+    let (manager_addr, response) = loop {
+        match try_managers(&request.remote_addrs, token, &issue_request).await {
             Ok(issued) => break issued,
             Err(EnrollError::Leaderless(status)) if Instant::now() < deadline => {
                 tracing::debug!(
@@ -70,23 +70,23 @@ pub async fn enroll(
     // All nodes of a cluster use the same port for overlay traffic.
     let port = u16::try_from(response.data_path_port).ok().filter(|port| *port > 0);
     let data_path_port =
-        port.ok_or_else(|| internal("the manager response has no data path port"))?;
+        port.ok_or_else(|| internal_error("the manager response has no data path port"))?;
     let identity = Identity::new(response.certificate_pem, key, response.root_ca_pem);
-    let identity = identity.map_err(internal)?.with_received_at(SystemTime::now());
-    Ok(Enrollment { identity, remote, data_path_port })
+    let identity = identity.map_err(internal_error)?.with_received_at(SystemTime::now());
+    Ok(Enrollment { identity, manager_addr, data_path_port })
 }
 
 /// Tries each manager in order. A leaderless failure takes precedence over an unreachable manager.
 async fn try_managers(
     remotes: &[String],
     token: &JoinToken,
-    issue: &IssueCertificateRequest,
+    issue_request: &IssueCertificateRequest,
 ) -> Result<(String, IssueCertificateResponse), EnrollError> {
     let missing = Status::invalid_argument("at least one manager address is required");
     let mut failure = EnrollError::Rejected(missing);
     for remote in remotes {
         let remote = with_default_port(remote);
-        match request_certificate(&remote, token, issue).await {
+        match request_certificate(&remote, token, issue_request).await {
             Ok(response) => return Ok((remote, response)),
             Err(rejected @ EnrollError::Rejected(_)) => return Err(rejected),
             Err(_) if matches!(failure, EnrollError::Leaderless(_)) => {}
@@ -99,7 +99,7 @@ async fn try_managers(
 async fn request_certificate(
     remote: &str,
     token: &JoinToken,
-    issue: &IssueCertificateRequest,
+    issue_request: &IssueCertificateRequest,
 ) -> Result<IssueCertificateResponse, EnrollError> {
     let root = fetch_root(remote, token).await.map_err(|error| match error {
         CaError::RootMismatch { .. } => {
@@ -108,9 +108,9 @@ async fn request_certificate(
         _ => EnrollError::Unreachable(Status::unavailable(error.to_string())),
     })?;
     let channel = anonymous_channel(remote, &root).await;
-    let channel = channel.map_err(|error| EnrollError::Rejected(internal(error)))?;
+    let channel = channel.map_err(|error| EnrollError::Rejected(internal_error(error)))?;
     let mut client = NodeCaClient::new(channel);
-    match timeout(ISSUE_TIMEOUT, client.issue_certificate(issue.clone())).await {
+    match timeout(ISSUE_TIMEOUT, client.issue_certificate(issue_request.clone())).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
         Ok(Err(status)) if status.code() == Code::Unavailable => {
             Err(EnrollError::Leaderless(status))
@@ -150,7 +150,7 @@ pub fn with_default_port(remote: &str) -> String {
     }
 }
 
-fn internal(error: impl std::fmt::Display) -> Status {
+fn internal_error(error: impl std::fmt::Display) -> Status {
     Status::internal(error.to_string())
 }
 

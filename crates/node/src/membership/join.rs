@@ -9,10 +9,10 @@ use tokio::time::timeout;
 use tonic::Status;
 
 use crate::address::node::NodeAddresses;
-use crate::address::{self, interfaces};
+use crate::address::{self, interface_addrs};
 use crate::host::{Host, NO_CLUSTER};
 use crate::membership::enrollment::{Enrollment, enroll};
-use crate::membership::member::bind;
+use crate::membership::member::bind_cluster_port;
 use crate::membership::{Member, Membership};
 use crate::recover::force;
 use crate::state::settings::{RequestedAddresses, Settings};
@@ -30,12 +30,12 @@ const JOIN_TIMED_OUT: &str = "Timeout was reached before node joined. The attemp
 impl Membership {
     /// Creates a cluster with this node as its first manager. Returns the node ID.
     pub async fn init(&self, request: InitRequest) -> Result<String, Status> {
-        let mut current = self.member.lock().await;
+        let mut current_member = self.member.lock().await;
         self.ensure_unlocked()?;
         if request.force_new_cluster {
-            return self.force_new_cluster(&mut current, request).await;
+            return self.force_new_cluster(&mut current_member, request).await;
         }
-        if current.is_some() {
+        if current_member.is_some() {
             return Err(Status::failed_precondition(ALREADY_IN_SWARM));
         }
         validate_pools(&request)?;
@@ -45,10 +45,10 @@ impl Membership {
             advertise: request.advertise_addr,
             data_path: request.data_path_addr,
         };
-        let mut settings = settings(&self.host, requested, request.data_path_port)?;
+        let mut settings = new_settings(&self.host, requested, request.data_path_port)?;
         settings.managers = vec![settings.advertise_addr.clone()];
         let (cluster_id, node_id) = (id::random_id(), id::random_id());
-        let (root, identity) = first_identity(&cluster_id, &node_id).map_err(internal)?;
+        let (root, identity) = first_identity(&cluster_id, &node_id).map_err(internal_error)?;
         let seed = ClusterSeed {
             root,
             cluster_id,
@@ -60,24 +60,24 @@ impl Membership {
             data_path_port: settings.data_path_port.into(),
         };
         let mode = Some(Mode::Bootstrap(Box::new(seed)));
-        *current = Some(self.start_member(identity, settings, mode).await?);
+        *current_member = Some(self.start_member(identity, settings, mode).await?);
         Ok(node_id)
     }
 
     /// Creates a single-manager cluster from this manager's state. Containers keep running.
     async fn force_new_cluster(
         &self,
-        current: &mut Option<Member>,
+        current_member: &mut Option<Member>,
         request: InitRequest,
     ) -> Result<String, Status> {
         let failed = |error: anyhow::Error| Status::failed_precondition(format!("{error:#}"));
-        let Some(member) = current.take() else {
+        let Some(member) = current_member.take() else {
             let message = "cannot force a new cluster: this node is not part of a cluster";
             return Err(Status::failed_precondition(message));
         };
         let identity = member.identity();
         if identity.role != NodeRole::Manager {
-            *current = Some(member);
+            *current_member = Some(member);
             return Err(Status::failed_precondition(force::NOT_A_MANAGER));
         }
         member.stop().await;
@@ -87,19 +87,19 @@ impl Membership {
             listen: non_empty(request.listen_addr),
             advertise: non_empty(request.advertise_addr),
         };
-        let state = self.host.state.clone();
+        let state = self.host.state_dir.clone();
         let result = tokio::task::spawn_blocking(move || force::run(&state, &addresses)).await;
         // Reload even after a failure, so that the node resumes its previous membership.
-        *current = Some(self.reload().await.map_err(failed)?);
-        result.map_err(internal)?.map_err(failed)?;
+        *current_member = Some(self.reload().await.map_err(failed)?);
+        result.map_err(internal_error)?.map_err(failed)?;
         Ok(identity.node_id.clone())
     }
 
     /// Joins the cluster of one of the remote managers. Returns the node ID and role.
     pub async fn join(&self, request: JoinRequest) -> Result<(String, NodeRole), Status> {
-        let mut current = self.member.lock().await;
+        let mut current_member = self.member.lock().await;
         self.ensure_unlocked()?;
-        if current.is_some() {
+        if current_member.is_some() {
             return Err(Status::failed_precondition(ALREADY_IN_SWARM));
         }
         let token: JoinToken = request
@@ -111,19 +111,23 @@ impl Membership {
             advertise: request.advertise_addr.clone(),
             data_path: request.data_path_addr.clone(),
         };
-        let mut settings = settings(&self.host, requested, 0)?;
+        let mut settings = new_settings(&self.host, requested, 0)?;
         // Check the address before contacting a manager, so that a bind failure does not leave a stale node in the cluster.
-        drop(bind(&settings).await.map_err(|e| Status::failed_precondition(format!("{e:#}")))?);
+        drop(
+            bind_cluster_port(&settings)
+                .await
+                .map_err(|e| Status::failed_precondition(format!("{e:#}")))?,
+        );
         let enrollment = enroll(&self.host, &request, &token).await?;
-        let Enrollment { identity, remote, data_path_port } = enrollment;
-        settings.managers = vec![remote];
+        let Enrollment { identity, manager_addr, data_path_port } = enrollment;
+        settings.managers = vec![manager_addr];
         settings.data_path_port = data_path_port;
         let (node_id, role) = (identity.node_id.clone(), identity.role);
-        let mode =
-            (role == NodeRole::Manager).then(|| Mode::Join { remotes: settings.managers.clone() });
+        let mode = (role == NodeRole::Manager)
+            .then(|| Mode::Join { manager_addrs: settings.managers.clone() });
         let member = self.start_member(identity, settings, mode).await?;
-        *current = Some(member.clone());
-        drop(current);
+        *current_member = Some(member.clone());
+        drop(current_member);
         match timeout(JOIN_TIMEOUT, wait_ready(&member)).await {
             Ok(true) => Ok((node_id, role)),
             _ => Err(Status::failed_precondition(JOIN_TIMED_OUT)),
@@ -139,18 +143,18 @@ impl Membership {
     ) -> Result<Member, Status> {
         let host = &self.host;
         let startup = async {
-            let listener = bind(&settings).await?;
-            host.state.save_identity(&identity)?;
-            host.state.save_settings(&settings)?;
+            let listener = bind_cluster_port(&settings).await?;
+            host.state_dir.save_identity(&identity)?;
+            host.state_dir.save_settings(&settings)?;
             Member::start(host, identity, settings, listener, mode).await
         };
         match startup.await {
             Ok(member) => Ok(member),
             Err(error) => {
-                if let Err(error) = host.state.wipe() {
+                if let Err(error) = host.state_dir.wipe() {
                     tracing::error!(%error, "failed to clean up after a failed init or join");
                 }
-                host.manager_routes.clear(NO_CLUSTER);
+                host.manager_routes.reject_with(NO_CLUSTER);
                 Err(Status::internal(format!("{error:#}")))
             }
         }
@@ -161,7 +165,7 @@ impl Membership {
 async fn wait_ready(member: &Member) -> bool {
     let has_session = member.session().wait_for(|state| state.message.is_some()).await.is_ok();
     match member.manager().await {
-        Some(manager) => has_session && manager.ready(JOIN_TIMEOUT).await.is_ok(),
+        Some(manager) => has_session && manager.wait_until_ready(JOIN_TIMEOUT).await.is_ok(),
         None => has_session,
     }
 }
@@ -170,23 +174,29 @@ fn first_identity(cluster_id: &str, node_id: &str) -> Result<(Root, Identity), C
     let now = SystemTime::now();
     let root = Root::generate(cluster_id, now)?;
     let (key, csr) = new_csr()?;
-    let pem =
-        root.issue(&csr, node_id, NodeRole::Manager, cluster_id, CERTIFICATE_VALIDITY, now)?;
+    let pem = root.issue_node_cert(
+        &csr,
+        node_id,
+        NodeRole::Manager,
+        cluster_id,
+        CERTIFICATE_VALIDITY,
+        now,
+    )?;
     let identity = Identity::new(pem, key, root.certificate_pem().to_owned())?;
     Ok((root, identity))
 }
 
 /// Builds the settings of a new member, using the daemon's flags for unspecified addresses. Port 0 selects the default.
-fn settings(
+fn new_settings(
     host: &Host,
     requested: RequestedAddresses,
     data_path_port: u32,
 ) -> Result<Settings, Status> {
     let invalid = |e: address::AddressError| Status::invalid_argument(e.to_string());
     let flags = RequestedAddresses::from_args(&host.args);
-    let effective = requested.or(&flags);
-    let addresses = NodeAddresses::resolve(&effective, &interfaces()).map_err(invalid)?;
-    let data_path_port = data_path::port(data_path_port)
+    let effective = requested.with_fallback(&flags);
+    let addresses = NodeAddresses::resolve(&effective, &interface_addrs()).map_err(invalid)?;
+    let data_path_port = data_path::resolve_port(data_path_port)
         .map_err(|error| Status::invalid_argument(error.to_string()))?;
     Ok(Settings {
         listen_addr: addresses.listen.to_string(),
@@ -209,13 +219,13 @@ fn validate_pools(request: &InitRequest) -> Result<(), Status> {
         let invalid = |reason: &str| {
             Err(Status::invalid_argument(format!("invalid address pool \"{pool}\": {reason}")))
         };
-        let Ok(ip) = pool.parse::<ipnet::IpNet>() else {
+        let Ok(subnet) = pool.parse::<ipnet::IpNet>() else {
             return invalid("expected a subnet such as 10.20.0.0/16");
         };
-        if ip.addr() != ip.network() {
-            return invalid(&format!("did you mean {}", ip.trunc()));
+        if subnet.addr() != subnet.network() {
+            return invalid(&format!("did you mean {}", subnet.trunc()));
         }
-        match ip {
+        match subnet {
             ipnet::IpNet::V6(net) if net.prefix_len() > 64 => {
                 return invalid("an IPv6 pool must be large enough for /64 subnets");
             }
@@ -230,7 +240,7 @@ fn validate_pools(request: &InitRequest) -> Result<(), Status> {
     Ok(())
 }
 
-fn internal(error: impl std::fmt::Display) -> Status {
+fn internal_error(error: impl std::fmt::Display) -> Status {
     Status::internal(error.to_string())
 }
 

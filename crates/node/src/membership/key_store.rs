@@ -12,12 +12,12 @@ use crate::state::vault::VaultError;
 /// Key store in the node's cluster directory.
 pub struct NodeKeyStore {
     state: StateDir,
-    certificate: Arc<CertificateRenewer>,
+    certificate_renewer: Arc<CertificateRenewer>,
 }
 
 impl NodeKeyStore {
-    pub fn new(state: StateDir, certificate: Arc<CertificateRenewer>) -> Self {
-        Self { state, certificate }
+    pub fn new(state: StateDir, certificate_renewer: Arc<CertificateRenewer>) -> Self {
+        Self { state, certificate_renewer }
     }
 
     fn apply(&self, keys: &ManagerKeys) -> Result<(), VaultError> {
@@ -30,14 +30,14 @@ impl NodeKeyStore {
             self.state.save_recovery_key(key)?;
         }
         let was_unencrypted = !vault.is_autolock_enabled();
-        vault.set_lock(keys.version, keys.unlock_key.as_ref())?;
+        vault.set_autolock(keys.version, keys.unlock_key.as_ref())?;
         if was_unencrypted && vault.is_autolock_enabled() {
-            self.certificate.replace_key();
+            self.certificate_renewer.request_new_key();
         }
         Ok(())
     }
 
-    fn data_keys(&self) -> Result<DataKeyFile, VaultError> {
+    fn read_key_file(&self) -> Result<DataKeyFile, VaultError> {
         let missing = || VaultError::Corrupt(format!("{} is missing", data_keys::FILE));
         DataKeyFile::read(self.state.vault())?.ok_or_else(missing)
     }
@@ -48,13 +48,14 @@ impl KeyStore for NodeKeyStore {
         self.apply(keys).map_err(to_message)
     }
 
-    fn next_data_key(&self, epoch: u64) -> Result<Option<DataKey>, String> {
-        let next = self.data_keys().and_then(|file| file.start_rotation(self.state.vault(), epoch));
+    fn pending_data_key(&self, epoch: u64) -> Result<Option<DataKey>, String> {
+        let next =
+            self.read_key_file().and_then(|file| file.start_rotation(self.state.vault(), epoch));
         next.map_err(to_message)
     }
 
     fn prune_data_keys(&self) -> Result<(), String> {
-        self.data_keys()
+        self.read_key_file()
             .and_then(|file| file.finish_rotation(self.state.vault()))
             .map_err(to_message)
     }

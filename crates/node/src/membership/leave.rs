@@ -5,12 +5,12 @@ use std::time::Duration;
 use swarm_api::raft_membership_client::RaftMembershipClient;
 use swarm_api::{Config, Network, Node, NodeRole, RaftLeaveRequest, Secret, Service};
 use swarm_manager::raft::discovery::status_cause;
-use swarm_manager::{Manager, Removal, View};
+use swarm_manager::{Manager, RemovalImpact, View};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::{Code, Status};
 
 use crate::membership::cleanup::clean_up;
-use crate::membership::{LOCKED, LockedState, Member, Membership};
+use crate::membership::{LOCKED_MESSAGE, LockedState, Member, Membership};
 use crate::network;
 
 /// Timeout for the leader to remove this node from the voters, after which the node leaves regardless. Long enough to
@@ -26,26 +26,26 @@ const RETRY_DELAY: Duration = Duration::from_millis(300);
 impl Membership {
     /// Leaves the cluster and cleans up. Returns a warning about the impact on the cluster, or an empty string.
     pub async fn leave(&self, force: bool) -> Result<String, Status> {
-        let mut current = self.member.lock().await;
-        if let Some(locked) = self.locked() {
+        let mut current_member = self.member.lock().await;
+        if let Some(locked) = self.locked_state() {
             return self.leave_locked(&locked, force).await;
         }
-        let Some(member) = current.as_ref() else {
+        let Some(member) = current_member.as_ref() else {
             return Err(Status::failed_precondition("this node is not part of a swarm"));
         };
         let mut warning = String::new();
-        if let Some((manager, impact)) = settled_manager(member).await {
+        if let Some((manager, impact)) = manager_after_role_change(member).await {
             let removal = impact.removal;
             if !force {
                 return Err(Status::failed_precondition(leave_error(&impact)));
             }
             if removal.remaining == 0 {
                 warning = last_manager_warning(&manager.store().view());
-            } else if let Err(reason) = leave_voters(member).await {
+            } else if let Err(reason) = request_raft_removal(member).await {
                 warning = stale_voter_warning(&removal, &reason);
             }
         }
-        let Some(member) = current.take() else { return Ok(warning) };
+        let Some(member) = current_member.take() else { return Ok(warning) };
         member.leave().await.map_err(|e| Status::internal(format!("{e:#}")))?;
         Ok(warning)
     }
@@ -53,7 +53,7 @@ impl Membership {
     /// Leaves without the keys, and therefore without notifying the other managers.
     async fn leave_locked(&self, locked: &LockedState, force: bool) -> Result<String, Status> {
         if !force {
-            let message = format!("{LOCKED} To leave without the key, use `--force`.");
+            let message = format!("{LOCKED_MESSAGE} To leave without the key, use `--force`.");
             return Err(Status::failed_precondition(message));
         }
         let failed = |e: anyhow::Error| Status::internal(format!("{e:#}"));
@@ -72,14 +72,14 @@ impl Membership {
 
 /// Impact of this manager's removal on the quorum.
 struct QuorumImpact {
-    removal: Removal,
+    removal: RemovalImpact,
     /// Whether a promotion or demotion of this node is in progress.
     is_role_changing: bool,
 }
 
 impl QuorumImpact {
     async fn compute(manager: &Manager, node_id: &str) -> Self {
-        let removal = manager.quorum_impact().await;
+        let removal = manager.removal_impact().await;
         let view = manager.store().view();
         let demoted =
             view.get::<Node>(node_id).is_some_and(|n| n.desired_role() == NodeRole::Worker);
@@ -89,7 +89,7 @@ impl QuorumImpact {
 
 /// Returns the local manager, or `None` on a worker. Waits for a pending role change, so that a recently demoted node
 /// leaves as a worker.
-async fn settled_manager(member: &Member) -> Option<(Manager, QuorumImpact)> {
+async fn manager_after_role_change(member: &Member) -> Option<(Manager, QuorumImpact)> {
     let deadline = Instant::now() + ROLE_CHANGE_TIMEOUT;
     loop {
         let manager = member.manager().await?;
@@ -101,13 +101,13 @@ async fn settled_manager(member: &Member) -> Option<(Manager, QuorumImpact)> {
 }
 
 /// Requests removal of this node from the Raft voters. Returns the reason on failure.
-async fn leave_voters(member: &Member) -> Result<(), String> {
+async fn request_raft_removal(member: &Member) -> Result<(), String> {
     let deadline = Instant::now() + REMOVAL_TIMEOUT;
     let local_addr = member.settings().await.advertise_addr;
     let mut reason = "no other known managers".to_owned();
     loop {
-        for addr in other_managers(member, &local_addr).await {
-            let Ok(channel) = member.credentials().channel(&addr) else { continue };
+        for addr in other_manager_addrs(member, &local_addr).await {
+            let Ok(channel) = member.credentials().manager_channel(&addr) else { continue };
             let request = RaftLeaveRequest { node_id: member.identity().node_id.clone() };
             let mut client = RaftMembershipClient::new(channel);
             match timeout_at(deadline, timeout(REQUEST_TIMEOUT, client.leave(request))).await {
@@ -129,7 +129,7 @@ async fn leave_voters(member: &Member) -> Result<(), String> {
     }
 }
 
-async fn other_managers(member: &Member, local_addr: &str) -> Vec<String> {
+async fn other_manager_addrs(member: &Member, local_addr: &str) -> Vec<String> {
     let addrs = match member.manager().await {
         Some(manager) => manager.managers().into_iter().map(|(_, addr)| addr).collect(),
         None => member.settings().await.managers,
@@ -174,19 +174,19 @@ fn last_manager_warning(view: &View) -> String {
 }
 
 /// Describes the impact of leaving while this manager is still a voter.
-fn stale_voter_warning(removal: &Removal, reason: &str) -> String {
-    let Removal { managers, remaining_reachable, .. } = *removal;
-    let needed = swarm_manager::quorum_of(managers);
-    let effect = if remaining_reachable >= needed {
+fn stale_voter_warning(removal: &RemovalImpact, reason: &str) -> String {
+    let RemovalImpact { managers, remaining_reachable, .. } = *removal;
+    let quorum = swarm_manager::quorum_of(managers);
+    let effect = if remaining_reachable >= quorum {
         format!(
             "the remaining managers keep their quorum and report it as down: \
-             {remaining_reachable} of {managers} are reachable, {needed} are required; demote \
+             {remaining_reachable} of {managers} are reachable, {quorum} are required; demote \
              it on one of them"
         )
     } else {
         format!(
             "the swarm has lost its quorum: {remaining_reachable} of {managers} managers are \
-             reachable, {needed} are required; no changes are possible until more managers \
+             reachable, {quorum} are required; no changes are possible until more managers \
              return or the swarm is recovered from one of them"
         )
     };
@@ -197,12 +197,17 @@ fn stale_voter_warning(removal: &Removal, reason: &str) -> String {
 mod tests {
     use super::*;
 
-    fn removal(managers: usize, remaining_reachable: usize) -> Removal {
+    fn removal(managers: usize, remaining_reachable: usize) -> RemovalImpact {
         let remaining = managers - 1;
-        Removal { managers, reachable: remaining_reachable + 1, remaining, remaining_reachable }
+        RemovalImpact {
+            managers,
+            reachable: remaining_reachable + 1,
+            remaining,
+            remaining_reachable,
+        }
     }
 
-    fn manager(removal: Removal) -> QuorumImpact {
+    fn manager(removal: RemovalImpact) -> QuorumImpact {
         QuorumImpact { removal, is_role_changing: false }
     }
 

@@ -3,7 +3,7 @@
 use swarm_api::{ManagerPeer, SessionMessage};
 use swarm_ca::{Caller, Credentials};
 use swarm_manager::raft::address_book::AddressBook;
-use swarm_manager::raft::discovery::{AnnounceResult, Announcer, Target};
+use swarm_manager::raft::discovery::{AnnounceResult, AnnounceTarget, Announcer};
 use swarm_manager::{Manager, ManagerConfig, ManagerError, ManagerMember, Mode};
 use tokio::sync::{Mutex, watch};
 use tonic::Status;
@@ -19,7 +19,7 @@ pub struct KnownManagers {
     /// Addresses of relocated managers.
     address_book: AddressBook,
     /// Local manager. Locked while it is starting.
-    local: Mutex<Option<Manager>>,
+    local_manager: Mutex<Option<Manager>>,
     /// Addresses to connect to, in no particular order.
     addresses: watch::Sender<Vec<String>>,
 }
@@ -28,17 +28,17 @@ impl KnownManagers {
     pub fn new(credentials: Credentials, state: StateDir, settings: Settings) -> Self {
         Self {
             credentials,
-            address_book: AddressBook::open(&state.addresses()),
+            address_book: AddressBook::open(&state.address_book_path()),
             state,
             settings: Mutex::new(settings),
-            local: Mutex::new(None),
+            local_manager: Mutex::new(None),
             // Empty until `publish`, because the local manager must not be called before it has started.
             addresses: watch::Sender::new(Vec::new()),
         }
     }
 
     /// Returns this node's ID.
-    pub fn local_id(&self) -> String {
+    pub fn local_node_id(&self) -> String {
         self.credentials.identity().node_id.clone()
     }
 
@@ -51,46 +51,46 @@ impl KnownManagers {
     }
 
     /// Subscribes to the manager addresses.
-    pub fn addresses(&self) -> watch::Receiver<Vec<String>> {
+    pub fn watch_addresses(&self) -> watch::Receiver<Vec<String>> {
         self.addresses.subscribe()
     }
 
     /// Returns the local manager, if any. Waits if it is starting.
-    pub async fn local(&self) -> Option<Manager> {
-        self.local.lock().await.clone()
+    pub async fn local_manager(&self) -> Option<Manager> {
+        self.local_manager.lock().await.clone()
     }
 
     /// Starts the local manager. Calls to [`Self::local`] wait until startup completes.
-    pub async fn start_local(
+    pub async fn start_local_manager(
         &self,
         config: ManagerConfig,
         mode: Mode,
     ) -> Result<Manager, ManagerError> {
-        let mut local = self.local.lock().await;
+        let mut local_manager = self.local_manager.lock().await;
         let manager = Manager::start(config, mode).await?;
-        *local = Some(manager.clone());
+        *local_manager = Some(manager.clone());
         Ok(manager)
     }
 
     /// Removes and returns the local manager. The caller shuts it down without blocking concurrent lookups.
-    pub async fn take_local(&self) -> Option<Manager> {
-        self.local.lock().await.take()
+    pub async fn take_local_manager(&self) -> Option<Manager> {
+        self.local_manager.lock().await.take()
     }
 
     /// Updates the manager list from a session message.
-    pub async fn update(&self, message: &SessionMessage) {
+    pub async fn apply_session(&self, message: &SessionMessage) {
         let reported: Vec<String> = message.managers.iter().map(|m| m.addr.clone()).collect();
         if reported.is_empty() {
             return;
         }
-        if self.local().await.is_none() {
+        if self.local_manager().await.is_none() {
             let member = |peer: &ManagerPeer| ManagerMember {
                 node_id: peer.node_id.clone(),
                 addr: peer.addr.clone(),
                 ..ManagerMember::default()
             };
             let members: Vec<ManagerMember> = message.managers.iter().map(member).collect();
-            self.address_book.sync(&members);
+            self.address_book.sync_with_members(&members);
         }
         {
             let mut settings = self.settings.lock().await;
@@ -101,13 +101,13 @@ impl KnownManagers {
                 }
             }
         }
-        self.publish().await;
+        self.publish_addresses().await;
     }
 
     /// Publishes the addresses reported by the cluster and the addresses of relocated managers. Includes this node's
     /// address only while its manager is running.
-    pub async fn publish(&self) {
-        let has_local = self.local().await.is_some();
+    pub async fn publish_addresses(&self) {
+        let has_local_manager = self.local_manager().await.is_some();
         let settings = self.settings.lock().await;
         let mut addresses = settings.managers.clone();
         for (_, addr) in self.address_book.addresses() {
@@ -115,7 +115,7 @@ impl KnownManagers {
                 addresses.push(addr);
             }
         }
-        addresses.retain(|addr| has_local || *addr != settings.advertise_addr);
+        addresses.retain(|addr| has_local_manager || *addr != settings.advertise_addr);
         self.addresses.send_if_modified(|current| {
             let differs = *current != addresses;
             current.clone_from(&addresses);
@@ -125,22 +125,22 @@ impl KnownManagers {
 
     /// Records that the manager `caller` is now reachable at `addr`.
     pub async fn record_announcement(&self, caller: &Caller, addr: &str) -> Result<(), Status> {
-        if let Some(manager) = self.local().await {
+        if let Some(manager) = self.local_manager().await {
             return manager.handle_announcement(caller, addr);
         }
         let Caller::Node { node_id, .. } = caller else {
             return Err(Status::permission_denied("only managers may announce an address"));
         };
-        if self.address_book.record(node_id, addr) {
+        if self.address_book.record_announcement(node_id, addr) {
             tracing::info!(manager = node_id, addr, "manager address changed");
-            self.publish().await;
+            self.publish_addresses().await;
         }
         Ok(())
     }
 
     /// Probes the addresses for managers.
-    pub async fn search(&self, addrs: &[String]) -> Vec<AnnounceResult> {
-        let results = match self.local().await {
+    pub async fn probe(&self, addrs: &[String]) -> Vec<AnnounceResult> {
+        let results = match self.local_manager().await {
             Some(manager) => manager.set_managers(addrs).await,
             None => {
                 let (credentials, address_book) =
@@ -148,10 +148,12 @@ impl KnownManagers {
                 // A worker only queries and has no address to announce.
                 let announcer =
                     Announcer { credentials, address_book, advertise_addr: String::new() };
-                announcer.announce(addrs.iter().map(Target::any).collect(), &[]).await
+                announcer
+                    .announce(addrs.iter().map(AnnounceTarget::any_manager).collect(), &[])
+                    .await
             }
         };
-        self.publish().await;
+        self.publish_addresses().await;
         results
     }
 }

@@ -25,8 +25,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::service::Routes;
 
-use crate::address::interfaces;
-use crate::address::node::refresh;
+use crate::address::interface_addrs;
+use crate::address::node::refresh_settings;
 use crate::docker;
 use crate::engine_service::EngineService;
 use crate::host::{Host, NO_CLUSTER, STOPPING, TASK_DNS_DIR};
@@ -53,14 +53,14 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// Handle to a running membership. Clones share the same state.
 #[derive(Clone)]
 pub struct Member {
-    inner: Arc<Inner>,
+    inner: Arc<MemberInner>,
     tracker: TaskTracker,
 }
 
-struct Inner {
+struct MemberInner {
     host: Arc<Host>,
     credentials: Credentials,
-    certificate: Arc<CertificateRenewer>,
+    certificate_renewer: Arc<CertificateRenewer>,
     managers: Arc<KnownManagers>,
     agent: Agent,
     net: NodeNet,
@@ -70,22 +70,26 @@ struct Inner {
 impl Member {
     /// Resumes the stored membership using the host's current addresses.
     pub async fn resume(host: &Arc<Host>, identity: Identity, saved: Settings) -> Result<Self> {
-        let settings = refresh(&saved, &RequestedAddresses::from_args(&host.args), &interfaces());
+        let settings = refresh_settings(
+            &saved,
+            &RequestedAddresses::from_args(&host.args),
+            &interface_addrs(),
+        );
         if settings != saved {
             let (from, to) = (&saved.advertise_addr, &settings.advertise_addr);
             tracing::info!(from, to, "node addresses changed");
-            host.state.save_settings(&settings).context("failed to save node addresses")?;
+            host.state_dir.save_settings(&settings).context("failed to save node addresses")?;
         }
-        let listener = bind(&settings).await?;
-        let remotes = other_managers(&settings);
+        let listener = bind_cluster_port(&settings).await?;
+        let manager_addrs = other_manager_addrs(&settings);
         let member = Self::open(host, identity, settings, listener).await?;
         if member.identity().role == NodeRole::Manager {
-            let result = member.inner.start_manager(Mode::Restart { remotes }).await;
+            let result = member.inner.start_manager(Mode::Restart { manager_addrs }).await;
             result.with_context(|| {
                 format!(
                     "failed to start the manager (if no other manager has the state in {}, run \
                      'swarmd recover' to restore the cluster from a snapshot)",
-                    host.state.raft().display()
+                    host.state_dir.raft_dir().display()
                 )
             })?;
         }
@@ -131,29 +135,29 @@ impl Member {
         let client_addrs = docker::client_addrs(&host.args, &settings);
         let node_info = node_info.with_client_endpoints(client_addrs, host.args.client_ports());
         let node_info = node_info.with_certificate_names(host.args.certificate_names());
-        let managers = KnownManagers::new(credentials.clone(), host.state.clone(), settings);
+        let managers = KnownManagers::new(credentials.clone(), host.state_dir.clone(), settings);
         let managers = Arc::new(managers);
         let agent = Agent::start(AgentConfig {
             credentials: credentials.clone(),
             engine: host.engine.clone(),
             net: net.clone(),
             node_info,
-            state_dir: host.state.agent(),
-            managers: managers.addresses(),
+            state_dir: host.state_dir.agent_dir(),
+            managers: managers.watch_addresses(),
             resolv_conf: "/etc/resolv.conf".into(),
             dns: network::dns_config(host, TASK_DNS_DIR)?,
-            disk: host.disk.clone(),
+            disk_pressure: host.disk_pressure.clone(),
             attachments: host.attachments.clone(),
             docker_sockets: docker::task_sockets(&host.args),
         })
         .await?;
-        host.exit_on_failure(agent.fatal());
+        host.exit_on_failure(agent.fatal_error());
         host.traces.trace_tasks(&agent.local_state());
-        let renewer = CertificateRenewer::new(credentials.clone(), host.state.clone());
-        let inner = Inner {
+        let renewer = CertificateRenewer::new(credentials.clone(), host.state_dir.clone());
+        let inner = MemberInner {
             host: host.clone(),
             credentials,
-            certificate: Arc::new(renewer),
+            certificate_renewer: Arc::new(renewer),
             managers,
             agent,
             net,
@@ -166,15 +170,15 @@ impl Member {
 
     /// Serves other nodes. Manager calls are rejected until the manager has started.
     fn serve(&self, listener: TcpListener) {
-        let Inner { host, credentials, managers, agent, cancel, .. } = &*self.inner;
+        let MemberInner { host, credentials, managers, agent, cancel, .. } = &*self.inner;
         match credentials.identity().role {
             NodeRole::Manager => host.manager_routes.set_unavailable(MANAGER_STARTING),
-            NodeRole::Worker => host.manager_routes.clear(NOT_A_MANAGER),
+            NodeRole::Worker => host.manager_routes.reject_with(NOT_A_MANAGER),
         }
-        let peer = PeerService::new(&host.engine, agent, managers.local_id());
+        let peer = PeerService::new(&host.engine, agent, managers.local_node_id());
         let announce = AnnounceService::new(managers.clone());
-        let docker = host.docker.clone();
-        let engine = EngineService::for_managers(docker, managers.local_id(), agent.session());
+        let docker = host.docker_handler.clone();
+        let engine = EngineService::for_managers(docker, managers.local_node_id(), agent.session());
         let routes = Routes::new(PeerServer::new(peer))
             .add_service(ManagerDiscoveryServer::new(announce))
             .add_service(NodeEngineServer::new(engine));
@@ -187,7 +191,7 @@ impl Member {
 
     /// Publishes the manager addresses and spawns the tasks that apply session updates and renew the certificate.
     async fn spawn_background_tasks(&self) {
-        self.inner.managers.publish().await;
+        self.inner.managers.publish_addresses().await;
         self.inner.host.local_state.send_replace(Some(self.inner.agent.local_state()));
         let inner = self.inner.clone();
         self.tracker.spawn(async move {
@@ -199,7 +203,7 @@ impl Member {
         });
         let inner = self.inner.clone();
         self.tracker.spawn(async move {
-            let renewing = inner.certificate.run(inner.managers.addresses());
+            let renewing = inner.certificate_renewer.run(inner.managers.watch_addresses());
             inner.cancel.run_until_cancelled(renewing).await;
         });
     }
@@ -215,7 +219,7 @@ impl Member {
 
     /// Returns the local manager, if any.
     pub async fn manager(&self) -> Option<Manager> {
-        self.inner.managers.local().await
+        self.inner.managers.local_manager().await
     }
 
     pub async fn settings(&self) -> Settings {
@@ -223,8 +227,8 @@ impl Member {
     }
 
     /// Probes the addresses for managers.
-    pub async fn search_managers(&self, addrs: &[String]) -> Vec<AnnounceResult> {
-        self.inner.managers.search(addrs).await
+    pub async fn probe_managers(&self, addrs: &[String]) -> Vec<AnnounceResult> {
+        self.inner.managers.probe(addrs).await
     }
 
     /// Returns this node's TLS credentials.
@@ -254,8 +258,8 @@ impl Member {
 
     /// Stops the membership's services. Containers keep running, and [`Member::resume`] resumes the membership.
     pub async fn stop(&self) {
-        let Inner { host, managers, agent, cancel, .. } = &*self.inner;
-        let manager = managers.take_local().await;
+        let MemberInner { host, managers, agent, cancel, .. } = &*self.inner;
+        let manager = managers.take_local_manager().await;
         let shutdown_manager = async {
             if let Some(manager) = manager {
                 manager.shutdown().await;
@@ -270,7 +274,7 @@ impl Member {
         if host.cancel.is_cancelled() {
             host.manager_routes.set_unavailable(STOPPING);
         } else {
-            host.manager_routes.clear(NO_CLUSTER);
+            host.manager_routes.reject_with(NO_CLUSTER);
         }
     }
 
@@ -282,25 +286,27 @@ impl Member {
     }
 }
 
-impl Inner {
+impl MemberInner {
     async fn start_manager(&self, mode: Mode) -> Result<()> {
-        let state = &self.host.state;
-        let key_store = NodeKeyStore::new(state.clone(), self.certificate.clone());
+        let state = &self.host.state_dir;
+        let key_store = NodeKeyStore::new(state.clone(), self.certificate_renewer.clone());
         let config = ManagerConfig {
             credentials: self.credentials.clone(),
-            state_dir: state.raft(),
+            state_dir: state.raft_dir(),
             advertise_addr: self.managers.settings().await.advertise_addr,
-            data_keys: state.data_keys().context("failed to read store encryption keys")?,
+            data_keys: state
+                .load_or_create_data_keys()
+                .context("failed to read store encryption keys")?,
             clock: Clock::system(),
             storage: Some(NodeStorage {
                 key_store: Arc::new(key_store),
-                snapshots: state.snapshots(),
+                snapshot_dir: state.snapshot_dir(),
             }),
             address_book: self.managers.address_book().clone(),
         };
-        let manager = self.managers.start_local(config, mode).await?;
+        let manager = self.managers.start_local_manager(config, mode).await?;
         self.host.manager_routes.set(manager.routes());
-        self.host.exit_on_failure(manager.fatal());
+        self.host.exit_on_failure(manager.watch_fatal_error());
         self.host.traces.trace_cluster(&manager);
         Ok(())
     }
@@ -322,8 +328,8 @@ impl Inner {
         loop {
             let message = session.borrow_and_update().message.clone();
             if let Some(message) = message {
-                self.managers.update(&message).await;
-                self.certificate.apply_session(&message).await;
+                self.managers.apply_session(&message).await;
+                self.certificate_renewer.apply_session(&message).await;
                 let role = message.node.as_ref().map(|n| n.role());
                 if let Some(role) = role
                     && let Err(error) = self.change_role(role).await
@@ -342,29 +348,33 @@ impl Inner {
 
     /// Reconciles the certificate and the local manager with the role assigned by the cluster.
     async fn change_role(&self, role: NodeRole) -> Result<()> {
-        let is_manager = self.managers.local().await.is_some();
+        let is_manager = self.managers.local_manager().await.is_some();
         if self.credentials.identity().role == role && is_manager == (role == NodeRole::Manager) {
             return Ok(());
         }
         let settings = self.managers.settings().await;
         if role == NodeRole::Worker
-            && let Some(manager) = self.managers.take_local().await
+            && let Some(manager) = self.managers.take_local_manager().await
         {
-            self.host.manager_routes.clear(NOT_A_MANAGER);
-            self.managers.publish().await;
+            self.host.manager_routes.reject_with(NOT_A_MANAGER);
+            self.managers.publish_addresses().await;
             manager.shutdown().await;
-            self.host.state.remove_manager_state().context("failed to remove the Raft store")?;
+            self.host
+                .state_dir
+                .remove_manager_state()
+                .context("failed to remove the Raft store")?;
         }
         if self.credentials.identity().role != role {
             let managers = match role {
-                NodeRole::Worker => other_managers(&settings),
+                NodeRole::Worker => other_manager_addrs(&settings),
                 NodeRole::Manager => settings.managers.clone(),
             };
-            self.certificate.renew(&managers).await?;
+            self.certificate_renewer.renew(&managers).await?;
         }
         if role == NodeRole::Manager {
-            self.start_manager(Mode::Join { remotes: other_managers(&settings) }).await?;
-            self.managers.publish().await;
+            self.start_manager(Mode::Join { manager_addrs: other_manager_addrs(&settings) })
+                .await?;
+            self.managers.publish_addresses().await;
         }
         tracing::info!(?role, "node role changed");
         Ok(())
@@ -372,11 +382,11 @@ impl Inner {
 }
 
 /// Binds the listener for other nodes.
-pub async fn bind(settings: &Settings) -> Result<TcpListener> {
+pub async fn bind_cluster_port(settings: &Settings) -> Result<TcpListener> {
     let addr = &settings.listen_addr;
     TcpListener::bind(addr).await.with_context(|| format!("failed to listen on {addr}"))
 }
 
-fn other_managers(settings: &Settings) -> Vec<String> {
+fn other_manager_addrs(settings: &Settings) -> Vec<String> {
     settings.managers.iter().filter(|m| **m != settings.advertise_addr).cloned().collect()
 }

@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use swarm_ca::Identity;
 
 use crate::address::node::NodeAddresses;
-use crate::address::{Interface, interfaces};
+use crate::address::{InterfaceAddr, interface_addrs};
 use crate::membership::{Member, Membership};
 use crate::state::settings::{RequestedAddresses, Settings};
 
@@ -30,28 +30,28 @@ impl Membership {
             }
             let Some(member) = self.member().await else { continue };
             let saved = member.settings().await;
-            let Some(next) = watcher.check(&saved, &flags, &interfaces()) else { continue };
+            let Some(next) = watcher.check(&saved, &flags, &interface_addrs()) else { continue };
             if let Err(error) = self.relocate(&next).await {
                 let reason =
                     format!("failed to relocate this node to {}: {error:#}", next.advertise);
-                self.host.fatal.send_replace(Some(reason));
+                self.host.fatal_error.send_replace(Some(reason));
                 return;
             }
         }
     }
 
     async fn relocate(&self, addresses: &NodeAddresses) -> Result<()> {
-        let mut current = self.member.lock().await;
+        let mut current_member = self.member.lock().await;
         // The node may have left the cluster since the check.
-        let Some(member) = current.take() else { return Ok(()) };
+        let Some(member) = current_member.take() else { return Ok(()) };
         tracing::info!(to = %addresses.advertise, "host address changed; relocating node");
         member.stop().await;
         let (identity, mut settings) =
             (Identity::clone(&member.identity()), member.settings().await);
         // Save first, because autodetection fails on a host with several interfaces and would keep the old address.
         addresses.write_to(&mut settings);
-        self.host.state.save_settings(&settings).context("failed to save node addresses")?;
-        *current = Some(Member::resume(&self.host, identity, settings).await?);
+        self.host.state_dir.save_settings(&settings).context("failed to save node addresses")?;
+        *current_member = Some(Member::resume(&self.host, identity, settings).await?);
         Ok(())
     }
 }
@@ -61,9 +61,9 @@ impl Membership {
 struct AddressWatcher {
     /// The node's address and the interface on which it was last observed. An address that was never on this host is
     /// assumed to be forwarded to it and is kept.
-    last_seen: Option<Interface>,
+    last_seen: Option<InterfaceAddr>,
     /// Candidate addresses and the number of consecutive checks that found them.
-    next: Option<(NodeAddresses, u32)>,
+    candidate: Option<(NodeAddresses, u32)>,
 }
 
 impl AddressWatcher {
@@ -72,20 +72,20 @@ impl AddressWatcher {
         &mut self,
         saved: &Settings,
         flags: &RequestedAddresses,
-        interfaces: &[Interface],
+        interfaces: &[InterfaceAddr],
     ) -> Option<NodeAddresses> {
         let advertised = saved.advertise_addr.parse::<SocketAddr>().ok()?.ip();
-        let previous = self.next.take();
+        let previous = self.candidate.take();
         if let Some(interface) = interfaces.iter().find(|(_, address)| *address == advertised) {
             self.last_seen = Some(interface.clone());
             return None;
         }
-        let (link, _) =
+        let (interface_name, _) =
             self.last_seen.as_ref().filter(|(_, last_seen)| *last_seen == advertised)?;
         // Only consider the same interface. While its link is down, the addresses of other interfaces are unreachable
         // from other nodes.
-        let candidates: Vec<Interface> =
-            interfaces.iter().filter(|(name, _)| name == link).cloned().collect();
+        let candidates: Vec<InterfaceAddr> =
+            interfaces.iter().filter(|(name, _)| name == interface_name).cloned().collect();
         let next = NodeAddresses::current(saved, flags, &candidates).ok();
         let next = next.filter(|next| !next.matches(saved))?;
         let count =
@@ -93,7 +93,7 @@ impl AddressWatcher {
         if count >= REQUIRED_CHECKS {
             return Some(next);
         }
-        self.next = Some((next, count));
+        self.candidate = Some((next, count));
         None
     }
 }
@@ -101,7 +101,7 @@ impl AddressWatcher {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::address::node::refresh;
+    use crate::address::node::refresh_settings;
 
     #[test]
     fn relocates_after_stable_address_change() {
@@ -132,7 +132,7 @@ mod tests {
         assert_eq!(next.advertise, "198.51.100.1:2377".parse().unwrap());
         let mut moved = saved.clone();
         next.write_to(&mut moved);
-        let resumed = refresh(&moved, &flags, &host("198.51.100.1"));
+        let resumed = refresh_settings(&moved, &flags, &host("198.51.100.1"));
         assert_eq!(resumed, moved, "new address should be kept despite the other interface");
     }
 }

@@ -10,7 +10,7 @@ use crate::state::settings::Settings;
 use crate::state::vault::VaultError;
 
 /// Error message returned for every request to a locked manager.
-pub const LOCKED: &str = "Swarm is encrypted and needs to be unlocked before it can be used. \
+pub const LOCKED_MESSAGE: &str = "Swarm is encrypted and needs to be unlocked before it can be used. \
      Please use \"swarmctl unlock\" to unlock it.";
 const INVALID_KEY: &str = "swarm could not be unlocked: invalid key provided";
 
@@ -24,7 +24,7 @@ pub struct LockedState {
 
 impl Membership {
     /// Returns the identity if all keys are accessible. Otherwise marks the node as locked and returns `None`.
-    pub(super) fn check_lock(
+    pub(super) fn identity_or_mark_locked(
         &self,
         stored: StoredIdentity,
         settings: &Settings,
@@ -32,7 +32,7 @@ impl Membership {
         let subject = match stored {
             StoredIdentity::Locked(subject) => subject,
             StoredIdentity::Unlocked(identity) => {
-                if !self.host.state.vault().is_locked().context("failed to read keys")? {
+                if !self.host.state_dir.vault().is_locked().context("failed to read keys")? {
                     return Ok(Some(*identity));
                 }
                 CertificateSubject {
@@ -42,34 +42,34 @@ impl Membership {
                 }
             }
         };
-        *self.locked.lock() = Some(LockedState { subject, settings: settings.clone() });
-        self.host.manager_routes.clear(LOCKED);
+        *self.locked_state.lock() = Some(LockedState { subject, settings: settings.clone() });
+        self.host.manager_routes.reject_with(LOCKED_MESSAGE);
         Ok(None)
     }
 
     /// Returns the locked state, or `None` if the node is not locked.
-    pub fn locked(&self) -> Option<LockedState> {
-        self.locked.lock().clone()
+    pub fn locked_state(&self) -> Option<LockedState> {
+        self.locked_state.lock().clone()
     }
 
     /// Clears the locked state after all keys have been deleted.
     pub(super) fn clear_lock(&self) {
-        *self.locked.lock() = None;
-        self.host.manager_routes.clear(NO_CLUSTER);
+        *self.locked_state.lock() = None;
+        self.host.manager_routes.reject_with(NO_CLUSTER);
     }
 
     pub(super) fn ensure_unlocked(&self) -> Result<(), Status> {
-        match self.locked() {
-            Some(_) => Err(Status::failed_precondition(LOCKED)),
+        match self.locked_state() {
+            Some(_) => Err(Status::failed_precondition(LOCKED_MESSAGE)),
             None => Ok(()),
         }
     }
 
     /// Validates the unlock key and resumes cluster membership.
     pub async fn unlock(&self, key: &str) -> Result<(), Status> {
-        let mut current = self.member.lock().await;
-        if self.locked().is_none() {
-            let message = if current.is_some() {
+        let mut current_member = self.member.lock().await;
+        if self.locked_state().is_none() {
+            let message = if current_member.is_some() {
                 "swarm is not locked"
             } else {
                 "this node is not part of a swarm"
@@ -77,7 +77,7 @@ impl Membership {
             return Err(Status::failed_precondition(message));
         }
         let key: UnlockKey = key.parse().map_err(|_| Status::permission_denied(INVALID_KEY))?;
-        let state = self.host.state.clone();
+        let state = self.host.state_dir.clone();
         let result = tokio::task::spawn_blocking(move || state.vault().unlock(&key)).await;
         match result.map_err(|e| Status::internal(e.to_string()))? {
             Ok(()) => {}
@@ -85,8 +85,8 @@ impl Membership {
             Err(error) => return Err(Status::internal(error.to_string())),
         }
         let member = self.reload().await;
-        *current = Some(member.map_err(|e| Status::internal(format!("{e:#}")))?);
-        *self.locked.lock() = None;
+        *current_member = Some(member.map_err(|e| Status::internal(format!("{e:#}")))?);
+        *self.locked_state.lock() = None;
         tracing::info!("manager unlocked");
         Ok(())
     }

@@ -118,7 +118,7 @@ fn raft_metrics(stats: &Metrics) -> Vec<Metric> {
             "swarm_raft_applied_index",
             "Index of the last log entry applied by this manager.",
         )
-        .with_value(replica.applied as f64),
+        .with_value(replica.applied_index as f64),
         Metric::gauge("swarm_raft_members", "Number of managers.").with_value(raft.members as f64),
         Metric::gauge(
             "swarm_raft_members_reachable",

@@ -14,7 +14,7 @@ pub struct EventCounts(Arc<Mutex<BTreeMap<&'static str, u64>>>);
 impl EventCounts {
     /// Counts engine events until the future is dropped. Events are skipped if the receiver lags.
     pub async fn run(self, engine: Engine) {
-        let mut events = engine.events();
+        let mut events = engine.subscribe_events();
         drop(engine);
         loop {
             match events.recv().await {

@@ -27,7 +27,7 @@ pub struct NodeMetrics {
     pub events: BTreeMap<&'static str, u64>,
     pub images: usize,
     pub image_bytes: u64,
-    pub calls: Vec<(&'static str, Code, RpcStats)>,
+    pub rpc_stats: Vec<(&'static str, Code, RpcStats)>,
     /// Number of times a budget was exceeded, by caller class and resource.
     pub rejections: Vec<(&'static str, swarm_budget::Resource, u64)>,
     /// `None` if the node is not in a cluster.
@@ -37,26 +37,26 @@ pub struct NodeMetrics {
 /// Metrics for the cluster networks on this node.
 #[derive(Default)]
 pub struct NetworkMetrics {
-    pub count: usize,
+    pub network_count: usize,
     pub dns_queries: Option<u64>,
     /// Number of tunnels to other nodes, both open and idle.
     pub tunnels: usize,
     pub open_tunnels: usize,
     /// Dropped frame counts by reason.
-    pub dropped: BTreeMap<String, u64>,
+    pub dropped_frames: BTreeMap<String, u64>,
 }
 
 /// Resource usage of the daemon process.
 #[derive(Debug, Default, PartialEq)]
 pub struct ProcessUsage {
     /// Total user and system CPU time.
-    pub cpu: Duration,
+    pub cpu_time: Duration,
     /// Resident memory in bytes.
-    pub memory: u64,
+    pub resident_bytes: u64,
 }
 
 /// Length of a kernel clock tick in milliseconds.
-const TICK_MS: u64 = 10;
+const CLOCK_TICK_MS: u64 = 10;
 /// Indexes of `utime` and `stime` in `/proc/PID/stat`, counted from the field after the parenthesized command name
 /// (proc_pid_stat(5)).
 const CPU_TIME_FIELDS: [usize; 2] = [11, 12];
@@ -76,8 +76,8 @@ impl ProcessUsage {
         let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
         let kilobytes = resident.and_then(|rss| rss.trim().strip_suffix(" kB")?.parse().ok());
         Self {
-            cpu: Duration::from_millis(ticks.sum::<u64>() * TICK_MS),
-            memory: kilobytes.unwrap_or(0u64) << 10,
+            cpu_time: Duration::from_millis(ticks.sum::<u64>() * CLOCK_TICK_MS),
+            resident_bytes: kilobytes.unwrap_or(0u64) << 10,
         }
     }
 }
@@ -107,14 +107,14 @@ impl NodeMetrics {
             Metric::gauge("swarm_node_cpus", "Number of CPUs on the node.")
                 .with_value(self.cpus as f64),
             Metric::counter("swarm_node_cpu_seconds_total", "Total non-idle CPU time in seconds.")
-                .with_value(usage.cpu.as_secs_f64()),
+                .with_value(usage.cpu_time.as_secs_f64()),
             Metric::gauge("swarm_node_memory_size_bytes", "Total memory of the node in bytes.")
                 .with_value(usage.memory_total as f64),
             Metric::gauge(
                 "swarm_node_memory_used_bytes",
                 "Non-reclaimable memory in use, in bytes.",
             )
-            .with_value(usage.memory as f64),
+            .with_value(usage.memory_used as f64),
             Metric::gauge(
                 "swarm_node_disk_size_bytes",
                 "Size of the container filesystem in bytes.",
@@ -124,18 +124,18 @@ impl NodeMetrics {
                 "swarm_node_disk_used_bytes",
                 "Used space on the container filesystem in bytes.",
             )
-            .with_value(usage.disk as f64),
+            .with_value(usage.disk_used as f64),
             Metric::counter(
                 "swarm_node_received_bytes_total",
                 "Total bytes received from other hosts.",
             )
-            .with_value(usage.received as f64),
+            .with_value(usage.rx_bytes as f64),
             Metric::counter("swarm_node_sent_bytes_total", "Total bytes sent to other hosts.")
-                .with_value(usage.sent as f64),
+                .with_value(usage.tx_bytes as f64),
             Metric::counter("process_cpu_seconds_total", "Total CPU time of swarmd in seconds.")
-                .with_value(process.cpu.as_secs_f64()),
+                .with_value(process.cpu_time.as_secs_f64()),
             Metric::gauge("process_resident_memory_bytes", "Resident memory of swarmd in bytes.")
-                .with_value(process.memory as f64),
+                .with_value(process.resident_bytes as f64),
         ]
     }
 
@@ -162,13 +162,13 @@ impl NodeMetrics {
             let (total, open) = (networks.tunnels as f64, networks.open_tunnels as f64);
             [(["open"], open), (["idle"], total - open)]
         });
-        let dropped = stats.into_iter().flat_map(|networks| &networks.dropped);
+        let dropped = stats.into_iter().flat_map(|networks| &networks.dropped_frames);
         vec![
             Metric::gauge(
                 "swarm_node_networks",
                 "Number of cluster networks that the node is attached to.",
             )
-            .with_optional_value(stats.map(|networks| networks.count as f64)),
+            .with_optional_value(stats.map(|networks| networks.network_count as f64)),
             Metric::counter("swarm_dns_queries_total", "Total number of DNS queries from tasks.")
                 .with_optional_value(
                     stats.and_then(|networks| networks.dns_queries).map(|count| count as f64),
@@ -184,12 +184,12 @@ impl NodeMetrics {
     }
 
     fn rpc_metrics(&self) -> Vec<Metric> {
-        let counts = self.calls.iter().map(|(path, code, calls)| {
+        let counts = self.rpc_stats.iter().map(|(path, code, calls)| {
             let (service, method) = split_rpc_path(path);
             ([service.to_owned(), method.to_owned(), format!("{code:?}")], calls.count as f64)
         });
         let mut latency: BTreeMap<&str, Duration> = BTreeMap::new();
-        for (path, _, calls) in &self.calls {
+        for (path, _, calls) in &self.rpc_stats {
             *latency.entry(path).or_default() += calls.latency;
         }
         let latency = latency.into_iter().map(|(path, time)| {
@@ -227,8 +227,8 @@ mod tests {
     fn parses_process_usage_from_procfs() {
         let stat = "7 (a) b) S 1 7 7 0 -1 0 0 0 0 0 150 50 0 0";
         let usage = ProcessUsage::parse(stat, "VmSize: 9 kB\nVmRSS:\t    2 kB\n");
-        assert_eq!(usage, ProcessUsage { cpu: Duration::from_secs(2), memory: 2048 });
-        assert!(ProcessUsage::read().memory > 0);
+        assert_eq!(usage, ProcessUsage { cpu_time: Duration::from_secs(2), resident_bytes: 2048 });
+        assert!(ProcessUsage::read().resident_bytes > 0);
     }
 
     #[test]

@@ -21,7 +21,7 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use swarm_agent::session_state::SessionState;
-use swarm_budget::{Account, Budgets, Caller, Protocol, Tier, origin};
+use swarm_budget::{Account, Budgets, Caller, Protocol, Tier, address_key};
 use swarm_ca::{ApiTls, ClientConnection};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -104,15 +104,21 @@ impl MetricsServer {
                     continue;
                 }
             };
-            let Some(permit) = limit.acquire(origin(remote.ip())) else { continue };
+            let Some(permit) = limit.acquire(address_key(remote.ip())) else { continue };
             let (exporter, auth) = (exporter.clone(), self.auth.clone());
             let tls = self.tls.borrow().clone();
             let account =
                 self.budgets.account(Caller::from_address(Tier::AnonymousHttp, remote.ip()));
             tokio::spawn(async move {
                 let is_busy = permit.activity.busy_flag();
-                let connection =
-                    account.run(handshake(tcp, tls, exporter, auth, account.clone(), is_busy));
+                let connection = account.run(handshake_and_serve(
+                    tcp,
+                    tls,
+                    exporter,
+                    auth,
+                    account.clone(),
+                    is_busy,
+                ));
                 // Close connections that exceed the maximum age.
                 let connection = timeout(MAX_CONNECTION_AGE, connection);
                 let _ = permit.activity.evicted.run_until_cancelled(connection).await;
@@ -121,7 +127,7 @@ impl MetricsServer {
     }
 }
 
-async fn handshake(
+async fn handshake_and_serve(
     tcp: TcpStream,
     tls: Option<ApiTls>,
     exporter: Arc<Exporter>,
@@ -136,7 +142,7 @@ async fn handshake(
     let Some(tls) = tls.map(|tls| tls.with_optional_client_auth()) else { return };
     match timeout(REQUEST_TIMEOUT, ClientConnection::accept(&tls, tcp)).await {
         Ok(Ok(connection)) => {
-            let digest = connection.digest().to_owned();
+            let digest = connection.cert_digest().to_owned();
             serve_connection(connection, digest, exporter, auth, account, is_busy).await;
         }
         Ok(Err(error)) => tracing::debug!(%error, "rejected metrics client"),
@@ -148,7 +154,7 @@ async fn handshake(
 /// is set while an authorized request is being handled.
 async fn serve_connection<S>(
     stream: S,
-    digest: String,
+    cert_digest: String,
     exporter: Arc<Exporter>,
     auth: Arc<Authenticator>,
     account: Account,
@@ -157,7 +163,7 @@ async fn serve_connection<S>(
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let service = service_fn(|request: Request<Incoming>| {
-        let (exporter, auth, digest, is_busy) = (&exporter, &auth, &digest, &is_busy);
+        let (exporter, auth, digest, is_busy) = (&exporter, &auth, &cert_digest, &is_busy);
         let result = account.clone().serve(Protocol::Http, request, move |request| async move {
             let (head, _) = request.into_parts();
             match auth.authorize(&head, digest).await {
@@ -221,8 +227,8 @@ impl Authenticator {
                 "method not allowed: expected GET",
             ));
         }
-        let is_open = self.is_loopback && self.token_file.is_none();
-        if is_open || self.is_allowed_client(digest) || self.has_token(request).await {
+        let needs_no_auth = self.is_loopback && self.token_file.is_none();
+        if needs_no_auth || self.is_allowed_client(digest) || self.has_valid_token(request).await {
             return Ok(());
         }
         let message = "authentication required: provide a cluster client certificate or the node's \
@@ -234,11 +240,12 @@ impl Authenticator {
 
     /// Returns whether the certificate is on the managers' current client allow list.
     fn is_allowed_client(&self, digest: &str) -> bool {
-        !digest.is_empty() && self.session.borrow().client(|c| c.digest == digest).is_some()
+        !digest.is_empty()
+            && self.session.borrow().find_api_client(|c| c.digest == digest).is_some()
     }
 
     /// Validates the bearer token. The token file is read on each request to support rotation.
-    async fn has_token(&self, request: &Parts) -> bool {
+    async fn has_valid_token(&self, request: &Parts) -> bool {
         let Some(file) = &self.token_file else { return false };
         let presented = request.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes);
         let Some(presented) = presented.and_then(|presented| presented.strip_prefix(b"Bearer "))

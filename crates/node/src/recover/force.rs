@@ -10,7 +10,7 @@ use swarm_ca::StoredIdentity;
 use swarm_manager::backup::recovery::{NewManager, RecoveredState, restore};
 
 use super::backup_path;
-use crate::address::{self, interfaces};
+use crate::address::{self, interface_addrs};
 use crate::state::settings::Settings;
 use crate::state::{StateDir, file};
 
@@ -31,12 +31,12 @@ pub struct AddressOverrides {
 
 /// Handles `swarmd --force-new-cluster` before the daemon resumes its membership.
 pub fn run_at_startup(state: &StateDir, addresses: &AddressOverrides) -> Result<()> {
-    let done = state.root().join(DONE_MARKER);
-    if done.exists() {
+    let done_marker = state.root().join(DONE_MARKER);
+    if done_marker.exists() {
         bail!(
             "this node has already been forced into a new cluster: start swarmd without \
              --force-new-cluster, or remove {} to force a new cluster again",
-            done.display()
+            done_marker.display()
         );
     }
     run(state, addresses)?;
@@ -54,11 +54,11 @@ pub fn run(state: &StateDir, addresses: &AddressOverrides) -> Result<()> {
              'swarmctl init --force-new-cluster'"
         );
     };
-    ensure!(identity.role == NodeRole::Manager && state.raft().is_dir(), NOT_A_MANAGER);
+    ensure!(identity.role == NodeRole::Manager && state.raft_dir().is_dir(), NOT_A_MANAGER);
     let settings = state.settings()?.context("node settings are missing")?;
     let settings = with_addresses(settings, addresses)?;
     let data_keys = state.existing_data_keys()?.context("store encryption keys are missing")?;
-    let recovered = RecoveredState::from_dir(&state.raft(), &data_keys)?;
+    let recovered = RecoveredState::from_dir(&state.raft_dir(), &data_keys)?;
     let node_id = identity.node_id.clone();
     ensure!(
         recovered.node_id.as_ref() == Some(&node_id) && recovered.contains_node(&node_id),
@@ -71,9 +71,9 @@ pub fn run(state: &StateDir, addresses: &AddressOverrides) -> Result<()> {
         .map(|m| format!("{} ({})", recovered.hostname(&m.node_id), m.addr))
         .collect();
     tracing::warn!(
-        index = recovered.index(),
+        index = recovered.last_index(),
         term = recovered.term,
-        committed = recovered.committed,
+        committed = recovered.committed_index,
         removed_managers = removed.join(", "),
         "forcing a new cluster with this node as the only manager"
     );
@@ -82,26 +82,26 @@ pub fn run(state: &StateDir, addresses: &AddressOverrides) -> Result<()> {
         hostname: recovered.hostname(&identity.node_id),
         addr: settings.advertise_addr.clone(),
     };
-    let staging = state.raft().with_extension("new");
+    let staging = state.raft_dir().with_extension("new");
     remove_dir(&staging)?;
     let identity = restore(&recovered, &manager, &staging, &data_keys, SystemTime::now())?;
     state.save_identity(&identity)?;
     state.save_settings(&settings)?;
     file::write(&staging, READY_MARKER, b"")?;
-    finish(state)
+    finish_store_swap(state)
 }
 
 /// Replaces the old store with the new store if the new store is complete, keeping the old store as a backup. Also
 /// called at startup to finish an interrupted replacement.
-pub fn finish(state: &StateDir) -> Result<()> {
-    let (raft, staging) = (state.raft(), state.raft().with_extension("new"));
+pub fn finish_store_swap(state: &StateDir) -> Result<()> {
+    let (raft, staging) = (state.raft_dir(), state.raft_dir().with_extension("new"));
     if !staging.join(READY_MARKER).exists() {
         return Ok(());
     }
     if raft.exists() {
-        let old = backup_path(&raft, SystemTime::now())?;
-        tracing::info!(path = %old.display(), "moved previous store to a backup directory");
-        swarm_disk::rename(&raft, &old)?;
+        let backup = backup_path(&raft, SystemTime::now())?;
+        tracing::info!(path = %backup.display(), "moved previous store to a backup directory");
+        swarm_disk::rename(&raft, &backup)?;
     }
     swarm_disk::rename(&staging, &raft)?;
     remove_file(&raft.join(READY_MARKER))
@@ -109,8 +109,8 @@ pub fn finish(state: &StateDir) -> Result<()> {
 
 /// Applies the address overrides to `settings`. If the node listens on its advertised address, both addresses are updated.
 fn with_addresses(mut settings: Settings, addresses: &AddressOverrides) -> Result<Settings> {
-    let interfaces = interfaces();
-    let old: std::net::SocketAddr =
+    let interfaces = interface_addrs();
+    let old_advertise: std::net::SocketAddr =
         settings.advertise_addr.parse().context("invalid advertise address")?;
     let mut listen: std::net::SocketAddr = match &addresses.listen {
         Some(text) => address::parse(text, &interfaces)?,
@@ -119,14 +119,14 @@ fn with_addresses(mut settings: Settings, addresses: &AddressOverrides) -> Resul
     if let Some(text) = &addresses.advertise {
         let listen_port = listen.port();
         let any = std::net::SocketAddr::new(std::net::Ipv4Addr::UNSPECIFIED.into(), listen_port);
-        let new = address::advertised(Some(text), any, &interfaces)?;
-        if listen.ip() == old.ip() && addresses.listen.is_none() {
-            listen.set_ip(new.ip());
+        let new_advertise = address::advertise_addr(Some(text), any, &interfaces)?;
+        if listen.ip() == old_advertise.ip() && addresses.listen.is_none() {
+            listen.set_ip(new_advertise.ip());
         }
-        if settings.data_path_addr == old.ip().to_string() {
-            settings.data_path_addr = new.ip().to_string();
+        if settings.data_path_addr == old_advertise.ip().to_string() {
+            settings.data_path_addr = new_advertise.ip().to_string();
         }
-        settings.advertise_addr = new.to_string();
+        settings.advertise_addr = new_advertise.to_string();
     }
     settings.listen_addr = listen.to_string();
     if addresses.advertise.is_some() || addresses.listen.is_some() {

@@ -4,16 +4,16 @@ use std::io::{self, Write};
 
 use anyhow::{Context, Result};
 
-use super::{describe, open_snapshot};
+use super::{format_snapshot, open_snapshot};
 use crate::args::{Args, InspectArgs};
 use crate::state::StateDir;
 
 /// Reads and validates the entire snapshot, then prints its summary.
 pub fn run(args: &Args, options: &InspectArgs) -> Result<()> {
-    let local = StateDir::new(&args.state_dir);
+    let local_state = StateDir::new(&args.state_dir);
     let file = options.file.display().to_string();
-    let recovered = open_snapshot(&local, &options.file, options.key_file.as_deref())
+    let recovered = open_snapshot(&local_state, &options.file, options.key_file.as_deref())
         .with_context(|| file.clone())?;
-    let text = describe(&recovered, &file, options.json);
+    let text = format_snapshot(&recovered, &file, options.json);
     Ok(io::stdout().write_all(text.as_bytes())?)
 }

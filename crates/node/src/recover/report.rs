@@ -11,10 +11,10 @@ use crate::args::RecoverArgs;
 use crate::state::StateDir;
 
 /// Formats the recovery plan as text.
-pub fn plan(
+pub fn format_plan(
     recovered: &RecoveredState,
     manager: &NewManager,
-    local: &StateDir,
+    local_state: &StateDir,
     options: &RecoverArgs,
     now: SystemTime,
 ) -> String {
@@ -34,8 +34,8 @@ pub fn plan(
         let hint = "will rejoin as workers; promote them to add managers again";
         write_field(&mut text, "Demoted", &format!("{} {hint}", demoted.join(", ")));
     }
-    let path = local.root().display();
-    let target = if local.root().exists() {
+    let path = local_state.root().display();
+    let target = if local_state.root().exists() {
         format!("{path}; the existing directory will be renamed as a backup")
     } else {
         path.to_string()
@@ -50,7 +50,7 @@ fn write_field(text: &mut String, name: &str, value: &str) {
 }
 
 fn write_state(text: &mut String, recovered: &RecoveredState) {
-    let position = format!("index {}, term {}", recovered.index(), recovered.term);
+    let position = format!("index {}, term {}", recovered.last_index(), recovered.term);
     write_field(
         text,
         "State",
@@ -59,7 +59,8 @@ fn write_state(text: &mut String, recovered: &RecoveredState) {
     if let Some(saved_at) = recovered.saved_at_ns {
         write_field(text, "Saved", &format_time(saved_at));
     }
-    let counts: Vec<String> = recovered.counts().iter().map(|(k, n)| format!("{n} {k}")).collect();
+    let counts: Vec<String> =
+        recovered.object_counts().iter().map(|(k, n)| format!("{n} {k}")).collect();
     write_field(text, "Objects", &counts.join(", "));
 }
 
@@ -78,11 +79,12 @@ fn describe_loss(recovered: &RecoveredState, node_id: &str, now: SystemTime) -> 
             swarm_api::duration::format(std::time::Duration::from_secs(seconds.unsigned_abs()))
         );
     }
-    let (index, committed) = (recovered.index(), recovered.committed.unwrap_or_default());
+    let (index, committed) =
+        (recovered.last_index(), recovered.committed_index.unwrap_or_default());
     let mut text = match index - committed.min(index) {
         0 => format!("none on this manager: all changes up to index {index} were committed"),
-        uncertain => format!(
-            "none on this manager: the last {uncertain} changes (index {} to {index}) were not \
+        unconfirmed => format!(
+            "none on this manager: the last {unconfirmed} changes (index {} to {index}) were not \
              confirmed as committed and will be kept",
             committed + 1
         ),
@@ -104,7 +106,7 @@ fn describe_loss(recovered: &RecoveredState, node_id: &str, now: SystemTime) -> 
 }
 
 /// Formats a snapshot summary as text.
-pub fn snapshot(recovered: &RecoveredState, file: &str) -> String {
+pub fn format_snapshot_text(recovered: &RecoveredState, file: &str) -> String {
     let mut text = format!("Snapshot of cluster {}\n", recovered.cluster_id());
     write_field(&mut text, "File", file);
     write_state(&mut text, recovered);
@@ -130,11 +132,11 @@ pub fn snapshot_json(recovered: &RecoveredState, file: &str) -> Value {
     json!({
         "File": file,
         "ClusterID": recovered.cluster_id(),
-        "Index": recovered.index(),
+        "Index": recovered.last_index(),
         "Term": recovered.term,
         "SavedAt": recovered.saved_at_ns.map(format_time),
         "ChangedAt": format_time(recovered.changed_at_ns()),
-        "Counts": recovered.counts(),
+        "Counts": recovered.object_counts(),
         "Managers": managers,
     })
 }

@@ -7,20 +7,20 @@ use anyhow::{Context, Result, bail};
 use swarm_ca::{RecoveryKey, UnlockKey};
 use swarm_manager::backup::recovery::{RecoveredState, RecoveryError};
 
-use super::{copy_tree, lock_state_dir, sibling_path};
+use super::{cluster_dir_sibling, copy_tree, lock_state_dir};
 use crate::args::RecoverArgs;
 use crate::recover::prompt;
 use crate::state::{CLUSTER_DIR, StateDir};
 
 /// Reads the specified source, using keys from `local`, a key file or standard input.
-pub fn read(local: &StateDir, options: &RecoverArgs) -> Result<RecoveredState> {
+pub fn read(local_state: &StateDir, options: &RecoverArgs) -> Result<RecoveredState> {
     let from = &options.from;
     let metadata =
         fs::metadata(from).with_context(|| format!("failed to read {}", from.display()))?;
     let result = if metadata.is_dir() {
-        read_state_dir(local, from, options.key_file.as_deref())
+        read_state_dir(local_state, from, options.key_file.as_deref())
     } else {
-        read_snapshot(local, from, options.key_file.as_deref())
+        read_snapshot(local_state, from, options.key_file.as_deref())
     };
     result.with_context(|| from.display().to_string())
 }
@@ -28,12 +28,12 @@ pub fn read(local: &StateDir, options: &RecoverArgs) -> Result<RecoveredState> {
 /// Reads a snapshot. Tries the locally stored recovery key first unless `key_file` is specified, and otherwise requires
 /// a key from the user.
 pub fn read_snapshot(
-    local: &StateDir,
+    local_state: &StateDir,
     file: &Path,
     key_file: Option<&Path>,
 ) -> Result<RecoveredState> {
     if key_file.is_none()
-        && let Ok(Some(key)) = local.recovery_key()
+        && let Ok(Some(key)) = local_state.recovery_key()
     {
         match RecoveredState::from_snapshot(file, &key) {
             Err(RecoveryError::Archive(
@@ -50,19 +50,19 @@ pub fn read_snapshot(
 /// Reads a manager's state from the daemon state directory or its cluster subdirectory. Only a temporary copy of the
 /// store is opened.
 fn read_state_dir(
-    local: &StateDir,
+    local_state: &StateDir,
     from: &Path,
     key_file: Option<&Path>,
 ) -> Result<RecoveredState> {
-    let inner = from.join(CLUSTER_DIR);
-    let root = if inner.is_dir() { inner } else { from.to_owned() };
-    let source = StateDir::at(root.clone());
-    if !source.raft().is_dir() {
+    let cluster_dir = from.join(CLUSTER_DIR);
+    let root = if cluster_dir.is_dir() { cluster_dir } else { from.to_owned() };
+    let source = StateDir::from_cluster_dir(root.clone());
+    if !source.raft_dir().is_dir() {
         bail!("no manager state found: specify a manager's state directory or a snapshot");
     }
     // The local state directory is already locked.
     let parent =
-        root.parent().filter(|p| !local.root().parent().is_some_and(|h| is_same_path(p, h)));
+        root.parent().filter(|p| !local_state.root().parent().is_some_and(|h| is_same_path(p, h)));
     let _lock = parent.map(lock_state_dir).transpose()?;
     if source.vault().is_locked()? {
         let text = prompt::read_key("unlock key", key_file)?;
@@ -70,9 +70,9 @@ fn read_state_dir(
         source.vault().unlock(&key).context("swarm could not be unlocked")?;
     }
     let data_keys = source.existing_data_keys()?.context("store encryption keys are missing")?;
-    let copy = TemporaryCopy(sibling_path(local.root(), "tmp-copy"));
+    let copy = TemporaryCopy(cluster_dir_sibling(local_state.root(), "tmp-copy"));
     let _ = fs::remove_dir_all(&copy.0);
-    copy_tree(&source.raft(), &copy.0)?;
+    copy_tree(&source.raft_dir(), &copy.0)?;
     Ok(RecoveredState::from_dir(&copy.0, &data_keys)?)
 }
 

@@ -37,7 +37,7 @@ pub fn peer_caller(identity: &Identity, remote: SocketAddr, session: &SessionSta
 
 /// The budget owner of a request on the cluster port.
 #[derive(Debug, PartialEq)]
-pub enum Owner {
+pub enum BudgetOwner {
     /// The peer sent the request on its own behalf.
     Peer(Caller),
     /// A manager forwarded the request for this caller.
@@ -45,18 +45,22 @@ pub enum Owner {
 }
 
 /// Returns the budget owner of `request`, which arrived from `peer`, and removes the caller header.
-pub fn request_owner<B>(identity: &Identity, peer: Caller, request: &mut Request<B>) -> Owner {
+pub fn request_owner<B>(
+    identity: &Identity,
+    peer: Caller,
+    request: &mut Request<B>,
+) -> BudgetOwner {
     let header = request.headers_mut().remove(CALLER_HEADER);
-    let Identity::Node { node_id, .. } = identity else { return Owner::Peer(peer) };
+    let Identity::Node { node_id, .. } = identity else { return BudgetOwner::Peer(peer) };
     let header = header.filter(|_| peer.tier == Tier::Manager);
     if let Some(caller) = header.and_then(|header| Caller::from_header(&header, node_id)) {
-        return Owner::Forwarded(caller);
+        return BudgetOwner::Forwarded(caller);
     }
     // Users can cause a node to open streams, for example for logs. These streams must not exhaust the heartbeat budget.
     if request.uri().path().starts_with(SESSION_PATH_PREFIX) {
-        return Owner::Peer(Caller::new(peer.tier, format!("session of {peer}")));
+        return BudgetOwner::Peer(Caller::new(peer.tier, format!("session of {peer}")));
     }
-    Owner::Peer(peer)
+    BudgetOwner::Peer(peer)
 }
 
 #[cfg(test)]
@@ -66,7 +70,7 @@ mod tests {
     use super::*;
 
     /// Returns the owner of a request from node `id` with a header that names a viewer. Only `m1` is a current manager.
-    fn owner(id: &str, role: Option<NodeRole>, path: &str) -> Owner {
+    fn owner(id: &str, role: Option<NodeRole>, path: &str) -> BudgetOwner {
         let mut message = SessionMessage::default();
         message.managers.push(Default::default());
         message.managers[0].node_id = "m1".into();
@@ -85,8 +89,8 @@ mod tests {
     fn only_current_manager_can_charge_another_caller() {
         let (manager, worker) = (Some(NodeRole::Manager), Some(NodeRole::Worker));
         let viewer = Caller::new(Tier::ReadOnly, "client v via node m1");
-        assert_eq!(owner("m1", manager, "/x"), Owner::Forwarded(viewer));
-        let peer = |tier, name: &str| Owner::Peer(Caller::new(tier, name));
+        assert_eq!(owner("m1", manager, "/x"), BudgetOwner::Forwarded(viewer));
+        let peer = |tier, name: &str| BudgetOwner::Peer(Caller::new(tier, name));
         assert_eq!(owner("demoted", manager, "/x"), peer(Tier::Worker, "node demoted"));
         assert_eq!(owner("w1", worker, "/x"), peer(Tier::Worker, "node w1"));
         assert_eq!(owner("", None, "/x"), peer(Tier::Anonymous, "address 10.0.0.9"));

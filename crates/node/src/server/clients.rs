@@ -21,7 +21,7 @@ use tonic::codegen::http::{Request, Response};
 use tonic::transport::server::{Connected, TcpConnectInfo};
 use tower::Service;
 
-use super::grpc::{self, Http2, Keepalive};
+use super::grpc::{self, Http2Server, Keepalive};
 use super::router::Router;
 
 /// Keepalive settings, generous enough for slow links between users and the cluster.
@@ -56,7 +56,7 @@ impl ClientService {
             let AcceptedConnection { stream, account, evicted } = next;
             let (info, service) = (stream.connect_info(), self.clone());
             let (keepalive, cancel) = (Some(KEEPALIVE), cancel.clone());
-            let http2 = Http2 { account: account.clone(), keepalive, cancel };
+            let http2 = Http2Server { account: account.clone(), keepalive, cancel };
             let serving = http2.serve(stream, move |mut request| {
                 request.extensions_mut().insert(info.clone());
                 grpc::call(account.clone(), service.clone(), request)
@@ -71,14 +71,18 @@ impl ClientService {
     fn authorize(&self, request: &mut Request<Body>) -> Result<(), Status> {
         let revoked = || Status::permission_denied("this client was removed from the swarm");
         let info = request.extensions_mut().remove::<ClientInfo>().ok_or_else(revoked)?;
-        let client = self.session.borrow().client(|client| client.digest == info.digest).cloned();
+        let client = self
+            .session
+            .borrow()
+            .find_api_client(|client| client.digest == info.cert_digest)
+            .cloned();
         let client = client.ok_or_else(revoked)?;
         let caller = Caller::Client { client_id: client.id.clone() };
         request.extensions_mut().insert(caller);
-        let connection = TcpConnectInfo { local_addr: None, remote_addr: info.remote };
+        let connection = TcpConnectInfo { local_addr: None, remote_addr: info.remote_addr };
         request.extensions_mut().insert(connection);
         let path = request.uri().path();
-        if !self.router.is_local(path) {
+        if !self.router.is_node_service(path) {
             return Ok(());
         }
         let unknown = || Status::unimplemented(format!("unknown method {path}"));

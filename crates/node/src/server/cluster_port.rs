@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::future::Either;
 use parking_lot::Mutex;
 use swarm_agent::session_state::SessionState;
-use swarm_budget::{Budgets, Caller, Permit, Pool, Tier, origin};
+use swarm_budget::{Budgets, Caller, Permit, Pool, Tier, address_key};
 use swarm_ca::{Connection, Credentials};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -18,9 +18,9 @@ use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
 
 use super::ACCEPT_RETRY_DELAY;
-use super::callers::{self, Owner};
-use super::connection::{Admission, ConnectionInfo, LimitedConnection};
-use super::grpc::{self, Http2, Keepalive};
+use super::callers::{self, BudgetOwner};
+use super::connection::{ConnectionInfo, ConnectionLimits, LimitedConnection};
+use super::grpc::{self, Http2Server, Keepalive};
 use super::router::Router;
 
 /// Maximum number of concurrent handshakes, sized for all nodes of a cluster reconnecting simultaneously.
@@ -37,7 +37,7 @@ pub struct ClusterPort {
     /// Routers are not `Sync`; the lock is held only to clone it.
     router: Mutex<Router>,
     budgets: Budgets,
-    admission: Admission,
+    connection_limits: ConnectionLimits,
     /// Session state, which lists the current managers.
     session: watch::Receiver<SessionState>,
     cancel: CancellationToken,
@@ -51,8 +51,15 @@ impl ClusterPort {
         session: watch::Receiver<SessionState>,
         cancel: CancellationToken,
     ) -> Self {
-        let admission = Admission::new(&budgets);
-        Self { credentials, router: Mutex::new(router), budgets, admission, session, cancel }
+        let connection_limits = ConnectionLimits::new(&budgets);
+        Self {
+            credentials,
+            router: Mutex::new(router),
+            budgets,
+            connection_limits,
+            session,
+            cancel,
+        }
     }
 
     /// Serves connections until canceled, then waits for them to drain.
@@ -63,8 +70,10 @@ impl ClusterPort {
         while let Some(accepted) = port.cancel.run_until_cancelled(listener.accept()).await {
             match accepted {
                 Ok((tcp, remote)) => {
-                    let Some(permit) = handshakes.acquire(origin(remote.ip())) else { continue };
-                    connections.spawn(port.clone().connect(tcp, remote, permit));
+                    let Some(permit) = handshakes.acquire(address_key(remote.ip())) else {
+                        continue;
+                    };
+                    connections.spawn(port.clone().serve_connection(tcp, remote, permit));
                 }
                 Err(error) => {
                     tracing::warn!(%error, "failed to accept connection on cluster port");
@@ -77,7 +86,12 @@ impl ClusterPort {
         connections.wait().await;
     }
 
-    async fn connect(self: Arc<Self>, tcp: TcpStream, remote: SocketAddr, permit: Permit<IpAddr>) {
+    async fn serve_connection(
+        self: Arc<Self>,
+        tcp: TcpStream,
+        remote: SocketAddr,
+        permit: Permit<IpAddr>,
+    ) {
         let handshake = self.cancel.run_until_cancelled(self.handshake(tcp, remote, permit));
         let Some(connection) = handshake.await.flatten() else { return };
         let info = connection.info().clone();
@@ -86,8 +100,9 @@ impl ClusterPort {
         // certificate. Each request is checked against the list.
         let peer = callers::peer_caller(info.caller(), remote, &SessionState::default());
         let account = self.budgets.account(peer);
-        let http2 = Http2 { account, keepalive: Some(KEEPALIVE), cancel: self.cancel.clone() };
-        let serving = http2.serve(connection, move |request| self.handle(&info, request));
+        let http2 =
+            Http2Server { account, keepalive: Some(KEEPALIVE), cancel: self.cancel.clone() };
+        let serving = http2.serve(connection, move |request| self.handle_request(&info, request));
         // Handle eviction outside the budget, because a throttled connection would detect it late and hold its memory
         // until then.
         evicted.run_until_cancelled(serving).await;
@@ -107,32 +122,32 @@ impl ClusterPort {
         let connection = permit.activity.evicted.run_until_cancelled(handshake).await??;
         let connection = connection
             .inspect_err(|error| tracing::debug!(%remote, %error, "TLS handshake failed"));
-        let admitted = self.admission.admit(connection.ok()?, remote);
+        let admitted = self.connection_limits.admit(connection.ok()?, remote);
         if admitted.is_none() {
             tracing::debug!(%remote, "rejected connection: too many open connections");
         }
         admitted
     }
 
-    fn peer(&self, info: &ConnectionInfo) -> Caller {
+    fn peer_caller(&self, info: &ConnectionInfo) -> Caller {
         callers::peer_caller(info.caller(), info.remote(), &self.session.borrow())
     }
 
-    fn handle(
+    fn handle_request(
         &self,
         info: &ConnectionInfo,
         mut request: Request<Body>,
     ) -> impl Future<Output = Response<Body>> + Send + use<> {
         request.extensions_mut().insert(info.clone());
         let router = self.router.lock().clone();
-        match callers::request_owner(info.caller(), self.peer(info), &mut request) {
-            Owner::Forwarded(caller) if caller.tier.pool() != Pool::Cluster => {
+        match callers::request_owner(info.caller(), self.peer_caller(info), &mut request) {
+            BudgetOwner::Forwarded(caller) if caller.tier.pool() != Pool::Cluster => {
                 // A manager opens these connections for its users, and the users' budgets limit their number.
                 info.release_permit();
                 let account = self.budgets.account(caller);
                 Either::Left(grpc::relay(account.clone(), grpc::call(account, router, request)))
             }
-            Owner::Forwarded(caller) | Owner::Peer(caller) => {
+            BudgetOwner::Forwarded(caller) | BudgetOwner::Peer(caller) => {
                 Either::Right(grpc::call(self.budgets.account(caller), router, request))
             }
         }

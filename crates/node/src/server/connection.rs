@@ -12,7 +12,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use swarm_budget::{Activity, Budgets, ConnectionLimit, origin};
+use swarm_budget::{Activity, Budgets, ConnectionLimit, address_key};
 use swarm_ca::{Caller, Connection};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
@@ -21,11 +21,11 @@ use tonic::codegen::http::Extensions;
 use tonic::transport::server::{Connected, TcpConnectInfo};
 
 /// Maximum number of anonymous connections, sized for all nodes of a cluster joining or rejoining simultaneously.
-const MAX_ANONYMOUS: usize = 512;
+const MAX_ANONYMOUS_CONNECTIONS: usize = 512;
 /// Maximum number of anonymous connections from one address, which may be shared by an entire site.
 const MAX_ANONYMOUS_PER_ADDRESS: usize = 64;
 /// Maximum number of connections per node, excluding connections that a manager opens for its users.
-const MAX_PER_NODE: usize = 1024;
+const MAX_CONNECTIONS_PER_NODE: usize = 1024;
 /// A connection is closed if it sends no request within this timeout.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum lifetime of an anonymous connection, long enough for a node to obtain a certificate.
@@ -33,20 +33,20 @@ const ANONYMOUS_LIFETIME: Duration = Duration::from_secs(60);
 
 /// Connection limits of a listener. Clones share the limits.
 #[derive(Clone)]
-pub struct Admission {
+pub struct ConnectionLimits {
     anonymous: ConnectionLimit<IpAddr>,
     nodes: ConnectionLimit<String>,
 }
 
-impl Admission {
+impl ConnectionLimits {
     pub fn new(budgets: &Budgets) -> Self {
         Self {
             anonymous: budgets.connection_limit(
                 "anonymous",
-                MAX_ANONYMOUS,
+                MAX_ANONYMOUS_CONNECTIONS,
                 MAX_ANONYMOUS_PER_ADDRESS,
             ),
-            nodes: budgets.connection_limit("node", usize::MAX, MAX_PER_NODE),
+            nodes: budgets.connection_limit("node", usize::MAX, MAX_CONNECTIONS_PER_NODE),
         }
     }
 
@@ -60,12 +60,12 @@ impl Admission {
                 (Box::new(permit), activity, None)
             }
             Caller::Anonymous | Caller::Local | Caller::Client { .. } => {
-                let permit = self.anonymous.acquire_unauthenticated(origin(remote.ip()))?;
+                let permit = self.anonymous.acquire_unauthenticated(address_key(remote.ip()))?;
                 let activity = permit.activity.clone();
                 (Box::new(permit), activity, Some(ANONYMOUS_LIFETIME))
             }
         };
-        let expiry = Expiry::new(activity.clone(), lifetime);
+        let expiry = ConnectionExpiry::new(activity.clone(), lifetime);
         let permit = Arc::new(Mutex::new(Some(permit)));
         let info = ConnectionInfo { caller, remote, activity, permit };
         Some(LimitedConnection { connection, info, expiry })
@@ -125,20 +125,21 @@ impl Drop for RequestGuard {
 }
 
 /// Tracks the deadlines and eviction of a connection.
-struct Expiry {
+struct ConnectionExpiry {
     activity: Activity,
     evicted: Pin<Box<WaitForCancellationFutureOwned>>,
     timer: Option<Pin<Box<Sleep>>>,
     /// Lifetime remaining after the first-request timeout, or `None` if unlimited.
-    remaining: Option<Duration>,
+    remaining_lifetime: Option<Duration>,
 }
 
-impl Expiry {
+impl ConnectionExpiry {
     fn new(activity: Activity, lifetime: Option<Duration>) -> Self {
         let timer = Some(Box::pin(tokio::time::sleep(FIRST_REQUEST_TIMEOUT)));
         let evicted = Box::pin(activity.evicted.clone().cancelled_owned());
-        let remaining = lifetime.map(|lifetime| lifetime.saturating_sub(FIRST_REQUEST_TIMEOUT));
-        Self { activity, evicted, timer, remaining }
+        let remaining_lifetime =
+            lifetime.map(|lifetime| lifetime.saturating_sub(FIRST_REQUEST_TIMEOUT));
+        Self { activity, evicted, timer, remaining_lifetime }
     }
 
     /// Returns `Ready` when the connection must be closed.
@@ -151,11 +152,11 @@ impl Expiry {
             if !self.activity.has_requested() {
                 return Poll::Ready(());
             }
-            match self.remaining.take() {
+            match self.remaining_lifetime.take() {
                 Some(Duration::ZERO) => return Poll::Ready(()),
                 Some(remaining) => {
                     timer.as_mut().reset(Instant::now() + remaining);
-                    self.remaining = Some(Duration::ZERO);
+                    self.remaining_lifetime = Some(Duration::ZERO);
                 }
                 None => self.timer = None,
             }
@@ -168,7 +169,7 @@ impl Expiry {
 pub struct LimitedConnection {
     connection: Connection,
     info: ConnectionInfo,
-    expiry: Expiry,
+    expiry: ConnectionExpiry,
 }
 
 impl LimitedConnection {
@@ -222,7 +223,7 @@ mod tests {
         if has_requested {
             activity.mark_busy();
         }
-        let mut expiry = Expiry::new(activity, lifetime);
+        let mut expiry = ConnectionExpiry::new(activity, lifetime);
         let expired = poll_fn(|cx| expiry.poll_expired(cx));
         let expired = tokio::time::timeout(Duration::from_secs(3600), expired).await;
         expired.ok().map(|()| start.elapsed().as_secs())
@@ -239,7 +240,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn expires_when_permit_is_evicted() {
         let activity = Activity::default();
-        let mut expiry = Expiry::new(activity.clone(), None);
+        let mut expiry = ConnectionExpiry::new(activity.clone(), None);
         let expired = tokio::spawn(async move { poll_fn(|cx| expiry.poll_expired(cx)).await });
         tokio::task::yield_now().await;
         activity.evicted.cancel();

@@ -17,14 +17,14 @@ use tonic::codegen::http::Request;
 
 const PACKAGE: &str = ".swarm.v1";
 /// Services with potentially large requests. Each method takes one message named `METHODRequest`.
-const SERVICES: [&str; 7] =
+const CHECKED_SERVICES: [&str; 7] =
     ["Audit", "Control", "Dispatcher", "Attachments", "Logs", "Usage", "Watch"];
 /// Length in bytes of the gRPC message prefix: a compression flag and a big-endian length.
 const PREFIX_LEN: usize = 5;
 /// Maximum nesting of messages.
 const MAX_DEPTH: usize = 32;
 /// Inline size of a `String`, `Vec` or map in bytes, excluding its contents.
-const HEADER_BYTES: usize = 24;
+const COLLECTION_INLINE_BYTES: usize = 24;
 /// Size of the largest scalar in bytes.
 const SCALAR_BYTES: usize = 8;
 /// Allowance for spare capacity, because a growing `Vec` doubles its capacity.
@@ -34,19 +34,20 @@ const GROWTH_FACTOR: usize = 2;
 type Descriptors = HashMap<String, DescriptorProto>;
 
 /// The fields of each message by number.
-static SCHEMA: LazyLock<HashMap<String, HashMap<usize, Field>>> = LazyLock::new(|| {
+static SCHEMA: LazyLock<HashMap<String, HashMap<usize, FieldLayout>>> = LazyLock::new(|| {
     let mut descriptors = Descriptors::new();
     add_descriptors(&mut descriptors, PACKAGE, &swarm_api::rpc::messages());
     let mut schema = HashMap::new();
     for (name, message) in &descriptors {
         let fields = message.field.iter();
-        let fields = fields.map(|field| (field.number() as usize, Field::new(&descriptors, field)));
+        let fields =
+            fields.map(|field| (field.number() as usize, FieldLayout::new(&descriptors, field)));
         schema.insert(name.clone(), fields.collect());
     }
     schema
 });
 
-struct Field {
+struct FieldLayout {
     /// Heap bytes per element; 0 unless the field is repeated.
     element_bytes: usize,
     /// Whether one length-delimited value can hold many elements.
@@ -55,7 +56,7 @@ struct Field {
     type_name: String,
 }
 
-impl Field {
+impl FieldLayout {
     fn new(descriptors: &Descriptors, field: &FieldDescriptorProto) -> Self {
         let is_repeated = field.label() == Label::Repeated;
         let bytes = if is_repeated { value_size(descriptors, field, MAX_DEPTH) } else { 0 };
@@ -81,23 +82,29 @@ fn value_size(descriptors: &Descriptors, field: &FieldDescriptorProto, depth: us
         return SCALAR_BYTES;
     }
     let Some(message) = descriptors.get(field.type_name()).filter(|_| depth > 0) else {
-        return HEADER_BYTES;
+        return COLLECTION_INLINE_BYTES;
     };
     let size = |inner: &FieldDescriptorProto| match inner.label() {
-        Label::Repeated => HEADER_BYTES,
+        Label::Repeated => COLLECTION_INLINE_BYTES,
         Label::Optional | Label::Required => value_size(descriptors, inner, depth - 1),
     };
     message.field.iter().map(size).sum()
 }
 
 /// Returns the request message fields for the RPC at `path`, or `None` if its service is not checked.
-fn request_fields(path: &str) -> Option<&'static HashMap<usize, Field>> {
+fn request_fields(path: &str) -> Option<&'static HashMap<usize, FieldLayout>> {
     let (service, method) = path.strip_prefix("/swarm.v1.")?.split_once('/')?;
-    SERVICES.contains(&service).then(|| SCHEMA.get(&format!("{PACKAGE}.{method}Request")))?
+    CHECKED_SERVICES
+        .contains(&service)
+        .then(|| SCHEMA.get(&format!("{PACKAGE}.{method}Request")))?
 }
 
 /// Estimates the decoded size of all repeated field elements in bytes. Returns `None` if the message is malformed.
-fn estimate(fields: &HashMap<usize, Field>, mut data: &[u8], depth: usize) -> Option<usize> {
+fn estimate_decoded_size(
+    fields: &HashMap<usize, FieldLayout>,
+    mut data: &[u8],
+    depth: usize,
+) -> Option<usize> {
     let (depth, mut total) = (depth.checked_sub(1)?, 0);
     while !data.is_empty() {
         let key = prost::decode_length_delimiter(&mut data).ok()?;
@@ -114,7 +121,7 @@ fn estimate(fields: &HashMap<usize, Field>, mut data: &[u8], depth: usize) -> Op
         let Some(field) = fields.get(&number) else { continue };
         total += field.element_bytes * if field.is_packed { length.max(1) } else { 1 };
         if let Some(nested) = SCHEMA.get(&field.type_name) {
-            total += estimate(nested, value, depth)?;
+            total += estimate_decoded_size(nested, value, depth)?;
         }
     }
     Some(total)
@@ -151,9 +158,10 @@ pub async fn reserve(
     let Some(fields) = fields else { return Ok((request, None)) };
     let (head, body) = request.into_parts();
     let buffer = read_message(body).await?;
-    let bytes = estimate(fields, buffer.get(PREFIX_LEN..).unwrap_or_default(), MAX_DEPTH)
-        .ok_or_else(|| Status::invalid_argument("the request message is malformed"))?;
-    let reservation = account.reserve(bytes)?;
+    let bytes =
+        estimate_decoded_size(fields, buffer.get(PREFIX_LEN..).unwrap_or_default(), MAX_DEPTH)
+            .ok_or_else(|| Status::invalid_argument("the request message is malformed"))?;
+    let reservation = account.reserve_request_bytes(bytes)?;
     let body = Body::new(Full::new(Bytes::from(buffer)));
     Ok((Request::from_parts(head, body), Some(reservation)))
 }
@@ -183,8 +191,8 @@ mod tests {
 
     #[test]
     fn all_checked_methods_have_descriptors() {
-        for call in swarm_api::rpc::all() {
-            let is_checked = SERVICES.contains(&call.service.as_str());
+        for call in swarm_api::rpc::methods() {
+            let is_checked = CHECKED_SERVICES.contains(&call.service.as_str());
             assert_eq!(request_fields(&call.path).is_some(), is_checked, "{}", call.path);
         }
     }

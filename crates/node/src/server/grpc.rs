@@ -27,9 +27,9 @@ use super::decoded_size;
 /// Requests still in progress this long after shutdown began are aborted.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of concurrent streams on an anonymous connection. A join needs only one.
-const ANONYMOUS_STREAMS: u32 = 4;
+const MAX_ANONYMOUS_STREAMS: u32 = 4;
 /// Maximum header list size of an anonymous request, in bytes.
-const ANONYMOUS_HEADER_BYTES: u32 = 4 << 10;
+const MAX_ANONYMOUS_HEADER_BYTES: u32 = 4 << 10;
 /// Default HTTP/2 flow control window in bytes. Bounds the request data that no handler has read yet.
 const SMALL_WINDOW: u32 = 65_535;
 /// Connection window for read-only callers, in bytes. The `h2` crate charges 512 bytes for each unread small frame and
@@ -48,7 +48,7 @@ pub struct Keepalive {
 }
 
 /// HTTP/2 server settings for one connection.
-pub struct Http2 {
+pub struct Http2Server {
     /// Account that is charged for the connection and its stream tasks.
     pub account: Account,
     pub keepalive: Option<Keepalive>,
@@ -56,7 +56,7 @@ pub struct Http2 {
     pub cancel: CancellationToken,
 }
 
-impl Http2 {
+impl Http2Server {
     /// Passes each request on `stream` to `handler` until the connection closes. Dropping the future closes it.
     pub async fn serve<S, H, F>(self, stream: S, handler: H)
     where
@@ -89,8 +89,8 @@ impl Http2 {
         if let Some(Keepalive { interval, timeout }) = self.keepalive {
             builder.keep_alive_interval(interval).keep_alive_timeout(timeout);
         }
-        let requests = u32::try_from(self.account.limits().requests).ok();
-        builder.max_concurrent_streams(requests.and_then(|max| max.checked_add(EXTRA_STREAMS)));
+        let max_requests = u32::try_from(self.account.limits().requests).ok();
+        builder.max_concurrent_streams(max_requests.and_then(|max| max.checked_add(EXTRA_STREAMS)));
         let tier = self.account.caller().tier;
         if matches!(tier, Tier::Anonymous | Tier::ReadOnly) {
             builder
@@ -100,8 +100,8 @@ impl Http2 {
         }
         if tier == Tier::Anonymous {
             builder.initial_connection_window_size(SMALL_WINDOW);
-            builder.max_concurrent_streams(ANONYMOUS_STREAMS);
-            builder.max_header_list_size(ANONYMOUS_HEADER_BYTES);
+            builder.max_concurrent_streams(MAX_ANONYMOUS_STREAMS);
+            builder.max_header_list_size(MAX_ANONYMOUS_HEADER_BYTES);
         }
         builder
     }
@@ -125,7 +125,7 @@ where
 {
     let result = account.clone().serve(Protocol::Grpc, request, |request| async move {
         let reserved = decoded_size::reserve(&account, request.map(Body::new)).await;
-        let (request, _decoded) = match reserved {
+        let (request, _reservation) = match reserved {
             Ok(reserved) => reserved,
             Err(status) => return status.into_http::<Body>(),
         };

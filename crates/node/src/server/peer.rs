@@ -40,7 +40,9 @@ pub async fn identify(engine: &Engine, stream: &UnixStream) -> Peer {
     match engine.find_by_pid(pid).await {
         // Check for exit after the PID lookup, to detect PID reuse.
         Ok(None) if !has_exited(stream) => host,
-        Ok(Some(container)) => Peer { access: access(&container), container: Some(container.id) },
+        Ok(Some(container)) => {
+            Peer { access: container_access(&container), container: Some(container.id) }
+        }
         Ok(None) | Err(_) => Peer { container: None, access: DockerSocket::Off },
     }
 }
@@ -60,7 +62,7 @@ fn has_exited(stream: impl AsFd) -> bool {
 }
 
 /// Returns the container's socket access level. Containers with full access have no label.
-fn access(container: &ContainerState) -> DockerSocket {
+fn container_access(container: &ContainerState) -> DockerSocket {
     let label = container.labels().get(docker_socket::LABEL);
     label.map_or(DockerSocket::Full, |label| {
         docker_socket::parse(label).unwrap_or(DockerSocket::Off)

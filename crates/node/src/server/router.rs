@@ -27,9 +27,9 @@ const NODE_CONTROL_PREFIX: &str = "/swarm.v1.NodeControl/";
 
 /// Routes of the local manager. Clones share the routes.
 #[derive(Clone)]
-pub struct ManagerRoutes(Arc<ArcSwap<Target>>);
+pub struct ManagerRoutes(Arc<ArcSwap<ManagerTarget>>);
 
-enum Target {
+enum ManagerTarget {
     /// Routes are not `Sync`; the lock is held only to clone them.
     Manager(Mutex<Routes>),
     Absent(Status),
@@ -37,30 +37,30 @@ enum Target {
 
 impl ManagerRoutes {
     /// Creates routes that reject manager RPCs with `reason` until a manager is set.
-    pub fn absent(reason: &str) -> Self {
-        let target = Target::Absent(Status::failed_precondition(reason));
+    pub fn rejecting(reason: &str) -> Self {
+        let target = ManagerTarget::Absent(Status::failed_precondition(reason));
         Self(Arc::new(ArcSwap::from_pointee(target)))
     }
 
     /// Sends subsequent manager RPCs to `routes`.
     pub fn set(&self, routes: Routes) {
-        self.0.store(Arc::new(Target::Manager(Mutex::new(routes))));
+        self.0.store(Arc::new(ManagerTarget::Manager(Mutex::new(routes))));
     }
 
     /// Rejects subsequent manager RPCs with `reason`.
-    pub fn clear(&self, reason: &str) {
-        self.0.store(Arc::new(Target::Absent(Status::failed_precondition(reason))));
+    pub fn reject_with(&self, reason: &str) {
+        self.0.store(Arc::new(ManagerTarget::Absent(Status::failed_precondition(reason))));
     }
 
     /// Like [`Self::clear`], but returns `Unavailable` so that clients retry.
     pub fn set_unavailable(&self, reason: &str) {
-        self.0.store(Arc::new(Target::Absent(Status::unavailable(reason))));
+        self.0.store(Arc::new(ManagerTarget::Absent(Status::unavailable(reason))));
     }
 
     fn get(&self) -> Result<Routes, Status> {
         match &**self.0.load() {
-            Target::Manager(routes) => Ok(routes.lock().clone()),
-            Target::Absent(status) => Err(status.clone()),
+            ManagerTarget::Manager(routes) => Ok(routes.lock().clone()),
+            ManagerTarget::Absent(status) => Err(status.clone()),
         }
     }
 }
@@ -68,26 +68,30 @@ impl ManagerRoutes {
 /// Request router for one listener.
 #[derive(Clone)]
 pub struct Router {
-    local: Routes,
-    local_prefixes: Arc<[&'static str]>,
-    manager: ManagerRoutes,
+    node_routes: Routes,
+    node_prefixes: Arc<[&'static str]>,
+    manager_routes: ManagerRoutes,
     metrics: RpcMetrics,
     /// The daemon's main runtime.
-    runtime: Handle,
+    main_runtime: Handle,
     audit: Option<NodeAudit>,
 }
 
 impl Router {
     /// Creates a router that sends requests matching one of `local_prefixes` to `local`, and all other requests to the
     /// manager. Must be called on the daemon's main runtime.
-    pub fn new(local: Routes, local_prefixes: &[&'static str], manager: ManagerRoutes) -> Self {
-        let (metrics, runtime) = (RpcMetrics::default(), Handle::current());
+    pub fn new(
+        node_routes: Routes,
+        node_prefixes: &[&'static str],
+        manager_routes: ManagerRoutes,
+    ) -> Self {
+        let (metrics, main_runtime) = (RpcMetrics::default(), Handle::current());
         Self {
-            local,
-            local_prefixes: local_prefixes.into(),
-            manager,
+            node_routes,
+            node_prefixes: node_prefixes.into(),
+            manager_routes,
             metrics,
-            runtime,
+            main_runtime,
             audit: None,
         }
     }
@@ -105,13 +109,13 @@ impl Router {
     /// Records a denied request to a node service.
     pub fn audit_denial(&self, request: &mut Request<Body>, denial: &Status) {
         if let Some(audit) = &self.audit {
-            audit.deny(request, denial);
+            audit.record_denial(request, denial);
         }
     }
 
     /// Returns whether `path` belongs to a node service rather than to the manager.
-    pub fn is_local(&self, path: &str) -> bool {
-        self.local_prefixes.iter().any(|prefix| path.starts_with(prefix))
+    pub fn is_node_service(&self, path: &str) -> bool {
+        self.node_prefixes.iter().any(|prefix| path.starts_with(prefix))
     }
 }
 
@@ -127,19 +131,19 @@ impl Service<Request<Body>> for Router {
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         let connection = request.extensions_mut().remove::<ConnectionInfo>();
         let guard = connection.and_then(|c| c.start_request(request.extensions_mut()));
-        let (target, audit) = if self.is_local(request.uri().path()) {
-            (Ok(self.local.clone()), self.audit.clone())
+        let (target, audit) = if self.is_node_service(request.uri().path()) {
+            (Ok(self.node_routes.clone()), self.audit.clone())
         } else {
-            (self.manager.get(), None)
+            (self.manager_routes.get(), None)
         };
         let (metrics, path, start) =
             (self.metrics.clone(), normalize_path(request.uri().path()), Instant::now());
         // Calls such as `Init` and `Join` spawn the tasks of the agent and the manager, which must not run on an API pool.
         let is_membership_call = path.starts_with(NODE_CONTROL_PREFIX)
-            && required_role(path) == Some(RequiredRole::Host);
-        let runtime = is_membership_call.then(|| self.runtime.clone());
+            && required_role(path) == Some(RequiredRole::LocalRoot);
+        let runtime = is_membership_call.then(|| self.main_runtime.clone());
         Box::pin(async move {
-            let event = match audit {
+            let audit_event = match audit {
                 Some(audit) => audit.begin(&mut request).await,
                 None => None,
             };
@@ -153,7 +157,7 @@ impl Service<Request<Body>> for Router {
                 }
                 (Err(status), _) => status.into_http(),
             };
-            if let Some(event) = event {
+            if let Some(event) = audit_event {
                 event.finish(&response);
             }
             metrics.record(path, &response, start.elapsed());

@@ -10,7 +10,7 @@ use tonic::codegen::http::{HeaderMap, Response};
 
 /// Paths of all defined RPCs. Other paths are aggregated because clients could create arbitrarily many.
 static PATHS: LazyLock<BTreeSet<String>> =
-    LazyLock::new(|| swarm_api::rpc::all().into_iter().map(|call| call.path).collect());
+    LazyLock::new(|| swarm_api::rpc::methods().into_iter().map(|call| call.path).collect());
 /// Placeholder for all undefined paths.
 const UNKNOWN_PATH: &str = "/unknown/unknown";
 /// Header that carries the status if the RPC completes before its first response message.
@@ -37,7 +37,7 @@ impl RpcMetrics {
     /// Records a response that started after `latency`.
     pub fn record<B>(&self, path: &'static str, response: &Response<B>, latency: Duration) {
         let mut counts = self.0.lock();
-        let stats = counts.entry((path, code(response.headers()).into())).or_default();
+        let stats = counts.entry((path, status_code(response.headers()).into())).or_default();
         stats.count += 1;
         stats.latency += latency;
     }
@@ -49,7 +49,7 @@ impl RpcMetrics {
     }
 }
 
-fn code(headers: &HeaderMap) -> Code {
+fn status_code(headers: &HeaderMap) -> Code {
     headers.get(STATUS_HEADER).map_or(Code::Ok, |code| Code::from_bytes(code.as_bytes()))
 }
 

@@ -54,9 +54,9 @@ impl DataKeyFile {
         if self.epoch >= epoch {
             return Ok(None);
         }
-        let new = generate_key()?;
-        Self { epoch, keys: self.keys.rotated(*new) }.write(vault)?;
-        Ok(Some(new))
+        let new_key = generate_key()?;
+        Self { epoch, keys: self.keys.with_new_key(*new_key) }.write(vault)?;
+        Ok(Some(new_key))
     }
 
     /// Completes a rotation by deleting all keys except the newest.

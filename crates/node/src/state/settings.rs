@@ -52,7 +52,7 @@ impl RequestedAddresses {
     }
 
     /// Fills empty fields from `other`.
-    pub fn or(self, other: &Self) -> Self {
+    pub fn with_fallback(self, other: &Self) -> Self {
         let or = |text: String, other: &str| if text.is_empty() { other.to_owned() } else { text };
         Self {
             listen: or(self.listen, &other.listen),

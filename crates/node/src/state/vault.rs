@@ -17,7 +17,7 @@ use zeroize::Zeroizing;
 
 use crate::state::file::{read, write};
 
-const LOCK_FILE: &str = "lock.json";
+const LOCK_KEYS_FILE: &str = "lock.json";
 /// Prefix that identifies a wrapped file.
 const MAGIC: &[u8; 8] = b"swlock\x001";
 /// Encryption context that binds the wrapped lock keys to their purpose.
@@ -40,7 +40,7 @@ pub enum VaultError {
 
 /// Contents of the lock key file.
 #[derive(Debug, Default, Serialize, Deserialize)]
-struct LockFile {
+struct LockKeysFile {
     /// Version of the last applied cluster settings.
     version: u64,
     /// Hex-encoded lock keys, wrapped by the unlock key. The current key is first. Empty if autolock is disabled.
@@ -50,15 +50,15 @@ struct LockFile {
 }
 
 /// Keys held in memory while autolock is enabled and the node is unlocked.
-struct Lock {
-    unlock: UnlockKey,
+struct AutolockKeys {
+    unlock_key: UnlockKey,
     /// Lock keys. The current key is first.
-    keys: Vec<WrapKey>,
+    lock_keys: Vec<WrapKey>,
 }
 
 #[derive(Default)]
 struct State {
-    lock: Option<Lock>,
+    autolock: Option<AutolockKeys>,
     /// Whether a key change is in progress or was interrupted.
     rotating: bool,
 }
@@ -66,22 +66,22 @@ struct State {
 /// Secret storage in the node's cluster directory.
 pub struct Vault {
     dir: PathBuf,
-    identity: PathBuf,
-    secrets: &'static [&'static str],
+    identity_dir: PathBuf,
+    secret_names: &'static [&'static str],
     state: Mutex<State>,
 }
 
 impl Vault {
     /// Creates a vault that stores `secrets` in `dir` and the node identity in `identity`.
-    pub fn new(dir: &Path, identity: &Path, secrets: &'static [&'static str]) -> Self {
-        let (dir, identity) = (dir.to_owned(), identity.to_owned());
-        Self { dir, identity, secrets, state: Mutex::default() }
+    pub fn new(dir: &Path, identity_dir: &Path, secret_names: &'static [&'static str]) -> Self {
+        let (dir, identity_dir) = (dir.to_owned(), identity_dir.to_owned());
+        Self { dir, identity_dir, secret_names, state: Mutex::default() }
     }
 
     /// Returns whether any secret requires the unlock key to be read.
     pub fn is_locked(&self) -> Result<bool, VaultError> {
         match self.check_readable(&[]) {
-            Err(VaultError::Locked) if self.state.lock().lock.is_none() => Ok(true),
+            Err(VaultError::Locked) if self.state.lock().autolock.is_none() => Ok(true),
             Ok(()) | Err(VaultError::Locked) => Ok(false),
             Err(error) => Err(error),
         }
@@ -89,10 +89,10 @@ impl Vault {
 
     /// Verifies that all secrets can be read with `keys`.
     fn check_readable(&self, keys: &[WrapKey]) -> Result<(), VaultError> {
-        for name in self.secrets {
-            self.open(name, keys)?;
+        for name in self.secret_names {
+            self.read_with_keys(name, keys)?;
         }
-        match Identity::load_locked(&self.identity, keys)? {
+        match Identity::load_locked(&self.identity_dir, keys)? {
             Some(StoredIdentity::Locked(_)) => Err(VaultError::Locked),
             _ => Ok(()),
         }
@@ -100,61 +100,68 @@ impl Vault {
 
     /// Unlocks the secrets. Returns [`VaultError::InvalidKey`] if `key` is incorrect.
     pub fn unlock(&self, key: &UnlockKey) -> Result<(), VaultError> {
-        let file = self.lock_file()?;
-        let keys = self.unwrap_keys(&file, key)?;
-        self.check_readable(&keys).map_err(|error| match error {
+        let file = self.read_lock_keys_file()?;
+        let lock_keys = self.unwrap_keys(&file, key)?;
+        self.check_readable(&lock_keys).map_err(|error| match error {
             VaultError::Locked => VaultError::InvalidKey,
             other => other,
         })?;
-        let lock = Some(Lock { unlock: key.clone(), keys });
-        *self.state.lock() = State { lock, rotating: file.rotating };
+        let autolock = Some(AutolockKeys { unlock_key: key.clone(), lock_keys });
+        *self.state.lock() = State { autolock, rotating: file.rotating };
         Ok(())
     }
 
-    fn unwrap_keys(&self, file: &LockFile, key: &UnlockKey) -> Result<Vec<WrapKey>, VaultError> {
+    fn unwrap_keys(
+        &self,
+        file: &LockKeysFile,
+        key: &UnlockKey,
+    ) -> Result<Vec<WrapKey>, VaultError> {
         let wrap_key = WrapKey::from(key);
         let unwrap = |text: &String| {
             let wrapped = from_hex(text).ok_or_else(|| self.corrupt_error())?;
-            let plain =
-                wrap_key.open(LOCK_CONTEXT, &wrapped).map_err(|_| VaultError::InvalidKey)?;
+            let plain = wrap_key
+                .unwrap_secret(LOCK_CONTEXT, &wrapped)
+                .map_err(|_| VaultError::InvalidKey)?;
             WrapKey::from_slice(&plain).ok_or_else(|| self.corrupt_error())
         };
         file.keys.iter().map(unwrap).collect()
     }
 
     fn corrupt_error(&self) -> VaultError {
-        VaultError::Corrupt(format!("{} is corrupt", self.dir.join(LOCK_FILE).display()))
+        VaultError::Corrupt(format!("{} is corrupt", self.dir.join(LOCK_KEYS_FILE).display()))
     }
 
     /// Returns whether secrets are wrapped when written.
     pub fn is_autolock_enabled(&self) -> bool {
-        self.state.lock().lock.is_some()
+        self.state.lock().autolock.is_some()
     }
 
-    fn lock_file(&self) -> Result<LockFile, VaultError> {
-        let Some(bytes) = read(&self.dir.join(LOCK_FILE))? else { return Ok(LockFile::default()) };
+    fn read_lock_keys_file(&self) -> Result<LockKeysFile, VaultError> {
+        let Some(bytes) = read(&self.dir.join(LOCK_KEYS_FILE))? else {
+            return Ok(LockKeysFile::default());
+        };
         match serde_json::from_slice(&bytes) {
             Ok(file) => Ok(file),
             Err(_) if self.is_locked()? => Err(self.corrupt_error()),
             // All secrets are readable without the file, and the manager rewrites it from the cluster settings.
             Err(error) => {
-                let path = self.dir.join(LOCK_FILE);
+                let path = self.dir.join(LOCK_KEYS_FILE);
                 tracing::warn!(
                     path = %path.display(), %error,
                     "ignoring corrupt lock file because no secrets are encrypted"
                 );
-                Ok(LockFile::default())
+                Ok(LockKeysFile::default())
             }
         }
     }
 
-    fn save_lock(
+    fn write_lock_keys_file(
         &self,
         version: u64,
         lock: Option<(&UnlockKey, &[WrapKey])>,
         rotating: bool,
     ) -> Result<(), VaultError> {
-        let mut file = LockFile { version, keys: Vec::new(), rotating };
+        let mut file = LockKeysFile { version, keys: Vec::new(), rotating };
         if let Some((unlock, keys)) = lock {
             let wrap_key = WrapKey::from(unlock);
             for key in keys {
@@ -162,83 +169,94 @@ impl Vault {
             }
         }
         let json = serde_json::to_vec_pretty(&file).map_err(io::Error::other)?;
-        Ok(write(&self.dir, LOCK_FILE, &json)?)
+        Ok(write(&self.dir, LOCK_KEYS_FILE, &json)?)
     }
 
     /// Returns the version of the last applied cluster settings, or 0 if none were applied.
     pub fn version(&self) -> Result<u64, VaultError> {
-        Ok(self.lock_file()?.version)
+        Ok(self.read_lock_keys_file()?.version)
     }
 
     /// Applies the autolock setting of cluster settings `version`: wraps all secrets under `unlock`, or unwraps them if
     /// it is `None`. The change is durable on return. After a failure, the next call completes the change.
-    pub fn set_lock(&self, version: u64, unlock: Option<&UnlockKey>) -> Result<(), VaultError> {
-        let old: Vec<WrapKey> = self.keys();
+    pub fn set_autolock(
+        &self,
+        version: u64,
+        unlock_key: Option<&UnlockKey>,
+    ) -> Result<(), VaultError> {
+        let old_keys: Vec<WrapKey> = self.lock_keys();
         let unchanged = {
             let state = self.state.lock();
-            state.lock.as_ref().map(|l| &l.unlock) == unlock && !state.rotating
+            state.autolock.as_ref().map(|l| &l.unlock_key) == unlock_key && !state.rotating
         };
         if unchanged {
-            return self.save_lock(version, unlock.map(|u| (u, &*old)), false);
+            return self.write_lock_keys_file(version, unlock_key.map(|u| (u, &*old_keys)), false);
         }
-        let Some(unlock) = unlock else {
-            self.rewrite(None, &old)?;
-            self.save_lock(version, None, false)?;
+        let Some(unlock_key) = unlock_key else {
+            self.rewrap_secrets(None, &old_keys)?;
+            self.write_lock_keys_file(version, None, false)?;
             *self.state.lock() = State::default();
             return Ok(());
         };
         let new_key = WrapKey::generate()?;
-        let all_keys: Vec<WrapKey> = std::iter::once(new_key.clone()).chain(old).collect();
+        let all_keys: Vec<WrapKey> = std::iter::once(new_key.clone()).chain(old_keys).collect();
         let old_version = self.version()?;
-        self.save_lock(old_version, Some((unlock, &all_keys)), true)?;
-        let lock = |keys| Some(Lock { unlock: unlock.clone(), keys });
-        *self.state.lock() = State { lock: lock(all_keys.clone()), rotating: true };
-        self.rewrite(Some(&new_key), &all_keys)?;
+        self.write_lock_keys_file(old_version, Some((unlock_key, &all_keys)), true)?;
+        let lock = |lock_keys| Some(AutolockKeys { unlock_key: unlock_key.clone(), lock_keys });
+        *self.state.lock() = State { autolock: lock(all_keys.clone()), rotating: true };
+        self.rewrap_secrets(Some(&new_key), &all_keys)?;
         let new_keys = vec![new_key];
-        self.save_lock(version, Some((unlock, &new_keys)), false)?;
-        *self.state.lock() = State { lock: lock(new_keys), rotating: false };
+        self.write_lock_keys_file(version, Some((unlock_key, &new_keys)), false)?;
+        *self.state.lock() = State { autolock: lock(new_keys), rotating: false };
         Ok(())
     }
 
-    fn rewrite(&self, wrap_key: Option<&WrapKey>, keys: &[WrapKey]) -> Result<(), VaultError> {
-        for name in self.secrets {
-            if let Some(plain) = self.open(name, keys)? {
-                self.put(name, &plain, wrap_key)?;
+    fn rewrap_secrets(
+        &self,
+        wrap_key: Option<&WrapKey>,
+        keys: &[WrapKey],
+    ) -> Result<(), VaultError> {
+        for name in self.secret_names {
+            if let Some(plain) = self.read_with_keys(name, keys)? {
+                self.write_with_key(name, &plain, wrap_key)?;
             }
         }
-        match Identity::load_locked(&self.identity, keys)? {
+        match Identity::load_locked(&self.identity_dir, keys)? {
             Some(StoredIdentity::Unlocked(identity)) => {
-                Ok(identity.save_locked(&self.identity, wrap_key)?)
+                Ok(identity.save_locked(&self.identity_dir, wrap_key)?)
             }
             Some(StoredIdentity::Locked(_)) => Err(VaultError::Locked),
             None => Ok(()),
         }
     }
 
-    fn keys(&self) -> Vec<WrapKey> {
-        self.state.lock().lock.as_ref().map(|l| l.keys.clone()).unwrap_or_default()
+    fn lock_keys(&self) -> Vec<WrapKey> {
+        self.state.lock().autolock.as_ref().map(|l| l.lock_keys.clone()).unwrap_or_default()
     }
 
     /// Loads the node identity, without its private key if the key is locked. Returns `None` if there is no identity.
     pub fn identity(&self) -> Result<Option<StoredIdentity>, VaultError> {
-        Ok(Identity::load_locked(&self.identity, &self.keys())?)
+        Ok(Identity::load_locked(&self.identity_dir, &self.lock_keys())?)
     }
 
     pub fn save_identity(&self, identity: &Identity) -> Result<(), CaError> {
         // Hold the mutex while writing so that a concurrent key change does not miss this file.
         let state = self.state.lock();
-        identity.save_locked(&self.identity, state.lock.as_ref().and_then(|l| l.keys.first()))
+        identity.save_locked(
+            &self.identity_dir,
+            state.autolock.as_ref().and_then(|l| l.lock_keys.first()),
+        )
     }
 
     /// Reads a secret. Returns `None` if it does not exist.
     pub fn read(&self, name: &str) -> Result<Option<Zeroizing<Vec<u8>>>, VaultError> {
-        self.open(name, &self.keys())
+        self.read_with_keys(name, &self.lock_keys())
     }
 
     /// Writes a secret atomically. The secret is wrapped if autolock is enabled.
     pub fn write(&self, name: &str, plain: &[u8]) -> Result<(), VaultError> {
         let state = self.state.lock();
-        self.put(name, plain, state.lock.as_ref().and_then(|l| l.keys.first()))
+        self.write_with_key(name, plain, state.autolock.as_ref().and_then(|l| l.lock_keys.first()))
     }
 
     /// Deletes a secret. Succeeds if it does not exist.
@@ -249,14 +267,23 @@ impl Vault {
         }
     }
 
-    fn open(&self, name: &str, keys: &[WrapKey]) -> Result<Option<Zeroizing<Vec<u8>>>, VaultError> {
+    fn read_with_keys(
+        &self,
+        name: &str,
+        keys: &[WrapKey],
+    ) -> Result<Option<Zeroizing<Vec<u8>>>, VaultError> {
         let Some(bytes) = read(&self.dir.join(name))? else { return Ok(None) };
         let Some(wrapped) = bytes.strip_prefix(MAGIC.as_slice()) else { return Ok(Some(bytes)) };
-        let plain = keys.iter().find_map(|key| key.open(name, wrapped).ok());
+        let plain = keys.iter().find_map(|key| key.unwrap_secret(name, wrapped).ok());
         plain.map(Some).ok_or(VaultError::Locked)
     }
 
-    fn put(&self, name: &str, plain: &[u8], wrap_key: Option<&WrapKey>) -> Result<(), VaultError> {
+    fn write_with_key(
+        &self,
+        name: &str,
+        plain: &[u8],
+        wrap_key: Option<&WrapKey>,
+    ) -> Result<(), VaultError> {
         let Some(key) = wrap_key else { return Ok(write(&self.dir, name, plain)?) };
         let wrapped = [MAGIC.as_slice(), &key.wrap(name, plain)?].concat();
         Ok(write(&self.dir, name, &wrapped)?)

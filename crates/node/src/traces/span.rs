@@ -84,7 +84,7 @@ fn to_system_time(timestamp: Option<&Timestamp>) -> SystemTime {
 }
 
 /// Returns the span completed by a store change: a new service version or a task that reached the running state.
-pub fn from_change(change: &Change) -> Option<SpanData> {
+pub fn from_store_change(change: &Change) -> Option<SpanData> {
     match change.object::<Service>() {
         Some(service) => service_span(service, change.old()),
         None => task_span(change.object()?, change.old()?),
@@ -145,8 +145,8 @@ pub fn from_status_change(change: &StatusChange) -> Option<SpanData> {
     let status_time = |task: &Task| {
         to_system_time(task.status.as_ref().and_then(|status| status.timestamp.as_ref()))
     };
-    let step = state(previous.state());
-    let span = SpanId::from(stable_hash(&format!("{}/{step}", current.id)));
+    let state_name = state(previous.state());
+    let span = SpanId::from(stable_hash(&format!("{}/{state_name}", current.id)));
     let params = SpanParams {
         trace,
         span,
@@ -156,7 +156,7 @@ pub fn from_status_change(change: &StatusChange) -> Option<SpanData> {
     };
     let attributes =
         [("swarm.task.name", current.slot_name()), ("swarm.task.id", current.id.clone())];
-    Some(params.into_span(step.into(), attributes, span_status(current)))
+    Some(params.into_span(state_name.into(), attributes, span_status(current)))
 }
 
 fn span_status(task: &Task) -> Status {

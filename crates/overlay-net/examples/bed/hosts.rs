@@ -47,12 +47,12 @@ impl Testbed {
         let veth = Veth {
             name: &name,
             mac: None,
-            controller: Some(bridge),
+            bridge: Some(bridge),
             peer: "eth0",
             peer_mac: None,
             peer_ns: &ns,
             mtu: None,
-            gso_max: None,
+            gso_max_size: None,
         };
         hub.add_veth(&veth).await?;
         let links = Links::open(&ns).await?;
@@ -63,9 +63,9 @@ impl Testbed {
         let run_dir = self.dir.path().join(format!("run{number}"));
         let config = NetConfig {
             run_dir: run_dir.clone(),
-            underlay: underlay(number).into(),
+            data_path_address: underlay(number).into(),
             vxlan_port: VXLAN_PORT,
-            tunnel: vec![],
+            tunnel_command: vec![],
             host_netns: Some(path),
         };
         Ok(Host { ns, net: NodeNet::open(config).await?, run_dir })
@@ -74,7 +74,7 @@ impl Testbed {
 
 impl Drop for Testbed {
     fn drop(&mut self) {
-        unpin(self.dir.path());
+        unpin_namespaces(self.dir.path());
     }
 }
 
@@ -101,11 +101,11 @@ impl Drop for RfsGuard {
     }
 }
 
-fn unpin(dir: &Path) {
+fn unpin_namespaces(dir: &Path) {
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
         let path = entry.path();
         if path.is_dir() {
-            unpin(&path);
+            unpin_namespaces(&path);
         } else if netns::is_pinned(&path) {
             // Ignore cleanup errors so that they do not mask the result.
             let _ = netns::delete(&path);
@@ -114,7 +114,7 @@ fn unpin(dir: &Path) {
 }
 
 /// Creates a container on network number `network`.
-pub async fn container(host: &Host, network: u8, octet: u8) -> BenchResult<NetNs> {
+pub async fn create_container(host: &Host, network: u8, octet: u8) -> BenchResult<NetNs> {
     let attachment = Attachment::new(format!("net{network}"), address(network, octet));
     let id = format!("net{network}-{octet}");
     let sandbox = host.net.create_sandbox(&id, vec![attachment], vec![]).await?;
@@ -122,8 +122,8 @@ pub async fn container(host: &Host, network: u8, octet: u8) -> BenchResult<NetNs
 }
 
 /// Builds the network table for host `number`, with the `remote` containers on the other host.
-pub fn table(network: u8, number: u8, remote: &[u8]) -> NetworkTable {
-    let other = 1 - number;
+pub fn table(network: u8, host_index: u8, remote: &[u8]) -> NetworkTable {
+    let other = 1 - host_index;
     let remote_endpoint = |octet: &u8| RemoteEndpoint {
         address: address(network, *octet),
         node_address: address(network, 200 + other),
@@ -136,10 +136,10 @@ pub fn table(network: u8, number: u8, remote: &[u8]) -> NetworkTable {
         extra_subnets: vec![],
         ipv6: None,
         gateway: address(network, 1),
-        node_address: address(network, 200 + number),
+        node_address: address(network, 200 + host_index),
         mtu: None,
         internal: false,
-        reachable: false,
+        host_reachable: false,
         ingress: false,
         encrypted: false,
         peers: vec![Peer {

@@ -18,7 +18,7 @@ const MAX_FRAME_SIZE: usize = 65_536 + 18;
 /// Socket receive buffer size in bytes, large enough to absorb a burst while a frame is being scanned.
 const RECV_BUFFER_SIZE: usize = 32 << 20;
 /// Interval at which the capture thread checks the stop flag, in milliseconds.
-const POLL_MS: i64 = 20;
+const POLL_INTERVAL_MS: i64 = 20;
 
 /// A running packet capture, stopped on drop.
 #[derive(Debug)]
@@ -33,7 +33,7 @@ pub struct CaptureStats {
     /// Total number of frames.
     pub frames: u64,
     /// Number of frames that contain the marker.
-    pub marked: u64,
+    pub frames_with_marker: u64,
 }
 
 impl Capture {
@@ -41,11 +41,11 @@ impl Capture {
     pub fn start(marker: &[u8]) -> io::Result<Self> {
         let (raw, cloexec) = (SockType::Raw, SockFlag::SOCK_CLOEXEC);
         let socket = socket(AddressFamily::Packet, raw, cloexec, SockProtocol::EthAll)?;
-        setsockopt(&socket, sockopt::ReceiveTimeout, &TimeVal::milliseconds(POLL_MS))?;
+        setsockopt(&socket, sockopt::ReceiveTimeout, &TimeVal::milliseconds(POLL_INTERVAL_MS))?;
         setsockopt(&socket, sockopt::RcvBufForce, &RECV_BUFFER_SIZE)?;
         let stop = Arc::new(AtomicBool::new(false));
         let (finder, stop_flag) = (Finder::new(marker).into_owned(), stop.clone());
-        let run = move || capture(socket, &finder, &stop_flag);
+        let run = move || read_frames(socket, &finder, &stop_flag);
         let thread = thread::Builder::new().name("capture".to_owned()).spawn(run)?;
         Ok(Self { stop, thread: Some(thread) })
     }
@@ -65,14 +65,14 @@ impl Drop for Capture {
 }
 
 /// Reads frames until `stop` is set and the socket buffer is drained.
-fn capture(socket: OwnedFd, marker: &Finder<'_>, stop: &AtomicBool) -> CaptureStats {
+fn read_frames(socket: OwnedFd, marker: &Finder<'_>, stop: &AtomicBool) -> CaptureStats {
     let (mut socket, mut frame) = (std::fs::File::from(socket), vec![0; MAX_FRAME_SIZE]);
     let mut stats = CaptureStats::default();
     loop {
         match socket.read(&mut frame) {
             Ok(length) => {
                 stats.frames += 1;
-                stats.marked += u64::from(marker.find(&frame[..length]).is_some());
+                stats.frames_with_marker += u64::from(marker.find(&frame[..length]).is_some());
             }
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
                 if stop.load(Ordering::Relaxed) {

@@ -17,8 +17,8 @@ pub(crate) fn procfs() -> io::Result<OwnedFd> {
     mount("proc")
 }
 
-fn mount(kind: &str) -> io::Result<OwnedFd> {
-    let context = fsopen(kind, FsOpenFlags::FSOPEN_CLOEXEC)?;
+fn mount(fs_type: &str) -> io::Result<OwnedFd> {
+    let context = fsopen(fs_type, FsOpenFlags::FSOPEN_CLOEXEC)?;
     fsconfig_create(&context)?;
     Ok(fsmount(&context, FsMountFlags::FSMOUNT_CLOEXEC, MountAttrFlags::empty())?)
 }

@@ -53,7 +53,7 @@ impl NetNs {
         configure: impl FnOnce() -> Result<()> + Send + 'static,
     ) -> Result<Self> {
         let pin_path = path.to_owned();
-        on_thread(move || pin_new(&pin_path, base_uid, configure)).await?
+        run_on_new_thread(move || create_and_pin(&pin_path, base_uid, configure)).await?
     }
 
     /// Pins this namespace at `path` unless a pin already exists. Returns whether a pin was created.
@@ -62,7 +62,7 @@ impl NetNs {
             return Ok(false);
         }
         let fd_path = format!("/proc/self/fd/{}", self.raw_fd());
-        bind(Path::new(&fd_path), path).map(|()| true)
+        bind_mount(Path::new(&fd_path), path).map(|()| true)
     }
 
     /// Runs `f` on a new thread in the namespace without blocking the runtime. Sockets opened by `f` remain in the
@@ -73,7 +73,7 @@ impl NetNs {
         F: FnOnce() -> T + Send + 'static,
     {
         let ns = self.clone();
-        on_thread(move || ns.enter().map(|()| f())).await?
+        run_on_new_thread(move || ns.enter().map(|()| f())).await?
     }
 
     /// Blocking version of [`NetNs::run`] for callers outside an async runtime.
@@ -83,7 +83,7 @@ impl NetNs {
         F: FnOnce() -> T + Send + 'static,
     {
         let ns = self.clone();
-        let thread = spawn(move || ns.enter().map(|()| f()))?;
+        let thread = spawn_thread(move || ns.enter().map(|()| f()))?;
         thread.join().map_err(|_| panic_error())?
     }
 
@@ -122,7 +122,7 @@ pub fn delete(path: &Path) -> Result<()> {
     }
 }
 
-fn pin_new(
+fn create_and_pin(
     path: &Path,
     base_uid: Option<u32>,
     configure: impl FnOnce() -> Result<()>,
@@ -137,11 +137,11 @@ fn pin_new(
         }
     }
     configure()?;
-    bind(Path::new(THREAD_NETNS), path)?;
+    bind_mount(Path::new(THREAD_NETNS), path)?;
     NetNs::open(path)
 }
 
-fn bind(namespace: &Path, path: &Path) -> Result<()> {
+fn bind_mount(namespace: &Path, path: &Path) -> Result<()> {
     let operation = || format!("pin namespace {}", path.display());
     if let Some(parent) = path.parent() {
         fs::create_dir_all(parent).context(operation)?;
@@ -150,16 +150,16 @@ fn bind(namespace: &Path, path: &Path) -> Result<()> {
     mount(Some(namespace), path, None::<&str>, MsFlags::MS_BIND, None::<&str>).context(operation)
 }
 
-async fn on_thread<T: Send + 'static>(f: impl FnOnce() -> T + Send + 'static) -> Result<T> {
+async fn run_on_new_thread<T: Send + 'static>(f: impl FnOnce() -> T + Send + 'static) -> Result<T> {
     let (sender, receiver) = oneshot::channel();
-    spawn(move || {
+    spawn_thread(move || {
         // Sending only fails if the caller's future was dropped, so the result can be discarded.
         let _ = sender.send(f());
     })?;
     receiver.await.map_err(|_| panic_error())
 }
 
-fn spawn<T: Send + 'static>(
+fn spawn_thread<T: Send + 'static>(
     f: impl FnOnce() -> T + Send + 'static,
 ) -> Result<thread::JoinHandle<T>> {
     let builder = thread::Builder::new().name("netns".to_owned());

@@ -12,12 +12,12 @@ use crate::kernel::mount;
 use crate::kernel::netns::NetNs;
 
 /// Default interrupt affinity mask: all CPUs, unless the host reserves some.
-const DEFAULT_AFFINITY: &str = "/proc/irq/default_smp_affinity";
+const DEFAULT_AFFINITY_PATH: &str = "/proc/irq/default_smp_affinity";
 /// RPS CPU mask for new links (Linux 6.3 and later).
-const DEFAULT_MASK: &str = "/proc/sys/net/core/rps_default_mask";
+const DEFAULT_MASK_PATH: &str = "/proc/sys/net/core/rps_default_mask";
 /// Size of the global table that maps flows to the CPU of the receiving process. Only available in the initial network
 /// namespace.
-const SOCK_FLOW_ENTRIES: &str = "/proc/sys/net/core/rps_sock_flow_entries";
+const SOCK_FLOW_ENTRIES_PATH: &str = "/proc/sys/net/core/rps_sock_flow_entries";
 /// Global table size recommended by the Linux documentation for a moderately loaded server. Each entry uses 4 bytes.
 const GLOBAL_FLOW_COUNT: &str = "32768";
 /// Flow table size per link. Each entry uses 8 bytes, and a container has few active flows at a time.
@@ -25,7 +25,7 @@ const LINK_FLOW_COUNT: &str = "1024";
 
 /// Enables RPS for links subsequently created in `ns`.
 pub(crate) async fn enable_rps(ns: &NetNs) -> Result<()> {
-    let result = ns.run(|| fs::write(DEFAULT_MASK, fs::read(DEFAULT_AFFINITY)?)).await?;
+    let result = ns.run(|| fs::write(DEFAULT_MASK_PATH, fs::read(DEFAULT_AFFINITY_PATH)?)).await?;
     if let Err(error) = result {
         tracing::debug!(%error, "failed to enable receive packet steering");
     }
@@ -34,8 +34,8 @@ pub(crate) async fn enable_rps(ns: &NetNs) -> Result<()> {
 
 /// Allocates the global RFS flow table unless it is already configured. Only affects links configured with [`enable_link_rfs`].
 pub(crate) async fn enable_global_rfs(host: &NetNs) -> Result<()> {
-    let result = host.run(|| match fs::read_to_string(SOCK_FLOW_ENTRIES)?.trim() {
-        "0" => fs::write(SOCK_FLOW_ENTRIES, GLOBAL_FLOW_COUNT),
+    let result = host.run(|| match fs::read_to_string(SOCK_FLOW_ENTRIES_PATH)?.trim() {
+        "0" => fs::write(SOCK_FLOW_ENTRIES_PATH, GLOBAL_FLOW_COUNT),
         _ => Ok(()),
     });
     if let Err(error) = result.await? {

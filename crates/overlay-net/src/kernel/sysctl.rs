@@ -15,7 +15,7 @@ use crate::kernel::netns::NetNs;
 /// but up to doubles the queueing delay of other streams.
 const SEND_BUFFER_MAX: u64 = 8 << 20;
 /// Minimum, default and maximum TCP send buffer size (Linux `networking/ip-sysctl`).
-const SEND_BUFFERS: &str = "ipv4/tcp_wmem";
+const SEND_BUFFERS_PATH: &str = "ipv4/tcp_wmem";
 
 /// A sysctl: path under `/proc/sys/net`, value, and whether the kernel must support it.
 pub(crate) type Setting = (String, &'static str, Requirement);
@@ -28,13 +28,13 @@ pub(crate) enum Requirement {
 }
 
 /// Returns the host namespace settings, which enable forwarding between uplinks and external interfaces.
-pub(crate) fn host() -> Vec<Setting> {
+pub(crate) fn host_settings() -> Vec<Setting> {
     vec![required("ipv4/ip_forward", "1")]
 }
 
 /// Returns the settings for the host side of an uplink, which carries host connections to ports published on the
 /// loopback address.
-pub(crate) fn host_uplink(link: &str) -> Vec<Setting> {
+pub(crate) fn host_uplink_settings(link: &str) -> Vec<Setting> {
     let conf = format!("ipv4/conf/{link}");
     vec![
         required(format!("{conf}/route_localnet"), "1"),
@@ -44,7 +44,7 @@ pub(crate) fn host_uplink(link: &str) -> Vec<Setting> {
 }
 
 /// Returns the settings for a network's namespace, which acts as a router with proxy ARP for the entire network.
-pub(crate) fn network(ipv6: bool) -> Vec<Setting> {
+pub(crate) fn network_settings(ipv6: bool) -> Vec<Setting> {
     let mut settings = vec![
         required("ipv4/ip_forward", "1"),
         // Forwarded packets have no local socket, so early demux has no benefit (Linux `networking/ip-sysctl`).
@@ -63,7 +63,7 @@ pub(crate) fn network(ipv6: bool) -> Vec<Setting> {
         optional("netfilter/nf_conntrack_tcp_timeout_established", "432000"),
     ];
     if ipv6 {
-        settings.extend(network_ipv6());
+        settings.extend(network_ipv6_settings());
     } else {
         let off = ["ipv6/conf/all/disable_ipv6", "ipv6/conf/default/disable_ipv6"];
         settings.extend(off.map(|path| optional(path, "1")));
@@ -73,7 +73,7 @@ pub(crate) fn network(ipv6: bool) -> Vec<Setting> {
 
 /// Returns the IPv6 settings for a network's namespace. Neighbors and addresses are static, so link-local addresses,
 /// duplicate address detection and router advertisements are disabled.
-fn network_ipv6() -> Vec<Setting> {
+fn network_ipv6_settings() -> Vec<Setting> {
     vec![
         required("ipv6/conf/default/addr_gen_mode", "1"),
         required("ipv6/conf/default/accept_dad", "0"),
@@ -98,14 +98,14 @@ pub(crate) fn sandbox_link_ipv6(link: &str) -> Vec<Setting> {
 }
 
 /// Returns the settings for links to other nodes and to the host, which accept any source address.
-pub(crate) fn trunk(link: &str) -> Vec<Setting> {
+pub(crate) fn trunk_link_settings(link: &str) -> Vec<Setting> {
     vec![required(format!("ipv4/conf/{link}/rp_filter"), "0")]
 }
 
 /// Applies the container sysctls. The calling thread must be in the container's namespace.
 pub(crate) fn configure_current_sandbox() -> Result<()> {
     let proc = open_proc()?;
-    sandbox().iter().try_for_each(|setting| set(&proc, setting))?;
+    sandbox_settings().iter().try_for_each(|setting| write_sysctl(&proc, setting))?;
     if let Err(error) = raise_send_buffers(&proc) {
         tracing::debug!(%error, "failed to increase container send buffer size");
     }
@@ -114,7 +114,7 @@ pub(crate) fn configure_current_sandbox() -> Result<()> {
 
 /// Returns the container settings, which allow unprivileged ping and binding to low ports. IPv6 is disabled on a link
 /// unless its network enables it.
-fn sandbox() -> Vec<Setting> {
+fn sandbox_settings() -> Vec<Setting> {
     vec![
         required("ipv4/conf/all/rp_filter", "0"),
         required("ipv4/conf/default/rp_filter", "0"),
@@ -126,9 +126,11 @@ fn sandbox() -> Vec<Setting> {
 
 /// Increases the maximum send buffer size. A larger value inherited from the host is preserved.
 fn raise_send_buffers(proc: &OwnedFd) -> io::Result<()> {
-    let current = io::read_to_string(open(proc, SEND_BUFFERS, OFlags::RDONLY)?)?;
+    let current = io::read_to_string(open_sysctl(proc, SEND_BUFFERS_PATH, OFlags::RDONLY)?)?;
     match raise_maximum(&current) {
-        Some(sizes) => open(proc, SEND_BUFFERS, OFlags::WRONLY)?.write_all(sizes.as_bytes()),
+        Some(sizes) => {
+            open_sysctl(proc, SEND_BUFFERS_PATH, OFlags::WRONLY)?.write_all(sizes.as_bytes())
+        }
         None => Ok(()),
     }
 }
@@ -152,7 +154,7 @@ fn optional(path: impl Into<String>, value: &'static str) -> Setting {
 pub(crate) async fn write(ns: &NetNs, settings: Vec<Setting>) -> Result<()> {
     ns.run(move || {
         let proc = open_proc()?;
-        settings.iter().try_for_each(|setting| set(&proc, setting))
+        settings.iter().try_for_each(|setting| write_sysctl(&proc, setting))
     })
     .await?
 }
@@ -163,7 +165,7 @@ pub(crate) async fn restore(ns: &NetNs, settings: Vec<Setting>) -> Result<Vec<St
         let proc = open_proc()?;
         let mismatched: Vec<&Setting> =
             settings.iter().filter(|setting| !is_applied(&proc, setting)).collect();
-        mismatched.iter().try_for_each(|setting| set(&proc, setting))?;
+        mismatched.iter().try_for_each(|setting| write_sysctl(&proc, setting))?;
         Ok(mismatched.into_iter().map(|(path, ..)| path.clone()).collect())
     })
     .await?
@@ -173,21 +175,21 @@ fn open_proc() -> Result<OwnedFd> {
     mount::procfs().context(|| "open network namespace sysctls".to_owned())
 }
 
-fn open(proc: &OwnedFd, path: &str, access: OFlags) -> io::Result<File> {
+fn open_sysctl(proc: &OwnedFd, path: &str, access: OFlags) -> io::Result<File> {
     let path = format!("sys/net/{path}");
     Ok(openat(proc, path, access | OFlags::CLOEXEC, Mode::empty())?.into())
 }
 
 fn is_applied(proc: &OwnedFd, (path, value, requirement): &Setting) -> bool {
-    match open(proc, path, OFlags::RDONLY).and_then(io::read_to_string) {
+    match open_sysctl(proc, path, OFlags::RDONLY).and_then(io::read_to_string) {
         Ok(current) => current.split_whitespace().eq(value.split_whitespace()),
         Err(_) => *requirement == Requirement::Optional,
     }
 }
 
-fn set(proc: &OwnedFd, (path, value, requirement): &Setting) -> Result<()> {
+fn write_sysctl(proc: &OwnedFd, (path, value, requirement): &Setting) -> Result<()> {
     let write = |mut file: File| file.write_all(value.as_bytes());
-    match open(proc, path, OFlags::WRONLY).and_then(write) {
+    match open_sysctl(proc, path, OFlags::WRONLY).and_then(write) {
         Err(error)
             if *requirement == Requirement::Optional && error.kind() == io::ErrorKind::NotFound =>
         {

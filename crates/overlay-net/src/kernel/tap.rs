@@ -7,7 +7,7 @@ use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::OpenOptionsExt;
 
-const DEVICE: &str = "/dev/net/tun";
+const TUN_DEVICE_PATH: &str = "/dev/net/tun";
 
 /// `struct ifreq` with the `ifr_flags` member.
 #[repr(C)]
@@ -30,7 +30,8 @@ nix::ioctl_write_int_bad!(set_offload, libc::TUNSETOFFLOAD);
 /// the file is closed.
 pub(crate) fn open_or_create(name: &str) -> io::Result<OwnedFd> {
     let mut options = OpenOptions::new();
-    let file = options.read(true).write(true).custom_flags(libc::O_NONBLOCK).open(DEVICE)?;
+    let file =
+        options.read(true).write(true).custom_flags(libc::O_NONBLOCK).open(TUN_DEVICE_PATH)?;
     let flags = libc::IFF_TAP | libc::IFF_NO_PI | libc::IFF_VNET_HDR;
     let mut request = IfReq { name: [0; _], flags: flags as c_short, padding: [0; _] };
     // Preserve the NUL terminator. Link names always fit (see `crate::naming`).

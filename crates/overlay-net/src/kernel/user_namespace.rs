@@ -21,7 +21,7 @@ use nix::unistd::Pid;
 const IDS_PER_CONTAINER: u32 = 1 << 16;
 /// Host IDs available to containers: inside the range that systemd reserves for containers and above the ranges that
 /// `useradd` writes to `/etc/subuid`.
-const POOL: Range<u32> = 0x4000_0000..0x7000_0000;
+const HOST_ID_POOL: Range<u32> = 0x4000_0000..0x7000_0000;
 /// Stack size in bytes for [`child_main`], which only performs system calls.
 const STACK_SIZE: usize = 16 << 10;
 /// Securebit that preserves capabilities across a user ID change.
@@ -30,12 +30,12 @@ const KEEP_CAPABILITIES: c_ulong = libc::SECBIT_NO_SETUID_FIXUP as c_ulong;
 /// Returns the first ID of an unused range. The search starts at an offset derived from the container `id`, so that a
 /// released range is not immediately reused.
 pub(crate) fn find_free_range(in_use: &BTreeSet<u32>, id: &str) -> Option<u32> {
-    let ranges = (POOL.end - POOL.start) / IDS_PER_CONTAINER;
+    let ranges = (HOST_ID_POOL.end - HOST_ID_POOL.start) / IDS_PER_CONTAINER;
     let mut hasher = DefaultHasher::new();
     id.hash(&mut hasher);
     let start = u32::try_from(hasher.finish() % u64::from(ranges)).unwrap_or_default();
     let candidates =
-        (start..ranges).chain(0..start).map(|range| POOL.start + range * IDS_PER_CONTAINER);
+        (start..ranges).chain(0..start).map(|range| HOST_ID_POOL.start + range * IDS_PER_CONTAINER);
     candidates.into_iter().find(|base_uid| !in_use.contains(base_uid))
 }
 
@@ -49,7 +49,7 @@ pub(crate) fn create(base_uid: u32) -> io::Result<File> {
     // The child shares this process's memory and must not run its signal handlers.
     SigSet::all().thread_block()?;
     let mut stack = vec![0_u128; STACK_SIZE / size_of::<u128>()];
-    let mut args = ChildArgs { base_uid, network: Err(Errno::ESRCH) };
+    let mut args = ChildArgs { base_uid, netns_fd: Err(Errno::ESRCH) };
     let (top, argument) = (stack.as_mut_ptr_range().end, std::ptr::from_mut(&mut args));
     // The kernel marks the shared address space as non-dumpable when the child changes its user ID.
     let dumpable = nix::sys::prctl::get_dumpable()?;
@@ -59,21 +59,21 @@ pub(crate) fn create(base_uid: u32) -> io::Result<File> {
     let pid = unsafe { libc::clone(child_main, top.cast(), flags, argument.cast()) };
     let guard = ChildGuard { pid: Pid::from_raw(Errno::result(pid)?), dumpable };
     // SAFETY: the child opened the descriptor in the shared file table, and it has no other owner.
-    let network = unsafe { File::from_raw_fd(args.network?) };
+    let netns = unsafe { File::from_raw_fd(args.netns_fd?) };
     for map in ["uid_map", "gid_map"] {
         fs::write(
             format!("/proc/{}/{map}", guard.pid),
             format!("0 {base_uid} {IDS_PER_CONTAINER}\n"),
         )?;
     }
-    Ok(network)
+    Ok(netns)
 }
 
 /// Input and output of [`child_main`].
 struct ChildArgs {
     base_uid: u32,
     /// The new network namespace.
-    network: Result<RawFd, Errno>,
+    netns_fd: Result<RawFd, Errno>,
 }
 
 /// The exited child that created the user namespace. Its ID maps remain accessible under `/proc` until it is reaped.
@@ -103,7 +103,7 @@ extern "C" fn child_main(args: *mut c_void) -> c_int {
             && libc::syscall(libc::SYS_setresgid, base_uid, base_uid, base_uid) == 0
             && libc::syscall(libc::SYS_setresuid, base_uid, base_uid, base_uid) == 0
             && libc::unshare(libc::CLONE_NEWUSER | libc::CLONE_NEWNET) == 0;
-        args.network = if succeeded {
+        args.netns_fd = if succeeded {
             let flags = libc::O_RDONLY | libc::O_CLOEXEC;
             Errno::result(libc::open(c"/proc/self/ns/net".as_ptr(), flags))
         } else {
@@ -127,7 +127,9 @@ mod tests {
     /// Creates namespaces until killed, writing one byte to `progress` for each.
     fn create_forever(mut progress: UnixStream) -> ! {
         let _ = setsid();
-        while create(POOL.end - IDS_PER_CONTAINER).is_ok() && progress.write_all(b".").is_ok() {}
+        while create(HOST_ID_POOL.end - IDS_PER_CONTAINER).is_ok()
+            && progress.write_all(b".").is_ok()
+        {}
         // SAFETY: `_exit` takes an integer and runs no destructors or exit handlers of the forked test.
         unsafe { libc::_exit(1) }
     }
@@ -159,10 +161,13 @@ mod tests {
     #[test]
     fn allocates_disjoint_ranges_until_exhausted() {
         let mut in_use = BTreeSet::new();
-        let ranges = (POOL.end - POOL.start) / IDS_PER_CONTAINER;
+        let ranges = (HOST_ID_POOL.end - HOST_ID_POOL.start) / IDS_PER_CONTAINER;
         for number in 0..ranges {
             let first = find_free_range(&in_use, &format!("task{number}")).unwrap();
-            assert!(POOL.contains(&first) && POOL.contains(&(first + IDS_PER_CONTAINER - 1)));
+            assert!(
+                HOST_ID_POOL.contains(&first)
+                    && HOST_ID_POOL.contains(&(first + IDS_PER_CONTAINER - 1))
+            );
             assert!(in_use.insert(first));
         }
         assert_eq!(find_free_range(&in_use, "one too many"), None);

@@ -11,17 +11,17 @@ use super::rule::{self, Rule};
 use super::uapi::*;
 use crate::netlink::message::{Buffer, Socket};
 
-const NEW_TABLE: u16 = nftables(libc::NFT_MSG_NEWTABLE);
-const DELETE_TABLE: u16 = nftables(libc::NFT_MSG_DELTABLE);
-const NEW_CHAIN: u16 = nftables(libc::NFT_MSG_NEWCHAIN);
-const DELETE_CHAIN: u16 = nftables(libc::NFT_MSG_DELCHAIN);
-const NEW_RULE: u16 = nftables(libc::NFT_MSG_NEWRULE);
-const DELETE_RULE: u16 = nftables(libc::NFT_MSG_DELRULE);
-const NEW_SET: u16 = nftables(libc::NFT_MSG_NEWSET);
-const NEW_ELEMENTS: u16 = nftables(libc::NFT_MSG_NEWSETELEM);
-const DELETE_ELEMENTS: u16 = nftables(libc::NFT_MSG_DELSETELEM);
-const NEW_OBJECT: u16 = nftables(libc::NFT_MSG_NEWOBJ);
-const DELETE_OBJECT: u16 = nftables(libc::NFT_MSG_DELOBJ);
+const NEW_TABLE: u16 = nftables_message_type(libc::NFT_MSG_NEWTABLE);
+const DELETE_TABLE: u16 = nftables_message_type(libc::NFT_MSG_DELTABLE);
+const NEW_CHAIN: u16 = nftables_message_type(libc::NFT_MSG_NEWCHAIN);
+const DELETE_CHAIN: u16 = nftables_message_type(libc::NFT_MSG_DELCHAIN);
+const NEW_RULE: u16 = nftables_message_type(libc::NFT_MSG_NEWRULE);
+const DELETE_RULE: u16 = nftables_message_type(libc::NFT_MSG_DELRULE);
+const NEW_SET: u16 = nftables_message_type(libc::NFT_MSG_NEWSET);
+const NEW_ELEMENTS: u16 = nftables_message_type(libc::NFT_MSG_NEWSETELEM);
+const DELETE_ELEMENTS: u16 = nftables_message_type(libc::NFT_MSG_DELSETELEM);
+const NEW_OBJECT: u16 = nftables_message_type(libc::NFT_MSG_NEWOBJ);
+const DELETE_OBJECT: u16 = nftables_message_type(libc::NFT_MSG_DELOBJ);
 
 /// Maximum set elements per message, well below the limit of the 16-bit attribute length.
 const ELEMENTS_PER_MESSAGE: usize = 400;
@@ -33,7 +33,7 @@ const HOST_BYTE_ORDER: [u8; 6] = [0, 4, 1, 0, 0, 0];
 pub(crate) struct Hook {
     /// `filter` or `nat`.
     pub kind: &'static str,
-    pub point: libc::c_int,
+    pub hook_number: libc::c_int,
     pub priority: libc::c_int,
 }
 
@@ -67,7 +67,7 @@ impl DataType {
 
 /// Value of a map element.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Data {
+pub(crate) enum ElementData {
     /// No value, for set elements.
     None,
     Value(Vec<u8>),
@@ -76,7 +76,7 @@ pub(crate) enum Data {
 }
 
 /// An element of a set or map.
-pub(crate) type Element = (Vec<u8>, Data);
+pub(crate) type Element = (Vec<u8>, ElementData);
 
 /// A transaction under construction.
 #[derive(Debug)]
@@ -104,7 +104,7 @@ impl Batch {
     }
 
     /// Calls `build` with the IPv6 table as the target of all added messages.
-    pub fn ipv6(&mut self, build: impl FnOnce(&mut Self)) {
+    pub fn with_ipv6_table(&mut self, build: impl FnOnce(&mut Self)) {
         self.family = libc::NFPROTO_IPV6 as u8;
         build(self);
         self.family = libc::NFPROTO_IPV4 as u8;
@@ -133,13 +133,13 @@ impl Batch {
     }
 
     /// Adds a chain. If `hook` is set, the chain is a base chain attached to that hook.
-    pub fn chain(&mut self, name: &str, hook: Option<Hook>) {
+    pub fn add_chain(&mut self, name: &str, hook: Option<Hook>) {
         self.push(NEW_CHAIN, NLM_F_CREATE, |body| {
             body.string(NFTA_CHAIN_TABLE, TABLE);
             body.string(NFTA_CHAIN_NAME, name);
             if let Some(hook) = hook {
                 body.nested(NFTA_CHAIN_HOOK, |nested| {
-                    nested.be32(NFTA_HOOK_HOOKNUM, hook.point as u32);
+                    nested.be32(NFTA_HOOK_HOOKNUM, hook.hook_number as u32);
                     nested.be32(NFTA_HOOK_PRIORITY, hook.priority as u32);
                 });
                 body.string(NFTA_CHAIN_TYPE, hook.kind);
@@ -163,16 +163,16 @@ impl Batch {
     }
 
     /// Appends a rule to `chain`.
-    pub fn rule(&mut self, chain: &str, rule: &Rule) {
+    pub fn add_rule(&mut self, chain: &str, add_rule: &Rule) {
         self.push(NEW_RULE, NLM_F_CREATE | NLM_F_APPEND, |body| {
             body.string(NFTA_RULE_TABLE, TABLE);
             body.string(NFTA_RULE_CHAIN, chain);
-            body.nested(NFTA_RULE_EXPRESSIONS, |list| list.raw(rule.bytes()));
+            body.nested(NFTA_RULE_EXPRESSIONS, |list| list.raw(add_rule.bytes()));
         });
     }
 
     /// Adds a timeout object for idle TCP connections, in seconds.
-    pub fn timeout(&mut self, name: &str, seconds: u32) {
+    pub fn add_timeout(&mut self, name: &str, seconds: u32) {
         self.push(NEW_OBJECT, NLM_F_CREATE, |body| {
             body.string(NFTA_OBJ_TABLE, TABLE);
             body.string(NFTA_OBJ_NAME, name);
@@ -196,23 +196,23 @@ impl Batch {
     }
 
     /// Adds a named set, or a map if `data` is set.
-    pub fn set(&mut self, name: &str, key: DataType, data: Option<DataType>) {
+    pub fn add_set(&mut self, name: &str, key: DataType, data: Option<DataType>) {
         self.new_set(name, key, data, 0);
     }
 
     /// Adds an anonymous map from indices 0, 1, … to addresses. Returns its ID for [`Rule::dnat_to_indexed`].
-    pub fn indexed_map(&mut self, addresses: &[Ipv4Addr]) -> u32 {
+    pub fn add_indexed_map(&mut self, addresses: &[Ipv4Addr]) -> u32 {
         let addresses: Vec<_> = addresses.iter().map(|a| a.octets().to_vec()).collect();
-        self.indexed_map_with_type(IPV4_ADDR, &addresses)
+        self.add_indexed_map_with_type(IPV4_ADDR, &addresses)
     }
 
     /// Like [`Batch::indexed_map`], but with values of any type.
-    pub fn indexed_map_with_type(&mut self, data: DataType, values: &[Vec<u8>]) -> u32 {
+    pub fn add_indexed_map_with_type(&mut self, data: DataType, values: &[Vec<u8>]) -> u32 {
         let flags = libc::NFT_SET_ANONYMOUS | libc::NFT_SET_CONSTANT;
         let id = self.new_set(rule::ANONYMOUS_MAP, INTEGER, Some(data), flags);
         let elements: Vec<Element> = (0_u32..)
             .zip(values)
-            .map(|(n, value)| (n.to_ne_bytes().to_vec(), Data::Value(value.clone())))
+            .map(|(n, value)| (n.to_ne_bytes().to_vec(), ElementData::Value(value.clone())))
             .collect();
         self.change_elements(NEW_ELEMENTS, NLM_F_CREATE, rule::ANONYMOUS_MAP, Some(id), &elements);
         id
@@ -298,7 +298,7 @@ impl Batch {
         if self.is_empty() {
             return Ok(());
         }
-        self.buffer.finish(self.last_offset, self.sequence);
+        self.buffer.request_ack(self.last_offset, self.sequence);
         self.push_delimiter(libc::NFNL_MSG_BATCH_END, self.sequence + 1);
         socket.send(&self.buffer)?;
         socket.receive(self.sequence, |_| {})
@@ -309,11 +309,11 @@ fn write_element(list: &mut Buffer, (key, data): &Element) {
     list.nested(NFTA_LIST_ELEM, |body| {
         body.nested(NFTA_SET_ELEM_KEY, |value| value.attribute(NFTA_DATA_VALUE, key));
         match data {
-            Data::None => {}
-            Data::Value(bytes) => {
+            ElementData::None => {}
+            ElementData::Value(bytes) => {
                 body.nested(NFTA_SET_ELEM_DATA, |value| value.attribute(NFTA_DATA_VALUE, bytes));
             }
-            Data::Jump(chain) => {
+            ElementData::Jump(chain) => {
                 body.nested(NFTA_SET_ELEM_DATA, |value| rule::jump(value, chain));
             }
         }

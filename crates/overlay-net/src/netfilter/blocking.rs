@@ -13,8 +13,8 @@ use super::inventory::string_attribute;
 use super::uapi::*;
 use crate::netlink::message::{Buffer, Socket, attributes, netfilter_payload};
 
-const GET_CHAIN: u16 = nftables(libc::NFT_MSG_GETCHAIN);
-const GET_RULE: u16 = nftables(libc::NFT_MSG_GETRULE);
+const GET_CHAIN: u16 = nftables_message_type(libc::NFT_MSG_GETCHAIN);
+const GET_RULE: u16 = nftables_message_type(libc::NFT_MSG_GETRULE);
 /// Families that process IPv4 packets, with their nft(8) names.
 const FAMILIES: [(u8, &str); 2] =
     [(libc::NFPROTO_INET as u8, "inet"), (libc::NFPROTO_IPV4 as u8, "ip")];
@@ -40,7 +40,7 @@ impl Traffic {
 
     /// Returns whether an encoded rule references this traffic. The interface prefix or port being compared is encoded
     /// as an attribute of exactly that length.
-    fn is_referenced(self, rule: &[u8]) -> bool {
+    fn is_referenced_by(self, rule: &[u8]) -> bool {
         let value = match self {
             Self::Forwarded(prefix) => prefix.as_bytes().to_vec(),
             Self::ToPort(port) => port.to_be_bytes().to_vec(),
@@ -65,11 +65,13 @@ struct Chain {
 /// traffic are skipped, because they handle it deliberately.
 pub(super) fn blocking_chains(socket: &Socket, traffic: Traffic) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
-    for Chain { family, table, name, has_drop_policy } in chains(socket, traffic.hook())? {
+    for Chain { family, table, name, has_drop_policy } in
+        third_party_chains(socket, traffic.hook())?
+    {
         let (mut is_referenced, mut blocks) = (false, has_drop_policy);
         dump(socket, GET_RULE, (family.0, Some(&table)), |_, rule| {
             if string_attribute(rule, NFTA_RULE_TABLE).as_ref() == Some(&table) {
-                is_referenced |= traffic.is_referenced(rule);
+                is_referenced |= traffic.is_referenced_by(rule);
                 blocks |= string_attribute(rule, NFTA_RULE_CHAIN).as_ref() == Some(&name)
                     && blocks_all(rule);
             }
@@ -82,17 +84,17 @@ pub(super) fn blocking_chains(socket: &Socket, traffic: Traffic) -> io::Result<V
 }
 
 /// Returns the third-party base chains attached to `hook`.
-fn chains(socket: &Socket, hook: libc::c_int) -> io::Result<Vec<Chain>> {
+fn third_party_chains(socket: &Socket, hook: libc::c_int) -> io::Result<Vec<Chain>> {
     let mut chains = Vec::new();
     dump(socket, GET_CHAIN, (libc::NFPROTO_UNSPEC as u8, None), |family, chain| {
-        let point = find_attribute(chain, NFTA_CHAIN_HOOK)
+        let hook_number = find_attribute(chain, NFTA_CHAIN_HOOK)
             .and_then(|h| find_attribute(h, NFTA_HOOK_HOOKNUM));
         let family = FAMILIES.iter().find(|(number, _)| *number == family);
         if let (Some(family), Some(table), Some(name)) = (
             family,
             string_attribute(chain, NFTA_CHAIN_TABLE),
             string_attribute(chain, NFTA_CHAIN_NAME),
-        ) && point.and_then(parse_u32) == Some(hook as u32)
+        ) && hook_number.and_then(parse_u32) == Some(hook as u32)
             && table != TABLE
         {
             let policy = find_attribute(chain, NFTA_CHAIN_POLICY).and_then(parse_u32);

@@ -13,11 +13,11 @@ use crate::error::{Context, Result};
 use crate::kernel::netns::NetNs;
 use crate::netlink::message::{Buffer, Socket, attributes, netfilter_payload, run_blocking};
 
-const GET: u16 = conntrack(IPCTNL_MSG_CT_GET);
-const DELETE: u16 = conntrack(IPCTNL_MSG_CT_DELETE);
-const GET_STATS: u16 = conntrack(IPCTNL_MSG_CT_GET_STATS);
+const GET_FLOWS: u16 = conntrack_message_type(IPCTNL_MSG_CT_GET);
+const DELETE_FLOW: u16 = conntrack_message_type(IPCTNL_MSG_CT_DELETE);
+const GET_STATS: u16 = conntrack_message_type(IPCTNL_MSG_CT_GET_STATS);
 const IPV4: u8 = libc::NFPROTO_IPV4 as u8;
-const ANY: u8 = libc::NFPROTO_UNSPEC as u8;
+const ANY_FAMILY: u8 = libc::NFPROTO_UNSPEC as u8;
 
 /// One direction of a flow. IPv6 addresses are represented by their embedded IPv4 address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,11 +50,11 @@ impl Flow {
 /// Handle to the conntrack table of one namespace. The socket is kept open because closing it after a rule deletion
 /// blocks for about 20 ms, until no CPU uses the deleted rules.
 #[derive(Clone, Debug)]
-pub(crate) struct Flows(Arc<Mutex<Socket>>);
+pub(crate) struct ConntrackTable(Arc<Mutex<Socket>>);
 
-impl Flows {
+impl ConntrackTable {
     pub async fn open(ns: &NetNs) -> Result<Self> {
-        Ok(Self(Arc::new(Mutex::new(Socket::netfilter(ns).await?))))
+        Ok(Self(Arc::new(Mutex::new(Socket::open_netfilter(ns).await?))))
     }
 
     /// Deletes the IPv4 flows matching `is_stale` and returns the number deleted.
@@ -67,7 +67,7 @@ impl Flows {
 
     /// Deletes the IPv4 and IPv6 flows matching `is_stale` and returns the number deleted.
     pub async fn delete(&self, is_stale: impl Fn(&Flow) -> bool + Send + 'static) -> Result<usize> {
-        self.delete_family(ANY, is_stale).await
+        self.delete_family(ANY_FAMILY, is_stale).await
     }
 
     async fn delete_family(
@@ -86,11 +86,11 @@ fn delete_matching(
     family: u8,
     is_stale: impl Fn(&Flow) -> bool,
 ) -> io::Result<usize> {
-    if count(socket)? == 0 {
+    if count_flows(socket)? == 0 {
         return Ok(0);
     }
     let mut request = Buffer::default();
-    request.netfilter_message(GET, NLM_F_DUMP, 1, (family, 0), |_| {});
+    request.netfilter_message(GET_FLOWS, NLM_F_DUMP, 1, (family, 0), |_| {});
     let mut flows = Vec::new();
     socket.send(&request)?;
     socket.receive(1, |body| {
@@ -101,7 +101,7 @@ fn delete_matching(
     let mut deleted = 0;
     for (family, flow) in &flows {
         let mut request = Buffer::default();
-        request.netfilter_message(DELETE, NLM_F_ACK, 2, (*family, 0), |body| {
+        request.netfilter_message(DELETE_FLOW, NLM_F_ACK, 2, (*family, 0), |body| {
             body.nested(CTA_TUPLE_ORIG, |tuple| tuple.raw(&flow.key));
             body.attribute(CTA_ID, &flow.id);
         });
@@ -116,9 +116,9 @@ fn delete_matching(
 }
 
 /// Returns the number of flows in the namespace. This reads a kernel counter, whereas a dump scans the flows of all namespaces.
-fn count(socket: &Socket) -> io::Result<u32> {
+fn count_flows(socket: &Socket) -> io::Result<u32> {
     let mut request = Buffer::default();
-    request.netfilter_message(GET_STATS, NLM_F_ACK, 1, (ANY, 0), |_| {});
+    request.netfilter_message(GET_STATS, NLM_F_ACK, 1, (ANY_FAMILY, 0), |_| {});
     let response = socket.query(&request, 1)?;
     let entries = attributes(&response).find(|(kind, _)| *kind == CTA_STATS_GLOBAL_ENTRIES);
     let entries = entries.and_then(|(_, value)| value.try_into().ok());

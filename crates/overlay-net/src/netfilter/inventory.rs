@@ -11,18 +11,18 @@ use super::TABLE;
 use super::uapi::*;
 use crate::netlink::message::{Buffer, Socket, attributes, netfilter_payload};
 
-const GET_CHAIN: u16 = nftables(libc::NFT_MSG_GETCHAIN);
-const GET_RULE: u16 = nftables(libc::NFT_MSG_GETRULE);
-const GET_SET: u16 = nftables(libc::NFT_MSG_GETSET);
-const GET_ELEMENTS: u16 = nftables(libc::NFT_MSG_GETSETELEM);
-const GET_OBJECT: u16 = nftables(libc::NFT_MSG_GETOBJ);
+const GET_CHAIN: u16 = nftables_message_type(libc::NFT_MSG_GETCHAIN);
+const GET_RULE: u16 = nftables_message_type(libc::NFT_MSG_GETRULE);
+const GET_SET: u16 = nftables_message_type(libc::NFT_MSG_GETSET);
+const GET_ELEMENTS: u16 = nftables_message_type(libc::NFT_MSG_GETSETELEM);
+const GET_OBJECT: u16 = nftables_message_type(libc::NFT_MSG_GETOBJ);
 
 /// Map from object name to a digest of the object's attributes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Inventory(BTreeMap<String, u64>);
 
 /// An nftables object type.
-struct Kind {
+struct ObjectType {
     request: u16,
     /// Type name used in messages.
     label: &'static str,
@@ -32,16 +32,21 @@ struct Kind {
     use_count: Option<u16>,
 }
 
-const KINDS: [Kind; 4] = [
-    Kind {
+const OBJECT_TYPES: [ObjectType; 4] = [
+    ObjectType {
         request: GET_CHAIN,
         label: "chain",
         name: NFTA_CHAIN_NAME,
         use_count: Some(NFTA_CHAIN_USE),
     },
-    Kind { request: GET_RULE, label: "rules of chain", name: NFTA_RULE_CHAIN, use_count: None },
-    Kind { request: GET_SET, label: "set", name: NFTA_SET_NAME, use_count: None },
-    Kind {
+    ObjectType {
+        request: GET_RULE,
+        label: "rules of chain",
+        name: NFTA_RULE_CHAIN,
+        use_count: None,
+    },
+    ObjectType { request: GET_SET, label: "set", name: NFTA_SET_NAME, use_count: None },
+    ObjectType {
         request: GET_OBJECT,
         label: "timeout",
         name: NFTA_OBJ_NAME,
@@ -56,12 +61,12 @@ impl Inventory {
         for (family, version) in [(libc::NFPROTO_IPV4, ""), (libc::NFPROTO_IPV6, " for IPv6")] {
             let family = family as u8;
             let mut sets = Vec::new();
-            for Kind { request, label, name, use_count } in KINDS {
+            for ObjectType { request, label, name, use_count } in OBJECT_TYPES {
                 dump(socket, request, family, None, |object| {
                     let Some(name) = string_attribute(object, name) else { return };
                     if request == GET_SET {
                         // Anonymous maps are immutable and are deleted with their rules.
-                        if flags(object) & libc::NFT_SET_ANONYMOUS as u32 != 0 {
+                        if set_flags(object) & libc::NFT_SET_ANONYMOUS as u32 != 0 {
                             return;
                         }
                         sets.push(name.clone());
@@ -143,7 +148,7 @@ pub(super) fn string_attribute(object: &[u8], attribute_kind: u16) -> Option<Str
     Some(String::from_utf8_lossy(value.strip_suffix(&[0]).unwrap_or(value)).into_owned())
 }
 
-fn flags(set: &[u8]) -> u32 {
+fn set_flags(set: &[u8]) -> u32 {
     let value = attributes(set).find(|(kind, _)| *kind == NFTA_SET_FLAGS);
     value.and_then(|(_, value)| value.try_into().ok()).map_or(0, u32::from_be_bytes)
 }

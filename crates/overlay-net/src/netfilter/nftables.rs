@@ -9,12 +9,12 @@ use parking_lot::Mutex;
 use super::batch::Batch;
 use super::blocking::{Traffic, blocking_chains};
 use super::inventory::Inventory;
-use super::uapi::{NFTA_GEN_ID, nftables};
+use super::uapi::{NFTA_GEN_ID, nftables_message_type};
 use crate::error::{Context, Result};
 use crate::kernel::netns::NetNs;
 use crate::netlink::message::{Buffer, Socket, attributes, run_blocking};
 
-const GET_GENERATION: u16 = nftables(libc::NFT_MSG_GETGEN);
+const GET_GENERATION: u16 = nftables_message_type(libc::NFT_MSG_GETGEN);
 
 /// An nftables connection for one namespace, with the state of the last committed transaction.
 #[derive(Clone, Debug)]
@@ -45,29 +45,29 @@ pub(crate) enum TableState {
 
 impl Nftables {
     pub async fn open(ns: &NetNs) -> Result<Self> {
-        let socket = Arc::new(Mutex::new(Socket::netfilter(ns).await?));
+        let socket = Arc::new(Mutex::new(Socket::open_netfilter(ns).await?));
         Ok(Self { socket, committed: None })
     }
 
     /// Compares the table with the last commit. Requires only one request if the ruleset generation is unchanged.
-    pub async fn state(&mut self) -> Result<TableState> {
+    pub async fn check_table(&mut self) -> Result<TableState> {
         let Some(committed) = &self.committed else { return Ok(TableState::Unknown) };
         let (socket, committed) = (Arc::clone(&self.socket), committed.clone());
         let task = run_blocking(move || {
             let socket = socket.lock();
-            let current = generation(&socket)?;
+            let current = read_generation(&socket)?;
             if current == committed.generation {
                 return io::Result::Ok((TableState::Unchanged, Some(committed)));
             }
-            let Some(before) = committed.inventory else {
+            let Some(last_inventory) = committed.inventory else {
                 return Ok((TableState::Unknown, None));
             };
-            let differences = before.differences(&Inventory::read(&socket)?);
+            let differences = last_inventory.differences(&Inventory::read(&socket)?);
             if !differences.is_empty() {
                 return Ok((TableState::Changed(differences), None));
             }
             // Only other tables changed. The next comparison detects any transaction committed during this read.
-            let committed = CommitState { generation: current, inventory: Some(before) };
+            let committed = CommitState { generation: current, inventory: Some(last_inventory) };
             Ok((TableState::Unchanged, Some(committed)))
         });
         let (state, committed) = task.await?.context(|| "read nftables rules".to_owned())?;
@@ -79,14 +79,14 @@ impl Nftables {
     pub async fn capture_inventory(&mut self) -> Result<()> {
         let is_missing = |committed: &&CommitState| committed.inventory.is_none();
         let Some(committed) = self.committed.as_ref().filter(is_missing) else { return Ok(()) };
-        let (socket, before) = (Arc::clone(&self.socket), committed.generation);
+        let (socket, committed_generation) = (Arc::clone(&self.socket), committed.generation);
         let task = run_blocking(move || {
             let socket = socket.lock();
             let inventory = Inventory::read(&socket)?;
-            io::Result::Ok((generation(&socket)? == before).then_some(inventory))
+            io::Result::Ok((read_generation(&socket)? == committed_generation).then_some(inventory))
         });
         let inventory = task.await?.context(|| "read nftables rules".to_owned())?;
-        self.committed = Some(CommitState { generation: before, inventory });
+        self.committed = Some(CommitState { generation: committed_generation, inventory });
         Ok(())
     }
 
@@ -103,9 +103,9 @@ impl Nftables {
         let socket = Arc::clone(&self.socket);
         let task = run_blocking(move || {
             let socket = socket.lock();
-            let before = generation(&socket)?;
+            let before = read_generation(&socket)?;
             batch.commit(&socket)?;
-            let after = generation(&socket)?;
+            let after = read_generation(&socket)?;
             // A concurrent transaction by another process may have modified the table.
             io::Result::Ok((after == before.wrapping_add(1)).then_some(after))
         });
@@ -115,7 +115,7 @@ impl Nftables {
     }
 }
 
-fn generation(socket: &Socket) -> io::Result<u32> {
+fn read_generation(socket: &Socket) -> io::Result<u32> {
     let mut request = Buffer::default();
     request.netfilter_message(
         GET_GENERATION,

@@ -10,8 +10,8 @@ use std::net::Ipv4Addr;
 use ipnet::Ipv4Net;
 
 use self::expression::{
-    DESTINATION, DESTINATION_PORT, FIRST_REGISTER, NO_USER, SOURCE, TCP_FLAGS, TCP_SYN, VERDICT,
-    VNI,
+    DESTINATION_ADDRESS, DESTINATION_PORT, FIRST_REGISTER, NO_USER, SOURCE_ADDRESS, TCP_FLAGS,
+    TCP_SYN, VERDICT_REGISTER, VNI,
 };
 use super::uapi::*;
 use crate::netlink::message::Buffer;
@@ -69,11 +69,11 @@ impl Rule {
         self.meta(libc::NFT_META_OIFNAME, 0).not_equals(prefix.as_bytes())
     }
 
-    pub fn saddr_in(self, subnet: Ipv4Net) -> Self {
+    pub fn saddr_in_subnet(self, subnet: Ipv4Net) -> Self {
         self.load_saddr().in_subnet(subnet)
     }
 
-    pub fn daddr_in(self, subnet: Ipv4Net) -> Self {
+    pub fn daddr_in_subnet(self, subnet: Ipv4Net) -> Self {
         self.load_daddr().in_subnet(subnet)
     }
 
@@ -141,17 +141,17 @@ impl Rule {
 
     /// Loads the source address as a lookup key.
     pub fn load_saddr(self) -> Self {
-        self.payload(SOURCE, 0)
+        self.payload(SOURCE_ADDRESS, 0)
     }
 
     /// Loads the destination address as a lookup key.
     pub fn load_daddr(self) -> Self {
-        self.payload(DESTINATION, 0)
+        self.payload(DESTINATION_ADDRESS, 0)
     }
 
     /// Loads the source and destination addresses as a lookup key.
     pub fn load_saddr_daddr(self) -> Self {
-        self.payload(SOURCE, 0).payload(DESTINATION, 1)
+        self.payload(SOURCE_ADDRESS, 0).payload(DESTINATION_ADDRESS, 1)
     }
 
     /// Loads the protocol and destination port as a lookup key.
@@ -185,16 +185,16 @@ impl Rule {
 
     /// Applies the verdict mapped to the loaded key. Evaluation continues if the key is not found.
     pub fn vmap(self, map: &str) -> Self {
-        self.lookup(map, None, Some(VERDICT))
+        self.lookup(map, None, Some(VERDICT_REGISTER))
     }
 
     /// Translates the destination to the address and port mapped to the loaded key.
     pub fn dnat_to_map(self, map: &str) -> Self {
-        self.load_from(map).dnat_to_loaded(true)
+        self.load_from_map(map).dnat_to_loaded(true)
     }
 
     /// Loads the value mapped to the loaded key.
-    pub fn load_from(self, map: &str) -> Self {
+    pub fn load_from_map(self, map: &str) -> Self {
         self.lookup(map, None, Some(FIRST_REGISTER))
     }
 
@@ -205,12 +205,12 @@ impl Rule {
 
     /// Translates the destination address and, optionally, the port.
     pub fn dnat_to(self, address: Ipv4Addr, port: Option<u16>) -> Self {
-        self.load(0, &address.octets()).dnat_to_port(port)
+        self.load_constant(0, &address.octets()).dnat_to_port(port)
     }
 
     /// Translates the destination to the address at the selected index of an anonymous map.
-    pub fn dnat_to_indexed(self, map: u32, port: Option<u16>) -> Self {
-        self.lookup(ANONYMOUS_MAP, Some(map), Some(FIRST_REGISTER)).dnat_to_port(port)
+    pub fn dnat_to_indexed(self, map_id: u32, port: Option<u16>) -> Self {
+        self.lookup(ANONYMOUS_MAP, Some(map_id), Some(FIRST_REGISTER)).dnat_to_port(port)
     }
 
     /// Selects an index below `count` in round-robin order.
@@ -225,11 +225,11 @@ impl Rule {
 
     /// Selects an index below `count` by hashing the source address.
     pub fn select_by_saddr(self, count: usize) -> Self {
-        self.load_saddr().hash(SOURCE.length, count)
+        self.load_saddr().hash(SOURCE_ADDRESS.length, count)
     }
 
     pub fn snat_to(self, address: Ipv4Addr) -> Self {
-        self.load(0, &address.octets()).nat(libc::NFT_NAT_SNAT, false)
+        self.load_constant(0, &address.octets()).nat(libc::NFT_NAT_SNAT, false)
     }
 
     /// Translates the source to the address of the output interface.

@@ -3,12 +3,12 @@
 use libc::c_int;
 
 /// Returns the netlink type of an nftables message.
-pub const fn nftables(message: c_int) -> u16 {
+pub const fn nftables_message_type(message: c_int) -> u16 {
     (libc::NFNL_SUBSYS_NFTABLES << 8 | message) as u16
 }
 
 /// Returns the netlink type of a conntrack message.
-pub const fn conntrack(message: c_int) -> u16 {
+pub const fn conntrack_message_type(message: c_int) -> u16 {
     (libc::NFNL_SUBSYS_CTNETLINK << 8 | message) as u16
 }
 

@@ -29,7 +29,7 @@ use rtnetlink::{
 
 pub(crate) use self::batch::Batch;
 pub(crate) use self::ipv6::{Neighbor6, Route6};
-pub(crate) use self::namespace::{NamespaceState, wait_ready_on};
+pub(crate) use self::namespace::{NamespaceState, wait_ready_blocking};
 pub(crate) use self::neighbor::Neighbor;
 pub(crate) use self::policy_route::{PolicyRoutes, Selector, set_policy_route_in_current_ns};
 pub(crate) use self::route::{HostRoute, Route, list_host_routes};
@@ -70,7 +70,7 @@ pub struct Link {
     /// Whether the link is operationally up and can carry packets.
     pub ready: bool,
     pub(crate) vxlan: Option<Vxlan>,
-    pub(crate) tap: bool,
+    pub(crate) is_tap: bool,
 }
 
 /// Configuration of a veth pair. The local end is created in the [`Links`] namespace and the peer in `peer_ns`.
@@ -81,7 +81,7 @@ pub struct Veth<'a> {
     /// MAC address of the local end. Assigned by the kernel if `None`.
     pub mac: Option<Mac>,
     /// Index of the bridge to attach the local end to.
-    pub controller: Option<u32>,
+    pub bridge: Option<u32>,
     /// Name of the peer.
     pub peer: &'a str,
     /// MAC address of the peer.
@@ -91,7 +91,7 @@ pub struct Veth<'a> {
     /// MTU of both ends, in bytes. Defaults to 1500.
     pub mtu: Option<u32>,
     /// Maximum GSO packet size of the peer (`gso_max_size`), in bytes. Defaults to 65,536.
-    pub gso_max: Option<u32>,
+    pub gso_max_size: Option<u32>,
 }
 
 /// VXLAN device configuration. The device's UDP socket is bound in the [`Links`] namespace.
@@ -250,9 +250,9 @@ impl Links {
     }
 
     /// Adds an address to a link unless it is already assigned.
-    pub async fn add_address(&self, name: &str, address: IpAddr, prefix: u8) -> Result<()> {
+    pub async fn add_address(&self, name: &str, address: IpAddr, prefix_len: u8) -> Result<()> {
         let index = self.index(name).await?;
-        self.add_address_by_index(index, address, prefix, false).await
+        self.add_address_by_index(index, address, prefix_len, false).await
     }
 
     /// Like [`Links::add_address`], but takes a link index. If `no_prefix_route` is set, the kernel does not add a route
@@ -261,10 +261,10 @@ impl Links {
         &self,
         index: u32,
         address: IpAddr,
-        prefix: u8,
+        prefix_len: u8,
         no_prefix_route: bool,
     ) -> Result<()> {
-        let mut request = self.handle.address().add(index, address, prefix).replace();
+        let mut request = self.handle.address().add(index, address, prefix_len).replace();
         if no_prefix_route {
             let mut flags = AddressFlags::Noprefixroute;
             if address.is_ipv6() {
@@ -273,7 +273,7 @@ impl Links {
             }
             request.message_mut().attributes.push(AddressAttribute::Flags(flags));
         }
-        request.execute().await.context(|| format!("add address {address}/{prefix}"))
+        request.execute().await.context(|| format!("add address {address}/{prefix_len}"))
     }
 
     /// Adds an address to a link without a prefix route. Returns whether the address was missing.
@@ -361,7 +361,7 @@ impl Link {
                 LinkAttribute::Address(mac) => link.mac = mac.try_into().ok(),
                 LinkAttribute::LinkInfo(infos) => {
                     link.vxlan = infos.iter().find_map(parse_vxlan);
-                    link.tap = infos.contains(&LinkInfo::Kind(InfoKind::Tun));
+                    link.is_tap = infos.contains(&LinkInfo::Kind(InfoKind::Tun));
                 }
                 _ => {}
             }
@@ -390,13 +390,13 @@ impl Veth<'_> {
         let mut peer =
             with_mac_and_mtu(LinkUnspec::new_with_name(self.peer), self.peer_mac, self.mtu);
         peer = peer.setns_by_fd(self.peer_ns.raw_fd());
-        if let Some(gso_max) = self.gso_max {
+        if let Some(gso_max) = self.gso_max_size {
             peer = peer.append_extra_attribute(LinkAttribute::GsoMaxSize(gso_max));
         }
         let mut local = LinkVeth::new(self.name, self.peer)
             .set_info_data(InfoData::Veth(InfoVeth::Peer(peer.build())));
         local = with_mac_and_mtu(local, self.mac, self.mtu).up();
-        if let Some(controller) = self.controller {
+        if let Some(controller) = self.bridge {
             local = local.controller(controller);
         }
         local.build()

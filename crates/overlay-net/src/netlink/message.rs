@@ -75,10 +75,11 @@ impl Buffer {
     }
 
     /// Sets the sequence number of the message at offset `start` and requests an acknowledgment for it.
-    pub fn finish(&mut self, start: usize, sequence: u32) {
-        let flags = start + FLAGS_OFFSET;
-        let old = u16::from_ne_bytes([self.0[flags], self.0[flags + 1]]);
-        self.0[flags..flags + 2].copy_from_slice(&(old | NLM_F_ACK).to_ne_bytes());
+    pub fn request_ack(&mut self, start: usize, sequence: u32) {
+        let flags_offset = start + FLAGS_OFFSET;
+        let old_flags = u16::from_ne_bytes([self.0[flags_offset], self.0[flags_offset + 1]]);
+        self.0[flags_offset..flags_offset + 2]
+            .copy_from_slice(&(old_flags | NLM_F_ACK).to_ne_bytes());
         let sequence_offset = start + SEQUENCE_OFFSET;
         self.0[sequence_offset..sequence_offset + 4].copy_from_slice(&sequence.to_ne_bytes());
     }
@@ -136,7 +137,7 @@ impl Buffer {
 
 impl Socket {
     /// Opens a netfilter socket in `ns`.
-    pub async fn netfilter(ns: &NetNs) -> Result<Self> {
+    pub async fn open_netfilter(ns: &NetNs) -> Result<Self> {
         let open = || Self::open_in_current_ns(SockProtocol::NetlinkNetFilter);
         ns.run(open).await?.context(|| "open netfilter socket".to_owned())
     }

@@ -22,7 +22,7 @@ const IPV6: u8 = libc::AF_INET6 as u8;
 /// An empty `struct inet_diag_sockid`, which matches all sockets.
 const ANY_SOCKET: [u8; 48] = [0; 48];
 // Offsets in `struct inet_diag_msg`.
-const SOURCE_RANGE: std::ops::Range<usize> = 8..24;
+const LOCAL_ADDRESS_RANGE: std::ops::Range<usize> = 8..24;
 const RECV_QUEUE_OFFSET: usize = 56;
 const SEND_QUEUE_OFFSET: usize = 60;
 
@@ -49,9 +49,9 @@ pub struct TcpSocket {
     pub state: TcpState,
     /// Bytes that the application has not read yet, including one for a received FIN. Has a different meaning for
     /// listening sockets.
-    pub unread: u32,
+    pub unread_bytes: u32,
     /// Bytes that the peer has not acknowledged yet. Has a different meaning for listening sockets.
-    pub unsent: u32,
+    pub unacked_bytes: u32,
 }
 
 /// Lists the listening TCP sockets.
@@ -95,7 +95,7 @@ fn list(protocol: libc::c_int, states: u32) -> Result<Vec<TcpSocket>> {
 /// Parses a `struct inet_diag_msg`.
 fn parse_socket(body: &[u8]) -> Option<TcpSocket> {
     let [family, state, _, _, high, low] = *body.first_chunk()?;
-    let address = body.get(SOURCE_RANGE)?;
+    let address = body.get(LOCAL_ADDRESS_RANGE)?;
     let address = match family {
         IPV4 => IpAddr::from(*address.first_chunk::<4>()?),
         _ => IpAddr::from(*address.first_chunk::<16>()?).to_canonical(),
@@ -110,8 +110,8 @@ fn parse_socket(body: &[u8]) -> Option<TcpSocket> {
             TCP_LISTEN => TcpState::Listen,
             _ => TcpState::Other,
         },
-        unread: read_u32(RECV_QUEUE_OFFSET)?,
-        unsent: read_u32(SEND_QUEUE_OFFSET)?,
+        unread_bytes: read_u32(RECV_QUEUE_OFFSET)?,
+        unacked_bytes: read_u32(SEND_QUEUE_OFFSET)?,
     })
 }
 
@@ -154,7 +154,7 @@ mod tests {
                     .filter(has_port)
                     .find(|socket| socket.state == TcpState::CloseWait)
                 {
-                    Some(socket) => break socket.unread,
+                    Some(socket) => break socket.unread_bytes,
                     None => assert!(start.elapsed() < Duration::from_secs(20), "{sockets:?}"),
                 }
             };

@@ -24,13 +24,13 @@ pub(crate) struct LocalEndpointLink {
     pub link: u32,
     pub mac: Mac,
     /// Secondary addresses.
-    pub extra: Vec<IpAddr>,
+    pub secondary_addresses: Vec<IpAddr>,
 }
 
 impl LocalEndpointLink {
     pub fn new(attachment: &Attachment, address: Ipv4Addr, link: u32) -> Self {
         let mac = attachment.mac.unwrap_or_else(|| naming::container_mac(address));
-        Self { link, mac, extra: attachment.extra.clone() }
+        Self { link, mac, secondary_addresses: attachment.extra.clone() }
     }
 }
 

@@ -43,11 +43,11 @@ impl Ipv4Routing {
     /// Adds entries for the other nodes and their containers via `link`.
     fn add_nodes(&mut self, table: &NetworkTable, link: u32) {
         for peer in &table.peers {
-            let IpAddr::V4(node) = peer.underlay else { continue };
+            let IpAddr::V4(underlay_address) = peer.underlay else { continue };
             let (address, mac) = (peer.node_address, naming::node_mac(peer.node_address));
             self.neighbors.insert((link, Neighbor::Address { address, mac }));
             if !table.encrypted {
-                self.neighbors.insert((link, Neighbor::Fdb { mac, node }));
+                self.neighbors.insert((link, Neighbor::Fdb { mac, node: underlay_address }));
             }
             self.routes.insert(Ipv4Net::from(address), Route::Link { link });
         }
@@ -63,16 +63,16 @@ impl Ipv4Routing {
 
     /// Adds the routes and neighbor entries of a local container.
     pub fn add_container(&mut self, address: Ipv4Addr, local_link: &LocalEndpointLink) {
-        let LocalEndpointLink { link, mac, ref extra } = *local_link;
-        for address in [address].into_iter().chain(ipv4_addresses(extra)) {
+        let LocalEndpointLink { link, mac, ref secondary_addresses } = *local_link;
+        for address in [address].into_iter().chain(ipv4_addresses(secondary_addresses)) {
             self.routes.insert(Ipv4Net::from(address), Route::Link { link });
             self.neighbors.insert((link, Neighbor::Address { address, mac }));
         }
     }
 
     /// Removes a container's routes from this set. The kernel deletes them together with the link.
-    pub fn remove_container(&mut self, address: Ipv4Addr, extra: &[IpAddr]) {
-        for address in [address].into_iter().chain(ipv4_addresses(extra)) {
+    pub fn remove_container(&mut self, address: Ipv4Addr, secondary: &[IpAddr]) {
+        for address in [address].into_iter().chain(ipv4_addresses(secondary)) {
             self.routes.remove(&Ipv4Net::from(address));
         }
     }
@@ -89,7 +89,7 @@ fn ipv4_addresses(addresses: &[IpAddr]) -> impl Iterator<Item = Ipv4Addr> {
 mod tests {
     use super::*;
     use crate::table::{Attachment, Peer};
-    use crate::testbed::table;
+    use crate::testbed::sample_table;
 
     #[test]
     fn local_container_overrides_remote_entry() {
@@ -97,14 +97,14 @@ mod tests {
         let local_link = LocalEndpointLink::new(&Attachment::new("net1", address), address, 7);
         let containers = BTreeMap::from([(address, local_link)]);
         let interfaces = Interfaces { vxlan: Some(3), uplink: None, containers };
-        let desired = Ipv4Routing::desired(&table(), &interfaces);
+        let desired = Ipv4Routing::desired(&sample_table(), &interfaces);
         assert_eq!(desired.routes[&Ipv4Net::from(address)], Route::Link { link: 7 });
     }
 
     #[test]
     fn remote_container_is_routed_via_its_node() {
         let interfaces = Interfaces { vxlan: Some(3), ..Interfaces::default() };
-        let desired = Ipv4Routing::desired(&table(), &interfaces);
+        let desired = Ipv4Routing::desired(&sample_table(), &interfaces);
         let gateway = "10.0.1.3".parse().unwrap();
         assert_eq!(
             desired.routes[&"10.0.1.9/32".parse().unwrap()],
@@ -125,7 +125,7 @@ mod tests {
             mtu: None,
         };
         for index in [0, 1] {
-            let mut table = table();
+            let mut table = sample_table();
             table.peers.insert(index, impostor.clone());
             table.validate().unwrap();
             let interfaces = Interfaces { vxlan: Some(3), ..Interfaces::default() };

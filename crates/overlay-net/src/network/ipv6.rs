@@ -63,16 +63,21 @@ impl Ipv6Routing {
         address: Ipv4Addr,
         local_link: &LocalEndpointLink,
     ) {
-        let LocalEndpointLink { link, mac, ref extra } = *local_link;
-        for address in ipv6_addresses(subnet, address, extra) {
+        let LocalEndpointLink { link, mac, ref secondary_addresses } = *local_link;
+        for address in ipv6_addresses(subnet, address, secondary_addresses) {
             self.routes.insert(Ipv6Net::from(address), Route6::Link { link });
             self.neighbors.insert((link, Neighbor6 { address, mac }));
         }
     }
 
     /// Removes a container's routes from this set. The kernel deletes them together with the link.
-    pub fn remove_container(&mut self, subnet: Ipv6Subnet, address: Ipv4Addr, extra: &[IpAddr]) {
-        for address in ipv6_addresses(subnet, address, extra) {
+    pub fn remove_container(
+        &mut self,
+        subnet: Ipv6Subnet,
+        address: Ipv4Addr,
+        secondary: &[IpAddr],
+    ) {
+        for address in ipv6_addresses(subnet, address, secondary) {
             self.routes.remove(&Ipv6Net::from(address));
         }
     }
@@ -82,13 +87,13 @@ impl Ipv6Routing {
 fn ipv6_addresses(
     subnet: Ipv6Subnet,
     address: Ipv4Addr,
-    extra: &[IpAddr],
+    secondary: &[IpAddr],
 ) -> impl Iterator<Item = Ipv6Addr> {
-    let extra = extra.iter().filter_map(|address| match address {
+    let secondary = secondary.iter().filter_map(|address| match address {
         IpAddr::V4(_) => None,
         IpAddr::V6(address) => Some(*address),
     });
-    [subnet.derive_address(address)].into_iter().chain(extra)
+    [subnet.derive_address(address)].into_iter().chain(secondary)
 }
 
 impl Network {
@@ -163,10 +168,10 @@ impl Network {
             self.links.add_address_by_index(lo, IpAddr::V6(*address), 128, true).await?;
             changes.record(ObjectKind::Address, address);
         }
-        let stale = |(link, address): &&(u32, Ipv6Addr)| {
+        let is_stale = |(link, address): &&(u32, Ipv6Addr)| {
             *link == lo && !address.is_loopback() && !desired.contains(address)
         };
-        for (link, address) in current.iter().filter(stale) {
+        for (link, address) in current.iter().filter(is_stale) {
             self.links.delete_address6(*link, *address).await?;
             changes.record(ObjectKind::Address, address);
         }

@@ -27,7 +27,7 @@ fn node_zone(table: &NetworkTable, node: Ipv4Addr) -> u16 {
 }
 
 /// Returns the zones of the other nodes, keyed by MAC address. Empty except for the ingress network.
-pub(crate) fn zones(table: &NetworkTable) -> BTreeMap<Mac, u16> {
+pub(crate) fn conntrack_zones(table: &NetworkTable) -> BTreeMap<Mac, u16> {
     if !table.ingress {
         return BTreeMap::new();
     }
@@ -60,7 +60,7 @@ pub(crate) fn policy_routes(table: &NetworkTable, interfaces: &Interfaces) -> Po
 mod tests {
     use super::super::interfaces::Uplink;
     use super::*;
-    use crate::testbed::table;
+    use crate::testbed::sample_table;
 
     #[test]
     fn ingress_replies_route_to_every_node_and_host() {
@@ -70,14 +70,14 @@ mod tests {
             uplink: Some(Uplink { index: 4, gateway }),
             ..Interfaces::default()
         };
-        assert!(policy_routes(&table(), &interfaces).is_empty());
-        let ingress = NetworkTable { ingress: true, ..table() };
+        assert!(policy_routes(&sample_table(), &interfaces).is_empty());
+        let ingress = NetworkTable { ingress: true, ..sample_table() };
         let routes = policy_routes(&ingress, &interfaces);
         assert_eq!(routes[&Selector::Mark(u16::MAX)], Some(Route::Via { gateway, link: 4 }));
         let gateway = "10.0.1.3".parse().unwrap();
         assert_eq!(routes[&Selector::Mark(3)], Some(Route::Via { gateway, link: 3 }));
-        assert_eq!(zones(&ingress)[&naming::node_mac(gateway)], 3);
-        let wide = NetworkTable { subnet: "10.0.0.0/15".parse().unwrap(), ..ingress };
-        assert!(wide.validate().unwrap_err().to_string().contains("maximum is 65536"));
+        assert_eq!(conntrack_zones(&ingress)[&naming::node_mac(gateway)], 3);
+        let oversized = NetworkTable { subnet: "10.0.0.0/15".parse().unwrap(), ..ingress };
+        assert!(oversized.validate().unwrap_err().to_string().contains("maximum is 65536"));
     }
 }

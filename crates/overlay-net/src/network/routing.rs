@@ -40,7 +40,7 @@ pub(crate) struct KernelState {
 pub(crate) struct ReplacedState {
     pub routing: Routing,
     /// Removed backends, whether or not they had a route.
-    pub backends: Vec<Ipv4Addr>,
+    pub removed_backends: Vec<Ipv4Addr>,
 }
 
 impl Routing {
@@ -59,11 +59,13 @@ impl Routing {
 
     /// Removes the routes through `links` from this set.
     pub fn exclude_links(&mut self, links: &BTreeSet<u32>) {
-        let keep = |route: &Route| !matches!(route, Route::Link { link } if links.contains(link));
-        self.ipv4.routes.retain(|_, route| keep(route));
-        let keep = |route: &Route6| !matches!(route, Route6::Link { link } if links.contains(link));
+        let should_keep =
+            |route: &Route| !matches!(route, Route::Link { link } if links.contains(link));
+        self.ipv4.routes.retain(|_, route| should_keep(route));
+        let should_keep =
+            |route: &Route6| !matches!(route, Route6::Link { link } if links.contains(link));
         if let Some(ipv6) = &mut self.ipv6 {
-            ipv6.routes.retain(|_, route| keep(route));
+            ipv6.routes.retain(|_, route| should_keep(route));
         }
     }
 }
@@ -71,7 +73,7 @@ impl Routing {
 impl Network {
     /// Updates the cached state after a container was attached and its routes were created.
     pub fn record_attached(&mut self, address: Ipv4Addr, local_link: LocalEndpointLink) {
-        let Some(KernelState { interfaces, routing }) = &mut self.state else { return };
+        let Some(KernelState { interfaces, routing }) = &mut self.kernel_state else { return };
         routing.ipv4.add_container(address, &local_link);
         if let (Some(ipv6), Some(subnet)) = (&mut routing.ipv6, self.record.ipv6) {
             ipv6.add_container(subnet, address, &local_link);
@@ -81,12 +83,13 @@ impl Network {
 
     /// Updates the cached state after a container was detached. The kernel deletes its routes together with the interface.
     pub fn record_detached(&mut self, address: Ipv4Addr) {
-        let Some(KernelState { interfaces, routing }) = &mut self.state else { return };
+        let Some(KernelState { interfaces, routing }) = &mut self.kernel_state else { return };
         let local_link = interfaces.containers.remove(&address);
-        let extra = local_link.map(|local_link| local_link.extra).unwrap_or_default();
-        routing.ipv4.remove_container(address, &extra);
+        let secondary =
+            local_link.map(|local_link| local_link.secondary_addresses).unwrap_or_default();
+        routing.ipv4.remove_container(address, &secondary);
         if let (Some(ipv6), Some(subnet)) = (&mut routing.ipv6, self.record.ipv6) {
-            ipv6.remove_container(subnet, address, &extra);
+            ipv6.remove_container(subnet, address, &secondary);
         }
     }
 
@@ -136,19 +139,19 @@ impl Network {
         current: &KernelState,
         changes: &mut Changes,
     ) -> Result<()> {
-        let ReplacedState { routing: old, backends: mut removed } = old;
+        let ReplacedState { routing: old, removed_backends: mut removed_addresses } = old;
         let (routing, vxlan) = (&current.routing, current.interfaces.vxlan);
         let changed = differences(&old.ipv4.routes, &routing.ipv4.routes);
-        let stale: Vec<_> =
+        let stale_routes: Vec<_> =
             changed.filter(|(_, _, new)| new.is_none()).map(|(to, ..)| *to).collect();
-        removed.extend(stale.iter().map(Ipv4Net::addr));
-        self.delete_flows(removed).await?;
-        for to in stale {
+        removed_addresses.extend(stale_routes.iter().map(Ipv4Net::addr));
+        self.delete_flows(removed_addresses).await?;
+        for to in stale_routes {
             self.links.delete_route(to).await?;
             changes.record(ObjectKind::Route, to);
         }
-        let stale = old.ipv4.neighbors.difference(&routing.ipv4.neighbors);
-        for (link, entry) in stale.filter(|(link, _)| Some(*link) == vxlan) {
+        let stale_neighbors = old.ipv4.neighbors.difference(&routing.ipv4.neighbors);
+        for (link, entry) in stale_neighbors.filter(|(link, _)| Some(*link) == vxlan) {
             self.links.delete_neighbor(*link, *entry).await?;
             changes.record(object_kind(entry), entry);
         }

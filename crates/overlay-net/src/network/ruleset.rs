@@ -3,21 +3,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
-use super::policy_route::zones;
+use super::policy_route::conntrack_zones;
 use crate::naming;
 use crate::record::{BoundPort, NetworkRecord};
 use crate::rules::network::{Backends, BaseConfig, Frontend, NetworkRules};
-use crate::table::{IngressPort, NODE_PREFIX, NetworkTable, Protocol, Vip};
+use crate::table::{IngressPort, NODE_LOCAL_PREFIX, NetworkTable, Protocol, Vip};
 use crate::uplink;
 
 /// Node-wide inputs to a network's rules.
 pub(crate) struct NodeRuleInputs<'a> {
     /// Ports published through the routing mesh.
-    pub ingress: &'a [IngressPort],
+    pub ingress_ports: &'a [IngressPort],
     /// Ports published on the host for individual containers.
-    pub ports: Vec<&'a BoundPort>,
+    pub host_ports: Vec<&'a BoundPort>,
     /// Containers on the ingress network that may not initiate outbound connections.
-    pub internal: BTreeSet<Ipv4Addr>,
+    pub internal_containers: BTreeSet<Ipv4Addr>,
 }
 
 /// Builds the rules for a network.
@@ -33,19 +33,20 @@ pub(crate) fn ruleset(
         node_address: record.node_address,
         uplink,
         ingress_link: record.ingress.then(|| naming::vxlan(record.vni)),
-        gateway: (record.id.starts_with(NODE_PREFIX) && !record.internal)
+        gateway_dnat: (record.id.starts_with(NODE_LOCAL_PREFIX) && !record.internal)
             .then(|| (record.gateway, uplink::host_end(record.slot))),
     };
     let mut services: BTreeMap<_, _> = table.vips.iter().map(vip_service).collect();
     if record.ingress {
-        services.extend(ingress_services(table, node.ingress, &services));
+        services.extend(ingress_services(table, node.ingress_ports, &services));
     }
-    let network_ports = node.ports.into_iter().filter(|bound| bound.network_id == record.id);
+    let network_ports = node.host_ports.into_iter().filter(|bound| bound.network_id == record.id);
     let host_ports = network_ports
         .map(|bound| ((bound.port.protocol, bound.inner), (bound.address, bound.port.target)))
         .collect();
-    let internal = if record.ingress { node.internal } else { BTreeSet::new() };
-    NetworkRules { base, services, host_ports, zones: zones(table), internal }
+    let internal_containers =
+        if record.ingress { node.internal_containers } else { BTreeSet::new() };
+    NetworkRules { base, services, host_ports, zones: conntrack_zones(table), internal_containers }
 }
 
 fn vip_service(vip: &Vip) -> (Frontend, Backends) {
@@ -59,35 +60,35 @@ fn ingress_services(
     ports: &[IngressPort],
     vips: &BTreeMap<Frontend, Backends>,
 ) -> Vec<(Frontend, Backends)> {
-    let remote: BTreeSet<_> = table.endpoints.iter().map(|e| e.address).collect();
-    let service = |(port, inner): (IngressPort, u16)| {
+    let remote_addresses: BTreeSet<_> = table.endpoints.iter().map(|e| e.address).collect();
+    let service = |(port, uplink_port): (IngressPort, u16)| {
         let vip = vips.get(&Frontend::Vip(port.vip));
         let mut addresses = vip.map(|vip| vip.addresses.clone()).unwrap_or_default();
-        addresses.retain(|address| !port.local || !remote.contains(address));
+        addresses.retain(|address| !port.local || !remote_addresses.contains(address));
         let balance = vip.map(|vip| vip.balance).unwrap_or_default();
         let backends = Backends { addresses, port: Some(port.target), balance };
-        (Frontend::Port(port.protocol, inner), backends)
+        (Frontend::Port(port.protocol, uplink_port), backends)
     };
-    inner_ports(ports).into_iter().map(service).collect()
+    assign_uplink_ports(ports).into_iter().map(service).collect()
 }
 
 /// Assigns each published port an inner port on the ingress network's end of the uplink. The inner port equals the
 /// published port, unless the same number is also published on another host address.
-pub(crate) fn inner_ports(ports: &[IngressPort]) -> Vec<(IngressPort, u16)> {
+pub(crate) fn assign_uplink_ports(ports: &[IngressPort]) -> Vec<(IngressPort, u16)> {
     let mut used: BTreeSet<(Protocol, u16)> =
         ports.iter().map(|port| (port.protocol, port.published)).collect();
     let mut seen = BTreeSet::new();
-    let mut inner = Vec::with_capacity(ports.len());
+    let mut assigned = Vec::with_capacity(ports.len());
     for port in ports {
         let mut number = port.published;
         if !seen.insert((port.protocol, port.published)) {
-            let free = |number: &u16| !used.contains(&(port.protocol, *number));
-            number = (1..=u16::MAX).rev().find(free).unwrap_or(number);
+            let is_free = |number: &u16| !used.contains(&(port.protocol, *number));
+            number = (1..=u16::MAX).rev().find(is_free).unwrap_or(number);
             used.insert((port.protocol, number));
         }
-        inner.push((*port, number));
+        assigned.push((*port, number));
     }
-    inner
+    assigned
 }
 
 #[cfg(test)]
@@ -95,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn same_port_on_two_addresses_gets_distinct_inner_ports() {
+    fn same_port_on_two_addresses_gets_distinct_uplink_ports() {
         let port = |host_ip, published| IngressPort {
             protocol: Protocol::Tcp,
             published,
@@ -106,7 +107,8 @@ mod tests {
         };
         let host_ip = |last| Some(Ipv4Addr::new(192, 0, 2, last));
         let ports = [port(host_ip(1), 80), port(host_ip(2), 80), port(None, u16::MAX)];
-        let inner: Vec<u16> = inner_ports(&ports).into_iter().map(|(_, inner)| inner).collect();
-        assert_eq!(inner, [80, u16::MAX - 1, u16::MAX]);
+        let assigned: Vec<u16> =
+            assign_uplink_ports(&ports).into_iter().map(|(_, assigned)| assigned).collect();
+        assert_eq!(assigned, [80, u16::MAX - 1, u16::MAX]);
     }
 }

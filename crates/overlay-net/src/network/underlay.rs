@@ -47,7 +47,7 @@ struct Cache {
     /// Whether the data-path address has been removed from the host since startup.
     is_address_lost: bool,
     /// Route MTU for each peer.
-    routes: BTreeMap<Ipv4Addr, u32>,
+    route_mtus: BTreeMap<Ipv4Addr, u32>,
 }
 
 impl Underlay {
@@ -143,7 +143,7 @@ impl Underlay {
             links: host_links,
             mtu,
             is_address_lost: index.is_none(),
-            routes: BTreeMap::new(),
+            route_mtus: BTreeMap::new(),
         };
         Ok(())
     }
@@ -151,23 +151,23 @@ impl Underlay {
 
 impl Cache {
     fn new(address: Ipv4Addr) -> Self {
-        let (links, routes) = (Vec::new(), BTreeMap::new());
-        Self { address, read_at: None, links, mtu: 0, is_address_lost: false, routes }
+        let (links, route_mtus) = (Vec::new(), BTreeMap::new());
+        Self { address, read_at: None, links, mtu: 0, is_address_lost: false, route_mtus }
     }
 }
 
 /// Returns the smaller of the route MTU to the peer and the peer's link MTU.
 async fn route_mtu(links: &Links, cache: &mut Cache, peer: &Peer) -> Result<u32> {
     let IpAddr::V4(to) = peer.underlay else { return Ok(cache.mtu) };
-    let mtu = match cache.routes.get(&to) {
+    let mtu = match cache.route_mtus.get(&to) {
         Some(mtu) => *mtu,
         None => {
             // Ignore the route MTU of a peer that is currently unreachable.
             let mtu = links.lookup_route(to).await.map_or(cache.mtu, |route| {
-                let link = link_mtu(&cache.links, route.link).unwrap_or(cache.mtu);
-                route.mtu.unwrap_or(link).min(link)
+                let link_limit = link_mtu(&cache.links, route.link).unwrap_or(cache.mtu);
+                route.mtu.unwrap_or(link_limit).min(link_limit)
             });
-            cache.routes.insert(to, mtu);
+            cache.route_mtus.insert(to, mtu);
             mtu
         }
     };

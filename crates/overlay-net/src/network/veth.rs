@@ -24,41 +24,41 @@ use crate::table::{Attachment, Ipv6Subnet};
 #[derive(Clone, Debug)]
 pub(crate) struct VethLink<'a> {
     pub network: &'a NetworkRecord,
-    pub sandbox: &'a str,
+    pub sandbox_id: &'a str,
     /// Position among the container's interfaces.
     pub position: usize,
     pub attachment: &'a Attachment,
     /// Primary address of the attachment.
     pub address: Ipv4Addr,
     /// Whether the container's default route uses this link.
-    pub default_route: bool,
+    pub has_default_route: bool,
 }
 
 impl VethLink<'_> {
     /// Creates the veth pair, replacing any left over from a crash. `outer` is connected to the network's namespace and
     /// `inner` is the sandbox's namespace. Returns the index of the network-side end.
-    pub async fn create(&self, outer: &Links, inner: &NetNs) -> Result<u32> {
-        let (network, sandbox) = (self.network.clone(), self.sandbox.to_owned());
+    pub async fn create(&self, router: &Links, sandbox_ns: &NetNs) -> Result<u32> {
+        let (network, sandbox) = (self.network.clone(), self.sandbox_id.to_owned());
         let attachment = self.attachment.clone();
-        let Self { position, address, default_route, .. } = *self;
-        let inner_ns = inner.clone();
+        let Self { position, address, has_default_route, .. } = *self;
+        let peer_ns = sandbox_ns.clone();
         // Run all steps on one thread, because container startup blocks on them.
         let create = move || {
-            let (network, sandbox, attachment) = (&network, sandbox.as_str(), &attachment);
-            VethLink { network, sandbox, position, attachment, address, default_route }
-                .create_in_current_ns(&inner_ns)
+            let (network, sandbox_id, attachment) = (&network, sandbox.as_str(), &attachment);
+            VethLink { network, sandbox_id, position, attachment, address, has_default_route }
+                .create_in_current_ns(&peer_ns)
         };
-        let link = outer.ns().run(create).await??;
+        let link = router.ns().run(create).await??;
         if let Some(subnet) = self.network.ipv6 {
             let address = subnet.derive_address(self.address);
             let mac = self.mac();
-            outer.set_routes6(vec![(Ipv6Net::from(address), Route6::Link { link })]).await?;
-            outer.set_neighbor6(link, Neighbor6 { address, mac }).await?;
+            router.set_routes6(vec![(Ipv6Net::from(address), Route6::Link { link })]).await?;
+            router.set_neighbor6(link, Neighbor6 { address, mac }).await?;
             let eth = naming::eth(self.position);
-            self.configure_ipv6(&Links::open(inner).await?, &eth, subnet).await?;
+            self.configure_ipv6(&Links::open(sandbox_ns).await?, &eth, subnet).await?;
         }
         if !self.attachment.extra.is_empty() {
-            self.add_extra_addresses(outer, link, &Links::open(inner).await?).await?;
+            self.add_extra_addresses(router, link, &Links::open(sandbox_ns).await?).await?;
         }
         Ok(link)
     }
@@ -69,19 +69,24 @@ impl VethLink<'_> {
     }
 
     /// Adds the secondary addresses and the network's routes to them.
-    async fn add_extra_addresses(&self, outer: &Links, link: u32, inner: &Links) -> Result<()> {
-        let (eth, mac) = (inner.index(&naming::eth(self.position)).await?, self.mac());
+    async fn add_extra_addresses(
+        &self,
+        router: &Links,
+        link: u32,
+        container: &Links,
+    ) -> Result<()> {
+        let (eth, mac) = (container.index(&naming::eth(self.position)).await?, self.mac());
         for address in self.attachment.extra.iter().copied() {
             match address {
                 IpAddr::V4(address) => {
-                    inner.add_address_by_index(eth, address.into(), 32, true).await?;
-                    outer.set_route(Ipv4Net::from(address), Route::Link { link }).await?;
-                    outer.set_neighbor(link, Neighbor::Address { address, mac }).await?;
+                    container.add_address_by_index(eth, address.into(), 32, true).await?;
+                    router.set_route(Ipv4Net::from(address), Route::Link { link }).await?;
+                    router.set_neighbor(link, Neighbor::Address { address, mac }).await?;
                 }
                 IpAddr::V6(address) => {
-                    inner.add_address_by_index(eth, address.into(), 128, true).await?;
-                    outer.set_routes6(vec![(address.into(), Route6::Link { link })]).await?;
-                    outer.set_neighbor6(link, Neighbor6 { address, mac }).await?;
+                    container.add_address_by_index(eth, address.into(), 128, true).await?;
+                    router.set_routes6(vec![(address.into(), Route6::Link { link })]).await?;
+                    router.set_neighbor6(link, Neighbor6 { address, mac }).await?;
                 }
             }
         }
@@ -90,69 +95,69 @@ impl VethLink<'_> {
 
     /// Creates and configures the veth pair. Must be called in the network's namespace, and leaves the calling thread in
     /// the sandbox's namespace.
-    fn create_in_current_ns(&self, inner: &NetNs) -> Result<u32> {
+    fn create_in_current_ns(&self, sandbox_ns: &NetNs) -> Result<u32> {
         let (name, eth) = (self.name(), naming::eth(self.position));
         let operation =
-            || format!("connect sandbox {} to network {}", self.sandbox, self.network.name);
-        let outer = Socket::open_in_current_ns(SockProtocol::NetlinkRoute).context(operation)?;
+            || format!("connect sandbox {} to network {}", self.sandbox_id, self.network.name);
+        let socket = Socket::open_in_current_ns(SockProtocol::NetlinkRoute).context(operation)?;
         let mac = self.mac();
         let mtu = self.network.mtu;
         let veth = Veth {
             name: &name,
             mac: Some(naming::ROUTER_MAC),
-            controller: None,
+            bridge: None,
             peer: &eth,
             peer_mac: Some(mac),
-            peer_ns: inner,
+            peer_ns: sandbox_ns,
             mtu: Some(mtu),
-            gso_max: self.network.encrypted.then(|| swarm_wireguard::max_gso_size(mtu)),
+            gso_max_size: self.network.encrypted.then(|| swarm_wireguard::max_gso_size(mtu)),
         };
-        let add = Batch::default().veth(&veth);
-        match add.commit(&outer) {
+        let add = Batch::default().add_veth(&veth);
+        match add.commit(&socket) {
             Err(error) if error.raw_os_error() == Some(libc::EEXIST) => {
-                Batch::default().delete(&name).commit(&outer).context(operation)?;
-                add.commit(&outer)
+                Batch::default().delete(&name).commit(&socket).context(operation)?;
+                add.commit(&socket)
             }
             result => result,
         }
         .context(operation)?;
         let link = if_nametoindex(name.as_str()).context(operation)?;
         let route = [(Ipv4Net::from(self.address), Route::Link { link })];
-        let routing = Batch::default().routes(route).neighbor(link, self.address, mac);
-        routing.commit(&outer).context(operation)?;
+        let routing = Batch::default().add_routes(route).add_neighbor(link, self.address, mac);
+        routing.commit(&socket).context(operation)?;
         if !self.network.encrypted {
             rps::enable_link_rfs(&name);
         }
-        inner.enter()?;
-        self.configure_inner_end(&eth).context(operation)?;
-        link::wait_ready_on(&outer, link).context(operation)?;
+        sandbox_ns.enter()?;
+        self.configure_container_end(&eth).context(operation)?;
+        link::wait_ready_blocking(&socket, link).context(operation)?;
         Ok(link)
     }
 
     /// Sets both ends to the network's current MTU.
-    pub async fn set_mtu(&self, outer: &Links, inner: &Links) -> Result<()> {
-        inner.set_mtu(&naming::eth(self.position), self.network.mtu).await?;
-        outer.set_mtu(&self.name(), self.network.mtu).await
+    pub async fn set_mtu(&self, router: &Links, container: &Links) -> Result<()> {
+        container.set_mtu(&naming::eth(self.position), self.network.mtu).await?;
+        router.set_mtu(&self.name(), self.network.mtu).await
     }
 
     /// Returns whether both ends exist.
-    pub async fn exists(&self, outer: &Links, inner: &NetNs) -> Result<bool> {
-        let (eth, inner) = (naming::eth(self.position), Links::open(inner).await?);
-        Ok(outer.find(&self.name()).await?.is_some() && inner.find(&eth).await?.is_some())
+    pub async fn exists(&self, router: &Links, sandbox_ns: &NetNs) -> Result<bool> {
+        let (eth, container) = (naming::eth(self.position), Links::open(sandbox_ns).await?);
+        Ok(router.find(&self.name()).await?.is_some() && container.find(&eth).await?.is_some())
     }
 
     /// Returns the name of the network-side end.
     pub fn name(&self) -> String {
-        naming::veth(&self.network.id, self.sandbox)
+        naming::veth(&self.network.id, self.sandbox_id)
     }
 
     /// Configures the container-side end. All traffic, including traffic for the local subnet, is routed through the
     /// gateway, so no address resolution is needed. Must be called in the sandbox's namespace.
-    fn configure_inner_end(&self, eth: &str) -> io::Result<()> {
+    fn configure_container_end(&self, eth: &str) -> io::Result<()> {
         let link = if_nametoindex(eth)?;
-        let batch = Batch::default().address(link, self.address, self.prefix_len()).up(eth);
-        let batch = batch.neighbor(link, self.network.gateway, naming::ROUTER_MAC);
-        batch.routes(self.routes(link)).open_and_commit()?;
+        let batch = Batch::default().add_address(link, self.address, self.prefix_len()).set_up(eth);
+        let batch = batch.add_neighbor(link, self.network.gateway, naming::ROUTER_MAC);
+        batch.add_routes(self.routes(link)).open_and_commit()?;
         if self.network.ingress {
             // Route replies through this link even if the client address overlaps another network of the container.
             let route = Some(self.via_gateway(link));
@@ -161,8 +166,10 @@ impl VethLink<'_> {
         Ok(())
     }
 
-    async fn add_address(&self, inner: &Links, link: u32) -> Result<()> {
-        inner.add_address_by_index(link, IpAddr::V4(self.address), self.prefix_len(), true).await
+    async fn add_address(&self, container: &Links, link: u32) -> Result<()> {
+        container
+            .add_address_by_index(link, IpAddr::V4(self.address), self.prefix_len(), true)
+            .await
     }
 
     /// Returns the prefix length of the subnet that contains the address.
@@ -182,30 +189,30 @@ impl VethLink<'_> {
         let via_gateway = self.via_gateway(link);
         let mut routes = vec![(Ipv4Net::from(self.network.gateway), Route::Link { link })];
         routes.extend(self.network.subnets().map(|subnet| (subnet.trunc(), via_gateway)));
-        if self.default_route {
+        if self.has_default_route {
             routes.push((Ipv4Net::default(), via_gateway));
         }
         routes
     }
 
     /// Reapplies the container's routes, because the default route may have moved to this link.
-    pub async fn set_routes(&self, inner: &Links) -> Result<()> {
-        let link = inner.index(&naming::eth(self.position)).await?;
-        inner.set_routes(self.routes(link)).await
+    pub async fn set_routes(&self, container: &Links) -> Result<()> {
+        let link = container.index(&naming::eth(self.position)).await?;
+        container.set_routes(self.routes(link)).await
     }
 
     /// Configures the IPv6 address and subnet routes of the container-side end. No IPv6 default route is added.
-    async fn configure_ipv6(&self, inner: &Links, eth: &str, subnet: Ipv6Subnet) -> Result<()> {
-        sysctl::write(inner.ns(), sysctl::sandbox_link_ipv6(eth)).await?;
-        let link = inner.index(eth).await?;
+    async fn configure_ipv6(&self, container: &Links, eth: &str, subnet: Ipv6Subnet) -> Result<()> {
+        sysctl::write(container.ns(), sysctl::sandbox_link_ipv6(eth)).await?;
+        let link = container.index(eth).await?;
         let address = subnet.derive_address(self.address);
         let prefix = subnet.subnet.prefix_len();
-        inner.add_address_by_index(link, IpAddr::V6(address), prefix, true).await?;
+        container.add_address_by_index(link, IpAddr::V6(address), prefix, true).await?;
         let (gateway, mac) = (subnet.gateway, naming::ROUTER_MAC);
-        inner.set_neighbor6(link, Neighbor6 { address: gateway, mac }).await?;
+        container.set_neighbor6(link, Neighbor6 { address: gateway, mac }).await?;
         let to_subnet = (subnet.subnet.trunc(), Route6::Via { gateway, link });
         let to_gateway = (Ipv6Net::from(gateway), Route6::Link { link });
-        inner.set_routes6(vec![to_gateway, to_subnet]).await?;
-        inner.wait_address6(address).await
+        container.set_routes6(vec![to_gateway, to_subnet]).await?;
+        container.wait_address6(address).await
     }
 }

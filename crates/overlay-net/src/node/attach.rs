@@ -25,8 +25,9 @@ impl NodeNet {
         if removed.is_empty() && added.is_empty() && *ready {
             return Ok(());
         }
-        let is_used = |port: &&BoundPort| removed.iter().any(|a| a.network_id == port.network_id);
-        if let Some(port) = record.ports.iter().find(is_used) {
+        let uses_removed_network =
+            |port: &&BoundPort| removed.iter().any(|a| a.network_id == port.network_id);
+        if let Some(port) = record.ports.iter().find(uses_removed_network) {
             return Err(NetError::Invalid(format!(
                 "cannot disconnect sandbox {id}: host port {} is published through network {}",
                 port.port.published, port.network_id
@@ -48,14 +49,14 @@ impl NodeNet {
         // If the network has been removed, its links no longer exist.
         if let Ok(network) = state.network_mut(&attachment.network_id) {
             network.record_detached(address);
-            let (links, flows) = (network.links.clone(), network.flows.clone());
+            let (links, flows) = (network.links.clone(), network.conntrack.clone());
             flows.delete(move |flow| flow.involves(address)).await?;
             links.delete(&naming::veth(&attachment.network_id, id)).await?;
         }
         let sandbox = state.sandbox_mut(id)?;
         sandbox.ready = false;
         sandbox.record.detach(attachment);
-        sandbox.routed.remove(&attachment.network_id);
+        sandbox.routed_subnets.remove(&attachment.network_id);
         if let Err(error) = self.restore_default_route(state, id).await {
             // The next repair detects the missing route.
             tracing::warn!(sandbox = id, %error, "failed to restore container default route");
@@ -67,7 +68,7 @@ impl NodeNet {
     async fn restore_default_route(&self, state: &State, id: &str) -> Result<()> {
         let Some(sandbox) = state.sandboxes.get(id) else { return Ok(()) };
         let (Some(ns), veths) = (&sandbox.ns, state.veths(id)?) else { return Ok(()) };
-        match veths.iter().find(|veth| veth.default_route) {
+        match veths.iter().find(|veth| veth.has_default_route) {
             Some(veth) => veth.set_routes(&Links::open(ns).await?).await,
             None => Ok(()),
         }

@@ -85,9 +85,9 @@ impl NodeNet {
             return Ok(Vec::new());
         }
         let mut chains = state.nftables.blocking_chains(traffic).await?;
-        let legacy = move || iptables::find_blocking_chain(traffic);
-        let legacy = self.inner.host.links.ns().run(legacy).await?;
-        chains.extend(legacy.context(|| "read host iptables rules".to_owned())?);
+        let legacy_chain = move || iptables::find_blocking_chain(traffic);
+        let legacy_chain = self.inner.host.links.ns().run(legacy_chain).await?;
+        chains.extend(legacy_chain.context(|| "read host iptables rules".to_owned())?);
         Ok(chains)
     }
 }

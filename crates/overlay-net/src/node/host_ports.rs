@@ -8,7 +8,7 @@ use super::{NodeNet, SandboxState, State};
 use crate::change::Changes;
 use crate::error::{NetError, Result};
 use crate::record::BoundPort;
-use crate::table::{HostPort, NODE_PREFIX, Protocol, Sandbox, require_ipv4};
+use crate::table::{HostPort, NODE_LOCAL_PREFIX, Protocol, Sandbox, require_ipv4};
 
 impl NodeNet {
     /// Publishes host ports for a sandbox. Has no effect if the sandbox already has host ports.
@@ -19,36 +19,36 @@ impl NodeNet {
             return Ok(self.to_sandbox(&record));
         }
         // Work on a copy so that a port conflict leaves no partial state.
-        let mut copy = SandboxState::new(record);
+        let mut staged = SandboxState::new(record);
         for port in ports {
-            self.publish(&state, &mut copy, port).await?;
+            self.publish(&state, &mut staged, port).await?;
         }
-        self.inner.records.save_sandbox(&copy.record).await?;
+        self.inner.records.save_sandbox(&staged.record).await?;
         let sandbox = state.sandbox_mut(id)?;
-        sandbox.record.ports.clone_from(&copy.record.ports);
-        sandbox.reservations.append(&mut copy.reservations);
+        sandbox.record.ports.clone_from(&staged.record.ports);
+        sandbox.reservations.append(&mut staged.reservations);
         let networks: BTreeSet<String> =
-            copy.record.ports.iter().map(|p| p.network_id.clone()).collect();
+            staged.record.ports.iter().map(|p| p.network_id.clone()).collect();
         let mut changes = Changes::default();
         for network in networks {
             state.set_network_rules(&network, &mut changes).await?;
         }
         self.set_host_rules(&mut state, &mut changes).await?;
-        Ok(self.to_sandbox(&copy.record))
+        Ok(self.to_sandbox(&staged.record))
     }
 
     /// Returns the host ports of standalone containers, each paired with its container ID.
     pub async fn standalone_ports(&self) -> Vec<(String, HostPort)> {
         let state = self.inner.state.lock().await;
         let ports = state.sandboxes.values().filter_map(|sandbox| {
-            let id = sandbox.record.id.strip_prefix(NODE_PREFIX)?;
+            let id = sandbox.record.id.strip_prefix(NODE_LOCAL_PREFIX)?;
             Some(sandbox.record.ports.iter().map(|bound| (id.to_owned(), bound.port)))
         });
         ports.flatten().collect()
     }
 
     /// Returns the addresses of the sockets that reserve host ports for containers.
-    pub async fn reservations(&self, protocol: Protocol) -> BTreeSet<SocketAddr> {
+    pub async fn reserved_addresses(&self, protocol: Protocol) -> BTreeSet<SocketAddr> {
         let state = self.inner.state.lock().await;
         let ports = state.sandboxes.values().flat_map(|sandbox| &sandbox.record.ports);
         let ports = ports.map(|bound| bound.port).filter(|port| port.protocol == protocol);
@@ -103,8 +103,8 @@ impl NodeNet {
             address,
             inner: reservation.port,
         };
-        let used = state.inner_ports(&bound, &sandbox.record.ports);
-        while used.contains(&bound.inner) {
+        let used_uplink_ports = state.used_uplink_ports(&bound, &sandbox.record.ports);
+        while used_uplink_ports.contains(&bound.inner) {
             // The same port is published on two host addresses. Any unused inner port works on the uplink.
             bound.inner = bound.inner.checked_add(1).unwrap_or(1);
         }
@@ -130,7 +130,7 @@ impl State {
         let is_same_port = |protocol: Protocol, published: u16| {
             protocol == port.protocol && published == port.published && published != 0
         };
-        if self.ingress.iter().any(|p| is_same_port(p.protocol, p.published)) {
+        if self.ingress_ports.iter().any(|p| is_same_port(p.protocol, p.published)) {
             return Err(port_in_use_error(id, port, "a published service".to_owned()));
         }
         let conflicts = |other: &HostPort| {
@@ -152,7 +152,7 @@ impl State {
     }
 
     /// Returns the inner ports in use for the network and protocol of `bound`.
-    fn inner_ports(&self, bound: &BoundPort, pending: &[BoundPort]) -> BTreeSet<u16> {
+    fn used_uplink_ports(&self, bound: &BoundPort, pending: &[BoundPort]) -> BTreeSet<u16> {
         let ports =
             self.sandboxes.values().flat_map(|sandbox| &sandbox.record.ports).chain(pending);
         let same_network = ports.filter(|other| {

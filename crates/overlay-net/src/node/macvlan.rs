@@ -40,8 +40,9 @@ impl NodeNet {
                 attachment
             }
         };
-        let inner = Links::open(&NetNs::open(&self.inner.records.sandbox_pin(sandbox))?).await?;
-        self.connect_macvlan(&state, sandbox, &attachment, &inner).await
+        let container =
+            Links::open(&NetNs::open(&self.inner.records.sandbox_pin(sandbox))?).await?;
+        self.connect_macvlan(&state, sandbox, &attachment, &container).await
     }
 
     /// Fails if the network's parent link is missing or down on this host.
@@ -64,25 +65,26 @@ impl NodeNet {
         state: &State,
         sandbox: &str,
         MacvlanAttachment { network, position, address }: &MacvlanAttachment,
-        inner: &Links,
+        container: &Links,
     ) -> Result<()> {
         let eth = naming::eth(*position);
-        if inner.find(&eth).await?.is_none() {
+        if container.find(&eth).await?.is_none() {
             let mode = match network.mode {
                 MacvlanMode::Bridge => MacVlanMode::Bridge,
                 MacvlanMode::Private => MacVlanMode::Private,
                 MacvlanMode::Vepa => MacVlanMode::Vepa,
             };
             let (host, mac) = (&self.inner.host.links, naming::container_mac(*address));
-            host.add_macvlan(&eth, (&network.parent, mode), mac, inner.ns()).await?;
+            host.add_macvlan(&eth, (&network.parent, mode), mac, container.ns()).await?;
         }
-        inner.add_address(&eth, IpAddr::V4(*address), network.subnet.prefix_len()).await?;
-        inner.set_up(&eth).await?;
+        container.add_address(&eth, IpAddr::V4(*address), network.subnet.prefix_len()).await?;
+        container.set_up(&eth).await?;
         let sandbox = state.sandboxes.get(sandbox);
-        let has_default = sandbox.is_some_and(|s| state.default_attachment(&s.record).is_some());
-        if let Some(gateway) = network.gateway.filter(|_| !has_default) {
-            let link = inner.index(&eth).await?;
-            inner.set_route(Ipv4Net::default(), Route::Via { gateway, link }).await?;
+        let has_default_route =
+            sandbox.is_some_and(|s| state.default_attachment(&s.record).is_some());
+        if let Some(gateway) = network.gateway.filter(|_| !has_default_route) {
+            let link = container.index(&eth).await?;
+            container.set_route(Ipv4Net::default(), Route::Via { gateway, link }).await?;
         }
         Ok(())
     }

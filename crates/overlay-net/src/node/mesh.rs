@@ -10,7 +10,7 @@ use crate::change::Changes;
 use crate::error::{NetError, Result};
 use crate::probe::{Probe, ProbeReport, Target};
 use crate::table::{Peer, require_ipv4};
-use crate::tunnel::{LocalEndpoint, Mesh, TunnelKey, mesh_port};
+use crate::tunnel::{LocalEndpoint, Mesh, TunnelKey, encrypted_port};
 
 impl NodeNet {
     /// Sets the peer nodes and the shared cluster secrets. Overlay frames are accepted only from these peers.
@@ -18,7 +18,7 @@ impl NodeNet {
     /// Generates a new node key if there is a new secret, and returns the keys to distribute to the other nodes. Call
     /// this periodically so that superseded keys are dropped.
     pub async fn set_mesh(&self, mesh: &Mesh) -> Result<Vec<TunnelKey>> {
-        self.set_nodes(mesh.peers.iter().map(|peer| peer.underlay).collect()).await?;
+        self.set_peer_addresses(mesh.peers.iter().map(|peer| peer.underlay).collect()).await?;
         self.inner.tunnel.set_mesh(self.inner.host.endpoint(), mesh, &self.inner.records).await
     }
 
@@ -40,20 +40,20 @@ impl NodeNet {
         host.set_endpoint(endpoint);
         if endpoint.address.is_loopback() {
             self.inner.records.delete_nodes().await?;
-            state.nodes = None;
+            state.peer_addresses = None;
         }
         // The VXLAN devices still use the old address, so force the next apply to read them from the kernel.
-        state.networks.values_mut().for_each(|network| network.state = None);
+        state.networks.values_mut().for_each(|network| network.kernel_state = None);
         self.set_host_rules(&mut state, &mut Changes::default()).await
     }
 
-    async fn set_nodes(&self, nodes: BTreeSet<Ipv4Addr>) -> Result<()> {
+    async fn set_peer_addresses(&self, nodes: BTreeSet<Ipv4Addr>) -> Result<()> {
         let mut state = self.inner.state.lock().await;
-        if state.nodes.as_ref() == Some(&nodes) {
+        if state.peer_addresses.as_ref() == Some(&nodes) {
             return Ok(());
         }
         self.inner.records.update_nodes(&nodes).await?;
-        state.nodes = Some(nodes);
+        state.peer_addresses = Some(nodes);
         self.set_host_rules(&mut state, &mut Changes::default()).await
     }
 
@@ -70,8 +70,8 @@ impl NodeNet {
 
     /// Returns the UDP port for encrypted or unencrypted networks.
     pub fn data_path_port(&self, encrypted: bool) -> u16 {
-        let vxlan = self.inner.host.endpoint().vxlan_port;
-        if encrypted { mesh_port(vxlan) } else { vxlan }
+        let vxlan_port = self.inner.host.endpoint().vxlan_port;
+        if encrypted { encrypted_port(vxlan_port) } else { vxlan_port }
     }
 
     /// Probes the paths to the other nodes of an applied network and checks whether its packets are readable on the
@@ -83,17 +83,17 @@ impl NodeNet {
         let table = network.table.as_ref().ok_or_else(unknown)?;
         let target = |peer: &Peer| {
             let underlay = require_ipv4("data path", peer.underlay).ok()?;
-            Some(Target { node: peer.id.clone(), underlay, address: peer.node_address })
+            Some(Target { node_id: peer.id.clone(), underlay, node_address: peer.node_address })
         };
         let host = &self.inner.host;
         let probe = Probe {
             ns: network.ns().clone(),
-            host: host.links.ns().clone(),
+            host_ns: host.links.ns().clone(),
             vni: table.vni,
             mtu: network.record.mtu,
             node_address: table.node_address,
             targets: table.peers.iter().filter_map(target).collect(),
-            ports: [false, true].map(|encrypted| self.data_path_port(encrypted)),
+            spoof_ports: [false, true].map(|encrypted| self.data_path_port(encrypted)),
         };
         drop(state);
         probe.run().await

@@ -31,7 +31,7 @@ impl NodeNet {
     /// that needed repair. Networks that have not been applied since startup are skipped.
     pub async fn repair(&self) -> Vec<Repair> {
         let mut repairs = self.repair_networks().await;
-        for id in self.sandboxes().await {
+        for id in self.sandbox_ids().await {
             repairs.extend(self.repair_sandbox(&id).await);
         }
         repairs
@@ -40,7 +40,7 @@ impl NodeNet {
     /// Like [`NodeNet::repair`], but skips containers, so it is fast regardless of their number.
     pub async fn repair_networks(&self) -> Vec<Repair> {
         let mut repairs = Vec::new();
-        for id in self.list().await {
+        for id in self.network_ids().await {
             let name = self.network_name(&id).await;
             let outcome = self.reconcile_network(&id).await;
             repairs.extend(Repair::new(format!("network {name}"), outcome));
@@ -68,7 +68,7 @@ impl NodeNet {
         self.reconcile(&mut state, &table, Baseline::Kernel, &mut changes).await?;
         // Restore sysctls after links, because some sysctls are per link.
         for path in state.network(id)?.restore_sysctls().await? {
-            changes.record(ObjectKind::Setting, path);
+            changes.record(ObjectKind::Sysctl, path);
         }
         state.network_mut(id)?.snapshot_rules().await?;
         Ok(changes)
@@ -90,13 +90,13 @@ impl NodeNet {
             veths.iter().filter_map(|veth| Some((veth, veth.find_missing(&observed)?))).collect();
         let is_lo_down = observed.links.get("lo").is_some_and(|(_, up)| !up);
         if is_lo_down || !damaged.is_empty() {
-            let inner = Links::open(ns).await?;
+            let container = Links::open(ns).await?;
             if is_lo_down {
-                inner.set_up("lo").await?;
+                container.set_up("lo").await?;
                 changes.record(ObjectKind::Link, "lo");
             }
             for (veth, missing) in damaged {
-                veth.restore(&inner, missing, &mut changes).await?;
+                veth.restore(&container, missing, &mut changes).await?;
             }
         }
         Ok(changes)
@@ -105,12 +105,12 @@ impl NodeNet {
     async fn reconcile_host(&self) -> Result<Changes> {
         let (mut state, mut changes) = (self.inner.state.lock().await, Changes::default());
         self.inner.records.write_pending().await;
-        let mut settings = sysctl::host();
+        let mut settings = sysctl::host_settings();
         for network in state.networks.values().filter(|n| !n.record.internal && n.table.is_some()) {
-            settings.extend(sysctl::host_uplink(&naming::uplink(&network.record.id)));
+            settings.extend(sysctl::host_uplink_settings(&naming::uplink(&network.record.id)));
         }
         for path in sysctl::restore(self.inner.host.links.ns(), settings).await? {
-            changes.record(ObjectKind::Setting, path);
+            changes.record(ObjectKind::Sysctl, path);
         }
         self.set_host_rules(&mut state, &mut changes).await?;
         state.nftables.capture_inventory().await?;

@@ -12,12 +12,12 @@ use crate::change::Changes;
 use crate::error::Result;
 use crate::kernel::netns::NetNs;
 use crate::kernel::{netns, rps, sysctl};
-use crate::netfilter::conntrack::Flows;
+use crate::netfilter::conntrack::ConntrackTable;
 use crate::netfilter::nftables::Nftables;
 use crate::netlink::link::Links;
 use crate::network::underlay::Underlay;
 use crate::network::{Host, Network};
-use crate::record::Records;
+use crate::record::RecordStore;
 use crate::table::require_ipv4;
 use crate::tunnel::{Launcher, LocalEndpoint, Tunnel};
 
@@ -26,39 +26,40 @@ impl NodeNet {
     /// interruption. To verify and repair them, call [`NodeNet::apply`] for each network and then
     /// [`NodeNet::create_sandbox`] for each container.
     pub async fn open(config: NetConfig) -> Result<Self> {
-        let underlay = require_ipv4("data path", config.underlay)?;
+        let underlay = require_ipv4("data path", config.data_path_address)?;
         let host_ns = match &config.host_netns {
             Some(path) => NetNs::open(path)?,
             None => NetNs::current()?,
         };
         let links = Links::open(&host_ns).await?;
-        sysctl::write(&host_ns, sysctl::host()).await?;
+        sysctl::write(&host_ns, sysctl::host_settings()).await?;
         rps::enable_global_rfs(&host_ns).await?;
-        let records = Records::open(&config.run_dir).await?;
+        let records = RecordStore::open(&config.run_dir).await?;
         let state = State {
             networks: restore_networks(&records).await?,
             sandboxes: restore_sandboxes(&records, &host_ns).await?,
             deleting: BTreeMap::new(),
-            ingress: records.ingress().await?,
-            nodes: records.nodes().await?,
-            flows: Flows::open(&host_ns).await?,
+            ingress_ports: records.load_ingress().await?,
+            peer_addresses: records.load_nodes().await?,
+            conntrack: ConntrackTable::open(&host_ns).await?,
             nftables: Nftables::open(&host_ns).await?,
-            rules: None,
+            committed_rules: None,
         };
         let encrypted = state.networks.values().filter(|n| n.record.encrypted);
-        let restored = encrypted.map(|n| n.record.vni).collect();
+        let restored_vnis = encrypted.map(|n| n.record.vni).collect();
         let launcher = Launcher {
-            command: config.tunnel,
+            command: config.tunnel_command,
             dir: records.tunnel_dir(),
-            host: host_ns,
+            host_ns,
             exited: Arc::default(),
         };
-        let tunnel = Tunnel::new(launcher, records.keyring().await?, restored);
+        let tunnel = Tunnel::new(launcher, records.load_keyring().await?, restored_vnis);
         let underlay_cache = Underlay::open(&links, underlay).await?;
         let endpoint = LocalEndpoint { address: underlay, vxlan_port: config.vxlan_port };
         let host = Host::new(links, endpoint);
-        let (state, background) = (Mutex::new(state), TaskTracker::new());
-        let inner = Inner { host, records, underlay: underlay_cache, tunnel, state, background };
+        let (state, deletion_tasks) = (Mutex::new(state), TaskTracker::new());
+        let inner =
+            Inner { host, records, underlay: underlay_cache, tunnel, state, deletion_tasks };
         let node = Self { inner: Arc::new(inner) };
         let mut changes = Changes::default();
         node.set_host_rules(&mut *node.inner.state.lock().await, &mut changes).await?;
@@ -66,9 +67,9 @@ impl NodeNet {
     }
 }
 
-async fn restore_networks(records: &Records) -> Result<BTreeMap<String, Network>> {
+async fn restore_networks(records: &RecordStore) -> Result<BTreeMap<String, Network>> {
     let mut networks = BTreeMap::new();
-    for record in records.networks().await? {
+    for record in records.load_networks().await? {
         let pin = records.network_pin(&record.id);
         let id = record.id.clone();
         if netns::is_pinned(&pin) {
@@ -87,11 +88,11 @@ async fn restore_networks(records: &Records) -> Result<BTreeMap<String, Network>
 }
 
 async fn restore_sandboxes(
-    records: &Records,
+    records: &RecordStore,
     host: &NetNs,
 ) -> Result<BTreeMap<String, SandboxState>> {
     let mut sandboxes = BTreeMap::new();
-    for record in records.sandboxes().await? {
+    for record in records.load_sandboxes().await? {
         let id = record.id.clone();
         if !netns::is_pinned(&records.sandbox_pin(&id)) {
             records.delete_sandbox(&id).await?;
@@ -111,8 +112,9 @@ async fn restore_sandboxes(
             }
         }
         let ns = Some(NetNs::open(&records.sandbox_pin(&id))?);
-        let routed = BTreeMap::new();
-        sandboxes.insert(id, SandboxState { record, ns, ready: false, routed, reservations });
+        let routed_subnets = BTreeMap::new();
+        sandboxes
+            .insert(id, SandboxState { record, ns, ready: false, routed_subnets, reservations });
     }
     for id in records.sandbox_pins().await? {
         if !sandboxes.contains_key(&id) {

@@ -15,7 +15,7 @@ use crate::error::{NetError, Result};
 use crate::kernel::netns::NetNs;
 use crate::kernel::{netns, user_namespace};
 use crate::naming;
-use crate::netfilter::conntrack::Flows;
+use crate::netfilter::conntrack::ConntrackTable;
 use crate::netlink::link::{Link, Links};
 use crate::network::LocalEndpointLink;
 use crate::network::veth::VethLink;
@@ -24,7 +24,7 @@ use crate::table::{Attachment, HostPort, Sandbox, require_ipv4, validate_id};
 
 /// Owner of a container's network namespace. Root in the owning user namespace can reconfigure the network.
 #[derive(Clone, Copy, Debug)]
-enum Owner {
+enum NamespaceOwner {
     Host,
     Container,
 }
@@ -33,7 +33,7 @@ enum Owner {
 struct SandboxSpec<'a> {
     attachments: Vec<Attachment>,
     ports: &'a [HostPort],
-    owner: Owner,
+    owner: NamespaceOwner,
 }
 
 impl NodeNet {
@@ -48,17 +48,17 @@ impl NodeNet {
         attachments: Vec<Attachment>,
         ports: Vec<HostPort>,
     ) -> Result<Sandbox> {
-        self.ensure_sandbox(id, attachments, ports, Owner::Host).await
+        self.ensure_sandbox(id, attachments, ports, NamespaceOwner::Host).await
     }
 
     /// Like [`NodeNet::create_sandbox`], but the network namespace is owned by a dedicated user namespace for the container.
-    pub async fn create_private_sandbox(
+    pub async fn create_userns_sandbox(
         &self,
         id: &str,
         attachments: Vec<Attachment>,
         ports: Vec<HostPort>,
     ) -> Result<Sandbox> {
-        self.ensure_sandbox(id, attachments, ports, Owner::Container).await
+        self.ensure_sandbox(id, attachments, ports, NamespaceOwner::Container).await
     }
 
     async fn ensure_sandbox(
@@ -66,7 +66,7 @@ impl NodeNet {
         id: &str,
         attachments: Vec<Attachment>,
         ports: Vec<HostPort>,
-        owner: Owner,
+        owner: NamespaceOwner,
     ) -> Result<Sandbox> {
         validate_id("sandbox", id)?;
         self.wait_for_deletion(id).await;
@@ -74,14 +74,14 @@ impl NodeNet {
         let is_new = !state.sandboxes.contains_key(id);
         if is_new {
             let spec = SandboxSpec { attachments, ports: &ports, owner };
-            self.register(&mut state, id, spec).await?;
+            self.register_sandbox(&mut state, id, spec).await?;
         } else {
             self.update_attachments(&mut state, id, attachments).await?;
         }
         if !state.sandbox_mut(id)?.ready {
-            if let Err(error) = self.build(&mut state, id).await {
+            if let Err(error) = self.build_sandbox(&mut state, id).await {
                 if is_new {
-                    self.tear_down(&mut state, id).await;
+                    self.tear_down_sandbox(&mut state, id).await;
                 }
                 return Err(error);
             }
@@ -96,13 +96,13 @@ impl NodeNet {
         validate_id("sandbox", id)?;
         let mut state = self.inner.state.lock().await;
         if state.sandboxes.contains_key(id) {
-            self.tear_down(&mut state, id).await;
+            self.tear_down_sandbox(&mut state, id).await;
         }
         Ok(())
     }
 
     /// Returns the IDs of the sandboxes on this node, excluding any pending deletion.
-    pub async fn sandboxes(&self) -> Vec<String> {
+    pub async fn sandbox_ids(&self) -> Vec<String> {
         self.inner.state.lock().await.sandboxes.keys().cloned().collect()
     }
 
@@ -120,10 +120,15 @@ impl NodeNet {
     }
 
     /// Validates the spec, reserves its ports and saves the record that is used for crash recovery.
-    async fn register(&self, state: &mut State, id: &str, spec: SandboxSpec<'_>) -> Result<()> {
+    async fn register_sandbox(
+        &self,
+        state: &mut State,
+        id: &str,
+        spec: SandboxSpec<'_>,
+    ) -> Result<()> {
         let base_uid = match spec.owner {
-            Owner::Host => None,
-            Owner::Container => Some(state.allocate_id_range(id)?),
+            NamespaceOwner::Host => None,
+            NamespaceOwner::Container => Some(state.allocate_uid_range(id)?),
         };
         let id = id.to_owned();
         let record =
@@ -141,7 +146,7 @@ impl NodeNet {
     }
 
     /// Creates the missing namespace, links and rules of a registered sandbox.
-    async fn build(&self, state: &mut State, id: &str) -> Result<()> {
+    async fn build_sandbox(&self, state: &mut State, id: &str) -> Result<()> {
         let pin = self.inner.records.sandbox_pin(id);
         let is_new = !netns::is_pinned(&pin);
         let ns = if is_new {
@@ -151,9 +156,9 @@ impl NodeNet {
         };
         let mut created = Vec::new();
         for veth in state.veths(id)? {
-            let outer = &state.network(&veth.network.id)?.links;
-            if is_new || !veth.exists(outer, &ns).await? {
-                let link = veth.create(outer, &ns).await?;
+            let router = &state.network(&veth.network.id)?.links;
+            if is_new || !veth.exists(router, &ns).await? {
+                let link = veth.create(router, &ns).await?;
                 let local_link = LocalEndpointLink::new(veth.attachment, veth.address, link);
                 created.push((veth.network.id.clone(), veth.address, local_link));
             }
@@ -167,7 +172,7 @@ impl NodeNet {
         let mut networks: BTreeSet<_> = record.ports.iter().map(|p| p.network_id.clone()).collect();
         let has_ports = !record.ports.is_empty();
         // The ingress network's rules control whether the container may open outbound connections.
-        networks.extend(state.ingress_network().filter(|id| record.is_attached_to(id)));
+        networks.extend(state.ingress_network_id().filter(|id| record.is_attached_to(id)));
         let mut changes = Changes::default();
         for network in networks {
             state.set_network_rules(&network, &mut changes).await?;
@@ -186,7 +191,7 @@ impl NodeNet {
         links: &[Link],
         changes: &mut Changes,
     ) -> Result<()> {
-        let outer = &state.network(network)?.links;
+        let router = &state.network(network)?.links;
         let by_name: BTreeMap<_, _> = links.iter().map(|link| (link.name.as_str(), link)).collect();
         for record in state.sandboxes.values().map(|sandbox| &sandbox.record) {
             if !record.is_attached_to(network) {
@@ -199,11 +204,11 @@ impl NodeNet {
                 continue;
             }
             let pin = self.inner.records.sandbox_pin(&record.id);
-            let inner = Links::open(&NetNs::open(&pin)?).await?;
+            let container = Links::open(&NetNs::open(&pin)?).await?;
             match existing {
-                Some(link) if link.up => veth.set_mtu(outer, &inner).await?,
-                Some(link) => outer.set_up(&link.name).await?,
-                None => drop(veth.create(outer, inner.ns()).await?),
+                Some(link) if link.up => veth.set_mtu(router, &container).await?,
+                Some(link) => router.set_up(&link.name).await?,
+                None => drop(veth.create(router, container.ns()).await?),
             }
             changes.record(ObjectKind::Link, veth.name());
         }
@@ -212,7 +217,7 @@ impl NodeNet {
 
     /// Adds container routes for subnets that were added to the network later, and completes links that a previous
     /// daemon left partially configured. A failure in one container does not fail the network.
-    pub(super) async fn route_veths(
+    pub(super) async fn update_container_routes(
         &self,
         state: &mut State,
         network: &str,
@@ -220,7 +225,8 @@ impl NodeNet {
     ) -> Result<()> {
         let subnets: Vec<Ipv4Net> = state.network(network)?.record.subnets().collect();
         let is_outdated = |sandbox: &&SandboxState| {
-            sandbox.record.is_attached_to(network) && sandbox.routed.get(network) != Some(&subnets)
+            sandbox.record.is_attached_to(network)
+                && sandbox.routed_subnets.get(network) != Some(&subnets)
         };
         let outdated: Vec<String> =
             state.sandboxes.values().filter(is_outdated).map(|s| s.record.id.clone()).collect();
@@ -232,14 +238,14 @@ impl NodeNet {
                     tracing::warn!(sandbox = id, %error, "failed to set sandbox routes");
                 }
             }
-            let routed = &mut state.sandbox_mut(&id)?.routed;
+            let routed = &mut state.sandbox_mut(&id)?.routed_subnets;
             routed.insert(network.to_owned(), subnets.clone());
         }
         Ok(())
     }
 
     /// Removes a sandbox from the state and the rules, then deletes it in the background.
-    async fn tear_down(&self, state: &mut State, id: &str) {
+    async fn tear_down_sandbox(&self, state: &mut State, id: &str) {
         let Some(sandbox) = state.sandboxes.remove(id) else { return };
         let record = sandbox.record;
         if !record.ports.is_empty() {
@@ -264,13 +270,13 @@ impl NodeNet {
                 if let Ok(address) = require_ipv4("address", attachment.address) {
                     network.record_detached(address);
                 }
-                let (links, flows) = (network.links.clone(), network.flows.clone());
+                let (links, flows) = (network.links.clone(), network.conntrack.clone());
                 attachments.push((links, flows, attachment.clone()));
             }
         }
         let node = self.clone();
-        self.inner.background.spawn(async move {
-            if let Err(error) = node.delete_links(&record.id, attachments).await {
+        self.inner.deletion_tasks.spawn(async move {
+            if let Err(error) = node.delete_sandbox_resources(&record.id, attachments).await {
                 // The record is retained, so the next daemon deletes the sandbox.
                 tracing::warn!(sandbox = record.id, %error, "failed to delete sandbox");
             }
@@ -280,10 +286,10 @@ impl NodeNet {
     }
 
     /// Deletes a container's links and conntrack entries in each network, then its namespace.
-    async fn delete_links(
+    async fn delete_sandbox_resources(
         &self,
         id: &str,
-        attachments: Vec<(Links, Flows, Attachment)>,
+        attachments: Vec<(Links, ConntrackTable, Attachment)>,
     ) -> Result<()> {
         for (links, flows, attachment) in attachments {
             let (network, address) = (&attachment.network_id, attachment.address);
@@ -309,7 +315,7 @@ impl NodeNet {
     /// Waits for the pending deletions of sandboxes that may still be attached to `network`.
     pub(super) async fn wait_for_network_deletions(&self, network: &str) {
         if self.inner.state.lock().await.networks.contains_key(network) {
-            self.wait_deleted().await;
+            self.wait_for_deletions().await;
         }
     }
 }
@@ -320,7 +326,7 @@ impl State {
     }
 
     /// Returns the first UID of an unused range.
-    fn allocate_id_range(&self, id: &str) -> Result<u32> {
+    fn allocate_uid_range(&self, id: &str) -> Result<u32> {
         let used = self.sandboxes.values().filter_map(|sandbox| sandbox.record.ids).collect();
         let exhausted =
             || NetError::UserNamespace(io::Error::other("no UID ranges available on this node"));
@@ -337,7 +343,7 @@ impl State {
             )));
         }
         let subnets = self.network(&network)?.record.subnets().collect();
-        sandbox.routed.insert(network, subnets);
+        sandbox.routed_subnets.insert(network, subnets);
         sandbox.record.attach(attachment);
         Ok(())
     }
@@ -375,12 +381,13 @@ impl State {
         &self,
         sandbox: &'a SandboxRecord,
     ) -> Option<&'a Attachment> {
-        let record = |a: &&Attachment| self.networks.get(&a.network_id).map(|n| &n.record);
-        let ingress = sandbox.attachments().find(|a| record(a).is_some_and(|n| n.ingress));
+        let network_record = |a: &&Attachment| self.networks.get(&a.network_id).map(|n| &n.record);
+        let ingress = sandbox.attachments().find(|a| network_record(a).is_some_and(|n| n.ingress));
         let macvlans = sandbox.macvlans.iter().filter(|macvlan| macvlan.network.gateway.is_some());
-        let end = macvlans.map(|macvlan| macvlan.position).min().unwrap_or(usize::MAX);
-        let mut earlier = sandbox.links.iter().take(end).flatten();
-        ingress.or_else(|| earlier.find(|a| record(a).is_some_and(|n| !n.internal)))
+        let first_macvlan_position =
+            macvlans.map(|macvlan| macvlan.position).min().unwrap_or(usize::MAX);
+        let mut earlier = sandbox.links.iter().take(first_macvlan_position).flatten();
+        ingress.or_else(|| earlier.find(|a| network_record(a).is_some_and(|n| !n.internal)))
     }
 
     /// Returns the ingress addresses of containers for which all other networks are internal.
@@ -394,10 +401,9 @@ impl State {
                 self.networks.get(&a.network_id).is_some_and(|n| predicate(&n.record))
             };
             let attachments = sandbox.record.attachments();
-            let (ingress, remaining): (Vec<_>, Vec<_>) =
+            let (ingress, others): (Vec<_>, Vec<_>) =
                 attachments.partition(|a| network_matches(a, |n| n.ingress));
-            if !remaining.is_empty() && remaining.iter().all(|a| network_matches(a, |n| n.internal))
-            {
+            if !others.is_empty() && others.iter().all(|a| network_matches(a, |n| n.internal)) {
                 internal
                     .extend(ingress.iter().filter_map(|a| require_ipv4("address", a.address).ok()));
             }
@@ -415,11 +421,11 @@ impl State {
             let Some(attachment) = attachment else { continue };
             veths.push(VethLink {
                 network: &self.network(&attachment.network_id)?.record,
-                sandbox: &record.id,
+                sandbox_id: &record.id,
                 position,
                 attachment,
                 address: require_ipv4("address", attachment.address)?,
-                default_route: default == Some(attachment),
+                has_default_route: default == Some(attachment),
             });
         }
         Ok(veths)

@@ -16,13 +16,13 @@ use crate::rules::{self, sandbox::Resolver};
 const PROXY_PORTS: std::ops::RangeInclusive<u16> = 61000..=65535;
 /// DNS resolver endpoint in every container. Applications are unlikely to bind its listen port explicitly.
 const RESOLVER: Resolver =
-    Resolver { address: Ipv4Addr::new(127, 0, 0, 11), query_port: 53, port: 61053 };
+    Resolver { address: Ipv4Addr::new(127, 0, 0, 11), query_port: 53, listen_port: 61053 };
 
 impl NodeNet {
     /// Opens the non-blocking DNS sockets of a sandbox. Applications reach them at 127.0.0.11:53.
-    pub async fn resolver_sockets(&self, id: &str) -> Result<(UdpSocket, TcpListener)> {
+    pub async fn open_resolver_sockets(&self, id: &str) -> Result<(UdpSocket, TcpListener)> {
         let result = self.run_in_sandbox(id, || {
-            let addr = (RESOLVER.address, RESOLVER.port);
+            let addr = (RESOLVER.address, RESOLVER.listen_port);
             let (udp, tcp) = (UdpSocket::bind(addr)?, TcpListener::bind(addr)?);
             udp.set_nonblocking(true)?;
             tcp.set_nonblocking(true)?;
@@ -34,14 +34,14 @@ impl NodeNet {
     /// Returns a listener that receives client connections redirected from `target`, and the container's namespace,
     /// which the proxy uses to connect to the application. `target` is the container's ingress address and application
     /// port. Connections from containers on other networks still reach the application directly.
-    pub async fn proxy_fds(&self, id: &str, target: SocketAddrV4) -> Result<[OwnedFd; 2]> {
+    pub async fn open_proxy_fds(&self, id: &str, target: SocketAddrV4) -> Result<[OwnedFd; 2]> {
         let result = self.run_in_sandbox(id, move || {
             let sockets = PROXY_PORTS.rev().map(|port| TcpListener::bind((*target.ip(), port)));
             let is_in_use = |e: &io::Error| e.kind() == io::ErrorKind::AddrInUse;
             let listener =
                 sockets.into_iter().find(|socket| !socket.as_ref().is_err_and(is_in_use));
             let listener = listener.unwrap_or_else(|| Err(io::ErrorKind::AddrInUse.into()))?;
-            rules::sandbox::redirect(target, listener.local_addr()?.port())
+            rules::sandbox::redirect_rules(target, listener.local_addr()?.port())
                 .commit_in_current_ns()?;
             let namespace = File::open("/proc/thread-self/ns/net")?;
             io::Result::Ok([listener.into(), namespace.into()])
@@ -63,7 +63,7 @@ impl NodeNet {
 /// Applies the base configuration that every container namespace needs. Must be called inside that namespace.
 pub(super) fn configure_namespace() -> Result<()> {
     sysctl::configure_current_sandbox()?;
-    Batch::default().up("lo").open_and_commit().context(|| "set lo up".to_owned())?;
-    let rules = rules::sandbox::table(RESOLVER).commit_in_current_ns();
+    Batch::default().set_up("lo").open_and_commit().context(|| "set lo up".to_owned())?;
+    let rules = rules::sandbox::resolver_rules(RESOLVER).commit_in_current_ns();
     rules.context(|| "set sandbox rules".to_owned())
 }

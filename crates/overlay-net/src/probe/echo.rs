@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::net::UdpSocket;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::PORT;
+use super::ECHO_PORT;
 use crate::error::{Context, Result};
 use crate::kernel::netns::NetNs;
 
@@ -24,7 +24,7 @@ impl EchoServer {
     /// Starts an echo server on `address` in `ns`.
     pub async fn open(ns: &NetNs, address: Ipv4Addr) -> Result<Self> {
         let bind = move || {
-            let socket = std::net::UdpSocket::bind((address, PORT))?;
+            let socket = std::net::UdpSocket::bind((address, ECHO_PORT))?;
             socket.set_nonblocking(true)?;
             std::io::Result::Ok(socket)
         };

@@ -11,33 +11,36 @@ use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
 
-use self::delta::{Delta, SetDelta};
+use self::delta::{ServiceDelta, SetDelta};
 pub(crate) use self::ingress::UPLINK_ZONE;
 use super::{ADDRESS_PORT, PROTOCOL_PORT, address_port, protocol_port};
 use crate::map_diff::differences;
 use crate::naming::UPLINK_PEER;
-use crate::netfilter::batch::{Batch, Data, DataType, Element, Hook, IPV4_ADDR, VERDICT};
+use crate::netfilter::batch::{Batch, DataType, Element, ElementData, Hook, IPV4_ADDR, VERDICT};
 use crate::netfilter::rule::Rule;
 use crate::netlink::link::Mac;
-use crate::table::{Balance, Ipv6Subnet, Policy, Protocol};
+use crate::table::{Balance, BalancePolicy, Ipv6Subnet, Protocol};
 
 /// Verdict map from a virtual IP to its chain.
-const VIPS: &str = "vips";
+const VIPS_MAP: &str = "vips";
 /// Verdict map from a routing mesh port to its chain.
-const INGRESS: &str = "ingress";
+const INGRESS_MAP: &str = "ingress";
 /// Map from a host port to its container.
-const HOST_PORTS: &str = "host";
+const HOST_PORTS_MAP: &str = "host";
 /// Set of `(backend, backend)` address pairs, used to detect hairpin connections.
-const HAIRPIN: &str = "hairpin";
+const HAIRPIN_SET: &str = "hairpin";
 
 const ADDRESS_PAIR: DataType = IPV4_ADDR.concat(IPV4_ADDR);
 
 const PREROUTING: Hook =
-    Hook { kind: "nat", point: libc::NF_INET_PRE_ROUTING, priority: libc::NF_IP_PRI_NAT_DST };
-const CLAMP: Hook =
-    Hook { kind: "filter", point: libc::NF_INET_FORWARD, priority: libc::NF_IP_PRI_MANGLE };
-const POSTROUTING: Hook =
-    Hook { kind: "nat", point: libc::NF_INET_POST_ROUTING, priority: libc::NF_IP_PRI_NAT_SRC };
+    Hook { kind: "nat", hook_number: libc::NF_INET_PRE_ROUTING, priority: libc::NF_IP_PRI_NAT_DST };
+const CLAMP_HOOK: Hook =
+    Hook { kind: "filter", hook_number: libc::NF_INET_FORWARD, priority: libc::NF_IP_PRI_MANGLE };
+const POSTROUTING: Hook = Hook {
+    kind: "nat",
+    hook_number: libc::NF_INET_POST_ROUTING,
+    priority: libc::NF_IP_PRI_NAT_SRC,
+};
 
 /// Inputs to a network's rules. Equal values produce identical rules.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -50,7 +53,7 @@ pub(crate) struct NetworkRules {
     /// Conntrack zone of each peer, keyed by MAC address. Ingress network only.
     pub zones: BTreeMap<Mac, u16>,
     /// Containers that may reply to external clients but not initiate outbound connections. Ingress network only.
-    pub internal: BTreeSet<Ipv4Addr>,
+    pub internal_containers: BTreeSet<Ipv4Addr>,
 }
 
 /// Settings that require replacing the entire table when they change.
@@ -64,7 +67,7 @@ pub(crate) struct BaseConfig {
     /// Name of the link to the other nodes. Ingress network only.
     pub ingress_link: Option<String>,
     /// Gateway address and the host address that it is translated to. Node-local networks only.
-    pub gateway: Option<(Ipv4Addr, Ipv4Addr)>,
+    pub gateway_dnat: Option<(Ipv4Addr, Ipv4Addr)>,
 }
 
 /// A destination that clients connect to.
@@ -84,27 +87,27 @@ pub(crate) struct Backends {
 
 impl NetworkRules {
     /// Returns a batch that replaces the entire table.
-    pub fn replace(&self) -> Batch {
+    pub fn replacement_batch(&self) -> Batch {
         let mut batch = Batch::new();
         batch.reset_table();
-        batch.set(VIPS, IPV4_ADDR, Some(VERDICT));
-        batch.set(INGRESS, PROTOCOL_PORT, Some(VERDICT));
-        batch.set(HOST_PORTS, PROTOCOL_PORT, Some(ADDRESS_PORT));
-        batch.set(HAIRPIN, ADDRESS_PAIR, None);
+        batch.add_set(VIPS_MAP, IPV4_ADDR, Some(VERDICT));
+        batch.add_set(INGRESS_MAP, PROTOCOL_PORT, Some(VERDICT));
+        batch.add_set(HOST_PORTS_MAP, PROTOCOL_PORT, Some(ADDRESS_PORT));
+        batch.add_set(HAIRPIN_SET, ADDRESS_PAIR, None);
         if self.base.ingress_link.is_some() {
             ingress::add_sets(&mut batch);
         }
         self.base.add_chains(&mut batch);
-        ipv6::replace(&mut batch, self);
+        ipv6::add_base_table(&mut batch, self);
         let base = self.base.clone();
         self.add_diff(&Self { base, ..Self::default() }, &mut batch);
         batch
     }
 
     /// Returns a batch that transforms the `old` rules into these rules.
-    pub fn diff(&self, old: &Self) -> Batch {
+    pub fn diff_batch(&self, old: &Self) -> Batch {
         if self.base != old.base {
-            return self.replace();
+            return self.replacement_batch();
         }
         let mut batch = Batch::new();
         self.add_diff(old, &mut batch);
@@ -112,7 +115,7 @@ impl NetworkRules {
     }
 
     fn add_diff(&self, old: &Self, batch: &mut Batch) {
-        let delta = Delta::between(&old.services, &self.services);
+        let delta = ServiceDelta::between(&old.services, &self.services);
         update_services(batch, &delta);
         update_host_ports(batch, &old.host_ports, &self.host_ports);
         update_hairpin(batch, &delta.backends);
@@ -132,96 +135,99 @@ impl Default for BaseConfig {
             node_address: unspecified,
             uplink: None,
             ingress_link: None,
-            gateway: None,
+            gateway_dnat: None,
         }
     }
 }
 
 impl BaseConfig {
     fn add_chains(&self, batch: &mut Batch) {
-        clamp_mss(batch);
-        batch.chain("prerouting", Some(PREROUTING));
-        batch.chain("postrouting", Some(POSTROUTING));
+        add_mss_clamp_chain(batch);
+        batch.add_chain("prerouting", Some(PREROUTING));
+        batch.add_chain("postrouting", Some(POSTROUTING));
         let from_host = || Rule::new().iifname(UPLINK_PEER);
         if let Some(uplink) = self.uplink {
             // Host traffic addressed directly to a container is not translated, regardless of the port.
-            let published = || from_host().daddr_in(uplink.into()).load_protocol_dport();
-            batch.rule("prerouting", &published().vmap(INGRESS));
-            batch.rule("prerouting", &published().dnat_to_map(HOST_PORTS));
+            let published = || from_host().daddr_in_subnet(uplink.into()).load_protocol_dport();
+            batch.add_rule("prerouting", &published().vmap(INGRESS_MAP));
+            batch.add_rule("prerouting", &published().dnat_to_map(HOST_PORTS_MAP));
         }
-        if let Some((gateway, host)) = self.gateway {
-            batch.rule("prerouting", &Rule::new().daddr_in(gateway.into()).dnat_to(host, None));
+        if let Some((gateway, host)) = self.gateway_dnat {
+            batch.add_rule(
+                "prerouting",
+                &Rule::new().daddr_in_subnet(gateway.into()).dnat_to(host, None),
+            );
         }
-        batch.rule("prerouting", &Rule::new().load_daddr().vmap(VIPS));
+        batch.add_rule("prerouting", &Rule::new().load_daddr().vmap(VIPS_MAP));
         if let Some(uplink) = self.uplink {
-            batch.rule("postrouting", &Rule::new().oifname(UPLINK_PEER).snat_to(uplink));
+            batch.add_rule("postrouting", &Rule::new().oifname(UPLINK_PEER).snat_to(uplink));
         }
         match &self.ingress_link {
             Some(trunk) => ingress::add_rules(batch, trunk),
             // If the client address overlaps the subnet, the container's reply would not return through this node without SNAT.
             None if self.uplink.is_some() => {
                 for subnet in &self.subnets {
-                    let client = from_host().saddr_in(*subnet);
-                    batch.rule("postrouting", &client.snat_to(self.node_address));
+                    let client = from_host().saddr_in_subnet(*subnet);
+                    batch.add_rule("postrouting", &client.snat_to(self.node_address));
                 }
             }
             None => {}
         }
         // A container that reaches itself through a virtual IP must not observe its own address as the source.
-        let hairpin = Rule::new().ct_status_dnat().load_saddr_daddr().in_set(HAIRPIN);
-        batch.rule("postrouting", &hairpin.snat_to(self.node_address));
+        let hairpin = Rule::new().ct_status_dnat().load_saddr_daddr().in_set(HAIRPIN_SET);
+        batch.add_rule("postrouting", &hairpin.snat_to(self.node_address));
     }
 }
 
 impl Frontend {
-    fn chain(self) -> String {
+    fn chain_name(self) -> String {
         match self {
             Self::Vip(address) => format!("vip-{address}"),
             Self::Port(protocol, port) => format!("port-{protocol}-{port}"),
         }
     }
 
-    fn map(self) -> &'static str {
+    fn map_name(self) -> &'static str {
         match self {
-            Self::Vip(_) => VIPS,
-            Self::Port(..) => INGRESS,
+            Self::Vip(_) => VIPS_MAP,
+            Self::Port(..) => INGRESS_MAP,
         }
     }
 
-    fn element(self) -> Element {
+    fn map_element(self) -> Element {
         let key = match self {
             Self::Vip(address) => address.octets().to_vec(),
             Self::Port(protocol, port) => protocol_port(protocol, port).to_vec(),
         };
-        (key, Data::Jump(self.chain()))
+        (key, ElementData::Jump(self.chain_name()))
     }
 }
 
 impl Backends {
     fn add_rules(&self, batch: &mut Batch, chain: &str) {
         if self.addresses.is_empty() {
-            batch.rule(chain, &Rule::new().tcp().reject_with_tcp_reset());
-            batch.rule(chain, &Rule::new().reject());
+            batch.add_rule(chain, &Rule::new().tcp().reject_with_tcp_reset());
+            batch.add_rule(chain, &Rule::new().reject());
             return;
         }
         // Reset connections that are no longer tracked.
-        batch.rule(chain, &Rule::new().tcp_without_syn().reject_with_tcp_reset());
-        if let Some(idle) = self.balance.idle {
-            batch.rule(chain, &Rule::new().ct_timeout(&timeout_name(idle)));
+        batch.add_rule(chain, &Rule::new().tcp_without_syn().reject_with_tcp_reset());
+        if let Some(idle) = self.balance.idle_timeout_secs {
+            batch.add_rule(chain, &Rule::new().ct_timeout(&timeout_name(idle)));
         }
         if let [backend] = self.addresses.as_slice() {
-            return batch.rule(chain, &Rule::new().dnat_to(*backend, self.port));
+            return batch.add_rule(chain, &Rule::new().dnat_to(*backend, self.port));
         }
-        let (map, count) = (batch.indexed_map(&self.addresses), self.addresses.len());
+        let (map, count) = (batch.add_indexed_map(&self.addresses), self.addresses.len());
         let selected = match self.balance.policy {
-            Policy::RoundRobin => Rule::new().select_round_robin(count),
-            Policy::Random => Rule::new().select_random(count),
-            Policy::SourceHash => Rule::new().select_by_saddr(count),
+            BalancePolicy::RoundRobin => Rule::new().select_round_robin(count),
+            BalancePolicy::Random => Rule::new().select_random(count),
+            BalancePolicy::SourceHash => Rule::new().select_by_saddr(count),
         };
-        batch.rule(chain, &selected.dnat_to_indexed(map, self.port));
+        batch.add_rule(chain, &selected.dnat_to_indexed(map, self.port));
         // The map can appear empty while these rules are being replaced. Drop instead of rejecting, so that the client
         // retransmits.
-        batch.rule(chain, &Rule::new().drop());
+        batch.add_rule(chain, &Rule::new().drop());
     }
 }
 
@@ -231,41 +237,41 @@ fn timeout_name(seconds: u32) -> String {
 }
 
 /// Clamps the TCP MSS to the route MTU, in case an endpoint overestimates the path MTU.
-fn clamp_mss(batch: &mut Batch) {
-    batch.chain("clamp", Some(CLAMP));
-    batch.rule("clamp", &Rule::new().clamp_mss());
+fn add_mss_clamp_chain(batch: &mut Batch) {
+    batch.add_chain("clamp", Some(CLAMP_HOOK));
+    batch.add_rule("clamp", &Rule::new().clamp_mss());
 }
 
 type Services = BTreeMap<Frontend, Backends>;
 
-fn update_services(batch: &mut Batch, delta: &Delta<'_>) {
-    let (removed, added) = (delta.removed(), delta.added());
-    delta.timeouts.added.iter().for_each(|idle| batch.timeout(&timeout_name(*idle), *idle));
-    for map in [VIPS, INGRESS] {
+fn update_services(batch: &mut Batch, delta: &ServiceDelta<'_>) {
+    let (removed, added) = (delta.removed_frontends(), delta.added_frontends());
+    delta.timeouts.added.iter().for_each(|idle| batch.add_timeout(&timeout_name(*idle), *idle));
+    for map in [VIPS_MAP, INGRESS_MAP] {
         batch.delete_elements(map, &elements(&removed, map));
     }
     for frontend in &removed {
-        batch.flush_chain(&frontend.chain());
-        batch.delete_chain(&frontend.chain());
+        batch.flush_chain(&frontend.chain_name());
+        batch.delete_chain(&frontend.chain_name());
     }
     for (frontend, previous, current) in &delta.services {
         let Some(backends) = current else { continue };
-        let chain = frontend.chain();
+        let chain = frontend.chain_name();
         match previous {
             Some(_) => batch.flush_chain(&chain),
-            None => batch.chain(&chain, None),
+            None => batch.add_chain(&chain, None),
         }
         backends.add_rules(batch, &chain);
     }
-    for map in [VIPS, INGRESS] {
+    for map in [VIPS_MAP, INGRESS_MAP] {
         batch.add_elements(map, &elements(&added, map));
     }
     delta.timeouts.removed.iter().for_each(|idle| batch.delete_timeout(&timeout_name(*idle)));
 }
 
 fn elements(frontends: &[Frontend], map: &str) -> Vec<Element> {
-    let matching = frontends.iter().filter(|frontend| frontend.map() == map);
-    matching.map(|frontend| frontend.element()).collect()
+    let matching = frontends.iter().filter(|frontend| frontend.map_name() == map);
+    matching.map(|frontend| frontend.map_element()).collect()
 }
 
 fn update_host_ports(
@@ -274,22 +280,22 @@ fn update_host_ports(
     new: &BTreeMap<(Protocol, u16), (Ipv4Addr, u16)>,
 ) {
     let element = |key: &(Protocol, u16), to: &(Ipv4Addr, u16)| -> Element {
-        (protocol_port(key.0, key.1).to_vec(), Data::Value(address_port(to.0, to.1)))
+        (protocol_port(key.0, key.1).to_vec(), ElementData::Value(address_port(to.0, to.1)))
     };
     let changed = || differences(old, new);
     let removed: Vec<_> =
         changed().filter_map(|(key, previous, _)| Some(element(key, previous?))).collect();
     let added: Vec<_> =
         changed().filter_map(|(key, _, current)| Some(element(key, current?))).collect();
-    batch.delete_elements(HOST_PORTS, &removed);
-    batch.add_elements(HOST_PORTS, &added);
+    batch.delete_elements(HOST_PORTS_MAP, &removed);
+    batch.add_elements(HOST_PORTS_MAP, &added);
 }
 
 fn update_hairpin(batch: &mut Batch, backends: &SetDelta<Ipv4Addr>) {
     let pair = |address: &Ipv4Addr| -> Element {
         let octets = address.octets();
-        ([octets, octets].concat(), Data::None)
+        ([octets, octets].concat(), ElementData::None)
     };
-    batch.delete_elements(HAIRPIN, &backends.removed.iter().map(pair).collect::<Vec<_>>());
-    batch.add_elements(HAIRPIN, &backends.added.iter().map(pair).collect::<Vec<_>>());
+    batch.delete_elements(HAIRPIN_SET, &backends.removed.iter().map(pair).collect::<Vec<_>>());
+    batch.add_elements(HAIRPIN_SET, &backends.added.iter().map(pair).collect::<Vec<_>>());
 }

@@ -12,14 +12,14 @@ use crate::naming::ETH_PREFIX;
 use crate::netfilter::batch::{Batch, Hook};
 use crate::netfilter::rule::Rule;
 
-const RESOLVER: &str = "resolver";
-const RESOLVER_NAT: &str = "resolver-port";
+const RESOLVER_CHAIN: &str = "resolver";
+const RESOLVER_NAT_CHAIN: &str = "resolver-port";
 const INPUT: Hook =
-    Hook { kind: "filter", point: libc::NF_INET_LOCAL_IN, priority: libc::NF_IP_PRI_FILTER };
+    Hook { kind: "filter", hook_number: libc::NF_INET_LOCAL_IN, priority: libc::NF_IP_PRI_FILTER };
 const OUTPUT: Hook =
-    Hook { kind: "nat", point: libc::NF_INET_LOCAL_OUT, priority: libc::NF_IP_PRI_NAT_DST };
+    Hook { kind: "nat", hook_number: libc::NF_INET_LOCAL_OUT, priority: libc::NF_IP_PRI_NAT_DST };
 const PREROUTING: Hook =
-    Hook { kind: "nat", point: libc::NF_INET_PRE_ROUTING, priority: libc::NF_IP_PRI_NAT_DST };
+    Hook { kind: "nat", hook_number: libc::NF_INET_PRE_ROUTING, priority: libc::NF_IP_PRI_NAT_DST };
 
 /// DNS resolver endpoint in a namespace.
 #[derive(Clone, Copy)]
@@ -28,36 +28,36 @@ pub(crate) struct Resolver {
     /// Port that applications send queries to.
     pub query_port: u16,
     /// Port that the resolver listens on.
-    pub port: u16,
+    pub listen_port: u16,
 }
 
 /// Returns the resolver rules, which are the only rules in a new namespace.
-pub(crate) fn table(Resolver { address, query_port, port }: Resolver) -> Batch {
+pub(crate) fn resolver_rules(Resolver { address, query_port, listen_port }: Resolver) -> Batch {
     let mut batch = Batch::new();
     batch.new_table();
-    for (chain, hook) in [(RESOLVER, INPUT), (RESOLVER_NAT, OUTPUT)] {
-        batch.chain(chain, Some(hook));
+    for (chain, hook) in [(RESOLVER_CHAIN, INPUT), (RESOLVER_NAT_CHAIN, OUTPUT)] {
+        batch.add_chain(chain, Some(hook));
         batch.flush_chain(chain);
     }
     // Payload rewriting would avoid conntrack, but is not permitted in a user namespace.
     for matcher in
         [Rule::new().udp_to(address, query_port), Rule::new().tcp_to(address, query_port)]
     {
-        batch.rule(RESOLVER_NAT, &matcher.dnat_to(address, Some(port)));
+        batch.add_rule(RESOLVER_NAT_CHAIN, &matcher.dnat_to(address, Some(listen_port)));
     }
-    let query = || Rule::new().udp_to(address, port);
-    batch.rule(RESOLVER, &query().has_socket().accept());
-    batch.rule(RESOLVER, &query().drop());
+    let query = || Rule::new().udp_to(address, listen_port);
+    batch.add_rule(RESOLVER_CHAIN, &query().has_socket().accept());
+    batch.add_rule(RESOLVER_CHAIN, &query().drop());
     batch
 }
 
 /// Redirects external connections for `target` to port `proxy` on the same address.
-pub(crate) fn redirect(target: SocketAddrV4, proxy: u16) -> Batch {
+pub(crate) fn redirect_rules(target: SocketAddrV4, proxy_port: u16) -> Batch {
     let (mut batch, chain) = (Batch::new(), format!("port-{}", target.port()));
     batch.new_table();
-    batch.chain(&chain, Some(PREROUTING));
+    batch.add_chain(&chain, Some(PREROUTING));
     batch.flush_chain(&chain);
     let client = Rule::new().iifname_prefix(ETH_PREFIX).tcp_to(*target.ip(), target.port());
-    batch.rule(&chain, &client.dnat_to(*target.ip(), Some(proxy)));
+    batch.add_rule(&chain, &client.dnat_to(*target.ip(), Some(proxy_port)));
     batch
 }

@@ -29,7 +29,7 @@ pub(crate) struct Launcher {
     /// Directory that contains the control socket.
     pub dir: PathBuf,
     /// Network namespace to run the process in.
-    pub host: NetNs,
+    pub host_ns: NetNs,
     /// Notified when the process exits.
     pub exited: Arc<Notify>,
 }
@@ -98,7 +98,7 @@ impl Launcher {
     /// Connects to the process, starting it if necessary.
     fn connect(&self) -> Result<Client> {
         if let Ok(client) = Client::connect(&self.dir) {
-            self.watch(None)?;
+            self.spawn_exit_watcher(None)?;
             return Ok(client);
         }
         let mut child = self.start()?;
@@ -107,7 +107,7 @@ impl Launcher {
             let operation = || format!("connect to swarmd-wireguard in {}", self.dir.display());
             match Client::connect(&self.dir) {
                 Ok(client) => {
-                    self.watch(Some(child))?;
+                    self.spawn_exit_watcher(Some(child))?;
                     return Ok(client);
                 }
                 Err(error) if start.elapsed() > START_TIMEOUT => {
@@ -134,11 +134,11 @@ impl Launcher {
         let mut command = Command::new(binary);
         command.args(args).arg(&self.dir).stdin(Stdio::null());
         let operation = || format!("start {}", binary.display());
-        self.host.run_blocking(move || command.spawn())?.context(operation)
+        self.host_ns.run_blocking(move || command.spawn())?.context(operation)
     }
 
     /// Spawns a thread that waits for the process to exit. `child` is set if this daemon started the process.
-    fn watch(&self, child: Option<Child>) -> Result<()> {
+    fn spawn_exit_watcher(&self, child: Option<Child>) -> Result<()> {
         let operation = || "watch swarmd-wireguard".to_owned();
         let mut client = Client::connect(&self.dir).context(operation)?;
         let exited = self.exited.clone();

@@ -7,18 +7,18 @@ use std::net::{IpAddr, Ipv4Addr};
 use swarm_wireguard::keyring::{Keyring, KeyringEntry, Secret, shared_key};
 use swarm_wireguard::protocol;
 
-use super::{LocalEndpoint, Mesh, MeshPeer, mesh_port};
+use super::{LocalEndpoint, Mesh, MeshPeer, encrypted_port};
 use crate::naming;
 use crate::table::{NetworkTable, Peer};
 
 /// Returns the mesh configuration at `now`, in seconds since the Unix epoch.
-pub(super) fn mesh(
+pub(super) fn desired_mesh(
     local: LocalEndpoint,
     mesh: &Mesh,
     keyring: &Keyring,
     now: u64,
 ) -> protocol::Mesh {
-    let port = mesh_port(local.vxlan_port);
+    let port = encrypted_port(local.vxlan_port);
     let peer = |peer: &MeshPeer| protocol::Peer {
         id: peer.id.clone(),
         address: peer.underlay,
@@ -42,11 +42,12 @@ fn key_pairs(
     now: u64,
 ) -> Vec<protocol::KeyPair> {
     let mut pairs = Vec::new();
-    for local in keyring.keys.iter().map(KeyringEntry::node_key) {
-        for other in &peer.keys {
-            let Some(shared_key) = shared_key(secrets, local, *other) else { continue };
-            let pair = protocol::KeyPair { local: local.public, peer: other.public, shared_key };
-            let epochs = (local.epoch.min(other.epoch), local.epoch.max(other.epoch));
+    for local_key in keyring.keys.iter().map(KeyringEntry::node_key) {
+        for peer_key in &peer.keys {
+            let Some(shared_key) = shared_key(secrets, local_key, *peer_key) else { continue };
+            let pair =
+                protocol::KeyPair { local: local_key.public, peer: peer_key.public, shared_key };
+            let epochs = (local_key.epoch.min(peer_key.epoch), local_key.epoch.max(peer_key.epoch));
             pairs.push((epochs, pair));
         }
     }
@@ -59,7 +60,7 @@ fn key_pairs(
 }
 
 /// Converts a network table to its `swarmd-wireguard` representation.
-pub(super) fn network(table: &NetworkTable) -> protocol::Network {
+pub(super) fn desired_network(table: &NetworkTable) -> protocol::Network {
     let dual_stack = |address| {
         let ipv6 = table.ipv6.map(|ipv6| IpAddr::V6(ipv6.derive_address(address)));
         std::iter::once(IpAddr::V4(address)).chain(ipv6)

@@ -37,8 +37,8 @@ struct Network {
 
 impl Process {
     /// Creates the reconciler. `restored` contains the VNIs of the networks left by a previous daemon.
-    pub fn new(launcher: Launcher, restored: Vec<u32>) -> Self {
-        let networks = restored.into_iter().map(|vni| (vni, None)).collect();
+    pub fn new(launcher: Launcher, restored_vnis: Vec<u32>) -> Self {
+        let networks = restored_vnis.into_iter().map(|vni| (vni, None)).collect();
         let connection = Connection::new(launcher);
         Self { connection, started_at: Instant::now(), mesh: None, networks }
     }
@@ -170,7 +170,7 @@ mod tests {
         let launcher = Launcher {
             command: vec![],
             dir: dir.path().to_owned(),
-            host: host.clone(),
+            host_ns: host.clone(),
             exited: Arc::default(),
         };
         let mut process = Process::new(launcher, vec![1, 2]);

@@ -74,7 +74,7 @@ impl Group {
         let addrs = free_addrs(count);
         let mut group = Self { dir: dir.to_owned(), addrs, members: Vec::new() };
         for id in 1..=count as u64 {
-            group.restart(id);
+            group.start_member(id);
             if id == 1 {
                 assert_eq!(group.members[0].call("bootstrap"), "ok");
                 continue;
@@ -111,14 +111,14 @@ impl Group {
         self.members.retain(|member| member.id != id);
     }
 
-    pub fn restart(&mut self, id: u64) {
+    pub fn start_member(&mut self, id: u64) {
         let addr = &self.addrs[id as usize - 1];
         self.members.push(Member::start(&self.dir.join(format!("m{id}")), id, addr));
         self.members.sort_by_key(|member| member.id);
     }
 
     /// Kills the leader and returns the time until another member acknowledges a write.
-    pub fn kill_and_write(&mut self, leader: u64, round: u64) -> Duration {
+    pub fn measure_failover(&mut self, leader: u64, round: u64) -> Duration {
         let index = self.members.iter().position(|member| member.id == leader).unwrap();
         let mut killed = self.members.remove(index);
         let start = Instant::now();

@@ -38,7 +38,7 @@ pub fn task(id: String, slot: u64) -> Task {
 /// in milliseconds, and log entries per second.
 pub async fn run_clients(store: &Store, clients: usize, duration: Duration) -> String {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
-    let (start, first) = (Instant::now(), store.view().version());
+    let (start, initial_version) = (Instant::now(), store.view().version());
     let mut workers = tokio::task::JoinSet::new();
     for _ in 0..clients {
         let store = store.clone();
@@ -46,10 +46,11 @@ pub async fn run_clients(store: &Store, clients: usize, duration: Duration) -> S
             let mut latencies = Vec::new();
             while start.elapsed() < duration {
                 let n = NEXT.fetch_add(1, Ordering::Relaxed);
-                let mut new = Some(task(format!("t{n:012}"), n as u64));
+                let mut prebuilt = Some(task(format!("t{n:012}"), n as u64));
                 let started = Instant::now();
                 let create = |tx: &mut Transaction| {
-                    let new = new.take().unwrap_or_else(|| task(format!("t{n:012}"), n as u64));
+                    let new =
+                        prebuilt.take().unwrap_or_else(|| task(format!("t{n:012}"), n as u64));
                     tx.create(new)
                 };
                 store.transact(1, create).await.unwrap();
@@ -63,7 +64,7 @@ pub async fn run_clients(store: &Store, clients: usize, duration: Duration) -> S
     let seconds = start.elapsed().as_secs_f64();
     let percentile =
         |percent: usize| latencies[(latencies.len() - 1) * percent / 100].as_secs_f64() * 1e3;
-    let entries = store.view().version() - first;
+    let entries = store.view().version() - initial_version;
     format!(
         "{} {} {} {}",
         latencies.len() as f64 / seconds,

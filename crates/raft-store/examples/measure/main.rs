@@ -19,7 +19,7 @@ use group::Group;
 
 /// Duration of each load run.
 const RUN_DURATION: Duration = Duration::from_secs(4);
-const CLIENTS: [usize; 3] = [1, 16, 256];
+const CLIENT_COUNTS: [usize; 3] = [1, 16, 256];
 /// Number of times the leader is killed.
 const LEADER_KILLS: u64 = 100;
 /// Number of stored tasks and number of writes before the replica is reopened.
@@ -65,21 +65,21 @@ fn parse_numbers<const N: usize>(response: &str) -> [f64; N] {
 
 fn bench_writes(dir: &Path) {
     for managers in [1, 3] {
-        for clients in CLIENTS {
+        for clients in CLIENT_COUNTS {
             let scratch = ScratchDir::new(&dir.join(format!("writes-{managers}-{clients}")));
             let mut group = Group::start(&scratch.0, managers);
-            let before = raw_sync_rate(&scratch.0);
+            let raw_rate_before = raw_sync_rate(&scratch.0);
             let response =
                 group.leader().call(&format!("load {clients} {}", RUN_DURATION.as_millis()));
-            let raw = f64::midpoint(before, raw_sync_rate(&scratch.0));
-            let [rate, p50, p99, commands] = parse_numbers(&response);
+            let raw_rate = f64::midpoint(raw_rate_before, raw_sync_rate(&scratch.0));
+            let [rate, p50, p99, entry_rate] = parse_numbers(&response);
             let name = format!("{clients} clients, {managers} managers");
             print_metric(&format!("{name}: durable writes"), "/s", &[rate]);
             print_metric(&format!("{name}: p50"), "ms", &[p50]);
             print_metric(&format!("{name}: p99"), "ms", &[p99]);
-            print_metric(&format!("{name}: writes per log entry"), "", &[rate / commands]);
-            print_metric(&format!("{name}: raw fdatasync"), "/s", &[raw]);
-            print_metric(&format!("{name}: ratio to raw fdatasync"), "x", &[rate / raw]);
+            print_metric(&format!("{name}: writes per log entry"), "", &[rate / entry_rate]);
+            print_metric(&format!("{name}: raw fdatasync"), "/s", &[raw_rate]);
+            print_metric(&format!("{name}: ratio to raw fdatasync"), "x", &[rate / raw_rate]);
         }
     }
 }
@@ -92,8 +92,8 @@ fn bench_failover(dir: &Path) {
         let leader = group.wait_for_leader();
         // Vary the time of the kill within the heartbeat interval.
         std::thread::sleep(Duration::from_millis(300 + round * 37 % 150));
-        latencies.push(group.kill_and_write(leader, round).as_secs_f64());
-        group.restart(leader);
+        latencies.push(group.measure_failover(leader, round).as_secs_f64());
+        group.start_member(leader);
     }
     latencies.sort_by(f64::total_cmp);
     let percentile = |percent: usize| latencies[(latencies.len() - 1) * percent / 100];
@@ -130,7 +130,7 @@ fn bench_reopen(dir: &Path) {
         &[bytes as f64 / 1e6],
     );
     group.kill(1);
-    group.restart(1);
+    group.start_member(1);
     let response = group.leader().call("opened");
     let [seconds, count] = parse_numbers(&response);
     assert_eq!(count, tasks as f64, "task count after restart");

@@ -10,7 +10,7 @@ use swarm_api::Task;
 use swarm_raft_store::{Member, Replica, ReplicaConfig};
 
 use crate::load;
-use crate::tcp::{self, Tcp};
+use crate::tcp::{self, TcpTransport};
 
 struct MemberProcess {
     replica: Replica,
@@ -25,13 +25,15 @@ pub async fn run(args: &[String]) {
     let id: u64 = id.parse().unwrap();
     let started = Instant::now();
     let config = ReplicaConfig::new(Path::new(dir), format!("m{id}"), addr.clone(), [7; 32]);
-    let replica = Replica::open(config, Arc::new(Tcp::default())).await.unwrap();
+    let replica = Replica::open(config, Arc::new(TcpTransport::default())).await.unwrap();
     let listener = tokio::net::TcpListener::bind(addr).await.unwrap();
     tokio::spawn(tcp::serve(listener, replica.clone()));
-    let (lines, mut commands) = tokio::sync::mpsc::channel(1);
+    let (command_tx, mut commands) = tokio::sync::mpsc::channel(1);
     std::thread::spawn(move || {
         let stdin_lines = std::io::stdin().lock().lines().map_while(Result::ok);
-        stdin_lines.take_while(|line| lines.blocking_send(line.clone()).is_ok()).for_each(drop);
+        stdin_lines
+            .take_while(|line| command_tx.blocking_send(line.clone()).is_ok())
+            .for_each(drop);
     });
     let process = MemberProcess { replica, id, started };
     respond("ready");
@@ -55,7 +57,7 @@ impl MemberProcess {
         let store = self.replica.store();
         match args[0] {
             "bootstrap" => format_result(self.replica.bootstrap(self.id).await),
-            "prepare" => format_result(self.replica.prepare(self.id).await),
+            "prepare" => format_result(self.replica.prepare_join(self.id).await),
             "add" => {
                 let node_id = format!("m{}", args[1]);
                 let raft_id = args[1].parse().unwrap();
@@ -63,7 +65,7 @@ impl MemberProcess {
                 format_result(self.replica.add_member(member).await)
             }
             "leader" => {
-                let leader = self.replica.leadership().borrow().leader.clone();
+                let leader = self.replica.watch_leadership().borrow().leader.clone();
                 leader.map_or_else(|| "none".to_owned(), |l| l.raft_id.to_string())
             }
             "load" => {
@@ -82,7 +84,7 @@ impl MemberProcess {
 
     /// Returns the seconds from process start until all acknowledged writes are applied, and the task count.
     async fn measure_startup(&self) -> String {
-        let mut leadership = self.replica.leadership();
+        let mut leadership = self.replica.watch_leadership();
         leadership.wait_for(|l| l.is_leader).await.unwrap();
         self.replica.read_barrier().await.unwrap();
         let (elapsed, count) =

@@ -25,7 +25,7 @@ const FAILURE: u8 = 7;
 
 /// TCP transport with a pool of idle connections per address.
 #[derive(Default)]
-pub struct Tcp(Mutex<HashMap<String, Vec<TcpStream>>>);
+pub struct TcpTransport(Mutex<HashMap<String, Vec<TcpStream>>>);
 
 async fn send(stream: &mut TcpStream, kind: u8, body: &[u8]) -> io::Result<()> {
     let mut frame = Vec::with_capacity(5 + body.len());
@@ -48,7 +48,7 @@ fn unreachable_error(target: &Member, error: &io::Error) -> TransportError {
     TransportError::Unreachable { addr: target.addr.clone(), reason: error.to_string() }
 }
 
-impl Tcp {
+impl TcpTransport {
     async fn connection(&self, addr: &str) -> io::Result<TcpStream> {
         let idle = self.0.lock().get_mut(addr).and_then(Vec::pop);
         if let Some(stream) = idle {
@@ -81,7 +81,7 @@ impl Tcp {
 type ResponseFuture<'a> =
     Pin<Box<dyn Future<Output = Result<Vec<u8>, TransportError>> + Send + 'a>>;
 
-impl Transport for Tcp {
+impl Transport for TcpTransport {
     fn call<'a>(&'a self, target: &'a Member, rpc: RaftRpc, body: Vec<u8>) -> ResponseFuture<'a> {
         let kind = match rpc {
             RaftRpc::Append => APPEND,
@@ -89,9 +89,9 @@ impl Transport for Tcp {
             RaftRpc::TransferLeader => TRANSFER,
         };
         Box::pin(async move {
-            let failed = |e: io::Error| unreachable_error(target, &e);
-            let mut stream = self.connection(&target.addr).await.map_err(failed)?;
-            send(&mut stream, kind, &body).await.map_err(failed)?;
+            let to_transport_error = |e: io::Error| unreachable_error(target, &e);
+            let mut stream = self.connection(&target.addr).await.map_err(to_transport_error)?;
+            send(&mut stream, kind, &body).await.map_err(to_transport_error)?;
             self.read_response(target, stream).await
         })
     }
@@ -102,13 +102,13 @@ impl Transport for Tcp {
         mut chunks: ChunkStream,
     ) -> ResponseFuture<'a> {
         Box::pin(async move {
-            let failed = |e: io::Error| unreachable_error(target, &e);
-            let mut stream = self.connection(&target.addr).await.map_err(failed)?;
-            send(&mut stream, SNAPSHOT, &[]).await.map_err(failed)?;
+            let to_transport_error = |e: io::Error| unreachable_error(target, &e);
+            let mut stream = self.connection(&target.addr).await.map_err(to_transport_error)?;
+            send(&mut stream, SNAPSHOT, &[]).await.map_err(to_transport_error)?;
             while let Some(chunk) = chunks.next().await {
-                send(&mut stream, CHUNK, &chunk?).await.map_err(failed)?;
+                send(&mut stream, CHUNK, &chunk?).await.map_err(to_transport_error)?;
             }
-            send(&mut stream, END, &[]).await.map_err(failed)?;
+            send(&mut stream, END, &[]).await.map_err(to_transport_error)?;
             self.read_response(target, stream).await
         })
     }
@@ -128,9 +128,9 @@ async fn serve_connection(mut stream: TcpStream, replica: &Replica) -> io::Resul
     loop {
         let (kind, body) = receive(&mut stream).await?;
         let response = match kind {
-            APPEND => replica.handle(RaftRpc::Append, &body).await,
-            VOTE => replica.handle(RaftRpc::Vote, &body).await,
-            TRANSFER => replica.handle(RaftRpc::TransferLeader, &body).await,
+            APPEND => replica.handle_rpc(RaftRpc::Append, &body).await,
+            VOTE => replica.handle_rpc(RaftRpc::Vote, &body).await,
+            TRANSFER => replica.handle_rpc(RaftRpc::TransferLeader, &body).await,
             _ => receive_snapshot(&mut stream, replica).await?,
         };
         match response {
@@ -144,15 +144,15 @@ async fn receive_snapshot(
     stream: &mut TcpStream,
     replica: &Replica,
 ) -> io::Result<Result<Vec<u8>, StoreError>> {
-    let (chunks, received) = tokio::sync::mpsc::channel(2);
+    let (chunk_tx, chunk_rx) = tokio::sync::mpsc::channel(2);
     let read_chunks = async move {
         while let (CHUNK, chunk) = receive(stream).await? {
             // A closed receiver means that the handler has already produced its result.
-            let _ = chunks.send(Ok(chunk)).await;
+            let _ = chunk_tx.send(Ok(chunk)).await;
         }
         io::Result::Ok(())
     };
-    let handled = replica.handle_snapshot(Box::pin(ReceiverStream::new(received)));
+    let handled = replica.handle_snapshot(Box::pin(ReceiverStream::new(chunk_rx)));
     let (read_result, handled) = tokio::join!(read_chunks, handled);
     read_result.map(|()| handled)
 }

@@ -26,7 +26,7 @@ impl Backend {
     /// Returns the name of the database file or directory.
     pub(crate) fn file_name(self) -> &'static str {
         match self {
-            Backend::Redb => redb::FILE,
+            Backend::Redb => redb::FILE_NAME,
             #[cfg(feature = "sled")]
             Backend::Sled => sled::DIR,
         }

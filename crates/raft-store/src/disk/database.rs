@@ -7,7 +7,7 @@ use std::io;
 use std::path::Path;
 
 /// Single operation in a write batch.
-pub(crate) enum Write {
+pub(crate) enum WriteOp {
     /// Stores a log record.
     Put { index: u64, record: Vec<u8> },
     /// Removes all records at or after this index.
@@ -15,24 +15,24 @@ pub(crate) enum Write {
     /// Removes all records up to and including this index.
     PurgeTo(u64),
     /// Stores a named record.
-    Set { name: &'static str, record: Vec<u8> },
+    PutNamed { name: &'static str, record: Vec<u8> },
 }
 
 /// Storage backend for the log. Errors include the database path.
 pub(crate) trait LogBackend: Send + Sync {
     /// Applies `writes` atomically and in order. They are durable when this method returns.
-    fn commit(&self, writes: Vec<Write>) -> io::Result<()>;
+    fn commit(&self, writes: Vec<WriteOp>) -> io::Result<()>;
     /// Reads the log records in `from..to` in order, stopping once `limit` bytes are reached. Returns at least one
     /// record if the range is not empty.
-    fn read(&self, from: u64, to: u64, limit: usize) -> io::Result<Vec<(u64, Vec<u8>)>>;
+    fn read(&self, from: u64, to: u64, max_bytes: usize) -> io::Result<Vec<(u64, Vec<u8>)>>;
     /// Returns the named record, if it exists.
-    fn get(&self, name: &str) -> io::Result<Option<Vec<u8>>>;
+    fn get_named(&self, name: &str) -> io::Result<Option<Vec<u8>>>;
     /// Returns the database path, for use in error messages.
     fn path(&self) -> &Path;
     /// Sets whether writes on a full disk block until space is available instead of failing.
     fn set_wait_when_full(&self, _enabled: bool) {}
     /// Returns whether a write is blocked on a full disk.
-    fn is_waiting(&self) -> bool {
+    fn is_waiting_for_space(&self) -> bool {
         false
     }
     /// Returns the number of bytes allocated to the database on disk.

@@ -27,7 +27,7 @@ impl From<[u8; DATA_KEY_BYTES]> for DataKeys {
 impl DataKeys {
     /// Adds `new` as the current key and retains the previous keys.
     #[must_use]
-    pub fn rotated(mut self, new: [u8; DATA_KEY_BYTES]) -> Self {
+    pub fn with_new_key(mut self, new: [u8; DATA_KEY_BYTES]) -> Self {
         self.0.insert(0, Zeroizing::new(new));
         self
     }
@@ -81,7 +81,7 @@ mod tests {
 
     #[test]
     fn keys_round_trip_newest_first() {
-        let keys = DataKeys::from([1; 32]).rotated([2; 32]);
+        let keys = DataKeys::from([1; 32]).with_new_key([2; 32]);
         assert!(keys.is_rotating());
         let decoded = DataKeys::from_bytes(&keys.to_bytes()).unwrap();
         assert_eq!(decoded.iter().collect::<Vec<_>>(), [&[2; 32], &[1; 32]]);

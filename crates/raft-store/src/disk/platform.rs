@@ -17,9 +17,9 @@ use super::backend;
 use super::backend::Backend;
 use super::database::LogBackend;
 #[cfg(feature = "simulation")]
-use super::processor::Processor;
+use super::processor::SimulatedCpu;
 #[cfg(feature = "simulation")]
-use super::simulated::Disk;
+use super::simulated::SimulatedDisk;
 use crate::transport::ChunkStream;
 
 /// Number of snapshot chunks buffered ahead of the network.
@@ -31,11 +31,11 @@ pub(crate) enum Platform {
     #[default]
     Host,
     #[cfg(feature = "simulation")]
-    Simulated(Disk, Processor),
+    Simulated(SimulatedDisk, SimulatedCpu),
 }
 
 /// Callback that consumes a chunk. Returns `false` if the receiver is closed.
-pub(crate) type Sink<'a> = &'a mut dyn FnMut(Vec<u8>) -> bool;
+pub(crate) type ChunkSink<'a> = &'a mut dyn FnMut(Vec<u8>) -> bool;
 
 impl Platform {
     /// Opens or creates the database in `dir`. Blocking.
@@ -53,7 +53,7 @@ impl Platform {
 
     /// Atomically and durably replaces the file `name` in `dir` with the output of `write`. If the disk is full,
     /// releases reserved space and calls `write` again. Blocking.
-    pub(crate) fn replace(
+    pub(crate) fn replace_file(
         &self,
         dir: &Path,
         name: &str,
@@ -73,7 +73,7 @@ impl Platform {
                 result.map(drop).map_err(|e| with_path(&path, e))
             }
             #[cfg(feature = "simulation")]
-            Self::Simulated(disk, _) => disk.replace(name, write),
+            Self::Simulated(disk, _) => disk.replace_file(name, write),
         }
     }
 
@@ -91,12 +91,12 @@ impl Platform {
         match self {
             Self::Host => writable_bytes(dir),
             #[cfg(feature = "simulation")]
-            Self::Simulated(disk, _) => Ok(disk.disk_space().free),
+            Self::Simulated(disk, _) => Ok(disk.disk_space().free_bytes),
         }
     }
 
     /// Opens a file for reading, or returns `None` if it does not exist. Blocking.
-    pub(crate) fn read(&self, path: &Path) -> io::Result<Option<Box<dyn Read>>> {
+    pub(crate) fn open_file(&self, path: &Path) -> io::Result<Option<Box<dyn Read>>> {
         match self {
             Self::Host => match File::open(path) {
                 Ok(file) => Ok(Some(Box::new(BufReader::new(file)))),
@@ -104,7 +104,7 @@ impl Platform {
                 Err(error) => Err(with_path(path, error)),
             },
             #[cfg(feature = "simulation")]
-            Self::Simulated(disk, _) => disk.read(path),
+            Self::Simulated(disk, _) => disk.open_file(path),
         }
     }
 
@@ -119,7 +119,7 @@ impl Platform {
     }
 
     /// Runs blocking work. Fails if the work panics or a simulated power loss occurs.
-    pub(crate) async fn blocking<T: Send + 'static>(
+    pub(crate) async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
@@ -134,7 +134,10 @@ impl Platform {
     }
 
     /// Runs the blocking function `produce` and returns its chunks as a stream.
-    pub(crate) fn stream(&self, produce: impl FnOnce(Sink<'_>) + Send + 'static) -> ChunkStream {
+    pub(crate) fn stream_chunks(
+        &self,
+        produce: impl FnOnce(ChunkSink<'_>) + Send + 'static,
+    ) -> ChunkStream {
         match self {
             Self::Host => {
                 let (chunks, stream) = mpsc::channel(CHUNK_BUFFER);

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 /// Simulated CPU. Clones share the same state.
 #[derive(Clone, Default)]
-pub struct Processor(Arc<AtomicU64>);
+pub struct SimulatedCpu(Arc<AtomicU64>);
 
-impl Processor {
+impl SimulatedCpu {
     /// Sets the delay that is added to every wakeup.
     pub fn set_delay(&self, delay: Duration) {
         self.0.store(u64::try_from(delay.as_millis()).unwrap_or(u64::MAX), Ordering::Relaxed);

@@ -16,12 +16,12 @@ use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use redb::{Database, Durability, ReadableDatabase, ReadableTable, Table, TableDefinition};
 
-use super::database::{LogBackend, Write};
+use super::database::{LogBackend, WriteOp};
 use file::{FullDiskPolicy, PreallocatedFile, allocated_bytes};
 
-pub(super) const FILE: &str = "raft.redb";
-const LOG: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("log");
-const MANIFEST: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("manifest");
+pub(super) const FILE_NAME: &str = "raft.redb";
+const LOG_TABLE: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("log");
+const MANIFEST_TABLE: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("manifest");
 const MANIFEST_KEY: &str = "manifest";
 const CHECKSUM_LEN: usize = 4;
 
@@ -32,13 +32,13 @@ const CACHE_BYTES: usize = 4 << 20;
 #[derive(Clone, PartialEq, Message)]
 struct Manifest {
     #[prost(btree_map = "string, bytes", tag = "1")]
-    named: BTreeMap<String, Vec<u8>>,
+    named_records: BTreeMap<String, Vec<u8>>,
     #[prost(uint64, optional, tag = "2")]
-    first: Option<u64>,
+    first_index: Option<u64>,
     #[prost(uint64, optional, tag = "3")]
-    last: Option<u64>,
+    last_index: Option<u64>,
     #[prost(uint64, tag = "4")]
-    records: u64,
+    record_count: u64,
 }
 
 impl Manifest {
@@ -48,13 +48,13 @@ impl Manifest {
         log: &impl ReadableTable<u64, &'static [u8]>,
         map_err: impl Fn(redb::StorageError) -> E,
     ) -> Result<Self, E> {
-        let first = log.first().map_err(&map_err)?.map(|(index, _)| index.value());
-        let last = log.last().map_err(&map_err)?.map(|(index, _)| index.value());
-        let records = log.len().map_err(&map_err)?;
-        Ok(Self { first, last, records, ..self })
+        let first_index = log.first().map_err(&map_err)?.map(|(index, _)| index.value());
+        let last_index = log.last().map_err(&map_err)?.map(|(index, _)| index.value());
+        let record_count = log.len().map_err(&map_err)?;
+        Ok(Self { first_index, last_index, record_count, ..self })
     }
 
-    fn encode_checked(&self) -> Vec<u8> {
+    fn encode_with_checksum(&self) -> Vec<u8> {
         let mut bytes = vec![0; CHECKSUM_LEN];
         bytes.extend_from_slice(&self.encode_to_vec());
         let checksum = crc32fast::hash(&bytes[CHECKSUM_LEN..]);
@@ -62,7 +62,7 @@ impl Manifest {
         bytes
     }
 
-    fn decode_checked(bytes: &[u8]) -> Option<Self> {
+    fn decode_with_checksum(bytes: &[u8]) -> Option<Self> {
         let (checksum, encoded) = bytes.split_first_chunk::<CHECKSUM_LEN>()?;
         let is_valid = crc32fast::hash(encoded) == u32::from_be_bytes(*checksum);
         is_valid.then(|| Self::decode(encoded).ok()).flatten()
@@ -78,7 +78,7 @@ pub(crate) struct Redb {
 
 impl Redb {
     pub(crate) fn open(dir: &Path) -> io::Result<Self> {
-        let path = dir.join(FILE);
+        let path = dir.join(FILE_NAME);
         if !path.try_exists()? {
             Self::create(dir, &path)?;
         }
@@ -98,8 +98,8 @@ impl Redb {
             _ => {}
         }
         // Creating a new log is not critical, so fail if the disk is full.
-        let full = |error| io::Error::new(io::ErrorKind::StorageFull, error);
-        swarm_disk::check(dir, swarm_disk::Level::Full).map_err(full)?;
+        let to_full_error = |error| io::Error::new(io::ErrorKind::StorageFull, error);
+        swarm_disk::check_space(dir, swarm_disk::Level::Full).map_err(to_full_error)?;
         let file = PreallocatedFile::open(&temp_path, Arc::default())
             .map_err(|e| io_error(&temp_path, e))?;
         let database = builder().create_with_backend(file).map_err(|e| io_error(&temp_path, e))?;
@@ -109,8 +109,8 @@ impl Redb {
 
     /// Opens a database on custom storage, initializing it if necessary.
     #[cfg(any(test, feature = "simulation"))]
-    pub(crate) fn with_storage(disk: impl redb::StorageBackend) -> io::Result<Self> {
-        let path = PathBuf::from(FILE);
+    pub(crate) fn open_or_init_storage(disk: impl redb::StorageBackend) -> io::Result<Self> {
+        let path = PathBuf::from(FILE_NAME);
         let database = builder().create_with_backend(disk).map_err(|e| io_error(&path, e))?;
         let transaction = database.begin_read().map_err(|e| io_error(&path, e))?;
         let tables = transaction.list_tables().map_err(|e| io_error(&path, e))?.count();
@@ -120,8 +120,8 @@ impl Redb {
 
     /// Opens an existing database on custom storage.
     #[cfg(test)]
-    pub(crate) fn open_storage(disk: impl redb::StorageBackend) -> io::Result<Self> {
-        let path = PathBuf::from(FILE);
+    pub(crate) fn open_existing_storage(disk: impl redb::StorageBackend) -> io::Result<Self> {
+        let path = PathBuf::from(FILE_NAME);
         let database = builder().create_with_backend(disk).map_err(|e| io_error(&path, e))?;
         Self::verify(database, path)
     }
@@ -137,10 +137,10 @@ impl Redb {
     /// Verifies that the database contents match the manifest.
     fn verify(database: Database, path: PathBuf) -> io::Result<Self> {
         let transaction = database.begin_read().map_err(|e| read_error(&path, e))?;
-        let log = transaction.open_table(LOG).map_err(|e| read_error(&path, e))?;
-        let table = transaction.open_table(MANIFEST).map_err(|e| read_error(&path, e))?;
+        let log = transaction.open_table(LOG_TABLE).map_err(|e| read_error(&path, e))?;
+        let table = transaction.open_table(MANIFEST_TABLE).map_err(|e| read_error(&path, e))?;
         let record = table.get(MANIFEST_KEY).map_err(|e| read_error(&path, e))?;
-        let manifest = record.and_then(|record| Manifest::decode_checked(record.value()));
+        let manifest = record.and_then(|record| Manifest::decode_with_checksum(record.value()));
         let corrupted = |reason: &str| {
             let message = format!("{} is corrupted: {reason}", path.display());
             io::Error::new(io::ErrorKind::InvalidData, message)
@@ -191,33 +191,33 @@ fn read_error(path: &Path, error: impl Into<redb::Error>) -> io::Error {
 fn apply_write(
     log: &mut Table<'_, u64, &'static [u8]>,
     manifest: &mut Manifest,
-    write: Write,
+    write: WriteOp,
 ) -> Result<(), redb::StorageError> {
     match write {
-        Write::Put { index, record } => log.insert(index, &*record).map(|_| ()),
-        Write::TruncateFrom(index) => log.retain_in(index.., |_, _| false),
-        Write::PurgeTo(index) => log.retain_in(..=index, |_, _| false),
-        Write::Set { name, record } => {
-            manifest.named.insert(name.to_owned(), record);
+        WriteOp::Put { index, record } => log.insert(index, &*record).map(|_| ()),
+        WriteOp::TruncateFrom(index) => log.retain_in(index.., |_, _| false),
+        WriteOp::PurgeTo(index) => log.retain_in(..=index, |_, _| false),
+        WriteOp::PutNamed { name, record } => {
+            manifest.named_records.insert(name.to_owned(), record);
             Ok(())
         }
     }
 }
 
 impl LogBackend for Redb {
-    fn commit(&self, writes: Vec<Write>) -> io::Result<()> {
+    fn commit(&self, writes: Vec<WriteOp>) -> io::Result<()> {
         let mut transaction = self.database.begin_write().map_err(|e| self.io_error(e))?;
         transaction.set_durability(Durability::Immediate).map_err(|e| self.io_error(e))?;
         let mut manifest = self.manifest().clone();
         {
-            let mut log = transaction.open_table(LOG).map_err(|e| self.io_error(e))?;
+            let mut log = transaction.open_table(LOG_TABLE).map_err(|e| self.io_error(e))?;
             for change in writes {
                 apply_write(&mut log, &mut manifest, change).map_err(|e| self.io_error(e))?;
             }
             manifest = manifest.with_log_range(&log, |e| self.io_error(e))?;
-            let mut table = transaction.open_table(MANIFEST).map_err(|e| self.io_error(e))?;
+            let mut table = transaction.open_table(MANIFEST_TABLE).map_err(|e| self.io_error(e))?;
             table
-                .insert(MANIFEST_KEY, &*manifest.encode_checked())
+                .insert(MANIFEST_KEY, &*manifest.encode_with_checksum())
                 .map_err(|e| self.io_error(e))?;
         }
         transaction.commit().map_err(|e| self.io_error(e))?;
@@ -225,24 +225,24 @@ impl LogBackend for Redb {
         Ok(())
     }
 
-    fn read(&self, from: u64, to: u64, limit: usize) -> io::Result<Vec<(u64, Vec<u8>)>> {
+    fn read(&self, from: u64, to: u64, max_bytes: usize) -> io::Result<Vec<(u64, Vec<u8>)>> {
         let transaction = self.database.begin_read().map_err(|e| self.io_error(e))?;
-        let log = transaction.open_table(LOG).map_err(|e| self.io_error(e))?;
+        let log = transaction.open_table(LOG_TABLE).map_err(|e| self.io_error(e))?;
         let mut records = Vec::new();
         let mut bytes = 0;
         for row in log.range(from..to).map_err(|e| self.io_error(e))? {
             let (index, record) = row.map_err(|e| self.io_error(e))?;
             bytes += record.value().len();
             records.push((index.value(), record.value().to_vec()));
-            if bytes >= limit {
+            if bytes >= max_bytes {
                 break;
             }
         }
         Ok(records)
     }
 
-    fn get(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
-        Ok(self.manifest().named.get(name).cloned())
+    fn get_named(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
+        Ok(self.manifest().named_records.get(name).cloned())
     }
 
     fn path(&self) -> &Path {
@@ -253,7 +253,7 @@ impl LogBackend for Redb {
         self.full_disk.set_wait(enabled);
     }
 
-    fn is_waiting(&self) -> bool {
+    fn is_waiting_for_space(&self) -> bool {
         self.full_disk.is_waiting()
     }
 

@@ -57,13 +57,13 @@ struct ActiveEpoch {
 struct Keyring {
     keys: HashMap<KeyId, Zeroizing<DataKey>>,
     // Cache of epoch keys, derived on first use.
-    derived: HashMap<(KeyId, Epoch), Arc<LessSafeKey>>,
+    epoch_keys: HashMap<(KeyId, Epoch), Arc<LessSafeKey>>,
 }
 
 /// Encrypts and decrypts records.
 pub(crate) struct Sealer {
     current: ArcSwap<ActiveEpoch>,
-    ring: Mutex<Keyring>,
+    keyring: Mutex<Keyring>,
 }
 
 impl Sealer {
@@ -78,20 +78,20 @@ impl Sealer {
         }
         let (key_id, key) = newest.ok_or_else(|| io::Error::other("no data key provided"))?;
         let current = ArcSwap::from_pointee(ActiveEpoch::new(key_id, key)?);
-        Ok(Self { current, ring: Mutex::new(ring) })
+        Ok(Self { current, keyring: Mutex::new(ring) })
     }
 
     /// Switches encryption to a new data key. Previous keys remain available for decryption.
     pub(crate) fn rotate(&self, key: &DataKey) -> io::Result<()> {
         let key_id = key_id(key)?;
         let next = ActiveEpoch::new(key_id, key)?;
-        self.ring().keys.insert(key_id, Zeroizing::new(*key));
+        self.keyring().keys.insert(key_id, Zeroizing::new(*key));
         self.current.store(Arc::new(next));
         Ok(())
     }
 
     /// Returns whether the record is encrypted with a key other than the current one.
-    pub(crate) fn is_outdated(&self, record: &[u8]) -> bool {
+    pub(crate) fn uses_old_key(&self, record: &[u8]) -> bool {
         let id = record.get(CHECKSUM_LEN..CHECKSUM_LEN + KEY_ID_LEN);
         id.is_some_and(|id| *id != self.current.load().key_id)
     }
@@ -99,13 +99,13 @@ impl Sealer {
     /// Removes all data keys except the current one.
     pub(crate) fn remove_old_keys(&self) {
         let current = self.current.load().key_id;
-        let mut ring = self.ring();
+        let mut ring = self.keyring();
         ring.keys.retain(|id, _| *id == current);
-        ring.derived.retain(|(id, _), _| *id == current);
+        ring.epoch_keys.retain(|(id, _), _| *id == current);
     }
 
-    fn ring(&self) -> MutexGuard<'_, Keyring> {
-        self.ring.lock()
+    fn keyring(&self) -> MutexGuard<'_, Keyring> {
+        self.keyring.lock()
     }
 
     /// Encrypts `plaintext`. `context` identifies the record's type and position, and must match on decryption.
@@ -133,7 +133,7 @@ impl Sealer {
     }
 
     /// Verifies and decrypts a record.
-    pub(crate) fn open(&self, context: &[u8], record: &[u8]) -> Result<Vec<u8>, RecordError> {
+    pub(crate) fn unseal(&self, context: &[u8], record: &[u8]) -> Result<Vec<u8>, RecordError> {
         let (stored_checksum, payload) =
             record.split_first_chunk::<CHECKSUM_LEN>().ok_or(RecordError::Truncated)?;
         let (key_id, remaining) =
@@ -156,19 +156,19 @@ impl Sealer {
 
     /// Re-encrypts a record with the current key.
     pub(crate) fn reseal(&self, context: &[u8], record: &[u8]) -> io::Result<Vec<u8>> {
-        let plaintext = self.open(context, record).map(Zeroizing::new);
+        let plaintext = self.unseal(context, record).map(Zeroizing::new);
         let to_io_error = |error| io::Error::new(io::ErrorKind::InvalidData, error);
         self.seal(context, &plaintext.map_err(to_io_error)?)
     }
 
     /// Returns the key for an epoch, or `None` if its data key is unknown.
     fn epoch_key(&self, key_id: KeyId, epoch: Epoch) -> Option<Arc<LessSafeKey>> {
-        let mut ring = self.ring();
-        if let Some(key) = ring.derived.get(&(key_id, epoch)) {
+        let mut ring = self.keyring();
+        if let Some(key) = ring.epoch_keys.get(&(key_id, epoch)) {
             return Some(Arc::clone(key));
         }
-        let key = Arc::new(derive(ring.keys.get(&key_id)?, &epoch).ok()?);
-        ring.derived.insert((key_id, epoch), Arc::clone(&key));
+        let key = Arc::new(derive_epoch_key(ring.keys.get(&key_id)?, &epoch).ok()?);
+        ring.epoch_keys.insert((key_id, epoch), Arc::clone(&key));
         Some(key)
     }
 }
@@ -177,7 +177,7 @@ impl ActiveEpoch {
     fn new(key_id: KeyId, key: &DataKey) -> io::Result<Self> {
         let mut epoch = Epoch::default();
         rand::fill(&mut epoch).map_err(|_| io::Error::other("failed to generate random bytes"))?;
-        let key = derive(key, &epoch)?;
+        let key = derive_epoch_key(key, &epoch)?;
         Ok(Self { key_id, epoch, key, counter: AtomicU64::new(0) })
     }
 }
@@ -186,16 +186,16 @@ fn derive_error(_: aws_lc_rs::error::Unspecified) -> io::Error {
     io::Error::other("failed to derive encryption key")
 }
 
-fn derive(data_key: &DataKey, epoch: &Epoch) -> io::Result<LessSafeKey> {
+fn derive_epoch_key(data_key: &DataKey, epoch: &Epoch) -> io::Result<LessSafeKey> {
     let secret = hkdf::Salt::new(hkdf::HKDF_SHA256, epoch).extract(data_key);
     let okm = secret.expand(&[b"swarm raft-store record"], &AES_256_GCM).map_err(derive_error)?;
     Ok(LessSafeKey::new(UnboundKey::from(okm)))
 }
 
 /// HKDF output length for key IDs.
-struct IdLength;
+struct KeyIdLength;
 
-impl hkdf::KeyType for IdLength {
+impl hkdf::KeyType for KeyIdLength {
     fn len(&self) -> usize {
         KEY_ID_LEN
     }
@@ -203,7 +203,7 @@ impl hkdf::KeyType for IdLength {
 
 fn key_id(data_key: &DataKey) -> io::Result<KeyId> {
     let secret = hkdf::Salt::new(hkdf::HKDF_SHA256, b"").extract(data_key);
-    let okm = secret.expand(&[b"swarm raft-store key id"], IdLength).map_err(derive_error)?;
+    let okm = secret.expand(&[b"swarm raft-store key id"], KeyIdLength).map_err(derive_error)?;
     let mut id = KeyId::default();
     okm.fill(&mut id).map_err(derive_error)?;
     Ok(id)
@@ -231,9 +231,9 @@ mod tests {
         let first = Sealer::new(&[7; 32].into()).unwrap();
         let record = first.seal(b"log 1", b"secret").unwrap();
         assert!(!record.windows(6).any(|w| w == b"secret"));
-        assert_eq!(first.open(b"log 1", &record).unwrap(), b"secret");
+        assert_eq!(first.unseal(b"log 1", &record).unwrap(), b"secret");
         let second = Sealer::new(&[7; 32].into()).unwrap();
-        assert_eq!(second.open(b"log 1", &record).unwrap(), b"secret");
+        assert_eq!(second.unseal(b"log 1", &record).unwrap(), b"secret");
     }
 
     #[test]
@@ -243,8 +243,8 @@ mod tests {
         for position in 0..record.len() {
             let mut corrupted = record.clone();
             corrupted[position] ^= 1;
-            assert_eq!(sealer.open(b"log 1", &corrupted), Err(RecordError::Checksum));
-            assert!(sealer.open(b"log 1", &record[..position]).is_err());
+            assert_eq!(sealer.unseal(b"log 1", &corrupted), Err(RecordError::Checksum));
+            assert!(sealer.unseal(b"log 1", &record[..position]).is_err());
         }
     }
 
@@ -252,9 +252,9 @@ mod tests {
     fn rejects_wrong_context_or_key() {
         let sealer = Sealer::new(&[7; 32].into()).unwrap();
         let record = sealer.seal(b"log 1", b"secret").unwrap();
-        assert_eq!(sealer.open(b"log 2", &record), Err(RecordError::Checksum));
+        assert_eq!(sealer.unseal(b"log 2", &record), Err(RecordError::Checksum));
         let other = Sealer::new(&[8; 32].into()).unwrap();
-        assert_eq!(other.open(b"log 1", &record), Err(RecordError::Decrypt));
+        assert_eq!(other.unseal(b"log 1", &record), Err(RecordError::Decrypt));
     }
 
     #[test]
@@ -263,13 +263,13 @@ mod tests {
         let old = sealer.seal(b"log 1", b"secret").unwrap();
         sealer.rotate(&[8; 32]).unwrap();
         let new = sealer.seal(b"log 2", b"secret").unwrap();
-        assert!(sealer.is_outdated(&old) && !sealer.is_outdated(&new));
+        assert!(sealer.uses_old_key(&old) && !sealer.uses_old_key(&new));
         let resealed = sealer.reseal(b"log 1", &old).unwrap();
-        assert!(!sealer.is_outdated(&resealed));
+        assert!(!sealer.uses_old_key(&resealed));
         sealer.remove_old_keys();
-        assert_eq!(sealer.open(b"log 1", &old), Err(RecordError::Decrypt));
+        assert_eq!(sealer.unseal(b"log 1", &old), Err(RecordError::Decrypt));
         let fresh = Sealer::new(&[8; 32].into()).unwrap();
-        assert_eq!(fresh.open(b"log 1", &resealed).unwrap(), b"secret");
-        assert_eq!(fresh.open(b"log 2", &new).unwrap(), b"secret");
+        assert_eq!(fresh.unseal(b"log 1", &resealed).unwrap(), b"secret");
+        assert_eq!(fresh.unseal(b"log 2", &new).unwrap(), b"secret");
     }
 }

@@ -19,19 +19,19 @@ use super::redb::Redb;
 use file::VolatileFile;
 
 /// Callback that returns the latency of the next operation.
-pub type Latency = Box<dyn FnMut() -> Duration + Send>;
+pub type LatencyFn = Box<dyn FnMut() -> Duration + Send>;
 
 /// Simulated disk. Clones share the same state.
 #[derive(Clone)]
-pub struct Disk(Arc<Mutex<DiskState>>);
+pub struct SimulatedDisk(Arc<Mutex<DiskState>>);
 
 struct DiskState {
     /// File that backs the database.
     database_file: VolatileFile,
     files: BTreeMap<String, Vec<u8>>,
     /// Previous contents of files with a replacement that is not durable yet, oldest first.
-    replaced: Vec<(String, Option<Vec<u8>>)>,
-    latency: Latency,
+    unsynced_replacements: Vec<(String, Option<Vec<u8>>)>,
+    latency: LatencyFn,
     powered_off: bool,
     ignores_sync: bool,
     space: Space,
@@ -58,9 +58,9 @@ impl Space {
 /// Retry interval for writes on a full disk.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-impl Disk {
+impl SimulatedDisk {
     /// Creates an empty disk.
-    pub fn new(latency: Latency) -> Self {
+    pub fn new(latency: LatencyFn) -> Self {
         Self::from_parts(VolatileFile::from_image(Vec::new()), BTreeMap::new(), latency)
     }
 
@@ -77,9 +77,10 @@ impl Disk {
 
     /// Returns the free space, assuming a total size of 1 GiB.
     pub(crate) fn disk_space(&self) -> DiskSpace {
-        let total = 1 << 30;
-        let free = self.state().space.available.map_or(total, |available| available as u64);
-        DiskSpace { dir: "disk".into(), free, total, inodes_free: 0, inodes: 0 }
+        let total_bytes = 1 << 30;
+        let free_bytes =
+            self.state().space.available.map_or(total_bytes, |available| available as u64);
+        DiskSpace { dir: "disk".into(), free_bytes, total_bytes, free_inodes: 0, total_inodes: 0 }
     }
 
     /// Waits until `bytes` can be allocated. Fails if the disk is full and waiting is disabled.
@@ -101,13 +102,13 @@ impl Disk {
     fn from_parts(
         database_file: VolatileFile,
         files: BTreeMap<String, Vec<u8>>,
-        latency: Latency,
+        latency: LatencyFn,
     ) -> Self {
-        let (replaced, space) = (Vec::new(), Space::default());
+        let (unsynced_replacements, space) = (Vec::new(), Space::default());
         let state = DiskState {
             database_file,
             files,
-            replaced,
+            unsynced_replacements,
             latency,
             powered_off: false,
             ignores_sync: false,
@@ -122,15 +123,15 @@ impl Disk {
 
     /// Simulates a power loss, after which all I/O on this disk fails. Returns the disk as it is after a reboot:
     /// persisted data is intact, and other writes are randomly applied, lost or torn.
-    pub fn cut_power(&self, rng: &mut StdRng, latency: Latency) -> Disk {
+    pub fn cut_power(&self, rng: &mut StdRng, latency: LatencyFn) -> SimulatedDisk {
         let mut state = self.state();
         state.powered_off = true;
         state.database_file.power_off();
         let image = state.database_file.crash_image(rng);
         let mut files = state.files.clone();
         // Replacements are persisted in order, so losing one also loses all later ones.
-        let lost = rng.random_range(0..=state.replaced.len());
-        for (name, before) in state.replaced[lost..].iter().rev() {
+        let first_lost = rng.random_range(0..=state.unsynced_replacements.len());
+        for (name, before) in state.unsynced_replacements[first_lost..].iter().rev() {
             match before {
                 Some(content) => files.insert(name.clone(), content.clone()),
                 None => files.remove(name),
@@ -145,11 +146,11 @@ impl Disk {
 
     pub(crate) fn open_log(&self) -> io::Result<Arc<dyn LogBackend>> {
         let database_file = self.state().database_file.clone();
-        let database = Redb::with_storage(database_file)?;
+        let database = Redb::open_or_init_storage(database_file)?;
         Ok(Arc::new(SimulatedBackend { database, disk: self.clone() }))
     }
 
-    pub(crate) fn replace(
+    pub(crate) fn replace_file(
         &self,
         name: &str,
         write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
@@ -160,11 +161,11 @@ impl Disk {
         check_power(&state)?;
         state.space.allocate(content.len())?;
         let before = state.files.insert(name.to_owned(), content);
-        state.replaced.push((name.to_owned(), before));
+        state.unsynced_replacements.push((name.to_owned(), before));
         Ok(())
     }
 
-    pub(crate) fn read(&self, path: &Path) -> io::Result<Option<Box<dyn Read>>> {
+    pub(crate) fn open_file(&self, path: &Path) -> io::Result<Option<Box<dyn Read>>> {
         let state = self.state();
         check_power(&state)?;
         let name = path.file_name().map(|n| n.to_string_lossy()).unwrap_or_default();
@@ -185,7 +186,7 @@ impl Disk {
         check_power(&state)?;
         if !state.ignores_sync {
             state.database_file.persist();
-            state.replaced.clear();
+            state.unsynced_replacements.clear();
         }
         Ok(())
     }
@@ -198,20 +199,20 @@ fn check_power(state: &DiskState) -> io::Result<()> {
 /// Log backend on a simulated disk.
 struct SimulatedBackend {
     database: Redb,
-    disk: Disk,
+    disk: SimulatedDisk,
 }
 
 impl LogBackend for SimulatedBackend {
-    fn commit(&self, writes: Vec<database::Write>) -> io::Result<()> {
+    fn commit(&self, writes: Vec<database::WriteOp>) -> io::Result<()> {
         self.database.commit(writes)
     }
 
-    fn read(&self, from: u64, to: u64, limit: usize) -> io::Result<Vec<(u64, Vec<u8>)>> {
-        self.database.read(from, to, limit)
+    fn read(&self, from: u64, to: u64, max_bytes: usize) -> io::Result<Vec<(u64, Vec<u8>)>> {
+        self.database.read(from, to, max_bytes)
     }
 
-    fn get(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
-        self.database.get(name)
+    fn get_named(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
+        self.database.get_named(name)
     }
 
     fn path(&self) -> &Path {
@@ -222,7 +223,7 @@ impl LogBackend for SimulatedBackend {
         self.disk.state().space.wait_when_full = enabled;
     }
 
-    fn is_waiting(&self) -> bool {
+    fn is_waiting_for_space(&self) -> bool {
         self.disk.state().space.waiting
     }
 

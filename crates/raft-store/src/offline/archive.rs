@@ -17,7 +17,7 @@ use prost::Message;
 use swarm_api::RaftMember;
 
 use crate::member::Member;
-use crate::raft::snapshot::{CHUNK_BYTES, SnapshotDecoder, chunks, item_count};
+use crate::raft::snapshot::{CHUNK_BYTES, SnapshotDecoder, encode_chunks, item_count};
 use crate::raft::wire::SnapshotEnd;
 use crate::tables::view::View;
 
@@ -102,7 +102,7 @@ pub fn write_archive(
     rand::fill(&mut salt).map_err(|_| io::Error::other("failed to generate random bytes"))?;
     let header = build_header(key, &salt);
     emit(&header)?;
-    let mut frames = FrameCipher::new(key, header)?;
+    let mut cipher = FrameCipher::new(key, header)?;
     let members = meta.members.iter().map(|m| RaftMember {
         raft_id: m.raft_id,
         node_id: m.node_id.clone(),
@@ -114,12 +114,12 @@ pub fn write_archive(
         saved_at_ns: meta.saved_at_ns,
         members: members.collect(),
     };
-    emit(&frames.seal(b'c', meta_frame.encode_to_vec())?)?;
-    for chunk in chunks(&view.0) {
-        emit(&frames.seal(b'd', chunk)?)?;
+    emit(&cipher.seal(b'c', meta_frame.encode_to_vec())?)?;
+    for chunk in encode_chunks(&view.0) {
+        emit(&cipher.seal(b'd', chunk)?)?;
     }
-    let end = SnapshotEnd { items: item_count(&view.0) };
-    Ok(emit(&frames.seal(b'e', end.encode_to_vec())?)?)
+    let end = SnapshotEnd { item_count: item_count(&view.0) };
+    Ok(emit(&cipher.seal(b'e', end.encode_to_vec())?)?)
 }
 
 /// Reads and verifies a complete archive.
@@ -128,16 +128,16 @@ pub fn read_archive(
     key: &[u8; 32],
 ) -> Result<(ArchiveMeta, View), ArchiveError> {
     let header = read_header(&mut input, key)?;
-    let mut frames = FrameCipher::new(key, header)?;
-    let (kind, meta_bytes) = frames.read(&mut input)?;
+    let mut cipher = FrameCipher::new(key, header)?;
+    let (kind, meta_bytes) = cipher.read(&mut input)?;
     if kind != b'c' {
         return Err(MALFORMED);
     }
     let meta_frame = MetaFrame::decode(&*meta_bytes).map_err(|_| MALFORMED)?;
     let mut decoder = SnapshotDecoder::default();
     let end = loop {
-        match frames.read(&mut input)? {
-            (b'd', chunk) => decoder.add(&chunk).map_err(|_| MALFORMED)?,
+        match cipher.read(&mut input)? {
+            (b'd', chunk) => decoder.add_chunk(&chunk).map_err(|_| MALFORMED)?,
             (b'e', end) => break SnapshotEnd::decode(&*end).map_err(|_| MALFORMED)?,
             _ => return Err(MALFORMED),
         }
@@ -206,7 +206,7 @@ fn read_full(input: &mut impl Read, buffer: &mut [u8]) -> io::Result<usize> {
 struct FrameCipher {
     key: LessSafeKey,
     header: [u8; HEADER_LEN],
-    number: u64,
+    next_frame_number: u64,
 }
 
 impl FrameCipher {
@@ -215,22 +215,22 @@ impl FrameCipher {
         let salt = hkdf::Salt::new(hkdf::HKDF_SHA256, &header[16..48]);
         let secret = salt.extract(key);
         let okm = secret.expand(&[b"swarm archive frame"], &AES_256_GCM).map_err(derive_error)?;
-        Ok(Self { key: LessSafeKey::new(UnboundKey::from(okm)), header, number: 0 })
+        Ok(Self { key: LessSafeKey::new(UnboundKey::from(okm)), header, next_frame_number: 0 })
     }
 
     /// Returns the nonce and associated data for the next frame. The salt is unique per archive, so a frame number never
     /// repeats under the same key.
-    fn next(&mut self, kind: u8) -> (Nonce, [u8; HEADER_LEN + 1]) {
+    fn next_nonce_and_aad(&mut self, kind: u8) -> (Nonce, [u8; HEADER_LEN + 1]) {
         let mut nonce = [0; 12];
-        nonce[4..].copy_from_slice(&self.number.to_be_bytes());
-        self.number += 1;
+        nonce[4..].copy_from_slice(&self.next_frame_number.to_be_bytes());
+        self.next_frame_number += 1;
         let mut context = [kind; HEADER_LEN + 1];
         context[..HEADER_LEN].copy_from_slice(&self.header);
         (Nonce::assume_unique_for_key(nonce), context)
     }
 
     fn seal(&mut self, kind: u8, mut body: Vec<u8>) -> io::Result<Vec<u8>> {
-        let (nonce, context) = self.next(kind);
+        let (nonce, context) = self.next_nonce_and_aad(kind);
         let sealed = self.key.seal_in_place_append_tag(nonce, Aad::from(context), &mut body);
         sealed.map_err(|_| io::Error::other("failed to encrypt frame"))?;
         let length = u32::try_from(body.len()).map_err(io::Error::other)?;
@@ -242,11 +242,11 @@ impl FrameCipher {
     }
 
     fn read(&mut self, input: &mut impl Read) -> Result<(u8, Vec<u8>), ArchiveError> {
-        let mut start = [0; 5];
-        if read_full(input, &mut start)? < start.len() {
+        let mut frame_header = [0; 5];
+        if read_full(input, &mut frame_header)? < frame_header.len() {
             return Err(TRUNCATED);
         }
-        let [a, b, c, d, kind] = start;
+        let [a, b, c, d, kind] = frame_header;
         let length = u32::from_be_bytes([a, b, c, d]);
         if length > MAX_FRAME_SIZE {
             return Err(MALFORMED);
@@ -255,7 +255,7 @@ impl FrameCipher {
         if read_full(input, &mut body)? < body.len() {
             return Err(TRUNCATED);
         }
-        let (nonce, context) = self.next(kind);
+        let (nonce, context) = self.next_nonce_and_aad(kind);
         let plaintext = self.key.open_in_place(nonce, Aad::from(context), &mut body);
         let corrupted = |_| ArchiveError::Corrupted("failed to decrypt frame");
         let length = plaintext.map_err(corrupted)?.len();

@@ -35,9 +35,9 @@ pub struct OfflineReplica {
     /// Highest term observed by the replica.
     pub term: u64,
     /// Term of the last log entry.
-    pub last_term: u64,
+    pub last_log_term: u64,
     /// Last persisted commit index. Later entries may or may not have been committed.
-    pub committed: u64,
+    pub commit_index: u64,
     /// Group members according to the log.
     pub members: Vec<Member>,
     /// Recovered tables. Their version is the index of the last entry.
@@ -56,25 +56,25 @@ impl OfflineReplica {
             let sealer = Arc::new(Sealer::new(data_keys)?);
             let backend = backend::open(kind, dir)?;
             let metadata = offline::read_metadata(&*backend, &sealer)?;
-            let mut tables = Replay::from_snapshot(SnapshotFile::new(dir, Arc::clone(&sealer)))?;
-            if metadata.purged > tables.state.version {
+            let mut replay = Replay::from_snapshot(SnapshotFile::new(dir, Arc::clone(&sealer)))?;
+            if metadata.purged_index > replay.state.version {
                 let message = format!("{}: snapshot is older than the log", dir.display());
                 return Err(std::io::Error::new(std::io::ErrorKind::InvalidData, message));
             }
-            let next = if tables.last.is_some() || metadata.purged > 0 {
-                tables.state.version + 1
+            let next_index = if replay.last_log_id.is_some() || metadata.purged_index > 0 {
+                replay.state.version + 1
             } else {
                 0
             };
-            offline::scan(&*backend, &sealer, next, |entry| tables.apply_entry(entry))?;
+            offline::scan(&*backend, &sealer, next_index, |entry| replay.apply_entry(entry))?;
             let identity = metadata.identity.unwrap_or_default();
             Ok(Self {
                 node_id: identity.node_id,
                 term: metadata.term,
-                last_term: tables.last.map_or(0, |last| last.leader_id.term),
-                committed: metadata.committed.max(tables.snapshot_index),
-                members: tables.members(),
-                view: View(Arc::new(tables.state)),
+                last_log_term: replay.last_log_id.map_or(0, |last| last.leader_id.term),
+                commit_index: metadata.commit_index.max(replay.snapshot_index),
+                members: replay.members(),
+                view: View(Arc::new(replay.state)),
             })
         };
         // redb panics on some kinds of corruption.
@@ -87,7 +87,7 @@ impl OfflineReplica {
 /// Tables that are rebuilt by replaying log entries.
 struct Replay {
     state: State,
-    last: Option<LogId>,
+    last_log_id: Option<LogId>,
     membership: Membership,
     /// Index of the snapshot from which the replay started.
     snapshot_index: u64,
@@ -98,14 +98,14 @@ impl Replay {
         let Some((meta, state)) = file.read()? else {
             return Ok(Self {
                 state: State::default(),
-                last: None,
+                last_log_id: None,
                 membership: Membership::default(),
                 snapshot_index: 0,
             });
         };
         Ok(Self {
             snapshot_index: meta.last_log_id.map_or(0, |last| last.index),
-            last: meta.last_log_id,
+            last_log_id: meta.last_log_id,
             membership: meta.last_membership.membership().clone(),
             state,
         })
@@ -131,7 +131,7 @@ impl Replay {
                 }
             }
         }
-        self.last = Some(entry.log_id);
+        self.last_log_id = Some(entry.log_id);
         Ok(())
     }
 
@@ -141,7 +141,7 @@ impl Replay {
 }
 
 /// Applies one additional transaction to `view` and increments the version.
-pub fn amend<E: From<StoreError>>(
+pub fn amend_view<E: From<StoreError>>(
     view: &View,
     now_ns: i64,
     mutate: impl FnOnce(&mut Transaction) -> Result<(), E>,

@@ -11,15 +11,15 @@ use crate::error::StoreError;
 
 /// Disk space checks for a replica.
 #[derive(Clone)]
-pub(crate) struct Admission {
+pub(crate) struct DiskAdmission {
     pub(crate) dir: PathBuf,
     pub(crate) platform: Platform,
     pub(crate) log: Log,
 }
 
-impl Admission {
+impl DiskAdmission {
     /// Fails if the disk is nearly full.
-    pub(crate) fn check_disk(&self) -> Result<(), InsufficientSpace> {
+    pub(crate) fn check_disk_not_full(&self) -> Result<(), InsufficientSpace> {
         // If the query fails, rely on the write itself to report a full disk.
         let space = self.platform.disk_space(&self.dir);
         space.map_or(Ok(()), |space| space.check(Level::Full, 0))
@@ -27,17 +27,17 @@ impl Admission {
 
     /// Fails if writing a snapshot of `bytes` would block on disk space. A blocked replica does not respond, so the
     /// leader would consider it down.
-    pub(crate) fn check_snapshot(&self, bytes: u64) -> Result<(), InsufficientSpace> {
+    pub(crate) fn check_space_for_snapshot(&self, bytes: u64) -> Result<(), InsufficientSpace> {
         let writable = self.platform.writable_bytes(&self.dir).unwrap_or(u64::MAX);
         match (writable < bytes, self.platform.disk_space(&self.dir)) {
-            (true, Ok(space)) => Err(InsufficientSpace { space, required: bytes }),
+            (true, Ok(space)) => Err(InsufficientSpace { space, required_bytes: bytes }),
             _ => Ok(()),
         }
     }
 
     /// Fails if new entries cannot currently be accepted.
-    pub(crate) fn check(&self) -> Result<(), StoreError> {
-        let disk = self.check_disk();
+    pub(crate) fn check_space_for_entries(&self) -> Result<(), StoreError> {
+        let disk = self.check_disk_not_full();
         let writable = || self.platform.writable_bytes(&self.dir).unwrap_or(0);
         if self.log.has_capacity(disk.is_err().then(writable)) {
             Ok(())

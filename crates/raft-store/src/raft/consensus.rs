@@ -12,7 +12,7 @@ use openraft::vote::leader_id_std::CommittedLeaderId;
 use openraft::{Instant as _, RaftMetrics, ReadPolicy};
 use tokio::time::{Instant, timeout};
 
-use super::admission::Admission;
+use super::admission::DiskAdmission;
 use super::election_timer::ElectionTimer;
 use super::{Command, Raft, Types};
 use crate::error::StoreError;
@@ -20,16 +20,16 @@ use crate::member::{Leadership, Member, MemberState};
 use crate::quorum::QuorumStatus;
 
 /// Error message used after the Raft core has stopped.
-pub(crate) const STOPPED: &str = "the raft core has stopped";
+pub(crate) const STOPPED_MESSAGE: &str = "the raft core has stopped";
 
 /// Raft core and its configuration.
 pub(crate) struct Consensus {
     pub(crate) raft: Raft,
     pub(crate) raft_id: u64,
     /// Whether the log on disk already belonged to a group when it was opened.
-    pub(crate) resumed: bool,
+    pub(crate) was_in_group: bool,
     /// Disk space checks for proposals.
-    pub(crate) admission: Admission,
+    pub(crate) admission: DiskAdmission,
     pub(crate) timer: ElectionTimer,
     /// Maximum time that a write or read waits for a majority.
     pub(crate) commit_timeout: Duration,
@@ -49,7 +49,7 @@ impl Consensus {
 
     /// Returns whether this replica has ever received a membership.
     pub(crate) fn in_group(&self) -> bool {
-        self.resumed || self.metrics().membership_config.nodes().next().is_some()
+        self.was_in_group || self.metrics().membership_config.nodes().next().is_some()
     }
 
     /// Returns the term in which this replica is the leader, after waiting for all entries from previous terms to be applied.
@@ -68,8 +68,8 @@ impl Consensus {
             }
             match tokio::time::timeout_at(deadline, metrics.changed()).await {
                 Ok(Ok(())) => {}
-                Ok(Err(_)) => return Err(StoreError::Fatal(STOPPED.to_owned())),
-                Err(_) => return Err(self.no_quorum()),
+                Ok(Err(_)) => return Err(StoreError::Fatal(STOPPED_MESSAGE.to_owned())),
+                Err(_) => return Err(self.no_quorum_error()),
             }
         }
     }
@@ -79,11 +79,14 @@ impl Consensus {
         let elected = async {
             let mut metrics = self.raft.metrics();
             while !is_elected(&metrics.borrow_watched()) {
-                metrics.changed().await.map_err(|_| StoreError::Fatal(STOPPED.to_owned()))?;
+                metrics
+                    .changed()
+                    .await
+                    .map_err(|_| StoreError::Fatal(STOPPED_MESSAGE.to_owned()))?;
             }
             self.leader_term().await.map(|_| ())
         };
-        timeout(self.commit_timeout, elected).await.unwrap_or_else(|_| Err(self.no_quorum()))
+        timeout(self.commit_timeout, elected).await.unwrap_or_else(|_| Err(self.no_quorum_error()))
     }
 
     /// Returns whether this replica is the leader in `term` and has applied all entries from previous terms.
@@ -101,7 +104,7 @@ impl Consensus {
     /// Proposes a command that was built in `term`. Waits without a timeout until it is applied locally or has
     /// definitely failed.
     pub(crate) async fn propose(&self, term: u64, command: Command) -> Result<(), ProposeError> {
-        self.admission.check().map_err(ProposeError::Failed)?;
+        self.admission.check_space_for_entries().map_err(ProposeError::Failed)?;
         let (responder, reply) = ProgressResponder::complete_only();
         let leader = CommittedLeaderId::new(term);
         let write = self.raft.write(command).with_leader(leader).responder(responder);
@@ -117,10 +120,10 @@ impl Consensus {
             ClientWriteError::ForwardToLeader(forward)
                 if forward.leader_id == Some(self.raft_id) =>
             {
-                ProposeError::Retry(self.forward_error(forward))
+                ProposeError::Retry(self.not_leader_error(forward))
             }
             ClientWriteError::ForwardToLeader(forward) => {
-                ProposeError::Failed(self.forward_error(forward))
+                ProposeError::Failed(self.not_leader_error(forward))
             }
             // A new leader took over and may have received the command.
             _ => ProposeError::Failed(StoreError::Timeout { waited: self.commit_timeout }),
@@ -129,12 +132,12 @@ impl Consensus {
 
     /// Waits until all writes acknowledged before this call are applied locally.
     pub(crate) async fn read_barrier(&self) -> Result<(), StoreError> {
-        self.barrier().await.map(|_| ())
+        self.read_barrier_term().await.map(|_| ())
     }
 
     /// Confirms, without writing, that this replica has been the only leader since `term`.
-    pub(crate) async fn confirm(&self, term: u64) -> Result<(), ProposeError> {
-        match self.barrier().await {
+    pub(crate) async fn confirm_leadership(&self, term: u64) -> Result<(), ProposeError> {
+        match self.read_barrier_term().await {
             Ok(current_term) if current_term == term => Ok(()),
             // Leadership was lost and regained.
             Ok(_) => Err(ProposeError::Retry(StoreError::Rejected("raft term changed".into()))),
@@ -143,36 +146,36 @@ impl Consensus {
     }
 
     /// Like [`Self::read_barrier`], but returns the leader's term.
-    async fn barrier(&self) -> Result<u64, StoreError> {
+    async fn read_barrier_term(&self) -> Result<u64, StoreError> {
         let read = self.raft.ensure_linearizable(ReadPolicy::ReadIndex);
         match timeout(self.commit_timeout, read).await {
             // The read index carries the term of the leader that issued it.
             Ok(Ok(read)) => Ok(read.log_id().leader_id.term),
             Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)))) => {
-                Err(self.forward_error(&forward))
+                Err(self.not_leader_error(&forward))
             }
             Ok(Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)))) | Err(_) => {
-                Err(self.no_quorum())
+                Err(self.no_quorum_error())
             }
             Ok(Err(RaftError::Fatal(fatal))) => Err(StoreError::Fatal(fatal.to_string())),
         }
     }
 
-    pub(crate) fn forward_error(&self, forward: &ForwardToLeader<Types>) -> StoreError {
+    pub(crate) fn not_leader_error(&self, forward: &ForwardToLeader<Types>) -> StoreError {
         if let (Some(id), Some(address)) = (forward.leader_id, &forward.leader_node) {
             return StoreError::NotLeader { leader: Some(address.member(id)) };
         }
         let metrics = self.metrics();
         if is_elected(&metrics) {
-            self.no_quorum()
+            self.no_quorum_error()
         } else {
             StoreError::NotLeader { leader: current_leader(&metrics) }
         }
     }
 
     /// Returns a no-quorum error that lists the unreachable managers.
-    pub(crate) fn no_quorum(&self) -> StoreError {
-        let members = self.members();
+    pub(crate) fn no_quorum_error(&self) -> StoreError {
+        let members = self.member_states();
         let metrics = self.metrics();
         // Joint consensus requires a majority of both the old and the new voters.
         let configs = metrics.membership_config.membership().get_joint_config();
@@ -188,13 +191,13 @@ impl Consensus {
     }
 
     /// Returns all members, ordered by Raft ID.
-    pub(crate) fn members(&self) -> Vec<MemberState> {
+    pub(crate) fn member_states(&self) -> Vec<MemberState> {
         let metrics = self.metrics();
         let membership = metrics.membership_config.membership();
         // A member that is being added or removed is not reported as a voter, because it is missing from one of the
         // joint configurations.
         let configs = membership.get_joint_config();
-        let (is_leader, lease) = (is_elected(&metrics), self.timer.lease());
+        let (is_leader, lease) = (is_elected(&metrics), self.timer.lease_duration());
         let is_reachable = |id: &u64| match (&metrics.heartbeat, &metrics.replication) {
             _ if *id == self.raft_id => true,
             (Some(heartbeat), _) if is_leader => heartbeat
@@ -206,7 +209,7 @@ impl Consensus {
         };
         let states = membership.nodes().map(|(id, address)| MemberState {
             member: address.member(*id),
-            voter: configs.iter().all(|voters| voters.contains(id)),
+            is_voter: configs.iter().all(|voters| voters.contains(id)),
             reachable: is_reachable(id),
             is_leader: metrics.current_leader == Some(*id),
         });
@@ -214,7 +217,7 @@ impl Consensus {
     }
 
     /// Returns the identity and address of all members, ordered by Raft ID.
-    pub(crate) fn group(&self) -> Vec<Member> {
+    pub(crate) fn group_members(&self) -> Vec<Member> {
         let metrics = self.raft.metrics();
         let current = metrics.borrow_watched();
         current.membership_config.nodes().map(|(id, address)| address.member(*id)).collect()
@@ -230,15 +233,15 @@ impl Consensus {
     pub(crate) fn leadership(&self) -> Leadership {
         let metrics = self.metrics();
         let is_sole_voter = metrics.membership_config.voter_ids().eq([self.raft_id]);
-        let lease = self.timer.lease();
-        let confirmed = is_sole_voter
+        let lease = self.timer.lease_duration();
+        let has_quorum_ack = is_sole_voter
             || metrics
                 .last_quorum_acked
                 .as_ref()
                 .is_some_and(|acked_at| acked_at.elapsed() < lease);
-        let is_leader = is_elected(&metrics) && is_caught_up(&metrics) && confirmed;
-        let is_remote = metrics.current_leader.is_some_and(|id| id != self.raft_id);
-        let leader = if is_leader || is_remote { current_leader(&metrics) } else { None };
+        let is_leader = is_elected(&metrics) && is_caught_up(&metrics) && has_quorum_ack;
+        let has_remote_leader = metrics.current_leader.is_some_and(|id| id != self.raft_id);
+        let leader = if is_leader || has_remote_leader { current_leader(&metrics) } else { None };
         Leadership { term: metrics.current_term, leader, is_leader }
     }
 }
@@ -264,5 +267,5 @@ fn fatal_error(fatal: &Fatal<Types>) -> ProposeError {
 }
 
 fn stopped_error() -> ProposeError {
-    ProposeError::Failed(StoreError::Fatal(STOPPED.to_owned()))
+    ProposeError::Failed(StoreError::Fatal(STOPPED_MESSAGE.to_owned()))
 }

@@ -61,7 +61,7 @@ impl ElectionTimer {
     /// Triggers heartbeats and elections until the core stops.
     pub(crate) async fn run(self, raft: Raft) {
         loop {
-            let delay = self.0.state.lock().next_tick();
+            let delay = self.0.state.lock().next_tick_delay();
             self.0.platform.sleep(delay).await;
             let event = self.0.state.lock().tick(Instant::now(), &raft.metrics().borrow_watched());
             let result = match event {
@@ -96,7 +96,7 @@ impl ElectionTimer {
     }
 
     /// Returns the election timeout to request in a heartbeat, or `None` if heartbeats are paused.
-    pub(crate) fn heartbeat_timeout(&self) -> Option<Duration> {
+    pub(crate) fn timeout_to_request(&self) -> Option<Duration> {
         let state = self.0.state.lock();
         match &state.leader {
             Some(leader) if leader.is_paused(Instant::now()) => None,
@@ -106,7 +106,7 @@ impl ElectionTimer {
 
     /// Returns the time without a response after which a member is considered unreachable. A leader without a quorum
     /// response for this long is no longer reported as the leader, because a new one may have been elected.
-    pub(crate) fn lease(&self) -> Duration {
+    pub(crate) fn lease_duration(&self) -> Duration {
         let state = self.0.state.lock();
         state.timeouts.with_jitter(state.election_timeout(), 1.0)
     }
@@ -117,8 +117,12 @@ impl State {
         self.leader.as_ref().map_or(self.follower.election_timeout(), LeaderTimer::election_timeout)
     }
 
-    fn next_tick(&self) -> Duration {
-        if self.leader.is_some() { self.timeouts.heartbeat } else { self.follower.next_tick() }
+    fn next_tick_delay(&self) -> Duration {
+        if self.leader.is_some() {
+            self.timeouts.heartbeat_interval
+        } else {
+            self.follower.next_tick_delay()
+        }
     }
 
     fn tick(&mut self, now: Instant, metrics: &RaftMetrics<Types>) -> Option<TimerEvent> {

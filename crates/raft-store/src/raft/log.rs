@@ -21,9 +21,9 @@ use tokio::sync::{mpsc, oneshot, watch};
 use self::change::Change;
 use self::sizes::EntrySizes;
 use self::writer::{Job, Writer};
-use super::wire::{EntryRecord, Identity, Position, VoteRecord};
+use super::wire::{EntryRecord, Identity, LogIdRecord, VoteRecord};
 use super::{Entry, LogId, Types, Vote};
-use crate::disk::database::{LogBackend, Write};
+use crate::disk::database::{LogBackend, WriteOp};
 use crate::disk::platform::Platform;
 use crate::disk::seal::{RecordError, Sealer};
 
@@ -38,16 +38,16 @@ mod writer;
 /// Maximum bytes of durable entries cached for up-to-date followers and the state machine.
 const CACHE_BYTES: usize = 8 << 20;
 /// Maximum bytes returned by one replication read, unless a single entry is larger.
-const READ_BYTES: usize = 1 << 20;
+const MAX_READ_BYTES: usize = 1 << 20;
 /// Bytes read per batch at startup and during re-encryption.
-const SCAN_BYTES: usize = 8 << 20;
+const SCAN_BATCH_BYTES: usize = 8 << 20;
 
-const VOTE: &str = "vote";
-const COMMITTED: &str = "committed";
-const PURGED: &str = "purged";
-const IDENTITY: &str = "identity";
+const VOTE_RECORD: &str = "vote";
+const COMMITTED_RECORD: &str = "committed";
+const PURGED_RECORD: &str = "purged";
+const IDENTITY_RECORD: &str = "identity";
 /// Names of all named records.
-const RECORD_NAMES: [&str; 4] = [VOTE, COMMITTED, PURGED, IDENTITY];
+const RECORD_NAMES: [&str; 4] = [VOTE_RECORD, COMMITTED_RECORD, PURGED_RECORD, IDENTITY_RECORD];
 
 /// Handle to the Raft log. Clones share the same state.
 #[derive(Clone)]
@@ -60,7 +60,7 @@ struct Shared {
     // Cleared on close, so that the file is released even if clones still exist.
     backend: Mutex<Option<Arc<dyn LogBackend>>>,
     sealer: Arc<Sealer>,
-    fatal: watch::Sender<Option<String>>,
+    fatal_error: watch::Sender<Option<String>>,
     /// Set during shutdown, when write failures are no longer fatal.
     closing: AtomicBool,
 }
@@ -69,12 +69,12 @@ struct Shared {
 #[derive(Default)]
 struct Tail {
     entries: BTreeMap<u64, Entry>,
-    bytes: usize,
+    cached_bytes: usize,
     /// Sizes of all entries, including entries that are no longer cached.
     sizes: EntrySizes,
     /// Entries below this index are durable.
-    durable: u64,
-    last: Option<LogId>,
+    durable_end: u64,
+    last_log_id: Option<LogId>,
     purged: Option<LogId>,
     vote: Option<Vote>,
     committed: Option<LogId>,
@@ -84,24 +84,24 @@ struct Tail {
 
 impl Tail {
     fn push(&mut self, entry: Entry) {
-        self.bytes += entry_size(&entry);
+        self.cached_bytes += entry_size(&entry);
         self.sizes.push(entry.log_id.index, entry_size(&entry));
-        self.last = Some(entry.log_id);
+        self.last_log_id = Some(entry.log_id);
         self.entries.insert(entry.log_id.index, entry);
     }
 
     fn remove_range(&mut self, range: impl RangeBounds<u64>) {
         let indexes: Vec<u64> = self.entries.range(range).map(|(index, _)| *index).collect();
         for index in indexes {
-            self.bytes -= self.entries.remove(&index).as_ref().map_or(0, entry_size);
+            self.cached_bytes -= self.entries.remove(&index).as_ref().map_or(0, entry_size);
         }
     }
 
     /// Evicts the oldest durable entries until the cache is within its limit.
     fn evict(&mut self) {
-        while self.bytes > CACHE_BYTES {
+        while self.cached_bytes > CACHE_BYTES {
             match self.entries.first_key_value() {
-                Some((index, _)) if *index < self.durable => {
+                Some((index, _)) if *index < self.durable_end => {
                     let index = *index;
                     self.remove_range(..=index);
                 }
@@ -136,8 +136,8 @@ fn read_named<M: Message + Default>(
     sealer: &Sealer,
     name: &str,
 ) -> io::Result<Option<M>> {
-    let Some(record) = backend.get(name)? else { return Ok(None) };
-    let plaintext = sealer.open(name.as_bytes(), &record);
+    let Some(record) = backend.get_named(name)? else { return Ok(None) };
+    let plaintext = sealer.unseal(name.as_bytes(), &record);
     let plaintext = plaintext.map_err(|e| corruption_error(backend.path(), name, e))?;
     let message = M::decode(&*plaintext);
     message.map(Some).map_err(|_| corruption_error(backend.path(), name, RecordError::Malformed))
@@ -145,9 +145,9 @@ fn read_named<M: Message + Default>(
 
 fn decode_entry(path: &Path, sealer: &Sealer, index: u64, record: &[u8]) -> io::Result<Entry> {
     let to_error = |error| corruption_error(path, &format!("log entry {index}"), error);
-    let plaintext = sealer.open(&entry_context(index), record).map_err(to_error)?;
+    let plaintext = sealer.unseal(&entry_context(index), record).map_err(to_error)?;
     let record = EntryRecord::decode(&*plaintext).map_err(|_| to_error(RecordError::Malformed))?;
-    let entry = record.entry().map_err(|_| to_error(RecordError::Malformed))?;
+    let entry = record.into_entry().map_err(|_| to_error(RecordError::Malformed))?;
     if entry.log_id.index != index {
         return Err(to_error(RecordError::Malformed));
     }
@@ -161,10 +161,10 @@ impl Log {
         platform: Platform,
         backend: Arc<dyn LogBackend>,
         sealer: Arc<Sealer>,
-        fatal: watch::Sender<Option<String>>,
+        fatal_error: watch::Sender<Option<String>>,
     ) -> io::Result<(Self, Option<Identity>)> {
-        let identity = read_named(&*backend, &sealer, IDENTITY)?;
-        let tail = restore(&*backend, &sealer)?;
+        let identity = read_named(&*backend, &sealer, IDENTITY_RECORD)?;
+        let tail = restore_tail(&*backend, &sealer)?;
         let (jobs, queue) = mpsc::unbounded_channel();
         let shared = Arc::new(Shared {
             tail: Mutex::new(tail),
@@ -172,7 +172,7 @@ impl Log {
             platform: platform.clone(),
             backend: Mutex::new(Some(Arc::clone(&backend))),
             sealer,
-            fatal,
+            fatal_error,
             closing: AtomicBool::new(false),
         });
         backend.set_wait_when_full(true);
@@ -182,7 +182,7 @@ impl Log {
 
     /// Persists the identity of the replica that owns the log.
     pub(crate) async fn set_identity(&self, identity: &Identity) -> io::Result<()> {
-        self.write_named(IDENTITY, identity.encode_to_vec()).await
+        self.write_named(IDENTITY_RECORD, identity.encode_to_vec()).await
     }
 
     /// Flushes pending writes, stops the writer and closes the file.
@@ -208,7 +208,7 @@ impl Log {
     }
 
     /// Returns the index of the last purged entry.
-    pub(crate) fn purged(&self) -> Option<u64> {
+    pub(crate) fn purged_index(&self) -> Option<u64> {
         self.0.tail().purged.map(|log_id| log_id.index)
     }
 
@@ -218,12 +218,12 @@ impl Log {
     }
 
     /// Returns the index up to which entries must be purged to leave at most `bytes`, or `None` if the log already fits.
-    pub(crate) fn purge_index(&self, bytes: u64) -> Option<u64> {
-        self.0.tail().sizes.purge_index(bytes)
+    pub(crate) fn purge_index_to_fit(&self, bytes: u64) -> Option<u64> {
+        self.0.tail().sizes.purge_index_to_fit(bytes)
     }
 
     async fn write_named(&self, name: &'static str, plaintext: Vec<u8>) -> io::Result<()> {
-        self.write_changes(vec![Change::Set { name, plaintext }]).await
+        self.write_changes(vec![Change::PutNamed { name, plaintext }]).await
     }
 
     async fn write_changes(&self, changes: Vec<Change>) -> io::Result<()> {
@@ -237,22 +237,22 @@ impl Log {
     }
 
     /// Reads the entries in `from..to`, stopping once `limit` bytes are reached.
-    async fn read(&self, from: u64, to: u64, limit: usize) -> io::Result<Vec<Entry>> {
+    async fn read(&self, from: u64, to: u64, max_bytes: usize) -> io::Result<Vec<Entry>> {
         // Purged entries may still exist on disk.
-        let from = self.purged().map_or(from, |purged| from.max(purged + 1));
+        let from = self.purged_index().map_or(from, |purged| from.max(purged + 1));
         if from >= to {
             return Ok(Vec::new());
         }
-        let (cached_from, mut cached) = self.0.tail().cached(from, to, limit);
+        let (cached_from, mut cached) = self.0.tail().cached_range(from, to, max_bytes);
         if cached_from <= from {
             return Ok(cached);
         }
         let shared = Arc::clone(&self.0);
         let end = cached_from.min(to);
-        let older = self.0.platform.blocking(move || shared.read_disk(from, end, limit));
+        let older = self.0.platform.run_blocking(move || shared.read_disk(from, end, max_bytes));
         let mut entries = older.await??;
         let bytes: usize = entries.iter().map(entry_size).sum();
-        if bytes < limit && entries.last().is_none_or(|e| e.log_id.index + 1 == cached_from) {
+        if bytes < max_bytes && entries.last().is_none_or(|e| e.log_id.index + 1 == cached_from) {
             entries.append(&mut cached);
         }
         Ok(entries)
@@ -263,20 +263,20 @@ fn closed_error() -> io::Error {
     io::Error::other("raft log is closed")
 }
 
-fn restore(backend: &dyn LogBackend, sealer: &Sealer) -> io::Result<Tail> {
-    let purged = read_named::<Position>(backend, sealer, PURGED)?.map(LogId::from);
+fn restore_tail(backend: &dyn LogBackend, sealer: &Sealer) -> io::Result<Tail> {
+    let purged = read_named::<LogIdRecord>(backend, sealer, PURGED_RECORD)?.map(LogId::from);
     let mut tail = Tail {
         purged,
-        last: purged,
-        vote: read_named::<VoteRecord>(backend, sealer, VOTE)?.map(Vote::from),
-        committed: read_named::<Position>(backend, sealer, COMMITTED)?.map(LogId::from),
+        last_log_id: purged,
+        vote: read_named::<VoteRecord>(backend, sealer, VOTE_RECORD)?.map(Vote::from),
+        committed: read_named::<LogIdRecord>(backend, sealer, COMMITTED_RECORD)?.map(LogId::from),
         sizes: EntrySizes::starting_at(purged.map_or(0, |p| p.index + 1)),
         ..Tail::default()
     };
     // Ignore any entries that remain before the purge marker.
     let mut next = purged.map_or(0, |p| p.index + 1);
     loop {
-        let records = backend.read(next, u64::MAX, SCAN_BYTES)?;
+        let records = backend.read(next, u64::MAX, SCAN_BATCH_BYTES)?;
         if records.is_empty() {
             break;
         }
@@ -288,10 +288,10 @@ fn restore(backend: &dyn LogBackend, sealer: &Sealer) -> io::Result<Tail> {
             tail.push(decode_entry(backend.path(), sealer, index, &record)?);
             next = index + 1;
         }
-        tail.durable = next;
+        tail.durable_end = next;
         tail.evict();
     }
-    tail.durable = tail.last.map_or(0, |l| l.index + 1);
+    tail.durable_end = tail.last_log_id.map_or(0, |l| l.index + 1);
     Ok(tail)
 }
 
@@ -301,24 +301,24 @@ fn reseal_batch(
     backend: &dyn LogBackend,
     sealer: &Sealer,
     from: u64,
-) -> io::Result<(Vec<Write>, Option<u64>)> {
+) -> io::Result<(Vec<WriteOp>, Option<u64>)> {
     let with_path =
         |e: io::Error| io::Error::new(e.kind(), format!("{}: {e}", backend.path().display()));
     let mut writes = Vec::new();
     if from == 0 {
         for name in RECORD_NAMES {
-            let record = backend.get(name)?.filter(|record| sealer.is_outdated(record));
+            let record = backend.get_named(name)?.filter(|record| sealer.uses_old_key(record));
             if let Some(record) = record {
                 let record = sealer.reseal(name.as_bytes(), &record).map_err(with_path)?;
-                writes.push(Write::Set { name, record });
+                writes.push(WriteOp::PutNamed { name, record });
             }
         }
     }
     let mut next = None;
-    for (index, record) in backend.read(from, u64::MAX, SCAN_BYTES)? {
-        if sealer.is_outdated(&record) {
+    for (index, record) in backend.read(from, u64::MAX, SCAN_BATCH_BYTES)? {
+        if sealer.uses_old_key(&record) {
             let record = sealer.reseal(&entry_context(index), &record).map_err(with_path)?;
-            writes.push(Write::Put { index, record });
+            writes.push(WriteOp::Put { index, record });
         }
         next = Some(index + 1);
     }
@@ -331,23 +331,23 @@ pub(crate) fn contents(
     backend: &dyn LogBackend,
     sealer: &Sealer,
 ) -> io::Result<(Vec<Entry>, Option<Vote>)> {
-    let tail = restore(backend, sealer)?;
+    let tail = restore_tail(backend, sealer)?;
     Ok((tail.entries.into_values().collect(), tail.vote))
 }
 
 impl Tail {
     /// Returns the first cached index and the cached entries in the range.
-    fn cached(&self, from: u64, to: u64, limit: usize) -> (u64, Vec<Entry>) {
+    fn cached_range(&self, from: u64, to: u64, max_bytes: usize) -> (u64, Vec<Entry>) {
         let start = match self.entries.first_key_value() {
             Some((first, _)) => *first,
-            None => self.last.map_or(0, |l| l.index + 1),
+            None => self.last_log_id.map_or(0, |l| l.index + 1),
         };
         let mut entries = Vec::new();
         let mut bytes = 0;
         for (_, entry) in self.entries.range(from.max(start)..to.max(from.max(start))) {
             bytes += entry_size(entry);
             entries.push(entry.clone());
-            if bytes >= limit {
+            if bytes >= max_bytes {
                 break;
             }
         }
@@ -365,17 +365,17 @@ impl Shared {
         backend.clone().ok_or_else(closed_error)
     }
 
-    fn read_disk(&self, from: u64, to: u64, limit: usize) -> io::Result<Vec<Entry>> {
+    fn read_disk(&self, from: u64, to: u64, max_bytes: usize) -> io::Result<Vec<Entry>> {
         let backend = self.backend()?;
         let read = || -> io::Result<Vec<Entry>> {
-            let open = |(index, record): (u64, Vec<u8>)| {
+            let decode = |(index, record): (u64, Vec<u8>)| {
                 decode_entry(backend.path(), &self.sealer, index, &record)
             };
-            backend.read(from, to, limit)?.into_iter().map(open).collect()
+            backend.read(from, to, max_bytes)?.into_iter().map(decode).collect()
         };
         // Retry once: a key rotation may have re-encrypted the record and removed its old key after it was read.
         read().or_else(|_| read()).inspect_err(|error| {
-            self.fatal.send_if_modified(|fatal| {
+            self.fatal_error.send_if_modified(|fatal| {
                 fatal.is_none() && fatal.replace(error.to_string()).is_none()
             });
         })
@@ -406,7 +406,7 @@ impl RaftLogReader<Types> for Log {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        self.read(start, end, READ_BYTES).await
+        self.read(start, end, MAX_READ_BYTES).await
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
@@ -419,7 +419,7 @@ impl RaftLogStorage<Types> for Log {
 
     async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
         let tail = self.0.tail();
-        Ok(LogState { last_purged_log_id: tail.purged, last_log_id: tail.last })
+        Ok(LogState { last_purged_log_id: tail.purged, last_log_id: tail.last_log_id })
     }
 
     async fn get_log_reader(&mut self) -> Self {
@@ -427,7 +427,7 @@ impl RaftLogStorage<Types> for Log {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        self.write_named(VOTE, VoteRecord::from(vote).encode_to_vec()).await?;
+        self.write_named(VOTE_RECORD, VoteRecord::from(vote).encode_to_vec()).await?;
         self.0.tail().vote = Some(*vote);
         Ok(())
     }
@@ -462,16 +462,16 @@ impl RaftLogStorage<Types> for Log {
         let mut tail = self.0.tail();
         tail.remove_range(from..);
         tail.sizes.truncate(from);
-        tail.durable = tail.durable.min(from);
-        if tail.last.is_some_and(|l| l.index >= from) {
-            tail.last = last.or(tail.purged);
+        tail.durable_end = tail.durable_end.min(from);
+        if tail.last_log_id.is_some_and(|l| l.index >= from) {
+            tail.last_log_id = last.or(tail.purged);
         }
         Ok(())
     }
 
     async fn purge(&mut self, last_purged: LogId) -> io::Result<()> {
-        let plaintext = Position::from(&last_purged).encode_to_vec();
-        let marker = Change::Set { name: PURGED, plaintext };
+        let plaintext = LogIdRecord::from(&last_purged).encode_to_vec();
+        let marker = Change::PutNamed { name: PURGED_RECORD, plaintext };
         // Do not wait for the write, because the core cannot send or respond during this call. Later writes are ordered
         // after the purge, and a purge lost in a crash is repeated.
         let (done, _) = oneshot::channel();
@@ -481,9 +481,9 @@ impl RaftLogStorage<Types> for Log {
         tail.sizes.purge(last_purged.index);
         tail.purged = Some(last_purged);
         // After installing a snapshot from the leader, the purge may extend past the end of the log.
-        if tail.last.is_none_or(|last| last.index <= last_purged.index) {
-            tail.last = Some(last_purged);
-            tail.durable = last_purged.index + 1;
+        if tail.last_log_id.is_none_or(|last| last.index <= last_purged.index) {
+            tail.last_log_id = Some(last_purged);
+            tail.durable_end = last_purged.index + 1;
         }
         Ok(())
     }

@@ -9,10 +9,10 @@ use openraft::errors::{ClientWriteError, RaftError};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Types;
-use super::consensus::{Consensus, STOPPED, is_elected};
+use super::consensus::{Consensus, STOPPED_MESSAGE, is_elected};
 use crate::error::StoreError;
 use crate::member::{Member, MemberState};
-use crate::quorum::Removal;
+use crate::quorum::RemovalImpact;
 
 /// Maximum time for a new member to catch up with the log, which may require a snapshot transfer.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(120);
@@ -20,10 +20,10 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(120);
 /// Rejects a removal that would leave no reachable majority.
 pub(crate) fn check_removal(members: &[MemberState], target: &Member) -> Result<(), StoreError> {
     let is_target = |m: &MemberState| m.member.raft_id == target.raft_id;
-    if !members.iter().any(|m| m.voter && is_target(m)) {
+    if !members.iter().any(|m| m.is_voter && is_target(m)) {
         return Ok(());
     }
-    let removal = Removal::new(members, is_target);
+    let removal = RemovalImpact::new(members, is_target);
     let name = &target.node_id;
     if removal.remaining == 0 {
         let message =
@@ -35,7 +35,7 @@ pub(crate) fn check_removal(members: &[MemberState], target: &Member) -> Result<
     }
     let unreachable: Vec<&str> = members
         .iter()
-        .filter(|m| m.voter && !is_target(m) && !m.reachable)
+        .filter(|m| m.is_voter && !is_target(m) && !m.reachable)
         .map(|m| m.member.node_id.as_str())
         .collect();
     Err(StoreError::Rejected(format!(
@@ -51,7 +51,7 @@ impl Consensus {
     /// first.
     pub(crate) async fn add_member(&self, member: &Member) -> Result<(), StoreError> {
         self.leader_term().await?;
-        let members = self.members();
+        let members = self.member_states();
         let existing = members.iter().find(|m| m.member.raft_id == member.raft_id);
         if let Some(existing) = existing
             && existing.member != *member
@@ -59,7 +59,7 @@ impl Consensus {
             let nodes = BTreeMap::from([(member.raft_id, member.into())]);
             self.change_membership(ChangeMembers::SetNodes(nodes), true).await?;
         }
-        if existing.is_some_and(|existing| existing.voter) {
+        if existing.is_some_and(|existing| existing.is_voter) {
             return Ok(());
         }
         let is_stale = |m: &&MemberState| {
@@ -68,7 +68,7 @@ impl Consensus {
         // Collect first, because holding the iterator across an await would make the future `!Send`.
         let stale: Vec<&MemberState> = members.iter().filter(is_stale).collect();
         for stale in stale {
-            self.evict_member(stale).await?;
+            self.remove_from_group(stale).await?;
         }
         if existing.is_none() {
             let nodes = BTreeMap::from([(member.raft_id, member.into())]);
@@ -93,11 +93,11 @@ impl Consensus {
                 return Ok(());
             }
             if !is_elected(&metrics.borrow_watched()) {
-                return Err(self.forward_error(&openraft::errors::ForwardToLeader::empty()));
+                return Err(self.not_leader_error(&openraft::errors::ForwardToLeader::empty()));
             }
             match timeout_at(deadline, metrics.changed()).await {
                 Ok(Ok(())) => {}
-                Ok(Err(_)) => return Err(StoreError::Fatal(STOPPED.to_owned())),
+                Ok(Err(_)) => return Err(StoreError::Fatal(STOPPED_MESSAGE.to_owned())),
                 Err(_) => {
                     let message = format!(
                         "manager {} at {} did not catch up within {} s: check that the address \
@@ -116,14 +116,14 @@ impl Consensus {
     /// with the successor.
     pub(crate) async fn remove_member(&self, node_id: &str) -> Result<(), StoreError> {
         self.leader_term().await?;
-        let members = self.members();
+        let members = self.member_states();
         let targets: Vec<&MemberState> =
             members.iter().filter(|m| m.member.node_id == node_id).collect();
         if targets.is_empty() {
             return Err(StoreError::NotFound { kind: "manager", id: node_id.to_owned() });
         }
         for target in targets {
-            self.evict_member(target).await?;
+            self.remove_from_group(target).await?;
         }
         Ok(())
     }
@@ -146,18 +146,18 @@ impl Consensus {
             }
         };
         // Members that have not responded by then are unreachable.
-        let _ = timeout(self.timer.lease(), all_responded).await;
+        let _ = timeout(self.timer.lease_duration(), all_responded).await;
     }
 
-    async fn evict_member(&self, target: &MemberState) -> Result<(), StoreError> {
+    async fn remove_from_group(&self, target: &MemberState) -> Result<(), StoreError> {
         self.wait_for_heartbeats(target.member.raft_id).await;
-        check_removal(&self.members(), &target.member)?;
+        check_removal(&self.member_states(), &target.member)?;
         if target.member.raft_id == self.raft_id {
             let leader = Some(self.transfer_leadership(|_| true).await?);
             return Err(StoreError::NotLeader { leader });
         }
         let ids = BTreeSet::from([target.member.raft_id]);
-        if target.voter {
+        if target.is_voter {
             self.change_membership(ChangeMembers::RemoveVoters(ids), false).await
         } else {
             self.change_membership(ChangeMembers::RemoveNodes(ids), false).await
@@ -170,13 +170,13 @@ impl Consensus {
         is_eligible: impl Fn(&Member) -> bool + Send,
     ) -> Result<Member, StoreError> {
         self.leader_term().await?;
-        let matched = self.match_indexes();
+        let match_indexes = self.match_indexes();
         let successors = self
-            .members()
+            .member_states()
             .into_iter()
-            .filter(|m| m.voter && m.reachable && m.member.raft_id != self.raft_id)
+            .filter(|m| m.is_voter && m.reachable && m.member.raft_id != self.raft_id)
             .filter(|m| is_eligible(&m.member));
-        let successor = successors.max_by_key(|m| matched.get(&m.member.raft_id).copied());
+        let successor = successors.max_by_key(|m| match_indexes.get(&m.member.raft_id).copied());
         let Some(successor) = successor else {
             let message = "no other reachable manager is eligible for leadership";
             return Err(StoreError::Rejected(message.to_owned()));
@@ -193,7 +193,7 @@ impl Consensus {
             }
             match timeout_at(deadline, metrics.changed()).await {
                 Ok(Ok(())) => {}
-                Ok(Err(_)) => return Err(StoreError::Fatal(STOPPED.to_owned())),
+                Ok(Err(_)) => return Err(StoreError::Fatal(STOPPED_MESSAGE.to_owned())),
                 Err(_) => {
                     let message = format!(
                         "timed out transferring leadership to manager {}",
@@ -225,14 +225,14 @@ impl Consensus {
     pub(crate) async fn change_membership(
         &self,
         change: ChangeMembers<u64, crate::raft::NodeAddress>,
-        retain: bool,
+        retain_as_learners: bool,
     ) -> Result<(), StoreError> {
         let waited = CATCH_UP_TIMEOUT;
-        match timeout(waited, self.raft.change_membership(change, retain)).await {
+        match timeout(waited, self.raft.change_membership(change, retain_as_learners)).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(RaftError::Fatal(fatal))) => Err(StoreError::Fatal(fatal.to_string())),
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))) => {
-                Err(self.forward_error(&forward))
+                Err(self.not_leader_error(&forward))
             }
             Ok(Err(RaftError::APIError(error))) => {
                 Err(StoreError::Rejected(format!("failed to change raft membership: {error}")))
@@ -249,7 +249,7 @@ mod tests {
     fn group(reachable: &[bool]) -> Vec<MemberState> {
         let state = |(n, reachable): (usize, &bool)| MemberState {
             member: Member { raft_id: n as u64, node_id: format!("m{n}"), addr: String::new() },
-            voter: true,
+            is_voter: true,
             reachable: *reachable,
             is_leader: n == 0,
         };

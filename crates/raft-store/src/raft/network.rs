@@ -13,15 +13,16 @@ use openraft::raft::{
 use prost::Message;
 
 use super::election_timer::ElectionTimer;
-use super::snapshot::{chunks, item_count};
+use super::snapshot::{encode_chunks, item_count};
 use super::state_machine::StateSnapshot;
 use super::wire;
 use super::wire::{
-    AppendCall, AppendReply, Heartbeat, SnapshotBegin, SnapshotEnd, SnapshotFrame, SnapshotHeader,
-    SnapshotReply, TransferCall, TransferReply, VoteCall, VoteReply, WireError,
+    Heartbeat, SnapshotBegin, SnapshotEnd, SnapshotFrame, SnapshotHeader, WireAppendRequest,
+    WireAppendResponse, WireError, WireSnapshotResponse, WireTransferRequest, WireTransferResponse,
+    WireVoteRequest, WireVoteResponse,
 };
 use super::{NodeAddress, Snapshot, SnapshotMeta, Types, Vote};
-use crate::disk::platform::{Platform, Sink};
+use crate::disk::platform::{ChunkSink, Platform};
 use crate::member::Member;
 use crate::transport::{RaftRpc, Transport, TransportError};
 
@@ -58,7 +59,7 @@ pub(crate) struct Peer {
     timer: Option<ElectionTimer>,
 }
 
-type Rpc<T> = Result<T, RPCError<Types>>;
+type RpcResult<T> = Result<T, RPCError<Types>>;
 
 impl Peer {
     async fn call<M: Message + Default>(
@@ -66,7 +67,7 @@ impl Peer {
         rpc: RaftRpc,
         body: Vec<u8>,
         timeout: Duration,
-    ) -> Rpc<M> {
+    ) -> RpcResult<M> {
         let call = self.transport.call(&self.target, rpc, body);
         let response = tokio::time::timeout(timeout, call).await;
         let response =
@@ -105,40 +106,41 @@ impl RaftNetworkV2<Types> for Peer {
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Rpc<AppendEntriesResponse<Types>> {
-        let limit = if request.entries.is_empty() {
+    ) -> RpcResult<AppendEntriesResponse<Types>> {
+        let rpc_timeout = if request.entries.is_empty() {
             option.hard_ttl()
         } else {
             option.hard_ttl().max(ENTRIES_TIMEOUT)
         };
-        let mut call = AppendCall::new(self.target.raft_id, &request);
+        let mut call = WireAppendRequest::new(self.target.raft_id, &request);
         if let Some(timer) = &self.timer {
-            let timeout = timer.heartbeat_timeout().ok_or_else(paused_error)?;
+            let timeout = timer.timeout_to_request().ok_or_else(paused_error)?;
             let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
             call.heartbeat = Some(Heartbeat { election_timeout_ms: timeout_ms });
         }
-        let response: AppendReply = self.call(RaftRpc::Append, call.encode_to_vec(), limit).await?;
-        response.response().map_err(decode_error)
+        let response: WireAppendResponse =
+            self.call(RaftRpc::Append, call.encode_to_vec(), rpc_timeout).await?;
+        response.into_response().map_err(decode_error)
     }
 
     async fn vote(
         &mut self,
         request: VoteRequest<Types>,
         option: RPCOption,
-    ) -> Rpc<VoteResponse<Types>> {
-        let body = VoteCall::new(self.target.raft_id, false, &request).encode_to_vec();
-        let response: VoteReply = self.call(RaftRpc::Vote, body, option.hard_ttl()).await?;
-        response.response().map_err(decode_error)
+    ) -> RpcResult<VoteResponse<Types>> {
+        let body = WireVoteRequest::new(self.target.raft_id, false, &request).encode_to_vec();
+        let response: WireVoteResponse = self.call(RaftRpc::Vote, body, option.hard_ttl()).await?;
+        response.into_response().map_err(decode_error)
     }
 
     async fn pre_vote(
         &mut self,
         request: VoteRequest<Types>,
         option: RPCOption,
-    ) -> Rpc<VoteResponse<Types>> {
-        let body = VoteCall::new(self.target.raft_id, true, &request).encode_to_vec();
-        let response: VoteReply = self.call(RaftRpc::Vote, body, option.hard_ttl()).await?;
-        response.response().map_err(decode_error)
+    ) -> RpcResult<VoteResponse<Types>> {
+        let body = WireVoteRequest::new(self.target.raft_id, true, &request).encode_to_vec();
+        let response: WireVoteResponse = self.call(RaftRpc::Vote, body, option.hard_ttl()).await?;
+        response.into_response().map_err(decode_error)
     }
 
     async fn full_snapshot(
@@ -150,35 +152,36 @@ impl RaftNetworkV2<Types> for Peer {
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let target = self.target.raft_id;
         let Snapshot { meta, snapshot } = snapshot;
-        let send = move |frames: Sink<'_>| send_frames(frames, target, &vote, &meta, &snapshot);
-        let stream = self.platform.stream(send);
-        let limit = option.hard_ttl();
+        let send = move |sink: ChunkSink<'_>| send_frames(sink, target, &vote, &meta, &snapshot);
+        let stream = self.platform.stream_chunks(send);
+        let rpc_timeout = option.hard_ttl();
         let response = tokio::select! {
             closed = cancel => return Err(closed.into()),
             response = tokio::time::timeout(
-                limit,
+                rpc_timeout,
                 self.transport.install_snapshot(&self.target, stream),
-            ) => response.map_err(|_| self.timeout_error(limit))?.map_err(transport_error)?,
+            ) => response.map_err(|_| self.timeout_error(rpc_timeout))?.map_err(transport_error)?,
         };
-        let response: SnapshotReply = wire::decode(&response, "response").map_err(decode_error)?;
-        Ok(SnapshotResponse::new(wire::vote(response.vote).map_err(decode_error)?))
+        let response: WireSnapshotResponse =
+            wire::decode(&response, "response").map_err(decode_error)?;
+        Ok(SnapshotResponse::new(wire::required_vote(response.vote).map_err(decode_error)?))
     }
 
     async fn transfer_leader(
         &mut self,
         request: TransferLeaderRequest<Types>,
         option: RPCOption,
-    ) -> Rpc<TransferLeaderResponse<Types>> {
-        let body = TransferCall::new(self.target.raft_id, &request).encode_to_vec();
-        let response: TransferReply =
+    ) -> RpcResult<TransferLeaderResponse<Types>> {
+        let body = WireTransferRequest::new(self.target.raft_id, &request).encode_to_vec();
+        let response: WireTransferResponse =
             self.call(RaftRpc::TransferLeader, body, option.hard_ttl()).await?;
-        response.response().map_err(decode_error)
+        response.into_response().map_err(decode_error)
     }
 }
 
 /// Encodes a snapshot and sends its frames until the receiver closes. Blocking, because encoding a large store is slow.
 fn send_frames(
-    frames: Sink<'_>,
+    sink: ChunkSink<'_>,
     target: u64,
     vote: &Vote,
     meta: &SnapshotMeta,
@@ -187,14 +190,14 @@ fn send_frames(
     let header = Some(SnapshotHeader::new(meta, snapshot.0.version));
     let begin = Some(SnapshotBegin { target, vote: Some(vote.into()), header });
     let first = SnapshotFrame { begin, ..SnapshotFrame::default() };
-    let end = Some(SnapshotEnd { items: item_count(&snapshot.0) });
+    let end = Some(SnapshotEnd { item_count: item_count(&snapshot.0) });
     let last = SnapshotFrame { end, ..SnapshotFrame::default() };
-    let data = chunks(&snapshot.0).map(|data| {
+    let data = encode_chunks(&snapshot.0).map(|data| {
         let checksum = crc32fast::hash(&data);
         SnapshotFrame { data, checksum, ..SnapshotFrame::default() }
     });
     for frame in std::iter::once(first).chain(data).chain(std::iter::once(last)) {
-        if !frames(frame.encode_to_vec()) {
+        if !sink(frame.encode_to_vec()) {
             return;
         }
     }

@@ -17,7 +17,7 @@ use swarm_disk::is_full;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::wire::{Item, Request, SnapshotEnd, SnapshotHeader, WireError};
+use super::wire::{AppliedRequest, SnapshotEnd, SnapshotHeader, SnapshotItem, WireError};
 use super::{LogId, SnapshotMeta};
 use crate::disk::platform::{Platform, with_path};
 use crate::disk::seal::{RecordError, Sealer};
@@ -29,7 +29,7 @@ use swarm_api::{Kind, Object};
 pub const CHUNK_BYTES: usize = 1 << 20;
 
 const MAGIC: &[u8; 8] = b"swsnap\x001";
-const FILE: &str = "snapshot";
+const FILE_NAME: &str = "snapshot";
 /// Maximum frame size in bytes: a chunk or the header, plus overhead.
 const MAX_FRAME_SIZE: u32 = 4 << 20;
 
@@ -68,12 +68,12 @@ fn encode_object(out: &mut Vec<u8>, object: &Object) {
 }
 
 fn encode_request(out: &mut Vec<u8>, (id, version): (&str, u64)) {
-    let request = Some(Request { id: id.to_owned(), version });
-    out.extend_from_slice(&Item { object: None, request }.encode_length_delimited_to_vec());
+    let request = Some(AppliedRequest { id: id.to_owned(), version });
+    out.extend_from_slice(&SnapshotItem { object: None, request }.encode_length_delimited_to_vec());
 }
 
 /// Encodes the state in chunks of exactly [`CHUNK_BYTES`], except for the last chunk.
-pub(crate) fn chunks(state: &State) -> impl Iterator<Item = Vec<u8>> {
+pub(crate) fn encode_chunks(state: &State) -> impl Iterator<Item = Vec<u8>> {
     let mut objects = KINDS.into_iter().flat_map(|kind| state.table(kind).iter());
     let mut requests = state.requests();
     let mut pending = Vec::new();
@@ -100,11 +100,11 @@ pub(crate) fn chunks(state: &State) -> impl Iterator<Item = Vec<u8>> {
 pub(crate) struct SnapshotDecoder {
     state: State,
     pending: Vec<u8>,
-    items: u64,
+    item_count: u64,
 }
 
 impl SnapshotDecoder {
-    pub(crate) fn add(&mut self, chunk: &[u8]) -> Result<(), WireError> {
+    pub(crate) fn add_chunk(&mut self, chunk: &[u8]) -> Result<(), WireError> {
         self.pending.extend_from_slice(chunk);
         let mut remaining = &self.pending[..];
         loop {
@@ -112,9 +112,9 @@ impl SnapshotDecoder {
             // A length prefix that spans two chunks is decoded once the next chunk arrives.
             let Ok(length) = prost::decode_length_delimiter(&mut body) else { break };
             let Some(encoded) = body.get(..length) else { break };
-            let item = Item::decode(encoded).map_err(|_| WireError("snapshot"))?;
-            insert(&mut self.state, item)?;
-            self.items += 1;
+            let item = SnapshotItem::decode(encoded).map_err(|_| WireError("snapshot"))?;
+            insert_item(&mut self.state, item)?;
+            self.item_count += 1;
             remaining = &body[length..];
         }
         self.pending = remaining.to_vec();
@@ -122,7 +122,7 @@ impl SnapshotDecoder {
     }
 
     pub(crate) fn finish(mut self, version: u64, end: SnapshotEnd) -> Result<State, WireError> {
-        if !self.pending.is_empty() || self.items != end.items {
+        if !self.pending.is_empty() || self.item_count != end.item_count {
             return Err(WireError("snapshot"));
         }
         self.state.version = version;
@@ -130,15 +130,15 @@ impl SnapshotDecoder {
     }
 }
 
-fn insert(state: &mut State, item: Item) -> Result<(), WireError> {
+fn insert_item(state: &mut State, item: SnapshotItem) -> Result<(), WireError> {
     match item {
-        Item { object: Some(object), .. } if object::kind(&object) != Kind::Unknown => {
-            state.put(state.intern(object));
+        SnapshotItem { object: Some(object), .. } if object::kind(&object) != Kind::Unknown => {
+            state.put(state.share_spec(object));
         }
-        Item { request: Some(request), object: None } => {
+        SnapshotItem { request: Some(request), object: None } => {
             state.record_request(&request.id, request.version);
         }
-        Item { .. } => return Err(WireError("snapshot")),
+        SnapshotItem { .. } => return Err(WireError("snapshot")),
     }
     Ok(())
 }
@@ -172,8 +172,8 @@ impl SnapshotFile {
     }
 
     /// Returns the file size in bytes, or 0 if the file is missing or simulated.
-    pub(crate) fn bytes(&self) -> u64 {
-        std::fs::metadata(self.dir.join(FILE)).map_or(0, |file| file.len())
+    pub(crate) fn size_bytes(&self) -> u64 {
+        std::fs::metadata(self.dir.join(FILE_NAME)).map_or(0, |file| file.len())
     }
 
     /// Runs the blocking `work`, which replaces the snapshot. Transient failures, such as exhausted disk space,
@@ -186,7 +186,7 @@ impl SnapshotFile {
         let mut attempts = 0;
         loop {
             let (file, work) = (self.clone(), work.clone());
-            match self.platform.blocking(move || work(&file)).await? {
+            match self.platform.run_blocking(move || work(&file)).await? {
                 Err(error) if is_transient(&error) && !self.closing.is_cancelled() => {
                     attempts += 1;
                     // Repeat the warning at exponentially increasing intervals.
@@ -202,7 +202,7 @@ impl SnapshotFile {
     }
 
     /// Cancels retries because the replica is shutting down.
-    pub(crate) fn stop_waiting(&self) {
+    pub(crate) fn cancel_retries(&self) {
         self.closing.cancel();
     }
 
@@ -215,7 +215,7 @@ impl SnapshotFile {
             return Ok(());
         }
         let write = |file: &mut dyn Write| self.write_to(file, meta, state);
-        self.platform.replace(&self.dir, FILE, write)?;
+        self.platform.replace_file(&self.dir, FILE_NAME, write)?;
         *last_written = meta.last_log_id;
         Ok(())
     }
@@ -223,23 +223,23 @@ impl SnapshotFile {
     /// Re-encrypts the snapshot if any frame uses a previous data key. Blocking.
     pub(crate) fn reseal(&self) -> io::Result<()> {
         let _guard = self.write_lock.lock();
-        let path = self.dir.join(FILE);
-        let Some(mut old) = self.platform.read(&path)? else { return Ok(()) };
-        let is_outdated = |record: &[u8]| self.sealer.is_outdated(record);
+        let path = self.dir.join(FILE_NAME);
+        let Some(mut old) = self.platform.open_file(&path)? else { return Ok(()) };
+        let is_outdated = |record: &[u8]| self.sealer.uses_old_key(record);
         if !FrameReader::open(&mut old)
             .and_then(|f| f.any(is_outdated))
             .map_err(|e| with_path(&path, e))?
         {
             return Ok(());
         }
-        self.platform.replace(&self.dir, FILE, |file| {
+        self.platform.replace_file(&self.dir, FILE_NAME, |file| {
             let not_found = || io::Error::from(io::ErrorKind::NotFound);
-            let mut old = self.platform.read(&path)?.ok_or_else(not_found)?;
+            let mut old = self.platform.open_file(&path)?.ok_or_else(not_found)?;
             let mut frames = FrameReader::open(&mut old)?;
             file.write_all(MAGIC)?;
-            file.write_all(&frames.id)?;
+            file.write_all(&frames.file_id)?;
             loop {
-                let (number, id) = (frames.number, frames.id);
+                let (number, id) = (frames.next_frame_number, frames.file_id);
                 let (kind, record) = frames.next()?;
                 let record = self.sealer.reseal(&frame_context(&id, number, kind), &record)?;
                 write_frame(file, kind, &record)?;
@@ -256,22 +256,22 @@ impl SnapshotFile {
         file.write_all(MAGIC)?;
         file.write_all(&id)?;
         let mut number = 0;
-        let mut frame = |kind: u8, plaintext: &[u8]| {
+        let mut write_next_frame = |kind: u8, plaintext: &[u8]| {
             let record = self.sealer.seal(&frame_context(&id, number, kind), plaintext)?;
             number += 1;
             write_frame(&mut *file, kind, &record)
         };
-        frame(b'c', &SnapshotHeader::new(meta, state.version).encode_to_vec())?;
-        for chunk in chunks(state) {
-            frame(b'd', &chunk)?;
+        write_next_frame(b'c', &SnapshotHeader::new(meta, state.version).encode_to_vec())?;
+        for chunk in encode_chunks(state) {
+            write_next_frame(b'd', &chunk)?;
         }
-        frame(b'e', &SnapshotEnd { items: item_count(state) }.encode_to_vec())
+        write_next_frame(b'e', &SnapshotEnd { item_count: item_count(state) }.encode_to_vec())
     }
 
     /// Reads and verifies the snapshot, or returns `None` if it does not exist. Blocking.
     pub(crate) fn read(&self) -> io::Result<Option<(SnapshotMeta, State)>> {
-        let path = self.dir.join(FILE);
-        match self.platform.read(&path)? {
+        let path = self.dir.join(FILE_NAME);
+        match self.platform.open_file(&path)? {
             Some(file) => self.read_from(file).map(Some).map_err(|e| with_path(&path, e)),
             None => Ok(None),
         }
@@ -279,29 +279,29 @@ impl SnapshotFile {
 
     fn read_from(&self, mut file: impl Read) -> io::Result<(SnapshotMeta, State)> {
         let mut frames = FrameReader::open(&mut file)?;
-        let mut frame = || {
-            let (number, id) = (frames.number, frames.id);
+        let mut read_next_frame = || {
+            let (number, id) = (frames.next_frame_number, frames.file_id);
             let (kind, record) = frames.next()?;
             let plaintext = self
                 .sealer
-                .open(&frame_context(&id, number, kind), &record)
+                .unseal(&frame_context(&id, number, kind), &record)
                 .map_err(corruption_error)?;
             Ok::<_, io::Error>((kind, plaintext))
         };
-        let (first, header) = frame()?;
-        if first != b'c' {
+        let (first_kind, header) = read_next_frame()?;
+        if first_kind != b'c' {
             return Err(corruption_error(RecordError::Malformed));
         }
         let header = SnapshotHeader::decode(&*header)
             .map_err(|_| corruption_error(RecordError::Malformed))?;
         let version = header.version;
-        let meta = header.meta().map_err(|_| corruption_error(RecordError::Malformed))?;
+        let meta = header.into_meta().map_err(|_| corruption_error(RecordError::Malformed))?;
         let mut decoder = SnapshotDecoder::default();
         loop {
-            match frame()? {
-                (b'd', chunk) => {
-                    decoder.add(&chunk).map_err(|_| corruption_error(RecordError::Malformed))?
-                }
+            match read_next_frame()? {
+                (b'd', chunk) => decoder
+                    .add_chunk(&chunk)
+                    .map_err(|_| corruption_error(RecordError::Malformed))?,
                 (b'e', end) => {
                     let end = SnapshotEnd::decode(&*end)
                         .map_err(|_| corruption_error(RecordError::Malformed))?;
@@ -320,24 +320,24 @@ impl SnapshotFile {
 /// Reader for the encrypted frames of a snapshot file.
 struct FrameReader<'a, R> {
     file: &'a mut R,
-    id: [u8; 16],
-    number: u64,
+    file_id: [u8; 16],
+    next_frame_number: u64,
 }
 
 impl<'a, R: Read> FrameReader<'a, R> {
     fn open(file: &'a mut R) -> io::Result<Self> {
         let mut magic = [0; 8];
-        let mut id = [0; 16];
+        let mut file_id = [0; 16];
         file.read_exact(&mut magic).map_err(map_eof)?;
-        file.read_exact(&mut id).map_err(map_eof)?;
+        file.read_exact(&mut file_id).map_err(map_eof)?;
         if magic != *MAGIC {
             return Err(corruption_error(RecordError::Malformed));
         }
-        Ok(Self { file, id, number: 0 })
+        Ok(Self { file, file_id, next_frame_number: 0 })
     }
 
     fn next(&mut self) -> io::Result<(u8, Vec<u8>)> {
-        self.number += 1;
+        self.next_frame_number += 1;
         read_frame(self.file)
     }
 

@@ -34,9 +34,9 @@ type LatestSnapshot = Arc<Mutex<Option<(SnapshotMeta, StateSnapshot)>>>;
 /// In-memory Raft state machine.
 pub(crate) struct StateMachine {
     state: Arc<State>,
-    applied: Option<LogId>,
+    last_applied: Option<LogId>,
     membership: StoredMembership,
-    latest: LatestSnapshot,
+    latest_snapshot: LatestSnapshot,
     file: SnapshotFile,
     publisher: Arc<Publisher>,
     precomputed: PrecomputedCell,
@@ -51,9 +51,9 @@ impl StateMachine {
     ) -> io::Result<Self> {
         let mut machine = Self {
             state: Arc::default(),
-            applied: None,
+            last_applied: None,
             membership: StoredMembership::default(),
-            latest: LatestSnapshot::default(),
+            latest_snapshot: LatestSnapshot::default(),
             file,
             publisher,
             precomputed,
@@ -65,16 +65,16 @@ impl StateMachine {
     }
 
     /// Returns the index of the last applied entry.
-    pub(crate) fn applied(&self) -> Option<u64> {
-        self.applied.map(|log_id| log_id.index)
+    pub(crate) fn applied_index(&self) -> Option<u64> {
+        self.last_applied.map(|log_id| log_id.index)
     }
 
     fn restore(&mut self, meta: SnapshotMeta, snapshot: StateSnapshot) {
         self.state = Arc::clone(&snapshot.0);
-        self.applied = meta.last_log_id;
+        self.last_applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
-        *self.latest.lock() = Some((meta, snapshot));
-        self.publisher.replace(Arc::clone(&self.state));
+        *self.latest_snapshot.lock() = Some((meta, snapshot));
+        self.publisher.replace_state(Arc::clone(&self.state));
     }
 
     fn apply_command(&mut self, log_id: LogId, command: &Command) -> io::Result<Reply> {
@@ -108,16 +108,16 @@ impl StateMachine {
     /// Advances the version for an entry that does not modify the tables.
     fn advance_version(&mut self, index: u64) {
         Arc::make_mut(&mut self.state).version = index;
-        self.publisher.advance(Arc::clone(&self.state));
+        self.publisher.advance_version(Arc::clone(&self.state));
     }
 }
 
 impl RaftStateMachine<Types> for StateMachine {
     type SnapshotData = StateSnapshot;
-    type SnapshotBuilder = Builder;
+    type SnapshotBuilder = SnapshotWriter;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
-        Ok((self.applied, self.membership.clone()))
+        Ok((self.last_applied, self.membership.clone()))
     }
 
     async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
@@ -139,7 +139,7 @@ impl RaftStateMachine<Types> for StateMachine {
                     Reply(Ok(()))
                 }
             };
-            self.applied = Some(entry.log_id);
+            self.last_applied = Some(entry.log_id);
             if let Some(responder) = responder {
                 responder.send(reply);
             }
@@ -147,12 +147,12 @@ impl RaftStateMachine<Types> for StateMachine {
         Ok(())
     }
 
-    async fn get_snapshot_builder(&mut self) -> Builder {
+    async fn get_snapshot_builder(&mut self) -> SnapshotWriter {
         let last_membership = self.membership.clone();
-        Builder {
-            meta: SnapshotMeta { last_log_id: self.applied, last_membership },
+        SnapshotWriter {
+            meta: SnapshotMeta { last_log_id: self.last_applied, last_membership },
             snapshot: StateSnapshot(Arc::clone(&self.state)),
-            latest: Arc::clone(&self.latest),
+            latest: Arc::clone(&self.latest_snapshot),
             file: self.file.clone(),
         }
     }
@@ -163,7 +163,7 @@ impl RaftStateMachine<Types> for StateMachine {
         snapshot: StateSnapshot,
     ) -> io::Result<()> {
         // At startup, openraft reinstalls the snapshot that is already on disk.
-        if self.latest.lock().as_ref().map(|(m, _)| m) != Some(meta) {
+        if self.latest_snapshot.lock().as_ref().map(|(m, _)| m) != Some(meta) {
             write_snapshot(&self.file, meta, &snapshot).await?;
         }
         self.restore(meta.clone(), snapshot);
@@ -171,20 +171,20 @@ impl RaftStateMachine<Types> for StateMachine {
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
-        let latest = self.latest.lock().clone();
+        let latest = self.latest_snapshot.lock().clone();
         Ok(latest.map(|(meta, snapshot)| Snapshot { meta, snapshot }))
     }
 }
 
 /// Writes a snapshot of the tables as of the builder's creation.
-pub(crate) struct Builder {
+pub(crate) struct SnapshotWriter {
     meta: SnapshotMeta,
     snapshot: StateSnapshot,
     latest: LatestSnapshot,
     file: SnapshotFile,
 }
 
-impl RaftSnapshotBuilder<Types> for Builder {
+impl RaftSnapshotBuilder<Types> for SnapshotWriter {
     type SnapshotData = StateSnapshot;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {

@@ -26,7 +26,7 @@ pub(crate) struct WireError(pub(crate) &'static str);
 
 /// Term and index of a log entry.
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(crate) struct Position {
+pub(crate) struct LogIdRecord {
     #[prost(uint64, tag = "1")]
     pub(crate) term: u64,
     #[prost(uint64, tag = "2")]
@@ -38,7 +38,7 @@ pub(crate) struct VoteRecord {
     #[prost(uint64, tag = "1")]
     pub(crate) term: u64,
     #[prost(uint64, tag = "2")]
-    pub(crate) node: u64,
+    pub(crate) raft_id: u64,
     #[prost(bool, tag = "3")]
     pub(crate) committed: bool,
 }
@@ -51,7 +51,7 @@ pub(crate) struct VoterSet {
 
 /// Raft membership: the voter sets (two during joint consensus) and all members.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct Group {
+pub(crate) struct MembershipRecord {
     #[prost(message, repeated, tag = "1")]
     pub(crate) configs: Vec<VoterSet>,
     #[prost(message, repeated, tag = "2")]
@@ -62,25 +62,25 @@ pub(crate) struct Group {
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct EntryRecord {
     #[prost(message, optional, tag = "1")]
-    pub(crate) position: Option<Position>,
+    pub(crate) position: Option<LogIdRecord>,
     #[prost(bytes = "bytes", optional, tag = "2")]
     pub(crate) command: Option<Bytes>,
     #[prost(message, optional, tag = "3")]
-    pub(crate) group: Option<Group>,
+    pub(crate) membership: Option<MembershipRecord>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct AppendCall {
+pub(crate) struct WireAppendRequest {
     #[prost(uint64, tag = "1")]
     pub(crate) target: u64,
     #[prost(message, optional, tag = "2")]
     pub(crate) vote: Option<VoteRecord>,
     #[prost(message, optional, tag = "3")]
-    pub(crate) previous: Option<Position>,
+    pub(crate) prev_log_id: Option<LogIdRecord>,
     #[prost(message, repeated, tag = "4")]
     pub(crate) entries: Vec<EntryRecord>,
     #[prost(message, optional, tag = "5")]
-    pub(crate) committed: Option<Position>,
+    pub(crate) leader_commit: Option<LogIdRecord>,
     /// Set for heartbeats. The response only acknowledges leadership and carries no log information.
     #[prost(message, optional, tag = "6")]
     pub(crate) heartbeat: Option<Heartbeat>,
@@ -94,55 +94,55 @@ pub(crate) struct Heartbeat {
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(crate) struct AppendReply {
+pub(crate) struct WireAppendResponse {
     /// Result code: 0 for success, 1 for partial success, 2 for conflict, 3 for a higher vote.
     #[prost(uint32, tag = "1")]
     pub(crate) outcome: u32,
     #[prost(message, optional, tag = "2")]
-    pub(crate) matched: Option<Position>,
+    pub(crate) matched: Option<LogIdRecord>,
     #[prost(message, optional, tag = "3")]
     pub(crate) vote: Option<VoteRecord>,
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(crate) struct VoteCall {
+pub(crate) struct WireVoteRequest {
     #[prost(uint64, tag = "1")]
     pub(crate) target: u64,
     #[prost(message, optional, tag = "2")]
     pub(crate) vote: Option<VoteRecord>,
     #[prost(message, optional, tag = "3")]
-    pub(crate) last: Option<Position>,
+    pub(crate) last_log_id: Option<LogIdRecord>,
     #[prost(bool, tag = "4")]
-    pub(crate) transfer: bool,
+    pub(crate) leadership_transfer: bool,
     /// Whether this is a pre-vote, which does not change the recipient's vote.
     #[prost(bool, tag = "5")]
     pub(crate) pre_vote: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(crate) struct VoteReply {
+pub(crate) struct WireVoteResponse {
     #[prost(message, optional, tag = "1")]
     pub(crate) vote: Option<VoteRecord>,
     #[prost(bool, tag = "2")]
     pub(crate) granted: bool,
     #[prost(message, optional, tag = "3")]
-    pub(crate) last: Option<Position>,
+    pub(crate) last_log_id: Option<LogIdRecord>,
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(crate) struct TransferCall {
+pub(crate) struct WireTransferRequest {
     #[prost(uint64, tag = "1")]
     pub(crate) target: u64,
     #[prost(message, optional, tag = "2")]
-    pub(crate) from: Option<VoteRecord>,
+    pub(crate) from_leader: Option<VoteRecord>,
     #[prost(uint64, tag = "3")]
-    pub(crate) to: u64,
+    pub(crate) to_raft_id: u64,
     #[prost(message, optional, tag = "4")]
-    pub(crate) last: Option<Position>,
+    pub(crate) last_log_id: Option<LogIdRecord>,
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(crate) struct TransferReply {
+pub(crate) struct WireTransferResponse {
     /// Result code: 0 if accepted, 1 if the vote changed, 2 if the log is not flushed.
     #[prost(uint32, tag = "1")]
     pub(crate) outcome: u32,
@@ -151,20 +151,20 @@ pub(crate) struct TransferReply {
     #[prost(message, optional, tag = "3")]
     pub(crate) actual_vote: Option<VoteRecord>,
     #[prost(message, optional, tag = "4")]
-    pub(crate) expected_last: Option<Position>,
+    pub(crate) expected_last: Option<LogIdRecord>,
     #[prost(message, optional, tag = "5")]
-    pub(crate) actual_last: Option<Position>,
+    pub(crate) actual_last: Option<LogIdRecord>,
 }
 
 /// Log position and membership of a snapshot.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct SnapshotHeader {
     #[prost(message, optional, tag = "1")]
-    pub(crate) last: Option<Position>,
+    pub(crate) last_log_id: Option<LogIdRecord>,
     #[prost(message, optional, tag = "2")]
-    pub(crate) group_position: Option<Position>,
+    pub(crate) membership_log_id: Option<LogIdRecord>,
     #[prost(message, optional, tag = "3")]
-    pub(crate) group: Option<Group>,
+    pub(crate) membership: Option<MembershipRecord>,
     /// Version of the tables.
     #[prost(uint64, tag = "4")]
     pub(crate) version: u64,
@@ -196,27 +196,27 @@ pub(crate) struct SnapshotBegin {
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct SnapshotEnd {
     #[prost(uint64, tag = "1")]
-    pub(crate) items: u64,
+    pub(crate) item_count: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(crate) struct SnapshotReply {
+pub(crate) struct WireSnapshotResponse {
     #[prost(message, optional, tag = "1")]
     pub(crate) vote: Option<VoteRecord>,
 }
 
 /// Snapshot item: an object or an applied request.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct Item {
+pub(crate) struct SnapshotItem {
     #[prost(message, optional, tag = "1")]
     pub(crate) object: Option<Object>,
     #[prost(message, optional, tag = "2")]
-    pub(crate) request: Option<Request>,
+    pub(crate) request: Option<AppliedRequest>,
 }
 
 /// ID and version of an applied request.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct Request {
+pub(crate) struct AppliedRequest {
     #[prost(string, tag = "1")]
     pub(crate) id: String,
     #[prost(uint64, tag = "2")]
@@ -232,14 +232,14 @@ pub(crate) struct Identity {
     pub(crate) node_id: String,
 }
 
-impl From<&LogId> for Position {
+impl From<&LogId> for LogIdRecord {
     fn from(id: &LogId) -> Self {
         Self { term: id.leader_id.term, index: id.index }
     }
 }
 
-impl From<Position> for LogId {
-    fn from(position: Position) -> Self {
+impl From<LogIdRecord> for LogId {
+    fn from(position: LogIdRecord) -> Self {
         LogId::new(CommittedLeaderId::new(position.term), position.index)
     }
 }
@@ -247,21 +247,21 @@ impl From<Position> for LogId {
 impl From<&Vote> for VoteRecord {
     fn from(vote: &Vote) -> Self {
         let leader = &vote.leader_id;
-        Self { term: leader.term(), node: *leader.node_id(), committed: vote.committed }
+        Self { term: leader.term(), raft_id: *leader.node_id(), committed: vote.committed }
     }
 }
 
 impl From<VoteRecord> for Vote {
     fn from(record: VoteRecord) -> Self {
         if record.committed {
-            Vote::new_committed(record.term, record.node)
+            Vote::new_committed(record.term, record.raft_id)
         } else {
-            Vote::new(record.term, record.node)
+            Vote::new(record.term, record.raft_id)
         }
     }
 }
 
-impl From<&Membership> for Group {
+impl From<&Membership> for MembershipRecord {
     fn from(membership: &Membership) -> Self {
         let configs = membership.get_joint_config().iter();
         let members = membership.nodes().map(|(id, member)| RaftMember {
@@ -276,8 +276,8 @@ impl From<&Membership> for Group {
     }
 }
 
-impl Group {
-    fn membership(self) -> Result<Membership, WireError> {
+impl MembershipRecord {
+    fn into_membership(self) -> Result<Membership, WireError> {
         let configs = self.configs.into_iter().map(|c| BTreeSet::from_iter(c.ids)).collect();
         let members = self.members.into_iter();
         let members =
@@ -289,26 +289,26 @@ impl Group {
 
 impl From<&Entry> for EntryRecord {
     fn from(entry: &Entry) -> Self {
-        let position = Some(Position::from(&entry.log_id));
+        let position = Some(LogIdRecord::from(&entry.log_id));
         match &entry.payload {
             EntryPayload::Blank => Self { position, ..Self::default() },
             EntryPayload::Normal(command) => {
-                Self { position, command: Some(command.0.clone()), group: None }
+                Self { position, command: Some(command.0.clone()), membership: None }
             }
             EntryPayload::Membership(membership) => {
-                Self { position, command: None, group: Some(membership.into()) }
+                Self { position, command: None, membership: Some(membership.into()) }
             }
         }
     }
 }
 
 impl EntryRecord {
-    pub(crate) fn entry(self) -> Result<Entry, WireError> {
+    pub(crate) fn into_entry(self) -> Result<Entry, WireError> {
         let log_id = self.position.ok_or(WireError("log entry"))?.into();
-        let payload = match (self.command, self.group) {
+        let payload = match (self.command, self.membership) {
             (None, None) => EntryPayload::Blank,
             (Some(command), None) => EntryPayload::Normal(Command(command)),
-            (None, Some(group)) => EntryPayload::Membership(group.membership()?),
+            (None, Some(group)) => EntryPayload::Membership(group.into_membership()?),
             (Some(_), Some(_)) => return Err(WireError("log entry")),
         };
         Ok(Entry { log_id, payload })
@@ -318,21 +318,24 @@ impl EntryRecord {
 impl SnapshotHeader {
     pub(crate) fn new(meta: &SnapshotMeta, version: u64) -> Self {
         Self {
-            last: meta.last_log_id.as_ref().map(Position::from),
-            group_position: meta.last_membership.log_id().as_ref().map(Position::from),
-            group: Some(meta.last_membership.membership().into()),
+            last_log_id: meta.last_log_id.as_ref().map(LogIdRecord::from),
+            membership_log_id: meta.last_membership.log_id().as_ref().map(LogIdRecord::from),
+            membership: Some(meta.last_membership.membership().into()),
             version,
         }
     }
 
-    pub(crate) fn meta(self) -> Result<SnapshotMeta, WireError> {
-        let group = self.group.ok_or(WireError("snapshot"))?;
+    pub(crate) fn into_meta(self) -> Result<SnapshotMeta, WireError> {
+        let group = self.membership.ok_or(WireError("snapshot"))?;
         // An empty membership is valid before the store is initialized.
-        let membership =
-            if group.configs.is_empty() { Membership::default() } else { group.membership()? };
+        let membership = if group.configs.is_empty() {
+            Membership::default()
+        } else {
+            group.into_membership()?
+        };
         let last_membership =
-            StoredMembership::new(self.group_position.map(Into::into), membership);
-        Ok(SnapshotMeta { last_log_id: self.last.map(Into::into), last_membership })
+            StoredMembership::new(self.membership_log_id.map(Into::into), membership);
+        Ok(SnapshotMeta { last_log_id: self.last_log_id.map(Into::into), last_membership })
     }
 }
 
@@ -345,34 +348,34 @@ pub(crate) fn decode<M: Message + Default>(
 }
 
 /// Converts the vote field, which is required in every RPC.
-pub(crate) fn vote(record: Option<VoteRecord>) -> Result<Vote, WireError> {
+pub(crate) fn required_vote(record: Option<VoteRecord>) -> Result<Vote, WireError> {
     record.map(Vote::from).ok_or(WireError("vote"))
 }
 
-impl AppendCall {
+impl WireAppendRequest {
     pub(crate) fn new(target: u64, request: &AppendEntriesRequest<Types>) -> Self {
         Self {
             target,
             vote: Some((&request.vote).into()),
-            previous: request.prev_log_id.as_ref().map(Into::into),
+            prev_log_id: request.prev_log_id.as_ref().map(Into::into),
             entries: request.entries.iter().map(Into::into).collect(),
-            committed: request.leader_commit.as_ref().map(Into::into),
+            leader_commit: request.leader_commit.as_ref().map(Into::into),
             heartbeat: None,
         }
     }
 
-    pub(crate) fn request(self) -> Result<AppendEntriesRequest<Types>, WireError> {
-        let entries: Result<_, _> = self.entries.into_iter().map(EntryRecord::entry).collect();
+    pub(crate) fn into_request(self) -> Result<AppendEntriesRequest<Types>, WireError> {
+        let entries: Result<_, _> = self.entries.into_iter().map(EntryRecord::into_entry).collect();
         Ok(AppendEntriesRequest {
-            vote: vote(self.vote)?,
-            prev_log_id: self.previous.map(Into::into),
+            vote: required_vote(self.vote)?,
+            prev_log_id: self.prev_log_id.map(Into::into),
             entries: entries?,
-            leader_commit: self.committed.map(Into::into),
+            leader_commit: self.leader_commit.map(Into::into),
         })
     }
 }
 
-impl From<AppendEntriesResponse<Types>> for AppendReply {
+impl From<AppendEntriesResponse<Types>> for WireAppendResponse {
     fn from(response: AppendEntriesResponse<Types>) -> Self {
         use AppendEntriesResponse::{Conflict, HigherVote, PartialSuccess, Success};
         match response {
@@ -386,68 +389,77 @@ impl From<AppendEntriesResponse<Types>> for AppendReply {
     }
 }
 
-impl AppendReply {
-    pub(crate) fn response(self) -> Result<AppendEntriesResponse<Types>, WireError> {
+impl WireAppendResponse {
+    pub(crate) fn into_response(self) -> Result<AppendEntriesResponse<Types>, WireError> {
         Ok(match self.outcome {
             0 => AppendEntriesResponse::Success,
             1 => AppendEntriesResponse::PartialSuccess(self.matched.map(Into::into)),
             2 => AppendEntriesResponse::Conflict,
-            3 => AppendEntriesResponse::HigherVote(vote(self.vote)?),
+            3 => AppendEntriesResponse::HigherVote(required_vote(self.vote)?),
             _ => return Err(WireError("append response")),
         })
     }
 }
 
-impl VoteCall {
+impl WireVoteRequest {
     pub(crate) fn new(target: u64, pre_vote: bool, request: &VoteRequest<Types>) -> Self {
         Self {
             target,
             vote: Some((&request.vote).into()),
-            last: request.last_log_id.as_ref().map(Into::into),
-            transfer: request.leadership_transfer,
+            last_log_id: request.last_log_id.as_ref().map(Into::into),
+            leadership_transfer: request.leadership_transfer,
             pre_vote,
         }
     }
 
-    pub(crate) fn request(self) -> Result<VoteRequest<Types>, WireError> {
-        let mut request = VoteRequest::new(vote(self.vote)?, self.last.map(Into::into));
-        request.leadership_transfer = self.transfer;
+    pub(crate) fn into_request(self) -> Result<VoteRequest<Types>, WireError> {
+        let mut request =
+            VoteRequest::new(required_vote(self.vote)?, self.last_log_id.map(Into::into));
+        request.leadership_transfer = self.leadership_transfer;
         Ok(request)
     }
 }
 
-impl From<VoteResponse<Types>> for VoteReply {
+impl From<VoteResponse<Types>> for WireVoteResponse {
     fn from(response: VoteResponse<Types>) -> Self {
         Self {
             vote: Some((&response.vote).into()),
             granted: response.vote_granted,
-            last: response.last_log_id.as_ref().map(Into::into),
+            last_log_id: response.last_log_id.as_ref().map(Into::into),
         }
     }
 }
 
-impl VoteReply {
-    pub(crate) fn response(self) -> Result<VoteResponse<Types>, WireError> {
-        Ok(VoteResponse::new(vote(self.vote)?, self.last.map(Into::into), self.granted))
+impl WireVoteResponse {
+    pub(crate) fn into_response(self) -> Result<VoteResponse<Types>, WireError> {
+        Ok(VoteResponse::new(
+            required_vote(self.vote)?,
+            self.last_log_id.map(Into::into),
+            self.granted,
+        ))
     }
 }
 
-impl TransferCall {
+impl WireTransferRequest {
     pub(crate) fn new(target: u64, request: &TransferLeaderRequest<Types>) -> Self {
         Self {
             target,
-            from: Some(request.from_leader().into()),
-            to: *request.to_node_id(),
-            last: request.last_log_id().map(Into::into),
+            from_leader: Some(request.from_leader().into()),
+            to_raft_id: *request.to_node_id(),
+            last_log_id: request.last_log_id().map(Into::into),
         }
     }
 
-    pub(crate) fn request(self) -> Result<TransferLeaderRequest<Types>, WireError> {
-        Ok(TransferLeaderRequest::new(vote(self.from)?, self.to, self.last.map(Into::into)))
+    pub(crate) fn into_request(self) -> Result<TransferLeaderRequest<Types>, WireError> {
+        Ok(TransferLeaderRequest::new(
+            required_vote(self.from_leader)?,
+            self.to_raft_id,
+            self.last_log_id.map(Into::into),
+        ))
     }
 }
 
-impl From<TransferLeaderResponse<Types>> for TransferReply {
+impl From<TransferLeaderResponse<Types>> for WireTransferResponse {
     fn from(response: TransferLeaderResponse<Types>) -> Self {
         match response {
             Ok(()) => Self::default(),
@@ -467,13 +479,13 @@ impl From<TransferLeaderResponse<Types>> for TransferReply {
     }
 }
 
-impl TransferReply {
-    pub(crate) fn response(self) -> Result<TransferLeaderResponse<Types>, WireError> {
+impl WireTransferResponse {
+    pub(crate) fn into_response(self) -> Result<TransferLeaderResponse<Types>, WireError> {
         Ok(match self.outcome {
             0 => Ok(()),
             1 => Err(TransferLeaderError::VoteChanged {
-                expected: vote(self.expected_vote)?,
-                actual: vote(self.actual_vote)?,
+                expected: required_vote(self.expected_vote)?,
+                actual: required_vote(self.actual_vote)?,
             }),
             2 => Err(TransferLeaderError::LogNotFlushed {
                 expected: self.expected_last.map(Into::into),

@@ -13,7 +13,7 @@ use crate::raft::snapshot::SnapshotFile;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogLimits {
     /// Number of entries between snapshots, capped by the value in [`ReplicaConfig`](crate::replica::ReplicaConfig).
-    pub snapshot_every: u64,
+    pub snapshot_interval: u64,
     /// Number of entries retained after a snapshot for slow followers, at most [`LogLimits::MAX_RETAINED`].
     pub retained_entries: u64,
 }
@@ -26,9 +26,9 @@ impl LogLimits {
 /// Enforces the entry and size limits of the log.
 pub(super) struct Compactor {
     pub(super) log: Log,
-    pub(super) snapshot: SnapshotFile,
+    pub(super) snapshot_file: SnapshotFile,
     /// Total entry size in bytes that triggers a snapshot.
-    pub(super) snapshot_bytes: u64,
+    pub(super) snapshot_threshold_bytes: u64,
     pub(super) limits: watch::Receiver<LogLimits>,
 }
 
@@ -36,37 +36,38 @@ impl Compactor {
     /// Triggers a snapshot or a purge if a limit is exceeded. The size limit is lower on a full disk.
     pub(super) async fn compact(&self, consensus: &Consensus, is_full: bool) {
         self.compact_by_count(consensus).await;
-        let bytes = if is_full {
-            self.snapshot_bytes.min(self.log.max_bytes_when_full())
+        let threshold = if is_full {
+            self.snapshot_threshold_bytes.min(self.log.max_bytes_when_full())
         } else {
-            self.snapshot_bytes
+            self.snapshot_threshold_bytes
         };
         // Fast path that avoids a filesystem access.
-        if self.log.bytes_after(None) <= bytes {
+        if self.log.bytes_after(None) <= threshold {
             return;
         }
-        let max_bytes = if is_full { bytes } else { bytes.max(self.snapshot.bytes()) };
-        let snapshot = consensus.metrics().snapshot.map(|log_id| log_id.index);
+        let max_bytes =
+            if is_full { threshold } else { threshold.max(self.snapshot_file.size_bytes()) };
+        let snapshot_index = consensus.metrics().snapshot.map(|log_id| log_id.index);
         let trigger = consensus.raft.trigger();
         // An error means that the core has stopped, which `spawn_monitor` handles.
-        if self.log.bytes_after(snapshot) > max_bytes {
+        if self.log.bytes_after(snapshot_index) > max_bytes {
             let _ = trigger.snapshot().await;
-        } else if let (Some(excess), Some(snapshot)) =
-            (self.log.purge_index(2 * max_bytes), snapshot)
+        } else if let (Some(purge_index), Some(snapshot)) =
+            (self.log.purge_index_to_fit(2 * max_bytes), snapshot_index)
         {
-            let _ = trigger.purge_log(excess.min(snapshot)).await;
+            let _ = trigger.purge_log(purge_index.min(snapshot)).await;
         }
     }
     async fn compact_by_count(&self, consensus: &Consensus) {
-        let LogLimits { snapshot_every, retained_entries } = *self.limits.borrow();
+        let LogLimits { snapshot_interval, retained_entries } = *self.limits.borrow();
         let metrics = consensus.metrics();
-        let snapshot = metrics.snapshot.map_or(0, |log_id| log_id.index);
+        let snapshot_index = metrics.snapshot.map_or(0, |log_id| log_id.index);
         let applied = metrics.last_applied.map_or(0, |log_id| log_id.index);
-        let purge_index = snapshot.saturating_sub(retained_entries);
+        let purge_index = snapshot_index.saturating_sub(retained_entries);
         // An error means that the core has stopped, which `spawn_monitor` handles.
-        if applied.saturating_sub(snapshot) >= snapshot_every {
+        if applied.saturating_sub(snapshot_index) >= snapshot_interval {
             let _ = consensus.raft.trigger().snapshot().await;
-        } else if purge_index > self.log.purged().unwrap_or_default() {
+        } else if purge_index > self.log.purged_index().unwrap_or_default() {
             let _ = consensus.raft.trigger().purge_log(purge_index).await;
         }
     }

@@ -9,7 +9,7 @@ type LogPosition = (u64, u64);
 
 /// Summary of a log entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Entry {
+pub struct EntrySummary {
     /// Term in which the entry was proposed.
     pub term: u64,
     /// Log index.
@@ -24,7 +24,7 @@ pub struct ReplicaStatus {
     /// Raft ID of the replica.
     pub raft_id: u64,
     /// Term of the persisted vote.
-    pub term: u64,
+    pub vote_term: u64,
     /// Member that received the vote in that term.
     pub voted_for: u64,
     /// Whether that member is known to have won the election.
@@ -32,7 +32,7 @@ pub struct ReplicaStatus {
     /// Whether this replica was elected and has not observed a later election.
     pub is_leader: bool,
     /// Current term of the Raft core.
-    pub core_term: u64,
+    pub current_term: u64,
     /// Last log entry.
     pub last: Option<LogPosition>,
     /// Last purged entry.
@@ -58,12 +58,12 @@ impl Replica {
         let configs = metrics.membership_config.membership().get_joint_config();
         Some(ReplicaStatus {
             raft_id: consensus.raft_id,
-            term: positions.vote.map_or(0, |vote| vote.leader_id.term),
+            vote_term: positions.vote.map_or(0, |vote| vote.leader_id.term),
             voted_for: positions.vote.map_or(0, |vote| vote.leader_id.voted_for),
             vote_committed: positions.vote.is_some_and(|vote| vote.committed),
             is_leader: is_elected(&metrics),
-            core_term: metrics.current_term,
-            last: positions.last.map(log_position),
+            current_term: metrics.current_term,
+            last: positions.last_log_id.map(log_position),
             purged: positions.purged.map(log_position),
             committed: positions.committed.map(log_position),
             applied: metrics.last_applied.map(log_position),
@@ -72,8 +72,8 @@ impl Replica {
     }
 
     /// Returns the cached log entries starting at `index`.
-    pub fn entries_from(&self, index: u64) -> Vec<Entry> {
-        let entry = |(log_id, digest): (LogId, u64)| Entry {
+    pub fn entries_from(&self, index: u64) -> Vec<EntrySummary> {
+        let entry = |(log_id, digest): (LogId, u64)| EntrySummary {
             term: log_id.leader_id.term,
             index: log_id.index,
             digest,

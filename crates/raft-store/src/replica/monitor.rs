@@ -11,28 +11,28 @@ use super::Replica;
 use super::compaction::Compactor;
 use crate::erased_arc::ErasedArc;
 use crate::member::MemberState;
-use crate::raft::consensus::{Consensus, STOPPED};
+use crate::raft::consensus::{Consensus, STOPPED_MESSAGE};
 
 impl Replica {
     /// Spawns a task that monitors `consensus` until shutdown.
     pub(super) fn spawn_monitor(&self, consensus: ErasedArc<Consensus>) {
-        let (leadership, fatal) = (self.0.leadership.clone(), self.0.fatal.clone());
+        let (leadership, fatal) = (self.0.leadership.clone(), self.0.fatal_error.clone());
         let replica = self.clone();
         let cancel = self.0.cancel.clone();
         let compactor = Compactor {
             log: self.0.log.clone(),
-            snapshot: self.0.snapshot.clone(),
-            snapshot_bytes: self.0.config.snapshot_bytes,
+            snapshot_file: self.0.snapshot_file.clone(),
+            snapshot_threshold_bytes: self.0.config.snapshot_threshold_bytes,
             limits: self.0.limits.subscribe(),
         };
         // Poll periodically, because the leader lease can expire without a metrics update.
-        let mut ticker = tokio::time::interval(self.0.config.heartbeat);
+        let mut ticker = tokio::time::interval(self.0.config.heartbeat_interval);
         ticker.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         self.0.tasks.spawn(async move {
             let mut metrics = consensus.raft.metrics();
             let mut unreachable = UnreachableMembers::new();
             loop {
-                let alive = tokio::select! {
+                let is_core_running = tokio::select! {
                     () = cancel.cancelled() => return,
                     changed = metrics.changed() => changed.is_ok(),
                     _ = ticker.tick() => {
@@ -51,8 +51,8 @@ impl Replica {
                 log_reachability(&mut unreachable, &consensus);
                 let state = metrics.borrow_watched().running_state.clone();
                 let message = match state {
-                    Ok(()) if alive => continue,
-                    Ok(()) | Err(Fatal::Stopped) => STOPPED.to_owned(),
+                    Ok(()) if is_core_running => continue,
+                    Ok(()) | Err(Fatal::Stopped) => STOPPED_MESSAGE.to_owned(),
                     Err(error) => error.to_string(),
                 };
                 // The core is expected to stop during shutdown.
@@ -84,11 +84,11 @@ impl Replica {
 
     /// Publishes the member list if it has changed.
     fn publish_group(&self, consensus: &Consensus) {
-        let current = consensus.group();
-        self.0.group.send_if_modified(|previous| {
+        let current = consensus.group_members();
+        self.0.group_members.send_if_modified(|previous| {
             let changed = *previous != current;
             if changed {
-                self.0.removed.record(previous, &current);
+                self.0.removed_members.record_removals(previous, &current);
                 previous.clone_from(&current);
             }
             changed
@@ -105,7 +105,7 @@ fn log_reachability(unreachable: &mut UnreachableMembers, consensus: &Consensus)
     if !consensus.leadership().is_leader {
         return unreachable.clear();
     }
-    let members = consensus.members();
+    let members = consensus.member_states();
     unreachable.retain(|node_id, _| members.iter().any(|m| m.member.node_id == *node_id));
     for MemberState { member, reachable, .. } in members {
         if reachable {
@@ -120,7 +120,7 @@ fn log_reachability(unreachable: &mut UnreachableMembers, consensus: &Consensus)
         }
         let (since, logged) =
             unreachable.entry(member.node_id.clone()).or_insert_with(|| (Instant::now(), false));
-        if !*logged && since.elapsed() >= consensus.timer.lease() {
+        if !*logged && since.elapsed() >= consensus.timer.lease_duration() {
             *logged = true;
             tracing::warn!(manager = member.node_id, addr = member.addr, "manager is unreachable");
         }

@@ -19,7 +19,7 @@ pub(super) struct RemovedMembers(Mutex<HashMap<u64, Instant>>);
 
 impl RemovedMembers {
     /// Records the members that are in `before` but not in `after`.
-    pub(super) fn record(&self, before: &[Member], after: &[Member]) {
+    pub(super) fn record_removals(&self, before: &[Member], after: &[Member]) {
         let has_member = |group: &[Member], id| group.iter().any(|m| m.raft_id == id);
         let mut removed = self.0.lock();
         removed
@@ -46,14 +46,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn removal_expires_on_rejoin_or_timeout() {
         let removed = RemovedMembers::default();
-        removed.record(&group(&[1, 2, 3]), &group(&[1]));
+        removed.record_removals(&group(&[1, 2, 3]), &group(&[1]));
         assert!(
             removed.contains(2)
                 && removed.contains(3)
                 && !removed.contains(1)
                 && !removed.contains(9)
         );
-        removed.record(&group(&[1]), &group(&[1, 3]));
+        removed.record_removals(&group(&[1]), &group(&[1, 3]));
         assert!(removed.contains(2) && !removed.contains(3));
         tokio::time::advance(RETENTION).await;
         assert!(!removed.contains(2));

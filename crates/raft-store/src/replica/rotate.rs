@@ -28,12 +28,12 @@ impl Replica {
     async fn reseal_locked(&self) -> Result<(), StoreError> {
         let resealed = async {
             self.0.log.reseal().await?;
-            self.0.snapshot.write_with_retry(SnapshotFile::reseal).await
+            self.0.snapshot_file.write_with_retry(SnapshotFile::reseal).await
         };
         resealed.await.map_err(fatal_error).inspect_err(|error| {
             // Corruption is always fatal, but a closed log is expected during shutdown.
             if !self.0.cancel.is_cancelled() {
-                self.0.fatal.send_if_modified(|fatal| {
+                self.0.fatal_error.send_if_modified(|fatal| {
                     fatal.is_none() && fatal.replace(error.to_string()).is_none()
                 });
             }

@@ -14,8 +14,9 @@ use crate::raft::snapshot::SnapshotDecoder;
 use crate::raft::state_machine::StateSnapshot;
 use crate::raft::wire;
 use crate::raft::wire::{
-    AppendCall, AppendReply, SnapshotFrame, SnapshotReply, TransferCall, TransferReply, VoteCall,
-    VoteRecord, VoteReply, WireError,
+    SnapshotFrame, VoteRecord, WireAppendRequest, WireAppendResponse, WireError,
+    WireSnapshotResponse, WireTransferRequest, WireTransferResponse, WireVoteRequest,
+    WireVoteResponse,
 };
 use crate::transport::{ChunkStream, RaftRpc};
 
@@ -32,13 +33,13 @@ impl From<WireError> for StoreError {
 
 impl Replica {
     /// Handles an RPC without verifying the sender. Intended for transports that do not identify peers.
-    pub async fn handle(&self, rpc: RaftRpc, body: &[u8]) -> Result<Vec<u8>, StoreError> {
+    pub async fn handle_rpc(&self, rpc: RaftRpc, body: &[u8]) -> Result<Vec<u8>, StoreError> {
         self.dispatch(None, rpc, body).boxed().await
     }
 
     /// Handles an RPC from the authenticated node `from`. The node may only send RPCs for its own replica, and is
     /// rejected after that replica is removed from the group.
-    pub async fn handle_from(
+    pub async fn handle_rpc_from(
         &self,
         from: &str,
         rpc: RaftRpc,
@@ -55,35 +56,35 @@ impl Replica {
     ) -> Result<Vec<u8>, StoreError> {
         match rpc {
             RaftRpc::Append => {
-                let call: AppendCall = wire::decode(body, "append")?;
+                let call: WireAppendRequest = wire::decode(body, "append")?;
                 let consensus = self.check_target(call.target)?;
                 self.check_sender(from, call.vote)?;
                 let heartbeat = call.heartbeat;
-                let request = call.request()?;
+                let request = call.into_request()?;
                 let timeout =
                     heartbeat.map(|h| Duration::from_millis(h.election_timeout_ms.into()));
                 consensus.record_contact(&request.vote, timeout);
                 if !request.entries.is_empty() {
                     // The leader resends rejected entries. Heartbeats are still handled.
-                    consensus.admission.check()?;
+                    consensus.admission.check_space_for_entries()?;
                 }
                 let response = match heartbeat {
                     Some(_) => consensus.handle_heartbeat(request).await?,
                     None => consensus.raft.append_entries(request).await.map_err(fatal_error)?,
                 };
-                Ok(AppendReply::from(response).encode_to_vec())
+                Ok(WireAppendResponse::from(response).encode_to_vec())
             }
             RaftRpc::Vote => {
-                let call: VoteCall = wire::decode(body, "vote")?;
+                let call: WireVoteRequest = wire::decode(body, "vote")?;
                 let consensus = self.check_target(call.target)?;
                 self.check_sender(from, call.vote)?;
-                let (is_pre_vote, request) = (call.pre_vote, call.request()?);
+                let (is_pre_vote, request) = (call.pre_vote, call.into_request()?);
                 let response = if is_pre_vote {
                     consensus.raft.pre_vote(request).await
                 } else {
                     consensus.raft.vote(request).await
                 };
-                let mut reply = VoteReply::from(response.map_err(fatal_error)?);
+                let mut reply = WireVoteResponse::from(response.map_err(fatal_error)?);
                 if is_pre_vote {
                     reply.granted &= !consensus.timer.has_live_leader();
                 } else if reply.granted {
@@ -92,11 +93,11 @@ impl Replica {
                 Ok(reply.encode_to_vec())
             }
             RaftRpc::TransferLeader => {
-                let call: TransferCall = wire::decode(body, "transfer")?;
+                let call: WireTransferRequest = wire::decode(body, "transfer")?;
                 let consensus = self.check_target(call.target)?;
-                self.check_sender(from, call.from)?;
-                let response = consensus.raft.handle_transfer_leader(call.request()?).await;
-                Ok(TransferReply::from(response.map_err(fatal_error)?).encode_to_vec())
+                self.check_sender(from, call.from_leader)?;
+                let response = consensus.raft.handle_transfer_leader(call.into_request()?).await;
+                Ok(WireTransferResponse::from(response.map_err(fatal_error)?).encode_to_vec())
             }
         }
     }
@@ -125,12 +126,14 @@ impl Replica {
             next_frame(&mut chunks).await?.and_then(|frame| frame.begin).ok_or_else(truncated)?;
         let consensus = self.check_target(begin.target)?;
         self.check_sender(from, begin.vote)?;
-        let vote = wire::vote(begin.vote)?;
+        let vote = wire::required_vote(begin.vote)?;
         let header = begin.header.ok_or(WireError("snapshot"))?;
         let version = header.version;
-        let meta = header.meta()?;
+        let meta = header.into_meta()?;
         // Reject early, using the size of the previous snapshot as an estimate.
-        consensus.admission.check_snapshot(self.0.snapshot.bytes().max(MIN_SNAPSHOT_SIZE))?;
+        consensus
+            .admission
+            .check_space_for_snapshot(self.0.snapshot_file.size_bytes().max(MIN_SNAPSHOT_SIZE))?;
         let mut decoder = SnapshotDecoder::default();
         let mut bytes = 0;
         let end = loop {
@@ -143,27 +146,27 @@ impl Replica {
                 return Err(StoreError::Rejected("snapshot chunk checksum mismatch".to_owned()));
             }
             bytes += frame.data.len() as u64;
-            decoder.add(&frame.data)?;
+            decoder.add_chunk(&frame.data)?;
         };
-        consensus.admission.check_snapshot(bytes)?;
+        consensus.admission.check_space_for_snapshot(bytes)?;
         let snapshot = StateSnapshot(decoder.finish(version, end)?.into());
         let installed = consensus.raft.install_full_snapshot(vote, Snapshot { meta, snapshot });
         let vote = Some(VoteRecord::from(&installed.await.map_err(fatal_error)?.vote));
-        Ok(SnapshotReply { vote }.encode_to_vec())
+        Ok(WireSnapshotResponse { vote }.encode_to_vec())
     }
 
     /// Verifies that a known replica runs on the calling node, and rejects removed replicas. Unknown replicas are
     /// allowed, because the local membership may be stale.
     fn check_sender(&self, from: Option<&str>, vote: Option<VoteRecord>) -> Result<(), StoreError> {
         let (Some(from), Some(vote)) = (from, vote) else { return Ok(()) };
-        let group = self.0.group.borrow();
-        match group.iter().find(|m| m.raft_id == vote.node) {
+        let group = self.0.group_members.borrow();
+        match group.iter().find(|m| m.raft_id == vote.raft_id) {
             Some(member) if member.node_id == from => Ok(()),
             Some(member) => Err(StoreError::Rejected(format!(
                 "node {from} attempted to impersonate manager {}",
                 member.node_id
             ))),
-            None if self.0.removed.contains(vote.node) => {
+            None if self.0.removed_members.contains(vote.raft_id) => {
                 Err(StoreError::Rejected(format!("node {from} was removed from the raft group")))
             }
             None => Ok(()),

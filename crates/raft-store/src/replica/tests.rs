@@ -59,7 +59,7 @@ impl Transport for TestTransport {
     fn call<'a>(&'a self, target: &'a Member, rpc: RaftRpc, body: Vec<u8>) -> ResponseFuture<'a> {
         Box::pin(async move {
             let replica = self.connect(target)?;
-            replica.handle(rpc, &body).await.map_err(|e| transport_error(target, &e))
+            replica.handle_rpc(rpc, &body).await.map_err(|e| transport_error(target, &e))
         })
     }
 
@@ -79,7 +79,7 @@ impl Transport for TestTransport {
 struct TestCluster {
     network: Arc<TestNetwork>,
     dir: TempDir,
-    snapshot_every: u64,
+    snapshot_interval: u64,
     /// Whether to use the production heartbeat and election timeouts.
     default_timeouts: bool,
 }
@@ -88,11 +88,11 @@ fn member(id: u64) -> Member {
     Member { raft_id: id, node_id: format!("m{id}"), addr: format!("m{id}:2377") }
 }
 
-fn config(dir: &Path, id: u64) -> ReplicaConfig {
+fn test_config(dir: &Path, id: u64) -> ReplicaConfig {
     let node = format!("m{id}");
     let mut config = ReplicaConfig::new(dir.join(&node), &node, format!("{node}:2377"), KEY);
-    config.heartbeat = Duration::from_millis(50);
-    config.election = (Duration::from_millis(600), Duration::from_millis(1200));
+    config.heartbeat_interval = Duration::from_millis(50);
+    config.election_range = (Duration::from_millis(600), Duration::from_millis(1200));
     config.commit_timeout = Duration::from_secs(3);
     config
 }
@@ -102,9 +102,9 @@ impl TestCluster {
         Self::with_snapshots_every(10_000)
     }
 
-    fn with_snapshots_every(snapshot_every: u64) -> Self {
+    fn with_snapshots_every(snapshot_interval: u64) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        Self { network: Arc::default(), dir, snapshot_every, default_timeouts: false }
+        Self { network: Arc::default(), dir, snapshot_interval, default_timeouts: false }
     }
 
     fn with_default_timeouts() -> Self {
@@ -115,12 +115,13 @@ impl TestCluster {
 
     async fn open(&self, id: u64) -> Replica {
         let transport = Arc::new(TestTransport { network: Arc::clone(&self.network), from: id });
-        let mut config = config(self.dir.path(), id);
-        config.snapshot_every = self.snapshot_every;
+        let mut config = test_config(self.dir.path(), id);
+        config.snapshot_interval = self.snapshot_interval;
         config.retained_entries = 5;
         if self.default_timeouts {
             let defaults = ReplicaConfig::new("", "", "", KEY);
-            (config.heartbeat, config.election) = (defaults.heartbeat, defaults.election);
+            (config.heartbeat_interval, config.election_range) =
+                (defaults.heartbeat_interval, defaults.election_range);
         }
         let replica = Replica::open(config, transport).await.unwrap();
         self.network.replicas.lock().insert(id, replica.clone());
@@ -128,13 +129,13 @@ impl TestCluster {
     }
 
     /// Starts a group of `n` voters with the first replica as the leader.
-    async fn group(&self, n: u64) -> Vec<Replica> {
+    async fn start_group(&self, n: u64) -> Vec<Replica> {
         let first = self.open(1).await;
         first.bootstrap(1).await.unwrap();
         let mut group = vec![first];
         for id in 2..=n {
             let replica = self.open(id).await;
-            replica.prepare(id).await.unwrap();
+            replica.prepare_join(id).await.unwrap();
             group[0].add_member(member(id)).await.unwrap();
             group.push(replica);
         }
@@ -176,7 +177,7 @@ async fn wait_until(description: &str, condition: impl AsyncFn() -> bool) {
 async fn wait_for_leader(group: &[Replica]) -> Replica {
     let deadline = Instant::now() + Duration::from_secs(10);
     loop {
-        if let Some(replica) = group.iter().find(|r| r.leadership().borrow().is_leader) {
+        if let Some(replica) = group.iter().find(|r| r.watch_leadership().borrow().is_leader) {
             return replica.clone();
         }
         assert!(Instant::now() < deadline, "timed out waiting for a leader");

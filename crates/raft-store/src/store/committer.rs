@@ -17,7 +17,7 @@ use super::MAX_COMMAND_BYTES;
 use crate::erased_arc::ErasedArc;
 use crate::error::StoreError;
 use crate::raft::Command;
-use crate::raft::consensus::{Consensus, ProposeError, STOPPED};
+use crate::raft::consensus::{Consensus, ProposeError, STOPPED_MESSAGE};
 use crate::tables::apply::{Precomputed, PrecomputedCell};
 use crate::tables::batch::{Batch, FinishedBatch, check_size};
 use crate::tables::state::State;
@@ -64,7 +64,7 @@ struct OpenBatch {
     id: u64,
     term: u64,
     batch: Batch,
-    result: OutcomeSender,
+    outcome_tx: OutcomeSender,
 }
 
 /// Command that is being replicated.
@@ -73,7 +73,7 @@ struct InFlight {
     term: u64,
     index: u64,
     state: Arc<State>,
-    result: OutcomeSender,
+    outcome_tx: OutcomeSender,
 }
 
 /// Batch that no longer accepts transactions.
@@ -81,7 +81,7 @@ struct ClosedBatch {
     term: u64,
     /// `None` if the transactions cancel each other out.
     command: Option<Command>,
-    result: OutcomeSender,
+    outcome_tx: OutcomeSender,
 }
 
 type OutcomeSender = watch::Sender<Option<Outcome>>;
@@ -108,13 +108,13 @@ impl From<Result<(), ProposeError>> for Outcome {
 /// Handle for awaiting the outcome of a batch.
 struct PendingBatch {
     id: u64,
-    result: watch::Receiver<Option<Outcome>>,
+    outcome_rx: watch::Receiver<Option<Outcome>>,
 }
 
 /// Result of submitting a transaction to the queue.
-enum Step<R, E> {
+enum Submission<R, E> {
     /// The transaction was read-only or failed. The result is only valid if its base state is committed.
-    Done(Result<R, E>, Option<PendingBatch>),
+    NoWrites(Result<R, E>, Option<PendingBatch>),
     Joined(R, PendingBatch),
     /// The batch is full, so the transaction must run again in the next batch.
     Full(PendingBatch),
@@ -122,7 +122,7 @@ enum Step<R, E> {
 
 /// Result of running a transaction in a batch.
 enum Attempt<R, E> {
-    Done(Result<R, E>),
+    NoWrites(Result<R, E>),
     Full,
     Added(R),
 }
@@ -135,25 +135,25 @@ impl Queue {
     }
 
     /// Returns the uncommitted batch on which a new transaction in `term` depends.
-    fn pending(&self, term: u64) -> Option<PendingBatch> {
+    fn pending_batch(&self, term: u64) -> Option<PendingBatch> {
         if let Some(open) = self.open.as_ref().filter(|open| open.term == term) {
             return Some(open.pending());
         }
         let in_flight = self.in_flight.as_ref().filter(|in_flight| in_flight.term == term)?;
-        Some(PendingBatch { id: in_flight.id, result: in_flight.result.subscribe() })
+        Some(PendingBatch { id: in_flight.id, outcome_rx: in_flight.outcome_tx.subscribe() })
     }
 
     /// Discards the open batch if it matches `predicate`, and sends `outcome` to its callers.
-    fn abandon(&mut self, predicate: impl FnOnce(&OpenBatch) -> bool, outcome: Outcome) {
+    fn abandon_open_batch(&mut self, predicate: impl FnOnce(&OpenBatch) -> bool, outcome: Outcome) {
         if let Some(open) = self.open.take_if(|open| predicate(open)) {
-            open.result.send_replace(Some(outcome));
+            open.outcome_tx.send_replace(Some(outcome));
         }
     }
 }
 
 impl OpenBatch {
     fn pending(&self) -> PendingBatch {
-        PendingBatch { id: self.id, result: self.result.subscribe() }
+        PendingBatch { id: self.id, outcome_rx: self.outcome_tx.subscribe() }
     }
 }
 
@@ -189,17 +189,17 @@ impl Committer {
         let mut attempts_left = MAX_ATTEMPTS;
         loop {
             let term = consensus.leader_term().boxed().await?;
-            let step = {
+            let submission = {
                 let mut queue = self.queue();
                 if !consensus.is_leader_in(term) {
                     continue;
                 }
                 self.run_transaction(&mut queue, consensus, term, (now_ns, request_id), &mut body)
             };
-            let (response, pending, has_writes) = match step {
-                Step::Done(response, pending) => (response, pending, false),
-                Step::Joined(result, pending) => (Ok(result), Some(pending), true),
-                Step::Full(pending) => {
+            let (response, pending, has_writes) = match submission {
+                Submission::NoWrites(response, pending) => (response, pending, false),
+                Submission::Joined(result, pending) => (Ok(result), Some(pending), true),
+                Submission::Full(pending) => {
                     self.wait_for_outcome(consensus, pending).await;
                     continue;
                 }
@@ -210,7 +210,7 @@ impl Committer {
             };
             // A read-only result is not replicated, so confirm that no other leader has been elected since.
             if !has_writes && matches!(outcome, Outcome::Applied) {
-                outcome = consensus.confirm(term).boxed().await.into();
+                outcome = consensus.confirm_leadership(term).boxed().await.into();
             }
             match outcome {
                 Outcome::Applied => return response,
@@ -228,28 +228,28 @@ impl Committer {
         term: u64,
         (now_ns, request_id): (i64, &str),
         body: &mut impl FnMut(&mut Transaction) -> Result<R, E>,
-    ) -> Step<R, E> {
-        queue.abandon(|open| open.term != term, retry_outcome("raft term changed"));
-        queue.abandon(
+    ) -> Submission<R, E> {
+        queue.abandon_open_batch(|open| open.term != term, retry_outcome("raft term changed"));
+        queue.abandon_open_batch(
             |open| open.batch.is_aborted(),
             retry_outcome("another transaction in the batch panicked"),
         );
-        let pending = queue.pending(term);
+        let pending = queue.pending_batch(term);
         let Some(open) = &mut queue.open else {
             let mut batch = self.new_batch(queue, consensus, term, now_ns);
             return match run_in_batch(&mut batch, request_id, body) {
-                Attempt::Done(response) => Step::Done(response, pending),
+                Attempt::NoWrites(response) => Submission::NoWrites(response, pending),
                 Attempt::Added(result) => {
-                    Step::Joined(result, self.open_batch(queue, consensus, term, batch))
+                    Submission::Joined(result, self.open_batch(queue, consensus, term, batch))
                 }
                 // An empty batch accepts any transaction within the size limit.
-                Attempt::Full => Step::Done(Err(too_large_error().into()), None),
+                Attempt::Full => Submission::NoWrites(Err(too_large_error().into()), None),
             };
         };
         match run_in_batch(&mut open.batch, request_id, body) {
-            Attempt::Done(response) => Step::Done(response, pending),
-            Attempt::Added(result) => Step::Joined(result, open.pending()),
-            Attempt::Full => Step::Full(open.pending()),
+            Attempt::NoWrites(response) => Submission::NoWrites(response, pending),
+            Attempt::Added(result) => Submission::Joined(result, open.pending()),
+            Attempt::Full => Submission::Full(open.pending()),
         }
     }
 
@@ -260,8 +260,8 @@ impl Committer {
             return Batch::new(View(Arc::clone(&in_flight.state)), in_flight.index + 1, now_ns);
         }
         let base = self.publisher.view();
-        let last = consensus.last_log_index().max(base.version());
-        Batch::new(base, last + 1, now_ns)
+        let last_index = consensus.last_log_index().max(base.version());
+        Batch::new(base, last_index + 1, now_ns)
     }
 
     /// Opens the batch to other transactions and schedules its proposal.
@@ -276,18 +276,18 @@ impl Committer {
         let id = queue.last_batch_id;
         // The task exits when the command completes, so it does not need to be joined.
         self.runtime.spawn(Arc::clone(self).propose_batch(consensus.clone(), id));
-        let open = OpenBatch { id, term, batch, result: watch::Sender::new(None) };
+        let open = OpenBatch { id, term, batch, outcome_tx: watch::Sender::new(None) };
         queue.open.insert(open).pending()
     }
 
     /// Waits for the previous command, proposes the batch and publishes the outcome.
     async fn propose_batch(self: Arc<Self>, consensus: ErasedArc<Consensus>, id: u64) {
         let _guard = self.propose_lock.lock().await;
-        self.wait_for_joiners(id).await;
-        let Some(ClosedBatch { term, command, result }) = self.close(id) else { return };
+        self.wait_for_more_transactions(id).await;
+        let Some(ClosedBatch { term, command, outcome_tx }) = self.close_batch(id) else { return };
         let outcome = match command {
             Some(command) => consensus.propose(term, command).await,
-            None => consensus.confirm(term).await,
+            None => consensus.confirm_leadership(term).await,
         };
         let outcome = Outcome::from(outcome);
         {
@@ -295,42 +295,43 @@ impl Committer {
             queue.in_flight = None;
             if let Outcome::Retry(error) | Outcome::Failed(error) = &outcome {
                 // The open batch was based on the result of this failed command.
-                queue.abandon(|open| open.term == term, Outcome::Retry(error.clone()));
+                queue.abandon_open_batch(|open| open.term == term, Outcome::Retry(error.clone()));
             }
         }
-        result.send_replace(Some(outcome));
+        outcome_tx.send_replace(Some(outcome));
     }
 
     /// Yields so that callers of the previous command can join. They often submit again immediately, and one large
     /// command needs less disk I/O than two alternating ones.
-    async fn wait_for_joiners(&self, id: u64) {
-        let (mut joined, mut idle) = (0, 0);
-        while idle < IDLE_YIELDS {
+    async fn wait_for_more_transactions(&self, id: u64) {
+        let (mut last_count, mut idle_yields) = (0, 0);
+        while idle_yields < IDLE_YIELDS {
             tokio::task::yield_now().await;
             let count = self.queue().transaction_count(id);
-            idle = if count > joined { 0 } else { idle + 1 };
-            joined = count;
+            idle_yields = if count > last_count { 0 } else { idle_yields + 1 };
+            last_count = count;
         }
     }
 
     /// Closes the open batch and marks it as in flight.
-    fn close(&self, id: u64) -> Option<ClosedBatch> {
+    fn close_batch(&self, id: u64) -> Option<ClosedBatch> {
         let mut queue = self.queue();
-        let OpenBatch { term, batch, result, .. } = queue.open.take_if(|open| open.id == id)?;
+        let OpenBatch { term, batch, outcome_tx, .. } = queue.open.take_if(|open| open.id == id)?;
         if batch.is_aborted() {
-            result.send_replace(Some(retry_outcome("another transaction in the batch panicked")));
+            outcome_tx
+                .send_replace(Some(retry_outcome("another transaction in the batch panicked")));
             return None;
         }
         let Some(finished) = batch.finish() else {
-            return Some(ClosedBatch { term, command: None, result });
+            return Some(ClosedBatch { term, command: None, outcome_tx });
         };
-        let (index, command) = (finished.index(), finished.command());
+        let (index, command) = (finished.index(), finished.encode_command());
         let FinishedBatch { base, applied, .. } = finished;
         let state = Arc::clone(&applied.state);
         let position = (term, index);
         self.precomputed.put(Precomputed { position, command: command.clone(), base, applied });
-        queue.in_flight = Some(InFlight { id, term, index, state, result: result.clone() });
-        Some(ClosedBatch { term, command: Some(Command(command)), result })
+        queue.in_flight = Some(InFlight { id, term, index, state, outcome_tx: outcome_tx.clone() });
+        Some(ClosedBatch { term, command: Some(Command(command)), outcome_tx })
     }
 
     /// Waits for the outcome of a batch. On timeout, a batch that was not proposed yet is abandoned.
@@ -340,17 +341,17 @@ impl Committer {
         mut pending: PendingBatch,
     ) -> Outcome {
         let waited = consensus.commit_timeout;
-        let result = match timeout(waited, pending.result.wait_for(Option::is_some)).await {
+        let result = match timeout(waited, pending.outcome_rx.wait_for(Option::is_some)).await {
             Ok(result) => Some(result.ok().and_then(|outcome| outcome.clone())),
             Err(_) => None,
         };
         if let Some(result) = result {
             return result.unwrap_or_else(stopped_outcome);
         }
-        let unsent = Outcome::Failed(consensus.no_quorum());
+        let not_proposed = Outcome::Failed(consensus.no_quorum_error());
         let mut queue = self.queue();
-        queue.abandon(|open| open.id == pending.id, unsent);
-        let result = pending.result.borrow().clone();
+        queue.abandon_open_batch(|open| open.id == pending.id, not_proposed);
+        let result = pending.outcome_rx.borrow().clone();
         result.unwrap_or(Outcome::Failed(StoreError::Timeout { waited }))
     }
 }
@@ -361,9 +362,9 @@ fn run_in_batch<R, E: From<StoreError>>(
     request_id: &str,
     body: &mut impl FnMut(&mut Transaction) -> Result<R, E>,
 ) -> Attempt<R, E> {
-    if let Some(version) = batch.request_applied(request_id) {
+    if let Some(version) = batch.request_version(request_id) {
         let request_id = request_id.to_owned();
-        return Attempt::Done(Err(StoreError::Duplicate { request_id, version }.into()));
+        return Attempt::NoWrites(Err(StoreError::DuplicateRequest { request_id, version }.into()));
     }
     // The caller has verified that the batch is not aborted.
     let Some(mut transaction) = batch.begin() else { return Attempt::Full };
@@ -372,14 +373,14 @@ fn run_in_batch<R, E: From<StoreError>>(
         (Ok(result), Some(bytes)) => (result, bytes + request_id.len()),
         (response, _) => {
             batch.rollback(transaction);
-            return Attempt::Done(response);
+            return Attempt::NoWrites(response);
         }
     };
     if let Err(error) = check_size(bytes, MAX_COMMAND_BYTES) {
         batch.rollback(transaction);
-        return Attempt::Done(Err(error.into()));
+        return Attempt::NoWrites(Err(error.into()));
     }
-    if batch.is_full(bytes, MAX_BATCH_BYTES) {
+    if batch.would_exceed(bytes, MAX_BATCH_BYTES) {
         batch.rollback(transaction);
         return Attempt::Full;
     }
@@ -392,7 +393,7 @@ fn too_large_error() -> StoreError {
 }
 
 fn stopped_outcome() -> Outcome {
-    Outcome::Failed(StoreError::Fatal(STOPPED.to_owned()))
+    Outcome::Failed(StoreError::Fatal(STOPPED_MESSAGE.to_owned()))
 }
 
 fn retry_outcome(reason: &str) -> Outcome {

@@ -15,9 +15,9 @@ use swarm_api::{
 use super::*;
 use crate::disk::seal::Sealer;
 use crate::raft::SnapshotMeta;
-use crate::raft::snapshot::{SnapshotDecoder, SnapshotFile, chunks, item_count};
+use crate::raft::snapshot::{SnapshotDecoder, SnapshotFile, encode_chunks, item_count};
 use crate::raft::wire::SnapshotEnd;
-use crate::tables::apply::{Applied, apply};
+use crate::tables::apply::{AppliedCommand, apply};
 use crate::tables::state::State;
 use crate::{Action, Change};
 
@@ -25,10 +25,10 @@ use crate::{Action, Change};
 #[derive(Debug, Clone, Copy)]
 enum VersionSource {
     /// The transaction's current view.
-    Now,
+    Current,
     /// The store before the command.
     Before,
-    Never,
+    Missing,
 }
 
 /// Random operation. IDs and names come from small ranges to provoke conflicts.
@@ -48,15 +48,15 @@ type TaskRow = (u8, u8, u8, u8);
 /// Bit masks of the secrets, configs and networks that a service references.
 type ServiceRow = (u8, u8, u8);
 
-const DESIRED: [TaskState; 3] = [TaskState::Ready, TaskState::Running, TaskState::Shutdown];
+const DESIRED_STATES: [TaskState; 3] = [TaskState::Ready, TaskState::Running, TaskState::Shutdown];
 
-fn step() -> impl Strategy<Value = Step> {
+fn step_strategy() -> impl Strategy<Value = Step> {
     let id_range = || 0..6_u8;
     let small_range = || 0..3_u8;
     let source = prop_oneof![
-        8 => Just(VersionSource::Now),
+        8 => Just(VersionSource::Current),
         2 => Just(VersionSource::Before),
-        1 => Just(VersionSource::Never),
+        1 => Just(VersionSource::Missing),
     ];
     prop_oneof![
         2 => (id_range(), id_range()).prop_map(|(id, name)| Step::CreateSecret { id, name }),
@@ -85,21 +85,21 @@ fn task(id: u8, (service, node, slot, desired): TaskRow) -> Task {
         service_id: format!("v{service}"),
         node_id: format!("h{node}"),
         slot: slot.into(),
-        desired_state: DESIRED[usize::from(desired)] as i32,
+        desired_state: DESIRED_STATES[usize::from(desired)] as i32,
         ..Task::default()
     }
 }
 
-fn bits(row: u8) -> impl Iterator<Item = u8> {
-    (0..3).filter(move |bit| row & 1 << bit != 0)
+fn set_bits(mask: u8) -> impl Iterator<Item = u8> {
+    (0..3).filter(move |bit| mask & 1 << bit != 0)
 }
 
 fn service(id: u8, (secrets, configs, networks): ServiceRow) -> Service {
-    let secrets = bits(secrets)
+    let secrets = set_bits(secrets)
         .map(|n| SecretReference { secret_id: format!("r{n}"), ..SecretReference::default() });
-    let configs = bits(configs)
+    let configs = set_bits(configs)
         .map(|n| ConfigReference { config_id: format!("r{n}"), ..ConfigReference::default() });
-    let networks = bits(networks).map(|n| NetworkAttachmentConfig {
+    let networks = set_bits(networks).map(|n| NetworkAttachmentConfig {
         target: format!("r{n}"),
         ..NetworkAttachmentConfig::default()
     });
@@ -143,7 +143,7 @@ impl ModelTransaction<'_> {
             Step::CreateSecret { id, .. } if current.secrets.contains_key(&id) => {
                 return already_exists(format!("s{id}"));
             }
-            Step::CreateSecret { name, .. } if current.owner(name).is_some() => {
+            Step::CreateSecret { name, .. } if current.secret_with_name(name).is_some() => {
                 return already_exists(format!("n{name}"));
             }
             Step::CreateSecret { id, name } => {
@@ -170,15 +170,15 @@ impl ModelTransaction<'_> {
         let stored = self.current.secrets.get(&id).map(|row| row.1);
         let Some(actual) = stored else { return require_found(stored, "secret", format!("s{id}")) };
         let expected = match source {
-            VersionSource::Now => actual,
+            VersionSource::Current => actual,
             VersionSource::Before => self.before.secrets.get(&id).map_or(0, |row| row.1),
-            VersionSource::Never => 0,
+            VersionSource::Missing => 0,
         };
         if expected != actual && self.base_versions.get(&id) != Some(&expected) {
             let id = format!("s{id}");
             return Err(StoreError::OutOfSequence { kind: "secret", id, expected, actual });
         }
-        if self.current.owner(name).is_some_and(|owner| owner != id) {
+        if self.current.secret_with_name(name).is_some_and(|owner| owner != id) {
             return already_exists(format!("n{name}"));
         }
         self.base_versions.entry(id).or_insert(actual);
@@ -201,9 +201,9 @@ fn execute(tx: &mut Transaction, before: &View, step: &Step) -> Result<(), Store
         Step::CreateSecret { id, name } => tx.create(secret(id, name)),
         Step::RenameSecret { id, name, source } => {
             let existing = match source {
-                VersionSource::Now => tx.view().get::<Secret>(&format!("s{id}")),
+                VersionSource::Current => tx.view().get::<Secret>(&format!("s{id}")),
                 VersionSource::Before => before.get(&format!("s{id}")),
-                VersionSource::Never => None,
+                VersionSource::Missing => None,
             };
             let meta = existing.and_then(|s| s.meta);
             tx.update(Secret { meta, ..secret(id, name) })
@@ -216,14 +216,14 @@ fn execute(tx: &mut Transaction, before: &View, step: &Step) -> Result<(), Store
     }
 }
 
-fn versioned<T: Stored>(mut object: T) -> (T, u64) {
+fn split_version<T: Stored>(mut object: T) -> (T, u64) {
     let version = object.version();
     *object.meta_mut() = None;
     (object, version)
 }
 
-fn stored<T: Stored>(view: &View) -> Vec<(T, u64)> {
-    view.all::<T>().cloned().map(versioned).collect()
+fn stored_objects<T: Stored>(view: &View) -> Vec<(T, u64)> {
+    view.all::<T>().cloned().map(split_version).collect()
 }
 
 fn ids<'a, T: Stored>(objects: impl Iterator<Item = &'a T>) -> Vec<String> {
@@ -231,22 +231,22 @@ fn ids<'a, T: Stored>(objects: impl Iterator<Item = &'a T>) -> Vec<String> {
 }
 
 impl Model {
-    fn owner(&self, name: u8) -> Option<u8> {
+    fn secret_with_name(&self, name: u8) -> Option<u8> {
         self.secrets.iter().find(|(_, row)| row.0 == name).map(|(id, _)| *id)
     }
 
     fn check(&self, view: &View) {
         let secrets =
             self.secrets.iter().map(|(id, (name, version))| (secret(*id, *name), *version));
-        assert_eq!(stored::<Secret>(view), secrets.collect::<Vec<_>>());
+        assert_eq!(stored_objects::<Secret>(view), secrets.collect::<Vec<_>>());
         let tasks = self.tasks.iter().map(|(id, (row, version))| (task(*id, *row), *version));
-        assert_eq!(stored::<Task>(view), tasks.collect::<Vec<_>>());
+        assert_eq!(stored_objects::<Task>(view), tasks.collect::<Vec<_>>());
         let services =
             self.services.iter().map(|(id, (row, version))| (service(*id, *row), *version));
-        assert_eq!(stored::<Service>(view), services.collect::<Vec<_>>());
+        assert_eq!(stored_objects::<Service>(view), services.collect::<Vec<_>>());
         for name in 0..6 {
             let owner = view.by_name::<Secret>(&format!("n{name}")).map(|s| s.id.clone());
-            assert_eq!(owner, self.owner(name).map(|id| format!("s{id}")));
+            assert_eq!(owner, self.secret_with_name(name).map(|id| format!("s{id}")));
         }
         for n in 0..3_u8 {
             self.check_tasks(view, n);
@@ -267,7 +267,7 @@ impl Model {
         let (service, node) = (format!("v{n}"), format!("h{n}"));
         assert_eq!(ids(view.tasks_by_service(&service)), scan(&|row| row.0 == n));
         assert_eq!(ids(view.tasks_by_node(&node)), scan(&|row| row.1 == n));
-        let desired = view.tasks_by_desired_state(DESIRED[usize::from(n)]);
+        let desired = view.tasks_by_desired_state(DESIRED_STATES[usize::from(n)]);
         assert_eq!(ids(desired), scan(&|row| row.3 == n));
     }
 
@@ -284,22 +284,22 @@ impl Model {
 }
 
 fn assert_same_state(a: &State, b: &State) {
-    let encoded = |state: &State| chunks(state).collect::<Vec<_>>();
+    let encoded = |state: &State| encode_chunks(state).collect::<Vec<_>>();
     assert_eq!(encoded(a), encoded(b));
     assert_eq!(a.version, b.version);
     assert!(a.requests().eq(b.requests()));
 }
 
-fn assert_same_changes(a: &Applied, b: &Applied) {
-    let plain = |c: &Change| (c.action, Object::clone(&c.object), c.old.as_deref().cloned());
-    let all = |applied: &Applied| applied.changes.iter().map(plain).collect::<Vec<_>>();
+fn assert_same_changes(a: &AppliedCommand, b: &AppliedCommand) {
+    let comparable = |c: &Change| (c.action, Object::clone(&c.object), c.old.as_deref().cloned());
+    let all = |applied: &AppliedCommand| applied.changes.iter().map(comparable).collect::<Vec<_>>();
     assert_eq!(all(a), all(b));
 }
 
 fn check_snapshot(state: &State, model: &Model) {
     let mut decoder = SnapshotDecoder::default();
-    chunks(state).for_each(|chunk| decoder.add(&chunk).unwrap());
-    let end = SnapshotEnd { items: item_count(state) };
+    encode_chunks(state).for_each(|chunk| decoder.add_chunk(&chunk).unwrap());
+    let end = SnapshotEnd { item_count: item_count(state) };
     let restored = decoder.finish(state.version, end).unwrap();
     assert_same_state(state, &restored);
     model.check(&View(Arc::new(restored)));
@@ -355,16 +355,16 @@ impl Harness {
             batch.rollback(probe);
         }
         if let Some(finished) = batch.finish() {
-            let command = RaftCommand::decode(finished.command()).unwrap();
+            let command = RaftCommand::decode(finished.encode_command()).unwrap();
             let replayed = apply(&base.0, command, index).unwrap();
             assert_same_state(&replayed.state, &finished.applied.state);
             assert_same_changes(&replayed, &finished.applied);
-            let Applied { state, changes } = finished.applied;
+            let AppliedCommand { state, changes } = finished.applied;
             self.publisher.commit(state, Commit { version: index, changes });
         }
         let view = self.publisher.view();
         self.model.check(&view);
-        let is_recorded = |request: &String| view.request_applied(request) == Some(index);
+        let is_recorded = |request: &String| view.request_version(request) == Some(index);
         assert!(requests.iter().all(is_recorded));
     }
 
@@ -374,7 +374,7 @@ impl Harness {
         while self.subscription.version() < view.version() {
             let commit = runtime.block_on(self.subscription.next()).unwrap();
             for change in &commit.changes {
-                let (kind, id) = crate::tables::apply::key(&change.object).unwrap();
+                let (kind, id) = crate::tables::apply::validated_key(&change.object).unwrap();
                 let before = match change.action {
                     Action::Removed => self.mirror.remove(&(kind, id)),
                     _ => self.mirror.insert((kind, id), Arc::clone(&change.object)),
@@ -411,7 +411,7 @@ proptest! {
     #[test]
     fn store_and_snapshot_match_model(
         commands in prop::collection::vec(
-            prop::collection::vec(prop::collection::vec(step(), 1..6), 1..4),
+            prop::collection::vec(prop::collection::vec(step_strategy(), 1..6), 1..4),
             1..16,
         )
     ) {

@@ -139,9 +139,9 @@ async fn forked_store_does_not_affect_original() {
 async fn request_id_is_applied_once() {
     let store = Store::standalone();
     let create_secret = |tx: &mut Transaction| tx.create(secret("s1", "a"));
-    store.transact_once(1, "r1", create_secret).await.unwrap();
-    let error = store.transact_once(1, "r1", create_secret).await.unwrap_err();
-    assert_eq!(error, StoreError::Duplicate { request_id: "r1".into(), version: 1 });
+    store.transact_idempotent(1, "r1", create_secret).await.unwrap();
+    let error = store.transact_idempotent(1, "r1", create_secret).await.unwrap_err();
+    assert_eq!(error, StoreError::DuplicateRequest { request_id: "r1".into(), version: 1 });
 }
 
 #[tokio::test]
@@ -171,14 +171,14 @@ async fn task_indexes_track_service_and_node() {
 }
 
 #[tokio::test]
-async fn first_tasks_returns_one_task_per_service() {
+async fn first_task_per_service_returns_one_task_each() {
     let store = Store::standalone();
     for (id, service, spec_version) in [("t3", "a", 2), ("t2", "a", 1), ("t1", "b", 7)] {
         let (id, service_id) = (id.to_owned(), service.to_owned());
         create(&store, Task { id, service_id, spec_version, ..Task::default() }).await.unwrap();
     }
     let view = store.view();
-    let first: Vec<&str> = view.first_tasks().map(|task| task.id.as_str()).collect();
+    let first: Vec<&str> = view.first_task_per_service().map(|task| task.id.as_str()).collect();
     assert_eq!(first, ["t2", "t1"]);
 }
 
@@ -382,8 +382,8 @@ async fn indexes_services_by_references() {
         tx.update(service)
     });
     change.await.unwrap();
-    let count_users = |id: &str| store.view().services_using_secret(id).count();
-    assert_eq!((count_users("a"), count_users("b"), count_users("c")), (0, 1, 1));
+    let count_services = |id: &str| store.view().services_using_secret(id).count();
+    assert_eq!((count_services("a"), count_services("b"), count_services("c")), (0, 1, 1));
     assert_eq!(store.view().services_using_config("a").count(), 0);
 }
 
@@ -392,7 +392,7 @@ async fn selector_matches_objects_before_and_after_change() {
     let store = Store::standalone();
     let kind = Some(Kind::Task);
     let on_n1 = Selector { kind, node_id: "n1".into(), ..Selector::default() };
-    let mut subscription = store.subscribe().select(vec![on_n1]);
+    let mut subscription = store.subscribe().with_selectors(vec![on_n1]);
     create(&store, secret("s1", "a")).await.unwrap();
     let task =
         |id: &str, node: &str| Task { id: id.into(), node_id: node.into(), ..Task::default() };
@@ -441,8 +441,8 @@ async fn conflict_error_includes_object_and_versions() {
     let error = store.transact(9, |tx| tx.update(old.clone())).await.unwrap_err();
     let expected = "secret s1: update out of sequence: based on version 1, current version is 2";
     assert_eq!(error.to_string(), expected);
-    let mut unread = old.clone();
-    unread.meta = None;
-    let error = store.transact(9, |tx| tx.update(unread.clone())).await.unwrap_err();
+    let mut without_meta = old.clone();
+    without_meta.meta = None;
+    let error = store.transact(9, |tx| tx.update(without_meta.clone())).await.unwrap_err();
     assert!(error.to_string().ends_with("based on version 0, current version is 2"), "{error}");
 }

@@ -18,7 +18,7 @@ use crate::error::StoreError;
 use crate::tables::change::{Action, Change};
 
 /// Resulting state and changes of a command.
-pub(crate) struct Applied {
+pub(crate) struct AppliedCommand {
     pub(crate) state: Arc<State>,
     pub(crate) changes: Vec<Change>,
 }
@@ -30,7 +30,7 @@ pub(crate) struct Precomputed {
     pub(crate) command: Bytes,
     /// Exact state from which the result was computed.
     pub(crate) base: Arc<State>,
-    pub(crate) applied: Applied,
+    pub(crate) applied: AppliedCommand,
 }
 
 /// Passes a precomputed result from the proposer to the local state machine, which avoids applying the command twice.
@@ -48,7 +48,7 @@ impl PrecomputedCell {
         position: (u64, u64),
         command: &Bytes,
         base: &Arc<State>,
-    ) -> Option<Applied> {
+    ) -> Option<AppliedCommand> {
         let precomputed = self.0.lock().take()?;
         let matches = precomputed.position == position && Arc::ptr_eq(&precomputed.base, base);
         (matches && precomputed.command == *command).then_some(precomputed.applied)
@@ -56,13 +56,17 @@ impl PrecomputedCell {
 }
 
 /// Single action, validated against the state before the command.
-enum Step {
+enum ValidatedAction {
     Put { object: Box<Object>, old: Option<Arc<Object>> },
     Remove { old: Arc<Object> },
 }
 
 /// Applies `command` to `base`. Written objects get version `index`.
-pub(crate) fn apply(base: &State, command: RaftCommand, index: u64) -> Result<Applied, StoreError> {
+pub(crate) fn apply(
+    base: &State,
+    command: RaftCommand,
+    index: u64,
+) -> Result<AppliedCommand, StoreError> {
     if command.index != 0 && command.index != index {
         let expected_index = command.index;
         let message =
@@ -71,7 +75,7 @@ pub(crate) fn apply(base: &State, command: RaftCommand, index: u64) -> Result<Ap
     }
     for request_id in &command.request_ids {
         if let Some(version) = base.request_version(request_id) {
-            return Err(StoreError::Duplicate { request_id: request_id.clone(), version });
+            return Err(StoreError::DuplicateRequest { request_id: request_id.clone(), version });
         }
     }
     let mut seen = BTreeSet::new();
@@ -80,7 +84,7 @@ pub(crate) fn apply(base: &State, command: RaftCommand, index: u64) -> Result<Ap
         let (kind, id, step) = validate_action(base, action)?;
         if !seen.insert((kind as i32, Id::from(&*id))) {
             let reason = "written twice in one transaction".to_owned();
-            return Err(StoreError::Invalid { kind: object::noun(kind), reason });
+            return Err(StoreError::Invalid { kind: object::kind_name(kind), reason });
         }
         steps.push(step);
     }
@@ -89,76 +93,86 @@ pub(crate) fn apply(base: &State, command: RaftCommand, index: u64) -> Result<Ap
     // Release old names first, so that name uniqueness does not depend on the order of actions.
     for step in &steps {
         let old = match step {
-            Step::Remove { old } => old,
-            Step::Put { object, old: Some(old) } if object::name(object) != object::name(old) => {
+            ValidatedAction::Remove { old } => old,
+            ValidatedAction::Put { object, old: Some(old) }
+                if object::name(object) != object::name(old) =>
+            {
                 old
             }
-            Step::Put { .. } => continue,
+            ValidatedAction::Put { .. } => continue,
         };
         state.remove(object::kind(old), object::id(old));
     }
     let mut changes = Vec::with_capacity(steps.len());
     for step in steps {
-        changes.push(apply_step(&mut state, step, index, command.proposed_at_ns)?);
+        changes.push(apply_action(&mut state, step, index, command.proposed_at_ns)?);
     }
     for request_id in &command.request_ids {
         state.record_request(request_id, index);
     }
-    Ok(Applied { state: Arc::new(state), changes })
+    Ok(AppliedCommand { state: Arc::new(state), changes })
 }
 
-fn validate_action(base: &State, action: StoreAction) -> Result<(Kind, String, Step), StoreError> {
+fn validate_action(
+    base: &State,
+    action: StoreAction,
+) -> Result<(Kind, String, ValidatedAction), StoreError> {
     let base_version = action.base_version;
     match action.action {
         Some(Act::Create(object)) => {
-            let (kind, id) = key(&object)?;
+            let (kind, id) = validated_key(&object)?;
             match base.table(kind).get(&*id) {
-                Some(_) => Err(StoreError::AlreadyExists { kind: object::noun(kind), name: id }),
-                None => Ok((kind, id, Step::Put { object: object.into(), old: None })),
+                Some(_) => {
+                    Err(StoreError::AlreadyExists { kind: object::kind_name(kind), name: id })
+                }
+                None => Ok((kind, id, ValidatedAction::Put { object: object.into(), old: None })),
             }
         }
         Some(Act::Update(object)) => {
-            let (kind, id) = key(&object)?;
-            let old = find(base, kind, &id)?;
+            let (kind, id) = validated_key(&object)?;
+            let old = require_object(base, kind, &id)?;
             let expected = if base_version == 0 { object::version(&object) } else { base_version };
             let actual = object::version(&old);
             if expected != actual {
                 return Err(StoreError::OutOfSequence {
-                    kind: object::noun(kind),
+                    kind: object::kind_name(kind),
                     id,
                     expected,
                     actual,
                 });
             }
-            Ok((kind, id, Step::Put { object: object.into(), old: Some(old) }))
+            Ok((kind, id, ValidatedAction::Put { object: object.into(), old: Some(old) }))
         }
         Some(Act::Remove(remove)) => {
             let kind = remove.kind();
-            let old = find(base, kind, &remove.id)?;
-            Ok((kind, remove.id, Step::Remove { old }))
+            let old = require_object(base, kind, &remove.id)?;
+            Ok((kind, remove.id, ValidatedAction::Remove { old }))
         }
         None => Err(unsupported_error()),
     }
 }
 
-fn apply_step(
+fn apply_action(
     state: &mut State,
-    step: Step,
+    step: ValidatedAction,
     index: u64,
     now_ns: i64,
 ) -> Result<Change, StoreError> {
     let (mut object, old) = match step {
-        Step::Remove { old } => {
+        ValidatedAction::Remove { old } => {
             let object = Arc::clone(&old);
             return Ok(Change { action: Action::Removed, object, old: Some(old) });
         }
-        Step::Put { object, old } => (object, old),
+        ValidatedAction::Put { object, old } => (object, old),
     };
     let kind = object::kind(&object);
     let name = object::name(&object);
     let owner = if name.is_empty() { None } else { state.table(kind).by_name(name) };
     if owner.is_some_and(|owner| object::id(owner) != object::id(&object)) {
-        return Err(StoreError::AlreadyExists { kind: object::noun(kind), name: name.to_owned() });
+        return Err(StoreError::AlreadyExists {
+            kind: object::kind_name(kind),
+            name: name.to_owned(),
+        });
     }
     let now = time::from_nanos(now_ns);
     let (created_at, created_index) = match &old {
@@ -168,25 +182,25 @@ fn apply_step(
     let version = Some(Version { index });
     let meta = Meta { version, created_at, updated_at: Some(now), created_index };
     object::set_meta(&mut object, meta);
-    let object = state.intern(*object);
+    let object = state.share_spec(*object);
     state.put(Arc::clone(&object));
     let action = if old.is_some() { Action::Updated } else { Action::Created };
     Ok(Change { action, object, old })
 }
 
 /// Validates an object and returns its kind and ID.
-pub(crate) fn key(object: &Object) -> Result<(Kind, String), StoreError> {
+pub(crate) fn validated_key(object: &Object) -> Result<(Kind, String), StoreError> {
     let kind = object::kind(object);
     let id = object::id(object);
     if kind == Kind::Unknown {
         return Err(unsupported_error());
     }
-    id::validate(object::noun(kind), id)?;
+    id::validate(object::kind_name(kind), id)?;
     Ok((kind, id.to_owned()))
 }
 
-fn find(base: &State, kind: Kind, id: &str) -> Result<Arc<Object>, StoreError> {
-    let not_found = || StoreError::NotFound { kind: object::noun(kind), id: id.to_owned() };
+fn require_object(base: &State, kind: Kind, id: &str) -> Result<Arc<Object>, StoreError> {
+    let not_found = || StoreError::NotFound { kind: object::kind_name(kind), id: id.to_owned() };
     base.table(kind).get(id).cloned().ok_or_else(not_found)
 }
 

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use prost::bytes::Bytes;
 use swarm_api::Kind;
 
-use super::apply::Applied;
+use super::apply::AppliedCommand;
 use super::command;
 use super::id::Id;
 use super::state::State;
@@ -27,21 +27,21 @@ const COMMAND_OVERHEAD: usize = 64;
 pub(crate) struct Batch {
     base: View,
     // Moved into the running transaction. Remains `None` if that transaction panics.
-    working: Option<View>,
+    working_view: Option<View>,
     index: u64,
     /// Wall-clock time of the first transaction, used for the whole batch.
     now_ns: i64,
-    touched: Vec<(Kind, Id)>,
-    touched_set: HashSet<(Kind, Id)>,
-    bytes: usize,
-    transactions: usize,
+    written_keys: Vec<(Kind, Id)>,
+    written_key_set: HashSet<(Kind, Id)>,
+    encoded_bytes: usize,
+    transaction_count: usize,
     request_ids: Vec<String>,
 }
 
 /// Batch that is ready to be proposed.
 pub(crate) struct FinishedBatch {
     pub(crate) base: Arc<State>,
-    pub(crate) applied: Applied,
+    pub(crate) applied: AppliedCommand,
     index: u64,
     now_ns: i64,
     request_ids: Vec<String>,
@@ -50,70 +50,70 @@ pub(crate) struct FinishedBatch {
 impl Batch {
     pub(crate) fn new(base: View, index: u64, now_ns: i64) -> Self {
         Self {
-            working: Some(base.clone()),
+            working_view: Some(base.clone()),
             base,
             index,
             now_ns,
-            touched: Vec::new(),
-            touched_set: HashSet::new(),
-            bytes: COMMAND_OVERHEAD,
-            transactions: 0,
+            written_keys: Vec::new(),
+            written_key_set: HashSet::new(),
+            encoded_bytes: COMMAND_OVERHEAD,
+            transaction_count: 0,
             request_ids: Vec::new(),
         }
     }
 
     /// Returns whether a transaction panicked, in which case the batch cannot be committed.
     pub(crate) fn is_aborted(&self) -> bool {
-        self.working.is_none()
+        self.working_view.is_none()
     }
 
     /// Returns the number of transactions in the batch.
     pub(crate) fn transaction_count(&self) -> usize {
-        self.transactions
+        self.transaction_count
     }
 
     /// Returns whether adding `bytes` would exceed a command size of `limit` bytes.
-    pub(crate) fn is_full(&self, bytes: usize, limit: usize) -> bool {
-        self.bytes + bytes > limit
+    pub(crate) fn would_exceed(&self, bytes: usize, limit: usize) -> bool {
+        self.encoded_bytes + bytes > limit
     }
 
     /// Returns the version at which the request was or will be applied.
-    pub(crate) fn request_applied(&self, request_id: &str) -> Option<u64> {
-        self.working.as_ref()?.request_applied(request_id)
+    pub(crate) fn request_version(&self, request_id: &str) -> Option<u64> {
+        self.working_view.as_ref()?.request_version(request_id)
     }
 
     /// Starts a transaction, which must be committed or rolled back. Returns `None` if the batch is aborted. Objects
     /// written in the batch already have their final version, so updates based on older versions are rejected.
     pub(crate) fn begin(&mut self) -> Option<Transaction> {
-        let working = self.working.take()?;
+        let working = self.working_view.take()?;
         Some(Transaction::new(self.base.clone(), working, (self.index, self.now_ns)))
     }
 
     /// Discards a transaction's writes.
     pub(crate) fn rollback(&mut self, transaction: Transaction) {
-        self.working = Some(transaction.undo());
+        self.working_view = Some(transaction.undo());
     }
 
     /// Adds a transaction's writes to the batch. `bytes` is their encoded size.
     pub(crate) fn commit(&mut self, transaction: Transaction, bytes: usize, request_id: &str) {
-        self.bytes += bytes + request_id.len();
-        self.transactions += 1;
+        self.encoded_bytes += bytes + request_id.len();
+        self.transaction_count += 1;
         let (mut working, touched) = transaction.into_parts();
         for key in touched {
-            if self.touched_set.insert(key) {
-                self.touched.push(key);
+            if self.written_key_set.insert(key) {
+                self.written_keys.push(key);
             }
         }
         if !request_id.is_empty() {
             self.request_ids.push(request_id.to_owned());
             Arc::make_mut(&mut working.0).record_request(request_id, self.index);
         }
-        self.working = Some(working);
+        self.working_view = Some(working);
     }
 
     /// Computes the net change for each modified object. Returns `None` if the batch has no effect.
     pub(crate) fn finish(self) -> Option<FinishedBatch> {
-        let mut state = self.working?.0;
+        let mut state = self.working_view?.0;
         let change = |(kind, id): &(Kind, Id)| {
             let old = self.base.0.table(*kind).get(*id).cloned();
             let new = state.table(*kind).get(*id).cloned();
@@ -125,14 +125,14 @@ impl Batch {
             };
             Some(Change { action, object, old })
         };
-        let changes: Vec<_> = self.touched.iter().filter_map(change).collect();
+        let changes: Vec<_> = self.written_keys.iter().filter_map(change).collect();
         if changes.is_empty() && self.request_ids.is_empty() {
             return None;
         }
         Arc::make_mut(&mut state).version = self.index;
         Some(FinishedBatch {
             base: self.base.0,
-            applied: Applied { state, changes },
+            applied: AppliedCommand { state, changes },
             index: self.index,
             now_ns: self.now_ns,
             request_ids: self.request_ids,
@@ -146,7 +146,7 @@ impl FinishedBatch {
     }
 
     /// Encodes the command for replication.
-    pub(crate) fn command(&self) -> Bytes {
+    pub(crate) fn encode_command(&self) -> Bytes {
         let (index, now_ns) = (self.index, self.now_ns);
         command::encode(&self.applied.changes, &self.request_ids, index, now_ns)
     }

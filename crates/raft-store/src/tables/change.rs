@@ -33,7 +33,7 @@ impl std::fmt::Debug for Change {
     // Omit the object, which may contain a secret.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let (kind, id) = (object::kind(&self.object), object::id(&self.object));
-        write!(f, "{:?} {} {id}", self.action, object::noun(kind))
+        write!(f, "{:?} {} {id}", self.action, object::kind_name(kind))
     }
 }
 

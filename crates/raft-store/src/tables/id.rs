@@ -6,20 +6,20 @@ use std::cmp::Ordering;
 use crate::error::StoreError;
 
 /// Maximum ID length in bytes. Generated IDs have 25 characters.
-pub(crate) const MAX_BYTES: usize = 31;
+pub(crate) const MAX_ID_BYTES: usize = 31;
 
 /// Zero-padded ID followed by its length. Sorts in the same order as the string.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 #[repr(align(8))]
-pub(crate) struct Id([u8; MAX_BYTES + 1]);
+pub(crate) struct Id([u8; MAX_ID_BYTES + 1]);
 
 impl From<&str> for Id {
     fn from(text: &str) -> Self {
-        let mut bytes = [0; MAX_BYTES + 1];
-        match (bytes[..MAX_BYTES].get_mut(..text.len()), u8::try_from(text.len())) {
+        let mut bytes = [0; MAX_ID_BYTES + 1];
+        match (bytes[..MAX_ID_BYTES].get_mut(..text.len()), u8::try_from(text.len())) {
             (Some(start), Ok(length)) => {
                 start.copy_from_slice(text.as_bytes());
-                bytes[MAX_BYTES] = length;
+                bytes[MAX_ID_BYTES] = length;
                 Self(bytes)
             }
             _ => Self::INVALID,
@@ -29,13 +29,13 @@ impl From<&str> for Id {
 
 impl Id {
     /// Smallest possible ID.
-    pub(crate) const FIRST: Self = Self([0; MAX_BYTES + 1]);
+    pub(crate) const MIN: Self = Self([0; MAX_ID_BYTES + 1]);
     /// Sentinel for strings that are too long. [`validate`] ensures that no object has this ID.
-    const INVALID: Self = Self([u8::MAX; MAX_BYTES + 1]);
+    const INVALID: Self = Self([u8::MAX; MAX_ID_BYTES + 1]);
 
     pub(crate) fn starts_with(self, prefix: Self) -> bool {
-        let length = usize::from(prefix.0[MAX_BYTES]);
-        length <= MAX_BYTES && self.0[..length] == prefix.0[..length]
+        let length = usize::from(prefix.0[MAX_ID_BYTES]);
+        length <= MAX_ID_BYTES && self.0[..length] == prefix.0[..length]
     }
 
     fn as_u64s(&self) -> [u64; 4] {
@@ -48,8 +48,8 @@ impl Id {
 pub(crate) fn validate(kind: &'static str, id: &str) -> Result<(), StoreError> {
     let reason = match id.len() {
         0 => "ID is empty".to_owned(),
-        1..=MAX_BYTES => return Ok(()),
-        length => format!("ID has {length} characters; the maximum is {MAX_BYTES}"),
+        1..=MAX_ID_BYTES => return Ok(()),
+        length => format!("ID has {length} characters; the maximum is {MAX_ID_BYTES}"),
     };
     Err(StoreError::Invalid { kind, reason })
 }
@@ -72,18 +72,18 @@ mod tests {
 
     #[test]
     fn ids_sort_like_strings() {
-        let max_id = "z".repeat(MAX_BYTES);
+        let max_id = "z".repeat(MAX_ID_BYTES);
         let mut strings = ["", "b", "a", "ab", &max_id, "aaaaaaaab", "aaaaaaaa", "0"];
         let mut ids = strings.map(Id::from);
         strings.sort_unstable();
         ids.sort_unstable();
         assert!(ids == strings.map(Id::from));
-        assert!(ids[0] == Id::FIRST);
+        assert!(ids[0] == Id::MIN);
     }
 
     #[test]
     fn rejects_empty_and_overlong_ids() {
-        let long = "a".repeat(MAX_BYTES + 1);
+        let long = "a".repeat(MAX_ID_BYTES + 1);
         assert!(Id::from(&*long) == Id::INVALID);
         let error = validate("task", &long).unwrap_err().to_string();
         assert!(error.contains("32 characters; the maximum is 31"), "{error}");

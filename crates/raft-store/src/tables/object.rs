@@ -62,7 +62,7 @@ pub(crate) fn set_meta(object: &mut Object, meta: Meta) {
 }
 
 /// Returns the human-readable name of a kind.
-pub(crate) fn noun(kind: Kind) -> &'static str {
+pub(crate) fn kind_name(kind: Kind) -> &'static str {
     match kind {
         Kind::Unknown => "object",
         Kind::Node => Node::NOUN,

@@ -108,21 +108,21 @@ impl<K: Ord + Clone> Index<K> {
 
     /// Returns the IDs for `key` in order.
     pub(crate) fn get(&self, key: K) -> impl Iterator<Item = &Id> {
-        self.group(key.clone(), move |candidate| *candidate == key)
+        self.range_while(key.clone(), move |candidate| *candidate == key)
     }
 
     /// Returns the first entry with a key at or after `first`.
-    pub(crate) fn next(&self, first: K) -> Option<&(K, Id)> {
-        self.0.range((first, Id::FIRST)..).next()
+    pub(crate) fn first_at_or_after(&self, first: K) -> Option<&(K, Id)> {
+        self.0.range((first, Id::MIN)..).next()
     }
 
     /// Returns the IDs for all consecutive keys from `first` that satisfy `in_group`.
-    pub(crate) fn group(
+    pub(crate) fn range_while(
         &self,
         first: K,
         in_group: impl Fn(&K) -> bool,
     ) -> impl Iterator<Item = &Id> {
-        let group = self.0.range((first, Id::FIRST)..);
+        let group = self.0.range((first, Id::MIN)..);
         group.take_while(move |(key, _)| in_group(key)).map(|(_, id)| id)
     }
 }
@@ -143,9 +143,9 @@ impl Index<Id> {
 #[derive(Clone, Default)]
 pub(crate) struct Indexes {
     /// Keyed by service ID and spec version.
-    pub(crate) tasks_by_template: Index<(Id, u64)>,
+    pub(crate) tasks_by_spec_version: Index<(Id, u64)>,
     pub(crate) tasks_by_node: Index<Id>,
-    pub(crate) tasks_by_desired: Index<i32>,
+    pub(crate) tasks_by_desired_state: Index<i32>,
     pub(crate) services_by_network: Index<Id>,
     pub(crate) services_by_secret: Index<Id>,
     pub(crate) services_by_config: Index<Id>,
@@ -167,35 +167,35 @@ impl Indexes {
 
     fn update_task(&mut self, id: &Id, old: Option<&Task>, new: Option<&Task>) {
         let both = [old, new];
-        let [old_key, new_key] = both.map(|task| task.map(template_key));
-        self.tasks_by_template.update(id, old_key, new_key);
+        let [old_key, new_key] = both.map(|task| task.map(spec_version_key));
+        self.tasks_by_spec_version.update(id, old_key, new_key);
         let [old_key, new_key] = both.map(|task| task.map(|t| Id::from(t.node_id.as_str())));
         self.tasks_by_node.update(id, old_key, new_key);
         let [old_key, new_key] = both.map(|task| task.map(|t| t.desired_state));
-        self.tasks_by_desired.update(id, old_key, new_key);
+        self.tasks_by_desired_state.update(id, old_key, new_key);
     }
 
     fn update_service(&mut self, id: &Id, old: Option<&TaskSpec>, new: Option<&TaskSpec>) {
-        self.services_by_network.update_all(id, networks(old), networks(new));
-        self.services_by_secret.update_all(id, secrets(old), secrets(new));
-        self.services_by_config.update_all(id, configs(old), configs(new));
+        self.services_by_network.update_all(id, network_ids(old), network_ids(new));
+        self.services_by_secret.update_all(id, secret_ids(old), secret_ids(new));
+        self.services_by_config.update_all(id, config_ids(old), config_ids(new));
     }
 }
 
-fn template_key(task: &Task) -> (Id, u64) {
+fn spec_version_key(task: &Task) -> (Id, u64) {
     (task.service_id.as_str().into(), task.spec_version)
 }
 
-fn networks(task: Option<&TaskSpec>) -> impl Iterator<Item = &str> {
+fn network_ids(task: Option<&TaskSpec>) -> impl Iterator<Item = &str> {
     task.into_iter().flat_map(|t| t.networks.iter().map(|n| n.target.as_str()))
 }
 
-fn secrets(task: Option<&TaskSpec>) -> impl Iterator<Item = &str> {
+fn secret_ids(task: Option<&TaskSpec>) -> impl Iterator<Item = &str> {
     let container = task.and_then(|t| t.container.as_ref());
     container.into_iter().flat_map(|c| c.secrets.iter().map(|r| r.secret_id.as_str()))
 }
 
-fn configs(task: Option<&TaskSpec>) -> impl Iterator<Item = &str> {
+fn config_ids(task: Option<&TaskSpec>) -> impl Iterator<Item = &str> {
     let container = task.and_then(|t| t.container.as_ref());
     container.into_iter().flat_map(|c| c.configs.iter().map(|r| r.config_id.as_str()))
 }
@@ -240,9 +240,9 @@ impl State {
     }
 
     /// Prepares an object for storage. Tasks created from the same template share one spec allocation.
-    pub(crate) fn intern(&self, mut object: Object) -> Arc<Object> {
+    pub(crate) fn share_spec(&self, mut object: Object) -> Arc<Object> {
         if let Some(task) = Task::from_object_mut(&mut object) {
-            let siblings = self.indexes.tasks_by_template.get(template_key(task));
+            let siblings = self.indexes.tasks_by_spec_version.get(spec_version_key(task));
             let other = siblings.map(|id| self.table(Kind::Task).get(*id)).next().flatten();
             let shared = other.and_then(|other| Task::from_object(other)?.spec.as_ref());
             if let Some(shared) = shared.filter(|shared| task.spec.as_ref() == Some(*shared)) {

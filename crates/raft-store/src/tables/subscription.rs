@@ -25,24 +25,24 @@ pub struct Lagged;
 #[derive(Default)]
 struct RecentCommits {
     commits: VecDeque<Arc<Commit>>,
-    changes: usize,
+    change_count: usize,
     /// Commits up to this version may be missing.
     evicted_version: u64,
 }
 
 impl RecentCommits {
     fn push(&mut self, commit: Arc<Commit>) {
-        self.changes += commit.changes.len();
+        self.change_count += commit.changes.len();
         self.commits.push_back(commit);
-        while self.changes > MAX_BUFFERED_CHANGES && self.commits.len() > 1 {
+        while self.change_count > MAX_BUFFERED_CHANGES && self.commits.len() > 1 {
             let Some(oldest) = self.commits.pop_front() else { break };
-            self.changes -= oldest.changes.len();
+            self.change_count -= oldest.changes.len();
             self.evicted_version = oldest.version;
         }
     }
 
     /// Returns the first commit after `version`, if one exists yet.
-    fn after(&self, version: u64) -> Result<Option<&Arc<Commit>>, Lagged> {
+    fn first_after(&self, version: u64) -> Result<Option<&Arc<Commit>>, Lagged> {
         if version < self.evicted_version {
             return Err(Lagged);
         }
@@ -84,13 +84,13 @@ impl Publisher {
     }
 
     /// Publishes a new version without changes, for Raft-internal entries.
-    pub(crate) fn advance(&self, state: Arc<State>) {
+    pub(crate) fn advance_version(&self, state: Arc<State>) {
         let _guard = self.recent();
         self.current.store(state);
     }
 
     /// Publishes tables that were replaced by a snapshot.
-    pub(crate) fn replace(&self, state: Arc<State>) {
+    pub(crate) fn replace_state(&self, state: Arc<State>) {
         {
             let mut recent = self.recent();
             *recent = RecentCommits { evicted_version: state.version, ..RecentCommits::default() };
@@ -118,7 +118,7 @@ impl Publisher {
         if cursor > view.version() {
             return Err(Lagged);
         }
-        recent.after(cursor)?;
+        recent.first_after(cursor)?;
         Ok(self.subscription(view, cursor))
     }
 }
@@ -151,7 +151,7 @@ impl Subscription {
     /// Restricts the subscription to objects that match one of `selectors` before or after a change. Commits without a
     /// matching change are skipped. An empty list matches all changes.
     #[must_use]
-    pub fn select(mut self, selectors: Vec<Selector>) -> Self {
+    pub fn with_selectors(mut self, selectors: Vec<Selector>) -> Self {
         self.selectors = selectors;
         self
     }
@@ -198,7 +198,7 @@ impl Subscription {
 
     fn take_next(&mut self) -> Result<Option<Arc<Commit>>, Lagged> {
         let recent = self.publisher.recent();
-        let next = recent.after(self.cursor)?.cloned();
+        let next = recent.first_after(self.cursor)?.cloned();
         let version = next.as_ref().map(|commit| commit.version);
         if version.is_some() && version == recent.commits.back().map(|last| last.version) {
             self.view = self.publisher.view();
@@ -224,7 +224,7 @@ impl Subscription {
     /// Restarts the subscription from the latest view and returns that view.
     pub fn resync(&mut self) -> View {
         let selectors = std::mem::take(&mut self.selectors);
-        *self = self.publisher.subscribe().select(selectors);
+        *self = self.publisher.subscribe().with_selectors(selectors);
         self.view.clone()
     }
 }

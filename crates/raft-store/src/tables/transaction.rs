@@ -34,8 +34,8 @@ pub struct Transaction {
     base: View,
     working: View,
     meta: Meta,
-    touched: Vec<UndoRecord>,
-    positions: HashMap<(Kind, Id), usize>,
+    undo_log: Vec<UndoRecord>,
+    undo_positions: HashMap<(Kind, Id), usize>,
 }
 
 impl Transaction {
@@ -44,7 +44,7 @@ impl Transaction {
         let now = Some(time::from_nanos(now_ns));
         let version = Some(Version { index });
         let meta = Meta { version, created_at: now, updated_at: now, created_index: index };
-        Self { base, working, meta, touched: Vec::new(), positions: HashMap::new() }
+        Self { base, working, meta, undo_log: Vec::new(), undo_positions: HashMap::new() }
     }
 
     /// Returns a view that includes this transaction's writes at their final version.
@@ -65,14 +65,15 @@ impl Transaction {
             return Err(already_exists(object.name()));
         }
         let index = self.put(object);
-        self.touched[index].base_version = 0;
+        self.undo_log[index].base_version = 0;
         Ok(())
     }
 
     /// Updates an object. Returns [`StoreError::OutOfSequence`] if it was modified since `object` was read, except by
     /// this transaction.
     pub fn update<T: Stored>(&mut self, object: T) -> Result<(), StoreError> {
-        let (expected, actual) = (object.version(), self.existing::<T>(object.id())?.version());
+        let (expected, actual) =
+            (object.version(), self.require_existing::<T>(object.id())?.version());
         if expected != actual && self.base_version(T::KIND, object.id()) != Some(expected) {
             let id = object.id().to_owned();
             return Err(StoreError::OutOfSequence { kind: T::NOUN, id, expected, actual });
@@ -89,31 +90,31 @@ impl Transaction {
 
     /// Removes an object. Returns [`StoreError::NotFound`] if it does not exist.
     pub fn remove<T: Stored>(&mut self, id: &str) -> Result<(), StoreError> {
-        self.existing::<T>(id)?;
-        let before = self.state().remove(T::KIND, id);
-        self.touch((T::KIND, id.into()), before);
+        self.require_existing::<T>(id)?;
+        let before = self.state_mut().remove(T::KIND, id);
+        self.record_undo((T::KIND, id.into()), before);
         Ok(())
     }
 
     /// Returns whether the transaction has no writes.
     pub fn is_empty(&self) -> bool {
-        self.touched.is_empty()
+        self.undo_log.is_empty()
     }
 
     /// Returns whether the transaction creates an object or grows one by more than `slack` bytes.
-    pub fn grows_store(&self, slack: usize) -> bool {
-        self.touched.iter().any(|UndoRecord { key: (kind, id), before, .. }| {
+    pub fn grows_store(&self, tolerance_bytes: usize) -> bool {
+        self.undo_log.iter().any(|UndoRecord { key: (kind, id), before, .. }| {
             let after = self.working.0.table(*kind).get(*id).map_or(0, |o| o.encoded_len());
             match before {
                 None => after > 0,
-                Some(before) => after > before.encoded_len() + slack,
+                Some(before) => after > before.encoded_len() + tolerance_bytes,
             }
         })
     }
 
     /// Returns the old and new value of each written object of kind `T`.
     pub fn changes<T: Stored>(&self) -> impl Iterator<Item = (Option<&T>, Option<&T>)> {
-        let records = self.touched.iter().filter(|touched| touched.key.0 == T::KIND);
+        let records = self.undo_log.iter().filter(|touched| touched.key.0 == T::KIND);
         records.map(|UndoRecord { key: (kind, id), before, .. }| {
             let after = self.working.0.table(*kind).get(*id);
             let after = after.and_then(|object| T::from_object(object));
@@ -121,14 +122,14 @@ impl Transaction {
         })
     }
 
-    fn existing<T: Stored>(&self, id: &str) -> Result<&T, StoreError> {
+    fn require_existing<T: Stored>(&self, id: &str) -> Result<&T, StoreError> {
         let not_found = || StoreError::NotFound { kind: T::NOUN, id: id.to_owned() };
         self.working.get_including_deleted::<T>(id).ok_or_else(not_found)
     }
 
     fn base_version(&self, kind: Kind, id: &str) -> Option<u64> {
-        let index = self.positions.get(&(kind, id.into()))?;
-        Some(self.touched[*index].base_version)
+        let index = self.undo_positions.get(&(kind, id.into()))?;
+        Some(self.undo_log[*index].base_version)
     }
 
     fn put<T: Stored>(&mut self, mut object: T) -> usize {
@@ -139,32 +140,33 @@ impl Transaction {
         }
         *object.meta_mut() = Some(meta);
         let key = (T::KIND, Id::from(object.id()));
-        let object = self.working.0.intern(object.into_object());
-        let before = self.state().put(object);
-        self.touch(key, before)
+        let object = self.working.0.share_spec(object.into_object());
+        let before = self.state_mut().put(object);
+        self.record_undo(key, before)
     }
 
-    fn touch(&mut self, key: (Kind, Id), before: Option<Arc<Object>>) -> usize {
-        let touched = &mut self.touched;
-        *self.positions.entry(key).or_insert_with_key(|key| {
+    fn record_undo(&mut self, key: (Kind, Id), before: Option<Arc<Object>>) -> usize {
+        let touched = &mut self.undo_log;
+        *self.undo_positions.entry(key).or_insert_with_key(|key| {
             let base_version = before.as_deref().map_or(0, object::version);
             touched.push(UndoRecord { key: *key, before, base_version });
             touched.len() - 1
         })
     }
 
-    fn state(&mut self) -> &mut State {
+    fn state_mut(&mut self) -> &mut State {
         Arc::make_mut(&mut self.working.0)
     }
 
     /// Returns an upper bound on the encoded size of the writes, or `None` if they have no net effect.
     pub(crate) fn encoded_size(&self) -> Option<usize> {
         let mut size = None;
-        for UndoRecord { key: (kind, id), before, .. } in &self.touched {
+        for UndoRecord { key: (kind, id), before, .. } in &self.undo_log {
             let after = self.working.0.table(*kind).get(*id);
             if before.is_some() || after.is_some() {
-                let object = after.map_or(id::MAX_BYTES, |object| object.encoded_len());
-                *size.get_or_insert(0) += ACTION_OVERHEAD + object;
+                let object_bytes =
+                    after.map_or(id::MAX_ID_BYTES, |object_bytes| object_bytes.encoded_len());
+                *size.get_or_insert(0) += ACTION_OVERHEAD + object_bytes;
             }
         }
         size
@@ -172,16 +174,16 @@ impl Transaction {
 
     /// Returns the resulting tables and the keys of the written objects, in order of first write.
     pub(crate) fn into_parts(self) -> (View, impl Iterator<Item = (Kind, Id)>) {
-        (self.working, self.touched.into_iter().map(|touched| touched.key))
+        (self.working, self.undo_log.into_iter().map(|touched| touched.key))
     }
 
     /// Reverts all writes and returns the original tables.
     pub(crate) fn undo(mut self) -> View {
-        let touched = std::mem::take(&mut self.touched);
+        let touched = std::mem::take(&mut self.undo_log);
         for UndoRecord { key: (kind, id), before, .. } in touched.into_iter().rev() {
             match before {
-                Some(object) => drop(self.state().put(object)),
-                None => drop(self.state().remove(kind, id)),
+                Some(object) => drop(self.state_mut().put(object)),
+                None => drop(self.state_mut().remove(kind, id)),
             }
         }
         self.working

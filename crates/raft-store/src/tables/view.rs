@@ -140,8 +140,8 @@ impl View {
         let nodes = self.0.table(T::KIND).iter().filter_map(|o| Some((o, Node::from_object(o)?)));
         // A node that renames itself must not make another node's name ambiguous.
         let is_impostor = |node: &Node| node.is_renamed() && node.has_hostname_conflict();
-        let named = nodes.filter(|(_, node)| node.hostname() == hostname && !is_impostor(node));
-        let (down, up): (Vec<_>, Vec<_>) = named.partition(|(_, node)| node.is_down());
+        let matching = nodes.filter(|(_, node)| node.hostname() == hostname && !is_impostor(node));
+        let (down, up): (Vec<_>, Vec<_>) = matching.partition(|(_, node)| node.is_down());
         let is_unique = matches!(up.as_slice(), [(_, node)] if !node.has_hostname_conflict());
         let candidates = if is_unique { up } else { [up, down].concat() };
         candidates.into_iter().filter_map(|(object, _)| downcast(object)).collect()
@@ -159,14 +159,20 @@ impl View {
     pub fn tasks_by_service(&self, service_id: &str) -> impl Iterator<Item = &Task> {
         let service = Id::from(service_id);
         let first = (service, 0);
-        self.lookup(self.0.indexes().tasks_by_template.group(first, move |(id, _)| *id == service))
+        self.lookup(
+            self.0
+                .indexes()
+                .tasks_by_spec_version
+                .range_while(first, move |(id, _)| *id == service),
+        )
     }
 
     /// Returns the first task of each service, including removed services. The cost is proportional to the number of services.
-    pub fn first_tasks(&self) -> impl Iterator<Item = &Task> {
-        let mut next = (Id::FIRST, 0);
+    pub fn first_task_per_service(&self) -> impl Iterator<Item = &Task> {
+        let mut next = (Id::MIN, 0);
         std::iter::from_fn(move || {
-            let ((service, _), task) = self.0.indexes().tasks_by_template.next(next)?;
+            let ((service, _), task) =
+                self.0.indexes().tasks_by_spec_version.first_at_or_after(next)?;
             next = (*service, u64::MAX);
             self.0.table(Task::KIND).get(*task).and_then(downcast)
         })
@@ -179,7 +185,7 @@ impl View {
 
     /// Returns the tasks with this desired state, ordered by ID.
     pub fn tasks_by_desired_state(&self, state: TaskState) -> impl Iterator<Item = &Task> {
-        self.lookup(self.0.indexes().tasks_by_desired.get(state as i32))
+        self.lookup(self.0.indexes().tasks_by_desired_state.get(state as i32))
     }
 
     /// Returns the services that reference the secret with this ID.
@@ -203,7 +209,7 @@ impl View {
     }
 
     /// Returns the version at which the request was applied, if it is still retained.
-    pub fn request_applied(&self, request_id: &str) -> Option<u64> {
+    pub fn request_version(&self, request_id: &str) -> Option<u64> {
         self.0.request_version(request_id)
     }
 }

@@ -3,7 +3,7 @@ use crate::fixture::*;
 use crate::{Candidate, Outcome, schedule};
 
 fn explain_spec(cluster: &ClusterView, spec: &swarm_api::TaskSpec) -> Vec<NodeFit> {
-    let group = Group {
+    let group = TaskGroup {
         service_id: "s1",
         spec_version: 1,
         spec,
@@ -16,9 +16,9 @@ fn explain_spec(cluster: &ClusterView, spec: &swarm_api::TaskSpec) -> Vec<NodeFi
 
 #[test]
 fn reports_all_failed_filters() {
-    let mut drained = with_memory("a", 4 << 20);
+    let mut drained = node_with_memory("a", 4 << 20);
     drained.spec.as_mut().unwrap().set_availability(NodeAvailability::Drain);
-    let mut spec = reserving(6 << 20);
+    let mut spec = spec_reserving(6 << 20);
     spec.placement.get_or_insert_default().constraints = vec!["node.labels.disk == ssd".into()];
     let fits = explain_spec(&cluster([drained]), &spec);
     let expected = [
@@ -35,14 +35,14 @@ fn reports_all_failed_filters() {
 #[test]
 fn top_ranked_node_matches_scheduling_decision() {
     let mut cluster = cluster([node("a"), node("b"), node("c")]);
-    run_on(&mut cluster, "s1", "a", 2);
-    run_on(&mut cluster, "s2", "b", 1);
+    add_running_tasks(&mut cluster, "s1", "a", 2);
+    add_running_tasks(&mut cluster, "s2", "b", 1);
     let spec = swarm_api::TaskSpec::default();
     let fits = explain_spec(&cluster, &spec);
     let order: Vec<&str> = fits.iter().map(|v| v.node_id.as_str()).collect();
     assert_eq!(order, ["c", "b", "a"]);
     let tasks = vec![Candidate { task_id: "new", node_id: None, ..Candidate::default() }];
-    let group = Group {
+    let group = TaskGroup {
         service_id: "s1",
         spec_version: 1,
         spec: &spec,
@@ -51,5 +51,5 @@ fn top_ranked_node_matches_scheduling_decision() {
         tasks,
     };
     let placed = schedule(&mut cluster, &[group], 10 * SECOND);
-    assert_eq!(placed[0].outcome, Outcome::Node("c".into()));
+    assert_eq!(placed[0].outcome, Outcome::Assigned("c".into()));
 }

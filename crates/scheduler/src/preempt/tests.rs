@@ -3,7 +3,7 @@ use std::collections::HashMap;
 use swarm_api::{Task, TaskState};
 
 use crate::fixture::*;
-use crate::{Candidate, ClusterView, Group, Outcome, Preemption, schedule};
+use crate::{Candidate, ClusterView, Outcome, Preemption, TaskGroup, schedule};
 
 /// Enables preemption for services `low` (priority -1), `mid` (0) and `high` (5).
 fn with_priorities(mut cluster: ClusterView) -> ClusterView {
@@ -12,15 +12,15 @@ fn with_priorities(mut cluster: ClusterView) -> ClusterView {
 }
 
 fn add_task(cluster: &mut ClusterView, id: &str, service: &str, node: &str, memory: i64) {
-    let spec = Some(reserving(memory).into());
+    let spec = Some(spec_reserving(memory).into());
     cluster.put_task(&Task { spec, ..task(id, service, node, TaskState::Running) });
 }
 
-fn outcome(cluster: &mut ClusterView, id: &str, service: &str, memory: i64) -> Outcome {
-    let spec = reserving(memory);
+fn schedule_one(cluster: &mut ClusterView, id: &str, service: &str, memory: i64) -> Outcome {
+    let spec = spec_reserving(memory);
     let tasks = vec![Candidate { task_id: id, node_id: None, ..Candidate::default() }];
     let network_drivers = Vec::new();
-    let group = Group {
+    let group = TaskGroup {
         service_id: service,
         spec_version: 1,
         spec: &spec,
@@ -32,38 +32,40 @@ fn outcome(cluster: &mut ClusterView, id: &str, service: &str, memory: i64) -> O
 }
 
 fn preempts(node: &str, displaced: &[&str]) -> Outcome {
-    let displaced = displaced.iter().map(|id| (*id).to_owned()).collect();
-    Outcome::Preempt(Preemption { node_id: node.into(), displaced })
+    let victims = displaced.iter().map(|id| (*id).to_owned()).collect();
+    Outcome::Preempt(Preemption { node_id: node.into(), victims })
 }
 
 #[test]
 fn preempts_fewest_lowest_priority_tasks() {
-    let mut cluster = with_priorities(cluster([with_memory("a", 100), with_memory("b", 100)]));
+    let mut cluster =
+        with_priorities(cluster([node_with_memory("a", 100), node_with_memory("b", 100)]));
     add_task(&mut cluster, "m1", "mid", "a", 90);
     add_task(&mut cluster, "l1", "low", "b", 30);
     add_task(&mut cluster, "l2", "low", "b", 60);
-    assert!(matches!(outcome(&mut cluster, "x", "low", 50), Outcome::Unschedulable(_)));
-    assert_eq!(outcome(&mut cluster, "h1", "high", 50), preempts("b", &["l2"]));
+    assert!(matches!(schedule_one(&mut cluster, "x", "low", 50), Outcome::Unschedulable(_)));
+    assert_eq!(schedule_one(&mut cluster, "h1", "high", 50), preempts("b", &["l2"]));
     // The freed resources are reserved for the preempting task and unavailable to later tasks.
-    assert!(matches!(outcome(&mut cluster, "l3", "low", 30), Outcome::Unschedulable(_)));
-    assert_eq!(outcome(&mut cluster, "h2", "high", 50), preempts("b", &["l1"]));
-    assert_eq!(outcome(&mut cluster, "h3", "high", 50), preempts("a", &["m1"]));
+    assert!(matches!(schedule_one(&mut cluster, "l3", "low", 30), Outcome::Unschedulable(_)));
+    assert_eq!(schedule_one(&mut cluster, "h2", "high", 50), preempts("b", &["l1"]));
+    assert_eq!(schedule_one(&mut cluster, "h3", "high", 50), preempts("a", &["m1"]));
 }
 
 #[test]
 fn stopping_tasks_avoid_preemption() {
-    let mut cluster = with_priorities(cluster([with_memory("a", 100), with_memory("b", 100)]));
+    let mut cluster =
+        with_priorities(cluster([node_with_memory("a", 100), node_with_memory("b", 100)]));
     add_task(&mut cluster, "l1", "low", "a", 90);
     let mut stopping = task("l2", "low", "b", TaskState::Running);
-    stopping.spec = Some(reserving(90).into());
+    stopping.spec = Some(spec_reserving(90).into());
     stopping.desired_state = TaskState::Shutdown.into();
     cluster.put_task(&stopping);
-    assert_eq!(outcome(&mut cluster, "h1", "high", 50), preempts("b", &[]));
+    assert_eq!(schedule_one(&mut cluster, "h1", "high", 50), preempts("b", &[]));
 }
 
 #[test]
 fn preemption_is_disabled_without_priorities() {
-    let mut cluster = cluster([with_memory("a", 100)]);
+    let mut cluster = cluster([node_with_memory("a", 100)]);
     add_task(&mut cluster, "l1", "low", "a", 90);
-    assert!(matches!(outcome(&mut cluster, "h1", "high", 50), Outcome::Unschedulable(_)));
+    assert!(matches!(schedule_one(&mut cluster, "h1", "high", 50), Outcome::Unschedulable(_)));
 }

@@ -8,11 +8,11 @@ use crate::fixture::*;
 /// Service, node and task count.
 type Assignment<'a> = (&'a str, &'a str, usize);
 
-fn moves(
+fn run_rebalance(
     cluster: &mut ClusterView,
     spec: &TaskSpec,
     layout: &[Assignment<'_>],
-    limits: Limits,
+    limits: RebalanceLimits,
 ) -> Vec<Move> {
     let tasks = layout.iter().flat_map(|(service, node, count)| {
         (0..*count).map(move |i| (*service, *node, format!("{service}{node}{i}")))
@@ -21,7 +21,7 @@ fn moves(
     let mut names: Vec<&str> = all.iter().map(|(service, ..)| *service).collect();
     names.sort_unstable();
     names.dedup();
-    let group = |service_id| Group {
+    let group = |service_id| TaskGroup {
         service_id,
         spec_version: 1,
         spec,
@@ -37,56 +37,61 @@ fn moves(
             })
             .collect(),
     };
-    let groups: Vec<Group<'_>> = names.into_iter().map(group).collect();
+    let groups: Vec<TaskGroup<'_>> = names.into_iter().map(group).collect();
     rebalance(cluster, &groups, 0, limits)
 }
 
-fn rebalance_limits(moves: usize, slack: usize) -> Limits {
-    Limits { moves, slack }
+fn rebalance_limits(max_moves: usize, min_task_difference: usize) -> RebalanceLimits {
+    RebalanceLimits { max_moves, min_task_difference }
 }
 
-fn running(nodes: &[&str], layout: &[Assignment<'_>]) -> ClusterView {
+fn cluster_with_tasks(nodes: &[&str], layout: &[Assignment<'_>]) -> ClusterView {
     let mut cluster = cluster(nodes.iter().map(|id| node(id)));
-    layout.iter().for_each(|(service, node, n)| run_on(&mut cluster, service, node, *n));
+    layout.iter().for_each(|(service, node, n)| add_running_tasks(&mut cluster, service, node, *n));
     cluster
 }
 
 #[test]
 fn moves_tasks_to_new_node() {
     let layout = [("s1", "a", 3), ("s1", "b", 2)];
-    let result = moves(
-        &mut running(&["a", "b", "c"], &layout),
+    let result = run_rebalance(
+        &mut cluster_with_tasks(&["a", "b", "c"], &layout),
         &TaskSpec::default(),
         &layout,
         rebalance_limits(10, 2),
     );
     let actual: Vec<_> =
-        result.iter().map(|m| (m.from.as_str(), m.to.as_str(), m.counts)).collect();
+        result.iter().map(|m| (m.from.as_str(), m.to.as_str(), m.task_counts)).collect();
     assert_eq!(actual, [("a", "c", (3, 0))]);
-    assert_eq!(result[0].fixes, Imbalance::Service);
+    assert_eq!(result[0].imbalance, Imbalance::ServiceTasks);
 }
 
 #[test]
-fn ignores_imbalance_below_slack() {
+fn ignores_imbalance_below_threshold() {
     let layout = [("s1", "a", 1), ("s2", "a", 1), ("s3", "a", 1)];
     let spec = TaskSpec::default();
     let all = |slack| {
-        moves(&mut running(&["a", "b"], &layout), &spec, &layout, rebalance_limits(10, slack))
+        run_rebalance(
+            &mut cluster_with_tasks(&["a", "b"], &layout),
+            &spec,
+            &layout,
+            rebalance_limits(10, slack),
+        )
     };
     assert_eq!(all(2).len(), 1);
     assert_eq!(all(4).len(), 0);
-    assert_eq!(all(2)[0].fixes, Imbalance::Nodes);
+    assert_eq!(all(2)[0].imbalance, Imbalance::TotalTasks);
 }
 
 #[test]
 fn branch_balance_takes_precedence_over_node_balance() {
     let zones = [("a", "1"), ("b", "1"), ("c", "2")];
     let layout = [("s1", "a", 2), ("s1", "c", 2)];
-    let mut cluster = cluster(zones.iter().map(|(id, zone)| labeled(id, "az", zone)));
-    layout.iter().for_each(|(service, node, n)| run_on(&mut cluster, service, node, *n));
+    let mut cluster = cluster(zones.iter().map(|(id, zone)| labeled_node(id, "az", zone)));
+    layout.iter().for_each(|(service, node, n)| add_running_tasks(&mut cluster, service, node, *n));
     let preferences = vec![PlacementPreference { spread: "node.labels.az".into() }];
-    let spec = with_placement(Placement { preferences, ..Default::default() });
-    let result = moves(&mut cluster, &spec, &layout, rebalance_limits(10, 2));
+    let spec = spec_with_placement(Placement { preferences, ..Default::default() });
+    let result = run_rebalance(&mut cluster, &spec, &layout, rebalance_limits(10, 2));
     let actual: Vec<_> = result.iter().map(|m| (m.from.as_str(), m.to.as_str())).collect();
     assert_eq!(actual, [("a", "b")]);
 }
@@ -103,8 +108,8 @@ proptest! {
         }
         let mut rounds = 0;
         loop {
-            let mut cluster = running(&["a", "b", "c"], &layout);
-            let result = moves(&mut cluster, &TaskSpec::default(), &layout, rebalance_limits(1, 2));
+            let mut cluster = cluster_with_tasks(&["a", "b", "c"], &layout);
+            let result = run_rebalance(&mut cluster, &TaskSpec::default(), &layout, rebalance_limits(1, 2));
             let Some(task_move) = result.first() else { break };
             rounds += 1;
             prop_assert!(rounds < 200, "rebalancing should terminate");

@@ -5,7 +5,7 @@ use swarm_api::{
 
 use super::*;
 use crate::fixture::*;
-use crate::{Group, schedule};
+use crate::{TaskGroup, schedule};
 
 /// Schedules a replacement for task `old`, which runs on `node`.
 fn replace_task(
@@ -16,20 +16,26 @@ fn replace_task(
 ) -> Outcome {
     let predecessor = Some(Predecessor { task_id: old, node_id: node, may_overlap });
     let tasks = vec![Candidate { task_id: "new", predecessor, ..Candidate::default() }];
-    let group =
-        Group { service_id: "s1", spec_version: 2, spec, ports, network_drivers: vec![], tasks };
+    let group = TaskGroup {
+        service_id: "s1",
+        spec_version: 2,
+        spec,
+        ports,
+        network_drivers: vec![],
+        tasks,
+    };
     schedule(cluster, &[group], SECOND).remove(0).outcome
 }
 
-fn running(id: &str, node: &str, spec: &TaskSpec) -> Task {
+fn running_task(id: &str, node: &str, spec: &TaskSpec) -> Task {
     Task { spec: Some(spec.clone().into()), ..task(id, "s1", node, TaskState::Running) }
 }
 
 #[test]
 fn overlaps_predecessor_if_requested_and_fits() {
-    let spec = reserving(600);
+    let spec = spec_reserving(600);
     for (memory, may_overlap, expected) in [
-        (2000, true, Outcome::Node("a".into())),
+        (2000, true, Outcome::Assigned("a".into())),
         (2000, false, Outcome::StopFirst { node_id: "a".into(), reason: String::new() }),
         (
             1000,
@@ -40,15 +46,15 @@ fn overlaps_predecessor_if_requested_and_fits() {
             },
         ),
     ] {
-        let mut cluster = cluster([with_memory("a", memory)]);
-        cluster.put_task(&running("old", "a", &spec));
+        let mut cluster = cluster([node_with_memory("a", memory)]);
+        cluster.put_task(&running_task("old", "a", &spec));
         assert_eq!(replace_task(&mut cluster, (&spec, &[]), ("old", "a"), may_overlap), expected);
     }
 }
 
 #[test]
 fn stop_first_reuses_predecessor_resources() {
-    let one_per_node = with_placement(Placement { max_replicas: 1, ..Default::default() });
+    let one_per_node = spec_with_placement(Placement { max_replicas: 1, ..Default::default() });
     let port = PortConfig {
         target: 80,
         published: 80,
@@ -56,12 +62,12 @@ fn stop_first_reuses_predecessor_resources() {
         ..Default::default()
     };
     for (spec, ports) in
-        [(one_per_node, vec![]), (TaskSpec::default(), vec![port]), (reserving(600), vec![])]
+        [(one_per_node, vec![]), (TaskSpec::default(), vec![port]), (spec_reserving(600), vec![])]
     {
-        let mut cluster = cluster([with_memory("a", 1000), with_memory("b", 1000)]);
+        let mut cluster = cluster([node_with_memory("a", 1000), node_with_memory("b", 1000)]);
         for (id, node) in [("old", "a"), ("other", "b")] {
             let endpoint = Some(swarm_api::Endpoint { ports: ports.clone(), ..Default::default() });
-            cluster.put_task(&Task { endpoint, ..running(id, node, &spec) });
+            cluster.put_task(&Task { endpoint, ..running_task(id, node, &spec) });
         }
         let Outcome::StopFirst { node_id, reason } =
             replace_task(&mut cluster, (&spec, &ports), ("old", "a"), true)
@@ -75,9 +81,9 @@ fn stop_first_reuses_predecessor_resources() {
 
 #[test]
 fn oversized_replacement_is_unschedulable() {
-    let mut cluster = cluster([with_memory("a", 1000)]);
-    cluster.put_task(&running("old", "a", &reserving(600)));
-    let outcome = replace_task(&mut cluster, (&reserving(1200), &[]), ("old", "a"), true);
+    let mut cluster = cluster([node_with_memory("a", 1000)]);
+    cluster.put_task(&running_task("old", "a", &spec_reserving(600)));
+    let outcome = replace_task(&mut cluster, (&spec_reserving(1200), &[]), ("old", "a"), true);
     let reason = "no suitable node (insufficient resources on 1 node)";
     assert_eq!(outcome, Outcome::Unschedulable(reason.into()));
 }
@@ -93,11 +99,11 @@ fn shared_named_resource_is_freed_after_both_tasks() {
     node.description.as_mut().unwrap().resources =
         Some(Resources { generic: vec![gpus(&["g0"])], ..Default::default() });
     let mut cluster = cluster([node]);
-    let mut spec = reserving(0);
+    let mut spec = spec_reserving(0);
     let one = GenericResource { kind: "gpu".into(), count: 1, ..Default::default() };
     spec.resources.as_mut().unwrap().reservations.as_mut().unwrap().generic = vec![one];
     let old =
-        Task { assigned_generic_resources: vec![gpus(&["g0"])], ..running("old", "a", &spec) };
+        Task { assigned_generic_resources: vec![gpus(&["g0"])], ..running_task("old", "a", &spec) };
     cluster.put_task(&old);
     let outcome = replace_task(&mut cluster, (&spec, &[]), ("old", "a"), false);
     assert!(matches!(outcome, Outcome::StopFirst { .. }), "{outcome:?}");
@@ -119,10 +125,10 @@ proptest! {
         tasks in prop::collection::vec((0usize..4, any::<bool>()), 1..12),
     ) {
         let names = ["a", "b", "c", "d"];
-        let spec = reserving(100);
-        let mut cached = cluster(names.map(|name| with_memory(name, 500)));
+        let spec = spec_reserving(100);
+        let mut cached = cluster(names.map(|name| node_with_memory(name, 500)));
         for (i, (node, _)) in tasks.iter().enumerate() {
-            cached.put_task(&running(&format!("t{i}"), names[*node], &spec));
+            cached.put_task(&running_task(&format!("t{i}"), names[*node], &spec));
         }
         for (i, (node, may_overlap)) in tasks.iter().enumerate() {
             let mut uncached = cached.clone();

@@ -15,10 +15,10 @@ mod reference;
 #[test]
 fn ranks_by_service_tasks_then_total_tasks() {
     let mut cluster = cluster([node("a"), node("b")]);
-    run_on(&mut cluster, "s1", "b", 3);
-    run_on(&mut cluster, "s2", "a", 5);
+    add_running_tasks(&mut cluster, "s1", "b", 3);
+    add_running_tasks(&mut cluster, "s2", "a", 5);
     let actual = schedule_tasks(&mut cluster, &TaskSpec::default(), &[], 3);
-    assert_eq!(count(&actual), BTreeMap::from([("a", 3)]));
+    assert_eq!(count_per_node(&actual), BTreeMap::from([("a", 3)]));
 }
 
 #[test]
@@ -29,49 +29,57 @@ fn breaks_ties_by_node_id() {
 
 #[test]
 fn spread_balances_branches_before_nodes() {
-    let zone = |id, z| labeled(id, "az", z);
+    let zone = |id, z| labeled_node(id, "az", z);
     let nodes = [zone("a", "1"), zone("b", "2"), zone("c", "2"), zone("d", "2"), zone("e", "2")];
     let preferences = vec![PlacementPreference { spread: "node.labels.az".into() }];
-    let spec = with_placement(Placement { preferences, ..Default::default() });
+    let spec = spec_with_placement(Placement { preferences, ..Default::default() });
     let actual = schedule_tasks(&mut cluster(nodes), &spec, &[], 8);
-    assert_eq!(count(&actual), BTreeMap::from([("a", 4), ("b", 1), ("c", 1), ("d", 1), ("e", 1)]));
+    assert_eq!(
+        count_per_node(&actual),
+        BTreeMap::from([("a", 4), ("b", 1), ("c", 1), ("d", 1), ("e", 1)])
+    );
 }
 
 #[test]
 fn full_branch_overflows_to_other_branches() {
-    let mut small = labeled("a", "az", "1");
+    let mut small = labeled_node("a", "az", "1");
     small.description.as_mut().unwrap().resources =
         Some(Resources { memory_bytes: 10, ..Default::default() });
-    let mut large = labeled("b", "az", "2");
+    let mut large = labeled_node("b", "az", "2");
     large.description.as_mut().unwrap().resources =
         Some(Resources { memory_bytes: 100, ..Default::default() });
-    let mut spec = reserving(10);
+    let mut spec = spec_reserving(10);
     let preferences = vec![PlacementPreference { spread: "node.labels.az".into() }];
     spec.placement = Some(Placement { preferences, ..Default::default() });
     let actual = schedule_tasks(&mut cluster([small, large]), &spec, &[], 4);
-    assert_eq!(count(&actual), BTreeMap::from([("a", 1), ("b", 3)]));
+    assert_eq!(count_per_node(&actual), BTreeMap::from([("a", 1), ("b", 3)]));
 }
 
 #[test]
 fn skips_node_with_exhausted_reservations() {
-    let mut cluster = cluster([with_memory("n1", 1_000), with_memory("n2", 100_000)]);
+    let mut cluster = cluster([node_with_memory("n1", 1_000), node_with_memory("n2", 100_000)]);
     for (id, node_id) in [("x1", "n1"), ("x2", "n2"), ("x3", "n2"), ("x4", "n2")] {
         let existing = Task {
-            spec: Some(reserving(500).into()),
+            spec: Some(spec_reserving(500).into()),
             ..task(id, "s1", node_id, TaskState::Running)
         };
         cluster.put_task(&existing);
     }
-    let actual = schedule_tasks(&mut cluster, &reserving(500), &[], 2);
-    assert_eq!(count(&actual), BTreeMap::from([("n1", 1), ("n2", 1)]));
+    let actual = schedule_tasks(&mut cluster, &spec_reserving(500), &[], 2);
+    assert_eq!(count_per_node(&actual), BTreeMap::from([("n1", 1), ("n2", 1)]));
 }
 
 #[test]
 fn lists_failed_filters_most_frequent_first() {
-    let mut paused = with_memory("p", 1_000);
+    let mut paused = node_with_memory("p", 1_000);
     paused.spec.as_mut().unwrap().availability = NodeAvailability::Pause.into();
-    let nodes = [with_memory("a", 10), with_memory("b", 10), with_memory("c", 1_000), paused];
-    let mut spec = reserving(100);
+    let nodes = [
+        node_with_memory("a", 10),
+        node_with_memory("b", 10),
+        node_with_memory("c", 1_000),
+        paused,
+    ];
+    let mut spec = spec_reserving(100);
     let constraints = vec!["node.role==manager".to_owned()];
     spec.placement = Some(Placement { constraints, ..Default::default() });
     assert_eq!(
@@ -104,7 +112,7 @@ fn platform_matches_aliases_but_not_unknown_nodes() {
         node("n3"),
     ];
     let platforms = vec![Platform { os: "linux".into(), architecture: "amd64".into() }];
-    let spec = with_placement(Placement { platforms, ..Default::default() });
+    let spec = spec_with_placement(Placement { platforms, ..Default::default() });
     assert_eq!(schedule_tasks(&mut cluster(nodes), &spec, &[], 2), ["n1", "n1"]);
 }
 
@@ -131,7 +139,7 @@ fn host_port_is_reserved_until_task_terminates() {
 
 #[test]
 fn enforces_max_replicas_per_node() {
-    let spec = with_placement(Placement { max_replicas: 1, ..Default::default() });
+    let spec = spec_with_placement(Placement { max_replicas: 1, ..Default::default() });
     let actual = schedule_tasks(&mut cluster([node("a"), node("b")]), &spec, &[], 3);
     let reason = "no suitable node (max replicas per node limit exceed on 2 nodes)";
     assert_eq!(actual, ["a", "b", reason]);
@@ -140,7 +148,7 @@ fn enforces_max_replicas_per_node() {
 #[test]
 fn node_with_recent_failures_ranks_last() {
     let mut cluster = cluster([node("a"), node("b")]);
-    run_on(&mut cluster, "s1", "b", 3);
+    add_running_tasks(&mut cluster, "s1", "b", 3);
     for i in 0..5 {
         let mut failed = task(&format!("f{i}"), "s1", "a", TaskState::Failed);
         failed.spec_version = 1;
@@ -151,7 +159,7 @@ fn node_with_recent_failures_ranks_last() {
     assert_eq!(schedule_tasks(&mut cluster, &TaskSpec::default(), &[], 1), ["b"]);
     let tasks = vec![Candidate { task_id: "t", node_id: None, ..Candidate::default() }];
     let spec = TaskSpec::default();
-    let group = Group {
+    let group = TaskGroup {
         service_id: "s1",
         spec_version: 1,
         spec: &spec,
@@ -160,17 +168,17 @@ fn node_with_recent_failures_ranks_last() {
         tasks,
     };
     let decision = schedule(&mut later, &[group], 400 * SECOND).remove(0);
-    assert_eq!(decision.outcome, Outcome::Node("a".into()));
+    assert_eq!(decision.outcome, Outcome::Assigned("a".into()));
 }
 
 #[test]
 fn preassigned_node_is_only_validated() {
-    let mut cluster = cluster([with_memory("a", 10), with_memory("b", 100)]);
-    let spec = reserving(50);
+    let mut cluster = cluster([node_with_memory("a", 10), node_with_memory("b", 100)]);
+    let spec = spec_reserving(50);
     let tasks = ["a", "b", "gone"]
         .map(|n| Candidate { task_id: n, node_id: Some(n), ..Candidate::default() })
         .to_vec();
-    let group = Group {
+    let group = TaskGroup {
         service_id: "s1",
         spec_version: 1,
         spec: &spec,
@@ -184,7 +192,7 @@ fn preassigned_node_is_only_validated() {
         actual,
         [
             Outcome::Unschedulable("no suitable node (insufficient resources on 1 node)".into()),
-            Outcome::Node("b".into()),
+            Outcome::Assigned("b".into()),
             Outcome::Unschedulable("no suitable node (assigned node no longer exists)".into()),
         ]
     );
@@ -192,15 +200,15 @@ fn preassigned_node_is_only_validated() {
 
 #[test]
 fn put_task_is_idempotent_and_removal_frees_resources() {
-    let mut cluster = cluster([with_memory("a", 50)]);
+    let mut cluster = cluster([node_with_memory("a", 50)]);
     let existing =
-        Task { spec: Some(reserving(50).into()), ..task("t", "s1", "a", TaskState::Running) };
+        Task { spec: Some(spec_reserving(50).into()), ..task("t", "s1", "a", TaskState::Running) };
     cluster.put_task(&existing);
     cluster.put_task(&existing);
     assert_eq!(cluster.node("a").unwrap().active_for_service("s1"), 1);
     cluster.release_task("a", "t");
     assert_eq!(cluster.node("a").unwrap().active_count(), 0);
-    assert_eq!(schedule_tasks(&mut cluster, &reserving(50), &[], 1), ["a"]);
+    assert_eq!(schedule_tasks(&mut cluster, &spec_reserving(50), &[], 1), ["a"]);
 }
 
 #[test]
@@ -215,7 +223,7 @@ fn named_resources_are_assigned_exclusively() {
     node.description.as_mut().unwrap().resources =
         Some(Resources { generic: vec![gpus, disks], ..Default::default() });
     let requesting = |gpus: i64| {
-        let mut spec = reserving(0);
+        let mut spec = spec_reserving(0);
         let reserved = spec.resources.as_mut().unwrap().reservations.as_mut().unwrap();
         let request =
             |kind: &str, count| GenericResource { kind: kind.into(), count, names: vec![] };
@@ -237,13 +245,16 @@ fn named_resources_are_assigned_exclusively() {
 
 #[test]
 fn binpack_applies_only_to_tasks_with_reservations() {
-    let mut cluster =
-        cluster([with_memory("a", 100), with_memory("b", 100), with_memory("c", 100)]);
+    let mut cluster = cluster([
+        node_with_memory("a", 100),
+        node_with_memory("b", 100),
+        node_with_memory("c", 100),
+    ]);
     cluster.strategy = PlacementStrategy::Binpack;
     let existing =
-        Task { spec: Some(reserving(50).into()), ..task("x", "s2", "b", TaskState::Running) };
+        Task { spec: Some(spec_reserving(50).into()), ..task("x", "s2", "b", TaskState::Running) };
     cluster.put_task(&existing);
-    assert_eq!(schedule_tasks(&mut cluster, &reserving(25), &[], 4), ["b", "b", "a", "a"]);
+    assert_eq!(schedule_tasks(&mut cluster, &spec_reserving(25), &[], 4), ["b", "b", "a", "a"]);
     let actual = schedule_tasks(&mut cluster, &TaskSpec::default(), &[], 3);
     assert_eq!(actual[..2], ["c", "c"]);
 }
@@ -264,7 +275,7 @@ fn skips_node_without_required_driver() {
     let mut schedule_with_driver = |driver: &'static str| {
         let tasks = vec![Candidate { task_id: driver, node_id: None, ..Candidate::default() }];
         let network_drivers = vec![driver];
-        let group = Group {
+        let group = TaskGroup {
             service_id: "s",
             spec_version: 1,
             spec: &spec,
@@ -274,8 +285,8 @@ fn skips_node_without_required_driver() {
         };
         schedule(&mut cluster, &[group], 0).remove(0).outcome
     };
-    assert_eq!(schedule_with_driver("macvlan"), Outcome::Node("b".into()));
-    assert_eq!(schedule_with_driver("overlay"), Outcome::Node("a".into()));
+    assert_eq!(schedule_with_driver("macvlan"), Outcome::Assigned("b".into()));
+    assert_eq!(schedule_with_driver("overlay"), Outcome::Assigned("a".into()));
     let reason = "no suitable node (missing plugin on 2 nodes)";
     assert_eq!(schedule_with_driver("ipvlan"), Outcome::Unschedulable(reason.into()));
 }
@@ -287,9 +298,9 @@ proptest! {
         reservation in 1i64..7,
         replicas in 0usize..40,
     ) {
-        let nodes = sizes.iter().enumerate().map(|(i, s)| with_memory(&format!("n{i}"), *s));
-        let actual = schedule_tasks(&mut cluster(nodes), &reserving(reservation), &[], replicas);
-        let counts = count(&actual);
+        let nodes = sizes.iter().enumerate().map(|(i, s)| node_with_memory(&format!("n{i}"), *s));
+        let actual = schedule_tasks(&mut cluster(nodes), &spec_reserving(reservation), &[], replicas);
+        let counts = count_per_node(&actual);
         let capacity: i64 = sizes.iter().map(|s| s / reservation).sum();
         let mut placed = 0;
         for (i, size) in sizes.iter().enumerate() {

@@ -9,13 +9,13 @@ const USAGE: &str = "usage: swarmd-sockets CONTROL_SOCKET (started by swarmd)";
 
 fn main() -> ExitCode {
     let args: Vec<_> = std::env::args_os().skip(1).collect();
-    let [control] = args.as_slice() else {
+    let [control_path] = args.as_slice() else {
         eprintln!("{USAGE}");
         return ExitCode::from(64);
     };
     // Only fails if this process is already a session leader.
     let _ = rustix::process::setsid();
-    match swarm_socket_keeper::process::run(Path::new(control)) {
+    match swarm_socket_keeper::process::run(Path::new(control_path)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("swarmd-sockets exited with an error: {error}");

@@ -10,7 +10,7 @@ use crate::error::{ContainersError, Result};
 const MIN_ROUTE_PREFIX_LEN: u8 = 2;
 
 /// Returns Docker's default address pools: 172.17.0.0/16 to 172.31.0.0/16, followed by the /20 subnets of 192.168.0.0/16.
-fn pools() -> impl Iterator<Item = Ipv4Net> {
+fn default_pools() -> impl Iterator<Item = Ipv4Net> {
     let large = (17..=31).map(|second| Ipv4Net::new_assert(Ipv4Addr::new(172, second, 0, 0), 16));
     let small = (0..=240)
         .step_by(16)
@@ -19,7 +19,7 @@ fn pools() -> impl Iterator<Item = Ipv4Net> {
 }
 
 /// Validates and returns the requested subnet, or returns the first free subnet from the default pools.
-pub fn choose(
+pub fn choose_subnet(
     requested: Option<Ipv4Net>,
     taken: &[Ipv4Net],
     routes: &[Ipv4Net],
@@ -29,7 +29,9 @@ pub fn choose(
             !taken.iter().any(|other| overlaps(pool, other)) && !overlaps_route(pool, routes)
         };
         let message = "all predefined address pools have been fully subnetted: specify a subnet";
-        return pools().find(is_free).ok_or_else(|| ContainersError::Invalid(message.to_owned()));
+        return default_pools()
+            .find(is_free)
+            .ok_or_else(|| ContainersError::Invalid(message.to_owned()));
     };
     if let Some(other) = taken.iter().find(|other| overlaps(&subnet, other)) {
         let message = format!(
@@ -56,13 +58,13 @@ pub fn overlaps_route(subnet: &Ipv4Net, routes: &[Ipv4Net]) -> bool {
 }
 
 /// Builds a unique local IPv6 subnet (RFC 4193) from random `bits`.
-pub fn unique_local(bits: u64) -> Ipv6Net {
+pub fn unique_local_subnet(bits: u64) -> Ipv6Net {
     let prefix = 0xfd00_0000_0000_0000 | (bits & 0x00ff_ffff_ffff_0000);
     Ipv6Net::new_assert(Ipv6Addr::from_bits(u128::from(prefix) << 64), 64)
 }
 
 /// Validates and returns the requested gateway, which defaults to the subnet's first host address.
-pub fn gateway(subnet: Ipv4Net, requested: Option<Ipv4Addr>) -> Result<Ipv4Addr> {
+pub fn choose_gateway(subnet: Ipv4Net, requested: Option<Ipv4Addr>) -> Result<Ipv4Addr> {
     let gateway = requested.or_else(|| subnet.hosts().next()).unwrap_or(subnet.network());
     if !subnet.contains(&gateway) {
         let message = format!("no matching subnet for gateway {gateway}");
@@ -99,27 +101,28 @@ mod tests {
     fn chooses_non_overlapping_subnet() {
         let nets = |texts: &[&str]| texts.iter().map(|t| t.parse().unwrap()).collect::<Vec<_>>();
         let chosen = |taken: &[&str], routes: &[&str]| {
-            choose(None, &nets(taken), &nets(routes)).unwrap().to_string()
+            choose_subnet(None, &nets(taken), &nets(routes)).unwrap().to_string()
         };
         assert_eq!(chosen(&[], &["0.0.0.0/0", "0.0.0.0/1"]), "172.17.0.0/16");
         assert_eq!(chosen(&["172.17.0.0/16"], &["172.18.4.0/24"]), "172.19.0.0/16");
         assert_eq!(chosen(&[], &["172.16.0.0/12"]), "192.168.0.0/20");
         let requested = Some("172.17.3.9/24".parse().unwrap());
-        assert_eq!(choose(requested, &[], &[]).unwrap().to_string(), "172.17.3.0/24");
-        let overlap = choose(requested, &nets(&["172.17.0.0/16"]), &[]).unwrap_err().to_string();
+        assert_eq!(choose_subnet(requested, &[], &[]).unwrap().to_string(), "172.17.3.0/24");
+        let overlap =
+            choose_subnet(requested, &nets(&["172.17.0.0/16"]), &[]).unwrap_err().to_string();
         assert!(overlap.starts_with("Pool overlaps"), "{overlap}");
         let routes = nets(&["172.17.3.0/28"]);
-        let subnet = choose(requested, &[], &routes).unwrap();
+        let subnet = choose_subnet(requested, &[], &routes).unwrap();
         assert!(overlaps_route(&subnet, &routes), "requested subnet may overlap a host route");
-        assert!(choose(Some("192.0.2.0/31".parse().unwrap()), &[], &[]).is_err());
+        assert!(choose_subnet(Some("192.0.2.0/31".parse().unwrap()), &[], &[]).is_err());
     }
 
     #[test]
     fn gateway_and_ranges_must_be_within_subnet() {
         let subnet = "192.0.2.0/24".parse().unwrap();
-        assert_eq!(gateway(subnet, None).unwrap().to_string(), "192.0.2.1");
+        assert_eq!(choose_gateway(subnet, None).unwrap().to_string(), "192.0.2.1");
         for invalid in ["192.0.3.1", "192.0.2.0", "192.0.2.255"] {
-            assert!(gateway(subnet, Some(invalid.parse().unwrap())).is_err(), "{invalid}");
+            assert!(choose_gateway(subnet, Some(invalid.parse().unwrap())).is_err(), "{invalid}");
         }
         let range = |text: &str| validate_ranges(subnet, Some(text.parse().unwrap()), &[]);
         assert!(range("192.0.2.128/25").is_ok() && range("192.0.0.0/16").is_err());

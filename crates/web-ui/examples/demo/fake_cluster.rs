@@ -48,7 +48,7 @@ pub struct State {
     version: u64,
 }
 
-fn ago(seconds: u64) -> Option<prost_types::Timestamp> {
+fn seconds_ago(seconds: u64) -> Option<prost_types::Timestamp> {
     Some(timestamp(SystemTime::now() - Duration::from_secs(seconds)))
 }
 
@@ -59,10 +59,10 @@ fn annotations(name: &str, stack: &str) -> Option<Annotations> {
 }
 
 impl State {
-    fn meta(&mut self, age: u64) -> Option<Meta> {
+    fn next_meta(&mut self, age_secs: u64) -> Option<Meta> {
         self.version += 1;
         let version = Some(Version { index: self.version });
-        let (created_at, updated_at) = (ago(age), ago(age / 2));
+        let (created_at, updated_at) = (seconds_ago(age_secs), seconds_ago(age_secs / 2));
         Some(Meta { version, created_at, updated_at, created_index: self.version })
     }
 
@@ -88,14 +88,14 @@ impl State {
         let state = if number == 5 { NodeState::NodeDown } else { NodeState::NodeReady };
         let addr = format!("10.0.0.{}", number + 1);
         let status =
-            NodeStatus { state: state.into(), since: ago(190), addr, ..Default::default() };
+            NodeStatus { state: state.into(), since: seconds_ago(190), addr, ..Default::default() };
         let mut spec = NodeSpec { annotations: annotations("", ""), ..NodeSpec::default() };
         if number == 4 {
             spec.set_availability(NodeAvailability::Drain);
         }
         let node = Node {
             id: format!("node{number:021}"),
-            meta: self.meta(90_000),
+            meta: self.next_meta(90_000),
             role: i32::from(is_manager),
             spec: Some(spec),
             description: Some(description),
@@ -122,15 +122,19 @@ impl State {
         let ports = if number.is_multiple_of(3) { vec![port] } else { Vec::new() };
         let update = UpdateStatus {
             state: UpdateState::Updating.into(),
-            started_at: ago(12),
+            started_at: seconds_ago(12),
             message: "update in progress".into(),
             ..UpdateStatus::default()
         };
         let service = Service {
             id: format!("service{number:018}"),
-            meta: self.meta(7000 + 5000 * number as u64),
+            meta: self.next_meta(7000 + 5000 * number as u64),
             previous_spec: Some(previous.clone()),
-            history: vec![Revision { number: 1, spec: Some(previous), replaced_at: ago(600) }],
+            history: vec![Revision {
+                number: 1,
+                spec: Some(previous),
+                replaced_at: seconds_ago(600),
+            }],
             spec: Some(spec),
             endpoint: Some(Endpoint { ports, ..Endpoint::default() }),
             update_status: (number == 1).then_some(update),
@@ -145,8 +149,10 @@ impl State {
 
     /// Adds a task. Some values of `variant` produce a pending, starting or failing task.
     fn add_task(&mut self, service: &Service, slot: u64, variant: usize) -> Task {
-        let up: Vec<&Node> = self.nodes.iter().filter(|node| node.is_available()).collect();
-        let node = up.get((self.version as usize * 7 + slot as usize) % up.len().max(1));
+        let available_nodes: Vec<&Node> =
+            self.nodes.iter().filter(|node| node.is_available()).collect();
+        let node = available_nodes
+            .get((self.version as usize * 7 + slot as usize) % available_nodes.len().max(1));
         let mut node_id = node.map_or_else(String::new, |node| node.id.clone());
         let (state, message, consecutive_failures) = match variant {
             3 => (TaskState::Pending, "no suitable node (insufficient resources on 2 nodes)", 0),
@@ -163,14 +169,14 @@ impl State {
             ContainerStatus { container_id: "c0ffee123456".into(), ..Default::default() };
         let mut task = Task {
             id: format!("task{:021}", self.version),
-            meta: self.meta(age),
+            meta: self.next_meta(age),
             spec: service.task_spec().cloned().map(Into::into),
             service_id: service.id.clone(),
             slot,
             node_id,
             service_annotations: annotations,
             status: Some(TaskStatus {
-                timestamp: ago(age),
+                timestamp: seconds_ago(age),
                 state: state.into(),
                 message: message.into(),
                 container: Some(container),
@@ -203,7 +209,7 @@ impl State {
                 let wave =
                     (n as f64 / 60.0 + index as f64).sin() + (n as f64 / 7.0).cos() / 4.0 + 1.4;
                 UsageSample {
-                    timestamp: ago((count - n) * 12),
+                    timestamp: seconds_ago((count - n) * 12),
                     nano_cpus: (wave * 1.3e9) as u64,
                     memory_bytes: (wave * 0.4e9) as u64 + 9_000_000_000,
                     rx_rate: (wave * 3e6) as u64,
@@ -222,7 +228,7 @@ impl State {
     /// Returns sample audit events.
     pub fn audit_events(&self) -> Vec<AuditEvent> {
         let event = |seconds, user: &str, action: &str, object: &str, outcome: &str| AuditEvent {
-            timestamp: ago(seconds),
+            timestamp: seconds_ago(seconds),
             user: user.into(),
             source_addr: "192.0.2.7:51234".into(),
             action: action.into(),
@@ -266,10 +272,10 @@ impl FakeCluster {
         let service = state.services.iter().find(|service| service.id == old.service_id).cloned();
         let Some(service) = service else { return };
         let new = state.add_task(&service, old.slot, index % 41);
-        old.meta = state.meta(1);
+        old.meta = state.next_meta(1);
         old.set_desired_state(TaskState::Shutdown);
         old.status.get_or_insert_default().set_state(TaskState::Shutdown);
-        old.status.get_or_insert_default().timestamp = ago(0);
+        old.status.get_or_insert_default().timestamp = seconds_ago(0);
         state.tasks.push(old.clone());
         drop(state);
         self.publish([old.into_object(), new.into_object()]);
@@ -278,7 +284,7 @@ impl FakeCluster {
     /// Updates the spec of a service.
     pub fn update_service(&self, request: UpdateServiceRequest) {
         let mut state = self.state();
-        let meta = state.meta(0);
+        let meta = state.next_meta(0);
         let existing = state.services.iter_mut().find(|service| service.id == request.service_id);
         let Some(service) = existing else { return };
         (service.spec, service.meta) = (request.spec.or(service.spec.take()), meta);
@@ -321,7 +327,7 @@ impl FakeCluster {
                 };
                 let message = LogMessage {
                     context: Some(LogContext { task_id, ..LogContext::default() }),
-                    timestamp: ago(0),
+                    timestamp: seconds_ago(0),
                     stream: if number % 9 == 7 { 2 } else { 1 },
                     data: text.into(),
                     partial: false,

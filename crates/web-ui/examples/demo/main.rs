@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_client::Client;
-use swarm_web_ui::{BusyFlag, Connection, Deploy, Deployment, Server, ServerConfig, User};
+use swarm_web_ui::{BusyFlag, Connection, Deployer, Deployment, Server, ServerConfig, User};
 use tokio::net::TcpListener;
 
 use fake_cluster::FakeCluster;
@@ -20,7 +20,7 @@ const STEP_INTERVAL: Duration = Duration::from_secs(2);
 /// A deployer that only reports the size of the Compose file.
 struct FakeDeployer;
 
-impl Deploy for FakeDeployer {
+impl Deployer for FakeDeployer {
     fn deploy(&self, deployment: Deployment) -> swarm_web_ui::DeployFuture {
         let lines = deployment.file.lines().count();
         let message = format!("{lines} lines would be deployed as {}", deployment.stack);
@@ -41,11 +41,11 @@ async fn main() {
     let daemon = cluster.clone();
     let connection =
         Connection::new(Arc::new(move || Client::in_process(fake_daemon::service(daemon.clone()))));
-    let hosts = vec![format!("127.0.0.1:{PORT}"), format!("localhost:{PORT}")];
+    let allowed_hosts = vec![format!("127.0.0.1:{PORT}"), format!("localhost:{PORT}")];
     let server = Server::new(ServerConfig {
         connection: connection.clone(),
-        hosts,
-        deploy: Some(Arc::new(FakeDeployer)),
+        allowed_hosts,
+        deployer: Some(Arc::new(FakeDeployer)),
         authenticator: None,
     });
     let listener = TcpListener::bind(("127.0.0.1", PORT)).await.expect("failed to bind port");

@@ -6,9 +6,9 @@ use std::time::{Duration, SystemTime};
 use prost_types::Timestamp;
 use swarm_api::service_spec::Mode;
 use swarm_api::{Service, ServiceCounts, Task, TaskState, UpdateState};
-use swarm_docker_types::display::{reason, waiting_reason};
+use swarm_docker_types::display::{status_reason, waiting_reason};
 
-use super::Cluster;
+use super::ClusterState;
 use super::task_style::TaskStyle;
 
 /// A service with its tasks, newest first.
@@ -29,7 +29,7 @@ pub struct TaskError {
 
 impl<'a> ServiceStatus<'a> {
     /// Computes the status of `service`.
-    pub fn new(cluster: &Cluster, service: &'a Service, tasks: &'a [&'a Task]) -> Self {
+    pub fn new(cluster: &ClusterState, service: &'a Service, tasks: &'a [&'a Task]) -> Self {
         Self { service, tasks, counts: count_tasks(cluster, service, tasks) }
     }
 
@@ -40,11 +40,11 @@ impl<'a> ServiceStatus<'a> {
 
     /// Counts the running tasks that use the current spec.
     fn updated_count(&self) -> usize {
-        let is_new = |task: &&&Task| {
+        let is_updated = |task: &&&Task| {
             let is_current = task.spec_version == self.service.spec_version;
             is_current && task.should_run() && task.state() == TaskState::Running
         };
-        self.tasks.iter().filter(is_new).count()
+        self.tasks.iter().filter(is_updated).count()
     }
 
     /// Describes the update if it is in progress, paused or rolled back.
@@ -92,16 +92,18 @@ fn slot_error(tasks: &[&Task]) -> Option<TaskError> {
         return None;
     }
     let retry_at = task.start_after.filter(|_| is_delayed(task));
-    let last =
+    let last_failed =
         tasks[index + 1..].iter().find(|task| TaskStyle::for_task(task, None) == TaskStyle::Failed);
-    let message = match last.map(|last| reason(last)).filter(|_| task.consecutive_failures > 0) {
-        None => pending_reason(task),
-        Some("") => format!("failed {}", format_times(task.consecutive_failures)),
-        Some(message) if task.consecutive_failures > 1 => {
-            format!("{message} ({})", format_times(task.consecutive_failures))
-        }
-        Some(message) => message.to_owned(),
-    };
+    let message =
+        match last_failed.map(|last| status_reason(last)).filter(|_| task.consecutive_failures > 0)
+        {
+            None => pending_reason(task),
+            Some("") => format!("failed {}", format_times(task.consecutive_failures)),
+            Some(message) if task.consecutive_failures > 1 => {
+                format!("{message} ({})", format_times(task.consecutive_failures))
+            }
+            Some(message) => message.to_owned(),
+        };
     (!message.is_empty()).then_some(TaskError { message, retry_at })
 }
 
@@ -117,8 +119,8 @@ pub fn pending_reason(task: &Task) -> String {
         return format!("failed {} in a row", format_times(task.consecutive_failures));
     }
     // Evaluate after the scheduled start time, when the task can only be waiting for its predecessor.
-    let due = task.start_after.map_or(0, |at| at.seconds.max(0).unsigned_abs() + 1);
-    waiting_reason(task, SystemTime::UNIX_EPOCH + Duration::from_secs(due))
+    let after_start_secs = task.start_after.map_or(0, |at| at.seconds.max(0).unsigned_abs() + 1);
+    waiting_reason(task, SystemTime::UNIX_EPOCH + Duration::from_secs(after_start_secs))
 }
 
 fn format_times(count: u32) -> String {
@@ -126,14 +128,15 @@ fn format_times(count: u32) -> String {
 }
 
 /// Counts tasks with the same rules that the managers use for `service ls`.
-fn count_tasks(cluster: &Cluster, service: &Service, tasks: &[&Task]) -> ServiceCounts {
-    let newest = service.latest_run().map_or(0, |run| run.iteration);
-    let is_up = |task: &Task| cluster.nodes.get(&task.node_id).is_some_and(|node| !node.is_down());
+fn count_tasks(cluster: &ClusterState, service: &Service, tasks: &[&Task]) -> ServiceCounts {
+    let latest_iteration = service.latest_run().map_or(0, |run| run.iteration);
+    let is_node_up =
+        |task: &Task| cluster.nodes.get(&task.node_id).is_some_and(|node| !node.is_down());
     let mut counts = ServiceCounts::default();
     for task in tasks {
         match task.state() {
-            TaskState::Running if task.should_run() && is_up(task) => counts.running += 1,
-            TaskState::Complete if task.job_iteration == newest => counts.completed += 1,
+            TaskState::Running if task.should_run() && is_node_up(task) => counts.running += 1,
+            TaskState::Complete if task.job_iteration == latest_iteration => counts.completed += 1,
             _ => {}
         }
         if task.should_run() && !task.is_terminal() {
@@ -170,9 +173,9 @@ mod tests {
         }
     }
 
-    fn cluster() -> Cluster {
+    fn cluster() -> ClusterState {
         let node = Node { id: "n".into(), ..Node::default() };
-        Cluster { nodes: BTreeMap::from([("n".into(), node)]), ..Cluster::default() }
+        ClusterState { nodes: BTreeMap::from([("n".into(), node)]), ..ClusterState::default() }
     }
 
     #[test]

@@ -59,7 +59,7 @@ pub async fn require_auth(
 async fn run_authorized(server: &Server, request: Request, next: Next) -> Response {
     let busy = request.extensions().get::<BusyFlag>().cloned();
     let user = request.extensions().get::<User>();
-    let permit = user.and_then(|user| server.0.permits.try_acquire(&user.name));
+    let permit = user.and_then(|user| server.0.busy_permits.try_acquire(&user.name));
     let Some((busy, permit)) = busy.zip(permit) else { return next.run(request).await };
     busy.0.store(true, Ordering::Relaxed);
     let response = next.run(request).await;
@@ -100,7 +100,7 @@ fn key_from_query(query: Option<&str>) -> Option<&str> {
 
 /// Returns whether the session cookie is sufficient to `GET` a path. Browsers send no page key when they navigate, so
 /// these pages show the cluster state, but no specs, logs or audit events.
-fn is_page(path: &str) -> bool {
+fn allows_cookie_only(path: &str) -> bool {
     View::from_path(path).is_some() || ["/usage", "/deploy", "/live"].contains(&path)
 }
 
@@ -115,14 +115,14 @@ pub fn cookie(headers: &HeaderMap, name: &str) -> Option<String> {
 impl Server {
     /// Returns the login page for an unauthenticated request.
     pub fn login_required(&self) -> Response {
-        (StatusCode::UNAUTHORIZED, Html(page::login(self.0.authenticator.is_some())))
+        (StatusCode::UNAUTHORIZED, Html(page::login_page(self.0.authenticator.is_some())))
             .into_response()
     }
 
     /// Returns whether a `Host` header matches this server. With TLS, the certificate's names are used.
     fn is_allowed_host(&self, host: &str) -> bool {
         let Some(authenticator) = &self.0.authenticator else {
-            return self.0.hosts.iter().any(|allowed| allowed.eq_ignore_ascii_case(host));
+            return self.0.allowed_hosts.iter().any(|allowed| allowed.eq_ignore_ascii_case(host));
         };
         let authority = host.parse::<Authority>().ok().filter(|_| !host.contains('@'));
         authority.is_some_and(|parsed| {
@@ -139,12 +139,12 @@ impl Server {
         if !self.is_allowed_host(host) {
             return reject(StatusCode::MISDIRECTED_REQUEST, "invalid Host header");
         }
-        let is_safe = matches!(*request.method(), Method::GET | Method::HEAD);
+        let is_safe_method = matches!(*request.method(), Method::GET | Method::HEAD);
         let is_same_origin = header(ORIGIN)
             .and_then(|origin| origin.split_once("://"))
             .is_some_and(|(_, origin)| origin == host);
-        let is_trusted = is_same_origin && headers.contains_key(PAGE_KEY_HEADER);
-        if !is_safe && !is_trusted {
+        let passes_csrf_check = is_same_origin && headers.contains_key(PAGE_KEY_HEADER);
+        if !is_safe_method && !passes_csrf_check {
             return reject(StatusCode::FORBIDDEN, "cross-origin requests are not allowed");
         }
         if headers.contains_key(UPGRADE) && !is_same_origin {
@@ -161,7 +161,8 @@ impl Server {
         else {
             return reject(StatusCode::UNAUTHORIZED, "authentication required");
         };
-        let is_page_load = is_safe && !headers.contains_key(UPGRADE) && is_page(path);
+        let is_page_load =
+            is_safe_method && !headers.contains_key(UPGRADE) && allows_cookie_only(path);
         if !is_page_load && !auth.has_page_key {
             return reject(StatusCode::FORBIDDEN, "missing or invalid page key: log in at /login");
         }

@@ -12,12 +12,12 @@ use crate::session::User;
 /// Middleware that runs after authentication has identified the user. `swarmctl ui` has no budgets, because the daemon
 /// accounts for its requests.
 pub async fn enforce(request: Request, next: Next) -> Response {
-    let Some(address) = swarm_budget::current() else { return next.run(request).await };
+    let Some(address_account) = swarm_budget::current() else { return next.run(request).await };
     let account = match request.extensions().get::<User>() {
-        Some(user) => {
-            address.budgets().account(Caller::new(Tier::Browser, format!("user {}", user.name)))
-        }
-        None => address,
+        Some(user) => address_account
+            .budgets()
+            .account(Caller::new(Tier::Browser, format!("user {}", user.name))),
+        None => address_account,
     };
     let served = account.serve(Protocol::Http, request, |request| next.run(request.map(Body::new)));
     match served.await {

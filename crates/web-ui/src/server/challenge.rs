@@ -51,7 +51,7 @@ pub struct LoginForm {
 impl LoginForm {
     /// Returns the proof to verify for a request to `host`.
     pub fn proof(&self, host: &str) -> Result<Proof, LoginError> {
-        let signature = hex::decode(&self.signature).map_err(|_| LoginError::Signature)?;
+        let signature = hex::decode(&self.signature).map_err(|_| LoginError::MalformedSignature)?;
         let message = format!("swarm login\n{host}\n{}", self.challenge);
         Ok(Proof { certificate: self.certificate.clone(), message, signature })
     }
@@ -61,11 +61,11 @@ impl LoginForm {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum LoginError {
     #[error("the signature is not hexadecimal")]
-    Signature,
+    MalformedSignature,
     #[error("the login challenge has expired or was already used: reload the page")]
-    Challenge,
+    InvalidChallenge,
     #[error("too many logins with this client: retry in two minutes")]
-    RateLimit,
+    RateLimited,
 }
 
 /// Issues and redeems challenges of the form `SERVER.SECONDS.NONCE`.
@@ -74,7 +74,7 @@ pub enum LoginError {
 /// recorded only after its signature has been verified.
 pub struct Challenges {
     /// Distinguishes this process from other managers with the same host name, and from its predecessors.
-    server: String,
+    instance_id: String,
     started_at: Instant,
     /// The challenges that each client has redeemed, with their expiry times.
     used: Mutex<HashMap<String, HashMap<String, Duration>>>,
@@ -82,11 +82,11 @@ pub struct Challenges {
 
 impl Challenges {
     pub fn new() -> Self {
-        Self { server: random_id(), started_at: Instant::now(), used: Mutex::default() }
+        Self { instance_id: random_id(), started_at: Instant::now(), used: Mutex::default() }
     }
 
     pub fn issue(&self) -> String {
-        format!("{}.{}.{}", self.server, self.started_at.elapsed().as_secs(), random_id())
+        format!("{}.{}.{}", self.instance_id, self.started_at.elapsed().as_secs(), random_id())
     }
 
     /// Marks a challenge that `client` has signed as used. Fails if the challenge is invalid, expired or already used,
@@ -96,22 +96,23 @@ impl Challenges {
         let now = self.started_at.elapsed();
         let issued = self.issued_at(challenge).filter(|issued| *issued <= now);
         let expiry = issued.map(|issued| issued + CHALLENGE_LIFETIME);
-        let expiry = expiry.filter(|expiry| now < *expiry).ok_or(LoginError::Challenge)?;
+        let expiry = expiry.filter(|expiry| now < *expiry).ok_or(LoginError::InvalidChallenge)?;
         used.retain(|_, challenges| {
             challenges.retain(|_, expiry| now < *expiry);
             !challenges.is_empty()
         });
         let used = used.entry(client.to_owned()).or_default();
         if used.len() >= MAX_RECENT_LOGINS {
-            return Err(LoginError::RateLimit);
+            return Err(LoginError::RateLimited);
         }
-        used.insert(challenge.to_owned(), expiry).map_or(Ok(()), |_| Err(LoginError::Challenge))
+        used.insert(challenge.to_owned(), expiry)
+            .map_or(Ok(()), |_| Err(LoginError::InvalidChallenge))
     }
 
     fn issued_at(&self, challenge: &str) -> Option<Duration> {
         let (server, suffix) = challenge.split_once('.')?;
         let seconds = suffix.split_once('.')?.0.parse().ok()?;
-        let is_valid = server == self.server && challenge.len() <= MAX_CHALLENGE_LEN;
+        let is_valid = server == self.instance_id && challenge.len() <= MAX_CHALLENGE_LEN;
         is_valid.then(|| Duration::from_secs(seconds))
     }
 }
@@ -124,13 +125,13 @@ mod tests {
     async fn challenge_is_single_use_server_bound_and_expires() {
         let challenges = Challenges::new();
         let (first, second) = (challenges.issue(), challenges.issue());
-        assert_eq!(Challenges::new().redeem(&first, "ann"), Err(LoginError::Challenge));
+        assert_eq!(Challenges::new().redeem(&first, "ann"), Err(LoginError::InvalidChallenge));
         assert_eq!(challenges.redeem(&first, "ann"), Ok(()));
-        assert_eq!(challenges.redeem(&first, "ann"), Err(LoginError::Challenge));
-        let future = format!("{}.{}.x", challenges.server, u64::MAX);
-        assert_eq!(challenges.redeem(&future, "ann"), Err(LoginError::Challenge));
+        assert_eq!(challenges.redeem(&first, "ann"), Err(LoginError::InvalidChallenge));
+        let future = format!("{}.{}.x", challenges.instance_id, u64::MAX);
+        assert_eq!(challenges.redeem(&future, "ann"), Err(LoginError::InvalidChallenge));
         tokio::time::advance(CHALLENGE_LIFETIME).await;
-        assert_eq!(challenges.redeem(&second, "ann"), Err(LoginError::Challenge));
+        assert_eq!(challenges.redeem(&second, "ann"), Err(LoginError::InvalidChallenge));
     }
 
     #[tokio::test(start_paused = true)]
@@ -138,6 +139,6 @@ mod tests {
         let challenges = Challenges::new();
         let log_in = |client| challenges.redeem(&challenges.issue(), client);
         assert!((0..MAX_RECENT_LOGINS).all(|_| log_in("eve").is_ok()));
-        assert_eq!((log_in("eve"), log_in("ann")), (Err(LoginError::RateLimit), Ok(())));
+        assert_eq!((log_in("eve"), log_in("ann")), (Err(LoginError::RateLimited), Ok(())));
     }
 }

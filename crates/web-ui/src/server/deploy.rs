@@ -28,7 +28,7 @@ impl Deployment {
 pub type DeployFuture = Pin<Box<dyn Future<Output = Result<String, String>> + Send>>;
 
 /// Deploys stacks.
-pub trait Deploy: Send + Sync {
+pub trait Deployer: Send + Sync {
     /// Deploys a stack or performs a dry run.
     fn deploy(&self, deployment: Deployment) -> DeployFuture;
 }

@@ -13,7 +13,7 @@ use super::{RemoteAddr, Server, auth};
 use crate::page;
 
 #[derive(Deserialize)]
-pub(super) struct Token {
+pub(super) struct TokenQuery {
     #[serde(default)]
     key: String,
 }
@@ -21,15 +21,15 @@ pub(super) struct Token {
 /// `GET /login?key=TOKEN`
 pub(super) async fn with_token(
     State(server): State<Server>,
-    Query(token): Query<Token>,
+    Query(token): Query<TokenQuery>,
 ) -> Response {
     if token.key.is_empty() {
         return server.login_required();
     }
     match server.0.sessions.redeem_token(&token.key) {
         Ok(session) => {
-            let page = Html(page::welcome(&session.page_key));
-            ([(SET_COOKIE, set_cookie(&server, &session.cookie))], page).into_response()
+            let page = Html(page::post_login_page(&session.page_key));
+            ([(SET_COOKIE, session_cookie_header(&server, &session.cookie))], page).into_response()
         }
         Err(error) => {
             let text = format!("Login failed: {error}. Run swarmctl ui again for a new link.");
@@ -61,17 +61,19 @@ pub(super) async fn with_signature(
         .map_err(|reason| HttpError(StatusCode::FORBIDDEN, reason))?;
     server.0.challenges.redeem(&form.challenge, &user.name).map_err(denied)?;
     let session = server.0.sessions.open(user);
-    Ok(([(SET_COOKIE, set_cookie(&server, &session.cookie))], session.page_key).into_response())
+    Ok(([(SET_COOKIE, session_cookie_header(&server, &session.cookie))], session.page_key)
+        .into_response())
 }
 
 /// `POST /logout`
 pub(super) async fn log_out(State(server): State<Server>, headers: HeaderMap) -> Response {
     server.0.sessions.close(&auth::cookie(&headers, &server.0.cookie_name).unwrap_or_default());
-    ([(SET_COOKIE, set_cookie(&server, "") + "; Max-Age=0")], "logged out").into_response()
+    ([(SET_COOKIE, session_cookie_header(&server, "") + "; Max-Age=0")], "logged out")
+        .into_response()
 }
 
 /// Returns the `Set-Cookie` value for a session. `Secure` requires TLS.
-fn set_cookie(server: &Server, value: &str) -> String {
+fn session_cookie_header(server: &Server, value: &str) -> String {
     let secure = if server.0.authenticator.is_some() { "; Secure" } else { "" };
     format!("{}={value}; Path=/; HttpOnly; SameSite=Strict{secure}", server.0.cookie_name)
 }

@@ -10,11 +10,11 @@ use super::*;
 /// Creates a server with unreachable managers, and a user for it.
 fn test_server() -> (Server, User) {
     let connection = Connection::new(Arc::new(|| Client::new("/nonexistent".into())));
-    let hosts = vec!["127.0.0.1:1".to_owned()];
+    let allowed_hosts = vec!["127.0.0.1:1".to_owned()];
     let server = Server::new(ServerConfig {
         connection: connection.clone(),
-        hosts,
-        deploy: None,
+        allowed_hosts,
+        deployer: None,
         authenticator: None,
     });
     (server, User::new("ann".into(), connection))
@@ -115,7 +115,8 @@ async fn only_authenticated_streams_mark_connection_busy() {
 #[tokio::test(start_paused = true)]
 async fn rejects_terminals_over_user_limit() {
     let (server, user) = test_server();
-    let _open: Vec<_> = std::iter::from_fn(|| server.0.terminals.try_acquire(&user.name)).collect();
+    let _open: Vec<_> =
+        std::iter::from_fn(|| server.0.terminal_permits.try_acquire(&user.name)).collect();
     let session = server.0.sessions.open(user);
     let (cookie, key) = (format!("{}={}", server.0.cookie_name, session.cookie), session.page_key);
     let (mut browser, stream) = duplex(64 << 10);
@@ -148,14 +149,14 @@ async fn serves_page_when_managers_are_unreachable() {
 async fn logout_invalidates_session_and_closes_streams() {
     let (server, user) = test_server();
     let session = server.0.sessions.open(user);
-    let streaming = server.0.sessions.authenticate(&session.cookie, "").unwrap().user;
+    let streaming_user = server.0.sessions.authenticate(&session.cookie, "").unwrap().user;
     let headers = format!(
         "Host: 127.0.0.1:1\r\nOrigin: http://127.0.0.1:1\r\nCookie: {}={}\r\nX-Swarm-Page: {}\r\n",
         server.0.cookie_name, session.cookie, session.page_key
     );
     assert_eq!(status(&send_request(&server, "POST", "/logout", &headers).await), "200");
     assert_eq!(status(&send_request(&server, "GET", "/deploy", &headers).await), "401");
-    tokio::time::timeout(Duration::from_secs(5), streaming.revoked()).await.unwrap();
+    tokio::time::timeout(Duration::from_secs(5), streaming_user.wait_revoked()).await.unwrap();
 }
 
 /// Accepts every signature. Its certificate is valid for `m1` and `::1`.
@@ -177,8 +178,8 @@ async fn rejects_replayed_login_and_foreign_host() {
     let (connection, authenticator) = (user.connection.clone(), Arc::new(AnySignature(user)));
     let server = Server::new(ServerConfig {
         connection,
-        hosts: Vec::new(),
-        deploy: None,
+        allowed_hosts: Vec::new(),
+        deployer: None,
         authenticator: Some(authenticator),
     });
     let response = send_request(&server, "GET", "/login/challenge", "Host: [::1]:8443\r\n").await;

@@ -12,7 +12,7 @@ pub struct Fragment {
     pub id: String,
     pub html: String,
     /// Byte ranges of consecutive list rows in `html`.
-    rows: Vec<Range<usize>>,
+    row_ranges: Vec<Range<usize>>,
 }
 
 /// Ordered fragments of a page.
@@ -63,8 +63,8 @@ impl PageContent {
             end = start + row.0.len();
             Some(start..end)
         });
-        let rows = ranges.collect();
-        self.fragments.push(Fragment { id: id.into(), html, rows });
+        let row_ranges = ranges.collect();
+        self.fragments.push(Fragment { id: id.into(), html, row_ranges });
     }
 
     /// Returns the patch that transforms `previous` into `self`, or `None` if they are equal.
@@ -85,19 +85,19 @@ impl PageContent {
             ids(self).eq(previous.fragments.iter().map(|fragment| fragment.id.as_str()));
         let order = (!is_same_order).then(|| ids(self).collect());
         let class = (self.class != previous.class).then_some(self.class.as_str());
-        let is_same = fragments.is_empty() && is_same_order && class.is_none();
-        (!is_same).then_some(Patch { class, order, fragments })
+        let is_unchanged = fragments.is_empty() && is_same_order && class.is_none();
+        (!is_unchanged).then_some(Patch { class, order, fragments })
     }
 }
 
 impl Fragment {
     fn rows(&self) -> Vec<&str> {
-        self.rows.iter().map(|range| &self.html[range.clone()]).collect()
+        self.row_ranges.iter().map(|range| &self.html[range.clone()]).collect()
     }
 
     /// Returns the HTML with each run of unchanged rows from `previous` replaced by a stub.
     fn diff(&self, previous: &Self) -> String {
-        let (Some(first), Some(last)) = (self.rows.first(), self.rows.last()) else {
+        let (Some(first), Some(last)) = (self.row_ranges.first(), self.row_ranges.last()) else {
             return self.html.clone();
         };
         let (rows, old_rows) = (self.rows(), previous.rows());
@@ -112,7 +112,7 @@ impl Fragment {
             if unchanged == 0 {
                 html.push_str(rows[index]);
             } else {
-                html.push_str(&stub(rows[index], unchanged));
+                html.push_str(&placeholder(rows[index], unchanged));
             }
             index += unchanged.max(1);
         }
@@ -121,11 +121,11 @@ impl Fragment {
 }
 
 /// Returns a placeholder for `count` rows: the first row's element without its content.
-fn stub(row: &str, count: usize) -> String {
+fn placeholder(row: &str, count: usize) -> String {
     // `>` is escaped in attribute values, so the first occurrence closes the tag.
-    let head = row.split('>').next().unwrap_or_default();
-    let name = head.trim_start_matches('<').split(' ').next().unwrap_or_default();
-    format!("{head} data-unchanged=\"{count}\"></{name}>")
+    let opening_tag = row.split('>').next().unwrap_or_default();
+    let tag_name = opening_tag.trim_start_matches('<').split(' ').next().unwrap_or_default();
+    format!("{opening_tag} data-unchanged=\"{count}\"></{tag_name}>")
 }
 
 #[cfg(test)]

@@ -7,8 +7,8 @@ use swarm_api::{Node, Service, Task};
 use swarm_docker_types::task::state;
 
 use super::PageContent;
-use super::format::time;
-use crate::cluster::Cluster;
+use super::format::time_element;
+use crate::cluster::ClusterState;
 use crate::cluster::service_status::pending_reason;
 use crate::cluster::task_style::TaskStyle;
 
@@ -23,7 +23,7 @@ struct Event {
 }
 
 /// Renders the most recent events, newest first.
-pub fn render(cluster: &Cluster) -> PageContent {
+pub fn render(cluster: &ClusterState) -> PageContent {
     let tasks = cluster.tasks.values().filter_map(|task| task_event(cluster, task));
     let nodes = cluster.nodes.values().filter_map(node_event);
     let services = cluster.services.values().flat_map(service_events);
@@ -35,7 +35,7 @@ pub fn render(cluster: &Cluster) -> PageContent {
     let line = |event: &Event| {
         html! {
             p #(event.id) {
-                (time(Some(&event.timestamp)))
+                (time_element(Some(&event.timestamp)))
                 i.task.(event.style.as_str()) {} span { (event.text) }
             }
         }
@@ -46,7 +46,7 @@ pub fn render(cluster: &Cluster) -> PageContent {
     content
 }
 
-fn task_event(cluster: &Cluster, task: &Task) -> Option<Event> {
+fn task_event(cluster: &ClusterState, task: &Task) -> Option<Event> {
     let timestamp = task.status.as_ref()?.timestamp?;
     let (reason, node) = (pending_reason(task), cluster.hostname(&task.node_id));
     let text = html! {

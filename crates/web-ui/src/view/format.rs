@@ -8,7 +8,7 @@ use swarm_api::Task;
 use swarm_api::time::unix_nanos;
 use swarm_docker_types::time::{parse, rfc3339};
 
-use crate::cluster::Cluster;
+use crate::cluster::ClusterState;
 use crate::cluster::task_style::TaskStyle;
 
 const NANOS_PER_SEC: i64 = 1_000_000_000;
@@ -18,7 +18,7 @@ const TIME_SUFFIX: &str = "\"></time>";
 
 /// Renders an empty `<time>` element. The relative time changes independently of cluster state, so [`fill_times`] and
 /// the browser script insert it later.
-pub fn time(at: Option<&Timestamp>) -> Markup {
+pub fn time_element(at: Option<&Timestamp>) -> Markup {
     let truncated = at.map(|at| Timestamp { nanos: 0, ..*at });
     let text = rfc3339(truncated.as_ref()).replace(".000000000", "");
     PreEscaped(if text.is_empty() { text } else { format!("{TIME_PREFIX}{text}{TIME_SUFFIX}") })
@@ -52,7 +52,7 @@ fn format_age(seconds: i64) -> String {
 }
 
 /// Renders a task as a block with the text `label`. Color and shape indicate the task's state.
-pub fn block(cluster: &Cluster, task: &Task, label: &str, body: Markup) -> Markup {
+pub fn render_block(cluster: &ClusterState, task: &Task, label: &str, body: Markup) -> Markup {
     let style = TaskStyle::for_task(task, cluster.nodes.get(&task.node_id)).as_str();
     let name = cluster.task_name(task);
     let reason = crate::cluster::service_status::pending_reason(task);
@@ -70,10 +70,10 @@ pub fn block(cluster: &Cluster, task: &Task, label: &str, body: Markup) -> Marku
 }
 
 /// Formats a byte count with three significant digits, such as `1.2 GB`.
-pub fn size(bytes: u64) -> String {
+pub fn format_size(bytes: u64) -> String {
     let text = swarm_api::size::format_decimal(bytes);
-    let unit = text.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(text.len());
-    format!("{} {}", &text[..unit], &text[unit..])
+    let unit_start = text.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(text.len());
+    format!("{} {}", &text[..unit_start], &text[unit_start..])
 }
 
 /// Returns `part` as an integer percentage of `total`, or `None` if `total` is zero.
@@ -82,7 +82,7 @@ pub fn percent(part: u64, total: u64) -> Option<u64> {
 }
 
 /// Formats a count with a pluralized noun: `1 task`, `2 tasks`.
-pub fn count(number: usize, noun: &str) -> String {
+pub fn pluralize(number: usize, noun: &str) -> String {
     if number == 1 { format!("1 {noun}") } else { format!("{number} {noun}s") }
 }
 
@@ -94,7 +94,7 @@ mod tests {
 
     #[test]
     fn fills_times_relative_to_page_load() {
-        let at = |seconds| time(Some(&Timestamp { seconds, nanos: 5 })).into_string();
+        let at = |seconds| time_element(Some(&Timestamp { seconds, nanos: 5 })).into_string();
         let html = format!("<p>{}, {}</p>", at(60), at(4000));
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(200);
         assert_eq!(
@@ -107,7 +107,7 @@ mod tests {
 
     #[test]
     fn formats_sizes_and_percentages() {
-        assert_eq!(size(1_234_567_890), "1.23 GB");
+        assert_eq!(format_size(1_234_567_890), "1.23 GB");
         assert_eq!((percent(1, 3), percent(1, 0)), (Some(33), None));
     }
 }

@@ -9,46 +9,46 @@ use swarm_docker_types::display::without_digest;
 use swarm_docker_types::node::availability;
 
 use super::PageContent;
-use super::format::{block, count, percent, time};
-use crate::cluster::Cluster;
+use super::format::{percent, pluralize, render_block, time_element};
+use crate::cluster::ClusterState;
 use crate::cluster::service_status::ServiceStatus;
 use crate::cluster::task_style::{TaskStyle, is_on_map};
 
 /// Maximum tasks per node and maximum nodes for the layout that shows each task's name and image.
-const DETAILED_LIMITS: (usize, usize) = (16, 6);
+const DETAILED_LAYOUT_LIMITS: (usize, usize) = (16, 6);
 /// Usage percentage at which a node is highlighted, even in layouts that otherwise hide usage.
 const HIGH_USAGE_PERCENT: u64 = 85;
 /// Maximum number of degraded services listed initially, so that the map remains visible.
-const MAX_PROBLEMS: usize = 6;
+const MAX_VISIBLE_PROBLEMS: usize = 6;
 /// Maximum total number of tasks for labeled blocks. Larger clusters use plain squares.
 const MAX_LABELED_TASKS: usize = 240;
 
 /// Renders the cluster map.
-pub fn render(cluster: &Cluster) -> PageContent {
-    let mut by_node: HashMap<&str, Vec<&Task>> = HashMap::new();
+pub fn render(cluster: &ClusterState) -> PageContent {
+    let mut tasks_by_node: HashMap<&str, Vec<&Task>> = HashMap::new();
     for task in cluster.tasks.values().filter(|task| is_on_map(task)) {
         let node = cluster.nodes.get(&task.node_id).map_or("", |node| node.id.as_str());
-        by_node.entry(node).or_default().push(task);
+        tasks_by_node.entry(node).or_default().push(task);
     }
-    by_node.values_mut().for_each(|tasks| tasks.sort_by(|a, b| compare_tasks(a, b)));
-    let density = density(cluster.nodes.len(), &by_node);
+    tasks_by_node.values_mut().for_each(|tasks| tasks.sort_by(|a, b| compare_tasks(a, b)));
+    let density = density_class(cluster.nodes.len(), &tasks_by_node);
     // In small clusters, the node columns share the page width.
     let width_class = match cluster.nodes.len() {
-        count if count <= DETAILED_LIMITS.1 => format!(" nodes-{count}"),
+        count if count <= DETAILED_LAYOUT_LIMITS.1 => format!(" nodes-{count}"),
         _ => String::new(),
     };
     let mut content = PageContent::new(format!("map {density}{width_class}"));
-    content.add("summary", summary(cluster, &by_node));
+    content.add("summary", summary(cluster, &tasks_by_node));
     content.add("problems", problems(cluster));
-    let unassigned = by_node.get("").map_or(&[][..], Vec::as_slice);
+    let unassigned = tasks_by_node.get("").map_or(&[][..], Vec::as_slice);
     if !unassigned.is_empty() {
-        let blocks = blocks(cluster, unassigned, density);
+        let blocks = task_blocks(cluster, unassigned, density);
         let body = html! { h2 { "Unassigned" } div.tasks { @for block in &blocks { (block) } } };
         content.add_list("unassigned", html! { section.node #unassigned { (body) } }, &blocks);
     }
     for node in cluster.sorted_nodes() {
-        let tasks = by_node.get(node.id.as_str()).map_or(&[][..], Vec::as_slice);
-        let blocks = blocks(cluster, tasks, density);
+        let tasks = tasks_by_node.get(node.id.as_str()).map_or(&[][..], Vec::as_slice);
+        let blocks = task_blocks(cluster, tasks, density);
         let id = format!("node-{}", node.id);
         content.add_list(id, node_column(cluster, node, &blocks), &blocks);
     }
@@ -61,10 +61,14 @@ fn compare_tasks(a: &Task, b: &Task) -> std::cmp::Ordering {
         .then_with(|| (a.slot, &a.id).cmp(&(b.slot, &b.id)))
 }
 
-fn density(nodes: usize, by_node: &HashMap<&str, Vec<&Task>>) -> &'static str {
-    let (max, total) =
-        (by_node.values().map(Vec::len).max(), by_node.values().map(Vec::len).sum::<usize>());
-    if nodes <= DETAILED_LIMITS.1 && max.unwrap_or(0) <= DETAILED_LIMITS.0 {
+fn density_class(node_count: usize, tasks_by_node: &HashMap<&str, Vec<&Task>>) -> &'static str {
+    let (max_per_node, total) = (
+        tasks_by_node.values().map(Vec::len).max(),
+        tasks_by_node.values().map(Vec::len).sum::<usize>(),
+    );
+    if node_count <= DETAILED_LAYOUT_LIMITS.1
+        && max_per_node.unwrap_or(0) <= DETAILED_LAYOUT_LIMITS.0
+    {
         "detailed"
     } else if total <= MAX_LABELED_TASKS {
         "compact"
@@ -73,25 +77,25 @@ fn density(nodes: usize, by_node: &HashMap<&str, Vec<&Task>>) -> &'static str {
     }
 }
 
-fn blocks(cluster: &Cluster, tasks: &[&Task], density: &str) -> Vec<Markup> {
+fn task_blocks(cluster: &ClusterState, tasks: &[&Task], density: &str) -> Vec<Markup> {
     tasks.iter().map(|task| task_block(cluster, task, density)).collect()
 }
 
-fn task_block(cluster: &Cluster, task: &Task, density: &str) -> Markup {
+fn task_block(cluster: &ClusterState, task: &Task, density: &str) -> Markup {
     let label = if task.slot == 0 { task.service_name().to_owned() } else { task.slot_name() };
     let image =
         task.container().filter(|_| density == "detailed").map(|c| without_digest(&c.image));
     // Omit the registry and namespace to save space.
     let image = image.as_ref().and_then(|image| image.rsplit('/').next());
-    block(cluster, task, &label, html! { @if let Some(image) = image { small { (image) } } })
+    render_block(cluster, task, &label, html! { @if let Some(image) = image { small { (image) } } })
 }
 
-fn node_column(cluster: &Cluster, node: &Node, blocks: &[Markup]) -> Markup {
+fn node_column(cluster: &ClusterState, node: &Node, blocks: &[Markup]) -> Markup {
     let is_inactive = node.is_down() || node.availability() != NodeAvailability::Active;
     html! {
         section.node.inactive[is_inactive] #{ "node-" (node.id) } {
             h2 { a href={ "/node/" (node.id) } { (node.hostname()) } (role_badge(node)) }
-            p.state { (state_badges(node)) (usage(cluster, node)) }
+            p.state { (state_badges(node)) (resource_usage(cluster, node)) }
             div.tasks { @for block in blocks { (block) } }
         }
     }
@@ -113,23 +117,23 @@ pub fn role_badge(node: &Node) -> Markup {
 /// Renders warnings about a node's state, availability and disk space.
 pub fn state_badges(node: &Node) -> Markup {
     let status = node.status.clone().unwrap_or_default();
-    let disk = status.disk.map(|disk| disk.available).unwrap_or_default();
+    let disk_warning = status.disk.map(|disk_warning| disk_warning.available).unwrap_or_default();
     let label = availability(node.availability());
     html! {
         @if node.is_down() {
-            strong.danger { "down" } " " (time(status.since.as_ref())) " "
+            strong.danger { "down" } " " (time_element(status.since.as_ref())) " "
         } @else if !node.is_ready() {
             strong.danger { "not ready" } " "
         }
         @if node.availability() != NodeAvailability::Active {
             strong.warning { @if label == "drain" { "drained" } @else { "paused" } } " "
         }
-        @if !disk.is_empty() { strong.danger { (disk) } " " }
+        @if !disk_warning.is_empty() { strong.danger { (disk_warning) } " " }
     }
 }
 
 /// Renders CPU, memory and disk usage, if the managers report it.
-pub fn usage(cluster: &Cluster, node: &Node) -> Markup {
+pub fn resource_usage(cluster: &ClusterState, node: &Node) -> Markup {
     let resources =
         node.description.as_ref().and_then(|description| description.resources.as_ref());
     let Some((used, capacity)) = cluster.usage.get(&node.id).zip(resources) else {
@@ -152,20 +156,21 @@ pub fn usage(cluster: &Cluster, node: &Node) -> Markup {
 }
 
 /// Renders the number of tasks per style, which also serves as the legend.
-fn summary(cluster: &Cluster, by_node: &HashMap<&str, Vec<&Task>>) -> Markup {
-    let mut styles: BTreeMap<TaskStyle, usize> = BTreeMap::from([(TaskStyle::Running, 0)]);
-    for task in by_node.values().flatten() {
-        *styles.entry(TaskStyle::for_task(task, cluster.nodes.get(&task.node_id))).or_default() +=
-            1;
+fn summary(cluster: &ClusterState, tasks_by_node: &HashMap<&str, Vec<&Task>>) -> Markup {
+    let mut counts_by_style: BTreeMap<TaskStyle, usize> = BTreeMap::from([(TaskStyle::Running, 0)]);
+    for task in tasks_by_node.values().flatten() {
+        *counts_by_style
+            .entry(TaskStyle::for_task(task, cluster.nodes.get(&task.node_id)))
+            .or_default() += 1;
     }
-    let down = cluster.nodes.values().filter(|node| !node.is_ready()).count();
+    let down_count = cluster.nodes.values().filter(|node| !node.is_ready()).count();
     html! {
         p.summary #summary {
             span {
-                (count(cluster.nodes.len(), "node"))
-                @if down > 0 { ", " strong.danger { (down) " down" } }
+                (pluralize(cluster.nodes.len(), "node"))
+                @if down_count > 0 { ", " strong.danger { (down_count) " down" } }
             }
-            @for (style, number) in styles.iter().rev() {
+            @for (style, number) in counts_by_style.iter().rev() {
                 span { i.task.(style.as_str()) {} " " b { (number) } " " (style.as_str()) }
             }
         }
@@ -173,19 +178,19 @@ fn summary(cluster: &Cluster, by_node: &HashMap<&str, Vec<&Task>>) -> Markup {
 }
 
 /// Renders degraded and updating services with their errors. Blocked services are listed first.
-fn problems(cluster: &Cluster) -> Markup {
-    let groups = cluster.tasks_by_service();
+fn problems(cluster: &ClusterState) -> Markup {
+    let tasks_by_service = cluster.tasks_by_service();
     let mut services: Vec<_> = cluster.services.values().collect();
     services.sort_by(|a, b| natural_cmp(a.spec_name(), b.spec_name()));
     let rows = services.into_iter().filter_map(|service| {
-        let tasks = groups.get(service.id.as_str()).map_or(&[][..], Vec::as_slice);
+        let tasks = tasks_by_service.get(service.id.as_str()).map_or(&[][..], Vec::as_slice);
         let status = ServiceStatus::new(cluster, service, tasks);
         let is_healthy = status.is_converged() && !service.is_updating();
         (!is_healthy).then(|| problem_row(&status))
     });
     let (mut rows, converging): (Vec<_>, Vec<_>) = rows.partition(|(is_blocked, _)| *is_blocked);
     rows.extend(converging);
-    let (visible, collapsed) = rows.split_at(rows.len().min(MAX_PROBLEMS));
+    let (visible, collapsed) = rows.split_at(rows.len().min(MAX_VISIBLE_PROBLEMS));
     html! {
         div.problems #problems hidden[rows.is_empty()] {
             ul { @for (_, row) in visible { (row) } }
@@ -210,7 +215,7 @@ fn problem_row(status: &ServiceStatus<'_>) -> (bool, Markup) {
             @if let Some(update) = status.update_summary() { " " span.warning { (update) } }
             @for error in errors {
                 " " span.reason { (error.message) }
-                @if error.retry_at.is_some() { ", retry " (time(error.retry_at.as_ref())) }
+                @if error.retry_at.is_some() { ", retry " (time_element(error.retry_at.as_ref())) }
             }
         }
     };

@@ -7,15 +7,15 @@ use swarm_api::{Node, NodeAvailability, Task};
 use swarm_docker_types::node::role;
 
 use super::PageContent;
-use super::format::size;
-use super::map::{state_badges, usage};
-use super::task_details::{Column, table};
-use crate::cluster::{Cluster, created_index};
+use super::format::format_size;
+use super::map::{resource_usage, state_badges};
+use super::task_details::{Column, task_table};
+use crate::cluster::{ClusterState, created_index};
 
 const NANOS_PER_CPU: i64 = 1_000_000_000;
 
 /// Renders the page for the node with the given ID.
-pub fn render(cluster: &Cluster, id: &str) -> PageContent {
+pub fn render(cluster: &ClusterState, id: &str) -> PageContent {
     let Some(node) = cluster.nodes.get(id) else {
         let text = "This node is no longer part of the cluster.";
         return PageContent::new("node-page")
@@ -27,19 +27,19 @@ pub fn render(cluster: &Cluster, id: &str) -> PageContent {
         div.overview #overview {
             p.status-line {
                 @if node.is_available() { "Ready. " } @else { (state_badges(node)) }
-                (usage(cluster, node))
+                (resource_usage(cluster, node))
             }
-            (details(node))
-            (actions(node))
+            (render_properties(node))
+            (action_buttons(node))
         }
     };
     let columns = [Column::Name, Column::State, Column::Since, Column::Image];
     PageContent::new("node-page")
         .with("overview", overview)
-        .with("tasks", table(cluster, "Tasks", &tasks, &columns))
+        .with("tasks", task_table(cluster, "Tasks", &tasks, &columns))
 }
 
-fn details(node: &Node) -> Markup {
+fn render_properties(node: &Node) -> Markup {
     let description = node.description.clone().unwrap_or_default();
     let resources = description.resources.unwrap_or_default();
     let platform = description.platform.unwrap_or_default();
@@ -56,7 +56,7 @@ fn details(node: &Node) -> Markup {
             @if !address.is_empty() { div { dt { "Address" } dd { (address) } } }
             @if resources.nano_cpus > 0 {
                 div { dt { "CPUs" } dd { (resources.nano_cpus / NANOS_PER_CPU) } }
-                div { dt { "Memory" } dd { (size(resources.memory_bytes.unsigned_abs())) } }
+                div { dt { "Memory" } dd { (format_size(resources.memory_bytes.unsigned_abs())) } }
             }
             div { dt { "Platform" } dd { (platform.os) "/" (platform.architecture) } }
             div { dt { "Version" } dd { (version) } }
@@ -67,10 +67,10 @@ fn details(node: &Node) -> Markup {
     }
 }
 
-fn actions(node: &Node) -> Markup {
+fn action_buttons(node: &Node) -> Markup {
     let is_active = node.availability() == NodeAvailability::Active;
     html! {
-        div.actions data-target=(node.id) data-name=(node.hostname()) {
+        div.action_buttons data-target=(node.id) data-name=(node.hostname()) {
             @if !is_active { button type="button" data-action="active" { "Activate…" } }
             @if is_active { button type="button" data-action="pause" { "Pause…" } }
             @if node.availability() != NodeAvailability::Drain {

@@ -5,14 +5,14 @@ use swarm_api::Service;
 use swarm_docker_types::display::{ports, without_digest};
 
 use super::PageContent;
-use super::format::time;
+use super::format::time_element;
 use super::services::{placement_summary, replica_count, status_badges};
-use super::task_details::{Column, table};
-use crate::cluster::Cluster;
+use super::task_details::{Column, task_table};
+use crate::cluster::ClusterState;
 use crate::cluster::service_status::ServiceStatus;
 
 /// Renders the page for the service with the given name.
-pub fn render(cluster: &Cluster, name: &str) -> PageContent {
+pub fn render(cluster: &ClusterState, name: &str) -> PageContent {
     let Some(service) = cluster.service(name) else {
         let not_found = html! {
             div.empty #not-found {
@@ -21,8 +21,8 @@ pub fn render(cluster: &Cluster, name: &str) -> PageContent {
         };
         return PageContent::new("service-page").with("not-found", not_found);
     };
-    let groups = cluster.tasks_by_service();
-    let tasks = groups.get(service.id.as_str()).map_or(&[][..], Vec::as_slice);
+    let tasks_by_service = cluster.tasks_by_service();
+    let tasks = tasks_by_service.get(service.id.as_str()).map_or(&[][..], Vec::as_slice);
     let status = ServiceStatus::new(cluster, service, tasks);
     let overview = html! {
         div.overview #overview {
@@ -30,17 +30,17 @@ pub fn render(cluster: &Cluster, name: &str) -> PageContent {
                 b.num { (replica_count(&status)) }
                     " " (placement_summary(cluster, &status)) (status_badges(&status))
             }
-            (details(service))
-            (actions(service))
+            (render_properties(service))
+            (action_buttons(service))
         }
     };
     let columns = [Column::Name, Column::Node, Column::State, Column::Since, Column::Image];
     PageContent::new("service-page")
         .with("overview", overview)
-        .with("tasks", table(cluster, "Tasks", tasks, &columns))
+        .with("tasks", task_table(cluster, "Tasks", tasks, &columns))
 }
 
-fn details(service: &Service) -> Markup {
+fn render_properties(service: &Service) -> Markup {
     let image = service.spec.as_ref().and_then(|spec| spec.container()).map_or("", |c| &c.image);
     let ports = ports(service.endpoint.as_ref().map_or(&[], |endpoint| &endpoint.ports));
     let stack = crate::cluster::stack_name(service);
@@ -50,22 +50,22 @@ fn details(service: &Service) -> Markup {
             div { dt { "Image" } dd { (without_digest(image)) } }
             @if !ports.is_empty() { div { dt { "Ports" } dd { (ports) } } }
             @if !stack.is_empty() { div { dt { "Stack" } dd { (stack) } } }
-            div { dt { "Created" } dd { (time(created.as_ref())) " ago" } }
+            div { dt { "Created" } dd { (time_element(created.as_ref())) " ago" } }
         }
     }
 }
 
 /// Renders action buttons, which prompt for confirmation. The managers enforce authorization.
-fn actions(service: &Service) -> Markup {
+fn action_buttons(service: &Service) -> Markup {
     let name = service.spec_name();
-    let has_previous = service.previous_spec.is_some();
+    let has_previous_spec = service.previous_spec.is_some();
     html! {
-        div.actions data-target=(name) {
+        div.action_buttons data-target=(name) {
             @if let Some(replicas) = service.replicas() {
                 button type="button" data-action="scale" data-value=(replicas) { "Scale…" }
             }
             button type="button" data-action="restart" { "Restart…" }
-            @if has_previous { button type="button" data-action="rollback" { "Roll back…" } }
+            @if has_previous_spec { button type="button" data-action="rollback" { "Roll back…" } }
             button.danger type="button" data-action="remove" { "Remove…" }
         }
     }

@@ -9,8 +9,8 @@ use swarm_api::service_spec::Mode;
 use swarm_docker_types::display::{mode, ports, without_digest};
 
 use super::PageContent;
-use super::format::{block, count, time};
-use crate::cluster::Cluster;
+use super::format::{pluralize, render_block, time_element};
+use crate::cluster::ClusterState;
 use crate::cluster::service_status::ServiceStatus;
 use crate::cluster::task_style::is_on_map;
 
@@ -18,8 +18,8 @@ use crate::cluster::task_style::is_on_map;
 const MAX_BLOCKS: usize = 24;
 
 /// Renders one service table per stack.
-pub fn render(cluster: &Cluster) -> PageContent {
-    let groups = cluster.tasks_by_service();
+pub fn render(cluster: &ClusterState) -> PageContent {
+    let tasks_by_service = cluster.tasks_by_service();
     let mut content = PageContent::new("services");
     let stacks = cluster.stacks();
     if stacks.is_empty() {
@@ -31,15 +31,15 @@ pub fn render(cluster: &Cluster) -> PageContent {
     for (name, services) in stacks {
         let id = format!("stack-{name}");
         let rows = services.iter().map(|service| {
-            let tasks = groups.get(service.id.as_str()).map_or(&[][..], Vec::as_slice);
-            row(cluster, &ServiceStatus::new(cluster, service, tasks))
+            let tasks = tasks_by_service.get(service.id.as_str()).map_or(&[][..], Vec::as_slice);
+            service_row(cluster, &ServiceStatus::new(cluster, service, tasks))
         });
         let rows: Vec<Markup> = rows.collect();
         let table = html! {
             section.stack #(id) {
                 h2 {
                     @if name.is_empty() { "No stack" } @else { (name) }
-                    " " small { (count(services.len(), "service")) }
+                    " " small { (pluralize(services.len(), "service")) }
                     @if let Some(quota) = cluster.quotas.get(name) {
                         " " small { (quota_usage(quota)) }
                     }
@@ -65,7 +65,7 @@ fn quota_usage(quota: &StackQuotaStatus) -> String {
     format!("(quota: {})", usage.join(", "))
 }
 
-fn row(cluster: &Cluster, status: &ServiceStatus<'_>) -> Markup {
+fn service_row(cluster: &ClusterState, status: &ServiceStatus<'_>) -> Markup {
     let service = status.service;
     let (name, stack) = (service.spec_name(), crate::cluster::stack_name(service));
     let short_name =
@@ -79,7 +79,7 @@ fn row(cluster: &Cluster, status: &ServiceStatus<'_>) -> Markup {
             td.status { (task_blocks(cluster, status)) (status_badges(status)) }
             td.image { (without_digest(image)) }
             td.ports { (ports(service.endpoint.as_ref().map_or(&[], |endpoint| &endpoint.ports))) }
-            td.timestamp { (time(updated.as_ref())) }
+            td.timestamp { (time_element(updated.as_ref())) }
         }
     }
 }
@@ -96,34 +96,34 @@ pub fn replica_count(status: &ServiceStatus<'_>) -> Markup {
     }
 }
 
-fn task_blocks(cluster: &Cluster, status: &ServiceStatus<'_>) -> Markup {
+fn task_blocks(cluster: &ClusterState, status: &ServiceStatus<'_>) -> Markup {
     let mut visible: Vec<_> = status.tasks.iter().filter(|task| is_on_map(task)).collect();
     visible.sort_by_key(|task| (task.slot, &task.node_id));
     let exceeds_limit = visible.len() > MAX_BLOCKS;
     html! {
         @if !exceeds_limit && !visible.is_empty() {
-            span.squares { @for task in visible { (block(cluster, task, "", html! {})) } }
+            span.squares { @for task in visible { (render_block(cluster, task, "", html! {})) } }
         }
     }
 }
 
 /// Renders a service's update state, scale-to-zero marker and task errors.
 pub fn status_badges(status: &ServiceStatus<'_>) -> Markup {
-    let is_idle = status.service.mode() == Mode::Replicated(Default::default());
+    let is_scaled_to_zero = status.service.mode() == Mode::Replicated(Default::default());
     html! {
         @if let Some(update) = status.update_summary() { " " span.warning { (update) } }
-        @if is_idle { " " span.muted { "scaled to 0" } }
+        @if is_scaled_to_zero { " " span.muted { "scaled to 0" } }
         @for error in status.errors() {
             " " span.reason { (error.message) }
-            @if let Some(at) = error.retry_at { span.muted { ", retry " (time(Some(&at))) } }
+            @if let Some(at) = error.retry_at { span.muted { ", retry " (time_element(Some(&at))) } }
         }
     }
 }
 
 /// Describes the service mode and the number of nodes that run its tasks.
-pub fn placement_summary(cluster: &Cluster, status: &ServiceStatus<'_>) -> String {
+pub fn placement_summary(cluster: &ClusterState, status: &ServiceStatus<'_>) -> String {
     let visible = status.tasks.iter().filter(|task| is_on_map(task));
     let nodes: BTreeSet<&str> = visible.map(|task| task.node_id.as_str()).collect();
     let node_count = nodes.into_iter().filter(|id| cluster.nodes.contains_key(*id)).count();
-    format!("{} on {}", mode(status.service), count(node_count, "node"))
+    format!("{} on {}", mode(status.service), pluralize(node_count, "node"))
 }

@@ -10,8 +10,8 @@ use swarm_docker_types::display::{capitalize, host_ports, without_digest};
 use swarm_docker_types::task::state;
 
 use super::PageContent;
-use super::format::time;
-use crate::cluster::Cluster;
+use super::format::time_element;
+use crate::cluster::ClusterState;
 use crate::cluster::service_status::{is_delayed, pending_reason};
 use crate::cluster::task_style::TaskStyle;
 
@@ -39,7 +39,7 @@ impl Column {
         }
     }
 
-    fn cell(self, cluster: &Cluster, task: &Task) -> Markup {
+    fn cell(self, cluster: &ClusterState, task: &Task) -> Markup {
         let image = task.container().map_or("", |container| &container.image);
         let since = task.status.as_ref().and_then(|status| status.timestamp);
         match self {
@@ -52,14 +52,14 @@ impl Column {
                 } }
             },
             Self::State => html! { td.status { (task_state(cluster, task)) } },
-            Self::Since => html! { td.timestamp { (time(since.as_ref())) } },
+            Self::Since => html! { td.timestamp { (time_element(since.as_ref())) } },
             Self::Image => html! { td.image { (without_digest(image)) } },
         }
     }
 }
 
 /// Renders a task's state and, if the task is not running, the reason.
-fn task_state(cluster: &Cluster, task: &Task) -> Markup {
+fn task_state(cluster: &ClusterState, task: &Task) -> Markup {
     let style = TaskStyle::for_task(task, cluster.nodes.get(&task.node_id));
     let reason = pending_reason(task);
     html! {
@@ -67,20 +67,25 @@ fn task_state(cluster: &Cluster, task: &Task) -> Markup {
         @if style == TaskStyle::Unknown { "Unknown: node is down" }
         @else { (capitalize(state(task.state()))) }
         @if !reason.is_empty() { " " span.reason { (reason) } }
-        @if is_delayed(task) { span.muted { ", retry " (time(task.start_after.as_ref())) } }
+        @if is_delayed(task) { span.muted { ", retry " (time_element(task.start_after.as_ref())) } }
     }
 }
 
 /// Renders a table of `tasks`, which must be sorted newest first. Replaced tasks are listed in a collapsed section.
-pub fn table(cluster: &Cluster, title: &str, tasks: &[&Task], columns: &[Column]) -> Markup {
-    let mut names = BTreeSet::new();
+pub fn task_table(
+    cluster: &ClusterState,
+    title: &str,
+    tasks: &[&Task],
+    columns: &[Column],
+) -> Markup {
+    let mut seen_names = BTreeSet::new();
     let (mut current, history): (Vec<&Task>, Vec<&Task>) =
         tasks.iter().copied().partition(|task| {
-            let is_newest = names.insert(cluster.task_name(task));
+            let is_newest = seen_names.insert(cluster.task_name(task));
             !task.is_terminal() || (is_newest && task.should_run())
         });
     current.sort_by(|a, b| natural_cmp(&cluster.task_name(a), &cluster.task_name(b)));
-    let rows = |tasks: &[&Task]| {
+    let render_table = |tasks: &[&Task]| {
         html! {
             table {
                 thead { tr { @for column in columns { th { (column.heading()) } } } }
@@ -93,11 +98,11 @@ pub fn table(cluster: &Cluster, title: &str, tasks: &[&Task], columns: &[Column]
     html! {
         section.tasks #tasks {
             h2 { (title) }
-            @if current.is_empty() { p.muted { "No tasks." } } @else { (rows(&current)) }
+            @if current.is_empty() { p.muted { "No tasks." } } @else { (render_table(&current)) }
             @if !history.is_empty() {
                 details #history {
                     summary { "Task history (" (history.len()) ")" }
-                    (rows(&history[..history.len().min(MAX_HISTORY)]))
+                    (render_table(&history[..history.len().min(MAX_HISTORY)]))
                 }
             }
         }
@@ -105,7 +110,7 @@ pub fn table(cluster: &Cluster, title: &str, tasks: &[&Task], columns: &[Column]
 }
 
 /// Renders the page for the task with the given ID.
-pub fn render(cluster: &Cluster, id: &str) -> PageContent {
+pub fn render(cluster: &ClusterState, id: &str) -> PageContent {
     let Some(task) = cluster.tasks.get(id) else {
         let text =
             "This task no longer exists. Only the most recent tasks of a service are retained.";
@@ -118,7 +123,7 @@ pub fn render(cluster: &Cluster, id: &str) -> PageContent {
     let image = task.container().map_or("", |container| &container.image);
     let overview = html! {
         div.overview #overview {
-            p.status-line { (task_state(cluster, task)) " " (time(status.timestamp.as_ref())) }
+            p.status-line { (task_state(cluster, task)) " " (time_element(status.timestamp.as_ref())) }
             dl.properties {
                 div { dt { "Service" } dd {
                     a href={ "/service/" (task.service_name()) } { (task.service_name()) }

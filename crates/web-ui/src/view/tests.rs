@@ -7,7 +7,7 @@ use super::*;
 const XSS_PAYLOAD: &str = "<script>alert(1)</script>\" onload=\"x";
 
 /// Returns a cluster in which every user-controlled string is an XSS payload.
-fn cluster() -> Cluster {
+fn cluster() -> ClusterState {
     let annotations = Some(Annotations { name: XSS_PAYLOAD.into(), ..Annotations::default() });
     let spec = ServiceSpec { annotations: annotations.clone(), ..ServiceSpec::default() };
     let service = Service { id: "s".into(), spec: Some(spec), ..Service::default() };
@@ -26,10 +26,10 @@ fn cluster() -> Cluster {
         desired_state: TaskState::Running.into(),
         ..Task::default()
     };
-    Cluster {
+    ClusterState {
         services: BTreeMap::from([("s".into(), service)]),
         tasks: BTreeMap::from([("t".into(), task)]),
-        ..Cluster::default()
+        ..ClusterState::default()
     }
 }
 

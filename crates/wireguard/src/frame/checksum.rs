@@ -45,8 +45,8 @@ impl Sum {
     }
 
     /// Returns the sum of the TCP or UDP pseudo-header. `length` includes the transport header and payload.
-    pub fn pseudo(source: IpAddr, target: IpAddr, protocol: u8, length: usize) -> Self {
-        let sum = match (source, target) {
+    pub fn pseudo_header(source: IpAddr, destination: IpAddr, protocol: u8, length: usize) -> Self {
+        let sum = match (source, destination) {
             (IpAddr::V4(a), IpAddr::V4(b)) => {
                 Self::default().add_bytes(&a.octets()).add_bytes(&b.octets())
             }
@@ -61,7 +61,7 @@ impl Sum {
     }
 
     /// Returns the folded sum in network byte order, as the kernel expects for a partial checksum.
-    pub fn partial(self) -> [u8; 2] {
+    pub fn fold(self) -> [u8; 2] {
         let mut sum = self.0;
         while sum >> 16 != 0 {
             sum = (sum & 0xffff) + (sum >> 16);
@@ -71,12 +71,12 @@ impl Sum {
 
     /// Returns the final checksum in network byte order.
     pub fn finish(self) -> [u8; 2] {
-        (!u16::from_ne_bytes(self.partial())).to_ne_bytes()
+        (!u16::from_ne_bytes(self.fold())).to_ne_bytes()
     }
 
     /// Returns whether the summed bytes contain a valid checksum.
     pub fn is_valid(self) -> bool {
-        self.partial() == [0xff, 0xff]
+        self.fold() == [0xff, 0xff]
     }
 }
 
@@ -118,6 +118,6 @@ mod tests {
     #[test]
     fn matches_rfc_1071_example() {
         let sum = Sum::default().add_bytes(&[0x00, 0x01, 0xf2, 0x03, 0xf4, 0xf5, 0xf6, 0xf7]);
-        assert_eq!(sum.partial(), [0xdd, 0xf2]);
+        assert_eq!(sum.fold(), [0xdd, 0xf2]);
     }
 }

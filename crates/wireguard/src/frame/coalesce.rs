@@ -3,7 +3,9 @@
 //! terminates its superframe. Ordering within each flow is preserved.
 
 use crate::frame::checksum::{PartialChecksum, Sum};
-use crate::frame::ethernet::{ETHERNET, IPV6, Segment, TCP, addresses, field, put, read_u16};
+use crate::frame::ethernet::{
+    ETH_HLEN, IPV6_HEADER_LEN, Segment, TCP, ip_addresses, read_bytes, read_u16, write_bytes,
+};
 use crate::frame::virtio_net::{DATA_VALID, Gso, Header, NEEDS_CSUM};
 
 /// Maximum number of flows coalesced concurrently. A segment from an additional flow flushes the oldest superframe.
@@ -21,12 +23,12 @@ const CHECKSUM_OFFSET: usize = 16;
 /// Pending superframes, which borrow their frames without copying. The `out` callback receives the header and parts of
 /// each completed superframe.
 #[derive(Debug, Default)]
-pub struct Coalescer<'a>(Vec<Pending<'a>>);
+pub struct Coalescer<'a>(Vec<Superframe<'a>>);
 
 #[derive(Debug)]
-struct Pending<'a> {
+struct Superframe<'a> {
     /// The first frame.
-    first: &'a [u8],
+    first_frame: &'a [u8],
     segment: Segment,
     /// Payloads of all segments, including the first.
     payloads: Vec<&'a [u8]>,
@@ -36,9 +38,9 @@ struct Pending<'a> {
     /// Partial checksum of the first segment, if any.
     partial_checksum: Option<PartialChecksum>,
     /// Whether the last segment has PSH set, which terminates the superframe.
-    pushed: bool,
+    has_psh: bool,
     /// Whether the last segment is shorter than the first, which terminates the superframe.
-    short: bool,
+    has_short_tail: bool,
 }
 
 impl<'a> Coalescer<'a> {
@@ -53,12 +55,12 @@ impl<'a> Coalescer<'a> {
             return out(&single_header, &[frame]);
         };
         let frame = &frame[..segment.end];
-        let matches_flow = |p: &Pending<'_>| p.is_same_flow(frame, &segment);
+        let matches_flow = |p: &Superframe<'_>| p.is_same_flow(frame, &segment);
         let index = self.0.iter().position(matches_flow);
         let mergeable = is_mergeable(frame, &segment, partial_checksum);
         if let Some(index) = index {
             let pending = &mut self.0[index];
-            if mergeable && pending.accepts(frame, &segment) {
+            if mergeable && pending.can_append(frame, &segment) {
                 return pending.append(frame, &segment);
             }
             self.0.remove(index).emit(out);
@@ -69,7 +71,7 @@ impl<'a> Coalescer<'a> {
         if self.0.len() == MAX_FLOWS {
             self.0.remove(0).emit(out);
         }
-        self.0.push(Pending::new(frame, segment, partial_checksum));
+        self.0.push(Superframe::new(frame, segment, partial_checksum));
     }
 
     /// Emits all pending superframes.
@@ -78,108 +80,121 @@ impl<'a> Coalescer<'a> {
     }
 }
 
-impl<'a> Pending<'a> {
-    fn new(first: &'a [u8], segment: Segment, partial_checksum: Option<PartialChecksum>) -> Self {
-        let payload = &first[segment.payload..];
+impl<'a> Superframe<'a> {
+    fn new(
+        first_frame: &'a [u8],
+        segment: Segment,
+        partial_checksum: Option<PartialChecksum>,
+    ) -> Self {
+        let payload = &first_frame[segment.payload_start..];
         Self {
-            first,
+            first_frame,
             segment,
             payloads: vec![payload],
-            length: first.len(),
+            length: first_frame.len(),
             partial_checksum,
-            next_sequence: sequence(first, &segment).wrapping_add(payload.len() as u32),
-            pushed: flags(first, &segment) & PSH != 0,
-            short: false,
+            next_sequence: sequence_number(first_frame, &segment)
+                .wrapping_add(payload.len() as u32),
+            has_psh: tcp_flags(first_frame, &segment) & PSH != 0,
+            has_short_tail: false,
         }
     }
 
     /// Returns the payload size of every segment except the last, in bytes.
     fn segment_size(&self) -> usize {
-        self.first.len() - self.segment.payload
+        self.first_frame.len() - self.segment.payload_start
     }
 
     /// Returns whether the addresses and ports match.
     fn is_same_flow(&self, frame: &[u8], segment: &Segment) -> bool {
-        segment.v6 == self.segment.v6
-            && if segment.v6 {
-                bytes_equal::<36>(self.first, frame, ETHERNET + 8)
+        segment.is_ipv6 == self.segment.is_ipv6
+            && if segment.is_ipv6 {
+                bytes_equal::<36>(self.first_frame, frame, ETH_HLEN + 8)
             } else {
-                bytes_equal::<12>(self.first, frame, ETHERNET + 12)
+                bytes_equal::<12>(self.first_frame, frame, ETH_HLEN + 12)
             }
     }
 
     /// Returns whether `segment` is next in sequence and differs only in fields that segmentation recomputes.
-    fn accepts(&self, frame: &[u8], segment: &Segment) -> bool {
-        let (first, transport) = (self.first, segment.transport);
-        let size = segment.end - segment.payload;
-        let ip_matches = if segment.v6 {
-            bytes_equal::<4>(first, frame, ETHERNET) && bytes_equal::<2>(first, frame, ETHERNET + 6)
+    fn can_append(&self, frame: &[u8], segment: &Segment) -> bool {
+        let (first, transport) = (self.first_frame, segment.tcp_start);
+        let payload_size = segment.end - segment.payload_start;
+        let ip_matches = if segment.is_ipv6 {
+            bytes_equal::<4>(first, frame, ETH_HLEN) && bytes_equal::<2>(first, frame, ETH_HLEN + 6)
         } else {
             // Compare the version, type of service, fragment bits and TTL.
-            bytes_equal::<2>(first, frame, ETHERNET) && bytes_equal::<4>(first, frame, ETHERNET + 6)
+            bytes_equal::<2>(first, frame, ETH_HLEN) && bytes_equal::<4>(first, frame, ETH_HLEN + 6)
         };
-        let options = transport + 18..segment.payload;
-        let max_size = MAX_PACKET_SIZE - if segment.v6 { 0 } else { 20 };
-        let total = self.length + size - transport;
-        !(self.pushed || self.short || self.payloads.len() == MAX_SEGMENTS)
-            && segment.payload == self.segment.payload
-            && size <= self.segment_size()
+        let options = transport + 18..segment.payload_start;
+        let max_size = MAX_PACKET_SIZE - if segment.is_ipv6 { 0 } else { 20 };
+        let total = self.length + payload_size - transport;
+        !(self.has_psh || self.has_short_tail || self.payloads.len() == MAX_SEGMENTS)
+            && segment.payload_start == self.segment.payload_start
+            && payload_size <= self.segment_size()
             && total <= max_size
-            && sequence(frame, segment) == self.next_sequence
-            && bytes_equal::<ETHERNET>(first, frame, 0)
+            && sequence_number(frame, segment) == self.next_sequence
+            && bytes_equal::<ETH_HLEN>(first, frame, 0)
             && ip_matches
             // Compare the acknowledgment number, header length, window and options.
             && bytes_equal::<5>(first, frame, transport + 8)
             && bytes_equal::<2>(first, frame, transport + 14)
             && first[options.clone()] == frame[options]
-            && (flags(first, segment) ^ flags(frame, segment)) & !PSH == 0
+            && (tcp_flags(first, segment) ^ tcp_flags(frame, segment)) & !PSH == 0
     }
 
     fn append(&mut self, frame: &'a [u8], segment: &Segment) {
-        let payload = &frame[segment.payload..];
+        let payload = &frame[segment.payload_start..];
         self.payloads.push(payload);
         self.length += payload.len();
         self.next_sequence = self.next_sequence.wrapping_add(payload.len() as u32);
-        self.pushed = flags(frame, segment) & PSH != 0;
-        self.short = payload.len() < self.segment_size();
+        self.has_psh = tcp_flags(frame, segment) & PSH != 0;
+        self.has_short_tail = payload.len() < self.segment_size();
     }
 
     fn emit(self, out: &mut impl FnMut(&Header, &[&[u8]])) {
         if self.payloads.len() == 1 {
             let verified = Header { flags: DATA_VALID, ..Header::default() };
-            return out(&self.partial_checksum.map_or(verified, needs_csum_header), &[self.first]);
+            return out(
+                &self.partial_checksum.map_or(verified, needs_csum_header),
+                &[self.first_frame],
+            );
         }
-        let (header, headers) = self.superframe_headers();
+        let (virtio_header, packet_headers) = self.superframe_headers();
         let mut parts: Vec<&[u8]> = self.payloads;
-        parts.insert(0, &headers);
-        out(&header, &parts);
+        parts.insert(0, &packet_headers);
+        out(&virtio_header, &parts);
     }
 
     /// Builds the virtio and packet headers of the superframe.
     fn superframe_headers(&self) -> (Header, Vec<u8>) {
-        let Segment { v6, transport, payload, .. } = self.segment;
-        let (mut headers, length) = (self.first[..payload].to_vec(), self.length - ETHERNET);
-        if self.pushed {
-            headers[transport + 13] |= PSH;
+        let Segment { is_ipv6, tcp_start, payload_start, .. } = self.segment;
+        let (mut headers, length) =
+            (self.first_frame[..payload_start].to_vec(), self.length - ETH_HLEN);
+        if self.has_psh {
+            headers[tcp_start + 13] |= PSH;
         }
-        if v6 {
-            put(&mut headers, ETHERNET + 4, &((length - IPV6) as u16).to_be_bytes());
+        if is_ipv6 {
+            write_bytes(
+                &mut headers,
+                ETH_HLEN + 4,
+                &((length - IPV6_HEADER_LEN) as u16).to_be_bytes(),
+            );
         } else {
-            put(&mut headers, ETHERNET + 2, &(length as u16).to_be_bytes());
-            put(&mut headers, ETHERNET + 10, &[0, 0]);
-            let checksum = Sum::default().add_bytes(&headers[ETHERNET..transport]).finish();
-            put(&mut headers, ETHERNET + 10, &checksum);
+            write_bytes(&mut headers, ETH_HLEN + 2, &(length as u16).to_be_bytes());
+            write_bytes(&mut headers, ETH_HLEN + 10, &[0, 0]);
+            let checksum = Sum::default().add_bytes(&headers[ETH_HLEN..tcp_start]).finish();
+            write_bytes(&mut headers, ETH_HLEN + 10, &checksum);
         }
-        if let Some((source, target)) = addresses(&headers) {
-            let partial = Sum::pseudo(source, target, TCP, self.length - transport).partial();
-            put(&mut headers, transport + CHECKSUM_OFFSET, &partial);
+        if let Some((source, target)) = ip_addresses(&headers) {
+            let partial = Sum::pseudo_header(source, target, TCP, self.length - tcp_start).fold();
+            write_bytes(&mut headers, tcp_start + CHECKSUM_OFFSET, &partial);
         }
         let header = Header {
             flags: NEEDS_CSUM,
-            gso: if v6 { Gso::Tcp6 } else { Gso::Tcp4 },
-            hdr_len: payload as u16,
+            gso: if is_ipv6 { Gso::Tcp6 } else { Gso::Tcp4 },
+            hdr_len: payload_start as u16,
             gso_size: self.segment_size() as u16,
-            csum_start: transport as u16,
+            csum_start: tcp_start as u16,
             csum_offset: CHECKSUM_OFFSET as u16,
         };
         (header, headers)
@@ -197,33 +212,33 @@ fn is_mergeable(
     segment: &Segment,
     partial_checksum: Option<PartialChecksum>,
 ) -> bool {
-    let has_plain_flags =
-        flags(frame, segment) & !PSH == ACK && read_u16(frame, segment.transport + 18) == 0;
-    let Some((source, target)) = addresses(frame) else { return false };
-    let tcp = &frame[segment.transport..segment.end];
+    let has_only_ack_or_psh =
+        tcp_flags(frame, segment) & !PSH == ACK && read_u16(frame, segment.tcp_start + 18) == 0;
+    let Some((source, target)) = ip_addresses(frame) else { return false };
+    let tcp = &frame[segment.tcp_start..segment.end];
     let is_ip_valid =
-        segment.v6 || Sum::default().add_bytes(&frame[ETHERNET..segment.transport]).is_valid();
+        segment.is_ipv6 || Sum::default().add_bytes(&frame[ETH_HLEN..segment.tcp_start]).is_valid();
     let is_checksum_valid = || match partial_checksum {
         Some(partial) => {
-            usize::from(partial.start) == segment.transport
+            usize::from(partial.start) == segment.tcp_start
                 && usize::from(partial.offset) == CHECKSUM_OFFSET
         }
-        None => Sum::pseudo(source, target, TCP, tcp.len()).add_bytes(tcp).is_valid(),
+        None => Sum::pseudo_header(source, target, TCP, tcp.len()).add_bytes(tcp).is_valid(),
     };
-    has_plain_flags && segment.end > segment.payload && is_ip_valid && is_checksum_valid()
+    has_only_ack_or_psh && segment.end > segment.payload_start && is_ip_valid && is_checksum_valid()
 }
 
 /// Returns whether both slices have the same `N` bytes at `offset`. The constant length compiles to a direct comparison.
 fn bytes_equal<const N: usize>(left: &[u8], right: &[u8], offset: usize) -> bool {
-    field::<N>(left, offset) == field::<N>(right, offset)
+    read_bytes::<N>(left, offset) == read_bytes::<N>(right, offset)
 }
 
-fn sequence(frame: &[u8], segment: &Segment) -> u32 {
-    field(frame, segment.transport + 4).map_or(0, u32::from_be_bytes)
+fn sequence_number(frame: &[u8], segment: &Segment) -> u32 {
+    read_bytes(frame, segment.tcp_start + 4).map_or(0, u32::from_be_bytes)
 }
 
-fn flags(frame: &[u8], segment: &Segment) -> u8 {
-    frame[segment.transport + 13]
+fn tcp_flags(frame: &[u8], segment: &Segment) -> u8 {
+    frame[segment.tcp_start + 13]
 }
 
 #[cfg(test)]

@@ -3,7 +3,8 @@
 
 use crate::frame::checksum::{PartialChecksum, Sum};
 use crate::frame::ethernet::{
-    ETHERNET, IPV6, TCP, UDP, UDP_HEADER, addresses, field, put, read_u16,
+    ETH_HLEN, IPV6_HEADER_LEN, TCP, UDP, UDP_HEADER_LEN, ip_addresses, read_bytes, read_u16,
+    write_bytes,
 };
 use crate::frame::virtio_net::{Gso, Header, NEEDS_CSUM};
 use crate::frame::vxlan;
@@ -13,9 +14,9 @@ const LAST_ONLY_FLAGS: u8 = 0x01 | 0x08;
 /// TCP flag CWR, which is set only on the first segment.
 const FIRST_ONLY_FLAGS: u8 = 0x80;
 /// Offset of the checksum in a TCP header.
-const TCP_CHECKSUM: usize = 16;
+const TCP_CHECKSUM_OFFSET: usize = 16;
 /// Offset of the checksum in a UDP header.
-const UDP_CHECKSUM: usize = 6;
+const UDP_CHECKSUM_OFFSET: usize = 6;
 
 /// Segments a frame in place. Each segment's headers overwrite the tail of the previous segment, which has already been
 /// encrypted.
@@ -24,174 +25,176 @@ pub struct Segmenter<'a> {
     /// Headroom followed by the frame.
     bytes: &'a mut [u8],
     headroom: usize,
-    headers: Headers,
-    next: usize,
+    template: HeaderTemplate,
+    next_index: usize,
 }
 
 /// Template for the segment headers.
 #[derive(Debug)]
-struct Headers {
+struct HeaderTemplate {
     /// Headers of the superframe, or empty if the frame is not segmented.
     bytes: Vec<u8>,
-    header: Header,
+    virtio: Header,
     transport: usize,
     /// Payload size of every segment except the last, in bytes.
-    size: usize,
-    count: usize,
+    payload_size: usize,
+    segment_count: usize,
 }
 
 impl<'a> Segmenter<'a> {
     /// Creates a segmenter for the frame that follows `headroom` bytes. Returns `None` if the header offsets are out of bounds.
     pub fn new(header: Header, bytes: &'a mut [u8], headroom: usize) -> Option<Self> {
-        let headers = Headers::new(header, bytes.get(headroom..)?)?;
-        Some(Self { bytes, headroom, headers, next: 0 })
+        let template = HeaderTemplate::new(header, bytes.get(headroom..)?)?;
+        Some(Self { bytes, headroom, template, next_index: 0 })
     }
 
     /// Returns the number of segments, which is at least one.
     pub fn count(&self) -> usize {
-        self.headers.count
+        self.template.segment_count
     }
 
     /// Returns the length of the largest segment.
     pub fn max_len(&self) -> usize {
-        let frame = self.bytes.len() - self.headroom;
-        match self.headers.count {
-            1 => frame,
-            _ => self.headers.bytes.len() + self.headers.size,
+        let frame_len = self.bytes.len() - self.headroom;
+        match self.template.segment_count {
+            1 => frame_len,
+            _ => self.template.bytes.len() + self.template.payload_size,
         }
     }
 
     /// Returns the location of the offloaded checksum, or `None` if the segments are complete.
     pub fn partial_checksum(&self) -> Option<PartialChecksum> {
-        self.headers.partial_checksum()
+        self.template.partial_checksum()
     }
 
     /// Returns the next segment, including its headroom. This overwrites part of the previous segment.
     pub fn next_segment(&mut self) -> Option<&mut [u8]> {
-        let (index, headers) = (self.next, &self.headers);
-        if index == headers.count {
+        let (index, template) = (self.next_index, &self.template);
+        if index == template.segment_count {
             return None;
         }
-        self.next += 1;
-        let start = index * headers.size;
-        let length = match headers.count {
+        self.next_index += 1;
+        let start = index * template.payload_size;
+        let length = match template.segment_count {
             1 => self.bytes.len(),
-            _ => self.headroom + headers.bytes.len() + headers.size,
+            _ => self.headroom + template.bytes.len() + template.payload_size,
         };
         let end = (start + length).min(self.bytes.len());
         let segment = &mut self.bytes[start..end];
-        headers.write(index, &mut segment[self.headroom..]);
+        template.write(index, &mut segment[self.headroom..]);
         Some(segment)
     }
 }
 
-impl Headers {
-    fn new(header: Header, frame: &[u8]) -> Option<Self> {
-        if frame.len() < ETHERNET {
+impl HeaderTemplate {
+    fn new(virtio: Header, frame: &[u8]) -> Option<Self> {
+        if frame.len() < ETH_HLEN {
             return None;
         }
-        let transport = usize::from(header.csum_start);
-        let unsegmented = Self { bytes: Vec::new(), header, transport, size: 0, count: 1 };
-        if header.gso == Gso::None {
-            let checksum = transport + usize::from(header.csum_offset);
-            let is_valid = header.flags & NEEDS_CSUM == 0 || checksum + 2 <= frame.len();
+        let transport = usize::from(virtio.csum_start);
+        let unsegmented =
+            Self { bytes: Vec::new(), virtio, transport, payload_size: 0, segment_count: 1 };
+        if virtio.gso == Gso::None {
+            let checksum_start = transport + usize::from(virtio.csum_offset);
+            let is_valid = virtio.flags & NEEDS_CSUM == 0 || checksum_start + 2 <= frame.len();
             return is_valid.then_some(unsegmented);
         }
-        let transport_header = match header.gso {
-            Gso::Udp => UDP_HEADER,
+        let transport_header_len = match virtio.gso {
+            Gso::Udp => UDP_HEADER_LEN,
             _ => usize::from(*frame.get(transport + 12)? >> 4) * 4,
         };
-        let (payload, size) = (transport + transport_header, usize::from(header.gso_size));
-        let network_header = if is_v6(frame) { IPV6 } else { 20 };
-        let is_short = header.gso != Gso::Udp && transport_header < 20;
-        let is_out_of_bounds = transport < ETHERNET + network_header || payload > frame.len();
-        if size == 0 || is_short || is_out_of_bounds {
+        let (payload, payload_size) =
+            (transport + transport_header_len, usize::from(virtio.gso_size));
+        let ip_header_len = if is_v6(frame) { IPV6_HEADER_LEN } else { 20 };
+        let is_tcp_header_truncated = virtio.gso != Gso::Udp && transport_header_len < 20;
+        let is_out_of_bounds = transport < ETH_HLEN + ip_header_len || payload > frame.len();
+        if payload_size == 0 || is_tcp_header_truncated || is_out_of_bounds {
             return None;
         }
-        let count = (frame.len() - payload).div_ceil(size).max(1);
-        Some(Self { bytes: frame[..payload].to_vec(), size, count, ..unsegmented })
+        let segment_count = (frame.len() - payload).div_ceil(payload_size).max(1);
+        Some(Self { bytes: frame[..payload].to_vec(), payload_size, segment_count, ..unsegmented })
     }
 
     fn partial_checksum(&self) -> Option<PartialChecksum> {
-        let Header { csum_start: start, csum_offset: offset, .. } = self.header;
+        let Header { csum_start: start, csum_offset: offset, .. } = self.virtio;
         let partial_checksum = PartialChecksum { start, offset };
-        let is_partial = self.header.flags & NEEDS_CSUM != 0 && vxlan::can_encode(partial_checksum);
+        let is_partial = self.virtio.flags & NEEDS_CSUM != 0 && vxlan::can_encode(partial_checksum);
         is_partial.then_some(partial_checksum)
     }
 
     /// Writes the headers of segment `index`. `frame` must already contain the payload.
     fn write(&self, index: usize, frame: &mut [u8]) {
-        if self.header.gso == Gso::None {
-            if self.header.flags & NEEDS_CSUM != 0 && self.partial_checksum().is_none() {
+        if self.virtio.gso == Gso::None {
+            if self.virtio.flags & NEEDS_CSUM != 0 && self.partial_checksum().is_none() {
                 self.complete_checksum(frame);
             }
             return;
         }
         frame[..self.bytes.len()].copy_from_slice(&self.bytes);
-        self.set_network_header(index, frame);
-        match self.header.gso {
-            Gso::Udp => self.set_udp(frame),
-            _ => self.set_tcp(index, frame),
+        self.update_ip_header(index, frame);
+        match self.virtio.gso {
+            Gso::Udp => self.update_udp_header(frame),
+            _ => self.update_tcp_header(index, frame),
         }
     }
 
-    fn set_network_header(&self, index: usize, frame: &mut [u8]) {
-        let length = frame.len() - ETHERNET;
+    fn update_ip_header(&self, index: usize, frame: &mut [u8]) {
+        let length = frame.len() - ETH_HLEN;
         if is_v6(frame) {
-            put(frame, ETHERNET + 4, &((length - IPV6) as u16).to_be_bytes());
+            write_bytes(frame, ETH_HLEN + 4, &((length - IPV6_HEADER_LEN) as u16).to_be_bytes());
             return;
         }
-        put(frame, ETHERNET + 2, &(length as u16).to_be_bytes());
-        let identification = read_u16(frame, ETHERNET + 4).wrapping_add(index as u16);
-        put(frame, ETHERNET + 4, &identification.to_be_bytes());
-        put(frame, ETHERNET + 10, &[0, 0]);
-        let checksum = Sum::default().add_bytes(&frame[ETHERNET..self.transport]).finish();
-        put(frame, ETHERNET + 10, &checksum);
+        write_bytes(frame, ETH_HLEN + 2, &(length as u16).to_be_bytes());
+        let identification = read_u16(frame, ETH_HLEN + 4).wrapping_add(index as u16);
+        write_bytes(frame, ETH_HLEN + 4, &identification.to_be_bytes());
+        write_bytes(frame, ETH_HLEN + 10, &[0, 0]);
+        let checksum = Sum::default().add_bytes(&frame[ETH_HLEN..self.transport]).finish();
+        write_bytes(frame, ETH_HLEN + 10, &checksum);
     }
 
-    fn set_tcp(&self, index: usize, frame: &mut [u8]) {
+    fn update_tcp_header(&self, index: usize, frame: &mut [u8]) {
         let transport = self.transport;
-        let first = field(frame, transport + 4).map_or(0, u32::from_be_bytes);
-        let sequence = first.wrapping_add((index * self.size) as u32);
-        put(frame, transport + 4, &sequence.to_be_bytes());
-        if index + 1 < self.count {
+        let first = read_bytes(frame, transport + 4).map_or(0, u32::from_be_bytes);
+        let sequence = first.wrapping_add((index * self.payload_size) as u32);
+        write_bytes(frame, transport + 4, &sequence.to_be_bytes());
+        if index + 1 < self.segment_count {
             frame[transport + 13] &= !LAST_ONLY_FLAGS;
         }
         if index > 0 {
             frame[transport + 13] &= !FIRST_ONLY_FLAGS;
         }
-        self.set_checksum(TCP, TCP_CHECKSUM, frame);
+        self.set_checksum(TCP, TCP_CHECKSUM_OFFSET, frame);
     }
 
-    fn set_udp(&self, frame: &mut [u8]) {
+    fn update_udp_header(&self, frame: &mut [u8]) {
         let length = (frame.len() - self.transport) as u16;
-        put(frame, self.transport + 4, &length.to_be_bytes());
-        self.set_checksum(UDP, UDP_CHECKSUM, frame);
+        write_bytes(frame, self.transport + 4, &length.to_be_bytes());
+        self.set_checksum(UDP, UDP_CHECKSUM_OFFSET, frame);
     }
 
     fn set_checksum(&self, protocol: u8, offset: usize, frame: &mut [u8]) {
-        let Some((source, target)) = addresses(frame) else { return };
-        let pseudo = Sum::pseudo(source, target, protocol, frame.len() - self.transport);
+        let Some((source, target)) = ip_addresses(frame) else { return };
+        let pseudo = Sum::pseudo_header(source, target, protocol, frame.len() - self.transport);
         if self.partial_checksum().is_some() {
-            return put(frame, self.transport + offset, &pseudo.partial());
+            return write_bytes(frame, self.transport + offset, &pseudo.fold());
         }
-        put(frame, self.transport + offset, &[0, 0]);
+        write_bytes(frame, self.transport + offset, &[0, 0]);
         let checksum = wire_checksum(protocol, pseudo.add_bytes(&frame[self.transport..]).finish());
-        put(frame, self.transport + offset, &checksum);
+        write_bytes(frame, self.transport + offset, &checksum);
     }
 
     /// Completes a partial checksum. The checksum field initially holds the pseudo-header sum.
     fn complete_checksum(&self, frame: &mut [u8]) {
-        let offset = usize::from(self.header.csum_offset);
+        let offset = usize::from(self.virtio.csum_offset);
         let sum = Sum::default().add_bytes(&frame[self.transport..]).finish();
-        let protocol = if offset == UDP_CHECKSUM { UDP } else { TCP };
+        let protocol = if offset == UDP_CHECKSUM_OFFSET { UDP } else { TCP };
         let checksum = wire_checksum(protocol, sum);
-        put(frame, self.transport + offset, &checksum);
+        write_bytes(frame, self.transport + offset, &checksum);
     }
 }
 
 fn is_v6(frame: &[u8]) -> bool {
-    frame[12..ETHERNET] == [0x86, 0xdd]
+    frame[12..ETH_HLEN] == [0x86, 0xdd]
 }
 
 /// Encodes a zero UDP checksum as 0xffff, because zero means "no checksum".

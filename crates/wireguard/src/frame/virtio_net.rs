@@ -2,7 +2,7 @@
 //! section 5.1.6) in native byte order, without `num_buffers`.
 
 /// Header length in bytes.
-pub const LENGTH: usize = 10;
+pub const HEADER_LEN: usize = 10;
 /// The checksum at `csum_start + csum_offset` is partial.
 pub const NEEDS_CSUM: u8 = 1;
 /// The checksum has been verified.
@@ -46,7 +46,7 @@ pub struct Header {
 
 impl Header {
     /// Parses a header. Returns `None` for GSO types that are not enabled on the TAP device.
-    pub fn parse(bytes: &[u8; LENGTH]) -> Option<Self> {
+    pub fn parse(bytes: &[u8; HEADER_LEN]) -> Option<Self> {
         let [flags, kind, a, b, c, d, e, f, g, h] = *bytes;
         let gso = match kind & !GSO_ECN {
             GSO_NONE => Gso::None,
@@ -66,7 +66,7 @@ impl Header {
         })
     }
 
-    pub fn to_bytes(&self) -> [u8; LENGTH] {
+    pub fn to_bytes(&self) -> [u8; HEADER_LEN] {
         let kind = match self.gso {
             Gso::None => GSO_NONE,
             Gso::Tcp4 => GSO_TCPV4,

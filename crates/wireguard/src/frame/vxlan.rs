@@ -4,21 +4,21 @@
 use std::net::Ipv4Addr;
 
 use crate::frame::checksum::{PartialChecksum, Sum};
-use crate::frame::ethernet::{UDP, field, macs, read_u16};
+use crate::frame::ethernet::{UDP, macs, read_bytes, read_u16};
 
 /// Length of the headers before the inner frame, in bytes.
 pub const HEADER_LEN: usize = IPV4_HEADER_LEN + 8 + 8;
 const IPV4_HEADER_LEN: usize = 20;
 /// VXLAN flags with only the "VNI present" bit set.
-const FLAGS: [u8; 4] = [0x08, 0, 0, 0];
+const VNI_PRESENT_FLAGS: [u8; 4] = [0x08, 0, 0, 0];
 /// Flag in the second byte that requests remote checksum offload.
 const REMOTE_CHECKSUM: u8 = 0x20;
 // The byte after the VNI holds the transport header offset divided by two, and a flag for UDP.
 const START_MASK: u8 = 0x7f;
 const IS_UDP: u8 = 0x80;
 // Checksum offsets in the UDP and TCP headers.
-const UDP_CHECKSUM: u16 = 6;
-const TCP_CHECKSUM: u16 = 16;
+const UDP_CHECKSUM_OFFSET: u16 = 6;
+const TCP_CHECKSUM_OFFSET: u16 = 16;
 const TTL: u8 = 64;
 /// Start of the dynamic port range (RFC 6335). Source ports are a flow hash within this range.
 const SOURCE_PORT_MIN: u16 = 0xc000;
@@ -27,7 +27,7 @@ const SOURCE_PORT_MIN: u16 = 0xc000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Endpoints {
     pub source: Ipv4Addr,
-    pub target: Ipv4Addr,
+    pub destination: Ipv4Addr,
     pub port: u16,
 }
 
@@ -37,14 +37,14 @@ pub struct Encapsulation {
     pub endpoints: Endpoints,
     pub vni: u32,
     /// Flow hash.
-    pub flow: u16,
+    pub flow_hash: u16,
     /// Location of the offloaded checksum. Must satisfy [`can_encode`].
     pub partial_checksum: Option<PartialChecksum>,
 }
 
 /// A decapsulated frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Inner<'a> {
+pub struct InnerFrame<'a> {
     pub vni: u32,
     pub frame: &'a [u8],
     pub partial_checksum: Option<PartialChecksum>,
@@ -54,30 +54,30 @@ pub struct Inner<'a> {
 pub fn can_encode(PartialChecksum { start, offset }: PartialChecksum) -> bool {
     start.is_multiple_of(2)
         && start / 2 <= u16::from(START_MASK)
-        && [UDP_CHECKSUM, TCP_CHECKSUM].contains(&offset)
+        && [UDP_CHECKSUM_OFFSET, TCP_CHECKSUM_OFFSET].contains(&offset)
 }
 
 impl Encapsulation {
     /// Writes the headers to the first [`HEADER_LEN`] bytes of `packet`, which are followed by the frame.
     pub fn write(&self, packet: &mut [u8]) {
-        let (total, udp) = (packet.len() as u16, (packet.len() - IPV4_HEADER_LEN) as u16);
+        let (total_len, udp_len) = (packet.len() as u16, (packet.len() - IPV4_HEADER_LEN) as u16);
         let mut header = [0; HEADER_LEN];
         header[0] = 0x45;
-        header[2..4].copy_from_slice(&total.to_be_bytes());
+        header[2..4].copy_from_slice(&total_len.to_be_bytes());
         header[8] = TTL;
         header[9] = UDP;
         header[12..16].copy_from_slice(&self.endpoints.source.octets());
-        header[16..20].copy_from_slice(&self.endpoints.target.octets());
+        header[16..20].copy_from_slice(&self.endpoints.destination.octets());
         let checksum = Sum::default().add_bytes(&header[..IPV4_HEADER_LEN]).finish();
         header[10..12].copy_from_slice(&checksum);
-        header[20..22].copy_from_slice(&(self.flow | SOURCE_PORT_MIN).to_be_bytes());
+        header[20..22].copy_from_slice(&(self.flow_hash | SOURCE_PORT_MIN).to_be_bytes());
         header[22..24].copy_from_slice(&self.endpoints.port.to_be_bytes());
         // The UDP checksum is left as 0 (disabled), because WireGuard authenticates the packet.
-        header[24..26].copy_from_slice(&udp.to_be_bytes());
-        header[28..32].copy_from_slice(&FLAGS);
+        header[24..26].copy_from_slice(&udp_len.to_be_bytes());
+        header[28..32].copy_from_slice(&VNI_PRESENT_FLAGS);
         header[32..36].copy_from_slice(&(self.vni << 8).to_be_bytes());
         if let Some(PartialChecksum { start, offset }) = self.partial_checksum {
-            let protocol = if offset == UDP_CHECKSUM { IS_UDP } else { 0 };
+            let protocol = if offset == UDP_CHECKSUM_OFFSET { IS_UDP } else { 0 };
             header[29] = REMOTE_CHECKSUM;
             header[35] = (start / 2) as u8 & START_MASK | protocol;
         }
@@ -86,27 +86,31 @@ impl Encapsulation {
 }
 
 /// Decapsulates a packet from `endpoints.source` to `endpoints.target`. Returns `None` for any other packet.
-pub fn decapsulate<'a>(endpoints: &Endpoints, packet: &'a [u8]) -> Option<Inner<'a>> {
+pub fn decapsulate<'a>(endpoints: &Endpoints, packet: &'a [u8]) -> Option<InnerFrame<'a>> {
     let [version, ..] = *packet else { return None };
     let fragment = read_u16(packet, 6) & 0x3fff;
     let is_expected = version == 0x45
         && fragment == 0
         && packet.get(9) == Some(&UDP)
-        && field(packet, 12) == Some(endpoints.source.octets())
-        && field(packet, 16) == Some(endpoints.target.octets())
+        && read_bytes(packet, 12) == Some(endpoints.source.octets())
+        && read_bytes(packet, 16) == Some(endpoints.destination.octets())
         && read_u16(packet, 22) == endpoints.port;
     // The VNI flag must be set. The reserved flags are ignored.
-    let [flags, extra_flags] = field::<2>(packet, 28)?;
-    if !is_expected || flags & FLAGS[0] == 0 {
+    let [flags, extra_flags] = read_bytes::<2>(packet, 28)?;
+    if !is_expected || flags & VNI_PRESENT_FLAGS[0] == 0 {
         return None;
     }
-    let [a, b, c, rco] = field(packet, 32)?;
+    let [a, b, c, checksum_location] = read_bytes(packet, 32)?;
     let frame = packet.get(HEADER_LEN..)?;
     let partial_checksum = (extra_flags & REMOTE_CHECKSUM != 0).then(|| PartialChecksum {
-        start: u16::from(rco & START_MASK) * 2,
-        offset: if rco & IS_UDP != 0 { UDP_CHECKSUM } else { TCP_CHECKSUM },
+        start: u16::from(checksum_location & START_MASK) * 2,
+        offset: if checksum_location & IS_UDP != 0 {
+            UDP_CHECKSUM_OFFSET
+        } else {
+            TCP_CHECKSUM_OFFSET
+        },
     });
-    let inner = Inner { vni: u32::from_be_bytes([0, a, b, c]), frame, partial_checksum };
+    let inner = InnerFrame { vni: u32::from_be_bytes([0, a, b, c]), frame, partial_checksum };
     macs(frame).is_some().then_some(inner)
 }
 
@@ -115,22 +119,22 @@ mod tests {
     use super::*;
 
     fn endpoints() -> Endpoints {
-        let [source, target] = [1, 2].map(|n| Ipv4Addr::new(192, 0, 2, n));
-        Endpoints { source, target, port: 4789 }
+        let [source, destination] = [1, 2].map(|n| Ipv4Addr::new(192, 0, 2, n));
+        Endpoints { source, destination, port: 4789 }
     }
 
     /// Returns a packet with a 60-byte frame.
     fn packet(partial_checksum: Option<PartialChecksum>) -> Vec<u8> {
         let mut packet = vec![7; HEADER_LEN + 60];
         let endpoints = endpoints();
-        Encapsulation { endpoints, vni: 4097, flow: 11, partial_checksum }.write(&mut packet);
+        Encapsulation { endpoints, vni: 4097, flow_hash: 11, partial_checksum }.write(&mut packet);
         packet
     }
 
     #[test]
     fn decapsulation_requires_matching_endpoints() {
         let packet = packet(None);
-        let inner = Inner { vni: 4097, frame: &[7; 60], partial_checksum: None };
+        let inner = InnerFrame { vni: 4097, frame: &[7; 60], partial_checksum: None };
         assert_eq!(decapsulate(&endpoints(), &packet), Some(inner));
         assert!(Sum::default().add_bytes(&packet[..IPV4_HEADER_LEN]).is_valid());
         let other = Endpoints { source: Ipv4Addr::new(192, 0, 2, 3), ..endpoints() };

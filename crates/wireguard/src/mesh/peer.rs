@@ -64,7 +64,7 @@ impl Peer {
     }
 
     /// Returns the endpoint configured by the managers.
-    pub fn configured(&self) -> SocketAddr {
+    pub fn configured_endpoint(&self) -> SocketAddr {
         self.configured
     }
 
@@ -87,12 +87,12 @@ impl Peer {
     }
 
     pub fn status(&self) -> protocol::PeerStatus {
-        let ready = self.tunnels.iter().find(|tunnel| tunnel.is_ready());
+        let ready_tunnel = self.tunnels.iter().find(|tunnel| tunnel.is_ready());
         protocol::PeerStatus {
             endpoint: self.endpoint().to_string(),
-            keys: ready.map(|tunnel| (tunnel.local, tunnel.peer)),
-            handshake_age: ready
-                .and_then(|tunnel| tunnel.session().handshake_age())
+            keys: ready_tunnel.map(|tunnel| (tunnel.local_key, tunnel.peer_key)),
+            handshake_age: ready_tunnel
+                .and_then(|tunnel| tunnel.lock().handshake_age())
                 .map(|age| age.as_secs()),
             sent: self.state.sent.read(),
             received: self.state.received.read(),

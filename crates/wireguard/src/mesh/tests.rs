@@ -53,16 +53,16 @@ fn packet(payload: &str) -> Vec<u8> {
 fn send(mesh: &Mesh, payload: &str) -> Option<Vec<u8>> {
     let peer = mesh.peers().next().unwrap();
     let tunnel = peer.best_tunnel().unwrap();
-    tunnel.session().encrypt(&packet(payload), &mut [0; 2000]).map(<[u8]>::to_vec)
+    tunnel.lock().encrypt(&packet(payload), &mut [0; 2000]).map(<[u8]>::to_vec)
 }
 
 /// Processes a datagram and returns the decrypted payloads and the replies.
 fn receive(mesh: &Mesh, from: u8, datagram: &[u8]) -> (Vec<String>, Vec<Vec<u8>>) {
     let (mut payloads, mut replies) = (vec![], vec![]);
-    let Incoming::Tunnel(_, tunnel) = mesh.incoming(datagram, socket(from)) else {
+    let Incoming::Tunnel(_, tunnel) = mesh.classify(datagram, socket(from)) else {
         return (payloads, replies);
     };
-    let (mut session, mut out) = (tunnel.session(), [0; 2000 + OVERHEAD]);
+    let (mut session, mut out) = (tunnel.lock(), [0; 2000 + OVERHEAD]);
     match session.decrypt(address(from).into(), datagram, &mut out) {
         Decrypted::Packet(p) => payloads.push(String::from_utf8_lossy(&p[20..]).into_owned()),
         Decrypted::Reply(bytes) => {
@@ -111,8 +111,8 @@ fn rejects_unknown_peer_and_wrong_secret() {
     let b = mesh(&Mesh::default(), 2, &[2], &[1]);
     let unknown_peer = mesh(&Mesh::default(), 1, &[9], &[2]);
     let initiation = send(&unknown_peer, "let me in").unwrap();
-    assert!(matches!(b.incoming(&initiation, socket(1)), Incoming::Unknown));
-    assert!(matches!(b.incoming(b"plain text", socket(1)), Incoming::Unknown));
+    assert!(matches!(b.classify(&initiation, socket(1)), Incoming::Unknown));
+    assert!(matches!(b.classify(b"plain text", socket(1)), Incoming::Unknown));
     // The keys are valid, but the cluster secret differs.
     let key = |n: u8| PrivateKey::new([n; 32]).public();
     let desired = protocol::Mesh {
@@ -148,10 +148,10 @@ fn staggered_key_rotation_loses_no_packets() {
     let b = mesh(&b, 2, &[2], &[11, 1]);
     let initiate = |mesh: &Mesh| {
         let peer = mesh.peers().next().unwrap();
-        peer.tunnels[0].session().start_handshake(&mut [0; 2000]).map(<[u8]>::to_vec).unwrap()
+        peer.tunnels[0].lock().start_handshake(&mut [0; 2000]).map(<[u8]>::to_vec).unwrap()
     };
     exchange(&a, &b, initiate(&a));
-    let best = |mesh: &Mesh| mesh.peers().next().unwrap().best_tunnel().unwrap().local;
+    let best = |mesh: &Mesh| mesh.peers().next().unwrap().best_tunnel().unwrap().local_key;
     assert_eq!(best(&a), PrivateKey::new([11; 32]).public());
     assert_eq!(exchange(&a, &b, send(&a, "2").unwrap()), ["2"]);
     // The old pair is dropped.
@@ -186,7 +186,7 @@ fn duplicate_peer_address_does_not_hijack_tunnel() {
             Mesh::default().reconfigured(&desired, || NEXT_INDEX.fetch_add(1, Ordering::Relaxed));
         for node in [2, 3] {
             let best = mesh.peer(&format!("node{node}")).unwrap().best_tunnel().unwrap();
-            assert_eq!(best.peer, key(node).public());
+            assert_eq!(best.peer_key, key(node).public());
         }
     }
 }

@@ -20,8 +20,8 @@ pub const OVERHEAD: usize = 32 + 148;
 /// A WireGuard tunnel for one key pair.
 pub struct Tunnel {
     pub index: u32,
-    pub local: PublicKey,
-    pub peer: PublicKey,
+    pub local_key: PublicKey,
+    pub peer_key: PublicKey,
     shared_key: SharedKey,
     // Locked once per batch of packets. Both directions require exclusive access.
     tunn: Mutex<Tunn>,
@@ -41,7 +41,7 @@ pub enum Decrypted<'b> {
 }
 
 /// Exclusive access to a tunnel.
-pub struct Session<'a> {
+pub struct TunnelGuard<'a> {
     tunnel: &'a Tunnel,
     tunn: MutexGuard<'a, Tunn>,
 }
@@ -54,12 +54,12 @@ impl Tunnel {
             Some(pair.shared_key.bytes()),
             Some(KEEPALIVE_SECS),
             index,
-            Some(key.unlimited.clone()),
+            Some(key.noop_limiter.clone()),
         );
         Self {
             index,
-            local: pair.local,
-            peer: pair.peer,
+            local_key: pair.local,
+            peer_key: pair.peer,
             shared_key: pair.shared_key.clone(),
             tunn: Mutex::new(tunn),
             ready: AtomicBool::new(false),
@@ -68,7 +68,9 @@ impl Tunnel {
 
     /// Returns whether this tunnel uses `pair`.
     pub(super) fn has_keys(&self, pair: &protocol::KeyPair) -> bool {
-        self.local == pair.local && self.peer == pair.peer && self.shared_key == pair.shared_key
+        self.local_key == pair.local
+            && self.peer_key == pair.peer
+            && self.shared_key == pair.shared_key
     }
 
     /// Returns whether the peer has confirmed a session.
@@ -77,12 +79,12 @@ impl Tunnel {
     }
 
     /// Locks the tunnel for encryption and decryption.
-    pub fn session(&self) -> Session<'_> {
-        Session { tunnel: self, tunn: self.tunn.lock() }
+    pub fn lock(&self) -> TunnelGuard<'_> {
+        TunnelGuard { tunnel: self, tunn: self.tunn.lock() }
     }
 }
 
-impl Session<'_> {
+impl TunnelGuard<'_> {
     /// Encrypts a packet into `out`, which must be [`OVERHEAD`] bytes larger than the packet. If there is no session,
     /// queues the packet and returns a handshake initiation instead.
     pub fn encrypt<'b>(&mut self, packet: &[u8], out: &'b mut [u8]) -> Option<&'b [u8]> {

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Process, spawn};
+use super::{Process, spawn_thread};
 use crate::client::socket_path;
 use crate::protocol::Request;
 
@@ -38,7 +38,9 @@ pub(super) fn serve(
             Ok((stream, _)) => {
                 let process = process.clone();
                 // The daemon reconnects if its connection is closed.
-                if let Err(error) = spawn("control", move || serve_connection(stream, &process)) {
+                if let Err(error) =
+                    spawn_thread("control", move || serve_connection(stream, &process))
+                {
                     tracing::warn!(
                         %error,
                         "failed to spawn control connection thread"
@@ -62,9 +64,9 @@ fn serve_connection(mut stream: UnixStream, process: &Arc<Process>) {
     let mut serve_requests = || -> io::Result<()> {
         stream.set_nonblocking(false)?;
         loop {
-            let (request, mut files) = swarm_supervisor::read::<Request>(&mut stream)?;
+            let (request, mut files) = swarm_supervisor::receive_message::<Request>(&mut stream)?;
             let response = process.handle(request, files.pop());
-            swarm_supervisor::write(&mut stream, &response, &[])?;
+            swarm_supervisor::send_message(&mut stream, &response, &[])?;
             if process.is_stopped() {
                 return Ok(());
             }

@@ -8,8 +8,8 @@ use super::{Config, Process};
 use crate::counters::DropReason;
 use crate::frame::coalesce::Coalescer;
 use crate::frame::virtio_net::Header;
-use crate::frame::vxlan::{self, Endpoints, Inner};
-use crate::mesh::{Decrypted, Incoming, OVERHEAD, Peer, Session, Tunnel};
+use crate::frame::vxlan::{self, Endpoints, InnerFrame};
+use crate::mesh::{Decrypted, Incoming, OVERHEAD, Peer, Tunnel, TunnelGuard};
 use crate::udp;
 
 /// Maximum number of bytes received per call.
@@ -45,7 +45,11 @@ impl<'a> Receiver<'a> {
         for _ in 0..max_batches {
             match udp::receive(self.socket, &mut buffer) {
                 Ok(Some(received)) => {
-                    self.handle_batch(&buffer[..received.length], received.size, received.from);
+                    self.handle_batch(
+                        &buffer[..received.length],
+                        received.datagram_size,
+                        received.from,
+                    );
                     if received.length > SMALL_FRAME_SIZE {
                         break;
                     }
@@ -58,11 +62,11 @@ impl<'a> Receiver<'a> {
     }
 
     /// Processes a batch of datagrams of `size` bytes each.
-    fn handle_batch(&mut self, bytes: &[u8], size: usize, from: SocketAddr) {
+    fn handle_batch(&mut self, bytes: &[u8], datagram_size: usize, from: SocketAddr) {
         let config = self.process.config();
-        let mut datagrams = bytes.chunks(size).peekable();
+        let mut datagrams = bytes.chunks(datagram_size).peekable();
         while let Some(first) = datagrams.next() {
-            let (peer, tunnel) = match config.mesh.incoming(first, from) {
+            let (peer, tunnel) = match config.mesh.classify(first, from) {
                 Incoming::Tunnel(peer, tunnel) => (peer, tunnel),
                 Incoming::Cookie(cookie) => {
                     udp::send(self.socket, from, &cookie, cookie.len());
@@ -73,7 +77,7 @@ impl<'a> Receiver<'a> {
                     continue;
                 }
             };
-            let rest = std::iter::from_fn(|| datagrams.next_if(|d| is_data(d, &tunnel)));
+            let rest = std::iter::from_fn(|| datagrams.next_if(|d| is_data_for_tunnel(d, &tunnel)));
             self.decrypt(&peer, &tunnel, std::iter::once(first).chain(rest), from);
             self.deliver(&config, &peer);
         }
@@ -88,7 +92,7 @@ impl<'a> Receiver<'a> {
         from: SocketAddr,
     ) {
         self.buffers.packets.clear();
-        let (mut session, mut start, mut is_authentic) = (tunnel.session(), 0, false);
+        let (mut session, mut start, mut is_authentic) = (tunnel.lock(), 0, false);
         let was_ready = tunnel.is_ready();
         for datagram in datagrams {
             let needed = start + datagram.len() + OVERHEAD;
@@ -123,7 +127,7 @@ impl<'a> Receiver<'a> {
     }
 
     /// Sends the packets that were queued while there was no session.
-    fn send_queued(&self, session: &mut Session<'_>, to: SocketAddr) {
+    fn send_queued(&self, session: &mut TunnelGuard<'_>, to: SocketAddr) {
         let mut out = vec![0; MAX_BATCH_SIZE + OVERHEAD];
         while let Some(bytes) = session.next_queued(&mut out) {
             udp::send(self.socket, to, bytes, bytes.len());
@@ -133,8 +137,9 @@ impl<'a> Receiver<'a> {
     /// Writes the decrypted packets to their networks' TAP devices.
     fn deliver(&self, config: &Config, peer: &Peer) {
         let (process, Buffers { decrypted, packets, .. }) = (self.process, &*self.buffers);
-        let Some(target) = config.mesh.address else { return };
-        let endpoints = Endpoints { source: peer.address, target, port: config.mesh.vxlan_port };
+        let Some(destination) = config.mesh.address else { return };
+        let endpoints =
+            Endpoints { source: peer.address, destination, port: config.mesh.vxlan_port };
         let decapsulate = |packet: &Range<usize>| {
             let inner = vxlan::decapsulate(&endpoints, &decrypted[packet.clone()]);
             if inner.is_none() {
@@ -142,12 +147,13 @@ impl<'a> Receiver<'a> {
             }
             inner
         };
-        let (mut inner, mut bytes) = (packets.iter().filter_map(decapsulate).peekable(), 0);
-        while let Some(first) = inner.next() {
+        let (mut inner_frames, mut total_bytes) =
+            (packets.iter().filter_map(decapsulate).peekable(), 0);
+        while let Some(first) = inner_frames.next() {
             let vni = first.vni;
-            let rest = std::iter::from_fn(|| inner.next_if(|next| next.vni == vni));
+            let rest = std::iter::from_fn(|| inner_frames.next_if(|next| next.vni == vni));
             let frames =
-                std::iter::once(first).chain(rest).inspect(|item| bytes += item.frame.len());
+                std::iter::once(first).chain(rest).inspect(|item| total_bytes += item.frame.len());
             let (Some(network), Some(tap)) = (config.networks.get(&vni), process.tap(vni)) else {
                 frames.for_each(|_| process.drops.increment(DropReason::UnknownNetwork));
                 continue;
@@ -159,7 +165,7 @@ impl<'a> Receiver<'a> {
                     process.drops.increment(DropReason::WriteError);
                 }
             };
-            for Inner { frame, partial_checksum, .. } in frames {
+            for InnerFrame { frame, partial_checksum, .. } in frames {
                 if filter.allows(frame) {
                     coalescer.push((frame, partial_checksum), &mut write);
                 } else {
@@ -168,12 +174,12 @@ impl<'a> Receiver<'a> {
             }
             coalescer.flush(&mut write);
         }
-        peer.received().add(packets.len(), bytes);
+        peer.received().add(packets.len(), total_bytes);
     }
 }
 
 /// Returns whether `datagram` is a transport data message for `tunnel`.
-fn is_data(datagram: &[u8], tunnel: &Tunnel) -> bool {
+fn is_data_for_tunnel(datagram: &[u8], tunnel: &Tunnel) -> bool {
     let index = datagram.get(4..8).and_then(|b| b.try_into().ok()).map(u32::from_le_bytes);
     datagram.starts_with(&MESSAGE_DATA) && index.map(|index| index >> 8) == Some(tunnel.index)
 }

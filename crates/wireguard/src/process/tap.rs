@@ -12,7 +12,7 @@ use rustix::io::{Errno, read, writev};
 
 use super::Process;
 use crate::counters::DropReason;
-use crate::frame::ethernet::{ETHERNET, field, macs};
+use crate::frame::ethernet::{ETH_HLEN, macs, read_bytes};
 use crate::frame::segment::Segmenter;
 use crate::frame::virtio_net::{self, Header};
 use crate::frame::vxlan::{self, Encapsulation, Endpoints};
@@ -20,28 +20,28 @@ use crate::mesh::{OVERHEAD, Peer};
 use crate::udp::{self, GsoBatches};
 
 /// Headroom before each read, so that the VXLAN headers can overwrite the virtio header in place.
-const HEADROOM: usize = vxlan::HEADER_LEN - virtio_net::LENGTH;
+const HEADROOM: usize = vxlan::HEADER_LEN - virtio_net::HEADER_LEN;
 /// Frames up to this size in bytes are batched into one send call. A larger frame flushes the batch.
 pub const SMALL_FRAME_SIZE: usize = 1024;
 /// Maximum size of a superframe in bytes, including headers.
-const MAX_SUPERFRAME_SIZE: usize = virtio_net::LENGTH + ETHERNET + 65_535;
+const MAX_SUPERFRAME_SIZE: usize = virtio_net::HEADER_LEN + ETH_HLEN + 65_535;
 // Byte range that identifies a flow: from the IPv4 source address through the transport ports.
-const FLOW_START: usize = ETHERNET + 12;
-const FLOW_END: usize = ETHERNET + 24;
+const FLOW_START: usize = ETH_HLEN + 12;
+const FLOW_END: usize = ETH_HLEN + 24;
 
 /// An open TAP device.
 #[derive(Debug)]
 pub struct Tap {
     pub vni: u32,
     /// Interface index in the network's namespace.
-    pub device: u32,
+    pub ifindex: u32,
     pub file: OwnedFd,
 }
 
 impl Tap {
-    pub fn new(vni: u32, device: u32, file: OwnedFd) -> Result<Self, Errno> {
+    pub fn new(vni: u32, ifindex: u32, file: OwnedFd) -> Result<Self, Errno> {
         fcntl_setfl(&file, fcntl_getfl(&file)? | OFlags::NONBLOCK)?;
-        Ok(Self { vni, device, file })
+        Ok(Self { vni, ifindex, file })
     }
 
     /// Writes a frame from multiple buffers. Returns whether the kernel accepted it.
@@ -53,15 +53,20 @@ impl Tap {
     }
 
     /// Forwards up to `count` outgoing frames, stopping early after a large one. Returns `false` if the device was deleted.
-    pub fn forward_frames(&self, process: &Process, sender: &mut Sender, count: usize) -> bool {
-        let mut buffer = std::mem::take(&mut sender.buffer);
+    pub fn forward_frames(
+        &self,
+        process: &Process,
+        sender: &mut Sender,
+        max_frames: usize,
+    ) -> bool {
+        let mut buffer = std::mem::take(&mut sender.read_buffer);
         buffer.resize(HEADROOM + MAX_SUPERFRAME_SIZE, 0);
-        let mut exists = true;
-        for _ in 0..count {
+        let mut device_exists = true;
+        for _ in 0..max_frames {
             match read(&self.file, &mut buffer[HEADROOM..]) {
                 Ok(length) => {
                     let frame = &mut buffer[..HEADROOM + length];
-                    if let Err(reason) = sender.add(process, self.vni, frame) {
+                    if let Err(reason) = sender.enqueue_frame(process, self.vni, frame) {
                         process.drops.increment(reason);
                     }
                     if length > SMALL_FRAME_SIZE {
@@ -71,53 +76,59 @@ impl Tap {
                 Err(Errno::AGAIN) => break,
                 Err(Errno::INTR) => {}
                 Err(_) => {
-                    exists = false;
+                    device_exists = false;
                     break;
                 }
             }
         }
         sender.flush(process);
-        sender.buffer = buffer;
-        exists
+        sender.read_buffer = buffer;
+        device_exists
     }
 }
 
 /// Pending outgoing datagrams. The buffers are reused across calls.
 #[derive(Default)]
 pub struct Sender {
-    buffer: Vec<u8>,
+    read_buffer: Vec<u8>,
     /// Encrypted datagrams. Only the first `length` bytes are valid.
     encrypted: Vec<u8>,
-    length: usize,
+    encrypted_len: usize,
     batches: GsoBatches,
-    to: Option<SocketAddr>,
+    destination: Option<SocketAddr>,
 }
 
 impl Sender {
     /// Segments, encapsulates and encrypts a frame from the kernel.
-    fn add(&mut self, process: &Process, vni: u32, bytes: &mut [u8]) -> Result<(), DropReason> {
-        let header = field(bytes, HEADROOM).and_then(|header| Header::parse(&header));
+    fn enqueue_frame(
+        &mut self,
+        process: &Process,
+        vni: u32,
+        bytes: &mut [u8],
+    ) -> Result<(), DropReason> {
+        let header = read_bytes(bytes, HEADROOM).and_then(|header| Header::parse(&header));
         let header = header.ok_or(DropReason::Malformed)?;
         let frame = bytes.get(vxlan::HEADER_LEN..).ok_or(DropReason::Malformed)?;
-        let (target, _) = macs(frame).ok_or(DropReason::Malformed)?;
-        let (length, flow) = (frame.len(), flow_hash(frame));
+        let (destination_mac, _) = macs(frame).ok_or(DropReason::Malformed)?;
+        let (length, flow_hash) = (frame.len(), flow_hash(frame));
         let segmenter = Segmenter::new(header, bytes, vxlan::HEADER_LEN);
         let mut segmenter = segmenter.ok_or(DropReason::Malformed)?;
         let config = process.config();
         let network = config.networks.get(&vni).ok_or(DropReason::UnknownNetwork)?;
-        let node = network.node_by_mac(target).ok_or(DropReason::UnknownDestination)?;
+        let node = network.node_by_mac(destination_mac).ok_or(DropReason::UnknownDestination)?;
         let (peer, source) = (config.mesh.peer(node), config.mesh.address);
         let (Some(peer), Some(source)) = (peer, source) else {
             return Err(DropReason::UnknownPeer);
         };
         let to = peer.endpoint();
-        if self.to != Some(to) {
+        if self.destination != Some(to) {
             self.flush(process);
-            self.to = Some(to);
+            self.destination = Some(to);
         }
-        let endpoints = Endpoints { source, target: peer.address, port: config.mesh.vxlan_port };
+        let endpoints =
+            Endpoints { source, destination: peer.address, port: config.mesh.vxlan_port };
         let partial_checksum = segmenter.partial_checksum();
-        let encapsulation = Encapsulation { endpoints, vni, flow, partial_checksum };
+        let encapsulation = Encapsulation { endpoints, vni, flow_hash, partial_checksum };
         self.encrypt(&mut segmenter, peer, &encapsulation)?;
         peer.sent().add(segmenter.count(), length);
         Ok(())
@@ -132,33 +143,37 @@ impl Sender {
     ) -> Result<(), DropReason> {
         let tunnel = peer.best_tunnel().ok_or(DropReason::UnknownPeer)?;
         let max_datagram_len = vxlan::HEADER_LEN + segmenter.max_len() + OVERHEAD;
-        let needed = self.length + segmenter.count() * max_datagram_len;
+        let needed = self.encrypted_len + segmenter.count() * max_datagram_len;
         if self.encrypted.len() < needed {
             self.encrypted.resize(needed, 0);
         }
-        let mut session = tunnel.session();
+        let mut session = tunnel.lock();
         while let Some(packet) = segmenter.next_segment() {
             encapsulation.write(packet);
-            if let Some(datagram) = session.encrypt(packet, &mut self.encrypted[self.length..]) {
+            if let Some(datagram) =
+                session.encrypt(packet, &mut self.encrypted[self.encrypted_len..])
+            {
                 let length = datagram.len();
-                self.batches.add(self.length, length);
-                self.length += length;
+                self.batches.add(self.encrypted_len, length);
+                self.encrypted_len += length;
             }
         }
         Ok(())
     }
 
     fn flush(&mut self, process: &Process) {
-        let target = self.to.zip(process.socket());
+        let target = self.destination.zip(process.socket());
         for batch in self.batches.iter() {
             let bytes = &self.encrypted[batch.start..batch.end];
             let target = target.as_ref();
-            if !target.is_some_and(|(to, socket)| udp::send(socket, *to, bytes, batch.size)) {
+            if !target
+                .is_some_and(|(to, socket)| udp::send(socket, *to, bytes, batch.datagram_size))
+            {
                 process.drops.increment(DropReason::SendError);
             }
         }
         self.batches.clear();
-        self.length = 0;
+        self.encrypted_len = 0;
     }
 }
 

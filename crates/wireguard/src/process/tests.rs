@@ -26,20 +26,20 @@ impl Node {
         let process = Arc::new(Process::new().unwrap());
         Workers::start(&process).unwrap();
         let other = 3 - number;
-        let [own, peer] = [number, other].map(|n| PrivateKey::new([n; 32]));
-        let [own_public, peer_public] = [&own, &peer].map(PrivateKey::public);
-        let shared_key = SharedKey::derive(&[7; 32], &own_public, &peer_public);
+        let [local, peer] = [number, other].map(|n| PrivateKey::new([n; 32]));
+        let [local_public, peer_public] = [&local, &peer].map(PrivateKey::public);
+        let shared_key = SharedKey::derive(&[7; 32], &local_public, &peer_public);
         let mesh = protocol::Mesh {
             port: ports[usize::from(number) - 1],
-            address: underlay(number),
+            address: underlay_ip(number),
             vxlan_port: 4789,
-            keys: vec![own],
+            keys: vec![local],
             peers: vec![protocol::Peer {
                 id: format!("node{other}"),
-                address: underlay(other),
+                address: underlay_ip(other),
                 port: ports[usize::from(other) - 1],
                 key_pairs: vec![protocol::KeyPair {
-                    local: own_public,
+                    local: local_public,
                     peer: peer_public,
                     shared_key,
                 }],
@@ -48,7 +48,7 @@ impl Node {
         let member = protocol::Member {
             node: format!("node{other}"),
             mac: mac(other),
-            addresses: vec![IpAddr::V4(overlay(other))],
+            addresses: vec![IpAddr::V4(overlay_ip(other))],
         };
         let (gateways, members) = (vec![], vec![member]);
         let network = protocol::Network { vni: VNI, gateways, transit: false, members };
@@ -59,23 +59,23 @@ impl Node {
     }
 
     /// Attaches a fake TAP device and returns its container side.
-    fn device(&self, device: u32) -> UnixDatagram {
+    fn attach_device(&self, attach_device: u32) -> UnixDatagram {
         let (container_side, tap_side) = UnixDatagram::pair().unwrap();
         container_side.set_read_timeout(Some(RETRY_INTERVAL)).unwrap();
-        let request = Request::Tap { vni: VNI, device };
+        let request = Request::Tap { vni: VNI, device: attach_device };
         let status = self.process.handle(request, Some(OwnedFd::from(tap_side)));
-        assert_eq!((status.error, status.networks[&VNI].device), (None, device));
+        assert_eq!((status.error, status.networks[&VNI].device), (None, attach_device));
         container_side
     }
 
     /// Builds a frame for the peer, as the kernel would send it.
     fn frame(&self, payload: &str) -> Vec<u8> {
         let other = 3 - self.number;
-        let mut frame = vec![0; virtio_net::LENGTH];
+        let mut frame = vec![0; virtio_net::HEADER_LEN];
         frame.extend([mac(other), mac(self.number)].concat());
         frame.extend([8, 0, 0x45, 0, 0, 20 + payload.len() as u8, 0, 0, 0, 0, 64, 17, 0, 0]);
-        frame.extend(overlay(self.number).octets());
-        frame.extend(overlay(other).octets());
+        frame.extend(overlay_ip(self.number).octets());
+        frame.extend(overlay_ip(other).octets());
         frame.extend(payload.as_bytes());
         frame
     }
@@ -87,11 +87,11 @@ impl Drop for Node {
     }
 }
 
-fn underlay(node: u8) -> Ipv4Addr {
+fn underlay_ip(node: u8) -> Ipv4Addr {
     Ipv4Addr::new(127, 0, 0, node)
 }
 
-fn overlay(node: u8) -> Ipv4Addr {
+fn overlay_ip(node: u8) -> Ipv4Addr {
     Ipv4Addr::new(10, 0, 0, node)
 }
 
@@ -138,10 +138,10 @@ fn free_ports() -> [u16; 2] {
 fn forwards_bidirectionally_and_replaces_device() {
     let ports = free_ports();
     let (first, second) = (Node::new(1, ports), Node::new(2, ports));
-    let (local, remote) = (first.device(7), second.device(7));
+    let (local, remote) = (first.attach_device(7), second.attach_device(7));
     send_until_received(&first, (&local, &remote), "there");
     send_until_received(&second, (&remote, &local), "and back");
-    let replacement = first.device(8);
+    let replacement = first.attach_device(8);
     send_until_received(&first, (&replacement, &remote), "from the new one");
     send_until_received(&second, (&remote, &replacement), "to the new one");
     wait_closed(&local);

@@ -10,7 +10,7 @@ use crate::mesh::{OVERHEAD, Peer};
 use crate::udp;
 
 /// Timer interval. This is sufficient because boringtun's timers have one-second resolution.
-const TICK: Duration = Duration::from_millis(250);
+const TICK_INTERVAL: Duration = Duration::from_millis(250);
 const TICKS_PER_SECOND: u32 = 4;
 /// WireGuard message type for a handshake initiation.
 const MESSAGE_HANDSHAKE_INIT: [u8; 4] = [1, 0, 0, 0];
@@ -19,23 +19,23 @@ const MESSAGE_HANDSHAKE_INIT: [u8; 4] = [1, 0, 0, 0];
 pub fn run(process: &Arc<Process>) {
     let mut ticks = 0u32;
     while !process.is_stopped() {
-        thread::sleep(TICK);
+        thread::sleep(TICK_INTERVAL);
         let config = process.config();
         for peer in config.mesh.peers() {
-            update(process, peer);
+            update_peer_timers(process, peer);
         }
         ticks = ticks.wrapping_add(1);
         if ticks.is_multiple_of(TICKS_PER_SECOND) {
-            config.mesh.reset_limits();
+            config.mesh.reset_rate_limits();
         }
     }
 }
 
-fn update(process: &Process, peer: &Peer) {
+fn update_peer_timers(process: &Process, peer: &Peer) {
     let Some(socket) = process.socket() else { return };
     let mut out = [0; OVERHEAD];
     for tunnel in &peer.tunnels {
-        if let Some(bytes) = tunnel.session().update_timers(&mut out) {
+        if let Some(bytes) = tunnel.lock().update_timers(&mut out) {
             send(&socket, peer, bytes);
         }
     }
@@ -46,7 +46,7 @@ pub fn start_handshakes(process: &Process, peer: &Peer) {
     let Some(socket) = process.socket() else { return };
     let mut out = [0; OVERHEAD];
     for tunnel in peer.tunnels.iter().filter(|tunnel| !tunnel.is_ready()) {
-        if let Some(bytes) = tunnel.session().start_handshake(&mut out) {
+        if let Some(bytes) = tunnel.lock().start_handshake(&mut out) {
             send(&socket, peer, bytes);
         }
     }
@@ -55,7 +55,7 @@ pub fn start_handshakes(process: &Process, peer: &Peer) {
 /// Sends a message to the peer's most recent endpoint. Handshakes are also sent to the configured endpoint, because both
 /// nodes may be using NAT mappings that have expired. Lost messages are retransmitted later.
 fn send(socket: &UdpSocket, peer: &Peer, bytes: &[u8]) {
-    let (endpoint, configured) = (peer.endpoint(), peer.configured());
+    let (endpoint, configured) = (peer.endpoint(), peer.configured_endpoint());
     udp::send(socket, endpoint, bytes, bytes.len());
     if endpoint != configured && bytes.starts_with(&MESSAGE_HANDSHAKE_INIT) {
         udp::send(socket, configured, bytes, bytes.len());

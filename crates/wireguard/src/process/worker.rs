@@ -12,7 +12,7 @@ use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTime
 
 use super::receive::{Buffers, Receiver};
 use super::tap::Sender;
-use super::{Process, spawn};
+use super::{Process, spawn_thread};
 
 /// Maximum number of workers. More would only add lock contention, because packets to a peer are encrypted sequentially.
 const MAX_WORKERS: usize = 8;
@@ -46,7 +46,7 @@ impl Workers {
     pub fn start(process: &Arc<Process>) -> io::Result<()> {
         for index in 0..process.workers.0.len() {
             let process = process.clone();
-            spawn(&format!("worker {index}"), move || run(&process, index))?;
+            spawn_thread(&format!("worker {index}"), move || run(&process, index))?;
         }
         Ok(())
     }
@@ -85,7 +85,7 @@ fn run(process: &Arc<Process>, index: usize) {
     let (mut sender, mut buffers) = (Sender::default(), Buffers::default());
     let mut events = [EpollEvent::empty(); MAX_EVENTS];
     while !process.is_stopped() {
-        let ready =
+        let event_count =
             match process.workers.0[index].wait(&mut events, EpollTimeout::from(POLL_TIMEOUT_MS)) {
                 Ok(ready) => ready,
                 Err(Errno::EINTR) => 0,
@@ -94,7 +94,7 @@ fn run(process: &Arc<Process>, index: usize) {
                     return;
                 }
             };
-        for event in &events[..ready] {
+        for event in &events[..event_count] {
             if event.data() == SOCKET_TOKEN {
                 let Some(socket) = process.socket() else { continue };
                 Receiver::new(process, &socket, &mut buffers).receive_batches(PACKETS_PER_TURN);

@@ -31,14 +31,14 @@ const PORT: u16 = 8000;
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time allowed for in-flight requests to finish during shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
-const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+const HEALTH_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Task settings from the environment.
 struct Settings {
     task: String,
     node: String,
     hostname: String,
-    redis: String,
+    redis_address: String,
     secret_file: String,
 }
 
@@ -50,7 +50,7 @@ impl Settings {
             task: var("TASK_NAME", "unknown"),
             node: var("NODE_NAME", "unknown"),
             hostname: hostname.map_or_else(|_| "unknown".to_owned(), |name| name.trim().to_owned()),
-            redis: var("REDIS", "redis:6379"),
+            redis_address: var("REDIS", "redis:6379"),
             secret_file: var("SECRET_FILE", "/run/secrets/web_secret"),
         }
     }
@@ -68,7 +68,7 @@ impl Settings {
 async fn main() -> ExitCode {
     let result = match env::args().nth(1).as_deref() {
         None => serve().await,
-        Some("check") => check().await,
+        Some("check") => run_health_check().await,
         Some(other) => Err(io::Error::other(format!("unknown argument \"{other}\""))),
     };
     match result {
@@ -121,7 +121,7 @@ async fn handle_request(
 ) -> Result<Response<Full<Bytes>>, Infallible> {
     let (status, text) = match (request.method(), request.uri().path()) {
         (&Method::GET, "/healthz") => (StatusCode::OK, "ok\n".to_owned()),
-        (&Method::GET, "/") => page(&settings).await,
+        (&Method::GET, "/") => render_page(&settings).await,
         (&Method::GET, path) => (StatusCode::NOT_FOUND, format!("not found: {path}\n")),
         (method, _) => (StatusCode::METHOD_NOT_ALLOWED, format!("method {method} not allowed\n")),
     };
@@ -133,11 +133,11 @@ async fn handle_request(
     Ok(response)
 }
 
-async fn page(settings: &Settings) -> (StatusCode, String) {
-    let (status, visits) = match redis::increment(&settings.redis, "visits").await {
+async fn render_page(settings: &Settings) -> (StatusCode, String) {
+    let (status, visits) = match redis::increment(&settings.redis_address, "visits").await {
         Ok(count) => (StatusCode::OK, count.to_string()),
         Err(error) => {
-            let reason = format!("unknown: redis at {}: {error}", settings.redis);
+            let reason = format!("unknown: redis at {}: {error}", settings.redis_address);
             (StatusCode::SERVICE_UNAVAILABLE, reason)
         }
     };
@@ -150,7 +150,7 @@ async fn page(settings: &Settings) -> (StatusCode, String) {
 }
 
 /// Runs the health check against the server in this container.
-async fn check() -> io::Result<()> {
+async fn run_health_check() -> io::Result<()> {
     let probe = async {
         let mut stream = TcpStream::connect(("127.0.0.1", PORT)).await?;
         let request = "GET /healthz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
@@ -159,7 +159,7 @@ async fn check() -> io::Result<()> {
         stream.take(4096).read_to_end(&mut response).await?;
         Ok::<_, io::Error>(response)
     };
-    let response = tokio::time::timeout(CHECK_TIMEOUT, probe).await??;
+    let response = tokio::time::timeout(HEALTH_CHECK_TIMEOUT, probe).await??;
     match response.starts_with(b"HTTP/1.1 200 ") {
         true => Ok(()),
         false => Err(io::Error::other("/healthz did not return status 200")),

@@ -12,7 +12,7 @@ pub struct ElectionSafety {
 }
 
 impl ElectionSafety {
-    fn claim(&mut self, term: u64, raft_id: u64) -> Result<(), String> {
+    fn record_leader(&mut self, term: u64, raft_id: u64) -> Result<(), String> {
         match *self.leaders.entry(term).or_insert(raft_id) {
             first if first == raft_id => Ok(()),
             first => Err(format!(
@@ -25,13 +25,13 @@ impl ElectionSafety {
 impl Invariant for ElectionSafety {
     fn check(&mut self, obs: &Observation<'_>) -> Result<(), String> {
         if obs.status.is_leader {
-            self.claim(obs.status.core_term, obs.status.raft_id)
+            self.record_leader(obs.status.current_term, obs.status.raft_id)
         } else {
             Ok(())
         }
     }
 
     fn observe_rpc(&mut self, rpc: &RpcSummary) -> Result<(), String> {
-        rpc.leader.map_or(Ok(()), |leader| self.claim(rpc.term, leader))
+        rpc.leader.map_or(Ok(()), |leader| self.record_leader(rpc.term, leader))
     }
 }

@@ -9,22 +9,22 @@ pub struct LeaderCompleteness {
     /// By index: the entry's term, and the earliest term in which it was observed as committed.
     committed: BTreeMap<u64, (u64, u64)>,
     /// Terms for which the leader has been checked.
-    checked: BTreeSet<u64>,
+    checked_terms: BTreeSet<u64>,
 }
 
 impl Invariant for LeaderCompleteness {
     fn check(&mut self, obs: &Observation<'_>) -> Result<(), String> {
-        let term = obs.status.core_term;
-        if obs.status.is_leader && self.checked.insert(term) {
+        let term = obs.status.current_term;
+        if obs.status.is_leader && self.checked_terms.insert(term) {
             self.check_leader_log(obs, term)?;
         }
         let Some((_, commit_index)) = obs.status.committed else { return Ok(()) };
-        let previous_commit = obs.before.status.committed.map_or(0, |(_, index)| index);
+        let previous_commit = obs.previous.status.committed.map_or(0, |(_, index)| index);
         for entry in
             obs.log().iter().filter(|e| e.index <= commit_index && e.index >= previous_commit)
         {
-            let (_, since) = self.committed.entry(entry.index).or_insert((entry.term, term));
-            *since = term.min(*since);
+            let (_, commit_term) = self.committed.entry(entry.index).or_insert((entry.term, term));
+            *commit_term = term.min(*commit_term);
         }
         Ok(())
     }
@@ -32,13 +32,13 @@ impl Invariant for LeaderCompleteness {
 
 impl LeaderCompleteness {
     fn check_leader_log(&self, obs: &Observation<'_>, term: u64) -> Result<(), String> {
-        let purged = obs.status.purged.map_or(0, |(_, index)| index);
-        for (index, (entry_term, since)) in &self.committed {
-            let is_required = *since < term && *index > purged;
+        let purged_index = obs.status.purged.map_or(0, |(_, index)| index);
+        for (index, (entry_term, commit_term)) in &self.committed {
+            let is_required = *commit_term < term && *index > purged_index;
             if is_required && obs.entry(*index).is_none_or(|entry| entry.term != *entry_term) {
                 return Err(format!(
                     "leader completeness: n{} is leader of term {term} but is missing entry \
-                     {index} of term {entry_term}, committed in term {since}",
+                     {index} of term {entry_term}, committed in term {commit_term}",
                     obs.host + 1
                 ));
             }

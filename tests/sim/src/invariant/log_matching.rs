@@ -7,7 +7,7 @@ use super::{Invariant, Observation};
 #[derive(Default)]
 pub struct LogMatching {
     /// Entry digest by index and term.
-    contents: BTreeMap<(u64, u64), u64>,
+    digests: BTreeMap<(u64, u64), u64>,
     /// Term of the preceding entry, by index and term.
     previous_terms: BTreeMap<(u64, u64), u64>,
 }
@@ -16,7 +16,7 @@ impl Invariant for LogMatching {
     fn check(&mut self, obs: &Observation<'_>) -> Result<(), String> {
         for entry in obs.new_entries {
             let key = (entry.index, entry.term);
-            if *self.contents.entry(key).or_insert(entry.digest) != entry.digest {
+            if *self.digests.entry(key).or_insert(entry.digest) != entry.digest {
                 return Err(format!(
                     "log matching: n{} has a conflicting entry at index {}, term {}",
                     obs.host + 1,

@@ -12,12 +12,12 @@ pub struct MonotonicTerm {
 
 impl Invariant for MonotonicTerm {
     fn check(&mut self, obs: &Observation<'_>) -> Result<(), String> {
-        let vote = (obs.status.term, obs.status.voted_for, obs.status.vote_committed);
+        let vote = (obs.status.vote_term, obs.status.voted_for, obs.status.vote_committed);
         let before = self.votes.insert(obs.host, vote).unwrap_or_default();
-        let name = obs.host + 1;
+        let host_number = obs.host + 1;
         if vote.0 < before.0 {
             return Err(format!(
-                "monotonic term: n{name} regressed from term {} to term {}",
+                "monotonic term: n{host_number} regressed from term {} to term {}",
                 before.0, vote.0
             ));
         }
@@ -25,7 +25,7 @@ impl Invariant for MonotonicTerm {
         let is_following = vote.2 && !before.2;
         if vote.0 == before.0 && before.1 != 0 && vote.1 != before.1 && !is_following {
             return Err(format!(
-                "monotonic term: n{name} voted for {} and for {} in term {}",
+                "monotonic term: n{host_number} voted for {} and for {} in term {}",
                 before.1, vote.1, vote.0
             ));
         }

@@ -18,9 +18,9 @@ impl StoreInvariant for NodeCapacity {
             let active: Vec<&Task> = view.tasks_by_node(&node.id).filter(is_active).collect();
             let tasks: Vec<&Task> =
                 active.iter().copied().filter(|task| !awaits_predecessor(task, &active)).collect();
-            let total = node.description.as_ref().and_then(|d| d.resources.as_ref());
-            let reserved: i64 = tasks.iter().map(|task| memory(task)).sum();
-            if reserved > total.map_or(0, |r| r.memory_bytes) {
+            let capacity = node.description.as_ref().and_then(|d| d.resources.as_ref());
+            let reserved: i64 = tasks.iter().map(|task| reserved_memory(task)).sum();
+            if reserved > capacity.map_or(0, |r| r.memory_bytes) {
                 return Err(format!("node capacity: {} has reserved {reserved} bytes", node.id));
             }
             let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
@@ -46,7 +46,7 @@ fn awaits_predecessor(task: &Task, node_tasks: &[&Task]) -> bool {
     task.desired_state() == TaskState::Ready && siblings.any(|other| slot(other) == slot(task))
 }
 
-fn memory(task: &Task) -> i64 {
+fn reserved_memory(task: &Task) -> i64 {
     let resources = task.spec.as_ref().and_then(|s| s.resources.as_ref());
     resources.and_then(|r| r.reservations.as_ref()).map_or(0, |r| r.memory_bytes)
 }

@@ -30,8 +30,9 @@ impl StoreInvariant for OneTaskPerSlot {
         // Skip the lookups for the common case of a single task.
         slots.retain(|_, tasks| tasks.len() > 1);
         slots.retain(|(service_id, ..), tasks| {
-            let leaves = tasks.iter().any(|task| is_leaving(view, task));
-            let allows_second = leaves || view.get::<Service>(service_id).is_none_or(starts_first);
+            let has_leaving_task = tasks.iter().any(|task| is_leaving(view, task));
+            let allows_second =
+                has_leaving_task || view.get::<Service>(service_id).is_none_or(uses_start_first);
             tasks.len() > 1 + usize::from(allows_second)
         });
         self.overfull.retain(|slot, _| slots.contains_key(slot));
@@ -46,7 +47,7 @@ impl StoreInvariant for OneTaskPerSlot {
     }
 }
 
-fn starts_first(service: &Service) -> bool {
+fn uses_start_first(service: &Service) -> bool {
     let specs = [&service.spec, &service.previous_spec].into_iter().flatten();
     let mut configs = specs.flat_map(|spec| [&spec.update, &spec.rollback]).flatten();
     configs.any(|config| config.order() == UpdateOrder::StartFirst)

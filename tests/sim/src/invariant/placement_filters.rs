@@ -12,14 +12,14 @@ use super::store::StoreInvariant;
 #[derive(Default)]
 pub struct PlacementFilters {
     /// Tasks that have been checked. Later changes to their nodes are irrelevant.
-    placed: BTreeSet<String>,
+    checked_tasks: BTreeSet<String>,
 }
 
 impl StoreInvariant for PlacementFilters {
     fn check(&mut self, view: &View) -> Result<(), String> {
-        self.placed.retain(|id| view.get::<Task>(id).is_some());
+        self.checked_tasks.retain(|id| view.get::<Task>(id).is_some());
         for task in view.all::<Task>().filter(|t| t.state() >= TaskState::Assigned) {
-            if task.node_id.is_empty() || !self.placed.insert(task.id.clone()) {
+            if task.node_id.is_empty() || !self.checked_tasks.insert(task.id.clone()) {
                 continue;
             }
             let Some(node) = view.get::<Node>(&task.node_id) else { continue };

@@ -11,15 +11,18 @@ use super::store::StoreInvariant;
 #[derive(Default)]
 pub struct RestartNeedsCause {
     /// Tasks that were running with desired state `Running` in the previous version.
-    steady: BTreeSet<String>,
-    version: u64,
+    running_tasks: BTreeSet<String>,
+    previous_version: u64,
 }
 
 impl StoreInvariant for RestartNeedsCause {
     fn check(&mut self, view: &View) -> Result<(), String> {
         let is_running = |task: &Task| task.state() == TaskState::Running;
-        for task in
-            self.steady.iter().filter_map(|id| view.get::<Task>(id)).filter(|t| is_running(t))
+        for task in self
+            .running_tasks
+            .iter()
+            .filter_map(|id| view.get::<Task>(id))
+            .filter(|t| is_running(t))
         {
             if task.desired_state() >= TaskState::Shutdown && !self.has_cause(view, task) {
                 return Err(format!(
@@ -35,8 +38,8 @@ impl StoreInvariant for RestartNeedsCause {
         }
         // In a slot with two tasks, one is expected to stop.
         let sole_tasks = slots.into_values().filter(|tasks| tasks.len() == 1).flatten();
-        self.steady = sole_tasks.filter(|t| is_running(t)).map(|t| t.id.clone()).collect();
-        self.version = view.version();
+        self.running_tasks = sole_tasks.filter(|t| is_running(t)).map(|t| t.id.clone()).collect();
+        self.previous_version = view.version();
         Ok(())
     }
 }
@@ -45,16 +48,16 @@ impl RestartNeedsCause {
     fn has_cause(&self, view: &View, task: &Task) -> bool {
         // Scaled down, or removed with its service.
         let Some(service) = view.get::<Service>(&task.service_id) else { return true };
-        let changed = |version: u64| version > self.version;
+        let changed_since_previous = |version: u64| version > self.previous_version;
         let availability = |node: &Node| node.spec.as_ref().map(|s| s.availability());
-        let moved = view.get::<Node>(&task.node_id).is_none_or(|node| {
+        let node_changed = view.get::<Node>(&task.node_id).is_none_or(|node| {
             let is_available = availability(node) != Some(NodeAvailability::Drain);
-            changed(node.version()) || !node.is_ready() || !is_available
+            changed_since_previous(node.version()) || !node.is_ready() || !is_available
         });
         task.desired_state() == TaskState::Remove
             || !task.eviction_reason.is_empty()
-            || moved
+            || node_changed
             || service.spec_version != task.spec_version
-            || changed(service.version())
+            || changed_since_previous(service.version())
     }
 }

@@ -6,20 +6,20 @@ use super::{Invariant, Observation};
 
 #[derive(Default)]
 pub struct StateMachineSafety {
-    states: BTreeMap<u64, (u64, usize)>,
+    digests: BTreeMap<u64, (u64, usize)>,
 }
 
 impl Invariant for StateMachineSafety {
     fn check(&mut self, obs: &Observation<'_>) -> Result<(), String> {
-        let Some(digest) = obs.digest else { return Ok(()) };
+        let Some(digest) = obs.store_digest else { return Ok(()) };
         let version = obs.view.version();
-        let (first, host) = *self.states.entry(version).or_insert((digest, obs.host));
-        if first == digest {
+        let (first_digest, first_host) = *self.digests.entry(version).or_insert((digest, obs.host));
+        if first_digest == digest {
             Ok(())
         } else {
             Err(format!(
                 "state machine safety: n{} and n{} differ at version {version}",
-                host + 1,
+                first_host + 1,
                 obs.host + 1
             ))
         }

@@ -19,7 +19,7 @@ pub struct LatestVersion<T> {
 
 impl<T: StoreInvariant> Invariant for LatestVersion<T> {
     fn check(&mut self, obs: &Observation<'_>) -> Result<(), String> {
-        if obs.digest.is_none() || obs.view.version() <= self.version {
+        if obs.store_digest.is_none() || obs.view.version() <= self.version {
             return Ok(());
         }
         self.version = obs.view.version();

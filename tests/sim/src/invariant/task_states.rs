@@ -17,12 +17,12 @@ pub struct TaskStates {
 
 impl Invariant for TaskStates {
     fn check(&mut self, obs: &Observation<'_>) -> Result<(), String> {
-        if obs.digest.is_none() {
+        if obs.store_digest.is_none() {
             return Ok(());
         }
         let (generation, tasks) = self.tasks.entry(obs.host).or_default();
-        if *generation != obs.before.generation {
-            (*generation, *tasks) = (obs.before.generation, BTreeMap::new());
+        if *generation != obs.previous.generation {
+            (*generation, *tasks) = (obs.previous.generation, BTreeMap::new());
         }
         for task in obs.view.all::<Task>() {
             let current = (task.state() as i32, task.desired_state, task.node_id.clone());

@@ -16,7 +16,7 @@ struct Fixture {
     host: usize,
     before: ObservedState,
     status: ReplicaStatus,
-    new_entries: Vec<Entry>,
+    new_entries: Vec<EntrySummary>,
     view: View,
     digest: Option<u64>,
 }
@@ -28,8 +28,8 @@ impl Fixture {
     }
 
     /// Sets the log to new entries with these terms, starting at index 1. Digests are derived from the term and index.
-    fn log(mut self, terms: &[u64]) -> Self {
-        let entry = |(offset, term): (usize, &u64)| Entry {
+    fn with_log(mut self, terms: &[u64]) -> Self {
+        let entry = |(offset, term): (usize, &u64)| EntrySummary {
             term: *term,
             index: offset as u64 + 1,
             digest: *term * 100 + offset as u64,
@@ -40,13 +40,13 @@ impl Fixture {
         self
     }
 
-    fn committed(mut self, position: LogPosition) -> Self {
+    fn with_commit(mut self, position: LogPosition) -> Self {
         self.status.committed = Some(position);
         self
     }
 
     fn leader_in_term(mut self, term: u64) -> Self {
-        (self.status.is_leader, self.status.core_term) = (true, term);
+        (self.status.is_leader, self.status.current_term) = (true, term);
         self
     }
 
@@ -58,11 +58,11 @@ impl Fixture {
     fn check(&self, invariant: &mut impl Invariant) -> Result<(), String> {
         invariant.check(&Observation {
             host: self.host,
-            before: &self.before,
+            previous: &self.before,
             status: &self.status,
             new_entries: &self.new_entries,
             view: &self.view,
-            digest: self.digest,
+            store_digest: self.digest,
         })
     }
 
@@ -110,10 +110,10 @@ fn detects_two_leaders_in_state_or_rpcs() {
 #[test]
 fn detects_mismatched_logs() {
     let mut invariant = log_matching::LogMatching::default();
-    Fixture::on_host(0).log(&[1, 1, 2]).check(&mut invariant).unwrap();
-    Fixture::on_host(1).log(&[1, 1, 3]).check(&mut invariant).unwrap();
-    Fixture::on_host(2).log(&[1, 3, 3]).assert_violates(&mut invariant, "log matching");
-    let mut other = Fixture::on_host(2).log(&[1, 1, 2]);
+    Fixture::on_host(0).with_log(&[1, 1, 2]).check(&mut invariant).unwrap();
+    Fixture::on_host(1).with_log(&[1, 1, 3]).check(&mut invariant).unwrap();
+    Fixture::on_host(2).with_log(&[1, 3, 3]).assert_violates(&mut invariant, "log matching");
+    let mut other = Fixture::on_host(2).with_log(&[1, 1, 2]);
     other.new_entries[2].digest = 7;
     other.assert_violates(&mut invariant, "log matching");
 }
@@ -122,14 +122,14 @@ fn detects_mismatched_logs() {
 fn detects_leader_missing_committed_entry() {
     let mut invariant = leader_completeness::LeaderCompleteness::default();
     Fixture::on_host(0)
-        .log(&[1, 2])
-        .committed((2, 2))
+        .with_log(&[1, 2])
+        .with_commit((2, 2))
         .leader_in_term(2)
         .check(&mut invariant)
         .unwrap();
-    Fixture::on_host(1).log(&[1, 2, 3]).leader_in_term(3).check(&mut invariant).unwrap();
+    Fixture::on_host(1).with_log(&[1, 2, 3]).leader_in_term(3).check(&mut invariant).unwrap();
     Fixture::on_host(2)
-        .log(&[1])
+        .with_log(&[1])
         .leader_in_term(4)
         .assert_violates(&mut invariant, "leader completeness");
 }
@@ -137,15 +137,15 @@ fn detects_leader_missing_committed_entry() {
 #[test]
 fn detects_overwritten_or_truncated_committed_entry() {
     let mut invariant = committed_is_immutable::CommittedIsImmutable::default();
-    Fixture::on_host(0).log(&[1, 2]).committed((2, 2)).check(&mut invariant).unwrap();
-    Fixture::on_host(1).log(&[1, 3]).committed((1, 1)).check(&mut invariant).unwrap();
+    Fixture::on_host(0).with_log(&[1, 2]).with_commit((2, 2)).check(&mut invariant).unwrap();
+    Fixture::on_host(1).with_log(&[1, 3]).with_commit((1, 1)).check(&mut invariant).unwrap();
     Fixture::on_host(1)
-        .log(&[1, 3])
-        .committed((3, 2))
+        .with_log(&[1, 3])
+        .with_commit((3, 2))
         .assert_violates(&mut invariant, "committed is immutable");
     Fixture::on_host(2)
-        .log(&[1])
-        .committed((2, 2))
+        .with_log(&[1])
+        .with_commit((2, 2))
         .assert_violates(&mut invariant, "committed is immutable");
 }
 
@@ -154,7 +154,7 @@ fn detects_term_regression_and_double_vote_unless_wiped() {
     let vote = |term, voted_for, vote_won| {
         let mut fixture = Fixture::on_host(0);
         let status = &mut fixture.status;
-        (status.term, status.voted_for, status.vote_committed) = (term, voted_for, vote_won);
+        (status.vote_term, status.voted_for, status.vote_committed) = (term, voted_for, vote_won);
         fixture
     };
     let mut invariant = monotonic_term::MonotonicTerm::default();
@@ -169,7 +169,7 @@ fn detects_term_regression_and_double_vote_unless_wiped() {
 #[test]
 fn detects_progress_regression() {
     let mut invariant = monotonic_progress::MonotonicProgress;
-    let mut fixture = Fixture::on_host(0).committed((2, 5));
+    let mut fixture = Fixture::on_host(0).with_commit((2, 5));
     fixture.before.status.committed = Some((2, 4));
     fixture.check(&mut invariant).unwrap();
     fixture.before.status.committed = Some((2, 6));

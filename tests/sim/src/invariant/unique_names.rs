@@ -13,7 +13,7 @@ pub struct UniqueNames;
 
 impl Invariant for UniqueNames {
     fn check(&mut self, obs: &Observation<'_>) -> Result<(), String> {
-        if obs.digest.is_none() {
+        if obs.store_digest.is_none() {
             return Ok(());
         }
         let result = check::<Secret>(obs.view)

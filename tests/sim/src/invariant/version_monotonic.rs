@@ -15,12 +15,12 @@ pub struct VersionMonotonic {
 
 impl Invariant for VersionMonotonic {
     fn check(&mut self, obs: &Observation<'_>) -> Result<(), String> {
-        if obs.digest.is_none() {
+        if obs.store_digest.is_none() {
             return Ok(());
         }
         let (generation, versions) = self.versions.entry(obs.host).or_default();
-        if *generation != obs.before.generation {
-            (*generation, *versions) = (obs.before.generation, BTreeMap::new());
+        if *generation != obs.previous.generation {
+            (*generation, *versions) = (obs.previous.generation, BTreeMap::new());
         }
         check::<Secret>(obs, versions)?;
         check::<Config>(obs, versions)?;
@@ -36,16 +36,16 @@ fn check<T: Stored>(
     for object in obs.view.all::<T>() {
         let (id, version) = (object.id(), object.version());
         let before = versions.insert(id.to_owned(), version).unwrap_or(0);
-        let name = obs.host + 1;
+        let host_number = obs.host + 1;
         if version < before {
             return Err(format!(
-                "version monotonic: {id} regressed from version {before} to {version} on n{name}"
+                "version monotonic: {id} regressed from version {before} to {version} on n{host_number}"
             ));
         }
         if version > obs.view.version() {
             return Err(format!(
                 "version monotonic: {id} has version {version}, ahead of store version {} on \
-                 n{name}",
+                 n{host_number}",
                 obs.view.version()
             ));
         }

@@ -14,11 +14,11 @@ use crate::membership;
 use crate::scenario::chaos;
 use crate::world::{Settings, World};
 
-const DURATION: Duration = Duration::from_secs(60);
-const CLIENTS: usize = 4;
+const RUN_DURATION: Duration = Duration::from_secs(60);
+const CLIENT_COUNT: usize = 4;
 
 pub fn settings(_seed: u64) -> Settings {
-    Settings { hosts: 3, disk_latency: DiskLatency::Busy, ..Settings::default() }
+    Settings { host_count: 3, disk_latency: DiskLatency::Busy, ..Settings::default() }
 }
 
 pub async fn run(world: Arc<World>) -> Result<String, String> {
@@ -26,15 +26,15 @@ pub async fn run(world: Arc<World>) -> Result<String, String> {
     let recorder = Arc::new(Recorder::default());
     let stop = CancellationToken::new();
     let client = |number| tokio::spawn(Client::new(&world, &recorder, number).run(stop.clone()));
-    let clients: Vec<_> = (1..=CLIENTS).map(client).collect();
-    let losses = starved::count_leader_losses(&world, DURATION).await;
+    let clients: Vec<_> = (1..=CLIENT_COUNT).map(client).collect();
+    let leader_losses = starved::count_leader_losses(&world, RUN_DURATION).await;
     stop.cancel();
     for client in clients {
         client.await.map_err(|e| format!("client task failed: {e}"))?;
     }
-    if losses > 0 {
+    if leader_losses > 0 {
         return Err(format!(
-            "stable leader: leadership lost {losses} times while the disks were busy"
+            "stable leader: leadership lost {leader_losses} times while the disks were busy"
         ));
     }
     chaos::wait_converged(&world).await?;

@@ -9,12 +9,12 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::cli::Options;
-use crate::client::{Client, REGISTERS};
+use crate::client::{Client, REGISTER_COUNT};
 use crate::history::Recorder;
 use crate::world::{Settings, World};
 use crate::{fault, membership};
 
-const CLIENTS: usize = 4;
+const CLIENT_COUNT: usize = 4;
 /// Maximum time from healing to the next acknowledged write. Allows for two elections and in-flight operations.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum time for all members to converge.
@@ -29,20 +29,20 @@ pub async fn run(world: Arc<World>, options: Options) -> Result<String, String> 
     let recorder = Arc::new(Recorder::default());
     let (stop_clients, stop_faults) = (CancellationToken::new(), CancellationToken::new());
     let clients = TaskTracker::new();
-    for number in 1..=CLIENTS {
+    for number in 1..=CLIENT_COUNT {
         clients.spawn(Client::new(&world, &recorder, number).run(stop_clients.clone()));
     }
     let faults = tokio::spawn(fault::run(Arc::clone(&world), stop_faults.clone()));
     sleep(Duration::from_secs(options.storm_secs)).await;
     stop_faults.cancel();
     faults.await.map_err(|e| format!("fault injector failed: {e}"))?;
-    let progress = heal(&world, &recorder).await?;
+    let time_to_progress = heal(&world, &recorder).await?;
     stop_clients.cancel();
     clients.close();
     clients.wait().await;
-    let converged = wait_converged(&world).await?;
-    let mut reader = Client::new(&world, &recorder, CLIENTS + 2);
-    for register in 0..REGISTERS {
+    let time_to_converge = wait_converged(&world).await?;
+    let mut reader = Client::new(&world, &recorder, CLIENT_COUNT + 2);
+    for register in 0..REGISTER_COUNT {
         // The client may try non-member hosts before it finds the leader.
         let start = Instant::now();
         while reader.read(register).await.is_none() {
@@ -54,8 +54,8 @@ pub async fn run(world: Arc<World>, options: Options) -> Result<String, String> 
     recorder.check()?;
     let (completed, unknown) = recorder.counts();
     Ok(format!(
-        "{completed} operations completed, {unknown} unknown, progress after {progress:?}, \
-         converged after {converged:?}"
+        "{completed} operations completed, {unknown} unknown, progress after {time_to_progress:?}, \
+         converged after {time_to_converge:?}"
     ))
 }
 
@@ -63,11 +63,11 @@ pub async fn run(world: Arc<World>, options: Options) -> Result<String, String> 
 pub async fn heal(world: &Arc<World>, recorder: &Arc<Recorder>) -> Result<Duration, String> {
     world.trace.record("all faults cleared");
     world.conditions().heal();
-    for host in 0..world.settings.hosts {
+    for host in 0..world.settings.host_count {
         world.limit_disk_space(host, None);
         world.start(host).await;
     }
-    Client::new(world, recorder, CLIENTS + 1).wait_for_write(PROGRESS_TIMEOUT).await
+    Client::new(world, recorder, CLIENT_COUNT + 1).wait_for_write(PROGRESS_TIMEOUT).await
 }
 
 /// Waits until all members have the same store contents.
@@ -77,7 +77,7 @@ pub async fn wait_converged(world: &Arc<World>) -> Result<Duration, String> {
         let raft_ids: Vec<u64> =
             membership::members(world).iter().map(|m| m.member.raft_id).collect();
         let states: Vec<(u64, u64)> = world
-            .states()
+            .store_states()
             .into_iter()
             .filter(|(host, ..)| {
                 let id = world.instance(*host).and_then(|instance| instance.replica.raft_id());
@@ -85,8 +85,8 @@ pub async fn wait_converged(world: &Arc<World>) -> Result<Duration, String> {
             })
             .map(|(_, version, digest)| (version, digest))
             .collect();
-        let same = states.windows(2).all(|pair| pair[0] == pair[1]);
-        if same && !states.is_empty() {
+        let all_equal = states.windows(2).all(|pair| pair[0] == pair[1]);
+        if all_equal && !states.is_empty() {
             return Ok(start.elapsed());
         }
         if start.elapsed() > CONVERGE_TIMEOUT {

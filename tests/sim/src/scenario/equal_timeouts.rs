@@ -11,13 +11,13 @@ use crate::scenario::chaos;
 use crate::world::{Settings, World};
 
 /// Number of leader crashes.
-const CRASHES: usize = 8;
+const CRASH_COUNT: usize = 8;
 /// Maximum time until the survivors acknowledge a write. Allows for about a dozen consecutive split votes.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub fn settings(_seed: u64) -> Settings {
-    let election = (Duration::from_millis(1000), Duration::from_millis(1050));
-    Settings { hosts: 3, election, ..Settings::default() }
+    let election_timeout = (Duration::from_millis(1000), Duration::from_millis(1050));
+    Settings { host_count: 3, election_timeout, ..Settings::default() }
 }
 
 pub async fn run(world: Arc<World>) -> Result<String, String> {
@@ -28,19 +28,19 @@ pub async fn run(world: Arc<World>) -> Result<String, String> {
     world.conditions().latency_ms = (30, 40);
     let mut slowest = Duration::ZERO;
     let mut split_votes = 0;
-    for _ in 0..CRASHES {
+    for _ in 0..CRASH_COUNT {
         client.wait_for_write(WRITE_TIMEOUT).await?;
         let (leader, instance) = world.leader().ok_or("no leader")?;
-        let before = instance.replica.status().map_or(0, |status| status.core_term);
+        let term_before = instance.replica.status().map_or(0, |status| status.current_term);
         world.crash(leader);
         slowest = slowest.max(client.wait_for_write(WRITE_TIMEOUT).await?);
         let (_, instance) = world.leader().ok_or("no leader")?;
-        let after = instance.replica.status().map_or(0, |status| status.core_term);
+        let term_after = instance.replica.status().map_or(0, |status| status.current_term);
         // A successful election uses one term. Additional terms were split votes.
-        split_votes += after.saturating_sub(before + 1);
+        split_votes += term_after.saturating_sub(term_before + 1);
         world.start(leader).await;
     }
     chaos::heal(&world, &recorder).await?;
     chaos::wait_converged(&world).await?;
-    Ok(format!("{CRASHES} elections, {split_votes} split votes, longest failover {slowest:?}"))
+    Ok(format!("{CRASH_COUNT} elections, {split_votes} split votes, longest failover {slowest:?}"))
 }

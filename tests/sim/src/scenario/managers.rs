@@ -21,25 +21,25 @@ use crate::history::Recorder;
 use crate::world::{Settings, World};
 use crate::{fault, membership, operator};
 
-const AGENTS: [&str; 3] = ["w1", "w2", "w3"];
+const WORKER_IDS: [&str; 3] = ["w1", "w2", "w3"];
 /// Maximum time for all services to converge. Allows for disconnected nodes to return, and for the five-second restart
 /// delay and update monitor period.
 const CONVERGE_TIMEOUT: Duration = Duration::from_secs(150);
 
 pub fn settings(seed: u64) -> Settings {
     // Synchronized clocks differ by at most a second.
-    let skew = Duration::from_secs(1);
-    Settings { managers: true, skew, ..chaos::settings(seed) }
+    let max_clock_skew = Duration::from_secs(1);
+    Settings { full_managers: true, max_clock_skew, ..chaos::settings(seed) }
 }
 
 pub async fn run(world: Arc<World>, options: Options) -> Result<String, String> {
     membership::bootstrap(&world, 3).await?;
-    add_workers(&world, AGENTS.into_iter().map(node)).await?;
+    add_workers(&world, WORKER_IDS.into_iter().map(worker_node)).await?;
     let stop = CancellationToken::new();
     let stop_faults = CancellationToken::new();
     let workers = TaskTracker::new();
     let stop_agents = CancellationToken::new();
-    for node_id in AGENTS {
+    for node_id in WORKER_IDS {
         workers.spawn(Agent::new(&world, node_id, AgentFaults::default()).run(stop_agents.clone()));
     }
     let operator =
@@ -51,16 +51,18 @@ pub async fn run(world: Arc<World>, options: Options) -> Result<String, String> 
     world.set_faults_enabled(false);
     stop_faults.cancel();
     faults.await.map_err(|e| format!("fault injector failed: {e}"))?;
-    let progress = chaos::heal(&world, &Arc::new(Recorder::default())).await?;
+    let time_to_progress = chaos::heal(&world, &Arc::new(Recorder::default())).await?;
     stop.cancel();
     operator.await.map_err(|e| format!("operator task failed: {e}"))?;
-    let (converged, tasks) = wait_converged(&world).await?;
+    let (time_to_converge, tasks) = wait_converged(&world).await?;
     supervisor.abort();
     stop_agents.cancel();
     workers.close();
     workers.wait().await;
     chaos::wait_converged(&world).await?;
-    Ok(format!("progress after {progress:?}, {tasks} tasks running after {converged:?}"))
+    Ok(format!(
+        "progress after {time_to_progress:?}, {tasks} tasks running after {time_to_converge:?}"
+    ))
 }
 
 /// Creates the worker nodes in the store, as if they had joined with a token.
@@ -81,7 +83,7 @@ pub async fn add_workers(
 }
 
 /// Returns a worker node with a minimal description.
-pub fn node(id: &str) -> Node {
+pub fn worker_node(id: &str) -> Node {
     let spec = NodeSpec {
         annotations: Some(Annotations::default()),
         desired_role: NodeRole::Worker.into(),
@@ -103,7 +105,7 @@ pub async fn supervise(world: Arc<World>) {
     loop {
         let host = world.next_failed_host().await;
         world.stop(host).await;
-        sleep(world.millis(500..2000)).await;
+        sleep(world.random_millis(500..2000)).await;
         world.start(host).await;
     }
 }

@@ -18,7 +18,7 @@ use crate::world::{Settings, World};
 /// Duration of the starvation.
 const STARVATION_PERIOD: Duration = Duration::from_secs(60);
 /// Maximum number of leadership losses during starvation.
-const MAX_LOSSES: u32 = 1;
+const MAX_LEADER_LOSSES: u32 = 1;
 /// Maximum failover time for healthy and for starved managers.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(2);
 const STARVED_FAILOVER_TIMEOUT: Duration = Duration::from_secs(20);
@@ -26,7 +26,7 @@ const STARVED_FAILOVER_TIMEOUT: Duration = Duration::from_secs(20);
 const STALL_PROBABILITY: f64 = 0.01;
 
 pub fn settings(_seed: u64) -> Settings {
-    Settings { hosts: 3, disk_latency: DiskLatency::Even, ..Settings::default() }
+    Settings { host_count: 3, disk_latency: DiskLatency::Even, ..Settings::default() }
 }
 
 pub async fn run(world: Arc<World>) -> Result<String, String> {
@@ -35,21 +35,23 @@ pub async fn run(world: Arc<World>) -> Result<String, String> {
     let stop = CancellationToken::new();
     let clients = tokio::spawn(Client::new(&world, &recorder, 1).run(stop.clone()));
     sleep(Duration::from_secs(2)).await;
-    let first = measure_failover(&world, FAILOVER_TIMEOUT).await?;
+    let healthy_failover = measure_failover(&world, FAILOVER_TIMEOUT).await?;
     let stop_starving = CancellationToken::new();
     let starvation = tokio::spawn(starve(Arc::clone(&world), stop_starving.clone()));
     let losses = count_leader_losses(&world, STARVATION_PERIOD).await;
-    if losses > MAX_LOSSES {
+    if losses > MAX_LEADER_LOSSES {
         return Err(format!("stable leader: starved managers lost leadership {losses} times"));
     }
-    let starved = measure_failover(&world, STARVED_FAILOVER_TIMEOUT).await?;
+    let starved_failover = measure_failover(&world, STARVED_FAILOVER_TIMEOUT).await?;
     stop_starving.cancel();
     starvation.await.map_err(|e| format!("starvation task failed: {e}"))?;
     stop.cancel();
     clients.await.map_err(|e| format!("client task failed: {e}"))?;
     chaos::wait_converged(&world).await?;
     recorder.check()?;
-    Ok(format!("leadership lost {losses} times; failovers took {first:?} and {starved:?}"))
+    Ok(format!(
+        "leadership lost {losses} times; failovers took {healthy_failover:?} and {starved_failover:?}"
+    ))
 }
 
 /// Counts leadership losses during `duration`, without crashing any host.
@@ -60,7 +62,7 @@ pub async fn count_leader_losses(world: &World, duration: Duration) -> u32 {
         let current = world.running_hosts().into_iter().find(|host| {
             world
                 .instance(*host)
-                .is_some_and(|instance| instance.replica.leadership().borrow().is_leader)
+                .is_some_and(|instance| instance.replica.watch_leadership().borrow().is_leader)
         });
         losses += u32::from(leader.is_some() && current != leader);
         leader = current;
@@ -74,37 +76,37 @@ async fn measure_failover(world: &Arc<World>, timeout: Duration) -> Result<Durat
     while world.leader().is_none() {
         sleep(Duration::from_millis(10)).await;
     }
-    let (dead, _) = world.leader().ok_or("no leader")?;
-    world.crash(dead);
-    let killed = Instant::now();
+    let (old_leader, _) = world.leader().ok_or("no leader")?;
+    world.crash(old_leader);
+    let crashed_at = Instant::now();
     while world.leader().is_none() {
-        if killed.elapsed() > timeout {
+        if crashed_at.elapsed() > timeout {
             return Err(format!("progress: no new leader was elected within {timeout:?}"));
         }
         sleep(Duration::from_millis(10)).await;
     }
-    let elapsed = killed.elapsed();
-    world.start(dead).await;
+    let elapsed = crashed_at.elapsed();
+    world.start(old_leader).await;
     Ok(elapsed)
 }
 
 /// Applies changing random delays to every host until `stop_starving` is cancelled.
 async fn starve(world: Arc<World>, stop_starving: CancellationToken) {
     while !stop_starving.is_cancelled() {
-        let stall = world.chance(STALL_PROBABILITY).then(|| world.millis(1500..3000));
-        for host in 0..world.settings.hosts {
+        let stall = world.chance(STALL_PROBABILITY).then(|| world.random_millis(1500..3000));
+        for host in 0..world.settings.host_count {
             world.set_cpu_delay(host, stall.unwrap_or_else(|| random_delay(&world)));
         }
-        stop_starving.run_until_cancelled(sleep(world.millis(50..400))).await;
+        stop_starving.run_until_cancelled(sleep(world.random_millis(50..400))).await;
     }
-    (0..world.settings.hosts).for_each(|host| world.set_cpu_delay(host, Duration::ZERO));
+    (0..world.settings.host_count).for_each(|host| world.set_cpu_delay(host, Duration::ZERO));
 }
 
 /// Returns a delay that is usually short and occasionally long.
 fn random_delay(world: &World) -> Duration {
     match world.with_rng(|rng| rng.random_range(0..20)) {
-        0 => world.millis(400..900),
-        1..5 => world.millis(150..400),
-        _ => world.millis(0..150),
+        0 => world.random_millis(400..900),
+        1..5 => world.random_millis(150..400),
+        _ => world.random_millis(0..150),
     }
 }

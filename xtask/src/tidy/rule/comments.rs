@@ -4,7 +4,7 @@ use crate::tidy::source::Source;
 use crate::tidy::violation::Violation;
 
 /// Attributes that mark a doc comment as CLI help, where a single word is acceptable.
-const HELP: [&str; 2] = ["#[arg", "#[command"];
+const HELP_ATTRIBUTES: [&str; 2] = ["#[arg", "#[command"];
 
 pub fn check(source: &Source) -> Vec<Violation> {
     let mut violations = Vec::new();
@@ -34,7 +34,7 @@ fn is_one_word(text: &str) -> bool {
 }
 
 fn is_help(next: &str) -> bool {
-    HELP.iter().any(|attribute| next.starts_with(attribute))
+    HELP_ATTRIBUTES.iter().any(|attribute| next.starts_with(attribute))
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use crate::tidy::source::{Reference, Source};
 use crate::tidy::violation::Violation;
 
 /// The simulator is checked like production code, although it is under `tests`.
-const SIMULATOR: &str = "tests/sim/src/";
+const SIMULATOR_DIR: &str = "tests/sim/src/";
 
 /// Module path: the crate directory, followed by the module names.
 type Module<'a> = Vec<&'a str>;
@@ -19,8 +19,8 @@ type Imports<'a> = BTreeMap<Module<'a>, BTreeMap<Module<'a>, String>>;
 pub fn check(sources: &[Source]) -> Vec<Violation> {
     let production = sources.iter().filter(|source| is_production(source));
     let modules: BTreeMap<Module<'_>, &Source> =
-        production.filter_map(|source| Some((module(&source.path)?, source))).collect();
-    let imports = imports(&modules);
+        production.filter_map(|source| Some((module_path(&source.path)?, source))).collect();
+    let imports = sibling_imports(&modules);
     let mut violations = Vec::new();
     for (module, source) in &modules {
         let Some(cycle) = find_cycle(&imports, module) else { continue };
@@ -39,12 +39,12 @@ pub fn check(sources: &[Source]) -> Vec<Violation> {
 }
 
 fn is_production(source: &Source) -> bool {
-    let relative = source.path.strip_prefix(SIMULATOR);
+    let relative = source.path.strip_prefix(SIMULATOR_DIR);
     relative.map_or(!source.is_test, |module| !module.contains("tests"))
 }
 
 /// Returns the module path of a file, or `None` if it is not part of a crate's library or main binary.
-fn module(path: &str) -> Option<Module<'_>> {
+fn module_path(path: &str) -> Option<Module<'_>> {
     let (dir, relative) = path.split_once("/src/")?;
     let mut module = vec![dir];
     module.extend(relative.strip_suffix(".rs")?.split('/'));
@@ -54,11 +54,11 @@ fn module(path: &str) -> Option<Module<'_>> {
     (module.get(1) != Some(&"bin")).then_some(module)
 }
 
-fn imports<'a>(modules: &BTreeMap<Module<'a>, &'a Source>) -> Imports<'a> {
+fn sibling_imports<'a>(modules: &BTreeMap<Module<'a>, &'a Source>) -> Imports<'a> {
     let mut imports = Imports::new();
     for (module, source) in modules {
         for reference in source.references.iter().filter(|r| !source.is_marked_test(r.line)) {
-            let target = target(module, reference);
+            let target = resolve_reference(module, reference);
             let common = module.iter().zip(&target).take_while(|(a, b)| a == b).count();
             let (Some(from), Some(to)) = (module.get(..=common), target.get(..=common)) else {
                 // One module is an ancestor of the other.
@@ -75,7 +75,7 @@ fn imports<'a>(modules: &BTreeMap<Module<'a>, &'a Source>) -> Imports<'a> {
 }
 
 /// Resolves a reference to a path from the crate root.
-fn target<'a>(module: &Module<'a>, reference: &'a Reference) -> Module<'a> {
+fn resolve_reference<'a>(module: &Module<'a>, reference: &'a Reference) -> Module<'a> {
     let mut target = module.clone();
     for segment in &reference.segments {
         match segment.as_str() {

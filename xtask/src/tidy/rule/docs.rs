@@ -24,8 +24,9 @@ pub fn check(tree: &Tree, packages: &[Package]) -> Vec<Violation> {
 
 /// Reports crates that are missing from `ARCHITECTURE.md`.
 fn unlisted_crates(tree: &Tree, packages: &[Package]) -> Vec<Violation> {
-    let map = tree.file(ARCHITECTURE).map(|file| file.text.as_str()).unwrap_or_default();
-    let missing = packages.iter().filter(|package| !map.contains(&format!("`{}`", package.dir)));
+    let architecture = tree.file(ARCHITECTURE).map(|file| file.text.as_str()).unwrap_or_default();
+    let missing =
+        packages.iter().filter(|package| !architecture.contains(&format!("`{}`", package.dir)));
     let report = |package: &Package| Violation {
         path: ARCHITECTURE.into(),
         line: 0,
@@ -60,14 +61,14 @@ fn unknown_commands(file: &TextFile, commands: &Commands<'_>) -> Vec<Violation> 
 /// Returns up to two words after `swarmctl`, stopping at the first flag or argument.
 fn command_words(line: &str) -> Option<Vec<String>> {
     let line = line.strip_prefix("$ ").unwrap_or(line);
-    let rest = line.split_once("swarmctl ").filter(|(before, _)| is_start(before))?.1;
+    let rest = line.split_once("swarmctl ").filter(|(before, _)| can_precede_command(before))?.1;
     let is_word = |arg: &&str| arg.chars().all(|c| c.is_ascii_lowercase() || c == '-');
     let args = rest.split_whitespace().take_while(|w| !w.starts_with('-')).take_while(is_word);
     Some(args.take(2).map(str::to_owned).collect())
 }
 
 /// Returns whether a command can start after this text.
-fn is_start(before: &str) -> bool {
+fn can_precede_command(before: &str) -> bool {
     let before = before.trim_end();
     before.is_empty()
         || ["/", "do", "$(", "|", "--", "--release/"].iter().any(|e| before.ends_with(e))
@@ -85,30 +86,31 @@ impl Commands<'_> {
         match args {
             [] => true,
             [first, ..] if BUILTIN_COMMANDS.contains(&first.as_str()) => true,
-            [first, second] if self.declares(first, second) => true,
-            [first, ..] => self.declares("cluster", first) || self.is_leaf_command(first),
+            [first, second] if self.has_subcommand(first, second) => true,
+            [first, ..] => self.has_subcommand("cluster", first) || self.is_leaf_command(first),
         }
     }
 
     /// Returns whether `name` is a top-level command with flags instead of subcommands.
     fn is_leaf_command(&self, name: &str) -> bool {
-        let (name, flags) = (variant(name), format!("{}Flags", variant(name)));
+        let (name, flags) = (variant_name(name), format!("{}Flags", variant_name(name)));
         let path = format!("{CLI_SRC}/cli.rs");
         let source = self.tree.sources.iter().find(|source| source.path == path);
         source.is_some_and(|source| !source.find_tokens(&[&name, "(", &flags]).is_empty())
     }
 
-    fn declares(&self, noun: &str, verb: &str) -> bool {
-        let path = format!("{CLI_SRC}/{noun}.rs");
+    fn has_subcommand(&self, group: &str, subcommand: &str) -> bool {
+        let path = format!("{CLI_SRC}/{group}.rs");
         let source = self.tree.sources.iter().find(|source| source.path == path);
-        source.is_some_and(|source| !source.find_tokens(&[&variant(verb), "("]).is_empty())
+        source
+            .is_some_and(|source| !source.find_tokens(&[&variant_name(subcommand), "("]).is_empty())
     }
 }
 
 /// Converts a command name to its variant name, such as `join-token` to `JoinToken`.
-fn variant(verb: &str) -> String {
+fn variant_name(command: &str) -> String {
     let mut name = String::new();
-    for part in verb.split('-') {
+    for part in command.split('-') {
         let mut letters = part.chars();
         name.extend(letters.next().map(|first| first.to_ascii_uppercase()));
         name.push_str(letters.as_str());

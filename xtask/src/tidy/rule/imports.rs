@@ -1,11 +1,11 @@
 //! Allowed dependencies between workspace crates. This table defines the architecture.
 
-use super::manifest;
+use super::manifest_path;
 use crate::tidy::violation::Violation;
 use crate::workspace::Package;
 
 /// Each package and the workspace packages that it may depend on.
-const TABLE: &[(&str, &[&str])] = &[
+const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("swarm-api", &[]),
     ("swarm-budget", &[]),
     ("swarm-client", &["swarm-api"]),
@@ -25,22 +25,22 @@ const TABLE: &[(&str, &[&str])] = &[
     ("swarm-standalone", &["swarm-engine", "swarm-overlay-net", "swarm-dns", "swarm-disk"]),
     ("swarm-builder", &["swarm-standalone", "swarm-dockerfile", "swarm-engine"]),
     ("swarm-buildkit", &["swarm-builder", "swarm-standalone", "swarm-dockerfile", "swarm-engine"]),
-    ("swarm-docker-api", DOCKER_API),
+    ("swarm-docker-api", DOCKER_API_DEPS),
     ("swarm-web-ui", &["swarm-api", "swarm-budget", "swarm-client", "swarm-docker-types"]),
-    ("swarm-manager", MANAGER),
-    ("swarm-agent", AGENT),
+    ("swarm-manager", MANAGER_DEPS),
+    ("swarm-agent", AGENT_DEPS),
     ("swarm-lab", &[]),
-    ("swarm-ctl", CTL),
-    ("swarm-node", NODE),
-    ("swarm-tests", ALL),
+    ("swarm-ctl", CTL_DEPS),
+    ("swarm-node", NODE_DEPS),
+    ("swarm-tests", E2E_DEPS),
     ("swarm-sim", &["swarm-api", "swarm-ca", "swarm-raft-store", "swarm-manager"]),
-    ("swarm-fuzz", FUZZ),
+    ("swarm-fuzz", FUZZ_DEPS),
     ("base2histogram", &[]),
     ("demo-web", &[]),
     ("xtask", &[]),
 ];
 
-const DOCKER_API: &[&str] = &[
+const DOCKER_API_DEPS: &[&str] = &[
     "swarm-api",
     "swarm-budget",
     "swarm-builder",
@@ -52,7 +52,7 @@ const DOCKER_API: &[&str] = &[
     "swarm-engine",
 ];
 
-const CTL: &[&str] = &[
+const CTL_DEPS: &[&str] = &[
     "swarm-api",
     "swarm-ca",
     "swarm-client",
@@ -63,14 +63,14 @@ const CTL: &[&str] = &[
     "swarm-web-ui",
 ];
 
-const MANAGER: &[&str] =
+const MANAGER_DEPS: &[&str] =
     &["swarm-api", "swarm-budget", "swarm-ca", "swarm-raft-store", "swarm-scheduler", "swarm-disk"];
 
-const AGENT: &[&str] =
+const AGENT_DEPS: &[&str] =
     &["swarm-api", "swarm-ca", "swarm-engine", "swarm-overlay-net", "swarm-dns", "swarm-disk"];
 
 /// Crates that parse untrusted input.
-const FUZZ: &[&str] = &[
+const FUZZ_DEPS: &[&str] = &[
     "swarm-api",
     "swarm-budget",
     "swarm-client",
@@ -84,7 +84,7 @@ const FUZZ: &[&str] = &[
 ];
 
 /// The composition root may use all crates except the client-side ones.
-const NODE: &[&str] = &[
+const NODE_DEPS: &[&str] = &[
     "swarm-api",
     "swarm-budget",
     "swarm-client",
@@ -105,7 +105,7 @@ const NODE: &[&str] = &[
     "swarm-web-ui",
 ];
 
-const ALL: &[&str] = &[
+const E2E_DEPS: &[&str] = &[
     "swarm-api",
     "swarm-budget",
     "swarm-client",
@@ -134,8 +134,9 @@ pub fn check(packages: &[Package]) -> Vec<Violation> {
 
 fn check_package(package: &Package, packages: &[Package]) -> Vec<Violation> {
     let name = package.name.as_str();
-    let report = |message| Violation { path: manifest(package), line: 0, rule: "imports", message };
-    let Some((_, allowed)) = TABLE.iter().find(|(entry, _)| *entry == name) else {
+    let report =
+        |message| Violation { path: manifest_path(package), line: 0, rule: "imports", message };
+    let Some((_, allowed)) = ALLOWED_DEPENDENCIES.iter().find(|(entry, _)| *entry == name) else {
         return vec![report(format!("{name} is missing from the import table"))];
     };
     let internal =

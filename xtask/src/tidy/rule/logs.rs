@@ -20,8 +20,8 @@ const IMPERATIVE_VERBS: &[&str] = &[
 pub fn check(source: &Source) -> Vec<Violation> {
     let mut violations = Vec::new();
     for (index, window) in source.tokens.windows(3).enumerate() {
-        let [name, mark, open] = window else { continue };
-        let is_log = MACROS.contains(&name.text.as_str()) && mark.text == "!" && open.text == "(";
+        let [name, bang, open] = window else { continue };
+        let is_log = MACROS.contains(&name.text.as_str()) && bang.text == "!" && open.text == "(";
         if !is_log {
             continue;
         }
@@ -40,18 +40,18 @@ pub fn check(source: &Source) -> Vec<Violation> {
 
 /// Returns a macro's message: the last string literal that is not a field value.
 fn message(tokens: &[Token]) -> Option<&Token> {
-    let (mut depth, mut before, mut message) = (1, "", None);
+    let (mut depth, mut previous, mut message) = (1, "", None);
     for token in tokens {
         match token.text.as_str() {
             "(" | "[" | "{" => depth += 1,
             ")" | "]" | "}" => depth -= 1,
-            text if depth == 1 && text.starts_with('"') && before != "=" => message = Some(token),
+            text if depth == 1 && text.starts_with('"') && previous != "=" => message = Some(token),
             _ => {}
         }
         if depth == 0 {
             break;
         }
-        before = &token.text;
+        previous = &token.text;
     }
     message
 }

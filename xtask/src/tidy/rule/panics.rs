@@ -7,7 +7,7 @@ use crate::tidy::violation::Violation;
 const METHODS: [(&str, &str); 2] =
     [("unwrap", "clippy::unwrap_used"), ("expect", "clippy::expect_used")];
 /// Macros that are forbidden everywhere, also in tests.
-const UNFINISHED: [&str; 3] = ["todo", "unimplemented", "dbg"];
+const FORBIDDEN_MACROS: [&str; 3] = ["todo", "unimplemented", "dbg"];
 
 pub fn check(source: &Source) -> Vec<Violation> {
     let mut violations = Vec::new();
@@ -30,12 +30,12 @@ pub fn check(source: &Source) -> Vec<Violation> {
             report(line, "return an error instead of calling panic!".into());
         }
     }
-    for name in UNFINISHED {
+    for name in FORBIDDEN_MACROS {
         for line in source.find_tokens(&[name, "!", "("]) {
             report(line, format!("{name}! is not allowed"));
         }
     }
-    for &line in &source.outline.ignored {
+    for &line in &source.outline.ignore_lines {
         report(
             line,
             "#[ignore] is not allowed: skip the test at run time and print the reason".into(),

@@ -5,13 +5,13 @@ use crate::tidy::source::Source;
 use crate::tidy::violation::Violation;
 
 /// Directories that contain decision logic.
-const PURE: [&str; 2] = ["crates/scheduler/src/", "crates/compose/src/"];
+const PURE_DIRS: [&str; 2] = ["crates/scheduler/src/", "crates/compose/src/"];
 /// Types that read the clock.
 const CLOCKS: [&str; 2] = ["Instant", "SystemTime"];
 
 pub fn check(source: &Source) -> Vec<Violation> {
     let mut violations = Vec::new();
-    if !PURE.iter().any(|dir| source.path.starts_with(dir)) {
+    if !PURE_DIRS.iter().any(|dir| source.path.starts_with(dir)) {
         return violations;
     }
     let mut report = |line, message: String| {

@@ -5,14 +5,14 @@ use crate::tidy::source::Source;
 use crate::tidy::violation::Violation;
 
 /// Directory with tests that run in simulated time.
-const SIMULATED: &str = "tests/sim/src/";
+const SIMULATOR_DIR: &str = "tests/sim/src/";
 
 pub fn check(source: &Source) -> Vec<Violation> {
-    if source.path.starts_with(SIMULATED) {
+    if source.path.starts_with(SIMULATOR_DIR) {
         return Vec::new();
     }
     let fixed_sleeps = source.outline.sleeps.iter().filter(|sleep| {
-        !sleep.in_loop && source.in_test(sleep.line) && !source.is_paused(sleep.line)
+        !sleep.in_loop && source.in_test(sleep.line) && !source.in_paused_test(sleep.line)
     });
     let report = |sleep: &crate::tidy::source::Sleep| Violation {
         path: source.path.clone(),

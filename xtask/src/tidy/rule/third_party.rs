@@ -1,6 +1,6 @@
 //! Restricts third-party dependencies to specific crates, so that they remain replaceable.
 
-use super::manifest;
+use super::manifest_path;
 use crate::tidy::violation::Violation;
 use crate::workspace::Package;
 
@@ -59,7 +59,7 @@ pub fn check(packages: &[Package]) -> Vec<Violation> {
             let Some(owners) = owners(&dependency.name) else { continue };
             if !owners.contains(&package.name.as_str()) {
                 violations.push(Violation {
-                    path: manifest(package),
+                    path: manifest_path(package),
                     line: 0,
                     rule: "third-party",
                     message: format!(

@@ -5,7 +5,7 @@ use crate::tidy::violation::Violation;
 
 /// Packages that may use unsafe code. The engine and overlay-net make system calls that have no safe binding, and the
 /// simulator overrides a system call.
-const ALLOWED: [&str; 3] = ["crates/engine/", "crates/overlay-net/", "tests/sim/"];
+const ALLOWED_DIRS: [&str; 3] = ["crates/engine/", "crates/overlay-net/", "tests/sim/"];
 /// Maximum number of lines between the comment and the unsafe block. The enclosing statement may start on an earlier line.
 const MAX_COMMENT_DISTANCE: usize = 8;
 
@@ -15,7 +15,7 @@ pub fn check(source: &Source) -> Vec<Violation> {
         let (path, message) = (source.path.clone(), message.to_owned());
         violations.push(Violation { path, line, rule: "unsafe", message });
     };
-    let allowed = ALLOWED.iter().any(|dir| source.path.starts_with(dir));
+    let allowed = ALLOWED_DIRS.iter().any(|dir| source.path.starts_with(dir));
     if is_crate_root(&source.path) && !allowed && !source.outline.forbids_unsafe {
         report(1, "crate root must have #![forbid(unsafe_code)]");
     }

@@ -70,7 +70,7 @@ fn detects_tests_by_attribute() {
     let source = source();
     assert!(!source.in_test(10) && source.in_test(27));
     assert_eq!(source.test_modules(), ["crates/a/src/b/tests/bed"]);
-    assert_eq!(source.outline.ignored, [25]);
+    assert_eq!(source.outline.ignore_lines, [25]);
 }
 
 #[test]

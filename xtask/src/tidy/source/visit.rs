@@ -8,12 +8,12 @@ use super::{ErrorText, Function, LineRange, LintAttribute, Module, Outline, Slee
 
 /// Collects the outline of a file.
 pub fn outline(file: &syn::File) -> Outline {
-    let whole = LineRange { first: 1, last: usize::MAX - 1 };
+    let whole_file = LineRange { first: 1, last: usize::MAX - 1 };
     let mut visitor = Visitor {
         outline: Outline::default(),
-        enclosing: vec![whole],
+        enclosing: vec![whole_file],
         modules: Vec::new(),
-        loops: 0,
+        loop_depth: 0,
     };
     let outline = &mut visitor.outline;
     outline.has_module_doc = file.attrs.first().is_some_and(|a| a.path().is_ident("doc"));
@@ -31,7 +31,7 @@ struct Visitor {
     /// Enclosing inline modules.
     modules: Vec<String>,
     /// Number of enclosing loops.
-    loops: usize,
+    loop_depth: usize,
 }
 
 impl Visitor {
@@ -43,9 +43,9 @@ impl Visitor {
     }
 
     fn with_loop(&mut self, visit_children: impl FnOnce(&mut Self)) {
-        self.loops += 1;
+        self.loop_depth += 1;
         visit_children(self);
-        self.loops -= 1;
+        self.loop_depth -= 1;
     }
 
     fn record_function(&mut self, signature: &Signature, block: &Block) {
@@ -133,7 +133,7 @@ impl<'ast> Visit<'ast> for Visitor {
             && name.ident == "sleep"
         {
             let line = name.ident.span().start().line;
-            self.outline.sleeps.push(Sleep { line, in_loop: self.loops > 0 });
+            self.outline.sleeps.push(Sleep { line, in_loop: self.loop_depth > 0 });
         }
         visit::visit_expr_call(self, call);
     }
@@ -144,14 +144,16 @@ impl<'ast> Visit<'ast> for Visitor {
         let name = attribute.path().segments.last().map(|s| s.ident.to_string());
         match name.as_deref() {
             Some("test") => {
-                self.outline.tests.push(lines);
+                self.outline.test_ranges.push(lines);
                 if attribute_args(attribute).contains("start_paused=true") {
-                    self.outline.paused.push(lines);
+                    self.outline.paused_ranges.push(lines);
                 }
             }
-            Some("cfg") if is_cfg_test(attribute) => self.outline.tests.push(lines),
-            Some("ignore") => self.outline.ignored.push(line),
-            Some("allow" | "expect") => self.outline.lints.push(lint(attribute, lines)),
+            Some("cfg") if is_cfg_test(attribute) => self.outline.test_ranges.push(lines),
+            Some("ignore") => self.outline.ignore_lines.push(line),
+            Some("allow" | "expect") => {
+                self.outline.lints.push(parse_lint_attribute(attribute, lines))
+            }
             Some("error") => self.outline.errors.extend(error_text(attribute)),
             _ => (),
         }
@@ -174,7 +176,7 @@ fn is_cfg_test(attribute: &Attribute) -> bool {
     list == "test" || list.starts_with("all(") && list.contains("test") && !list.contains("not(")
 }
 
-fn lint(attribute: &Attribute, lines: LineRange) -> LintAttribute {
+fn parse_lint_attribute(attribute: &Attribute, lines: LineRange) -> LintAttribute {
     let list = attribute_args(attribute);
     let (lints, reason) = list.split_once("reason=").unwrap_or((list.as_str(), ""));
     LintAttribute { lints: lints.to_owned(), has_reason: reason.len() > 2, lines }

@@ -36,7 +36,7 @@ pub(super) type TransferError = Box<dyn std::error::Error + Send + Sync>;
 pub(super) struct Transfer<'a> {
     pub images: &'a ImageStore,
     pub client: PeerClient<Channel>,
-    pub target: &'a ImageRequest<'a>,
+    pub request: &'a ImageRequest<'a>,
     /// Timeout for the start of each response.
     pub timeout: Duration,
     pub throughput: MinThroughput,
@@ -46,10 +46,11 @@ pub(super) struct Transfer<'a> {
 impl Transfer<'_> {
     /// Fetches and records the image. Returns `None` if the other node does not offer it.
     pub(super) async fn run(mut self) -> Result<Option<Image>, TransferError> {
-        let ImageRequest { reference, task_id, restriction } = self.target;
-        let request =
+        let ImageRequest { reference, task_id, restriction } = self.request;
+        let find_request =
             FindImageRequest { reference: (*reference).into(), task_id: (*task_id).into() };
-        let response = timeout(self.timeout, self.client.find_image(request)).await??.into_inner();
+        let response =
+            timeout(self.timeout, self.client.find_image(find_request)).await??.into_inner();
         if !response.found {
             return Ok(None);
         }
@@ -60,23 +61,24 @@ impl Transfer<'_> {
     }
 
     /// Fetches the manifest or index, then the blobs that it refers to.
-    async fn fetch_all(&mut self, root: &str) -> Result<(), TransferError> {
-        let mut complete = match &self.target.restriction {
+    async fn fetch_all(&mut self, root_digest: &str) -> Result<(), TransferError> {
+        let mut reusable_blobs = match &self.request.restriction {
             Some(restriction) => self.images.stack_blobs(&restriction.stack).await?,
             None => HashSet::new(),
         };
-        let mut needed = vec![(root.to_owned(), None)];
+        let mut needed = vec![(root_digest.to_owned(), None)];
         for _ in 0..MAX_ROUNDS {
             for (digest, size) in needed {
-                let may_reuse = self.target.restriction.is_none() || complete.contains(&digest);
+                let may_reuse =
+                    self.request.restriction.is_none() || reusable_blobs.contains(&digest);
                 if !may_reuse || !self.images.has_blob(&digest).await {
                     self.fetch_blob(&digest, size).await?;
                 }
-                complete.insert(digest);
+                reusable_blobs.insert(digest);
             }
-            let blobs = self.images.manifest_blobs(root).await?;
+            let blobs = self.images.manifest_blobs(root_digest).await?;
             needed = blobs.into_iter().map(|(digest, size)| (digest, Some(size))).collect();
-            needed.retain(|(digest, _)| !complete.contains(digest));
+            needed.retain(|(digest, _)| !reusable_blobs.contains(digest));
             if needed.is_empty() {
                 return Ok(());
             }
@@ -86,26 +88,27 @@ impl Transfer<'_> {
 
     /// Fetches a blob. `size` is its declared size in bytes; `None` for the root manifest or index.
     async fn fetch_blob(&mut self, digest: &str, size: Option<u64>) -> Result<(), TransferError> {
-        let request = FetchBlobRequest {
+        let blob_request = FetchBlobRequest {
             digest: digest.to_owned(),
-            reference: self.target.reference.to_owned(),
-            task_id: self.target.task_id.to_owned(),
+            reference: self.request.reference.to_owned(),
+            task_id: self.request.task_id.to_owned(),
         };
-        let stream = timeout(self.timeout, self.client.fetch_blob(request)).await??.into_inner();
-        let received = Arc::new(AtomicU64::new(0));
-        let counter = received.clone();
+        let stream =
+            timeout(self.timeout, self.client.fetch_blob(blob_request)).await??.into_inner();
+        let received_bytes = Arc::new(AtomicU64::new(0));
+        let counter = received_bytes.clone();
         let count = move |chunk: &BlobChunk| {
             counter.fetch_add(chunk.data.len() as u64, Ordering::Relaxed);
         };
         let chunks = stream.inspect_ok(count).map_ok(|chunk| -> Bytes { chunk.data });
         let chunks = self.throughput.enforce(chunks.map_err(io::Error::other));
-        let mut stored = pin!(self.images.put_blob(digest, limit_size(chunks, size)));
+        let mut store_blob = pin!(self.images.put_blob(digest, limit_size(chunks, size)));
         let total = size.unwrap_or(0);
         loop {
-            if let Ok(stored) = timeout(REPORT_INTERVAL, stored.as_mut()).await {
+            if let Ok(stored) = timeout(REPORT_INTERVAL, store_blob.as_mut()).await {
                 return Ok(stored?);
             }
-            let (digest, current) = (digest.to_owned(), received.load(Ordering::Relaxed));
+            let (digest, current) = (digest.to_owned(), received_bytes.load(Ordering::Relaxed));
             let step = PullStep::Downloading;
             self.progress.update(&PullProgress { digest, step, current, total });
         }

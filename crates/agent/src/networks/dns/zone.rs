@@ -25,9 +25,9 @@ pub struct NetworkRecords {
     network: Arc<NetworkAssignment>,
     ipv6: Option<Ipv6Subnet>,
     /// Assignment and contributed records, by endpoint ID.
-    services: HashMap<String, (Arc<EndpointAssignment>, Records)>,
+    endpoints: HashMap<String, (Arc<EndpointAssignment>, ScopedRecords)>,
     /// All records, each with its reference count.
-    entries: HashMap<Entry, BTreeMap<Value, usize>>,
+    entries: HashMap<ScopedKey, BTreeMap<RecordValue, usize>>,
 }
 
 /// Update to send to the DNS server.
@@ -39,15 +39,15 @@ pub enum ZoneUpdate {
     Change(ZoneChange),
 }
 
-type Records = BTreeSet<(Entry, Value)>;
+type ScopedRecords = BTreeSet<(ScopedKey, RecordValue)>;
 /// Records that are not yet scoped to a stack.
-type ServiceRecords = BTreeSet<(Key, Value)>;
+type UnscopedRecords = BTreeSet<(RecordKey, RecordValue)>;
 
 /// Stack that can resolve the record (empty for all containers) and the record key.
-type Entry = (String, Key);
+type ScopedKey = (String, RecordKey);
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-enum Key {
+enum RecordKey {
     /// Name of a service or a task.
     Name(String),
     /// Container hostname. Used only if no service has the same name.
@@ -63,7 +63,7 @@ enum Key {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Value {
+enum RecordValue {
     /// The name exists, so a query returns an empty response if it has no addresses.
     Exists,
     Address(IpAddr),
@@ -76,14 +76,14 @@ enum Value {
 impl NetworkRecords {
     /// Computes the full zone of `network` on node `local_id`. The returned state is used to compute later changes.
     pub fn new(
-        set: &Assignments,
+        assignments: &Assignments,
         network: &Arc<NetworkAssignment>,
         local_id: &str,
     ) -> (Self, Zone) {
         let mut records = Self {
             network: network.clone(),
             ipv6: plan::ipv6_subnet(network).ok().flatten(),
-            services: HashMap::new(),
+            endpoints: HashMap::new(),
             entries: HashMap::new(),
         };
         let mut zone = Zone::new(&network.name);
@@ -93,56 +93,62 @@ impl NetworkRecords {
             let subnets = subnets.chain([&network.subnet6]);
             subnets.filter_map(|s| s.parse().ok()).for_each(|subnet| zone.insert_subnet(subnet));
         }
-        zone.apply(records.compute_change(set, local_id));
+        zone.apply(records.compute_change(assignments, local_id));
         (records, zone)
     }
 
     /// Computes the changes since the previous call.
     pub fn update(
         &mut self,
-        set: &Assignments,
+        assignments: &Assignments,
         network: &Arc<NetworkAssignment>,
         local_id: &str,
     ) -> ZoneUpdate {
         if Arc::ptr_eq(&self.network, network) || self.network == *network {
-            return ZoneUpdate::Change(self.compute_change(set, local_id));
+            return ZoneUpdate::Change(self.compute_change(assignments, local_id));
         }
-        let (records, zone) = Self::new(set, network, local_id);
+        let (records, zone) = Self::new(assignments, network, local_id);
         *self = records;
         ZoneUpdate::Full(zone)
     }
 
-    fn compute_change(&mut self, set: &Assignments, local_id: &str) -> ZoneChange {
+    fn compute_change(&mut self, assignments: &Assignments, local_id: &str) -> ZoneChange {
         // The ingress network does not provide service discovery.
         if self.network.spec.as_ref().is_some_and(|spec| spec.ingress) {
             return ZoneChange::default();
         }
-        let (mut modified, mut count) = (BTreeSet::new(), 0);
-        for (id, endpoint) in &set.endpoints {
+        let (mut modified, mut endpoint_count) = (BTreeSet::new(), 0);
+        for (id, endpoint) in &assignments.endpoints {
             if endpoint.network_id != self.network.id {
                 continue;
             }
-            count += 1;
-            let existing = self.services.get(id);
+            endpoint_count += 1;
+            let existing = self.endpoints.get(id);
             if existing.is_some_and(|(existing, _)| Arc::ptr_eq(existing, endpoint)) {
                 continue;
             }
-            let new = self.records(endpoint, local_id);
-            let (_, old) = self.services.remove(id).unwrap_or_default();
-            self.replace(&old, &new, &mut modified);
-            self.services.insert(id.clone(), (endpoint.clone(), new));
+            let new = self.scoped_records(endpoint, local_id);
+            let (_, old) = self.endpoints.remove(id).unwrap_or_default();
+            self.replace_records(&old, &new, &mut modified);
+            self.endpoints.insert(id.clone(), (endpoint.clone(), new));
         }
-        if self.services.len() > count {
-            let removed = self.services.keys().filter(|id| !set.endpoints.contains_key(*id));
+        if self.endpoints.len() > endpoint_count {
+            let removed =
+                self.endpoints.keys().filter(|id| !assignments.endpoints.contains_key(*id));
             for id in removed.cloned().collect::<Vec<_>>() {
-                let (_, old) = self.services.remove(&id).unwrap_or_default();
-                self.replace(&old, &Records::new(), &mut modified);
+                let (_, old) = self.endpoints.remove(&id).unwrap_or_default();
+                self.replace_records(&old, &ScopedRecords::new(), &mut modified);
             }
         }
         self.change_for(modified)
     }
 
-    fn replace(&mut self, old: &Records, new: &Records, modified: &mut BTreeSet<Entry>) {
+    fn replace_records(
+        &mut self,
+        old: &ScopedRecords,
+        new: &ScopedRecords,
+        modified: &mut BTreeSet<ScopedKey>,
+    ) {
         for (key, value) in old.difference(new) {
             let Some(values) = self.entries.get_mut(key) else { continue };
             if let Some(count) = values.get_mut(value).filter(|count| **count > 1) {
@@ -163,33 +169,37 @@ impl NetworkRecords {
     }
 
     /// Returns the current records of the modified entries.
-    fn change_for(&self, modified: BTreeSet<Entry>) -> ZoneChange {
+    fn change_for(&self, modified: BTreeSet<ScopedKey>) -> ZoneChange {
         let mut changes: BTreeMap<String, ZoneChange> = BTreeMap::new();
         for entry in modified {
             let values = self.entries.get(&entry).map(BTreeMap::keys);
             let (stack, key) = entry;
             let addresses = |name: &String| self.addresses(&stack, name);
             let resolved = match &key {
-                Key::Name(name) | Key::Host(name) | Key::Fallback(name) => addresses(name),
-                Key::Attached(_) | Key::Reverse(_) | Key::Srv(_) => None,
+                RecordKey::Name(name) | RecordKey::Host(name) | RecordKey::Fallback(name) => {
+                    addresses(name)
+                }
+                RecordKey::Attached(_) | RecordKey::Reverse(_) | RecordKey::Srv(_) => None,
             };
             let change = changes.entry(stack).or_default();
             match key {
-                Key::Name(name) | Key::Host(name) | Key::Fallback(name) => {
+                RecordKey::Name(name) | RecordKey::Host(name) | RecordKey::Fallback(name) => {
                     change.names.push((name, resolved));
                 }
-                Key::Attached(name) => change.attached.push((name, values.and_then(best_claim))),
-                Key::Reverse(address) => {
+                RecordKey::Attached(name) => {
+                    change.attached.push((name, values.and_then(best_claim)))
+                }
+                RecordKey::Reverse(address) => {
                     let name = values.and_then(|mut names| match names.next() {
-                        Some(Value::Name(name)) => Some(name.clone()),
+                        Some(RecordValue::Name(name)) => Some(name.clone()),
                         _ => None,
                     });
                     change.reverse.push((address, name));
                 }
-                Key::Srv(name) => {
+                RecordKey::Srv(name) => {
                     let servers = values.map(|servers| {
                         let servers = servers.filter_map(|value| match value {
-                            Value::Srv(server) => Some(server.clone()),
+                            RecordValue::Srv(server) => Some(server.clone()),
                             _ => None,
                         });
                         servers.collect()
@@ -203,29 +213,31 @@ impl NetworkRecords {
     }
 
     fn addresses(&self, stack: &str, name: &str) -> Option<Vec<IpAddr>> {
-        let lookup =
-            |key: fn(String) -> Key| self.entries.get(&(stack.to_owned(), key(name.to_owned())));
-        let values =
-            lookup(Key::Name).or_else(|| lookup(Key::Host)).or_else(|| lookup(Key::Fallback))?;
+        let lookup = |key: fn(String) -> RecordKey| {
+            self.entries.get(&(stack.to_owned(), key(name.to_owned())))
+        };
+        let values = lookup(RecordKey::Name)
+            .or_else(|| lookup(RecordKey::Host))
+            .or_else(|| lookup(RecordKey::Fallback))?;
         let addresses = values.keys().filter_map(|value| match value {
-            Value::Address(address) => Some(*address),
+            RecordValue::Address(address) => Some(*address),
             _ => None,
         });
         Some(addresses.collect())
     }
 
     /// Returns the records of a service for each audience: its own stack, all containers, and as a fallback.
-    fn records(&self, endpoint: &EndpointAssignment, local_id: &str) -> Records {
+    fn scoped_records(&self, endpoint: &EndpointAssignment, local_id: &str) -> ScopedRecords {
         if endpoint.service_name.is_empty() {
             return self.attached_records(endpoint, local_id);
         }
         let visibility = Visibility::new(endpoint, &self.network);
-        let mut records = Records::new();
-        let mut add = |audience: &str, is_visible: &dyn Fn(&str) -> bool| {
+        let mut records = ScopedRecords::new();
+        let mut add = |scope: &str, is_visible: &dyn Fn(&str) -> bool| {
             for (key, value) in self.service_records(endpoint, local_id, is_visible) {
                 // Reverse lookups only use the common zone.
-                if audience.is_empty() || !matches!(key, Key::Reverse(_)) {
-                    records.insert(((audience.to_owned(), key), value));
+                if scope.is_empty() || !matches!(key, RecordKey::Reverse(_)) {
+                    records.insert(((scope.to_owned(), key), value));
                 }
             }
         };
@@ -241,16 +253,16 @@ impl NetworkRecords {
 
     /// Returns the records of one node's attached containers. Containers on node `local_id` rank first, and the rest
     /// rank by claim age.
-    fn attached_records(&self, endpoint: &EndpointAssignment, local_id: &str) -> Records {
-        let mut records = ServiceRecords::new();
+    fn attached_records(&self, endpoint: &EndpointAssignment, local_id: &str) -> ScopedRecords {
+        let mut records = UnscopedRecords::new();
         for (container, address) in self.running_backends(endpoint, local_id) {
             self.add_reverse(&mut records, address, &container.task_name);
             let is_local = container.node_id == local_id;
             let rank = if is_local { 0 } else { container.claimed_at };
             let local_names = container.local_names.iter().filter(|_| is_local);
             for name in container.names.iter().chain(local_names) {
-                let claim = |address| Value::Claim(rank, container.node_id.clone(), address);
-                let key = Key::Attached(normalize_name(name));
+                let claim = |address| RecordValue::Claim(rank, container.node_id.clone(), address);
+                let key = RecordKey::Attached(normalize_name(name));
                 records
                     .extend(self.with_ipv6(address).map(|address| (key.clone(), claim(address))));
             }
@@ -266,11 +278,11 @@ impl NetworkRecords {
         endpoint: &EndpointAssignment,
         local_id: &str,
         is_visible: &dyn Fn(&str) -> bool,
-    ) -> ServiceRecords {
-        let mut records = ServiceRecords::new();
+    ) -> UnscopedRecords {
+        let mut records = UnscopedRecords::new();
         let virtual_ip: Option<IpAddr> = endpoint.virtual_ip.parse().ok();
-        let make_key: fn(String) -> Key =
-            if endpoint.pending_delete { Key::Fallback } else { Key::Name };
+        let make_key: fn(String) -> RecordKey =
+            if endpoint.pending_delete { RecordKey::Fallback } else { RecordKey::Name };
         let running = self.running_backends(endpoint, local_id);
         let (tasks, stopping): (Vec<_>, Vec<_>) =
             running.partition(|(task, _)| task.ready || task.starting);
@@ -281,18 +293,19 @@ impl NetworkRecords {
         for name in names.filter(|name| is_visible(name)) {
             let tasks_name = format!("tasks.{name}");
             records.extend(
-                [name, &tasks_name].map(|name| (make_key(normalize_name(name)), Value::Exists)),
+                [name, &tasks_name]
+                    .map(|name| (make_key(normalize_name(name)), RecordValue::Exists)),
             );
             if let Some(address) = virtual_ip {
                 self.add_name(&mut records, make_key(normalize_name(name)), address);
-                add_ports(&mut records, endpoint, name, name);
+                add_srv_records(&mut records, endpoint, name, name);
             }
             for (task, address) in &tasks {
                 self.add_name(&mut records, make_key(normalize_name(&tasks_name)), *address);
-                add_ports(&mut records, endpoint, &tasks_name, &task.task_name);
+                add_srv_records(&mut records, endpoint, &tasks_name, &task.task_name);
                 if virtual_ip.is_none() && eligible.contains(address) {
                     self.add_name(&mut records, make_key(normalize_name(name)), *address);
-                    add_ports(&mut records, endpoint, name, &task.task_name);
+                    add_srv_records(&mut records, endpoint, name, &task.task_name);
                 }
             }
         }
@@ -300,16 +313,22 @@ impl NetworkRecords {
             self.add_reverse(&mut records, address, &endpoint.service_name);
         }
         // Another task may already use the hostname of a stopping task.
-        let host: fn(String) -> Key = if endpoint.pending_delete { make_key } else { Key::Host };
-        let tasks = tasks.into_iter().map(|task| (task, host));
-        let stopping = stopping.into_iter().map(|task| (task, Key::Fallback as fn(String) -> Key));
-        for ((task, address), host) in tasks.chain(stopping) {
+        let make_host_key: fn(String) -> RecordKey =
+            if endpoint.pending_delete { make_key } else { RecordKey::Host };
+        let tasks = tasks.into_iter().map(|task| (task, make_host_key));
+        let stopping =
+            stopping.into_iter().map(|task| (task, RecordKey::Fallback as fn(String) -> RecordKey));
+        for ((task, address), make_host_key) in tasks.chain(stopping) {
             if is_visible(&endpoint.service_name) {
-                self.add_name(&mut records, Key::Name(normalize_name(&task.task_name)), address);
+                self.add_name(
+                    &mut records,
+                    RecordKey::Name(normalize_name(&task.task_name)),
+                    address,
+                );
             }
             self.add_reverse(&mut records, address, &task.task_name);
             for name in task.names.iter().filter(|name| is_visible(name)) {
-                self.add_name(&mut records, host(normalize_name(name)), address);
+                self.add_name(&mut records, make_host_key(normalize_name(name)), address);
             }
         }
         records
@@ -328,14 +347,16 @@ impl NetworkRecords {
         running.filter_map(|b| Some((b, b.address.parse().ok()?)))
     }
 
-    fn add_name(&self, records: &mut ServiceRecords, key: Key, address: IpAddr) {
-        records
-            .extend(self.with_ipv6(address).map(|address| (key.clone(), Value::Address(address))));
+    fn add_name(&self, records: &mut UnscopedRecords, key: RecordKey, address: IpAddr) {
+        records.extend(
+            self.with_ipv6(address).map(|address| (key.clone(), RecordValue::Address(address))),
+        );
     }
 
-    fn add_reverse(&self, records: &mut ServiceRecords, address: IpAddr, name: &str) {
-        let value = || Value::Name(normalize_name(name));
-        records.extend(self.with_ipv6(address).map(|address| (Key::Reverse(address), value())));
+    fn add_reverse(&self, records: &mut UnscopedRecords, address: IpAddr, name: &str) {
+        let value = || RecordValue::Name(normalize_name(name));
+        records
+            .extend(self.with_ipv6(address).map(|address| (RecordKey::Reverse(address), value())));
     }
 
     /// Returns the address and, if the network has IPv6 enabled, the corresponding IPv6 address.
@@ -349,10 +370,10 @@ impl NetworkRecords {
 }
 
 /// Returns the addresses of the node with the best claim among sorted `values`. Other nodes get no share of the traffic.
-fn best_claim<'v>(values: impl Iterator<Item = &'v Value>) -> Option<Claim> {
+fn best_claim<'v>(values: impl Iterator<Item = &'v RecordValue>) -> Option<Claim> {
     let mut claims = values
         .filter_map(|value| match value {
-            Value::Claim(rank, node, address) => Some((*rank, node, *address)),
+            RecordValue::Claim(rank, node, address) => Some((*rank, node, *address)),
             _ => None,
         })
         .peekable();
@@ -362,15 +383,20 @@ fn best_claim<'v>(values: impl Iterator<Item = &'v Value>) -> Option<Claim> {
 }
 
 /// Adds SRV records that point to `host` for each declared port, by port number and, if set, by port name.
-fn add_ports(records: &mut ServiceRecords, endpoint: &EndpointAssignment, name: &str, host: &str) {
+fn add_srv_records(
+    records: &mut UnscopedRecords,
+    endpoint: &EndpointAssignment,
+    name: &str,
+    host: &str,
+) {
     for declared in &endpoint.declared_ports {
         let PortConfig { name: label, target, .. } = declared;
         let Ok(port) = u16::try_from(*target) else { continue };
         let protocol = port::protocol_name(declared.protocol());
         let labels = [target.to_string(), label.clone()];
         for label in labels.iter().filter(|label| !label.is_empty()) {
-            let key = Key::Srv(normalize_name(&format!("_{label}._{protocol}.{name}")));
-            records.insert((key, Value::Srv(SrvRecord { host: normalize_name(host), port })));
+            let key = RecordKey::Srv(normalize_name(&format!("_{label}._{protocol}.{name}")));
+            records.insert((key, RecordValue::Srv(SrvRecord { host: normalize_name(host), port })));
         }
     }
 }

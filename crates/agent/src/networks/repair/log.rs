@@ -4,22 +4,22 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use swarm_overlay_net::{Repair, summary};
+use swarm_overlay_net::{Repair, summarize_changes};
 
 /// Counter key for repairs of container resolvers.
 const RESOLVER: &str = "resolver";
 
 /// Repair counters by kind. Clones share the counters.
 #[derive(Debug, Clone, Default)]
-pub struct Repairs(Arc<Mutex<BTreeMap<&'static str, u64>>>);
+pub struct RepairCounters(Arc<Mutex<BTreeMap<&'static str, u64>>>);
 
-impl Repairs {
+impl RepairCounters {
     /// Logs and counts a network repair.
     pub fn record(&self, repair: &Repair) {
         let location = &repair.resource;
         match &repair.outcome {
             Ok(changes) => {
-                let details = summary(changes);
+                let details = summarize_changes(changes);
                 tracing::warn!("repaired external change: {location}: {details}");
                 changes.iter().for_each(|change| self.increment(change.kind.name()));
             }
@@ -50,7 +50,7 @@ mod tests {
 
     #[test]
     fn counts_changes_by_kind_and_ignores_failures() {
-        let repairs = Repairs::default();
+        let repairs = RepairCounters::default();
         let change = |name: &str| Change { kind: ObjectKind::Route, name: name.into() };
         let changes = vec![change("10.0.0.1/32"), change("10.0.0.2/32")];
         repairs.record(&Repair { resource: "network web".into(), outcome: Ok(changes) });

@@ -38,14 +38,14 @@ impl ContainerController {
     /// Creates the container. In `auto` mode, falls back to the host user namespace if a private one cannot be used.
     pub(super) async fn create_container(&self, image: &str) -> Result<(), StepError> {
         let userns = self.task.userns();
-        let private = matches!(userns, Userns::Private | Userns::Auto);
-        match self.create(image, private).await {
+        let private_userns = matches!(userns, Userns::Private | Userns::Auto);
+        match self.create(image, private_userns).await {
             Err(CreateError::UserNamespace(reason)) if userns == Userns::Auto => {
                 tracing::info!(
                     task = %self.task.id, reason,
                     "failed to create user namespace; falling back to the host user namespace"
                 );
-                self.node.networks.release(&self.task.id).await.map_err(fatal)?;
+                self.node.networks.remove_sandbox(&self.task.id).await.map_err(fatal)?;
                 Ok(self.create(image, false).await?)
             }
             result => Ok(result?),
@@ -53,25 +53,26 @@ impl ContainerController {
     }
 
     /// Creates the container, in a private user namespace if `private` is set.
-    async fn create(&self, image: &str, private: bool) -> Result<(), CreateError> {
-        let (network, users) = self.network(private).await?;
-        let set = self.node.assignments.borrow().clone().unwrap_or_default();
+    async fn create(&self, image: &str, private_userns: bool) -> Result<(), CreateError> {
+        let (network, base_uid) = self.prepare_network(private_userns).await?;
+        let assignments = self.node.assignments.borrow().clone().unwrap_or_default();
         let context = self.node.node_info.template_context(&self.task, &self.node.node_id);
-        let host_names = self.node.networks.host_resolv_conf();
-        host_names.refresh().await;
+        let host_resolv_conf = self.node.networks.host_resolv_conf();
+        host_resolv_conf.refresh().await;
         let mut spec =
-            spec::container(&self.task, &set, &context, &host_names.current()).map_err(fatal)?;
+            spec::container_spec(&self.task, &assignments, &context, &host_resolv_conf.current())
+                .map_err(fatal)?;
         image.clone_into(&mut spec.image);
-        self.node.docker_sockets.mount(&self.task, &mut spec).map_err(fatal)?;
+        self.node.docker_sockets.apply_to_spec(&self.task, &mut spec).map_err(fatal)?;
         device_volumes::check_and_label(&self.node.engine, &self.task, &mut spec)
             .await
             .map_err(fatal)?;
-        let node = &self.node.node_info.data_path_addr;
-        spec.hosts = spec::hosts(self.container_spec()?, node).map_err(fatal)?;
+        let node_address = &self.node.node_info.data_path_addr;
+        spec.hosts = spec::parse_hosts(self.container_spec()?, node_address).map_err(fatal)?;
         spec.address = self.hostname_address(&network).await;
-        (spec.network, spec.users) = (network, users);
+        (spec.network, spec.users) = (network, base_uid);
         // Spawn a task so that cancellation cannot interrupt the creation.
-        let creating = self.creating.clone().lock_owned().await;
+        let creating = self.create_lock.clone().lock_owned().await;
         let engine = self.node.engine.clone();
         let created = tokio::spawn(async move {
             let created = engine.create(spec).await;
@@ -98,22 +99,27 @@ impl ContainerController {
         let first = self.networks().first().and_then(|n| n.address.parse().ok());
         match network {
             _ if first.is_some() => first,
-            NetworkMode::Namespace(_) => self.node.networks.local_address(&self.task.id).await,
+            NetworkMode::Namespace(_) => {
+                self.node.networks.default_bridge_address(&self.task.id).await
+            }
             NetworkMode::Host => self.node.node_info.data_path_addr.parse().ok(),
             NetworkMode::None => None,
         }
     }
 
     /// Returns the container's network mode and the first ID of its user namespace, if any.
-    async fn network(&self, private: bool) -> Result<(NetworkMode, Option<u32>), CreateError> {
-        match self.first_target() {
-            "host" if private => {
+    async fn prepare_network(
+        &self,
+        private_userns: bool,
+    ) -> Result<(NetworkMode, Option<u32>), CreateError> {
+        match self.first_network_target() {
+            "host" if private_userns => {
                 Err(CreateError::UserNamespace("the container uses the host network".into()))
             }
             "host" => Ok((NetworkMode::Host, None)),
-            "none" if !private => Ok((NetworkMode::None, None)),
+            "none" if !private_userns => Ok((NetworkMode::None, None)),
             _ => {
-                let sandbox = self.ensure_sandbox(false, private).await?;
+                let sandbox = self.ensure_sandbox(false, private_userns).await?;
                 // A user namespace cannot be added to a sandbox that a previous daemon created without one.
                 if sandbox.base_uid.is_none() && self.task.userns() == Userns::Private {
                     return Err(CreateError::UserNamespace(

@@ -26,14 +26,14 @@ pub async fn check_and_label(
     spec: &mut ContainerSpec,
 ) -> Result<(), SpecError> {
     // Operators cannot redefine a service with host access.
-    let is_by_operator =
-        task.dns_scoped && task.spec.as_deref().and_then(grant::host_access).is_none();
+    let is_operator_task =
+        task.dns_scoped && task.spec.as_deref().and_then(grant::first_host_access).is_none();
     for mount in &mut spec.mounts {
         let MountKind::Volume { name, labels, options, .. } = &mut mount.kind else { continue };
         if has_device(options) {
             labels.insert(ADMIN_ONLY_LABEL.to_owned(), "true".to_owned());
         }
-        if !is_by_operator || name.is_empty() {
+        if !is_operator_task || name.is_empty() {
             continue;
         }
         // If the volume cannot be read, the engine reports the error at mount time.

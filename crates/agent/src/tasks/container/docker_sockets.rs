@@ -17,7 +17,7 @@ pub struct DockerSockets {
     /// Docker API socket for users on the host.
     pub host: PathBuf,
     /// Additional Docker API sockets specified on the command line.
-    pub named: Vec<PathBuf>,
+    pub extra: Vec<PathBuf>,
     /// Directory that contains all sockets except the `named` sockets.
     pub dir: PathBuf,
 }
@@ -26,7 +26,7 @@ impl DockerSockets {
     /// Redirects mounts of the Docker socket to this daemon's socket, even if another engine owns that path on the node.
     /// The daemon's sockets are hidden from directory mounts, so a container must mount a socket by path and have the
     /// required access.
-    pub fn mount(&self, task: &Task, spec: &mut ContainerSpec) -> Result<(), SpecError> {
+    pub fn apply_to_spec(&self, task: &Task, spec: &mut ContainerSpec) -> Result<(), SpecError> {
         let access = task.docker_socket();
         let is_limited = matches!(access, DockerSocket::ReadOnly | DockerSocket::Off);
         for mount in &mut spec.mounts {
@@ -48,7 +48,7 @@ impl DockerSockets {
         }
         spec.hidden.push(self.dir.clone());
         if is_limited {
-            spec.hidden.extend(self.named.iter().cloned());
+            spec.hidden.extend(self.extra.iter().cloned());
             // A socket may be reachable through other paths, so the daemon also checks this label on connecting containers.
             let value = docker_socket::as_str(access).to_owned();
             spec.labels.insert(docker_socket::LABEL.into(), value);
@@ -58,10 +58,10 @@ impl DockerSockets {
 
     fn is_api_socket(&self, source: &Path) -> bool {
         // `/var/run` is a symlink to `/run` on nodes.
-        let direct = source.strip_prefix("/var/run").map(|suffix| Path::new("/run").join(suffix));
+        let run_path = source.strip_prefix("/var/run").map(|suffix| Path::new("/run").join(suffix));
         docker_socket::PATHS.iter().any(|path| Path::new(path) == source)
             || source == self.host
-            || direct.is_ok_and(|direct| direct == self.host)
+            || run_path.is_ok_and(|run_path| run_path == self.host)
     }
 }
 
@@ -76,7 +76,7 @@ mod tests {
             full: "/run/swarmd/docker/full".into(),
             read_only: "/run/swarmd/docker/read-only".into(),
             host: "/run/swarmd/docker.sock".into(),
-            named: vec!["/run/docker.sock".into()],
+            extra: vec!["/run/docker.sock".into()],
             dir: "/run/swarmd".into(),
         };
         let bind = |source: &&str| {
@@ -88,7 +88,7 @@ mod tests {
         let mut spec = ContainerSpec { mounts, ..ContainerSpec::default() };
         let mut task = Task::default();
         task.set_docker_socket(access);
-        sockets.mount(&task, &mut spec).map_err(|error| error.to_string())?;
+        sockets.apply_to_spec(&task, &mut spec).map_err(|error| error.to_string())?;
         Ok(spec)
     }
 

@@ -3,73 +3,73 @@
 use std::collections::HashMap;
 use std::path::PathBuf;
 
-use swarm_api::template::{Expander, Source, TemplateError};
+use swarm_api::template::{Expander, LookupSource, TemplateError};
 use swarm_api::{ContainerSpec, FileTarget};
 use swarm_engine::spec as engine;
 use zeroize::Zeroizing;
 
 use super::error::SpecError;
-use crate::assignment::{Assignments, Data};
+use crate::assignment::{Assignments, Payload};
 
 /// Inputs for building the files.
-pub struct Files<'a> {
+pub struct FileBuilder<'a> {
     pub spec: &'a ContainerSpec,
-    pub set: &'a Assignments,
-    pub templates: &'a Expander<'a>,
+    pub assignments: &'a Assignments,
+    pub expander: &'a Expander<'a>,
     pub env: &'a [String],
 }
 
 /// Index of the values that templated files can refer to, by variable name or target.
-type Values<'a> = HashMap<(Source, &'a str), &'a [u8]>;
+type TemplateValues<'a> = HashMap<(LookupSource, &'a str), &'a [u8]>;
 
-impl<'a> Files<'a> {
+impl<'a> FileBuilder<'a> {
     /// Returns the secret files followed by the config files. Fails if a payload is missing, a template cannot be
     /// expanded, or a UID or GID is invalid.
     pub fn build(&self) -> Result<Vec<engine::SecretFile>, SpecError> {
-        let values = self.values();
+        let values = self.template_values();
         let secrets = self.spec.secrets.iter().map(|s| {
-            let data = self.set.secrets.get(&s.secret_id);
-            let data = self.data(&s.secret_id, data, &s.secret_name, &values)?;
+            let data = self.assignments.secrets.get(&s.secret_id);
+            let data = self.expanded_data(&s.secret_id, data, &s.secret_name, &values)?;
             build_file("secret", &s.secret_name, s.file.as_ref(), data, "/run/secrets")
         });
         let configs = self.spec.configs.iter().map(|c| {
-            let data = self.set.configs.get(&c.config_id);
-            let data = self.data(&c.config_id, data, &c.config_name, &values)?;
+            let data = self.assignments.configs.get(&c.config_id);
+            let data = self.expanded_data(&c.config_id, data, &c.config_name, &values)?;
             build_file("config", &c.config_name, c.file.as_ref(), data, "/")
         });
         secrets.chain(configs).collect()
     }
 
     /// Returns the data of a secret or config, expanded if it is a template.
-    fn data(
+    fn expanded_data(
         &self,
         id: &str,
-        data: Option<&Data>,
+        data: Option<&Payload>,
         name: &str,
-        values: &Values<'_>,
-    ) -> Result<Option<Data>, SpecError> {
-        let Some(data) = data.filter(|_| self.set.templates.contains(id)) else {
+        values: &TemplateValues<'_>,
+    ) -> Result<Option<Payload>, SpecError> {
+        let Some(data) = data.filter(|_| self.assignments.template_ids.contains(id)) else {
             return Ok(data.cloned());
         };
         let failed = |error| SpecError::FileTemplate { name: name.to_owned(), error };
         let text = std::str::from_utf8(data).map_err(|_| failed(TemplateError::InvalidUtf8))?;
         let expanded =
-            self.templates.file(text, &|source, key| values.get(&(source, key)).copied());
-        Ok(Some(Data::new(Zeroizing::new(expanded.map_err(failed)?.into_bytes()))))
+            self.expander.expand_file(text, &|source, key| values.get(&(source, key)).copied());
+        Ok(Some(Payload::new(Zeroizing::new(expanded.map_err(failed)?.into_bytes()))))
     }
 
     /// Builds the value index. The last definition of a variable takes precedence.
-    fn values(&self) -> Values<'a> {
-        let (spec, set) = (self.spec, self.set);
+    fn template_values(&self) -> TemplateValues<'a> {
+        let (spec, assignments) = (self.spec, self.assignments);
         let env = self.env.iter().filter_map(|entry| entry.split_once('='));
-        let env = env.map(|(name, value)| ((Source::Env, name), value.as_bytes()));
+        let env = env.map(|(name, value)| ((LookupSource::Env, name), value.as_bytes()));
         let secrets = spec.secrets.iter().filter_map(|secret| {
-            let key = (Source::Secret, secret.file.as_ref()?.name.as_str());
-            Some((key, set.secrets.get(&secret.secret_id)?.as_slice()))
+            let key = (LookupSource::Secret, secret.file.as_ref()?.name.as_str());
+            Some((key, assignments.secrets.get(&secret.secret_id)?.as_slice()))
         });
         let configs = spec.configs.iter().filter_map(|config| {
-            let key = (Source::Config, config.file.as_ref()?.name.as_str());
-            Some((key, set.configs.get(&config.config_id)?.as_slice()))
+            let key = (LookupSource::Config, config.file.as_ref()?.name.as_str());
+            Some((key, assignments.configs.get(&config.config_id)?.as_slice()))
         });
         env.chain(secrets).chain(configs).collect()
     }
@@ -79,21 +79,21 @@ fn build_file(
     kind: &'static str,
     name: &str,
     target: Option<&FileTarget>,
-    data: Option<Data>,
+    data: Option<Payload>,
     dir: &str,
 ) -> Result<engine::SecretFile, SpecError> {
     let data = data.ok_or_else(|| SpecError::MissingFile { kind, name: name.to_owned() })?;
     let target = target.cloned().unwrap_or_default();
     let path = if target.name.is_empty() { name } else { &target.name };
-    let id = |field: &'static str, text: &str| match text {
+    let parse_id = |field: &'static str, text: &str| match text {
         "" => Ok(0),
         text => text.parse().map_err(|_| SpecError::Invalid { field, value: text.to_owned() }),
     };
     Ok(engine::SecretFile {
         // An absolute target overrides the default directory.
         target: PathBuf::from(dir).join(path),
-        uid: id("uid", &target.uid)?,
-        gid: id("gid", &target.gid)?,
+        uid: parse_id("uid", &target.uid)?,
+        gid: parse_id("gid", &target.gid)?,
         mode: target.mode,
         data: Zeroizing::new(data.to_vec()),
     })

@@ -16,60 +16,65 @@ use swarm_dns::resolv_conf::{DnsOverrides, ResolvConf};
 use swarm_engine::spec as engine;
 
 use super::error::SpecError;
-use super::files::Files;
+use super::files::FileBuilder;
 use crate::assignment::Assignments;
 use crate::networks::dns::dns_overrides;
 use crate::tasks::lease;
 
 /// Builds the container spec for `task`. The caller must add the network and the hosts entries.
-pub fn container(
+pub fn container_spec(
     task: &Task,
-    set: &Assignments,
+    assignments: &Assignments,
     context: &Context,
-    host: &ResolvConf,
+    host_resolv_conf: &ResolvConf,
 ) -> Result<engine::ContainerSpec, SpecError> {
     let task_spec = task.spec.clone().unwrap_or_default();
     let spec = task_spec.container.clone().unwrap_or_default();
     let privileges = spec.privileges.clone().unwrap_or_default();
     let non_empty = |value: &str| (!value.is_empty()).then(|| value.to_owned());
-    let templates = &Expander::new(context);
-    let env = spec.env.iter().map(|entry| templates.env(entry));
-    let env =
-        env.chain(task.assigned_generic_resources.iter().map(|claim| Ok(resource_variable(claim))));
+    let expander = &Expander::new(context);
+    let env = spec.env.iter().map(|entry| expander.expand_env(entry));
+    let env = env
+        .chain(task.assigned_generic_resources.iter().map(|claim| Ok(generic_resource_env(claim))));
     let env: Vec<String> = env.collect::<Result<_, _>>()?;
     let hostname = if spec.hostname.is_empty() {
         uses_host_network(&task_spec).then(|| context.node_hostname.clone())
     } else {
-        Some(hostname(&spec.hostname, templates)?)
+        Some(expand_hostname(&spec.hostname, expander)?)
     };
     let access = spec.host_access.clone().unwrap_or_default();
     let (cdi_devices, devices): (Vec<_>, Vec<_>) =
         access.devices.into_iter().partition(host_access::is_cdi_device);
-    let share = |shared| if shared { engine::Sharing::Host } else { engine::Sharing::Private };
+    let sharing_mode =
+        |shared| if shared { engine::Sharing::Host } else { engine::Sharing::Private };
     Ok(engine::ContainerSpec {
         privileged: access.privileged,
-        devices: devices.into_iter().map(device).collect(),
+        devices: devices.into_iter().map(to_engine_device).collect(),
         cdi: cdi_devices.into_iter().map(|device| device.source).collect(),
-        pid: share(access.pid),
-        ipc: share(access.ipc),
+        pid: sharing_mode(access.pid),
+        ipc: sharing_mode(access.ipc),
         id_prefix: swarm_api::id::container_prefix(&task.id),
         name: task.full_name(),
         labels: labels(task, &spec, context),
         image: spec.image.clone(),
         entrypoint: entrypoint(&spec.command),
         cmd: spec.args.clone(),
-        files: Files { spec: &spec, set, templates, env: &env }.build()?,
+        files: FileBuilder { spec: &spec, assignments, expander, env: &env }.build()?,
         env,
         workdir: non_empty(&spec.dir),
         user: non_empty(&spec.user),
         groups: spec.groups.clone(),
         hostname,
-        resolv_conf: resolv_conf(&spec, &task_spec, host),
-        mounts: spec.mounts.iter().map(|m| mount(m, templates)).collect::<Result<_, _>>()?,
-        resources: resources(task_spec.resources.as_ref()),
+        resolv_conf: resolv_conf(&spec, &task_spec, host_resolv_conf),
+        mounts: spec
+            .mounts
+            .iter()
+            .map(|m| to_engine_mount(m, expander))
+            .collect::<Result<_, _>>()?,
+        resources: to_engine_resources(task_spec.resources.as_ref()),
         cap_add: spec.cap_add.clone(),
         cap_drop: spec.cap_drop.clone(),
-        ulimits: spec.ulimits.iter().map(ulimit).collect(),
+        ulimits: spec.ulimits.iter().map(to_engine_ulimit).collect(),
         sysctls: spec.sysctls.clone(),
         read_only: spec.read_only,
         init: spec.init.unwrap_or(false),
@@ -77,10 +82,10 @@ pub fn container(
         stdin: spec.open_stdin,
         stop_signal: non_empty(&spec.stop_signal),
         stop_grace: spec.stop_grace_period.as_ref().map(to_std),
-        healthcheck: spec.healthcheck.as_ref().map(healthcheck),
+        healthcheck: spec.healthcheck.as_ref().map(to_engine_healthcheck),
         oom_score_adj: i32::try_from(spec.oom_score_adj).ok().filter(|adj| *adj != 0),
         no_new_privileges: privileges.no_new_privileges,
-        seccomp: seccomp(privileges.seccomp.as_ref()),
+        seccomp: to_engine_seccomp(privileges.seccomp.as_ref()),
         apparmor: privileges
             .apparmor
             .map(|options| options.profile)
@@ -91,16 +96,16 @@ pub fn container(
 }
 
 /// Expands `template` and validates the result, because labels can contain arbitrary text.
-fn hostname(template: &str, templates: &Expander<'_>) -> Result<String, SpecError> {
-    let name = templates.hostname(template)?;
-    match name::validate_hostname(&name) {
+fn expand_hostname(template: &str, expander: &Expander<'_>) -> Result<String, SpecError> {
+    let name = expander.expand_hostname(template)?;
+    match name::validate_container_hostname(&name) {
         Ok(()) => Ok(name),
         Err(_) => Err(SpecError::Invalid { field: "hostname", value: name }),
     }
 }
 
-fn device(device: swarm_api::Device) -> engine::Device {
-    let swarm_api::Device { source, target, access } = device;
+fn to_engine_device(to_engine_device: swarm_api::Device) -> engine::Device {
+    let swarm_api::Device { source, target, access } = to_engine_device;
     let file = engine::DeviceFile::default();
     engine::Device { source: source.into(), target: target.into(), access, file }
 }
@@ -116,10 +121,13 @@ fn entrypoint(command: &[String]) -> Option<Vec<String>> {
 
 /// Formats the environment variable for an assigned generic resource: `DOCKER_RESOURCE_GPU=UUID1,UUID2`, or the count
 /// for a discrete resource.
-fn resource_variable(claim: &GenericResource) -> String {
-    let value =
-        if claim.names.is_empty() { claim.count.to_string() } else { claim.names.join(",") };
-    format!("DOCKER_RESOURCE_{}={value}", claim.kind.to_uppercase())
+fn generic_resource_env(resource: &GenericResource) -> String {
+    let value = if resource.names.is_empty() {
+        resource.count.to_string()
+    } else {
+        resource.names.join(",")
+    };
+    format!("DOCKER_RESOURCE_{}={value}", resource.kind.to_uppercase())
 }
 
 /// Merges the user's labels with the Docker Swarm labels, which take precedence.
@@ -137,17 +145,20 @@ fn labels(task: &Task, spec: &ContainerSpec, context: &Context) -> BTreeMap<Stri
         labels.insert(key.into(), value.to_owned());
     }
     if task.spec.as_ref().is_some_and(|s| s.singleton) {
-        labels.insert(lease::LABEL.into(), "true".into());
+        labels.insert(lease::SINGLETON_LABEL.into(), "true".into());
     }
     labels
 }
 
 /// Parses hosts entries of the form `IP NAME`. `node` is the address substituted for `host-gateway`.
-pub fn hosts(spec: &ContainerSpec, node: &str) -> Result<Vec<(IpAddr, String)>, SpecError> {
+pub fn parse_hosts(
+    spec: &ContainerSpec,
+    node_address: &str,
+) -> Result<Vec<(IpAddr, String)>, SpecError> {
     let invalid = |line: &String| SpecError::Invalid { field: "host entry", value: line.clone() };
     let parse = |line: &String| {
         let (ip, name) = line.split_once(' ').ok_or_else(|| invalid(line))?;
-        let ip = if ip == hosts::GATEWAY { node } else { ip };
+        let ip = if ip == hosts::HOST_GATEWAY { node_address } else { ip };
         Ok((ip.parse().map_err(|_| invalid(line))?, name.trim().to_owned()))
     };
     spec.hosts.iter().map(parse).collect()
@@ -162,53 +173,57 @@ fn uses_host_network(task: &swarm_api::TaskSpec) -> bool {
 fn resolv_conf(
     spec: &ContainerSpec,
     task: &swarm_api::TaskSpec,
-    host: &ResolvConf,
+    host_resolv_conf: &ResolvConf,
 ) -> Option<String> {
     let overrides = dns_overrides(&spec.dns.clone().unwrap_or_default());
     if !uses_host_network(task) {
-        return Some(host.for_container(&overrides).to_string());
+        return Some(host_resolv_conf.for_container(&overrides).to_string());
     }
-    (overrides != DnsOverrides::default()).then(|| host.for_host_network(&overrides).to_string())
+    (overrides != DnsOverrides::default())
+        .then(|| host_resolv_conf.for_host_network(&overrides).to_string())
 }
 
-fn mount(mount: &Mount, templates: &Expander<'_>) -> Result<engine::Mount, SpecError> {
-    let source = templates.value(&mount.source)?;
+fn to_engine_mount(
+    to_engine_mount: &Mount,
+    expander: &Expander<'_>,
+) -> Result<engine::Mount, SpecError> {
+    let source = expander.expand_value(&to_engine_mount.source)?;
     // An expanded label or hostname must not escape the directory specified in the spec.
-    if source != mount.source && source.split('/').any(|component| component == "..") {
+    if source != to_engine_mount.source && source.split('/').any(|component| component == "..") {
         return Err(SpecError::Invalid { field: "expanded mount source", value: source });
     }
-    let read_only = mount.read_only;
-    let kind = match mount.r#type() {
+    let read_only = to_engine_mount.read_only;
+    let kind = match to_engine_mount.r#type() {
         Type::Bind => engine::MountKind::Bind {
             source: PathBuf::from(source),
             read_only,
-            propagation: propagation(&mount.bind_propagation)?,
-            recursive: !mount.bind_nonrecursive,
+            propagation: parse_propagation(&to_engine_mount.bind_propagation)?,
+            recursive: !to_engine_mount.bind_nonrecursive,
         },
         Type::Volume => engine::MountKind::Volume {
             name: source,
             read_only,
-            nocopy: mount.volume_nocopy,
-            labels: expand_values(&mount.volume_labels, templates)?,
-            options: expand_values(&mount.volume_driver_opts, templates)?,
+            nocopy: to_engine_mount.volume_nocopy,
+            labels: expand_values(&to_engine_mount.volume_labels, expander)?,
+            options: expand_values(&to_engine_mount.volume_driver_opts, expander)?,
         },
         Type::Tmpfs => engine::MountKind::Tmpfs {
-            size: u64::try_from(mount.tmpfs_size_bytes).ok().filter(|s| *s > 0),
-            mode: Some(mount.tmpfs_mode).filter(|m| *m > 0),
-            options: mount.tmpfs_options.clone(),
+            size: u64::try_from(to_engine_mount.tmpfs_size_bytes).ok().filter(|s| *s > 0),
+            mode: Some(to_engine_mount.tmpfs_mode).filter(|m| *m > 0),
+            options: to_engine_mount.tmpfs_options.clone(),
         },
     };
-    Ok(engine::Mount { target: templates.value(&mount.target)?.into(), kind })
+    Ok(engine::Mount { target: expander.expand_value(&to_engine_mount.target)?.into(), kind })
 }
 
 fn expand_values(
     pairs: &BTreeMap<String, String>,
-    templates: &Expander<'_>,
+    expander: &Expander<'_>,
 ) -> Result<BTreeMap<String, String>, TemplateError> {
-    pairs.iter().map(|(k, v)| Ok((k.clone(), templates.value(v)?))).collect()
+    pairs.iter().map(|(k, v)| Ok((k.clone(), expander.expand_value(v)?))).collect()
 }
 
-fn propagation(text: &str) -> Result<engine::Propagation, SpecError> {
+fn parse_propagation(text: &str) -> Result<engine::Propagation, SpecError> {
     Ok(match text {
         "" | "rprivate" => engine::Propagation::Rprivate,
         "private" => engine::Propagation::Private,
@@ -222,7 +237,7 @@ fn propagation(text: &str) -> Result<engine::Propagation, SpecError> {
     })
 }
 
-fn resources(requirements: Option<&ResourceRequirements>) -> engine::Resources {
+fn to_engine_resources(requirements: Option<&ResourceRequirements>) -> engine::Resources {
     let limits = requirements.and_then(|r| r.limits.clone()).unwrap_or_default();
     let reserved = requirements.and_then(|r| r.reservations.clone()).unwrap_or_default();
     let positive = |value: i64| u64::try_from(value).ok().filter(|v| *v > 0);
@@ -235,7 +250,7 @@ fn resources(requirements: Option<&ResourceRequirements>) -> engine::Resources {
     }
 }
 
-fn seccomp(options: Option<&SeccompOptions>) -> engine::Seccomp {
+fn to_engine_seccomp(options: Option<&SeccompOptions>) -> engine::Seccomp {
     match options.map(SeccompOptions::mode) {
         None | Some(seccomp_options::Mode::Default) => engine::Seccomp::Default,
         Some(seccomp_options::Mode::Unconfined) => engine::Seccomp::Unconfined,
@@ -245,21 +260,21 @@ fn seccomp(options: Option<&SeccompOptions>) -> engine::Seccomp {
     }
 }
 
-fn ulimit(limit: &swarm_api::Ulimit) -> engine::Ulimit {
+fn to_engine_ulimit(limit: &swarm_api::Ulimit) -> engine::Ulimit {
     // -1 means unlimited, which the kernel represents as the maximum value.
     let value = |v: i64| u64::try_from(v).unwrap_or(u64::MAX);
     engine::Ulimit { name: limit.name.clone(), soft: value(limit.soft), hard: value(limit.hard) }
 }
 
-fn healthcheck(config: &HealthConfig) -> engine::Healthcheck {
-    let time =
+fn to_engine_healthcheck(config: &HealthConfig) -> engine::Healthcheck {
+    let positive_duration =
         |d: &Option<prost_types::Duration>| d.as_ref().map(to_std).filter(|d| *d > Duration::ZERO);
     engine::Healthcheck {
         test: config.test.clone(),
-        interval: time(&config.interval),
-        timeout: time(&config.timeout),
-        start_period: time(&config.start_period),
-        start_interval: time(&config.start_interval),
+        interval: positive_duration(&config.interval),
+        timeout: positive_duration(&config.timeout),
+        start_period: positive_duration(&config.start_period),
+        start_interval: positive_duration(&config.start_interval),
         retries: Some(config.retries).filter(|r| *r > 0),
     }
 }
@@ -305,7 +320,7 @@ mod tests {
 
     #[test]
     fn relative_secret_target_is_under_run_secrets() {
-        let set = Assignments {
+        let assignments = Assignments {
             secrets: [("s1".to_owned(), Arc::new(b"x".to_vec().into()))].into(),
             ..Assignments::default()
         };
@@ -319,7 +334,8 @@ mod tests {
             ..Default::default()
         };
         let actual =
-            container(&task(spec), &set, &Context::default(), &ResolvConf::default()).unwrap();
+            container_spec(&task(spec), &assignments, &Context::default(), &ResolvConf::default())
+                .unwrap();
         let targets: Vec<_> = actual.files.iter().map(|f| f.target.display().to_string()).collect();
         assert_eq!(targets, ["/run/secrets/db", "/etc/key"]);
     }
@@ -330,9 +346,13 @@ mod tests {
         let host =
             swarm_api::NetworkAttachmentConfig { target: "host".into(), ..Default::default() };
         task.spec.as_mut().unwrap().networks.push(host);
-        let actual =
-            container(&task, &Assignments::default(), &Context::default(), &ResolvConf::default())
-                .unwrap();
+        let actual = container_spec(
+            &task,
+            &Assignments::default(),
+            &Context::default(),
+            &ResolvConf::default(),
+        )
+        .unwrap();
         assert_eq!(actual.resolv_conf, None);
     }
 
@@ -340,12 +360,12 @@ mod tests {
     fn converts_privileges() {
         let mut privileges = swarm_api::Privileges::default();
         for option in ["no-new-privileges", "seccomp=unconfined", "apparmor=web"] {
-            privileges.set(option, |_| Ok(String::new())).unwrap();
+            privileges.apply_option(option, |_| Ok(String::new())).unwrap();
         }
         let build = |privileges| {
             let spec = ContainerSpec { privileges, ..Default::default() };
-            let (set, context) = (Assignments::default(), Context::default());
-            container(&task(spec), &set, &context, &ResolvConf::default()).unwrap()
+            let (assignments, context) = (Assignments::default(), Context::default());
+            container_spec(&task(spec), &assignments, &context, &ResolvConf::default()).unwrap()
         };
         let custom = build(Some(privileges));
         assert!(custom.no_new_privileges);
@@ -360,7 +380,7 @@ mod tests {
     fn missing_secret_error_includes_name() {
         let reference = SecretReference { secret_name: "db".into(), ..Default::default() };
         let spec = ContainerSpec { secrets: vec![reference], ..Default::default() };
-        let actual = container(
+        let actual = container_spec(
             &task(spec),
             &Assignments::default(),
             &Context::default(),
@@ -373,10 +393,10 @@ mod tests {
     fn expands_templated_config() {
         let data = |text: &str| Arc::new(text.as_bytes().to_vec().into());
         let template = "{{.Task.Slot}} {{env \"X\"}} {{secret \"key\"}}";
-        let set = Assignments {
+        let assignments = Assignments {
             secrets: [("s1".to_owned(), data("s3cret"))].into(),
             configs: [("c1".to_owned(), data(template)), ("c2".to_owned(), data(template))].into(),
-            templates: ["c1".to_owned()].into(),
+            template_ids: ["c1".to_owned()].into(),
             ..Assignments::default()
         };
         let file = |name: &str| Some(FileTarget { name: name.into(), ..Default::default() });
@@ -394,7 +414,8 @@ mod tests {
             ..Default::default()
         };
         let context = Context { task_slot: "3".into(), ..Context::default() };
-        let actual = container(&task(spec), &set, &context, &ResolvConf::default()).unwrap();
+        let actual =
+            container_spec(&task(spec), &assignments, &context, &ResolvConf::default()).unwrap();
         let text = |index: usize| String::from_utf8(actual.files[index].data.to_vec()).unwrap();
         assert_eq!(text(1), "3 slot 3 s3cret");
         assert_eq!(text(2), template);
@@ -407,7 +428,7 @@ mod tests {
         for (dir, is_valid) in [("a..b", true), ("..", false), ("a/../../etc", false)] {
             let service_labels = [("dir".to_owned(), dir.to_owned())].into();
             let context = Context { service_labels, ..Context::default() };
-            assert_eq!(mount(&bind, &Expander::new(&context)).is_ok(), is_valid, "{dir}");
+            assert_eq!(to_engine_mount(&bind, &Expander::new(&context)).is_ok(), is_valid, "{dir}");
         }
     }
 
@@ -416,9 +437,9 @@ mod tests {
         let label = "{{.Service.Labels.a}}";
         let service_labels = [("a".to_owned(), "x".repeat(1_500_000))].into();
         let context = Context { service_labels, ..Context::default() };
-        let set = Assignments {
+        let assignments = Assignments {
             configs: [("c".to_owned(), Arc::new(label.as_bytes().to_vec().into()))].into(),
-            templates: ["c".to_owned()].into(),
+            template_ids: ["c".to_owned()].into(),
             ..Assignments::default()
         };
         let mut spec = ContainerSpec {
@@ -426,7 +447,8 @@ mod tests {
             mounts: vec![Mount { target: label.into(), ..Mount::default() }],
             ..Default::default()
         };
-        let create = |spec| container(&task(spec), &set, &context, &ResolvConf::default());
+        let create =
+            |spec| container_spec(&task(spec), &assignments, &context, &ResolvConf::default());
         assert!(create(spec.clone()).is_ok());
         spec.configs
             .push(swarm_api::ConfigReference { config_id: "c".into(), ..Default::default() });
@@ -438,7 +460,7 @@ mod tests {
     fn host_gateway_resolves_to_node_address() {
         let lines = ["host-gateway docker.internal", "10.0.0.1 db"].map(str::to_owned);
         let spec = ContainerSpec { hosts: lines.into(), ..Default::default() };
-        let actual = hosts(&spec, "192.0.2.7").unwrap();
+        let actual = parse_hosts(&spec, "192.0.2.7").unwrap();
         let entries: Vec<String> = actual.iter().map(|(ip, name)| format!("{ip} {name}")).collect();
         assert_eq!(entries, ["192.0.2.7 docker.internal", "10.0.0.1 db"]);
     }
@@ -458,7 +480,8 @@ mod tests {
         };
         task.assigned_generic_resources = vec![claim("gpu", 0, &["A", "B"]), claim("ssd", 2, &[])];
         let actual =
-            container(&task, &Assignments::default(), &context, &ResolvConf::default()).unwrap();
+            container_spec(&task, &Assignments::default(), &context, &ResolvConf::default())
+                .unwrap();
         assert_eq!(actual.env, ["SLOT=1", "DOCKER_RESOURCE_GPU=A,B", "DOCKER_RESOURCE_SSD=2"]);
         assert_eq!(actual.labels["com.docker.swarm.task.id"], "t1");
         assert_eq!(actual.resolv_conf.unwrap(), "nameserver 127.0.0.11\noptions ndots:0\n");

@@ -32,7 +32,7 @@ impl Controller for FakeController {
     async fn resume(&self) -> Result<(), StepError> {
         Ok(())
     }
-    async fn connect(&self, networks: &[NetworkAttachment]) -> Result<(), StepError> {
+    async fn set_networks(&self, networks: &[NetworkAttachment]) -> Result<(), StepError> {
         let ids: Vec<String> = networks.iter().map(|n| n.network_id.clone()).collect();
         let is_slow = ids.iter().any(|id| id == "slow");
         self.connect_calls.lock().push(ids);
@@ -42,7 +42,7 @@ impl Controller for FakeController {
         }
         Ok(())
     }
-    async fn release(&self) -> Result<(), StepError> {
+    async fn release_networks(&self) -> Result<(), StepError> {
         Ok(())
     }
     async fn shutdown(&self) -> Result<(), StepError> {
@@ -75,9 +75,9 @@ fn task(networks: &[(&str, bool)]) -> Task {
 }
 
 /// Waits for a status in which the task is connected to the specified networks.
-async fn wait_for_status(reports: &StatusQueue, connected: &[&str]) -> TaskStatus {
+async fn wait_for_status(status_queue: &StatusQueue, connected: &[&str]) -> TaskStatus {
     loop {
-        let batch = reports.take().await;
+        let batch = status_queue.take_batch().await;
         let status = batch.updates()[0].status.clone().unwrap();
         batch.complete(Vec::new());
         if status.state() >= TaskState::Running && status.connected_networks == connected {
@@ -89,31 +89,32 @@ async fn wait_for_status(reports: &StatusQueue, connected: &[&str]) -> TaskStatu
 #[tokio::test]
 async fn new_command_interrupts_pending_attach() {
     let dir = tempfile::tempdir().unwrap();
-    let reports = StatusQueue::new(TaskStore::open(dir.path()).unwrap());
+    let status_queue = StatusQueue::new(TaskStore::open(dir.path()).unwrap());
     let (fake, cancel) = (Arc::new(FakeController::default()), CancellationToken::new());
     let initial = [("own", false)];
     let (commands, receiver) = watch::channel(TaskCommand::Run(Box::new(task(&initial))));
-    let actor = TaskActor::new(task(&initial), fake.clone(), receiver, reports.clone(), cancel);
+    let actor =
+        TaskActor::new(task(&initial), fake.clone(), receiver, status_queue.clone(), cancel);
     let actor = tokio::spawn(actor.run());
-    wait_for_status(&reports, &[]).await;
+    wait_for_status(&status_queue, &[]).await;
     let command = |networks: &[(&str, bool)]| {
         commands.send_replace(TaskCommand::Run(Box::new(task(networks))));
     };
     command(&[("own", false), ("lab", false)]);
-    wait_for_status(&reports, &["lab"]).await;
+    wait_for_status(&status_queue, &["lab"]).await;
     command(&[("own", false), ("lab", false), ("slow", false)]);
     while fake.connect_calls.lock().len() < 2 {
         fake.connect_called.notified().await;
     }
     // The abandoned attachment was never reported but must still be undone.
     command(&[("own", false), ("lab", false), ("slow", true)]);
-    wait_for_status(&reports, &["lab"]).await;
+    wait_for_status(&status_queue, &["lab"]).await;
     command(&[("own", false), ("lab", true)]);
-    wait_for_status(&reports, &[]).await;
+    wait_for_status(&status_queue, &[]).await;
     // Removing the detached network from the task has no effect.
     command(&initial);
     fake.exit.notify_one();
-    let status = wait_for_status(&reports, &[]).await;
+    let status = wait_for_status(&status_queue, &[]).await;
     assert_eq!(status.err, "task: non-zero exit (0): unhealthy container");
     commands.send_replace(TaskCommand::Remove);
     assert!(actor.await.unwrap());
@@ -130,16 +131,16 @@ async fn exit_on_node_restart_completes_only_jobs() {
         [(TaskState::Running, TaskState::Failed), (TaskState::Complete, TaskState::Complete)]
     {
         let dir = tempfile::tempdir().unwrap();
-        let reports = StatusQueue::new(TaskStore::open(dir.path()).unwrap());
+        let status_queue = StatusQueue::new(TaskStore::open(dir.path()).unwrap());
         let fake = Arc::new(FakeController { node_restarted: true, ..FakeController::default() });
         fake.exit.notify_one();
         let task = Task { desired_state: desired.into(), ..task(&[]) };
         let (_commands, receiver) = watch::channel(TaskCommand::Run(Box::new(task.clone())));
         let cancel = CancellationToken::new();
-        let actor = TaskActor::new(task, fake, receiver, reports.clone(), cancel.clone());
+        let actor = TaskActor::new(task, fake, receiver, status_queue.clone(), cancel.clone());
         let actor = tokio::spawn(actor.run());
         let status = loop {
-            let status = wait_for_status(&reports, &[]).await;
+            let status = wait_for_status(&status_queue, &[]).await;
             if status.state() > TaskState::Running {
                 break status;
             }

@@ -17,48 +17,52 @@ const DEFAULT_WIDTH: usize = 80;
 /// Snapshot of the rotation's progress.
 #[derive(Debug, PartialEq)]
 pub struct RotationProgress {
-    digest: String,
+    desired_digest: String,
     node_count: usize,
     /// Number of nodes with a certificate issued by the new root CA.
-    certified: usize,
+    reissued_count: usize,
     /// Number of nodes that trust only the new root CA.
-    trusting: usize,
+    trusting_count: usize,
     /// Whether the rotation is complete.
-    finished: bool,
+    is_root_replaced: bool,
     /// Unavailable nodes that block the rotation, formatted as `name (state)`.
-    unavailable: Vec<String>,
+    blocking_nodes: Vec<String>,
 }
 
 impl RotationProgress {
     /// Computes the progress from the TLS state that the nodes report.
     pub fn new(root: &RootCa, nodes: &[Node]) -> Self {
-        let digest = root.rotation.as_ref().map_or(&root.digest, |r| &r.digest).clone();
+        let desired_digest = root.rotation.as_ref().map_or(&root.digest, |r| &r.digest).clone();
         let tls = |node: &Node| node.description.as_ref().and_then(|d| d.tls.clone());
-        let certified = |n: &Node| tls(n).is_some_and(|t| t.issuer == digest);
-        let trusting =
-            |n: &Node| tls(n).is_some_and(|t| t.trust_roots == std::slice::from_ref(&digest));
+        let has_new_certificate = |n: &Node| tls(n).is_some_and(|t| t.issuer == desired_digest);
+        let trusts_only_new_root = |n: &Node| {
+            tls(n).is_some_and(|t| t.trust_roots == std::slice::from_ref(&desired_digest))
+        };
         let unavailable = nodes.iter().filter(|n| !n.is_ready());
-        let unavailable = unavailable.filter(|n| !(certified(n) && trusting(n)));
+        let unavailable =
+            unavailable.filter(|n| !(has_new_certificate(n) && trusts_only_new_root(n)));
         Self {
             node_count: nodes.len(),
-            certified: nodes.iter().filter(|n| certified(n)).count(),
-            trusting: nodes.iter().filter(|n| trusting(n)).count(),
-            finished: root.rotation.is_none(),
-            unavailable: unavailable
+            reissued_count: nodes.iter().filter(|n| has_new_certificate(n)).count(),
+            trusting_count: nodes.iter().filter(|n| trusts_only_new_root(n)).count(),
+            is_root_replaced: root.rotation.is_none(),
+            blocking_nodes: unavailable
                 .map(|n| format!("{} ({})", n.hostname(), state(n.state())))
                 .collect(),
-            digest,
+            desired_digest,
         }
     }
 
     /// Returns whether the rotation is complete on all nodes.
     pub fn is_done(&self) -> bool {
-        self.finished && self.certified == self.node_count && self.trusting == self.node_count
+        self.is_root_replaced
+            && self.reissued_count == self.node_count
+            && self.trusting_count == self.node_count
     }
 
     /// Formats the unavailable nodes that block the rotation, if any.
-    pub fn unavailable(&self) -> Option<String> {
-        let unavailable = &self.unavailable;
+    pub fn format_blocking_nodes(&self) -> Option<String> {
+        let unavailable = &self.blocking_nodes;
         let mut names =
             unavailable.iter().take(MAX_LISTED_NODES).cloned().collect::<Vec<_>>().join(", ");
         if unavailable.len() > MAX_LISTED_NODES {
@@ -68,15 +72,15 @@ impl RotationProgress {
     }
 
     fn lines(&self) -> Vec<String> {
-        let Self { digest, node_count, certified, trusting, .. } = self;
+        let Self { desired_digest, node_count, reissued_count, trusting_count, .. } = self;
         // Report the second phase only after the first is complete.
-        let trusting = if self.finished { *trusting } else { 0 };
+        let trusting = if self.is_root_replaced { *trusting_count } else { 0 };
         let mut lines = vec![
-            format!("desired root digest: {digest}"),
-            format!("  rotated TLS certificates:  {certified}/{node_count} nodes"),
+            format!("desired root digest: {desired_digest}"),
+            format!("  rotated TLS certificates:  {reissued_count}/{node_count} nodes"),
             format!("  rotated CA certificates:   {trusting}/{node_count} nodes"),
         ];
-        lines.extend(self.unavailable().map(|names| format!("  waiting for: {names}")));
+        lines.extend(self.format_blocking_nodes().map(|names| format!("  waiting for: {names}")));
         lines
     }
 }
@@ -84,38 +88,38 @@ impl RotationProgress {
 /// Progress display. Redraws in place on a terminal and otherwise prints each changed line.
 pub struct ProgressPrinter {
     quiet: bool,
-    terminal: bool,
-    last: Vec<String>,
+    is_terminal: bool,
+    last_lines: Vec<String>,
 }
 
 impl ProgressPrinter {
     /// Creates a printer, which is silent if `quiet` is set.
     pub fn new(quiet: bool) -> Self {
-        Self { quiet, terminal: output::is_terminal(), last: Vec::new() }
+        Self { quiet, is_terminal: output::stdout_is_terminal(), last_lines: Vec::new() }
     }
 
     /// Prints the progress to stdout, as Docker does.
     pub fn print(&mut self, progress: &RotationProgress) -> Result<()> {
         let lines = progress.lines();
-        if self.quiet || lines == self.last {
+        if self.quiet || lines == self.last_lines {
             return Ok(());
         }
-        if self.terminal {
+        if self.is_terminal {
             self.redraw(&lines)?;
         } else {
-            for line in lines.iter().filter(|line| !self.last.contains(line)) {
+            for line in lines.iter().filter(|line| !self.last_lines.contains(line)) {
                 output::line(line)?;
             }
         }
-        self.last = lines;
+        self.last_lines = lines;
         Ok(())
     }
 
     fn redraw(&self, lines: &[String]) -> Result<()> {
         let width = terminal_size::terminal_size().map_or(DEFAULT_WIDTH, |(w, _)| usize::from(w.0));
         let mut text = String::new();
-        if !self.last.is_empty() {
-            text.push_str(&format!("\x1b[{}A", self.last.len()));
+        if !self.last_lines.is_empty() {
+            text.push_str(&format!("\x1b[{}A", self.last_lines.len()));
         }
         text.push_str("\r\x1b[J");
         for line in lines {

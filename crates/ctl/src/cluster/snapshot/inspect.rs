@@ -43,6 +43,6 @@ impl InspectFlags {
         let Some(format) = format else { return Err(exec_daemon(&args)) };
         let contents: Value = serde_json::from_slice(&daemon_output(&args)?)
             .context("failed to parse swarmd output")?;
-        Ok(output::raw(format.render(&contents)?.as_bytes())?)
+        Ok(output::write_bytes(format.render(&contents)?.as_bytes())?)
     }
 }

@@ -7,8 +7,8 @@ use clap::Args;
 use serde_json::{Value, json};
 use swarm_api::{ListSnapshotsRequest, SnapshotFile};
 
-use crate::age::ago;
-use crate::client::{Client, local_response};
+use crate::age::format_ago;
+use crate::client::{Client, into_local_response};
 use crate::listing::{Column, ListFlags, Listing};
 use swarm_docker_types::time::rfc3339;
 
@@ -26,10 +26,11 @@ impl LsFlags {
     /// Lists this manager's snapshots, newest first.
     pub async fn run(self, client: &Client) -> Result<()> {
         let files =
-            local_response(client.node().list_snapshots(ListSnapshotsRequest {}).await)?.snapshots;
+            into_local_response(client.node().list_snapshots(ListSnapshotsRequest {}).await)?
+                .snapshots;
         let now = SystemTime::now();
         let rows = files.iter().map(|file| row(file, now)).collect();
-        Listing { columns: COLUMNS, rows, key: "File" }.print(&self.list)
+        Listing { columns: COLUMNS, rows, quiet_field: "File" }.print(&self.list)
     }
 }
 
@@ -37,7 +38,7 @@ fn row(file: &SnapshotFile, now: SystemTime) -> Value {
     json!({
         "File": file.path,
         "Index": file.index,
-        "SavedSince": ago(file.saved_at.as_ref(), now),
+        "SavedSince": format_ago(file.saved_at.as_ref(), now),
         "SavedAt": rfc3339(file.saved_at.as_ref()),
         "Size": swarm_api::size::format_decimal(file.size_bytes),
     })

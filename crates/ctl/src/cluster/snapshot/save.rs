@@ -35,7 +35,7 @@ impl SaveFlags {
             bail!("{name} already exists: choose another name or use --force to overwrite it");
         }
         let mut partial = PartialFile::create(&self.file)?;
-        let info = receive(client, &mut partial).await?;
+        let info = download_snapshot(client, &mut partial).await?;
         partial.finish(self.force).with_context(|| format!("failed to write {name}"))?;
         let position = format!("index {}, term {}", info.index, info.term);
         let size = swarm_api::size::format_decimal(info.size_bytes);
@@ -48,23 +48,23 @@ impl SaveFlags {
     }
 }
 
-async fn receive(client: &Client, partial: &mut PartialFile) -> Result<SnapshotInfo> {
+async fn download_snapshot(client: &Client, partial: &mut PartialFile) -> Result<SnapshotInfo> {
     let mut chunks = match client.snapshots().save_snapshot(SaveSnapshotRequest {}).await {
         Ok(response) => response.into_inner(),
-        Err(status) => return Err(client.explain(status).await),
+        Err(status) => return Err(client.status_to_error(status).await),
     };
-    let mut bytes = 0;
+    let mut received_bytes = 0;
     loop {
         let chunk = match chunks.message().await {
             Ok(chunk) => chunk.context("snapshot transfer was interrupted: try again")?,
-            Err(status) => return Err(client.explain(status).await),
+            Err(status) => return Err(client.status_to_error(status).await),
         };
         partial.write(&chunk.data)?;
-        bytes += chunk.data.len() as u64;
+        received_bytes += chunk.data.len() as u64;
         if let Some(info) = chunk.info {
-            if info.size_bytes != bytes {
+            if info.size_bytes != received_bytes {
                 bail!(
-                    "incomplete snapshot: received {bytes} of {} bytes; try again",
+                    "incomplete snapshot: received {received_bytes} of {} bytes; try again",
                     info.size_bytes
                 );
             }
@@ -96,9 +96,9 @@ impl PartialFile {
         result.with_context(|| format!("failed to write {}", self.path.display()))
     }
 
-    fn finish(self, replace: bool) -> io::Result<()> {
+    fn finish(self, overwrite: bool) -> io::Result<()> {
         self.file.sync_all()?;
-        if replace {
+        if overwrite {
             fs::rename(&self.path, &self.target)?;
         } else {
             // Unlike a rename, a hard link fails if the target now exists.

@@ -10,7 +10,7 @@ use bytes::{Buf, Bytes};
 use tar::{Archive, Builder, EntryType};
 use tokio::sync::mpsc;
 
-use super::target::Target;
+use super::target::CopyTarget;
 
 /// Maximum chunk size in bytes.
 const CHUNK_SIZE: usize = 64 << 10;
@@ -80,7 +80,7 @@ pub fn pack(source: &Path, name: &str, writer: impl Write) -> Result<()> {
 
 /// Extracts an archive. The source container is untrusted, so writes are confined to the target and never follow
 /// symlinks from the archive or from an earlier copy. Files are owned by the current user unless `keep_owners` is set.
-pub fn unpack(reader: impl Read, target: &Target, keep_owners: bool) -> Result<()> {
+pub fn unpack(reader: impl Read, target: &CopyTarget, keep_owners: bool) -> Result<()> {
     let mut archive = Archive::new(reader);
     archive.set_preserve_ownerships(keep_owners);
     let root = Path::new(&target.dir);
@@ -116,7 +116,7 @@ pub fn unpack(reader: impl Read, target: &Target, keep_owners: bool) -> Result<(
 }
 
 /// Checks that a hard link refers to a file of the copy, and deletes the file that the link replaces.
-fn prepare_hard_link(target: &Target, path: &Path, source: &Path) -> Result<()> {
+fn prepare_hard_link(target: &CopyTarget, path: &Path, source: &Path) -> Result<()> {
     if !source.starts_with(&target.name) {
         bail!("hard link target {} is outside the destination", source.display());
     }
@@ -161,8 +161,8 @@ mod tests {
 
     use super::*;
 
-    fn target(dir: &Path, name: &str) -> Target {
-        Target { dir: dir.display().to_string(), name: name.to_owned() }
+    fn target(dir: &Path, name: &str) -> CopyTarget {
+        CopyTarget { dir: dir.display().to_string(), name: name.to_owned() }
     }
 
     #[test]

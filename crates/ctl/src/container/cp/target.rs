@@ -23,19 +23,19 @@ impl<'a> Location<'a> {
 
 /// Destination of a copy.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Target {
+pub struct CopyTarget {
     /// Existing parent directory.
     pub dir: String,
     /// Name of the copy. If empty, only the source's contents are copied.
     pub name: String,
 }
 
-impl Target {
+impl CopyTarget {
     /// Resolves the destination for copying `source` to `dest`. `is_dir` is `None` if `dest` does not exist.
-    pub fn resolve(source: &str, dest: &str, is_dir: Option<bool>) -> Result<Self> {
-        if is_dir == Some(true) {
-            let only_content = source == "." || source.ends_with("/.");
-            let name = if only_content { String::new() } else { base_name(source) };
+    pub fn resolve(source: &str, dest: &str, dest_is_dir: Option<bool>) -> Result<Self> {
+        if dest_is_dir == Some(true) {
+            let only_contents = source == "." || source.ends_with("/.");
+            let name = if only_contents { String::new() } else { base_name(source) };
             return Ok(Self { dir: dest.to_owned(), name });
         }
         let name = base_name(dest);
@@ -88,7 +88,7 @@ mod tests {
     #[test]
     fn copies_into_existing_dir_or_renames() {
         let target = |source, dest, is_dir| {
-            let Target { dir, name } = Target::resolve(source, dest, is_dir).unwrap();
+            let CopyTarget { dir, name } = CopyTarget::resolve(source, dest, is_dir).unwrap();
             format!("{dir} {name}")
         };
         assert_eq!(target("a/conf", "/etc", Some(true)), "/etc conf");
@@ -96,11 +96,12 @@ mod tests {
         assert_eq!(target("a/conf/.", "/etc", Some(true)), "/etc ");
         assert_eq!(target("a/conf", "/etc/new", None), "/etc new");
         assert_eq!(target("a/file", "old", Some(false)), ". old");
-        let within = |source, dest| Target::resolve(source, dest, None).unwrap().is_within(source);
+        let within =
+            |source, dest| CopyTarget::resolve(source, dest, None).unwrap().is_within(source);
         assert!(within("/", "/copy") && within("/a/.", "/a/b/../c") && within("a", "/a"));
         assert!(!within("/a", "/ab") && !within("/a/b", "/a/c"));
         for (dest, is_dir) in [("/etc/new/", None), ("old/", Some(false))] {
-            assert!(Target::resolve("a", dest, is_dir).is_err(), "{dest}");
+            assert!(CopyTarget::resolve("a", dest, is_dir).is_err(), "{dest}");
         }
     }
 }

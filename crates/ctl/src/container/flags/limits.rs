@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use swarm_api::resource::parse_cpus;
 use swarm_api::size::{SizeError, parse_ram};
 
-use super::{list, set};
+use super::{array_or_null, set_non_null};
 
 /// Resource limits. CPUs are in nano-CPUs and memory is in bytes.
 #[derive(Args, Debug)]
@@ -64,11 +64,11 @@ fn parse_swap(text: &str) -> Result<i64, SizeError> {
 
 impl LimitFlags {
     /// Sets the limits in the `HostConfig` object `host`. Fails if a ulimit is invalid.
-    pub fn apply(&self, host: &mut Value) -> Result<()> {
+    pub fn apply(&self, host_config: &mut Value) -> Result<()> {
         let ulimits =
             self.ulimit.iter().map(|text| parse_ulimit(text)).collect::<Result<Vec<_>>>()?;
-        set(
-            host,
+        set_non_null(
+            host_config,
             [
                 ("NanoCpus", json!(self.cpus)),
                 ("CpuShares", json!(self.cpu_shares)),
@@ -83,7 +83,7 @@ impl LimitFlags {
                 ("PidsLimit", json!(self.pids_limit)),
                 ("BlkioWeight", json!(self.blkio_weight)),
                 ("ShmSize", json!(self.shm_size)),
-                ("Ulimits", list(&ulimits)),
+                ("Ulimits", array_or_null(&ulimits)),
                 ("OomScoreAdj", json!(self.oom_score_adj)),
             ],
         );

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail};
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::{list, set};
+use super::{array_or_null, set_non_null};
 
 /// Supported port protocols.
 const PROTOCOLS: [&str; 3] = ["tcp", "udp", "sctp"];
@@ -65,7 +65,7 @@ pub struct NetworkFlags {
 impl NetworkFlags {
     /// Adds the flags to the container config `config` and the `HostConfig` object `host`. Fails if a port or network is
     /// invalid.
-    pub fn apply(&self, config: &mut Value, host: &mut Value) -> Result<()> {
+    pub fn apply(&self, config: &mut Value, host_config: &mut Value) -> Result<()> {
         let mut exposed = BTreeMap::new();
         let mut bindings: BTreeMap<String, Vec<Value>> = BTreeMap::new();
         for text in &self.publish {
@@ -75,42 +75,43 @@ impl NetworkFlags {
             }
         }
         for text in &self.expose {
-            exposed
-                .extend(parse_targets(text, text)?.into_iter().map(|target| (target, json!({}))));
+            exposed.extend(
+                parse_container_ports(text, text)?.into_iter().map(|target| (target, json!({}))),
+            );
         }
-        let endpoints = self.endpoints()?;
-        let first = endpoints.first().map(|(name, _)| name.clone());
+        let endpoints = self.network_endpoints()?;
+        let first_network = endpoints.first().map(|(name, _)| name.clone());
         let endpoints: BTreeMap<String, Value> =
             endpoints.into_iter().filter(|(_, endpoint)| !endpoint.is_null()).collect();
-        let networks = json!({ "EndpointsConfig": endpoints });
-        let or_null = |is_empty: bool, value: Value| if is_empty { Value::Null } else { value };
-        set(
-            host,
+        let networking_config = json!({ "EndpointsConfig": endpoints });
+        let null_if = |is_empty: bool, value: Value| if is_empty { Value::Null } else { value };
+        set_non_null(
+            host_config,
             [
-                ("NetworkMode", json!(first)),
-                ("PortBindings", or_null(bindings.is_empty(), json!(bindings))),
-                ("PublishAllPorts", or_null(!self.publish_all, json!(true))),
-                ("Links", list(&self.link)),
-                ("ExtraHosts", list(&self.add_host)),
-                ("Dns", list(&self.dns)),
-                ("DnsOptions", list(&self.dns_option)),
-                ("DnsSearch", list(&self.dns_search)),
+                ("NetworkMode", json!(first_network)),
+                ("PortBindings", null_if(bindings.is_empty(), json!(bindings))),
+                ("PublishAllPorts", null_if(!self.publish_all, json!(true))),
+                ("Links", array_or_null(&self.link)),
+                ("ExtraHosts", array_or_null(&self.add_host)),
+                ("Dns", array_or_null(&self.dns)),
+                ("DnsOptions", array_or_null(&self.dns_option)),
+                ("DnsSearch", array_or_null(&self.dns_search)),
             ],
         );
-        set(
+        set_non_null(
             config,
             [
                 ("Hostname", json!(self.hostname)),
                 ("Domainname", json!(self.domainname)),
-                ("ExposedPorts", or_null(exposed.is_empty(), json!(exposed))),
-                ("NetworkingConfig", or_null(endpoints.is_empty(), networks)),
+                ("ExposedPorts", null_if(exposed.is_empty(), json!(exposed))),
+                ("NetworkingConfig", null_if(endpoints.is_empty(), networking_config)),
             ],
         );
         Ok(())
     }
 
     /// Returns the networks in order with their endpoint settings, which are null for the defaults.
-    fn endpoints(&self) -> Result<Vec<(String, Value)>> {
+    fn network_endpoints(&self) -> Result<Vec<(String, Value)>> {
         let mut endpoints = Vec::new();
         for text in &self.network {
             endpoints.push(if text.contains('=') {
@@ -128,15 +129,15 @@ impl NetworkFlags {
         }
         if let Some((_, first)) = endpoints.first_mut() {
             let mut addresses = json!({});
-            set(
+            set_non_null(
                 &mut addresses,
                 [("IPv4Address", json!(self.ip)), ("IPv6Address", json!(self.ip6))],
             );
             let has_addresses = self.ip.is_some() || self.ip6.is_some();
-            set(
+            set_non_null(
                 first,
                 [
-                    ("Aliases", list(&self.network_alias)),
+                    ("Aliases", array_or_null(&self.network_alias)),
                     ("IPAMConfig", if has_addresses { addresses } else { Value::Null }),
                     ("MacAddress", json!(self.mac_address)),
                 ],
@@ -173,10 +174,10 @@ fn parse_network(text: &str) -> Result<(String, Value)> {
         bail!("invalid --network {text}: a network name is required");
     }
     let has_addresses = addresses != json!({});
-    set(
+    set_non_null(
         &mut endpoint,
         [
-            ("Aliases", list(&aliases)),
+            ("Aliases", array_or_null(&aliases)),
             ("IPAMConfig", if has_addresses { addresses } else { Value::Null }),
         ],
     );
@@ -186,11 +187,12 @@ fn parse_network(text: &str) -> Result<(String, Value)> {
 /// Parses a `--publish` value into container ports and their host bindings.
 fn parse_publish(text: &str) -> Result<Vec<(String, Value)>> {
     let (ports, protocol) = text.rsplit_once('/').unwrap_or((text, "tcp"));
-    let (before, target) = ports.rsplit_once(':').unwrap_or(("", ports));
-    let (address, published) = before.rsplit_once(':').unwrap_or(("", before));
+    let (host_part, target) = ports.rsplit_once(':').unwrap_or(("", ports));
+    let (address, published) = host_part.rsplit_once(':').unwrap_or(("", host_part));
     let address = address.trim_matches(['[', ']']);
-    let targets = parse_targets(text, &format!("{target}/{protocol}"))?;
-    let (first, last) = if published.is_empty() { (0, 0) } else { parse_range(text, published)? };
+    let targets = parse_container_ports(text, &format!("{target}/{protocol}"))?;
+    let (first, last) =
+        if published.is_empty() { (0, 0) } else { parse_port_range(text, published)? };
     let binding = |port: &str| json!({ "HostIp": address, "HostPort": port });
     if first == 0 || targets.len() == 1 {
         return Ok(targets.into_iter().map(|target| (target, binding(published))).collect());
@@ -206,22 +208,22 @@ fn parse_publish(text: &str) -> Result<Vec<(String, Value)>> {
 }
 
 /// Expands `80`, `80-81` or `80/udp` into `PORT/PROTOCOL` entries. `text` is the full flag value, used in errors.
-fn parse_targets(text: &str, ports: &str) -> Result<Vec<String>> {
+fn parse_container_ports(flag_value: &str, ports: &str) -> Result<Vec<String>> {
     let (ports, protocol) = ports.rsplit_once('/').unwrap_or((ports, "tcp"));
     let protocol = protocol.to_ascii_lowercase();
     if !PROTOCOLS.contains(&protocol.as_str()) {
-        bail!("invalid protocol \"{protocol}\" in \"{text}\": must be tcp, udp or sctp");
+        bail!("invalid protocol \"{protocol}\" in \"{flag_value}\": must be tcp, udp or sctp");
     }
-    let (first, last) = parse_range(text, ports)?;
+    let (first, last) = parse_port_range(flag_value, ports)?;
     Ok((first..=last).map(|port| format!("{port}/{protocol}")).collect())
 }
 
-fn parse_range(text: &str, ports: &str) -> Result<(u16, u16)> {
+fn parse_port_range(flag_value: &str, ports: &str) -> Result<(u16, u16)> {
     let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
     let range = first.parse().ok().zip(last.parse().ok());
     range.filter(|(first, last)| *first > 0 && first <= last).with_context(|| {
         format!(
-            "invalid port \"{text}\": expected a number from 1 to 65535 or a range such as \
+            "invalid port \"{flag_value}\": expected a number from 1 to 65535 or a range such as \
              8080-8081"
         )
     })

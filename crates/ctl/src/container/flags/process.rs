@@ -6,8 +6,8 @@ use anyhow::{Result, bail};
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::super::streams::size;
-use super::{list, pairs, set};
+use super::super::streams::console_size;
+use super::{array_or_null, parse_pairs, set_non_null};
 use crate::labels;
 use crate::service::{parse_env, read_env_file};
 
@@ -87,39 +87,43 @@ struct HealthFlags {
 
 impl ProcessFlags {
     /// Adds the flags to the request. `is_attached` indicates that a client will attach before the container starts.
-    pub fn apply(&self, is_attached: bool, config: &mut Value, host: &mut Value) -> Result<()> {
+    pub fn apply(
+        &self,
+        will_attach: bool,
+        config: &mut Value,
+        host_config: &mut Value,
+    ) -> Result<()> {
         let mut env = Vec::new();
         for file in &self.env_file {
             env.extend(read_env_file(file)?);
         }
         env.extend(parse_env(&self.env, |name| std::env::var(name).ok())?);
         let labels = labels::parse(&self.label)?;
-        let log = pairs("--log-opt", &self.log_opt)?;
-        let has_log = self.log_driver.is_some() || !log.is_null();
-        let log_config =
-            || json!({ "Type": self.log_driver.as_deref().unwrap_or_default(), "Config": log });
-        set(
-            host,
+        let log_options = parse_pairs("--log-opt", &self.log_opt)?;
+        let has_log_config = self.log_driver.is_some() || !log_options.is_null();
+        let log_config = || json!({ "Type": self.log_driver.as_deref().unwrap_or_default(), "Config": log_options });
+        set_non_null(
+            host_config,
             [
                 ("Init", if self.init { json!(true) } else { Value::Null }),
-                ("GroupAdd", list(&self.group_add)),
-                ("LogConfig", if has_log { log_config() } else { Value::Null }),
-                ("ConsoleSize", if self.tty { json!(size()) } else { Value::Null }),
+                ("GroupAdd", array_or_null(&self.group_add)),
+                ("LogConfig", if has_log_config { log_config() } else { Value::Null }),
+                ("ConsoleSize", if self.tty { json!(console_size()) } else { Value::Null }),
             ],
         );
-        set(
+        set_non_null(
             config,
             [
-                ("Env", list(&env)),
+                ("Env", array_or_null(&env)),
                 ("Entrypoint", json!(self.entrypoint.as_ref().map(|command| [command]))),
                 ("WorkingDir", json!(self.workdir)),
                 ("User", json!(self.user)),
                 ("Tty", json!(self.tty)),
                 ("OpenStdin", json!(self.interactive)),
-                ("StdinOnce", json!(self.interactive && is_attached)),
-                ("AttachStdin", json!(self.interactive && is_attached)),
-                ("AttachStdout", json!(is_attached)),
-                ("AttachStderr", json!(is_attached)),
+                ("StdinOnce", json!(self.interactive && will_attach)),
+                ("AttachStdin", json!(self.interactive && will_attach)),
+                ("AttachStdout", json!(will_attach)),
+                ("AttachStderr", json!(will_attach)),
                 ("Labels", if labels.is_empty() { Value::Null } else { json!(labels) }),
                 ("StopSignal", json!(self.stop_signal)),
                 ("StopTimeout", json!(self.stop_timeout)),
@@ -136,7 +140,7 @@ impl HealthFlags {
             time.map(|time| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX))
         };
         let mut check = json!({});
-        set(
+        set_non_null(
             &mut check,
             [
                 ("Test", json!(self.health_cmd.as_ref().map(|command| ["CMD-SHELL", command]))),

@@ -4,7 +4,7 @@ use anyhow::{Context, Result, bail};
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::{list, pairs, set};
+use super::{array_or_null, parse_pairs, set_non_null};
 use crate::input;
 
 #[derive(Args, Debug)]
@@ -53,28 +53,28 @@ pub struct SecurityFlags {
 impl SecurityFlags {
     /// Adds the flags to the `HostConfig` object `host`. Fails if `--gpus` or `--sysctl` is invalid, or if a seccomp
     /// profile cannot be read.
-    pub fn apply(&self, host: &mut Value) -> Result<()> {
-        let (names, paths): (Vec<_>, Vec<_>) =
+    pub fn apply(&self, host_config: &mut Value) -> Result<()> {
+        let (cdi_names, device_paths): (Vec<_>, Vec<_>) =
             self.device.iter().partition(|device| !device.starts_with('/') && device.contains('='));
-        let mut requests = Vec::new();
-        if !names.is_empty() {
-            requests.push(json!({ "Driver": "cdi", "DeviceIDs": names }));
+        let mut device_requests = Vec::new();
+        if !cdi_names.is_empty() {
+            device_requests.push(json!({ "Driver": "cdi", "DeviceIDs": cdi_names }));
         }
-        requests.extend(self.gpus.as_deref().map(parse_gpus).transpose()?);
-        let devices: Vec<Value> = paths.into_iter().map(|path| parse_device(path)).collect();
+        device_requests.extend(self.gpus.as_deref().map(parse_gpus).transpose()?);
+        let devices: Vec<Value> = device_paths.into_iter().map(|path| parse_device(path)).collect();
         let options = self.security_opt.iter().map(|option| parse_security_opt(option));
         let options = options.collect::<Result<Vec<_>>>()?;
-        set(
-            host,
+        set_non_null(
+            host_config,
             [
                 ("Privileged", if self.privileged { json!(true) } else { Value::Null }),
-                ("CapAdd", list(&self.cap_add)),
-                ("CapDrop", list(&self.cap_drop)),
-                ("SecurityOpt", list(&options)),
-                ("Devices", list(&devices)),
-                ("DeviceCgroupRules", list(&self.device_cgroup_rule)),
-                ("DeviceRequests", list(&requests)),
-                ("Sysctls", pairs("--sysctl", &self.sysctl)?),
+                ("CapAdd", array_or_null(&self.cap_add)),
+                ("CapDrop", array_or_null(&self.cap_drop)),
+                ("SecurityOpt", array_or_null(&options)),
+                ("Devices", array_or_null(&devices)),
+                ("DeviceCgroupRules", array_or_null(&self.device_cgroup_rule)),
+                ("DeviceRequests", array_or_null(&device_requests)),
+                ("Sysctls", parse_pairs("--sysctl", &self.sysctl)?),
                 ("PidMode", json!(self.pid)),
                 ("IpcMode", json!(self.ipc)),
                 ("UTSMode", json!(self.uts)),

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use swarm_api::{ContainerSpec, Mount, TaskSpec};
 use swarm_docker_types::spec;
 
-use super::{list, set};
+use super::{array_or_null, set_non_null};
 
 #[derive(Args, Debug)]
 pub struct StorageFlags {
@@ -32,7 +32,7 @@ pub struct StorageFlags {
 
 impl StorageFlags {
     /// Adds the flags to the `HostConfig` object `host`. Fails if a relative mount source cannot be resolved.
-    pub fn apply(&self, host: &mut Value) -> Result<()> {
+    pub fn apply(&self, host_config: &mut Value) -> Result<()> {
         let binds =
             self.volume.iter().map(|volume| absolute_source(volume)).collect::<Result<Vec<_>>>()?;
         let mut tmpfs = json!({});
@@ -40,13 +40,13 @@ impl StorageFlags {
             let (target, options) = text.split_once(':').unwrap_or((text, ""));
             tmpfs[target] = json!(options);
         }
-        set(
-            host,
+        set_non_null(
+            host_config,
             [
-                ("Binds", list(&binds)),
-                ("Mounts", if self.mount.is_empty() { Value::Null } else { self.mounts()? }),
+                ("Binds", array_or_null(&binds)),
+                ("Mounts", if self.mount.is_empty() { Value::Null } else { self.mounts_json()? }),
                 ("Tmpfs", if self.tmpfs.is_empty() { Value::Null } else { tmpfs }),
-                ("VolumesFrom", list(&self.volumes_from)),
+                ("VolumesFrom", array_or_null(&self.volumes_from)),
                 ("VolumeDriver", json!(self.volume_driver)),
                 ("ReadonlyRootfs", if self.read_only { json!(true) } else { Value::Null }),
             ],
@@ -55,7 +55,7 @@ impl StorageFlags {
     }
 
     /// Encodes the mounts through a task spec, because containers and services use the same format.
-    fn mounts(&self) -> Result<Value> {
+    fn mounts_json(&self) -> Result<Value> {
         let mut mounts = self.mount.clone();
         for mount in &mut mounts {
             mount.source = absolute_source(&mount.source)?;

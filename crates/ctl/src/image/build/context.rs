@@ -51,18 +51,19 @@ impl BuildContext {
             None => fs::read_to_string(file)
                 .with_context(|| format!("failed to read {}", file.display()))?,
         };
-        let per_file = PathBuf::from(format!("{}{IGNORE_FILE}", file.display()));
-        let patterns = [per_file, dir.join(IGNORE_FILE)].into_iter().find(|path| path.exists());
+        let dockerfile_ignore = PathBuf::from(format!("{}{IGNORE_FILE}", file.display()));
+        let patterns =
+            [dockerfile_ignore, dir.join(IGNORE_FILE)].into_iter().find(|path| path.exists());
         let patterns = match patterns {
             Some(path) => fs::read_to_string(&path).with_context(|| path.display().to_string())?,
             None => String::new(),
         };
         let ignore = Ignore::parse(&patterns).map_err(anyhow::Error::msg).context(IGNORE_FILE)?;
         let dir = dir.canonicalize()?;
-        let real = if inline.is_none() { Some(file.canonicalize()?) } else { None };
-        let relative = real.as_deref().and_then(|real| real.strip_prefix(&dir).ok());
+        let canonical_file = if inline.is_none() { Some(file.canonicalize()?) } else { None };
+        let relative = canonical_file.as_deref().and_then(|real| real.strip_prefix(&dir).ok());
         let name = relative.map(|path| path.display().to_string());
-        let name = name.filter(|name| !ignore.ignores(name));
+        let name = name.filter(|name| !ignore.is_ignored(name));
         let dockerfile_name = name.unwrap_or_else(|| EXTERNAL_DOCKERFILE.to_owned());
         Ok(Self { dir: Some(dir), ignore, dockerfile, dockerfile_name })
     }
@@ -86,24 +87,28 @@ impl BuildContext {
 
     fn append_all(&self, archive: &mut Builder<impl Write>) -> Result<()> {
         if let Some(dir) = &self.dir {
-            self.add_dir(archive, dir)?;
+            self.append_dir(archive, dir)?;
         }
         if self.dockerfile_name == EXTERNAL_DOCKERFILE {
             // List the file in `.dockerignore`, so that the node excludes it from the image.
-            add(archive, EXTERNAL_DOCKERFILE, &self.dockerfile)?;
-            add(archive, IGNORE_FILE, &format!("{EXTERNAL_DOCKERFILE}\n{IGNORE_FILE}\n"))?;
+            append_text_file(archive, EXTERNAL_DOCKERFILE, &self.dockerfile)?;
+            append_text_file(
+                archive,
+                IGNORE_FILE,
+                &format!("{EXTERNAL_DOCKERFILE}\n{IGNORE_FILE}\n"),
+            )?;
         }
         Ok(())
     }
 
-    fn add_dir(&self, archive: &mut Builder<impl Write>, root: &Path) -> Result<()> {
+    fn append_dir(&self, archive: &mut Builder<impl Write>, root: &Path) -> Result<()> {
         let mut pending = vec![PathBuf::new()];
         while let Some(dir) = pending.pop() {
             let mut entries = fs::read_dir(root.join(&dir))?.collect::<io::Result<Vec<_>>>()?;
             entries.sort_by_key(fs::DirEntry::file_name);
             for entry in entries {
                 let (path, kind) = (dir.join(entry.file_name()), entry.file_type()?);
-                let is_ignored = self.ignore.ignores(&path.to_string_lossy());
+                let is_ignored = self.ignore.is_ignored(&path.to_string_lossy());
                 if kind.is_dir() {
                     // Descend into ignored directories too, because an exception may match below.
                     pending.push(path.clone());
@@ -114,7 +119,7 @@ impl BuildContext {
                 let source = entry.path();
                 let result = match kind.is_file() {
                     true => File::open(&source).and_then(|mut file| {
-                        if let Some(value) = capability(&file) {
+                        if let Some(value) = read_capability_xattr(&file) {
                             let name = format!("SCHILY.xattr.{CAPABILITY_XATTR}");
                             archive.append_pax_extensions([(name.as_str(), value.as_slice())])?;
                         }
@@ -133,7 +138,7 @@ impl BuildContext {
     }
 }
 
-fn add(archive: &mut Builder<impl Write>, name: &str, text: &str) -> Result<()> {
+fn append_text_file(archive: &mut Builder<impl Write>, name: &str, text: &str) -> Result<()> {
     let mut header = Header::new_gnu();
     header.set_size(text.len() as u64);
     header.set_mode(0o644);
@@ -143,7 +148,7 @@ fn add(archive: &mut Builder<impl Write>, name: &str, text: &str) -> Result<()> 
     Ok(archive.append_data(&mut header, name, text.as_bytes())?)
 }
 
-fn capability(file: &File) -> Option<Vec<u8>> {
+fn read_capability_xattr(file: &File) -> Option<Vec<u8>> {
     let mut value = vec![0; MAX_CAPABILITY_LEN];
     let length = rustix::fs::fgetxattr(file, CAPABILITY_XATTR, &mut value[..]).ok()?;
     value.truncate(length);
@@ -172,7 +177,7 @@ impl Write for ChannelWriter {
 mod tests {
     use super::*;
 
-    fn names(context: &BuildContext) -> Vec<String> {
+    fn entry_names(context: &BuildContext) -> Vec<String> {
         let mut archive = Builder::new(Vec::new());
         archive.follow_symlinks(false);
         context.append_all(&mut archive).unwrap();
@@ -198,16 +203,16 @@ mod tests {
         }
         let default = BuildContext::open(&root, None, None).unwrap();
         assert_eq!(default.dockerfile_name, DOCKERFILE);
-        assert_eq!(names(&default), [IGNORE_FILE, DOCKERFILE, "big/kept", "big/kept/y"]);
+        assert_eq!(entry_names(&default), [IGNORE_FILE, DOCKERFILE, "big/kept", "big/kept/y"]);
         fs::write(dir.path().join("other"), "FROM b").unwrap();
         let other = BuildContext::open(&root, Some(&dir.path().join("other")), None).unwrap();
-        assert_eq!((other.dockerfile.as_str(), names(&other).len()), ("FROM b", 6));
+        assert_eq!((other.dockerfile.as_str(), entry_names(&other).len()), ("FROM b", 6));
         let inline =
             BuildContext::open(&root, Some(Path::new(STDIN_PATH)), Some("FROM c")).unwrap();
-        assert_eq!((inline.dockerfile.as_str(), names(&inline).len()), ("FROM c", 6));
+        assert_eq!((inline.dockerfile.as_str(), entry_names(&inline).len()), ("FROM c", 6));
         let dockerfile_only =
             BuildContext::open(Path::new(STDIN_PATH), None, Some("FROM c")).unwrap();
-        assert_eq!(names(&dockerfile_only), [EXTERNAL_DOCKERFILE, IGNORE_FILE]);
+        assert_eq!(entry_names(&dockerfile_only), [EXTERNAL_DOCKERFILE, IGNORE_FILE]);
     }
 
     #[test]

@@ -7,10 +7,10 @@ use swarm_api::constraint::normalize_arch;
 use swarm_api::{CreateManifestListRequest, ListNodesRequest, ManifestListEntry, Node, NodeRole};
 
 use super::BuildFlags;
-use crate::client::{Client, call, local_response};
+use crate::client::{Client, call, into_local_response};
 use crate::engine::json_progress::ProgressOutput;
-use crate::engine::{Engine, path};
-use crate::image::{copy, tag};
+use crate::engine::{Engine, api_path};
+use crate::image::{copy_image, tag};
 use crate::output;
 
 /// Builds an image for each platform and returns the digest of the index.
@@ -44,16 +44,16 @@ pub async fn build(
         let engine = Engine::new(client, node.map(|node| node.id.as_str()));
         let image = flags.build_on(&engine, platform, &[], progress).await?;
         if let Some(node) = node {
-            if !copy(&engine, &local_engine, &image, false).await? {
+            if !copy_image(&engine, &local_engine, &image, false).await? {
                 bail!("the image for {platform} was removed before it could be fetched");
             }
-            let inspect = local_engine.get(path(&["images", &image, "json"], &[])).await?;
+            let inspect = local_engine.get(api_path(&["images", &image, "json"], &[])).await?;
             check_platform(&serde_json::from_value(inspect)?, platform, node.hostname())?;
         }
         images.push(ManifestListEntry { image, ..ManifestListEntry::default() });
     }
     let request = CreateManifestListRequest { name: name.clone(), images, amend: false };
-    let response = local_response(client.images().create_manifest_list(request).await)?;
+    let response = into_local_response(client.images().create_manifest_list(request).await)?;
     for extra_tag in extra_tags {
         tag(&local_engine, name, extra_tag).await?;
     }
@@ -70,7 +70,7 @@ struct ImagePlatform {
 
 /// Rejects an image that does not match the requested platform, because it would replace another platform's image in the index.
 fn check_platform(image: &ImagePlatform, platform: &str, node: &str) -> Result<()> {
-    if !is_platform(platform, &image.os, &image.architecture) {
+    if !platform_matches(platform, &image.os, &image.architecture) {
         let actual = format!("{}/{}", image.os, image.architecture);
         bail!("node {node} returned an image for {actual:?} instead of {platform}");
     }
@@ -78,7 +78,7 @@ fn check_platform(image: &ImagePlatform, platform: &str, node: &str) -> Result<(
 }
 
 /// Returns whether `platform` (`OS/ARCHITECTURE[/VARIANT]`) has this OS and architecture.
-fn is_platform(platform: &str, os: &str, arch: &str) -> bool {
+fn platform_matches(platform: &str, os: &str, arch: &str) -> bool {
     let mut parts = platform.split('/');
     parts.next() == Some(os) && parts.next().map(normalize_arch) == Some(normalize_arch(arch))
 }
@@ -89,7 +89,7 @@ fn select_node<'n>(nodes: &'n [Node], platform: &str, local_id: &str) -> Option<
     let is_match = |node: &&Node| {
         let reported =
             node.description.as_ref().and_then(|description| description.platform.as_ref());
-        reported.is_some_and(|actual| is_platform(platform, &actual.os, &actual.architecture))
+        reported.is_some_and(|actual| platform_matches(platform, &actual.os, &actual.architecture))
     };
     let candidates: Vec<&Node> =
         nodes.iter().filter(|node| node.is_ready()).filter(is_match).collect();

@@ -11,8 +11,8 @@ const MAX_TOTAL_SIZE: usize = 32 << 10;
 
 /// Reads secrets specified as `id=NAME,src=FILE` or `id=NAME,env=VARIABLE`. A bare `id=NAME` refers to the variable or
 /// file of that name.
-pub fn read(args: &[String]) -> Result<BTreeMap<String, String>> {
-    let (mut secrets, mut length) = (BTreeMap::new(), 0);
+pub fn read_secrets(args: &[String]) -> Result<BTreeMap<String, String>> {
+    let (mut secrets, mut total_size) = (BTreeMap::new(), 0);
     for text in args {
         let (mut id, mut file, mut variable) = ("", None, None);
         for field in text.split(',') {
@@ -42,8 +42,8 @@ pub fn read(args: &[String]) -> Result<BTreeMap<String, String>> {
         let value = value.with_context(|| {
             format!("invalid --secret '{text}': environment variable is not set")
         })?;
-        length += value.len();
-        if length > MAX_TOTAL_SIZE {
+        total_size += value.len();
+        if total_size > MAX_TOTAL_SIZE {
             bail!("total size of secrets exceeds {MAX_TOTAL_SIZE} bytes");
         }
         secrets.insert(id.to_owned(), URL_SAFE.encode(value));
@@ -61,13 +61,13 @@ mod tests {
         let file = dir.path().join("key");
         std::fs::write(&file, "k").unwrap();
         let text = format!("id=a,src={}", file.display());
-        assert_eq!(read(&[text]).unwrap()["a"], URL_SAFE.encode("k"));
+        assert_eq!(read_secrets(&[text]).unwrap()["a"], URL_SAFE.encode("k"));
         for (invalid, expected) in [
             ("a", "expected id"),
             ("src=x", "id is required"),
             ("id=/no/file", "failed to read secret"),
         ] {
-            let error = read(&[invalid.to_owned()]).unwrap_err().to_string();
+            let error = read_secrets(&[invalid.to_owned()]).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
         }
     }

@@ -2,7 +2,7 @@
 
 use swarm_api::{JobStatus, RestartCondition, RestartPolicy, RunState};
 
-use super::{Observation, Progress, ProgressState, Status, by_slot, slot_status};
+use super::{Observation, Progress, ProgressState, Status, group_by_slot, slot_status};
 
 impl ProgressState {
     /// Returns the progress of the most recent run.
@@ -11,7 +11,7 @@ impl ProgressState {
         observation: &Observation<'_>,
         job_status: &JobStatus,
     ) -> Progress {
-        let slots = by_slot(observation.tasks);
+        let slots = group_by_slot(observation.tasks);
         let run = job_status.runs.last().cloned().unwrap_or_default();
         let status = match run.state() {
             // The job never ran and its schedule was removed.
@@ -29,7 +29,7 @@ impl ProgressState {
             }
         };
         Progress {
-            overall: (observation.counts.completed, observation.counts.total_completions),
+            done_and_desired: (observation.counts.completed, observation.counts.total_completions),
             rolling_back: false,
             is_job: true,
             slots: slots.iter().map(|((n, node), tasks)| slot_status(*n, node, tasks)).collect(),

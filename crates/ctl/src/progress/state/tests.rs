@@ -85,7 +85,7 @@ fn evaluate(service: &Service, tasks: &[Task]) -> Progress {
 fn converges_after_monitor_period() {
     let (mut tracker, service) = (ProgressState::new(false, true, None), service(2));
     let progress = advance(&mut tracker, &service, &[running(1)], 0);
-    assert_eq!((progress.overall, progress.status), ((1, 2), Status::InProgress));
+    assert_eq!((progress.done_and_desired, progress.status), ((1, 2), Status::InProgress));
     let tasks = [running(1), running(2)];
     let progress = advance(&mut tracker, &service, &tasks, 1);
     let period = Duration::from_secs(5);
@@ -116,7 +116,7 @@ fn pending_task_shows_reason() {
     let mut pending = task(1, 1, TaskState::Pending, TaskState::Running);
     pending.status.as_mut().unwrap().message = "no suitable node (1 node not available)".into();
     let progress = evaluate(&service(1), &[pending]);
-    assert_eq!(progress.reasons(), ": no suitable node (1 node not available)");
+    assert_eq!(progress.reasons_suffix(), ": no suitable node (1 node not available)");
 }
 
 #[test]
@@ -161,7 +161,7 @@ fn one_shot_task_result_determines_status() {
     let one_shot = with_restart(service(1), RestartCondition::None, 0);
     let completed = task(1, 1, TaskState::Complete, TaskState::Running);
     let progress = evaluate(&one_shot, std::slice::from_ref(&completed));
-    assert_eq!(progress.overall, (1, 1));
+    assert_eq!(progress.done_and_desired, (1, 1));
     assert_eq!(evaluate(&service(1), &[completed]).status, Status::InProgress);
     let progress = evaluate(&one_shot, &[failed(1, 1)]);
     let Status::Failed(reason) = progress.status else { panic!("{progress:?}") };
@@ -228,14 +228,14 @@ fn ignores_failures_from_before_deploy() {
 fn ignores_tasks_pending_removal() {
     let removed = task(2, 1, TaskState::Running, TaskState::Remove);
     let progress = evaluate(&service(1), &[running(1), removed]);
-    assert_eq!((progress.overall, progress.slots.len()), ((1, 1), 1));
+    assert_eq!((progress.done_and_desired, progress.slots.len()), ((1, 1), 1));
 }
 
 #[test]
 fn hides_task_stopped_by_scale_down() {
     let stopping = task(2, 1, TaskState::Running, TaskState::Shutdown);
     let progress = evaluate(&service(1), &[running(1), stopping]);
-    assert_eq!((progress.overall, progress.slots.len()), ((1, 1), 1));
+    assert_eq!((progress.done_and_desired, progress.slots.len()), ((1, 1), 1));
 }
 
 #[test]

@@ -5,12 +5,12 @@ use swarm_api::Autoscale;
 
 /// An autoscaling rule. `None` disables autoscaling.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Rule(pub Option<Autoscale>);
+pub struct AutoscaleRule(pub Option<Autoscale>);
 
 /// Parses `min=2,max=10,cpu=70%,cooldown=1m` or `off`.
-pub fn parse(text: &str) -> Result<Rule> {
+pub fn parse(text: &str) -> Result<AutoscaleRule> {
     if text == "off" {
-        return Ok(Rule(None));
+        return Ok(AutoscaleRule(None));
     }
     let mut rule = Autoscale { min: 1, ..Autoscale::default() };
     for part in text.split(',') {
@@ -36,7 +36,7 @@ pub fn parse(text: &str) -> Result<Rule> {
     if rule.max == 0 || rule.cpu_percent == 0 {
         bail!("max and cpu are required: {EXPECTED_FORMAT}");
     }
-    Ok(Rule(Some(rule)))
+    Ok(AutoscaleRule(Some(rule)))
 }
 
 const EXPECTED_FORMAT: &str = "expected min=2,max=10,cpu=70%[,cooldown=1m] or off";
@@ -50,7 +50,7 @@ mod tests {
         let rule = parse("min=2,max=10,cpu=70%,cooldown=30s").unwrap().0.unwrap();
         assert_eq!((rule.min, rule.max, rule.cpu_percent), (2, 10, 70));
         assert_eq!(rule.cooldown.unwrap().seconds, 30);
-        assert_eq!(parse("off").unwrap(), Rule(None));
+        assert_eq!(parse("off").unwrap(), AutoscaleRule(None));
         for (input, expected) in [
             ("max=3", "max and cpu are required"),
             ("max=3,cpu=70", "invalid value \"70\": expected a percentage"),

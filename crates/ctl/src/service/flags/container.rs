@@ -129,7 +129,7 @@ impl ContainerFlags {
     fn apply_privileges(&self, container: &mut ContainerSpec) -> Result<()> {
         let mut privileges = container.privileges.take().unwrap_or_default();
         for option in &self.security_opt {
-            privileges.set(option, input::read_text)?;
+            privileges.apply_option(option, input::read_text)?;
         }
         container.privileges = (privileges != Privileges::default()).then_some(privileges);
         Ok(())
@@ -157,28 +157,28 @@ impl ContainerFlags {
     /// Applies `--cap-add` and `--cap-drop`. Dropping a previously added capability only removes it from the add list,
     /// and vice versa. A capability passed to both options is added.
     fn apply_capabilities(&self, container: &mut ContainerSpec) {
-        let mut add: BTreeSet<String> = container.cap_add.drain(..).collect();
-        let mut drop: BTreeSet<String> = container.cap_drop.drain(..).collect();
+        let mut added: BTreeSet<String> = container.cap_add.drain(..).collect();
+        let mut dropped: BTreeSet<String> = container.cap_drop.drain(..).collect();
         let mut to_add = normalize_capabilities(&self.cap_add);
         let mut to_drop = normalize_capabilities(&self.cap_drop);
         if to_add.remove(RESET) {
-            add.clear();
+            added.clear();
         }
         if to_drop.remove(RESET) {
-            drop.clear();
+            dropped.clear();
         }
         for capability in to_drop.difference(&to_add) {
-            if !add.remove(capability) {
-                drop.insert(capability.clone());
+            if !added.remove(capability) {
+                dropped.insert(capability.clone());
             }
         }
         for capability in to_add {
-            if !drop.remove(&capability) {
-                add.insert(capability);
+            if !dropped.remove(&capability) {
+                added.insert(capability);
             }
         }
-        container.cap_add = add.into_iter().collect();
-        container.cap_drop = drop.into_iter().collect();
+        container.cap_add = added.into_iter().collect();
+        container.cap_drop = dropped.into_iter().collect();
     }
 }
 

@@ -81,15 +81,15 @@ impl HealthFlags {
                 vec!["CMD-SHELL".into(), command.clone()]
             };
         }
-        let set = |flag: Option<Duration>, field: &mut Option<prost_types::Duration>| {
+        let set_duration = |flag: Option<Duration>, field: &mut Option<prost_types::Duration>| {
             if let Some(duration) = flag {
                 *field = Some(swarm_api::time::to_proto(duration));
             }
         };
-        set(self.health_interval, &mut health.interval);
-        set(self.health_timeout, &mut health.timeout);
-        set(self.health_start_period, &mut health.start_period);
-        set(self.health_start_interval, &mut health.start_interval);
+        set_duration(self.health_interval, &mut health.interval);
+        set_duration(self.health_timeout, &mut health.timeout);
+        set_duration(self.health_start_period, &mut health.start_period);
+        set_duration(self.health_start_interval, &mut health.start_interval);
         health.retries = self.health_retries.unwrap_or(health.retries);
         Ok(())
     }

@@ -188,13 +188,13 @@ pub fn parse_network(flag: &str) -> Result<NetworkAttachmentConfig> {
 }
 
 /// A secret or config reference and its target file.
-struct Reference {
+struct FileReference {
     source: String,
     file: FileTarget,
 }
 
 /// Parses `NAME` or `source=,target=,uid=,gid=,mode=`.
-fn parse_reference(kind: &str, flag: &str) -> Result<Reference> {
+fn parse_reference(kind: &str, flag: &str) -> Result<FileReference> {
     let mut source = String::new();
     let mut file = FileTarget { mode: defaults::FILE_MODE, ..FileTarget::default() };
     if !flag.contains('=') {
@@ -224,7 +224,7 @@ fn parse_reference(kind: &str, flag: &str) -> Result<Reference> {
             "0".clone_into(id);
         }
     }
-    Ok(Reference { source, file })
+    Ok(FileReference { source, file })
 }
 
 /// Parses a file mode: octal with a leading `0` or `0o`, otherwise decimal.
@@ -241,13 +241,13 @@ fn parse_mode(text: &str) -> Result<u32> {
 
 /// Parses a value of `--secret`.
 pub fn parse_secret(flag: &str) -> Result<SecretReference> {
-    let Reference { source, file } = parse_reference("secret", flag)?;
+    let FileReference { source, file } = parse_reference("secret", flag)?;
     Ok(SecretReference { secret_name: source, file: Some(file), ..SecretReference::default() })
 }
 
 /// Parses a value of `--config`.
 pub fn parse_config(flag: &str) -> Result<ConfigReference> {
-    let Reference { source, file } = parse_reference("config", flag)?;
+    let FileReference { source, file } = parse_reference("config", flag)?;
     Ok(ConfigReference { config_name: source, file: Some(file), ..ConfigReference::default() })
 }
 

@@ -8,27 +8,27 @@ use swarm_api::{
 };
 
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq)]
-enum Condition {
+enum RestartConditionFlag {
     None,
     OnFailure,
     Any,
 }
 
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq)]
-enum Action {
+enum UpdateFailureAction {
     Pause,
     Continue,
     Rollback,
 }
 
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq)]
-enum RollbackAction {
+enum RollbackFailureAction {
     Pause,
     Continue,
 }
 
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq)]
-enum Order {
+enum OrderFlag {
     StopFirst,
     StartFirst,
 }
@@ -38,7 +38,7 @@ enum Order {
 pub struct RestartFlags {
     /// Condition under which tasks are restarted (default: any)
     #[arg(long, value_enum, value_name = "CONDITION")]
-    restart_condition: Option<Condition>,
+    restart_condition: Option<RestartConditionFlag>,
     /// Delay between restart attempts (default: 5s)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     restart_delay: Option<Duration>,
@@ -53,18 +53,18 @@ pub struct RestartFlags {
 impl RestartFlags {
     /// Applies the specified options to `task`.
     pub fn apply(&self, task: &mut TaskSpec) {
-        let unset = self.restart_condition.is_none()
+        let no_options_set = self.restart_condition.is_none()
             && self.restart_delay.or(self.restart_window).is_none()
             && self.restart_max_attempts.is_none();
-        if unset {
+        if no_options_set {
             return;
         }
         let policy: &mut RestartPolicy = task.restart.get_or_insert_default();
         if let Some(condition) = self.restart_condition {
             policy.condition = match condition {
-                Condition::None => RestartCondition::None,
-                Condition::OnFailure => RestartCondition::OnFailure,
-                Condition::Any => RestartCondition::Any,
+                RestartConditionFlag::None => RestartCondition::None,
+                RestartConditionFlag::OnFailure => RestartCondition::OnFailure,
+                RestartConditionFlag::Any => RestartCondition::Any,
             }
             .into();
         }
@@ -80,7 +80,7 @@ impl RestartFlags {
 
 /// Rolling update options.
 #[derive(Args, Debug, Default, PartialEq)]
-pub struct RolloutFlags {
+pub struct UpdatePolicyFlags {
     /// Number of tasks to update in parallel (0 = all; default: 1)
     #[arg(long, value_name = "N")]
     update_parallelism: Option<u64>,
@@ -92,28 +92,28 @@ pub struct RolloutFlags {
     update_monitor: Option<Duration>,
     /// Action on update failure (default: pause)
     #[arg(long, value_enum, value_name = "ACTION")]
-    update_failure_action: Option<Action>,
+    update_failure_action: Option<UpdateFailureAction>,
     /// Fraction of tasks that may fail in an update, from 0 to 1 (default: 0)
     #[arg(long, value_name = "RATIO", value_parser = parse_ratio)]
     update_max_failure_ratio: Option<f32>,
     /// Update order (default: stop-first)
     #[arg(long, value_enum, value_name = "ORDER")]
-    update_order: Option<Order>,
+    update_order: Option<OrderFlag>,
 }
 
-impl RolloutFlags {
+impl UpdatePolicyFlags {
     /// Applies the specified options to `config`.
     pub fn apply(&self, config: &mut Option<UpdateConfig>) {
         let patch = UpdateConfigPatch {
             parallelism: self.update_parallelism,
             delay: self.update_delay,
             monitor: self.update_monitor,
-            action: self.update_failure_action.map(|action| match action {
-                Action::Pause => FailureAction::FailurePause,
-                Action::Continue => FailureAction::FailureContinue,
-                Action::Rollback => FailureAction::FailureRollback,
+            failure_action: self.update_failure_action.map(|action| match action {
+                UpdateFailureAction::Pause => FailureAction::FailurePause,
+                UpdateFailureAction::Continue => FailureAction::FailureContinue,
+                UpdateFailureAction::Rollback => FailureAction::FailureRollback,
             }),
-            ratio: self.update_max_failure_ratio,
+            max_failure_ratio: self.update_max_failure_ratio,
             order: self.update_order,
         };
         patch.apply(config);
@@ -134,13 +134,13 @@ pub struct RollbackPolicyFlags {
     rollback_monitor: Option<Duration>,
     /// Action on rollback failure (default: pause)
     #[arg(long, value_enum, value_name = "ACTION")]
-    rollback_failure_action: Option<RollbackAction>,
+    rollback_failure_action: Option<RollbackFailureAction>,
     /// Fraction of tasks that may fail in a rollback, from 0 to 1 (default: 0)
     #[arg(long, value_name = "RATIO", value_parser = parse_ratio)]
     rollback_max_failure_ratio: Option<f32>,
     /// Rollback order (default: stop-first)
     #[arg(long, value_enum, value_name = "ORDER")]
-    rollback_order: Option<Order>,
+    rollback_order: Option<OrderFlag>,
 }
 
 impl RollbackPolicyFlags {
@@ -150,11 +150,11 @@ impl RollbackPolicyFlags {
             parallelism: self.rollback_parallelism,
             delay: self.rollback_delay,
             monitor: self.rollback_monitor,
-            action: self.rollback_failure_action.map(|action| match action {
-                RollbackAction::Pause => FailureAction::FailurePause,
-                RollbackAction::Continue => FailureAction::FailureContinue,
+            failure_action: self.rollback_failure_action.map(|action| match action {
+                RollbackFailureAction::Pause => FailureAction::FailurePause,
+                RollbackFailureAction::Continue => FailureAction::FailureContinue,
             }),
-            ratio: self.rollback_max_failure_ratio,
+            max_failure_ratio: self.rollback_max_failure_ratio,
             order: self.rollback_order,
         };
         patch.apply(config);
@@ -165,19 +165,19 @@ struct UpdateConfigPatch {
     parallelism: Option<u64>,
     delay: Option<Duration>,
     monitor: Option<Duration>,
-    action: Option<FailureAction>,
-    ratio: Option<f32>,
-    order: Option<Order>,
+    failure_action: Option<FailureAction>,
+    max_failure_ratio: Option<f32>,
+    order: Option<OrderFlag>,
 }
 
 impl UpdateConfigPatch {
     fn apply(self, config: &mut Option<UpdateConfig>) {
-        let unset = self.parallelism.is_none()
+        let no_options_set = self.parallelism.is_none()
             && self.delay.or(self.monitor).is_none()
-            && self.action.is_none()
-            && self.ratio.is_none()
+            && self.failure_action.is_none()
+            && self.max_failure_ratio.is_none()
             && self.order.is_none();
-        if unset {
+        if no_options_set {
             return;
         }
         // Default to one task at a time; zero would update all tasks simultaneously.
@@ -190,14 +190,14 @@ impl UpdateConfigPatch {
         if let Some(monitor) = self.monitor {
             config.monitor = Some(swarm_api::time::to_proto(monitor));
         }
-        if let Some(action) = self.action {
+        if let Some(action) = self.failure_action {
             config.failure_action = action.into();
         }
-        config.max_failure_ratio = self.ratio.unwrap_or(config.max_failure_ratio);
+        config.max_failure_ratio = self.max_failure_ratio.unwrap_or(config.max_failure_ratio);
         if let Some(order) = self.order {
             config.order = match order {
-                Order::StopFirst => UpdateOrder::StopFirst,
-                Order::StartFirst => UpdateOrder::StartFirst,
+                OrderFlag::StopFirst => UpdateOrder::StopFirst,
+                OrderFlag::StartFirst => UpdateOrder::StartFirst,
             }
             .into();
         }

@@ -8,26 +8,26 @@ use crate::service::create::CreateFlags;
 use crate::service::update::UpdateFlags;
 
 #[derive(Parser)]
-struct Create {
+struct CreateCli {
     #[command(flatten)]
     flags: CreateFlags,
 }
 
 #[derive(Parser)]
-struct Update {
+struct UpdateCli {
     #[command(flatten)]
     flags: UpdateFlags,
 }
 
-fn parse(line: &str) -> Result<ServiceSpec, String> {
+fn try_create(line: &str) -> Result<ServiceSpec, String> {
     let args = ["create".to_owned()].into_iter().chain(shlex::split(line).unwrap());
-    let parsed = Create::try_parse_from(args).map_err(|e| e.to_string())?;
-    parsed.flags.spec().map_err(|e| format!("{e:#}"))
+    let parsed = CreateCli::try_parse_from(args).map_err(|e| e.to_string())?;
+    parsed.flags.to_spec().map_err(|e| format!("{e:#}"))
 }
 
 /// Returns the spec for a `service create` command line as JSON.
 fn create(line: &str) -> Value {
-    swarm_docker_types::spec::service(&parse(line).unwrap())
+    swarm_docker_types::spec::service(&try_create(line).unwrap())
 }
 
 /// Returns the spec for `create_args` as JSON, after applying the update in `line`.
@@ -37,8 +37,8 @@ fn update(create_args: &str, line: &str) -> Value {
 
 fn try_update(create_args: &str, line: &str) -> Result<ServiceSpec, String> {
     let args = ["update".to_owned()].into_iter().chain(shlex::split(line).unwrap());
-    let flags = Update::try_parse_from(args).map_err(|e| e.to_string())?.flags;
-    let mut spec = parse(create_args)?;
+    let flags = UpdateCli::try_parse_from(args).map_err(|e| e.to_string())?.flags;
+    let mut spec = try_create(create_args)?;
     flags.apply(&mut spec).map_err(|e| format!("{e:#}"))?;
     Ok(spec)
 }
@@ -173,7 +173,7 @@ fn task_and_service_flags_set_spec() {
 
 #[test]
 fn unspecified_options_remain_unset() {
-    let spec = parse("--name web nginx").unwrap();
+    let spec = try_create("--name web nginx").unwrap();
     assert_eq!((spec.update, spec.rollback, spec.endpoint), (None, None, None));
     let task = spec.task.unwrap();
     assert_eq!((task.restart, task.resources, task.placement), (None, None, None));
@@ -218,7 +218,7 @@ fn rejects_invalid_values() {
         ("", "required"),
     ];
     for (line, expected) in cases {
-        let error = parse(line).unwrap_err();
+        let error = try_create(line).unwrap_err();
         assert!(error.contains(expected), "{line}: {error}");
     }
 }
@@ -304,7 +304,7 @@ fn health_check_can_be_disabled_and_reenabled() {
 
 #[test]
 fn rollback_excludes_spec_flags() {
-    let flags = |line: &str| Update::try_parse_from(line.split(' ')).unwrap().flags;
+    let flags = |line: &str| UpdateCli::try_parse_from(line.split(' ')).unwrap().flags;
     assert!(flags("update --rollback -d -q web").is_only_rollback());
     assert!(!flags("update --rollback --replicas 2 web").is_only_rollback());
     assert!(!flags("update --rollback --env-add A=1 web").is_only_rollback());

@@ -29,12 +29,12 @@ pub struct LineBuffer {
     /// Complete lines with their arrival time, keyed by timestamp and arrival order.
     pending: BTreeMap<(i64, u64), (LogMessage, Instant)>,
     /// Latest timestamp of each task, which preserves its line order if its clock moves backward.
-    latest: HashMap<String, i64>,
+    latest_timestamps: HashMap<String, i64>,
     /// Snapshot of `latest` at the last interruption, used to drop duplicates. An entry is removed when its task
     /// produces a newer line.
     resume_after: HashMap<String, i64>,
-    bytes: usize,
-    count: u64,
+    buffered_bytes: usize,
+    sequence: u64,
 }
 
 impl LineBuffer {
@@ -52,30 +52,30 @@ impl LineBuffer {
         if is_partial && line.data.len() < MAX_LINE_BYTES {
             drop(self.incomplete.insert(key, line))
         } else {
-            self.add(key.0, line, now)
+            self.add_complete_line(key.0, line, now)
         }
     }
 
     /// Prepares for resubscribing after an interruption. Returns the timestamp to resume from, in nanoseconds; all older
     /// lines have been received. Duplicate lines are dropped.
-    pub fn interrupt(&mut self) -> Option<i64> {
+    pub fn prepare_resume(&mut self) -> Option<i64> {
         self.incomplete.clear();
-        self.resume_after = self.latest.clone();
-        let newest = self.latest.values().max()?;
+        self.resume_after = self.latest_timestamps.clone();
+        let newest = self.latest_timestamps.values().max()?;
         Some(newest.saturating_sub(i64::try_from(MAX_ARRIVAL_SKEW.as_nanos()).unwrap_or(i64::MAX)))
     }
 
-    fn add(&mut self, task: String, line: LogMessage, now: Instant) {
+    fn add_complete_line(&mut self, task: String, line: LogMessage, now: Instant) {
         let timestamp = line.timestamp.as_ref().map_or(0, to_nanos);
         if self.resume_after.get(&task).is_some_and(|last| timestamp <= *last) {
             return;
         }
         self.resume_after.remove(&task);
-        let latest = self.latest.entry(task).or_insert(i64::MIN);
+        let latest = self.latest_timestamps.entry(task).or_insert(i64::MIN);
         *latest = timestamp.max(*latest);
-        self.bytes += line.data.len() + LINE_OVERHEAD;
-        self.count += 1;
-        self.pending.insert((*latest, self.count), (line, now));
+        self.buffered_bytes += line.data.len() + LINE_OVERHEAD;
+        self.sequence += 1;
+        self.pending.insert((*latest, self.sequence), (line, now));
     }
 
     /// Returns the oldest line if its reorder delay has elapsed or the buffer is full.
@@ -86,7 +86,7 @@ impl LineBuffer {
 
     /// Returns the oldest line if the buffer exceeds its memory limit.
     pub fn pop_overflow(&mut self) -> Option<LogMessage> {
-        if self.bytes > MAX_BUFFER_BYTES { self.pop() } else { None }
+        if self.buffered_bytes > MAX_BUFFER_BYTES { self.pop() } else { None }
     }
 
     /// Returns the time at which the oldest line becomes ready.
@@ -97,14 +97,14 @@ impl LineBuffer {
     /// Marks the end of the input, treating incomplete lines as complete.
     pub fn flush(&mut self, now: Instant) {
         for ((task, _), line) in std::mem::take(&mut self.incomplete) {
-            self.add(task, line, now);
+            self.add_complete_line(task, line, now);
         }
     }
 
     /// Removes and returns the oldest line.
     pub fn pop(&mut self) -> Option<LogMessage> {
         let (_, (line, _)) = self.pending.pop_first()?;
-        self.bytes -= line.data.len() + LINE_OVERHEAD;
+        self.buffered_bytes -= line.data.len() + LINE_OVERHEAD;
         Some(line)
     }
 }
@@ -147,18 +147,18 @@ mod tests {
         }
         lines.flush(now);
         assert_eq!(drain(&mut lines), ["first", "second", "longest", "cut o"]);
-        assert_eq!(lines.bytes, 0);
+        assert_eq!(lines.buffered_bytes, 0);
     }
 
     #[test]
     fn resumes_without_gaps_or_duplicates() {
         let (mut lines, now) = (LineBuffer::default(), Instant::now());
-        assert_eq!(lines.interrupt(), None, "no lines have been received yet");
+        assert_eq!(lines.prepare_resume(), None, "no lines have been received yet");
         let second = 1_000_000_000;
         lines.push(part("a", 20 * second, "one", false), now);
         lines.push(part("b", 19 * second, "two", false), now);
         lines.push(part("a", 21 * second, "cut o", true), now);
-        assert_eq!(lines.interrupt(), Some(10 * second));
+        assert_eq!(lines.prepare_resume(), Some(10 * second));
         for (task, timestamp, text) in
             [("b", 19, "two"), ("a", 20, "one"), ("a", 21, "cut off"), ("b", 22, "three")]
         {

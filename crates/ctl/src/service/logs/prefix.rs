@@ -15,10 +15,10 @@ use crate::task_list::hostnames;
 /// Cache of task and node names for log prefixes.
 #[derive(Default)]
 pub struct NameCache {
-    tasks: BTreeMap<String, Task>,
-    nodes: BTreeMap<String, String>,
+    tasks_by_id: BTreeMap<String, Task>,
+    node_hostnames: BTreeMap<String, String>,
     /// Width of the longest service name and slot, used to align prefixes.
-    width: usize,
+    max_name_width: usize,
 }
 
 impl NameCache {
@@ -35,19 +35,19 @@ impl NameCache {
             }
         }
         let nodes = call!(client, list_nodes, ListNodesRequest::default())?.nodes;
-        names.nodes = hostnames(&nodes);
+        names.node_hostnames = hostnames(&nodes);
         Ok(names)
     }
 
     fn insert(&mut self, task: Task) {
-        self.width = self.width.max(name_width(&task));
-        self.tasks.insert(task.id.clone(), task);
+        self.max_name_width = self.max_name_width.max(name_width(&task));
+        self.tasks_by_id.insert(task.id.clone(), task);
     }
 
     /// Fetches the task of a log line unless it is already cached.
     pub async fn ensure_task(&mut self, client: &Client, context: &LogContext) -> Result<()> {
         let task = context.task_id.clone();
-        if self.tasks.contains_key(&task) {
+        if self.tasks_by_id.contains_key(&task) {
             return Ok(());
         }
         match call!(client, get_task, GetTaskRequest { task: task.clone() }) {
@@ -64,7 +64,7 @@ impl NameCache {
     /// Returns the prefix for `message`, e.g. `web.1.<id>@node    | `.
     pub fn prefix(&self, message: &LogMessage, flags: &ReadFlags) -> String {
         let context = message.context.clone().unwrap_or_default();
-        let task = self.tasks.get(&context.task_id);
+        let task = self.tasks_by_id.get(&context.task_id);
         let id = if flags.no_trunc {
             context.task_id.as_str()
         } else {
@@ -83,11 +83,11 @@ impl NameCache {
             }
             None => id.to_owned(),
         };
-        let node = match self.nodes.get(&context.node_id) {
+        let node = match self.node_hostnames.get(&context.node_id) {
             Some(host) if !flags.no_resolve => host.as_str(),
             _ => swarm_api::id::short(&context.node_id),
         };
-        let padding = " ".repeat(self.width.saturating_sub(task.map_or(0, name_width)));
+        let padding = " ".repeat(self.max_name_width.saturating_sub(task.map_or(0, name_width)));
         format!("{name}@{node}{padding}    | ")
     }
 }
@@ -113,7 +113,7 @@ mod tests {
                 ..Task::default()
             });
         }
-        names.nodes.insert("n1".into(), "m1".into());
+        names.node_hostnames.insert("n1".into(), "m1".into());
         names
     }
 

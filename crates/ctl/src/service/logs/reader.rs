@@ -49,7 +49,7 @@ enum StreamEnd {
 }
 
 /// Prints the logs. Read errors are reported on stderr.
-pub async fn read(
+pub async fn print_logs(
     client: &Client,
     flags: &ReadFlags,
     options: LogOptions,
@@ -90,16 +90,16 @@ impl LogReader<'_> {
     async fn run(mut self) -> Result<()> {
         let mut reconnects = 0;
         loop {
-            match self.read().await? {
+            match self.subscribe_and_print().await? {
                 StreamEnd::Complete => break,
                 StreamEnd::ServiceAdded(service) => {
                     self.request.selector.get_or_insert_default().service_ids.push(service);
                 }
                 StreamEnd::Failed(status) => {
                     reconnects += 1;
-                    let exhausted = !self.flags.follow || reconnects > MAX_RECONNECTS;
-                    if exhausted || !is_transient(&status) {
-                        return Err(self.client.explain(status).await);
+                    let cannot_retry = !self.flags.follow || reconnects > MAX_RECONNECTS;
+                    if cannot_retry || !is_transient(&status) {
+                        return Err(self.client.status_to_error(status).await);
                     }
                     sleep(RECONNECT_DELAY).await;
                 }
@@ -108,7 +108,7 @@ impl LogReader<'_> {
             let selector = self.request.selector.get_or_insert_default();
             self.names = NameCache::load(&self.client, selector).await?;
             if let (Some(since), Some(options)) =
-                (self.lines.interrupt(), &mut self.request.options)
+                (self.lines.prepare_resume(), &mut self.request.options)
             {
                 let requested = options.since.as_ref().map_or(i64::MIN, to_nanos);
                 (options.tail, options.since) = (-1, Some(from_nanos(since.max(requested))));
@@ -122,7 +122,7 @@ impl LogReader<'_> {
     }
 
     /// Subscribes and prints lines until the stream stops.
-    async fn read(&mut self) -> Result<StreamEnd> {
+    async fn subscribe_and_print(&mut self) -> Result<StreamEnd> {
         let mut stream = match self.client.logs().subscribe_logs(self.request.clone()).await {
             Ok(stream) => stream.into_inner(),
             Err(status) => return Ok(StreamEnd::Failed(status)),
@@ -168,7 +168,7 @@ impl LogReader<'_> {
             let prefix = self.names.prefix(message, self.flags);
             let prefix = escape_single_line(&prefix);
             if self.use_color[usize::from(is_stderr)] {
-                let color = self.color(&context.service_id);
+                let color = self.service_color(&context.service_id);
                 line.extend(format!("\x1b[{color}m{prefix}\x1b[0m").bytes());
             } else {
                 line.extend(prefix.bytes());
@@ -179,13 +179,13 @@ impl LogReader<'_> {
         if is_stderr {
             stderr().lock().write_all(&line)?
         } else {
-            output::raw(&line)?
+            output::write_bytes(&line)?
         }
         Ok(())
     }
 
     /// Returns the color for a service, based on its position in the selector.
-    fn color(&self, service: &str) -> u8 {
+    fn service_color(&self, service: &str) -> u8 {
         let services = self.request.selector.as_ref().map_or(&[][..], |all| &all.service_ids);
         let index = services.iter().position(|id| id == service).unwrap_or_default();
         COLORS[index % COLORS.len()]

@@ -65,7 +65,10 @@ fn stack() -> Stack {
 fn empty_cluster_creates_all_objects() {
     let (stack, existing) = (stack(), ExistingObjects::default());
     let plan = build(&stack, &existing, true).unwrap();
-    assert_eq!((plan.networks.len(), plan.secrets.len(), plan.configs.len()), (1, 1, 1));
+    assert_eq!(
+        (plan.new_networks.len(), plan.new_secrets.len(), plan.new_configs.len()),
+        (1, 1, 1)
+    );
     let mut spec = service_spec("shop_web");
     assert_eq!(merge_existing(&mut spec, &existing), None);
 }
@@ -83,7 +86,9 @@ fn does_not_recreate_existing_objects() {
     };
     let plan = build(&stack, &existing, false).unwrap();
     assert!(
-        plan.networks.is_empty() && plan.configs.is_empty() && plan.existing_configs.is_empty()
+        plan.new_networks.is_empty()
+            && plan.new_configs.is_empty()
+            && plan.configs_to_update.is_empty()
     );
 }
 
@@ -153,7 +158,7 @@ fn prunes_only_unreferenced_stack_services() {
     };
     let names = |prune| -> Vec<String> {
         let plan = build(&stack, &existing, prune).unwrap();
-        plan.prune.iter().map(|s| s.spec_name().to_owned()).collect()
+        plan.services_to_remove.iter().map(|s| s.spec_name().to_owned()).collect()
     };
     assert_eq!(names(true), ["shop_old"]);
     assert!(names(false).is_empty());

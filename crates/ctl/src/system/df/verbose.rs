@@ -8,7 +8,7 @@ use swarm_api::id::short;
 use swarm_api::size::format_decimal;
 use swarm_docker_types::time::parse;
 
-use crate::age::ago;
+use crate::age::format_ago;
 use crate::container::ls::container_row;
 use crate::image::ls::image_rows;
 use crate::listing::{Column, ListFlags, Listing, TableFlags};
@@ -48,23 +48,22 @@ const BUILD_CACHE_COLUMNS: &[Column] = &[
 /// Prints a table for each object type, or a single document if a format is requested.
 pub fn print(usage: &Value, flags: &TableFlags) -> Result<()> {
     let sections = sections(usage, SystemTime::now());
-    if flags.is_plain() {
+    if flags.is_default_table() {
         let tables = sections.iter().map(|(_, heading, listing)| {
             let table = listing.render(&ListFlags::default())?;
             Ok(format!("{heading}\n\n{table}"))
         });
         let tables = tables.collect::<Result<Vec<_>>>()?;
-        return Ok(output::raw(tables.join("\n").as_bytes())?);
+        return Ok(output::write_bytes(tables.join("\n").as_bytes())?);
     }
     let document = sections
         .iter()
-        .map(|(name, _, listing)| ((*name).to_owned(), Value::Array(listing.values())));
+        .map(|(name, _, listing)| ((*name).to_owned(), Value::Array(listing.public_rows())));
     let document = Value::Object(document.collect::<Map<_, _>>());
     match flags.output {
-        Some(format) => Ok(output::raw(format.render(&document)?.as_bytes())?),
-        None => {
-            Listing { columns: &[], rows: vec![document], key: "" }.print(&flags.clone().into())
-        }
+        Some(format) => Ok(output::write_bytes(format.render(&document)?.as_bytes())?),
+        None => Listing { columns: &[], rows: vec![document], quiet_field: "" }
+            .print(&flags.clone().into()),
     }
 }
 
@@ -76,40 +75,40 @@ fn sections(usage: &Value, now: SystemTime) -> [(&'static str, String, Listing);
     let images = rows("Images", &|entry| image_usage_row(entry, now));
     let cache_rows = rows("BuildCache", &|entry| build_cache_row(entry, now));
     let records = usage["BuildCache"].as_array().into_iter().flatten();
-    let cache_size = format_decimal(records.map(|record| number(&record["Size"])).sum());
-    let list = |columns, rows| Listing { columns, rows, key: "ID" };
+    let cache_size = format_decimal(records.map(|record| u64_or_zero(&record["Size"])).sum());
+    let to_listing = |columns, rows| Listing { columns, rows, quiet_field: "ID" };
     [
-        ("Images", "Images space usage:".to_owned(), list(IMAGE_COLUMNS, images)),
+        ("Images", "Images space usage:".to_owned(), to_listing(IMAGE_COLUMNS, images)),
         (
             "Containers",
             "Containers space usage:".to_owned(),
-            list(CONTAINER_COLUMNS, rows("Containers", &container_usage_row)),
+            to_listing(CONTAINER_COLUMNS, rows("Containers", &container_usage_row)),
         ),
         (
             "Volumes",
             "Local Volumes space usage:".to_owned(),
-            list(VOLUME_COLUMNS, rows("Volumes", &volume_usage_row)),
+            to_listing(VOLUME_COLUMNS, rows("Volumes", &volume_usage_row)),
         ),
         (
             "BuildCache",
             format!("Build cache usage: {cache_size}"),
-            list(BUILD_CACHE_COLUMNS, cache_rows),
+            to_listing(BUILD_CACHE_COLUMNS, cache_rows),
         ),
     ]
 }
 
 /// Returns a size or count, or 0 if it is unknown (negative).
-fn number(value: &Value) -> u64 {
+fn u64_or_zero(value: &Value) -> u64 {
     value.as_u64().unwrap_or(0)
 }
 
 /// Returns the row for the first tag of an image.
 fn image_usage_row(image: &Value, now: SystemTime) -> Value {
     let mut row = image_rows(image, "", now, false).into_iter().next().unwrap_or_default();
-    let shared = number(&image["SharedSize"]);
+    let shared = u64_or_zero(&image["SharedSize"]);
     row["SharedSize"] = format_decimal(shared).into();
-    row["UniqueSize"] = format_decimal(number(&image["Size"]).saturating_sub(shared)).into();
-    row["Containers"] = number(&image["Containers"]).into();
+    row["UniqueSize"] = format_decimal(u64_or_zero(&image["Size"]).saturating_sub(shared)).into();
+    row["Containers"] = u64_or_zero(&image["Containers"]).into();
     row
 }
 
@@ -117,7 +116,7 @@ fn container_usage_row(container: &Value) -> Value {
     let mut row = container_row(container, "", false);
     let mounts = container["Mounts"].as_array().into_iter().flatten();
     row["LocalVolumes"] = mounts.filter(|mount| mount["Type"] == "volume").count().into();
-    row["Size"] = format_decimal(number(&container["SizeRw"])).into();
+    row["Size"] = format_decimal(u64_or_zero(&container["SizeRw"])).into();
     row
 }
 
@@ -125,18 +124,18 @@ fn volume_usage_row(volume: &Value) -> Value {
     let usage_data = &volume["UsageData"];
     json!({
         "Name": volume["Name"],
-        "Links": number(&usage_data["RefCount"]),
+        "Links": u64_or_zero(&usage_data["RefCount"]),
         "Size": usage_data["Size"].as_u64().map_or_else(|| "N/A".to_owned(), format_decimal),
     })
 }
 
 fn build_cache_row(record: &Value, now: SystemTime) -> Value {
-    let since = |key: &str| ago(record[key].as_str().and_then(parse).as_ref(), now);
+    let since = |key: &str| format_ago(record[key].as_str().and_then(parse).as_ref(), now);
     json!({
         "ID": short(record["ID"].as_str().unwrap_or_default()),
         "CacheType": record["Type"],
         "Description": record["Description"],
-        "Size": format_decimal(number(&record["Size"])),
+        "Size": format_decimal(u64_or_zero(&record["Size"])),
         "CreatedSince": since("CreatedAt"),
         "LastUsedSince": since("LastUsedAt"),
         "UsageCount": record["UsageCount"],

@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use swarm_api::time::timestamp;
 
-use crate::age::ago;
+use crate::age::format_ago;
 use crate::top::event::Event;
 use crate::top::state::State;
 use crate::top::table::{Cell, Column, Highlight, Row};
@@ -13,7 +13,7 @@ pub const COLUMNS: &[Column] = &[Column::new("TIME", 26), Column::new("EVENT", 4
 
 pub fn rows(state: &State, now: SystemTime) -> Vec<Row> {
     let row = |(index, event): (u64, &Event)| {
-        let age = ago(Some(&timestamp(event.time)), now).to_lowercase();
+        let age = format_ago(Some(&timestamp(event.time)), now).to_lowercase();
         let age = Cell::new(&age).sort_key(index).highlight(Highlight::Muted);
         Row {
             id: index.to_string(),

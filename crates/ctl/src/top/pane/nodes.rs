@@ -26,18 +26,18 @@ pub const COLUMNS: &[Column] = &[
 ];
 
 pub fn rows(state: &State) -> Vec<Row> {
-    let mut tasks = BTreeMap::<&str, u64>::new();
+    let mut task_counts = BTreeMap::<&str, u64>::new();
     for task in state.tasks.values().filter(|task| task.occupies_node()) {
-        *tasks.entry(&task.node_id).or_default() += 1;
+        *task_counts.entry(&task.node_id).or_default() += 1;
     }
     let row = |node: &Node| {
-        let tasks = tasks.get(node.id.as_str()).copied().unwrap_or(0);
-        row(node, tasks, state.usage.nodes.get(&node.id))
+        let task_count = task_counts.get(node.id.as_str()).copied().unwrap_or(0);
+        row(node, task_count, state.usage.nodes.get(&node.id))
     };
     state.nodes.values().map(row).collect()
 }
 
-fn row(node: &Node, tasks: u64, sample: Option<&UsageSample>) -> Row {
+fn row(node: &Node, task_count: u64, sample: Option<&UsageSample>) -> Row {
     let highlight = if node.is_ready() { Highlight::Success } else { Highlight::Error };
     let availability_highlight = match node.availability() {
         NodeAvailability::Active => Highlight::Plain,
@@ -52,7 +52,7 @@ fn row(node: &Node, tasks: u64, sample: Option<&UsageSample>) -> Row {
         Cell::new(&capitalize(state_name(node.state()))).highlight(highlight),
         Cell::new(&capitalize(availability(node.availability()))).highlight(availability_highlight),
         Cell::new(&manager_status(node)),
-        Cell::new(&tasks.to_string()).sort_key(tasks),
+        Cell::new(&task_count.to_string()).sort_key(task_count),
         cpu,
         memory,
         disk,

@@ -10,7 +10,7 @@ use swarm_docker_types::service::update_state;
 use swarm_docker_types::task::state as state_name;
 
 use super::{cpu_cell, memory_cell};
-use crate::task_list::{reason, waiting_reason, without_digest};
+use crate::task_list::{status_reason, waiting_reason, without_digest};
 use crate::top::state::State;
 use crate::top::table::{Cell, Column, Highlight, Row};
 
@@ -32,29 +32,29 @@ struct TaskSummary {
     running: u64,
     desired: u64,
     /// Most relevant waiting reason or task failure, with its rank.
-    error: Option<((bool, u64), String)>,
+    ranked_error: Option<((bool, u64), String)>,
 }
 
 impl TaskSummary {
     fn add(&mut self, task: &Task, state: &State, now: SystemTime) {
-        let is_up = state.nodes.get(&task.node_id).is_none_or(|node| !node.is_down());
+        let is_node_up = state.nodes.get(&task.node_id).is_none_or(|node| !node.is_down());
         if task.should_run() && !task.is_terminal() {
             self.desired += 1;
-            self.running += u64::from(task.state() == TaskState::Running && is_up);
+            self.running += u64::from(task.state() == TaskState::Running && is_node_up);
         }
         let has_failed = matches!(task.state(), TaskState::Failed | TaskState::Rejected);
         let is_waiting = task.should_run() && task.state() < TaskState::Running;
         let rank = (is_waiting, task.meta.as_ref().map_or(0, |meta| meta.created_index));
-        let outranks = self.error.as_ref().is_none_or(|(current, _)| rank > *current);
+        let outranks = self.ranked_error.as_ref().is_none_or(|(current, _)| rank > *current);
         if !outranks || !(is_waiting || has_failed) {
             return;
         }
         let message = match is_waiting {
             true => waiting_reason(task, now),
-            false => format!("{}: {}", state_name(task.state()), reason(task)),
+            false => format!("{}: {}", state_name(task.state()), status_reason(task)),
         };
         if !message.is_empty() {
-            self.error = Some((rank, message));
+            self.ranked_error = Some((rank, message));
         }
     }
 }
@@ -82,7 +82,7 @@ fn row(service: &Service, tasks: TaskSummary, state: &State) -> Row {
         true => Highlight::Warning,
         false => Highlight::Muted,
     };
-    let error = tasks.error.filter(|_| tasks.running < desired);
+    let error = tasks.ranked_error.filter(|_| tasks.running < desired);
     let (_, error) = error.unwrap_or_default();
     let container = service.spec.as_ref().and_then(ServiceSpec::container);
     let sample = state.usage.services.get(&service.id);
@@ -120,7 +120,8 @@ mod tests {
         };
         let (mut tasks, state, now) =
             (TaskSummary::default(), State::default(), SystemTime::UNIX_EPOCH);
-        let error = |tasks: &TaskSummary| tasks.error.as_ref().map(|(_, message)| message.clone());
+        let error =
+            |tasks: &TaskSummary| tasks.ranked_error.as_ref().map(|(_, message)| message.clone());
         tasks.add(&task(3, TaskState::Failed, "exit 1"), &state, now);
         tasks.add(&task(2, TaskState::Failed, "exit 2"), &state, now);
         assert_eq!(error(&tasks).as_deref(), Some("failed: exit 1"));

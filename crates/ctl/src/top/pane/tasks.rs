@@ -6,7 +6,7 @@ use swarm_api::{Task, id};
 use swarm_docker_types::task::state as state_name;
 
 use super::{cpu_cell, memory_cell};
-use crate::age::ago;
+use crate::age::format_ago;
 use crate::task_list::{capitalize, waiting_reason, without_digest};
 use crate::top::event::task_highlight;
 use crate::top::state::State;
@@ -25,7 +25,7 @@ pub const COLUMNS: &[Column] = &[
 
 /// Restricts the task list to a service or node ID.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Scope {
+pub enum TaskScope {
     #[default]
     All,
     Service(String),
@@ -34,27 +34,27 @@ pub enum Scope {
 
 /// Filter for the Tasks pane.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Selection {
-    pub scope: Scope,
+pub struct TaskFilter {
+    pub scope: TaskScope,
     /// Whether to include terminated tasks that have been replaced.
     pub include_terminated: bool,
 }
 
-impl Selection {
+impl TaskFilter {
     fn matches(&self, task: &Task) -> bool {
         let in_scope = match &self.scope {
-            Scope::All => true,
-            Scope::Service(service) => task.service_id == *service,
-            Scope::Node(node) => task.node_id == *node,
+            TaskScope::All => true,
+            TaskScope::Service(service) => task.service_id == *service,
+            TaskScope::Node(node) => task.node_id == *node,
         };
         in_scope && (self.include_terminated || task.should_run() || task.occupies_node())
     }
 }
 
 /// Returns the rows newest first, so that the current task precedes older tasks with the same name.
-pub fn rows(state: &State, selection: &Selection, now: SystemTime) -> Vec<Row> {
+pub fn rows(state: &State, task_filter: &TaskFilter, now: SystemTime) -> Vec<Row> {
     let mut tasks: Vec<&Task> =
-        state.tasks.values().filter(|task| selection.matches(task)).collect();
+        state.tasks.values().filter(|task| task_filter.matches(task)).collect();
     tasks.sort_by_key(|task| {
         std::cmp::Reverse(task.meta.as_ref().map_or(0, |meta| meta.created_index))
     });
@@ -63,8 +63,11 @@ pub fn rows(state: &State, selection: &Selection, now: SystemTime) -> Vec<Row> {
 
 fn row(task: &Task, state: &State, now: SystemTime) -> Row {
     let since = task.status.as_ref().and_then(|status| status.timestamp.as_ref());
-    let current =
-        format!("{} {}", capitalize(state_name(task.state())), ago(since, now).to_lowercase());
+    let current_state = format!(
+        "{} {}",
+        capitalize(state_name(task.state())),
+        format_ago(since, now).to_lowercase()
+    );
     let node = state.nodes.get(&task.node_id).map_or(task.node_id.as_str(), |n| n.hostname());
     let sample = state.usage.tasks.get(&task.id);
     let cells = vec![
@@ -72,7 +75,7 @@ fn row(task: &Task, state: &State, now: SystemTime) -> Row {
         Cell::new(id::short(&task.id)),
         Cell::new(&without_digest(task.container().map_or("", |container| &container.image))),
         Cell::new(node),
-        Cell::new(current.trim_end()).highlight(task_highlight(task)),
+        Cell::new(current_state.trim_end()).highlight(task_highlight(task)),
         cpu_cell(sample),
         memory_cell(sample),
         Cell::new(&waiting_reason(task, now)).highlight(Highlight::Error),

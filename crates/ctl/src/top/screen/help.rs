@@ -18,7 +18,7 @@ pub const TEXT: &str = "
  Changes require confirmation. Press Ctrl-C to exit logs.";
 
 /// Returns the key hints for `pane`.
-pub fn keys(pane: Pane) -> &'static str {
+pub fn key_hints(pane: Pane) -> &'static str {
     match pane {
         Pane::Nodes => "Enter tasks  d drain  a activate  / filter  < > sort  ? help  q quit",
         Pane::Services => {

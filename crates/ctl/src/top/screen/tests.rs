@@ -3,13 +3,13 @@ use ratatui::Terminal;
 use ratatui::backend::TestBackend;
 
 use super::*;
-use crate::top::fixture::{at, state};
+use crate::top::fixture::{state, time_at};
 use crate::top::state::{State, Update};
 
 /// Renders to a terminal of the specified size and returns its content without trailing spaces.
 fn render(state: &State, view: &View, seconds: u64, (width, height): (u16, u16)) -> String {
     let mut terminal = Terminal::new(TestBackend::new(width, height)).unwrap();
-    let ctx = ViewContext { state, now: at(seconds), width };
+    let ctx = ViewContext { state, now: time_at(seconds), width };
     terminal.draw(|frame| draw(frame.buffer_mut(), view, &ctx, true)).unwrap();
     let cells = terminal.backend().buffer().content.chunks(width.into());
     let lines = cells.map(|line| line.iter().map(|cell| cell.symbol()).collect::<String>());
@@ -24,14 +24,14 @@ fn renders_small_and_large_terminals() {
         |view: &View, size, file: ExpectFile| file.assert_eq(&render(&state, view, 1000, size));
     show(&view, (80, 24), expect_file!["80x24.txt"]);
     show(&view, (200, 60), expect_file!["200x60.txt"]);
-    view.pane = Pane::Tasks;
+    view.focused_pane = Pane::Tasks;
     show(&view, (80, 24), expect_file!["80x24-tasks.txt"]);
 }
 
 #[test]
 fn reports_stale_state_and_small_terminal() {
     let (mut state, view) = (state(), View::default());
-    state.apply(Update::Unreachable("no manager is responding".into()), at(1000));
+    state.apply(Update::Unreachable("no manager is responding".into()), time_at(1000));
     let stale = render(&state, &view, 1003, (80, 24));
     assert!(stale.starts_with("last updated 4 seconds ago: no manager is responding\n"), "{stale}");
     let narrow = render(&state, &view, 1000, (20, 24));
@@ -49,7 +49,7 @@ fn scrolls_to_selected_row() {
         state.services.insert(id.clone(), swarm_api::Service { id, ..service.clone() });
     }
     let mut view = View::default();
-    let ctx = ViewContext { state: &state, now: at(1000), width: 80 };
+    let ctx = ViewContext { state: &state, now: time_at(1000), width: 80 };
     view.handle_key(crossterm::event::KeyCode::End.into(), &ctx);
     let last = render(&state, &view, 1000, (80, 24));
     assert!(last.contains(" 1003/1003"), "{last}");

@@ -6,7 +6,7 @@ use swarm_api::{Service, Task, TaskState};
 use super::{Prompt, View};
 use crate::service::logs::has_tty;
 use crate::top::operation::{Operation, OperationKind};
-use crate::top::pane::{Pane, Scope};
+use crate::top::pane::{Pane, TaskScope};
 use crate::top::state::State;
 
 /// Number of log lines to show per task initially.
@@ -17,7 +17,7 @@ const LOG_TAIL: &str = "100";
 pub enum Action {
     Quit,
     /// Runs `swarmctl` with these arguments on the terminal until it exits.
-    Run(Vec<String>),
+    RunSubcommand(Vec<String>),
     Execute(Operation),
 }
 
@@ -29,13 +29,15 @@ impl View {
         id: &str,
         state: &State,
     ) -> Option<Action> {
-        match self.pane {
+        match self.focused_pane {
             Pane::Nodes => {
                 let name = state.nodes.get(id)?.hostname();
                 match key {
-                    KeyCode::Enter => self.show_tasks(Scope::Node(id.to_owned())),
-                    KeyCode::Char('d') => self.confirm(OperationKind::Drain, id, name),
-                    KeyCode::Char('a') => self.confirm(OperationKind::Activate, id, name),
+                    KeyCode::Enter => self.show_tasks(TaskScope::Node(id.to_owned())),
+                    KeyCode::Char('d') => self.request_confirmation(OperationKind::Drain, id, name),
+                    KeyCode::Char('a') => {
+                        self.request_confirmation(OperationKind::Activate, id, name)
+                    }
                     _ => {}
                 }
                 None
@@ -46,7 +48,7 @@ impl View {
                 match key {
                     KeyCode::Enter | KeyCode::Char('l') => {
                         let has_tty = task.container().is_some_and(|container| container.tty);
-                        Some(logs(id, has_tty))
+                        Some(follow_logs_action(id, has_tty))
                     }
                     KeyCode::Char('x') => self.open_shell(task),
                     _ => None,
@@ -59,8 +61,8 @@ impl View {
     fn handle_service_key(&mut self, key: KeyCode, service: &Service) -> Option<Action> {
         let (id, name) = (service.id.as_str(), service.spec_name());
         match key {
-            KeyCode::Enter => self.show_tasks(Scope::Service(id.to_owned())),
-            KeyCode::Char('l') => return Some(logs(id, has_tty(service))),
+            KeyCode::Enter => self.show_tasks(TaskScope::Service(id.to_owned())),
+            KeyCode::Char('l') => return Some(follow_logs_action(id, has_tty(service))),
             KeyCode::Char('s') if service.is_global() => {
                 self.set_status(Err(anyhow::anyhow!("cannot scale global service {name}")));
             }
@@ -68,8 +70,8 @@ impl View {
                 let (id, name) = (id.to_owned(), name.to_owned());
                 self.prompt = Prompt::Replicas { id, name, input: String::new() };
             }
-            KeyCode::Char('r') => self.confirm(OperationKind::Restart, id, name),
-            KeyCode::Char('b') => self.confirm(OperationKind::RollBack, id, name),
+            KeyCode::Char('r') => self.request_confirmation(OperationKind::Restart, id, name),
+            KeyCode::Char('b') => self.request_confirmation(OperationKind::RollBack, id, name),
             _ => {}
         }
         None
@@ -77,26 +79,28 @@ impl View {
 
     fn open_shell(&mut self, task: &Task) -> Option<Action> {
         if task.state() == TaskState::Running {
-            return Some(Action::Run(["exec", "-it", &task.id, "sh"].map(str::to_owned).to_vec()));
+            return Some(Action::RunSubcommand(
+                ["exec", "-it", &task.id, "sh"].map(str::to_owned).to_vec(),
+            ));
         }
         self.set_status(Err(anyhow::anyhow!("{} is not running", task.slot_name())));
         None
     }
 
-    fn show_tasks(&mut self, scope: Scope) {
-        self.selection.scope = scope;
-        self.pane = Pane::Tasks;
+    fn show_tasks(&mut self, scope: TaskScope) {
+        self.task_filter.scope = scope;
+        self.focused_pane = Pane::Tasks;
     }
 
-    fn confirm(&mut self, kind: OperationKind, id: &str, name: &str) {
+    fn request_confirmation(&mut self, kind: OperationKind, id: &str, name: &str) {
         let (id, name) = (id.to_owned(), name.to_owned());
         self.prompt = Prompt::Confirm(Operation { kind, id, name });
     }
 }
 
 /// Returns the action that follows service or task logs.
-fn logs(id: &str, has_tty: bool) -> Action {
+fn follow_logs_action(id: &str, has_tty: bool) -> Action {
     let raw = has_tty.then_some("--raw");
     let args = ["service", "logs", "--follow", "--tail", LOG_TAIL].into_iter().chain(raw);
-    Action::Run(args.chain([id]).map(str::to_owned).collect())
+    Action::RunSubcommand(args.chain([id]).map(str::to_owned).collect())
 }

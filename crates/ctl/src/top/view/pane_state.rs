@@ -12,7 +12,7 @@ pub struct PaneState {
     /// Case-insensitive substring that a row must contain in some cell.
     pub filter: String,
     /// Index of the sort column.
-    pub column: usize,
+    pub sort_column: usize,
     /// Whether the default sort order of the column is reversed.
     pub is_reversed: bool,
     /// ID of the selected row.
@@ -27,9 +27,10 @@ impl PaneState {
         let matches =
             |row: &Row| row.cells.iter().any(|cell| cell.text.to_lowercase().contains(&filter));
         rows.retain(|row| filter.is_empty() || matches(row));
-        let is_descending = columns.get(self.column).is_some_and(|column| column.is_descending);
+        let is_descending =
+            columns.get(self.sort_column).is_some_and(|column| column.is_descending);
         rows.sort_by(|a, b| {
-            let order = a.cells[self.column].compare(&b.cells[self.column]);
+            let order = a.cells[self.sort_column].compare(&b.cells[self.sort_column]);
             if is_descending == self.is_reversed { order } else { order.reverse() }
         });
         rows

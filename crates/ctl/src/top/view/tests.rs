@@ -1,9 +1,9 @@
 use super::*;
-use crate::top::fixture::{at, state};
+use crate::top::fixture::{state, time_at};
 
 /// Sends each key in order and returns the action of the last one.
 fn press(view: &mut View, state: &State, keys: &str) -> Option<Action> {
-    let ctx = ViewContext { state, now: at(1000), width: 80 };
+    let ctx = ViewContext { state, now: time_at(1000), width: 80 };
     let key = |ch| match ch {
         '\n' => KeyCode::Enter,
         '\x1b' => KeyCode::Esc,
@@ -17,8 +17,8 @@ fn press(view: &mut View, state: &State, keys: &str) -> Option<Action> {
 }
 
 fn first_row(view: &View, state: &State) -> String {
-    let ctx = ViewContext { state, now: at(1000), width: 80 };
-    view.rows(view.pane, &ctx)[0].cells[0].text.clone()
+    let ctx = ViewContext { state, now: time_at(1000), width: 80 };
+    view.rows(view.focused_pane, &ctx)[0].cells[0].text.clone()
 }
 
 #[test]
@@ -49,8 +49,9 @@ fn operations_require_confirmation() {
 fn navigates_from_service_to_logs_and_shell() {
     let (state, mut view) = (state(), View::default());
     press(&mut view, &state, "j\n");
-    assert_eq!((view.pane, first_row(&view, &state).as_str()), (Pane::Tasks, "web.1"));
-    let open = |args: &str| Some(Action::Run(args.split(' ').map(str::to_owned).collect()));
+    assert_eq!((view.focused_pane, first_row(&view, &state).as_str()), (Pane::Tasks, "web.1"));
+    let open =
+        |args: &str| Some(Action::RunSubcommand(args.split(' ').map(str::to_owned).collect()));
     let logs = open("service logs --follow --tail 100 web-1-task-id");
     assert_eq!(press(&mut view, &state, "\n"), logs);
     assert_eq!(press(&mut view, &state, "x"), open("exec -it web-1-task-id sh"));
@@ -58,7 +59,7 @@ fn navigates_from_service_to_logs_and_shell() {
     assert_eq!(press(&mut view, &state, "Gx"), None);
     assert!(view.status.as_ref().is_some_and(|status| status.is_error), "{view:?}");
     press(&mut view, &state, "\x1b");
-    assert_eq!((view.pane, &view.selection.scope), (Pane::Services, &Scope::All));
+    assert_eq!((view.focused_pane, &view.task_filter.scope), (Pane::Services, &TaskScope::All));
 }
 
 #[test]

@@ -15,7 +15,7 @@ const SHORT_ID_LEN: usize = 12;
 #[derive(Debug, Default)]
 pub struct OutputFormatter {
     /// Incomplete trailing UTF-8 sequence of each stream.
-    partial: [Vec<u8>; 2],
+    incomplete_utf8: [Vec<u8>; 2],
 }
 
 impl OutputFormatter {
@@ -25,18 +25,18 @@ impl OutputFormatter {
             EventKind::Started { number, total, text } => {
                 format!("Step {number}/{total} : {text}\n")
             }
-            EventKind::Base(id) => format!(" ---> {}\n", short_id(&id)),
+            EventKind::BaseImage(id) => format!(" ---> {}\n", short_id(&id)),
             EventKind::Pulling(name) => format!("Pulling {name}\n"),
-            EventKind::Triggers(1) => "# Executing 1 build trigger\n".to_owned(),
-            EventKind::Triggers(count) => format!("# Executing {count} build triggers\n"),
+            EventKind::OnbuildTriggers(1) => "# Executing 1 build trigger\n".to_owned(),
+            EventKind::OnbuildTriggers(count) => format!("# Executing {count} build triggers\n"),
             EventKind::ContainerCreated(id) => format!(" ---> Running in {}\n", short_id(&id)),
             EventKind::Cached => " ---> Using cache\n".to_owned(),
             EventKind::Warning(text) => format!("[Warning] {text}\n"),
             EventKind::Done | EventKind::Failed(_) => String::new(),
             EventKind::Output(stream, bytes) => {
-                let is_error = stream == LogStream::Stderr;
-                match self.decode(usize::from(is_error), &bytes) {
-                    text if is_error && !text.is_empty() => format!("{RED}{text}{RESET}"),
+                let is_stderr = stream == LogStream::Stderr;
+                match self.decode(usize::from(is_stderr), &bytes) {
+                    text if is_stderr && !text.is_empty() => format!("{RED}{text}{RESET}"),
                     text => text,
                 }
             }
@@ -44,7 +44,7 @@ impl OutputFormatter {
     }
 
     fn decode(&mut self, stream: usize, bytes: &[u8]) -> String {
-        let mut buffer = std::mem::take(&mut self.partial[stream]);
+        let mut buffer = std::mem::take(&mut self.incomplete_utf8[stream]);
         buffer.extend_from_slice(bytes);
         let end = match std::str::from_utf8(&buffer) {
             Err(error)
@@ -55,7 +55,7 @@ impl OutputFormatter {
             }
             _ => buffer.len(),
         };
-        self.partial[stream] = buffer.split_off(end);
+        self.incomplete_utf8[stream] = buffer.split_off(end);
         String::from_utf8_lossy(&buffer).into_owned()
     }
 }

@@ -35,7 +35,7 @@ const LIMIT_PARAMS: [(&str, &str); 6] = [
 /// Returns the secrets and registry credentials that the client provides for the build.
 pub fn credentials(headers: &HeaderMap) -> Result<StaticCredentials> {
     Ok(StaticCredentials {
-        secrets: secrets(headers)?,
+        secrets: parse_secrets(headers)?,
         registries: registry_auth::for_all_registries(headers)?,
     })
 }
@@ -53,23 +53,25 @@ pub async fn parse(api: &Api, query: &Query) -> Result<Request> {
     if query.get("version") == "2" {
         return Err(Error::unsupported("builder version 2 on this endpoint (use /grpc)"));
     }
-    let ContainerCreate { spec, mut settings, endpoints, .. } =
+    let ContainerCreate { spec, settings: mut network_settings, endpoints, .. } =
         container_spec::parse("", container_config(query)?)?;
     for (reference, endpoint) in endpoints {
         let network = resolve_network(api, reference).await?;
-        settings.endpoints.push(Endpoint { network, ..endpoint });
+        network_settings.endpoints.push(Endpoint { network, ..endpoint });
     }
-    let text = |name: &str| Some(query.get(name).to_owned()).filter(|text| !text.is_empty());
+    let non_empty_param = |name: &str| {
+        Some(query.get(name).to_owned()).filter(|non_empty_param| !non_empty_param.is_empty())
+    };
     Ok(Request {
-        target: text("target"),
-        arguments: map_param(query, "buildargs")?,
+        target: non_empty_param("target"),
+        build_args: map_param(query, "buildargs")?,
         labels: map_param(query, "labels")?,
         no_cache: query.flag("nocache"),
         pull: query.flag("pull"),
         cache_from: parse_cache_from(query.get("cachefrom"))?,
         platform: platform_param(query)?,
-        settings,
-        entitlements: entitlements(query)?,
+        network_settings,
+        entitlements: parse_entitlements(query)?,
         resources: spec.resources,
         ulimits: spec.ulimits,
         shm_size: spec.shm_size,
@@ -78,14 +80,14 @@ pub async fn parse(api: &Api, query: &Query) -> Result<Request> {
 }
 
 /// Parses `allow`, an extension of this API. Docker's classic builder has no entitlements.
-fn entitlements(query: &Query) -> Result<Vec<Entitlement>> {
+fn parse_entitlements(query: &Query) -> Result<Vec<Entitlement>> {
     let granted = query.get_all("allow").into_iter().map(|name| name.parse::<Entitlement>());
     granted.map(|parsed| parsed.map_err(|error| Error::invalid(error.to_string()))).collect()
 }
 
 /// Parses the secrets for `RUN --mount=type=secret`. The header is an extension, because Docker clients cannot
 /// send secrets to this endpoint.
-fn secrets(headers: &HeaderMap) -> Result<BTreeMap<String, Zeroizing<Vec<u8>>>> {
+fn parse_secrets(headers: &HeaderMap) -> Result<BTreeMap<String, Zeroizing<Vec<u8>>>> {
     let Some(header) = headers.get(SECRETS_HEADER) else { return Ok(BTreeMap::new()) };
     let invalid =
         || Error::invalid(format!("invalid header {SECRETS_HEADER}: expected base64-encoded JSON"));
@@ -99,7 +101,7 @@ fn secrets(headers: &HeaderMap) -> Result<BTreeMap<String, Zeroizing<Vec<u8>>>> 
 
 /// Returns the container configuration for the build containers.
 fn container_config(query: &Query) -> Result<Fields> {
-    let mut host = json!({
+    let mut host_config = json!({
         "NetworkMode": query.get("networkmode"),
         "ExtraHosts": query.get_all("extrahosts"),
         "CpusetCpus": query.get("cpusetcpus"),
@@ -110,11 +112,11 @@ fn container_config(query: &Query) -> Result<Fields> {
         if !text.is_empty() {
             let invalid =
                 |_| Error::invalid(format!("invalid {name} '{text}': expected an integer"));
-            host[key] = text.parse::<i64>().map_err(invalid)?.into();
+            host_config[key] = text.parse::<i64>().map_err(invalid)?.into();
         }
     }
-    host["Ulimits"] = json_param(query, "ulimits")?;
-    Fields::parse(json!({ "Image": "scratch", "HostConfig": host }).to_string().as_bytes())
+    host_config["Ulimits"] = json_param(query, "ulimits")?;
+    Fields::parse(json!({ "Image": "scratch", "HostConfig": host_config }).to_string().as_bytes())
 }
 
 fn json_param(query: &Query, name: &str) -> Result<Value> {

@@ -23,7 +23,7 @@ use crate::query::Query;
 /// Response header with the metadata of the requested path.
 const PATH_STAT_HEADER: HeaderName = HeaderName::from_static("x-docker-container-path-stat");
 /// Maps stat(2) file types to Go `FileMode` bits: directory, symlink, block device, FIFO, socket and character device.
-const GO_MODES: [(u32, u32); 6] = [
+const GO_FILE_TYPE_BITS: [(u32, u32); 6] = [
     (0o040_000, 1 << 31),
     (0o120_000, 1 << 27),
     (0o060_000, 1 << 26),
@@ -41,10 +41,10 @@ fn path_param(query: &Query) -> Result<&str> {
 
 /// Waits for a file operation to finish and returns its output.
 async fn collect_output(mut session: Session, container: &str, path: &str) -> Result<Vec<u8>> {
-    let (mut output, mut errors) = (Vec::new(), Vec::new());
+    let (mut output, mut stderr) = (Vec::new(), Vec::new());
     let code = loop {
         match session.next().await? {
-            SessionEvent::Output(LogStream::Stderr, bytes) => errors.extend_from_slice(&bytes),
+            SessionEvent::Output(LogStream::Stderr, bytes) => stderr.extend_from_slice(&bytes),
             SessionEvent::Output(_, bytes) => output.extend_from_slice(&bytes),
             SessionEvent::Exited(status) => break status.code,
         }
@@ -56,23 +56,23 @@ async fn collect_output(mut session: Session, container: &str, path: &str) -> Re
             Err(Error::not_found(message))
         }
         EXIT_READ_ONLY => {
-            Err(Error::new(StatusCode::FORBIDDEN, String::from_utf8_lossy(&errors).trim_end()))
+            Err(Error::new(StatusCode::FORBIDDEN, String::from_utf8_lossy(&stderr).trim_end()))
         }
-        _ => Err(Error::invalid(String::from_utf8_lossy(&errors).trim_end())),
+        _ => Err(Error::invalid(String::from_utf8_lossy(&stderr).trim_end())),
     }
 }
 
 async fn stat_path(api: &Api, id: &str, path: &str) -> Result<FileInfo> {
     let container = find(api, id)?;
     let action = FileAction::Describe { path: path.into() };
-    let (session, _) = api.engine().open_files(&container.id, action).await?;
+    let (session, _) = api.engine().start_file_operation(&container.id, action).await?;
     let output = collect_output(session, id, path).await?;
     serde_json::from_slice(&output).map_err(|error| Error::invalid(error.to_string()))
 }
 
 /// Encodes the value of the path stat header.
 fn encode_stat(info: &FileInfo) -> String {
-    let kind = GO_MODES.iter().find(|(bits, _)| info.mode & 0o170_000 == *bits);
+    let kind = GO_FILE_TYPE_BITS.iter().find(|(bits, _)| info.mode & 0o170_000 == *bits);
     let mode = info.mode & 0o777 | kind.map_or(0, |(_, bits)| *bits);
     let modified = rfc3339(Some(&from_nanos(info.modified.saturating_mul(1_000_000_000))));
     let stat = json!({
@@ -86,7 +86,7 @@ fn encode_stat(info: &FileInfo) -> String {
 }
 
 /// `HEAD /containers/{id}/archive`
-pub async fn stat(
+pub async fn head_archive(
     State(api): State<Api>,
     Path(id): Path<String>,
     query: Query,
@@ -96,7 +96,7 @@ pub async fn stat(
 }
 
 /// `GET /containers/{id}/archive`: returns a file or directory as a tar archive rooted at its base name.
-pub async fn read(
+pub async fn get_archive(
     State(api): State<Api>,
     Path(id): Path<String>,
     query: Query,
@@ -126,7 +126,7 @@ pub async fn export(State(api): State<Api>, Path(id): Path<String>) -> Result<Re
 /// Runs `action` and streams the resulting archive.
 async fn stream_archive(api: &Api, id: &str, action: FileAction) -> Result<Body> {
     let container = find(api, id)?;
-    let (mut session, _) = api.engine().open_files(&container.id, action).await?;
+    let (mut session, _) = api.engine().start_file_operation(&container.id, action).await?;
     // Read the first chunk now, so that early errors are reported in the status code.
     let first = next_chunk(&mut session).await;
     let first = first.map_err(|e| Error::new(StatusCode::INTERNAL_SERVER_ERROR, e.to_string()))?;
@@ -146,21 +146,21 @@ async fn stream_archive(api: &Api, id: &str, action: FileAction) -> Result<Body>
 
 /// Returns the next chunk of an archive, or `None` at the end.
 async fn next_chunk(session: &mut Session) -> io::Result<Option<Bytes>> {
-    let mut reason = String::new();
+    let mut stderr = String::new();
     loop {
         match session.next().await.map_err(io::Error::other)? {
             SessionEvent::Output(LogStream::Stderr, text) => {
-                reason.push_str(&String::from_utf8_lossy(&text));
+                stderr.push_str(&String::from_utf8_lossy(&text));
             }
             SessionEvent::Output(_, bytes) => return Ok(Some(bytes)),
             SessionEvent::Exited(status) if status.code == 0 => return Ok(None),
-            SessionEvent::Exited(_) => return Err(io::Error::other(reason.trim_end().to_owned())),
+            SessionEvent::Exited(_) => return Err(io::Error::other(stderr.trim_end().to_owned())),
         }
     }
 }
 
 /// `PUT /containers/{id}/archive`: extracts the request body into a directory.
-pub async fn write(
+pub async fn put_archive(
     State(api): State<Api>,
     Path(id): Path<String>,
     query: Query,
@@ -172,16 +172,16 @@ pub async fn write(
     }
     let container = find(&api, &id)?;
     let action = FileAction::Unpack { dir: path.into(), keep_owners: true };
-    let (session, mut input) = api.engine().open_files(&container.id, action).await?;
+    let (session, mut input) = api.engine().start_file_operation(&container.id, action).await?;
     let mut body = request.into_body().into_data_stream();
-    let send = async {
+    let send_body = async {
         while let Some(Ok(bytes)) = body.next().await {
             let bytes: Bytes = bytes;
             input.write(&bytes).await;
         }
         input.close();
     };
-    let (result, ()) = tokio::join!(collect_output(session, &id, path), send);
+    let (result, ()) = tokio::join!(collect_output(session, &id, path), send_body);
     result?;
     api.emit_container_event(&container, "extract-to-dir", &[("path", path)]);
     Ok(())
@@ -190,7 +190,7 @@ pub async fn write(
 /// `GET /containers/{id}/changes`
 pub async fn changes(State(api): State<Api>, Path(id): Path<String>) -> Result<Json<Value>> {
     let container = find(&api, &id)?;
-    api.check_details(&container)?;
+    api.ensure_can_see_details(&container)?;
     let changes = api.engine().changes(&container.id).await?;
     let entries = changes
         .iter()

@@ -11,7 +11,7 @@ use swarm_api::detach_keys::DetachKeys;
 use swarm_engine::{
     Attachment, ContainerState, Engine, LogOptions, LogStream, Output, SessionInput,
 };
-use swarm_standalone::host_config::Settings;
+use swarm_standalone::host_config::ContainerSettings;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, split};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -69,12 +69,13 @@ pub async fn attach(
         None => {
             let frames =
                 logs.chain(stream::once(output_frames(attachment, options.clone())).flatten());
-            Ok(options.format.response_with_body(api.stream(frames)))
+            Ok(options.format.response_with_body(api.stream_body(frames)))
         }
         Some(upgrade) => {
             let content_type = options.format.content_type();
             let session = AttachSession { engine: api.engine().clone(), container, options };
-            Ok(upgrade.accept(content_type, |client| session.run(client, logs, attachment)))
+            Ok(upgrade
+                .accept_raw_stream(content_type, |client| session.run(client, logs, attachment)))
         }
     }
 }
@@ -92,8 +93,8 @@ fn log_frames(
     let (lines, format) = (api.engine().logs(&container.id, options)?, attach_options.format);
     Ok(lines.filter_map(move |line| {
         let frame = line.ok().filter(|_| include_logs).map(|line| {
-            let end: &[u8] = if line.partial { b"" } else { b"\n" };
-            encode_frame(format, line.stream, &[&line.data, end])
+            let line_ending: &[u8] = if line.partial { b"" } else { b"\n" };
+            encode_frame(format, line.stream, &[&line.data, line_ending])
         });
         std::future::ready(frame)
     }))
@@ -111,7 +112,7 @@ async fn output_frames(
     options: AttachOptions,
 ) -> impl Stream<Item = Bytes> + Send {
     let streams = match attachment {
-        Some(attachment) => attachment.started().await,
+        Some(attachment) => attachment.wait_for_start().await,
         None => None,
     };
     stream::unfold((streams, options), |(mut streams, options)| async move {
@@ -156,7 +157,7 @@ impl AttachSession {
             }
         }
         let streams = match attachment {
-            Some(attachment) => attachment.started().await,
+            Some(attachment) => attachment.wait_for_start().await,
             None => None,
         };
         if let Some((mut output, input)) = streams {
@@ -183,7 +184,7 @@ impl AttachSession {
     ) -> impl Future<Output = ()> + Send + use<> {
         let (engine, id) = (self.engine.clone(), self.container.id.clone());
         let AttachOptions { stdin, mut detach_keys, .. } = self.options.clone();
-        let stdin_once = stdin && Settings::from_container(&self.container).stdin_once;
+        let stdin_once = stdin && ContainerSettings::from_container(&self.container).stdin_once;
         async move {
             let mut buffer = vec![0; STDIN_BUFFER_SIZE];
             while let Ok(count @ 1..) = reader.read(&mut buffer).await {
@@ -200,7 +201,7 @@ impl AttachSession {
             input.close();
             if stdin_once {
                 // Fails if the container has already exited.
-                let _ = engine.close_input(&id).await;
+                let _ = engine.close_stdin(&id).await;
             }
         }
     }

@@ -16,7 +16,7 @@ use swarm_standalone::host_config::Endpoint;
 
 use super::{find, limits};
 use crate::api::Api;
-use crate::audit::Audit;
+use crate::audit::AuditHandle;
 use crate::container_spec::{self, ContainerCreate};
 use crate::error::{Error, Result};
 use crate::fields::Fields;
@@ -26,12 +26,12 @@ use crate::routes::images;
 /// Creates a container and returns its ID.
 pub async fn create(
     State(api): State<Api>,
-    audit: Audit,
+    audit: AuditHandle,
     query: Query,
     body: Fields,
 ) -> Result<(StatusCode, Json<Value>)> {
     let mut request = container_spec::parse(query.get("name"), body)?;
-    for dir in std::mem::take(&mut request.missing_sources) {
+    for dir in std::mem::take(&mut request.missing_bind_sources) {
         create_bind_source(dir).await?;
     }
     for (other, read_only) in &request.volumes_from {
@@ -47,7 +47,7 @@ pub async fn create(
         let network = resolve_network(&api, reference).await?;
         settings.endpoints.push(Endpoint { network, ..endpoint });
     }
-    let warnings = limits::validate(&api, &mut spec.resources)?;
+    let warnings = limits::validate_for_host(&api, &mut spec.resources)?;
     check_platform(&api, &query, &spec.image).await?;
     let image = spec.image.clone();
     let container = api.containers().create(spec, settings).await.map_err(|error| match error {
@@ -93,7 +93,7 @@ async fn create_bind_source(source: PathBuf) -> Result<()> {
 /// Resolves `reference` to the ID of a local network or the name of a swarm-scoped network. An unknown network is looked
 /// up again when the container starts.
 pub async fn resolve_network(api: &Api, reference: String) -> Result<String> {
-    if reference == swarm_standalone::network::BRIDGE {
+    if reference == swarm_standalone::network::DEFAULT_NETWORK_NAME {
         return Ok(api.containers().default_network().await?.id);
     }
     if let Ok(network) = api.containers().network(&reference) {
@@ -109,12 +109,12 @@ pub async fn resolve_network(api: &Api, reference: String) -> Result<String> {
 /// Adds the volumes and bind mounts of another container, skipping targets that are already mounted.
 fn add_volumes_from(
     api: &Api,
-    other: &str,
+    container: &str,
     read_only: bool,
     mounts: &mut Vec<Mount>,
 ) -> Result<()> {
-    let other = find(api, other)?;
-    for mount in &other.plan().mounts {
+    let container = find(api, container)?;
+    for mount in &container.plan().mounts {
         let PlanMount::Bind {
             source,
             target,

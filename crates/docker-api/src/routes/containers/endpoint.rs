@@ -70,7 +70,7 @@ impl Endpoint {
     }
 
     /// Sets the current IPv4 address and prefix length.
-    pub fn with_address(mut self, address: Option<Ipv4Addr>, prefix: Option<u8>) -> Self {
+    pub fn with_ipv4(mut self, address: Option<Ipv4Addr>, prefix: Option<u8>) -> Self {
         self.prefix = prefix.unwrap_or(0);
         match address {
             Some(address) => {
@@ -109,7 +109,7 @@ impl Endpoint {
     }
 
     /// Sets the current IPv6 address, prefix length and gateway.
-    pub fn with_address6(mut self, address: Option<Ipv6Addr>, subnet: Option<Ipv6Subnet>) -> Self {
+    pub fn with_ipv6(mut self, address: Option<Ipv6Addr>, subnet: Option<Ipv6Subnet>) -> Self {
         if let (Some(address), Some(Ipv6Subnet { subnet, gateway })) = (address, subnet) {
             self.address6 = address.to_string();
             self.prefix6 = subnet.prefix_len();
@@ -126,9 +126,9 @@ impl Endpoint {
     }
 
     /// Sets the configured aliases and the full list of DNS names.
-    pub fn with_names(mut self, aliases: &[String], names: &[String]) -> Self {
+    pub fn with_names(mut self, aliases: &[String], dns_names: &[String]) -> Self {
         let non_empty = |names: &[String]| Some(names.to_vec()).filter(|names| !names.is_empty());
-        (self.aliases, self.dns_names) = (non_empty(aliases), non_empty(names));
+        (self.aliases, self.dns_names) = (non_empty(aliases), non_empty(dns_names));
         self
     }
 }
@@ -149,7 +149,7 @@ mod tests {
     fn networks_serialize_by_name_with_all_docker_keys() {
         let address = Some(Ipv4Addr::new(172, 17, 0, 2));
         let endpoint =
-            Endpoint::new("n", "c").with_address(address, Some(16)).with_names(&[], &["a".into()]);
+            Endpoint::new("n", "c").with_ipv4(address, Some(16)).with_names(&[], &["a".into()]);
         let value = json!(Networks(vec![("bridge".into(), endpoint)]));
         let value = &value["bridge"];
         assert_eq!(value.as_object().unwrap().len(), 15);

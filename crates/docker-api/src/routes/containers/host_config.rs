@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use swarm_docker_types::ObjectBuilder;
 use swarm_engine::{ContainerSpec, ContainerState, Owner, Seccomp, Ulimit, profile};
-use swarm_standalone::host_config::Settings;
+use swarm_standalone::host_config::ContainerSettings;
 use swarm_standalone::restart::RestartPolicy;
 
 use super::network_settings::default_network_mode;
@@ -12,7 +12,7 @@ use super::network_settings::default_network_mode;
 const OPTIONAL_KEYS: &[&str] = &["Mounts", "Tmpfs"];
 
 /// Unsupported keys that default to `null`.
-const NULL_KEYS: &[&str] = &[
+const DEFAULT_NULL_KEYS: &[&str] = &[
     "Binds",
     "BlkioDeviceReadBps",
     "BlkioDeviceReadIOps",
@@ -30,10 +30,10 @@ const NULL_KEYS: &[&str] = &[
     "VolumesFrom",
 ];
 /// Unsupported keys that default to an empty string.
-const EMPTY_KEYS: &[&str] =
+const DEFAULT_EMPTY_KEYS: &[&str] =
     &["Cgroup", "ContainerIDFile", "CpusetMems", "Isolation", "PidMode", "UTSMode", "VolumeDriver"];
 /// Unsupported keys that default to 0.
-const ZERO_KEYS: &[&str] = &[
+const DEFAULT_ZERO_KEYS: &[&str] = &[
     "BlkioWeight",
     "CpuCount",
     "CpuPercent",
@@ -48,37 +48,37 @@ const ZERO_KEYS: &[&str] = &[
 /// Returns the container's `HostConfig`.
 pub fn host_config(container: &ContainerState) -> Value {
     let spec = container.spec();
-    let builder = NULL_KEYS
+    let builder = DEFAULT_NULL_KEYS
         .iter()
         .fold(ObjectBuilder::default(), |builder, key| builder.set(key, Value::Null));
-    let builder = EMPTY_KEYS.iter().fold(builder, |builder, key| builder.set(key, ""));
-    let builder = ZERO_KEYS.iter().fold(builder, |builder, key| builder.set(key, 0));
-    let log = json!({
+    let builder = DEFAULT_EMPTY_KEYS.iter().fold(builder, |builder, key| builder.set(key, ""));
+    let builder = DEFAULT_ZERO_KEYS.iter().fold(builder, |builder, key| builder.set(key, 0));
+    let log_options = json!({
         "max-size": spec.log.max_size.to_string(),
         "max-file": spec.log.max_files.to_string(),
     });
     let hosts: Vec<String> =
         spec.hosts.iter().map(|(address, name)| format!("{name}:{address}")).collect();
-    let settings = Settings::from_container(container);
+    let settings = ContainerSettings::from_container(container);
     let builder = builder
         .set("AutoRemove", settings.auto_remove)
-        .set("CapAdd", or_null(&spec.cap_add))
-        .set("CapDrop", or_null(&spec.cap_drop))
+        .set("CapAdd", list_or_null(&spec.cap_add))
+        .set("CapDrop", list_or_null(&spec.cap_drop))
         .set("CgroupnsMode", "private")
         .set("ConsoleSize", vec![0, 0])
-        .set("ExtraHosts", or_null(&hosts))
-        .set("GroupAdd", or_null(&spec.groups))
+        .set("ExtraHosts", list_or_null(&hosts))
+        .set("GroupAdd", list_or_null(&spec.groups))
         .set("Init", spec.init)
         .set("IpcMode", "private")
-        .set("LogConfig", json!({"Type": "json-file", "Config": log}))
+        .set("LogConfig", json!({"Type": "json-file", "Config": log_options}))
         .set("OomScoreAdj", spec.oom_score_adj.unwrap_or(0))
         .set("PortBindings", json!({}))
         .set("Privileged", spec.privileged)
         .set("PublishAllPorts", false)
         .set("ReadonlyRootfs", spec.read_only)
         .set("Runtime", "swarmd-shim")
-        .set("SecurityOpt", or_null(&security_options(spec)))
-        .opt("Sysctls", json!(spec.sysctls))
+        .set("SecurityOpt", list_or_null(&security_options(spec)))
+        .set_non_empty("Sysctls", json!(spec.sysctls))
         .set("UsernsMode", if spec.users.is_some() { "private" } else { "host" });
     let builder = merge_requested(builder, &settings.request["HostConfig"]);
     let is_standalone = container.owner() == Owner::User;
@@ -87,10 +87,11 @@ pub fn host_config(container: &ContainerState) -> Value {
     } else {
         builder
     };
-    let paths = |list: &[&str]| Some(json!(list)).filter(|_| !container.plan().system_paths);
-    resources(builder, container)
-        .set("MaskedPaths", paths(profile::MASKED_PATHS))
-        .set("ReadonlyPaths", paths(profile::READONLY_PATHS))
+    let unless_unconfined =
+        |list: &[&str]| Some(json!(list)).filter(|_| !container.plan().system_paths);
+    with_resources(builder, container)
+        .set("MaskedPaths", unless_unconfined(profile::MASKED_PATHS))
+        .set("ReadonlyPaths", unless_unconfined(profile::READONLY_PATHS))
         .set("MemorySwappiness", spec.resources.swappiness)
         // Clients send 0 to select the daemon's default.
         .set("ShmSize", container.plan().shm_size)
@@ -112,20 +113,21 @@ fn merge_requested(builder: ObjectBuilder, requested: &Value) -> ObjectBuilder {
         let merged = lookup(&key).unwrap_or(value);
         builder.set(&key, merged)
     });
-    OPTIONAL_KEYS.iter().fold(builder, |builder, key| builder.some(key, lookup(key)))
+    OPTIONAL_KEYS.iter().fold(builder, |builder, key| builder.set_some(key, lookup(key)))
 }
 
 /// Returns the requested log configuration of a standalone container. The driver defaults to `json-file`.
 fn log_config(requested: &Value) -> Value {
     let requested = &requested["LogConfig"];
-    let kind = requested["Type"].as_str().filter(|kind| !kind.is_empty()).unwrap_or("json-file");
+    let driver =
+        requested["Type"].as_str().filter(|driver| !driver.is_empty()).unwrap_or("json-file");
     let options = requested["Config"].as_object().cloned().unwrap_or_default();
-    json!({"Type": kind, "Config": options})
+    json!({"Type": driver, "Config": options})
 }
 
 /// `HostConfig.NetworkMode`
 pub fn network_mode(container: &ContainerState) -> String {
-    let settings = Settings::from_container(container);
+    let settings = ContainerSettings::from_container(container);
     match settings.request["HostConfig"]["NetworkMode"].as_str() {
         None | Some("" | "default") => default_network_mode(container).to_owned(),
         Some(requested) => requested.to_owned(),
@@ -143,7 +145,7 @@ fn restart_policy(container: &ContainerState, policy: RestartPolicy) -> Value {
     json!({"Name": name, "MaximumRetryCount": max_retries})
 }
 
-fn resources(builder: ObjectBuilder, container: &ContainerState) -> ObjectBuilder {
+fn with_resources(builder: ObjectBuilder, container: &ContainerState) -> ObjectBuilder {
     let limits = &container.spec().resources;
     let ulimit = |u: &Ulimit| json!({"Name": u.name, "Soft": u.soft, "Hard": u.hard});
     let ulimits: Vec<Value> = container.spec().ulimits.iter().map(ulimit).collect();
@@ -169,7 +171,7 @@ fn resources(builder: ObjectBuilder, container: &ContainerState) -> ObjectBuilde
 }
 
 /// Returns `null` for an empty list, like Go's encoding of a nil slice.
-pub fn or_null(list: &[String]) -> Value {
+pub fn list_or_null(list: &[String]) -> Value {
     if list.is_empty() { Value::Null } else { json!(list) }
 }
 

@@ -11,10 +11,10 @@ use swarm_docker_types::time::{human_duration, rfc3339_or_zero};
 use swarm_engine::image::Image;
 use swarm_engine::plan::{PlanMount, file};
 use swarm_engine::{CheckResult, ContainerSpec, ContainerState, HealthState, Phase};
-use swarm_standalone::host_config::Settings;
+use swarm_standalone::host_config::ContainerSettings;
 
 use super::endpoint::Networks;
-use super::host_config::{host_config, network_mode, or_null};
+use super::host_config::{host_config, list_or_null, network_mode};
 use super::network_settings::NetworkState;
 use super::size::Size;
 use crate::api::Api;
@@ -72,13 +72,13 @@ impl<'c> Summary<'c> {
                 &[]
             }),
             created: container.created_at / 1_000_000_000,
-            ports: net_state.port_list(container),
+            ports: net_state.summary_ports_json(container),
             // Docker omits a size of 0.
-            size_rw: size.map(|size| size.writable).filter(|bytes| *bytes > 0),
+            size_rw: size.map(|size| size.writable_layer).filter(|bytes| *bytes > 0),
             size_root_fs: size.map(Size::total),
             labels: container.labels(),
-            state: net_state.state(container),
-            status: format_status(container, net_state.state(container), now),
+            state: net_state.container_state(container),
+            status: format_status(container, net_state.container_state(container), now),
             host_config: json!({"NetworkMode": network_mode(container)}),
             network_settings: SummaryNetworkSettings { networks: net_state.networks(container) },
             mounts: mounts(container).iter().map(MountPoint::to_json).collect(),
@@ -144,14 +144,14 @@ pub fn inspect_response(
         .set("Created", format_time(Some(container.created_at)))
         .set("Path", path)
         .set("Args", args)
-        .set("State", state(container, net_state.state(container)))
+        .set("State", state_json(container, net_state.container_state(container)))
         .set("Image", container.image_id.as_str())
         .set("ResolvConfPath", file_path("resolv.conf"))
         .set("HostnamePath", file_path("hostname"))
         .set("HostsPath", file_path("hosts"))
         .set("LogPath", file_path(file::LOG))
         .set("Name", format!("/{}", container.name))
-        .set("RestartCount", Settings::from_container(container).restart_count)
+        .set("RestartCount", ContainerSettings::from_container(container).restart_count)
         .set("Driver", "overlay2")
         .set("Platform", "linux")
         .set("MountLabel", "")
@@ -168,7 +168,7 @@ pub fn inspect_response(
             }}),
         )
         .set("Mounts", mounts)
-        .set("Config", config(container, image, net_state))
+        .set("Config", config_json(container, image, net_state))
         .set("NetworkSettings", network_settings(container, net_state))
         .build()
 }
@@ -179,13 +179,13 @@ fn format_time(nanos: Option<u64>) -> String {
     rfc3339_or_zero(time.as_ref())
 }
 
-fn state(container: &ContainerState, name: &str) -> Value {
+fn state_json(container: &ContainerState, state_name: &str) -> Value {
     let exit = match &container.phase {
         Phase::Exited(status) => Some(status),
         Phase::Created | Phase::Running => None,
     };
     let is_running = container.phase == Phase::Running;
-    let failure = Settings::from_container(container).failure.filter(|_| !is_running);
+    let failure = ContainerSettings::from_container(container).failure.filter(|_| !is_running);
     let (code, error) = match &failure {
         Some(failure) => (failure.code, Some(failure.message.as_str())),
         None => {
@@ -202,14 +202,14 @@ fn state(container: &ContainerState, name: &str) -> Value {
     };
     let health = json!({
         "Status": health_name(container.health),
-        "FailingStreak": container.health_log.failures,
+        "FailingStreak": container.health_log.failing_streak,
         "Log": container.health_log.checks.iter().map(check).collect::<Vec<_>>(),
     });
     ObjectBuilder::default()
-        .set("Status", name)
-        .set("Running", is_running || name == "restarting")
+        .set("Status", state_name)
+        .set("Running", is_running || state_name == "restarting")
         .set("Paused", container.is_paused)
-        .set("Restarting", name == "restarting")
+        .set("Restarting", state_name == "restarting")
         .set("OOMKilled", exit.is_some_and(|status| status.oom_killed))
         .set("Dead", false)
         .set("Pid", container.pid.filter(|_| is_running).unwrap_or(0))
@@ -217,20 +217,24 @@ fn state(container: &ContainerState, name: &str) -> Value {
         .set("Error", error.unwrap_or_default())
         .set("StartedAt", format_time(container.started_at))
         .set("FinishedAt", format_time(exit.map(|status| status.finished_at)))
-        .some("Health", (container.health != HealthState::None).then_some(health))
+        .set_some("Health", (container.health != HealthState::None).then_some(health))
         .build()
 }
 
-fn config(container: &ContainerState, image: Option<&Image>, net_state: &NetworkState) -> Value {
-    let settings = Settings::from_container(container);
+fn config_json(
+    container: &ContainerState,
+    image: Option<&Image>,
+    net_state: &NetworkState,
+) -> Value {
+    let settings = ContainerSettings::from_container(container);
     let is_requested = |key: &str| settings.request["Config"][key] == true;
     let (spec, plan) = (container.spec(), container.plan());
-    let config = image.map(|image| image.config.clone()).unwrap_or_default();
-    let entrypoint = spec.entrypoint.as_ref().unwrap_or(&config.entrypoint);
+    let image_config = image.map(|image| image.config.clone()).unwrap_or_default();
+    let entrypoint = spec.entrypoint.as_ref().unwrap_or(&image_config.entrypoint);
     let is_overridden = !spec.cmd.is_empty() || spec.entrypoint.is_some();
-    let command = if is_overridden { &spec.cmd } else { &config.cmd };
-    let check = container.healthcheck().map(images::healthcheck);
-    let signal = spec.stop_signal.clone().unwrap_or(config.stop_signal);
+    let command = if is_overridden { &spec.cmd } else { &image_config.cmd };
+    let healthcheck = container.healthcheck().map(images::healthcheck_json);
+    let signal = spec.stop_signal.clone().unwrap_or(image_config.stop_signal);
     ObjectBuilder::default()
         .set("Hostname", plan.hostname.as_str())
         .set("Domainname", plan.domainname.as_deref().unwrap_or_default())
@@ -238,29 +242,32 @@ fn config(container: &ContainerState, image: Option<&Image>, net_state: &Network
         .set("AttachStdin", is_requested("AttachStdin"))
         .set("AttachStdout", is_requested("AttachStdout"))
         .set("AttachStderr", is_requested("AttachStderr"))
-        .opt("ExposedPorts", net_state.exposed_map(container))
+        .set_non_empty("ExposedPorts", net_state.exposed_ports_json(container))
         .set("Tty", spec.tty)
         .set("OpenStdin", spec.stdin)
         .set("StdinOnce", is_requested("StdinOnce"))
-        .set("Env", environment(spec, &config.env))
-        .set("Cmd", or_null(command))
-        .some("Healthcheck", check)
+        .set("Env", merge_env(spec, &image_config.env))
+        .set("Cmd", list_or_null(command))
+        .set_some("Healthcheck", healthcheck)
         .set("Image", spec.image.as_str())
-        .set("Volumes", Some(json!(config.volumes)).filter(|_| !config.volumes.is_empty()))
+        .set(
+            "Volumes",
+            Some(json!(image_config.volumes)).filter(|_| !image_config.volumes.is_empty()),
+        )
         .set("WorkingDir", plan.workdir.as_str())
-        .set("Entrypoint", or_null(entrypoint))
+        .set("Entrypoint", list_or_null(entrypoint))
         .set("OnBuild", Value::Null)
         .set("Labels", json!(container.labels()))
-        .opt("StopSignal", signal)
-        .opt("StopTimeout", settings.request["Config"]["StopTimeout"].clone())
+        .set_non_empty("StopSignal", signal)
+        .set_non_empty("StopTimeout", settings.request["Config"]["StopTimeout"].clone())
         .build()
 }
 
 /// Merges the container's environment with the image's. A name without a value unsets the image's variable.
-fn environment(spec: &ContainerSpec, image: &[String]) -> Vec<String> {
-    let name = |entry: &String| entry.split('=').next().unwrap_or_default().to_owned();
-    let overridden: HashSet<String> = spec.env.iter().map(name).collect();
-    let inherited = image.iter().filter(|entry| !overridden.contains(&name(entry)));
+fn merge_env(spec: &ContainerSpec, image_env: &[String]) -> Vec<String> {
+    let variable_name = |entry: &String| entry.split('=').next().unwrap_or_default().to_owned();
+    let overridden: HashSet<String> = spec.env.iter().map(variable_name).collect();
+    let inherited = image_env.iter().filter(|entry| !overridden.contains(&variable_name(entry)));
     spec.env.iter().chain(inherited).cloned().collect()
 }
 
@@ -271,7 +278,7 @@ fn network_settings(container: &ContainerState, net_state: &NetworkState) -> Val
         "Bridge": "",
         "SandboxID": "",
         "SandboxKey": "",
-        "Ports": net_state.port_map(container),
+        "Ports": net_state.inspect_ports_json(container),
         "HairpinMode": false,
         "LinkLocalIPv6Address": "",
         "LinkLocalIPv6PrefixLen": 0,
@@ -323,7 +330,11 @@ impl MountPoint {
         let bind_mount = MountPoint { source: source_path, read_only: *read_only, ..base };
         match volume {
             Some(name) => MountPoint { kind: "volume", name: name.clone(), ..bind_mount },
-            None => MountPoint { kind: "bind", propagation: propagation.option(), ..bind_mount },
+            None => MountPoint {
+                kind: "bind",
+                propagation: propagation.as_mount_option(),
+                ..bind_mount
+            },
         }
     }
 
@@ -336,10 +347,10 @@ impl MountPoint {
         let is_volume = self.kind == "volume";
         ObjectBuilder::default()
             .set("Type", self.kind)
-            .opt("Name", self.name.as_str())
+            .set_non_empty("Name", self.name.as_str())
             .set("Source", self.source.as_str())
             .set("Destination", self.target.as_str())
-            .opt("Driver", if is_volume { "local" } else { "" })
+            .set_non_empty("Driver", if is_volume { "local" } else { "" })
             .set("Mode", if is_volume { "z" } else { "" })
             .set("RW", !self.read_only)
             .set("Propagation", self.propagation)

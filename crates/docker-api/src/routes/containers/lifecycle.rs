@@ -12,7 +12,7 @@ use swarm_standalone::ContainersError;
 
 use super::{find, limits};
 use crate::api::Api;
-use crate::audit::Audit;
+use crate::audit::AuditHandle;
 use crate::container_spec::{parse_resources, parse_restart_policy, validate_name};
 use crate::error::{Error, Result};
 use crate::fields::Fields;
@@ -41,7 +41,7 @@ pub async fn start(State(api): State<Api>, Path(id): Path<String>) -> Result<Sta
 fn stop_options(query: &Query) -> Result<(Option<i32>, Option<Duration>)> {
     let name = Some(query.get("signal")).filter(|text| !text.is_empty());
     let signal = name.map(|text| parse_signal(text).map_err(Error::invalid)).transpose()?;
-    let grace = match query.get("t") {
+    let timeout = match query.get("t") {
         "" => None,
         text => {
             let invalid =
@@ -50,7 +50,7 @@ fn stop_options(query: &Query) -> Result<(Option<i32>, Option<Duration>)> {
             Some(Duration::from_secs(u64::try_from(seconds).unwrap_or(u64::from(u32::MAX))))
         }
     };
-    Ok((signal, grace))
+    Ok((signal, timeout))
 }
 
 /// `POST /containers/{id}/stop`: returns 304 if the container is not running.
@@ -59,8 +59,8 @@ pub async fn stop(
     Path(id): Path<String>,
     query: Query,
 ) -> Result<StatusCode> {
-    let (signal, grace) = stop_options(&query)?;
-    let was_running = api.containers().stop(&find(&api, &id)?.id, signal, grace).await?;
+    let (signal, timeout) = stop_options(&query)?;
+    let was_running = api.containers().stop(&find(&api, &id)?.id, signal, timeout).await?;
     Ok(if was_running { StatusCode::NO_CONTENT } else { StatusCode::NOT_MODIFIED })
 }
 
@@ -70,8 +70,8 @@ pub async fn restart_container(
     Path(id): Path<String>,
     query: Query,
 ) -> Result<StatusCode> {
-    let (signal, grace) = stop_options(&query)?;
-    api.containers().restart(&find(&api, &id)?.id, signal, grace).await?;
+    let (signal, timeout) = stop_options(&query)?;
+    api.containers().restart(&find(&api, &id)?.id, signal, timeout).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -102,7 +102,7 @@ pub async fn pause(State(api): State<Api>, Path(id): Path<String>) -> Result<Sta
         let message = format!("Container {} is already paused", container.id);
         return Err(Error::new(StatusCode::CONFLICT, message));
     }
-    check_running(&container)?;
+    ensure_running(&container)?;
     api.engine().pause(&container.id).await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -118,7 +118,7 @@ pub async fn unpause(State(api): State<Api>, Path(id): Path<String>) -> Result<S
     Ok(StatusCode::NO_CONTENT)
 }
 
-fn check_running(container: &ContainerState) -> Result<()> {
+fn ensure_running(container: &ContainerState) -> Result<()> {
     if container.phase == Phase::Running {
         return Ok(());
     }
@@ -148,11 +148,11 @@ pub async fn update(
 ) -> Result<Json<Value>> {
     let container = find(&api, &id)?;
     let policy = body.optional_object("RestartPolicy")?;
-    let is_named = |policy: &Fields| policy.peek("Name").is_some_and(|name| name != "");
-    let policy = policy.filter(is_named).map(parse_restart_policy).transpose()?;
+    let has_name = |policy: &Fields| policy.peek("Name").is_some_and(|name| name != "");
+    let policy = policy.filter(has_name).map(parse_restart_policy).transpose()?;
     let current = container.spec().resources.clone();
     let mut limits = parse_resources(&mut body, current.clone())?;
-    let warnings = limits::validate(&api, &mut limits)?;
+    let warnings = limits::validate_for_host(&api, &mut limits)?;
     let has_changed = serde_json::to_value(&limits).ok() != serde_json::to_value(&current).ok();
     api.containers().update(&container.id, has_changed.then_some(limits), policy).await?;
     Ok(Json(json!({ "Warnings": warnings })))
@@ -205,7 +205,11 @@ pub async fn remove(
 }
 
 /// `POST /containers/prune`
-pub async fn prune(State(api): State<Api>, audit: Audit, query: Query) -> Result<Json<Value>> {
+pub async fn prune(
+    State(api): State<Api>,
+    audit: AuditHandle,
+    query: Query,
+) -> Result<Json<Value>> {
     let filters = query.filters(&["label", "label!", "until"])?;
     let until = filters.until()?.unwrap_or_else(|| unix_nanos(std::time::SystemTime::now()));
     let should_prune =

@@ -13,10 +13,10 @@ const MIN_NANO_CPUS: u64 = 10_000_000;
 const NANOS_PER_CPU: u64 = 1_000_000_000;
 
 /// Validates the limits and returns a warning for each discarded limit.
-pub fn validate(api: &Api, limits: &mut Resources) -> Result<Vec<String>> {
-    let host = (api.system_info().describe)().resources.unwrap_or_default();
-    let cpus = u64::try_from(host.nano_cpus).unwrap_or(0) / NANOS_PER_CPU;
-    validate_cpus(limits, cpus)?;
+pub fn validate_for_host(api: &Api, limits: &mut Resources) -> Result<Vec<String>> {
+    let host_resources = (api.system_info().describe_node)().resources.unwrap_or_default();
+    let cpu_count = u64::try_from(host_resources.nano_cpus).unwrap_or(0) / NANOS_PER_CPU;
+    validate_cpus(limits, cpu_count)?;
     let mut warnings = Vec::new();
     let mut warn_discarded = |feature: &str| {
         warnings.push(format!("Your kernel does not support {feature}. It was discarded."));
@@ -33,15 +33,15 @@ pub fn validate(api: &Api, limits: &mut Resources) -> Result<Vec<String>> {
 }
 
 /// Validates the CPU limits. Skips validation if `cpus` is 0, which means that the host's CPU count is unknown.
-fn validate_cpus(limits: &Resources, cpus: u64) -> Result<()> {
-    if cpus == 0 {
+fn validate_cpus(limits: &Resources, cpu_count: u64) -> Result<()> {
+    if cpu_count == 0 {
         return Ok(());
     }
     let in_range =
-        |requested| (MIN_NANO_CPUS..=cpus.saturating_mul(NANOS_PER_CPU)).contains(&requested);
+        |requested| (MIN_NANO_CPUS..=cpu_count.saturating_mul(NANOS_PER_CPU)).contains(&requested);
     if limits.nano_cpus.is_some_and(|requested| !in_range(requested)) {
         return Err(Error::invalid(format!(
-            "range of CPUs is from 0.01 to {cpus}.00, as there are only {cpus} CPUs available"
+            "range of CPUs is from 0.01 to {cpu_count}.00, as there are only {cpu_count} CPUs available"
         )));
     }
     let Some(text) = &limits.cpuset_cpus else { return Ok(()) };

@@ -10,7 +10,7 @@ use swarm_api::{Network, PortConfig, TASK_LABEL, Task, port};
 use swarm_docker_types::ObjectBuilder;
 use swarm_engine::{ContainerState, NetworkMode, Owner, Phase};
 use swarm_standalone::cluster::ClusterNetwork;
-use swarm_standalone::host_config::{Endpoint as EndpointConfig, HostPort, Settings};
+use swarm_standalone::host_config::{ContainerSettings, Endpoint as EndpointConfig, HostPort};
 use swarm_standalone::network::Network as LocalNetwork;
 
 use super::endpoint::{Endpoint, Networks};
@@ -26,11 +26,11 @@ pub fn is_task(container: &ContainerState) -> bool {
 #[derive(Debug, Default)]
 pub struct NetworkState {
     tasks: HashMap<String, Arc<Task>>,
-    networks: HashMap<String, Network>,
+    swarm_networks: HashMap<String, Network>,
     /// Node-local networks.
     local_networks: HashMap<String, LocalNetwork>,
     /// Exposed ports, such as `80/tcp`, keyed by image ID.
-    exposed: HashMap<String, Vec<String>>,
+    image_exposed_ports: HashMap<String, Vec<String>>,
     /// IDs of containers with a pending restart.
     restarting: BTreeSet<String>,
 }
@@ -48,11 +48,12 @@ impl NetworkState {
     pub async fn collect(api: &Api, containers: &[ContainerState]) -> Self {
         let NodeAssignments { tasks, networks } = (api.system_info().assignments)();
         let images: BTreeSet<&String> = containers.iter().map(|c| &c.image_id).collect();
-        let mut exposed = HashMap::new();
+        let mut image_exposed_ports = HashMap::new();
         for id in images {
             // Skip images that were removed concurrently.
             if let Ok(image) = api.engine().images().get(id).await {
-                exposed.insert(id.clone(), image.config.exposed_ports.into_keys().collect());
+                image_exposed_ports
+                    .insert(id.clone(), image.config.exposed_ports.into_keys().collect());
             }
         }
         let local_networks = api.containers().networks().into_iter();
@@ -60,15 +61,15 @@ impl NetworkState {
         let restarting = containers.iter().filter(is_restarting).map(|c| c.id.clone()).collect();
         Self {
             tasks: tasks.into_iter().map(|task| (task.id.clone(), task)).collect(),
-            networks: networks.into_iter().map(|n| (n.id.clone(), n)).collect(),
+            swarm_networks: networks.into_iter().map(|n| (n.id.clone(), n)).collect(),
             local_networks: local_networks.map(|n| (n.id.clone(), n)).collect(),
-            exposed,
+            image_exposed_ports,
             restarting,
         }
     }
 
     /// Returns the Docker name of the container's state.
-    pub fn state(&self, container: &ContainerState) -> &'static str {
+    pub fn container_state(&self, container: &ContainerState) -> &'static str {
         match container.phase {
             Phase::Running if container.is_paused => "paused",
             Phase::Exited(_) if self.restarting.contains(&container.id) => "restarting",
@@ -99,12 +100,12 @@ impl NetworkState {
         }
         let Some(task) = self.task(container) else { return self.standalone_networks(container) };
         let endpoints = task.networks.iter().filter_map(|attachment| {
-            let network = self.networks.get(&attachment.network_id)?;
+            let network = self.swarm_networks.get(&attachment.network_id)?;
             let address = attachment.address.parse::<Ipv4Addr>().ok();
             let subnets = network.subnets();
             let subnet = subnets.iter().find(|net| address.is_some_and(|ip| net.contains(&ip)));
             let endpoint = Endpoint::new(&network.id, &container.id)
-                .with_address(address, subnet.map(|subnet| subnet.prefix_len()))
+                .with_ipv4(address, subnet.map(|subnet| subnet.prefix_len()))
                 .with_static_ip(address)
                 .with_names(&attachment.aliases, &attachment.aliases);
             Some((network.spec_name().to_owned(), endpoint))
@@ -115,7 +116,7 @@ impl NetworkState {
     /// Returns the networks of a standalone container.
     fn standalone_networks(&self, container: &ContainerState) -> Networks {
         let short_id = container.id.get(..12).unwrap_or_default();
-        let settings = Settings::from_container(container);
+        let settings = ContainerSettings::from_container(container);
         let endpoints = settings.endpoints.iter().map(|config| {
             let base_names = [container.name.clone(), short_id.to_owned()];
             let names: Vec<String> =
@@ -132,8 +133,8 @@ impl NetworkState {
             let names = if network.is_default() { Vec::new() } else { names };
             let gateway = config.address.map(|_| network.gateway);
             let endpoint = Endpoint::new(&network.id, &container.id)
-                .with_address(config.address, config.address.map(|_| network.subnet.prefix_len()))
-                .with_address6(network.address6(config), network.ipv6())
+                .with_ipv4(config.address, config.address.map(|_| network.subnet.prefix_len()))
+                .with_ipv6(network.ipv6_address(config), network.ipv6())
                 .with_gateway(gateway)
                 .with_config(config)
                 .with_names(&config.aliases, &names);
@@ -143,12 +144,12 @@ impl NetworkState {
     }
 
     /// Returns the host ports that are bound for the container while it is running.
-    fn ports(&self, container: &ContainerState) -> Vec<PortBinding> {
+    fn port_bindings(&self, container: &ContainerState) -> Vec<PortBinding> {
         if container.phase != Phase::Running {
             return Vec::new();
         }
         if container.owner() == Owner::User {
-            return Settings::from_container(container)
+            return ContainerSettings::from_container(container)
                 .bound_ports
                 .iter()
                 .map(standalone_binding)
@@ -159,10 +160,11 @@ impl NetworkState {
     }
 
     /// Returns the ports exposed by the container or its image.
-    fn exposed(&self, container: &ContainerState) -> Vec<String> {
-        let mut ports = self.exposed.get(&container.image_id).cloned().unwrap_or_default();
+    fn exposed_ports(&self, container: &ContainerState) -> Vec<String> {
+        let mut ports =
+            self.image_exposed_ports.get(&container.image_id).cloned().unwrap_or_default();
         if container.owner() == Owner::User {
-            let settings = Settings::from_container(container);
+            let settings = ContainerSettings::from_container(container);
             let published = settings.ports.iter().map(|port| (port.target, port.protocol));
             let configured = settings.exposed.iter().copied().chain(published);
             ports.extend(configured.map(|(port, protocol)| format!("{port}/{protocol}")));
@@ -173,17 +175,17 @@ impl NetworkState {
     }
 
     /// Returns `Ports` for a list entry, including unpublished ports. Empty unless the container is running.
-    pub fn port_list(&self, container: &ContainerState) -> Value {
+    pub fn summary_ports_json(&self, container: &ContainerState) -> Value {
         if container.phase != Phase::Running {
             return json!([]);
         }
-        let bindings = self.ports(container);
-        let bound_names: HashSet<String> = bindings.iter().map(PortBinding::name).collect();
+        let bindings = self.port_bindings(container);
+        let bound_names: HashSet<String> = bindings.iter().map(PortBinding::port_key).collect();
         let is_unpublished = |name: &String| !bound_names.contains(name);
-        let exposed = self.exposed(container).into_iter().filter(is_unpublished);
+        let exposed = self.exposed_ports(container).into_iter().filter(is_unpublished);
         let exposed = exposed.filter_map(|name| {
-            let (port, kind) = name.split_once('/')?;
-            Some(json!({"PrivatePort": port.parse::<u16>().ok()?, "Type": kind}))
+            let (port, protocol) = name.split_once('/')?;
+            Some(json!({"PrivatePort": port.parse::<u16>().ok()?, "Type": protocol}))
         });
         let to_json = |port: &PortBinding| {
             json!({
@@ -197,19 +199,19 @@ impl NetworkState {
     }
 
     /// Returns `NetworkSettings.Ports`, including exposed ports that are not published.
-    pub fn port_map(&self, container: &ContainerState) -> Value {
+    pub fn inspect_ports_json(&self, container: &ContainerState) -> Value {
         let is_standalone = container.owner() == Owner::User;
         if is_standalone && container.phase != Phase::Running {
             return json!({});
         }
-        let exposed = self.exposed(container);
+        let exposed = self.exposed_ports(container);
         let mut map = exposed
             .iter()
             .fold(ObjectBuilder::default(), |builder, port| builder.set(port, Value::Null))
             .build();
-        for port in self.ports(container) {
+        for port in self.port_bindings(container) {
             let binding = json!({"HostIp": port.host_ip, "HostPort": port.published.to_string()});
-            match &mut map[port.name()] {
+            match &mut map[port.port_key()] {
                 Value::Array(bindings) => bindings.push(binding),
                 entry => *entry = json!([binding]),
             }
@@ -218,27 +220,28 @@ impl NetworkState {
     }
 
     /// `Config.ExposedPorts`
-    pub fn exposed_map(&self, container: &ContainerState) -> Value {
-        self.exposed(container).into_iter().map(|name| (name, json!({}))).collect()
+    pub fn exposed_ports_json(&self, container: &ContainerState) -> Value {
+        self.exposed_ports(container).into_iter().map(|name| (name, json!({}))).collect()
     }
 
     /// Returns whether a bound host port matches `published` or a container port matches `exposed`.
-    pub fn has_port(
+    pub fn matches_port_filters(
         &self,
         container: &ContainerState,
         published: &PortFilter,
         exposed: &PortFilter,
     ) -> bool {
-        let bindings = self.ports(container);
-        let mut names = bindings.iter().map(PortBinding::name).chain(self.exposed(container));
+        let bindings = self.port_bindings(container);
+        let mut names =
+            bindings.iter().map(PortBinding::port_key).chain(self.exposed_ports(container));
         bindings.iter().any(|port| published.matches(port.published, port.protocol))
-            || names.any(|name| exposed.matches_name(&name))
+            || names.any(|name| exposed.matches_port_key(&name))
     }
 }
 
 impl PortBinding {
     /// Returns the container port and protocol, such as `80/tcp`.
-    fn name(&self) -> String {
+    fn port_key(&self) -> String {
         format!("{}/{}", self.target, self.protocol)
     }
 }
@@ -253,8 +256,8 @@ fn cluster_endpoint(
     let subnet6 = network.ipv6().filter(|_| config.address.is_some());
     let address6 = subnet6.and_then(|subnet6| Some(subnet6.derive_address(config.address?)));
     Endpoint::new(&network.id, &container.id)
-        .with_address(config.address, config.address.map(|_| network.subnet.prefix_len()))
-        .with_address6(address6, subnet6)
+        .with_ipv4(config.address, config.address.map(|_| network.subnet.prefix_len()))
+        .with_ipv6(address6, subnet6)
         .with_gateway(config.address.map(|_| network.gateway))
         .with_config(config)
         .with_names(&config.aliases, names)

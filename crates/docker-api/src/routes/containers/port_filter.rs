@@ -33,9 +33,11 @@ impl PortFilter {
     }
 
     /// Returns whether a port in the form `80/tcp` matches the filter.
-    pub fn matches_name(&self, name: &str) -> bool {
-        let port = name.split_once('/').and_then(|(port, kind)| Some((port.parse().ok()?, kind)));
-        port.is_some_and(|(port, kind)| self.matches(port, kind))
+    pub fn matches_port_key(&self, port_key: &str) -> bool {
+        let port = port_key
+            .split_once('/')
+            .and_then(|(port, protocol)| Some((port.parse().ok()?, protocol)));
+        port.is_some_and(|(port, protocol)| self.matches(port, protocol))
     }
 }
 
@@ -58,7 +60,7 @@ mod tests {
         let plain = filter("80").unwrap();
         assert!(plain.matches(80, "tcp") && !plain.matches(80, "udp") && !plain.matches(81, "tcp"));
         let range = filter("8000-8080/UDP").unwrap();
-        assert!(range.matches_name("8080/udp") && !range.matches_name("8081/udp"));
+        assert!(range.matches_port_key("8080/udp") && !range.matches_port_key("8081/udp"));
         for invalid in ["", "x", "80/", "80/icmp", "90-80", "70000", "-1"] {
             assert!(filter(invalid).is_err(), "{invalid}");
         }

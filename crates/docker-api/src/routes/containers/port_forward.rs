@@ -28,7 +28,7 @@ pub async fn connect(
         .ok_or_else(|| Error::invalid("this endpoint requires a connection upgrade to tcp"))?;
     let container = find(&api, &id)?;
     let mut upstream = api.containers().dial(&container.id, port).await?;
-    Ok(upgrade.accept_as("tcp", move |mut client| async move {
+    Ok(upgrade.accept_protocol("tcp", move |mut client| async move {
         if let Err(error) = copy_bidirectional(&mut client, &mut upstream).await {
             tracing::debug!(%error, container = container.id, port, "forwarded connection failed");
         }

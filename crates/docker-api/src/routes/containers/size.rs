@@ -15,14 +15,14 @@ pub struct Sizes(HashMap<String, Size>);
 #[derive(Debug)]
 pub struct Size {
     /// Size of the writable layer.
-    pub writable: u64,
+    pub writable_layer: u64,
     image: u64,
 }
 
 impl Size {
     /// Returns the combined size of the writable layer and the image.
     pub fn total(&self) -> u64 {
-        self.writable + self.image
+        self.writable_layer + self.image
     }
 }
 
@@ -31,11 +31,11 @@ impl Sizes {
     pub async fn measure(api: &Api, containers: &[ContainerState]) -> Self {
         let mut sizes = HashMap::new();
         for container in containers {
-            let Ok(writable) = api.engine().writable_layer_size(&container.id).await else {
+            let Ok(writable_layer) = api.engine().writable_layer_size(&container.id).await else {
                 continue;
             };
             let image = api.engine().images().get(&container.image_id).await;
-            let size = Size { writable, image: image.map_or(0, |image| image.size) };
+            let size = Size { writable_layer, image: image.map_or(0, |image| image.size) };
             sizes.insert(container.id.clone(), size);
         }
         Self(sizes)
@@ -49,7 +49,7 @@ impl Sizes {
     /// Adds the container's size to an inspect response, if it was measured.
     pub fn add_to_response(&self, container: &ContainerState, mut response: Value) -> Value {
         if let Some(size) = self.get(container) {
-            response["SizeRw"] = size.writable.into();
+            response["SizeRw"] = size.writable_layer.into();
             response["SizeRootFs"] = size.total().into();
         }
         response

@@ -78,7 +78,7 @@ struct Sample {
     usage: Usage,
     traffic: Vec<(String, Traffic)>,
     /// Total host CPU time in nanoseconds.
-    host_cpu: u64,
+    host_cpu_nanos: u64,
     /// Total host memory in bytes.
     host_memory: Option<u64>,
 }
@@ -92,9 +92,9 @@ impl Sample {
         let traffic = api.engine().traffic(&container.id).await?;
         let traffic = traffic.into_iter().filter(|(name, _)| name != "lo").collect();
         let read = async |path| tokio::fs::read_to_string(path).await.unwrap_or_default();
-        let host_cpu = parse_host_cpu(&read("/proc/stat").await);
+        let host_cpu_nanos = parse_host_cpu(&read("/proc/stat").await);
         let host_memory = parse_host_memory(&read("/proc/meminfo").await);
-        Ok(Self { taken_at: Some(SystemTime::now()), usage, traffic, host_cpu, host_memory })
+        Ok(Self { taken_at: Some(SystemTime::now()), usage, traffic, host_cpu_nanos, host_memory })
     }
 
     fn to_json(&self, container: &ContainerState, previous: &Self) -> Value {
@@ -102,11 +102,12 @@ impl Sample {
         let usage = &self.usage;
         let limit = container.spec().resources.memory.or(usage.memory_limit).or(self.host_memory);
         let memory = ObjectBuilder::default()
-            .opt("usage", usage.memory)
-            .opt("stats", json!(usage.memory_stats))
-            .opt("limit", limit);
-        let pids =
-            ObjectBuilder::default().opt("current", usage.pids).opt("limit", usage.pids_limit);
+            .set_non_empty("usage", usage.memory)
+            .set_non_empty("stats", json!(usage.memory_stats))
+            .set_non_empty("limit", limit);
+        let pids = ObjectBuilder::default()
+            .set_non_empty("current", usage.pids)
+            .set_non_empty("limit", usage.pids_limit);
         let networks =
             self.traffic.iter().map(|(name, traffic)| (name.clone(), network_stats(traffic)));
         ObjectBuilder::default()
@@ -118,14 +119,14 @@ impl Sample {
             .set("storage_stats", json!({}))
             .set("pids_stats", pids.build())
             .set("blkio_stats", blkio_stats(&usage.disks))
-            .set("cpu_stats", self.cpu())
-            .set("precpu_stats", previous.cpu())
+            .set("cpu_stats", self.cpu_stats())
+            .set("precpu_stats", previous.cpu_stats())
             .set("memory_stats", memory.build())
-            .opt("networks", Value::Object(networks.collect()))
+            .set_non_empty("networks", Value::Object(networks.collect()))
             .build()
     }
 
-    fn cpu(&self) -> Value {
+    fn cpu_stats(&self) -> Value {
         let nanos = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         let cpus = std::thread::available_parallelism().map_or(1, |cpus| cpus.get());
         ObjectBuilder::default()
@@ -137,8 +138,8 @@ impl Sample {
                     "usage_in_usermode": nanos(self.usage.cpu_user),
                 }),
             )
-            .opt("system_cpu_usage", self.host_cpu)
-            .opt("online_cpus", if self.taken_at.is_some() { cpus } else { 0 })
+            .set_non_empty("system_cpu_usage", self.host_cpu_nanos)
+            .set_non_empty("online_cpus", if self.taken_at.is_some() { cpus } else { 0 })
             .set(
                 "throttling_data",
                 json!({"periods": 0, "throttled_periods": 0, "throttled_time": 0}),
@@ -179,7 +180,8 @@ fn blkio_stats(disks: &[DiskUsage]) -> Value {
         let (major, minor) = (disk.major, disk.minor);
         json!({"major": major, "minor": minor, "op": op, "value": value})
     };
-    let entries = |disk| [entry(disk, "read", disk.read), entry(disk, "write", disk.written)];
+    let entries =
+        |disk| [entry(disk, "read", disk.read_bytes), entry(disk, "write", disk.written_bytes)];
     let bytes: Vec<Value> = disks.iter().flat_map(entries).collect();
     json!({
         "io_service_bytes_recursive": Some(bytes).filter(|bytes| !bytes.is_empty()),
@@ -200,12 +202,12 @@ pub async fn top(
     query: Query,
 ) -> Result<Json<Value>> {
     let container = find(&api, &id)?;
-    api.check_details(&container)?;
+    api.ensure_can_see_details(&container)?;
     if container.phase != Phase::Running {
         let message = format!("container {} is not running", container.id);
         return Err(Error::new(axum::http::StatusCode::CONFLICT, message));
     }
-    let processes = api.engine().processes(&container.id).await?;
+    let pids = api.engine().processes(&container.id).await?;
     let args = match query.get("ps_args") {
         "" => "-ef",
         args => args,
@@ -219,11 +221,11 @@ pub async fn top(
         let message = format!("ps {args} failed: {reason}");
         Error::new(axum::http::StatusCode::INTERNAL_SERVER_ERROR, message)
     };
-    let pid_list = processes.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
-    let mut output = ps(args, Some(&pid_list)).await.map_err(|reason| ps_error(&reason))?;
+    let pid_list = pids.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
+    let mut output = run_ps(args, Some(&pid_list)).await.map_err(|reason| ps_error(&reason))?;
     if !output.status.success() {
         // Some options cannot be combined with a PID list.
-        output = ps(args, None).await.map_err(|reason| ps_error(&reason))?;
+        output = run_ps(args, None).await.map_err(|reason| ps_error(&reason))?;
     }
     if !output.status.success() {
         // The first line is the error message; the rest is usage text.
@@ -232,32 +234,32 @@ pub async fn top(
         return Err(ps_error(reason.trim_start_matches("error: ")));
     }
     let text = String::from_utf8_lossy(&output.stdout);
-    parse_ps_output(&text, &processes).map(Json).ok_or_else(|| ps_error("output has no PID column"))
+    parse_ps_output(&text, &pids).map(Json).ok_or_else(|| ps_error("output has no PID column"))
 }
 
 /// Runs `ps` with `args`, restricted to the comma-separated PIDs in `processes` if specified.
-async fn ps(args: &str, processes: Option<&str>) -> Result<Output, String> {
+async fn run_ps(args: &str, pids: Option<&str>) -> Result<Output, String> {
     let mut ps = Command::new("ps");
-    ps.args(args.split_whitespace()).args(processes.map(|list| format!("-q{list}")));
+    ps.args(args.split_whitespace()).args(pids.map(|list| format!("-q{list}")));
     ps.uid(UNUSED_UID).gid(UNUSED_UID).kill_on_drop(true);
     let output = timeout(PS_TIMEOUT, ps.output()).await;
     output.map_err(|_| "timed out".to_owned())?.map_err(|error| error.to_string())
 }
 
 /// Parses `ps` output into titles and the rows for `processes`. The last column may contain spaces.
-fn parse_ps_output(text: &str, processes: &[i32]) -> Option<Value> {
+fn parse_ps_output(text: &str, pids: &[i32]) -> Option<Value> {
     let mut lines = text.lines();
     let titles: Vec<&str> = lines.next()?.split_whitespace().collect();
-    let pid = titles.iter().position(|title| *title == "PID")?;
-    let row = |line: &str| {
+    let pid_column = titles.iter().position(|title| *title == "PID")?;
+    let parse_row = |line: &str| {
         let fields: Vec<&str> = line.split_whitespace().collect();
-        let in_container = processes.contains(&fields.get(pid)?.parse().ok()?);
+        let in_container = pids.contains(&fields.get(pid_column)?.parse().ok()?);
         let (columns, rest) = fields.split_at_checked(titles.len() - 1)?;
         let last = [rest.join(" ")];
         let row = columns.iter().map(|field| (*field).to_owned()).chain(last);
         in_container.then(|| row.collect::<Vec<String>>())
     };
-    let rows: Vec<_> = lines.filter_map(row).collect();
+    let rows: Vec<_> = lines.filter_map(parse_row).collect();
     Some(json!({"Titles": titles, "Processes": rows}))
 }
 

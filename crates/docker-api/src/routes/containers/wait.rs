@@ -6,7 +6,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use futures::stream;
 use serde_json::json;
-use swarm_engine::Condition;
+use swarm_engine::WaitCondition;
 
 use super::find;
 use crate::api::Api;
@@ -20,9 +20,9 @@ pub async fn wait(
     query: Query,
 ) -> Result<Response> {
     let condition = match query.get("condition") {
-        "" | "not-running" => Condition::NotRunning,
-        "next-exit" => Condition::NextExit,
-        "removed" => Condition::Removed,
+        "" | "not-running" => WaitCondition::NotRunning,
+        "next-exit" => WaitCondition::NextExit,
+        "removed" => WaitCondition::Removed,
         other => return Err(Error::invalid(format!("invalid condition: \"{other}\""))),
     };
     // Register the wait now, regardless of when the client reads the body.
@@ -32,5 +32,5 @@ pub async fn wait(
         let error = status.error.map(|message| json!({ "Message": message }));
         Bytes::from(format!("{}\n", json!({ "StatusCode": status.code, "Error": error })))
     });
-    Ok(([(CONTENT_TYPE, "application/json")], api.stream(body)).into_response())
+    Ok(([(CONTENT_TYPE, "application/json")], api.stream_body(body)).into_response())
 }

@@ -9,7 +9,7 @@ use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use swarm_api::detach_keys::DetachKeys;
 use swarm_engine::{
-    EngineError, LogStream, Session, SessionEvent, SessionInput, Streams, TerminalSize,
+    EngineError, LogStream, Session, SessionEvent, SessionInput, StreamOptions, TerminalSize,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, split};
 use tokio_util::sync::CancellationToken;
@@ -35,7 +35,7 @@ async fn open_session(
     detached: bool,
 ) -> Result<(Session, SessionInput), EngineError> {
     let config = &exec.config;
-    let streams = Streams {
+    let streams = StreamOptions {
         terminal: config.has_terminal.then_some(size),
         stdin: config.stdin && !detached,
         detached,
@@ -44,14 +44,14 @@ async fn open_session(
         api.engine().open_session(&config.container, config.command.clone(), streams).await;
     match &result {
         Ok((_, input)) => exec.set_terminal(input.terminal.clone()),
-        Err(_) => exec.finish(EXIT_START_FAILED),
+        Err(_) => exec.mark_exited(EXIT_START_FAILED),
     }
     result
 }
 
 /// Starts the command and waits for it to exit in the background.
 pub async fn start_detached(api: &Api, exec: Arc<Exec>, size: TerminalSize) -> Result<()> {
-    exec.start()?;
+    exec.mark_running()?;
     let (session, _) = open_session(api, &exec, size, true).await?;
     tokio::spawn(wait_for_exit(session, exec));
     Ok(())
@@ -66,7 +66,7 @@ async fn wait_for_exit(mut session: Session, exec: Arc<Exec>) {
             Err(_) => break EXIT_SIGHUP,
         }
     };
-    exec.finish(code);
+    exec.mark_exited(code);
 }
 
 /// Starts the command and attaches to its streams. Without a connection upgrade, the client receives only the output.
@@ -77,22 +77,23 @@ pub async fn start_attached(
     format: LogFormat,
     upgrade: Option<UpgradeRequest>,
 ) -> Result<Response> {
-    exec.start()?;
+    exec.mark_running()?;
     let Some(upgrade) = upgrade else {
         let session = open_session(api, &exec, size, !has_attached_streams(&exec)).await?.0;
-        let frames = stream::unfold(Output { session, exec, format }, |mut output| async move {
-            let frame = output.next().await?;
-            Some((frame, output))
-        });
-        return Ok(format.response_with_body(api.stream(frames)));
+        let frames =
+            stream::unfold(ExecOutput { session, exec, format }, |mut output| async move {
+                let frame = output.next_frame().await?;
+                Some((frame, output))
+            });
+        return Ok(format.response_with_body(api.stream_body(frames)));
     };
-    let (api, mut guard) = (api.clone(), StartedExec(Some(exec)));
+    let (api, mut guard) = (api.clone(), UpgradeGuard(Some(exec)));
     // The Docker SDK for Python drops data that arrives with the response headers, so start the command after sending them.
-    Ok(upgrade.accept(format.content_type(), move |client| async move {
+    Ok(upgrade.accept_raw_stream(format.content_type(), move |client| async move {
         let Some(exec) = guard.0.take() else { return };
         match open_session(&api, &exec, size, !has_attached_streams(&exec)).await {
             Ok((session, input)) => {
-                forward_streams(client, Output { session, exec, format }, input).await
+                forward_streams(client, ExecOutput { session, exec, format }, input).await
             }
             Err(error) => send_error(client, format, &error).await,
         }
@@ -100,19 +101,19 @@ pub async fn start_attached(
 }
 
 /// Starts the command and upgrades the connection only if the start succeeds.
-pub async fn start_then_attach(
+pub async fn start_before_upgrade(
     api: &Api,
     exec: Arc<Exec>,
     size: TerminalSize,
     format: LogFormat,
     upgrade: UpgradeRequest,
 ) -> Result<Response> {
-    exec.start()?;
+    exec.mark_running()?;
     let (session, input) = open_session(api, &exec, size, !has_attached_streams(&exec)).await?;
-    let mut guard = StartedExec(Some(exec));
-    Ok(upgrade.accept(format.content_type(), move |client| async move {
+    let mut guard = UpgradeGuard(Some(exec));
+    Ok(upgrade.accept_raw_stream(format.content_type(), move |client| async move {
         let Some(exec) = guard.0.take() else { return };
-        forward_streams(client, Output { session, exec, format }, input).await;
+        forward_streams(client, ExecOutput { session, exec, format }, input).await;
     }))
 }
 
@@ -121,12 +122,12 @@ fn has_attached_streams(exec: &Exec) -> bool {
 }
 
 /// Guard for a started exec that is waiting for the connection upgrade. Marks the exec as exited if the upgrade never completes.
-struct StartedExec(Option<Arc<Exec>>);
+struct UpgradeGuard(Option<Arc<Exec>>);
 
-impl Drop for StartedExec {
+impl Drop for UpgradeGuard {
     fn drop(&mut self) {
         if let Some(exec) = self.0.take() {
-            exec.finish(EXIT_SIGHUP);
+            exec.mark_exited(EXIT_SIGHUP);
         }
     }
 }
@@ -140,25 +141,25 @@ async fn send_error(mut client: TokioIo<Upgraded>, format: LogFormat, error: &En
 }
 
 /// Framed output of an exec process.
-struct Output {
+struct ExecOutput {
     session: Session,
     exec: Arc<Exec>,
     format: LogFormat,
 }
 
-impl Output {
+impl ExecOutput {
     /// Returns the next frame, or `None` after the process has exited and its exit code is recorded.
-    async fn next(&mut self) -> Option<Bytes> {
+    async fn next_frame(&mut self) -> Option<Bytes> {
         loop {
             let (stream, bytes) = match self.session.next().await {
                 Ok(SessionEvent::Output(LogStream::Stderr, bytes)) => (2, bytes),
                 Ok(SessionEvent::Output(_, bytes)) => (1, bytes),
                 Ok(SessionEvent::Exited(status)) => {
-                    self.exec.finish(status.code);
+                    self.exec.mark_exited(status.code);
                     return None;
                 }
                 Err(_) => {
-                    self.exec.finish(EXIT_SIGHUP);
+                    self.exec.mark_exited(EXIT_SIGHUP);
                     return None;
                 }
             };
@@ -176,19 +177,19 @@ impl Output {
 }
 
 /// Forwards the streams until the command exits or the client disconnects or detaches.
-async fn forward_streams(client: TokioIo<Upgraded>, mut output: Output, input: SessionInput) {
+async fn forward_streams(client: TokioIo<Upgraded>, mut output: ExecOutput, input: SessionInput) {
     let (reader, mut writer) = split(client);
     let (detached, disconnected) = (CancellationToken::new(), CancellationToken::new());
     let config = &output.exec.config;
-    let keys = (config.has_terminal && config.stdin).then(|| config.keys.clone());
+    let keys = (config.has_terminal && config.stdin).then(|| config.parsed_detach_keys.clone());
     let input_task =
         tokio::spawn(forward_input(reader, input, keys, detached.clone(), disconnected.clone()));
     let _input_task = AbortOnDropHandle::new(input_task);
     loop {
         let frame = tokio::select! {
-            frame = output.next() => frame,
+            frame = output.next_frame() => frame,
             () = disconnected.cancelled() => {
-                output.exec.finish(EXIT_SIGHUP);
+                output.exec.mark_exited(EXIT_SIGHUP);
                 return;
             }
             () = detached.cancelled() => {
@@ -199,7 +200,7 @@ async fn forward_streams(client: TokioIo<Upgraded>, mut output: Output, input: S
         };
         let Some(frame) = frame else { break };
         if writer.write_all(&frame).await.is_err() || writer.flush().await.is_err() {
-            output.exec.finish(EXIT_SIGHUP);
+            output.exec.mark_exited(EXIT_SIGHUP);
             return;
         }
     }

@@ -16,14 +16,14 @@ const DEFAULT_COMMENT: &str = "Imported from -";
 /// Imports the archive in `body` and streams the new image ID.
 pub async fn import(api: &Api, query: &Query, body: Body) -> Result<Response> {
     let (new_image, images) = (parse_options(query), api.engine().images().clone());
-    let task_api = api.clone();
-    json_progress::respond(api, |lines| async move {
+    let owned_api = api.clone();
+    json_progress::respond(api, |progress| async move {
         // Read the body even if the options are invalid: most clients read the response only after the upload.
         let import =
             async |archive| Ok::<_, Error>(images.import_stream(archive, new_image?).await?);
         let image = upload::receive(body, |_| (), import).await?;
-        emit_event(&task_api, "import", &image.id, &image.id);
-        lines.send(json!({ "status": image.id })).await;
+        emit_event(&owned_api, "import", &image.id, &image.id);
+        progress.send(json!({ "status": image.id })).await;
         Ok(())
     })
     .await

@@ -5,26 +5,29 @@ use swarm_docker_types::ObjectBuilder;
 use swarm_engine::Healthcheck;
 use swarm_engine::image::{History, Image, Origin};
 
-use super::list::unix_seconds;
+use super::list::created_seconds;
 
 /// Builds the inspect response for an image.
 pub fn inspect_response(image: &Image, origin: Origin) -> Value {
     let config = &image.config;
     let list = |list: &[String]| if list.is_empty() { Value::Null } else { json!(list) };
-    let check = config.healthcheck.as_ref().map(|check| healthcheck(&Healthcheck::from(check)));
+    let healthcheck_value = config
+        .healthcheck
+        .as_ref()
+        .map(|healthcheck_value| healthcheck_json(&Healthcheck::from(healthcheck_value)));
     let config_json = ObjectBuilder::default()
         .set("User", config.user.as_str())
-        .opt("ExposedPorts", json!(config.exposed_ports))
+        .set_non_empty("ExposedPorts", json!(config.exposed_ports))
         .set("Env", list(&config.env))
         .set("Cmd", list(&config.cmd))
-        .some("Healthcheck", check)
+        .set_some("Healthcheck", healthcheck_value)
         .set("Volumes", Some(json!(config.volumes)).filter(|_| !config.volumes.is_empty()))
         .set("WorkingDir", config.working_dir.as_str())
         .set("Entrypoint", list(&config.entrypoint))
         .set("OnBuild", list(&config.on_build))
         .set("Labels", Some(json!(config.labels)).filter(|_| !config.labels.is_empty()))
-        .opt("StopSignal", config.stop_signal.as_str())
-        .opt("Shell", config.shell.clone())
+        .set_non_empty("StopSignal", config.stop_signal.as_str())
+        .set_non_empty("Shell", config.shell.clone())
         .build();
     let layers: Vec<&str> = image.layers.iter().map(|layer| layer.diff_id.as_str()).collect();
     ObjectBuilder::default()
@@ -34,7 +37,7 @@ pub fn inspect_response(image: &Image, origin: Origin) -> Value {
         .set("Parent", origin.parent)
         .set("Comment", origin.comment)
         .set("Created", image.created.as_deref().unwrap_or("0001-01-01T00:00:00Z"))
-        .opt("Container", origin.container)
+        .set_non_empty("Container", origin.container)
         // Docker now omits this field, but docker-compose v1 needs it to recreate a container.
         .set(
             "ContainerConfig",
@@ -46,7 +49,7 @@ pub fn inspect_response(image: &Image, origin: Origin) -> Value {
         .set("Author", origin.author)
         .set("Config", config_json)
         .set("Architecture", image.platform.architecture.as_str())
-        .opt("Variant", image.platform.variant.as_deref())
+        .set_non_empty("Variant", image.platform.variant.as_deref())
         .set("Os", image.platform.os.as_str())
         .set("Size", image.size)
         .set("GraphDriver", json!({"Name": "overlay2", "Data": {}}))
@@ -56,17 +59,17 @@ pub fn inspect_response(image: &Image, origin: Origin) -> Value {
 }
 
 /// Serializes the health check of a container or image.
-pub fn healthcheck(check: &Healthcheck) -> Value {
+pub fn healthcheck_json(check: &Healthcheck) -> Value {
     let nanos = |time: Option<std::time::Duration>| {
         time.map(|time| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX))
     };
     ObjectBuilder::default()
-        .opt("Test", check.test.clone())
-        .opt("Interval", nanos(check.interval))
-        .opt("Timeout", nanos(check.timeout))
-        .opt("StartPeriod", nanos(check.start_period))
-        .opt("StartInterval", nanos(check.start_interval))
-        .opt("Retries", check.retries)
+        .set_non_empty("Test", check.test.clone())
+        .set_non_empty("Interval", nanos(check.interval))
+        .set_non_empty("Timeout", nanos(check.timeout))
+        .set_non_empty("StartPeriod", nanos(check.start_period))
+        .set_non_empty("StartInterval", nanos(check.start_interval))
+        .set_non_empty("Retries", check.retries)
         .build()
 }
 
@@ -81,7 +84,7 @@ pub fn history(image: &Image) -> Value {
         let size = if step.empty_layer { 0 } else { layers.next().map_or(0, |layer| layer.size) };
         entries.push(json!({
             "Id": "<missing>",
-            "Created": unix_seconds(step.created.as_deref()),
+            "Created": created_seconds(step.created.as_deref()),
             "CreatedBy": step.created_by,
             "Tags": null,
             "Size": size,

@@ -39,13 +39,13 @@ pub struct ProgressWriter {
     sender: mpsc::Sender<Message>,
     /// Time of the last progress update for each ID.
     last_update: Arc<Mutex<HashMap<String, Instant>>>,
-    status: StreamStatus,
+    audit_status: StreamStatus,
 }
 
 impl ProgressWriter {
     /// Sends the last line of a failed operation. The response status remains 200; `status` is recorded in the audit log.
-    pub async fn fail(&self, status: StatusCode, line: Value) {
-        self.status.set(status);
+    pub async fn send_failure(&self, status: StatusCode, line: Value) {
+        self.audit_status.set(status);
         self.send(line).await;
     }
 
@@ -114,7 +114,7 @@ where
     let operation = operation(ProgressWriter {
         sender: sender.clone(),
         last_update: Arc::default(),
-        status: status.clone(),
+        audit_status: status.clone(),
     });
     let status_extension = Extension(status.clone());
     let task = AbortOnDropHandle::new(tokio::spawn(async move {
@@ -135,7 +135,8 @@ where
         Message::Line(line) => line,
         Message::Failed(error) => encode_line(&error_line(&error)),
     });
-    Ok(([(CONTENT_TYPE, "application/json")], status_extension, api.stream(lines)).into_response())
+    Ok(([(CONTENT_TYPE, "application/json")], status_extension, api.stream_body(lines))
+        .into_response())
 }
 
 #[cfg(test)]

@@ -24,9 +24,9 @@ pub async fn list(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
     for (key, is_before) in [("before", true), ("since", false)] {
         for reference in filters.checked_patterns(key)? {
             let reference_time =
-                unix_seconds(api.engine().images().get(reference).await?.created.as_deref());
+                created_seconds(api.engine().images().get(reference).await?.created.as_deref());
             images.retain(|image| {
-                let created = unix_seconds(image.created.as_deref());
+                let created = created_seconds(image.created.as_deref());
                 if is_before { created < reference_time } else { created > reference_time }
             });
         }
@@ -59,11 +59,11 @@ fn matches_reference(name: &str, references: &[(&str, Option<Glob>)]) -> bool {
 }
 
 fn matches_filters(image: &ImageSummary, filters: &Filters) -> bool {
-    let label = |filter: &String| match filter.split_once('=') {
+    let matches_label = |filter: &String| match filter.split_once('=') {
         Some((key, value)) => image.labels.get(key).is_some_and(|actual| actual == value),
         None => image.labels.contains_key(filter),
     };
-    filters.values("label").iter().all(label)
+    filters.values("label").iter().all(matches_label)
         && filters.match_any("dangling", |value| is_true(value) == image.repo_tags.is_empty())
 }
 
@@ -73,7 +73,7 @@ pub fn created_nanos(created: Option<&str>) -> i64 {
 }
 
 /// Parses an RFC 3339 timestamp into seconds since the Unix epoch.
-pub fn unix_seconds(created: Option<&str>) -> i64 {
+pub fn created_seconds(created: Option<&str>) -> i64 {
     created.and_then(swarm_docker_types::time::parse).map_or(0, |time| time.seconds)
 }
 
@@ -84,7 +84,7 @@ pub fn summary(image: &ImageSummary) -> Value {
         "ParentId": "",
         "RepoTags": image.repo_tags,
         "RepoDigests": image.repo_digests,
-        "Created": unix_seconds(image.created.as_deref()),
+        "Created": created_seconds(image.created.as_deref()),
         "Size": image.size,
         "SharedSize": -1,
         "Containers": -1,

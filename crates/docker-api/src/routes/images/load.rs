@@ -8,7 +8,7 @@ use swarm_engine::image::LoadedImage;
 use super::json_progress::{self, ProgressWriter};
 use super::{emit_event, reject_platform, upload};
 use crate::api::Api;
-use crate::audit::Audit;
+use crate::audit::AuditHandle;
 use crate::error::{Error, Result};
 use crate::query::Query;
 
@@ -16,15 +16,15 @@ use crate::query::Query;
 /// names in the archive.
 pub async fn load(
     State(api): State<Api>,
-    audit: Audit,
+    audit: AuditHandle,
     query: Query,
     request: Request,
 ) -> Result<Response> {
-    let (task_api, images) = (api.clone(), api.engine().images().clone());
-    json_progress::respond(&api, |lines| async move {
-        let on_progress = |count| {
+    let (owned_api, images) = (api.clone(), api.engine().images().clone());
+    json_progress::respond(&api, |progress| async move {
+        let on_progress = |received_bytes| {
             if !query.flag("quiet") {
-                lines.report_progress("archive", "Loading", count, 0);
+                progress.report_progress("archive", "Loading", received_bytes, 0);
             }
         };
         let load = async |archive| {
@@ -33,13 +33,17 @@ pub async fn load(
         };
         match upload::receive(request.into_body(), on_progress, load).await {
             Ok(loaded) => {
-                loaded.iter().for_each(|image| emit_event(&task_api, "load", &image.id, &image.id));
+                loaded
+                    .iter()
+                    .for_each(|image| emit_event(&owned_api, "load", &image.id, &image.id));
                 let name =
                     |image: &LoadedImage| image.reference.clone().unwrap_or(image.id.clone());
                 audit.set_objects("image", &loaded.iter().map(name).collect::<Vec<_>>());
-                report_loaded(&lines, loaded).await;
+                report_loaded(&progress, loaded).await;
             }
-            Err(error) => lines.fail(error.status, json_progress::error_line(&error)).await,
+            Err(error) => {
+                progress.send_failure(error.status, json_progress::error_line(&error)).await
+            }
         }
         Ok(())
     })
@@ -47,12 +51,12 @@ pub async fn load(
 }
 
 /// Reports the loaded images. Clients parse these messages.
-async fn report_loaded(lines: &ProgressWriter, loaded: Vec<LoadedImage>) {
+async fn report_loaded(progress: &ProgressWriter, loaded: Vec<LoadedImage>) {
     for image in loaded {
         let text = match image.reference {
             Some(name) => format!("Loaded image: {name}\n"),
             None => format!("Loaded image ID: {}\n", image.id),
         };
-        lines.send(json!({ "stream": text })).await;
+        progress.send(json!({ "stream": text })).await;
     }
 }

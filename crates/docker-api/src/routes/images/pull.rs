@@ -27,23 +27,26 @@ pub async fn pull(api: &Api, query: &Query, headers: &HeaderMap) -> Result<Respo
         return Err(Error::unsupported("pulling all tags of an image"));
     }
     let auth = credentials(headers, &name)?;
-    let (task_api, images) = (api.clone(), api.engine().images().clone());
-    json_progress::respond(api, |lines| async move {
+    let (owned_api, images) = (api.clone(), api.engine().images().clone());
+    json_progress::respond(api, |progress| async move {
         let previous = images.get(&name).await.ok();
-        let reporter =
-            PullReporter { lines: lines.clone(), reference, reported_layers: Mutex::default() };
+        let reporter = PullReporter {
+            progress: progress.clone(),
+            reference,
+            reported_layers: Mutex::default(),
+        };
         let options = PullOptions { platform, auth, ..PullOptions::default() };
         let image = images.pull(&name, options, |step| reporter.report(&step)).await?;
         reporter.finish();
         let reference = &reporter.reference;
-        emit_event(&task_api, "pull", &reference.familiar(), &reference.familiar_name());
+        emit_event(&owned_api, "pull", &reference.familiar(), &reference.familiar_name());
         if let Some(digest) = pulled_digest(&image, previous.as_ref(), &reporter.reference) {
-            lines.send(json!({ "status": format!("Digest: {digest}") })).await;
+            progress.send(json!({ "status": format!("Digest: {digest}") })).await;
         }
         let is_new = previous.is_none_or(|previous| previous.id != image.id);
         let outcome = if is_new { "Downloaded newer image" } else { "Image is up to date" };
         let text = format!("Status: {outcome} for {}", reporter.reference);
-        lines.send(json!({ "status": text })).await;
+        progress.send(json!({ "status": text })).await;
         Ok(())
     })
     .await
@@ -65,43 +68,45 @@ fn pulled_digest<'i>(
 
 /// Reports pull progress in Docker's format.
 struct PullReporter {
-    lines: ProgressWriter,
+    progress: ProgressWriter,
     reference: Reference,
     /// Layers that have been reported to the client. `None` before the first event.
     reported_layers: Mutex<Option<BTreeSet<String>>>,
 }
 
 impl PullReporter {
-    fn report(&self, step: &PullProgress) {
-        let id = short_digest(&step.digest);
+    fn report(&self, event: &PullProgress) {
+        let id = short_digest(&event.digest);
         let mut reported_layers = self.reported_layers.lock();
         // The first event confirms that the registry has the image.
         let layers = reported_layers.get_or_insert_with(|| {
             let Reference { repository, tag, digest, .. } = &self.reference;
             let version = tag.as_ref().or(digest.as_ref()).map_or("", String::as_str);
-            self.lines.report_status(version, &format!("Pulling from {repository}"));
+            self.progress.report_status(version, &format!("Pulling from {repository}"));
             BTreeSet::new()
         });
-        match step.step {
-            PullStep::Exists => return self.lines.report_status(id, "Already exists"),
+        match event.step {
+            PullStep::Exists => return self.progress.report_status(id, "Already exists"),
             // The layer was already reported as existing.
             PullStep::Unpacking if !layers.contains(id) => return,
-            _ if layers.insert(id.to_owned()) => self.lines.report_status(id, "Pulling fs layer"),
+            _ if layers.insert(id.to_owned()) => {
+                self.progress.report_status(id, "Pulling fs layer")
+            }
             _ => {}
         }
-        match step.step {
+        match event.step {
             PullStep::Exists => {}
             PullStep::Downloading => {
-                self.lines.report_progress(id, "Downloading", step.current, step.total);
+                self.progress.report_progress(id, "Downloading", event.current, event.total);
             }
-            PullStep::Complete => self.lines.report_status(id, "Download complete"),
-            PullStep::Unpacking => self.lines.report_status(id, "Extracting"),
+            PullStep::Complete => self.progress.report_status(id, "Download complete"),
+            PullStep::Unpacking => self.progress.report_status(id, "Extracting"),
         }
     }
 
     fn finish(&self) {
         for id in self.reported_layers.lock().iter().flatten() {
-            self.lines.report_status(id, "Pull complete");
+            self.progress.report_status(id, "Pull complete");
         }
     }
 }

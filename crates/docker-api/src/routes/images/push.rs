@@ -25,7 +25,7 @@ pub async fn push(api: &Api, name: &str, query: &Query, headers: &HeaderMap) -> 
         return Err(Error::not_found(text));
     }
     let auth = credentials(headers, &name)?;
-    let (task_api, images) = (api.clone(), api.engine().images().clone());
+    let (owned_api, images) = (api.clone(), api.engine().images().clone());
     json_progress::respond(api, |lines| async move {
         let repository = format!("{}/{}", reference.registry, reference.repository);
         let text = format!("The push refers to repository [{repository}]");
@@ -35,7 +35,7 @@ pub async fn push(api: &Api, name: &str, query: &Query, headers: &HeaderMap) -> 
             let pushed = images
                 .push(&name, auth.clone(), move |step| report_progress(&progress, &step))
                 .await?;
-            emit_event(&task_api, "push", &name, &reference.familiar_name());
+            emit_event(&owned_api, "push", &name, &reference.familiar_name());
             let (digest, size) = (pushed.digest, pushed.size);
             let tag = name.rsplit_once(':').map_or("", |(_, tag)| tag);
             let text = format!("{tag}: digest: {digest} size: {size}");
@@ -59,11 +59,11 @@ async fn tags_to_push(api: &Api, name: &str, reference: &Reference) -> Result<Ve
     Ok(images.into_iter().flat_map(|image| image.repo_tags).filter(is_selected).collect())
 }
 
-fn report_progress(lines: &ProgressWriter, step: &PushProgress) {
+fn report_progress(progress: &ProgressWriter, step: &PushProgress) {
     let id = short_digest(&step.digest);
     match step.step {
-        PushStep::Exists => lines.report_status(id, "Layer already exists"),
-        PushStep::Sending => lines.report_progress(id, "Pushing", step.current, step.total),
-        PushStep::Complete => lines.report_status(id, "Pushed"),
+        PushStep::Exists => progress.report_status(id, "Layer already exists"),
+        PushStep::Sending => progress.report_progress(id, "Pushing", step.current, step.total),
+        PushStep::Complete => progress.report_status(id, "Pushed"),
     }
 }

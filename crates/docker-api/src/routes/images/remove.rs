@@ -12,7 +12,7 @@ use swarm_engine::image::{ImageError, ImageSummary, Removed};
 use super::list::created_nanos;
 use super::{emit_event, find, map_not_found};
 use crate::api::Api;
-use crate::audit::Audit;
+use crate::audit::AuditHandle;
 use crate::error::Result;
 use crate::query::{BOOL_VALUES, Query, is_true};
 
@@ -52,7 +52,11 @@ pub async fn remove(
 }
 
 /// Removes dangling images or, with `dangling=false`, all unused images.
-pub async fn prune(State(api): State<Api>, audit: Audit, query: Query) -> Result<Json<Value>> {
+pub async fn prune(
+    State(api): State<Api>,
+    audit: AuditHandle,
+    query: Query,
+) -> Result<Json<Value>> {
     let filters = query.filters(&["dangling", "label", "label!", "until"])?;
     filters.validate(&[("dangling", BOOL_VALUES)])?;
     let until = filters.until()?.unwrap_or_else(|| unix_nanos(SystemTime::now()));

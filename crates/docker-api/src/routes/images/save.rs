@@ -39,7 +39,7 @@ pub async fn save(api: &Api, names: Vec<String>) -> Result<Response> {
     let images = api.engine().images().clone();
     tokio::spawn(async move {
         let writer = ChunkWriter { sender: sender.clone(), buffer: BytesMut::new() };
-        let last = match images.save(&names, writer).await {
+        let final_chunk = match images.save(&names, writer).await {
             Ok(writer) => Ok(writer.buffer.freeze()),
             Err(error) => {
                 tracing::info!(?names, %error, "failed to export images");
@@ -47,7 +47,7 @@ pub async fn save(api: &Api, names: Vec<String>) -> Result<Response> {
             }
         };
         // Fails if the client has disconnected.
-        let _ = sender.send(last).await;
+        let _ = sender.send(final_chunk).await;
     });
     let chunks = stream::unfold(chunks, |mut chunks| async move {
         chunks.recv().await.map(|chunk| (chunk, chunks))

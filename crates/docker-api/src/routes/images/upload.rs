@@ -12,13 +12,13 @@ use tokio_util::io::StreamReader;
 const QUEUE_SIZE: usize = 16;
 
 /// Reader for a request body. Returns an error if the upload is truncated.
-pub type Archive = StreamReader<Pin<Box<dyn Stream<Item = io::Result<Bytes>> + Send>>, Bytes>;
+pub type ArchiveReader = StreamReader<Pin<Box<dyn Stream<Item = io::Result<Bytes>> + Send>>, Bytes>;
 
 /// Streams the body to `consumer`, and calls `on_progress` with the number of bytes received so far.
 pub async fn receive<F: Future>(
     body: Body,
     on_progress: impl Fn(u64),
-    consumer: impl FnOnce(Archive) -> F,
+    consumer: impl FnOnce(ArchiveReader) -> F,
 ) -> F::Output {
     let (sender, chunks) = mpsc::channel(QUEUE_SIZE);
     let chunks = stream::unfold(Some(chunks), |chunks| async move {
@@ -29,18 +29,18 @@ pub async fn receive<F: Future>(
             None => Some((Err(io::Error::other("incomplete upload from client")), None)),
         }
     });
-    let send = async move {
-        let (mut body, mut count) = (body.into_data_stream(), 0);
+    let forward_body = async move {
+        let (mut body, mut received_bytes) = (body.into_data_stream(), 0);
         while let Some(chunk) = body.next().await {
             let Ok(chunk) = chunk else { return };
-            count += chunk.len() as u64;
-            on_progress(count);
+            received_bytes += chunk.len() as u64;
+            on_progress(received_bytes);
             // Keep reading after the consumer has finished: most clients read the response only after the upload.
             let _ = sender.send(Some(chunk)).await;
         }
         let _ = sender.send(None).await;
     };
-    let (result, ()) = tokio::join!(consumer(StreamReader::new(Box::pin(chunks))), send);
+    let (result, ()) = tokio::join!(consumer(StreamReader::new(Box::pin(chunks))), forward_body);
     result
 }
 

@@ -14,7 +14,7 @@ use swarm_standalone::host_config::Endpoint;
 use tokio::time::{Instant, sleep};
 
 use crate::api::Api;
-use crate::audit::Audit;
+use crate::audit::AuditHandle;
 use crate::container_spec::parse_endpoint;
 use crate::error::{Error, Result};
 use crate::events::network_event;
@@ -30,7 +30,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Handles `/networks/{id}/connect`. `network` is the lookup result for `reference`, which may be unknown to a worker.
 pub async fn connect(
     api: &Api,
-    audit: &Audit,
+    audit: &AuditHandle,
     reference: &str,
     network: Result<Network>,
     mut body: Fields,
@@ -38,8 +38,8 @@ pub async fn connect(
     let container = body.string("Container")?;
     audit.set_object(audit_object(api, &container, reference, &network));
     let mut config = body.object("EndpointConfig")?;
-    if let Some(container_id) = standalone_id(api, &container)? {
-        let id_and_name = network_identity(reference, &network);
+    if let Some(container_id) = standalone_container_id(api, &container)? {
+        let id_and_name = network_id_and_name(reference, &network);
         let network = resolve_network(api, reference, network)?;
         let endpoint = Endpoint { network, ..parse_endpoint(config)? };
         api.containers().connect(&container_id, endpoint).await?;
@@ -50,13 +50,13 @@ pub async fn connect(
     if network.scope() == "local" {
         find(api, &container)?;
     }
-    let task = resolve_task(api, &container)?;
+    let task = resolve_task_reference(api, &container)?;
     let aliases = config.strings("Aliases")?;
     // The cluster allocates addresses, and tasks already resolve all services on their networks by name.
     let unsupported = ["IPAMConfig", "Links", "DriverOpts", "MacAddress", "GwPriority"];
     unsupported.iter().try_for_each(|key| config.reject_if_set(key))?;
     let request = ConnectTaskRequest { network: network.id.clone(), task, aliases };
-    audit.delegate();
+    audit.delegate_to_grpc();
     let response = call!(api, connect_task, request)?;
     let id = response.network_id;
     let is_connected =
@@ -67,24 +67,26 @@ pub async fn connect(
 /// Handles `/networks/{id}/disconnect`.
 pub async fn disconnect(
     api: &Api,
-    audit: &Audit,
+    audit: &AuditHandle,
     reference: &str,
     network: Result<Network>,
     mut body: Fields,
 ) -> Result<()> {
     let container = body.string("Container")?;
     audit.set_object(audit_object(api, &container, reference, &network));
-    if let Some(container_id) = standalone_id(api, &container)? {
-        let id_and_name = network_identity(reference, &network);
+    if let Some(container_id) = standalone_container_id(api, &container)? {
+        let id_and_name = network_id_and_name(reference, &network);
         let network = resolve_network(api, reference, network)?;
         api.containers().disconnect(&container_id, &network).await?;
         emit_event(api, "disconnect", &id_and_name, &container_id);
         return Ok(());
     }
     let network = network?;
-    let request =
-        DisconnectTaskRequest { network: network.id.clone(), task: resolve_task(api, &container)? };
-    audit.delegate();
+    let request = DisconnectTaskRequest {
+        network: network.id.clone(),
+        task: resolve_task_reference(api, &container)?,
+    };
+    audit.delegate_to_grpc();
     let response = call!(api, disconnect_task, request)?;
     let is_connected =
         |task: &Task| task.networks.iter().any(|a| a.network_id == response.network_id);
@@ -95,12 +97,12 @@ pub async fn disconnect(
 /// Returns the object of the audit event: the container and the network.
 fn audit_object(api: &Api, container: &str, reference: &str, network: &Result<Network>) -> String {
     let container = find(api, container).map_or_else(|_| container.to_owned(), |state| state.name);
-    let [_, network] = network_identity(reference, network);
+    let [_, network] = network_id_and_name(reference, network);
     format!("container {container}, network {network}")
 }
 
 /// Returns the network's ID and name, or `reference` for both if the lookup failed.
-fn network_identity(reference: &str, network: &Result<Network>) -> [String; 2] {
+fn network_id_and_name(reference: &str, network: &Result<Network>) -> [String; 2] {
     match network {
         Ok(network) => [network.id.clone(), network.name().to_owned()],
         Err(_) => [reference, reference].map(str::to_owned),
@@ -115,7 +117,7 @@ fn emit_event(api: &Api, action: &str, [id, name]: &[String; 2], container: &str
 }
 
 /// Returns the container's ID if it is a standalone container on this node.
-fn standalone_id(api: &Api, container: &str) -> Result<Option<String>> {
+fn standalone_container_id(api: &Api, container: &str) -> Result<Option<String>> {
     if container.is_empty() {
         return Err(Error::invalid("Container is required"));
     }
@@ -136,13 +138,13 @@ fn resolve_network(api: &Api, reference: &str, network: Result<Network>) -> Resu
 
 /// Returns the task ID of a local container. Any other reference is returned unchanged, because it may name a task on
 /// another node.
-fn resolve_task(api: &Api, container: &str) -> Result<String> {
+fn resolve_task_reference(api: &Api, container: &str) -> Result<String> {
     let container = container.strip_prefix('/').unwrap_or(container);
     let matches = |state: &swarm_engine::ContainerState| {
         state.name == container || state.id.starts_with(container)
     };
-    let local = api.engine().list().into_iter().find(matches);
-    let task = local.and_then(|state| state.task_labels()?.get(TASK_LABEL).cloned());
+    let local_container = api.engine().list().into_iter().find(matches);
+    let task = local_container.and_then(|state| state.task_labels()?.get(TASK_LABEL).cloned());
     Ok(task.unwrap_or_else(|| container.to_owned()))
 }
 

@@ -60,13 +60,13 @@ fn to_api_network(local: &LocalNetwork) -> Network {
 }
 
 /// Returns the network's `Containers` entries for the attached standalone containers, keyed by ID.
-pub fn members(api: &Api, network: &Network) -> Map<String, Value> {
+pub fn standalone_containers(api: &Api, network: &Network) -> Map<String, Value> {
     let (subnets, subnet6) = (network.subnets(), network.ipv6_subnet());
     let mut members = Map::new();
-    for (container, endpoint) in api.containers().members(&network.id) {
+    for (container, endpoint) in api.containers().attached_containers(&network.id) {
         let Some(address) = endpoint.address.filter(|_| api.can_see(&container)) else { continue };
         let subnet = subnets.iter().find(|subnet| subnet.contains(&address));
-        let prefix = subnet.map_or(32, |subnet| subnet.prefix_len());
+        let prefix_len = subnet.map_or(32, |subnet| subnet.prefix_len());
         let address6 = subnet6.map(|subnet| {
             let address = swarm_api::subnet::derive_ipv6(subnet, address);
             format!("{}/{}", IpAddr::V6(address), subnet.prefix_len())
@@ -75,7 +75,7 @@ pub fn members(api: &Api, network: &Network) -> Map<String, Value> {
             "Name": container.name,
             "EndpointID": container.id,
             "MacAddress": mac_from_ip(address),
-            "IPv4Address": format!("{address}/{prefix}"),
+            "IPv4Address": format!("{address}/{prefix_len}"),
             "IPv6Address": address6.unwrap_or_default(),
         });
         members.insert(container.id, member);

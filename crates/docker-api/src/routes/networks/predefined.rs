@@ -2,25 +2,25 @@
 //! presents them in both local scope and, for service creation, swarm scope.
 
 use serde_json::{Value, json};
-use swarm_api::name::{NODE_NETWORKS, is_node_network};
+use swarm_api::name::{PREDEFINED_NETWORKS, is_predefined_network};
 use swarm_api::{Annotations, Network, NetworkSpec};
 use swarm_docker_types::network::network as to_json;
 
 /// Returns all predefined networks in local scope.
 pub fn all() -> Vec<Network> {
-    NODE_NETWORKS.map(network).into()
+    PREDEFINED_NETWORKS.map(new_network).into()
 }
 
 /// Looks up a predefined network by name or ID prefix.
 pub fn find(reference: &str) -> Option<Network> {
-    let by_name = is_node_network(reference).then(|| network(reference));
+    let by_name = is_predefined_network(reference).then(|| new_network(reference));
     let has_prefix = |network: &Network| !reference.is_empty() && network.id.starts_with(reference);
     by_name.or_else(|| all().into_iter().find(has_prefix))
 }
 
 /// Returns the swarm-scoped representation, which services refer to.
 pub fn swarm_scoped(name: &str) -> Value {
-    let mut network = to_json(&network(name));
+    let mut network = to_json(&new_network(name));
     network["Id"] = name.into();
     network["Scope"] = "swarm".into();
     network["IPAM"] = json!({"Driver": "", "Options": null, "Config": []});
@@ -30,7 +30,7 @@ pub fn swarm_scoped(name: &str) -> Value {
     network
 }
 
-fn network(name: &str) -> Network {
+fn new_network(name: &str) -> Network {
     let annotations = Annotations { name: name.to_owned(), ..Annotations::default() };
     // Docker's driver name for the `none` network.
     let driver = if name == "none" { "null" } else { name };
@@ -39,11 +39,11 @@ fn network(name: &str) -> Network {
         driver: driver.to_owned(),
         ..NetworkSpec::default()
     };
-    Network { id: id(name), spec: Some(spec), ..Network::default() }
+    Network { id: network_id(name), spec: Some(spec), ..Network::default() }
 }
 
 /// Returns a 64-digit hex ID, as Docker uses for local networks: the name's bytes padded with zeros.
-fn id(name: &str) -> String {
+fn network_id(name: &str) -> String {
     let digits: String = name.bytes().map(|byte| format!("{byte:02x}")).collect();
     format!("{digits:0<64}")
 }

@@ -7,7 +7,7 @@ use std::str::FromStr;
 use axum::http::StatusCode;
 use ipnet::Ipv6Net;
 use serde_json::json;
-use swarm_api::name::is_node_network;
+use swarm_api::name::is_predefined_network;
 use swarm_api::{IpamConfig, NetworkSpec};
 use swarm_standalone::network::NetworkOptions as LocalConfig;
 
@@ -26,7 +26,7 @@ pub enum NetworkCreate {
 pub fn parse(mut body: Fields) -> Result<NetworkCreate> {
     let annotations = body.annotations()?;
     let forbidden = |message: String| Err(Error::new(StatusCode::FORBIDDEN, message));
-    if is_node_network(&annotations.name) {
+    if is_predefined_network(&annotations.name) {
         let message = format!("network with name {} already exists", annotations.name);
         return Err(Error::new(StatusCode::CONFLICT, message));
     }
@@ -58,7 +58,7 @@ pub fn parse(mut body: Fields) -> Result<NetworkCreate> {
     let spec = NetworkSpec {
         annotations: Some(annotations),
         driver,
-        driver_opts: body.map("Options")?,
+        driver_opts: body.string_map("Options")?,
         internal: body.flag("Internal")?,
         attachable: body.flag("Attachable")?,
         ingress: body.flag("Ingress")?,
@@ -150,7 +150,7 @@ fn parse_ipam(mut ipam: Fields) -> Result<Vec<IpamConfig>> {
             subnet: config.string("Subnet")?,
             ip_range: config.string("IPRange")?,
             gateway: config.string("Gateway")?,
-            reserved: config.map("AuxiliaryAddresses")?,
+            reserved: config.string_map("AuxiliaryAddresses")?,
         })
     };
     ipam.objects("Config")?.into_iter().map(config).collect()

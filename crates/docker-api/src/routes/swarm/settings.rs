@@ -69,7 +69,7 @@ impl SettingsUpdate {
         let has_autolock = encryption.has("AutoLockManagers");
         Ok(Self {
             name: spec.string("Name")?,
-            labels: spec.optional_map("Labels")?,
+            labels: spec.optional_string_map("Labels")?,
             task_history_limit: spec
                 .object("Orchestration")?
                 .number("TaskHistoryRetentionLimit")?,
@@ -94,7 +94,7 @@ impl SettingsUpdate {
     }
 
     /// Returns whether the client requested a root CA rotation, by providing a CA or changing `ForceRotate`.
-    pub fn rotates_root_ca(&self, spec: &ClusterSpec) -> bool {
+    pub fn requests_ca_rotation(&self, spec: &ClusterSpec) -> bool {
         self.signing_ca.is_set()
             || self.force_rotate.is_some_and(|count| count != spec.force_rotate)
     }
@@ -158,7 +158,7 @@ mod tests {
         let mut after = spec.clone();
         changes.apply(&mut after);
         assert_eq!(after, spec);
-        assert!(!changes.rotates_root_ca(&spec));
+        assert!(!changes.requests_ca_rotation(&spec));
     }
 
     #[test]
@@ -176,7 +176,7 @@ mod tests {
     fn force_rotate_increment_rotates_root_ca() {
         let spec = ClusterSpec { force_rotate: 1, ..ClusterSpec::default() };
         let changes = |count: u64| parse(&json!({"CAConfig": {"ForceRotate": count}})).unwrap();
-        assert!(changes(2).rotates_root_ca(&spec) && !changes(1).rotates_root_ca(&spec));
+        assert!(changes(2).requests_ca_rotation(&spec) && !changes(1).requests_ca_rotation(&spec));
     }
 
     #[test]

@@ -22,10 +22,10 @@ pub async fn df(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
         return Err(Error::invalid(format!("invalid type '{unknown}': expected one of {allowed}")));
     }
     let is_requested = |kind: &str| requested.is_empty() || requested.contains(&kind);
-    let (mut size, mut images, mut containers, mut volumes) =
+    let (mut layers_size, mut images, mut containers, mut volumes) =
         (0, Value::Null, Value::Null, Value::Null);
     if is_requested("image") {
-        (size, images) = image_usage(&api).await?;
+        (layers_size, images) = image_usage(&api).await?;
     }
     if is_requested("container") {
         containers = containers::list_with_sizes(&api).await.into();
@@ -34,11 +34,11 @@ pub async fn df(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
         volumes = volume_usage(&api).await?;
     }
     let build_cache = match is_requested("build-cache") {
-        true => build::usage(&api).await?,
+        true => build::cache_usage(&api).await?,
         false => Value::Null,
     };
     Ok(Json(json!({
-        "LayersSize": size,
+        "LayersSize": layers_size,
         "Images": images,
         "Containers": containers,
         "Volumes": volumes,
@@ -93,7 +93,7 @@ fn shared_size(image: &[image::Layer], layers: &HashMap<&str, LayerUsage>) -> u6
 async fn volume_usage(api: &Api) -> Result<Value> {
     let mut entries = Vec::new();
     for volume in volumes::list_volumes(api).await? {
-        let ref_count = api.engine().volumes().users(&volume.name).len();
+        let ref_count = api.engine().volumes().containers_using(&volume.name).len();
         // Docker reports an unknown size as -1.
         let size = api.engine().volumes().size(&volume.name).await.map_or(json!(-1), Value::from);
         let mut entry = swarm_docker_types::volume::volume(&volume);

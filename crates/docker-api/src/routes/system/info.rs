@@ -16,7 +16,7 @@ use swarm_docker_types::time::rfc3339;
 use swarm_docker_types::{ObjectBuilder, spec};
 use swarm_engine::{Phase, cgroup};
 
-use super::{is_manager, membership, state_name};
+use super::{fetch_membership, is_manager, local_state_name};
 use crate::api::{Api, SystemInfo};
 use crate::error::{Error, Result};
 use crate::version::server_version;
@@ -57,7 +57,7 @@ async fn engine_info(api: &Api) -> Result<Map<String, Value>> {
 
 /// Returns host information that is independent of the workload.
 fn host_info(system: &SystemInfo) -> Map<String, Value> {
-    let description = (system.describe)();
+    let description = (system.describe_node)();
     let resources = description.resources.clone().unwrap_or_default();
     let open_fds = std::fs::read_dir("/proc/self/fd").map_or(0, Iterator::count);
     let host = ObjectBuilder::default()
@@ -73,13 +73,13 @@ fn host_info(system: &SystemInfo) -> Map<String, Value> {
         .set("NCPU", resources.nano_cpus / 1_000_000_000)
         .set("MemTotal", resources.memory_bytes)
         .set("GenericResources", generic_resources(&resources))
-        .set("DockerRootDir", system.root.to_string_lossy())
-        .set("Labels", labels(&description))
+        .set("DockerRootDir", system.state_dir.to_string_lossy())
+        .set("Labels", engine_labels(&description))
         .set("NFd", open_fds)
         .set("Driver", "overlay2")
         .set("DriverStatus", json!([["Backing Filesystem", system.filesystem]]))
         .set("Plugins", plugins(&description))
-        .set("RegistryConfig", registries(&system.insecure_registries));
+        .set("RegistryConfig", registry_config(&system.insecure_registries));
     let mut info = into_map(host.build());
     info.append(&mut supported_limits());
     info.append(&mut static_info());
@@ -88,7 +88,7 @@ fn host_info(system: &SystemInfo) -> Map<String, Value> {
 
 /// Reports the resource limits that this host supports.
 fn supported_limits() -> Map<String, Value> {
-    let is_v2 = cgroup::is_unified();
+    let is_cgroup_v2 = cgroup::is_unified();
     into_map(json!({
         "MemoryLimit": true,
         "SwapLimit": cgroup::supports_swap_limit(PROBE_CGROUP),
@@ -97,9 +97,9 @@ fn supported_limits() -> Map<String, Value> {
         "CPUShares": true,
         "CPUSet": true,
         "PidsLimit": cgroup::supports_pids_limit(PROBE_CGROUP),
-        "OomKillDisable": !is_v2,
+        "OomKillDisable": !is_cgroup_v2,
         "CgroupDriver": "cgroupfs",
-        "CgroupVersion": if is_v2 { "2" } else { "1" },
+        "CgroupVersion": if is_cgroup_v2 { "2" } else { "1" },
     }))
 }
 
@@ -139,25 +139,25 @@ fn into_map(object: Value) -> Map<String, Value> {
 fn generic_resources(resources: &Resources) -> Value {
     match resources.generic.as_slice() {
         [] => Value::Null,
-        generic => spec::generic(generic),
+        generic => spec::generic_resources(generic),
     }
 }
 
-fn labels(description: &NodeDescription) -> Vec<String> {
+fn engine_labels(description: &NodeDescription) -> Vec<String> {
     let labels = description.engine.iter().flat_map(|engine| &engine.labels);
     labels.map(|(key, value)| format!("{key}={value}")).collect()
 }
 
 /// Returns sorted plugin names, grouped by type.
 fn plugins(description: &NodeDescription) -> Value {
-    let mut kinds: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    let mut names_by_kind: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for plugin in description.engine.iter().flat_map(|engine| &engine.plugins) {
         // Docker's driver for the `none` network is named `null`.
         let name = if plugin.name == "none" { "null" } else { &plugin.name };
-        kinds.entry(&plugin.kind).or_default().push(name);
+        names_by_kind.entry(&plugin.kind).or_default().push(name);
     }
-    kinds.values_mut().for_each(|names| names.sort_unstable());
-    let names_for = |kind: &str| kinds.get(kind).cloned().unwrap_or_default();
+    names_by_kind.values_mut().for_each(|names| names.sort_unstable());
+    let names_for = |kind: &str| names_by_kind.get(kind).cloned().unwrap_or_default();
     json!({
         "Volume": names_for("Volume"),
         "Network": names_for("Network"),
@@ -167,8 +167,8 @@ fn plugins(description: &NodeDescription) -> Value {
 }
 
 /// Builds `RegistryConfig` from the insecure registry names and CIDRs.
-fn registries(insecure: &[String]) -> Value {
-    let (networks, names): (Vec<&String>, Vec<&String>) =
+fn registry_config(insecure: &[String]) -> Value {
+    let (cidrs, names): (Vec<&String>, Vec<&String>) =
         insecure.iter().partition(|registry| registry.contains('/'));
     let entry = |name: &str, secure: bool| {
         let official = name == "docker.io";
@@ -176,19 +176,19 @@ fn registries(insecure: &[String]) -> Value {
     };
     let mut index = Map::from_iter([("docker.io".to_owned(), entry("docker.io", true))]);
     index.extend(names.into_iter().map(|name| (name.clone(), entry(name, false))));
-    json!({ "IndexConfigs": index, "InsecureRegistryCIDRs": networks, "Mirrors": [] })
+    json!({ "IndexConfigs": index, "InsecureRegistryCIDRs": cidrs, "Mirrors": [] })
 }
 
 /// Returns the node's membership and, on managers, cluster information.
 async fn swarm_info(api: &Api) -> Value {
-    let membership = membership(api).await;
+    let membership = fetch_membership(api).await;
     let managers = membership.remote_managers.iter();
     let managers: Vec<Value> =
         managers.map(|m| json!({ "NodeID": m.node_id, "Addr": m.addr })).collect();
     let info = ObjectBuilder::default()
         .set("NodeID", membership.node_id.as_str())
         .set("NodeAddr", strip_port(&membership.addr))
-        .set("LocalNodeState", state_name(&membership))
+        .set("LocalNodeState", local_state_name(&membership))
         .set("ControlAvailable", is_manager(&membership))
         .set("RemoteManagers", if managers.is_empty() { Value::Null } else { managers.into() });
     if !is_manager(&membership) {
@@ -257,7 +257,7 @@ mod tests {
 
     #[test]
     fn insecure_registries_are_listed_by_cidr_or_name() {
-        let actual = registries(&["127.0.0.0/8".into(), "hub:5000".into()]);
+        let actual = registry_config(&["127.0.0.0/8".into(), "hub:5000".into()]);
         assert_eq!(actual["InsecureRegistryCIDRs"], json!(["127.0.0.0/8"]));
         assert_eq!(actual["IndexConfigs"]["hub:5000"]["Secure"], json!(false));
         assert_eq!(actual["IndexConfigs"]["docker.io"]["Official"], json!(true));

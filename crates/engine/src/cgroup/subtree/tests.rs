@@ -7,7 +7,7 @@ use std::path::Path;
 use super::*;
 
 /// Creates a fake hierarchy with the specified controllers. `groups` lists each cgroup and its processes.
-fn hierarchy(controllers: &str, groups: &[(&str, &str)]) -> tempfile::TempDir {
+fn fake_hierarchy(controllers: &str, groups: &[(&str, &str)]) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     let root = [("", "1\n2\n")];
     for (group, processes) in root.iter().chain(groups) {
@@ -29,7 +29,7 @@ fn read_file(root: &Path, file: &str) -> String {
 
 #[test]
 fn enables_controllers_down_to_parent() {
-    let dir = hierarchy("cpu memory", &[("a", ""), ("a/b", "")]);
+    let dir = fake_hierarchy("cpu memory", &[("a", ""), ("a/b", "")]);
     prepare(dir.path(), "/system.slice/d.service", "/a/b").unwrap();
     // The file contains only the last write.
     for group in ["", "a", "a/b"] {
@@ -43,7 +43,7 @@ fn enables_controllers_down_to_parent() {
 
 #[test]
 fn skips_already_enabled_controllers() {
-    let dir = hierarchy("cpuset cpu memory", &[("a", "")]);
+    let dir = fake_hierarchy("cpuset cpu memory", &[("a", "")]);
     for group in ["", "a"] {
         let file = dir.path().join(group).join("cgroup.subtree_control");
         fs::write(file, "cpuset cpu memory\n").unwrap();
@@ -54,7 +54,7 @@ fn skips_already_enabled_controllers() {
 
 #[test]
 fn moves_daemon_into_leaf_cgroup() {
-    let dir = hierarchy("memory", &[("own", "77\n"), ("own/containers", "")]);
+    let dir = fake_hierarchy("memory", &[("own", "77\n"), ("own/containers", "")]);
     let err = prepare(dir.path(), "/own", "own/containers").unwrap_err();
     assert_eq!(read_file(dir.path(), "own/daemon/cgroup.procs"), "77");
     // Unlike a real `cgroup.procs`, the fake file never becomes empty.
@@ -63,7 +63,7 @@ fn moves_daemon_into_leaf_cgroup() {
 
 #[test]
 fn rejects_cgroup_with_foreign_processes() {
-    let dir = hierarchy("memory", &[("taken", "78\n79\n"), ("taken/containers", "")]);
+    let dir = fake_hierarchy("memory", &[("taken", "78\n79\n"), ("taken/containers", "")]);
     let err = prepare(dir.path(), "/own", "taken/containers").unwrap_err();
     let group = dir.path().join("taken").display().to_string();
     let expected = format!(
@@ -76,7 +76,7 @@ fn rejects_cgroup_with_foreign_processes() {
 
 #[test]
 fn does_not_move_processes_outside_pid_namespace() {
-    let dir = hierarchy("memory", &[("own", "0\n77\n"), ("own/containers", "")]);
+    let dir = fake_hierarchy("memory", &[("own", "0\n77\n"), ("own/containers", "")]);
     let err = prepare(dir.path(), "/own", "own/containers").unwrap_err();
     assert!(matches!(err, SubtreeError::Occupied { .. }), "{err}");
     assert!(!dir.path().join("own/daemon").exists());

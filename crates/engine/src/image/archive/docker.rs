@@ -40,7 +40,7 @@ impl ManifestEntry {
 
 /// Parses `manifest.json` and validates the number of images and tags before they are processed.
 pub(super) fn manifest_entries(contents: &ArchiveContents) -> Result<Vec<ManifestEntry>> {
-    let items: Vec<ManifestEntry> = contents.document("manifest.json")?;
+    let items: Vec<ManifestEntry> = contents.parse_document("manifest.json")?;
     check_count("the number of images in the archive", items.len())?;
     let tag_count: usize =
         items.iter().filter_map(|item| item.repo_tags.as_ref()).map(Vec::len).sum();
@@ -49,12 +49,15 @@ pub(super) fn manifest_entries(contents: &ArchiveContents) -> Result<Vec<Manifes
 }
 
 /// Stores the blobs of every image in the archive and generates their manifests.
-pub(super) fn images(contents: &mut ArchiveContents, inner: &Inner) -> Result<Vec<NamedManifest>> {
+pub(super) fn store_images(
+    contents: &mut ArchiveContents,
+    inner: &Inner,
+) -> Result<Vec<NamedManifest>> {
     let items = manifest_entries(contents)?;
     let (mut reader, mut layer_cache) = (DocumentReader::new(inner), LayerInfoCache::new());
     // Images in an archive can share files.
     let mut stored: HashMap<String, (String, u64)> = HashMap::new();
-    let mut store = |name: &str| -> Result<(String, u64)> {
+    let mut store_once = |name: &str| -> Result<(String, u64)> {
         let name = contents.resolve_links(name)?;
         if let Some(blob) = stored.get(&name) {
             return Ok(blob.clone());
@@ -65,10 +68,10 @@ pub(super) fn images(contents: &mut ArchiveContents, inner: &Inner) -> Result<Ve
     };
     let mut images = Vec::with_capacity(items.len());
     for item in items {
-        let (config_digest, config_size) = store(&item.config)?;
+        let (config_digest, config_size) = store_once(&item.config)?;
         let config = ConfigFile::parse(&reader.read(&config_digest)?)?;
         let layers = item.layers.iter().flatten();
-        let layers = layers.map(|name| store(name)).collect::<Result<Vec<_>>>()?;
+        let layers = layers.map(|name| store_once(name)).collect::<Result<Vec<_>>>()?;
         let digests: Vec<String> = layers.iter().map(|(digest, _)| digest.clone()).collect();
         let compressions = check_layers(inner, &config, &digests, &mut layer_cache)?;
         let descriptors =

@@ -18,41 +18,44 @@ use crate::image::{Inner, Names};
 /// Maximum nesting depth: an index may reference indexes that reference manifests.
 const MAX_DEPTH: usize = 3;
 /// Annotation with the full image name, written by BuildKit and containerd.
-const IMAGE_NAME: &str = "io.containerd.image.name";
+const IMAGE_NAME_ANNOTATION: &str = "io.containerd.image.name";
 /// Annotation with either a tag or a full image name.
-const REF_NAME: &str = "org.opencontainers.image.ref.name";
+const REF_NAME_ANNOTATION: &str = "org.opencontainers.image.ref.name";
 
 /// Stores the blobs of every image in the layout. For a multi-platform image, the tags are assigned to the image for
 /// this platform, and the other platforms are stored too if all of them are present.
-pub(super) fn images(contents: &mut ArchiveContents, inner: &Inner) -> Result<Vec<NamedManifest>> {
-    let index: Index = contents.document("index.json")?;
+pub(super) fn store_images(
+    contents: &mut ArchiveContents,
+    inner: &Inner,
+) -> Result<Vec<NamedManifest>> {
+    let index: Index = contents.parse_document("index.json")?;
     check_count("the number of images in the archive", index.manifests.len())?;
-    let items = if contents.documents.contains_key("manifest.json") {
+    let docker_entries = if contents.documents.contains_key("manifest.json") {
         docker::manifest_entries(contents)?
     } else {
         Vec::new()
     };
     let (stored, layer_cache) = (HashSet::new(), LayerInfoCache::new());
     let mut layout =
-        Layout { contents, inner, reader: DocumentReader::new(inner), stored, layer_cache };
+        LayoutLoader { contents, inner, reader: DocumentReader::new(inner), stored, layer_cache };
     let mut images: Vec<(bool, NamedManifest)> = Vec::new();
     for entry in index.manifests.iter().filter(|entry| entry.is_image()) {
-        let (digest, manifest, list) = layout.resolve(entry, 1)?;
+        let (digest, manifest, parent_index) = layout.resolve(entry, 1)?;
         let is_native =
             layout.store_image(&digest, &manifest)?.is_compatible_with(&Platform::host());
         let mut names = annotated_names(entry);
         let config = blob_name(&manifest.config.digest)?;
-        for item in items.iter().filter(|item| item.config() == config) {
+        for item in docker_entries.iter().filter(|item| item.config() == config) {
             names.tags.extend(item.tags()?.tags);
         }
-        if let Some((digest, index)) = list
+        if let Some((digest, index)) = parent_index
             && !names.tags.is_empty()
             && layout.store_index(&index)?
         {
             names.set_index(digest);
         }
         let is_same_image = |existing: &&mut (bool, NamedManifest)| {
-            existing.1.0 == digest && existing.1.1.list == names.list
+            existing.1.0 == digest && existing.1.1.index_digest == names.index_digest
         };
         match images.iter_mut().find(is_same_image) {
             Some((_, (_, existing))) => {
@@ -70,7 +73,7 @@ pub(super) fn images(contents: &mut ArchiveContents, inner: &Inner) -> Result<Ve
 /// A manifest digest, the manifest, and the index that referenced it.
 type Resolved = (String, Manifest, Option<(String, Index)>);
 
-struct Layout<'a> {
+struct LayoutLoader<'a> {
     contents: &'a mut ArchiveContents,
     inner: &'a Inner,
     reader: DocumentReader<'a>,
@@ -78,7 +81,7 @@ struct Layout<'a> {
     layer_cache: LayerInfoCache,
 }
 
-impl Layout<'_> {
+impl LayoutLoader<'_> {
     /// Follows indexes to the manifest for this platform, falling back to the first image. Also returns the outermost
     /// index and its digest.
     fn resolve(&mut self, entry: &Descriptor, depth: usize) -> Result<Resolved> {
@@ -102,7 +105,7 @@ impl Layout<'_> {
     fn store_index(&mut self, index: &Index) -> Result<bool> {
         let mut blobs = Vec::new();
         for entry in &index.manifests {
-            if index.manifests.len() > MAX_INDEX_ENTRIES || !self.has(&entry.digest) {
+            if index.manifests.len() > MAX_INDEX_ENTRIES || !self.is_available(&entry.digest) {
                 return Ok(false);
             }
             self.store_blob(&entry.digest)?;
@@ -110,14 +113,14 @@ impl Layout<'_> {
             let Ok(Document::Manifest(manifest)) = document else { return Ok(false) };
             blobs.extend(manifest.blobs().map(|blob| blob.digest.clone()));
         }
-        let is_complete = blobs.iter().all(|digest| self.has(digest));
+        let is_complete = blobs.iter().all(|digest| self.is_available(digest));
         if is_complete {
             blobs.iter().try_for_each(|digest| self.store_blob(digest))?;
         }
         Ok(is_complete)
     }
 
-    fn has(&self, digest: &str) -> bool {
+    fn is_available(&self, digest: &str) -> bool {
         let is_in_archive = |name: String| self.contents.files.contains_key(&name);
         self.inner.blobs.has(digest) || blob_name(digest).is_ok_and(is_in_archive)
     }
@@ -144,7 +147,7 @@ impl Layout<'_> {
         let name = blob_name(digest)?;
         if let Some(staged) = self.contents.files.get(&name) {
             let subject = format!("\"{name}\" in the image archive");
-            crate::image::blobs::verify(&subject, digest, &staged.digest)?;
+            crate::image::blobs::verify_digest(&subject, digest, &staged.digest)?;
         }
         self.contents.store_file(self.inner, &name)?;
         self.stored.insert(digest.to_owned());
@@ -155,8 +158,9 @@ impl Layout<'_> {
 /// Returns the image name from the annotations. A bare tag without a repository is ignored.
 fn annotated_names(entry: &Descriptor) -> Names {
     let annotation = |key: &str| entry.annotations.get(key).map(String::as_str);
-    let ref_name = annotation(REF_NAME);
-    let full_name = annotation(IMAGE_NAME).or(ref_name.filter(|name| name.contains(['/', ':'])));
+    let ref_name = annotation(REF_NAME_ANNOTATION);
+    let full_name =
+        annotation(IMAGE_NAME_ANNOTATION).or(ref_name.filter(|name| name.contains(['/', ':'])));
     // Ignore annotation values that are not valid references.
     let reference = full_name.and_then(|name| Reference::parse(name).ok());
     let Some(reference) = reference.filter(|name| name.digest.is_none()) else {
@@ -181,14 +185,23 @@ mod tests {
             entry.annotations = annotations.iter().map(owned).collect();
             annotated_names(&entry).tags.pop_first().unwrap_or_default()
         };
-        assert_eq!(tag_for(&[(IMAGE_NAME, "docker.io/library/app:1"), (REF_NAME, "1")]), "app:1");
         assert_eq!(
-            tag_for(&[(IMAGE_NAME, "docker.io/library/app:1"), (REF_NAME, "new")]),
+            tag_for(&[
+                (IMAGE_NAME_ANNOTATION, "docker.io/library/app:1"),
+                (REF_NAME_ANNOTATION, "1")
+            ]),
+            "app:1"
+        );
+        assert_eq!(
+            tag_for(&[
+                (IMAGE_NAME_ANNOTATION, "docker.io/library/app:1"),
+                (REF_NAME_ANNOTATION, "new")
+            ]),
             "app:new"
         );
-        assert_eq!(tag_for(&[(REF_NAME, "r.example/app:2")]), "r.example/app:2");
+        assert_eq!(tag_for(&[(REF_NAME_ANNOTATION, "r.example/app:2")]), "r.example/app:2");
         for invalid in ["1", "Grüße/x:1", "a/b:c+d", "x:1@y"] {
-            assert_eq!(tag_for(&[(REF_NAME, invalid)]), "", "{invalid}");
+            assert_eq!(tag_for(&[(REF_NAME_ANNOTATION, invalid)]), "", "{invalid}");
         }
     }
 }

@@ -10,7 +10,7 @@ const SUPPORTED_INSTRUCTIONS: &str = "CMD, ENTRYPOINT, ENV, EXPOSE, HEALTHCHECK,
 /// Instructions that are not allowed as `ONBUILD` triggers.
 const FORBIDDEN_TRIGGERS: [&str; 3] = ["FROM", "MAINTAINER", "ONBUILD"];
 /// Maximum number of ports in a range. A larger range is effectively a request to expose all ports.
-const MAX_PORTS: u16 = 1000;
+const MAX_PORT_RANGE_LEN: u16 = 1000;
 
 impl ImageConfig {
     /// Applies Dockerfile instructions, one per line.
@@ -40,7 +40,7 @@ impl ImageConfig {
             "ENTRYPOINT" => self.entrypoint = parse_command(value)?,
             "ENV" => {
                 for (name, value) in parse_pairs(value)? {
-                    self.set_variable(format!("{name}={value}"))?;
+                    self.set_env_var(format!("{name}={value}"))?;
                 }
             }
             "EXPOSE" => {
@@ -106,14 +106,14 @@ fn parse_ports(text: &str) -> Result<impl Iterator<Item = String>, String> {
         || format!("invalid port {text}: expected a value such as 80, 53/udp or 8000-8010");
     let (range, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
     let (first, last) = range.split_once('-').unwrap_or((range, range));
-    let number = |text: &str| text.parse::<u16>().map_err(|_| invalid());
-    let (first, last) = (number(first)?, number(last)?);
+    let parse_port = |text: &str| text.parse::<u16>().map_err(|_| invalid());
+    let (first, last) = (parse_port(first)?, parse_port(last)?);
     let protocol = protocol.to_ascii_lowercase();
     if first > last || !["tcp", "udp", "sctp"].contains(&protocol.as_str()) {
         return Err(invalid());
     }
-    if last - first >= MAX_PORTS {
-        return Err(format!("range {text} contains more than {MAX_PORTS} ports"));
+    if last - first >= MAX_PORT_RANGE_LEN {
+        return Err(format!("range {text} contains more than {MAX_PORT_RANGE_LEN} ports"));
     }
     Ok((first..=last).map(move |port| format!("{port}/{protocol}")))
 }

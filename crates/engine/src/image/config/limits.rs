@@ -34,7 +34,7 @@ pub(super) fn check_platform(config: &ConfigFile) -> Result<()> {
 }
 
 /// Validates the config against the limits. The error identifies the offending field.
-pub(super) fn check(config: &ImageConfig) -> Result<()> {
+pub(super) fn check_config(config: &ImageConfig) -> Result<()> {
     let health = config.healthcheck.iter().flat_map(|health| &health.test);
     let fields: [(&str, Vec<&String>, usize); 13] = [
         ("User", vec![&config.user], MAX_FIELD_LEN),
@@ -90,7 +90,7 @@ mod tests {
         let error_for = |change: fn(&mut ImageConfig, String)| {
             let mut config = ImageConfig::default();
             change(&mut config, long());
-            check(&config).unwrap_err().to_string()
+            check_config(&config).unwrap_err().to_string()
         };
         for (field, error) in [
             ("User", error_for(|c, text| c.user = text)),
@@ -124,7 +124,7 @@ mod tests {
         let error_for = |env: &str, cmd: &str| {
             let (env, cmd) = (vec![env.to_owned()], vec![cmd.to_owned()]);
             let config = ImageConfig { env, cmd, ..ImageConfig::default() };
-            check(&config).unwrap_err().to_string()
+            check_config(&config).unwrap_err().to_string()
         };
         assert_eq!(error_for("A=x\0b", ""), "invalid image: Env contains a NUL byte");
         assert_eq!(error_for("A=x", "a\0"), "invalid image: Cmd contains a NUL byte");
@@ -136,17 +136,18 @@ mod tests {
     fn rejects_too_many_volumes() {
         let volumes = (0..100_000).map(|number| (format!("/{number}"), Default::default()));
         let config = ImageConfig { volumes: volumes.collect(), ..ImageConfig::default() };
-        let error = check(&config).unwrap_err().to_string();
+        let error = check_config(&config).unwrap_err().to_string();
         assert_eq!(error, "invalid image: too many volumes: 100000 (maximum 128)");
     }
 
     #[test]
     fn rejects_too_many_variables() {
         let env = (0..1_000_000).map(|number| format!("A{number}=")).collect();
-        let error = check(&ImageConfig { env, ..ImageConfig::default() }).unwrap_err().to_string();
+        let error =
+            check_config(&ImageConfig { env, ..ImageConfig::default() }).unwrap_err().to_string();
         assert_eq!(error, "invalid image: too many environment variables: 1000000 (maximum 10000)");
         let mut config = ImageConfig::default();
-        let mut results = (0..).map(|number| config.set_variable(format!("A{number}=")));
+        let mut results = (0..).map(|number| config.set_env_var(format!("A{number}=")));
         assert_eq!(results.position(|result| result.is_err()), Some(MAX_VARIABLES));
     }
 
@@ -160,6 +161,6 @@ mod tests {
             labels: [("io.buildpacks.build.metadata".into(), "x".repeat(600 << 10))].into(),
             ..ImageConfig::default()
         };
-        check(&config).unwrap();
+        check_config(&config).unwrap();
     }
 }

@@ -13,7 +13,7 @@ impl ImageConfig {
         }
         let variables = std::mem::take(&mut self.env);
         self.env = base.env;
-        variables.into_iter().for_each(|variable| self.replace_variable(variable));
+        variables.into_iter().for_each(|variable| self.apply_env_entry(variable));
         let labels = std::mem::replace(&mut self.labels, base.labels);
         self.labels.extend(labels);
         self.exposed_ports.extend(base.exposed_ports);
@@ -30,15 +30,15 @@ impl ImageConfig {
 
     /// Sets an environment variable from `NAME=value`, or removes it if only a name is specified. Fails if the result
     /// exceeds the variable limit.
-    pub fn set_variable(&mut self, variable: String) -> Result<(), String> {
-        self.replace_variable(variable);
+    pub fn set_env_var(&mut self, variable: String) -> Result<(), String> {
+        self.apply_env_entry(variable);
         match self.env.len() {
             0..=MAX_VARIABLES => Ok(()),
             _ => Err(format!("too many environment variables (maximum {MAX_VARIABLES})")),
         }
     }
 
-    fn replace_variable(&mut self, variable: String) {
+    fn apply_env_entry(&mut self, variable: String) {
         let name = variable.split('=').next();
         let index = self.env.iter().position(|existing| existing.split('=').next() == name);
         match (index, variable.contains('=')) {

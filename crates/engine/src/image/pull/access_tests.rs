@@ -5,18 +5,18 @@ use tokio::net::TcpListener;
 
 use super::tests::{RegistryProcess, push};
 use super::*;
-use crate::image::tests::fixture::{RawTar, load, store};
+use crate::image::tests::fixture::{RawTar, load_image, temp_store};
 
 #[tokio::test]
 async fn registry_takes_precedence_over_local_tag() {
     let registry =
         RegistryProcess::start(false).await.expect("docker-registry should be installed");
     let name = registry.image_name("app:1");
-    let (_dir, images) = store().await;
-    let local = load(&images, &name, &RawTar::default().file("a", b"local").finish()).await;
-    assert_eq!(images.distribution(&name, None, None).await.unwrap().digest, local.digest);
+    let (_dir, images) = temp_store().await;
+    let local = load_image(&images, &name, &RawTar::default().file("a", b"local").finish()).await;
+    assert_eq!(images.resolve_distribution(&name, None, None).await.unwrap().digest, local.digest);
     let pushed = push(&name, "amd64", b"remote", false).await;
-    assert_eq!(images.distribution(&name, None, None).await.unwrap().digest, pushed.digest);
+    assert_eq!(images.resolve_distribution(&name, None, None).await.unwrap().digest, pushed.digest);
 }
 
 /// Serves `manifest` for every manifest request and returns 404 for blobs.
@@ -37,11 +37,12 @@ async fn serve_manifest_only(listener: TcpListener, manifest: Vec<u8>) {
 
 #[tokio::test]
 async fn restricted_pull_does_not_reuse_blobs_of_other_images() {
-    let (_dir, images) = store().await;
-    load(&images, "bank/private:1", &RawTar::default().file("key", b"private").finish()).await;
+    let (_dir, images) = temp_store().await;
+    load_image(&images, "bank/private:1", &RawTar::default().file("key", b"private").finish())
+        .await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let name = format!("{}/app:1", listener.local_addr().unwrap());
-    let manifest = images.document("bank/private:1").await.unwrap();
+    let manifest = images.read_document("bank/private:1").await.unwrap();
     let server = tokio::spawn(serve_manifest_only(listener, manifest));
 
     let restriction = Some(Restriction { stack: "shop".into(), repository_allowed: false });

@@ -11,17 +11,17 @@ use tokio::sync::mpsc;
 
 use super::partial_file::{PartialFile, WriteLock};
 use crate::image::blobs::MAX_BLOB_SIZE;
-use crate::image::blocking;
 use crate::image::error::{ImageError, IoContext, Result};
 use crate::image::manifest::Descriptor;
 use crate::image::registry::{BlobStream, Registry, retry};
+use crate::image::run_blocking;
 
 /// Maximum number of consecutive attempts without progress.
 const MAX_STALLED_ATTEMPTS: u32 = 4;
 /// Initial retry delay. Doubles after each attempt without progress.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(200);
 /// Minimum number of bytes that must arrive per [`PROGRESS_WINDOW`]. Prevents a slow registry from stalling a pull indefinitely.
-const MIN_PROGRESS: u64 = 64 * 1024;
+const MIN_PROGRESS_BYTES: u64 = 64 * 1024;
 const PROGRESS_WINDOW: Duration = Duration::from_secs(60);
 /// Number of bytes between progress reports.
 const REPORT_INTERVAL_BYTES: u64 = 256 * 1024;
@@ -33,9 +33,9 @@ pub(super) struct Download<'a> {
     pub registry: &'a Registry,
     pub blob: &'a Descriptor,
     /// Path of the partial file.
-    pub part: PathBuf,
+    pub partial_path: PathBuf,
     /// Destination path in the content store.
-    pub path: PathBuf,
+    pub blob_path: PathBuf,
     pub lock: WriteLock,
 }
 
@@ -50,7 +50,7 @@ impl Download<'_> {
         }
         let mut stalled_attempts = 0;
         loop {
-            let initial_length = self.length().await;
+            let initial_length = self.partial_length().await;
             match self.attempt(on_bytes).await {
                 Ok(()) => return Ok(()),
                 // The partial file was corrupt or contained other content; restart the download.
@@ -62,7 +62,8 @@ impl Download<'_> {
                 }
                 Err(error) if !is_transient(&error) => return Err(error),
                 Err(error) => {
-                    let progressed = self.length().await > initial_length + MIN_PROGRESS;
+                    let progressed =
+                        self.partial_length().await > initial_length + MIN_PROGRESS_BYTES;
                     stalled_attempts = if progressed { 0 } else { stalled_attempts + 1 };
                     if stalled_attempts == MAX_STALLED_ATTEMPTS {
                         return Err(error);
@@ -86,17 +87,18 @@ impl Download<'_> {
 
     async fn attempt(&self, on_bytes: &(impl Fn(u64) + Send + Sync)) -> Result<()> {
         let (path, limit, context, lock) =
-            (self.part.clone(), self.blob.size, self.context(), self.lock.clone());
-        let mut part = blocking(move || PartialFile::open(&path, limit, context, lock)).await?;
-        if part.length < self.blob.size {
-            let stream = self.registry.blob(self.blob, part.length).await?;
-            if !stream.resumed && part.length > 0 {
-                part.clear()?;
+            (self.partial_path.clone(), self.blob.size, self.error_context(), self.lock.clone());
+        let mut partial =
+            run_blocking(move || PartialFile::open(&path, limit, context, lock)).await?;
+        if partial.length < self.blob.size {
+            let stream = self.registry.open_blob(self.blob, partial.length).await?;
+            if !stream.resumed && partial.length > 0 {
+                partial.clear()?;
             }
-            part = self.receive(stream, part, on_bytes).await?;
+            partial = self.receive(stream, partial, on_bytes).await?;
         }
-        let (subject, blob, target) = (self.subject(), self.blob.clone(), self.path.clone());
-        blocking(move || part.finish(&subject, &blob, &target)).await
+        let (subject, blob, target) = (self.subject(), self.blob.clone(), self.blob_path.clone());
+        run_blocking(move || partial.finish(&subject, &blob, &target)).await
     }
 
     /// Appends the stream to the partial file and returns the completed file. Data received before an error is retained
@@ -104,21 +106,21 @@ impl Download<'_> {
     async fn receive(
         &self,
         stream: BlobStream,
-        part: PartialFile,
+        partial: PartialFile,
         on_bytes: &(impl Fn(u64) + Send + Sync),
     ) -> Result<PartialFile> {
         let (sender, chunks) = mpsc::channel(QUEUE_CAPACITY);
-        let length = part.length;
+        let length = partial.length;
         let (write_result, receive_result) = tokio::join!(
-            blocking(move || part.append(chunks)),
-            self.forward(stream, length, sender, on_bytes)
+            run_blocking(move || partial.append(chunks)),
+            self.forward_chunks(stream, length, sender, on_bytes)
         );
-        let part = write_result?;
+        let partial = write_result?;
         if let Err(ImageError::LimitExceeded { .. }) = receive_result {
-            fs::remove_file(&self.part).await.context(|| self.context())?;
+            fs::remove_file(&self.partial_path).await.context(|| self.error_context())?;
         }
         // A connection error is irrelevant if all bytes arrived. The digest is verified later.
-        if part.length < self.blob.size {
+        if partial.length < self.blob.size {
             let closed_early = || {
                 self.registry_error("connection closed before the download completed".to_owned())
             };
@@ -126,21 +128,21 @@ impl Download<'_> {
         }
         match receive_result {
             Err(error @ ImageError::LimitExceeded { .. }) => Err(error),
-            _ => Ok(part),
+            _ => Ok(partial),
         }
     }
 
     /// Forwards the stream to the writer until the stream finishes or the channel closes.
-    async fn forward(
+    async fn forward_chunks(
         &self,
         mut stream: BlobStream,
         mut length: u64,
         sender: mpsc::Sender<Bytes>,
         on_bytes: &(impl Fn(u64) + Send + Sync),
     ) -> Result<()> {
-        let mut reported = length;
-        let mut window = (length, Instant::now());
-        on_bytes(reported);
+        let mut reported_length = length;
+        let mut window_start = (length, Instant::now());
+        on_bytes(reported_length);
         loop {
             let bytes = match stream.next().await {
                 Ok(None) => return Ok(()),
@@ -158,29 +160,30 @@ impl Download<'_> {
                 // The writer reports its own error.
                 return Ok(());
             }
-            if length - reported >= REPORT_INTERVAL_BYTES || length == self.blob.size {
-                reported = length;
-                on_bytes(reported);
+            if length - reported_length >= REPORT_INTERVAL_BYTES || length == self.blob.size {
+                reported_length = length;
+                on_bytes(reported_length);
             }
-            if window.1.elapsed() >= PROGRESS_WINDOW {
-                if length < window.0 + MIN_PROGRESS {
-                    let reason = format!("transfer rate is below {MIN_PROGRESS} bytes per minute");
+            if window_start.1.elapsed() >= PROGRESS_WINDOW {
+                if length < window_start.0 + MIN_PROGRESS_BYTES {
+                    let reason =
+                        format!("transfer rate is below {MIN_PROGRESS_BYTES} bytes per minute");
                     return Err(self.registry_error(reason));
                 }
-                window = (length, Instant::now());
+                window_start = (length, Instant::now());
             }
         }
     }
 
-    async fn length(&self) -> u64 {
-        fs::metadata(&self.part).await.map_or(0, |meta| meta.len())
+    async fn partial_length(&self) -> u64 {
+        fs::metadata(&self.partial_path).await.map_or(0, |meta| meta.len())
     }
 
     fn subject(&self) -> String {
         format!("blob {} of {}", self.blob.digest, self.registry.reference())
     }
 
-    fn context(&self) -> String {
+    fn error_context(&self) -> String {
         format!("store {}", self.subject())
     }
 

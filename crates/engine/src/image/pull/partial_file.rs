@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::{OwnedMutexGuard, mpsc};
 
-use crate::image::blobs::{sync_dir, verify};
+use crate::image::blobs::{sync_dir, verify_digest};
 use crate::image::digest::Hasher;
 use crate::image::disk_pressure::SpaceCheck;
 use crate::image::error::{IoContext, Result};
@@ -81,7 +81,7 @@ impl PartialFile {
     pub(super) fn finish(self, subject: &str, blob: &Descriptor, target: &Path) -> Result<()> {
         let context = || self.context.clone();
         self.file.sync_all().context(context)?;
-        if let Err(error) = verify(subject, &blob.digest, &self.hasher.finish()) {
+        if let Err(error) = verify_digest(subject, &blob.digest, &self.hasher.finish()) {
             std::fs::remove_file(&self.path).context(context)?;
             return Err(error);
         }

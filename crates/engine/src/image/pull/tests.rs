@@ -18,9 +18,9 @@ use super::*;
 use crate::image::ImageError;
 use crate::image::digest::from_bytes;
 use crate::image::manifest::{
-    DOCKER_MANIFEST, Index, LAYER, LAYER_GZIP, OCI_CONFIG, OCI_INDEX, OCI_MANIFEST,
+    DOCKER_MANIFEST, Index, LAYER_GZIP, LAYER_TAR, OCI_CONFIG, OCI_INDEX, OCI_MANIFEST,
 };
-use crate::image::tests::fixture::{RawTar, count, store};
+use crate::image::tests::fixture::{RawTar, count_entries, temp_store};
 
 mod interruptions;
 
@@ -42,7 +42,7 @@ impl RegistryProcess {
         // new port.
         for _ in 0..5 {
             let port = free_port();
-            let mut child = match spawn(dir.path(), port, with_password) {
+            let mut child = match spawn_registry(dir.path(), port, with_password) {
                 Ok(child) => child,
                 Err(e) if e.kind() == std::io::ErrorKind::NotFound => {
                     println!("skipped: docker-registry is not installed");
@@ -81,7 +81,7 @@ fn free_port() -> u16 {
     TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap().local_addr().unwrap().port()
 }
 
-fn spawn(dir: &Path, port: u16, with_password: bool) -> std::io::Result<Child> {
+fn spawn_registry(dir: &Path, port: u16, with_password: bool) -> std::io::Result<Child> {
     let data = dir.join("data");
     let passwords = dir.join("htpasswd");
     std::fs::write(&passwords, HTPASSWD)?;
@@ -135,7 +135,7 @@ async fn push_layer(name: &str, architecture: &str, tar: &[u8], gzip: bool) -> P
     })
     .to_string()
     .into_bytes();
-    let kind = if gzip { LAYER_GZIP } else { LAYER };
+    let kind = if gzip { LAYER_GZIP } else { LAYER_TAR };
     let config_entry = Descriptor::new(OCI_CONFIG, from_bytes(&config), config.len() as u64);
     let layer_entry = Descriptor::new(kind, from_bytes(&layer), layer.len() as u64);
     let mut manifest = Manifest::oci(config_entry, vec![layer_entry]);
@@ -192,7 +192,7 @@ async fn pulls_and_unpacks_by_tag_and_digest() {
     let Some(registry) = RegistryProcess::start(false).await else { return };
     let name = registry.image_name("team/app:1");
     let pushed = push(&name, "amd64", b"hello", true).await;
-    let (_dir, images) = store().await;
+    let (_dir, images) = temp_store().await;
     let steps = Mutex::new(Vec::new());
     let on_progress = |progress: PullProgress| steps.lock().push(progress.step);
     let image = images.pull(&name, PullOptions::default(), on_progress).await.unwrap();
@@ -201,7 +201,7 @@ async fn pulls_and_unpacks_by_tag_and_digest() {
     let dirs = images.layer_dirs(&image).await.unwrap();
     assert_eq!(std::fs::read(dirs[0].join("content")).unwrap(), b"hello");
 
-    let (_dir, by_digest) = store().await;
+    let (_dir, by_digest) = temp_store().await;
     let pinned = format!("{}@{}", registry.image_name("team/app:other"), pushed.digest);
     assert_eq!(pull(&by_digest, &pinned).await.unwrap().digest, pushed.digest);
     assert_eq!(by_digest.get(&pinned).await.unwrap().id, image.id);
@@ -216,16 +216,16 @@ async fn failed_unpack_leaves_no_tag_or_blobs() {
     let Some(registry) = RegistryProcess::start(false).await else { return };
     let name = registry.image_name("app:1");
     let good = push(&name, "amd64", b"good", false).await;
-    let (dir, images) = store().await;
+    let (dir, images) = temp_store().await;
     pull(&images, &name).await.unwrap();
     let blobs = dir.path().join("images/blobs/sha256");
-    let before = count(&blobs);
+    let before = count_entries(&blobs);
     let malicious = RawTar::default().file("../evil", b"x").finish();
     push_layer(&name, "amd64", &malicious, false).await;
     let error = pull(&images, &name).await.unwrap_err();
     assert!(matches!(error, ImageError::UnsafeEntry { .. }), "{error}");
     assert_eq!(images.get(&name).await.unwrap().digest, good.digest);
-    assert_eq!((images.list().await.unwrap().len(), count(&blobs)), (1, before));
+    assert_eq!((images.list().await.unwrap().len(), count_entries(&blobs)), (1, before));
 }
 
 #[tokio::test]
@@ -246,7 +246,7 @@ async fn selects_platform_from_index() {
     let name = registry.image_name("multi:all");
     push_manifest(&name, &bytes, OCI_INDEX).await;
 
-    let (_dir, images) = store().await;
+    let (_dir, images) = temp_store().await;
     let image = pull(&images, &name).await.unwrap();
     assert_eq!(image.config.cmd, [Platform::host().architecture]);
     let pinned = format!("{name}@{}", from_bytes(&bytes));
@@ -266,7 +266,7 @@ async fn missing_image_returns_not_found() {
     let Some(registry) = RegistryProcess::start(false).await else { return };
     let existing = registry.image_name("app:1");
     push(&existing, "amd64", b"x", false).await;
-    let (_dir, images) = store().await;
+    let (_dir, images) = temp_store().await;
     let unknown_digest = format!("{}@{}", registry.image_name("app"), from_bytes(b"wrong"));
     for name in
         [registry.image_name("nobody/nothing:1"), registry.image_name("app:2"), unknown_digest]
@@ -285,7 +285,7 @@ async fn missing_image_returns_not_found() {
 #[tokio::test]
 async fn validates_basic_auth_credentials() {
     let Some(registry) = RegistryProcess::start(true).await else { return };
-    let (_dir, images) = store().await;
+    let (_dir, images) = temp_store().await;
     let name = registry.image_name("app:1");
     let with_password = |password: &str| {
         let (user, password) = ("user".to_owned(), password.to_owned());
@@ -311,7 +311,7 @@ async fn validates_basic_auth_credentials() {
 
 #[tokio::test]
 async fn distinguishes_unreachable_and_hung_registry() {
-    let (_dir, images) = store().await;
+    let (_dir, images) = temp_store().await;
     let name = format!("127.0.0.1:{}/app:1", free_port());
     let error = pull(&images, &name).await.unwrap_err();
     assert!(matches!(error, ImageError::Unreachable { .. }), "{error}");
@@ -368,7 +368,7 @@ async fn respond_endlessly(
 async fn limits_size_of_endless_responses() {
     /// Maximum document size plus an allowance for socket buffers.
     const MAX_BYTES: usize = 32 << 20;
-    let (_dir, images) = store().await;
+    let (_dir, images) = temp_store().await;
     for (head, expected) in [
         ("HTTP/1.1 200 OK\r\n", "exceeds the limit"),
         ("HTTP/1.1 500 Oh\r\n", "status 500"),
@@ -391,7 +391,7 @@ async fn limits_size_of_endless_responses() {
 
 #[tokio::test]
 async fn times_out_on_trickling_registry() {
-    let (_dir, images) = store().await;
+    let (_dir, images) = temp_store().await;
     let (registry, _) =
         spawn_endless_server("HTTP/1.1 200 OK\r\n", Duration::from_millis(20)).await;
     let response_timeout = Some(Duration::from_millis(1500));

@@ -14,14 +14,14 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use reqwest::redirect::Policy;
 
 use super::auth::is_local_redirect;
-use super::certificate::Identity;
+use super::certificate::ClientIdentity;
 use super::mirror::Mirror;
 use super::tls_error::TlsHints;
 use super::trusted::{TrustedRegistries, TrustedRegistry};
 use super::{DOCKER_HUB, RegistryAuth, certificate};
 use crate::image::Restriction;
 use crate::image::error::{ImageError, IoContext, Result};
-use crate::image::reference::is_host;
+use crate::image::reference::is_valid_host;
 
 /// Connection timeout. Allows for high-latency registries while remaining acceptable for interactive use.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -44,7 +44,7 @@ pub struct RegistryAccess {
     /// Mirrors to try before the upstream registry.
     pub mirrors: Vec<Mirror>,
     /// Whether to use this node's client certificates and cluster registry credentials.
-    pub node_credentials: bool,
+    pub use_node_credentials: bool,
 }
 
 impl Default for RegistryAccess {
@@ -58,7 +58,7 @@ impl Default for RegistryAccess {
             certificate_dirs: Vec::new(),
             trusted: TrustedRegistries::default(),
             mirrors: Vec::new(),
-            node_credentials: true,
+            use_node_credentials: true,
         }
     }
 }
@@ -78,7 +78,7 @@ impl FromStr for InsecureRegistry {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let network = text.parse().map(Self::Network).ok();
-        let host = || is_host(text).then(|| Self::Host(text.to_owned()));
+        let host = || is_valid_host(text).then(|| Self::Host(text.to_owned()));
         network.or_else(host).ok_or_else(|| {
             format!("expected HOST[:PORT] or a network such as 10.0.0.0/8, got \"{text}\"")
         })
@@ -95,7 +95,7 @@ pub(super) struct Route {
     /// Additional trusted certificates in PEM format.
     certificates: Vec<Vec<u8>>,
     /// Client certificate and key for mutual TLS.
-    identity: Option<Identity>,
+    identity: Option<ClientIdentity>,
     /// Address to connect to, if different from the registry name.
     address: Option<String>,
 }
@@ -115,7 +115,10 @@ impl Route {
     }
 
     /// Builds an HTTP client for this route.
-    pub(super) fn client(&self, response_timeout: Duration) -> Result<reqwest::Client, String> {
+    pub(super) fn build_client(
+        &self,
+        response_timeout: Duration,
+    ) -> Result<reqwest::Client, String> {
         let builder = reqwest::Client::builder()
             .connect_timeout(CONNECT_TIMEOUT)
             .read_timeout(response_timeout)
@@ -137,36 +140,41 @@ impl RegistryAccess {
     /// Returns a copy of the settings with node credentials disabled if `restriction` does not allow the repository.
     pub(in crate::image) fn with_restriction(&self, restriction: Option<&Restriction>) -> Self {
         let is_allowed = restriction.is_none_or(|restriction| restriction.repository_allowed);
-        Self { node_credentials: self.node_credentials && is_allowed, ..self.clone() }
+        Self { use_node_credentials: self.use_node_credentials && is_allowed, ..self.clone() }
     }
 
     /// Determines the connection parameters for `registry` (`host[:port]`). Insecure registries are probed for TLS support.
-    pub(super) async fn route(&self, registry: &str, response_timeout: Duration) -> Result<Route> {
+    pub(super) async fn resolve_route(
+        &self,
+        registry: &str,
+        response_timeout: Duration,
+    ) -> Result<Route> {
         if let Some(TrustedRegistry { address, certificate, .. }) = self.trusted.find(registry) {
             let (certificates, address) = (vec![certificate], Some(address));
             return Ok(Route { certificates, address, ..Route::default() });
         }
         let skip_verify = self.is_insecure(registry);
-        let (certificates, identity) = self.certificates(registry).await?;
+        let (certificates, identity) = self.load_certificates(registry).await?;
         let route = Route { skip_verify, certificates, identity, ..Route::default() };
         if !skip_verify {
             return Ok(route);
         }
-        let client = route.client(response_timeout).map_err(|reason| ImageError::Registry {
-            registry: registry.to_owned(),
-            reference: registry.to_owned(),
-            reason,
-        })?;
+        let client =
+            route.build_client(response_timeout).map_err(|reason| ImageError::Registry {
+                registry: registry.to_owned(),
+                reference: registry.to_owned(),
+                reason,
+            })?;
         let response = client.get(route.url(registry)).send().await;
         let plain_http = response.is_err_and(|error| error.is_connect() && !error.is_timeout());
         Ok(Route { plain_http, ..route })
     }
 
     /// Returns the routes to a registry's mirrors, in configured order.
-    pub(super) async fn mirrors(&self, registry: &str) -> Result<Vec<Route>> {
+    pub(super) async fn mirror_routes(&self, registry: &str) -> Result<Vec<Route>> {
         let mut routes = Vec::new();
         for mirror in self.mirrors.iter().filter(|mirror| mirror.registry == registry) {
-            let (certificates, identity) = self.certificates(&mirror.host).await?;
+            let (certificates, identity) = self.load_certificates(&mirror.host).await?;
             routes.push(Route {
                 plain_http: mirror.plain_http,
                 skip_verify: self.is_insecure(&mirror.host),
@@ -180,13 +188,13 @@ impl RegistryAccess {
 
     /// Returns the default credentials for requests that do not supply any.
     pub(in crate::image) fn default_credentials(&self, registry: &str) -> Option<RegistryAuth> {
-        self.trusted.find(registry)?.auth.filter(|_| self.node_credentials)
+        self.trusted.find(registry)?.auth.filter(|_| self.use_node_credentials)
     }
 
     /// Returns the troubleshooting hints for TLS failures on this route.
     pub(super) fn tls_hints(&self, registry: &str, route: &Route) -> TlsHints {
         let dir = self.certificate_dirs.first().map(|dir| dir.join(registry));
-        TlsHints::new(registry, dir, certificate::count(&route.certificates))
+        TlsHints::new(registry, dir, certificate::count_certificates(&route.certificates))
     }
 
     fn is_insecure(&self, registry: &str) -> bool {
@@ -204,11 +212,14 @@ impl RegistryAccess {
         })
     }
 
-    async fn certificates(&self, registry: &str) -> Result<(Vec<Vec<u8>>, Option<Identity>)> {
+    async fn load_certificates(
+        &self,
+        registry: &str,
+    ) -> Result<(Vec<Vec<u8>>, Option<ClientIdentity>)> {
         let dirs: Vec<PathBuf> =
             self.certificate_dirs.iter().map(|dir| dir.join(registry)).collect();
-        let node_credentials = self.node_credentials;
-        crate::image::blocking(move || {
+        let use_node_credentials = self.use_node_credentials;
+        crate::image::run_blocking(move || {
             let (mut certificates, mut identity) = (Vec::new(), None);
             for dir in dirs {
                 for path in list_files(&dir)? {
@@ -217,9 +228,9 @@ impl RegistryAccess {
                     };
                     match path.extension().and_then(OsStr::to_str) {
                         Some("crt") => certificates.push(read(&path)?),
-                        Some("cert") if node_credentials => {
+                        Some("cert") if use_node_credentials => {
                             let key = read(&path.with_extension("key"))?;
-                            identity = Some(Identity { certificate: read(&path)?, key });
+                            identity = Some(ClientIdentity { certificate: read(&path)?, key });
                         }
                         _ => {}
                     }
@@ -234,8 +245,9 @@ impl RegistryAccess {
 /// Returns a policy that follows redirects, except to other endpoints on this node.
 pub fn redirect_policy() -> Policy {
     Policy::custom(|attempt| {
-        let first = attempt.previous().first();
-        let is_forbidden = first.is_some_and(|first| is_local_redirect(first, attempt.url()));
+        let original_url = attempt.previous().first();
+        let is_forbidden =
+            original_url.is_some_and(|first| is_local_redirect(first, attempt.url()));
         if attempt.previous().len() > MAX_REDIRECTS {
             attempt.error("too many redirects")
         } else if is_forbidden {

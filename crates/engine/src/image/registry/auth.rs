@@ -70,7 +70,11 @@ enum Challenge {
 }
 
 /// Verifies credentials against the registry at the base URL `url`.
-pub async fn check(http: &Client, url: &str, auth: &RegistryAuth) -> Result<(), AuthError> {
+pub async fn verify_credentials(
+    http: &Client,
+    url: &str,
+    auth: &RegistryAuth,
+) -> Result<(), AuthError> {
     let response = send(http.get(url)).await?;
     if response.status() != StatusCode::UNAUTHORIZED {
         return check_status(response).map(drop);
@@ -149,9 +153,9 @@ pub fn is_local_redirect(from: &Url, to: &Url) -> bool {
 /// Returns the URL's address if it is loopback, link-local or unspecified.
 fn local_address(url: &Url) -> Option<IpAddr> {
     let name = url.host_str().unwrap_or_default().trim_matches(['[', ']', '.']);
-    let is_local = name == "localhost" || name.ends_with(".localhost");
+    let is_localhost = name == "localhost" || name.ends_with(".localhost");
     let address: Option<IpAddr> =
-        if is_local { Some(Ipv4Addr::LOCALHOST.into()) } else { name.parse().ok() };
+        if is_localhost { Some(Ipv4Addr::LOCALHOST.into()) } else { name.parse().ok() };
     address.map(|address| address.to_canonical()).filter(|address| match address {
         IpAddr::V4(v4) => v4.is_loopback() || v4.is_link_local() || v4.is_unspecified(),
         IpAddr::V6(v6) => v6.is_loopback() || v6.is_unicast_link_local() || v6.is_unspecified(),
@@ -209,9 +213,10 @@ fn check_status(response: Response) -> Result<Response, AuthError> {
 }
 
 async fn read_token(response: Response) -> Result<String, AuthError> {
-    let body = response::read(response, MAX_TOKEN_RESPONSE_BYTES).await;
-    let body =
-        body.map_err(|error| AuthError::Failed(response::reason(&error)))?.ok_or_else(|| {
+    let body = response::read_limited(response, MAX_TOKEN_RESPONSE_BYTES).await;
+    let body = body
+        .map_err(|error| AuthError::Failed(response::failure_reason(&error)))?
+        .ok_or_else(|| {
             AuthError::Failed(format!("token response exceeds {MAX_TOKEN_RESPONSE_BYTES} bytes"))
         })?;
     let json: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();

@@ -14,12 +14,12 @@ use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 use rustls_platform_verifier::Verifier;
 
 /// Client certificate and key in PEM format.
-pub struct Identity {
+pub struct ClientIdentity {
     pub certificate: Vec<u8>,
     pub key: Vec<u8>,
 }
 
-impl Identity {
+impl ClientIdentity {
     fn parse(&self) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), String> {
         let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&self.certificate).collect();
         let chain = chain.map_err(|error| format!("invalid client certificate: {error}"))?;
@@ -32,9 +32,9 @@ impl Identity {
 /// Builds a TLS config that trusts the system CAs plus the PEM-encoded CA or server certificates in `trusted`.
 pub fn client_config(
     trusted: &[Vec<u8>],
-    identity: Option<&Identity>,
+    identity: Option<&ClientIdentity>,
 ) -> Result<ClientConfig, String> {
-    let identity = identity.map(Identity::parse).transpose()?;
+    let identity = identity.map(ClientIdentity::parse).transpose()?;
     let trusted: Result<Vec<_>, _> =
         trusted.iter().flat_map(|pem| CertificateDer::pem_slice_iter(pem)).collect();
     let trusted = trusted.map_err(|error| format!("invalid registry certificate: {error}"))?;
@@ -56,7 +56,7 @@ pub fn client_config(
 }
 
 /// Counts the certificates in the PEM files. Returns `None` if there are no files.
-pub fn count(files: &[Vec<u8>]) -> Option<usize> {
+pub fn count_certificates(files: &[Vec<u8>]) -> Option<usize> {
     let certificates = files.iter().flat_map(|pem| CertificateDer::pem_slice_iter(pem));
     (!files.is_empty()).then(|| certificates.filter(Result::is_ok).count())
 }
@@ -151,8 +151,11 @@ SQAwRgIhAOOa3jDwbszk0qcWj13R8tHuk8l1Q+jrXshiO5ctVOsmAiEAicf7T7fz\n\
         assert!(verify(UNTRUSTED_CERT).is_err());
         assert!(client_config(&[TRUSTED_CERT.to_vec(), UNTRUSTED_CERT.to_vec()], None).is_ok());
         let malformed = b"-----BEGIN CERTIFICATE-----\n?\n-----END CERTIFICATE-----\n".to_vec();
-        assert_eq!(count(&[TRUSTED_CERT.to_vec(), b"garbage".to_vec()]), Some(1));
-        assert_eq!((count(&[]), count(&[b"garbage".to_vec()])), (None, Some(0)));
+        assert_eq!(count_certificates(&[TRUSTED_CERT.to_vec(), b"garbage".to_vec()]), Some(1));
+        assert_eq!(
+            (count_certificates(&[]), count_certificates(&[b"garbage".to_vec()])),
+            (None, Some(0))
+        );
         assert!(
             client_config(&[malformed], None).unwrap_err().contains("invalid registry certificate")
         );

@@ -3,7 +3,7 @@
 use std::str::FromStr;
 
 use super::DOCKER_HUB;
-use crate::image::reference::is_host;
+use crate::image::reference::is_valid_host;
 
 /// Alternative source for a registry's images.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,7 +24,8 @@ impl FromStr for Mirror {
         let (registry, url) = text.split_once('=').unwrap_or((DOCKER_HUB.0, text));
         let (scheme, host) = url.split_once("://").unwrap_or_default();
         let host = host.trim_end_matches('/');
-        if !["http", "https"].contains(&scheme) || !is_host(host) || !is_host(registry) {
+        if !["http", "https"].contains(&scheme) || !is_valid_host(host) || !is_valid_host(registry)
+        {
             return Err(format!("expected [REGISTRY=]https://HOST[:PORT], got \"{text}\""));
         }
         let (registry, host) = (registry.to_owned(), host.to_owned());

@@ -9,7 +9,7 @@ use reqwest::Response;
 const MAX_ERROR_BYTES: u64 = 64 * 1024;
 
 /// Reads the response body, returning `None` if it exceeds `limit` bytes. The timeout is set on the request.
-pub async fn read(mut response: Response, limit: u64) -> reqwest::Result<Option<Bytes>> {
+pub async fn read_limited(mut response: Response, limit: u64) -> reqwest::Result<Option<Bytes>> {
     let mut bytes = BytesMut::new();
     while let Some(chunk) = response.chunk().await? {
         if (bytes.len() + chunk.len()) as u64 > limit {
@@ -30,7 +30,7 @@ pub struct RegistryError {
 
 /// Parses the error from a non-success response.
 pub async fn read_error(response: Response) -> RegistryError {
-    let bytes = read(response, MAX_ERROR_BYTES).await.ok().flatten().unwrap_or_default();
+    let bytes = read_limited(response, MAX_ERROR_BYTES).await.ok().flatten().unwrap_or_default();
     let document: serde_json::Value = serde_json::from_slice(&bytes).unwrap_or_default();
     let first = &document["errors"][0];
     let field = |name: &str| first[name].as_str().unwrap_or_default().to_owned();
@@ -44,7 +44,7 @@ pub async fn read_error(response: Response) -> RegistryError {
 }
 
 /// Describes why a request failed.
-pub fn reason(error: &reqwest::Error) -> String {
+pub fn failure_reason(error: &reqwest::Error) -> String {
     if error.is_timeout() { "request timed out".to_owned() } else { root_cause(error) }
 }
 

@@ -32,15 +32,15 @@ impl TlsHints {
     pub fn explain(&self, error: &reqwest::Error) -> Option<String> {
         // The failing host may be the token service, which uses the same trusted certificates.
         let host = excerpt(error.url().map_or(self.registry.as_str(), Url::authority));
-        let insecure = format!("start swarmd with --insecure-registry {}", self.registry);
-        let problem = match tls_error(error)? {
+        let insecure_hint = format!("start swarmd with --insecure-registry {}", self.registry);
+        let problem = match find_tls_error(error)? {
             rustls::Error::InvalidCertificate(error) => describe_certificate_error(error),
             rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
-                return Some(format!("{host} does not use TLS; on every node, {insecure}"));
+                return Some(format!("{host} does not use TLS; on every node, {insecure_hint}"));
             }
             _ => return None,
         };
-        let trust = self.certificate_dir.as_ref().map(|dir| {
+        let trust_hint = self.certificate_dir.as_ref().map(|dir| {
             let (file, dir) = (dir.join("ca.crt"), dir.display());
             let note = match self.certificate_count {
                 None => String::new(),
@@ -49,19 +49,21 @@ impl TlsHints {
             };
             format!("{note}add the certificate or its CA certificate to {}, or ", file.display())
         });
-        let trust = trust.unwrap_or_default();
-        Some(format!("the certificate of {host} {problem}; on every node, {trust}{insecure}"))
+        let trust_hint = trust_hint.unwrap_or_default();
+        Some(format!(
+            "the certificate of {host} {problem}; on every node, {trust_hint}{insecure_hint}"
+        ))
     }
 }
 
-fn tls_error<'e>(error: &'e (dyn Error + 'static)) -> Option<&'e rustls::Error> {
+fn find_tls_error<'e>(error: &'e (dyn Error + 'static)) -> Option<&'e rustls::Error> {
     if let Some(cause) = error.downcast_ref() {
         return Some(cause);
     }
     // `io::Error::source` skips the wrapped error and returns its source, so use `get_ref`.
     match error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
-        Some(wrapped) => tls_error(wrapped),
-        None => tls_error(error.source()?),
+        Some(wrapped) => find_tls_error(wrapped),
+        None => find_tls_error(error.source()?),
     }
 }
 
@@ -104,12 +106,12 @@ mod tests {
             let error = InvalidCertificate(error);
             // Wrap the error like the HTTP client does.
             let wrapped = io::Error::other(io::Error::new(io::ErrorKind::InvalidData, error));
-            let Some(InvalidCertificate(cause)) = tls_error(&wrapped) else {
+            let Some(InvalidCertificate(cause)) = find_tls_error(&wrapped) else {
                 panic!("{wrapped:?}");
             };
             assert_eq!(describe_certificate_error(cause), problem);
         }
-        assert!(tls_error(&io::Error::other("no TLS")).is_none());
+        assert!(find_tls_error(&io::Error::other("no TLS")).is_none());
     }
 
     #[tokio::test]
@@ -125,7 +127,7 @@ mod tests {
         let access = RegistryAccess { insecure: Vec::new(), ..RegistryAccess::default() };
         let image = Reference::parse(&format!("{registry}/app:1")).unwrap();
         let client = Registry::for_pull(&access, &image, None, None).await.unwrap();
-        let error = client.manifest(None).await.unwrap_err().to_string();
+        let error = client.fetch_manifest(None).await.unwrap_err().to_string();
         server.abort();
         assert_eq!(
             error,

@@ -24,8 +24,8 @@ pub struct TrustedRegistries(Option<Arc<RegistryLookup>>);
 
 impl TrustedRegistries {
     /// Creates a set backed by the `find` callback.
-    pub fn new(find: Arc<RegistryLookup>) -> Self {
-        Self(Some(find))
+    pub fn new(lookup: Arc<RegistryLookup>) -> Self {
+        Self(Some(lookup))
     }
 
     pub(super) fn find(&self, registry: &str) -> Option<TrustedRegistry> {

@@ -32,9 +32,10 @@ impl Registry {
     ) -> Result<Self> {
         let mut registry = Self::for_pull(access, reference, auth, None).await?;
         registry.scope = format!("repository:{}:pull,push", reference.repository);
-        let route = access.route(&reference.registry, super::READ_TIMEOUT).await?;
-        registry.http =
-            route.client(UPLOAD_TIMEOUT).map_err(|reason| registry_error(reference, reason))?;
+        let route = access.resolve_route(&reference.registry, super::READ_TIMEOUT).await?;
+        registry.http = route
+            .build_client(UPLOAD_TIMEOUT)
+            .map_err(|reason| registry_error(reference, reason))?;
         Ok(registry)
     }
 
@@ -68,11 +69,12 @@ impl Registry {
         let location = self.upload_location(&response)?;
         let request = self.http.patch(location.clone()).header(CONTENT_LENGTH, size);
         let request = request.header(CONTENT_TYPE, "application/octet-stream");
-        let response =
-            self.send_to(&location, request.body(Body::wrap(StreamBody::new(chunks)))).await?;
+        let response = self
+            .send_to_location(&location, request.body(Body::wrap(StreamBody::new(chunks))))
+            .await?;
         let mut location = self.upload_location(&response)?;
         location.query_pairs_mut().append_pair("digest", digest);
-        self.send_to(&location, self.http.put(location.clone()).header(CONTENT_LENGTH, 0))
+        self.send_to_location(&location, self.http.put(location.clone()).header(CONTENT_LENGTH, 0))
             .await
             .map(drop)
     }
@@ -103,7 +105,7 @@ impl Registry {
     }
 
     /// Sends a request to an upload location. Credentials are included only for the registry's origin.
-    async fn send_to(&self, location: &Url, request: RequestBuilder) -> Result<Response> {
+    async fn send_to_location(&self, location: &Url, request: RequestBuilder) -> Result<Response> {
         let origin = Url::parse(&self.url).map(|origin| origin.origin());
         if origin.is_ok_and(|origin| origin == location.origin()) {
             return self.send(request).await;

@@ -2,8 +2,8 @@ use std::io::Cursor;
 
 use super::*;
 use crate::image::digest::from_bytes;
-use crate::image::manifest::{Descriptor, LAYER, Manifest, OCI_CONFIG};
-use crate::image::tests::fixture::{RawTar, docker_archive, load, store};
+use crate::image::manifest::{Descriptor, LAYER_TAR, Manifest, OCI_CONFIG};
+use crate::image::tests::fixture::{RawTar, docker_archive, load_image, temp_store};
 
 fn shop_restriction(repository_allowed: bool) -> Restriction {
     Restriction { stack: "shop".into(), repository_allowed }
@@ -14,7 +14,7 @@ fn layer(content: &str) -> Vec<u8> {
 }
 
 /// Stores a one-layer image as a peer would send it, and returns the digest of its manifest.
-async fn receive(store: &ImageStore, layer: &[u8], diff_id: &str) -> String {
+async fn receive_image(store: &ImageStore, layer: &[u8], diff_id: &str) -> String {
     let put = async |kind: &str, bytes: Vec<u8>| {
         let descriptor = Descriptor::new(kind, from_bytes(&bytes), bytes.len() as u64);
         store.put_blob(&descriptor.digest, Cursor::new(bytes)).await.unwrap();
@@ -25,16 +25,16 @@ async fn receive(store: &ImageStore, layer: &[u8], diff_id: &str) -> String {
         "rootfs": { "type": "layers", "diff_ids": [diff_id] },
     });
     let config = put(OCI_CONFIG, config.to_string().into_bytes()).await;
-    let manifest = Manifest::oci(config, vec![put(LAYER, layer.to_vec()).await]);
-    put(LAYER, serde_json::to_vec(&manifest).unwrap()).await.digest
+    let manifest = Manifest::oci(config, vec![put(LAYER_TAR, layer.to_vec()).await]);
+    put(LAYER_TAR, serde_json::to_vec(&manifest).unwrap()).await.digest
 }
 
 #[tokio::test]
 async fn cached_image_is_inaccessible_by_digest_or_id() {
-    let (_dir, store) = store().await;
-    let private = load(&store, "bank/private:1", &layer("private")).await;
-    let old = load(&store, "shop/web:1", &layer("old")).await;
-    load(&store, "shop/web:1", &layer("new")).await;
+    let (_dir, store) = temp_store().await;
+    let private = load_image(&store, "bank/private:1", &layer("private")).await;
+    let old = load_image(&store, "shop/web:1", &layer("old")).await;
+    load_image(&store, "shop/web:1", &layer("new")).await;
     let allowed = async |name: &str, repository_allowed| {
         store.get_allowed(name, Some(&shop_restriction(repository_allowed))).await.is_ok()
     };
@@ -54,8 +54,8 @@ async fn cached_image_is_inaccessible_by_digest_or_id() {
 
 #[tokio::test]
 async fn restricted_fetch_grants_stack_access_without_tagging() {
-    let (_dir, store) = store().await;
-    let digest = receive(&store, &layer("a"), &from_bytes(&layer("a"))).await;
+    let (_dir, store) = temp_store().await;
+    let digest = receive_image(&store, &layer("a"), &from_bytes(&layer("a"))).await;
     let image = store.commit("app:1", &digest, Some(&shop_restriction(false))).await.unwrap();
     assert!(image.repo_tags.is_empty());
     let name = format!("app@{digest}");
@@ -68,21 +68,21 @@ async fn restricted_fetch_grants_stack_access_without_tagging() {
 
 #[tokio::test]
 async fn restricted_image_cannot_claim_foreign_layers() {
-    let (_dir, store) = store().await;
+    let (_dir, store) = temp_store().await;
     let layers = ["base", "private"].map(|content| (layer(content), layer(content)));
     store.load(Cursor::new(docker_archive("bank/private:1", &layers))).await.unwrap();
     let private = store.get("bank/private:1").await.unwrap();
     store.layer_dirs(&private).await.unwrap();
     let (base, top) = (&private.layers[0], &private.layers[1]);
 
-    let false_diff_id = receive(&store, &layer("other"), &base.diff_id).await;
+    let false_diff_id = receive_image(&store, &layer("other"), &base.diff_id).await;
     let error =
         store.commit("app:1", &false_diff_id, Some(&shop_restriction(true))).await.unwrap_err();
     assert!(matches!(error, ImageError::DigestMismatch { .. }), "{error}");
 
     let chain_text = format!("{} {}", base.chain_id, top.diff_id);
     assert_eq!(from_bytes(chain_text.as_bytes()), top.chain_id);
-    let chain_as_layer = receive(&store, chain_text.as_bytes(), &top.chain_id).await;
+    let chain_as_layer = receive_image(&store, chain_text.as_bytes(), &top.chain_id).await;
     let error =
         store.commit("app:1", &chain_as_layer, Some(&shop_restriction(true))).await.unwrap_err();
     assert!(matches!(error, ImageError::Invalid(_)), "{error}");
@@ -93,8 +93,8 @@ async fn restricted_image_cannot_claim_foreign_layers() {
 
 #[tokio::test]
 async fn untrusted_archive_does_not_replace_tag() {
-    let (_dir, store) = store().await;
-    let original = load(&store, "app:1", &layer("original")).await;
+    let (_dir, store) = temp_store().await;
+    let original = load_image(&store, "app:1", &layer("original")).await;
     let archive = docker_archive("app:1", &[(layer("other"), layer("other"))]);
     let loaded = store.load_stream(Cursor::new(archive), false).await.unwrap();
     assert!(store.get(&loaded[0].id).await.unwrap().repo_tags.is_empty());

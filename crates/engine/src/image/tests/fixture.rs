@@ -111,7 +111,7 @@ pub(in crate::image) fn docker_archive(tag: &str, layers: &[(Vec<u8>, Vec<u8>)])
 }
 
 /// Creates a store in a temporary directory.
-pub(in crate::image) async fn store() -> (tempfile::TempDir, ImageStore) {
+pub(in crate::image) async fn temp_store() -> (tempfile::TempDir, ImageStore) {
     let dir = tempfile::tempdir().unwrap();
     let store =
         ImageStore::open(dir.path().join("images"), RegistryAccess::default()).await.unwrap();
@@ -119,12 +119,16 @@ pub(in crate::image) async fn store() -> (tempfile::TempDir, ImageStore) {
 }
 
 /// Loads an image with one uncompressed layer.
-pub(in crate::image) async fn load(store: &ImageStore, tag: &str, layer: &[u8]) -> LoadedImage {
+pub(in crate::image) async fn load_image(
+    store: &ImageStore,
+    tag: &str,
+    layer: &[u8],
+) -> LoadedImage {
     let archive = docker_archive(tag, &[(layer.to_vec(), layer.to_vec())]);
     store.load(std::io::Cursor::new(archive)).await.unwrap().remove(0)
 }
 
 /// Counts the entries in a directory.
-pub(in crate::image) fn count(dir: &Path) -> usize {
+pub(in crate::image) fn count_entries(dir: &Path) -> usize {
     std::fs::read_dir(dir).unwrap().count()
 }

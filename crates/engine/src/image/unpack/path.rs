@@ -9,8 +9,8 @@ use crate::excerpt::excerpt;
 use crate::image::error::{ImageError, Result};
 
 /// Kernel limits on the length of a path and of a path component, in bytes.
-const MAX_PATH: usize = 4095;
-const MAX_NAME: usize = 255;
+const MAX_PATH_LEN: usize = 4095;
+const MAX_NAME_LEN: usize = 255;
 
 /// Normalized path relative to the layer root, without `.`, `..` or a leading `/`. A path without a name refers to the root.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,7 +26,7 @@ impl EntryPath {
             path: excerpt(raw),
             reason: reason.to_owned(),
         };
-        if raw.len() > MAX_PATH {
+        if raw.len() > MAX_PATH_LEN {
             return Err(reject("path exceeds 4095 bytes"));
         }
         if raw.contains(&0) {
@@ -38,7 +38,7 @@ impl EntryPath {
             if component == b".." {
                 return Err(reject("\"..\" could escape the layer"));
             }
-            if component.len() > MAX_NAME {
+            if component.len() > MAX_NAME_LEN {
                 return Err(reject("path component exceeds 255 bytes"));
             }
             if let Some(previous) = name.replace(OsString::from_vec(component.to_vec())) {
@@ -74,14 +74,14 @@ impl EntryPath {
     pub(super) fn sibling(&self, name: &[u8]) -> Result<Self> {
         let mut sibling = Self::parse(name)?;
         if sibling.name.is_none() || !sibling.parent.as_os_str().is_empty() {
-            return Err(self.reject("whiteout has no valid target"));
+            return Err(self.unsafe_entry_error("whiteout has no valid target"));
         }
         sibling.parent.clone_from(&self.parent);
         Ok(sibling)
     }
 
     /// Creates an [`ImageError::UnsafeEntry`] for this entry.
-    pub(super) fn reject(&self, reason: &str) -> ImageError {
+    pub(super) fn unsafe_entry_error(&self, reason: &str) -> ImageError {
         ImageError::UnsafeEntry { path: self.to_string(), reason: reason.to_owned() }
     }
 }

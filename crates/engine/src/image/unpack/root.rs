@@ -20,7 +20,7 @@ use nix::sys::time::TimeSpec;
 use nix::unistd::{Gid, Uid, UnlinkatFlags, fchown, fchownat, linkat, symlinkat, syncfs, unlinkat};
 
 use super::path::EntryPath;
-use super::with_entry;
+use super::with_entry_context;
 use crate::image::error::{IoContext, Result};
 
 const OPAQUE_XATTR: &str = "trusted.overlay.opaque";
@@ -38,7 +38,7 @@ pub(super) struct Meta {
 }
 
 /// Symlink or special file.
-pub(super) enum Node {
+pub(super) enum SpecialFile {
     Symlink(Vec<u8>),
     Fifo,
     Char((u32, u32)),
@@ -49,7 +49,7 @@ pub(super) enum Node {
 pub(super) struct LayerRoot {
     root: OwnedFd,
     last_parent: Option<(PathBuf, OwnedFd)>,
-    chunk: Vec<u8>,
+    copy_buffer: Vec<u8>,
     /// Number of implicitly created directories.
     implicit_dirs: u64,
 }
@@ -59,11 +59,11 @@ impl LayerRoot {
         let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
         let root = nix::fcntl::open(dir, flags, Mode::empty())
             .context(|| format!("open layer directory {}", dir.display()))?;
-        Ok(Self { root, last_parent: None, chunk: vec![0; CHUNK_SIZE], implicit_dirs: 0 })
+        Ok(Self { root, last_parent: None, copy_buffer: vec![0; CHUNK_SIZE], implicit_dirs: 0 })
     }
 
     /// Returns the number of parent directories created implicitly.
-    pub(super) fn implicit_dirs(&self) -> u64 {
+    pub(super) fn implicit_dir_count(&self) -> u64 {
         self.implicit_dirs
     }
 
@@ -74,16 +74,20 @@ impl LayerRoot {
 
     /// Creates a directory or updates the metadata of an existing one.
     pub(super) fn create_dir(&mut self, path: &EntryPath, meta: &Meta) -> Result<()> {
-        let Some((parent, name)) = self.locate(path, true)? else {
+        let Some((parent, name)) = self.open_parent(path, true)? else {
             return apply_metadata(&self.root, path, meta);
         };
         let existing = stat(parent, name, path)?;
         match existing.as_ref().map(file_type) {
             Some(SFlag::S_IFDIR) => {}
-            None => with_entry(path, "create", mkdirat(parent, name, Mode::S_IRWXU))?,
+            None => with_entry_context(path, "create", mkdirat(parent, name, Mode::S_IRWXU))?,
             Some(_) => {
-                with_entry(path, "replace", unlinkat(parent, name, UnlinkatFlags::NoRemoveDir))?;
-                with_entry(path, "create", mkdirat(parent, name, Mode::S_IRWXU))?;
+                with_entry_context(
+                    path,
+                    "replace",
+                    unlinkat(parent, name, UnlinkatFlags::NoRemoveDir),
+                )?;
+                with_entry_context(path, "create", mkdirat(parent, name, Mode::S_IRWXU))?;
                 // The replaced whiteout hid the directory in lower layers, so the new directory must be opaque.
                 if existing.as_ref().is_some_and(is_whiteout) {
                     set_xattr(&open_dir(parent, name, path)?, OPAQUE_XATTR.as_bytes(), b"y", path)?;
@@ -100,35 +104,39 @@ impl LayerRoot {
         meta: &Meta,
         content: &mut impl Read,
     ) -> Result<()> {
-        let mut chunk = std::mem::take(&mut self.chunk);
+        let mut buffer = std::mem::take(&mut self.copy_buffer);
         let (parent, name) = self.remove_existing(path)?;
         let flags =
             OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-        let fd =
-            with_entry(path, "create", openat(parent, name, flags, Mode::S_IRUSR | Mode::S_IWUSR))?;
+        let fd = with_entry_context(
+            path,
+            "create",
+            openat(parent, name, flags, Mode::S_IRUSR | Mode::S_IWUSR),
+        )?;
         let mut file = File::from(fd);
         loop {
-            let n = content.read(&mut chunk).context(|| format!("read layer entry \"{path}\""))?;
+            let n = content.read(&mut buffer).context(|| format!("read layer entry \"{path}\""))?;
             if n == 0 {
                 break;
             }
-            file.write_all(&chunk[..n]).context(|| format!("write layer entry \"{path}\""))?;
+            file.write_all(&buffer[..n]).context(|| format!("write layer entry \"{path}\""))?;
         }
         apply_metadata(&file, path, meta)?;
-        with_entry(path, "set the mtime of", futimens(&file, &meta.mtime, &meta.mtime))?;
-        self.chunk = chunk;
+        with_entry_context(path, "set the mtime of", futimens(&file, &meta.mtime, &meta.mtime))?;
+        self.copy_buffer = buffer;
         Ok(())
     }
 
     /// Creates a hard link to an earlier entry in the same layer, without following symlinks.
-    pub(super) fn hard_link(&mut self, path: &EntryPath, target: &EntryPath) -> Result<()> {
+    pub(super) fn create_hard_link(&mut self, path: &EntryPath, target: &EntryPath) -> Result<()> {
         let Some(target_name) = target.name() else {
-            return Err(path.reject("hard link targets the layer root"));
+            return Err(path.unsafe_entry_error("hard link targets the layer root"));
         };
         if path == target {
-            return Err(path.reject("hard link targets itself"));
+            return Err(path.unsafe_entry_error("hard link targets itself"));
         }
-        let missing = || path.reject(&format!("hard link target \"{target}\" does not exist"));
+        let missing =
+            || path.unsafe_entry_error(&format!("hard link target \"{target}\" does not exist"));
         let target_parent = match self.open_beneath(target.parent()) {
             Err(Errno::ENOENT) => return Err(missing()),
             other => check_resolved(target, other)?,
@@ -139,24 +147,29 @@ impl LayerRoot {
         }
         let (parent, name) = self.remove_existing(path)?;
         let link = linkat(&target_parent, target_name, parent, name, AtFlags::empty());
-        with_entry(path, "link", link)
+        with_entry_context(path, "link", link)
     }
 
     /// Creates a symlink, FIFO or device node.
-    pub(super) fn create_node(&mut self, path: &EntryPath, meta: &Meta, node: &Node) -> Result<()> {
+    pub(super) fn create_special_file(
+        &mut self,
+        path: &EntryPath,
+        meta: &Meta,
+        special_file: &SpecialFile,
+    ) -> Result<()> {
         let (parent, name) = self.remove_existing(path)?;
         let mode = Mode::from_bits_truncate(meta.mode);
-        let result = match node {
-            Node::Symlink(target) => symlinkat(OsStr::from_bytes(target), parent, name),
-            Node::Fifo => mknodat(parent, name, SFlag::S_IFIFO, mode, 0),
-            Node::Char((major, minor)) => mknodat(
+        let result = match special_file {
+            SpecialFile::Symlink(target) => symlinkat(OsStr::from_bytes(target), parent, name),
+            SpecialFile::Fifo => mknodat(parent, name, SFlag::S_IFIFO, mode, 0),
+            SpecialFile::Char((major, minor)) => mknodat(
                 parent,
                 name,
                 SFlag::S_IFCHR,
                 mode,
                 makedev((*major).into(), (*minor).into()),
             ),
-            Node::Block((major, minor)) => mknodat(
+            SpecialFile::Block((major, minor)) => mknodat(
                 parent,
                 name,
                 SFlag::S_IFBLK,
@@ -164,17 +177,17 @@ impl LayerRoot {
                 makedev((*major).into(), (*minor).into()),
             ),
         };
-        with_entry(path, "create", result)?;
+        with_entry_context(path, "create", result)?;
         let (uid, gid) = (Some(Uid::from_raw(meta.uid)), Some(Gid::from_raw(meta.gid)));
         let chown_result = fchownat(parent, name, uid, gid, AtFlags::AT_SYMLINK_NOFOLLOW);
-        with_entry(path, "set the owner of", chown_result)?;
-        if !matches!(node, Node::Symlink(_)) {
+        with_entry_context(path, "set the owner of", chown_result)?;
+        if !matches!(special_file, SpecialFile::Symlink(_)) {
             // No other process writes to this directory, so the name still refers to the new node.
             let chmod_result = fchmodat(parent, name, mode, FchmodatFlags::FollowSymlink);
-            with_entry(path, "set the mode of", chmod_result)?;
+            with_entry_context(path, "set the mode of", chmod_result)?;
         }
         let nofollow = UtimensatFlags::NoFollowSymlink;
-        with_entry(
+        with_entry_context(
             path,
             "set the mtime of",
             utimensat(parent, name, &meta.mtime, &meta.mtime, nofollow),
@@ -182,14 +195,14 @@ impl LayerRoot {
     }
 
     /// Hides `path` in lower layers without affecting entries in this layer.
-    pub(super) fn whiteout(&mut self, path: &EntryPath) -> Result<()> {
-        let Some((parent, name)) = self.locate(path, true)? else {
-            return Err(path.reject("whiteout targets the layer root"));
+    pub(super) fn create_whiteout(&mut self, path: &EntryPath) -> Result<()> {
+        let Some((parent, name)) = self.open_parent(path, true)? else {
+            return Err(path.unsafe_entry_error("whiteout targets the layer root"));
         };
         match stat(parent, name, path)? {
             None => {
                 let result = mknodat(parent, name, SFlag::S_IFCHR, Mode::empty(), makedev(0, 0));
-                with_entry(path, "hide", result)
+                with_entry_context(path, "hide", result)
             }
             Some(existing) if file_type(&existing) == SFlag::S_IFDIR => self.mark_opaque(path),
             Some(_) => Ok(()),
@@ -204,8 +217,8 @@ impl LayerRoot {
     }
 
     /// Sets a directory's mtime, unless a later entry replaced the directory.
-    pub(super) fn set_dir_time(&mut self, path: &EntryPath, mtime: TimeSpec) -> Result<()> {
-        let result = match self.locate(path, false) {
+    pub(super) fn set_dir_mtime(&mut self, path: &EntryPath, mtime: TimeSpec) -> Result<()> {
+        let result = match self.open_parent(path, false) {
             Ok(None) => futimens(&self.root, &mtime, &mtime),
             Ok(Some((parent, name))) => {
                 utimensat(parent, name, &mtime, &mtime, UtimensatFlags::NoFollowSymlink)
@@ -214,7 +227,7 @@ impl LayerRoot {
         };
         match result {
             Err(Errno::ENOENT) => Ok(()),
-            other => with_entry(path, "set the mtime of", other),
+            other => with_entry_context(path, "set the mtime of", other),
         }
     }
 
@@ -223,8 +236,8 @@ impl LayerRoot {
         &'a mut self,
         path: &'a EntryPath,
     ) -> Result<(BorrowedFd<'a>, &'a OsStr)> {
-        let Some((parent, name)) = self.locate(path, true)? else {
-            return Err(path.reject("layer root must be a directory"));
+        let Some((parent, name)) = self.open_parent(path, true)? else {
+            return Err(path.unsafe_entry_error("layer root must be a directory"));
         };
         let removed = match stat(parent, name, path)?.as_ref().map(file_type) {
             None => Ok(()),
@@ -232,13 +245,15 @@ impl LayerRoot {
             Some(_) => unlinkat(parent, name, UnlinkatFlags::NoRemoveDir),
         };
         match removed {
-            Err(Errno::ENOTEMPTY) => Err(path.reject("entry would replace a non-empty directory")),
-            other => with_entry(path, "replace", other).map(|()| (parent, name)),
+            Err(Errno::ENOTEMPTY) => {
+                Err(path.unsafe_entry_error("entry would replace a non-empty directory"))
+            }
+            other => with_entry_context(path, "replace", other).map(|()| (parent, name)),
         }
     }
 
     /// Opens the parent directory and returns it with the file name. Returns `None` for the root.
-    fn locate<'a>(
+    fn open_parent<'a>(
         &'a mut self,
         path: &'a EntryPath,
         create: bool,
@@ -303,9 +318,9 @@ fn open_beneath(parent: &OwnedFd, path: &Path) -> nix::Result<OwnedFd> {
 fn check_resolved(path: &EntryPath, opened: nix::Result<OwnedFd>) -> Result<OwnedFd> {
     match opened {
         Err(Errno::ELOOP | Errno::ENOTDIR | Errno::EXDEV) => {
-            Err(path.reject("path does not resolve through directories of this layer"))
+            Err(path.unsafe_entry_error("path does not resolve through directories of this layer"))
         }
-        other => with_entry(path, "resolve", other),
+        other => with_entry_context(path, "resolve", other),
     }
 }
 
@@ -313,7 +328,7 @@ fn check_resolved(path: &EntryPath, opened: nix::Result<OwnedFd>) -> Result<Owne
 fn stat(parent: BorrowedFd<'_>, name: &OsStr, path: &EntryPath) -> Result<Option<FileStat>> {
     match fstatat(parent, name, AtFlags::AT_SYMLINK_NOFOLLOW) {
         Err(Errno::ENOENT) => Ok(None),
-        other => with_entry(path, "stat", other).map(Some),
+        other => with_entry_context(path, "stat", other).map(Some),
     }
 }
 
@@ -327,24 +342,24 @@ fn is_whiteout(stat: &FileStat) -> bool {
 
 fn open_dir(parent: BorrowedFd<'_>, name: &OsStr, path: &EntryPath) -> Result<OwnedFd> {
     let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-    with_entry(path, "open", openat(parent, name, flags, Mode::empty()))
+    with_entry_context(path, "open", openat(parent, name, flags, Mode::empty()))
 }
 
 /// Applies the owner, mode and extended attributes. The owner is set first because `chown` clears setuid bits and capabilities.
 fn apply_metadata(fd: &impl AsFd, path: &EntryPath, meta: &Meta) -> Result<()> {
     let fd = fd.as_fd();
     let (uid, gid) = (Some(Uid::from_raw(meta.uid)), Some(Gid::from_raw(meta.gid)));
-    with_entry(path, "set the owner of", fchown(fd, uid, gid))?;
-    with_entry(path, "set the mode of", fchmod(fd, Mode::from_bits_truncate(meta.mode)))?;
+    with_entry_context(path, "set the owner of", fchown(fd, uid, gid))?;
+    with_entry_context(path, "set the mode of", fchmod(fd, Mode::from_bits_truncate(meta.mode)))?;
     meta.xattrs.iter().try_for_each(|(name, value)| set_xattr(&fd, name, value, path))
 }
 
 fn set_xattr(fd: &impl AsFd, name: &[u8], value: &[u8], path: &EntryPath) -> Result<()> {
     let name = CString::new(name)
-        .map_err(|_| path.reject("extended attribute name contains a NUL byte"))?;
+        .map_err(|_| path.unsafe_entry_error("extended attribute name contains a NUL byte"))?;
     let raw = fd.as_fd().as_raw_fd();
     // SAFETY: the descriptor is borrowed for the call, `name` is NUL-terminated, and `value` is valid for the specified
     // length. The kernel only reads from both buffers.
     let ret = unsafe { libc::fsetxattr(raw, name.as_ptr(), value.as_ptr().cast(), value.len(), 0) };
-    with_entry(path, "set an extended attribute on", Errno::result(ret).map(drop))
+    with_entry_context(path, "set an extended attribute on", Errno::result(ret).map(drop))
 }

@@ -254,5 +254,5 @@ fn deep_shared_parents_unpack_quickly() {
     fixture.unpack(tar).unwrap();
     // Regression check: this used to take minutes.
     assert!(start.elapsed() < Duration::from_secs(30), "{:?}", start.elapsed());
-    removal::remove(&fixture.layer).unwrap();
+    removal::remove_tree(&fixture.layer).unwrap();
 }

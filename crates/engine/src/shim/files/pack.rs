@@ -19,7 +19,11 @@ const LONG_NAME_ENTRY: &[u8] = b"././@LongLink";
 /// Archives `path` under `name`. If `name` is empty, only the content of the directory is archived, and `path` may be a symlink
 /// to it. Sockets, FIFOs and devices are skipped.
 pub fn pack(path: &Path, name: &str, output: impl Write) -> io::Result<()> {
-    let start = if name.is_empty() { Inode::follow(path)? } else { Inode::lookup(path)? };
+    let start = if name.is_empty() {
+        Inode::lookup_following_symlinks(path)?
+    } else {
+        Inode::lookup(path)?
+    };
     let kind = start.metadata().file_type();
     if !(kind.is_dir() || kind.is_file() || kind.is_symlink()) {
         return Err(io::Error::other("a pipe, socket or device cannot be copied"));
@@ -59,7 +63,7 @@ impl<W: Write> Packer<W> {
             self.append(header, name, Some(&inode.link_target()?), io::empty())
         } else if !metadata.is_file() {
             Ok(())
-        } else if let Some(first) = self.earlier_name(inode, name) {
+        } else if let Some(first) = self.hard_link_target(inode, name) {
             header.set_entry_type(EntryType::Link);
             self.append(header, name, Some(&first), io::empty())
         } else {
@@ -71,7 +75,7 @@ impl<W: Write> Packer<W> {
     }
 
     /// Returns the name under which the file is already in the archive, or records `name` as its first name.
-    fn earlier_name(&mut self, inode: &Inode, name: &Path) -> Option<PathBuf> {
+    fn hard_link_target(&mut self, inode: &Inode, name: &Path) -> Option<PathBuf> {
         let metadata = inode.metadata();
         if metadata.nlink() < 2 {
             return None;
@@ -103,18 +107,18 @@ impl<W: Write> Packer<W> {
         let name = name.as_os_str().as_bytes();
         if name.len() > FIELD_SIZE {
             let mut header = Header::new_gnu();
-            header.as_old_mut().name = field(LONG_NAME_ENTRY);
+            header.as_old_mut().name = to_header_field(LONG_NAME_ENTRY);
             header.set_entry_type(long_type);
             header.set_size(name.len() as u64 + 1);
             header.set_cksum();
             self.archive.append(&header, name.chain(&[0][..]))?;
         }
-        Ok(field(name))
+        Ok(to_header_field(name))
     }
 }
 
 /// Truncates or pads a name to the size of a header field.
-fn field(name: &[u8]) -> [u8; FIELD_SIZE] {
+fn to_header_field(name: &[u8]) -> [u8; FIELD_SIZE] {
     std::array::from_fn(|index| name.get(index).copied().unwrap_or(0))
 }
 

@@ -10,18 +10,18 @@ use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{ForkResult, Pid};
 
 use crate::shim::capabilities;
-use crate::shim::status::{NOT_EXECUTABLE, exit, report};
+use crate::shim::status::{EXIT_NOT_EXECUTABLE, exit, report_failure};
 use crate::wire::Failure;
 
 /// Command line that is visible in the container.
-const NAME: &[u8] = b"init";
+const INIT_COMMAND_LINE: &[u8] = b"init";
 /// Offset added to the signal number to form the exit code of a killed process, following the shell convention.
 const SIGNAL_EXIT_OFFSET: i32 = 128;
 /// Index of `arg_start` in `/proc/self/stat`, relative to the state field. The next field is `arg_end`.
-const ARGUMENTS_FIELD: usize = 45;
+const ARG_START_FIELD: usize = 45;
 
 /// Forks after confinement. Returns in the child, which then executes the command. The parent becomes init and never returns.
-pub fn fork_command(status: RawFd) {
+pub fn fork_command(status_pipe: RawFd) {
     let all = SigSet::all();
     let _ = sigprocmask(SigmaskHow::SIG_SETMASK, Some(&all), None);
     // SAFETY: this process is single-threaded.
@@ -34,11 +34,14 @@ pub fn fork_command(status: RawFd) {
             release_resources();
             let _ = nix::sys::prctl::set_name(c"init");
             replace_arguments();
-            serve(child, &all)
+            forward_signals(child, &all)
         }
         Err(error) => {
-            report(status, &Failure { message: format!("fork: {}", error.desc()), code: 0 });
-            exit(NOT_EXECUTABLE)
+            report_failure(
+                status_pipe,
+                &Failure { message: format!("fork: {}", error.desc()), code: 0 },
+            );
+            exit(EXIT_NOT_EXECUTABLE)
         }
     }
 }
@@ -59,10 +62,10 @@ fn replace_arguments() {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
     // Skip the parenthesized process name, which can contain arbitrary characters.
     let fields = stat.rsplit_once(") ").map_or("", |(_, fields)| fields);
-    let mut addresses = fields.split(' ').skip(ARGUMENTS_FIELD).map(|text| text.parse::<usize>());
+    let mut addresses = fields.split(' ').skip(ARG_START_FIELD).map(|text| text.parse::<usize>());
     if let (Some(Ok(start)), Some(Ok(end))) = (addresses.next(), addresses.next())
         && start != 0
-        && end > start + NAME.len()
+        && end > start + INIT_COMMAND_LINE.len()
     {
         // SAFETY: the kernel reported this range as the process's argument area, which is writable and no longer read by
         // any code in this process.
@@ -70,11 +73,11 @@ fn replace_arguments() {
             slice::from_raw_parts_mut(with_exposed_provenance_mut::<u8>(start), end - start)
         };
         arguments.fill(0);
-        arguments[..NAME.len()].copy_from_slice(NAME);
+        arguments[..INIT_COMMAND_LINE.len()].copy_from_slice(INIT_COMMAND_LINE);
     }
 }
 
-fn serve(child: Pid, signals: &SigSet) -> ! {
+fn forward_signals(child: Pid, signals: &SigSet) -> ! {
     loop {
         match signals.wait() {
             Ok(Signal::SIGCHLD) => reap(child),

@@ -76,14 +76,14 @@ pub struct Host<'a> {
 pub fn build(text: &str, host: &Host<'_>) -> Result<ScmpFilterContext, String> {
     let profile: Profile =
         serde_json::from_str(text).map_err(|e| format!("invalid profile: {e}"))?;
-    let default = action(&profile.default_action, profile.default_errno_ret)?;
+    let default = parse_action(&profile.default_action, profile.default_errno_ret)?;
     let to_message = |error: libseccomp::error::SeccompError| error.to_string();
     let mut context = ScmpFilterContext::new(default).map_err(to_message)?;
     for arch in architectures(&profile)? {
         context.add_arch(arch).map_err(to_message)?;
     }
     for rule in profile.syscalls.iter().flatten().filter(|rule| rule.applies(host)) {
-        let action = action(&rule.action, rule.errno_ret.or(profile.default_errno_ret))?;
+        let action = parse_action(&rule.action, rule.errno_ret.or(profile.default_errno_ret))?;
         let args =
             rule.args.iter().flatten().map(parse_comparison).collect::<Result<Vec<_>, _>>()?;
         // Skip rules that use the default action, which libseccomp rejects.
@@ -100,7 +100,7 @@ pub fn build(text: &str, host: &Host<'_>) -> Result<ScmpFilterContext, String> {
     Ok(context)
 }
 
-fn action(name: &str, errno: Option<u32>) -> Result<ScmpAction, String> {
+fn parse_action(name: &str, errno: Option<u32>) -> Result<ScmpAction, String> {
     let number = errno.map_or(libc::EPERM, |number| i32::try_from(number).unwrap_or(libc::EPERM));
     match ScmpAction::from_str(name, Some(number)) {
         Ok(ScmpAction::Notify) | Err(_) => Err(format!("action {name:?} is not supported")),

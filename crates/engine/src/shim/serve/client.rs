@@ -11,17 +11,20 @@ use nix::unistd::Pid;
 use crate::shim::failure;
 use crate::shim::pipe::send_descriptors;
 use crate::state::ExitStatus;
-use crate::wire::{Failure, Kind, MAX_REQUEST, Request, ShimState, frame, header, json_frame};
+use crate::wire::{
+    Failure, FrameKind, MAX_REQUEST_SIZE, Request, ShimState, encode_frame, encode_header,
+    encode_json_frame,
+};
 
 /// Number of buffered bytes at which the shim stops reading output for the client.
-const MAX_PENDING: usize = 64 << 10;
+const MAX_PENDING_BYTES: usize = 64 << 10;
 
 /// Write timeout for flushing to a slow client after the container exits.
 const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Connection state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Role {
+pub enum ClientState {
     /// Reading the request.
     Requesting,
     /// Waiting for the container's exit status.
@@ -37,26 +40,33 @@ pub enum Role {
 /// Client connection and its buffered input and output.
 pub struct Client {
     pub stream: UnixStream,
-    pub role: Role,
+    pub state: ClientState,
     /// Whether the client has disconnected.
     pub disconnected: bool,
     /// Whether the client has detached from its command, which keeps running.
     pub detach_requested: bool,
-    input: Vec<u8>,
-    pending: Vec<u8>,
+    request_buffer: Vec<u8>,
+    write_buffer: Vec<u8>,
 }
 
 impl Client {
     pub fn new(stream: UnixStream) -> Option<Self> {
         stream.set_nonblocking(true).ok()?;
-        let (input, pending) = (Vec::new(), Vec::new());
-        let role = Role::Requesting;
-        Some(Self { stream, role, disconnected: false, detach_requested: false, input, pending })
+        let (request_buffer, write_buffer) = (Vec::new(), Vec::new());
+        let state = ClientState::Requesting;
+        Some(Self {
+            stream,
+            state,
+            disconnected: false,
+            detach_requested: false,
+            request_buffer,
+            write_buffer,
+        })
     }
 
     /// Returns the events to poll for.
     pub fn interest(&self) -> PollFlags {
-        if self.pending.is_empty() {
+        if self.write_buffer.is_empty() {
             PollFlags::POLLIN
         } else {
             PollFlags::POLLIN | PollFlags::POLLOUT
@@ -65,12 +75,12 @@ impl Client {
 
     /// Returns whether more output can be buffered for this client.
     pub fn has_capacity(&self) -> bool {
-        self.pending.len() < MAX_PENDING
+        self.write_buffer.len() < MAX_PENDING_BYTES
     }
 
     /// Returns whether the entire response has been sent.
     pub fn is_finished(&self) -> bool {
-        self.role == Role::Done && self.pending.is_empty()
+        self.state == ClientState::Done && self.write_buffer.is_empty()
     }
 
     /// Reads from the client and returns the request once a full line is available. Subsequent reads only detect a
@@ -83,8 +93,8 @@ impl Client {
                     self.disconnected = true;
                     return Ok(None);
                 }
-                Ok(_) if self.role != Role::Requesting => self.detach_requested = true,
-                Ok(count) => self.input.extend_from_slice(&buffer[..count]),
+                Ok(_) if self.state != ClientState::Requesting => self.detach_requested = true,
+                Ok(count) => self.request_buffer.extend_from_slice(&buffer[..count]),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(_) => {
@@ -92,16 +102,18 @@ impl Client {
                     return Ok(None);
                 }
             }
-            if self.input.len() > MAX_REQUEST {
+            if self.request_buffer.len() > MAX_REQUEST_SIZE {
                 return Err(failure("request exceeds 256 KiB"));
             }
         }
-        if self.role != Role::Requesting {
+        if self.state != ClientState::Requesting {
             return Ok(None);
         }
-        let Some(end) = self.input.iter().position(|byte| *byte == b'\n') else { return Ok(None) };
-        let line = std::mem::take(&mut self.input);
-        self.role = Role::Done;
+        let Some(end) = self.request_buffer.iter().position(|byte| *byte == b'\n') else {
+            return Ok(None);
+        };
+        let line = std::mem::take(&mut self.request_buffer);
+        self.state = ClientState::Done;
         serde_json::from_slice(&line[..end])
             .map(Some)
             .map_err(|error| failure(format!("invalid request: {error}")))
@@ -109,9 +121,9 @@ impl Client {
 
     /// Writes pending data until the socket would block.
     pub fn flush(&mut self) {
-        while !self.pending.is_empty() {
-            match self.stream.write(&self.pending) {
-                Ok(count) => drop(self.pending.drain(..count)),
+        while !self.write_buffer.is_empty() {
+            match self.stream.write(&self.write_buffer) {
+                Ok(count) => drop(self.write_buffer.drain(..count)),
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return,
                 Err(_) => {
@@ -120,34 +132,34 @@ impl Client {
                 }
             }
         }
-        self.pending = Vec::new();
+        self.write_buffer = Vec::new();
     }
 
     fn send(&mut self, bytes: &[u8]) {
-        self.pending.extend_from_slice(bytes);
+        self.write_buffer.extend_from_slice(bytes);
         self.flush();
     }
 
     /// Sends an error response.
-    pub fn fail(&mut self, failure: &Failure) {
-        self.role = Role::Done;
-        self.send(&json_frame(Kind::Error, failure));
+    pub fn send_error(&mut self, failure: &Failure) {
+        self.state = ClientState::Done;
+        self.send(&encode_json_frame(FrameKind::Error, failure));
     }
 
     /// Sends a success or error response.
     pub fn send_result(&mut self, result: Result<(), Failure>) {
         match result {
             Ok(()) => {
-                self.role = Role::Done;
-                self.send(&frame(Kind::Ok, &[]));
+                self.state = ClientState::Done;
+                self.send(&encode_frame(FrameKind::Ok, &[]));
             }
-            Err(failure) => self.fail(&failure),
+            Err(failure) => self.send_error(&failure),
         }
     }
 
     /// Confirms that the command is running and sends its stream descriptors.
-    pub fn confirm(&mut self, descriptors: &[RawFd]) {
-        let response = frame(Kind::Ok, &[]);
+    pub fn send_ok_with_fds(&mut self, descriptors: &[RawFd]) {
+        let response = encode_frame(FrameKind::Ok, &[]);
         // This is the first frame, so the send can only fail if the client has disconnected.
         if send_descriptors(self.stream.as_raw_fd(), &response, descriptors).is_err() {
             self.disconnected = true;
@@ -156,33 +168,36 @@ impl Client {
 
     /// Responds to a `State` request.
     pub fn send_state(&mut self, state: &ShimState) {
-        self.send(&json_frame(Kind::State, state));
+        self.send(&encode_json_frame(FrameKind::State, state));
     }
 
     /// Sends an output frame.
-    pub fn send_output(&mut self, kind: Kind, bytes: &[u8]) {
-        self.pending.extend_from_slice(&header(kind, bytes));
+    pub fn send_output(&mut self, kind: FrameKind, bytes: &[u8]) {
+        self.write_buffer.extend_from_slice(&encode_header(kind, bytes));
         self.send(bytes);
     }
 
     /// Sends the exit status of the command or the container.
     pub fn send_exit(&mut self, status: &ExitStatus) {
-        self.role = Role::Done;
-        self.send(&json_frame(Kind::Exit, status));
+        self.state = ClientState::Done;
+        self.send(&encode_json_frame(FrameKind::Exit, status));
     }
 
     /// Sends the container's exit status to a waiting client before the shim exits.
     pub fn send_final_exit(&mut self, status: &ExitStatus) {
-        if !matches!(self.role, Role::Waiting | Role::Attached | Role::Exec(_)) {
+        if !matches!(
+            self.state,
+            ClientState::Waiting | ClientState::Attached | ClientState::Exec(_)
+        ) {
             return;
         }
         self.send_exit(status);
         // Block briefly so that a slow client still receives the container's final output.
-        if !self.pending.is_empty()
+        if !self.write_buffer.is_empty()
             && self.stream.set_nonblocking(false).is_ok()
             && self.stream.set_write_timeout(Some(FINAL_FLUSH_TIMEOUT)).is_ok()
         {
-            let _ = self.stream.write_all(&self.pending);
+            let _ = self.stream.write_all(&self.write_buffer);
         }
     }
 }

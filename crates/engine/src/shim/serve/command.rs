@@ -7,22 +7,22 @@ use std::os::fd::OwnedFd;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::client::Role;
+use super::client::ClientState;
 use super::{Server, max_drain_reads};
-use crate::shim::exec::{ExecKind, ExecProcess, ExecTarget, spawn};
+use crate::shim::exec::{ExecKind, ExecTarget, SpawnedExec, spawn};
 use crate::shim::failure;
 use crate::shim::pipe::{read_some, set_nonblocking};
 use crate::shim::release_code_pages;
 use crate::shim::stdio::ParentStdio;
 use crate::state::ExitStatus;
-use crate::wire::{Failure, Kind, Streams};
+use crate::wire::{Failure, FrameKind, StreamOptions};
 
 /// Maximum size of a failure report in bytes. Matches the default pipe capacity.
 const MAX_FAILURE_BYTES: u64 = 64 << 10;
 
 /// Consumer of a command's output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Reader {
+pub enum OutputReader {
     /// The shim reads the output and forwards it to the client in frames.
     Shim,
     /// The client receives the descriptors and reads them directly.
@@ -32,30 +32,31 @@ pub enum Reader {
 }
 
 /// Exec process that has not been reaped.
-pub struct Command {
+pub struct RunningExec {
     pub pid: Pid,
     /// Status pipe. `None` once it has been read.
-    pub status: Option<OwnedFd>,
+    pub status_pipe: Option<OwnedFd>,
     pub streams: ParentStdio,
-    pub reader: Reader,
+    pub reader: OutputReader,
 }
 
-impl Command {
-    fn new(running: ExecProcess, reader: Reader) -> Option<Self> {
-        let ExecProcess { pid, status, streams } = running;
+impl RunningExec {
+    fn new(running: SpawnedExec, reader: OutputReader) -> Option<Self> {
+        let SpawnedExec { pid, status_pipe, streams } = running;
         for output in streams.outputs.iter().flatten() {
             set_nonblocking(output).ok()?;
         }
         // A container process may have obtained the write end and could keep it open indefinitely.
-        set_nonblocking(&status).ok()?;
-        Some(Self { pid, status: Some(status), streams, reader })
+        set_nonblocking(&status_pipe).ok()?;
+        Some(Self { pid, status_pipe: Some(status_pipe), streams, reader })
     }
 
     /// Consumes the status pipe and returns whether the command started. Subsequent calls return `None`.
-    fn take_status(&mut self) -> Option<Result<(), Failure>> {
+    fn take_start_result(&mut self) -> Option<Result<(), Failure>> {
         let mut text = String::new();
         // The read fails if the pipe is still open, but retains the data read so far.
-        let _ = File::from(self.status.take()?).take(MAX_FAILURE_BYTES).read_to_string(&mut text);
+        let _ =
+            File::from(self.status_pipe.take()?).take(MAX_FAILURE_BYTES).read_to_string(&mut text);
         Some(serde_json::from_str(&text).map_or(Ok(()), Err))
     }
 
@@ -71,9 +72,9 @@ impl Command {
     /// Terminates the command after its client has disconnected.
     fn abandon(&mut self) {
         let signal = match self.reader {
-            Reader::Shim => Signal::SIGKILL,
-            Reader::Client => Signal::SIGHUP,
-            Reader::Discard => return,
+            OutputReader::Shim => Signal::SIGKILL,
+            OutputReader::Client => Signal::SIGHUP,
+            OutputReader::Discard => return,
         };
         // Closing the outputs causes writes to fail and hangs up a terminal.
         self.streams.outputs = [None, None];
@@ -88,88 +89,98 @@ impl Command {
 
 impl Server {
     /// Spawns a command for a client, with dedicated streams if `streams` is set.
-    pub(super) fn exec(&mut self, index: usize, kind: ExecKind<'_>, streams: Option<Streams>) {
-        let client = &mut self.clients[index];
+    pub(super) fn exec(
+        &mut self,
+        client_index: usize,
+        kind: ExecKind<'_>,
+        streams: Option<StreamOptions>,
+    ) {
+        let client = &mut self.clients[client_index];
         if self.container.started_at.is_none() {
-            client.fail(&failure("the container is not running"));
+            client.send_error(&failure("the container is not running"));
             return;
         }
         let target = ExecTarget {
             dir: &self.container.dir,
-            init: self.container.init,
-            notifier: &self.notifier.registration,
+            init_pid: self.container.init_pid,
+            notifier_socket: &self.notifier.registration_sender,
         };
         let reader = match streams {
-            None => Reader::Shim,
-            Some(Streams { detached: true, .. }) => Reader::Discard,
-            Some(_) => Reader::Client,
+            None => OutputReader::Shim,
+            Some(StreamOptions { detached: true, .. }) => OutputReader::Discard,
+            Some(_) => OutputReader::Client,
         };
         match spawn(&target, kind, streams) {
             Ok(running) => {
-                client.role = Role::Exec(running.pid);
-                self.commands.extend(Command::new(running, reader));
+                client.state = ClientState::Exec(running.pid);
+                self.execs.extend(RunningExec::new(running, reader));
             }
-            Err(failure) => client.fail(&failure),
+            Err(failure) => client.send_error(&failure),
         }
     }
 
     /// Reports the command's start result to its client, including the streams if requested.
-    pub(super) fn report_command_status(&mut self, index: usize) {
-        let command = &mut self.commands[index];
-        let Some(result) = command.take_status() else { return };
-        for client in self.clients.iter_mut().filter(|c| c.role == Role::Exec(command.pid)) {
+    pub(super) fn report_exec_status(&mut self, index: usize) {
+        let command = &mut self.execs[index];
+        let Some(result) = command.take_start_result() else { return };
+        for client in self.clients.iter_mut().filter(|c| c.state == ClientState::Exec(command.pid))
+        {
             match (&result, command.reader) {
-                (Err(failure), _) => client.fail(failure),
-                (Ok(()), Reader::Shim) => {}
-                (Ok(()), Reader::Discard) => client.confirm(&[]),
-                (Ok(()), Reader::Client) => client.confirm(&command.streams.descriptors()),
+                (Err(failure), _) => client.send_error(failure),
+                (Ok(()), OutputReader::Shim) => {}
+                (Ok(()), OutputReader::Discard) => client.send_ok_with_fds(&[]),
+                (Ok(()), OutputReader::Client) => {
+                    client.send_ok_with_fds(&command.streams.descriptors())
+                }
             }
         }
         // Close the shim's copy of stdin so that the command can receive EOF.
         command.streams.input = None;
     }
 
-    pub(super) fn read_command_output(&mut self, index: usize, output: usize) {
-        let command = &mut self.commands[index];
+    pub(super) fn read_exec_output(&mut self, index: usize, output: usize) {
+        let command = &mut self.execs[index];
         let Some(count @ 1..) = command.read(output, &mut self.buffer[..]) else { return };
-        if command.reader == Reader::Shim {
+        if command.reader == OutputReader::Shim {
             let pid = command.pid;
-            for client in self.clients.iter_mut().filter(|c| c.role == Role::Exec(pid)) {
-                client.send_output(Kind::Output, &self.buffer[..count]);
+            for client in self.clients.iter_mut().filter(|c| c.state == ClientState::Exec(pid)) {
+                client.send_output(FrameKind::Output, &self.buffer[..count]);
             }
         }
     }
 
     /// Detaches a client from its command and discards further output.
-    pub(super) fn detach_command(&mut self, client: usize) {
-        let role = self.clients[client].role;
-        for command in self.commands.iter_mut().filter(|c| role == Role::Exec(c.pid)) {
-            command.reader = Reader::Discard;
+    pub(super) fn detach_exec(&mut self, client_index: usize) {
+        let state = self.clients[client_index].state;
+        for command in self.execs.iter_mut().filter(|c| state == ClientState::Exec(c.pid)) {
+            command.reader = OutputReader::Discard;
         }
     }
 
-    pub(super) fn handle_command_exit(&mut self, index: usize, status: &ExitStatus) {
-        self.report_command_status(index);
+    pub(super) fn handle_exec_exit(&mut self, index: usize, status: &ExitStatus) {
+        self.report_exec_status(index);
         // Clients that read directly drain the pipe themselves.
-        if self.commands[index].reader == Reader::Shim {
-            for _ in 0..max_drain_reads(&self.commands[index].streams.outputs[0]) {
-                self.read_command_output(index, 0);
+        if self.execs[index].reader == OutputReader::Shim {
+            for _ in 0..max_drain_reads(&self.execs[index].streams.outputs[0]) {
+                self.read_exec_output(index, 0);
             }
         }
-        let pid = self.commands[index].pid;
-        for client in self.clients.iter_mut().filter(|c| c.role == Role::Exec(pid)) {
+        let pid = self.execs[index].pid;
+        for client in self.clients.iter_mut().filter(|c| c.state == ClientState::Exec(pid)) {
             client.send_exit(status);
         }
-        self.commands.remove(index);
-        if self.commands.is_empty() {
+        self.execs.remove(index);
+        if self.execs.is_empty() {
             release_code_pages();
         }
     }
 
     /// Terminates the commands of disconnected clients.
-    pub(super) fn kill_abandoned_commands(&mut self) {
+    pub(super) fn kill_abandoned_execs(&mut self) {
         for client in self.clients.iter().filter(|client| client.disconnected) {
-            for command in self.commands.iter_mut().filter(|c| client.role == Role::Exec(c.pid)) {
+            for command in
+                self.execs.iter_mut().filter(|c| client.state == ClientState::Exec(c.pid))
+            {
                 command.abandon();
             }
         }

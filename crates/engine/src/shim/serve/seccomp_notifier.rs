@@ -41,11 +41,11 @@ const MAX_UNCHARGED_CALLS: u32 = 50;
 /// Handler for a container's seccomp user notifications.
 pub struct SeccompNotifier {
     /// Socket to which processes send their listener descriptor after loading a filter.
-    pub registration: OwnedFd,
-    inbox: OwnedFd,
+    pub registration_sender: OwnedFd,
+    registration_receiver: OwnedFd,
     listeners: Vec<Listener>,
     pending_call: Option<PendingCall>,
-    rate: RateLimiter,
+    rate_limiter: RateLimiter,
 }
 
 /// Fixed-window limiter for calls per second.
@@ -67,9 +67,9 @@ impl RateLimiter {
 
 /// Intercepted call that is being handled by a child process.
 struct PendingCall {
-    process: Pid,
+    handler_pid: Pid,
     listener: OwnedFd,
-    call: u64,
+    call_id: u64,
 }
 
 struct Listener {
@@ -81,28 +81,35 @@ struct Listener {
 impl SeccompNotifier {
     pub fn new() -> nix::Result<Self> {
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
-        let (registration, inbox) =
+        let (registration_sender, registration_receiver) =
             socketpair(AddressFamily::Unix, SockType::Datagram, None, flags)?;
-        let rate = RateLimiter { window_start: Instant::now(), calls: 0 };
-        Ok(Self { registration, inbox, listeners: Vec::new(), pending_call: None, rate })
+        let rate_limiter = RateLimiter { window_start: Instant::now(), calls: 0 };
+        Ok(Self {
+            registration_sender,
+            registration_receiver,
+            listeners: Vec::new(),
+            pending_call: None,
+            rate_limiter,
+        })
     }
 
     /// Returns the descriptors to poll: the inbox, followed by the listeners. Listeners are omitted while a call is pending.
     pub fn sources(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         let listeners = self.listeners.iter().filter(|_| self.pending_call.is_none());
         let listeners = listeners.map(|listener| &listener.fd);
-        std::iter::once(&self.inbox).chain(listeners).map(AsFd::as_fd)
+        std::iter::once(&self.registration_receiver).chain(listeners).map(AsFd::as_fd)
     }
 
     /// Handles an event on the descriptor at `index` in [`Self::sources`].
     pub fn handle_event(&mut self, index: usize, events: PollFlags, container: &Container) {
         match index.checked_sub(1).and_then(|index| self.listeners.get_mut(index)) {
-            None => self.register(),
+            None => self.accept_listeners(),
             // The listener is polled again after the pending call completes.
             Some(_) if self.pending_call.is_some() => {}
             Some(listener) if events.contains(PollFlags::POLLIN) => match receive(&listener.fd) {
                 Ok(Some(call)) => {
-                    let charged = (!self.rate.try_acquire(Instant::now())).then_some(container);
+                    let charged =
+                        (!self.rate_limiter.try_acquire(Instant::now())).then_some(container);
                     self.pending_call = handle_call(&listener.fd, &call, charged);
                 }
                 Ok(None) => {}
@@ -115,17 +122,17 @@ impl SeccompNotifier {
     /// Handles the exit of a child. If the child failed, returns the error to the intercepted caller.
     pub fn handle_child_exit(&mut self, process: Pid, status: &ExitStatus) {
         let Some(pending_call) =
-            self.pending_call.take_if(|pending_call| pending_call.process == process)
+            self.pending_call.take_if(|pending_call| pending_call.handler_pid == process)
         else {
             return;
         };
         match status {
             ExitStatus { signal: Some(_), .. } => {
-                deny(&pending_call.listener, pending_call.call, Errno::ENOMEM);
+                fail_call(&pending_call.listener, pending_call.call_id, Errno::ENOMEM);
             }
             ExitStatus { code: 0, .. } => {}
             ExitStatus { code, .. } => {
-                deny(&pending_call.listener, pending_call.call, Errno::from_raw(*code));
+                fail_call(&pending_call.listener, pending_call.call_id, Errno::from_raw(*code));
             }
         }
     }
@@ -137,8 +144,9 @@ impl SeccompNotifier {
         self.listeners.truncate(MAX_LISTENERS);
     }
 
-    fn register(&mut self) {
-        let received = receive_descriptors(&self.inbox).into_iter().filter(is_listener);
+    fn accept_listeners(&mut self) {
+        let received =
+            receive_descriptors(&self.registration_receiver).into_iter().filter(is_listener);
         self.listeners.extend(received.map(|fd| Listener { fd, closed: false }));
     }
 }
@@ -185,7 +193,7 @@ fn handle_call(
     charged: Option<&Container>,
 ) -> Option<PendingCall> {
     let result = spawn_handler(listener, call, charged);
-    result.inspect_err(|error| deny(listener, call.id, *error)).ok()
+    result.inspect_err(|error| fail_call(listener, call.id, *error)).ok()
 }
 
 fn spawn_handler(
@@ -197,8 +205,9 @@ fn spawn_handler(
     // SAFETY: this process is single-threaded, so the child can safely allocate.
     match unsafe { nix::unistd::fork() }? {
         ForkResult::Child => {
-            let join =
-                |container: &Container| cgroup::join(&container.cgroup, container.init.as_raw());
+            let join = |container: &Container| {
+                cgroup::join(&container.cgroup, container.init_pid.as_raw())
+            };
             let result = charged
                 .map_or(Ok(()), join)
                 .map_err(|e| errno(&e))
@@ -211,7 +220,7 @@ fn spawn_handler(
             exit(result.map_or_else(|error| (error as i32).max(1), |()| 0))
         }
         ForkResult::Parent { child } => {
-            Ok(PendingCall { process: child, listener: copy, call: call.id })
+            Ok(PendingCall { handler_pid: child, listener: copy, call_id: call.id })
         }
     }
 }
@@ -256,12 +265,12 @@ fn open_socket(call: &libc::seccomp_notif, request: &SocketArgs) -> nix::Result<
     // Open the namespaces by path because the ID may be a thread ID, which pidfd_open(2) rejects.
     let namespace = |kind: &str| File::open(format!("/proc/{}/ns/{kind}", call.pid));
     let network = namespace("net").map_err(|_| Errno::ESRCH)?;
-    let users = namespace("user").map_err(|_| Errno::ESRCH)?;
+    let userns = namespace("user").map_err(|_| Errno::ESRCH)?;
     let inode = |meta: io::Result<fs::Metadata>| meta.map(|meta| meta.ino()).map_err(|e| errno(&e));
     nix::sched::setns(network, CloneFlags::CLONE_NEWNET)?;
     // Joining the current user namespace is an error.
-    if inode(users.metadata())? != inode(fs::metadata("/proc/self/ns/user"))? {
-        nix::sched::setns(users, CloneFlags::CLONE_NEWUSER)?;
+    if inode(userns.metadata())? != inode(fs::metadata("/proc/self/ns/user"))? {
+        nix::sched::setns(userns, CloneFlags::CLONE_NEWUSER)?;
     }
     capabilities::set(caps).map_err(|()| Errno::EPERM)?;
     // SAFETY: the call takes only integers, and the result is checked before use.
@@ -291,9 +300,9 @@ fn inject_socket(
     Errno::result(ret).map(drop)
 }
 
-fn deny(listener: &OwnedFd, call: u64, error: Errno) {
+fn fail_call(listener: &OwnedFd, call_id: u64, error: Errno) {
     let mut response =
-        libc::seccomp_notif_resp { id: call, val: 0, error: -(error as i32), flags: 0 };
+        libc::seccomp_notif_resp { id: call_id, val: 0, error: -(error as i32), flags: 0 };
     // Errors are ignored because the caller may have exited.
     // SAFETY: this ioctl reads a `seccomp_notif_resp`.
     unsafe { libc::ioctl(listener.as_raw_fd(), libc::SECCOMP_IOCTL_NOTIF_SEND, &raw mut response) };
@@ -322,7 +331,7 @@ mod tests {
             capabilities: Vec::new(),
             filter: instructions.into_iter().flat_map(bytes).collect(),
             no_new_privileges: true,
-            notifier: Some(notifier.as_raw_fd()),
+            notifier_socket: Some(notifier.as_raw_fd()),
         }
     }
 
@@ -334,20 +343,20 @@ mod tests {
     #[test]
     fn receive_does_not_block_on_consumed_notification() {
         let mut notifier = SeccompNotifier::new().unwrap();
-        let confinement = confinement(&notifier.registration);
+        let confinement = confinement(&notifier.registration_sender);
         let caller = thread::spawn(move || {
             nix::sys::prctl::set_no_new_privs().unwrap();
             assert!(confinement.apply(|| Ok(())).is_ok());
             // SAFETY: `getppid` takes no arguments.
             unsafe { libc::syscall(libc::SYS_getppid) }
         });
-        wait_for_input(&notifier.inbox);
-        notifier.register();
+        wait_for_input(&notifier.registration_receiver);
+        notifier.accept_listeners();
         let filter = &notifier.listeners[0].fd;
         wait_for_input(filter);
         let call = receive(filter).unwrap().unwrap();
         assert!(receive(filter).unwrap().is_none());
-        deny(filter, call.id, Errno::EPERM);
+        fail_call(filter, call.id, Errno::EPERM);
         assert_eq!(caller.join().unwrap(), -1);
     }
 
@@ -356,9 +365,9 @@ mod tests {
         let mut notifier = SeccompNotifier::new().unwrap();
         let (read, write) = pipe().unwrap();
         nix::unistd::write(&write, b"x").unwrap();
-        let socket = notifier.registration.as_raw_fd();
+        let socket = notifier.registration_sender.as_raw_fd();
         send_descriptors(socket, b"?", &[read.as_raw_fd()]).unwrap();
-        notifier.register();
+        notifier.accept_listeners();
         assert!(notifier.listeners.is_empty());
     }
 

@@ -18,12 +18,12 @@ use crate::shim::user::User;
 use crate::spec::Sharing;
 
 /// A validated configuration.
-pub struct Config {
+pub struct OciConfig {
     spec: Spec,
     state: State,
 }
 
-impl Config {
+impl OciConfig {
     /// Renders and validates the configuration, and writes it to the directory `bundle` if the container has hooks. Validation
     /// rejects sysctls that would change the host.
     pub fn new(plan: &Plan, user: &User, bundle: &Path, root: &Path) -> Result<Self, String> {
@@ -40,33 +40,33 @@ impl Config {
     }
 
     /// Runs the `prestart` and `createRuntime` hooks. Called in the host's namespaces.
-    pub fn run_runtime_hooks(&self, container: Pid) -> Result<(), String> {
+    pub fn run_runtime_hooks(&self, container_pid: Pid) -> Result<(), String> {
         let Some(hooks) = self.spec.hooks() else { return Ok(()) };
-        self.run("prestart", hooks.prestart().as_ref(), container, &[])?;
-        self.run("createRuntime", hooks.create_runtime().as_ref(), container, &[])
+        self.run_stage("prestart", hooks.prestart().as_ref(), container_pid, &[])?;
+        self.run_stage("createRuntime", hooks.create_runtime().as_ref(), container_pid, &[])
     }
 
     /// Runs the `createContainer` hooks. Called in the container's namespaces, before `pivot_root`.
     pub fn run_create_hooks(&self) -> Result<(), String> {
         let Some(hooks) = self.spec.hooks() else { return Ok(()) };
-        self.run("createContainer", hooks.create_container().as_ref(), Pid::this(), &[])
+        self.run_stage("createContainer", hooks.create_container().as_ref(), Pid::this(), &[])
     }
 
     /// Runs the `startContainer` hooks. Called in the container, with its environment as the default.
     pub fn run_start_hooks(&self, env: &[String]) -> Result<(), String> {
         let Some(hooks) = self.spec.hooks() else { return Ok(()) };
-        self.run("startContainer", hooks.start_container().as_ref(), Pid::this(), env)
+        self.run_stage("startContainer", hooks.start_container().as_ref(), Pid::this(), env)
     }
 
-    fn run(
+    fn run_stage(
         &self,
         stage: &str,
         hooks: Option<&Vec<Hook>>,
-        container: Pid,
+        container_pid: Pid,
         env: &[String],
     ) -> Result<(), String> {
         let mut state = self.state.clone();
-        state.pid = Some(container.as_raw());
+        state.pid = Some(container_pid.as_raw());
         run_hooks(hooks, Some(&state), None, None, Some(&parse_env(env)))
             .map_err(|e| format!("failed to run {stage} hook: {e}"))
     }

@@ -30,7 +30,7 @@ use nix::unistd::{Gid, Uid, fchown, fchownat, linkat, symlinkat};
 use pathrs::Root;
 use pathrs::flags::OpenFlags;
 
-use crate::volume::DATA;
+use crate::volume::DATA_DIR;
 use crate::{cgroup, removal};
 
 /// Staging directory for a copy in progress, next to the volume's data directory.
@@ -53,18 +53,18 @@ impl From<String> for CopyError {
 }
 
 /// Copies `target` from `root` into `volume` if the volume is empty. Has no effect if `target` is not a directory in the image.
-pub fn fill(root: &Root, target: &Path, volume: &Path) -> Result<(), CopyError> {
+pub fn populate(root: &Root, target: &Path, volume: &Path) -> Result<(), CopyError> {
     let flags = OpenFlags::O_RDONLY | OpenFlags::O_DIRECTORY | OpenFlags::O_CLOEXEC;
     let source = root.resolve(target).and_then(|handle| handle.reopen(flags));
     let source = source.ok().map(OwnedFd::from);
-    let Some(parent) = volume.parent().filter(|_| volume.ends_with(DATA)) else {
-        return fill_directly(volume, source);
+    let Some(parent) = volume.parent().filter(|_| volume.ends_with(DATA_DIR)) else {
+        return populate_directly(volume, source);
     };
     let lock = lock_dir(parent)?;
-    match open_dir(lock.as_fd(), Path::new(DATA)) {
-        Ok(content) => fill_staged(parent, lock.as_fd(), &content, source),
+    match open_dir(lock.as_fd(), Path::new(DATA_DIR)) {
+        Ok(content) => populate_staged(parent, lock.as_fd(), &content, source),
         // Entries cannot be renamed across mounts if the data directory is a mount point.
-        Err(Errno::EXDEV) => fill_directly(volume, source),
+        Err(Errno::EXDEV) => populate_directly(volume, source),
         Err(error) => Err(format!("failed to open {}: {error}", volume.display()).into()),
     }
 }
@@ -76,7 +76,7 @@ fn lock_dir(path: &Path) -> Result<Flock<File>, String> {
         .map_err(|(_, e)| format!("failed to lock {}: {e}", path.display()))
 }
 
-fn fill_directly(volume: &Path, source: Option<OwnedFd>) -> Result<(), CopyError> {
+fn populate_directly(volume: &Path, source: Option<OwnedFd>) -> Result<(), CopyError> {
     let lock = lock_dir(volume)?;
     let content =
         lock.try_clone().map_err(|e| format!("failed to open {}: {e}", volume.display()))?;
@@ -87,29 +87,29 @@ fn fill_directly(volume: &Path, source: Option<OwnedFd>) -> Result<(), CopyError
     }
 }
 
-fn fill_staged(
+fn populate_staged(
     parent: &Path,
     parent_fd: BorrowedFd<'_>,
-    content: &OwnedFd,
+    data_dir: &OwnedFd,
     source: Option<OwnedFd>,
 ) -> Result<(), CopyError> {
     let (partial, complete) = (parent.join(PARTIAL_DIR), parent.join(COMPLETE_DIR));
     if !complete.exists() {
         let Some(from) = source else { return Ok(()) };
-        if !list_dir(content)?.is_empty() {
+        if !list_dir(data_dir)?.is_empty() {
             return Ok(());
         }
         if list_dir(&from)?.is_empty() {
-            return copy_dir_metadata(content, &stat_dir(&from)?, Path::new(""));
+            return copy_dir_metadata(data_dir, &stat_dir(&from)?, Path::new(""));
         }
-        discard(&partial)?;
+        remove_staging_dir(&partial)?;
         fs::create_dir(&partial)
             .map_err(|e| format!("failed to create {}: {e}", partial.display()))?;
         let to = open_dir(parent_fd, Path::new(PARTIAL_DIR))
             .map_err(|e| format!("failed to open {}: {e}", partial.display()))?;
         if let Err(err) = TreeCopy::new(from, to).copy() {
             // Free the space used by the incomplete copy, which may have filled the disk.
-            let _ = discard(&partial);
+            let _ = remove_staging_dir(&partial);
             return Err(err);
         }
         fs::rename(&partial, &complete)
@@ -119,26 +119,26 @@ fn fill_staged(
         .map_err(|e| format!("failed to open {}: {e}", complete.display()))?;
     let stat = stat_dir(&copy)?;
     for name in list_dir(&copy)? {
-        move_in(&copy, content, &name)
+        move_into_volume(&copy, data_dir, &name)
             .map_err(|e| format!("failed to move {}: {e}", name.display()))?;
     }
-    copy_dir_metadata(content, &stat, Path::new(""))?;
-    Ok(discard(&complete)?)
+    copy_dir_metadata(data_dir, &stat, Path::new(""))?;
+    Ok(remove_staging_dir(&complete)?)
 }
 
 /// Moves an entry into the volume unless a container has already created one with the same name.
-fn move_in(copy: &OwnedFd, content: &OwnedFd, name: &OsStr) -> nix::Result<()> {
-    match renameat2(copy, name, content, name, RenameFlags::RENAME_NOREPLACE) {
+fn move_into_volume(staging_dir: &OwnedFd, data_dir: &OwnedFd, name: &OsStr) -> nix::Result<()> {
+    match renameat2(staging_dir, name, data_dir, name, RenameFlags::RENAME_NOREPLACE) {
         Err(Errno::EEXIST) => Ok(()),
         // Some filesystems do not support `RENAME_NOREPLACE`.
-        Err(Errno::EINVAL) => renameat(copy, name, content, name),
+        Err(Errno::EINVAL) => renameat(staging_dir, name, data_dir, name),
         other => other,
     }
 }
 
 /// Removes a staging directory. Containers cannot write to it.
-fn discard(path: &Path) -> Result<(), String> {
-    removal::remove(path).map_err(|e| format!("failed to remove {}: {e}", path.display()))
+fn remove_staging_dir(path: &Path) -> Result<(), String> {
+    removal::remove_tree(path).map_err(|e| format!("failed to remove {}: {e}", path.display()))
 }
 
 /// Recursive directory copy.
@@ -146,12 +146,12 @@ struct TreeCopy {
     from: OwnedFd,
     to: OwnedFd,
     /// First copied path of each hard-linked file, keyed by device and inode.
-    first_names: RefCell<HashMap<(u64, u64), PathBuf>>,
+    hard_link_targets: RefCell<HashMap<(u64, u64), PathBuf>>,
 }
 
 impl TreeCopy {
     fn new(from: OwnedFd, to: OwnedFd) -> Self {
-        Self { from, to, first_names: RefCell::default() }
+        Self { from, to, hard_link_targets: RefCell::default() }
     }
 
     /// Copies the tree, including the owner, mode and timestamps of its root.
@@ -177,7 +177,7 @@ impl TreeCopy {
         for name in list_dir(&from)? {
             let path = path.join(&name);
             let is_dir = self
-                .link(from.as_fd(), to.as_fd(), &path)
+                .try_hard_link(from.as_fd(), to.as_fd(), &path)
                 .and_then(|linked| Ok(!linked && copy_entry(from.as_fd(), to.as_fd(), &name)?))
                 .map_err(|e| CopyError { reason: e.to_string(), file: path.clone() })?;
             if is_dir {
@@ -189,13 +189,18 @@ impl TreeCopy {
 
     /// Creates a hard link if the file was already copied under another name, and returns whether it did. Copying each
     /// link separately would allow a large file with many links to fill the disk.
-    fn link(&self, from: BorrowedFd<'_>, to: BorrowedFd<'_>, path: &Path) -> io::Result<bool> {
+    fn try_hard_link(
+        &self,
+        from: BorrowedFd<'_>,
+        to: BorrowedFd<'_>,
+        path: &Path,
+    ) -> io::Result<bool> {
         let name = path.file_name().unwrap_or_default();
         let meta = fstatat(from, name, AtFlags::AT_SYMLINK_NOFOLLOW)?;
         if meta.st_mode & SFlag::S_IFMT.bits() != SFlag::S_IFREG.bits() || meta.st_nlink < 2 {
             return Ok(false);
         }
-        let mut names = self.first_names.borrow_mut();
+        let mut names = self.hard_link_targets.borrow_mut();
         let Some(first) = names.get(&(meta.st_dev, meta.st_ino)) else {
             names.insert((meta.st_dev, meta.st_ino), path.to_owned());
             return Ok(false);
@@ -338,7 +343,7 @@ mod tests {
 
         fn fill(&self) -> Result<(), CopyError> {
             let root = Root::open(self.path("image")).unwrap();
-            fill(&root, Path::new("/data"), &self.path("volume/_data"))
+            populate(&root, Path::new("/data"), &self.path("volume/_data"))
         }
 
         fn read(&self, name: &str) -> Option<String> {
@@ -415,7 +420,7 @@ mod tests {
         fs::create_dir(fixture.path("host/app")).unwrap();
         fs::create_dir_all(fixture.path("host/_copy_up/other")).unwrap();
         let root = Root::open(fixture.path("image")).unwrap();
-        fill(&root, Path::new("/data"), &fixture.path("host/app")).unwrap();
+        populate(&root, Path::new("/data"), &fixture.path("host/app")).unwrap();
         assert_eq!(fixture.read("host/app/sub/deep").unwrap(), "deep");
         assert!(
             fixture.path("host/_copy_up/other").exists()

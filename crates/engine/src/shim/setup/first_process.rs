@@ -10,16 +10,16 @@ use std::path::{Path, PathBuf};
 
 use nix::unistd::{dup2_stderr, dup2_stdin, dup2_stdout};
 
-use super::config::Config;
+use super::config::OciConfig;
 use super::launch::{Channel, close_descriptors_except};
 use super::mounts::{Filesystem, Sources, dev};
 use super::namespaces;
 use crate::plan::{Plan, StandardStreams};
 use crate::shim::process::{self, Confinement, init};
-use crate::shim::status::{NOT_FOUND, fail};
+use crate::shim::status::{NOT_FOUND, exit_with_failure};
 use crate::shim::stdio::ChildStdio;
 use crate::shim::user::User;
-use crate::shim::user_namespace::Entry;
+use crate::shim::user_namespace::UsernsEntry;
 use crate::shim::{capabilities, failure, terminal};
 use crate::wire::Failure;
 use crate::{apparmor, profile};
@@ -27,7 +27,7 @@ use crate::{apparmor, profile};
 /// Configuration of the first process.
 pub struct FirstProcess<'a> {
     pub plan: &'a Plan,
-    pub config: &'a Config,
+    pub config: &'a OciConfig,
     /// Mount point of the root filesystem.
     pub root: &'a Path,
     pub user: &'a User,
@@ -35,11 +35,11 @@ pub struct FirstProcess<'a> {
     pub secret_env: &'a [String],
     pub confinement: Confinement,
     /// The user namespace, if the container has one.
-    pub userns_entry: Option<Entry>,
+    pub userns_entry: Option<UsernsEntry>,
     /// Status pipe for reporting failures. Closed on exec.
-    pub status: RawFd,
+    pub status_pipe: RawFd,
     /// The shim connects to this socket to start the container.
-    pub start: UnixListener,
+    pub start_listener: UnixListener,
 }
 
 impl FirstProcess<'_> {
@@ -47,21 +47,21 @@ impl FirstProcess<'_> {
     /// and notifies it again when the container is ready to start. Returns an exit code only if the parent has failed;
     /// the parent reports that error.
     pub fn run(&self, stdio: ChildStdio, sources: Sources<'_>, parent: &Channel) -> i32 {
-        let filesystem = self.or_fail(self.mount(stdio, sources).map_err(failure));
+        let filesystem = self.or_exit(self.mount(stdio, sources).map_err(failure));
         if parent.notify().and_then(|()| parent.wait()).is_err() {
             return 1;
         }
         let env = process::environment(self.plan, self.secret_env, self.user);
-        self.or_fail(self.enter(filesystem, parent));
-        self.or_fail(self.resolve_command(&env));
-        if parent.notify().is_err() || self.start.accept().is_err() {
+        self.or_exit(self.enter(filesystem, parent));
+        self.or_exit(self.resolve_command(&env));
+        if parent.notify().is_err() || self.start_listener.accept().is_err() {
             return 1;
         }
-        fail(self.status, &self.execute(&env))
+        exit_with_failure(self.status_pipe, &self.execute(&env))
     }
 
-    fn or_fail<T>(&self, result: Result<T, Failure>) -> T {
-        result.unwrap_or_else(|err| fail(self.status, &err))
+    fn or_exit<T>(&self, result: Result<T, Failure>) -> T {
+        result.unwrap_or_else(|err| exit_with_failure(self.status_pipe, &err))
     }
 
     /// Enters the namespaces and creates the mounts.
@@ -82,7 +82,7 @@ impl FirstProcess<'_> {
 
     /// Enters the filesystem and applies the process settings. Afterwards the host's files are unreachable.
     fn enter(&self, filesystem: Filesystem<'_>, parent: &Channel) -> Result<(), Failure> {
-        let caps = capabilities::mask(&profile::available_capabilities());
+        let caps = capabilities::to_mask(&profile::available_capabilities());
         let workdir = filesystem.create_workdir().map_err(failure)?;
         if self.plan.no_new_privileges {
             nix::sys::prctl::set_no_new_privs()
@@ -92,13 +92,13 @@ impl FirstProcess<'_> {
         if let Some(profile) = &self.plan.apparmor {
             apparmor::apply_at_exec(profile).map_err(failure)?;
         }
-        let mut keep = vec![self.status, self.start.as_raw_fd(), parent.as_raw_fd()];
-        keep.extend(self.confinement.notifier);
+        let mut keep = vec![self.status_pipe, self.start_listener.as_raw_fd(), parent.as_raw_fd()];
+        keep.extend(self.confinement.notifier_socket);
         keep.extend(self.userns_entry.as_ref().map(AsRawFd::as_raw_fd));
         close_descriptors_except(&keep);
         process::change_directory(&workdir).map_err(|err| failure(err.message))?;
         self.open_streams()?;
-        self.plan.ulimits.iter().try_for_each(process::set_limit)?;
+        self.plan.ulimits.iter().try_for_each(process::set_ulimit)?;
         // With a user namespace, the user is changed only after entering the namespace.
         if self.userns_entry.is_some() { User::root().apply() } else { self.user.apply() }?;
         // Changing the user clears the effective capabilities, which the confinement still needs.
@@ -114,7 +114,7 @@ impl FirstProcess<'_> {
                 dev::bind_console()
                     .map_err(|e| failure(format!("failed to mount /dev/console: {e}")))?;
             }
-        } else if StandardStreams::from_plan(self.plan) == StandardStreams::Output {
+        } else if StandardStreams::from_plan(self.plan) == StandardStreams::OutputOnly {
             File::open("/dev/null")
                 .and_then(|null| Ok(dup2_stdin(null)?))
                 .map_err(|e| failure(format!("failed to open /dev/null: {e}")))?;
@@ -147,9 +147,9 @@ impl FirstProcess<'_> {
     /// Executes the command. Returns only if that fails.
     fn execute(&self, env: &[String]) -> Failure {
         process::set_environment(env);
-        let path = self.or_fail(self.confine(env));
+        let path = self.or_exit(self.confine(env));
         if self.plan.init {
-            init::fork_command(self.status);
+            init::fork_command(self.status_pipe);
         }
         if self.plan.terminal.is_some() {
             // Without a controlling terminal the command still runs, but Ctrl-C has no effect.

@@ -63,15 +63,15 @@ pub fn spawn(plan: &Plan, body: impl FnOnce(Channel) -> i32) -> Result<Child, St
     };
     drop(child_end);
     let channel = Channel(parent_end);
-    let attach = || crate::cgroup::running::attach(plan, pid.as_raw());
-    let released = namespace
+    let attach = || crate::cgroup::running::add_main_process(plan, pid.as_raw());
+    let result = namespace
         .reset()
         .and_then(|()| attach().map_err(|e| format!("failed to apply cgroup limits: {e}")))
         .and_then(|()| channel.notify());
-    if released.is_err() {
+    if result.is_err() {
         let _ = kill(pid, Signal::SIGKILL).and_then(|()| waitpid(pid, None));
     }
-    released.map(|()| Child { pid, channel })
+    result.map(|()| Child { pid, channel })
 }
 
 /// Closes all file descriptors except the standard streams and `keep`.

@@ -89,7 +89,7 @@ impl<'a> Filesystem<'a> {
     /// Applies the masked and read-only paths, pivots into the filesystem, and detaches the host's root.
     pub fn enter(self) -> Result<(), String> {
         if !self.plan.system_paths {
-            system::restrict(&self.root, self.cgroup_tmpfs.as_ref())?;
+            system::restrict_system_paths(&self.root, self.cgroup_tmpfs.as_ref())?;
         }
         if self.plan.read_only {
             set_read_only(&self.root)
@@ -101,7 +101,7 @@ impl<'a> Filesystem<'a> {
             .and_then(|()| umount2(".", MntFlags::MNT_DETACH))
             .and_then(|()| nix::unistd::chdir("/"))
             .map_err(|e| format!("pivot_root failed: {e}"))?;
-        if self.plan.shared_sources().next().is_some() {
+        if self.plan.shared_mount_sources().next().is_some() {
             // As in Docker, a container with a shared bind mount has a shared root.
             mount(None::<&str>, "/", None::<&str>, MsFlags::MS_SHARED, None::<&str>)
                 .map_err(|e| format!("failed to set root mount propagation to shared: {e}"))?;

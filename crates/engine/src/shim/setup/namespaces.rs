@@ -16,7 +16,7 @@ impl ChildPidNamespace {
     pub fn set(sharing: &Sharing) -> Result<Self, String> {
         let original = File::open("/proc/self/ns/pid")
             .map_err(|e| format!("failed to open PID namespace: {e}"))?;
-        switch("pid", CloneFlags::CLONE_NEWPID, sharing)?;
+        unshare_or_join("pid", CloneFlags::CLONE_NEWPID, sharing)?;
         Ok(Self(original))
     }
 
@@ -46,7 +46,7 @@ pub fn list(plan: &Plan) -> [(&'static str, CloneFlags, Sharing); 5] {
 /// Moves this process into the namespaces returned by [`list`]. It must already be in the container's cgroup, which
 /// becomes the root of a new cgroup namespace.
 pub fn enter(plan: &Plan) -> Result<(), String> {
-    list(plan).iter().try_for_each(|(name, flag, sharing)| switch(name, *flag, sharing))
+    list(plan).iter().try_for_each(|(name, flag, sharing)| unshare_or_join(name, *flag, sharing))
 }
 
 /// Sets the host name and domain name, unless the UTS namespace is shared.
@@ -61,7 +61,7 @@ pub fn set_hostname(plan: &Plan) -> Result<(), String> {
     Errno::result(result).map(drop).map_err(|e| format!("failed to set domain name: {e}"))
 }
 
-fn switch(name: &str, flag: CloneFlags, sharing: &Sharing) -> Result<(), String> {
+fn unshare_or_join(name: &str, flag: CloneFlags, sharing: &Sharing) -> Result<(), String> {
     match sharing {
         Sharing::Host => Ok(()),
         Sharing::Private => {

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use nix::mount::{MsFlags, mount as sys_mount};
 
 use crate::plan::Plan;
-use crate::shim::open_tree::{Attributes, Tree};
+use crate::shim::open_tree::{Attributes, DetachedMount};
 use crate::shim::user_namespace::UserNamespace;
 
 /// Maximum length of the mount options in bytes, slightly below the kernel's limit of one page.
@@ -28,19 +28,19 @@ pub fn mount(
             .map_err(|e| format!("failed to create directory {}: {e}", dir.display()))?;
     }
     if plan.layers.is_empty() {
-        bind(&upper, &target)?;
+        bind_upper_dir(&upper, &target)?;
         return Ok(target);
     }
     // A volatile overlay leaves this marker directory behind and cannot be remounted while it exists.
     let _ = fs::remove_dir_all(work.join("work/incompat"));
     // The upper directory becomes the container's root, so it must have the mode and owner of the image's root.
     copy_root_metadata(plan, &upper);
-    let (mut parent, lowers) = lower_dirs(&plan.layers);
+    let (mut parent, lowerdir_option) = lower_dirs(&plan.layers);
     if let Some(userns) = userns {
         parent = Some(map_layers(parent.as_deref(), run_dir, userns)?);
     }
     let options = format!(
-        "lowerdir={lowers},upperdir={},workdir={},volatile",
+        "lowerdir={lowerdir_option},upperdir={},workdir={},volatile",
         escape_path(&upper)?,
         escape_path(&work)?
     );
@@ -108,10 +108,10 @@ fn map_layers(
     let target = run_dir.join("layers");
     fs::create_dir_all(&target)
         .and_then(|()| {
-            let users = userns.mapping(parent);
+            let userns_fd = userns.idmap_fd(parent);
             let mapped =
-                Attributes { private: true, user_namespace: users, ..Attributes::default() };
-            Tree::open(parent, false, mapped)?.attach(fs::File::open(&target)?.as_fd())
+                Attributes { private: true, user_namespace: userns_fd, ..Attributes::default() };
+            DetachedMount::open(parent, false, mapped)?.attach(fs::File::open(&target)?.as_fd())
         })
         .map_err(|e| format!("failed to create ID-mapped mount of {}: {e}", parent.display()))?;
     Ok(target)
@@ -126,9 +126,9 @@ fn copy_root_metadata(plan: &Plan, upper: &Path) {
 }
 
 /// Bind-mounts the writable directory of an image that has no layers. Like the overlay, the mount is `nodev`.
-fn bind(source: &Path, target: &Path) -> Result<(), String> {
+fn bind_upper_dir(source: &Path, target: &Path) -> Result<(), String> {
     let flags = libc::MOUNT_ATTR_NODEV;
-    Tree::open(source, false, Attributes { flags, private: true, user_namespace: None })
+    DetachedMount::open(source, false, Attributes { flags, private: true, user_namespace: None })
         .and_then(|tree| tree.attach(fs::File::open(target)?.as_fd()))
         .map_err(|e| format!("failed to bind-mount {}: {e}", source.display()))
 }

@@ -35,9 +35,13 @@ pub fn read_env(mut input: impl BufRead) -> Result<SecretEnv, String> {
 
 /// Reads files until EOF, which also signals that the container's environment is ready. The tmpfs is only mounted if
 /// there is at least one file.
-pub fn mount(plan: &Plan, run: &Path, mut input: impl BufRead) -> Result<Vec<SecretFile>, String> {
+pub fn mount(
+    plan: &Plan,
+    run_dir: &Path,
+    mut input: impl BufRead,
+) -> Result<Vec<SecretFile>, String> {
     let mut files = Vec::new();
-    let dir = run.join("files");
+    let dir = run_dir.join("files");
     loop {
         let mut line = String::new();
         let bytes_read =

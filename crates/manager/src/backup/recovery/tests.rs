@@ -81,8 +81,8 @@ async fn start_manager(dir: &Path, identity: Identity) -> (Manager, View) {
         address_book: crate::raft::address_book::AddressBook::default(),
         storage: None,
     };
-    let manager = Manager::start(config, Mode::Restart { remotes: vec![] }).await.unwrap();
-    manager.ready(Duration::from_secs(30)).await.unwrap();
+    let manager = Manager::start(config, Mode::Restart { manager_addrs: vec![] }).await.unwrap();
+    manager.wait_until_ready(Duration::from_secs(30)).await.unwrap();
     let view = manager.store().view();
     (manager, view)
 }
@@ -92,9 +92,9 @@ async fn restores_snapshot_on_new_node() {
     let dir = tempfile::tempdir().unwrap();
     let (file, key) = save_snapshot(dir.path()).await;
     let recovered = RecoveredState::from_snapshot(&file, &key).unwrap();
-    assert_eq!((recovered.index(), recovered.term, recovered.saved_at_ns), (1, 4, Some(9)));
+    assert_eq!((recovered.last_index(), recovered.term, recovered.saved_at_ns), (1, 4, Some(9)));
     assert_eq!((recovered.cluster_id().as_str(), recovered.changed_at_ns()), ("c1", 7_000_000_000));
-    assert_eq!((recovered.counts()["nodes"], recovered.counts()["secrets"]), (4, 1));
+    assert_eq!((recovered.object_counts()["nodes"], recovered.object_counts()["secrets"]), (4, 1));
     let target = dir.path().join("new");
     let identity =
         restore(&recovered, &new_manager("n9"), &target, &DATA_KEY.into(), now()).unwrap();

@@ -10,9 +10,9 @@ use crate::control::context::{ControlContext, stored_cluster};
 use crate::error::ApiError;
 
 /// Minimum snapshot interval. Shorter intervals would overload a large cluster.
-const MIN_INTERVAL: Duration = Duration::from_secs(1);
+const MIN_SNAPSHOT_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of retained snapshots. Each contains the full state.
-const MAX_RETENTION: u32 = 1000;
+const MAX_SNAPSHOT_RETENTION: u32 = 1000;
 
 pub async fn get_unlock_key(
     context: &ControlContext,
@@ -42,15 +42,15 @@ pub fn rotate(cluster: &mut Cluster, request: &UpdateClusterRequest) -> Result<(
         return Err(ApiError::Conflict("cannot rotate because autolock is not turned on".into()));
     }
     let keys = cluster.keys.get_or_insert_default();
-    let mut new_data_keys = request.rotate_data_key;
+    let mut rotate_data_keys = request.rotate_data_key;
     if !autolock {
         keys.unlock_key.clear();
     } else if keys.unlock_key.is_empty() || request.rotate_unlock_key {
         keys.unlock_key = UnlockKey::generate().map_err(internal_error)?.bytes().to_vec();
         // A leaked unlock key may also have exposed the data keys.
-        new_data_keys = true;
+        rotate_data_keys = true;
     }
-    if new_data_keys {
+    if rotate_data_keys {
         keys.data_key_epoch += 1;
     }
     if request.rotate_recovery_key {
@@ -67,16 +67,16 @@ fn internal_error(error: CaError) -> ApiError {
 pub fn check_auto_snapshots(spec: &ClusterSpec) -> Result<(), ApiError> {
     let Some(settings) = &spec.auto_snapshots else { return Ok(()) };
     let interval = settings.interval.as_ref().map(to_std).unwrap_or_default();
-    if !interval.is_zero() && interval < MIN_INTERVAL {
+    if !interval.is_zero() && interval < MIN_SNAPSHOT_INTERVAL {
         return Err(ApiError::Invalid(format!(
             "automatic snapshot interval must be at least {} or 0 to disable, got {}",
-            duration::format(MIN_INTERVAL),
+            duration::format(MIN_SNAPSHOT_INTERVAL),
             duration::format(interval)
         )));
     }
-    if !(1..=MAX_RETENTION).contains(&settings.keep) {
+    if !(1..=MAX_SNAPSHOT_RETENTION).contains(&settings.keep) {
         return Err(ApiError::Invalid(format!(
-            "automatic snapshot retention must be between 1 and {MAX_RETENTION}, got {}",
+            "automatic snapshot retention must be between 1 and {MAX_SNAPSHOT_RETENTION}, got {}",
             settings.keep
         )));
     }

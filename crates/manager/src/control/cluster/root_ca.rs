@@ -3,7 +3,7 @@
 use swarm_api::*;
 use swarm_ca::Root;
 
-use super::NAME;
+use super::CLUSTER_NAME;
 use crate::control::context::{ControlContext, stored_cluster};
 use crate::control::redact;
 use crate::error::ApiError;
@@ -25,15 +25,15 @@ pub async fn rotate(
         (certificate, key) => Some(Root::import(certificate, key, now).map_err(invalid_error)?),
     };
     let cluster = context
-        .update_object::<Cluster>(NAME, |tx| {
+        .update_object::<Cluster>(CLUSTER_NAME, |tx| {
             let mut cluster = stored_cluster(tx.view())?.clone();
             let id = cluster.id.clone();
-            let new = match &provided {
+            let new_root = match &provided {
                 Some(root) => root.clone(),
                 None => Root::generate(&id, now).map_err(internal_error)?,
             };
-            root_rotation::start(&mut cluster, &new, now)?;
-            context.expect_version(tx.view(), &mut cluster, request.version);
+            root_rotation::start(&mut cluster, &new_root, now)?;
+            context.set_expected_version(tx.view(), &mut cluster, request.version);
             tx.update(cluster)?;
             Ok(id)
         })

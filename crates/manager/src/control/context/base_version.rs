@@ -28,7 +28,7 @@ impl_updatable!(Cluster, Config, Network, Node, Secret, Service);
 impl ControlContext {
     /// Causes the write of `object` to fail if its spec has changed since the client read `version`. `view` must belong
     /// to the writing transaction.
-    pub fn expect_version<T: Updatable>(
+    pub fn set_expected_version<T: Updatable>(
         &self,
         view: &View,
         object: &mut T,
@@ -36,7 +36,8 @@ impl ControlContext {
     ) {
         let Some(version) = version else { return };
         let stored = view.get::<T>(object.id());
-        if stored.is_some_and(|stored| is_current(&self.store, stored, version.index)) {
+        if stored.is_some_and(|stored| is_spec_unchanged_since(&self.store, stored, version.index))
+        {
             return;
         }
         if let Some(meta) = object.meta_mut().as_mut() {
@@ -46,7 +47,7 @@ impl ControlContext {
 }
 
 /// Returns whether the spec is unchanged since `base_version`. Returns false if that history is no longer available.
-fn is_current<T: Updatable>(store: &Store, stored: &T, base_version: u64) -> bool {
+fn is_spec_unchanged_since<T: Updatable>(store: &Store, stored: &T, base_version: u64) -> bool {
     if base_version == stored.version() {
         return true;
     }

@@ -16,8 +16,9 @@ impl ControlContext {
     /// Rejects a transaction that adds data or replicas if disk space is insufficient.
     pub(super) fn check_growth(&self, tx: &Transaction) -> Result<(), ApiError> {
         let mut services = tx.changes::<Service>();
-        let grows = services.any(|(before, after)| after.map(replicas) > before.map(replicas));
-        if grows || tx.grows_store(GROWTH_ALLOWANCE) {
+        let adds_replicas =
+            services.any(|(before, after)| after.map(replicas) > before.map(replicas));
+        if adds_replicas || tx.grows_store(GROWTH_ALLOWANCE) {
             self.check_disk_space(tx.view())
         } else {
             Ok(())

@@ -1,7 +1,7 @@
 //! Enforces a common spec size limit for all object kinds and RPCs.
 
 use prost::Message;
-use swarm_api::limits::OBJECT_BYTES;
+use swarm_api::limits::MAX_OBJECT_BYTES;
 use swarm_api::object::Stored;
 use swarm_api::{Cluster, Config, Network, Node, Secret};
 use swarm_raft_store::Transaction;
@@ -25,11 +25,11 @@ fn check_kind<T: Stored, S: Message>(
     let size = |object: Option<&T>| object.and_then(spec).map_or(0, Message::encoded_len);
     for (before, after) in tx.changes::<T>() {
         let bytes = size(after);
-        if bytes > OBJECT_BYTES && bytes > size(before) {
+        if bytes > MAX_OBJECT_BYTES && bytes > size(before) {
             let (noun, name) = (T::NOUN, after.map_or("", T::name));
             return Err(ApiError::Invalid(format!(
                 "{noun} {name}: spec is {bytes} bytes including labels, which exceeds the limit \
-                 of {OBJECT_BYTES}"
+                 of {MAX_OBJECT_BYTES}"
             )));
         }
     }

@@ -36,7 +36,7 @@ pub async fn apply(context: &ControlContext, change: Change) -> Result<ApplyResu
     match change {
         Change::Batch(batch) => {
             let changes = batch.changes.into_iter().map(|request| require_change(request.change));
-            apply_all(context, changes.collect::<Result<_, _>>()?).await
+            apply_batch(context, changes.collect::<Result<_, _>>()?).await
         }
         Change::NodeDown(reference) => {
             let id = context.write(|tx| {
@@ -59,26 +59,26 @@ pub async fn apply(context: &ControlContext, change: Change) -> Result<ApplyResu
 }
 
 /// Applies changes to dependencies first, then all service changes in one batch.
-async fn apply_all(
+async fn apply_batch(
     context: &ControlContext,
     changes: Vec<Change>,
 ) -> Result<ApplyResult, ApiError> {
     service::batch::check_count(context.client.as_ref(), changes.len())?;
-    let mut services = BatchUpdateServicesRequest::default();
+    let mut batch = BatchUpdateServicesRequest::default();
     for change in changes {
         match change {
-            Change::CreateService(request) => services.creations.push(request),
-            Change::UpdateService(request) => services.updates.push(request),
-            Change::RemoveService(request) => services.removals.push(request),
+            Change::CreateService(request) => batch.creations.push(request),
+            Change::UpdateService(request) => batch.updates.push(request),
+            Change::RemoveService(request) => batch.removals.push(request),
             other => drop(apply_one(context, other).await?),
         }
     }
     let view = context.store.view();
     let removed_ids =
-        services.removals.iter().map(|r| Ok(view.resolve::<Service>(&r.service)?.id.clone()));
+        batch.removals.iter().map(|r| Ok(view.resolve::<Service>(&r.service)?.id.clone()));
     let mut ids = removed_ids.collect::<Result<Vec<_>, ApiError>>()?;
-    let unchanged_services = service::unchanged(context, &view, &services.updates)?;
-    let changed = service::batch_update(context, services).await?.services;
+    let unchanged_services = service::unchanged_ids(context, &view, &batch.updates)?;
+    let changed = service::batch_update(context, batch).await?.services;
     ids.extend(changed.into_iter().map(|service| service.id));
     Ok(ApplyResult { affected: Affected::Services(ids), unchanged_services })
 }

@@ -14,7 +14,7 @@ pub fn reason(view: &View, service: &Service, now: i64) -> String {
         return format!("next run is at {}", cron.format_time(next));
     }
     let no_eligible_node =
-        || !reconcile::explain(view, service, None, now).iter().any(|v| v.rank > 0);
+        || !reconcile::explain(view, service, None, now).iter().any(|fit| fit.rank > 0);
     if service.replicas() == Some(0) {
         "the service is scaled to 0 replicas".into()
     } else if service.is_global() && no_eligible_node() {

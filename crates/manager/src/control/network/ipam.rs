@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use swarm_api::object::Stored;
-use swarm_api::subnet::{MAX_IPV6_PREFIX_LEN, overlap};
+use swarm_api::subnet::{MAX_IPV6_PREFIX_LEN, subnets_overlap};
 use swarm_api::{Driver, IpamConfig, Network, NetworkSpec, Node, Service, name};
 use swarm_raft_store::View;
 
@@ -43,7 +43,7 @@ pub fn check(name: &str, spec: &NetworkSpec) -> Result<(), ApiError> {
         match config.subnet.parse::<IpNet>() {
             Ok(IpNet::V4(subnet)) => {
                 check_ipv4(config, subnet, ipv4_subnets.first()).map_err(invalid)?;
-                if ipv4_subnets.iter().any(|other| overlap(other, &subnet)) {
+                if ipv4_subnets.iter().any(|other| subnets_overlap(other, &subnet)) {
                     let message = "multiple overlapping subnet configuration is not supported";
                     return Err(invalid(message.into()));
                 }
@@ -189,7 +189,7 @@ pub fn find_overlap<'a>(
     candidates.filter(|other| other.id != network.id).find_map(|other| {
         let other_subnets = other.claimed_subnets();
         let pairs = subnets.iter().flat_map(|a| other_subnets.iter().map(move |b| (*a, *b)));
-        let ipv4_overlap = pairs.into_iter().find(|(a, b)| overlap(a, b));
+        let ipv4_overlap = pairs.into_iter().find(|(a, b)| subnets_overlap(a, b));
         let ipv6_overlap =
             ipv6.zip(other.ipv6_subnet()).filter(|(a, b)| a.contains(b) || b.contains(a));
         let ipv4_overlap = ipv4_overlap.map(|(a, b)| (IpNet::from(a), IpNet::from(b)));
@@ -212,7 +212,7 @@ pub fn check_ingress_overlap(view: &View, network: &Network) -> Result<(), ApiEr
 }
 
 /// Rejects subnets that overlap with another network of an attached service, task or container.
-pub fn check_shared_overlap(view: &View, network: &Network) -> Result<(), ApiError> {
+pub fn check_attached_overlap(view: &View, network: &Network) -> Result<(), ApiError> {
     for service in view.services_using_network(&network.id) {
         if let Some((other, subnet, other_subnet)) =
             find_overlap(network, service_networks(view, service))
@@ -260,7 +260,7 @@ pub fn check_shared_overlap(view: &View, network: &Network) -> Result<(), ApiErr
 
 fn service_networks<'a>(view: &'a View, service: &'a Service) -> impl Iterator<Item = &'a Network> {
     let targets = service.networks().iter().map(|n| n.target.as_str());
-    targets.filter(|id| !name::is_node_network(id)).filter_map(|id| view.get::<Network>(id))
+    targets.filter(|id| !name::is_predefined_network(id)).filter_map(|id| view.get::<Network>(id))
 }
 
 /// Returns warnings about overlapping networks and host routes.
@@ -284,7 +284,7 @@ fn host_route_warnings(view: &View, network: &Network) -> Vec<String> {
     let mut warnings = Vec::new();
     for subnet in network.configured_subnets() {
         let overlapping_route =
-            |node: &Node| host_routes(node).find(|route| overlap(route, &subnet));
+            |node: &Node| host_routes(node).find(|route| subnets_overlap(route, &subnet));
         let mut overlaps =
             view.all::<Node>().filter_map(|node| Some((node, overlapping_route(node)?)));
         let Some((node, route)) = overlaps.next() else { continue };

@@ -6,8 +6,8 @@ use super::{DOCKER_MTU_OPTION, check_mtu};
 use crate::error::ApiError;
 
 /// Driver option that specifies the host interface.
-const PARENT: &str = "parent";
-const MODE: &str = "macvlan_mode";
+const PARENT_OPTION: &str = "parent";
+const MODE_OPTION: &str = "macvlan_mode";
 /// Maximum length of a Linux interface name.
 const MAX_LINK_NAME_LEN: usize = 15;
 
@@ -21,8 +21,8 @@ pub fn check(name: &str, spec: &NetworkSpec, driver: Driver) -> Result<(), ApiEr
     for (key, value) in &spec.driver_opts {
         match (driver, key.as_str(), value.as_str()) {
             (Driver::Bridge, "mtu" | DOCKER_MTU_OPTION, value) => check_mtu(name, spec, value)?,
-            (Driver::Macvlan, PARENT, value) => check_link(name, value)?,
-            (Driver::Macvlan, MODE, "bridge" | "private" | "vepa") => {}
+            (Driver::Macvlan, PARENT_OPTION, value) => check_parent_interface(name, value)?,
+            (Driver::Macvlan, MODE_OPTION, "bridge" | "private" | "vepa") => {}
             _ => {
                 let message =
                     format!("driver option {key}={value} is not supported by driver {kind}");
@@ -36,13 +36,13 @@ pub fn check(name: &str, spec: &NetworkSpec, driver: Driver) -> Result<(), ApiEr
     }
 }
 
-fn check_link(name: &str, link: &str) -> Result<(), ApiError> {
+fn check_parent_interface(name: &str, link: &str) -> Result<(), ApiError> {
     let is_valid = |c: char| c.is_ascii_graphic() && c != '/' && c != ':';
     if (1..=MAX_LINK_NAME_LEN).contains(&link.len()) && link.chars().all(is_valid) {
         Ok(())
     } else {
         Err(ApiError::Invalid(format!(
-            "network {name}: {PARENT} {link:?} is not a valid interface name"
+            "network {name}: {PARENT_OPTION} {link:?} is not a valid interface name"
         )))
     }
 }
@@ -53,7 +53,7 @@ fn check_macvlan(name: &str, spec: &NetworkSpec) -> Result<(), ApiError> {
     let missing = |requirement: &str| {
         Err(ApiError::Invalid(format!("network {name}: macvlan requires {requirement}")))
     };
-    if !spec.driver_opts.contains_key(PARENT) {
+    if !spec.driver_opts.contains_key(PARENT_OPTION) {
         return missing("a parent interface on the hosts: --opt parent=LINK");
     }
     if spec.ipv6 {

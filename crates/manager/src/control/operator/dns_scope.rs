@@ -17,10 +17,10 @@ use super::update::only_scales_or_restarts;
 use crate::error::ApiError;
 
 /// A network ID and a lowercase name on that network.
-type Name = (String, String);
+type NetworkDnsName = (String, String);
 
 /// Updates the scope of a service that `client` creates (`before` is `None`) or updates.
-pub fn refresh(client: Option<&ApiClient>, before: Option<&Service>, after: &mut Service) {
+pub fn update_scope(client: Option<&ApiClient>, before: Option<&Service>, after: &mut Service) {
     let old_spec = before.and_then(|before| before.spec.as_ref());
     let Some(spec) = &after.spec else { return };
     if restricted_client(client).is_some() {
@@ -32,7 +32,7 @@ pub fn refresh(client: Option<&ApiClient>, before: Option<&Service>, after: &mut
         // Names from earlier revisions may have been set by an operator, so a rollback does not add grants.
         let history = before.history.iter().filter_map(|revision| revision.spec.as_ref());
         let earlier = history.chain(old_spec).chain(&before.previous_spec);
-        let (earlier, mut granted): (BTreeSet<Name>, _) =
+        let (earlier, mut granted): (BTreeSet<NetworkDnsName>, _) =
             (earlier.flat_map(declared_names).collect(), granted_names(before));
         granted.extend(declared_names(spec).filter(|name| !earlier.contains(name)));
         after.dns_scope = Some(build_scope(after, granted));
@@ -59,7 +59,7 @@ pub fn restrict_task(
 }
 
 /// Returns the names that admins have granted to a service. For a service without a scope, these are all of its declared names.
-fn granted_names(service: &Service) -> BTreeSet<Name> {
+fn granted_names(service: &Service) -> BTreeSet<NetworkDnsName> {
     match &service.dns_scope {
         Some(scope) => {
             scope.granted.iter().map(|g| (g.network_id.clone(), g.name.clone())).collect()
@@ -69,9 +69,9 @@ fn granted_names(service: &Service) -> BTreeSet<Name> {
 }
 
 /// Builds the scope of a service. Names of the previous spec are kept, for an automatic rollback.
-fn build_scope(service: &Service, granted: BTreeSet<Name>) -> DnsScope {
+fn build_scope(service: &Service, granted: BTreeSet<NetworkDnsName>) -> DnsScope {
     let specs = service.spec.iter().chain(&service.previous_spec);
-    let names: BTreeSet<Name> = specs.flat_map(declared_names).collect();
+    let names: BTreeSet<NetworkDnsName> = specs.flat_map(declared_names).collect();
     let stack = stack_name(service);
     // `shop_db_pg` could be a name of a later stack `shop_db`. Service names are protected against
     // that when the stack is created; aliases are exported only if they are unambiguous.
@@ -89,7 +89,7 @@ fn build_scope(service: &Service, granted: BTreeSet<Name>) -> DnsScope {
 }
 
 /// Returns the service name, aliases and literal hostname that a spec declares on each of its networks.
-fn declared_names(spec: &ServiceSpec) -> impl Iterator<Item = Name> {
+fn declared_names(spec: &ServiceSpec) -> impl Iterator<Item = NetworkDnsName> {
     let hostname = spec.container().map(|container| container.hostname.as_str());
     let hostname = hostname.filter(|name| !name.is_empty() && !name.contains("{{"));
     spec.networks().iter().flat_map(move |network| {
@@ -127,9 +127,10 @@ pub fn check_conflicts(tx: &Transaction) -> Result<(), ApiError> {
     if added.is_empty() {
         return Ok(());
     }
-    let any_scoped = added.values().flatten().any(|service| service.dns_scope.is_some());
+    let any_added_is_scoped = added.values().flatten().any(|service| service.dns_scope.is_some());
     let owns = |service: &Service, name: &String| owned_names(service).any(|owned| owned == name);
-    for other in tx.view().all::<Service>().filter(|s| any_scoped || s.dns_scope.is_some()) {
+    for other in tx.view().all::<Service>().filter(|s| any_added_is_scoped || s.dns_scope.is_some())
+    {
         for name in exported_names(other) {
             let conflicts = |service: &&&Service| {
                 stack_name(**service) != stack_name(other)

@@ -30,14 +30,14 @@ pub fn named_volumes(service: &Service) -> impl Iterator<Item = &Mount> {
 }
 
 /// Named object or volume that belongs to a stack.
-struct Member<'a> {
+struct StackMember<'a> {
     id: &'a str,
     stack: &'a str,
     noun: &'static str,
     name: &'a str,
 }
 
-impl<'a> Member<'a> {
+impl<'a> StackMember<'a> {
     fn from_object<T: Stored>(object: &'a T) -> Self {
         Self { id: object.id(), stack: stack_name(object), noun: T::NOUN, name: object.name() }
     }
@@ -108,10 +108,11 @@ impl<'a> Stacks<'a> {
 /// prefixes, and IDs never contain the underscore of a stack prefix.
 fn is_reserved(view: &View, name: &str) -> bool {
     let first_label = name.split('.').next().unwrap_or_default();
-    let mut ids = Member::all(view)
+    let mut ids = StackMember::all(view)
         .map(|member| member.id)
         .chain(view.all::<Task>().map(|task| task.id.as_str()));
-    let may_be_id = name.len() >= id::SHORT_LEN && name.bytes().all(|b| b.is_ascii_alphanumeric());
+    let may_be_id =
+        name.len() >= id::SHORT_ID_LEN && name.bytes().all(|b| b.is_ascii_alphanumeric());
     first_label.eq_ignore_ascii_case(stack::REGISTRY_NAME)
         || (may_be_id && ids.any(|id| id.starts_with(name)))
 }
@@ -127,22 +128,25 @@ pub fn check_new_stacks(tx: &Transaction) -> Result<(), ApiError> {
     let cluster_before = tx.changes::<Cluster>().next().map_or(view.cluster(), |(old, _)| old);
     let assigned_before = assigned_stacks(cluster_before);
     let objects = added_to_stack::<Service>(tx).chain(added_to_stack::<Network>(tx));
-    let entered: BTreeMap<&str, &str> =
+    let added_objects: BTreeMap<&str, &str> =
         objects.chain(added_to_stack::<Secret>(tx)).chain(added_to_stack::<Config>(tx)).collect();
-    let candidates: BTreeSet<&str> = entered.values().chain(&assigned_now).copied().collect();
+    let candidates: BTreeSet<&str> = added_objects.values().chain(&assigned_now).copied().collect();
     for stack in candidates.difference(&assigned_before).filter(|stack| stack.contains('_')) {
         let is_assigned = assigned_now.contains(stack);
-        let existed =
-            |member: Member<'_>| member.stack == *stack && !entered.contains_key(member.id);
-        if !is_assigned && Member::all(view).any(existed) {
+        let existed = |member: StackMember<'_>| {
+            member.stack == *stack && !added_objects.contains_key(member.id)
+        };
+        if !is_assigned && StackMember::all(view).any(existed) {
             continue;
         }
-        let overlaps = |member: &Member<'_>| {
+        let overlaps = |member: &StackMember<'_>| {
             (is_assigned || assigned_now.contains(member.stack))
                 && stack::strip_prefix(stack, member.stack).is_some()
                 && may_have_prefix(member.name, stack)
         };
-        if let Some(Member { noun, name, stack: other, .. }) = Member::all(view).find(overlaps) {
+        if let Some(StackMember { noun, name, stack: other, .. }) =
+            StackMember::all(view).find(overlaps)
+        {
             return Err(ApiError::Conflict(format!(
                 "stack {stack} would own the name of {noun} {name} in stack {other}: choose a \
                  stack name that does not start with {other}_"

@@ -11,11 +11,11 @@ use swarm_api::*;
 use swarm_raft_store::{Transaction, View};
 
 use super::ownership::{assigned_stacks, stack_name};
-use super::usage::{Metered, Usage, is_lingering, task_usage};
+use super::usage::{QuotaUsage, Usage, is_lingering, task_usage};
 use crate::error::ApiError;
 
 /// The key of the shared quota, and of the default for all stacks.
-const SHARED: &str = "";
+const SHARED_KEY: &str = "";
 
 /// Maximum address space of the subnets that operators choose within one quota, in blocks of 256 addresses. Automatic
 /// allocation avoids these subnets, so they could otherwise use up the address pool of all stacks.
@@ -35,53 +35,64 @@ impl<'a> Quotas<'a> {
     fn from_view(view: &'a View) -> Self {
         let mut keys = assigned_stacks(view.cluster());
         let configured = view.cluster().into_iter().flat_map(|c| c.stack_quotas.keys());
-        keys.extend(configured.map(String::as_str).chain([SHARED]));
+        keys.extend(configured.map(String::as_str).chain([SHARED_KEY]));
         Self { view, keys }
     }
 
     /// Returns the limits that an admin has configured for this stack or as the default.
-    fn configured(&self, key: &str) -> StackQuota {
+    fn configured_limits(&self, key: &str) -> StackQuota {
         let entry = |key: &str| self.view.cluster()?.stack_quotas.get(key).copied();
-        entry(key).unwrap_or_default().or(&entry(SHARED).unwrap_or_default())
+        entry(key).unwrap_or_default().or(&entry(SHARED_KEY).unwrap_or_default())
     }
 
     fn limit(&self, key: &str, resource: Resource) -> u64 {
-        self.configured(key).get(resource).unwrap_or(resource.default_limit())
+        self.configured_limits(key).get(resource).unwrap_or(resource.default_limit())
     }
 
-    fn add<'o, T: Metered>(&self, totals: &mut Totals<'a>, objects: impl Iterator<Item = &'o T>) {
+    fn add_usage<'o, T: QuotaUsage>(
+        &self,
+        totals: &mut Totals<'a>,
+        objects: impl Iterator<Item = &'o T>,
+    ) {
         for object in objects {
-            totals.entry(self.key(stack_name(object))).or_default().add(object.usage(self.view));
+            totals
+                .entry(self.quota_key(stack_name(object)))
+                .or_default()
+                .add(object.usage(self.view));
         }
     }
 
-    fn key(&self, stack: &str) -> &'a str {
-        self.keys.get(stack).copied().unwrap_or(SHARED)
+    fn quota_key(&self, stack: &str) -> &'a str {
+        self.keys.get(stack).copied().unwrap_or(SHARED_KEY)
     }
 
     /// Returns the usage of the tasks that are slow to stop.
-    fn lingering(&self) -> Totals<'a> {
+    fn lingering_usage(&self) -> Totals<'a> {
         let mut totals = Totals::new();
         for task in self.view.all::<Task>().filter(|task| is_lingering(self.view, task)) {
-            let key = self.key(stack::namespace(task.service_annotations.as_ref()));
+            let key = self.quota_key(stack::namespace(task.service_annotations.as_ref()));
             totals.entry(key).or_default().add(task_usage(task.spec.as_deref()));
         }
         totals
     }
 
     fn totals(&self) -> Totals<'a> {
-        let mut totals = self.lingering();
-        self.add(&mut totals, self.view.all::<Service>());
-        self.add(&mut totals, self.view.all::<Network>());
-        self.add(&mut totals, self.view.all::<Secret>());
-        self.add(&mut totals, self.view.all::<Config>());
+        let mut totals = self.lingering_usage();
+        self.add_usage(&mut totals, self.view.all::<Service>());
+        self.add_usage(&mut totals, self.view.all::<Network>());
+        self.add_usage(&mut totals, self.view.all::<Secret>());
+        self.add_usage(&mut totals, self.view.all::<Config>());
         totals
     }
 
     /// Adds the usage of the written objects before and after the transaction.
-    fn add_changes<T: Metered>(&self, tx: &Transaction, (old, new): &mut (Totals<'a>, Totals<'a>)) {
-        self.add(old, tx.changes::<T>().filter_map(|(before, _)| before));
-        self.add(new, tx.changes::<T>().filter_map(|(_, after)| after));
+    fn add_changes<T: QuotaUsage>(
+        &self,
+        tx: &Transaction,
+        (old, new): &mut (Totals<'a>, Totals<'a>),
+    ) {
+        self.add_usage(old, tx.changes::<T>().filter_map(|(before, _)| before));
+        self.add_usage(new, tx.changes::<T>().filter_map(|(_, after)| after));
     }
 }
 
@@ -98,7 +109,7 @@ pub fn check(tx: &Transaction) -> Result<(), ApiError> {
     let replaces_tasks = tx.changes::<Service>().any(|(before, after)| {
         before.zip(after).is_some_and(|(before, after)| before.spec_version != after.spec_version)
     });
-    let lingering = if replaces_tasks { quotas.lingering() } else { Totals::new() };
+    let lingering = if replaces_tasks { quotas.lingering_usage() } else { Totals::new() };
     let mut totals = None;
     for (key, after) in changed_usage.1 {
         let before = changed_usage.0.get(key).copied().unwrap_or_default();
@@ -107,12 +118,13 @@ pub fn check(tx: &Transaction) -> Result<(), ApiError> {
             let unlimited = |usage: Usage| usage.unlimited_tasks.get(resource).unwrap_or(0);
             // The built-in default does not require limits, so that ordinary stacks can be deployed.
             let requires_limits =
-                quotas.configured(key).get(resource).is_some_and(|l| l != UNLIMITED);
+                quotas.configured_limits(key).get(resource).is_some_and(|l| l != UNLIMITED);
             if requires_limits && unlimited(after) > unlimited(before) {
                 return Err(missing_limit_error(key, resource));
             }
-            let accumulates = lingering.get(key).is_some_and(|usage| usage.amount(resource) > 0);
-            if accumulates || after.amount(resource) > before.amount(resource) {
+            let has_lingering_usage =
+                lingering.get(key).is_some_and(|usage| usage.amount(resource) > 0);
+            if has_lingering_usage || after.amount(resource) > before.amount(resource) {
                 let totals = totals.get_or_insert_with(|| quotas.totals());
                 let total = totals.get(key).map_or(0, |usage| usage.amount(resource));
                 if total > limit {
@@ -128,8 +140,8 @@ pub fn check(tx: &Transaction) -> Result<(), ApiError> {
 fn check_subnets(quotas: &Quotas<'_>, tx: &Transaction) -> Result<(), ApiError> {
     for (before, after) in tx.changes::<Network>() {
         let Some(after) = after else { continue };
-        let key = quotas.key(stack_name(after));
-        let has_key = |network: &&Network| quotas.key(stack_name(*network)) == key;
+        let key = quotas.quota_key(stack_name(after));
+        let has_key = |network: &&Network| quotas.quota_key(stack_name(*network)) == key;
         if subnet_blocks(after) <= before.filter(has_key).map_or(0, subnet_blocks) {
             continue;
         }
@@ -138,7 +150,7 @@ fn check_subnets(quotas: &Quotas<'_>, tx: &Transaction) -> Result<(), ApiError> 
             return Err(ApiError::Denied(format!(
                 "{} would be exceeded: subnets of {total} /24 blocks, limit \
                  {MAX_SUBNET_BLOCKS}; use smaller subnets, or have an admin create the network",
-                describe(key)
+                describe_quota(key)
             )));
         }
     }
@@ -154,9 +166,9 @@ fn subnet_blocks(network: &Network) -> u64 {
     subnets.iter().map(|subnet| 1_u64 << 24_u8.saturating_sub(subnet.prefix_len())).sum()
 }
 
-fn describe(key: &str) -> String {
+fn describe_quota(key: &str) -> String {
     match key {
-        SHARED => "the shared stack quota".to_owned(),
+        SHARED_KEY => "the shared stack quota".to_owned(),
         stack => format!("the quota of stack {stack}"),
     }
 }
@@ -166,12 +178,12 @@ fn exceeded_error(key: &str, resource: Resource, total: u64, limit: u64) -> ApiE
     ApiError::Denied(format!(
         "{} would be exceeded: {name} {total}, limit {limit}; an admin can raise it with 'swarmctl \
          stack quota set'",
-        describe(key)
+        describe_quota(key)
     ))
 }
 
 fn missing_limit_error(key: &str, resource: Resource) -> ApiError {
-    let (quota, name) = (describe(key), resource.name());
+    let (quota, name) = (describe_quota(key), resource.name());
     ApiError::Denied(format!("{quota} limits {name}: set a limit for {name} on each service"))
 }
 

@@ -6,10 +6,10 @@ use swarm_api::*;
 
 use super::ownership::{literal_prefix, named_volumes, stack_name};
 use super::update::{changes_tasks, only_scales_or_restarts};
-use super::{Operator, admin_only, check_access, out_of_scope};
+use super::{OperatorAuthorizer, admin_only, check_access, out_of_scope};
 use crate::error::ApiError;
 
-impl Operator<'_> {
+impl OperatorAuthorizer<'_> {
     /// Checks the creation or update of a service in one of the operator's stacks.
     pub(super) fn check_service(
         &self,
@@ -42,11 +42,11 @@ impl Operator<'_> {
         let labels_changed = before.map(Service::labels) != Some(after.labels());
         for mount in named_volumes(after) {
             let (_, is_template) = literal_prefix(&mount.source);
-            let may_move = is_template && labels_changed;
-            if is_redefined || may_move {
+            let name_may_change = is_template && labels_changed;
+            if is_redefined || name_may_change {
                 let was_mounted =
                     before.into_iter().flat_map(named_volumes).any(|old| old == mount);
-                self.check_volume(after, mount, may_move || !was_mounted)?;
+                self.check_volume(after, mount, name_may_change || !was_mounted)?;
             }
         }
         Ok(())
@@ -59,7 +59,7 @@ impl Operator<'_> {
         let mut tasks: Vec<&Task> = tasks.filter(|t| t.should_run() || !t.is_terminal()).collect();
         tasks.dedup_by_key(|task| task.spec_version);
         let earlier = tasks.into_iter().filter_map(|task| task.spec.as_deref());
-        service.task_spec().into_iter().chain(earlier).find_map(grant::host_access)
+        service.task_spec().into_iter().chain(earlier).find_map(grant::first_host_access)
     }
 
     /// Denies any grant that an admin has not already approved for the service.
@@ -121,7 +121,7 @@ impl Operator<'_> {
                 &format!("task {name} belongs to another stack"),
             ));
         }
-        if let Some(access) = task.spec.as_deref().and_then(grant::host_access) {
+        if let Some(access) = task.spec.as_deref().and_then(grant::first_host_access) {
             return Err(admin_only(self.client, &format!("task {name} has {access}")));
         }
         let old = before.map_or(&[][..], |task| &task.networks);

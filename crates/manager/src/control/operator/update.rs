@@ -29,7 +29,7 @@ pub fn changes_tasks(before: Option<&ServiceSpec>, after: &ServiceSpec) -> bool 
 
 /// Enables a private user namespace for tasks defined by an operator. A spec with host access is left unchanged so that
 /// the authorization check reports it.
-pub fn require_private_userns(
+pub fn enforce_private_userns(
     client: Option<&ApiClient>,
     before: Option<&ServiceSpec>,
     spec: &mut ServiceSpec,
@@ -38,10 +38,11 @@ pub fn require_private_userns(
         return Ok(());
     }
     let name = spec.name().to_owned();
-    let Some(task) = spec.task.as_mut().filter(|task| grant::host_access(task).is_none()) else {
+    let Some(task) = spec.task.as_mut().filter(|task| grant::first_host_access(task).is_none())
+    else {
         return Ok(());
     };
-    if let Some(reason) = userns::incompatibility(task) {
+    if let Some(reason) = userns::private_userns_conflict(task) {
         return Err(ApiError::Invalid(format!(
             "service {name}: an operator's service needs a private user namespace: {reason}"
         )));

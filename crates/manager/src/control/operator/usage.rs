@@ -10,7 +10,7 @@ use swarm_api::*;
 use swarm_raft_store::View;
 
 /// Tasks with a longer stop grace period are charged to the quota until they exit.
-const MAX_UNMETERED_STOP_GRACE: Duration = Duration::from_secs(60);
+const MAX_UNCHARGED_STOP_GRACE: Duration = Duration::from_secs(60);
 
 /// Amounts of the quota's resources. Sums saturate.
 #[derive(Debug, Clone, Copy, Default)]
@@ -51,30 +51,30 @@ impl Usage {
 }
 
 /// An object that counts against its stack's quota.
-pub trait Metered: object::Stored {
+pub trait QuotaUsage: object::Stored {
     /// Returns the object's quota usage in `view`.
     fn usage(&self, view: &View) -> Usage;
 }
 
-impl Metered for Secret {
+impl QuotaUsage for Secret {
     fn usage(&self, _: &View) -> Usage {
         Usage::from_spec(self.spec.as_ref())
     }
 }
 
-impl Metered for Config {
+impl QuotaUsage for Config {
     fn usage(&self, _: &View) -> Usage {
         Usage::from_spec(self.spec.as_ref())
     }
 }
 
-impl Metered for Network {
+impl QuotaUsage for Network {
     fn usage(&self, _: &View) -> Usage {
         if self.pending_delete { Usage::default() } else { Usage::from_spec(self.spec.as_ref()) }
     }
 }
 
-impl Metered for Service {
+impl QuotaUsage for Service {
     fn usage(&self, view: &View) -> Usage {
         let previous = self.previous_spec.as_ref().filter(|_| may_roll_back(view, self));
         let specs = self.spec.iter().chain(previous).map(|spec| spec_usage(view, spec));
@@ -108,7 +108,7 @@ pub fn task_usage(spec: Option<&TaskSpec>) -> Usage {
 /// Returns whether a task that is no longer counted by its service can keep running for a long time.
 pub fn is_lingering(view: &View, task: &Task) -> bool {
     let grace = task.container().and_then(|container| container.stop_grace_period.as_ref());
-    grace.is_some_and(|grace| time::to_std(grace) > MAX_UNMETERED_STOP_GRACE)
+    grace.is_some_and(|grace| time::to_std(grace) > MAX_UNCHARGED_STOP_GRACE)
         && task.occupies_node()
         && !task.should_run()
         && view.get::<Node>(&task.node_id).is_some_and(|node| !node.is_down())
@@ -141,7 +141,7 @@ fn spec_usage(view: &View, spec: &ServiceSpec) -> Usage {
     };
     let retained_runs =
         spec.schedule.as_ref().map_or(0, |schedule| u64::from(schedule.history_limit));
-    let copies = tasks.saturating_mul(retained_runs + 1).saturating_add(1);
+    let spec_copies = tasks.saturating_mul(retained_runs + 1).saturating_add(1);
 
     let resources = spec.task.as_ref().and_then(|task| task.resources.clone()).unwrap_or_default();
     let limits = resources.limits.unwrap_or_default();
@@ -154,7 +154,7 @@ fn spec_usage(view: &View, spec: &ServiceSpec) -> Usage {
             nano_cpus: total(Resource::Cpu),
             memory_bytes: total(Resource::Memory),
             objects: Some(1),
-            size_bytes: Some(copies.saturating_mul(spec.encoded_len() as u64)),
+            size_bytes: Some(spec_copies.saturating_mul(spec.encoded_len() as u64)),
         },
         unlimited_tasks: StackQuota {
             nano_cpus: unlimited(limits.nano_cpus),

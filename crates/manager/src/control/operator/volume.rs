@@ -9,10 +9,10 @@ use swarm_api::*;
 use swarm_raft_store::View;
 
 use super::ownership::{literal_prefix, may_have_prefix, named_volumes, stack_name};
-use super::{Operator, admin_only, out_of_scope};
+use super::{OperatorAuthorizer, admin_only, out_of_scope};
 use crate::error::ApiError;
 
-impl Operator<'_> {
+impl OperatorAuthorizer<'_> {
     /// Rejects a volume unless every possible expansion of its name belongs to the service's stack. `is_new` is false
     /// for an existing mount.
     pub(super) fn check_volume(
@@ -34,15 +34,16 @@ impl Operator<'_> {
         {
             return Err(foreign());
         }
-        let volumes = self.volumes.get_or_init(|| ProtectedVolumes::new(self.client, self.view));
-        if volumes.foreign.overlapping(source).is_some() {
+        let volumes =
+            self.protected_volumes.get_or_init(|| ProtectedVolumes::new(self.client, self.view));
+        if volumes.foreign.find_overlap(source).is_some() {
             return Err(foreign());
         }
         // The volume could be a host directory, or hold files that the other service executes.
-        let Some(other) = volumes.with_host_access.overlapping(source).filter(|_| is_new) else {
+        let Some(other) = volumes.with_host_access.find_overlap(source).filter(|_| is_new) else {
             return Ok(());
         };
-        let access = other.task_spec().and_then(grant::host_access).unwrap_or_default();
+        let access = other.task_spec().and_then(grant::first_host_access).unwrap_or_default();
         let reason = format!("volume {source} is used by service {} with {access}", other.name());
         Err(admin_only(self.client, &reason))
     }
@@ -64,7 +65,7 @@ impl<'a> ProtectedVolumes<'a> {
                 stack.is_empty() || !client.may_change(stack) || stack::is_system(service.labels());
             let index = if is_foreign {
                 &mut volumes.foreign
-            } else if service.task_spec().and_then(grant::host_access).is_some() {
+            } else if service.task_spec().and_then(grant::first_host_access).is_some() {
                 &mut volumes.with_host_access
             } else {
                 continue;
@@ -106,7 +107,7 @@ impl<'a, T: Copy> NameIndex<'a, T> {
     }
 
     /// Returns the value of an entry that can expand to the same name as `name`.
-    fn overlapping(&self, name: &str) -> Option<T> {
+    fn find_overlap(&self, name: &str) -> Option<T> {
         let (literal, is_template) = literal_prefix(name);
         let mut following = self.literals.range::<str, _>((Included(literal), Unbounded));
         if let Some((other, value)) = following.next()
@@ -128,7 +129,7 @@ mod tests {
         for name in ["a", "{{.Node.ID}}", "shoq{{.Node.ID}}", other] {
             index.insert(name, ());
         }
-        index.overlapping(name).is_some()
+        index.find_overlap(name).is_some()
     }
 
     #[test]

@@ -27,13 +27,13 @@ pub fn check_count(client: Option<&ApiClient>, changes: usize) -> Result<(), Api
 }
 
 /// The services that a transaction has written so far.
-pub struct Batch {
+pub struct BatchLimiter {
     is_limited: bool,
     ids: BTreeSet<String>,
     list_entries: usize,
 }
 
-impl Batch {
+impl BatchLimiter {
     /// Creates an empty batch for `client`. Admins have no limits.
     pub fn new(client: Option<&ApiClient>) -> Self {
         Self {
@@ -52,7 +52,7 @@ impl Batch {
             let name = service.name();
             return Err(ApiError::Invalid(format!("the request changes service {name} twice")));
         }
-        self.list_entries += service.spec.as_ref().map_or(0, validate::list_entries);
+        self.list_entries += service.spec.as_ref().map_or(0, validate::count_list_entries);
         if self.list_entries > MAX_LIST_ENTRIES {
             return Err(ApiError::Invalid(format!(
                 "the services have more than {MAX_LIST_ENTRIES} mounts, ports, aliases and \

@@ -4,7 +4,7 @@
 //! regardless of which client updates the service.
 
 use swarm_api::image::ImageRef;
-use swarm_api::image_access::ImageRule;
+use swarm_api::image_access::ImagePolicy;
 use swarm_api::{ApiClient, ClientRole, ImageAccess, Service, ServiceSpec};
 use swarm_raft_store::View;
 
@@ -15,7 +15,7 @@ use crate::error::ApiError;
 /// Updates `service.image_access` for a service that is about to be written. `view` still shows its stored version, if any.
 ///
 /// Fails if an operator selects a repository of the cluster registry that is not allowed.
-pub fn record(
+pub fn update_records(
     context: &ControlContext,
     view: &View,
     service: &mut Service,
@@ -26,7 +26,7 @@ pub fn record(
     let image = images(service).next().unwrap_or_default().to_owned();
     if current != Some(&image) {
         match context.client.as_ref().filter(|client| client.role() != ClientRole::Admin) {
-            Some(operator) => restrict(operator, view, stored, service, &image)?,
+            Some(operator) => record_operator_image(operator, view, stored, service, &image)?,
             None if is_rollback => {}
             None => drop(service.image_access.remove(&image)),
         }
@@ -37,7 +37,7 @@ pub fn record(
     Ok(())
 }
 
-fn restrict(
+fn record_operator_image(
     operator: &ApiClient,
     view: &View,
     stored: Option<&Service>,
@@ -70,9 +70,9 @@ fn restrict(
     Ok(())
 }
 
-fn image_rule(view: &View) -> Result<ImageRule<'_>, ApiError> {
+fn image_rule(view: &View) -> Result<ImagePolicy<'_>, ApiError> {
     let cluster = stored_cluster(view)?;
-    Ok(ImageRule {
+    Ok(ImagePolicy {
         registry_hosts: cluster.registry.as_ref().map_or(&[], |registry| &registry.hosts),
         stacks: Stacks::from_view(view).nested_in("").collect(),
     })

@@ -22,13 +22,16 @@ impl<'p> PublishedPorts<'p> {
     }
 
     /// Returns the ports with the same number and protocol as `port`, on any host address.
-    pub fn same_number(&self, port: &PortConfig) -> &[&'p PortConfig] {
+    pub fn with_same_number(&self, port: &PortConfig) -> &[&'p PortConfig] {
         self.0.get(&(port.published, port.protocol)).map_or(&[], Vec::as_slice)
     }
 
     /// Returns the ports that conflict with `port` on the same host.
     pub fn conflicts(&self, port: &PortConfig) -> impl Iterator<Item = &'p PortConfig> {
-        self.same_number(port).iter().copied().filter(|other| port::conflicts_on_host(other, port))
+        self.with_same_number(port)
+            .iter()
+            .copied()
+            .filter(|other| port::conflicts_on_host(other, port))
     }
 }
 
@@ -44,22 +47,23 @@ fn daemon_port_purpose(node: &Node, port: &PortConfig) -> Option<&'static str> {
 
 /// Rejects the data path ports and ports used by manager daemons. Ports reported by workers only cause [`warnings`].
 fn check_reserved(view: &View, added: &[&PortConfig]) -> Result<(), ApiError> {
-    let data_path = view.cluster().map_or(0, |cluster| cluster.data_path_port);
+    let data_path_port = view.cluster().map_or(0, |cluster| cluster.data_path_port);
     let managers: Vec<&Node> =
         view.all::<Node>().filter(|node| node.role() == NodeRole::Manager).collect();
     for port in added {
         let number = port.published;
         // VXLAN uses the first port, encrypted networks the next one.
-        let is_data_path = data_path != 0 && (data_path..=data_path + 1).contains(&number);
+        let is_data_path =
+            data_path_port != 0 && (data_path_port..=data_path_port + 1).contains(&number);
         if is_data_path && port.protocol() == Protocol::Udp {
             let message = format!("port {number}/udp cannot be published: overlay networks use it");
             return Err(ApiError::Conflict(message));
         }
-        if let Some((node, usage)) =
+        if let Some((node, purpose)) =
             managers.iter().find_map(|n| Some((n, daemon_port_purpose(n, port)?)))
         {
             return Err(ApiError::Conflict(format!(
-                "port {number}/tcp cannot be published: node {} uses it for {usage}",
+                "port {number}/tcp cannot be published: node {} uses it for {purpose}",
                 node.hostname()
             )));
         }
@@ -68,7 +72,7 @@ fn check_reserved(view: &View, added: &[&PortConfig]) -> Result<(), ApiError> {
 }
 
 /// Returns a warning if the service publishes a port that a node reports as used by its daemon.
-pub fn warnings(view: &View, service: &Service) -> Option<String> {
+pub fn daemon_port_warning(view: &View, service: &Service) -> Option<String> {
     let ports: HashMap<u32, &PortConfig> = service
         .ports()
         .iter()

@@ -29,11 +29,11 @@ pub fn service(view: &View, mut spec: ServiceSpec) -> Result<ServiceSpec, ApiErr
             stored.name().clone_into(&mut config.config_name);
         }
     }
-    if file_bytes > limits::TASK_FILE_BYTES {
+    if file_bytes > limits::MAX_TASK_FILE_BYTES {
         return Err(ApiError::Invalid(format!(
             "service {}: its secrets and configs total {file_bytes} bytes; the limit is {}",
             spec.name(),
-            limits::TASK_FILE_BYTES
+            limits::MAX_TASK_FILE_BYTES
         )));
     }
     Ok(spec)
@@ -43,7 +43,7 @@ pub fn service(view: &View, mut spec: ServiceSpec) -> Result<ServiceSpec, ApiErr
 /// identifies the stored one.
 fn restore_credentials(view: &View, spec: &mut ServiceSpec) -> Result<(), ApiError> {
     let stored = view.by_name::<Service>(spec.name()).and_then(|service| service.spec.as_ref());
-    volume_credentials::restore(spec, stored)
+    volume_credentials::restore_redacted(spec, stored)
         .map_err(|error| ApiError::Invalid(format!("service {}: {error}", spec.name())))
 }
 
@@ -80,7 +80,7 @@ fn resolve_networks(view: &View, spec: &mut ServiceSpec) -> Result<(), ApiError>
     let mut attached: Vec<&Network> = Vec::new();
     for attachment in &mut task.networks {
         let reference = attachment.target.clone();
-        if !name::is_node_network(&reference) {
+        if !name::is_predefined_network(&reference) {
             let network = view.resolve::<Network>(&reference)?;
             if network.is_ingress() {
                 let message = "service cannot be explicitly attached to the ingress network";
@@ -107,7 +107,7 @@ fn resolve_networks(view: &View, spec: &mut ServiceSpec) -> Result<(), ApiError>
     }
     let is_macvlan = |network: &&Network| network.driver() == Driver::Macvlan;
     match attached.iter().find(|network| is_macvlan(network)) {
-        Some(lan)
+        Some(macvlan)
             if has_host_port
                 && attached.iter().all(is_macvlan)
                 && targets.len() == attached.len() =>
@@ -115,7 +115,7 @@ fn resolve_networks(view: &View, spec: &mut ServiceSpec) -> Result<(), ApiError>
             Err(ApiError::Invalid(format!(
                 "ports cannot be published in host mode from network {}: tasks on this network \
                  have their own addresses with all ports exposed",
-                lan.name()
+                macvlan.name()
             )))
         }
         _ => Ok(()),

@@ -3,7 +3,7 @@
 //! This module performs no I/O. `resolve` and `ports` check references and port conflicts.
 
 use swarm_api::constraint::Constraint;
-use swarm_api::limits::{AUTOSCALE_PERCENT, REPLICAS};
+use swarm_api::limits::{AUTOSCALE_PERCENT_RANGE, MAX_REPLICAS};
 use swarm_api::service_spec::Mode;
 use swarm_api::*;
 
@@ -17,16 +17,16 @@ mod network;
 #[cfg(test)]
 mod tests;
 
-pub use self::limits::list_entries;
+pub use self::limits::count_list_entries;
 
 /// Minimum CPU limit or reservation: 0.001 CPUs.
 const MIN_NANO_CPUS: i64 = 1_000_000;
 /// Minimum memory in bytes that a container needs to start.
-const MIN_MEMORY: i64 = 4 << 20;
+const MIN_MEMORY_BYTES: i64 = 4 << 20;
 /// Maximum duration in seconds (ten years).
-const MAX_SECONDS: i64 = 10 * 365 * 24 * 3600;
+const MAX_DURATION_SECS: i64 = 10 * 365 * 24 * 3600;
 /// Maximum count of a generic resource.
-const MAX_COUNT: i64 = 1_000_000_000;
+const MAX_GENERIC_RESOURCE_COUNT: i64 = 1_000_000_000;
 
 /// Applies defaults to a spec and validates it.
 pub fn service(mut spec: ServiceSpec) -> Result<ServiceSpec, ApiError> {
@@ -76,8 +76,8 @@ fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
         Mode::ReplicatedJob(mode) => mode.total_completions,
         Mode::Global(_) | Mode::GlobalJob(_) => 0,
     };
-    if replicas > REPLICAS {
-        let message = format!("too many replicas: {replicas}, the limit is {REPLICAS}");
+    if replicas > MAX_REPLICAS {
+        let message = format!("too many replicas: {replicas}, the limit is {MAX_REPLICAS}");
         return Err(ApiError::Invalid(message));
     }
     job::check(spec)?;
@@ -87,7 +87,7 @@ fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
     check_dependencies(spec)?;
     check_autoscale(spec)?;
     for (config, field) in [(&spec.update, "update"), (&spec.rollback, "rollback")] {
-        check_update(config.as_ref(), field)?;
+        check_update_config(config.as_ref(), field)?;
     }
     endpoint::check(spec.endpoint.as_ref())?;
     let task = spec.task.as_ref().ok_or_else(|| invalid("the task template is missing"))?;
@@ -104,7 +104,7 @@ fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
 /// Rejects a private user namespace if the container is incompatible with one.
 fn check_userns(task: &TaskSpec) -> Result<(), ApiError> {
     let private = task.container.as_ref().is_some_and(|c| c.userns() == Userns::Private);
-    match userns::incompatibility(task).filter(|_| private) {
+    match userns::private_userns_conflict(task).filter(|_| private) {
         Some(reason) => Err(ApiError::Invalid(format!("user namespace private: {reason}"))),
         None => Ok(()),
     }
@@ -119,8 +119,8 @@ pub(super) fn check_duration(
         Some(d) if d.seconds < 0 || d.nanos < 0 => {
             Err(ApiError::Invalid(format!("{field} must not be negative")))
         }
-        Some(d) if d.seconds > MAX_SECONDS => {
-            let max = MAX_SECONDS / 3600;
+        Some(d) if d.seconds > MAX_DURATION_SECS => {
+            let max = MAX_DURATION_SECS / 3600;
             Err(ApiError::Invalid(format!("{field} must be at most {max}h")))
         }
         _ => Ok(()),
@@ -133,14 +133,14 @@ fn check_autoscale(spec: &ServiceSpec) -> Result<(), ApiError> {
         return Err(invalid("autoscale can only be used with replicated mode"));
     }
     let Autoscale { min, max, cpu_percent, .. } = *autoscale;
-    if min == 0 || max < min || max > REPLICAS {
+    if min == 0 || max < min || max > MAX_REPLICAS {
         let message = format!(
-            "invalid autoscale min={min},max={max}: expected 1 <= min <= max <= {REPLICAS}"
+            "invalid autoscale min={min},max={max}: expected 1 <= min <= max <= {MAX_REPLICAS}"
         );
         return Err(ApiError::Invalid(message));
     }
-    if !AUTOSCALE_PERCENT.contains(&cpu_percent) {
-        let (min, max) = (AUTOSCALE_PERCENT.start(), AUTOSCALE_PERCENT.end());
+    if !AUTOSCALE_PERCENT_RANGE.contains(&cpu_percent) {
+        let (min, max) = (AUTOSCALE_PERCENT_RANGE.start(), AUTOSCALE_PERCENT_RANGE.end());
         let message = format!("invalid autoscale cpu={cpu_percent}%: expected {min}% to {max}%");
         return Err(ApiError::Invalid(message));
     }
@@ -158,7 +158,7 @@ fn check_dependencies(spec: &ServiceSpec) -> Result<(), ApiError> {
     Ok(())
 }
 
-fn check_update(config: Option<&UpdateConfig>, field: &str) -> Result<(), ApiError> {
+fn check_update_config(config: Option<&UpdateConfig>, field: &str) -> Result<(), ApiError> {
     let Some(config) = config else { return Ok(()) };
     check_duration(config.delay.as_ref(), &format!("{field} delay"))?;
     check_duration(config.monitor.as_ref(), &format!("{field} monitor"))?;
@@ -187,16 +187,16 @@ fn check_resources(resources: Option<&ResourceRequirements>) -> Result<(), ApiEr
                 amount.nano_cpus as f64 / 1e9
             )));
         }
-        if amount.memory_bytes != 0 && amount.memory_bytes < MIN_MEMORY {
+        if amount.memory_bytes != 0 && amount.memory_bytes < MIN_MEMORY_BYTES {
             return Err(ApiError::Invalid(format!(
                 "invalid memory value {}: must be at least 4MiB",
                 amount.memory_bytes
             )));
         }
-        let is_count = |count: i64| (0..=MAX_COUNT).contains(&count);
+        let is_count = |count: i64| (0..=MAX_GENERIC_RESOURCE_COUNT).contains(&count);
         if let Some(resource) = amount.generic.iter().find(|generic| !is_count(generic.count)) {
             return Err(ApiError::Invalid(format!(
-                "invalid count {} of resource {}: must be from 0 to {MAX_COUNT}",
+                "invalid count {} of resource {}: must be from 0 to {MAX_GENERIC_RESOURCE_COUNT}",
                 resource.count, resource.kind
             )));
         }

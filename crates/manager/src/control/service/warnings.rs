@@ -2,7 +2,7 @@
 //! rejection, because nodes and labels may change later.
 
 use swarm_api::constraint::Constraint;
-use swarm_api::time::{or_default, to_std};
+use swarm_api::time::{to_std, to_std_or};
 use swarm_api::*;
 use swarm_raft_store::View;
 
@@ -15,7 +15,7 @@ pub fn for_service(view: &View, service: &Service) -> Vec<String> {
         .extend(placement.preferences.iter().filter_map(|p| ineffective_spread(view, &p.spread)));
     warnings.extend(task.restart.as_ref().and_then(unreachable_restart_limit));
     warnings.extend(ignored_options(view, &task.networks));
-    warnings.extend(super::ports::warnings(view, service));
+    warnings.extend(super::ports::daemon_port_warning(view, service));
     warnings
 }
 
@@ -56,7 +56,8 @@ fn ineffective_spread(view: &View, spread: &str) -> Option<String> {
     }
     // The constraint is only used to look up the label.
     let lookup = Constraint::parse(&format!("{spread}!=x")).ok()?;
-    let has_label = |node: &Node| lookup.label(node).is_some_and(|has_label| !has_label.is_empty());
+    let has_label =
+        |node: &Node| lookup.label_value(node).is_some_and(|has_label| !has_label.is_empty());
     let message = format!("no node has {spread}: the spread preference currently has no effect");
     (!view.all::<Node>().any(has_label)).then_some(message)
 }
@@ -64,7 +65,7 @@ fn ineffective_spread(view: &View, spread: &str) -> Option<String> {
 /// Warns about a restart limit that is never reached because attempts expire from the window as fast as they occur.
 fn unreachable_restart_limit(policy: &RestartPolicy) -> Option<String> {
     let window = policy.window.as_ref().map(to_std).filter(|w| !w.is_zero())?;
-    let delay = or_default(policy.delay.as_ref(), defaults::RESTART_DELAY);
+    let delay = to_std_or(policy.delay.as_ref(), defaults::RESTART_DELAY);
     let attempts = u32::try_from(policy.max_attempts).unwrap_or(u32::MAX);
     let needed = delay.saturating_mul(attempts);
     let message = || {

@@ -10,7 +10,7 @@ use crate::control::context::ControlContext;
 use crate::control::network;
 use crate::control::operator::dns_scope;
 use crate::error::ApiError;
-use crate::reconcile::Connector;
+use crate::reconcile::NetworkConnector;
 
 pub async fn connect(
     context: &ControlContext,
@@ -22,9 +22,9 @@ pub async fn connect(
     }
     let view = context.view().await?;
     // Reading all tasks would block the runtime.
-    let connector = tokio::task::spawn_blocking(move || Connector::new(&view)).await;
+    let connector = tokio::task::spawn_blocking(move || NetworkConnector::new(&view)).await;
     let mut connector = connector.map_err(|e| ApiError::Internal(format!("addresses: {e}")))?;
-    let commit = context.write_once(|tx| {
+    let commit = context.write_idempotent(|tx| {
         let view = tx.view().clone();
         let task = find::task(&view, &request.task)?;
         let network = resolve_attachable(&view, &request.network, task)?;
@@ -56,20 +56,20 @@ pub async fn disconnect(
     context: &ControlContext,
     request: DisconnectTaskRequest,
 ) -> Result<DisconnectTaskResponse, ApiError> {
-    let commit = context.write_once(|tx| {
+    let commit = context.write_idempotent(|tx| {
         let mut task = find::task(tx.view(), &request.task)?.clone();
         let network = tx.view().resolve::<Network>(&request.network)?.clone();
-        let (name, slot) = (network.name(), task.slot_name());
+        let (name, task_name) = (network.name(), task.slot_name());
         let attached = task.networks.iter_mut().find(|a| a.network_id == network.id);
         match attached {
             None => {
-                let message = format!("task {slot} is not connected to network {name}");
+                let message = format!("task {task_name} is not connected to network {name}");
                 return Err(ApiError::NotFound(message));
             }
             Some(attachment) if !attachment.dynamic => {
                 let service = task.service_name();
                 return Err(ApiError::Conflict(format!(
-                    "task {slot} is attached to network {name} by its service: detach it with \
+                    "task {task_name} is attached to network {name} by its service: detach it with \
                      'swarmctl service update --network-rm {name} {service}'"
                 )));
             }
@@ -104,20 +104,22 @@ fn resolve_attachable<'v>(
     reference: &str,
     task: &Task,
 ) -> Result<&'v Network, ApiError> {
-    let slot = task.slot_name();
+    let task_name = task.slot_name();
     let conflict = |message: String| Err(ApiError::Conflict(message));
     if task.state() != TaskState::Running || !task.should_run() {
         let state = task.state().as_str_name().to_lowercase();
-        return conflict(format!("task {slot} is not running ({state})"));
+        return conflict(format!("task {task_name} is not running ({state})"));
     }
-    let spec = task.spec.as_ref().map_or(&[][..], |spec| &spec.networks);
-    if let Some(exclusive) = spec.iter().find(|n| matches!(n.target.as_str(), "host" | "none")) {
+    let spec_networks = task.spec.as_ref().map_or(&[][..], |spec_networks| &spec_networks.networks);
+    if let Some(exclusive) =
+        spec_networks.iter().find(|n| matches!(n.target.as_str(), "host" | "none"))
+    {
         let network = &exclusive.target;
         return conflict(format!(
-            "task {slot} uses network {network}, which cannot be combined with other networks"
+            "task {task_name} uses network {network}, which cannot be combined with other networks"
         ));
     }
-    if name::is_node_network(reference) {
+    if name::is_predefined_network(reference) {
         return conflict(format!("a task cannot be connected to the {reference} network"));
     }
     let network = view.resolve::<Network>(reference)?;
@@ -138,12 +140,12 @@ fn resolve_attachable<'v>(
         None => {}
         Some(attachment) if attachment.detaching => {
             return conflict(format!(
-                "task {slot} is still disconnecting from network {name}: try again"
+                "task {task_name} is still disconnecting from network {name}: try again"
             ));
         }
         Some(_) => {
             return Err(ApiError::AlreadyExists(format!(
-                "task {slot} is already connected to network {name}"
+                "task {task_name} is already connected to network {name}"
             )));
         }
     }
@@ -151,7 +153,7 @@ fn resolve_attachable<'v>(
     match network::find_overlap(network, attached) {
         None => Ok(network),
         Some((other, subnet, other_subnet)) => conflict(format!(
-            "task {slot} cannot connect to both network {name} and network {}: subnets {subnet} \
+            "task {task_name} cannot connect to both network {name} and network {}: subnets {subnet} \
              and {other_subnet} overlap",
             other.name()
         )),

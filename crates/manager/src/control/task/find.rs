@@ -66,7 +66,7 @@ pub fn task<'v>(view: &'v View, reference: &str) -> Result<&'v Task, ApiError> {
 
 /// Returns whether the task should be running or is a completed job task.
 pub fn is_live(task: &Task) -> bool {
-    task.should_run() && (!task.is_terminal() || task.has_finished_job())
+    task.should_run() && (!task.is_terminal() || task.is_completed_job_task())
 }
 
 /// Returns the node's hostname, or its ID if the node no longer exists.

@@ -6,7 +6,7 @@ use swarm_ca::{Root, new_csr, pem_digest};
 use super::*;
 
 async fn context_with_root() -> ControlContext {
-    let context = context().await;
+    let context = test_context().await;
     let root = Root::generate("c1", SystemTime::now()).unwrap();
     let root_ca = RootCa {
         certificate_pem: root.certificate_pem().into(),
@@ -27,7 +27,7 @@ async fn change_cluster(context: &ControlContext, change: impl Fn(&mut Cluster) 
     commit.await.unwrap();
 }
 
-fn request(name: &str) -> CreateApiClientRequest {
+fn create_request(name: &str) -> CreateApiClientRequest {
     CreateApiClientRequest {
         name: name.into(),
         role: ClientRole::Admin.into(),
@@ -44,12 +44,12 @@ fn stored_clients(context: &ControlContext) -> Vec<ApiClient> {
 #[tokio::test]
 async fn stores_certificate_digest_until_client_removal() {
     let context = context_with_root().await;
-    let created = api_client::create(&context, request("ci")).await.unwrap();
+    let created = api_client::create(&context, create_request("ci")).await.unwrap();
     let digest = pem_digest(&created.certificate_pem).unwrap();
     let clients = stored_clients(&context);
     assert_eq!((clients.len(), &clients[0].digest), (1, &digest));
     assert_eq!(clients[0].root_ca_digest, pem_digest(&created.root_ca_pem).unwrap());
-    let duplicate = api_client::create(&context, request("ci")).await.unwrap_err();
+    let duplicate = api_client::create(&context, create_request("ci")).await.unwrap_err();
     assert!(matches!(duplicate, ApiError::AlreadyExists(_)), "{duplicate}");
     let removal = RemoveApiClientRequest { client: "ci".into() };
     api_client::remove(&context, removal.clone()).await.unwrap();
@@ -61,7 +61,7 @@ async fn stores_certificate_digest_until_client_removal() {
 #[tokio::test]
 async fn retried_create_reissues_valid_certificate() {
     let context = context_with_root().await;
-    let (request, mut created) = (request("ci"), Vec::new());
+    let (request, mut created) = (create_request("ci"), Vec::new());
     for _ in 0..2 {
         let call = with_request_id(&context, "create_api_client", "r1");
         created.push(api_client::create(&call, request.clone()).await.unwrap());
@@ -75,15 +75,15 @@ async fn retried_create_reissues_valid_certificate() {
 #[tokio::test]
 async fn reuses_expired_name_and_limits_validity() {
     let context = context_with_root().await;
-    api_client::create(&context, request("ci")).await.unwrap();
+    api_client::create(&context, create_request("ci")).await.unwrap();
     change_cluster(&context, |cluster| {
         cluster.api_clients[0].expires_at = Some(Default::default())
     })
     .await;
-    api_client::create(&context, request("ci")).await.unwrap();
+    api_client::create(&context, create_request("ci")).await.unwrap();
     assert_eq!(stored_clients(&context).len(), 1);
     for validity in [None, Some(to_proto(Duration::from_secs(20 * 365 * 24 * 3600)))] {
-        let request = CreateApiClientRequest { validity, ..request("long") };
+        let request = CreateApiClientRequest { validity, ..create_request("long") };
         let error = api_client::create(&context, request).await.unwrap_err();
         assert!(matches!(error, ApiError::Invalid(_)), "{error}");
     }
@@ -95,7 +95,7 @@ async fn only_operators_accept_stacks() {
     let with_role = |role: ClientRole| CreateApiClientRequest {
         role: role.into(),
         stacks: vec!["shop".into()],
-        ..request("ci")
+        ..create_request("ci")
     };
     let error = api_client::create(&context, with_role(ClientRole::Viewer)).await.unwrap_err();
     assert_eq!(error.to_string(), "stacks apply only to operators, not to the role viewer");

@@ -1,13 +1,13 @@
 //! Connecting running tasks to networks and disconnecting them.
 
-use super::placement::{converge, with_nodes};
+use super::placement::{context_with_nodes, converge};
 use super::services::{create_service, spec};
 use super::*;
 use crate::dispatch;
 
 /// Creates two nodes, a one-replica service `web` on network `own`, and three more networks.
 async fn setup() -> ControlContext {
-    let context = with_nodes(&[("n1", 100 << 20), ("n2", 100 << 20)]).await;
+    let context = context_with_nodes(&[("n1", 100 << 20), ("n2", 100 << 20)]).await;
     for (name, subnet, attachable) in [
         ("own", "10.9.0.0/24", true),
         ("lab", "10.8.0.0/24", true),
@@ -47,13 +47,15 @@ async fn disconnect(context: &ControlContext, network: &str, task: &str) -> Resu
 }
 
 /// Reports the task as running and connected to the given network.
-async fn report(context: &ControlContext, task: &Task, connected: &str) {
+async fn report_running(context: &ControlContext, task: &Task, connected: &str) {
     let connected_networks =
         Some(connected.to_owned()).filter(|id| !id.is_empty()).into_iter().collect();
     let state = TaskState::Running.into();
     let status = Some(TaskStatus { state, connected_networks, ..TaskStatus::default() });
     let update = TaskStatusUpdate { task_id: task.id.clone(), status };
-    dispatch::record(&context.store, &context.clock, &[(&task.node_id, &update)]).await.unwrap();
+    dispatch::record_task_statuses(&context.store, &context.clock, &[(&task.node_id, &update)])
+        .await
+        .unwrap();
 }
 
 #[tokio::test]
@@ -79,14 +81,14 @@ async fn task_and_node_hold_addresses_while_connected() {
     let request = || RemoveNetworkRequest { network: "lab".into() };
     let error = network::remove(&context, request()).await.unwrap_err().to_string();
     assert!(error.contains("in use by task web.1"), "{error}");
-    report(&context, &task, &lab.id).await;
+    report_running(&context, &task, &lab.id).await;
     let detaching = disconnect(&context, "lab", &task.full_name()).await.unwrap();
     assert!(detaching.networks[1].detaching);
-    report(&context, &task, &lab.id).await;
+    report_running(&context, &task, &lab.id).await;
     let error = connect(&context, "lab", "web.1", "").await.unwrap_err();
     assert_eq!(error, "task web.1 is still disconnecting from network lab: try again");
     assert_eq!(nodes().len(), 1, "container should still hold the address");
-    report(&context, &task, "").await;
+    report_running(&context, &task, "").await;
     converge(&context).await;
     assert_eq!(context.read_back::<Task>(&task.id).unwrap().networks.len(), 1);
     assert!(nodes().is_empty());

@@ -16,7 +16,7 @@ fn test_registry() -> ClusterRegistry {
     }
 }
 
-async fn set(
+async fn set_registry(
     context: &ControlContext,
     registry: Option<ClusterRegistry>,
 ) -> Result<SetRegistryResponse, ApiError> {
@@ -25,23 +25,23 @@ async fn set(
 
 #[tokio::test]
 async fn stores_single_registry_and_redacts_password() {
-    let context = context().await;
-    set(&context, Some(test_registry())).await.unwrap();
+    let context = test_context().await;
+    set_registry(&context, Some(test_registry())).await.unwrap();
     let actual = registry::get(&context, GetRegistryRequest {}).await.unwrap().registry;
     assert_eq!(actual, Some(test_registry()));
     let cluster = cluster::get(&context, GetClusterRequest {}).await.unwrap().cluster.unwrap();
     assert!(cluster.registry.unwrap().auth.unwrap().password.is_empty());
-    let error = set(&context, Some(test_registry())).await.unwrap_err().to_string();
+    let error = set_registry(&context, Some(test_registry())).await.unwrap_err().to_string();
     assert!(error.contains("already has a registry at localhost:5000"), "{error}");
-    set(&context, None).await.unwrap();
-    set(&context, Some(test_registry())).await.unwrap();
+    set_registry(&context, None).await.unwrap();
+    set_registry(&context, Some(test_registry())).await.unwrap();
 }
 
 #[tokio::test]
 async fn rejects_invalid_registry() {
-    let context = context().await;
+    let context = test_context().await;
     let assert_rejected = async |registry: ClusterRegistry, expected: &str| {
-        let error = set(&context, Some(registry)).await.unwrap_err().to_string();
+        let error = set_registry(&context, Some(registry)).await.unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
     };
     assert_rejected(ClusterRegistry { hosts: Vec::new(), ..test_registry() }, "1 to 256 hostnames")

@@ -6,7 +6,7 @@ use super::*;
 use crate::control::attachments::AttachmentService;
 use crate::reconcile::tests::{World, on_network};
 
-fn attachment(container: &str, network: &str) -> ContainerAttachment {
+fn new_attachment(container: &str, network: &str) -> ContainerAttachment {
     ContainerAttachment {
         container_id: container.into(),
         name: format!("name-of-{container}"),
@@ -20,10 +20,10 @@ fn with_address(address: &str, attachment: ContainerAttachment) -> ContainerAtta
 }
 
 /// Creates two nodes, one attachable network and one non-attachable network.
-fn world() -> World {
+fn world_with_networks() -> World {
     let mut world = World::new(&["a", "b"]);
-    world.network("app", |spec| spec.attachable = true);
-    world.network("closed", |_| {});
+    world.create_network("app", |spec| spec.attachable = true);
+    world.create_network("closed", |_| {});
     world.run_passes();
     world
 }
@@ -38,17 +38,18 @@ async fn sync(
     service.sync(node, SyncAttachmentsRequest { base_version, attachments }).await.unwrap()
 }
 
-fn service(world: &World) -> AttachmentService {
+fn attachment_service(world: &World) -> AttachmentService {
     AttachmentService::new(world.store.clone(), Clock::system())
 }
 
 #[tokio::test]
 async fn attachments_hold_unique_addresses_until_removed() {
-    let mut world = world();
-    let service = service(&world);
-    let first = sync(&service, "a", 0, vec![attachment("c1", "app")]).await;
+    let mut world = world_with_networks();
+    let service = attachment_service(&world);
+    let first = sync(&service, "a", 0, vec![new_attachment("c1", "app")]).await;
     let second =
-        sync(&service, "b", 0, vec![attachment("c2", "app"), attachment("c3", "app")]).await;
+        sync(&service, "b", 0, vec![new_attachment("c2", "app"), new_attachment("c3", "app")])
+            .await;
     let mut addresses: Vec<String> = first
         .attachments
         .iter()
@@ -61,28 +62,29 @@ async fn attachments_hold_unique_addresses_until_removed() {
     addresses.sort();
     addresses.dedup();
     assert_eq!(addresses.len(), 5, "{addresses:?}");
-    world.service("web", 3, |s| on_network(s, "app"));
+    world.create_service("web", 3, |s| on_network(s, "app"));
     world.run_passes();
     assert!(world.tasks("web").iter().all(|task| !addresses.contains(&task.networks[0].address)));
     // A retry after a lost response returns the same attachments.
-    let retry = sync(&service, "a", first.version, vec![attachment("c1", "app")]).await;
+    let retry = sync(&service, "a", first.version, vec![new_attachment("c1", "app")]).await;
     assert_eq!((retry.version, &retry.attachments), (first.version, &first.attachments));
     sync(&service, "a", first.version, Vec::new()).await;
     let freed = first.attachments[0].address.as_str();
-    let reused = vec![second.attachments[0].clone(), with_address(freed, attachment("c4", "app"))];
+    let reused =
+        vec![second.attachments[0].clone(), with_address(freed, new_attachment("c4", "app"))];
     let reused = sync(&service, "b", second.version, reused).await;
     assert_eq!(reused.attachments[1].address, freed);
     world.remove::<swarm_api::Service>("web");
-    world.advance(100);
+    world.advance_secs(100);
     let remaining = world.get_node("a").attachments;
     assert!(remaining.iter().all(|attached| attached.network_id != "app"), "{remaining:?}");
 }
 
 #[tokio::test]
 async fn ignores_outdated_attachment_set() {
-    let world = world();
-    let service = service(&world);
-    let first = sync(&service, "a", 0, vec![attachment("c1", "app")]).await;
+    let world = world_with_networks();
+    let service = attachment_service(&world);
+    let first = sync(&service, "a", 0, vec![new_attachment("c1", "app")]).await;
     let late = sync(&service, "a", 0, Vec::new()).await;
     assert!(late.outdated && late.version == first.version);
     assert_eq!(world.get_node("a").container_attachments, first.attachments);
@@ -90,20 +92,20 @@ async fn ignores_outdated_attachment_set() {
 
 #[tokio::test]
 async fn rejects_invalid_attachments_individually() {
-    let world = world();
-    world.network("lan", |spec| (spec.attachable, spec.driver) = (true, "macvlan".into()));
-    let service = service(&world);
+    let world = world_with_networks();
+    world.create_network("lan", |spec| (spec.attachable, spec.driver) = (true, "macvlan".into()));
+    let service = attachment_service(&world);
     let gateway = world.store.view().get::<Network>("app").unwrap().gateway.clone();
     let attachments = vec![
-        attachment("c1", "closed"),
-        attachment("c2", "nowhere"),
-        attachment("c3", "ingress"),
-        attachment("c4", "lan"),
-        with_address("192.0.2.1", attachment("c5", "app")),
-        with_address(&gateway, attachment("c6", "app")),
-        ContainerAttachment { aliases: vec!["a b".into()], ..attachment("c7", "app") },
-        attachment("c8", "app"),
-        attachment("c8", "app"),
+        new_attachment("c1", "closed"),
+        new_attachment("c2", "nowhere"),
+        new_attachment("c3", "ingress"),
+        new_attachment("c4", "lan"),
+        with_address("192.0.2.1", new_attachment("c5", "app")),
+        with_address(&gateway, new_attachment("c6", "app")),
+        ContainerAttachment { aliases: vec!["a b".into()], ..new_attachment("c7", "app") },
+        new_attachment("c8", "app"),
+        new_attachment("c8", "app"),
     ];
     let response = sync(&service, "a", 0, attachments).await;
     assert_eq!(response.attachments.len(), 1);

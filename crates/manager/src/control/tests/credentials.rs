@@ -31,7 +31,7 @@ fn client(role: ClientRole) -> ApiClient {
 
 #[tokio::test]
 async fn only_admins_can_read_volume_credentials() {
-    let context = context().await;
+    let context = test_context().await;
     let created = create_service(&context, spec_with_cifs_volume("web")).await.unwrap();
     let mut changed = spec_with_cifs_volume("web");
     container_mut(&mut changed).image = "nginx:2".into();
@@ -41,7 +41,7 @@ async fn only_admins_can_read_volume_credentials() {
     for role in [ClientRole::Viewer, ClientRole::Operator, ClientRole::Admin] {
         let (service, tasks) = (service.clone(), vec![task.clone()]);
         let objects = [service.clone().unwrap().into_object(), task.clone().into_object()];
-        let events = objects.map(|object| redact::any(&object, Some(&client(role))));
+        let events = objects.map(|object| redact::object(&object, Some(&client(role))));
         let mut response = ExplainPlacementResponse { service, tasks, ..Default::default() };
         redact::response(&mut response, Some(&client(role)));
         for output in [format!("{response:?}"), format!("{events:?}")] {
@@ -52,7 +52,7 @@ async fn only_admins_can_read_volume_credentials() {
 
 #[tokio::test]
 async fn restores_redacted_credentials_only_for_same_mount() {
-    let context = context().await;
+    let context = test_context().await;
     let mut service = create_service(&context, spec_with_cifs_volume("web")).await.unwrap();
     volume_credentials::redact_service(&mut service);
     let redacted = service.spec.clone().unwrap();
@@ -73,7 +73,7 @@ async fn restores_redacted_credentials_only_for_same_mount() {
 
 #[tokio::test]
 async fn rejects_excessive_total_config_size() {
-    let context = context().await;
+    let context = test_context().await;
     let data = vec![b'x'; 1_000_000];
     let large = ConfigSpec { annotations: annotations("large"), data, ..ConfigSpec::default() };
     config::create(&context, CreateConfigRequest { spec: Some(large) }).await.unwrap();

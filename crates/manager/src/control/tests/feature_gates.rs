@@ -31,7 +31,7 @@ fn private_userns_spec(name: &str) -> ServiceSpec {
 
 #[tokio::test]
 async fn rejects_features_unsupported_by_older_manager() {
-    let context = context().await;
+    let context = test_context().await;
     add_node(&context, "m1", NodeRole::Manager, feature_gate::CURRENT_LEVEL).await;
     add_node(&context, "w1", NodeRole::Worker, 0).await;
     create_service(&context, private_userns_spec("early")).await.unwrap();
@@ -52,7 +52,7 @@ async fn rejects_features_unsupported_by_older_manager() {
 
 #[tokio::test]
 async fn older_manager_blocks_templates_but_worker_does_not() {
-    let context = context().await;
+    let context = test_context().await;
     add_node(&context, "w1", NodeRole::Worker, 0).await;
     let spec = SecretSpec {
         annotations: annotations("token"),
@@ -68,7 +68,7 @@ async fn older_manager_blocks_templates_but_worker_does_not() {
 
 #[tokio::test]
 async fn rejects_promotion_of_older_node() {
-    let context = context().await;
+    let context = test_context().await;
     add_node(&context, "w1", NodeRole::Worker, 0).await;
     add_node(&context, "w2", NodeRole::Worker, feature_gate::CURRENT_LEVEL).await;
     let promotion = |node_id: &str| UpdateNodeRequest {

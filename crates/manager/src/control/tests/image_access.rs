@@ -4,8 +4,8 @@ use super::services::{create_service, spec, update_request};
 use super::*;
 
 /// Returns the contexts of an admin and of an operator of the stack `shop`.
-async fn contexts() -> (ControlContext, ControlContext) {
-    let admin = context().await;
+async fn admin_and_operator() -> (ControlContext, ControlContext) {
+    let admin = test_context().await;
     let mut operator =
         ControlContext::new(admin.store.clone(), Managers::Standalone, admin.clock.clone());
     operator.client = Some(ApiClient {
@@ -17,7 +17,7 @@ async fn contexts() -> (ControlContext, ControlContext) {
     (admin, operator)
 }
 
-fn with_image(image: &str) -> ServiceSpec {
+fn spec_with_image(image: &str) -> ServiceSpec {
     let mut spec = spec("shop_web");
     let labels = &mut spec.annotations.as_mut().unwrap().labels;
     labels.insert(stack::NAMESPACE_LABEL.into(), "shop".into());
@@ -27,19 +27,21 @@ fn with_image(image: &str) -> ServiceSpec {
     spec
 }
 
-fn stored(context: &ControlContext) -> Service {
+fn stored_service(context: &ControlContext) -> Service {
     context.store.view().resolve::<Service>("shop_web").unwrap().clone()
 }
 
 async fn set_image(context: &ControlContext, image: &str) -> ImageAccess {
-    service::update(context, update_request(&stored(context), with_image(image))).await.unwrap();
-    stored(context).access_to(image)
+    service::update(context, update_request(&stored_service(context), spec_with_image(image)))
+        .await
+        .unwrap();
+    stored_service(context).image_access_for(image)
 }
 
 #[tokio::test]
 async fn restriction_follows_client_that_selected_image() {
-    let (admin, operator) = contexts().await;
-    create_service(&admin, with_image("bank/private:1")).await.unwrap();
+    let (admin, operator) = admin_and_operator().await;
+    create_service(&admin, spec_with_image("bank/private:1")).await.unwrap();
     assert_eq!(set_image(&operator, "bank/private:1").await, ImageAccess::Any);
     assert_eq!(set_image(&operator, "shop/web:1").await, ImageAccess::Repository);
     assert_eq!(set_image(&operator, "bank/private:2").await, ImageAccess::Registry);
@@ -47,32 +49,33 @@ async fn restriction_follows_client_that_selected_image() {
     assert_eq!(set_image(&admin, "bank/private:3").await, ImageAccess::Any);
     let rollback = UpdateServiceRequest {
         rollback: true,
-        ..update_request(&stored(&admin), ServiceSpec::default())
+        ..update_request(&stored_service(&admin), ServiceSpec::default())
     };
     service::update(&admin, rollback).await.unwrap();
-    assert_eq!(stored(&admin).access_to("bank/private:2"), ImageAccess::Registry);
+    assert_eq!(stored_service(&admin).image_access_for("bank/private:2"), ImageAccess::Registry);
 }
 
 #[tokio::test]
 async fn operator_cannot_use_stored_credentials_for_another_repository() {
-    let (admin, operator) = contexts().await;
+    let (admin, operator) = admin_and_operator().await;
     let registry_auth = Some(RegistryAuth {
         registry: "r.example".into(),
         username: "admin".into(),
         password: "hidden".into(),
         ..RegistryAuth::default()
     });
-    let request = CreateServiceRequest { spec: Some(with_image("r.example/web:1")), registry_auth };
+    let request =
+        CreateServiceRequest { spec: Some(spec_with_image("r.example/web:1")), registry_auth };
     service::create(&admin, request).await.unwrap();
     set_image(&operator, "r.example/web:2").await;
-    assert!(stored(&admin).registry_auth.is_some());
+    assert!(stored_service(&admin).registry_auth.is_some());
     set_image(&operator, "r.example/bank:1").await;
-    assert!(stored(&admin).registry_auth.is_none());
+    assert!(stored_service(&admin).registry_auth.is_none());
 }
 
 #[tokio::test]
 async fn denies_operator_foreign_cluster_registry_repositories() {
-    let (admin, operator) = contexts().await;
+    let (admin, operator) = admin_and_operator().await;
     let registry = Some(ClusterRegistry {
         hosts: vec!["localhost:5000".into()],
         auth: Some(RegistryAuth { username: "swarm".into(), ..RegistryAuth::default() }),
@@ -80,7 +83,7 @@ async fn denies_operator_foreign_cluster_registry_repositories() {
     });
     registry::set(&admin, SetRegistryRequest { registry }).await.unwrap();
     let error =
-        create_service(&operator, with_image("localhost:5000/bank/api:1")).await.unwrap_err();
+        create_service(&operator, spec_with_image("localhost:5000/bank/api:1")).await.unwrap_err();
     assert!(matches!(error, ApiError::Denied(_)), "{error}");
-    create_service(&operator, with_image("localhost:5000/shop/web:1")).await.unwrap();
+    create_service(&operator, spec_with_image("localhost:5000/shop/web:1")).await.unwrap();
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn service_on(name: &str, networks: &[&str]) -> CreateServiceRequest {
+fn service_request(name: &str, networks: &[&str]) -> CreateServiceRequest {
     let attach = |n: &&str| NetworkAttachmentConfig { target: (*n).into(), ..Default::default() };
     let task = TaskSpec {
         container: Some(ContainerSpec { image: "web:1".into(), ..ContainerSpec::default() }),
@@ -27,7 +27,7 @@ fn subnet(cidr: &str) -> IpamConfig {
 
 #[tokio::test]
 async fn allows_overlap_unless_service_uses_both() {
-    let context = context().await;
+    let context = test_context().await;
     create_network(&context, "front", "10.9.0.0/16").await.unwrap();
     let spec = NetworkSpec {
         annotations: annotations("back"),
@@ -39,10 +39,10 @@ async fn allows_overlap_unless_service_uses_both() {
     let expected = "subnet 10.9.1.0/24 overlaps with subnet 10.9.0.0/16 of network front: a \
                     service cannot attach to both";
     assert_eq!(warnings, [expected]);
-    let both = service_on("both", &["front", "back"]);
+    let both = service_request("both", &["front", "back"]);
     let error = service::create(&context, both).await.unwrap_err().to_string();
     assert!(error.contains("front") && error.contains("back") && error.contains("10.9.1.0/24"));
-    service::create(&context, service_on("one", &["back"])).await.unwrap();
+    service::create(&context, service_request("one", &["back"])).await.unwrap();
     context
         .write(|tx| {
             let mut ingress = tx.view().get::<Network>("in").cloned().unwrap();
@@ -60,7 +60,7 @@ async fn allows_overlap_unless_service_uses_both() {
 
 #[tokio::test]
 async fn warns_about_subnet_overlapping_host_route() {
-    let context = context().await;
+    let context = test_context().await;
     let node = |id: &str| Node {
         id: id.into(),
         description: Some(NodeDescription {
@@ -88,7 +88,7 @@ async fn warns_about_subnet_overlapping_host_route() {
 
 #[tokio::test]
 async fn rejects_invalid_macvlan_settings() {
-    let context = context().await;
+    let context = test_context().await;
     let lan = |s: &mut NetworkSpec| {
         s.driver = "macvlan".into();
         s.driver_opts.insert("parent".into(), "eth0".into());
@@ -118,7 +118,7 @@ async fn rejects_invalid_macvlan_settings() {
     lan(&mut spec);
     let request = CreateNetworkRequest { spec: Some(spec) };
     network::create(&context, request).await.unwrap();
-    let mut publishing = service_on("web", &["lan"]);
+    let mut publishing = service_request("web", &["lan"]);
     let port = PortConfig { target: 80, published: 80, ..PortConfig::default() };
     let port = PortConfig { mode: PublishMode::Host.into(), ..port };
     publishing.spec.as_mut().unwrap().endpoint =
@@ -129,7 +129,7 @@ async fn rejects_invalid_macvlan_settings() {
 
 #[tokio::test]
 async fn rejects_duplicate_and_predefined_network_names() {
-    let context = context().await;
+    let context = test_context().await;
     create_network(&context, "front", "").await.unwrap();
     let error = create_network(&context, "front", "").await.unwrap_err().to_string();
     assert_eq!(error, "network with name front already exists");
@@ -139,7 +139,7 @@ async fn rejects_duplicate_and_predefined_network_names() {
 
 #[tokio::test]
 async fn rejects_invalid_subnets() {
-    let context = context().await;
+    let context = test_context().await;
     let cases: [(&str, &[&str], bool); 7] = [
         ("nonsense", &["subnet nonsense is not valid"], false),
         ("10.1.0.0/30", &["10.1.0.0/30 is too small", "/29"], false),
@@ -170,7 +170,7 @@ async fn rejects_invalid_subnets() {
 
 #[tokio::test]
 async fn rejects_mtu_out_of_range() {
-    let context = context().await;
+    let context = test_context().await;
     for (key, value) in [("mtu", "100"), ("com.docker.network.driver.mtu", "70000"), ("mtu", "x")] {
         let error = create_error(&context, |s| {
             s.driver_opts.insert(key.into(), value.into());
@@ -183,7 +183,7 @@ async fn rejects_mtu_out_of_range() {
     }
 }
 
-async fn update(
+async fn update_network(
     context: &ControlContext,
     name: &str,
     edit: impl FnOnce(&mut NetworkSpec),
@@ -202,7 +202,7 @@ async fn update(
 
 #[tokio::test]
 async fn subnets_can_expand_but_not_shrink() {
-    let context = context().await;
+    let context = test_context().await;
     let created = create_network(&context, "front", "10.9.0.0/24").await.unwrap();
     context
         .write(|tx| {
@@ -212,16 +212,19 @@ async fn subnets_can_expand_but_not_shrink() {
         })
         .await
         .unwrap();
-    let grown = update(&context, "front", |s| s.ipam.push(subnet("10.77.0.0/24"))).await.unwrap();
+    let grown =
+        update_network(&context, "front", |s| s.ipam.push(subnet("10.77.0.0/24"))).await.unwrap();
     assert_eq!(grown.configured_subnets().len(), 2);
-    update(&context, "front", |s| s.ipam[0] = subnet("10.9.0.0/16")).await.unwrap();
+    update_network(&context, "front", |s| s.ipam[0] = subnet("10.9.0.0/16")).await.unwrap();
     for shrunk in ["10.9.0.0/25", "10.10.0.0/16"] {
-        let error = update(&context, "front", |s| s.ipam[0] = subnet(shrunk)).await.unwrap_err();
+        let error =
+            update_network(&context, "front", |s| s.ipam[0] = subnet(shrunk)).await.unwrap_err();
         assert!(error.to_string().contains("10.9.0.0/24 can only be expanded"), "{error}");
     }
-    let error = update(&context, "front", |s| s.internal = true).await.unwrap_err().to_string();
+    let error =
+        update_network(&context, "front", |s| s.internal = true).await.unwrap_err().to_string();
     assert_eq!(error, "network front: only label updates and subnet expansion are allowed");
-    let labeled = update(&context, "front", |s| {
+    let labeled = update_network(&context, "front", |s| {
         s.annotations.as_mut().unwrap().labels.insert("a".into(), "b".into());
     });
     assert_eq!(labeled.await.unwrap().labels().unwrap()["a"], "b");
@@ -229,11 +232,12 @@ async fn subnets_can_expand_but_not_shrink() {
 
 #[tokio::test]
 async fn rejects_expansion_overlapping_service_network() {
-    let context = context().await;
+    let context = test_context().await;
     create_network(&context, "front", "10.9.0.0/24").await.unwrap();
     create_network(&context, "back", "10.9.1.0/24").await.unwrap();
-    service::create(&context, service_on("both", &["front", "back"])).await.unwrap();
-    let error = update(&context, "front", |s| s.ipam[0] = subnet("10.9.0.0/16")).await.unwrap_err();
+    service::create(&context, service_request("both", &["front", "back"])).await.unwrap();
+    let error =
+        update_network(&context, "front", |s| s.ipam[0] = subnet("10.9.0.0/16")).await.unwrap_err();
     let error = error.to_string();
     assert!(
         error.contains("back") && error.contains("service both is attached to both"),
@@ -243,7 +247,7 @@ async fn rejects_expansion_overlapping_service_network() {
 
 #[tokio::test]
 async fn removed_network_name_is_reusable_immediately() {
-    let context = context().await;
+    let context = test_context().await;
     let old = create_network(&context, "net", "").await.unwrap();
     let request = || RemoveNetworkRequest { network: "net".into() };
     network::remove(&context, request()).await.unwrap();
@@ -255,6 +259,6 @@ async fn removed_network_name_is_reusable_immediately() {
     assert_eq!(listed.len(), 1, "only the ingress network should remain");
     let new = create_network(&context, "net", "").await.unwrap();
     assert_ne!(new.id, old.id);
-    service::create(&context, service_on("web", &["net"])).await.unwrap();
+    service::create(&context, service_request("web", &["net"])).await.unwrap();
     assert!(context.store.view().services_using_network(&old.id).next().is_none());
 }

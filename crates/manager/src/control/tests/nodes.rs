@@ -21,7 +21,7 @@ async fn add_node(context: &ControlContext, node: Node) -> Node {
 
 #[tokio::test]
 async fn rejects_demotion_of_last_manager() {
-    let context = context().await;
+    let context = test_context().await;
     let only =
         add_node(&context, node_with_role("m1", NodeRole::Manager, NodeState::NodeReady)).await;
     let demotion = UpdateNodeRequest {
@@ -38,7 +38,7 @@ async fn rejects_demotion_of_last_manager() {
 
 #[tokio::test]
 async fn removal_revokes_node_and_orphans_tasks() {
-    let context = context().await;
+    let context = test_context().await;
     add_node(&context, node_with_role("w1", NodeRole::Worker, NodeState::NodeReady)).await;
     let task = Task { id: "t1".into(), node_id: "w1".into(), ..Task::default() };
     context.write(|tx| Ok(tx.create(task.clone())?)).await.unwrap();
@@ -54,7 +54,7 @@ async fn removal_revokes_node_and_orphans_tasks() {
 
 #[tokio::test]
 async fn manager_must_be_demoted_before_removal() {
-    let context = context().await;
+    let context = test_context().await;
     add_node(&context, node_with_role("m1", NodeRole::Manager, NodeState::NodeDown)).await;
     let removal = RemoveNodeRequest { node: "m1".into(), force: true };
     let error = node::remove(&context, removal).await.unwrap_err();
@@ -69,7 +69,7 @@ async fn manager_must_be_demoted_before_removal() {
 
 #[tokio::test]
 async fn removal_by_hostname_prefers_down_node() {
-    let context = context().await;
+    let context = test_context().await;
     for (id, state) in [("old", NodeState::NodeDown), ("new", NodeState::NodeReady)] {
         let description = NodeDescription { hostname: "w1".into(), ..Default::default() };
         let node = node_with_role(id, NodeRole::Worker, state);
@@ -85,7 +85,7 @@ async fn removal_by_hostname_prefers_down_node() {
 
 #[tokio::test]
 async fn rejects_label_with_constraint_prefix() {
-    let context = context().await;
+    let context = test_context().await;
     let node =
         add_node(&context, node_with_role("w1", NodeRole::Worker, NodeState::NodeReady)).await;
     let labeled = |key: &str| {

@@ -9,8 +9,8 @@ use super::services::{spec, spec_with_port, update_request};
 use super::*;
 
 /// Returns contexts for root and for an operator with the given stacks.
-async fn contexts(stacks: &[&str]) -> (ControlContext, ControlContext) {
-    let root = context().await;
+async fn root_and_operator(stacks: &[&str]) -> (ControlContext, ControlContext) {
+    let root = test_context().await;
     let client = ApiClient {
         name: "ci".into(),
         role: ClientRole::Operator.into(),
@@ -43,11 +43,11 @@ async fn create_service(context: &ControlContext, spec: ServiceSpec) -> Result<S
     services::create_service(context, spec).await.map_err(|error| error.to_string())
 }
 
-fn container(spec: &mut ServiceSpec) -> &mut ContainerSpec {
+fn container_mut(spec: &mut ServiceSpec) -> &mut ContainerSpec {
     spec.task.as_mut().unwrap().container.as_mut().unwrap()
 }
 
-fn labels(spec: &mut ServiceSpec) -> &mut std::collections::BTreeMap<String, String> {
+fn labels_mut(spec: &mut ServiceSpec) -> &mut std::collections::BTreeMap<String, String> {
     &mut spec.annotations.as_mut().unwrap().labels
 }
 
@@ -55,14 +55,14 @@ fn replicas(replicas: u64) -> Option<service_spec::Mode> {
     Some(service_spec::Mode::Replicated(ReplicatedMode { replicas }))
 }
 
-fn attach(spec: &mut ServiceSpec, network: &str, aliases: &[&str]) {
+fn attach_network(spec: &mut ServiceSpec, network: &str, aliases: &[&str]) {
     let (target, aliases) = (network.into(), aliases.iter().map(|a| (*a).to_owned()).collect());
     let attachment = NetworkAttachmentConfig { target, aliases, ..Default::default() };
     spec.task.as_mut().unwrap().networks.push(attachment);
 }
 
 /// Applies `change` to the spec of the named service and submits the update.
-async fn edit(
+async fn edit_service(
     context: &ControlContext,
     name: &str,
     change: impl FnOnce(&mut ServiceSpec),
@@ -90,7 +90,7 @@ async fn create_shared_network(root: &ControlContext) {
 }
 
 /// Returns the lower-case names that the assignments export for this service.
-fn visible_names(view: &swarm_raft_store::View, service: &Service) -> Vec<String> {
+fn exported_names(view: &swarm_raft_store::View, service: &Service) -> Vec<String> {
     let endpoints = crate::dispatch::service_endpoints(view, service).into_iter();
     let names = endpoints.flat_map(|endpoint| match endpoint.dns_scoped {
         true => endpoint.exported_names,
@@ -113,7 +113,7 @@ async fn create_stack_secret(
 
 #[tokio::test]
 async fn operator_can_only_change_services_in_assigned_stacks() {
-    let (root, ci) = contexts(&["shop"]).await;
+    let (root, ci) = root_and_operator(&["shop"]).await;
     let web = create_service(&ci, stack_service("shop_web", "shop")).await.unwrap();
     let error = create_service(&ci, spec("web")).await.unwrap_err();
     assert_eq!(error, "service web belongs to no stack: client ci may only change stack shop");
@@ -134,7 +134,7 @@ async fn operator_can_only_change_services_in_assigned_stacks() {
 
 #[tokio::test]
 async fn operator_cannot_mount_secret_from_another_stack() {
-    let (root, ci) = contexts(&["shop"]).await;
+    let (root, ci) = root_and_operator(&["shop"]).await;
     create_stack_secret(&ci, "shop_own", "shop").await.unwrap();
     assert!(create_stack_secret(&ci, "other", "blog").await.is_err());
     create_stack_secret(&root, "other", "blog").await.unwrap();
@@ -149,7 +149,7 @@ async fn operator_cannot_mount_secret_from_another_stack() {
 
 #[tokio::test]
 async fn operator_cannot_request_host_access() {
-    let (root, ci) = contexts(&[]).await;
+    let (root, ci) = root_and_operator(&[]).await;
     let mount = |text: &str| vec![mount::parse_csv(text).unwrap()];
     let volume = |kind: &str, options: &str| {
         let mut mounts = mount("source=net,dst=/d,volume-opt=type=nfs,volume-opt=device=/");
@@ -204,7 +204,7 @@ async fn operator_cannot_request_host_access() {
 
 #[tokio::test]
 async fn operator_can_only_mount_volumes_of_assigned_stacks() {
-    let (root, ci) = contexts(&["shop"]).await;
+    let (root, ci) = root_and_operator(&["shop"]).await;
     let with_volume = |name: &str, stack: &str, volume: &str| {
         let mut spec = stack_service(name, stack);
         let container = spec.task.as_mut().unwrap().container.as_mut().unwrap();
@@ -235,7 +235,7 @@ async fn operator_can_only_mount_volumes_of_assigned_stacks() {
 
 #[tokio::test]
 async fn operator_cannot_use_privileged_ports_or_raise_priority() {
-    let (root, ci) = contexts(&[]).await;
+    let (root, ci) = root_and_operator(&[]).await;
     for (port, is_allowed) in [(22, false), (80, true), (443, true), (1024, true)] {
         for mode in [PublishMode::Ingress, PublishMode::Host] {
             let spec = spec_with_port(&format!("web{port}"), port, mode);
@@ -264,7 +264,7 @@ async fn operator_cannot_use_privileged_ports_or_raise_priority() {
 
 #[tokio::test]
 async fn operator_cannot_publish_port_used_by_host_process() {
-    let (root, ci) = contexts(&[]).await;
+    let (root, ci) = root_and_operator(&[]).await;
     let (host_ports, host_udp_ports) = (vec![443, 5432], vec![8125]);
     let description = NodeDescription { host_ports, host_udp_ports, ..NodeDescription::default() };
     let node = Node { id: "n1".into(), description: Some(description), ..Node::default() };
@@ -287,7 +287,7 @@ async fn operator_cannot_publish_port_used_by_host_process() {
 
 #[tokio::test]
 async fn operator_cannot_guess_secret_of_another_stack() {
-    let (root, ci) = contexts(&["shop"]).await;
+    let (root, ci) = root_and_operator(&["shop"]).await;
     create_stack_secret(&root, "pin", "bank").await.unwrap();
     let stored = root.store.view().resolve::<Secret>("pin").unwrap().clone();
     let mut errors = Vec::new();
@@ -303,7 +303,7 @@ async fn operator_cannot_guess_secret_of_another_stack() {
 
 #[tokio::test]
 async fn operator_cannot_remove_ingress_network() {
-    let (_, ci) = contexts(&[]).await;
+    let (_, ci) = root_and_operator(&[]).await;
     let remove = RemoveNetworkRequest { network: "ingress".into() };
     let error = network::remove(&ci, remove).await.unwrap_err();
     assert!(matches!(error, ApiError::Denied(_)), "{error}");
@@ -311,7 +311,7 @@ async fn operator_cannot_remove_ingress_network() {
 
 #[tokio::test]
 async fn only_admins_receive_join_tokens() {
-    let (root, mut ci) = contexts(&[]).await;
+    let (root, mut ci) = root_and_operator(&[]).await;
     root.write(|tx| {
         let mut cluster = tx.view().cluster().cloned().unwrap();
         cluster.root_ca.get_or_insert_default().join_tokens = Some(JoinTokens::default());

@@ -7,8 +7,8 @@ use super::*;
 use crate::reconcile;
 
 /// Returns a context with ready nodes that have the given memory in bytes.
-pub async fn with_nodes(nodes: &[(&str, i64)]) -> ControlContext {
-    let context = context().await;
+pub async fn context_with_nodes(nodes: &[(&str, i64)]) -> ControlContext {
+    let context = test_context().await;
     for (id, memory_bytes) in nodes {
         let resources = Resources { memory_bytes: *memory_bytes, ..Resources::default() };
         let node = Node {
@@ -70,7 +70,7 @@ async fn canceled_simulation_stops_before_convergence() {
 #[tokio::test]
 async fn dry_run_create_reports_placement() {
     use simulate_change_request::Change;
-    let context = with_nodes(&[("n1", 100 << 20), ("n2", 100 << 20)]).await;
+    let context = context_with_nodes(&[("n1", 100 << 20), ("n2", 100 << 20)]).await;
     let desired = spec_with_reservation("web", 3, 60 << 20);
     let request = CreateServiceRequest { spec: Some(desired), ..CreateServiceRequest::default() };
     let response = simulate(&context, Change::CreateService(request)).await;
@@ -82,7 +82,7 @@ async fn dry_run_create_reports_placement() {
 
 #[tokio::test]
 async fn dry_run_applies_regular_validation() {
-    let context = with_nodes(&[("n1", 0)]).await;
+    let context = context_with_nodes(&[("n1", 0)]).await;
     create_service(&context, spec("web")).await.unwrap();
     let request = CreateServiceRequest { spec: Some(spec("web")), ..Default::default() };
     let change = Some(simulate_change_request::Change::CreateService(request));
@@ -95,7 +95,7 @@ async fn dry_run_applies_regular_validation() {
 #[tokio::test]
 async fn dry_run_update_reports_only_changed_tasks() {
     use simulate_change_request::Change;
-    let context = with_nodes(&[("n1", 100 << 20), ("n2", 100 << 20)]).await;
+    let context = context_with_nodes(&[("n1", 100 << 20), ("n2", 100 << 20)]).await;
     let created =
         create_service(&context, spec_with_reservation("web", 2, 60 << 20)).await.unwrap();
     converge(&context).await;
@@ -111,7 +111,7 @@ async fn dry_run_update_reports_only_changed_tasks() {
 #[tokio::test]
 async fn dry_run_node_failure_reports_rescheduling() {
     use simulate_change_request::Change;
-    let context = with_nodes(&[("n1", 130 << 20), ("n2", 130 << 20)]).await;
+    let context = context_with_nodes(&[("n1", 130 << 20), ("n2", 130 << 20)]).await;
     create_service(&context, spec_with_reservation("web", 4, 40 << 20)).await.unwrap();
     let mut global = spec("agent");
     global.mode = Some(service_spec::Mode::Global(GlobalMode {}));
@@ -137,7 +137,7 @@ async fn dry_run_node_failure_reports_rescheduling() {
 #[tokio::test]
 async fn dry_run_batch_is_ordered_and_atomic() {
     use simulate_change_request::Change;
-    let context = with_nodes(&[("n1", 100 << 20)]).await;
+    let context = context_with_nodes(&[("n1", 100 << 20)]).await;
     let wrapped = |change| SimulateChangeRequest { change: Some(change), validate_only: false };
     let network = NetworkSpec { annotations: annotations("front"), ..NetworkSpec::default() };
     let network = CreateNetworkRequest { spec: Some(network) };
@@ -166,8 +166,8 @@ async fn dry_run_batch_is_ordered_and_atomic() {
 #[tokio::test]
 async fn quorum_loss_prevents_rescheduling() {
     use simulate_change_request::Change;
-    for (managers, moves) in [(1, false), (2, false), (3, true)] {
-        let context = with_nodes(&[("n1", 0), ("n2", 0), ("n3", 0)]).await;
+    for (managers, is_rescheduled) in [(1, false), (2, false), (3, true)] {
+        let context = context_with_nodes(&[("n1", 0), ("n2", 0), ("n3", 0)]).await;
         for id in ["n1", "n2", "n3"].iter().take(managers) {
             let promote = |tx: &mut Transaction| {
                 let mut node = tx.view().get::<Node>(id).cloned().unwrap();
@@ -180,14 +180,18 @@ async fn quorum_loss_prevents_rescheduling() {
         converge(&context).await;
         let response = simulate(&context, Change::NodeDown("n1-host".into())).await;
         assert_eq!(response.slots.len(), 1, "{response:?}");
-        assert_eq!(!response.slots[0].node_after.is_empty(), moves, "{managers}: {response:?}");
-        assert_eq!(response.slots[0].reason.starts_with("too few managers"), !moves);
+        assert_eq!(
+            !response.slots[0].node_after.is_empty(),
+            is_rescheduled,
+            "{managers}: {response:?}"
+        );
+        assert_eq!(response.slots[0].reason.starts_with("too few managers"), !is_rescheduled);
     }
 }
 
 #[tokio::test]
 async fn ranks_node_with_volume_first() {
-    let context = with_nodes(&[("n1", 0), ("n2", 0)]).await;
+    let context = context_with_nodes(&[("n1", 0), ("n2", 0)]).await;
     let mut desired = spec("db");
     let mount = Mount { source: "data".into(), target: "/data".into(), ..Mount::default() };
     desired.task.as_mut().unwrap().container.as_mut().unwrap().mounts.push(mount);
@@ -207,7 +211,7 @@ async fn ranks_node_with_volume_first() {
 
 #[tokio::test]
 async fn explains_service_without_tasks() {
-    let context = with_nodes(&[("n1", 0)]).await;
+    let context = context_with_nodes(&[("n1", 0)]).await;
     let mode = |mode| ServiceSpec { mode: Some(mode), ..spec("web") };
     let job = service_spec::Mode::ReplicatedJob(ReplicatedJobMode::default());
     let schedule = Some(Schedule { cron: "30 2 * * *".into(), ..Schedule::default() });
@@ -231,7 +235,7 @@ async fn explains_service_without_tasks() {
 
 #[tokio::test]
 async fn explains_last_failure_of_restarting_task() {
-    let context = with_nodes(&[("n1", 0)]).await;
+    let context = context_with_nodes(&[("n1", 0)]).await;
     create_service(&context, spec_with_reservation("web", 1, 0)).await.unwrap();
     converge(&context).await;
     let first = context.store.view().all::<Task>().next().unwrap().clone();
@@ -251,7 +255,7 @@ async fn explains_last_failure_of_restarting_task() {
 
 #[tokio::test]
 async fn explains_task_by_name_as_if_unplaced() {
-    let context = with_nodes(&[("n1", 100 << 20), ("n2", 10 << 20)]).await;
+    let context = context_with_nodes(&[("n1", 100 << 20), ("n2", 10 << 20)]).await;
     create_service(&context, spec_with_reservation("web", 1, 60 << 20)).await.unwrap();
     converge(&context).await;
     let explain = async |reference: &str| {
@@ -278,7 +282,7 @@ async fn explains_task_by_name_as_if_unplaced() {
 
 #[tokio::test]
 async fn global_desired_count_ignores_task_failures() {
-    let context = with_nodes(&[("n1", 1 << 30), ("n2", 1 << 30)]).await;
+    let context = context_with_nodes(&[("n1", 1 << 30), ("n2", 1 << 30)]).await;
     let mut desired = spec("agent");
     desired.mode = Some(service_spec::Mode::Global(GlobalMode {}));
     let service = create_service(&context, desired).await.unwrap();
@@ -300,7 +304,7 @@ async fn global_desired_count_ignores_task_failures() {
 
 #[tokio::test]
 async fn unsatisfiable_placement_only_warns() {
-    let context = with_nodes(&[("n1", 1 << 30)]).await;
+    let context = context_with_nodes(&[("n1", 1 << 30)]).await;
     let placed = |constraints: &[&str], spread: &str| {
         let mut desired = spec("web");
         let preference = PlacementPreference { spread: spread.into() };

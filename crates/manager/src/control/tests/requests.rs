@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn with_label(secret: &Secret) -> UpdateSecretRequest {
+fn add_label_request(secret: &Secret) -> UpdateSecretRequest {
     let mut spec = secret.spec.clone().unwrap();
     spec.annotations.as_mut().unwrap().labels.insert("tier".into(), "db".into());
     let version = secret.meta.as_ref().unwrap().version;
@@ -11,8 +11,8 @@ fn with_label(secret: &Secret) -> UpdateSecretRequest {
 
 #[tokio::test]
 async fn retried_update_returns_same_response() {
-    let context = context().await;
-    let update = with_label(&create_secret(&context, "password").await);
+    let context = test_context().await;
+    let update = add_label_request(&create_secret(&context, "password").await);
     let call = with_request_id(&context, "update_secret", "r1");
     let first = secret::update(&call, update.clone()).await.unwrap();
     let retry = secret::update(&call, update.clone()).await.unwrap();
@@ -25,7 +25,7 @@ async fn retried_update_returns_same_response() {
 
 #[tokio::test]
 async fn retried_removal_preserves_recreated_object() {
-    let context = context().await;
+    let context = test_context().await;
     create_secret(&context, "password").await;
     let removal = RemoveSecretRequest { secret: "password".into() };
     let call = with_request_id(&context, "remove_secret", "r1");
@@ -42,7 +42,7 @@ async fn retried_removal_preserves_recreated_object() {
 
 #[tokio::test]
 async fn retried_create_does_not_restore_removed_object() {
-    let context = context().await;
+    let context = test_context().await;
     let spec = SecretSpec {
         annotations: annotations("s"),
         data: b"hidden".to_vec(),
@@ -59,7 +59,7 @@ async fn retried_create_does_not_restore_removed_object() {
 
 #[tokio::test]
 async fn rejects_malformed_request_id() {
-    let context = context().await;
+    let context = test_context().await;
     let mut request = Request::new(());
     let long = "x".repeat(request_id::MAX_LEN + 1);
     request.metadata_mut().insert(request_id::HEADER, long.parse().unwrap());

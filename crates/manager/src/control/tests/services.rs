@@ -33,7 +33,7 @@ pub fn update_request(service: &Service, spec: ServiceSpec) -> UpdateServiceRequ
 
 #[tokio::test]
 async fn retried_create_produces_one_service() {
-    let context = context().await;
+    let context = test_context().await;
     let request = CreateServiceRequest { spec: Some(spec("web")), registry_auth: None };
     let call = with_request_id(&context, "create_service", "r1");
     let first = service::create(&call, request.clone()).await.unwrap();
@@ -45,7 +45,7 @@ async fn retried_create_produces_one_service() {
 
 #[tokio::test]
 async fn rejects_ports_reserved_by_nodes() {
-    let context = context().await;
+    let context = test_context().await;
     let node = Node {
         id: "n1".into(),
         role: NodeRole::Manager.into(),
@@ -82,7 +82,7 @@ async fn rejects_ports_reserved_by_nodes() {
 
 #[tokio::test]
 async fn resolves_spec_names_to_ids() {
-    let context = context().await;
+    let context = test_context().await;
     let network = create_network(&context, "front", "").await.unwrap();
     let secret = create_secret(&context, "password").await;
     let mut desired = spec("web");
@@ -114,7 +114,7 @@ async fn resolves_spec_names_to_ids() {
 
 #[tokio::test]
 async fn port_conflict_names_both_services() {
-    let context = context().await;
+    let context = test_context().await;
     create_service(&context, spec_with_port("web", 8080, PublishMode::Ingress)).await.unwrap();
     for mode in [PublishMode::Ingress, PublishMode::Host] {
         let error = create_service(&context, spec_with_port("api", 8080, mode)).await.unwrap_err();
@@ -130,7 +130,7 @@ async fn port_conflict_names_both_services() {
 
 #[tokio::test]
 async fn rollback_swaps_current_and_previous_spec() {
-    let context = context().await;
+    let context = test_context().await;
     let first = create_service(&context, spec("web")).await.unwrap();
     let mut desired = first.spec.clone().unwrap();
     desired.task.as_mut().unwrap().container.as_mut().unwrap().image = "nginx:2".into();
@@ -153,7 +153,7 @@ async fn rollback_swaps_current_and_previous_spec() {
 
 #[tokio::test]
 async fn rollback_reports_removed_secret() {
-    let context = context().await;
+    let context = test_context().await;
     let secret = create_secret(&context, "password").await;
     let mut with_secret = spec("web");
     let container = with_secret.task.as_mut().unwrap().container.as_mut().unwrap();
@@ -172,7 +172,7 @@ async fn rollback_reports_removed_secret() {
 
 #[tokio::test]
 async fn scaling_preserves_spec_version() {
-    let context = context().await;
+    let context = test_context().await;
     let first = create_service(&context, spec("web")).await.unwrap();
     let mut desired = first.spec.clone().unwrap();
     desired.mode = Some(service_spec::Mode::Replicated(ReplicatedMode { replicas: 5 }));
@@ -183,7 +183,7 @@ async fn scaling_preserves_spec_version() {
 
 #[tokio::test]
 async fn service_name_and_mode_are_immutable() {
-    let context = context().await;
+    let context = test_context().await;
     let first = create_service(&context, spec("web")).await.unwrap();
     let error = service::update(&context, update_request(&first, spec("api"))).await.unwrap_err();
     assert!(error.to_string().contains("renaming services is not supported"), "{error}");
@@ -195,7 +195,7 @@ async fn service_name_and_mode_are_immutable() {
 
 #[tokio::test]
 async fn reconciler_removes_tasks_of_removed_service() {
-    let context = context().await;
+    let context = test_context().await;
     let web = create_service(&context, spec("web")).await.unwrap();
     let task = Task {
         id: "t1".into(),
@@ -212,13 +212,13 @@ async fn reconciler_removes_tasks_of_removed_service() {
     service::remove(&context, request).await.unwrap();
     let view = context.view().await.unwrap();
     assert!(view.get::<Service>(&web.id).is_none());
-    let plan = crate::reconcile::decide(&view, 0, &mut id::random_id);
-    assert_eq!(plan.changed[0].desired_state(), TaskState::Remove);
+    let plan = crate::reconcile::compute_plan(&view, 0, &mut id::random_id);
+    assert_eq!(plan.updated_tasks[0].desired_state(), TaskState::Remove);
 }
 
 #[tokio::test]
 async fn removes_large_service_across_multiple_commits() {
-    let context = context().await;
+    let context = test_context().await;
     let web = create_service(&context, spec("web")).await.unwrap();
     let node = Node { id: "w1".into(), ..Node::default() };
     context.write(|tx| Ok(tx.create(node.clone())?)).await.unwrap();
@@ -241,7 +241,7 @@ async fn removes_large_service_across_multiple_commits() {
     let remaining = || context.store.view().tasks_by_service(&web.id).filter(is_remaining).count();
     while remaining() > 0 {
         let write = |tx: &mut Transaction| {
-            let mut plan = crate::reconcile::decide(tx.view(), 0, &mut id::random_id);
+            let mut plan = crate::reconcile::compute_plan(tx.view(), 0, &mut id::random_id);
             Ok(plan.apply(tx)?)
         };
         context.write(write).await.unwrap();
@@ -253,7 +253,7 @@ async fn removes_large_service_across_multiple_commits() {
 
 #[tokio::test]
 async fn rollback_target_keeps_objects_in_use() {
-    let context = context().await;
+    let context = test_context().await;
     let network = create_network(&context, "front", "").await.unwrap();
     create_secret(&context, "password").await;
     let mut desired = spec("web");
@@ -291,7 +291,7 @@ async fn rollback_target_keeps_objects_in_use() {
 
 #[tokio::test]
 async fn swapping_ports_requires_batch_update() {
-    let context = context().await;
+    let context = test_context().await;
     for mode in [PublishMode::Ingress, PublishMode::Host] {
         let [blue, green] = [("blue", 8311), ("green", 8312)];
         let blue = create_service(&context, spec_with_port(blue.0, blue.1, mode)).await.unwrap();
@@ -334,7 +334,7 @@ async fn swapping_ports_requires_batch_update() {
 
 #[tokio::test]
 async fn batch_update_is_atomic() {
-    let context = context().await;
+    let context = test_context().await;
     let create_request = |name: &str, port| CreateServiceRequest {
         spec: Some(spec_with_port(name, port, PublishMode::Ingress)),
         ..CreateServiceRequest::default()
@@ -350,7 +350,7 @@ async fn batch_update_is_atomic() {
 
 #[tokio::test]
 async fn omit_history_preserves_other_fields() {
-    let context = context().await;
+    let context = test_context().await;
     let created = create_service(&context, spec("web")).await.unwrap();
     let mut changed = spec("web");
     changed.endpoint = spec_with_port("web", 80, PublishMode::Ingress).endpoint;

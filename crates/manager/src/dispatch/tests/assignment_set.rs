@@ -9,9 +9,9 @@ use swarm_api::{
 
 use super::*;
 use crate::dispatch::assignments::{Scope, assignments_in_scope};
-use crate::dispatch::endpoint::Endpoints;
+use crate::dispatch::endpoint::EndpointCache;
 use crate::dispatch::peer_list::PeerList;
-use crate::reconcile::tests::{on_network, publish, template};
+use crate::reconcile::tests::{on_network, publish_port, task_template};
 
 fn create_secret(world: &World, id: &str) {
     let spec = Some(SecretSpec { data: id.as_bytes().to_vec(), ..Default::default() });
@@ -19,74 +19,78 @@ fn create_secret(world: &World, id: &str) {
 }
 
 fn add_secret_and_config(spec: &mut ServiceSpec, secret: &str) {
-    let container = template(spec).container.as_mut().unwrap();
+    let container = task_template(spec).container.as_mut().unwrap();
     container.secrets.push(SecretReference { secret_id: secret.into(), ..Default::default() });
     container.configs.push(ConfigReference { config_id: "conf".into(), ..Default::default() });
 }
 
 fn endpoint(world: &World, node: &str, key: (&str, &str)) -> Option<EndpointAssignment> {
-    let key = Key::Endpoint(key.0.into(), key.1.into());
+    let key = AssignmentKey::Endpoint(key.0.into(), key.1.into());
     match node_assignments(&world.store.view(), node).remove(&key)?.item? {
         Item::Endpoint(endpoint) => Some(endpoint),
         _ => None,
     }
 }
 
-fn keys(world: &World, node: &str) -> Vec<Key> {
+fn assignment_keys(world: &World, node: &str) -> Vec<AssignmentKey> {
     node_assignments(&world.store.view(), node).into_keys().collect()
 }
 
 fn peers_in(shared_changes: Bytes) -> Vec<PeerAssignment> {
-    let message = AssignmentsMessage { shared_changes, ..Default::default() }.unpack().unwrap();
+    let message =
+        AssignmentsMessage { shared_changes, ..Default::default() }.merge_shared_changes().unwrap();
     let items = message.changes.into_iter().filter_map(|change| change.assignment?.item);
     items.filter_map(|item| if let Item::Peer(peer) = item { Some(peer) } else { None }).collect()
 }
 
 /// Runs `web` on node `a` in network `app`, with a secret and a published port. Node `b` is idle.
-fn world() -> World {
+fn world_with_web_service() -> World {
     let mut world = World::new(&["a"]);
-    world.network("app", |_| {});
-    world.network("other", |_| {});
+    world.create_network("app", |_| {});
+    world.create_network("other", |_| {});
     create_secret(&world, "mine");
     create_secret(&world, "foreign");
     world.create(Config { id: "conf".into(), ..Default::default() });
-    world.service("web", 1, |s| {
+    world.create_service("web", 1, |s| {
         on_network(s, "app");
-        template(s).networks[0].aliases = vec!["www".into()];
-        publish(s, 80, 8080);
+        task_template(s).networks[0].aliases = vec!["www".into()];
+        publish_port(s, 80, 8080);
         add_secret_and_config(s, "mine");
     });
     world.converge();
-    world.node("b");
+    world.add_node("b");
     world.run_passes();
     world
 }
 
 #[test]
 fn node_receives_only_its_tasks_and_dependencies() {
-    let world = world();
+    let world = world_with_web_service();
     let owned = |id: &str| id.to_owned();
     assert_eq!(
-        keys(&world, "a"),
+        assignment_keys(&world, "a"),
         [
-            Key::Secret(owned("mine")),
-            Key::Config(owned("conf")),
-            Key::Network(owned("app")),
-            Key::Network(owned("ingress")),
-            Key::Endpoint(owned("web"), owned("app")),
-            Key::Endpoint(owned("web"), owned("ingress")),
-            Key::Task(owned("t0001")),
+            AssignmentKey::Secret(owned("mine")),
+            AssignmentKey::Config(owned("conf")),
+            AssignmentKey::Network(owned("app")),
+            AssignmentKey::Network(owned("ingress")),
+            AssignmentKey::Endpoint(owned("web"), owned("app")),
+            AssignmentKey::Endpoint(owned("web"), owned("ingress")),
+            AssignmentKey::Task(owned("t0001")),
         ]
     );
     assert_eq!(
-        keys(&world, "b"),
-        [Key::Network(owned("ingress")), Key::Endpoint(owned("web"), owned("ingress"))]
+        assignment_keys(&world, "b"),
+        [
+            AssignmentKey::Network(owned("ingress")),
+            AssignmentKey::Endpoint(owned("web"), owned("ingress"))
+        ]
     );
 }
 
 #[test]
 fn endpoint_lists_addresses_and_ready_backends() {
-    let world = world();
+    let world = world_with_web_service();
     let app = endpoint(&world, "a", ("web", "app")).unwrap();
     assert_eq!((app.id.as_str(), app.service_name.as_str()), ("web/app", "web"));
     assert_eq!(app.virtual_ip, "10.0.1.254");
@@ -101,21 +105,21 @@ fn endpoint_lists_addresses_and_ready_backends() {
 
 #[test]
 fn stopping_or_down_task_is_not_ready() {
-    let world = world();
+    let world = world_with_web_service();
     let ready = |w: &World| endpoint(w, "b", ("web", "ingress")).unwrap().backends[0].ready;
     assert!(ready(&world));
-    world.set_state("a", NodeState::NodeDown);
+    world.set_node_state("a", NodeState::NodeDown);
     assert!(!ready(&world));
-    world.set_state("a", NodeState::NodeReady);
+    world.set_node_state("a", NodeState::NodeReady);
     world.edit::<Task>("t0001", |t| t.set_desired_state(TaskState::Shutdown));
     assert!(!ready(&world), "task should be routable for existing connections but not ready");
-    world.report("t0001", TaskState::Shutdown);
+    world.report_state("t0001", TaskState::Shutdown);
     assert!(endpoint(&world, "b", ("web", "ingress")).unwrap().backends.is_empty());
 }
 
 #[test]
 fn removed_service_remains_until_tasks_stop() {
-    let mut world = world();
+    let mut world = world_with_web_service();
     let web_endpoint = |world: &World, node: &str, network| endpoint(world, node, ("web", network));
     let before = web_endpoint(&world, "a", "app").unwrap();
     world.remove::<swarm_api::Service>("web");
@@ -129,14 +133,14 @@ fn removed_service_remains_until_tasks_stop() {
     assert_eq!((after.virtual_ip, after.aliases), (before.virtual_ip, before.aliases));
     let published = web_endpoint(&world, "b", "ingress").unwrap();
     assert!(published.ports.is_empty(), "ports should be released for other services");
-    world.report("t0001", TaskState::Shutdown);
+    world.report_state("t0001", TaskState::Shutdown);
     assert_eq!(web_endpoint(&world, "a", "app"), None);
 }
 
 #[test]
 fn cached_endpoints_match_fresh_after_service_removal() {
-    let mut world = world();
-    let mut endpoints = Endpoints::default();
+    let mut world = world_with_web_service();
+    let mut endpoints = EndpointCache::default();
     assignments_in_scope(&world.store.view(), &mut endpoints, "a", &Scope::all());
     world.remove::<swarm_api::Service>("web");
     let mut assert_consistent = |world: &World| {
@@ -146,7 +150,7 @@ fn cached_endpoints_match_fresh_after_service_removal() {
     };
     world.run_passes();
     assert_consistent(&world);
-    world.report("t0001", TaskState::Shutdown);
+    world.report_state("t0001", TaskState::Shutdown);
     assert_consistent(&world);
     world.run_passes();
     assert_consistent(&world);
@@ -154,32 +158,32 @@ fn cached_endpoints_match_fresh_after_service_removal() {
 
 #[test]
 fn abandoned_task_on_down_node_is_unroutable() {
-    let world = world();
+    let world = world_with_web_service();
     let has_backend =
         |world: &World| !endpoint(world, "b", ("web", "ingress")).unwrap().backends.is_empty();
-    world.set_state("a", NodeState::NodeDown);
+    world.set_node_state("a", NodeState::NodeDown);
     assert!(has_backend(&world), "task should remain until it is replaced");
     world.edit::<Task>("t0001", |t| t.set_desired_state(TaskState::Shutdown));
     assert!(!has_backend(&world));
-    world.set_state("a", NodeState::NodeReady);
+    world.set_node_state("a", NodeState::NodeReady);
     assert!(has_backend(&world), "task on a recovered node should be drained normally");
 }
 
 #[test]
 fn terminal_task_remains_assigned_without_secrets() {
-    let world = world();
-    world.report("t0001", TaskState::Complete);
-    let keys = keys(&world, "a");
-    assert!(keys.contains(&Key::Task("t0001".into())));
-    assert!(!keys.iter().any(|k| matches!(k, Key::Secret(_) | Key::Config(_))));
+    let world = world_with_web_service();
+    world.report_state("t0001", TaskState::Complete);
+    let keys = assignment_keys(&world, "a");
+    assert!(keys.contains(&AssignmentKey::Task("t0001".into())));
+    assert!(!keys.iter().any(|k| matches!(k, AssignmentKey::Secret(_) | AssignmentKey::Config(_))));
 }
 
 #[test]
 fn peer_list_sends_full_set_then_changes() {
-    let mut world = world();
+    let mut world = world_with_web_service();
     let mut peers = PeerList::default();
     peers.advance(&world.store.view());
-    let all = peers_in(peers.since(0));
+    let all = peers_in(peers.changes_since(0));
     let networks = |peer: &PeerAssignment| -> Vec<String> {
         peer.attachments.iter().map(|a| a.network_id.clone()).collect()
     };
@@ -188,25 +192,25 @@ fn peer_list_sends_full_set_then_changes() {
         all.iter().map(|p| (p.id.as_str(), p.ready)).collect::<Vec<_>>(),
         [("a", true), ("b", true)]
     );
-    let last = peers.last();
-    world.set_state("b", NodeState::NodeDown);
+    let last = peers.last_change();
+    world.set_node_state("b", NodeState::NodeDown);
     world.converge();
     peers.advance(&world.store.view());
-    let changes = peers_in(peers.since(last));
+    let changes = peers_in(peers.changes_since(last));
     assert_eq!(
         changes.iter().map(|p| (p.id.as_str(), p.ready)).collect::<Vec<_>>(),
         [("b", false)]
     );
     assert!(peers.changed_since("b", last) && !peers.changed_since("a", last));
-    assert!(peers.since(peers.last()).is_empty());
+    assert!(peers.changes_since(peers.last_change()).is_empty());
 }
 
 #[test]
 fn endpoints_are_cached_until_changed() {
-    let mut world = world();
-    world.service("lonely", 1, |_| {});
+    let mut world = world_with_web_service();
+    world.create_service("lonely", 1, |_| {});
     world.converge();
-    let mut endpoints = Endpoints::default();
+    let mut endpoints = EndpointCache::default();
     let mut lookup = |world: &World| {
         endpoints.advance(&world.store.view());
         endpoints.get("web")
@@ -215,20 +219,20 @@ fn endpoints_are_cached_until_changed() {
     assert_eq!(first.len(), 2);
     assert!(Arc::ptr_eq(&first, &lookup(&world)));
     let other_task = world.store.view().tasks_by_service("lonely").next().unwrap().id.clone();
-    world.report(&other_task, TaskState::Complete);
+    world.report_state(&other_task, TaskState::Complete);
     assert!(
         Arc::ptr_eq(&first, &lookup(&world)),
         "another service should not invalidate the cache"
     );
-    world.set_state("b", NodeState::NodeDown);
+    world.set_node_state("b", NodeState::NodeDown);
     assert!(
         Arc::ptr_eq(&first, &lookup(&world)),
         "a node without its tasks should not invalidate the cache"
     );
-    world.set_state("a", NodeState::NodeDown);
+    world.set_node_state("a", NodeState::NodeDown);
     assert!(!lookup(&world)[0].backends[0].ready);
     world.remove::<swarm_api::Service>("web");
     assert!(lookup(&world)[0].pending_delete);
-    world.report("t0001", TaskState::Shutdown);
+    world.report_state("t0001", TaskState::Shutdown);
     assert!(lookup(&world).is_empty());
 }

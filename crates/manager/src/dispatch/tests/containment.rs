@@ -14,7 +14,7 @@ use crate::audit::Recorder;
 use crate::control::Control;
 use crate::control::attachments::AttachmentService;
 use crate::control::audit::AuditService;
-use crate::reconcile::tests::{as_global, on_network, publish, template};
+use crate::reconcile::tests::{as_global, on_network, publish_port, task_template};
 
 mod property;
 
@@ -29,7 +29,7 @@ const NODES: [(&str, &str, &str); 3] =
 /// Three registered nodes, each with a running task of the global service `web` on the attachable network `app`.
 struct Fixture {
     world: World,
-    term: Term,
+    leader: TestDispatcher,
     control: Control,
     attachments: AttachmentService,
     /// The sessions of the nodes, in the order of [`NODES`].
@@ -58,7 +58,7 @@ fn running_update(task_id: &str, container_id: String) -> TaskStatusUpdate {
     TaskStatusUpdate { task_id: task_id.into(), status: Some(status) }
 }
 
-fn container(number: usize, name: &str, network: &str) -> ContainerAttachment {
+fn container_attachment(number: usize, name: &str, network: &str) -> ContainerAttachment {
     let (container_id, name) = (format!("{number:064x}"), name.into());
     ContainerAttachment {
         container_id,
@@ -78,27 +78,28 @@ impl Fixture {
                     (hostname.into(), Some(honest_description(hostname, address)));
             });
         }
-        world.network("app", |spec| spec.attachable = true);
-        world.network("fixed", |spec| {
+        world.create_network("app", |spec| spec.attachable = true);
+        world.create_network("fixed", |spec| {
             spec.attachable = true;
             spec.ipam.push(IpamConfig { subnet: "10.9.0.0/27".into(), ..IpamConfig::default() });
         });
-        world.service("web", 0, |spec| {
+        world.create_service("web", 0, |spec| {
             as_global(spec);
             on_network(spec, "app");
-            publish(spec, 80, 8080);
-            template(spec).container.as_mut().unwrap().hostname = "{{.Node.Hostname}}".into();
+            publish_port(spec, 80, 8080);
+            task_template(spec).container.as_mut().unwrap().hostname = "{{.Node.Hostname}}".into();
         });
         world.converge();
         let store = world.store.clone();
         let control = Control::new(store.clone(), Managers::Standalone, clock());
-        let (term, attachments) = (start_term(&store), AttachmentService::new(store, clock()));
-        let mut fixture = Self { world, term, control, attachments, agents: Vec::new() };
+        let (leader, attachments) =
+            (start_dispatcher(&store), AttachmentService::new(store, clock()));
+        let mut fixture = Self { world, leader, control, attachments, agents: Vec::new() };
         for (id, hostname, address) in NODES {
             let agent = fixture.register(id, honest_description(hostname, address)).await.unwrap();
             let task = fixture.first_task_id(id);
             fixture
-                .term
+                .leader
                 .send_updates(&agent, vec![running_update(&task, container_id(&task))])
                 .await
                 .unwrap();
@@ -113,9 +114,14 @@ impl Fixture {
         let mut request = request_from(node, SessionRequest { description: Some(description) });
         let remote_addr = Some(format!("{address}:40000").parse().unwrap());
         request.extensions_mut().insert(TcpConnectInfo { local_addr: None, remote_addr });
-        let mut messages = self.term.dispatcher.session(request).await?.into_inner();
-        let first = messages.next().await.unwrap()?;
-        Ok(Agent { node: node.into(), session: first.session_id.clone(), first, messages })
+        let mut messages = self.leader.dispatcher.session(request).await?.into_inner();
+        let first_message = messages.next().await.unwrap()?;
+        Ok(Agent {
+            node_id: node.into(),
+            session_id: first_message.session_id.clone(),
+            first_message,
+            messages,
+        })
     }
 
     /// Returns the ID of the node's first task.
@@ -143,11 +149,11 @@ impl Fixture {
     }
 
     /// Updates `web` as an admin so that it also publishes `port`. Returns the warnings.
-    async fn publish(&self, port: u32) -> Result<Vec<String>, Status> {
+    async fn publish_port(&self, port: u32) -> Result<Vec<String>, Status> {
         let service = self.world.get_service("web");
         let mut spec = service.spec.unwrap();
         spec.endpoint.as_mut().unwrap().ports.truncate(1);
-        publish(&mut spec, 81, port);
+        publish_port(&mut spec, 81, port);
         let (service_id, version) = (service.id, service.meta.unwrap().version);
         let update =
             UpdateServiceRequest { service_id, version, spec: Some(spec), ..Default::default() };
@@ -158,39 +164,40 @@ impl Fixture {
 #[tokio::test(start_paused = true)]
 async fn worker_ports_do_not_block_service_updates() {
     let fixture = Fixture::new().await;
-    let claim = NodeDescription {
+    let description = NodeDescription {
         client_ports: vec![8080, 443],
         listen_addr: "192.0.2.3:5000".into(),
         ..honest_description("w2", "192.0.2.3")
     };
-    let _session = fixture.register(ATTACKER, claim).await.unwrap();
+    let _session = fixture.register(ATTACKER, description).await.unwrap();
     for port in [443, 5000] {
-        let warnings = fixture.publish(port).await.unwrap();
+        let warnings = fixture.publish_port(port).await.unwrap();
         assert!(warnings.iter().any(|text| text.starts_with("node w2 uses port")), "{warnings:?}");
     }
     // A manager's ports block only newly added ports.
-    let claim =
+    let description =
         NodeDescription { client_ports: vec![8080, 443], ..honest_description("m1", "192.0.2.1") };
-    let _session = fixture.register(MANAGER, claim).await.unwrap();
-    fixture.publish(9000).await.unwrap();
-    let error = fixture.publish(443).await.unwrap_err();
+    let _session = fixture.register(MANAGER, description).await.unwrap();
+    fixture.publish_port(9000).await.unwrap();
+    let error = fixture.publish_port(443).await.unwrap_err();
     assert!(error.message().contains("node m1 uses it"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn worker_cannot_claim_foreign_container_id() {
     let fixture = Fixture::new().await;
-    let (task_id, stolen) =
+    let (task_id, victim_container_id) =
         (fixture.first_task_id(ATTACKER), container_id(&fixture.first_task_id(VICTIM)));
     assert_eq!(fixture.exec_target(&container_id(&task_id)).unwrap(), ATTACKER);
-    for claim in [stolen.clone(), format!("{:f<64}", id::short(&stolen))] {
+    for claim in [victim_container_id.clone(), format!("{:f<64}", id::short(&victim_container_id))]
+    {
         fixture
-            .term
+            .leader
             .send_updates(&fixture.agents[0], vec![running_update(&task_id, claim)])
             .await
             .unwrap();
-        assert_eq!(fixture.exec_target(&stolen).unwrap(), VICTIM);
-        assert_eq!(fixture.exec_target(id::short(&stolen)).unwrap(), VICTIM);
+        assert_eq!(fixture.exec_target(&victim_container_id).unwrap(), VICTIM);
+        assert_eq!(fixture.exec_target(id::short(&victim_container_id)).unwrap(), VICTIM);
     }
 }
 
@@ -210,13 +217,17 @@ async fn worker_cannot_exhaust_or_expand_network() {
     let fixture = Fixture::new().await;
     // `fixed` has 29 usable addresses, including one for the node. `app` has 254 and can be expanded.
     for (network, limit) in [("fixed", 14), ("app", 127)] {
-        let many = || (0..600).map(|number| container(number, "c", network)).collect();
+        let many_attachments =
+            || (0..600).map(|number| container_attachment(number, "c", network)).collect();
         for _ in 0..2 {
-            let response = fixture.attach(ATTACKER, many()).await;
+            let response = fixture.attach(ATTACKER, many_attachments()).await;
             assert_eq!(response.attachments.len(), limit, "{network}");
             assert!(response.rejected[0].reason.contains("at most half"));
         }
-        assert_eq!(fixture.attach(VICTIM, vec![container(0, "db", network)]).await.rejected, []);
+        assert_eq!(
+            fixture.attach(VICTIM, vec![container_attachment(0, "db", network)]).await.rejected,
+            []
+        );
         assert!(
             fixture.world.store.view().get::<Network>(network).unwrap().extra_subnets.is_empty()
         );
@@ -226,15 +237,19 @@ async fn worker_cannot_exhaust_or_expand_network() {
 #[tokio::test(start_paused = true)]
 async fn worker_cannot_backdate_names_or_use_dotted_aliases() {
     let fixture = Fixture::new().await;
-    fixture.attach(ATTACKER, vec![container(1, "early", "app")]).await;
-    let victim = fixture.attach(VICTIM, vec![container(2, "db", "app")]).await.attachments;
-    let renamed = ContainerAttachment { claimed_at: 1, ..container(1, "db", "app") };
+    fixture.attach(ATTACKER, vec![container_attachment(1, "early", "app")]).await;
+    let victim =
+        fixture.attach(VICTIM, vec![container_attachment(2, "db", "app")]).await.attachments;
+    let renamed = ContainerAttachment { claimed_at: 1, ..container_attachment(1, "db", "app") };
     let attacker = fixture.attach(ATTACKER, vec![renamed]).await.attachments;
     assert!(attacker[0].claimed_at > victim[0].claimed_at);
-    assert_eq!(fixture.attach(VICTIM, vec![container(2, "db", "app")]).await.attachments, victim);
+    assert_eq!(
+        fixture.attach(VICTIM, vec![container_attachment(2, "db", "app")]).await.attachments,
+        victim
+    );
     let dotted = vec![ContainerAttachment {
         aliases: vec!["api.example.com".into()],
-        ..container(3, "c", "app")
+        ..container_attachment(3, "c", "app")
     }];
     let rejected = fixture.attach(ATTACKER, dotted.clone()).await.rejected;
     assert_eq!(Code::from(rejected[0].code), Code::PermissionDenied);
@@ -248,7 +263,7 @@ async fn worker_audit_events_are_attributed_and_bounded() {
     let (store, recorder) = (fixture.world.store.clone(), Recorder::default());
     let managers = Managers::Standalone;
     let service = AuditService { store, managers, recorder: recorder.clone(), clock: clock() };
-    let forged = |number: usize| AuditEvent {
+    let forged_event = |number: usize| AuditEvent {
         timestamp: Some(time::from_nanos(i64::MAX)),
         user: "root@m1".into(),
         node: "m1".into(),
@@ -259,7 +274,7 @@ async fn worker_audit_events_are_attributed_and_bounded() {
     };
     let report = async |node: &str, count: usize| {
         let report = ReportAuditEventsRequest {
-            events: (0..count).map(forged).collect(),
+            events: (0..count).map(forged_event).collect(),
             dropped: u64::MAX,
         };
         service

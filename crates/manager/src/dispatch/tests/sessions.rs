@@ -11,7 +11,7 @@ mod conflicts;
 #[tokio::test(start_paused = true)]
 async fn registration_returns_cluster_information() {
     let world = World::new(&["a", "m"]);
-    world.set_state("a", NodeState::NodeUnknown);
+    world.set_node_state("a", NodeState::NodeUnknown);
     world.edit::<Node>("m", |n| {
         let addr = "10.1.1.1:2377".to_owned();
         n.manager_status = Some(ManagerStatus { addr, ..Default::default() });
@@ -20,14 +20,14 @@ async fn registration_returns_cluster_information() {
         c.root_ca = Some(RootCa { certificate_pem: "root".into(), ..Default::default() });
         c.data_path_port = 4789;
     });
-    let term = start_term(&world.store);
+    let leader = start_dispatcher(&world.store);
     let description = NodeDescription {
         hostname: "host-a".into(),
         data_path_addr: "10.1.1.2".into(),
         ..Default::default()
     };
     let request = request_from("a", SessionRequest { description: Some(description.clone()) });
-    let mut messages = term.dispatcher.session(request).await.unwrap().into_inner();
+    let mut messages = leader.dispatcher.session(request).await.unwrap().into_inner();
     let first = messages.next().await.unwrap().unwrap();
     assert_eq!(first.managers.len(), 1);
     assert_eq!(first.managers[0].addr, "10.1.1.1:2377");
@@ -48,13 +48,13 @@ async fn rejects_unknown_and_removed_nodes() {
     world.edit::<Cluster>("cluster", |c| {
         c.removed_nodes.push(RemovedNode { node_id: "a".into(), ..Default::default() });
     });
-    let term = start_term(&world.store);
+    let leader = start_dispatcher(&world.store);
     for request in [
         request_from("a", SessionRequest::default()),
         request_from("stranger", SessionRequest::default()),
         Request::new(SessionRequest::default()),
     ] {
-        let status = term.dispatcher.session(request).await.err().unwrap();
+        let status = leader.dispatcher.session(request).await.err().unwrap();
         assert_eq!(status.code(), Code::PermissionDenied);
     }
 }
@@ -62,74 +62,75 @@ async fn rejects_unknown_and_removed_nodes() {
 #[tokio::test(start_paused = true)]
 async fn removed_node_receives_removal_error() {
     let world = World::new(&["a"]);
-    let term = start_term(&world.store);
-    let mut agent = term.open("a").await;
+    let leader = start_dispatcher(&world.store);
+    let mut agent = leader.open_session("a").await;
     world.remove::<Node>("a");
     let last = agent.messages.next().await.unwrap().unwrap_err();
     assert_eq!(last.code(), Code::PermissionDenied);
     assert_eq!(last.message(), "node a was removed from the swarm");
-    assert!(term.heartbeat(&agent).await.is_err());
+    assert!(leader.heartbeat(&agent).await.is_err());
 }
 
 #[tokio::test(start_paused = true)]
 async fn reregistration_closes_old_session_without_writes() {
     let mut world = World::new(&["a"]);
     world.run_passes();
-    let term = start_term(&world.store);
-    let mut old = term.open("a").await;
+    let leader = start_dispatcher(&world.store);
+    let mut old = leader.open_session("a").await;
     let version = world.store.view().version();
-    let new = term.open("a").await;
+    let new = leader.open_session("a").await;
     assert_eq!(world.store.view().version(), version);
-    assert_eq!(term.heartbeat(&old).await.unwrap_err().message(), "session invalid");
+    assert_eq!(leader.heartbeat(&old).await.unwrap_err().message(), "session invalid");
     assert!(old.messages.next().await.unwrap().is_err());
-    assert!(term.heartbeat(&new).await.is_ok());
-    assert_ne!(new.first.session_id, old.first.session_id);
+    assert!(leader.heartbeat(&new).await.is_ok());
+    assert_ne!(new.first_message.session_id, old.first_message.session_id);
 }
 
 #[tokio::test(start_paused = true)]
 async fn node_is_down_after_four_missed_heartbeats() {
     let world = World::new(&["a"]);
-    let term = start_term(&world.store);
-    let agent = term.open("a").await;
+    let leader = start_dispatcher(&world.store);
+    let agent = leader.open_session("a").await;
     for _ in 0..10 {
         sleep_secs(1.0).await;
-        term.heartbeat(&agent).await.unwrap();
+        leader.heartbeat(&agent).await.unwrap();
     }
     sleep_secs(3.9).await;
-    assert_eq!(state(&world, "a"), NodeState::NodeReady);
+    assert_eq!(node_state(&world, "a"), NodeState::NodeReady);
     sleep_secs(0.4).await;
-    assert_eq!(state(&world, "a"), NodeState::NodeDown);
+    assert_eq!(node_state(&world, "a"), NodeState::NodeDown);
     assert_eq!(world.get_node("a").status.unwrap().message, "heartbeat failure");
-    assert!(term.heartbeat(&agent).await.is_err());
-    term.open("a").await;
-    assert_eq!(state(&world, "a"), NodeState::NodeReady);
+    assert!(leader.heartbeat(&agent).await.is_err());
+    leader.open_session("a").await;
+    assert_eq!(node_state(&world, "a"), NodeState::NodeReady);
 }
 
 #[tokio::test(start_paused = true)]
 async fn session_opens_before_node_is_marked_ready() {
     let world = World::new(&["a"]);
-    world.set_state("a", NodeState::NodeDown);
-    let slot: Arc<OnceLock<Dispatcher>> = Arc::default();
+    world.set_node_state("a", NodeState::NodeDown);
+    let dispatcher_cell: Arc<OnceLock<Dispatcher>> = Arc::default();
     let had_session: Arc<Mutex<Vec<bool>>> = Arc::default();
-    let (dispatcher, recorded, time) = (Arc::clone(&slot), Arc::clone(&had_session), clock());
+    let (dispatcher, recorded, time) =
+        (Arc::clone(&dispatcher_cell), Arc::clone(&had_session), clock());
     // Each write reads the clock first.
     let probe_clock = Clock::new(move || {
         let has_session = dispatcher.get().map(|d| d.shared.sessions.contains("a"));
         recorded.lock().extend(has_session);
         time.now()
     });
-    let term = CancellationToken::new();
+    let leadership_lost = CancellationToken::new();
     let dispatcher = Dispatcher::with_managers(
         world.store.clone(),
         Managers::Standalone,
         probe_clock,
-        term.clone(),
+        leadership_lost.clone(),
     );
-    let _guard = term.drop_guard();
-    slot.set(dispatcher.clone()).ok().unwrap();
+    let _guard = leadership_lost.drop_guard();
+    dispatcher_cell.set(dispatcher.clone()).ok().unwrap();
     dispatcher.session(request_from("a", SessionRequest::default())).await.unwrap();
     assert_eq!(*had_session.lock(), [true]);
-    assert_eq!(state(&world, "a"), NodeState::NodeReady);
+    assert_eq!(node_state(&world, "a"), NodeState::NodeReady);
     dispatcher.session(request_from("stranger", SessionRequest::default())).await.err().unwrap();
     assert!(
         !dispatcher.shared.sessions.contains("stranger"),
@@ -141,17 +142,17 @@ async fn session_opens_before_node_is_marked_ready() {
 async fn heartbeat_restores_ready_state() {
     let mut world = World::new(&["a"]);
     world.run_passes();
-    let term = start_term(&world.store);
-    let agent = term.open("a").await;
+    let leader = start_dispatcher(&world.store);
+    let agent = leader.open_session("a").await;
     for initial in [NodeState::NodeDown, NodeState::NodeDisconnected] {
-        world.set_state("a", initial);
+        world.set_node_state("a", initial);
         sleep_secs(1.0).await;
-        term.heartbeat(&agent).await.unwrap();
-        assert_eq!(state(&world, "a"), NodeState::NodeReady);
+        leader.heartbeat(&agent).await.unwrap();
+        assert_eq!(node_state(&world, "a"), NodeState::NodeReady);
         let since = world.get_node("a").status.unwrap().since;
         assert!(since.is_some(), "transition time should be recorded");
         let version = world.store.view().version();
-        term.heartbeat(&agent).await.unwrap();
+        leader.heartbeat(&agent).await.unwrap();
         assert_eq!(
             world.store.view().version(),
             version,
@@ -163,15 +164,15 @@ async fn heartbeat_restores_ready_state() {
 #[tokio::test(start_paused = true)]
 async fn new_leader_grants_discovery_grace_period() {
     let world = World::new(&["a", "b"]);
-    let _term = start_term(&world.store);
+    let _term = start_dispatcher(&world.store);
     sleep_secs(8.9).await;
-    assert_eq!(state(&world, "a"), NodeState::NodeReady);
+    assert_eq!(node_state(&world, "a"), NodeState::NodeReady);
     sleep_secs(0.5).await;
-    assert_eq!(state(&world, "a"), NodeState::NodeDown);
-    world.node("late");
+    assert_eq!(node_state(&world, "a"), NodeState::NodeDown);
+    world.add_node("late");
     sleep_secs(8.0).await;
     assert_eq!(
-        state(&world, "late"),
+        node_state(&world, "late"),
         NodeState::NodeReady,
         "grace period should start when the node is added"
     );
@@ -180,38 +181,38 @@ async fn new_leader_grants_discovery_grace_period() {
 #[tokio::test(start_paused = true)]
 async fn restart_grace_applies_across_leader_change() {
     let world = World::new(&["a"]);
-    let term = start_term(&world.store);
-    let agent = term.open("a").await;
+    let leader = start_dispatcher(&world.store);
+    let agent = leader.open_session("a").await;
     drop(agent);
     sleep_secs(0.9).await;
-    assert_eq!(state(&world, "a"), NodeState::NodeReady);
+    assert_eq!(node_state(&world, "a"), NodeState::NodeReady);
     sleep_secs(0.2).await;
-    assert_eq!(state(&world, "a"), NodeState::NodeDisconnected);
+    assert_eq!(node_state(&world, "a"), NodeState::NodeDisconnected);
     sleep_secs(13.7).await;
     assert_eq!(
-        state(&world, "a"),
+        node_state(&world, "a"),
         NodeState::NodeDisconnected,
         "node should not be down during the restart grace period"
     );
     sleep_secs(0.6).await;
-    assert_eq!(state(&world, "a"), NodeState::NodeDown);
-    world.set_state("a", NodeState::NodeDisconnected);
-    drop(term);
-    let _next = start_term(&world.store);
+    assert_eq!(node_state(&world, "a"), NodeState::NodeDown);
+    world.set_node_state("a", NodeState::NodeDisconnected);
+    drop(leader);
+    let _next = start_dispatcher(&world.store);
     sleep_secs(14.8).await;
-    assert_eq!(state(&world, "a"), NodeState::NodeDisconnected);
+    assert_eq!(node_state(&world, "a"), NodeState::NodeDisconnected);
     sleep_secs(0.6).await;
-    assert_eq!(state(&world, "a"), NodeState::NodeDown);
+    assert_eq!(node_state(&world, "a"), NodeState::NodeDown);
 }
 
 #[tokio::test(start_paused = true)]
-async fn streams_close_when_term_is_over() {
+async fn streams_close_when_leadership_is_lost() {
     let world = World::new(&["a"]);
-    let term = start_term(&world.store);
-    let mut agent = term.open("a").await;
-    let mut assignments = term.assignments(&agent).await;
+    let leader = start_dispatcher(&world.store);
+    let mut agent = leader.open_session("a").await;
+    let mut assignments = leader.assignments(&agent).await;
     assignments.next().await.unwrap().unwrap();
-    drop(term);
+    drop(leader);
     assert!(agent.messages.next().await.unwrap().is_err());
     assert!(assignments.next().await.unwrap().is_err());
     assert!(assignments.next().await.is_none());
@@ -220,21 +221,25 @@ async fn streams_close_when_term_is_over() {
 #[tokio::test(start_paused = true)]
 async fn stuck_agent_does_not_block_shutdown() {
     let world = World::new(&["a", "m"]);
-    let term = CancellationToken::new();
-    let dispatcher =
-        Dispatcher::with_managers(world.store.clone(), Managers::Standalone, clock(), term.clone());
+    let leadership_lost = CancellationToken::new();
+    let dispatcher = Dispatcher::with_managers(
+        world.store.clone(),
+        Managers::Standalone,
+        clock(),
+        leadership_lost.clone(),
+    );
     let running = tokio::spawn(dispatcher.clone().run());
-    let leader = Term { dispatcher, _guard: term.clone().drop_guard() };
-    let agent = leader.open("a").await;
+    let leader = TestDispatcher { dispatcher, _guard: leadership_lost.clone().drop_guard() };
+    let agent = leader.open_session("a").await;
     for i in 0..20 {
-        world.label("a", "n", &i.to_string());
+        world.set_node_label("a", "n", &i.to_string());
         sleep_secs(0.01).await;
     }
     assert_eq!(
-        agent.session, agent.first.session_id,
+        agent.session_id, agent.first_message.session_id,
         "agent should still be connected without reading"
     );
-    term.cancel();
+    leadership_lost.cancel();
     let result = tokio::time::timeout(Duration::from_secs(1), running).await;
     result.expect("dispatcher should stop in time").unwrap().unwrap();
 }
@@ -242,14 +247,14 @@ async fn stuck_agent_does_not_block_shutdown() {
 #[tokio::test(start_paused = true)]
 async fn heartbeats_write_only_changed_certificates_and_skew() {
     let world = World::new(&["a"]);
-    let term = start_term(&world.store);
+    let leader = start_dispatcher(&world.store);
     let request = request_from("a", SessionRequest::default());
-    let mut messages = term.dispatcher.session(request).await.unwrap().into_inner();
+    let mut messages = leader.dispatcher.session(request).await.unwrap().into_inner();
     let session_id = messages.next().await.unwrap().unwrap().session_id;
     let send_heartbeat = async |issuer: &str, skew_secs: i64| {
         // Writes are limited to one per second per session.
         tokio::time::advance(Duration::from_millis(1_100)).await;
-        let now = term.dispatcher.shared.clock.now_nanos();
+        let now = leader.dispatcher.shared.clock.now_nanos();
         let request = HeartbeatRequest {
             session_id: session_id.clone(),
             sent_at: Some(swarm_api::time::from_nanos(now + skew_secs * 1_000_000_000)),
@@ -257,7 +262,7 @@ async fn heartbeats_write_only_changed_certificates_and_skew() {
             tunnel_keys: vec![],
             ..HeartbeatRequest::default()
         };
-        term.dispatcher.heartbeat(request_from("a", request)).await.unwrap();
+        leader.dispatcher.heartbeat(request_from("a", request)).await.unwrap();
         let node = world.get_node("a");
         (node.description.unwrap().tls.unwrap().issuer, node.status.unwrap().clock_skew_ms / 1_000)
     };
@@ -273,13 +278,13 @@ async fn heartbeats_write_only_changed_certificates_and_skew() {
     let sent_at = Some(Timestamp { seconds: i64::MIN, nanos: 0 });
     let session_id = session_id.clone();
     let request = HeartbeatRequest { session_id, sent_at, ..HeartbeatRequest::default() };
-    term.dispatcher.heartbeat(request_from("a", request)).await.unwrap();
+    leader.dispatcher.heartbeat(request_from("a", request)).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
 async fn heartbeat_updates_host_routes_and_mtu() {
     let world = World::new(&["a"]);
-    let term = start_term(&world.store);
+    let leader = start_dispatcher(&world.store);
     let description = NodeDescription {
         hostname: "a".into(),
         host_routes: vec!["10.0.3.0/24".into(), "0.0.0.0/0".into()],
@@ -287,7 +292,7 @@ async fn heartbeat_updates_host_routes_and_mtu() {
         ..NodeDescription::default()
     };
     let request = request_from("a", SessionRequest { description: Some(description.clone()) });
-    let mut messages = term.dispatcher.session(request).await.unwrap().into_inner();
+    let mut messages = leader.dispatcher.session(request).await.unwrap().into_inner();
     let session_id = messages.next().await.unwrap().unwrap().session_id;
     let stored = || {
         let description = world.get_node("a").description.unwrap();
@@ -298,7 +303,7 @@ async fn heartbeat_updates_host_routes_and_mtu() {
         tokio::time::advance(Duration::from_millis(1_100)).await;
         let session_id = session_id.clone();
         let request = HeartbeatRequest { session_id, description, ..HeartbeatRequest::default() };
-        term.dispatcher.heartbeat(request_from("a", request)).await.unwrap();
+        leader.dispatcher.heartbeat(request_from("a", request)).await.unwrap();
     };
     let host_routes = ["10.0.3.0/24", "10.7.0.0/16"].map(str::to_owned).to_vec();
     send_heartbeat(Some(NodeDescription { host_routes, data_path_mtu: 1400, ..description })).await;
@@ -311,20 +316,20 @@ async fn heartbeat_updates_host_routes_and_mtu() {
 #[tokio::test(start_paused = true)]
 async fn singleton_lease_shortens_heartbeat_period() {
     let mut world = World::new(&["a", "b"]);
-    world.service("db", 1, |s| s.task.as_mut().unwrap().singleton = true);
+    world.create_service("db", 1, |s| s.task.as_mut().unwrap().singleton = true);
     world.converge();
     world.edit::<Cluster>("cluster", |c| {
         c.spec.as_mut().unwrap().heartbeat_period = Some(to_proto(Duration::from_secs(60)));
     });
-    let term = start_term(&world.store);
-    let holder = world.live_tasks("db").remove(0).node_id;
+    let leader = start_dispatcher(&world.store);
+    let lease_holder = world.active_tasks("db").remove(0).node_id;
     for node in ["a", "b"] {
-        let agent = term.open(node).await;
-        let session_id = agent.session.clone();
+        let agent = leader.open_session(node).await;
+        let session_id = agent.session_id.clone();
         let request =
             request_from(node, HeartbeatRequest { session_id, ..HeartbeatRequest::default() });
-        let response = term.dispatcher.heartbeat(request).await.unwrap().into_inner();
-        let seconds = if node == holder { 5 } else { 60 };
+        let response = leader.dispatcher.heartbeat(request).await.unwrap().into_inner();
+        let seconds = if node == lease_holder { 5 } else { 60 };
         assert_eq!(response.period.unwrap().seconds, seconds, "{node}");
     }
 }

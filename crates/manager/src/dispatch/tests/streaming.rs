@@ -15,31 +15,31 @@ use crate::dispatch::affected::Affected;
 use crate::dispatch::assignment_set::AssignmentSet;
 use crate::dispatch::assignments::{Scope, assignments_in_scope};
 use crate::dispatch::peer_list::PeerList;
-use crate::reconcile::tests::property::{Event, NODES, apply_event, cases, event};
-use crate::reconcile::tests::{on_network, publish, set_update_config};
+use crate::reconcile::tests::property::{Event, NODES, apply_event, config_with_cases, event};
+use crate::reconcile::tests::{on_network, publish_port, set_update_config};
 
-fn assignment_key(assignment: &Assignment) -> Key {
+fn assignment_key(assignment: &Assignment) -> AssignmentKey {
     match assignment.item.as_ref().unwrap() {
-        Item::Secret(s) => Key::Secret(s.id.clone()),
-        Item::Config(c) => Key::Config(c.id.clone()),
-        Item::RegistryAuth(a) => Key::RegistryAuth(a.service_id.clone()),
-        Item::Tunnel(_) => Key::Tunnel,
-        Item::Network(n) => Key::Network(n.id.clone()),
+        Item::Secret(s) => AssignmentKey::Secret(s.id.clone()),
+        Item::Config(c) => AssignmentKey::Config(c.id.clone()),
+        Item::RegistryAuth(a) => AssignmentKey::RegistryAuth(a.service_id.clone()),
+        Item::Tunnel(_) => AssignmentKey::Tunnel,
+        Item::Network(n) => AssignmentKey::Network(n.id.clone()),
         Item::Peer(p) => panic!("{} has no key", p.id),
-        Item::Endpoint(e) => Key::Endpoint(e.service_id.clone(), e.network_id.clone()),
-        Item::Task(t) => Key::Task(t.id.clone()),
+        Item::Endpoint(e) => AssignmentKey::Endpoint(e.service_id.clone(), e.network_id.clone()),
+        Item::Task(t) => AssignmentKey::Task(t.id.clone()),
     }
 }
 
 /// Agent-side assignment table that verifies the version chain.
 #[derive(Default)]
-struct Table {
+struct AssignmentTable {
     version: u64,
-    items: BTreeMap<Key, Assignment>,
+    items: BTreeMap<AssignmentKey, Assignment>,
     peers: BTreeMap<String, PeerAssignment>,
 }
 
-impl Table {
+impl AssignmentTable {
     fn apply(&mut self, message: AssignmentsMessage) {
         if message.r#type() == Type::Complete {
             self.items.clear();
@@ -48,7 +48,7 @@ impl Table {
             assert_eq!(message.applies_to, self.version);
         }
         self.version = message.results_in;
-        for change in message.unpack().unwrap().changes {
+        for change in message.merge_shared_changes().unwrap().changes {
             let action = change.action();
             let assignment = change.assignment.unwrap();
             if let Some(Item::Peer(peer)) = assignment.item {
@@ -69,16 +69,20 @@ impl Table {
     }
 
     /// Builds the table of a node that has just received the complete set.
-    fn complete(view: &View, node: &str) -> Table {
-        let (mut table, mut peers) = (Table::default(), PeerList::default());
+    fn from_complete_set(view: &View, node: &str) -> AssignmentTable {
+        let (mut table, mut peers) = (AssignmentTable::default(), PeerList::default());
         peers.advance(view);
-        table.apply(AssignmentSet::new(0, node).complete(node_assignments(view, node), &mut peers));
+        table.apply(
+            AssignmentSet::new(0, node).complete_message(node_assignments(view, node), &mut peers),
+        );
         assert!(!table.peers.contains_key(node), "node should not be its own peer");
         table
     }
 
     /// Strips agent-reported and manager-only fields.
-    fn normalize(items: &BTreeMap<Key, Assignment>) -> BTreeMap<Key, Assignment> {
+    fn normalize(
+        items: &BTreeMap<AssignmentKey, Assignment>,
+    ) -> BTreeMap<AssignmentKey, Assignment> {
         let mut items = items.clone();
         for item in items.values_mut() {
             if let Some(Item::Task(task)) = &mut item.item {
@@ -102,35 +106,38 @@ async fn next_message(
 async fn sends_complete_set_then_incremental_updates() {
     let mut world = World::new(&["a", "b"]);
     world.run_passes();
-    let term = start_term(&world.store);
-    let agent = term.open("a").await;
-    let mut stream = term.assignments(&agent).await;
-    let mut table = Table::default();
+    let leader = start_dispatcher(&world.store);
+    let agent = leader.open_session("a").await;
+    let mut stream = leader.assignments(&agent).await;
+    let mut table = AssignmentTable::default();
     let complete = next_message(&mut stream).await;
     assert_eq!(complete.r#type(), Type::Complete);
     table.apply(complete);
-    world.network("app", |_| {});
-    world.service("web", 2, |s| on_network(s, "app"));
+    world.create_network("app", |_| {});
+    world.create_service("web", 2, |s| on_network(s, "app"));
     world.run_passes();
     let change = next_message(&mut stream).await;
     assert_eq!((change.r#type(), change.applies_to), (Type::Incremental, 1));
     let last = change.changes.last().unwrap().assignment.clone().unwrap();
-    assert!(matches!(assignment_key(&last), Key::Task(_)), "task should follow its dependencies");
+    assert!(
+        matches!(assignment_key(&last), AssignmentKey::Task(_)),
+        "task should follow its dependencies"
+    );
     table.apply(change);
     let expected = node_assignments(&world.store.view(), "a");
-    assert_eq!(Table::normalize(&table.items), Table::normalize(&expected));
+    assert_eq!(AssignmentTable::normalize(&table.items), AssignmentTable::normalize(&expected));
 }
 
 #[tokio::test(start_paused = true)]
 async fn status_reports_are_not_echoed_to_agent() {
     let mut world = World::new(&["a"]);
-    world.service("web", 1, |_| {});
+    world.create_service("web", 1, |_| {});
     world.run_passes();
-    let term = start_term(&world.store);
-    let agent = term.open("a").await;
-    let mut stream = term.assignments(&agent).await;
+    let leader = start_dispatcher(&world.store);
+    let agent = leader.open_session("a").await;
+    let mut stream = leader.assignments(&agent).await;
     next_message(&mut stream).await;
-    term.report(&agent, &[("t0001", TaskState::Running)]).await.unwrap();
+    leader.report_states(&agent, &[("t0001", TaskState::Running)]).await.unwrap();
     sleep_secs(0.5).await;
     assert!(stream.next().now_or_never().is_none());
 }
@@ -138,37 +145,37 @@ async fn status_reports_are_not_echoed_to_agent() {
 #[tokio::test(start_paused = true)]
 async fn node_receives_no_updates_for_unrelated_networks() {
     let mut world = World::new(&["a"]);
-    world.network("app", |_| {});
-    world.service("web", 1, |s| on_network(s, "app"));
+    world.create_network("app", |_| {});
+    world.create_service("web", 1, |s| on_network(s, "app"));
     world.run_passes();
-    world.node("b");
+    world.add_node("b");
     world.run_passes();
-    let term = start_term(&world.store);
-    let (a, b) = (term.open("a").await, term.open("b").await);
-    let (mut to_a, mut to_b) = (term.assignments(&a).await, term.assignments(&b).await);
-    next_message(&mut to_a).await;
-    next_message(&mut to_b).await;
-    term.report(&a, &[("t0001", TaskState::Running)]).await.unwrap();
-    let changes = next_message(&mut to_a).await.changes;
+    let leader = start_dispatcher(&world.store);
+    let (a, b) = (leader.open_session("a").await, leader.open_session("b").await);
+    let (mut stream_a, mut stream_b) = (leader.assignments(&a).await, leader.assignments(&b).await);
+    next_message(&mut stream_a).await;
+    next_message(&mut stream_b).await;
+    leader.report_states(&a, &[("t0001", TaskState::Running)]).await.unwrap();
+    let changes = next_message(&mut stream_a).await.changes;
     assert_eq!(changes.len(), 1, "only the backend readiness should change");
     sleep_secs(0.5).await;
-    assert!(to_b.next().now_or_never().is_none());
+    assert!(stream_b.next().now_or_never().is_none());
 }
 
 #[tokio::test(start_paused = true)]
 async fn slow_agent_converges_with_fewer_messages() {
     let mut world = World::new(&["a"]);
-    world.network("app", |_| {});
+    world.create_network("app", |_| {});
     world.run_passes();
-    let term = start_term(&world.store);
-    let agent = term.open("a").await;
-    let mut stream = term.assignments(&agent).await;
+    let leader = start_dispatcher(&world.store);
+    let agent = leader.open_session("a").await;
+    let mut stream = leader.assignments(&agent).await;
     for i in 0..40 {
-        world.service(&format!("web{i}"), 1, |s| on_network(s, "app"));
+        world.create_service(&format!("web{i}"), 1, |s| on_network(s, "app"));
         world.run_passes();
         sleep_secs(0.01).await;
     }
-    let mut table = Table::default();
+    let mut table = AssignmentTable::default();
     let mut messages = 0;
     while let Ok(Some(message)) =
         tokio::time::timeout(Duration::from_millis(100), stream.next()).await
@@ -178,30 +185,31 @@ async fn slow_agent_converges_with_fewer_messages() {
     }
     assert!(messages < 20, "{messages} messages");
     let expected = node_assignments(&world.store.view(), "a");
-    assert_eq!(Table::normalize(&table.items), Table::normalize(&expected));
+    assert_eq!(AssignmentTable::normalize(&table.items), AssignmentTable::normalize(&expected));
 }
 
 /// Applies commits to all nodes, like `feed` and `stream`.
-struct Followers {
+struct SimulatedAgents {
     events: Subscription,
     cache: AssignmentCache,
-    nodes: BTreeMap<&'static str, (AssignmentSet, Table)>,
+    nodes: BTreeMap<&'static str, (AssignmentSet, AssignmentTable)>,
 }
 
-impl Followers {
-    fn new(world: &World) -> Followers {
+impl SimulatedAgents {
+    fn new(world: &World) -> SimulatedAgents {
         let (mut nodes, mut cache) = (BTreeMap::new(), AssignmentCache::default());
         cache.peers.advance(&world.store.view());
         for node in NODES {
-            let (mut assignment_set, mut table) = (AssignmentSet::new(0, node), Table::default());
+            let (mut assignment_set, mut table) =
+                (AssignmentSet::new(0, node), AssignmentTable::default());
             let all = node_assignments(&world.store.view(), node);
-            table.apply(assignment_set.complete(all, &mut cache.peers));
+            table.apply(assignment_set.complete_message(all, &mut cache.peers));
             nodes.insert(node, (assignment_set, table));
         }
-        Followers { events: world.store.subscribe(), cache, nodes }
+        SimulatedAgents { events: world.store.subscribe(), cache, nodes }
     }
 
-    fn follow(&mut self, world: &World) {
+    fn sync_and_verify(&mut self, world: &World) {
         let view = world.store.view();
         let mut affected = Affected::default();
         while let Some(commit) = self.events.next().now_or_never() {
@@ -219,11 +227,19 @@ impl Followers {
                 scope = Scope::all();
                 desired = assignments_in_scope(&view, endpoints, node, &scope);
             }
-            let messages = assignment_set.incremental(&scope, desired, peers);
+            let messages = assignment_set.incremental_messages(&scope, desired, peers);
             messages.into_iter().for_each(|m| table.apply(m));
             let all = node_assignments(&view, node);
-            assert_eq!(Table::normalize(&table.items), Table::normalize(&all), "{node}");
-            assert_eq!(table.peers, Table::complete(&view, node).peers, "{node}");
+            assert_eq!(
+                AssignmentTable::normalize(&table.items),
+                AssignmentTable::normalize(&all),
+                "{node}"
+            );
+            assert_eq!(
+                table.peers,
+                AssignmentTable::from_complete_set(&view, node).peers,
+                "{node}"
+            );
             let cached = assignments_in_scope(&view, endpoints, node, &Scope::all());
             assert_eq!(cached, all, "{node}: cached endpoints should match");
         }
@@ -235,24 +251,24 @@ fn random_events() -> impl Strategy<Value = Vec<Event>> {
 }
 
 proptest! {
-    #![proptest_config(cases(32))]
+    #![proptest_config(config_with_cases(32))]
     #[test]
     fn incremental_updates_match_complete_set(events in random_events()) {
         let mut world = World::new(&NODES);
-        world.network("app", |_| {});
-        world.service("web", 3, |s| {
+        world.create_network("app", |_| {});
+        world.create_service("web", 3, |s| {
             on_network(s, "app");
-            publish(s, 80, 0);
+            publish_port(s, 80, 0);
             set_update_config(s, UpdateConfig { order: 1, parallelism: 1, ..Default::default() });
         });
-        let mut followers = Followers::new(&world);
+        let mut agents = SimulatedAgents::new(&world);
         for event in &events {
             apply_event(&mut world, event);
-            followers.follow(&world);
+            agents.sync_and_verify(&world);
         }
         world.remove::<swarm_api::Service>("web");
-        followers.follow(&world);
-        world.advance(100);
-        followers.follow(&world);
+        agents.sync_and_verify(&world);
+        world.advance_secs(100);
+        agents.sync_and_verify(&world);
     }
 }

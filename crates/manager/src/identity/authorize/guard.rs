@@ -44,7 +44,7 @@ where
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        match self.authorizer.check(&mut request) {
+        match self.authorizer.authorize_request(&mut request) {
             Ok(None) => Box::pin(self.inner.call(request)),
             Ok(Some(event)) => {
                 let response = self.inner.call(request);

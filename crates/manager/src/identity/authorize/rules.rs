@@ -1,8 +1,8 @@
 //! Authorization and audit rules for every RPC. Calls without a rule are rejected, so a new RPC must be added to this
 //! table before it can be used.
 
-use super::RequiredRole::{self, Admins, Anyone, Host, Nodes, Operators, Peers, Viewers};
-use Effect::{Audited, AuditedFirst, Protocol, ReadOnly, Tunnel};
+use super::RequiredRole::{self, Admins, Anyone, LocalRoot, Nodes, Operators, RaftPeers, Viewers};
+use Effect::{Audited, AuditedBeforeCall, Protocol, ReadOnly, Tunnel};
 
 /// The effect of a call, which determines whether it is audited. The audit action is the method name in snake case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -12,7 +12,7 @@ pub enum Effect {
     /// Modifies state or discloses credentials. Recorded on completion.
     Audited,
     /// Recorded before it starts, because the node cannot report anything afterwards.
-    AuditedFirst,
+    AuditedBeforeCall,
     /// Carries Docker API requests. The node that serves them audits each one.
     Tunnel,
     /// Cluster protocol between daemons, such as heartbeats and replication. No user can call it.
@@ -23,10 +23,10 @@ pub enum Effect {
 type Rule = (&'static str, &'static str, RequiredRole, Effect);
 
 const RULES: &[Rule] = &[
-    ("Control", READ, Viewers, ReadOnly),
+    ("Control", READ_METHODS, Viewers, ReadOnly),
     ("Control", "SimulateChange", Operators, ReadOnly),
-    ("Control", DEPLOY, Operators, Audited),
-    ("Control", ADMIN, Admins, Audited),
+    ("Control", DEPLOY_METHODS, Operators, Audited),
+    ("Control", ADMIN_METHODS, Admins, Audited),
     ("Snapshots", "SaveSnapshot", Admins, Audited),
     ("Diagnostics", "DiagnoseNetworks", Viewers, ReadOnly),
     ("Watch", "Watch", Viewers, ReadOnly),
@@ -42,13 +42,13 @@ const RULES: &[Rule] = &[
     ("NodeCa", "RenewCertificate IssueApiCertificate", Nodes, Protocol),
     // The certificate has expired, so the request carries proof of identity instead.
     ("NodeRecovery", "RecoverCertificate", Anyone, Protocol),
-    ("Dispatcher", DISPATCHER, Nodes, Protocol),
+    ("Dispatcher", DISPATCHER_METHODS, Nodes, Protocol),
     ("Attachments", "SyncAttachments", Nodes, Protocol),
     ("ImageAuthorization", "AuthorizeImage", Nodes, Protocol),
     ("LogBroker", "ListenSubscriptions PublishLogs", Nodes, Protocol),
-    ("Raft", "Append Vote InstallSnapshot TransferLeader", Peers, Protocol),
+    ("Raft", "Append Vote InstallSnapshot TransferLeader", RaftPeers, Protocol),
     // The joining node was just promoted, and this manager may not have applied that yet.
-    ("RaftMembership", "Join", Peers, Protocol),
+    ("RaftMembership", "Join", RaftPeers, Protocol),
     ("RaftMembership", "Leave", Admins, Audited),
     ("ManagerDiscovery", "Announce", Nodes, Protocol),
     ("Peer", "FindImage FetchBlob DiagnoseNode ProbeNetwork", Nodes, ReadOnly),
@@ -56,40 +56,42 @@ const RULES: &[Rule] = &[
     ("NodeControl", "Info Diagnose", Viewers, ReadOnly),
     ("NodeControl", "ListSnapshots", Admins, ReadOnly),
     // These calls determine which cluster controls the node.
-    ("NodeControl", "Init Join SetManagers Unlock", Host, Audited),
-    ("NodeControl", "Leave", Host, AuditedFirst),
+    ("NodeControl", "Init Join SetManagers Unlock", LocalRoot, Audited),
+    ("NodeControl", "Leave", LocalRoot, AuditedBeforeCall),
     ("Images", "CheckRegistryAuth ResolveImage GetManifest", Operators, ReadOnly),
     ("Images", "CreateManifestList", Admins, Audited),
     ("Volumes", "ListVolumes", Viewers, ReadOnly),
     ("Volumes", "CreateVolume RemoveVolume", Admins, Audited),
 ];
 
-const READ: &str = "\
+const READ_METHODS: &str = "\
     GetCluster ListNodes GetNode ListServices GetService ListTasks GetTask ExplainPlacement \
     ListNetworks GetNetwork GetAddressUsage ListSecrets GetSecret ListConfigs GetConfig \
     ListStackQuotas";
 /// RPCs that also require object-level authorization; see `control::operator`.
-const DEPLOY: &str = "\
+const DEPLOY_METHODS: &str = "\
     CreateService UpdateService RemoveService BatchUpdateServices ConnectTask DisconnectTask \
     CreateNetwork UpdateNetwork RemoveNetwork CreateSecret UpdateSecret \
     RemoveSecret CreateConfig UpdateConfig RemoveConfig";
-const ADMIN: &str = "\
+const ADMIN_METHODS: &str = "\
     UpdateCluster GetUnlockKey GetRecoveryKey RotateRootCa CreateApiClient RemoveApiClient \
     GetRegistry SetRegistry UpdateNode RemoveNode Rebalance SetStackQuota RemoveStackQuota";
-const DISPATCHER: &str =
+const DISPATCHER_METHODS: &str =
     "Session Heartbeat UpdateTaskStatus Assignments NetworksApplied AwaitDrained";
 
 /// Returns the role required for `path` (`/swarm.v1.SERVICE/METHOD`), or `None` for an unknown RPC.
 pub fn required_role(path: &str) -> Option<RequiredRole> {
-    rule(path).map(|rule| rule.2)
+    find_rule(path).map(|rule| rule.2)
 }
 
 /// Returns the effect of the RPC at `path`, or `None` for an unknown RPC.
 pub fn effect(path: &str) -> Option<Effect> {
-    rule(path).map(|rule| rule.3)
+    find_rule(path).map(|rule| rule.3)
 }
 
-fn rule(path: &str) -> Option<&'static Rule> {
-    let (service, call) = path.strip_prefix("/swarm.v1.")?.split_once('/')?;
-    RULES.iter().find(|rule| rule.0 == service && rule.1.split(' ').any(|method| method == call))
+fn find_rule(path: &str) -> Option<&'static Rule> {
+    let (service, method_name) = path.strip_prefix("/swarm.v1.")?.split_once('/')?;
+    RULES
+        .iter()
+        .find(|rule| rule.0 == service && rule.1.split(' ').any(|method| method == method_name))
 }

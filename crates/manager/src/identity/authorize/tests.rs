@@ -28,7 +28,7 @@ async fn store() -> Store {
     store
 }
 
-fn node(id: &str, role: NodeRole) -> Caller {
+fn node_caller(id: &str, role: NodeRole) -> Caller {
     Caller::Node { node_id: id.into(), role, cluster_id: "c1".into() }
 }
 
@@ -38,7 +38,7 @@ async fn check(caller: Caller, required: RequiredRole) -> Result<(), Status> {
 
 #[tokio::test]
 async fn worker_cannot_operate_swarm() {
-    let worker = node("w", NodeRole::Worker);
+    let worker = node_caller("w", NodeRole::Worker);
     assert!(check(worker.clone(), RequiredRole::Nodes).await.is_ok());
     let status = check(worker, RequiredRole::Operators).await.unwrap_err();
     assert_eq!(status.code(), tonic::Code::PermissionDenied);
@@ -46,26 +46,27 @@ async fn worker_cannot_operate_swarm() {
 
 #[tokio::test]
 async fn denies_removed_node() {
-    let status = check(node("gone", NodeRole::Worker), RequiredRole::Nodes).await.unwrap_err();
+    let status =
+        check(node_caller("gone", NodeRole::Worker), RequiredRole::Nodes).await.unwrap_err();
     assert_eq!(status.message(), "node gone was removed from the swarm");
 }
 
 #[tokio::test]
 async fn denies_demoted_manager_with_old_certificate() {
-    let demoted = node("demoted", NodeRole::Manager);
+    let demoted = node_caller("demoted", NodeRole::Manager);
     assert!(check(demoted.clone(), RequiredRole::Operators).await.is_err());
-    assert!(check(demoted, RequiredRole::Peers).await.is_err());
+    assert!(check(demoted, RequiredRole::RaftPeers).await.is_err());
 }
 
 #[tokio::test]
 async fn unknown_manager_may_only_replicate() {
     for id in ["w", "new"] {
-        let promoted = node(id, NodeRole::Manager);
-        assert!(check(promoted.clone(), RequiredRole::Peers).await.is_ok());
+        let promoted = node_caller(id, NodeRole::Manager);
+        assert!(check(promoted.clone(), RequiredRole::RaftPeers).await.is_ok());
         assert!(check(promoted, RequiredRole::Operators).await.is_err());
     }
     let empty = Store::standalone().view();
-    let first = node("first", NodeRole::Manager);
+    let first = node_caller("first", NodeRole::Manager);
     assert!(authorize(&empty, "c1", &first, RequiredRole::Operators).is_ok());
 }
 
@@ -80,7 +81,7 @@ async fn denies_node_from_another_swarm() {
 #[tokio::test]
 async fn local_socket_can_operate_but_not_replicate() {
     assert!(check(Caller::Local, RequiredRole::Operators).await.is_ok());
-    assert!(check(Caller::Local, RequiredRole::Peers).await.is_err());
+    assert!(check(Caller::Local, RequiredRole::RaftPeers).await.is_err());
     assert!(check(Caller::Anonymous, RequiredRole::Nodes).await.is_err());
     assert!(check(Caller::Anonymous, RequiredRole::Anyone).await.is_ok());
 }
@@ -89,18 +90,18 @@ async fn local_socket_can_operate_but_not_replicate() {
 fn every_rpc_has_rule_and_mutations_are_audited() {
     const READ_VERBS: &str = "Get List Find Fetch Explain Simulate Probe Diagnose Watch \
         Subscribe Info Check Resolve";
-    let calls = swarm_api::rpc::all();
+    let calls = swarm_api::rpc::methods();
     assert!(calls.iter().any(|rpc| rpc.path == "/swarm.v1.Volumes/RemoveVolume"));
-    for swarm_api::rpc::Rpc { path, .. } in calls {
+    for swarm_api::rpc::RpcMethod { path, .. } in calls {
         let rule = required_role(&path).zip(effect(&path));
         let (required, effect) = rule.unwrap_or_else(|| panic!("{path} has no rule"));
         let method = path.rsplit('/').next().unwrap();
         let is_plausible = match effect {
-            Effect::Audited | Effect::AuditedFirst => true,
+            Effect::Audited | Effect::AuditedBeforeCall => true,
             Effect::ReadOnly => READ_VERBS.split(' ').any(|verb| method.starts_with(verb)),
             Effect::Tunnel => method == "ConnectEngine",
             Effect::Protocol => {
-                matches!(required, RequiredRole::Nodes | RequiredRole::Peers)
+                matches!(required, RequiredRole::Nodes | RequiredRole::RaftPeers)
                     || method == "RecoverCertificate"
             }
         };

@@ -9,7 +9,7 @@ use std::time::SystemTime;
 use swarm_api::{IssueApiCertificateRequest, IssueApiCertificateResponse, Node, NodeRole, name};
 use swarm_raft_store::View;
 
-use super::member;
+use super::find_member;
 use super::signer::Signer;
 use crate::error::ApiError;
 
@@ -20,23 +20,23 @@ const MAX_NAMES: usize = 64;
 pub fn issue(
     view: &View,
     node_id: &str,
-    remote: Option<IpAddr>,
+    remote_ip: Option<IpAddr>,
     request: IssueApiCertificateRequest,
     now: SystemTime,
 ) -> Result<IssueApiCertificateResponse, ApiError> {
     let cluster = view.cluster().ok_or_else(ApiError::initializing)?;
-    let node = member(view, node_id)?;
+    let node = find_member(view, node_id)?;
     let allowed =
-        request.names.into_iter().filter(|name| is_name_allowed(view, node, remote, name));
+        request.names.into_iter().filter(|name| is_name_allowed(view, node, remote_ip, name));
     let names: Vec<String> = allowed.take(MAX_NAMES).collect();
     let signer = Signer::new(cluster)?;
     let certificate_pem = signer.sign_for_api(&request.csr_der, node_id, names.clone(), now)?;
     Ok(IssueApiCertificateResponse { certificate_pem, names })
 }
 
-fn is_name_allowed(view: &View, node: &Node, remote: Option<IpAddr>, name: &str) -> bool {
+fn is_name_allowed(view: &View, node: &Node, remote_ip: Option<IpAddr>, name: &str) -> bool {
     let address = name.parse::<IpAddr>().ok().map(|address| address.to_canonical());
-    if address.is_none() && name::validate_hostname(name).is_err() {
+    if address.is_none() && name::validate_container_hostname(name).is_err() {
         return false;
     }
     let is_loopback = name == "localhost" || address.is_some_and(|address| address.is_loopback());
@@ -45,7 +45,7 @@ fn is_name_allowed(view: &View, node: &Node, remote: Option<IpAddr>, name: &str)
         return true;
     }
     let is_verified = match address {
-        Some(address) => remote.is_some_and(|remote| remote.to_canonical() == address),
+        Some(address) => remote_ip.is_some_and(|remote_ip| remote_ip.to_canonical() == address),
         None => node.verified_hostname() == Some(name),
     };
     let mut managers = view.all::<Node>().filter(|other| other.role() == NodeRole::Manager);

@@ -9,18 +9,18 @@ const WINDOW: Duration = Duration::from_secs(60);
 /// Failure count for the current window.
 #[derive(Default)]
 pub struct FailureLimit {
-    since: Option<SystemTime>,
+    window_start: Option<SystemTime>,
     count: u32,
 }
 
 impl FailureLimit {
     /// Records a failure and returns whether it is within the limit.
-    pub fn record(&mut self, now: SystemTime) -> bool {
+    pub fn record_failure(&mut self, now: SystemTime) -> bool {
         let in_window = self
-            .since
+            .window_start
             .is_some_and(|since| now.duration_since(since).is_ok_and(|elapsed| elapsed < WINDOW));
         if !in_window {
-            *self = Self { since: Some(now), count: 0 };
+            *self = Self { window_start: Some(now), count: 0 };
         }
         self.count = self.count.saturating_add(1);
         self.count <= MAX_FAILURES
@@ -35,8 +35,8 @@ mod tests {
     fn limits_failures_per_window() {
         let mut limit = FailureLimit::default();
         let start = SystemTime::UNIX_EPOCH;
-        assert!((0..MAX_FAILURES).all(|_| limit.record(start)));
-        assert!(!limit.record(start));
-        assert!(limit.record(start + WINDOW));
+        assert!((0..MAX_FAILURES).all(|_| limit.record_failure(start)));
+        assert!(!limit.record_failure(start));
+        assert!(limit.record_failure(start + WINDOW));
     }
 }

@@ -11,20 +11,20 @@ pub const MAX_NODES: usize = 10_000;
 
 /// Rate limiter for node joins.
 #[derive(Default)]
-pub struct JoinRate {
+pub struct JoinRateLimiter {
     /// Time at which all previous joins would have completed at the sustained rate.
     caught_up_at: Option<SystemTime>,
 }
 
-impl JoinRate {
+impl JoinRateLimiter {
     /// Returns whether a node may join now, and counts it if so.
     pub fn try_acquire(&mut self, now: SystemTime) -> bool {
-        let latest = now + JOIN_INTERVAL * BURST;
+        let burst_limit = now + JOIN_INTERVAL * BURST;
         // Limits the effect of a clock that was set back.
-        let start = self.caught_up_at.unwrap_or(now).clamp(now, latest);
-        let fits = start + JOIN_INTERVAL <= latest;
-        self.caught_up_at = Some(if fits { start + JOIN_INTERVAL } else { start });
-        fits
+        let start = self.caught_up_at.unwrap_or(now).clamp(now, burst_limit);
+        let is_allowed = start + JOIN_INTERVAL <= burst_limit;
+        self.caught_up_at = Some(if is_allowed { start + JOIN_INTERVAL } else { start });
+        is_allowed
     }
 }
 
@@ -34,7 +34,7 @@ mod tests {
 
     #[test]
     fn allows_burst_then_sustained_rate() {
-        let mut join_rate = JoinRate::default();
+        let mut join_rate = JoinRateLimiter::default();
         let start = SystemTime::UNIX_EPOCH + Duration::from_secs(1_000_000);
         assert!((0..BURST).all(|_| join_rate.try_acquire(start)));
         assert!(!join_rate.try_acquire(start));

@@ -55,10 +55,10 @@ impl NodeCa {
 }
 
 /// Certificate recovery service. Requests are not forwarded to the leader.
-pub struct Recovery(pub std::sync::Arc<NodeCa>);
+pub struct RecoveryService(pub std::sync::Arc<NodeCa>);
 
 #[tonic::async_trait]
-impl node_recovery_server::NodeRecovery for Recovery {
+impl node_recovery_server::NodeRecovery for RecoveryService {
     async fn recover_certificate(
         &self,
         request: Request<RecoverCertificateRequest>,

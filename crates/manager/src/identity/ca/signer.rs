@@ -3,11 +3,11 @@
 
 use std::time::{Duration, SystemTime};
 
-use swarm_api::time::or_default;
+use swarm_api::time::to_std_or;
 use swarm_api::{ClientRole, Cluster, NodeRole, RootCa};
 use swarm_ca::Root;
 
-use super::CERT_EXPIRY;
+use super::DEFAULT_CERT_VALIDITY;
 use crate::error::ApiError;
 
 /// Signs certificates with the cluster's current issuing root CA.
@@ -40,7 +40,8 @@ impl<'a> Signer<'a> {
         now: SystemTime,
     ) -> Result<String, ApiError> {
         let validity = cert_validity(self.cluster);
-        let leaf = self.root.issue(csr_der, node_id, role, &self.cluster.id, validity, now);
+        let leaf =
+            self.root.issue_node_cert(csr_der, node_id, role, &self.cluster.id, validity, now);
         let leaf = leaf.map_err(|error| ApiError::Invalid(error.to_string()))?;
         Ok(leaf + self.cross_signed_pem)
     }
@@ -57,8 +58,11 @@ impl<'a> Signer<'a> {
         let (id, validity) = (&self.cluster.id, cert_validity(self.cluster));
         let leaf = self.root.issue_api_server_cert(csr_der, node_id, names, id, validity, now);
         let leaf = leaf.map_err(|error| ApiError::Invalid(error.to_string()))?;
-        let earlier = self.cluster.root_ca.iter().flat_map(|root| &root.cross_signed_pem);
-        Ok(leaf + self.cross_signed_pem + &earlier.map(String::as_str).collect::<String>())
+        let earlier_cross_signed =
+            self.cluster.root_ca.iter().flat_map(|root| &root.cross_signed_pem);
+        Ok(leaf
+            + self.cross_signed_pem
+            + &earlier_cross_signed.map(String::as_str).collect::<String>())
     }
 
     /// Signs a Docker API client certificate and returns it as PEM.
@@ -79,7 +83,7 @@ impl<'a> Signer<'a> {
 /// Returns the configured node certificate validity.
 fn cert_validity(cluster: &Cluster) -> Duration {
     let expiry = cluster.spec.as_ref().and_then(|s| s.node_cert_expiry.as_ref());
-    or_default(expiry, CERT_EXPIRY)
+    to_std_or(expiry, DEFAULT_CERT_VALIDITY)
 }
 
 /// Returns the trusted root CAs as PEM: the current one and, during a rotation, the new one.

@@ -7,19 +7,22 @@ use super::*;
 struct Swarm {
     ca: NodeCa,
     store: Store,
-    worker: String,
-    manager: String,
+    worker_token: String,
+    manager_token: String,
 }
 
 async fn swarm() -> Swarm {
     let store = Store::standalone();
     let root = Root::generate("c1", SystemTime::now()).unwrap();
     let token = || JoinToken::generate(&root, &mut rand::rng()).to_string();
-    let (worker, manager) = (token(), token());
+    let (worker_token, manager_token) = (token(), token());
     let root_ca = RootCa {
         certificate_pem: root.certificate_pem().into(),
         key_pem: root.key_pem().unwrap().into(),
-        join_tokens: Some(JoinTokens { worker: worker.clone(), manager: manager.clone() }),
+        join_tokens: Some(JoinTokens {
+            worker: worker_token.clone(),
+            manager: manager_token.clone(),
+        }),
         digest: root.digest(),
         ..RootCa::default()
     };
@@ -35,7 +38,7 @@ async fn swarm() -> Swarm {
     let result = store.transact(0, |tx| tx.create(cluster.clone())).await;
     result.unwrap();
     let ca = NodeCa::new(store.clone(), Clock::system());
-    Swarm { ca, store, worker, manager }
+    Swarm { ca, store, worker_token, manager_token }
 }
 
 impl Swarm {
@@ -57,8 +60,8 @@ fn csr() -> Vec<u8> {
 #[tokio::test]
 async fn join_returns_token_role_and_data_path_port() {
     let swarm = swarm().await;
-    let worker = swarm.join(&csr(), &swarm.worker).await.unwrap();
-    let manager = swarm.join(&csr(), &swarm.manager).await.unwrap();
+    let worker = swarm.join(&csr(), &swarm.worker_token).await.unwrap();
+    let manager = swarm.join(&csr(), &swarm.manager_token).await.unwrap();
     assert_eq!((worker.role(), manager.role()), (NodeRole::Worker, NodeRole::Manager));
     assert!(worker.certificate_pem.starts_with("-----BEGIN CERTIFICATE"));
     assert_eq!((worker.data_path_port, manager.data_path_port), (4790, 4790));
@@ -69,8 +72,8 @@ async fn join_returns_token_role_and_data_path_port() {
 async fn retried_join_yields_same_node() {
     let swarm = swarm().await;
     let csr = csr();
-    let first = swarm.join(&csr, &swarm.worker).await.unwrap();
-    let second = swarm.join(&csr, &swarm.worker).await.unwrap();
+    let first = swarm.join(&csr, &swarm.worker_token).await.unwrap();
+    let second = swarm.join(&csr, &swarm.worker_token).await.unwrap();
     assert_eq!(first.node_id, second.node_id);
     assert_eq!(swarm.store.view().count::<Node>(), 1);
 }
@@ -78,9 +81,9 @@ async fn retried_join_yields_same_node() {
 #[tokio::test]
 async fn invalid_token_creates_no_node() {
     let swarm = swarm().await;
-    let stranger = Root::generate("c2", SystemTime::now()).unwrap();
-    let foreign = JoinToken::generate(&stranger, &mut rand::rng()).to_string();
-    for token in ["", "SWMTKN-1-x-y", &foreign] {
+    let foreign_root = Root::generate("c2", SystemTime::now()).unwrap();
+    let foreign_token = JoinToken::generate(&foreign_root, &mut rand::rng()).to_string();
+    for token in ["", "SWMTKN-1-x-y", &foreign_token] {
         let status = swarm.join(&csr(), token).await.unwrap_err();
         assert_eq!(status.code(), tonic::Code::PermissionDenied);
     }
@@ -90,7 +93,7 @@ async fn invalid_token_creates_no_node() {
 #[tokio::test]
 async fn renewal_uses_current_role_and_requires_membership() {
     let swarm = swarm().await;
-    let node = swarm.join(&csr(), &swarm.worker).await.unwrap();
+    let node = swarm.join(&csr(), &swarm.worker_token).await.unwrap();
     let promoted = swarm.store.transact(0, |tx| {
         let mut node = tx.view().get::<Node>(&node.node_id).cloned().unwrap();
         node.set_role(NodeRole::Manager);
@@ -121,45 +124,46 @@ async fn rate_limits_invalid_tokens_only() {
     }
     assert_eq!(codes[0], tonic::Code::PermissionDenied);
     assert_eq!(codes[39], tonic::Code::ResourceExhausted);
-    swarm.join(&csr(), &swarm.worker).await.unwrap();
+    swarm.join(&csr(), &swarm.worker_token).await.unwrap();
 }
 
 #[tokio::test]
 async fn old_tokens_use_new_root_during_rotation() {
     let swarm = swarm().await;
     let now = SystemTime::now();
-    let new = Root::generate("c1", now).unwrap();
+    let new_root = Root::generate("c1", now).unwrap();
     let rotation = swarm.store.transact(0, |tx| {
         let mut cluster = tx.view().cluster().cloned().unwrap();
-        crate::identity::root_rotation::start(&mut cluster, &new, now)?;
+        crate::identity::root_rotation::start(&mut cluster, &new_root, now)?;
         Ok::<_, ApiError>(tx.update(cluster)?)
     });
     rotation.await.unwrap();
     let (key, csr) = new_csr().unwrap();
-    let response = swarm.join(&csr, &swarm.worker).await.unwrap();
+    let response = swarm.join(&csr, &swarm.worker_token).await.unwrap();
     let identity = Identity::new(response.certificate_pem, key, response.root_ca_pem).unwrap();
-    assert_eq!(identity.issuer(), new.digest());
+    assert_eq!(identity.issuer_digest(), new_root.digest());
     let trusted = identity.tls_info().trust_roots;
     assert_eq!(trusted.len(), 2);
-    assert!(swarm.worker.contains(&trusted[0]), "token should pin the first root CA");
+    assert!(swarm.worker_token.contains(&trusted[0]), "token should pin the first root CA");
     // The certificate is also valid for a peer that trusts only the old root CA.
     let old = Root::from_pem_bundle(&identity.root_pem).unwrap().remove(0);
-    let narrow = identity.with_roots(old.certificate_pem()).unwrap();
-    assert!(identity.validate_renewal(narrow).is_ok());
+    let old_root_only = identity.with_roots(old.certificate_pem()).unwrap();
+    assert!(identity.validate_renewal(old_root_only).is_ok());
 }
 
 #[tokio::test]
 async fn recovery_requires_latest_certificate() {
     let swarm = swarm().await;
-    let node_id = swarm.join(&csr(), &swarm.worker).await.unwrap().node_id;
+    let node_id = swarm.join(&csr(), &swarm.worker_token).await.unwrap().node_id;
     let root = swarm.store.view().cluster().unwrap().root_ca.clone().unwrap();
     let root = Root::from_pem(&root.certificate_pem, Some(&root.key_pem)).unwrap();
     let hour = Duration::from_secs(3600);
     // A certificate from a backup, and the last one that the node reported.
     let [old, new] = [200, 100].map(|days| {
-        let then = SystemTime::now() - hour * 24 * days;
+        let issued_at = SystemTime::now() - hour * 24 * days;
         let (key, csr) = new_csr().unwrap();
-        let pem = root.issue(&csr, &node_id, NodeRole::Worker, "c1", hour, then).unwrap();
+        let pem =
+            root.issue_node_cert(&csr, &node_id, NodeRole::Worker, "c1", hour, issued_at).unwrap();
         Identity::new(pem, key, root.certificate_pem().into()).unwrap()
     });
     let update = swarm.store.transact(0, |tx| {
@@ -185,16 +189,16 @@ async fn recovery_requires_latest_certificate() {
 #[tokio::test]
 async fn rate_limits_new_nodes() {
     let swarm = swarm().await;
-    let existing = csr();
-    swarm.join(&existing, &swarm.worker).await.unwrap();
+    let existing_csr = csr();
+    swarm.join(&existing_csr, &swarm.worker_token).await.unwrap();
     // Exhaust the limit at a future time, so that the test does not depend on its own duration.
     let later = SystemTime::now() + Duration::from_secs(3600);
     while swarm.ca.check_join_limits(later).is_ok() {}
-    let status = swarm.join(&csr(), &swarm.worker).await.unwrap_err();
+    let status = swarm.join(&csr(), &swarm.worker_token).await.unwrap_err();
     assert_eq!(status.code(), tonic::Code::ResourceExhausted);
     assert!(status.message().contains("too many nodes have joined recently"), "{status}");
     swarm
-        .join(&existing, &swarm.worker)
+        .join(&existing_csr, &swarm.worker_token)
         .await
         .expect("retried join should not count against the limit");
 }
@@ -202,8 +206,8 @@ async fn rate_limits_new_nodes() {
 #[tokio::test]
 async fn worker_api_certificate_contains_only_verified_names() {
     let swarm = swarm().await;
-    let manager = swarm.join(&csr(), &swarm.manager).await.unwrap().node_id;
-    let worker = swarm.join(&csr(), &swarm.worker).await.unwrap().node_id;
+    let manager = swarm.join(&csr(), &swarm.manager_token).await.unwrap().node_id;
+    let worker = swarm.join(&csr(), &swarm.worker_token).await.unwrap().node_id;
     let set_description = async |id: &str, join_hostname: &str, hostname: &str, address: &str| {
         let updated = swarm.store.transact(0, |tx| {
             let mut node = tx.view().get::<Node>(id).cloned().unwrap();

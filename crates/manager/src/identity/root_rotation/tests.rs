@@ -68,23 +68,23 @@ async fn store_with(nodes: &[Node], cluster: &Cluster) -> Store {
 async fn rotation_completes_when_all_nodes_use_new_root() {
     let (old, new) = (new_root(), new_root());
     let mut cluster = cluster(&old);
-    let done = node("a", &new, &[&old, &new]);
-    let complete = async |nodes: &[Node], cluster: &Cluster| {
+    let rotated_node = node("a", &new, &[&old, &new]);
+    let is_complete_with = async |nodes: &[Node], cluster: &Cluster| {
         is_complete(&store_with(nodes, cluster).await.view())
     };
     assert_eq!(
-        complete(std::slice::from_ref(&done), &cluster).await,
+        is_complete_with(std::slice::from_ref(&rotated_node), &cluster).await,
         None,
         "no rotation should be in progress"
     );
     start_rotation(&mut cluster, &new).unwrap();
-    assert_eq!(complete(std::slice::from_ref(&done), &cluster).await, Some(true));
+    assert_eq!(is_complete_with(std::slice::from_ref(&rotated_node), &cluster).await, Some(true));
     for lagging in [
         node("b", &old, &[&old, &new]),
         node("b", &new, &[&old]),
         Node { id: "b".into(), ..Node::default() },
     ] {
-        assert_eq!(complete(&[done.clone(), lagging], &cluster).await, Some(false));
+        assert_eq!(is_complete_with(&[rotated_node.clone(), lagging], &cluster).await, Some(false));
     }
 }
 
@@ -115,7 +115,7 @@ async fn reconciler_installs_root_and_tokens_after_last_node() {
     for token in
         [root_ca.join_tokens.as_ref().unwrap().worker.clone(), root_ca.join_tokens.unwrap().manager]
     {
-        assert_eq!(token.parse::<JoinToken>().unwrap().digest(), new.digest());
+        assert_eq!(token.parse::<JoinToken>().unwrap().root_digest(), new.digest());
     }
     cancel.cancel();
     handle.await.unwrap().unwrap();

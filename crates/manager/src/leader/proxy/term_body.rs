@@ -19,20 +19,24 @@ pub fn leader_changed_status() -> Status {
 }
 
 /// Wraps `response` so that its body is terminated when `term` is canceled.
-pub fn bind_to_term(term: CancellationToken, response: Response<Body>) -> Response<Body> {
+pub fn bind_to_term(term_ended: CancellationToken, response: Response<Body>) -> Response<Body> {
     // Error and empty responses have no body to terminate.
     if http_body::Body::is_end_stream(response.body()) {
         return response;
     }
     response.map(|inner| {
-        Body::new(TermBody { inner, canceled: Box::pin(term.cancelled_owned()), done: false })
+        Body::new(TermBody {
+            inner,
+            term_ended: Box::pin(term_ended.cancelled_owned()),
+            is_terminated: false,
+        })
     })
 }
 
 struct TermBody {
     inner: Body,
-    canceled: Pin<Box<WaitForCancellationFutureOwned>>,
-    done: bool,
+    term_ended: Pin<Box<WaitForCancellationFutureOwned>>,
+    is_terminated: bool,
 }
 
 impl http_body::Body for TermBody {
@@ -43,24 +47,24 @@ impl http_body::Body for TermBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        if self.done {
+        if self.is_terminated {
             return Poll::Ready(None);
         }
         // Deliver available frames first, so that a completed response is not discarded.
         if let Poll::Ready(frame) = Pin::new(&mut self.inner).poll_frame(context) {
             return Poll::Ready(frame);
         }
-        if self.canceled.as_mut().poll(context).is_pending() {
+        if self.term_ended.as_mut().poll(context).is_pending() {
             return Poll::Pending;
         }
-        self.done = true;
+        self.is_terminated = true;
         let mut trailers = HeaderMap::new();
         leader_changed_status().add_header(&mut trailers)?;
         Poll::Ready(Some(Ok(Frame::trailers(trailers))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.done || self.inner.is_end_stream()
+        self.is_terminated || self.inner.is_end_stream()
     }
 
     fn size_hint(&self) -> http_body::SizeHint {
@@ -77,12 +81,13 @@ mod tests {
 
     #[tokio::test]
     async fn stream_fails_with_unavailable_after_term() {
-        let term = CancellationToken::new();
+        let term_ended = CancellationToken::new();
         let endless = http_body_util::StreamBody::new(futures::stream::pending::<
             Result<Frame<Bytes>, Status>,
         >());
-        let mut body = bind_to_term(term.clone(), Response::new(Body::new(endless))).into_body();
-        term.cancel();
+        let mut body =
+            bind_to_term(term_ended.clone(), Response::new(Body::new(endless))).into_body();
+        term_ended.cancel();
         let frame = body.frame().await.unwrap().unwrap();
         let status = Status::from_header_map(frame.trailers_ref().unwrap()).unwrap();
         assert_eq!(status.code(), tonic::Code::Unavailable);
@@ -95,10 +100,10 @@ mod tests {
 
     #[tokio::test]
     async fn delivers_completed_response_after_term() {
-        let term = CancellationToken::new();
+        let term_ended = CancellationToken::new();
         let full = http_body_util::Full::new(Bytes::from_static(b"done"));
-        let body = bind_to_term(term.clone(), Response::new(Body::new(full))).into_body();
-        term.cancel();
+        let body = bind_to_term(term_ended.clone(), Response::new(Body::new(full))).into_body();
+        term_ended.cancel();
         assert_eq!(body.collect().await.unwrap().to_bytes(), "done");
     }
 }

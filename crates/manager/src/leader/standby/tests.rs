@@ -8,10 +8,14 @@ use swarm_raft_store::Member;
 use super::*;
 
 const SECOND: i64 = 1_000_000_000;
-const THRESHOLD: i64 = 600 * SECOND;
+const REPLACE_AFTER_NANOS: i64 = 600 * SECOND;
 
-fn node(id: &str, role: NodeRole, spare: bool) -> Node {
-    let labels = if spare { [(LABEL.to_owned(), "true".to_owned())].into() } else { [].into() };
+fn node(id: &str, role: NodeRole, is_spare: bool) -> Node {
+    let labels = if is_spare {
+        [(SPARE_MANAGER_LABEL.to_owned(), "true".to_owned())].into()
+    } else {
+        [].into()
+    };
     let annotations = Some(Annotations { labels, ..Annotations::default() });
     let spec = NodeSpec { annotations, desired_role: role.into(), ..NodeSpec::default() };
     let status = NodeStatus { state: NodeState::NodeReady.into(), ..NodeStatus::default() };
@@ -30,7 +34,7 @@ fn members(count: usize, down: &[&str]) -> Vec<MemberState> {
         let node_id = format!("m{n}");
         MemberState {
             reachable: !down.contains(&node_id.as_str()),
-            voter: true,
+            is_voter: true,
             is_leader: n == 1,
             member: Member { raft_id: n as u64, node_id, addr: String::new() },
         }
@@ -60,7 +64,7 @@ fn with_three_managers(workers: &[Node]) -> Vec<Node> {
 /// Returns the role change after `members` have been unchanged for `elapsed` nanoseconds.
 fn change_after(view: &View, members: &[MemberState], elapsed: i64) -> Option<RoleChange> {
     let mut outages = Outages::default();
-    outages.record(members, 7);
+    outages.update(members, 7);
     next_role_change(view, members, &outages, 7 + elapsed)
 }
 
@@ -71,13 +75,13 @@ async fn promotes_spare_after_threshold_only_if_enabled() {
     let one_down = members(3, &["m3"]);
     let enabled = store(3, &nodes).await.view();
     assert_eq!(
-        change_after(&enabled, &one_down, THRESHOLD),
+        change_after(&enabled, &one_down, REPLACE_AFTER_NANOS),
         Some(RoleChange::Promote("w2".into()))
     );
-    assert_eq!(change_after(&enabled, &one_down, THRESHOLD - 1), None);
-    assert_eq!(change_after(&enabled, &members(3, &[]), THRESHOLD), None);
+    assert_eq!(change_after(&enabled, &one_down, REPLACE_AFTER_NANOS - 1), None);
+    assert_eq!(change_after(&enabled, &members(3, &[]), REPLACE_AFTER_NANOS), None);
     let disabled = store(0, &nodes).await.view();
-    assert_eq!(change_after(&disabled, &one_down, THRESHOLD), None);
+    assert_eq!(change_after(&disabled, &one_down, REPLACE_AFTER_NANOS), None);
 }
 
 #[tokio::test]
@@ -86,7 +90,7 @@ async fn demotes_unreachable_manager_once_spare_is_reachable() {
     nodes.push(node("m4", NodeRole::Manager, true));
     let view = store(3, &nodes).await.view();
     assert_eq!(
-        change_after(&view, &members(4, &["m3"]), THRESHOLD),
+        change_after(&view, &members(4, &["m3"]), REPLACE_AFTER_NANOS),
         Some(RoleChange::Demote("m3".into()))
     );
 }
@@ -100,34 +104,37 @@ async fn waits_for_quorum_spare_and_pending_changes() {
     let mut drained = node("w2", NodeRole::Worker, true);
     drained.spec.as_mut().unwrap().set_availability(NodeAvailability::Drain);
     let view = store(3, &with_three_managers(&[down, drained])).await.view();
-    assert_eq!(change_after(&view, &one_down, THRESHOLD), None);
+    assert_eq!(change_after(&view, &one_down, REPLACE_AFTER_NANOS), None);
     let mut promoting = node("w1", NodeRole::Worker, true);
     promoting.spec.as_mut().unwrap().set_desired_role(NodeRole::Manager);
     let spare = node("w2", NodeRole::Worker, true);
     let view = store(3, &with_three_managers(&[promoting, spare])).await.view();
-    assert_eq!(change_after(&view, &one_down, THRESHOLD), None);
+    assert_eq!(change_after(&view, &one_down, REPLACE_AFTER_NANOS), None);
     // Promoted, but not a voter yet.
     let view = store(3, &with_three_managers(&[node("m4", NodeRole::Manager, true)])).await.view();
-    assert_eq!(change_after(&view, &one_down, THRESHOLD), None);
+    assert_eq!(change_after(&view, &one_down, REPLACE_AFTER_NANOS), None);
     // With two of four managers down, demoting one leaves a quorum of two out of three. With three down, no demotion
     // restores quorum.
     let mut nodes = with_three_managers(&[]);
     nodes.push(node("m4", NodeRole::Manager, false));
     let view = store(2, &nodes).await.view();
-    let role_change = change_after(&view, &members(4, &["m3", "m4"]), THRESHOLD);
+    let role_change = change_after(&view, &members(4, &["m3", "m4"]), REPLACE_AFTER_NANOS);
     assert_eq!(role_change, Some(RoleChange::Demote("m3".into())));
     let view = store(1, &nodes).await.view();
-    assert_eq!(change_after(&view, &members(4, &["m2", "m3", "m4"]), THRESHOLD), None);
+    assert_eq!(change_after(&view, &members(4, &["m2", "m3", "m4"]), REPLACE_AFTER_NANOS), None);
 }
 
 #[test]
 fn recovery_resets_outage_timer() {
     let mut outages = Outages::default();
-    outages.record(&members(3, &["m2", "m3"]), 0);
-    outages.record(&members(3, &["m3"]), SECOND);
-    outages.record(&members(3, &["m2", "m3"]), 2 * SECOND);
-    assert_eq!(outages.expired(THRESHOLD, DEFAULT_REPLACE_AFTER), ["m3"]);
-    assert_eq!(outages.expired(THRESHOLD + 2 * SECOND, DEFAULT_REPLACE_AFTER), ["m3", "m2"]);
+    outages.update(&members(3, &["m2", "m3"]), 0);
+    outages.update(&members(3, &["m3"]), SECOND);
+    outages.update(&members(3, &["m2", "m3"]), 2 * SECOND);
+    assert_eq!(outages.unreachable_for(REPLACE_AFTER_NANOS, DEFAULT_REPLACE_AFTER), ["m3"]);
+    assert_eq!(
+        outages.unreachable_for(REPLACE_AFTER_NANOS + 2 * SECOND, DEFAULT_REPLACE_AFTER),
+        ["m3", "m2"]
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -149,7 +156,7 @@ async fn sets_desired_role_and_honors_configured_threshold() {
     let time = Arc::new(AtomicI64::new(0));
     let one_down = members(3, &["m3"]);
     let mut outages = Outages::default();
-    outages.record(&one_down, time.load(Ordering::Relaxed));
+    outages.update(&one_down, time.load(Ordering::Relaxed));
     controller.apply(&RoleChange::Demote("w1".into())).await.unwrap();
     time.store(59 * SECOND, Ordering::Relaxed);
     let now = || time.load(Ordering::Relaxed);

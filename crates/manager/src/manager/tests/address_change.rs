@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use super::*;
 
 /// Waits until every host's Raft membership contains the current address of every host.
-async fn wait_for_addresses(hosts: &[&Host]) {
+async fn wait_for_addresses(hosts: &[&TestManager]) {
     let expected: BTreeSet<String> = hosts.iter().map(|h| h.addr.to_string()).collect();
     for host in hosts {
         retry(async || {
-            let group = host.manager.0.replica.group().borrow().clone();
+            let group = host.manager.0.replica.watch_members().borrow().clone();
             let actual: BTreeSet<String> = group.into_iter().map(|m| m.addr).collect();
             if actual == expected {
                 Ok(())
@@ -21,7 +21,7 @@ async fn wait_for_addresses(hosts: &[&Host]) {
     }
 }
 
-async fn three_managers() -> [Host; 3] {
+async fn start_three_managers() -> [TestManager; 3] {
     let first = bootstrap().await;
     let token = first.manager_token().await;
     let second = join(&first, &token).await;
@@ -32,10 +32,10 @@ async fn three_managers() -> [Host; 3] {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_address_change_reaches_all_managers() {
-    let [first, second, mut third] = three_managers().await;
+    let [first, second, mut third] = start_three_managers().await;
     third.stop().await;
     third.restart_on_new_port().await;
-    third.manager.ready(TIMEOUT).await.unwrap();
+    third.manager.wait_until_ready(TIMEOUT).await.unwrap();
     wait_for_addresses(&[&first, &second, &third]).await;
     retry(|| third.add_secret("after")).await;
     // The address that agents receive is updated too.
@@ -53,10 +53,10 @@ async fn follower_address_change_reaches_all_managers() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_address_change_reaches_all_managers() {
-    let [mut first, second, third] = three_managers().await;
+    let [mut first, second, third] = start_three_managers().await;
     first.stop().await;
     first.restart_on_new_port().await;
-    first.manager.ready(TIMEOUT).await.unwrap();
+    first.manager.wait_until_ready(TIMEOUT).await.unwrap();
     wait_for_addresses(&[&first, &second, &third]).await;
     for (host, name) in [(&first, "a"), (&second, "b"), (&third, "c")] {
         retry(|| host.add_secret(name)).await;
@@ -68,7 +68,7 @@ async fn leader_address_change_reaches_all_managers() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn set_managers_recovers_after_all_addresses_change() {
-    let mut hosts = three_managers().await;
+    let mut hosts = start_three_managers().await;
     for host in &hosts {
         host.stop().await;
     }
@@ -96,7 +96,7 @@ async fn set_managers_recovers_after_all_addresses_change() {
     let results = third.manager.set_managers(&[first.addr.to_string()]).await;
     assert!(results.iter().any(AnnounceResult::is_manager));
     for host in &hosts {
-        host.manager.ready(TIMEOUT).await.unwrap();
+        host.manager.wait_until_ready(TIMEOUT).await.unwrap();
     }
     wait_for_addresses(&[first, second, third]).await;
     retry(|| third.add_secret("after")).await;
@@ -107,17 +107,17 @@ async fn set_managers_recovers_after_all_addresses_change() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn manager_without_log_rejoins_with_new_raft_id() {
-    let [first, second, mut third] = three_managers().await;
+    let [first, second, mut third] = start_three_managers().await;
     let old_id = third.manager.0.replica.raft_id().unwrap();
     third.stop().await;
     std::fs::remove_dir_all(third.dir.path().join(RAFT_DIR)).unwrap();
     let (listener, addr) = listen().await;
     let config = config(&third.credentials, &third.dir, addr);
-    let mode = Mode::Restart { remotes: vec![first.addr.to_string()] };
+    let mode = Mode::Restart { manager_addrs: vec![first.addr.to_string()] };
     third.manager = Manager::start(config, mode).await.unwrap();
     third.addr = addr;
-    third.serving = serve(&third.manager, &third.credentials, listener);
-    third.manager.ready(TIMEOUT).await.unwrap();
+    third.stop_serving = serve(&third.manager, &third.credentials, listener);
+    third.manager.wait_until_ready(TIMEOUT).await.unwrap();
     let new_id = third.manager.0.replica.raft_id().unwrap();
     assert_ne!(new_id, old_id);
     let ids: Vec<u64> =
@@ -135,7 +135,7 @@ async fn manager_without_log_rejoins_with_new_raft_id() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn corrupted_store_is_replaced_only_if_peers_exist() {
-    let [first, second, mut third] = three_managers().await;
+    let [first, second, mut third] = start_three_managers().await;
     let dir = third.dir.path().join(RAFT_DIR);
     for divisor in [0, 2] {
         third.stop().await;
@@ -143,15 +143,16 @@ async fn corrupted_store_is_replaced_only_if_peers_exist() {
         log.set_len(log.metadata().unwrap().len().checked_div(divisor).unwrap_or(0)).unwrap();
         let (listener, addr) = listen().await;
         let config = || config(&third.credentials, &third.dir, addr);
-        let without_peers = Manager::start(config(), Mode::Restart { remotes: Vec::new() }).await;
+        let without_peers =
+            Manager::start(config(), Mode::Restart { manager_addrs: Vec::new() }).await;
         let error = without_peers.err().unwrap().to_string();
         assert!(error.contains("raft.redb"), "{error}");
-        let mode = Mode::Restart { remotes: vec![first.addr.to_string()] };
+        let mode = Mode::Restart { manager_addrs: vec![first.addr.to_string()] };
         let manager = Manager::start(config(), mode).await.unwrap();
         third.manager = manager;
         third.addr = addr;
-        third.serving = serve(&third.manager, &third.credentials, listener);
-        third.manager.ready(TIMEOUT).await.unwrap();
+        third.stop_serving = serve(&third.manager, &third.credentials, listener);
+        third.manager.wait_until_ready(TIMEOUT).await.unwrap();
         retry(async || {
             let view = third.manager.store().view();
             view.by_name::<Secret>("before").map(|_| ()).ok_or("store is empty")

@@ -19,7 +19,7 @@ const STREAM_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Returns each kind of caller with the roles it satisfies.
 fn callers(identity: &str) -> Vec<(&'static str, Caller, &'static [RequiredRole])> {
-    use RequiredRole::{Admins, Anyone, Nodes, Operators, Peers, Viewers};
+    use RequiredRole::{Admins, Anyone, Nodes, Operators, RaftPeers, Viewers};
     let node = |id: &str, role, cluster: &str| Caller::Node {
         node_id: id.into(),
         role,
@@ -27,8 +27,8 @@ fn callers(identity: &str) -> Vec<(&'static str, Caller, &'static [RequiredRole]
     };
     let client = |id: &str| Caller::Client { client_id: id.into() };
     let (worker, manager) = (NodeRole::Worker, NodeRole::Manager);
-    let id = &identity[..identity.find('/').unwrap()];
-    let cluster = &identity[id.len() + 1..];
+    let manager_id = &identity[..identity.find('/').unwrap()];
+    let cluster = &identity[manager_id.len() + 1..];
     vec![
         ("anonymous", Caller::Anonymous, &[Anyone]),
         ("local", Caller::Local, &[Anyone, Viewers, Operators, Admins]),
@@ -39,17 +39,17 @@ fn callers(identity: &str) -> Vec<(&'static str, Caller, &'static [RequiredRole]
         ("worker", node("w", worker, cluster), &[Anyone, Nodes]),
         (
             "manager",
-            node(id, manager, cluster),
-            &[Anyone, Nodes, Viewers, Operators, Admins, Peers],
+            node(manager_id, manager, cluster),
+            &[Anyone, Nodes, Viewers, Operators, Admins, RaftPeers],
         ),
         ("demoted manager", node("demoted", manager, cluster), &[Anyone, Nodes]),
         ("removed worker", node("removed", worker, cluster), &[Anyone]),
         ("removed manager", node("removed", manager, cluster), &[Anyone]),
         ("unknown worker", node("unknown", worker, cluster), &[Anyone]),
         // A lagging replica must accept entries from a leader that is not in its store yet.
-        ("unknown manager", node("unknown", manager, cluster), &[Anyone, Peers]),
+        ("unknown manager", node("unknown", manager, cluster), &[Anyone, RaftPeers]),
         ("foreign worker", node("w", worker, "c9"), &[Anyone]),
-        ("foreign manager", node(id, manager, "c9"), &[Anyone]),
+        ("foreign manager", node(manager_id, manager, "c9"), &[Anyone]),
     ]
 }
 
@@ -99,11 +99,11 @@ async fn call(routes: &Routes, path: &str, caller: &Caller) -> Option<Status> {
 }
 
 /// Returns the authorization error, or `None` if the caller was authorized, regardless of the RPC's result.
-fn denial(path: &str, status: Option<Status>) -> Option<String> {
+fn denial_message(path: &str, status: Option<Status>) -> Option<String> {
     let status = status?;
     // These handlers perform additional permission checks.
-    let calls = ["/IssueCertificate", "/RecoverCertificate"];
-    let denied_by_handler = calls.iter().any(|call| path.ends_with(call))
+    let methods = ["/IssueCertificate", "/RecoverCertificate"];
+    let denied_by_handler = methods.iter().any(|call| path.ends_with(call))
         || status.message().ends_with("is not a manager of this swarm: promote it first");
     let denied_by_handler = denied_by_handler && status.code() == Code::PermissionDenied;
     let denied = matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated);
@@ -117,15 +117,15 @@ async fn every_rpc_has_and_enforces_authorization_rule() {
     let routes = first.manager.routes();
     let identity = first.credentials.identity();
     let callers = callers(&format!("{}/{}", identity.node_id, identity.cluster_id));
-    let calls = swarm_api::rpc::all();
-    assert!(calls.len() > 50);
+    let rpcs = swarm_api::rpc::methods();
+    assert!(rpcs.len() > 50);
     let mut failures = Vec::new();
-    for rpc in &calls {
-        let Some(rule) = required_role(&rpc.path) else {
+    for rpc in &rpcs {
+        let Some(required) = required_role(&rpc.path) else {
             failures.push(format!("{} has no authorization rule", rpc.path));
             continue;
         };
-        for (kind, caller, allowed) in &callers {
+        for (kind, caller, satisfied_roles) in &callers {
             let status = call(&routes, &rpc.path, caller).await;
             if NODE_SERVICES.contains(&rpc.service.as_str()) {
                 let served = status.as_ref().is_none_or(|s| s.code() != Code::Unimplemented);
@@ -134,10 +134,12 @@ async fn every_rpc_has_and_enforces_authorization_rule() {
                 }
                 continue;
             }
-            let denied = denial(&rpc.path, status);
-            if denied.is_none() != allowed.contains(&rule) {
-                failures
-                    .push(format!("{} requires {rule:?}, called by {kind}: {denied:?}", rpc.path));
+            let denied = denial_message(&rpc.path, status);
+            if denied.is_none() != satisfied_roles.contains(&required) {
+                failures.push(format!(
+                    "{} requires {required:?}, called by {kind}: {denied:?}",
+                    rpc.path
+                ));
             }
         }
     }

@@ -8,24 +8,24 @@ use tonic::metadata::MetadataValue;
 use super::*;
 
 /// Joins a worker with the join token and returns its credentials.
-async fn join_worker(remote: &Host) -> Credentials {
-    let get_cluster = async || remote.control().get_cluster(GetClusterRequest {}).await;
+async fn join_worker(remote: &TestManager) -> Credentials {
+    let get_cluster = async || remote.control_client().get_cluster(GetClusterRequest {}).await;
     let cluster = retry(get_cluster).await.into_inner().cluster.unwrap();
-    let text = cluster.root_ca.unwrap().join_tokens.unwrap().worker;
-    let token: JoinToken = text.parse().unwrap();
+    let token_text = cluster.root_ca.unwrap().join_tokens.unwrap().worker;
+    let token: JoinToken = token_text.parse().unwrap();
     let addr = remote.addr.to_string();
     let root = fetch_root(&addr, &token).await.unwrap();
     let channel = anonymous_channel(&addr, &root).await.unwrap();
     let (key, csr_der) = new_csr().unwrap();
-    let request = IssueCertificateRequest { csr_der, token: text, ..Default::default() };
+    let request = IssueCertificateRequest { csr_der, token: token_text, ..Default::default() };
     let response =
         NodeCaClient::new(channel).issue_certificate(request).await.unwrap().into_inner();
     let identity = Identity::new(response.certificate_pem, key, response.root_ca_pem).unwrap();
     Credentials::new(identity)
 }
 
-fn channel(credentials: &Credentials, to: &Host) -> Channel {
-    credentials.channel(&to.addr.to_string()).unwrap()
+fn channel(credentials: &Credentials, to: &TestManager) -> Channel {
+    credentials.manager_channel(&to.addr.to_string()).unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -34,11 +34,11 @@ async fn caller_header_is_accepted_only_from_managers() {
     let second = join(&first, &first.manager_token().await).await;
     let worker = join_worker(&first).await;
     let identity = first.credentials.identity();
-    let forged =
+    let forged_callers =
         ["local".to_owned(), format!("manager/{}/{}", identity.node_id, identity.cluster_id)];
     // Test both the leader and a follower.
     for host in [&first, &second] {
-        for name in &forged {
+        for name in &forged_callers {
             let mut request = tonic::Request::new(ListNodesRequest::default());
             request.metadata_mut().insert("swarm-caller", MetadataValue::try_from(name).unwrap());
             let mut control = ControlClient::new(channel(&worker, host));
@@ -52,7 +52,9 @@ async fn caller_header_is_accepted_only_from_managers() {
     }
     // Raft RPCs are never forwarded, so the header has no effect.
     let mut request = tonic::Request::new(RaftEnvelope::default());
-    request.metadata_mut().insert("swarm-caller", MetadataValue::try_from(&forged[1]).unwrap());
+    request
+        .metadata_mut()
+        .insert("swarm-caller", MetadataValue::try_from(&forged_callers[1]).unwrap());
     let mut raft = swarm_api::raft_client::RaftClient::new(channel(&worker, &first));
     assert_eq!(raft.vote(request).await.unwrap_err().code(), Code::PermissionDenied);
     second.stop().await;
@@ -77,7 +79,7 @@ async fn removing_node_closes_its_streams_on_all_managers() {
     session.message().await.unwrap().unwrap();
     let node = worker.identity().node_id.clone();
     let request = RemoveNodeRequest { node: node.clone(), force: true };
-    first.control().remove_node(request).await.unwrap();
+    first.control_client().remove_node(request).await.unwrap();
     for stream in &mut streams {
         let result =
             tokio::time::timeout(TIMEOUT, stream.message()).await.expect("stream should close");
@@ -103,16 +105,17 @@ async fn removing_node_closes_its_streams_on_all_managers() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rotation_accepts_both_roots_and_redacts_new_key() {
     let first = bootstrap().await;
-    let before = join_worker(&first).await;
-    let response = first.control().rotate_root_ca(RotateRootCaRequest::default()).await.unwrap();
+    let old_worker = join_worker(&first).await;
+    let response =
+        first.control_client().rotate_root_ca(RotateRootCaRequest::default()).await.unwrap();
     let root_ca = response.into_inner().cluster.unwrap().root_ca.unwrap();
     let rotation = root_ca.rotation.unwrap();
     assert!(root_ca.key_pem.is_empty() && rotation.key_pem.is_empty());
     assert_ne!(rotation.digest, root_ca.digest);
     // This worker joins with the old token and is certified by the new root CA, while the manager still has an old certificate.
-    let after = join_worker(&first).await;
-    assert_eq!(after.identity().issuer(), rotation.digest);
-    for credentials in [&before, &after] {
+    let new_worker = join_worker(&first).await;
+    assert_eq!(new_worker.identity().issuer_digest(), rotation.digest);
+    for credentials in [&old_worker, &new_worker] {
         let (_, csr_der) = new_csr().unwrap();
         let mut ca = NodeCaClient::new(channel(credentials, &first));
         let request = RenewCertificateRequest { csr_der };
@@ -120,9 +123,9 @@ async fn rotation_accepts_both_roots_and_redacts_new_key() {
         assert_eq!(renewed.certificate_pem.matches("BEGIN CERTIFICATE").count(), 2);
         assert_eq!(renewed.root_ca_pem.matches("BEGIN CERTIFICATE").count(), 2);
     }
-    let mut control = first.control();
-    let bad = RotateRootCaRequest { certificate_pem: "x".into(), ..Default::default() };
-    let status = control.rotate_root_ca(bad).await.unwrap_err();
+    let mut control = first.control_client();
+    let without_key = RotateRootCaRequest { certificate_pem: "x".into(), ..Default::default() };
+    let status = control.rotate_root_ca(without_key).await.unwrap_err();
     assert_eq!(status.message(), "a CA certificate requires the matching CA key");
     first.stop().await;
 }

@@ -18,10 +18,10 @@ fn label_update(secret: &Secret, value: &str) -> UpdateSecretRequest {
     UpdateSecretRequest { secret_id: secret.id.clone(), version, spec: Some(spec) }
 }
 
-impl Host {
-    async fn secret(&self, name: &str) -> Result<Secret, tonic::Status> {
+impl TestManager {
+    async fn get_secret(&self, name: &str) -> Result<Secret, tonic::Status> {
         let request = GetSecretRequest { secret: name.into() };
-        Ok(self.control().get_secret(request).await?.into_inner().secret.unwrap())
+        Ok(self.control_client().get_secret(request).await?.into_inner().secret.unwrap())
     }
 }
 
@@ -32,17 +32,18 @@ async fn retried_update_returns_same_result_after_failover() {
     let second = join(&first, &token).await;
     let third = join(&first, &token).await;
     retry(|| second.add_secret("s")).await;
-    let update = label_update(&second.secret("s").await.unwrap(), "new");
+    let update = label_update(&second.get_secret("s").await.unwrap(), "new");
     let response =
-        second.control().update_secret(with_request_id(update.clone(), "r1")).await.unwrap();
+        second.control_client().update_secret(with_request_id(update.clone(), "r1")).await.unwrap();
     let updated = response.into_inner().secret.unwrap();
     first.stop().await;
     let resend =
-        async || third.control().update_secret(with_request_id(update.clone(), "r1")).await;
+        async || third.control_client().update_secret(with_request_id(update.clone(), "r1")).await;
     assert_eq!(retry(resend).await.into_inner().secret.unwrap(), updated);
     let removal = || RemoveSecretRequest { secret: "s".into() };
     for host in [&second, &third] {
-        retry(async || host.control().remove_secret(with_request_id(removal(), "r2")).await).await;
+        retry(async || host.control_client().remove_secret(with_request_id(removal(), "r2")).await)
+            .await;
     }
     second.stop().await;
     third.stop().await;
@@ -58,9 +59,9 @@ async fn reads_observe_writes_through_other_managers() {
     for n in 0..30 {
         let (writer, reader) = if n % 2 == 0 { (&second, &third) } else { (&third, &first) };
         let value = n.to_string();
-        let update = label_update(&writer.secret("s").await.unwrap(), &value);
-        writer.control().update_secret(update).await.unwrap();
-        let annotations = reader.secret("s").await.unwrap().spec.unwrap().annotations.unwrap();
+        let update = label_update(&writer.get_secret("s").await.unwrap(), &value);
+        writer.control_client().update_secret(update).await.unwrap();
+        let annotations = reader.get_secret("s").await.unwrap().spec.unwrap().annotations.unwrap();
         assert_eq!(annotations.labels["value"], value);
     }
     for host in [&first, &second, &third] {
@@ -75,7 +76,7 @@ async fn follower_serves_replica_reads_with_read_your_writes() {
     let read = async || {
         let mut request = Request::new(ListSecretsRequest::default());
         replica_read::allow(&mut request);
-        second.control().list_secrets(request).await
+        second.control_client().list_secrets(request).await
     };
     for n in 1..=30 {
         let name = format!("s{n}");
@@ -84,13 +85,14 @@ async fn follower_serves_replica_reads_with_read_your_writes() {
         assert_eq!(secrets.len(), n);
     }
     // Only responses from the leader carry the store version.
-    let has_version = |metadata: &MetadataMap| metadata.contains_key(replica_read::VERSION);
+    let has_version =
+        |metadata: &MetadataMap| metadata.contains_key(replica_read::STORE_VERSION_HEADER);
     let served_locally = async || match read().await {
         Ok(response) if !has_version(response.metadata()) => Ok(()),
         other => Err(format!("{other:?}")),
     };
     retry(served_locally).await;
-    let list = async || second.control().list_secrets(ListSecretsRequest::default()).await;
+    let list = async || second.control_client().list_secrets(ListSecretsRequest::default()).await;
     assert!(has_version(retry(list).await.metadata()));
     second.stop().await;
     first.stop().await;

@@ -4,7 +4,7 @@ use swarm_api::*;
 use swarm_raft_store::{Member, Store};
 use tonic::{Request, Response, Status};
 
-use super::{apply_role, desired_workers, record_addresses};
+use super::{apply_role, desired_workers, store_manager_addresses};
 use crate::clock::Clock;
 use crate::error::ApiError;
 use crate::identity::authorize::calling_node;
@@ -45,8 +45,8 @@ impl MembershipService {
         let member =
             Member { raft_id: request.raft_id, node_id: node_id.into(), addr: request.addr };
         // If the replica lost its log and has a new Raft ID, this removes its old member first.
-        self.managers.add(member.clone()).await?;
-        record_addresses(&self.store, &self.clock, std::slice::from_ref(&member)).await?;
+        self.managers.add_member(member.clone()).await?;
+        store_manager_addresses(&self.store, &self.clock, std::slice::from_ref(&member)).await?;
         let members = self.managers.members().into_iter().map(|m| RaftMember {
             raft_id: m.member.raft_id,
             node_id: m.member.node_id,
@@ -60,19 +60,23 @@ impl MembershipService {
         let members = self.managers.members();
         check_removal(&members, node_id, &desired_workers(&self.store.view()))?;
         // Set the desired role first. A removed replica tries to rejoin, which is rejected only if its desired role is worker.
-        self.mark_demoted(node_id, |_| {}).await?;
+        self.set_desired_worker(node_id, |_| {}).await?;
         if members.iter().any(|m| m.is_leader && m.member.node_id == node_id) {
             self.managers.transfer_leadership().await?;
             return Err(ApiError::Unavailable(
                 "the leader transferred leadership: try again".into(),
             ));
         }
-        self.managers.remove(node_id).await?;
-        self.mark_demoted(node_id, |node| apply_role(node, NodeRole::Worker)).await
+        self.managers.remove_member(node_id).await?;
+        self.set_desired_worker(node_id, |node| apply_role(node, NodeRole::Worker)).await
     }
 
     /// Applies `edit` to the node and sets its desired role to worker.
-    async fn mark_demoted(&self, node_id: &str, edit: impl Fn(&mut Node)) -> Result<(), ApiError> {
+    async fn set_desired_worker(
+        &self,
+        node_id: &str,
+        edit: impl Fn(&mut Node),
+    ) -> Result<(), ApiError> {
         self.store
             .transact(self.clock.now_nanos(), |tx| {
                 let Some(mut node) = tx.view().get::<Node>(node_id).cloned() else {
@@ -100,8 +104,9 @@ impl raft_membership_server::RaftMembership for MembershipService {
         &self,
         request: Request<RaftLeaveRequest>,
     ) -> Result<Response<RaftLeaveResponse>, Status> {
-        let requested = request.get_ref().node_id.clone();
-        let node_id = if requested.is_empty() { calling_node(&request)? } else { requested };
+        let requested_node_id = request.get_ref().node_id.clone();
+        let node_id =
+            if requested_node_id.is_empty() { calling_node(&request)? } else { requested_node_id };
         swarm_api::audit::set_object(&request, |_| {
             let view = self.store.view();
             format!("manager {}", view.get::<Node>(&node_id).map_or(&*node_id, Node::hostname))

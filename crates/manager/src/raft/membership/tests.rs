@@ -44,7 +44,7 @@ async fn skips_address_of_concurrently_demoted_node() {
     let result = store.transact(0, |tx| nodes.iter().try_for_each(|node| tx.create(node.clone())));
     result.await.unwrap();
     let member = |node: Node| Member { raft_id: 1, node_id: node.id, addr: "a:1".into() };
-    record_addresses(&store, &Clock::system(), &nodes.map(member)).await.unwrap();
+    store_manager_addresses(&store, &Clock::system(), &nodes.map(member)).await.unwrap();
     let has_status = |id| store.view().get::<Node>(id).unwrap().manager_status.is_some();
     assert_eq!(["manager", "demoted"].map(has_status), [true, false]);
 }

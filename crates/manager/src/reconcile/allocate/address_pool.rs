@@ -39,9 +39,9 @@ pub(crate) fn ipv4_pools(pass: &Pass<'_>) -> (Vec<Ipv4Net>, u8) {
 /// Returns the IPv4 addresses of all nodes.
 pub(crate) fn host_addresses(pass: &Pass<'_>) -> impl Iterator<Item = Ipv4Addr> {
     let hosts = pass.all_nodes().flat_map(|n| {
-        let status = n.status.as_ref().map(|s| s.addr.as_str());
-        let data = n.description.as_ref().map(|d| d.data_path_addr.as_str());
-        [status, data]
+        let status_addr = n.status.as_ref().map(|s| s.addr.as_str());
+        let data_path_addr = n.description.as_ref().map(|d| d.data_path_addr.as_str());
+        [status_addr, data_path_addr]
     });
     hosts.flatten().filter_map(parse_ipv4)
 }

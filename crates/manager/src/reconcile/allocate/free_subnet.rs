@@ -18,31 +18,31 @@ pub(crate) struct UsedRanges {
     subnets: Vec<Ipv4Net>,
     /// Routes that cover an entire private range, such as a VPN route. Excluding them would leave no subnets, so they
     /// only cause allocation to start from the top of the pool, which is rarely used.
-    catch_alls: Vec<Ipv4Net>,
+    catch_all_routes: Vec<Ipv4Net>,
 }
 
 impl UsedRanges {
     /// Collects the subnets of all networks, the node addresses and the host routes.
     pub fn new(pass: &Pass<'_>) -> Self {
         let routes = pass.all_nodes().flat_map(host_routes);
-        let (catch_alls, routes): (Vec<_>, Vec<_>) = routes.partition(is_catch_all);
-        Self { subnets: claimed_ranges(pass).chain(routes).collect(), catch_alls }
+        let (catch_all_routes, routes): (Vec<_>, Vec<_>) = routes.partition(is_catch_all);
+        Self { subnets: claimed_ranges(pass).chain(routes).collect(), catch_all_routes }
     }
 
     /// Treats host routes as catch-all routes, because a VPN may cover the pools with a few smaller routes.
     pub fn ignoring_routes(pass: &Pass<'_>, pools: &[Ipv4Net]) -> Self {
-        Self { subnets: claimed_ranges(pass).collect(), catch_alls: pools.to_vec() }
+        Self { subnets: claimed_ranges(pass).collect(), catch_all_routes: pools.to_vec() }
     }
 
     /// Returns the pool's lowest free subnet with the given prefix length, or the highest if a catch-all route covers the pool.
     pub fn find_free(&self, pool: Ipv4Net, prefix_len: u8) -> Option<Ipv4Net> {
         let prefix_len = prefix_len.max(pool.prefix_len());
-        let (runs, count) =
-            (used_runs(pool, prefix_len, &self.subnets), subnet_count(pool, prefix_len));
-        let index = if self.catch_alls.iter().any(|route| route.contains(&pool)) {
-            highest(&runs, count)?
+        let (index_ranges, count) =
+            (used_index_ranges(pool, prefix_len, &self.subnets), subnet_count(pool, prefix_len));
+        let index = if self.catch_all_routes.iter().any(|route| route.contains(&pool)) {
+            highest_free_index(&index_ranges, count)?
         } else {
-            lowest(&runs, count)?
+            lowest_free_index(&index_ranges, count)?
         };
         let address = u64::from(pool.network().to_bits()) + (index << (32 - prefix_len));
         Ipv4Net::new(Ipv4Addr::from_bits(u32::try_from(address).ok()?), prefix_len).ok()
@@ -50,9 +50,9 @@ impl UsedRanges {
 
     /// Returns the number of free subnets with the given prefix length.
     pub fn count_free(&self, pool: Ipv4Net, prefix_len: u8) -> u64 {
-        let runs = used_runs(pool, prefix_len, &self.subnets);
+        let index_ranges = used_index_ranges(pool, prefix_len, &self.subnets);
         subnet_count(pool, prefix_len)
-            - runs.iter().map(|(first, last)| last - first + 1).sum::<u64>()
+            - index_ranges.iter().map(|(first, last)| last - first + 1).sum::<u64>()
     }
 }
 
@@ -93,7 +93,7 @@ pub(crate) fn describe_overlapping_routes(pass: &Pass<'_>, pools: &[Ipv4Net]) ->
 }
 
 /// Returns the used subnets of `pool` as sorted, merged, inclusive ranges of zero-based indexes.
-fn used_runs(pool: Ipv4Net, prefix_len: u8, used: &[Ipv4Net]) -> Vec<(u64, u64)> {
+fn used_index_ranges(pool: Ipv4Net, prefix_len: u8, used: &[Ipv4Net]) -> Vec<(u64, u64)> {
     let index = |address: Ipv4Addr| {
         u64::from(address.to_bits() - pool.network().to_bits()) >> (32 - prefix_len)
     };
@@ -106,24 +106,28 @@ fn used_runs(pool: Ipv4Net, prefix_len: u8, used: &[Ipv4Net]) -> Vec<(u64, u64)>
     });
     let mut overlapping: Vec<(u64, u64)> = overlapping.collect();
     overlapping.sort_unstable();
-    let mut runs: Vec<(u64, u64)> = Vec::new();
+    let mut index_ranges: Vec<(u64, u64)> = Vec::new();
     for (first, last) in overlapping {
-        match runs.last_mut() {
+        match index_ranges.last_mut() {
             Some(run) if first <= run.1 + 1 => run.1 = run.1.max(last),
-            _ => runs.push((first, last)),
+            _ => index_ranges.push((first, last)),
         }
     }
-    runs
+    index_ranges
 }
 
-fn lowest(runs: &[(u64, u64)], count: u64) -> Option<u64> {
+fn lowest_free_index(index_ranges: &[(u64, u64)], count: u64) -> Option<u64> {
     // Runs are never adjacent.
-    let next = runs.first().filter(|(first, _)| *first == 0).map_or(0, |(_, last)| last + 1);
+    let next =
+        index_ranges.first().filter(|(first, _)| *first == 0).map_or(0, |(_, last)| last + 1);
     (next < count).then_some(next)
 }
 
-fn highest(runs: &[(u64, u64)], count: u64) -> Option<u64> {
-    let end = runs.last().filter(|(_, last)| last + 1 == count).map_or(count, |(first, _)| *first);
+fn highest_free_index(index_ranges: &[(u64, u64)], count: u64) -> Option<u64> {
+    let end = index_ranges
+        .last()
+        .filter(|(_, last)| last + 1 == count)
+        .map_or(count, |(first, _)| *first);
     end.checked_sub(1)
 }
 
@@ -137,7 +141,7 @@ mod tests {
 
     fn used(subnets: &[&str], catch_alls: &[&str]) -> UsedRanges {
         let nets = |texts: &[&str]| texts.iter().map(|text| net(text)).collect();
-        UsedRanges { subnets: nets(subnets), catch_alls: nets(catch_alls) }
+        UsedRanges { subnets: nets(subnets), catch_all_routes: nets(catch_alls) }
     }
 
     #[test]

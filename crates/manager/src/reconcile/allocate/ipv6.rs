@@ -23,7 +23,7 @@ pub(crate) fn select_subnet(pass: &Pass<'_>, network: &Network) -> Option<(Ipv6N
 }
 
 /// Returns the configured IPv6 pool, or a unique local prefix (RFC 4193) derived from the random cluster ID.
-pub(crate) fn pool(pass: &Pass<'_>) -> Ipv6Net {
+pub(crate) fn ipv6_pool(pass: &Pass<'_>) -> Ipv6Net {
     let configured = configured_pools(pass).into_iter().find_map(|pool| match pool {
         IpNet::V6(pool) => Some(pool),
         IpNet::V4(_) => None,
@@ -32,19 +32,19 @@ pub(crate) fn pool(pass: &Pass<'_>) -> Ipv6Net {
 }
 
 fn ula_pool(cluster_id: &str) -> Ipv6Net {
-    let global = u128::from(hash(cluster_id) >> 24);
-    Ipv6Net::new_assert(Ipv6Addr::from_bits(0xfd << 120 | global << 80), 48)
+    let global_id = u128::from(hash(cluster_id) >> 24);
+    Ipv6Net::new_assert(Ipv6Addr::from_bits(0xfd << 120 | global_id << 80), 48)
 }
 
 /// Returns the first free subnet, probing linearly from a hash of the network ID.
 fn find_free(pass: &Pass<'_>, network_id: &str) -> Option<Ipv6Net> {
-    let pool = pool(pass);
+    let pool = ipv6_pool(pass);
     let used: BTreeSet<Ipv6Net> = pass.all_networks().filter_map(claimed_subnet).collect();
     let count = subnet_count(pool);
     let start = hash(network_id) % count;
     // One attempt more than the number of networks is sufficient.
     let attempts = count.min(used.len() as u64 + 1);
-    let candidates = (0..attempts).map(|n| nth(pool, (start + n) % count));
+    let candidates = (0..attempts).map(|n| nth_subnet(pool, (start + n) % count));
     candidates.into_iter().find(|net| !used.iter().any(|t| t.contains(net) || net.contains(t)))
 }
 
@@ -53,7 +53,7 @@ pub(crate) fn subnet_count(pool: Ipv6Net) -> u64 {
     1_u64 << PREFIX_LEN.saturating_sub(pool.prefix_len()).min(63)
 }
 
-fn nth(pool: Ipv6Net, n: u64) -> Ipv6Net {
+fn nth_subnet(pool: Ipv6Net, n: u64) -> Ipv6Net {
     let address = pool.network().to_bits() | u128::from(n) << (128 - PREFIX_LEN);
     Ipv6Net::new_assert(Ipv6Addr::from_bits(address), PREFIX_LEN)
 }
@@ -80,6 +80,6 @@ mod tests {
         assert_ne!(one, two);
         assert!(one.to_string().starts_with("fd") && one.prefix_len() == 48, "{one}");
         assert_eq!(subnet_count(one), 1 << 16);
-        assert!(one.contains(&nth(one, 0xffff)));
+        assert!(one.contains(&nth_subnet(one, 0xffff)));
     }
 }

@@ -7,8 +7,8 @@ use swarm_api::object::Stored;
 use swarm_api::{Driver, Network, id};
 
 use super::ipv6;
-use super::pool::Pools;
-use super::subnet::{free_subnet, host_routes_reported};
+use super::pool::IpPools;
+use super::subnet::{find_free_subnet, host_routes_reported};
 use crate::reconcile::pass::Pass;
 
 /// Lowest allocated VXLAN ID. Lower IDs are left for manual configuration.
@@ -24,7 +24,7 @@ pub(crate) fn allocate_networks(pass: &mut Pass<'_>) {
     pending.sort_by_key(|n| (!n.is_ingress(), n.id.clone()));
     for mut network in pending {
         if needs_vni(&network) {
-            network.vni = free_vni(pass, &network.id).unwrap_or(0);
+            network.vni = find_free_vni(pass, &network.id).unwrap_or(0);
         }
         assign_subnets(pass, &mut network);
         if network.spec.as_ref().is_some_and(|s| s.ipv6)
@@ -45,7 +45,7 @@ pub(crate) fn release_networks(pass: &mut Pass<'_>) {
     if removed.peek().is_none() {
         return;
     }
-    let pools = Pools::new(pass);
+    let pools = IpPools::new(pass);
     pass.released_networks =
         removed.map(|n| n.id.clone()).filter(|id| pools.is_unused(id)).collect();
 }
@@ -70,7 +70,7 @@ fn assign_subnets(pass: &Pass<'_>, network: &mut Network) {
     }
     let mut subnets = requested.into_iter();
     let auto_subnet =
-        || host_routes_reported(pass).then(|| free_subnet(pass, network.name())).flatten();
+        || host_routes_reported(pass).then(|| find_free_subnet(pass, network.name())).flatten();
     let Some(first) = subnets.next().or_else(auto_subnet) else { return };
     network.subnet = first.to_string();
     network.extra_subnets = subnets.map(|net| net.to_string()).collect();
@@ -84,7 +84,7 @@ fn assign_subnets(pass: &Pass<'_>, network: &mut Network) {
 
 /// Returns the first free VXLAN ID, probing linearly from a hash of the network ID. This avoids immediately reusing the
 /// ID of a removed network that nodes may still be tearing down.
-fn free_vni(pass: &Pass<'_>, network_id: &str) -> Option<u32> {
+fn find_free_vni(pass: &Pass<'_>, network_id: &str) -> Option<u32> {
     let used: BTreeSet<u32> = pass.networks_with_removed().map(|n| n.vni).collect();
     let count = u64::from(LAST_VNI - FIRST_VNI + 1);
     // The remainder is less than `count`, which fits in 24 bits.

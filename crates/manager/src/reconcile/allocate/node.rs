@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use swarm_api::{Driver, Network, NodeAttachment, Task};
 
-use super::pool::Pools;
+use super::pool::IpPools;
 use crate::reconcile::pass::Pass;
-use crate::reconcile::slot::ingress;
+use crate::reconcile::slot::ingress_network;
 
 /// Allocates the node's missing attachments and releases unused ones. Failures are retried by the next pass over the
 /// node; dependent tasks report their own errors.
-pub(crate) fn attach_node(pass: &mut Pass<'_>, pools: &mut Option<Pools>, node_id: &str) {
+pub(crate) fn attach_node(pass: &mut Pass<'_>, pools: &mut Option<IpPools>, node_id: &str) {
     let Some(node) = pass.node(node_id) else { return };
     let mut needed: BTreeSet<String> = pass
         .tasks_of_node(node_id)
@@ -22,7 +22,7 @@ pub(crate) fn attach_node(pass: &mut Pass<'_>, pools: &mut Option<Pools>, node_i
         })
         .collect();
     // The first node is created before the ingress network has a subnet.
-    needed.extend(ingress(pass).filter(|n| !n.subnet.is_empty()).map(|n| n.id.clone()));
+    needed.extend(ingress_network(pass).filter(|n| !n.subnet.is_empty()).map(|n| n.id.clone()));
     let attached: BTreeSet<String> =
         node.attachments.iter().map(|a| a.network_id.clone()).collect();
     if needed == attached {
@@ -32,7 +32,7 @@ pub(crate) fn attach_node(pass: &mut Pass<'_>, pools: &mut Option<Pools>, node_i
     node.attachments.retain(|a| needed.contains(&a.network_id));
     pass.put_node(node);
     for network_id in needed.difference(&attached) {
-        let pools = pools.get_or_insert_with(|| Pools::new(pass));
+        let pools = pools.get_or_insert_with(|| IpPools::new(pass));
         if let Err(reason) = add_node_attachment(pass, pools, node_id, network_id) {
             tracing::warn!(node_id, network_id, reason, "failed to allocate node address");
         }
@@ -59,7 +59,7 @@ pub(crate) fn node_address<'d>(
 /// Attaches the node to a network and allocates an address if the driver requires one.
 pub(crate) fn add_node_attachment(
     pass: &mut Pass<'_>,
-    pools: &mut Pools,
+    pools: &mut IpPools,
     node_id: &str,
     network_id: &str,
 ) -> Result<(), String> {

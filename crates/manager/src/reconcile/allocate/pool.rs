@@ -10,19 +10,19 @@ use ipnet::Ipv4Net;
 use swarm_api::{Driver, IpamConfig, Network, Node, Service, Task, subnet};
 
 use super::address_pool::host_addresses;
-use super::subnet::{can_expand, expand, no_subnet_message};
+use super::subnet::{can_expand, expand_network, no_subnet_message};
 use crate::reconcile::pass::Pass;
-use crate::reconcile::pass::addresses::{AddressRefs, Addresses, adjust_count};
+use crate::reconcile::pass::addresses::{AddressIndex, AddressRefs, adjust_count};
 
 /// Address pools by network ID, built lazily.
-pub(crate) struct Pools {
-    addresses: Addresses,
-    pools: BTreeMap<String, Option<Pool>>,
+pub(crate) struct IpPools {
+    addresses: AddressIndex,
+    pools: BTreeMap<String, Option<IpPool>>,
 }
 
 /// Allocation state of one network.
-pub(crate) struct Pool {
-    name: String,
+pub(crate) struct IpPool {
+    network_name: String,
     /// Whether the network gets an additional subnet when it is exhausted.
     auto_expands: bool,
     subnets: Vec<Ipv4Net>,
@@ -33,13 +33,13 @@ pub(crate) struct Pool {
     /// may still refer to them.
     usage: Arc<AddressRefs>,
     /// Number of addresses scanned from the bottom (`low`) and the top (`high`).
-    low: u64,
-    high: u64,
+    scanned_from_bottom: u64,
+    scanned_from_top: u64,
 }
 
-impl Pools {
+impl IpPools {
     /// Creates the pools from the cached address index and the pending changes of `pass`.
-    pub(crate) fn new(pass: &Pass<'_>) -> Pools {
+    pub(crate) fn new(pass: &Pass<'_>) -> IpPools {
         let mut addresses = pass.cache.addresses().clone();
         for (id, task) in &pass.tasks {
             addresses.replace(pass.view.get::<Task>(id), task.as_ref());
@@ -50,12 +50,12 @@ impl Pools {
         for (id, service) in &pass.services {
             addresses.replace(pass.view.get::<Service>(id), Some(service));
         }
-        Pools { addresses, pools: BTreeMap::new() }
+        IpPools { addresses, pools: BTreeMap::new() }
     }
 
     /// Returns whether the network has no allocated addresses.
     pub(crate) fn is_unused(&self, network_id: &str) -> bool {
-        self.addresses.get(network_id).live.is_empty()
+        self.addresses.get(network_id).in_use.is_empty()
     }
 
     /// Allocates an address for a task or node.
@@ -64,7 +64,7 @@ impl Pools {
         pass: &mut Pass<'_>,
         network_id: &str,
     ) -> Result<String, String> {
-        self.allocate_with(pass, network_id, Pool::lowest)
+        self.allocate_with(pass, network_id, IpPool::next_from_bottom)
     }
 
     /// Allocates a virtual IP for a service.
@@ -73,7 +73,7 @@ impl Pools {
         pass: &mut Pass<'_>,
         network_id: &str,
     ) -> Result<String, String> {
-        self.allocate_with(pass, network_id, Pool::highest)
+        self.allocate_with(pass, network_id, IpPool::next_from_top)
     }
 
     /// Allocates a specific address. Fails if it is outside the network's subnets or already in use.
@@ -99,7 +99,7 @@ impl Pools {
         if pool.is_used(requested) {
             return Err(format!("address {address} of network {} is already in use", name()));
         }
-        adjust_count(&mut Arc::make_mut(&mut pool.usage).live, requested, 1);
+        adjust_count(&mut Arc::make_mut(&mut pool.usage).in_use, requested, 1);
         Ok(())
     }
 
@@ -109,22 +109,22 @@ impl Pools {
             && let Ok(address) = address.parse::<Ipv4Addr>().map(u32::from)
         {
             let usage = Arc::make_mut(&mut pool.usage);
-            adjust_count(&mut usage.live, address, -1);
+            adjust_count(&mut usage.in_use, address, -1);
             adjust_count(&mut usage.released, address, 1);
         }
     }
 
     /// Returns whether the network has no free addresses.
     pub(crate) fn is_full(&mut self, pass: &Pass<'_>, network_id: &str) -> bool {
-        self.get(pass, network_id).is_some_and(|pool| pool.available() == 0)
+        self.get(pass, network_id).is_some_and(|pool| pool.free_count() == 0)
     }
 
     /// Returns the network's pool, or `None` if it has no subnet yet.
-    pub(crate) fn get(&mut self, pass: &Pass<'_>, network_id: &str) -> Option<&mut Pool> {
+    pub(crate) fn get(&mut self, pass: &Pass<'_>, network_id: &str) -> Option<&mut IpPool> {
         let pool = self.pools.entry(network_id.to_owned());
         let pool = pool.or_insert_with(|| {
             let network = pass.network(network_id)?;
-            let mut pool = Pool::new(network, self.addresses.get(network_id))?;
+            let mut pool = IpPool::new(network, self.addresses.get(network_id))?;
             if network.driver() == Driver::Macvlan {
                 // The hosts have their own addresses on a macvlan network.
                 pool.reserved.extend(host_addresses(pass).map(u32::from));
@@ -139,55 +139,55 @@ impl Pools {
         &mut self,
         pass: &mut Pass<'_>,
         network_id: &str,
-        choose: fn(&mut Pool) -> Option<u32>,
+        select_address: fn(&mut IpPool) -> Option<u32>,
     ) -> Result<String, String> {
         let name = || pass.network(network_id).map_or(network_id, |n| network_name(n)).to_owned();
         let Some(pool) = self.get(pass, network_id) else {
             return Err(no_subnet_message(pass, &name()));
         };
-        let address = match choose(pool) {
+        let address = match select_address(pool) {
             Some(address) => Some(address),
-            None => expand(pass, network_id).and_then(|subnet| {
-                pool.extend(subnet);
-                choose(pool)
+            None => expand_network(pass, network_id).and_then(|subnet| {
+                pool.add_subnet(subnet);
+                select_address(pool)
             }),
         };
         let address = address.ok_or_else(|| pool.exhausted_message())?;
-        adjust_count(&mut Arc::make_mut(&mut pool.usage).live, address, 1);
+        adjust_count(&mut Arc::make_mut(&mut pool.usage).in_use, address, 1);
         Ok(Ipv4Addr::from(address).to_string())
     }
 }
 
-impl Pool {
-    fn new(network: &Network, usage: Arc<AddressRefs>) -> Option<Pool> {
+impl IpPool {
+    fn new(network: &Network, usage: Arc<AddressRefs>) -> Option<IpPool> {
         let subnets = network.subnets();
         if subnets.is_empty() {
             return None;
         }
         let ipam = network.spec.as_ref().map_or(&[][..], |s| &s.ipam);
-        let ranges: Vec<_> = subnets.iter().map(|subnet| range(subnet, ipam)).collect();
-        Some(Pool {
-            name: network_name(network).to_owned(),
+        let ranges: Vec<_> = subnets.iter().map(|subnet| allocatable_range(subnet, ipam)).collect();
+        Some(IpPool {
+            network_name: network_name(network).to_owned(),
             auto_expands: can_expand(network),
             subnets,
             ranges,
             reserved: reserved_addresses(network, ipam),
             usage,
-            low: 0,
-            high: 0,
+            scanned_from_bottom: 0,
+            scanned_from_top: 0,
         })
     }
 
     /// Adds a subnet to the pool.
-    fn extend(&mut self, subnet: Ipv4Net) {
+    fn add_subnet(&mut self, subnet: Ipv4Net) {
         self.subnets.push(subnet);
-        self.ranges.push(range(&subnet, &[]));
+        self.ranges.push(allocatable_range(&subnet, &[]));
         // Restart the downward scan from the new upper bound.
-        self.high = 0;
+        self.scanned_from_top = 0;
     }
 
     fn is_used(&self, address: u32) -> bool {
-        self.reserved.contains(&address) || self.usage.live.contains_key(&address)
+        self.reserved.contains(&address) || self.usage.in_use.contains_key(&address)
     }
 
     /// Returns whether the address is neither in use nor recently released.
@@ -206,15 +206,15 @@ impl Pool {
     }
 
     /// Returns the number of free addresses.
-    pub(crate) fn available(&self) -> u64 {
-        let live = self.usage.live.keys().filter(|address| !self.reserved.contains(address));
+    pub(crate) fn free_count(&self) -> u64 {
+        let live = self.usage.in_use.keys().filter(|address| !self.reserved.contains(address));
         let inside = |address: &&u32| self.ranges.iter().any(|range| range.contains(address));
         self.size().saturating_sub(self.reserved.iter().chain(live).filter(inside).count() as u64)
     }
 
-    fn lowest(&mut self) -> Option<u32> {
-        while let Some(address) = self.nth(self.low) {
-            self.low += 1;
+    fn next_from_bottom(&mut self) -> Option<u32> {
+        while let Some(address) = self.address_at(self.scanned_from_bottom) {
+            self.scanned_from_bottom += 1;
             if self.is_fresh(address) {
                 return Some(address);
             }
@@ -222,11 +222,11 @@ impl Pool {
         self.ranges.iter().cloned().flatten().find(|a| !self.is_used(*a))
     }
 
-    fn highest(&mut self) -> Option<u32> {
+    fn next_from_top(&mut self) -> Option<u32> {
         let size = self.size();
-        while self.high < size {
-            self.high += 1;
-            let address = self.nth(size - self.high)?;
+        while self.scanned_from_top < size {
+            self.scanned_from_top += 1;
+            let address = self.address_at(size - self.scanned_from_top)?;
             if self.is_fresh(address) {
                 return Some(address);
             }
@@ -235,7 +235,7 @@ impl Pool {
     }
 
     /// Returns the address at `position` across all ranges.
-    fn nth(&self, mut position: u64) -> Option<u32> {
+    fn address_at(&self, mut position: u64) -> Option<u32> {
         for range in &self.ranges {
             if position < range_len(range) {
                 return u32::try_from(u64::from(*range.start()) + position).ok();
@@ -247,7 +247,7 @@ impl Pool {
 
     fn exhausted_message(&self) -> String {
         let subnets: Vec<String> = self.subnets.iter().map(ToString::to_string).collect();
-        let (name, size) = (&self.name, self.size());
+        let (name, size) = (&self.network_name, self.size());
         let detail =
             if self.auto_expands { ", and no free subnet is available for expansion" } else { "" };
         format!(
@@ -255,13 +255,13 @@ impl Pool {
              with 'swarmctl network update --add-subnet CIDR {name}', or remove services or \
              tasks from it",
             subnets.join(", "),
-            size - self.available()
+            size - self.free_count()
         )
     }
 }
 
 /// Returns the allocatable range of a subnet: its host addresses, restricted to the requested IP range if any.
-fn range(subnet: &Ipv4Net, ipam: &[IpamConfig]) -> RangeInclusive<u32> {
+fn allocatable_range(subnet: &Ipv4Net, ipam: &[IpamConfig]) -> RangeInclusive<u32> {
     let requested = ipam.iter().find(|c| c.subnet.parse() == Ok(*subnet));
     let bounds = requested.and_then(|c| c.ip_range.parse::<Ipv4Net>().ok()).unwrap_or(*subnet);
     let first = u32::from(subnet.network()).saturating_add(1).max(bounds.network().into());

@@ -25,7 +25,7 @@ pub(crate) fn allocate_ports(
     }
     let fixed = ports.iter().filter(|p| p.is_ingress() && p.published != 0);
     let fixed: BTreeMap<_, Vec<&PortConfig>> = fixed.fold(BTreeMap::new(), |mut fixed, port| {
-        fixed.entry(key(port)).or_default().push(port);
+        fixed.entry(port_key(port)).or_default().push(port);
         fixed
     });
     for owner in other_services(pass, service) {
@@ -34,13 +34,13 @@ pub(crate) fn allocate_ports(
         }
     }
     let mut used = used_ports(pass, service);
-    used.extend(ports.iter().filter(|p| p.published != 0).map(key));
+    used.extend(ports.iter().filter(|p| p.published != 0).map(port_key));
     let is_dynamic = |p: &&mut PortConfig| p.is_ingress() && p.published == 0;
     for port in ports.iter_mut().filter(is_dynamic) {
         let existing =
-            allocated.iter().find(|h| is_allocated_for(h, port) && !used.contains(&key(h)));
+            allocated.iter().find(|h| is_allocated_for(h, port) && !used.contains(&port_key(h)));
         let number =
-            existing.map(|h| h.published).or_else(|| find_free(pass, port.protocol(), &used));
+            existing.map(|h| h.published).or_else(|| find_free_port(pass, port.protocol(), &used));
         port.published = number.ok_or_else(|| {
             format!(
                 "no free port in the range {} to {}: specify a published port",
@@ -48,14 +48,14 @@ pub(crate) fn allocate_ports(
                 DYNAMIC_PORTS.end()
             )
         })?;
-        used.insert(key(port));
+        used.insert(port_key(port));
     }
     Ok(ports)
 }
 
 /// Returns the first port that is not used by a service or by a host process on any node. The service would intercept
 /// that process's traffic.
-fn find_free(pass: &Pass<'_>, protocol: Protocol, used: &BTreeSet<(i32, u32)>) -> Option<u32> {
+fn find_free_port(pass: &Pass<'_>, protocol: Protocol, used: &BTreeSet<(i32, u32)>) -> Option<u32> {
     let host_ports: BTreeSet<&u32> =
         pass.all_nodes().flat_map(|node| node.host_process_ports(protocol)).collect();
     DYNAMIC_PORTS
@@ -68,7 +68,7 @@ fn conflict_message(port: &PortConfig, owner: &Service) -> String {
     format!("port {number} is already published by service {name}: use a different port")
 }
 
-fn key(port: &PortConfig) -> (i32, u32) {
+fn port_key(port: &PortConfig) -> (i32, u32) {
     (port.protocol, port.published)
 }
 
@@ -82,7 +82,7 @@ fn find_conflict<'p>(
     service: &Service,
     requested: &BTreeMap<(i32, u32), Vec<&'p PortConfig>>,
 ) -> Option<&'p PortConfig> {
-    let is_retained = |allocated: &PortConfig| {
+    let is_still_requested = |allocated: &PortConfig| {
         service.ports().iter().any(|a| {
             conflicts_on_host(a, allocated) || (a.published == 0 && is_allocated_for(allocated, a))
         })
@@ -91,9 +91,15 @@ fn find_conflict<'p>(
     let allocated = allocated.iter().filter(|allocated| allocated.is_ingress());
     allocated
         .flat_map(|allocated| {
-            requested.get(&key(allocated)).into_iter().flatten().map(move |port| (allocated, port))
+            requested
+                .get(&port_key(allocated))
+                .into_iter()
+                .flatten()
+                .map(move |port| (allocated, port))
         })
-        .find(|(allocated, port)| conflicts_on_host(allocated, port) && is_retained(allocated))
+        .find(|(allocated, port)| {
+            conflicts_on_host(allocated, port) && is_still_requested(allocated)
+        })
         .map(|(_, port)| *port)
 }
 
@@ -104,6 +110,6 @@ fn used_ports(pass: &Pass<'_>, service: &Service) -> BTreeSet<(i32, u32)> {
             other.ports().iter().chain(other.endpoint.iter().flat_map(|endpoint| &endpoint.ports))
         })
         .filter(|p| p.is_ingress() && p.published != 0)
-        .map(key)
+        .map(port_key)
         .collect()
 }

@@ -2,16 +2,16 @@
 
 use swarm_api::{Driver, Endpoint, EndpointMode, Service, VirtualIp, name};
 
-use super::pool::Pools;
+use super::pool::IpPools;
 use super::port::allocate_ports;
 use crate::reconcile::pass::Pass;
-use crate::reconcile::slot::ingress;
+use crate::reconcile::slot::ingress_network;
 
 /// Reconciles the service's endpoint with its spec. On failure, partial allocations are kept and the service's tasks
 /// remain pending.
 pub(crate) fn allocate_service(
     pass: &mut Pass<'_>,
-    pools: &mut Option<Pools>,
+    pools: &mut Option<IpPools>,
     service_id: &str,
 ) -> Result<(), String> {
     let Some(mut service) = pass.service(service_id).cloned() else { return Ok(()) };
@@ -30,7 +30,7 @@ pub(crate) fn allocate_service(
         if endpoint.virtual_ips.iter().any(|vip| vip.network_id == network_id) {
             continue;
         }
-        let pools = pools.get_or_insert_with(|| Pools::new(pass));
+        let pools = pools.get_or_insert_with(|| IpPools::new(pass));
         match pools.allocate_vip(pass, &network_id) {
             Ok(address) => endpoint.virtual_ips.push(VirtualIp { network_id, address }),
             Err(reason) => vip_error = Some(reason),
@@ -48,7 +48,7 @@ pub(crate) fn allocate_service(
 pub(crate) fn service_networks(pass: &Pass<'_>, service: &Service) -> Result<Vec<String>, String> {
     let mut networks = Vec::new();
     let configs = service.networks();
-    for config in configs.iter().filter(|c| !name::is_node_network(&c.target)) {
+    for config in configs.iter().filter(|c| !name::is_predefined_network(&c.target)) {
         let Some(network) = pass.network(&config.target) else {
             return Err(format!("network {} no longer exists", config.target));
         };
@@ -57,7 +57,7 @@ pub(crate) fn service_networks(pass: &Pass<'_>, service: &Service) -> Result<Vec
         }
     }
     if service.has_ingress_ports() {
-        let Some(network) = ingress(pass) else {
+        let Some(network) = ingress_network(pass) else {
             return Err(
                 "the service publishes ingress ports, but the ingress network no longer exists"
                     .into(),

@@ -22,7 +22,7 @@ pub(crate) fn host_routes_reported(pass: &Pass<'_>) -> bool {
 }
 
 /// Returns a free subnet from the cluster's IPv4 pools. `name` is the network name used in warnings.
-pub(crate) fn free_subnet(pass: &Pass<'_>, name: &str) -> Option<Ipv4Net> {
+pub(crate) fn find_free_subnet(pass: &Pass<'_>, name: &str) -> Option<Ipv4Net> {
     let (pools, prefix_len) = ipv4_pools(pass);
     select_subnet(pass, name, |used| {
         pools.iter().find_map(|pool| used.find_free(*pool, prefix_len))
@@ -58,12 +58,12 @@ pub(crate) fn can_expand(network: &Network) -> bool {
 
 /// Adds a subnet to the network. If possible, the new subnet doubles the network's size, which keeps the number of
 /// subnets small. Existing subnets and addresses are unchanged.
-pub(crate) fn expand(pass: &mut Pass<'_>, network_id: &str) -> Option<Ipv4Net> {
+pub(crate) fn expand_network(pass: &mut Pass<'_>, network_id: &str) -> Option<Ipv4Net> {
     let mut network = pass.network(network_id).filter(|network| can_expand(network))?.clone();
     let current_size: u64 = network.subnets().iter().map(address_count).sum();
-    let doubling_len =
+    let doubling_prefix_len =
         32_u32.saturating_sub(current_size.max(1).next_power_of_two().trailing_zeros());
-    let min_len = u8::try_from(doubling_len)
+    let min_prefix_len = u8::try_from(doubling_prefix_len)
         .unwrap_or(MIN_EXPANSION_PREFIX_LEN)
         .max(MIN_EXPANSION_PREFIX_LEN);
     let (pools, prefix_len) = ipv4_pools(pass);
@@ -72,7 +72,7 @@ pub(crate) fn expand(pass: &mut Pass<'_>, network_id: &str) -> Option<Ipv4Net> {
     };
     let subnet = select_subnet(pass, network.name(), |used| {
         let free = |len| pools.iter().filter_map(move |pool| used.find_free(*pool, len));
-        (min_len..=prefix_len.max(min_len)).find_map(|len| free(len).find(fits))
+        (min_prefix_len..=prefix_len.max(min_prefix_len)).find_map(|len| free(len).find(fits))
     })?;
     network.extra_subnets.push(subnet.to_string());
     pass.networks.insert(network.id.clone(), network);

@@ -3,15 +3,15 @@
 use swarm_api::{NetworkAttachment, Service, Task, name};
 
 use super::node::{add_node_attachment, node_address};
-use super::pool::Pools;
+use super::pool::IpPools;
 use crate::reconcile::pass::Pass;
-use crate::reconcile::slot::ingress;
+use crate::reconcile::slot::ingress_network;
 
 /// Allocates an address in each of the task's networks and attaches its node where necessary. On failure, the task's
 /// addresses are released.
 pub(crate) fn attach_task(
     pass: &mut Pass<'_>,
-    pools: &mut Pools,
+    pools: &mut IpPools,
     service: &Service,
     task: &Task,
     node_id: &str,
@@ -35,7 +35,7 @@ pub(crate) fn attach_task(
 /// Allocates an address in a network, attaching the node first if necessary.
 pub(crate) fn allocate_address(
     pass: &mut Pass<'_>,
-    pools: &mut Pools,
+    pools: &mut IpPools,
     node_id: &str,
     network_id: &str,
 ) -> Result<String, String> {
@@ -48,7 +48,7 @@ pub(crate) fn allocate_address(
 /// Like [`allocate_address`], but allocates a specific address.
 pub(crate) fn claim_address(
     pass: &mut Pass<'_>,
-    pools: &mut Pools,
+    pools: &mut IpPools,
     node_id: &str,
     (network_id, address): (&str, &str),
 ) -> Result<String, String> {
@@ -70,7 +70,7 @@ fn task_attachments(
 ) -> Result<Vec<NetworkAttachment>, String> {
     let mut attachments: Vec<NetworkAttachment> = Vec::new();
     let configs = task.spec.as_ref().map_or(&[][..], |s| &s.networks);
-    for config in configs.iter().filter(|c| !name::is_node_network(&c.target)) {
+    for config in configs.iter().filter(|c| !name::is_predefined_network(&c.target)) {
         if pass.network(&config.target).is_none() {
             return Err(format!("network {} no longer exists", config.target));
         }
@@ -78,7 +78,7 @@ fn task_attachments(
         attachments.push(NetworkAttachment { network_id, ..NetworkAttachment::default() });
     }
     if service.has_ingress_ports()
-        && let Some(network) = ingress(pass)
+        && let Some(network) = ingress_network(pass)
         && attachments.iter().all(|a| a.network_id != network.id)
     {
         let network_id = network.id.clone();

@@ -7,8 +7,8 @@ use swarm_api::object::Stored;
 use swarm_api::{ContainerAttachment, Network, Node, NodeRole};
 use swarm_raft_store::View;
 
-use super::Connector;
-use crate::reconcile::allocate::{Pools, allocate_address, claim_address};
+use super::NetworkConnector;
+use crate::reconcile::allocate::{IpPools, allocate_address, claim_address};
 use crate::reconcile::pass::Pass;
 
 /// Result of replacing a node's container attachments.
@@ -20,7 +20,7 @@ pub(crate) struct SyncResult {
     pub(crate) results: Vec<Result<ContainerAttachment, String>>,
 }
 
-impl Connector {
+impl NetworkConnector {
     /// Replaces the node's container attachments with `requested` and allocates any missing addresses.
     pub(crate) fn sync_attachments(
         &mut self,
@@ -36,9 +36,9 @@ impl Connector {
         node.container_attachments.retain(|existing| {
             requested.iter().any(|attachment| is_same_attachment(attachment, existing))
         });
-        let (id, retained) = (node.id.clone(), node.container_attachments.clone());
+        let (node_id, retained) = (node.id.clone(), node.container_attachments.clone());
         pass.put_node(node.clone());
-        let mut pools = Pools::new(&pass);
+        let mut pools = IpPools::new(&pass);
         let mut quota = AddressQuota { node: &node, remaining: HashMap::new() };
         let mut allocate = |mut attachment: ContainerAttachment| {
             let existing = retained
@@ -52,19 +52,19 @@ impl Connector {
                 attachment.address.clone_from(existing);
                 return Ok(attachment);
             }
-            quota.take(&pass, &mut pools, &attachment.network_id)?;
+            quota.charge(&pass, &mut pools, &attachment.network_id)?;
             attachment.address = if attachment.address.is_empty() {
-                allocate_address(&mut pass, &mut pools, &id, &attachment.network_id)?
+                allocate_address(&mut pass, &mut pools, &node_id, &attachment.network_id)?
             } else {
                 let target = (attachment.network_id.as_str(), attachment.address.as_str());
-                claim_address(&mut pass, &mut pools, &id, target)?
+                claim_address(&mut pass, &mut pools, &node_id, target)?
             };
             Ok(attachment)
         };
         let results: Vec<Result<ContainerAttachment, String>> =
             requested.into_iter().map(&mut allocate).collect();
         // The node may have been attached to new networks.
-        let mut node = pass.nodes.remove(&id).unwrap_or(node);
+        let mut node = pass.nodes.remove(&node_id).unwrap_or(node);
         node.container_attachments = results.iter().flatten().cloned().collect();
         SyncResult { node, networks: pass.networks.into_values().collect(), results }
     }
@@ -80,7 +80,12 @@ struct AddressQuota<'n> {
 
 impl AddressQuota<'_> {
     /// Charges one address to the network's quota. Fails if the quota is exhausted.
-    fn take(&mut self, pass: &Pass<'_>, pools: &mut Pools, network_id: &str) -> Result<(), String> {
+    fn charge(
+        &mut self,
+        pass: &Pass<'_>,
+        pools: &mut IpPools,
+        network_id: &str,
+    ) -> Result<(), String> {
         let node = self.node;
         let Some(pool) = pools.get(pass, network_id).filter(|_| node.role() == NodeRole::Worker)
         else {
@@ -95,7 +100,7 @@ impl AddressQuota<'_> {
             }
             // Keep at least as many addresses free as the containers use. The node may need one too.
             let is_attached = node.attachments.iter().any(|a| a.network_id == network_id);
-            pool.available().saturating_sub(used + u64::from(!is_attached)) / 2
+            pool.free_count().saturating_sub(used + u64::from(!is_attached)) / 2
         });
         *remaining = remaining.checked_sub(1).ok_or_else(|| {
             let name = pass.network(network_id).map_or(network_id, Stored::name);

@@ -4,18 +4,18 @@
 use swarm_api::time::{from_nanos, to_nanos};
 
 use crate::reconcile::pass::Pass;
-use crate::reconcile::slot::status_at;
+use crate::reconcile::slot::status_time;
 
 /// Allowed skew in nanoseconds. A queued pass may read changes committed after its timestamp was taken.
-const MAX_SKEW: i64 = 1_000_000_000;
+const MAX_SKEW_NANOS: i64 = 1_000_000_000;
 
 /// Shifts future timestamps of the service's tasks back to the present, preserving the intervals between a task's timestamps.
 pub(crate) fn correct_timestamps(pass: &mut Pass<'_>, service_id: &str) {
     let now = pass.now;
     let tasks = pass.tasks_of_service(service_id);
     let skewed: Vec<(String, i64)> = tasks
-        .map(|task| (task, status_at(task).saturating_sub(now)))
-        .filter(|(_, skew)| *skew > MAX_SKEW)
+        .map(|task| (task, status_time(task).saturating_sub(now)))
+        .filter(|(_, skew)| *skew > MAX_SKEW_NANOS)
         .map(|(task, skew)| (task.id.clone(), skew))
         .collect();
     for (id, skew) in skewed {

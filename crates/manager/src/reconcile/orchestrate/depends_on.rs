@@ -36,7 +36,7 @@ fn unmet_reason(pass: &Pass<'_>, dependency: &Dependency) -> Option<String> {
         return Some(format!("waiting for service {name} to be created"));
     };
     let service = pass.service(stored.id()).unwrap_or(stored);
-    let tasks = || pass.tasks_of_service(&service.id).filter(|t| is_current(service, t));
+    let tasks = || pass.tasks_of_service(&service.id).filter(|t| has_current_spec(service, t));
     match dependency.condition() {
         DependencyCondition::ServiceStarted => {
             let started =
@@ -60,6 +60,6 @@ fn unmet_reason(pass: &Pass<'_>, dependency: &Dependency) -> Option<String> {
 }
 
 /// Returns whether the task has the service's current spec version.
-fn is_current(service: &Service, task: &Task) -> bool {
+fn has_current_spec(service: &Service, task: &Task) -> bool {
     task.spec_version == service.spec_version
 }

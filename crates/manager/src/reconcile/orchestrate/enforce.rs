@@ -12,7 +12,11 @@ use crate::reconcile::slot::Slot;
 use crate::reconcile::slot::up_to_date::{matches_spec, meets_constraints};
 
 /// Rejects the node's ineligible tasks and adds their service IDs to `services`.
-pub(crate) fn enforce(pass: &mut Pass<'_>, node_id: &str, services: &mut BTreeSet<String>) {
+pub(crate) fn evict_ineligible_tasks(
+    pass: &mut Pass<'_>,
+    node_id: &str,
+    services: &mut BTreeSet<String>,
+) {
     let Some(node) = pass.node(node_id) else { return };
     if !node.is_available() {
         return;
@@ -20,7 +24,7 @@ pub(crate) fn enforce(pass: &mut Pass<'_>, node_id: &str, services: &mut BTreeSe
     // Tasks that the node has not admitted yet do not use its resources.
     let live = pass.tasks_of_node(node_id).filter(|t| t.occupies_node() && t.should_run());
     let mut live: Vec<&Task> = live.collect();
-    live.sort_by_key(|t| (pass.age_rank(t), &t.id));
+    live.sort_by_key(|t| (pass.creation_order(t), &t.id));
     // Older tasks have priority for resources.
     let mut available =
         node.description.as_ref().and_then(|d| d.resources.as_ref()).map(NodeResources::new);

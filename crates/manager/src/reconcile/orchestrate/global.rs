@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use swarm_api::{Node, NodeAvailability, Service, TaskSpec, TaskState};
 
 use crate::reconcile::pass::Pass;
-use crate::reconcile::slot::new_task::{create_task, with_delay_flag};
+use crate::reconcile::slot::new_task::{create_task, with_must_wait};
 use crate::reconcile::slot::restart_policy::is_occupied;
 use crate::reconcile::slot::up_to_date::meets_constraints;
-use crate::reconcile::slot::{Slot, slots};
+use crate::reconcile::slot::{Slot, tasks_by_slot};
 
 /// Creates missing tasks and stops tasks on nodes that are no longer eligible.
 pub(crate) fn reconcile(pass: &mut Pass<'_>, service: &Service) {
     let eligible = eligible_nodes(pass, service);
-    let by_slot = slots(pass, &service.id);
+    let by_slot = tasks_by_slot(pass, &service.id);
     let mut to_stop = Vec::new();
     for (slot, tasks) in &by_slot {
         let desired = match pass.node(&slot.node_id) {
@@ -28,9 +28,9 @@ pub(crate) fn reconcile(pass: &mut Pass<'_>, service: &Service) {
     let vacant = |slot: &Slot| by_slot.get(slot).is_none_or(|tasks| !is_occupied(tasks));
     let available = eligible.iter().filter(|(_, is_available)| **is_available);
     let to_create: Vec<(Slot, bool)> = available
-        .map(|(id, _)| Slot { run: 0, number: 0, node_id: id.clone() })
+        .map(|(id, _)| Slot { job_iteration: 0, number: 0, node_id: id.clone() })
         .filter(vacant)
-        .map(|slot| with_delay_flag(pass, &by_slot, slot))
+        .map(|slot| with_must_wait(pass, &by_slot, slot))
         .collect();
     drop(by_slot);
     for (id, desired) in to_stop {

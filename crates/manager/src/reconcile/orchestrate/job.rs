@@ -13,31 +13,31 @@ use super::global::eligible_nodes;
 use crate::reconcile::cron::CronSchedule;
 use crate::reconcile::job;
 use crate::reconcile::pass::Pass;
-use crate::reconcile::pass::wake::Wake;
-use crate::reconcile::slot::new_task::{create_task, with_delay_flag};
-use crate::reconcile::slot::node_condition::{NodeCondition, may_run, stop_timeout};
+use crate::reconcile::pass::wake::WakeupTime;
+use crate::reconcile::slot::new_task::{create_task, with_must_wait};
+use crate::reconcile::slot::node_condition::{NodeCondition, may_be_running, stop_timeout};
 use crate::reconcile::slot::restart_policy::is_occupied;
-use crate::reconcile::slot::{Slot, slots};
+use crate::reconcile::slot::{Slot, tasks_by_slot};
 
 /// Delay in nanoseconds after which a scheduled run is reported as late.
-const LATE_THRESHOLD: i64 = 60 * 1_000_000_000;
+const LATE_THRESHOLD_NANOS: i64 = 60 * 1_000_000_000;
 
 /// Advances the job's runs.
-pub(crate) fn reconcile(pass: &mut Pass<'_>, service: &Service, wake: &mut Wake) {
+pub(crate) fn reconcile(pass: &mut Pass<'_>, service: &Service, wakeup: &mut WakeupTime) {
     let mut service = service.clone();
-    start_due_run(pass.now, &mut service, wake);
+    start_due_run(pass.now, &mut service, wakeup);
     let mut runs = std::mem::take(&mut service.job_status.get_or_insert_default().runs);
-    let scheduled = service.schedule().is_some();
-    let is_open = |run: &JobRun| match run.state() {
+    let is_cron_job = service.schedule().is_some();
+    let may_create_tasks = |run: &JobRun| match run.state() {
         RunState::Active => true,
         // The newest run of an unscheduled job also creates tasks for nodes that join later.
-        RunState::Complete | RunState::Failed => !scheduled,
+        RunState::Complete | RunState::Failed => !is_cron_job,
         RunState::Replaced => false,
     };
-    let can_start = stop_obsolete_runs(pass, &service, &runs, wake);
-    for run in runs.iter_mut().filter(|run| is_open(run)) {
+    let can_start = stop_obsolete_runs(pass, &service, &runs, wakeup);
+    for run in runs.iter_mut().filter(|run| may_create_tasks(run)) {
         if can_start {
-            advance(pass, &service, run);
+            advance_run(pass, &service, run);
         }
     }
     service.job_status.get_or_insert_default().runs = runs;
@@ -46,20 +46,20 @@ pub(crate) fn reconcile(pass: &mut Pass<'_>, service: &Service, wake: &mut Wake)
 }
 
 /// Starts a scheduled run if one is due. Missed occurrences are coalesced into a single run.
-fn start_due_run(now: i64, service: &mut Service, wake: &mut Wake) {
+fn start_due_run(now: i64, service: &mut Service, wakeup: &mut WakeupTime) {
     let Some(schedule) = service.schedule().cloned() else { return };
     // `control` rejects invalid schedules.
     let Ok(cron) = CronSchedule::parse(&schedule) else { return };
     let status: &mut JobStatus = service.job_status.get_or_insert_default();
     let due = status.next_run_at.as_ref().map(to_nanos);
     if let Some(time) = due.filter(|time| *time > now) {
-        return wake.request_at(time);
+        return wakeup.request_at(time);
     }
     let next = cron.next_after(now);
     status.next_run_at = next.map(from_nanos);
-    next.into_iter().for_each(|time| wake.request_at(time));
+    next.into_iter().for_each(|time| wakeup.request_at(time));
     let Some(due) = due else { return };
-    let count = cron.count(due, now);
+    let count = cron.count_occurrences(due, now);
     let active = status.runs.iter_mut().rev().find(|run| run.state() == RunState::Active);
     match active.filter(|_| schedule.concurrency() == Concurrency::Forbid) {
         Some(run) => run.skipped += count,
@@ -70,7 +70,7 @@ fn start_due_run(now: i64, service: &mut Service, wake: &mut Wake) {
 fn late_message(cron: &CronSchedule, due: i64, now: i64, count: u64) -> String {
     let since = cron.format_time(due);
     match count {
-        0 | 1 if now - due < LATE_THRESHOLD => String::new(),
+        0 | 1 if now - due < LATE_THRESHOLD_NANOS => String::new(),
         0 | 1 => format!("was due at {since}, when there was no leader"),
         _ => format!("was due {count} times since {since}, when there was no leader; running once"),
     }
@@ -82,28 +82,28 @@ fn stop_obsolete_runs(
     pass: &mut Pass<'_>,
     service: &Service,
     runs: &[JobRun],
-    wake: &mut Wake,
+    wakeup: &mut WakeupTime,
 ) -> bool {
-    let state = |task: &Task| {
+    let run_state = |task: &Task| {
         runs.iter().find(|run| run.iteration == task.job_iteration).map(JobRun::state)
     };
     let mut to_stop = Vec::new();
-    let mut free_at = None;
+    let mut stopped_by = None;
     let started_at = runs.last().and_then(|run| run.started_at.as_ref()).map_or(0, to_nanos);
     for task in pass.tasks_of_service(&service.id) {
-        let desired = match state(task) {
+        let desired = match run_state(task) {
             None => TaskState::Remove,
-            Some(RunState::Replaced) if !task.has_finished_job() => TaskState::Shutdown,
+            Some(RunState::Replaced) if !task.is_completed_job_task() => TaskState::Shutdown,
             Some(_) => continue,
         };
-        if may_run(pass, task) {
-            free_at = free_at.max(Some(started_at.saturating_add(stop_timeout(task))));
+        if may_be_running(pass, task) {
+            stopped_by = stopped_by.max(Some(started_at.saturating_add(stop_timeout(task))));
         }
         to_stop.push((task.id.clone(), desired));
     }
     to_stop.iter().for_each(|(id, desired)| pass.raise_desired_state(id, *desired));
-    let blocked_until = free_at.filter(|time| *time > pass.now);
-    blocked_until.into_iter().for_each(|time| wake.request_at(time));
+    let blocked_until = stopped_by.filter(|time| *time > pass.now);
+    blocked_until.into_iter().for_each(|time| wakeup.request_at(time));
     blocked_until.is_none()
 }
 
@@ -113,9 +113,9 @@ struct RunProgress {
     /// Slots that do not need a new task.
     occupied: BTreeSet<Slot>,
     /// Number of slots with an unfinished task.
-    live: u64,
+    active_count: u64,
     /// Number of slots with a successfully completed task.
-    completed: u64,
+    completed_count: u64,
     /// Failure reason of a slot that will not be retried.
     failure: Option<String>,
 }
@@ -123,8 +123,8 @@ struct RunProgress {
 impl RunProgress {
     fn new(pass: &Pass<'_>, service: &Service, run: &JobRun) -> RunProgress {
         let mut progress = RunProgress::default();
-        for (slot, tasks) in slots(pass, &service.id) {
-            if slot.run != run.iteration || !is_occupied(&tasks) {
+        for (slot, tasks) in tasks_by_slot(pass, &service.id) {
+            if slot.job_iteration != run.iteration || !is_occupied(&tasks) {
                 continue;
             }
             let is_live = |t: &&&Task| {
@@ -132,10 +132,10 @@ impl RunProgress {
                     && !t.is_terminal()
                     && NodeCondition::for_task(pass, t) != NodeCondition::Down
             };
-            if tasks.iter().any(|t| t.has_finished_job()) {
-                progress.completed += 1;
+            if tasks.iter().any(|t| t.is_completed_job_task()) {
+                progress.completed_count += 1;
             } else if tasks.iter().any(|t| is_live(&t)) {
-                progress.live += 1;
+                progress.active_count += 1;
             } else if let Some(last) = tasks.last() {
                 progress.failure = Some(failure_reason(pass, last));
             }
@@ -157,7 +157,7 @@ fn failure_reason(pass: &Pass<'_>, task: &Task) -> String {
 }
 
 /// Fills the run's vacant slots up to the concurrency limit, and finishes the run when no work remains.
-fn advance(pass: &mut Pass<'_>, service: &Service, run: &mut JobRun) {
+fn advance_run(pass: &mut Pass<'_>, service: &Service, run: &mut JobRun) {
     let progress = RunProgress::new(pass, service, run);
     let vacant: Vec<Slot> = match service.spec.as_ref().and_then(|s| s.mode.as_ref()) {
         Some(service_spec::Mode::ReplicatedJob(mode)) => {
@@ -166,18 +166,18 @@ fn advance(pass: &mut Pass<'_>, service: &Service, run: &mut JobRun) {
         _ => eligible_nodes(pass, service)
             .into_iter()
             .filter(|(_, is_available)| *is_available)
-            .map(|(node_id, _)| Slot { run: run.iteration, number: 0, node_id })
+            .map(|(node_id, _)| Slot { job_iteration: run.iteration, number: 0, node_id })
             .filter(|slot| !progress.occupied.contains(slot))
             .collect(),
     };
-    let by_slot = slots(pass, &service.id);
+    let by_slot = tasks_by_slot(pass, &service.id);
     let to_create: Vec<(Slot, bool)> =
-        vacant.into_iter().map(|slot| with_delay_flag(pass, &by_slot, slot)).collect();
+        vacant.into_iter().map(|slot| with_must_wait(pass, &by_slot, slot)).collect();
     drop(by_slot);
     for (slot, delayed) in &to_create {
         create_task(pass, service, slot, *delayed);
     }
-    if progress.live > 0 || !to_create.is_empty() {
+    if progress.active_count > 0 || !to_create.is_empty() {
         if run.state() != RunState::Active {
             run.set_state(RunState::Active);
             run.finished_at = None;
@@ -187,7 +187,7 @@ fn advance(pass: &mut Pass<'_>, service: &Service, run: &mut JobRun) {
     let (state, message) = match progress.failure {
         None => (RunState::Complete, run.message.clone()),
         Some(reason) => {
-            let (done, total) = (progress.completed, progress.occupied.len());
+            let (done, total) = (progress.completed_count, progress.occupied.len());
             (RunState::Failed, format!("{done} of {total} tasks completed; {reason}"))
         }
     };
@@ -197,11 +197,11 @@ fn advance(pass: &mut Pass<'_>, service: &Service, run: &mut JobRun) {
 }
 
 /// Returns the lowest-numbered vacant slots, up to the concurrency limit.
-fn vacant_slots(mode: ReplicatedJobMode, run: u64, progress: &RunProgress) -> Vec<Slot> {
-    let capacity =
-        usize::try_from(mode.max_concurrent.saturating_sub(progress.live)).unwrap_or(usize::MAX);
+fn vacant_slots(mode: ReplicatedJobMode, job_iteration: u64, progress: &RunProgress) -> Vec<Slot> {
+    let capacity = usize::try_from(mode.max_concurrent.saturating_sub(progress.active_count))
+        .unwrap_or(usize::MAX);
     (1..=mode.total_completions)
-        .map(|number| Slot { run, number, node_id: String::new() })
+        .map(|number| Slot { job_iteration, number, node_id: String::new() })
         .filter(|slot| !progress.occupied.contains(slot))
         .take(capacity)
         .collect()

@@ -6,18 +6,18 @@ use swarm_api::time::{nanos, to_nanos};
 use swarm_api::{Node, TaskState};
 
 use crate::reconcile::pass::Pass;
-use crate::reconcile::pass::wake::Wake;
+use crate::reconcile::pass::wake::WakeupTime;
 
 /// Time a node must be down before its tasks are orphaned, which releases their history, addresses and ports. If the
 /// node returns, it is instructed to stop them.
 const ORPHAN_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 /// Orphans the service's tasks on nodes that have been down for `ORPHAN_TIMEOUT`.
-pub(crate) fn orphan_tasks(pass: &mut Pass<'_>, service_id: &str, wake: &mut Wake) {
+pub(crate) fn orphan_tasks(pass: &mut Pass<'_>, service_id: &str, wakeup: &mut WakeupTime) {
     let mut orphaned = Vec::new();
     for task in pass.tasks_of_service(service_id).filter(|t| t.occupies_node()) {
         match pass.node(&task.node_id).and_then(orphan_deadline) {
-            Some(time) if time > pass.now => wake.request_at(time),
+            Some(time) if time > pass.now => wakeup.request_at(time),
             Some(_) => orphaned.push(task.id.clone()),
             None => {}
         }

@@ -3,7 +3,7 @@
 use swarm_api::{FailureAction, RestartPolicy, Service, Task, TaskState, UpdateState, defaults};
 
 use crate::reconcile::pass::Pass;
-use crate::reconcile::slot::slots;
+use crate::reconcile::slot::tasks_by_slot;
 
 /// Hard limit on retained tasks per slot, regardless of the cluster settings and restart policy.
 const MAX_HISTORY: usize = 100;
@@ -25,18 +25,18 @@ pub(crate) fn shut_down_unassigned(pass: &mut Pass<'_>, service_id: &str) {
 }
 
 /// Deletes the service's removed tasks and excess history. `service` is `None` if the service was deleted.
-pub(crate) fn reap(pass: &mut Pass<'_>, service_id: &str, service: Option<&Service>) {
+pub(crate) fn reap_tasks(pass: &mut Pass<'_>, service_id: &str, service: Option<&Service>) {
     let removable = |t: &&Task| t.desired_state() >= TaskState::Remove && t.is_terminal();
     let mut to_delete: Vec<String> =
         pass.tasks_of_service(service_id).filter(removable).map(|t| t.id.clone()).collect();
     if let Some(service) = service {
         let limit = history_limit(pass, service);
-        for tasks in slots(pass, service_id).values() {
+        for tasks in tasks_by_slot(pass, service_id).values() {
             let retained = tasks.iter().filter(|t| t.desired_state() < TaskState::Remove);
             let retained: Vec<&Task> = retained.copied().collect();
             let excess = retained.len().saturating_sub(limit);
-            let dead = retained.into_iter().filter(|t| t.is_terminal() && !t.should_run());
-            to_delete.extend(dead.take(excess).map(|t| t.id.clone()));
+            let terminated = retained.into_iter().filter(|t| t.is_terminal() && !t.should_run());
+            to_delete.extend(terminated.take(excess).map(|t| t.id.clone()));
         }
     }
     to_delete.iter().for_each(|id| pass.remove_task(id));

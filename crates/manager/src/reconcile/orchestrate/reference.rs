@@ -8,7 +8,7 @@ use crate::reconcile::pass::Pass;
 pub(crate) fn find_missing(pass: &Pass<'_>, spec: &ServiceSpec) -> Option<String> {
     let task = spec.task.as_ref()?;
     let networks = task.networks.iter().map(|n| n.target.as_str());
-    let mut networks = networks.filter(|id| !name::is_node_network(id));
+    let mut networks = networks.filter(|id| !name::is_predefined_network(id));
     if let Some(id) = networks.find(|id| pass.network(id).is_none()) {
         return Some(format!("network {id} no longer exists"));
     }

@@ -5,18 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_api::{Service, Task, TaskState};
 
 use crate::reconcile::pass::Pass;
-use crate::reconcile::slot::new_task::{create_task, with_delay_flag};
+use crate::reconcile::slot::new_task::{create_task, with_must_wait};
 use crate::reconcile::slot::restart_policy::is_occupied;
-use crate::reconcile::slot::{Slot, replicas, slots};
+use crate::reconcile::slot::{Slot, replicas, tasks_by_slot};
 
 /// Creates tasks for missing slots and removes the tasks of surplus slots.
 pub(crate) fn scale(pass: &mut Pass<'_>, service: &Service) {
     let target = usize::try_from(replicas(service)).unwrap_or(usize::MAX);
-    let by_slot = slots(pass, &service.id);
+    let by_slot = tasks_by_slot(pass, &service.id);
     let occupied: BTreeMap<&Slot, &Vec<&Task>> =
         by_slot.iter().filter(|(_, tasks)| is_occupied(tasks)).collect();
     if occupied.len() > target {
-        for id in surplus(&occupied, target) {
+        for id in surplus_task_ids(&occupied, target) {
             pass.raise_desired_state(&id, TaskState::Remove);
         }
         return;
@@ -27,7 +27,11 @@ pub(crate) fn scale(pass: &mut Pass<'_>, service: &Service) {
     let missing = free.take((target - occupied.len()).min(pass.remaining_capacity().max(1)));
     let missing: Vec<(Slot, bool)> = missing
         .map(|number| {
-            with_delay_flag(pass, &by_slot, Slot { run: 0, number, node_id: String::new() })
+            with_must_wait(
+                pass,
+                &by_slot,
+                Slot { job_iteration: 0, number, node_id: String::new() },
+            )
         })
         .collect();
     for (slot, delayed) in missing {
@@ -37,29 +41,34 @@ pub(crate) fn scale(pass: &mut Pass<'_>, service: &Service) {
 
 /// Returns the tasks of the slots to remove when scaling down. Unassigned slots are removed first, then slots on the
 /// nodes with the most replicas. Within a node, non-running slots are removed first, then the highest numbers.
-fn surplus(occupied: &BTreeMap<&Slot, &Vec<&Task>>, target: usize) -> Vec<String> {
+fn surplus_task_ids(occupied: &BTreeMap<&Slot, &Vec<&Task>>, target: usize) -> Vec<String> {
     let mut ranked: Vec<(bool, u64, &str, &Vec<&Task>)> = occupied
         .iter()
         .map(|(slot, tasks)| {
             let live = tasks.iter().rev().find(|t| t.should_run());
-            let idle = live.is_none_or(|t| t.state() != TaskState::Running);
-            (idle, slot.number, live.map_or("", |t| t.node_id.as_str()), *tasks)
+            let is_not_running = live.is_none_or(|t| t.state() != TaskState::Running);
+            (is_not_running, slot.number, live.map_or("", |t| t.node_id.as_str()), *tasks)
         })
         .collect();
-    ranked.sort_by_key(|(idle, number, ..)| (*idle, *number));
+    ranked.sort_by_key(|(is_not_running, number, ..)| (*is_not_running, *number));
     let mut per_node: BTreeMap<&str, usize> = BTreeMap::new();
-    let mut by_share: Vec<(usize, &Vec<&Task>)> = ranked
+    let mut by_rank_on_node: Vec<(usize, &Vec<&Task>)> = ranked
         .into_iter()
         .map(|(_, _, node_id, tasks)| {
             if node_id.is_empty() {
                 return (usize::MAX, tasks);
             }
-            let share = per_node.entry(node_id).or_default();
-            *share += 1;
-            (*share, tasks)
+            let rank_on_node = per_node.entry(node_id).or_default();
+            *rank_on_node += 1;
+            (*rank_on_node, tasks)
         })
         .collect();
     // The sort is stable, so running and low-numbered slots remain first among equal shares.
-    by_share.sort_by_key(|(share, _)| *share);
-    by_share.split_off(target).into_iter().flat_map(|(_, t)| t).map(|t| t.id.clone()).collect()
+    by_rank_on_node.sort_by_key(|(rank_on_node, _)| *rank_on_node);
+    by_rank_on_node
+        .split_off(target)
+        .into_iter()
+        .flat_map(|(_, t)| t)
+        .map(|t| t.id.clone())
+        .collect()
 }

@@ -9,31 +9,31 @@ use super::drain;
 use super::drain::DrainBudget;
 use super::update;
 use crate::reconcile::pass::Pass;
-use crate::reconcile::pass::wake::Wake;
-use crate::reconcile::slot::new_task::replace;
+use crate::reconcile::pass::wake::WakeupTime;
+use crate::reconcile::slot::new_task::replace_task;
 use crate::reconcile::slot::node_condition::{
-    NodeCondition, is_node_lost, lease_expiry, may_run, stop_deadline,
+    NodeCondition, is_node_lost, lease_expiry, may_be_running, stop_deadline,
 };
 use crate::reconcile::slot::restart_policy::{restart_delay, should_restart};
 use crate::reconcile::slot::up_to_date::matches_spec;
-use crate::reconcile::slot::{exited_unexpectedly, is_stop_first, slots, target_state};
+use crate::reconcile::slot::{exited_unexpectedly, is_stop_first, target_state, tasks_by_slot};
 
 /// Shuts down tasks that terminated or lost their node, and creates their replacements.
-pub(crate) fn restart(pass: &mut Pass<'_>, service: &Service, wake: &mut Wake) {
+pub(crate) fn restart_tasks(pass: &mut Pass<'_>, service: &Service, wakeup: &mut WakeupTime) {
     clock_skew::correct_timestamps(pass, &service.id);
-    let by_slot: Vec<Vec<Task>> = slots(pass, &service.id)
+    let by_slot: Vec<Vec<Task>> = tasks_by_slot(pass, &service.id)
         .into_values()
         .filter(|tasks| tasks.iter().any(|t| needs_attention(pass, t)))
         .map(|tasks| tasks.into_iter().cloned().collect())
         .collect();
     let mut budget = DrainBudget::default();
     for tasks in by_slot {
-        restart_slot(pass, service, &tasks, &mut budget, wake);
+        restart_slot(pass, service, &tasks, &mut budget, wakeup);
     }
 }
 
 fn needs_attention(pass: &Pass<'_>, task: &Task) -> bool {
-    if task.has_finished_job() {
+    if task.is_completed_job_task() {
         return false;
     }
     let node_unhealthy = NodeCondition::for_task(pass, task) != NodeCondition::Healthy;
@@ -46,9 +46,9 @@ fn restart_slot(
     service: &Service,
     tasks: &[Task],
     budget: &mut DrainBudget,
-    wake: &mut Wake,
+    wakeup: &mut WakeupTime,
 ) {
-    let global = service.is_global();
+    let is_global = service.is_global();
     for task in tasks.iter().filter(|t| !t.is_terminal()) {
         if NodeCondition::for_task(pass, task) == NodeCondition::Removed {
             pass.set_observed_state(
@@ -60,50 +60,50 @@ fn restart_slot(
     }
     let is_lost = |t: &Task| match NodeCondition::for_task(pass, t) {
         // A global task cannot move, and may still be running when its node returns.
-        NodeCondition::Down => !global,
+        NodeCondition::Down => !is_global,
         NodeCondition::Removed => true,
         NodeCondition::Healthy | NodeCondition::Draining => false,
     };
     let active: Vec<&Task> =
-        tasks.iter().filter(|t| t.should_run() && !t.has_finished_job()).collect();
+        tasks.iter().filter(|t| t.should_run() && !t.is_completed_job_task()).collect();
     let (terminated, live): (Vec<&Task>, Vec<&Task>) =
         active.into_iter().partition(|t| t.is_terminal() || is_lost(t));
     if live.is_empty()
         && let Some(time) =
             terminated.last().and_then(|last| deferred_restart_time(pass, last, tasks))
     {
-        return wake.request_at(time);
+        return wakeup.request_at(time);
     }
     for task in &terminated {
         pass.raise_desired_state(&task.id, TaskState::Shutdown);
     }
     if !live.is_empty() {
-        drain::drain_slot(pass, service, (tasks, &live), budget, wake);
+        drain::drain_slot(pass, service, (tasks, &live), budget, wakeup);
     } else if let Some(last) = terminated.last()
         && should_restart(last, tasks)
-        && (!global || NodeCondition::for_task(pass, last) == NodeCondition::Healthy)
+        && (!is_global || NodeCondition::for_task(pass, last) == NodeCondition::Healthy)
     {
         let start_after = pass.now.saturating_add(restart_delay(pass, last));
         let start_after = start_after.max(lease_expiry(pass, last).unwrap_or(start_after));
-        replace(pass, service, last, TaskState::Ready, Some(start_after));
+        replace_task(pass, service, last, TaskState::Ready, Some(start_after));
     }
 }
 
 /// Returns the task's scheduled start time if it failed earlier, during preparation (for example, on an image pull). The
 /// replacement is deferred until then to avoid a tight restart loop.
-fn deferred_restart_time(pass: &Pass<'_>, task: &Task, slot: &[Task]) -> Option<i64> {
+fn deferred_restart_time(pass: &Pass<'_>, task: &Task, slot_tasks: &[Task]) -> Option<i64> {
     let due = task.start_after.as_ref().map(to_nanos).filter(|time| *time > pass.now)?;
     let would_spin = exited_unexpectedly(task)
         && NodeCondition::for_task(pass, task) == NodeCondition::Healthy
-        && should_restart(task, slot);
+        && should_restart(task, slot_tasks);
     would_spin.then_some(due)
 }
 
 /// Shuts down redundant tasks. A slot keeps at most one long-lived task (on a healthy node and, if possible, up to date)
 /// and at most one task that it replaces. Any further tasks are left over from canceled drains or superseded updates.
-pub(crate) fn remove_surplus(pass: &mut Pass<'_>, service: &Service) {
+pub(crate) fn shut_down_redundant(pass: &mut Pass<'_>, service: &Service) {
     let mut surplus = Vec::new();
-    for tasks in slots(pass, &service.id).values() {
+    for tasks in tasks_by_slot(pass, &service.id).values() {
         let live = tasks.iter().filter(|t| t.should_run() && !t.is_terminal());
         let mut live: Vec<&&Task> = live.collect();
         if live.len() < 2 {
@@ -115,8 +115,8 @@ pub(crate) fn remove_surplus(pass: &mut Pass<'_>, service: &Service) {
         let up_to_date = |t: &Task| matches_spec(pass, service, t);
         // During a paused update, a slot may have no up-to-date task. An outdated task is kept in that case.
         let has_up_to_date = live.iter().any(|t| on_healthy_node(t) && up_to_date(t));
-        let is_long_lived = |t: &&&Task| on_healthy_node(t) && (up_to_date(t) || !has_up_to_date);
-        let (new, old): (Vec<&&Task>, Vec<&&Task>) = live.into_iter().partition(is_long_lived);
+        let is_target = |t: &&&Task| on_healthy_node(t) && (up_to_date(t) || !has_up_to_date);
+        let (new, old): (Vec<&&Task>, Vec<&&Task>) = live.into_iter().partition(is_target);
         for mut group in [new, old] {
             group.pop();
             surplus.extend(group.into_iter().map(|t| t.id.clone()));
@@ -126,10 +126,14 @@ pub(crate) fn remove_surplus(pass: &mut Pass<'_>, service: &Service) {
 }
 
 /// Starts prepared replacements once their delay has elapsed and their predecessor has stopped.
-pub(crate) fn promote(pass: &mut Pass<'_>, service: &Service, wake: &mut Wake) {
-    let mut due = Vec::new();
-    let mut remaining = None;
-    for tasks in slots(pass, &service.id).values() {
+pub(crate) fn start_prepared_tasks(
+    pass: &mut Pass<'_>,
+    service: &Service,
+    wakeup: &mut WakeupTime,
+) {
+    let mut to_start = Vec::new();
+    let mut start_first_capacity = None;
+    for tasks in tasks_by_slot(pass, &service.id).values() {
         let waiting = tasks.iter().filter(|t| {
             t.desired_state() == TaskState::Ready && !t.is_terminal() && t.should_run()
         });
@@ -141,26 +145,26 @@ pub(crate) fn promote(pass: &mut Pass<'_>, service: &Service, wake: &mut Wake) {
             if has_predecessor && (is_stop_first(service, task) || !is_assigned) {
                 continue;
             }
-            let free_at = tasks
+            let stopped_by = tasks
                 .iter()
-                .filter(|t| !has_predecessor && !t.should_run() && may_run(pass, t))
+                .filter(|t| !has_predecessor && !t.should_run() && may_be_running(pass, t))
                 .map(|t| stop_deadline(pass, t))
                 .max();
             let start_after = task.start_after.as_ref().map(to_nanos);
-            match start_after.max(free_at) {
-                Some(time) if time > pass.now => wake.request_at(time),
+            match start_after.max(stopped_by) {
+                Some(time) if time > pass.now => wakeup.request_at(time),
                 // Restarts after a failure are limited by the restart policy instead of the update parallelism.
                 _ if has_predecessor && task.restart_count == 0 => {
-                    let remaining = remaining
+                    let remaining = start_first_capacity
                         .get_or_insert_with(|| update::start_first_capacity(pass, service));
-                    due.extend((*remaining > 0).then(|| task.id.clone()));
+                    to_start.extend((*remaining > 0).then(|| task.id.clone()));
                     *remaining = remaining.saturating_sub(1);
                 }
-                _ => due.push(task.id.clone()),
+                _ => to_start.push(task.id.clone()),
             }
         }
     }
-    due.iter().for_each(|id| pass.raise_desired_state(id, target_state(service)));
+    to_start.iter().for_each(|id| pass.raise_desired_state(id, target_state(service)));
 }
 
 /// Returns whether the task is running or about to run on a reachable node.

@@ -45,7 +45,7 @@ fn is_stable(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
 }
 
 /// Returns whether the change is only normal progress toward the running state.
-pub(crate) fn is_progress(old: &Task, new: &Task) -> bool {
+pub(crate) fn is_normal_progress(old: &Task, new: &Task) -> bool {
     old.occupies_node() && new.occupies_node() && eq_ignoring_status(old, new)
 }
 

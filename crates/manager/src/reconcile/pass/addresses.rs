@@ -8,12 +8,12 @@ use swarm_api::{Node, Service, Task};
 
 /// Used addresses by network ID.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Addresses(BTreeMap<String, Arc<AddressRefs>>);
+pub(crate) struct AddressIndex(BTreeMap<String, Arc<AddressRefs>>);
 
 /// Reference counts of one network's addresses.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct AddressRefs {
-    pub(crate) live: HashMap<u32, u32>,
+    pub(crate) in_use: HashMap<u32, u32>,
     /// Addresses of terminated tasks that are retained as history.
     pub(crate) released: HashMap<u32, u32>,
 }
@@ -56,7 +56,7 @@ impl AddressOwner for Service {
     }
 }
 
-impl Addresses {
+impl AddressIndex {
     /// Updates the index for a changed object.
     pub(crate) fn replace<H: AddressOwner>(&mut self, old: Option<&H>, new: Option<&H>) {
         // Most changes do not affect addresses.
@@ -69,9 +69,9 @@ impl Addresses {
             for (network, address, live) in owner.into_iter().flat_map(AddressOwner::addresses) {
                 let Ok(address) = address.parse::<Ipv4Addr>() else { continue };
                 let refs = Arc::make_mut(self.0.entry(network.to_owned()).or_default());
-                let set = if live { &mut refs.live } else { &mut refs.released };
-                adjust_count(set, address.into(), delta);
-                if refs.live.is_empty() && refs.released.is_empty() {
+                let counts = if live { &mut refs.in_use } else { &mut refs.released };
+                adjust_count(counts, address.into(), delta);
+                if refs.in_use.is_empty() && refs.released.is_empty() {
                     self.0.remove(network);
                 }
             }
@@ -84,10 +84,10 @@ impl Addresses {
 }
 
 /// Adjusts a reference count and removes the entry when it reaches zero.
-pub(crate) fn adjust_count(set: &mut HashMap<u32, u32>, address: u32, delta: i32) {
-    let count = set.entry(address).or_default();
+pub(crate) fn adjust_count(counts: &mut HashMap<u32, u32>, address: u32, delta: i32) {
+    let count = counts.entry(address).or_default();
     *count = count.saturating_add_signed(delta);
     if *count == 0 {
-        set.remove(&address);
+        counts.remove(&address);
     }
 }

@@ -18,29 +18,29 @@ pub(crate) struct Backlog {
     services: Vec<String>,
     nodes: Vec<String>,
     /// Number of remaining batches.
-    batches: usize,
+    remaining_batches: usize,
 }
 
 impl Backlog {
     pub(crate) fn is_empty(&self) -> bool {
-        self.batches == 0
+        self.remaining_batches == 0
     }
 
     /// Reduces a full scope to its urgent parts and queues the rest. Networks are never deferred, because there are few
     /// and other objects depend on them.
-    pub(crate) fn defer(&mut self, scope: &mut Scope, view: &View) {
-        if scope.full || scope.networks {
+    pub(crate) fn defer_full_scope(&mut self, scope: &mut Scope, view: &View) {
+        if scope.full || scope.allocate_networks {
             // Any node may need to gain or release an address.
             let nodes = view.all::<Node>().map(|n| n.id.as_str());
             self.nodes = requeue(nodes.collect(), &self.nodes);
-            self.batches = view.count::<Task>() / TASKS_PER_BATCH + 1;
+            self.remaining_batches = view.count::<Task>() / TASKS_PER_BATCH + 1;
         }
         if !scope.full {
             return;
         }
         self.services = requeue(service_ids(view), &self.services);
         scope.full = false;
-        scope.networks = true;
+        scope.allocate_networks = true;
         scope.retry_waiting = true;
         let changed = std::mem::take(&mut scope.changed_nodes);
         for node_id in changed {
@@ -53,14 +53,15 @@ impl Backlog {
 
     /// Moves the next batch into `scope`.
     pub(crate) fn take_batch(&mut self, scope: &mut Scope) {
-        if self.batches == 0 {
+        if self.remaining_batches == 0 {
             return;
         }
-        let next =
-            |all: &mut Vec<String>| all.split_off(all.len() - all.len().div_ceil(self.batches));
-        scope.services.extend(next(&mut self.services));
-        scope.nodes_to_enforce.extend(next(&mut self.nodes));
-        self.batches -= 1;
+        let take_share = |all: &mut Vec<String>| {
+            all.split_off(all.len() - all.len().div_ceil(self.remaining_batches))
+        };
+        scope.services.extend(take_share(&mut self.services));
+        scope.nodes_to_enforce.extend(take_share(&mut self.nodes));
+        self.remaining_batches -= 1;
     }
 }
 
@@ -91,13 +92,13 @@ mod tests {
     #[test]
     fn services_on_changed_node_bypass_backlog() {
         let mut world = World::new(&["a"]);
-        world.service("web", 1, |_| {});
-        world.service("idle", 0, |_| {});
-        world.pass();
+        world.create_service("web", 1, |_| {});
+        world.create_service("idle", 0, |_| {});
+        world.run_pass();
         let changed_nodes = BTreeSet::from(["a".to_owned()]);
         let mut scope = Scope { full: true, changed_nodes, ..Scope::default() };
         let mut backlog = Backlog::default();
-        backlog.defer(&mut scope, &world.store.view());
+        backlog.defer_full_scope(&mut scope, &world.store.view());
         assert_eq!(scope.services, BTreeSet::from(["web".to_owned()]));
         backlog.take_batch(&mut scope);
         assert_eq!(scope.services.len(), 2);

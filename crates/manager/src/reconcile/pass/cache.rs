@@ -7,15 +7,15 @@ use swarm_api::{Node, Service, Task};
 use swarm_raft_store::View;
 use swarm_scheduler::ClusterView;
 
-use super::addresses::Addresses;
+use super::addresses::AddressIndex;
 
 /// A store view and the indexes derived from it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PassCache {
     view: View,
     // Passes modify this in place, because cloning it would cost more than the pass itself.
-    cluster: RefCell<ClusterView>,
-    addresses: Addresses,
+    scheduler_view: RefCell<ClusterView>,
+    addresses: AddressIndex,
 }
 
 impl PassCache {
@@ -29,9 +29,9 @@ impl PassCache {
     /// Applies the changes between the cached view and `view`.
     pub(crate) fn update(&mut self, view: &View) {
         let previous = std::mem::replace(&mut self.view, view.clone());
-        let cluster = self.cluster.get_mut();
+        let cluster = self.scheduler_view.get_mut();
         for (old, new) in view.changes_since::<Task>(&previous) {
-            cluster.replace_task(old, new);
+            cluster.apply_task_change(old, new);
             self.addresses.replace(old, new);
         }
         for (old, new) in view.changes_since::<Node>(&previous) {
@@ -55,21 +55,21 @@ impl PassCache {
     }
 
     /// Returns the scheduler's view of nodes and tasks.
-    pub(crate) fn cluster(&self) -> Ref<'_, ClusterView> {
-        self.cluster.borrow()
+    pub(crate) fn scheduler_view(&self) -> Ref<'_, ClusterView> {
+        self.scheduler_view.borrow()
     }
 
     /// Takes the scheduler view for modification. The caller must revert its changes and call `restore_cluster`.
-    pub(crate) fn take_cluster(&self) -> ClusterView {
-        self.cluster.take()
+    pub(crate) fn take_scheduler_view(&self) -> ClusterView {
+        self.scheduler_view.take()
     }
 
-    pub(crate) fn restore_cluster(&self, cluster: ClusterView) {
-        self.cluster.replace(cluster);
+    pub(crate) fn restore_scheduler_view(&self, cluster: ClusterView) {
+        self.scheduler_view.replace(cluster);
     }
 
     /// Returns the used addresses.
-    pub(crate) fn addresses(&self) -> &Addresses {
+    pub(crate) fn addresses(&self) -> &AddressIndex {
         &self.addresses
     }
 }

@@ -7,7 +7,7 @@ use swarm_api::{Network, Node, Service, Task};
 use swarm_raft_store::{StoreError, Transaction, View};
 
 use super::Pass;
-use crate::budget::Budget;
+use crate::budget::CommitBudget;
 
 /// Changes computed by a reconciliation pass.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -19,23 +19,23 @@ pub struct Plan {
     /// Services to update.
     pub services: Vec<Service>,
     /// Tasks to create.
-    pub created: Vec<Task>,
+    pub created_tasks: Vec<Task>,
     /// Tasks to update.
-    pub changed: Vec<Task>,
+    pub updated_tasks: Vec<Task>,
     /// IDs of tasks to delete.
-    pub removed: Vec<String>,
+    pub removed_task_ids: Vec<String>,
     /// IDs of networks to delete.
     pub released_networks: Vec<String>,
     /// Next wake-up time of each reconciled service, in nanoseconds since the epoch.
-    pub wakes: BTreeMap<String, Option<i64>>,
+    pub wakeup_times: BTreeMap<String, Option<i64>>,
     /// Reconciled services with tasks that are waiting for a node or an address.
-    pub waiting: BTreeSet<String>,
+    pub waiting_services: BTreeSet<String>,
     /// Reconciled services that are waiting for a dependency.
-    pub blocked: BTreeSet<String>,
+    pub blocked_services: BTreeSet<String>,
     /// Reconciled services that can ignore normal task progress.
-    pub settled: BTreeSet<String>,
+    pub settled_services: BTreeSet<String>,
     /// Services deferred to the next pass because this plan is full.
-    pub postponed: BTreeSet<String>,
+    pub postponed_services: BTreeSet<String>,
 }
 
 impl Plan {
@@ -60,9 +60,9 @@ impl Plan {
     fn add_task(&mut self, view: &View, id: String, task: Option<Task>) {
         match (view.get::<Task>(&id), task) {
             (None, None) => {}
-            (Some(_), None) => self.removed.push(id),
-            (None, Some(task)) => self.created.push(task),
-            (Some(stored), Some(task)) if *stored != task => self.changed.push(task),
+            (Some(_), None) => self.removed_task_ids.push(id),
+            (None, Some(task)) => self.created_tasks.push(task),
+            (Some(stored), Some(task)) if *stored != task => self.updated_tasks.push(task),
             (Some(_), Some(_)) => {}
         }
     }
@@ -72,9 +72,9 @@ impl Plan {
         self.networks.is_empty()
             && self.nodes.is_empty()
             && self.services.is_empty()
-            && self.created.is_empty()
-            && self.changed.is_empty()
-            && self.removed.is_empty()
+            && self.created_tasks.is_empty()
+            && self.updated_tasks.is_empty()
+            && self.removed_task_ids.is_empty()
             && self.released_networks.is_empty()
     }
 
@@ -84,8 +84,8 @@ impl Plan {
     /// Referenced objects are written before tasks, so a truncated plan never leaves a task with an unreserved address.
     /// Each task is written atomically.
     pub fn apply(&mut self, tx: &mut Transaction) -> Result<bool, StoreError> {
-        let mut budget = Budget::new();
-        let mut fits = |size: usize| budget.take(size);
+        let mut budget = CommitBudget::new();
+        let mut fits = |size: usize| budget.try_reserve(size);
         for network in self.networks.drain(..) {
             if !fits(network.encoded_len()) {
                 return Ok(false);
@@ -110,19 +110,19 @@ impl Plan {
             }
             tx.update(service)?;
         }
-        for id in self.removed.drain(..) {
+        for id in self.removed_task_ids.drain(..) {
             if !fits(id.len() * 2) {
                 return Ok(false);
             }
             tx.remove::<Task>(&id)?;
         }
-        for task in self.changed.drain(..) {
+        for task in self.updated_tasks.drain(..) {
             if !fits(task.encoded_len()) {
                 return Ok(false);
             }
             tx.update(task)?;
         }
-        for task in self.created.drain(..) {
+        for task in self.created_tasks.drain(..) {
             if !fits(task.encoded_len()) {
                 return Ok(false);
             }

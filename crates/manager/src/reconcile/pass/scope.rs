@@ -18,7 +18,7 @@ pub(crate) struct Scope {
     /// Whether resources were freed or added, so that pending tasks should be retried.
     pub(crate) retry_waiting: bool,
     /// Whether networks need allocation.
-    pub(crate) networks: bool,
+    pub(crate) allocate_networks: bool,
 }
 
 impl Scope {
@@ -41,7 +41,7 @@ impl Scope {
         } else if let Some(node) = change.object::<Node>() {
             // A route change may free subnets.
             let routes_changed = change.old().is_some_and(|old| routes(old) != routes(node));
-            self.networks |= routes_changed;
+            self.allocate_networks |= routes_changed;
             self.retry_waiting |= routes_changed;
             if change
                 .old()
@@ -59,7 +59,7 @@ impl Scope {
             let settings = |c: &Cluster| (c.spec.clone(), c.default_addr_pool.clone());
             self.full |= change.old().map(settings) != Some(settings(cluster));
         } else if change.object::<Network>().is_some() {
-            self.networks = true;
+            self.allocate_networks = true;
             self.retry_waiting = true;
         }
     }
@@ -112,11 +112,11 @@ fn scheduling_description(node: &Node) -> Option<NodeDescription> {
 fn affects_scheduling(node: &Node, old: Option<&Node>) -> bool {
     let Some(old) = old else { return true };
     let state = |n: &Node| n.status.as_ref().map(|s| (s.state, s.addr.clone()));
-    let is_full = |n: &Node| n.full_disk().is_some();
+    let is_disk_full = |n: &Node| n.full_disk().is_some();
     node.spec != old.spec
         || (node.description != old.description
             && scheduling_description(node) != scheduling_description(old))
         || node.role != old.role
         || state(node) != state(old)
-        || is_full(node) != is_full(old)
+        || is_disk_full(node) != is_disk_full(old)
 }

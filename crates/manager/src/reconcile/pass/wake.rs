@@ -2,9 +2,9 @@
 
 /// Earliest requested wake-up time, in nanoseconds since the epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Wake(Option<i64>);
+pub(crate) struct WakeupTime(Option<i64>);
 
-impl Wake {
+impl WakeupTime {
     /// Requests a wake-up at `time`.
     pub(crate) fn request_at(&mut self, time: i64) {
         self.0 = Some(self.0.map_or(time, |earliest| earliest.min(time)));

@@ -7,7 +7,7 @@ use std::time::Duration;
 use swarm_api::time::{nanos, to_nanos};
 use swarm_api::{Node, Task, TaskState};
 use swarm_raft_store::{Store, StoreError, View};
-use swarm_scheduler::Limits;
+use swarm_scheduler::RebalanceLimits;
 use tokio_util::sync::CancellationToken;
 
 use crate::clock::Clock;
@@ -17,14 +17,14 @@ use crate::reconcile::{plan_relocations, relocate};
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// Limits for each round. Moving few tasks at a time limits dropped connections, and differences below the slack are
 /// ignored to prevent oscillation.
-const LIMITS: Limits = Limits { moves: 2, slack: 4 };
+const LIMITS: RebalanceLimits = RebalanceLimits { max_moves: 2, min_task_difference: 4 };
 /// Minimum time since a node's last state change. A node that changed more recently may be flapping.
 const NODE_STABILITY_PERIOD: Duration = Duration::from_secs(60);
 
 /// Runs until canceled or until a store error indicates loss of leadership.
 pub async fn run(store: Store, clock: Clock, cancel: CancellationToken) -> Result<(), StoreError> {
     while cancel.run_until_cancelled(tokio::time::sleep(CHECK_INTERVAL)).await.is_some() {
-        match step(&store, &clock).await {
+        match rebalance_once(&store, &clock).await {
             Err(error) if error.is_leadership_lost() => return Err(error),
             Err(error) => tracing::info!(%error, "failed to rebalance tasks"),
             Ok(0) => {}
@@ -36,7 +36,7 @@ pub async fn run(store: Store, clock: Clock, cancel: CancellationToken) -> Resul
     Ok(())
 }
 
-async fn step(store: &Store, clock: &Clock) -> Result<usize, StoreError> {
+async fn rebalance_once(store: &Store, clock: &Clock) -> Result<usize, StoreError> {
     let (view, now) = (store.view(), clock.now_nanos());
     if !is_due(&view, now) {
         return Ok(0);
@@ -76,22 +76,34 @@ mod tests {
     #[tokio::test]
     async fn moves_limited_batch_when_enabled_and_stable() {
         let mut world = World::new(&["a"]);
-        world.service("web", 8, |_| {});
+        world.create_service("web", 8, |_| {});
         world.converge();
-        world.node("b");
-        world.set_state("b", NodeState::NodeReady);
+        world.add_node("b");
+        world.set_node_state("b", NodeState::NodeReady);
         let time = Arc::new(AtomicI64::new(world.now));
         let clock_time = Arc::clone(&time);
         let now =
             move || UNIX_EPOCH + Duration::from_nanos(clock_time.load(Ordering::Relaxed) as u64);
         let clock = Clock::new(now);
         time.fetch_add(nanos(NODE_STABILITY_PERIOD), Ordering::Relaxed);
-        assert_eq!(step(&world.store, &clock).await.unwrap(), 0, "rebalancing is disabled");
+        assert_eq!(
+            rebalance_once(&world.store, &clock).await.unwrap(),
+            0,
+            "rebalancing is disabled"
+        );
         world.edit::<Cluster>("cluster", |c| c.spec.as_mut().unwrap().auto_rebalance = true);
         time.fetch_sub(1, Ordering::Relaxed);
-        assert_eq!(step(&world.store, &clock).await.unwrap(), 0, "node is not stable yet");
+        assert_eq!(
+            rebalance_once(&world.store, &clock).await.unwrap(),
+            0,
+            "node is not stable yet"
+        );
         time.fetch_add(1, Ordering::Relaxed);
-        assert_eq!(step(&world.store, &clock).await.unwrap(), LIMITS.moves);
-        assert_eq!(step(&world.store, &clock).await.unwrap(), 0, "previous moves are in progress");
+        assert_eq!(rebalance_once(&world.store, &clock).await.unwrap(), LIMITS.max_moves);
+        assert_eq!(
+            rebalance_once(&world.store, &clock).await.unwrap(),
+            0,
+            "previous moves are in progress"
+        );
     }
 }

@@ -4,15 +4,15 @@
 use std::collections::BTreeMap;
 
 use swarm_api::{Task, TaskState, UpdateOrder};
-use swarm_scheduler::{Group, Predecessor};
+use swarm_scheduler::{Predecessor, TaskGroup};
 
-use crate::reconcile::allocate::Pools;
+use crate::reconcile::allocate::IpPools;
 use crate::reconcile::pass::Pass;
 use crate::reconcile::slot::node_condition::NodeCondition;
 use crate::reconcile::slot::{Slot, update_order};
 
 /// Sets the predecessor of each replacement task in the group.
-pub(crate) fn set_predecessors<'d>(pass: &'d Pass<'_>, group: &mut Group<'d>) {
+pub(crate) fn set_predecessors<'d>(pass: &'d Pass<'_>, group: &mut TaskGroup<'d>) {
     let is_replacement =
         |id: &str| pass.task(id).is_some_and(|t| t.desired_state() == TaskState::Ready);
     if !group.tasks.iter().any(|task| is_replacement(task.task_id)) {
@@ -43,7 +43,7 @@ fn is_active(pass: &Pass<'_>, task: &Task) -> bool {
 /// Returns the task's pending message.
 pub(crate) fn reclaim_address(
     pass: &mut Pass<'_>,
-    pools: &mut Option<Pools>,
+    pools: &mut Option<IpPools>,
     task: &Task,
     reason: String,
 ) -> String {

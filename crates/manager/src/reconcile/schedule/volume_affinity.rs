@@ -4,7 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::{Mount, Task, TaskSpec, TaskState, mount};
-use swarm_scheduler::{Candidate, ClusterView, Decision, Group, Outcome, Predecessor, schedule};
+use swarm_scheduler::{
+    Candidate, ClusterView, Decision, Outcome, Predecessor, TaskGroup, schedule,
+};
 
 use crate::reconcile::pass::Pass;
 use crate::reconcile::slot::node_condition::{NodeCondition, stop_deadline};
@@ -19,7 +21,7 @@ const WAITING_MESSAGE: &str = "waiting for the previous task to stop: the volume
 struct Affinity<'d> {
     node_id: &'d str,
     /// Whether the previous task is stopping on the node, which will soon free its resources.
-    is_releasing: bool,
+    frees_resources_soon: bool,
     /// The candidate's predecessor.
     predecessor: Option<Predecessor<'d>>,
 }
@@ -28,11 +30,11 @@ struct Affinity<'d> {
 pub(crate) fn schedule_with_affinity(
     pass: &Pass<'_>,
     cluster: &mut ClusterView,
-    groups: &mut [Group<'_>],
+    groups: &mut [TaskGroup<'_>],
 ) -> Vec<Decision> {
     let affinities: Vec<BTreeMap<&str, Affinity<'_>>> =
         groups.iter().map(|group| find_affinities(pass, group)).collect();
-    let pinned: Vec<Group<'_>> = groups
+    let pinned: Vec<TaskGroup<'_>> = groups
         .iter()
         .zip(&affinities)
         .filter(|(_, affinities)| !affinities.is_empty())
@@ -43,7 +45,7 @@ pub(crate) fn schedule_with_affinity(
                 node_id: Some(affinity.node_id),
                 predecessor: affinity.predecessor,
             });
-            Group { tasks: tasks.collect(), ..group.clone() }
+            TaskGroup { tasks: tasks.collect(), ..group.clone() }
         })
         .collect();
     if pinned.is_empty() {
@@ -57,8 +59,8 @@ pub(crate) fn schedule_with_affinity(
         let affinity =
             affinities.iter().find_map(|affinities| affinities.get(decision.task_id.as_str()));
         match &mut decision.outcome {
-            Outcome::Node(_) | Outcome::StopFirst { .. } => true,
-            outcome if affinity.is_some_and(|affinity| affinity.is_releasing) => {
+            Outcome::Assigned(_) | Outcome::StopFirst { .. } => true,
+            outcome if affinity.is_some_and(|affinity| affinity.frees_resources_soon) => {
                 *outcome = Outcome::Unschedulable(WAITING_MESSAGE.to_owned());
                 true
             }
@@ -73,29 +75,32 @@ pub(crate) fn schedule_with_affinity(
 }
 
 /// Returns the preferred nodes of the group's tasks, by task ID.
-fn find_affinities<'d>(pass: &'d Pass<'_>, group: &Group<'d>) -> BTreeMap<&'d str, Affinity<'d>> {
+fn find_affinities<'d>(
+    pass: &'d Pass<'_>,
+    group: &TaskGroup<'d>,
+) -> BTreeMap<&'d str, Affinity<'d>> {
     if !has_writable_volumes(group.spec) {
         return BTreeMap::new();
     }
-    let mut last: BTreeMap<Slot, &Task> = BTreeMap::new();
+    let mut latest_by_slot: BTreeMap<Slot, &Task> = BTreeMap::new();
     let prepared = pass.tasks_of_service(group.service_id).filter(|t| was_prepared(t));
     for task in prepared.filter(|t| t.slot != 0) {
-        let latest = last.entry(Slot::for_task(task)).or_insert(task);
-        if pass.age_rank(task) > pass.age_rank(latest) {
+        let latest = latest_by_slot.entry(Slot::for_task(task)).or_insert(task);
+        if pass.creation_order(task) > pass.creation_order(latest) {
             *latest = task;
         }
     }
     let affinity = |task: &Candidate<'d>| {
         let new = pass.task(task.task_id).filter(|t| t.node_id.is_empty())?;
-        let old = last
+        let old = latest_by_slot
             .get(&Slot::for_task(new))
             .filter(|_| new.consecutive_failures < MAX_AFFINITY_FAILURES)?;
         let is_stopping = old.occupies_node()
             && !old.should_run()
             && NodeCondition::for_task(pass, old) == NodeCondition::Healthy;
-        let is_releasing = is_stopping && stop_deadline(pass, old) > pass.now;
+        let frees_resources_soon = is_stopping && stop_deadline(pass, old) > pass.now;
         let predecessor = task.predecessor;
-        Some((task.task_id, Affinity { node_id: &old.node_id, is_releasing, predecessor }))
+        Some((task.task_id, Affinity { node_id: &old.node_id, frees_resources_soon, predecessor }))
     };
     group.tasks.iter().filter_map(affinity).collect()
 }

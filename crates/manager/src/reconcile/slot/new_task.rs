@@ -7,29 +7,29 @@ use swarm_api::{
     DockerSocket, Service, Task, TaskSpec, TaskState, TaskStatus, Userns, docker_socket, userns,
 };
 
-use super::node_condition::may_run;
+use super::node_condition::may_be_running;
 use super::restart_policy::{RestartCounts, restart_delay};
 use super::up_to_date::matches_spec;
-use super::{Slot, status_at, target_state};
+use super::{Slot, status_time, target_state};
 use crate::reconcile::pass::Pass;
-use crate::reconcile::pass::wake::Wake;
+use crate::reconcile::pass::wake::WakeupTime;
 
 /// Creates a task in `slot`. If `delayed`, its desired state is `Ready`, so that it waits for the slot's previous task.
-pub(crate) fn create_task(pass: &mut Pass<'_>, service: &Service, slot: &Slot, delayed: bool) {
-    let desired = if delayed { TaskState::Ready } else { target_state(service) };
+pub(crate) fn create_task(pass: &mut Pass<'_>, service: &Service, slot: &Slot, must_wait: bool) {
+    let desired = if must_wait { TaskState::Ready } else { target_state(service) };
     create_with_state(pass, service, slot, desired);
 }
 
 /// Pairs `slot` with whether a new task must wait because a stopping task may still be running.
-pub(crate) fn with_delay_flag(
+pub(crate) fn with_must_wait(
     pass: &Pass<'_>,
     by_slot: &BTreeMap<Slot, Vec<&Task>>,
     slot: Slot,
 ) -> (Slot, bool) {
     let may_still_run =
-        |tasks: &Vec<&Task>| tasks.iter().any(|t| !t.should_run() && may_run(pass, t));
-    let delayed = by_slot.get(&slot).is_some_and(may_still_run);
-    (slot, delayed)
+        |tasks: &Vec<&Task>| tasks.iter().any(|t| !t.should_run() && may_be_running(pass, t));
+    let must_wait = by_slot.get(&slot).is_some_and(may_still_run);
+    (slot, must_wait)
 }
 
 /// Creates a task in `slot` with the given desired state and returns its ID.
@@ -40,9 +40,9 @@ pub(crate) fn create_with_state(
     desired: TaskState,
 ) -> Option<String> {
     let spec = pass.intern_spec(service.task_spec()?);
-    let (userns, docker_socket) = (userns(pass, &spec), docker_socket(pass, &spec));
+    let (userns, docker_socket) = (resolve_userns(pass, &spec), resolve_docker_socket(pass, &spec));
     let image = spec.container.as_ref().map_or("", |container| &container.image);
-    let image_access = service.access_to(image).into();
+    let image_access = service.image_access_for(image).into();
     let id = pass.new_id();
     let timestamp = Some(from_nanos(pass.now));
     let status = TaskStatus { timestamp, message: "created".into(), ..TaskStatus::default() };
@@ -52,7 +52,7 @@ pub(crate) fn create_with_state(
         spec_version: service.spec_version,
         service_id: service.id.clone(),
         slot: slot.number,
-        job_iteration: slot.run,
+        job_iteration: slot.job_iteration,
         node_id: slot.node_id.clone(),
         service_annotations: service.spec.as_ref().and_then(|s| s.annotations.clone()),
         status: Some(status),
@@ -67,30 +67,30 @@ pub(crate) fn create_with_state(
 }
 
 /// Retries a failed replacement after the restart policy's delay. The slot's old task keeps running in the meantime.
-pub(crate) fn retry(
+pub(crate) fn retry_replacement(
     pass: &mut Pass<'_>,
     service: &Service,
     failed: &Task,
     desired: TaskState,
-    wake: &mut Wake,
+    wakeup: &mut WakeupTime,
 ) {
-    let due = status_at(failed).saturating_add(restart_delay(pass, failed));
-    if due > pass.now {
-        wake.request_at(due);
+    let retry_at = status_time(failed).saturating_add(restart_delay(pass, failed));
+    if retry_at > pass.now {
+        wakeup.request_at(retry_at);
     } else {
-        replace(pass, service, failed, desired, None);
+        replace_task(pass, service, failed, desired, None);
     }
 }
 
 /// Resolves the user namespace mode for a new task. Later changes to the cluster default affect only later tasks.
-fn userns(pass: &Pass<'_>, spec: &TaskSpec) -> Userns {
+fn resolve_userns(pass: &Pass<'_>, spec: &TaskSpec) -> Userns {
     let cluster = pass.view.cluster().and_then(|cluster| cluster.spec.as_ref());
     userns::resolve(spec, cluster.map_or(Userns::Default, |spec| spec.default_userns()))
 }
 
 /// Resolves the Docker API access for a new task. It applies regardless of the task's mounts, because the socket can be
 /// reached through arbitrary paths.
-fn docker_socket(pass: &Pass<'_>, spec: &TaskSpec) -> DockerSocket {
+fn resolve_docker_socket(pass: &Pass<'_>, spec: &TaskSpec) -> DockerSocket {
     let requested = spec.container.as_ref().map_or(DockerSocket::Default, |c| c.docker_socket());
     let cluster = pass.view.cluster().and_then(|cluster| cluster.spec.as_ref());
     let default = cluster.map_or(DockerSocket::Default, |spec| spec.default_docker_socket());
@@ -99,7 +99,7 @@ fn docker_socket(pass: &Pass<'_>, spec: &TaskSpec) -> DockerSocket {
 
 /// Creates a replacement for `old` that starts no earlier than `start_after`. If `old` is outdated, the replacement
 /// keeps its spec, because only a rolling update moves a slot to a new spec.
-pub(crate) fn replace(
+pub(crate) fn replace_task(
     pass: &mut Pass<'_>,
     service: &Service,
     old: &Task,
@@ -107,14 +107,15 @@ pub(crate) fn replace(
     start_after: Option<i64>,
 ) {
     let up_to_date = matches_spec(pass, service, old);
-    let counts = RestartCounts::after(pass, old);
+    let counts = RestartCounts::for_replacement(pass, old);
     let Some(id) = create_with_state(pass, service, &Slot::for_task(old), desired) else { return };
     let inherited = old.spec.as_ref().filter(|_| !up_to_date);
-    let inherited = inherited.map(|spec| (userns(pass, spec), docker_socket(pass, spec)));
+    let inherited =
+        inherited.map(|spec| (resolve_userns(pass, spec), resolve_docker_socket(pass, spec)));
     pass.edit_task(&id, |task| {
         task.start_after = start_after.map(from_nanos);
         task.restart_count = counts.restarts;
-        task.consecutive_failures = counts.crashes;
+        task.consecutive_failures = counts.consecutive_failures;
         if !up_to_date {
             task.spec.clone_from(&old.spec);
             task.spec_version = old.spec_version;

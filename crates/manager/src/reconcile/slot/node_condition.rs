@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use swarm_api::time::{nanos, or_default, to_nanos};
+use swarm_api::time::{nanos, to_nanos, to_std_or};
 use swarm_api::{NodeAvailability, Task, TaskState, defaults};
 
-use super::status_at;
+use super::status_time;
 use crate::dispatch::lease;
 use crate::reconcile::pass::Pass;
 
@@ -49,7 +49,7 @@ pub(crate) fn is_node_lost(pass: &Pass<'_>, task: &Task) -> bool {
 }
 
 /// Returns whether the task may still be running. A singleton on an unreachable node may run until its lease expires.
-pub(crate) fn may_run(pass: &Pass<'_>, task: &Task) -> bool {
+pub(crate) fn may_be_running(pass: &Pass<'_>, task: &Task) -> bool {
     task.occupies_node() && !is_node_lost(pass, task)
         || lease_expiry(pass, task).is_some_and(|end| end > pass.now)
 }
@@ -60,7 +60,7 @@ pub(crate) fn lease_expiry(pass: &Pass<'_>, task: &Task) -> Option<i64> {
         return None;
     }
     let last_contact = match pass.node(&task.node_id) {
-        _ if task.state() == TaskState::Orphaned => status_at(task),
+        _ if task.state() == TaskState::Orphaned => status_time(task),
         _ if !task.occupies_node() => return None,
         None => pass.now,
         Some(node) if node.is_down() => {
@@ -69,7 +69,7 @@ pub(crate) fn lease_expiry(pass: &Pass<'_>, task: &Task) -> Option<i64> {
         }
         Some(_) => return None,
     };
-    Some(last_contact.saturating_add(nanos(lease::DURATION + lease::SKEW)))
+    Some(last_contact.saturating_add(nanos(lease::LEASE_DURATION + lease::EXPIRY_MARGIN)))
 }
 
 /// Returns the time at which a replacement can start even though the stopping task `old` has not reported termination.
@@ -84,6 +84,6 @@ pub(crate) fn stop_deadline(pass: &Pass<'_>, old: &Task) -> i64 {
 /// Returns the maximum time to wait for the task to stop, in nanoseconds.
 pub(crate) fn stop_timeout(task: &Task) -> i64 {
     let configured = task.container().and_then(|container| container.stop_grace_period.as_ref());
-    let grace = or_default(configured, defaults::STOP_GRACE_PERIOD);
-    nanos(grace.saturating_add(STOP_MARGIN))
+    let grace_period = to_std_or(configured, defaults::STOP_GRACE_PERIOD);
+    nanos(grace_period.saturating_add(STOP_MARGIN))
 }

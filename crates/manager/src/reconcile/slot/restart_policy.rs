@@ -3,11 +3,11 @@
 use std::borrow::Borrow;
 use std::time::Duration;
 
-use swarm_api::time::{nanos, or_default, to_nanos, to_std};
+use swarm_api::time::{nanos, to_nanos, to_std, to_std_or};
 use swarm_api::{RestartCondition, RestartPolicy, Task, TaskState, defaults, id};
 
 use super::node_condition::NodeCondition;
-use super::{exited_unexpectedly, self_terminated, status_at};
+use super::{exited_unexpectedly, self_terminated, status_time};
 use crate::reconcile::pass::Pass;
 
 /// Minimum number of consecutive restarts that use the configured delay without backoff.
@@ -23,13 +23,13 @@ const JITTER_STEPS: u64 = 256;
 /// Minimum run time that resets the consecutive failure count.
 const MIN_STABLE_RUN: Duration = Duration::from_secs(60);
 
-fn policy(task: &Task) -> RestartPolicy {
+fn restart_policy(task: &Task) -> RestartPolicy {
     task.spec.as_ref().and_then(|s| s.restart).unwrap_or_default()
 }
 
 /// Returns whether `task` should be replaced after terminating. `slot` contains all tasks of its slot.
-pub(crate) fn should_restart<T: Borrow<Task>>(task: &Task, slot: &[T]) -> bool {
-    let policy = policy(task);
+pub(crate) fn should_restart<T: Borrow<Task>>(task: &Task, slot_tasks: &[T]) -> bool {
+    let policy = restart_policy(task);
     match policy.condition() {
         RestartCondition::None => return false,
         RestartCondition::OnFailure if task.state() == TaskState::Complete => return false,
@@ -40,14 +40,14 @@ pub(crate) fn should_restart<T: Borrow<Task>>(task: &Task, slot: &[T]) -> bool {
     }
     let window = policy.window.as_ref().map(to_std).filter(|window| !window.is_zero());
     let Some(window) = window else { return u64::from(task.restart_count) < policy.max_attempts };
-    let since = status_at(task).saturating_sub(nanos(window));
+    let since = status_time(task).saturating_sub(nanos(window));
     let in_window = |t: &&Task| {
         t.id != task.id
             && t.spec_version == task.spec_version
             && self_terminated(t)
-            && status_at(t) >= since
+            && status_time(t) >= since
     };
-    (slot.iter().map(Borrow::borrow).filter(in_window).count() as u64) < policy.max_attempts
+    (slot_tasks.iter().map(Borrow::borrow).filter(in_window).count() as u64) < policy.max_attempts
 }
 
 /// Returns whether the slot needs no new task, because it has an active task or its last task must not be restarted.
@@ -66,33 +66,37 @@ pub(crate) struct RestartCounts {
     /// Number of restarts with the same spec.
     pub(crate) restarts: u32,
     /// Number of consecutive failures.
-    pub(crate) crashes: u32,
+    pub(crate) consecutive_failures: u32,
 }
 
 impl RestartCounts {
     /// Returns the counters for the replacement of `old`.
-    pub(crate) fn after(pass: &Pass<'_>, old: &Task) -> RestartCounts {
+    pub(crate) fn for_replacement(pass: &Pass<'_>, old: &Task) -> RestartCounts {
         if !self_terminated(old) {
             // A task that never ran does not reset the failure count.
-            let crashes =
+            let consecutive_failures =
                 if old.state() < TaskState::Running { old.consecutive_failures } else { 0 };
-            return RestartCounts { restarts: old.restart_count, crashes };
+            return RestartCounts { restarts: old.restart_count, consecutive_failures };
         }
         // A task that never ran failed during preparation, so measure from its scheduled start.
         let started_at = old.running_since.as_ref().or(old.start_after.as_ref());
         let started_at = started_at.map_or_else(|| pass.created_at(old), to_nanos);
-        let run_time = status_at(old).saturating_sub(started_at);
+        let run_time = status_time(old).saturating_sub(started_at);
         let threshold = nanos(MIN_STABLE_RUN.max(base_delay(old) * 2));
         let crashed = old.state() != TaskState::Complete && run_time < threshold;
         RestartCounts {
             restarts: old.restart_count.saturating_add(1),
-            crashes: if crashed { old.consecutive_failures.saturating_add(1) } else { 0 },
+            consecutive_failures: if crashed {
+                old.consecutive_failures.saturating_add(1)
+            } else {
+                0
+            },
         }
     }
 }
 
 fn base_delay(task: &Task) -> Duration {
-    or_default(policy(task).delay.as_ref(), defaults::RESTART_DELAY)
+    to_std_or(restart_policy(task).delay.as_ref(), defaults::RESTART_DELAY)
 }
 
 /// Returns the number of consecutive restarts without backoff. With a restart window, backoff must not apply before
@@ -111,9 +115,9 @@ pub(crate) fn restart_delay(pass: &Pass<'_>, task: &Task) -> i64 {
         return 0;
     }
     let base = base_delay(task);
-    let crashes = RestartCounts::after(pass, task).crashes;
+    let failures = RestartCounts::for_replacement(pass, task).consecutive_failures;
     let doublings =
-        crashes.saturating_sub(restarts_before_backoff(&policy(task))).min(MAX_DOUBLINGS);
+        failures.saturating_sub(restarts_before_backoff(&restart_policy(task))).min(MAX_DOUBLINGS);
     let doubled = base.saturating_mul(1 << doublings).min(MAX_BACKOFF.max(base));
     if doubled == base {
         return nanos(base);

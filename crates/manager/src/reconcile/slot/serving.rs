@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use swarm_api::{Service, Task, TaskState, UpdateConfig};
 
 use super::node_condition::is_node_lost;
-use super::{Slot, replicas, slots};
+use super::{Slot, replicas, tasks_by_slot};
 use crate::reconcile::pass::Pass;
 
 /// Number of consecutive failures after which a task is no longer expected to start.
@@ -27,8 +27,8 @@ pub(crate) enum SlotAvailability {
 /// Availability of a service's slots, updated as a pass stops tasks.
 pub(crate) struct AvailabilityGuard {
     slots: BTreeMap<Slot, SlotAvailability>,
-    serving: usize,
-    starting: usize,
+    serving_count: usize,
+    starting_count: usize,
     /// Whether the service's parallelism replaces all tasks simultaneously.
     replace_all: bool,
 }
@@ -40,7 +40,7 @@ impl AvailabilityGuard {
         service: &Service,
         config: Option<&UpdateConfig>,
     ) -> AvailabilityGuard {
-        let slots = slots(pass, &service.id).into_iter();
+        let slots = tasks_by_slot(pass, &service.id).into_iter();
         let slots: BTreeMap<Slot, SlotAvailability> =
             slots.map(|(slot, tasks)| (slot, slot_availability(pass, &tasks))).collect();
         let total = if service.is_global() { slots.len() as u64 } else { replicas(service) };
@@ -51,31 +51,31 @@ impl AvailabilityGuard {
     fn new(slots: BTreeMap<Slot, SlotAvailability>, replace_all: bool) -> AvailabilityGuard {
         let count = |state: SlotAvailability| slots.values().filter(|s| **s == state).count();
         AvailabilityGuard {
-            serving: count(SlotAvailability::Serving),
-            starting: count(SlotAvailability::Starting),
+            serving_count: count(SlotAvailability::Serving),
+            starting_count: count(SlotAvailability::Starting),
             replace_all,
             slots,
         }
     }
 
     /// Returns whether the slot's task can stop before its replacement is running, and if so records it as stopped.
-    pub(crate) fn release(&mut self, slot: &Slot) -> bool {
+    pub(crate) fn try_stop(&mut self, slot: &Slot) -> bool {
         let availability = self.slots.get(slot).copied().unwrap_or(SlotAvailability::Vacant);
         if availability != SlotAvailability::Serving {
             return true;
         }
-        if self.serving < 2 && self.starting > 0 && !self.replace_all {
+        if self.serving_count < 2 && self.starting_count > 0 && !self.replace_all {
             return false;
         }
-        self.serving = self.serving.saturating_sub(1);
-        self.starting += 1;
+        self.serving_count = self.serving_count.saturating_sub(1);
+        self.starting_count += 1;
         self.slots.insert(slot.clone(), SlotAvailability::Starting);
         true
     }
 }
 
 fn slot_availability(pass: &Pass<'_>, tasks: &[&Task]) -> SlotAvailability {
-    let active = tasks.iter().filter(|t| t.should_run() && !t.has_finished_job());
+    let active = tasks.iter().filter(|t| t.should_run() && !t.is_completed_job_task());
     active.map(|t| task_availability(pass, t)).max().unwrap_or(SlotAvailability::Vacant)
 }
 
@@ -99,40 +99,40 @@ mod tests {
     use super::*;
 
     fn slot(number: u64) -> Slot {
-        Slot { run: 0, number, node_id: String::new() }
+        Slot { job_iteration: 0, number, node_id: String::new() }
     }
 
     /// Releases each slot in order and returns the results.
-    fn release_all(slots: &[SlotAvailability], replace_all: bool) -> Vec<bool> {
+    fn try_stop_all(slots: &[SlotAvailability], replace_all: bool) -> Vec<bool> {
         let numbered = (1..).map(slot).zip(slots.iter().copied());
         let mut guard = AvailabilityGuard::new(numbered.collect(), replace_all);
-        (1..).map(slot).take(slots.len()).map(|slot| guard.release(&slot)).collect()
+        (1..).map(slot).take(slots.len()).map(|slot| guard.try_stop(&slot)).collect()
     }
 
     #[test]
     fn stops_task_while_another_serves() {
-        assert_eq!(release_all(&[Serving, Serving, Serving], false), [true, true, false]);
-        assert_eq!(release_all(&[Serving, Serving, Starting], false), [true, false, true]);
+        assert_eq!(try_stop_all(&[Serving, Serving, Serving], false), [true, true, false]);
+        assert_eq!(try_stop_all(&[Serving, Serving, Starting], false), [true, false, true]);
     }
 
     #[test]
     fn last_serving_task_waits_for_starting_task() {
-        assert_eq!(release_all(&[Serving, Starting, Vacant], false), [false, true, true]);
+        assert_eq!(try_stop_all(&[Serving, Starting, Vacant], false), [false, true, true]);
     }
 
     #[test]
     fn non_serving_tasks_stop_immediately() {
-        assert_eq!(release_all(&[Starting, Vacant, Starting], false), [true, true, true]);
+        assert_eq!(try_stop_all(&[Starting, Vacant, Starting], false), [true, true, true]);
     }
 
     #[test]
     fn last_task_stops_if_none_is_starting() {
-        assert_eq!(release_all(&[Serving], false), [true]);
-        assert_eq!(release_all(&[Serving, Vacant, Vacant], false), [true, true, true]);
+        assert_eq!(try_stop_all(&[Serving], false), [true]);
+        assert_eq!(try_stop_all(&[Serving, Vacant, Vacant], false), [true, true, true]);
     }
 
     #[test]
     fn full_parallelism_stops_all_tasks() {
-        assert_eq!(release_all(&[Serving, Serving, Starting], true), [true, true, true]);
+        assert_eq!(try_stop_all(&[Serving, Serving, Starting], true), [true, true, true]);
     }
 }

@@ -3,7 +3,7 @@
 use swarm_api::constraint::Constraint;
 use swarm_api::{Node, Placement, PortConfig, Service, Task, TaskSpec};
 
-use super::ingress;
+use super::ingress_network;
 use crate::reconcile::pass::Pass;
 
 /// Returns whether recreating the task would have no effect. Replica counts, service labels and update settings are
@@ -45,7 +45,8 @@ fn endpoint_matches(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
     }
     let ports = task.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
     let missing_ingress = service.has_ingress_ports()
-        && ingress(pass).is_some_and(|n| task.networks.iter().all(|a| a.network_id != n.id));
+        && ingress_network(pass)
+            .is_some_and(|n| task.networks.iter().all(|a| a.network_id != n.id));
     task_level_ports(service.ports()) == task_level_ports(ports) && !missing_ingress
 }
 

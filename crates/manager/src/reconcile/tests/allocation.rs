@@ -28,7 +28,7 @@ fn addresses(world: &World) -> Vec<(String, String)> {
     vips.chain(nodes).chain(tasks).filter(|(_, address)| !address.is_empty()).collect()
 }
 
-fn assert_unique(world: &World) {
+fn assert_unique_addresses(world: &World) {
     let all = addresses(world);
     let unique: BTreeSet<_> = all.iter().collect();
     assert_eq!(unique.len(), all.len(), "{all:?}");
@@ -37,8 +37,8 @@ fn assert_unique(world: &World) {
 #[test]
 fn allocates_vnis_and_subnets_starting_with_ingress() {
     let mut world = World::new(&["a"]);
-    world.network("app", |_| {});
-    world.network("own", |s| add_subnet(s, "10.0.1.0/24"));
+    world.create_network("app", |_| {});
+    world.create_network("own", |s| add_subnet(s, "10.0.1.0/24"));
     world.run_passes();
     let subnet_and_gateway = |id| {
         let n = get_network(&world, id);
@@ -58,7 +58,7 @@ fn vni_of_removed_network_is_not_reused() {
     let mut vnis = BTreeSet::new();
     for n in 0..100 {
         let id = format!("net{n}");
-        world.network(&id, |_| {});
+        world.create_network(&id, |_| {});
         world.run_passes();
         assert!(vnis.insert(get_network(&world, &id).vni), "{id}: {vnis:?}");
         world.remove::<Network>(&id);
@@ -78,12 +78,12 @@ fn subnets_exclude_node_addresses() {
 #[test]
 fn services_tasks_and_nodes_get_unique_addresses() {
     let mut world = World::new(&["a", "b"]);
-    world.network("app", |_| {});
-    world.service("web", 3, |s| {
+    world.create_network("app", |_| {});
+    world.create_service("web", 3, |s| {
         on_network(s, "app");
-        publish(s, 80, 8080);
+        publish_port(s, 80, 8080);
     });
-    world.pass();
+    world.run_pass();
     let service = world.get_service("web");
     let vips = service.endpoint.unwrap().virtual_ips;
     let actual: Vec<_> = vips.iter().map(|v| (v.network_id.as_str(), v.address.as_str())).collect();
@@ -94,14 +94,14 @@ fn services_tasks_and_nodes_get_unique_addresses() {
         assert!(task.networks.iter().all(|n| !n.address.is_empty()));
     }
     assert_eq!(world.get_node("a").attachments.len(), 2);
-    assert_unique(&world);
+    assert_unique_addresses(&world);
 }
 
 #[test]
 fn node_local_networks_need_no_addresses() {
     for name in ["host", "bridge", "none"] {
         let mut world = World::new(&["a"]);
-        world.service("web", 1, |s| on_network(s, name));
+        world.create_service("web", 1, |s| on_network(s, name));
         world.converge();
         assert_eq!(world.running_count("web"), 1, "{name}");
         assert!(world.tasks("web")[0].networks.is_empty());
@@ -111,8 +111,8 @@ fn node_local_networks_need_no_addresses() {
 #[test]
 fn releases_unused_addresses() {
     let mut world = World::new(&["a", "b"]);
-    world.network("app", |_| {});
-    world.service("web", 1, |s| on_network(s, "app"));
+    world.create_network("app", |_| {});
+    world.create_service("web", 1, |s| on_network(s, "app"));
     world.converge();
     assert_eq!(addresses(&world).len(), 2 + 1 + 1 + 1);
     world.remove::<Service>("web");
@@ -123,12 +123,12 @@ fn releases_unused_addresses() {
 #[test]
 fn removed_objects_keep_addresses_until_tasks_stop() {
     let mut world = World::new(&["a"]);
-    world.network("app", |_| {});
-    world.service("web", 1, |s| on_network(s, "app"));
+    world.create_network("app", |_| {});
+    world.create_service("web", 1, |s| on_network(s, "app"));
     world.converge();
     let old_endpoint = world.store.view().get::<Service>("web").unwrap().endpoint.clone().unwrap();
     world.remove::<Service>("web");
-    world.service("next", 1, |s| on_network(s, "app"));
+    world.create_service("next", 1, |s| on_network(s, "app"));
     world.run_passes();
     let new_endpoint = world.store.view().get::<Service>("next").unwrap().endpoint.clone().unwrap();
     assert_ne!(old_endpoint.virtual_ips, new_endpoint.virtual_ips);
@@ -158,8 +158,8 @@ fn removed_objects_keep_addresses_until_tasks_stop() {
 #[test]
 fn exhausted_network_is_reported_on_pending_tasks() {
     let mut world = World::new(&["a"]);
-    world.network("tiny", |s| add_subnet(s, "192.168.9.0/29"));
-    world.service("web", 5, |s| on_network(s, "tiny"));
+    world.create_network("tiny", |s| add_subnet(s, "192.168.9.0/29"));
+    world.create_service("web", 5, |s| on_network(s, "tiny"));
     world.run_passes();
     let waiting: Vec<Task> =
         world.tasks("web").into_iter().filter(|t| t.state() == TaskState::Pending).collect();
@@ -171,24 +171,24 @@ fn exhausted_network_is_reported_on_pending_tasks() {
          'swarmctl network update --add-subnet CIDR tiny', or remove services or tasks from it"
     );
     assert!(waiting.iter().all(|t| t.node_id.is_empty()));
-    assert_unique(&world);
+    assert_unique_addresses(&world);
     world.converge();
     let freed = world.tasks("web").into_iter().find(|t| t.state() == TaskState::Running).unwrap();
-    world.report(&freed.id, TaskState::Complete);
+    world.report_state(&freed.id, TaskState::Complete);
     world.converge();
     assert_eq!(
-        world.live_tasks("web").iter().filter(|t| t.state() == TaskState::Pending).count(),
+        world.active_tasks("web").iter().filter(|t| t.state() == TaskState::Pending).count(),
         2
     );
-    assert_unique(&world);
+    assert_unique_addresses(&world);
 }
 
 #[test]
 fn exhausted_pool_is_reported_on_pending_tasks() {
     let mut world = World::new(&["a"]);
     world.edit::<Cluster>("cluster", |c| c.default_addr_pool = vec!["10.9.0.0/24".into()]);
-    world.network("app", |_| {});
-    world.service("web", 1, |s| on_network(s, "app"));
+    world.create_network("app", |_| {});
+    world.create_service("web", 1, |s| on_network(s, "app"));
     world.run_passes();
     let message = world.tasks("web")[0].status.clone().unwrap().message;
     assert_eq!(
@@ -201,26 +201,26 @@ fn exhausted_pool_is_reported_on_pending_tasks() {
 #[test]
 fn released_addresses_are_reused_last() {
     let mut world = World::new(&["a"]);
-    world.network("app", |_| {});
-    world.service("web", 1, |s| on_network(s, "app"));
+    world.create_network("app", |_| {});
+    world.create_service("web", 1, |s| on_network(s, "app"));
     world.converge();
-    let first = world.live_tasks("web").remove(0);
-    world.report(&first.id, TaskState::Failed);
+    let first = world.active_tasks("web").remove(0);
+    world.report_state(&first.id, TaskState::Failed);
     world.converge();
-    let second = world.live_tasks("web").remove(0);
+    let second = world.active_tasks("web").remove(0);
     assert_ne!(first.networks[0].address, second.networks[0].address);
 }
 
 #[test]
 fn dynamic_ports_are_stable_across_updates() {
     let mut world = World::new(&["a"]);
-    world.service("one", 1, |s| publish(s, 80, 0));
-    world.service("two", 1, |s| publish(s, 80, 30000));
+    world.create_service("one", 1, |s| publish_port(s, 80, 0));
+    world.create_service("two", 1, |s| publish_port(s, 80, 30000));
     world.run_passes();
     let ports = |w: &World, name| w.get_service(name).endpoint.unwrap().ports[0].published;
     assert_eq!((ports(&world, "one"), ports(&world, "two")), (30001, 30000));
     world.remove::<Service>("two");
-    world.update("one", |s| publish(s, 443, 0));
+    world.update_service("one", |s| publish_port(s, 443, 0));
     world.run_passes();
     let published: Vec<u32> =
         world.get_service("one").endpoint.unwrap().ports.iter().map(|p| p.published).collect();
@@ -236,7 +236,7 @@ fn dynamic_ports_avoid_host_ports() {
         let description = node.description.get_or_insert_default();
         (description.host_ports, description.host_udp_ports) = (vec![30000], vec![30001]);
     });
-    world.service("web", 1, |s| publish(s, 80, 0));
+    world.create_service("web", 1, |s| publish_port(s, 80, 0));
     world.run_passes();
     assert_eq!(world.get_service("web").endpoint.unwrap().ports[0].published, 30001);
 }
@@ -244,8 +244,8 @@ fn dynamic_ports_avoid_host_ports() {
 #[test]
 fn dnsrr_service_has_no_virtual_ip() {
     let mut world = World::new(&["a"]);
-    world.network("app", |_| {});
-    world.service("web", 1, |s| {
+    world.create_network("app", |_| {});
+    world.create_service("web", 1, |s| {
         on_network(s, "app");
         s.endpoint.get_or_insert_default().mode = EndpointMode::Dnsrr.into();
     });
@@ -260,11 +260,11 @@ fn macvlan_skips_host_addresses_and_virtual_ips() {
     world.edit::<Node>("a", |n| {
         n.description.get_or_insert_default().data_path_addr = "192.0.2.2".into();
     });
-    world.network("lan", |s| {
+    world.create_network("lan", |s| {
         s.driver = "macvlan".into();
         add_subnet(s, "192.0.2.0/29");
     });
-    world.service("web", 1, |s| on_network(s, "lan"));
+    world.create_service("web", 1, |s| on_network(s, "lan"));
     world.run_passes();
     assert_eq!(world.tasks("web")[0].networks[0].address, "192.0.2.3");
     assert!(world.get_service("web").endpoint.unwrap().virtual_ips.is_empty());
@@ -277,10 +277,10 @@ fn macvlan_skips_host_addresses_and_virtual_ips() {
 #[test]
 fn conflicting_published_port_is_not_allocated_twice() {
     let mut world = World::new(&["n1"]);
-    world.service("old", 1, |spec| publish(spec, 80, 8080));
+    world.create_service("old", 1, |spec| publish_port(spec, 80, 8080));
     world.converge();
     // `control` would reject this, so write it directly to the store.
-    world.service("new", 1, |spec| publish(spec, 80, 8080));
+    world.create_service("new", 1, |spec| publish_port(spec, 80, 8080));
     world.converge();
     assert_eq!((world.running_count("old"), world.running_count("new")), (1, 0));
     let message = world.tasks("new").remove(0).status.unwrap().message;
@@ -294,8 +294,8 @@ fn conflicting_published_port_is_not_allocated_twice() {
 fn manual_expansion_unblocks_tasks_and_keeps_addresses() {
     for expanded in [&["192.168.9.0/29", "10.77.0.0/29"][..], &["192.168.9.0/28"]] {
         let mut world = World::new(&["a"]);
-        world.network("tiny", |s| add_subnet(s, "192.168.9.0/29"));
-        world.service("web", 5, |s| on_network(s, "tiny"));
+        world.create_network("tiny", |s| add_subnet(s, "192.168.9.0/29"));
+        world.create_service("web", 5, |s| on_network(s, "tiny"));
         world.converge();
         assert_eq!(world.running_count("web"), 3);
         let before = addresses(&world);
@@ -308,7 +308,7 @@ fn manual_expansion_unblocks_tasks_and_keeps_addresses() {
         assert_eq!(world.running_count("web"), 5, "{expanded:?}");
         let after = addresses(&world);
         assert!(before.iter().all(|a| after.contains(a)), "{before:?} {after:?}");
-        assert_unique(&world);
+        assert_unique_addresses(&world);
         let network = get_network(&world, "tiny");
         assert_eq!(network.gateway, "192.168.9.1");
         let subnets: Vec<String> = network.subnets().iter().map(ToString::to_string).collect();
@@ -320,9 +320,9 @@ fn manual_expansion_unblocks_tasks_and_keeps_addresses() {
 fn automatic_expansion_doubles_size_and_keeps_addresses() {
     let mut world = World::new(&["a"]);
     world.edit::<Cluster>("cluster", |c| c.subnet_size = 29);
-    world.network("app", |_| {});
-    world.network("next", |_| {});
-    world.service("web", 3, |s| on_network(s, "app"));
+    world.create_network("app", |_| {});
+    world.create_network("next", |_| {});
+    world.create_service("web", 3, |s| on_network(s, "app"));
     world.converge();
     let before = addresses(&world);
     let subnets = |world: &World| {
@@ -334,17 +334,17 @@ fn automatic_expansion_doubles_size_and_keeps_addresses() {
         (4, &["10.0.0.8/29", "10.0.0.24/29"][..]),
         (30, &["10.0.0.8/29", "10.0.0.24/29", "10.0.0.32/28", "10.0.0.64/27"][..]),
     ] {
-        world.update("web", |s| s.mode = Some(self::replicated_mode(replicas)));
+        world.update_service("web", |s| s.mode = Some(self::replicated_mode(replicas)));
         world.converge();
         assert_eq!(world.running_count("web"), replicas as usize);
         assert_eq!(subnets(&world), expected);
     }
     let after = addresses(&world);
     assert!(before.iter().all(|a| after.contains(a)), "{before:?} {after:?}");
-    assert_unique(&world);
+    assert_unique_addresses(&world);
     let app = get_network(&world, "app");
     assert_eq!((app.subnet.as_str(), app.gateway.as_str()), ("10.0.0.8/29", "10.0.0.9"));
-    let usage = crate::reconcile::usage(&world.store.view(), None);
+    let usage = crate::reconcile::address_usage(&world.store.view(), None);
     let app_usage = usage.networks.iter().find(|n| n.name == "app").unwrap();
     assert_eq!(
         (app_usage.size, app_usage.subnets.len(), app_usage.auto_expand),
@@ -356,12 +356,12 @@ fn automatic_expansion_doubles_size_and_keeps_addresses() {
 fn ingress_network_expands_for_hundreds_of_services() {
     let mut world = World::new(&["a", "b"]);
     for n in 0..300 {
-        world.service(&format!("web{n}"), 1, |s| publish(s, 80, 0));
+        world.create_service(&format!("web{n}"), 1, |s| publish_port(s, 80, 0));
     }
     world.converge();
     assert!((0..300).all(|n| world.running_count(&format!("web{n}")) == 1));
     assert_eq!(get_network(&world, "ingress").subnets().len(), 3);
-    assert_unique(&world);
+    assert_unique_addresses(&world);
 }
 
 #[test]
@@ -370,8 +370,8 @@ fn failed_expansion_is_reported_on_pending_tasks() {
     world.edit::<Cluster>("cluster", |c| {
         (c.default_addr_pool, c.subnet_size) = (vec!["10.9.0.0/28".into()], 29);
     });
-    world.network("app", |_| {});
-    world.service("web", 4, |s| on_network(s, "app"));
+    world.create_network("app", |_| {});
+    world.create_service("web", 4, |s| on_network(s, "app"));
     world.run_passes();
     let waiting = world.tasks("web").into_iter().find(|t| t.state() == TaskState::Pending).unwrap();
     let message = waiting.status.unwrap().message;
@@ -384,7 +384,7 @@ fn failed_expansion_is_reported_on_pending_tasks() {
 #[test]
 fn honors_ip_range_and_reserved_addresses() {
     let mut world = World::new(&["a"]);
-    world.network("app", |spec| {
+    world.create_network("app", |spec| {
         spec.ipam.push(IpamConfig {
             subnet: "10.7.0.0/24".into(),
             ip_range: "10.7.0.8/29".into(),
@@ -392,13 +392,13 @@ fn honors_ip_range_and_reserved_addresses() {
             ..Default::default()
         });
     });
-    world.service("web", 9, |s| on_network(s, "app"));
+    world.create_service("web", 9, |s| on_network(s, "app"));
     world.converge();
     let allocated: BTreeSet<String> =
         addresses(&world).into_iter().filter(|(id, _)| id == "app").map(|(_, a)| a).collect();
     let range = [8, 10, 11, 12, 13, 14, 15].map(|last| format!("10.7.0.{last}"));
     assert_eq!(allocated, BTreeSet::from(range));
-    let usage = crate::reconcile::usage(&world.store.view(), None);
+    let usage = crate::reconcile::address_usage(&world.store.view(), None);
     let app = usage.networks.iter().find(|n| n.name == "app").unwrap();
     let counts = (app.size, app.services, app.nodes, app.tasks, app.reserved, app.free);
     assert_eq!(counts, (8, 1, 1, 5, 1, 0));
@@ -407,13 +407,13 @@ fn honors_ip_range_and_reserved_addresses() {
 #[test]
 fn ipv6_networks_get_subnets_from_cluster_pool() {
     let mut world = World::new(&["a"]);
-    world.network("one", |s| s.ipv6 = true);
-    world.network("two", |s| s.ipv6 = true);
-    world.network("own", |s| {
+    world.create_network("one", |s| s.ipv6 = true);
+    world.create_network("two", |s| s.ipv6 = true);
+    world.create_network("own", |s| {
         s.ipv6 = true;
         add_subnet(s, "fd00:7::/64");
     });
-    world.network("four", |_| {});
+    world.create_network("four", |_| {});
     world.run_passes();
     let ipv6_subnet = |id| get_network(&world, id).ipv6_subnet();
     let (one, two) = (ipv6_subnet("one").unwrap(), ipv6_subnet("two").unwrap());
@@ -428,7 +428,7 @@ fn ipv6_networks_get_subnets_from_cluster_pool() {
     assert!(!explicit.subnet.is_empty(), "IPv4 subnet should be allocated from the pool");
     assert_eq!(ipv6_subnet("four"), None);
     world.edit::<Cluster>("cluster", |c| c.default_addr_pool = vec!["2001:db8:7::/56".into()]);
-    world.network("pooled", |s| s.ipv6 = true);
+    world.create_network("pooled", |s| s.ipv6 = true);
     world.run_passes();
     let pooled = get_network(&world, "pooled").ipv6_subnet().unwrap();
     assert!(pooled.to_string().starts_with("2001:db8:7:"), "{pooled}");
@@ -437,11 +437,11 @@ fn ipv6_networks_get_subnets_from_cluster_pool() {
 #[test]
 fn usage_projection_matches_actual_allocation() {
     let mut world = World::new(&["a", "b", "c"]);
-    world.network("app", |s| add_subnet(s, "10.7.0.0/28"));
-    world.service("web", 1, |s| on_network(s, "app"));
+    world.create_network("app", |s| add_subnet(s, "10.7.0.0/28"));
+    world.create_service("web", 1, |s| on_network(s, "app"));
     world.converge();
     let service = world.get_service("web");
-    let usage = crate::reconcile::usage(&world.store.view(), Some((&service, 9)));
+    let usage = crate::reconcile::address_usage(&world.store.view(), Some((&service, 9)));
     let app = usage.networks.iter().find(|n| n.name == "app").unwrap();
     assert_eq!((app.size, app.free), (14, 10));
     assert_eq!((app.additional_tasks, app.additional_nodes), (8, 2));
@@ -449,9 +449,9 @@ fn usage_projection_matches_actual_allocation() {
     assert_eq!(ingress.additional_tasks, 0);
     let pool = usage.pools.iter().find(|p| p.pool == "10.0.0.0/8").unwrap();
     assert_eq!((pool.prefix_length, pool.subnets, pool.free), (24, 65_536, 65_536 - 2));
-    world.update("web", |s| s.mode = Some(replicated_mode(9)));
+    world.update_service("web", |s| s.mode = Some(replicated_mode(9)));
     world.converge();
-    let usage = crate::reconcile::usage(&world.store.view(), None);
+    let usage = crate::reconcile::address_usage(&world.store.view(), None);
     let app = usage.networks.iter().find(|n| n.name == "app").unwrap();
     assert_eq!(app.free, 0, "usage should match the projection");
 }

@@ -9,7 +9,7 @@ fn depends_on(service: &str, condition: DependencyCondition) -> impl Fn(&mut Ser
     move |spec| spec.depends_on.push(dependency.clone())
 }
 
-fn job(spec: &mut ServiceSpec) {
+fn as_job(spec: &mut ServiceSpec) {
     let mode = ReplicatedJobMode { max_concurrent: 1, total_completions: 1 };
     spec.mode = Some(service_spec::Mode::ReplicatedJob(mode));
 }
@@ -21,13 +21,13 @@ fn status_message(world: &World, service: &str) -> String {
 #[test]
 fn tasks_wait_for_dependency_and_report_reason() {
     let mut world = World::new(&["a"]);
-    world.service("web", 2, depends_on("db", DependencyCondition::ServiceHealthy));
+    world.create_service("web", 2, depends_on("db", DependencyCondition::ServiceHealthy));
     world.converge();
     assert_eq!(status_message(&world, "web"), "waiting for service db to be created");
-    world.service("db", 1, |_| {});
+    world.create_service("db", 1, |_| {});
     world.run_passes();
     assert_eq!(status_message(&world, "web"), "waiting for db to be healthy");
-    world.report(&world.tasks("db")[0].id, TaskState::Starting);
+    world.report_state(&world.tasks("db")[0].id, TaskState::Starting);
     world.run_passes();
     assert_eq!(world.running_count("web"), 0);
     world.converge();
@@ -37,37 +37,37 @@ fn tasks_wait_for_dependency_and_report_reason() {
 #[test]
 fn restart_does_not_wait_for_dependency() {
     let mut world = World::new(&["a"]);
-    world.service("db", 1, |_| {});
-    world.service("web", 1, depends_on("db", DependencyCondition::ServiceStarted));
+    world.create_service("db", 1, |_| {});
+    world.create_service("web", 1, depends_on("db", DependencyCondition::ServiceStarted));
     world.converge();
     world.remove::<Service>("db");
-    world.report(&world.tasks("web")[0].id, TaskState::Failed);
-    world.advance(20);
+    world.report_state(&world.tasks("web")[0].id, TaskState::Failed);
+    world.advance_secs(20);
     assert_eq!(world.running_count("web"), 1);
 }
 
 #[test]
 fn update_waits_for_dependency_job_to_complete() {
     let mut world = World::new(&["a"]);
-    world.service("migrate", 1, job);
-    world.service("web", 2, depends_on("migrate", DependencyCondition::ServiceCompleted));
+    world.create_service("migrate", 1, as_job);
+    world.create_service("web", 2, depends_on("migrate", DependencyCondition::ServiceCompleted));
     world.converge();
     assert_eq!(status_message(&world, "web"), "waiting for migrate to complete");
-    world.finish("migrate");
+    world.complete_running_tasks("migrate");
     world.converge();
-    let before: Vec<String> = world.live_tasks("web").into_iter().map(|t| t.id).collect();
+    let before: Vec<String> = world.active_tasks("web").into_iter().map(|t| t.id).collect();
     assert_eq!(before.len(), 2);
     world.set_image("migrate", "app:2");
     let now = world.now;
     world.edit::<Service>("migrate", |s| crate::reconcile::job::start_run(s, now, ""));
     world.set_image("web", "app:2");
-    world.advance(60);
-    let during: Vec<String> = world.live_tasks("web").into_iter().map(|t| t.id).collect();
+    world.advance_secs(60);
+    let during: Vec<String> = world.active_tasks("web").into_iter().map(|t| t.id).collect();
     assert_eq!(during, before);
     let status = world.get_service("web").update_status.unwrap();
     assert_eq!(status.message, "update in progress: waiting for migrate to complete");
-    world.finish("migrate");
-    world.advance(60);
+    world.complete_running_tasks("migrate");
+    world.advance_secs(60);
     assert_eq!(world.update_state("web"), UpdateState::UpdateCompleted);
-    assert!(world.live_tasks("web").iter().all(|t| !before.contains(&t.id)));
+    assert!(world.active_tasks("web").iter().all(|t| !before.contains(&t.id)));
 }

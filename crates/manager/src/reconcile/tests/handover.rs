@@ -3,13 +3,14 @@
 use proptest::prelude::*;
 use swarm_api::{FailureAction, IpamConfig, ResourceRequirements, Resources, UpdateOrder};
 
-use super::property::cases;
-use super::updates::{images, one_by_one, with_sharing, world};
+use super::property::config_with_cases;
+use super::updates::{active_images, one_by_one, with_sharing, world_with_service};
 use super::*;
 
 fn reserve_memory(spec: &mut ServiceSpec, memory_bytes: i64) {
     let reservations = Some(Resources { memory_bytes, ..Default::default() });
-    template(spec).resources = Some(ResourceRequirements { reservations, ..Default::default() });
+    task_template(spec).resources =
+        Some(ResourceRequirements { reservations, ..Default::default() });
 }
 
 fn set_memory(world: &World, memory_bytes: i64) {
@@ -29,14 +30,14 @@ fn start_first_falls_back_to_stop_first_without_capacity() {
     let cases: [Case; 5] = [
         (
             "max replicas",
-            |s| template(s).placement.get_or_insert_default().max_replicas = 1,
+            |s| task_template(s).placement.get_or_insert_default().max_replicas = 1,
             "max replicas per node limit exceed on 2 nodes",
         ),
         ("memory", |s| reserve_memory(s, 600), "insufficient resources on 2 nodes"),
         (
             "host port",
             |s| {
-                publish(s, 80, 8080);
+                publish_port(s, 80, 8080);
                 s.endpoint.as_mut().unwrap().ports[0].mode = 1;
             },
             "host-mode port already in use on 2 nodes",
@@ -44,7 +45,7 @@ fn start_first_falls_back_to_stop_first_without_capacity() {
         (
             "constraint and max replicas",
             |s| {
-                let placement = template(s).placement.get_or_insert_default();
+                let placement = task_template(s).placement.get_or_insert_default();
                 placement.constraints = vec!["node.id!=x".into()];
                 placement.max_replicas = 1;
                 reserve_memory(s, 600);
@@ -60,7 +61,7 @@ fn start_first_falls_back_to_stop_first_without_capacity() {
     for (case, configure, reason) in cases {
         let mut world = World::new(&["a", "b"]);
         set_memory(&world, 1000);
-        world.service("web", 2, |s| {
+        world.create_service("web", 2, |s| {
             set_update_config(
                 s,
                 UpdateConfig { order: UpdateOrder::StartFirst.into(), ..one_by_one() },
@@ -75,9 +76,9 @@ fn start_first_falls_back_to_stop_first_without_capacity() {
             let plan = world.run_passes();
             world.run_agents();
             min_running = min_running.min(world.running_count("web"));
-            world.now = plan.wake_at().unwrap_or(world.now).max(world.now);
+            world.now = plan.next_wakeup().unwrap_or(world.now).max(world.now);
         }
-        assert_eq!(images(&world), ["app:2"; 2], "{case}");
+        assert_eq!(active_images(&world), ["app:2"; 2], "{case}");
         assert_eq!(min_running, 1, "{case}: tasks should be replaced one at a time");
         let status = world.get_service("web").update_status.unwrap();
         assert_eq!(status.message, format!("update completed (stop-first: {reason})"), "{case}");
@@ -91,33 +92,33 @@ fn old_task_stops_only_after_replacement_is_ready() {
     let cases: [Case; 5] = [
         ("plain", |_| {}),
         ("volume", with_volume),
-        ("singleton", |s| template(s).singleton = true),
+        ("singleton", |s| task_template(s).singleton = true),
         ("host port", |s| {
-            publish(s, 80, 8080);
+            publish_port(s, 80, 8080);
             s.endpoint.as_mut().unwrap().ports[0].mode = 1;
         }),
         ("global", as_global),
     ];
     for (case, change) in cases {
         let mut world = World::new(&["a"]);
-        world.service("web", 1, |s| {
+        world.create_service("web", 1, |s| {
             change(s);
             set_update_config(s, one_by_one());
         });
         world.converge();
         world.set_image("web", "missing:1");
         world.run_passes();
-        let next = world.live_tasks("web").into_iter().find(|t| t.spec_version > 1).unwrap();
+        let next = world.active_tasks("web").into_iter().find(|t| t.spec_version > 1).unwrap();
         assert_eq!((next.state(), next.desired_state()), (TaskState::Assigned, TaskState::Ready));
         assert_eq!(world.running_count("web"), 1, "{case}");
-        world.report(&next.id, TaskState::Rejected);
-        world.advance(600);
+        world.report_state(&next.id, TaskState::Rejected);
+        world.advance_secs(600);
         assert_eq!(world.running_count("web"), 1, "{case}");
-        assert_eq!(images(&world), ["app:1"], "{case}");
+        assert_eq!(active_images(&world), ["app:1"], "{case}");
         assert_eq!(world.update_state("web"), UpdateState::UpdatePaused);
         world.set_image("web", "app:2");
-        world.advance(60);
-        assert_eq!(images(&world), ["app:2"], "{case}");
+        world.advance_secs(60);
+        assert_eq!(active_images(&world), ["app:2"], "{case}");
         assert_eq!(world.running_count("web"), 1, "{case}");
     }
 }
@@ -125,13 +126,13 @@ fn old_task_stops_only_after_replacement_is_ready() {
 #[test]
 fn continue_on_failure_retries_with_restart_backoff() {
     let action = FailureAction::FailureContinue.into();
-    let mut world = world(2, UpdateConfig { failure_action: action, ..one_by_one() });
+    let mut world = world_with_service(2, UpdateConfig { failure_action: action, ..one_by_one() });
     world.set_image("web", "missing:1");
     for _ in 0..40 {
         world.run_passes();
         let is_new = |t: &Task| t.spec_version > 1 && t.state() == TaskState::Assigned;
-        for task in world.live_tasks("web").iter().filter(|t| is_new(t)) {
-            world.report(&task.id, TaskState::Rejected);
+        for task in world.active_tasks("web").iter().filter(|t| is_new(t)) {
+            world.report_state(&task.id, TaskState::Rejected);
         }
         world.now += SECOND;
     }
@@ -143,23 +144,23 @@ fn continue_on_failure_retries_with_restart_backoff() {
 #[test]
 fn unschedulable_slot_keeps_old_task_without_blocking() {
     let mut world = World::new(&["a", "b"]);
-    world.service("web", 2, |s| {
+    world.create_service("web", 2, |s| {
         set_update_config(s, one_by_one());
-        template(s).placement.get_or_insert_default().max_replicas = 1;
+        task_template(s).placement.get_or_insert_default().max_replicas = 1;
     });
     world.converge();
-    world.update("web", |s| {
-        template(s).placement.get_or_insert_default().constraints = vec!["node.id==b".into()];
-        template(s).container.as_mut().unwrap().image = "app:2".into();
+    world.update_service("web", |s| {
+        task_template(s).placement.get_or_insert_default().constraints = vec!["node.id==b".into()];
+        task_template(s).container.as_mut().unwrap().image = "app:2".into();
     });
-    world.advance(60);
-    assert_eq!(images(&world).iter().filter(|i| *i == "app:1").count(), 1);
+    world.advance_secs(60);
+    assert_eq!(active_images(&world).iter().filter(|i| *i == "app:1").count(), 1);
     assert_eq!(world.running_count("web"), 2);
     assert_eq!(world.update_state("web"), UpdateState::Updating, "update should wait for a node");
-    world.node("c");
-    world.update("web", |s| template(s).placement = None);
-    world.advance(60);
-    assert_eq!(images(&world), ["app:2"; 2]);
+    world.add_node("c");
+    world.update_service("web", |s| task_template(s).placement = None);
+    world.advance_secs(60);
+    assert_eq!(active_images(&world), ["app:2"; 2]);
 }
 
 #[test]
@@ -168,18 +169,18 @@ fn swapping_host_ports_does_not_deadlock() {
     let host_port = |port: u32| {
         move |s: &mut ServiceSpec| {
             s.endpoint = None;
-            publish(s, 80, port);
+            publish_port(s, 80, port);
             s.endpoint.as_mut().unwrap().ports[0].mode = 1;
         }
     };
-    world.service("blue", 1, host_port(1));
-    world.service("green", 1, host_port(2));
+    world.create_service("blue", 1, host_port(1));
+    world.create_service("green", 1, host_port(2));
     world.converge();
-    world.update("blue", host_port(2));
-    world.update("green", host_port(1));
-    world.advance(60);
+    world.update_service("blue", host_port(2));
+    world.update_service("green", host_port(1));
+    world.advance_secs(60);
     for (name, port) in [("blue", 2), ("green", 1)] {
-        let task = world.live_tasks(name).remove(0);
+        let task = world.active_tasks(name).remove(0);
         assert_eq!(task.state(), TaskState::Running, "{name}");
         assert_eq!(task.endpoint.unwrap().ports[0].published, port);
     }
@@ -188,48 +189,48 @@ fn swapping_host_ports_does_not_deadlock() {
 #[test]
 fn replacement_reuses_address_in_full_network() {
     let mut world = World::new(&["a"]);
-    world.network("small", |spec| {
+    world.create_network("small", |spec| {
         let subnet = "10.9.0.0/29".to_owned();
         spec.ipam = vec![IpamConfig { subnet, ..Default::default() }];
     });
     // The gateway, node and virtual IP use the other three addresses.
-    world.service("web", 3, |s| {
+    world.create_service("web", 3, |s| {
         on_network(s, "small");
         set_update_config(s, one_by_one());
     });
     world.converge();
     assert_eq!(world.running_count("web"), 3);
     world.set_image("web", "app:2");
-    world.advance(60);
-    assert_eq!(images(&world), ["app:2"; 3]);
+    world.advance_secs(60);
+    assert_eq!(active_images(&world), ["app:2"; 3]);
 }
 
 /// Rejects tasks with a missing image, as an agent would.
-fn reject_missing(world: &World) {
+fn reject_missing_images(world: &World) {
     let is_missing = |t: &Task| {
         let image = &t.spec.as_ref().unwrap().container.as_ref().unwrap().image;
         t.state() == TaskState::Assigned && image.starts_with("missing")
     };
-    for task in world.live_tasks("web").iter().filter(|t| is_missing(t)) {
-        world.report(&task.id, TaskState::Rejected);
+    for task in world.active_tasks("web").iter().filter(|t| is_missing(t)) {
+        world.report_state(&task.id, TaskState::Rejected);
     }
 }
 
 proptest! {
-    #![proptest_config(cases(64))]
+    #![proptest_config(config_with_cases(64))]
     #[test]
     fn successive_updates_keep_availability_and_converge(
-        start_first in any::<bool>(), on_host in any::<bool>(), max_replicas in 0u64..3,
+        start_first in any::<bool>(), uses_host_port in any::<bool>(), max_replicas in 0u64..3,
         reserved in 0i64..3,
         steps in prop::collection::vec((any::<bool>(), 1usize..6), 1..8),
     ) {
         let mut world = World::new(&["a", "b", "c"]);
         set_memory(&world, 1000);
-        world.service("web", 3, |s| {
+        world.create_service("web", 3, |s| {
             reserve_memory(s, reserved * 300);
-            template(s).placement.get_or_insert_default().max_replicas = max_replicas;
-            if on_host {
-                publish(s, 80, 8080);
+            task_template(s).placement.get_or_insert_default().max_replicas = max_replicas;
+            if uses_host_port {
+                publish_port(s, 80, 8080);
                 s.endpoint.as_mut().unwrap().ports[0].mode = 1;
             }
             set_update_config(s, UpdateConfig { order: start_first.into(), ..one_by_one() });
@@ -241,15 +242,15 @@ proptest! {
             world.set_image("web", &format!("{name}:{number}"));
             for _ in 0..*ticks {
                 world.run_passes();
-                reject_missing(&world);
+                reject_missing_images(&world);
                 world.run_agents();
                 prop_assert!(world.running_count("web") >= 2, "{:#?}", world.tasks("web"));
                 world.now += SECOND;
             }
         }
         world.set_image("web", "app:last");
-        world.advance(600);
-        prop_assert_eq!(images(&world), ["app:last"; 3]);
+        world.advance_secs(600);
+        prop_assert_eq!(active_images(&world), ["app:last"; 3]);
         prop_assert_eq!(world.running_count("web"), 3);
         prop_assert_eq!(world.update_state("web"), UpdateState::UpdateCompleted);
     }
@@ -257,28 +258,31 @@ proptest! {
 
 #[test]
 fn pending_tasks_honor_parallelism_once_scheduled() {
-    let mut world =
-        world(4, UpdateConfig { order: UpdateOrder::StartFirst.into(), ..one_by_one() });
-    world.update("web", |s| {
-        let placement = template(s).placement.get_or_insert_default();
+    let mut world = world_with_service(
+        4,
+        UpdateConfig { order: UpdateOrder::StartFirst.into(), ..one_by_one() },
+    );
+    world.update_service("web", |s| {
+        let placement = task_template(s).placement.get_or_insert_default();
         placement.constraints = vec!["node.labels.new==yes".into()];
     });
-    world.advance(60);
+    world.advance_secs(60);
     assert_eq!(world.running_count("web"), 4, "old tasks should keep running");
-    world.label("a", "new", "yes");
+    world.set_node_label("a", "new", "yes");
     let is_starting =
         |t: &&Task| t.desired_state() == TaskState::Running && t.state() < TaskState::Running;
     let mut max_starting = 0;
     for _ in 0..60 {
         let plan = world.run_passes();
-        max_starting = max_starting.max(world.live_tasks("web").iter().filter(is_starting).count());
+        max_starting =
+            max_starting.max(world.active_tasks("web").iter().filter(is_starting).count());
         world.run_agents();
-        world.now = plan.wake_at().unwrap_or(world.now).max(world.now);
+        world.now = plan.next_wakeup().unwrap_or(world.now).max(world.now);
     }
     assert_eq!(max_starting, 1);
     assert_eq!(world.running_count("web"), 4);
     assert!(
-        world.live_tasks("web").iter().all(|t| t.node_id == "a"),
+        world.active_tasks("web").iter().all(|t| t.node_id == "a"),
         "all tasks should be replaced"
     );
 }
@@ -288,21 +292,21 @@ fn start_first_task_is_replaced_after_node_loss() {
     for event in ["drain", "down"] {
         let mut world = World::new(&["a", "b", "c"]);
         let start_first = UpdateOrder::StartFirst.into();
-        world.service("web", 2, |s| {
+        world.create_service("web", 2, |s| {
             set_update_config(s, UpdateConfig { order: start_first, ..one_by_one() })
         });
         world.converge();
         world.set_image("web", "app:2");
         world.run_passes();
-        let tasks = world.live_tasks("web");
+        let tasks = world.active_tasks("web");
         let new = tasks.iter().find(|t| t.spec_version > 1).expect("update should have started");
         assert_eq!(new.desired_state(), TaskState::Running);
         match event {
             "drain" => world.set_availability(&new.node_id, NodeAvailability::Drain),
-            _ => world.set_state(&new.node_id, NodeState::NodeDown),
+            _ => world.set_node_state(&new.node_id, NodeState::NodeDown),
         }
-        world.advance(120);
-        assert_eq!(images(&world), ["app:2", "app:2"], "{event}");
+        world.advance_secs(120);
+        assert_eq!(active_images(&world), ["app:2", "app:2"], "{event}");
         assert_eq!(world.update_state("web"), UpdateState::UpdateCompleted, "{event}");
     }
 }

@@ -6,7 +6,7 @@ use swarm_api::{
 
 use super::*;
 
-fn job(total: u64, max_concurrent: u64) -> impl Fn(&mut ServiceSpec) {
+fn as_job(total: u64, max_concurrent: u64) -> impl Fn(&mut ServiceSpec) {
     move |spec| {
         let mode = ReplicatedJobMode { max_concurrent, total_completions: total };
         spec.mode = Some(service_spec::Mode::ReplicatedJob(mode));
@@ -18,14 +18,14 @@ fn job(total: u64, max_concurrent: u64) -> impl Fn(&mut ServiceSpec) {
     }
 }
 
-fn global_job(spec: &mut ServiceSpec) {
-    job(0, 0)(spec);
+fn as_global_job(spec: &mut ServiceSpec) {
+    as_job(0, 0)(spec);
     spec.mode = Some(service_spec::Mode::GlobalJob(GlobalJobMode {}));
 }
 
-fn scheduled(cron: &str, concurrency: Concurrency) -> impl Fn(&mut ServiceSpec) {
+fn as_cron_job(cron: &str, concurrency: Concurrency) -> impl Fn(&mut ServiceSpec) {
     move |spec| {
-        job(1, 1)(spec);
+        as_job(1, 1)(spec);
         let concurrency = concurrency.into();
         spec.schedule = Some(Schedule { cron: cron.into(), concurrency, ..Schedule::default() });
     }
@@ -36,13 +36,13 @@ fn runs(world: &World, service: &str) -> Vec<JobRun> {
 }
 
 /// Returns the job's active tasks.
-fn live_job_tasks(world: &World, service: &str) -> Vec<Task> {
+fn active_job_tasks(world: &World, service: &str) -> Vec<Task> {
     let mut tasks = world.tasks(service);
     tasks.retain(|t| t.desired_state() <= TaskState::Complete && !t.is_terminal());
     tasks
 }
 
-fn states(world: &World, service: &str) -> Vec<RunState> {
+fn run_states(world: &World, service: &str) -> Vec<RunState> {
     runs(world, service).iter().map(JobRun::state).collect()
 }
 
@@ -56,41 +56,41 @@ fn update_job(world: &World, service: &str, image: &str) {
 #[test]
 fn honors_total_completions_and_max_concurrent() {
     let mut world = World::new(&["a", "b"]);
-    world.service("sum", 5, job(5, 2));
+    world.create_service("sum", 5, as_job(5, 2));
     for (done, running) in [(0, 2), (2, 2), (4, 1)] {
         world.converge();
         let completed =
             world.tasks("sum").iter().filter(|t| t.state() == TaskState::Complete).count();
         assert_eq!((completed, world.running_count("sum")), (done, running));
-        assert_eq!(states(&world, "sum"), [RunState::Active]);
-        world.finish("sum");
+        assert_eq!(run_states(&world, "sum"), [RunState::Active]);
+        world.complete_running_tasks("sum");
     }
-    world.advance(3600);
+    world.advance_secs(3600);
     let mut slots: Vec<u64> = world.tasks("sum").iter().map(|t| t.slot).collect();
     slots.sort_unstable();
     assert_eq!(slots, [1, 2, 3, 4, 5]);
     assert!(world.tasks("sum").iter().all(|t| t.desired_state() == TaskState::Complete));
-    assert_eq!(states(&world, "sum"), [RunState::Complete]);
+    assert_eq!(run_states(&world, "sum"), [RunState::Complete]);
 }
 
 #[test]
 fn job_fails_after_task_exhausts_retries() {
     let mut world = World::new(&["a"]);
-    world.service("sum", 2, |spec| {
-        job(2, 2)(spec);
-        template(spec).restart.as_mut().unwrap().max_attempts = 1;
+    world.create_service("sum", 2, |spec| {
+        as_job(2, 2)(spec);
+        task_template(spec).restart.as_mut().unwrap().max_attempts = 1;
     });
     world.converge();
     let first = world.tasks("sum")[0].clone();
-    world.report(&first.id, TaskState::Failed);
+    world.report_state(&first.id, TaskState::Failed);
     world.converge();
-    assert_eq!(states(&world, "sum"), [RunState::Active]);
-    world.advance(10);
+    assert_eq!(run_states(&world, "sum"), [RunState::Active]);
+    world.advance_secs(10);
     assert_eq!(world.running_count("sum"), 2);
-    let retry = live_job_tasks(&world, "sum").into_iter().find(|t| t.slot == first.slot).unwrap();
-    world.report(&retry.id, TaskState::Failed);
+    let retry = active_job_tasks(&world, "sum").into_iter().find(|t| t.slot == first.slot).unwrap();
+    world.report_state(&retry.id, TaskState::Failed);
     world.converge();
-    world.finish("sum");
+    world.complete_running_tasks("sum");
     world.converge();
     let run = runs(&world, "sum").remove(0);
     assert_eq!(run.state(), RunState::Failed);
@@ -100,11 +100,11 @@ fn job_fails_after_task_exhausts_retries() {
 #[test]
 fn failing_job_has_bounded_task_history() {
     let mut world = World::new(&["a"]);
-    world.service("sum", 1, job(1, 1));
+    world.create_service("sum", 1, as_job(1, 1));
     for _ in 0..20 {
-        world.advance(600);
-        let live = live_job_tasks(&world, "sum").remove(0);
-        world.report(&live.id, TaskState::Failed);
+        world.advance_secs(600);
+        let live = active_job_tasks(&world, "sum").remove(0);
+        world.report_state(&live.id, TaskState::Failed);
     }
     world.converge();
     assert_eq!(world.tasks("sum").len(), 5);
@@ -113,16 +113,16 @@ fn failing_job_has_bounded_task_history() {
 #[test]
 fn job_task_moves_off_down_or_drained_node() {
     let mut world = World::new(&["a", "b", "c"]);
-    world.service("sum", 1, job(1, 1));
+    world.create_service("sum", 1, as_job(1, 1));
     world.converge();
     for case in [0, 1] {
-        let node = live_job_tasks(&world, "sum")[0].node_id.clone();
+        let node = active_job_tasks(&world, "sum")[0].node_id.clone();
         match case {
-            0 => world.set_state(&node, NodeState::NodeDown),
+            0 => world.set_node_state(&node, NodeState::NodeDown),
             _ => world.set_availability(&node, NodeAvailability::Drain),
         }
         world.converge();
-        let live = live_job_tasks(&world, "sum");
+        let live = active_job_tasks(&world, "sum");
         assert_eq!(live.len(), 1);
         assert_ne!(live[0].node_id, node);
         assert_eq!(live[0].state(), TaskState::Running);
@@ -132,25 +132,25 @@ fn job_task_moves_off_down_or_drained_node() {
 #[test]
 fn global_job_runs_once_per_node_including_new_nodes() {
     let mut world = World::new(&["a", "b"]);
-    world.service("clean", 0, global_job);
+    world.create_service("clean", 0, as_global_job);
     world.converge();
-    world.finish("clean");
+    world.complete_running_tasks("clean");
     world.converge();
-    assert_eq!(states(&world, "clean"), [RunState::Complete]);
-    world.node("c");
+    assert_eq!(run_states(&world, "clean"), [RunState::Complete]);
+    world.add_node("c");
     world.converge();
-    assert_eq!(states(&world, "clean"), [RunState::Active]);
+    assert_eq!(run_states(&world, "clean"), [RunState::Active]);
     assert_eq!(world.running_count("clean"), 1);
-    world.finish("clean");
-    world.advance(60);
-    assert_eq!(states(&world, "clean"), [RunState::Complete]);
+    world.complete_running_tasks("clean");
+    world.advance_secs(60);
+    assert_eq!(run_states(&world, "clean"), [RunState::Complete]);
     assert_eq!(world.tasks("clean").len(), 3);
 }
 
 #[test]
 fn updated_job_waits_for_old_tasks_to_stop() {
     let mut world = World::new(&["a"]);
-    world.service("migrate", 1, job(1, 1));
+    world.create_service("migrate", 1, as_job(1, 1));
     world.converge();
     update_job(&world, "migrate", "app:2");
     world.run_passes();
@@ -162,15 +162,15 @@ fn updated_job_waits_for_old_tasks_to_stop() {
 }
 
 #[test]
-fn scheduled_job_runs_when_due_and_prunes_history() {
+fn cron_job_runs_when_due_and_prunes_history() {
     let mut world = World::new(&["a"]);
-    world.service("backup", 1, scheduled("* * * * *", Concurrency::Forbid));
+    world.create_service("backup", 1, as_cron_job("* * * * *", Concurrency::Forbid));
     world.converge();
     assert!(world.tasks("backup").is_empty());
     for _ in 0..8 {
-        world.advance(60);
+        world.advance_secs(60);
         assert_eq!(world.running_count("backup"), 1);
-        world.finish("backup");
+        world.complete_running_tasks("backup");
     }
     world.converge();
     let iterations: Vec<u64> = runs(&world, "backup").iter().map(|run| run.iteration).collect();
@@ -186,9 +186,9 @@ fn overlapping_run_follows_concurrency_policy() {
         (Concurrency::Replace, vec![RunState::Replaced, RunState::Replaced, RunState::Active], 1),
     ] {
         let mut world = World::new(&["a"]);
-        world.service("backup", 1, scheduled("* * * * *", concurrency));
-        world.advance(180);
-        assert_eq!(states(&world, "backup"), expected, "{concurrency:?}");
+        world.create_service("backup", 1, as_cron_job("* * * * *", concurrency));
+        world.advance_secs(180);
+        assert_eq!(run_states(&world, "backup"), expected, "{concurrency:?}");
         assert_eq!(world.running_count("backup"), running, "{concurrency:?}");
         let skipped: u64 = runs(&world, "backup").iter().map(|run| run.skipped).sum();
         assert_eq!(skipped, if concurrency == Concurrency::Forbid { 2 } else { 0 });
@@ -198,7 +198,7 @@ fn overlapping_run_follows_concurrency_policy() {
 #[test]
 fn missed_occurrences_coalesce_into_one_run() {
     let mut world = World::new(&["a"]);
-    world.service("backup", 1, scheduled("*/5 * * * *", Concurrency::Allow));
+    world.create_service("backup", 1, as_cron_job("*/5 * * * *", Concurrency::Allow));
     world.converge();
     world.now += 3600 * SECOND;
     world.converge();

@@ -6,7 +6,8 @@ use super::*;
 
 fn reserve_memory(spec: &mut ServiceSpec, memory_bytes: i64) {
     let reservations = Some(Resources { memory_bytes, ..Default::default() });
-    template(spec).resources = Some(ResourceRequirements { reservations, ..Default::default() });
+    task_template(spec).resources =
+        Some(ResourceRequirements { reservations, ..Default::default() });
 }
 
 fn set_memory(world: &World, node: &str, memory_bytes: i64) {
@@ -21,16 +22,16 @@ fn unschedulable_task_reports_reason_until_node_fits() {
     let mut world = World::new(&["a", "b"]);
     set_memory(&world, "a", 10);
     set_memory(&world, "b", 10);
-    world.service("web", 1, |s| reserve_memory(s, 100));
-    let plan = world.pass();
-    assert!(plan.waiting.contains("web"));
+    world.create_service("web", 1, |s| reserve_memory(s, 100));
+    let plan = world.run_pass();
+    assert!(plan.waiting_services.contains("web"));
     let task = world.tasks("web").remove(0);
     assert_eq!(task.state(), TaskState::Pending);
     assert_eq!(
         task.status.unwrap().message,
         "no suitable node (insufficient resources on 2 nodes)"
     );
-    assert!(world.pass().is_empty(), "unchanged reason should not be rewritten");
+    assert!(world.run_pass().is_empty(), "unchanged reason should not be rewritten");
     set_memory(&world, "b", 100);
     world.run_passes();
     assert_eq!(world.tasks("web")[0].node_id, "b");
@@ -41,13 +42,13 @@ fn global_task_waits_for_resources_on_its_node() {
     let mut world = World::new(&["a", "b"]);
     set_memory(&world, "a", 10);
     set_memory(&world, "b", 200);
-    world.service("agent", 0, |s| {
+    world.create_service("agent", 0, |s| {
         as_global(s);
         reserve_memory(s, 100);
     });
     world.converge();
     let status = |world: &World, node: &str| {
-        let task = world.live_tasks("agent").into_iter().find(|t| t.node_id == node).unwrap();
+        let task = world.active_tasks("agent").into_iter().find(|t| t.node_id == node).unwrap();
         (task.state(), task.status.unwrap().message)
     };
     let message = "no suitable node (insufficient resources on 1 node)".to_owned();
@@ -70,7 +71,7 @@ fn task_with_volume_returns_to_previous_node() {
     ] {
         let mut world = World::new(&["a", "b"]);
         ["a", "b"].iter().for_each(|node| set_memory(&world, node, 100));
-        world.service("db", 1, |s| {
+        world.create_service("db", 1, |s| {
             // A node cannot fit two of these tasks.
             reserve_memory(s, 60);
             if has_volume {
@@ -78,21 +79,21 @@ fn task_with_volume_returns_to_previous_node() {
             }
         });
         world.converge();
-        let first_node = world.live_tasks("db").remove(0).node_id;
+        let first_node = world.active_tasks("db").remove(0).node_id;
         // Make the other node the less loaded one.
-        world.service("web", 3, |s| {
-            template(s).placement.get_or_insert_default().constraints =
+        world.create_service("web", 3, |s| {
+            task_template(s).placement.get_or_insert_default().constraints =
                 vec![format!("node.id=={first_node}")];
         });
         world.converge();
         match event {
-            "fails" => world.report(&world.live_tasks("db")[0].id, TaskState::Failed),
+            "fails" => world.report_state(&world.active_tasks("db")[0].id, TaskState::Failed),
             "is updated" => world.set_image("db", "app:2"),
             "is drained" => world.set_availability(&first_node, NodeAvailability::Drain),
-            _ => world.set_state(&first_node, NodeState::NodeDown),
+            _ => world.set_node_state(&first_node, NodeState::NodeDown),
         }
-        world.advance(60);
-        let live = world.live_tasks("db");
+        world.advance_secs(60);
+        let live = world.active_tasks("db");
         assert_eq!((live.len(), live[0].state()), (1, TaskState::Running), "{event}");
         assert_eq!(live[0].node_id == first_node, same_node, "{event}, volume: {has_volume}");
     }
@@ -101,51 +102,51 @@ fn task_with_volume_returns_to_previous_node() {
 #[test]
 fn one_writer_volume_allows_one_task_per_node() {
     let mut world = World::new(&["a", "b"]);
-    world.service("db", 3, |s| {
+    world.create_service("db", 3, |s| {
         with_volume(s);
-        let mount = &mut template(s).container.as_mut().unwrap().mounts[0];
+        let mount = &mut task_template(s).container.as_mut().unwrap().mounts[0];
         mount.volume_labels.insert("swarm.sharing".into(), "onewriter".into());
     });
     world.converge();
     assert_eq!(world.running_count("db"), 2);
-    let waiting = world.live_tasks("db").into_iter().find(|t| t.node_id.is_empty()).unwrap();
+    let waiting = world.active_tasks("db").into_iter().find(|t| t.node_id.is_empty()).unwrap();
     let message = "no suitable node (single-writer volume already in use on 2 nodes)";
     assert_eq!(waiting.status.unwrap().message, message);
     world.set_image("db", "app:2");
-    world.advance(60);
+    world.advance_secs(60);
     assert_eq!(world.running_count("db"), 2);
 }
 
 #[test]
 fn evicts_tasks_that_violate_constraints() {
     let mut world = World::new(&["a", "b"]);
-    world.label("a", "disk", "ssd");
-    world.service("web", 1, |s| {
-        template(s).placement.get_or_insert_default().constraints =
+    world.set_node_label("a", "disk", "ssd");
+    world.create_service("web", 1, |s| {
+        task_template(s).placement.get_or_insert_default().constraints =
             vec!["node.labels.disk==ssd".into()];
     });
     world.converge();
-    world.label("a", "disk", "hdd");
-    world.label("b", "disk", "ssd");
+    world.set_node_label("a", "disk", "hdd");
+    world.set_node_label("b", "disk", "ssd");
     world.run_passes();
     let old = world.tasks("web").remove(0);
     assert_eq!(old.state(), TaskState::Rejected);
     assert_eq!(old.status.unwrap().message, "assigned node no longer meets constraints");
     world.converge();
-    assert_eq!(world.live_tasks("web")[0].node_id, "b");
+    assert_eq!(world.active_tasks("web")[0].node_id, "b");
     assert_eq!(world.running_count("web"), 1, "eviction should not incur a restart delay");
 }
 
 #[test]
 fn does_not_enforce_constraints_on_paused_node() {
     let mut world = World::new(&["a"]);
-    world.service("web", 1, |s| {
-        template(s).placement.get_or_insert_default().constraints =
+    world.create_service("web", 1, |s| {
+        task_template(s).placement.get_or_insert_default().constraints =
             vec!["node.labels.disk!=hdd".into()];
     });
     world.converge();
     world.set_availability("a", NodeAvailability::Pause);
-    world.label("a", "disk", "hdd");
+    world.set_node_label("a", "disk", "hdd");
     world.converge();
     assert_eq!(world.running_count("web"), 1);
     world.set_availability("a", NodeAvailability::Active);
@@ -154,10 +155,10 @@ fn does_not_enforce_constraints_on_paused_node() {
 }
 
 #[test]
-fn shrunken_node_keeps_oldest_tasks() {
+fn node_with_reduced_memory_keeps_oldest_tasks() {
     let mut world = World::new(&["a"]);
     set_memory(&world, "a", 100);
-    world.service("web", 2, |s| reserve_memory(s, 50));
+    world.create_service("web", 2, |s| reserve_memory(s, 50));
     world.converge();
     set_memory(&world, "a", 60);
     world.converge();
@@ -170,10 +171,10 @@ fn shrunken_node_keeps_oldest_tasks() {
 fn update_replaces_pending_tasks() {
     let mut world = World::new(&["a"]);
     set_memory(&world, "a", 10);
-    world.service("web", 2, |s| reserve_memory(s, 100));
+    world.create_service("web", 2, |s| reserve_memory(s, 100));
     world.run_passes();
-    world.update("web", |s| reserve_memory(s, 5));
-    world.advance(120);
+    world.update_service("web", |s| reserve_memory(s, 5));
+    world.advance_secs(120);
     assert_eq!(world.running_count("web"), 2);
     assert!(world.tasks("web").iter().all(|t| t.state() != TaskState::Pending));
 }
@@ -182,19 +183,19 @@ fn update_replaces_pending_tasks() {
 fn preempts_lower_priority_tasks_only_if_enabled() {
     let mut world = World::new(&["a"]);
     set_memory(&world, "a", 100);
-    world.service("low", 2, |s| reserve_memory(s, 50));
+    world.create_service("low", 2, |s| reserve_memory(s, 50));
     world.converge();
-    world.service("high", 1, |s| {
+    world.create_service("high", 1, |s| {
         reserve_memory(s, 50);
         s.priority = 5;
     });
-    world.advance(60);
+    world.advance_secs(60);
     assert_eq!((world.running_count("low"), world.running_count("high")), (2, 0));
     world.edit::<Cluster>("cluster", |c| c.spec.as_mut().unwrap().preemption = true);
     world.run_passes();
     let message = world.tasks("high")[0].status.clone().unwrap().message;
     assert_eq!(message, "waiting for tasks to stop on a");
-    world.advance(60);
+    world.advance_secs(60);
     assert_eq!((world.running_count("low"), world.running_count("high")), (1, 1));
     let displaced: Vec<Task> =
         world.tasks("low").into_iter().filter(|t| !t.eviction_reason.is_empty()).collect();
@@ -202,7 +203,7 @@ fn preempts_lower_priority_tasks_only_if_enabled() {
     assert_eq!(displaced[0].eviction_reason, "displaced by high.1, priority 5");
     // The preempted task runs again when resources become available.
     set_memory(&world, "a", 200);
-    world.advance(60);
+    world.advance_secs(60);
     assert_eq!(world.running_count("low"), 2);
 }
 
@@ -218,23 +219,23 @@ fn assigns_and_revokes_named_generic_resources() {
         world.edit::<Node>("a", |n| n.description.as_mut().unwrap().resources = resources.clone());
     };
     set_gpus(&world, &["A", "B"]);
-    world.service("train", 2, |s| {
+    world.create_service("train", 2, |s| {
         reserve_memory(s, 0);
-        let reserved = template(s).resources.as_mut().unwrap().reservations.as_mut().unwrap();
+        let reserved = task_template(s).resources.as_mut().unwrap().reservations.as_mut().unwrap();
         reserved.generic = vec![GenericResource { kind: "gpu".into(), names: vec![], count: 1 }];
     });
     world.converge();
-    let claims = |world: &World| {
+    let assigned_gpus = |world: &World| {
         let mut names: Vec<String> = world
-            .live_tasks("train")
+            .active_tasks("train")
             .iter()
             .flat_map(|t| t.assigned_generic_resources[0].names.clone())
             .collect();
         names.sort();
         names
     };
-    assert_eq!(claims(&world), ["A", "B"]);
+    assert_eq!(assigned_gpus(&world), ["A", "B"]);
     set_gpus(&world, &["B", "C"]);
     world.converge();
-    assert_eq!(claims(&world), ["B", "C"]);
+    assert_eq!(assigned_gpus(&world), ["B", "C"]);
 }

@@ -9,28 +9,28 @@ use swarm_api::ContainerAttachment;
 
 use super::*;
 use crate::clock::Clock;
-use crate::reconcile::Connector;
+use crate::reconcile::NetworkConnector;
 use crate::reconcile::orchestrate::orchestrate_full;
 use crate::reconcile::orchestrate::settled::is_settled;
 use crate::reconcile::pass::Pass;
 use crate::reconcile::pass::cache::PassCache;
-use crate::reconcile::pass::wake::Wake;
+use crate::reconcile::pass::wake::WakeupTime;
 use crate::reconcile::runner::Runner;
 
 #[derive(Clone, Debug)]
 pub(crate) enum Event {
     Scale(u64),
-    Down(usize),
-    Up(usize),
-    Drain(usize),
-    Activate(usize),
-    Fail(usize),
-    Image(u8),
+    NodeDown(usize),
+    NodeUp(usize),
+    DrainNode(usize),
+    ActivateNode(usize),
+    FailTask(usize),
+    SetImage(u8),
     /// Sets the number of attached containers on a node.
     Attach(usize, usize),
-    Pass,
+    RunPass,
     RunAgents,
-    Wait(i64),
+    WaitSecs(i64),
 }
 
 pub(crate) const NODES: [&str; 3] = ["a", "b", "c"];
@@ -38,42 +38,42 @@ pub(crate) const NODES: [&str; 3] = ["a", "b", "c"];
 pub(crate) fn event() -> impl Strategy<Value = Event> {
     prop_oneof![
         1 => (0u64..6).prop_map(Event::Scale),
-        1 => (0usize..3).prop_map(Event::Down),
-        1 => (0usize..3).prop_map(Event::Up),
-        1 => (0usize..3).prop_map(Event::Drain),
-        1 => (0usize..3).prop_map(Event::Activate),
-        1 => (0usize..6).prop_map(Event::Fail),
-        1 => (0u8..3).prop_map(Event::Image),
+        1 => (0usize..3).prop_map(Event::NodeDown),
+        1 => (0usize..3).prop_map(Event::NodeUp),
+        1 => (0usize..3).prop_map(Event::DrainNode),
+        1 => (0usize..3).prop_map(Event::ActivateNode),
+        1 => (0usize..6).prop_map(Event::FailTask),
+        1 => (0u8..3).prop_map(Event::SetImage),
         1 => (0usize..3, 0usize..3).prop_map(|(node, containers)| Event::Attach(node, containers)),
-        4 => Just(Event::Pass),
+        4 => Just(Event::RunPass),
         4 => Just(Event::RunAgents),
-        3 => (1i64..20).prop_map(Event::Wait),
+        3 => (1i64..20).prop_map(Event::WaitSecs),
     ]
 }
 
 pub(crate) fn apply_event(world: &mut World, event: &Event) {
     match event {
-        Event::Scale(replicas) => world.update("web", |s| {
+        Event::Scale(replicas) => world.update_service("web", |s| {
             let mode = ReplicatedMode { replicas: *replicas };
             s.mode = Some(service_spec::Mode::Replicated(mode));
         }),
-        Event::Down(i) => world.set_state(NODES[*i], NodeState::NodeDown),
-        Event::Up(i) => world.set_state(NODES[*i], NodeState::NodeReady),
-        Event::Drain(i) => world.set_availability(NODES[*i], NodeAvailability::Drain),
-        Event::Activate(i) => world.set_availability(NODES[*i], NodeAvailability::Active),
-        Event::Fail(i) => {
+        Event::NodeDown(i) => world.set_node_state(NODES[*i], NodeState::NodeDown),
+        Event::NodeUp(i) => world.set_node_state(NODES[*i], NodeState::NodeReady),
+        Event::DrainNode(i) => world.set_availability(NODES[*i], NodeAvailability::Drain),
+        Event::ActivateNode(i) => world.set_availability(NODES[*i], NodeAvailability::Active),
+        Event::FailTask(i) => {
             let running = |t: &Task| t.state() == TaskState::Running;
             if let Some(task) = world.tasks("web").into_iter().filter(running).nth(*i) {
-                world.report(&task.id, TaskState::Failed);
+                world.report_state(&task.id, TaskState::Failed);
             }
         }
         Event::Attach(i, containers) => set_attachments(world, NODES[*i], *containers),
-        Event::Image(version) => world.set_image("web", &format!("app:{version}")),
-        Event::Pass => {
-            world.pass();
+        Event::SetImage(version) => world.set_image("web", &format!("app:{version}")),
+        Event::RunPass => {
+            world.run_pass();
         }
         Event::RunAgents => world.run_agents(),
-        Event::Wait(seconds) => world.now += seconds * SECOND,
+        Event::WaitSecs(seconds) => world.now += seconds * SECOND,
     }
 }
 
@@ -91,7 +91,7 @@ fn set_attachments(world: &World, node: &str, containers: usize) {
         };
         let requested = (0..containers).map(attachment).collect();
         let node = view.get::<Node>(node).unwrap();
-        let synced = Connector::new(&view).sync_attachments(&view, node, requested);
+        let synced = NetworkConnector::new(&view).sync_attachments(&view, node, requested);
         assert!(synced.results.iter().all(Result::is_ok), "{:?}", synced.results);
         tx.update(synced.node)
     });
@@ -131,9 +131,9 @@ fn check_invariants(world: &World, max_per_slot: usize) {
 /// Checks that desired states never decrease and terminal tasks remain terminal.
 fn check_progress(world: &World, last_states: &mut BTreeMap<String, (TaskState, bool)>) {
     for task in world.tasks("web") {
-        let now = (task.desired_state(), task.is_terminal());
-        let before = last_states.insert(task.id.clone(), now).unwrap_or(now);
-        assert!(before.0 <= now.0 && before.1 <= now.1, "{before:?}, then {now:?}");
+        let current = (task.desired_state(), task.is_terminal());
+        let before = last_states.insert(task.id.clone(), current).unwrap_or(current);
+        assert!(before.0 <= current.0 && before.1 <= current.1, "{before:?}, then {current:?}");
     }
 }
 
@@ -145,26 +145,26 @@ fn check_settled(world: &World) {
         let mut ids = swarm_api::id::random_id;
         let mut pass = Pass::new(&cache, world.now, &mut ids);
         if is_settled(&pass, service) {
-            assert_eq!(orchestrate_full(&mut pass, &service.id), Wake::default());
+            assert_eq!(orchestrate_full(&mut pass, &service.id), WakeupTime::default());
             assert!(pass.tasks.is_empty() && pass.services.is_empty(), "{:?}", pass.tasks);
         }
     }
 }
 
 /// Returns a config for `cases` cases that does not persist failures in the source tree.
-pub(crate) fn cases(cases: u32) -> ProptestConfig {
+pub(crate) fn config_with_cases(cases: u32) -> ProptestConfig {
     ProptestConfig { cases, failure_persistence: None, ..ProptestConfig::default() }
 }
 
 proptest! {
-    #![proptest_config(cases(48))]
+    #![proptest_config(config_with_cases(48))]
     #[test]
     fn random_events_preserve_invariants_and_converge(
         start_first in any::<bool>(), events in prop::collection::vec(event(), 1..60),
     ) {
         let mut world = World::new(&NODES);
-        world.network("app", |_| {});
-        world.service("web", 3, |s| {
+        world.create_network("app", |_| {});
+        world.create_service("web", 3, |s| {
             on_network(s, "app");
             // Without a volume, a drain would start the new task first.
             if !start_first {
@@ -183,30 +183,30 @@ proptest! {
             check_settled(&world);
         }
         NODES.iter().for_each(|n| {
-            world.set_state(n, NodeState::NodeReady);
+            world.set_node_state(n, NodeState::NodeReady);
             world.set_availability(n, NodeAvailability::Active);
         });
-        world.advance(1000);
+        world.advance_secs(1000);
         let mut spec = world.get_service("web").spec.unwrap();
-        let image = template(&mut spec).container.as_ref().unwrap().image.clone();
+        let image = task_template(&mut spec).container.as_ref().unwrap().image.clone();
         let Some(service_spec::Mode::Replicated(mode)) = spec.mode else { unreachable!() };
         prop_assert_eq!(world.running_count("web") as u64, mode.replicas);
         prop_assert!(running_per_slot(&world).values().all(|n| *n == 1));
-        prop_assert!(updates::images(&world).iter().all(|actual| *actual == image),
+        prop_assert!(updates::active_images(&world).iter().all(|actual| *actual == image),
             "update did not complete");
-        prop_assert!(world.pass().is_empty());
+        prop_assert!(world.run_pass().is_empty());
     }
     #[test]
     fn incremental_passes_match_full_pass(
         events in prop::collection::vec(event(), 1..60),
     ) {
         let mut world = World::new(&NODES);
-        world.network("app", |_| {});
-        world.service("web", 3, |s| on_network(s, "app"));
-        world.service("agent", 0, as_global);
-        world.service("big", 3, |s| {
+        world.create_network("app", |_| {});
+        world.create_service("web", 3, |s| on_network(s, "app"));
+        world.create_service("agent", 0, as_global);
+        world.create_service("big", 3, |s| {
             on_network(s, "app");
-            template(s).placement.get_or_insert_default().max_replicas = 1;
+            task_template(s).placement.get_or_insert_default().max_replicas = 1;
         });
         let now = Arc::new(AtomicI64::new(world.now));
         let clock_time = Arc::clone(&now);
@@ -217,21 +217,21 @@ proptest! {
         let mut commits = world.store.subscribe();
         let mut runner = Runner::new(world.store.clone(), clock);
         let mut cache = PassCache::default();
-        for event in events.iter().filter(|e| !matches!(e, Event::Pass)) {
+        for event in events.iter().filter(|e| !matches!(e, Event::RunPass)) {
             apply_event(&mut world, event);
             now.store(world.now, Ordering::Relaxed);
             check_settled(&world);
             let mut passes = 0;
             while runner.collect_work(&mut commits) {
-                block_on(runner.step()).unwrap();
+                block_on(runner.run_pass()).unwrap();
                 passes += 1;
                 prop_assert!(passes < 20, "passes did not converge");
             }
             cache.update(&world.store.view());
             let rebuilt = PassCache::new(&world.store.view());
-            prop_assert_eq!(&*cache.cluster(), &*rebuilt.cluster());
+            prop_assert_eq!(&*cache.scheduler_view(), &*rebuilt.scheduler_view());
             prop_assert_eq!(cache.addresses(), rebuilt.addresses());
-            let remaining = decide(&world.store.view(), world.now, &mut swarm_api::id::random_id);
+            let remaining = compute_plan(&world.store.view(), world.now, &mut swarm_api::id::random_id);
             prop_assert!(remaining.is_empty(), "after {:?}: {:#?}", event, remaining);
         }
     }

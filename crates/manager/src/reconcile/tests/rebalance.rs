@@ -1,20 +1,24 @@
 //! Tests for task rebalancing.
 
 use swarm_api::Mount;
-use swarm_scheduler::Limits;
+use swarm_scheduler::RebalanceLimits;
 
 use super::*;
 use crate::reconcile::{plan_relocations, relocate};
 
 /// Applies all useful moves and returns their number.
 fn rebalance(world: &World) -> usize {
-    let moves = plan_relocations(&world.store.view(), world.now, Limits { moves: 100, slack: 2 });
+    let moves = plan_relocations(
+        &world.store.view(),
+        world.now,
+        RebalanceLimits { max_moves: 100, min_task_difference: 2 },
+    );
     block_on(world.store.transact(world.now, |tx| relocate(tx, &moves))).unwrap()
 }
 
 fn node_ids(world: &World, service: &str) -> Vec<String> {
     let mut node_ids: Vec<String> =
-        world.live_tasks(service).into_iter().map(|t| t.node_id).collect();
+        world.active_tasks(service).into_iter().map(|t| t.node_id).collect();
     node_ids.sort();
     node_ids
 }
@@ -22,9 +26,9 @@ fn node_ids(world: &World, service: &str) -> Vec<String> {
 #[test]
 fn moves_tasks_to_new_node_without_losing_replicas() {
     let mut world = World::new(&["a"]);
-    world.service("web", 4, |_| {});
+    world.create_service("web", 4, |_| {});
     world.converge();
-    world.node("b");
+    world.add_node("b");
     world.converge();
     assert_eq!(node_ids(&world, "web"), ["a"; 4], "tasks should not move automatically");
     assert_eq!(rebalance(&world), 2);
@@ -33,7 +37,7 @@ fn moves_tasks_to_new_node_without_losing_replicas() {
         assert!(world.running_count("web") >= 4);
         world.run_agents();
     }
-    world.advance(60);
+    world.advance_secs(60);
     assert_eq!(node_ids(&world, "web"), ["a", "a", "b", "b"]);
     assert_eq!(rebalance(&world), 0, "rebalancing should converge");
     let moved: Vec<Task> =
@@ -45,12 +49,12 @@ fn moves_tasks_to_new_node_without_losing_replicas() {
 #[test]
 fn skips_tasks_that_cannot_overlap() {
     let mut world = World::new(&["a"]);
-    world.service("files", 3, |s| {
+    world.create_service("files", 3, |s| {
         let mount = Mount { source: "data".into(), target: "/data".into(), ..Mount::default() };
-        template(s).container.as_mut().unwrap().mounts.push(mount);
+        task_template(s).container.as_mut().unwrap().mounts.push(mount);
     });
     world.converge();
-    world.node("b");
+    world.add_node("b");
     world.converge();
     assert_eq!(rebalance(&world), 0);
 }

@@ -7,63 +7,63 @@ const NEVER: RestartPolicy =
 const ON_FAILURE: RestartPolicy =
     RestartPolicy { condition: 1, delay: None, max_attempts: 0, window: None };
 
-fn single_replica(policy: Option<RestartPolicy>) -> World {
+fn world_with_one_replica(policy: Option<RestartPolicy>) -> World {
     let mut world = World::new(&["a"]);
-    world.service("web", 1, |s| template(s).restart = policy);
+    world.create_service("web", 1, |s| task_template(s).restart = policy);
     world.converge();
     world
 }
 
-fn terminate(world: &mut World, state: TaskState) -> Plan {
-    let task = world.live_tasks("web").remove(0);
-    world.report(&task.id, state);
+fn terminate_task(world: &mut World, state: TaskState) -> Plan {
+    let task = world.active_tasks("web").remove(0);
+    world.report_state(&task.id, state);
     world.run_passes()
 }
 
 #[test]
 fn replaces_terminated_task_after_delay() {
-    let mut world = single_replica(None);
-    let plan = terminate(&mut world, TaskState::Failed);
-    let next = world.live_tasks("web").remove(0);
+    let mut world = world_with_one_replica(None);
+    let plan = terminate_task(&mut world, TaskState::Failed);
+    let next = world.active_tasks("web").remove(0);
     assert_eq!((next.slot, next.desired_state()), (1, TaskState::Ready));
     assert_eq!(
         next.state(),
         TaskState::Assigned,
         "replacement should be prepared during the delay"
     );
-    assert_eq!(plan.wake_at(), Some(world.now + 5 * SECOND));
+    assert_eq!(plan.next_wakeup(), Some(world.now + 5 * SECOND));
     world.now += 5 * SECOND - 1;
     world.run_passes();
-    assert_eq!(world.live_tasks("web")[0].desired_state(), TaskState::Ready);
+    assert_eq!(world.active_tasks("web")[0].desired_state(), TaskState::Ready);
     world.now += 1;
     world.run_passes();
-    assert_eq!(world.live_tasks("web")[0].desired_state(), TaskState::Running);
+    assert_eq!(world.active_tasks("web")[0].desired_state(), TaskState::Running);
 }
 
 #[test]
 fn preparation_failures_honor_restart_delay() {
-    let mut world = single_replica(None);
-    terminate(&mut world, TaskState::Rejected);
-    let plan = terminate(&mut world, TaskState::Rejected);
+    let mut world = world_with_one_replica(None);
+    terminate_task(&mut world, TaskState::Rejected);
+    let plan = terminate_task(&mut world, TaskState::Rejected);
     assert_eq!(
         world.tasks("web").len(),
         2,
         "third task should wait for the second task's start time"
     );
-    assert_eq!(plan.wake_at(), Some(world.now + 5 * SECOND));
+    assert_eq!(plan.next_wakeup(), Some(world.now + 5 * SECOND));
     world.now += 5 * SECOND;
     world.run_passes();
     assert_eq!(world.tasks("web").len(), 3);
-    world.advance(5);
+    world.advance_secs(5);
     assert_eq!(world.running_count("web"), 1);
 }
 
 #[test]
 fn clock_skew_does_not_extend_restart_delay() {
-    let mut world = single_replica(None);
-    terminate(&mut world, TaskState::Failed);
+    let mut world = world_with_one_replica(None);
+    terminate_task(&mut world, TaskState::Failed);
     world.now -= 3600 * SECOND;
-    world.advance(5);
+    world.advance_secs(5);
     assert_eq!(world.running_count("web"), 1);
 }
 
@@ -77,114 +77,117 @@ fn restart_condition_selects_terminal_states() {
         (Some(ON_FAILURE), TaskState::Failed, true),
         (Some(ON_FAILURE), TaskState::Rejected, true),
     ] {
-        let mut world = single_replica(policy);
-        terminate(&mut world, state);
-        world.advance(60);
-        assert_eq!(world.live_tasks("web").len(), usize::from(restarts), "{policy:?} {state:?}");
+        let mut world = world_with_one_replica(policy);
+        terminate_task(&mut world, state);
+        world.advance_secs(60);
+        assert_eq!(world.active_tasks("web").len(), usize::from(restarts), "{policy:?} {state:?}");
         assert_eq!(world.tasks("web").len(), 1 + usize::from(restarts));
     }
 }
 
 #[test]
 fn exhausted_slot_restarts_only_after_update() {
-    let mut world = single_replica(Some(RestartPolicy { max_attempts: 2, ..ON_FAILURE }));
+    let mut world = world_with_one_replica(Some(RestartPolicy { max_attempts: 2, ..ON_FAILURE }));
     for _ in 0..3 {
-        assert_eq!(world.live_tasks("web").len(), 1);
-        terminate(&mut world, TaskState::Failed);
-        world.advance(100);
+        assert_eq!(world.active_tasks("web").len(), 1);
+        terminate_task(&mut world, TaskState::Failed);
+        world.advance_secs(100);
     }
-    assert_eq!(world.live_tasks("web").len(), 0);
+    assert_eq!(world.active_tasks("web").len(), 0);
     assert_eq!(world.tasks("web").len(), 3);
-    world.update("web", |s| template(s).force_update += 1);
-    world.advance(100);
+    world.update_service("web", |s| task_template(s).force_update += 1);
+    world.advance_secs(100);
     assert_eq!(world.running_count("web"), 1);
 }
 
 #[test]
 fn node_restart_does_not_count_as_attempt() {
-    let mut world = single_replica(Some(RestartPolicy { max_attempts: 1, ..ON_FAILURE }));
+    let mut world = world_with_one_replica(Some(RestartPolicy { max_attempts: 1, ..ON_FAILURE }));
     for restart in 1..=4 {
-        let task = world.live_tasks("web").remove(0);
-        world.report(&task.id, TaskState::Failed);
+        let task = world.active_tasks("web").remove(0);
+        world.report_state(&task.id, TaskState::Failed);
         world.edit::<Task>(&task.id, |t| {
             t.status
                 .get_or_insert_default()
                 .set_termination_reason(swarm_api::TerminationReason::NodeRestarted);
         });
         world.run_passes();
-        world.advance(5);
+        world.advance_secs(5);
         assert_eq!(world.running_count("web"), 1, "restart {restart}");
     }
-    terminate(&mut world, TaskState::Failed);
-    world.advance(10);
+    terminate_task(&mut world, TaskState::Failed);
+    world.advance_secs(10);
     assert_eq!(world.running_count("web"), 1, "one attempt should remain");
 }
 
 #[test]
 fn ignores_attempts_outside_window() {
     let policy = RestartPolicy { max_attempts: 1, window: seconds(20), ..ON_FAILURE };
-    let mut world = single_replica(Some(policy));
+    let mut world = world_with_one_replica(Some(policy));
     for _ in 0..4 {
-        terminate(&mut world, TaskState::Failed);
-        world.advance(30);
+        terminate_task(&mut world, TaskState::Failed);
+        world.advance_secs(30);
         assert_eq!(world.running_count("web"), 1);
     }
-    terminate(&mut world, TaskState::Failed);
-    world.advance(10);
-    terminate(&mut world, TaskState::Failed);
-    world.advance(60);
-    assert_eq!(world.live_tasks("web").len(), 0);
+    terminate_task(&mut world, TaskState::Failed);
+    world.advance_secs(10);
+    terminate_task(&mut world, TaskState::Failed);
+    world.advance_secs(60);
+    assert_eq!(world.active_tasks("web").len(), 0);
 }
 
 #[test]
 fn max_attempts_within_window_stops_crash_loop() {
-    let mut world =
-        single_replica(Some(RestartPolicy { max_attempts: 5, window: seconds(60), ..ON_FAILURE }));
+    let mut world = world_with_one_replica(Some(RestartPolicy {
+        max_attempts: 5,
+        window: seconds(60),
+        ..ON_FAILURE
+    }));
     for restart in 1..=5 {
-        terminate(&mut world, TaskState::Failed);
-        world.advance(6);
+        terminate_task(&mut world, TaskState::Failed);
+        world.advance_secs(6);
         assert_eq!(world.running_count("web"), 1, "restart {restart}");
     }
-    terminate(&mut world, TaskState::Failed);
-    world.advance(600);
-    assert_eq!(world.live_tasks("web").len(), 0);
+    terminate_task(&mut world, TaskState::Failed);
+    world.advance_secs(600);
+    assert_eq!(world.active_tasks("web").len(), 0);
 }
 
 #[test]
 fn crash_loop_backs_off_and_stable_run_resets() {
-    let mut world = single_replica(None);
+    let mut world = world_with_one_replica(None);
     let mut delays = Vec::new();
     for _ in 0..9 {
         let failed_at = world.now;
-        let plan = terminate(&mut world, TaskState::Failed);
-        delays.push((plan.wake_at().unwrap() - failed_at) / SECOND);
-        world.advance(delays[delays.len() - 1] + 1);
+        let plan = terminate_task(&mut world, TaskState::Failed);
+        delays.push((plan.next_wakeup().unwrap() - failed_at) / SECOND);
+        world.advance_secs(delays[delays.len() - 1] + 1);
     }
     for (delay, min) in delays.iter().zip([5, 5, 10, 20, 40, 80, 160, 300, 300]) {
         assert!((min..=min + min / 4).contains(delay), "{delays:?}");
     }
     assert_eq!(delays[..2], [5, 5], "first restarts should use the configured delay");
-    world.advance(3600);
+    world.advance_secs(3600);
     let failed_at = world.now;
-    terminate(&mut world, TaskState::Failed);
-    world.advance(5);
+    terminate_task(&mut world, TaskState::Failed);
+    world.advance_secs(5);
     assert_eq!(world.running_count("web"), 1, "{} s", (world.now - failed_at) / SECOND);
 }
 
 #[test]
 fn jitter_spreads_simultaneous_restarts() {
     let mut world = World::new(&["a"]);
-    world.service("web", 20, |_| {});
+    world.create_service("web", 20, |_| {});
     for _ in 0..4 {
         world.converge();
-        for task in world.live_tasks("web") {
-            world.report(&task.id, TaskState::Failed);
+        for task in world.active_tasks("web") {
+            world.report_state(&task.id, TaskState::Failed);
         }
         world.run_passes();
         world.now += 40 * SECOND;
     }
     let starts = world
-        .live_tasks("web")
+        .active_tasks("web")
         .into_iter()
         .filter_map(|t| t.start_after.map(|at| (at.seconds, at.nanos)));
     let starts: std::collections::BTreeSet<(i64, i32)> = starts.collect();
@@ -193,11 +196,12 @@ fn jitter_spreads_simultaneous_restarts() {
 
 #[test]
 fn task_history_has_hard_limit() {
-    let mut world = single_replica(Some(RestartPolicy { max_attempts: 1_000_000, ..ON_FAILURE }));
+    let mut world =
+        world_with_one_replica(Some(RestartPolicy { max_attempts: 1_000_000, ..ON_FAILURE }));
     world.edit::<Cluster>("cluster", |c| c.spec.as_mut().unwrap().task_history_limit = -1);
     for _ in 0..110 {
-        terminate(&mut world, TaskState::Failed);
-        world.advance(1000);
+        terminate_task(&mut world, TaskState::Failed);
+        world.advance_secs(1000);
     }
     assert_eq!(world.tasks("web").len(), 100);
 }
@@ -205,20 +209,20 @@ fn task_history_has_hard_limit() {
 #[test]
 fn replacement_waits_for_old_task_until_timeout() {
     let mut world = World::new(&["a"]);
-    world.service("web", 1, with_volume);
+    world.create_service("web", 1, with_volume);
     world.converge();
-    world.node("b");
+    world.add_node("b");
     world.set_availability("a", NodeAvailability::Drain);
     world.run_passes();
-    let next = world.live_tasks("web").pop().unwrap();
+    let next = world.active_tasks("web").pop().unwrap();
     assert_eq!(next.desired_state(), TaskState::Ready);
-    world.report(&next.id, TaskState::Ready);
+    world.report_state(&next.id, TaskState::Ready);
     let plan = world.run_passes();
-    let limit = plan.wake_at().unwrap();
+    let limit = plan.next_wakeup().unwrap();
     assert_eq!(limit, world.now + 70 * SECOND);
     world.now = limit;
     world.run_passes();
-    assert_eq!(world.live_tasks("web")[0].desired_state(), TaskState::Running);
+    assert_eq!(world.active_tasks("web")[0].desired_state(), TaskState::Running);
 }
 
 #[test]
@@ -226,7 +230,7 @@ fn history_limit_depends_on_max_attempts() {
     // Each case: history limit, maximum attempts, and expected task count including the live task.
     for (limit, max_attempts, expected) in [(5, 0, 5), (2, 0, 2), (0, 0, 1), (5, 2, 3), (1, 7, 8)] {
         let window = seconds(1);
-        let mut world = single_replica(Some(RestartPolicy {
+        let mut world = world_with_one_replica(Some(RestartPolicy {
             delay: seconds(0),
             max_attempts,
             window,
@@ -236,8 +240,8 @@ fn history_limit_depends_on_max_attempts() {
             c.spec.as_mut().unwrap().task_history_limit = limit;
         });
         for _ in 0..12 {
-            terminate(&mut world, TaskState::Failed);
-            world.advance(1000);
+            terminate_task(&mut world, TaskState::Failed);
+            world.advance_secs(1000);
         }
         let tasks = world.tasks("web");
         assert_eq!(tasks.len(), expected, "{limit} {max_attempts}");
@@ -252,20 +256,20 @@ fn node_loss_reschedules_unless_restart_is_disabled() {
         [(None, 1), (Some(ON_FAILURE), 1), (Some(exhausted), 1), (Some(NEVER), 0)]
     {
         for loss in ["down", "drained", "removed"] {
-            let mut world = single_replica(policy);
+            let mut world = world_with_one_replica(policy);
             if policy == Some(exhausted) {
                 // Use up the only attempt. A node loss is not a task failure, so the task is still replaced.
-                terminate(&mut world, TaskState::Failed);
-                world.advance(10);
+                terminate_task(&mut world, TaskState::Failed);
+                world.advance_secs(10);
             }
-            world.node("b");
+            world.add_node("b");
             match loss {
-                "down" => world.set_state("a", NodeState::NodeDown),
+                "down" => world.set_node_state("a", NodeState::NodeDown),
                 "drained" => world.set_availability("a", NodeAvailability::Drain),
                 _ => world.remove::<Node>("a"),
             }
             world.converge();
-            let live = world.live_tasks("web");
+            let live = world.active_tasks("web");
             assert_eq!(live.len(), expected, "{policy:?} {loss}");
             // No restart delay applies to a node loss.
             assert!(live.iter().all(|t| t.node_id == "b" && t.state() == TaskState::Running));
@@ -278,7 +282,7 @@ fn restart_during_update_keeps_old_image_access() {
     use swarm_api::ImageAccess;
 
     let mut world = World::new(&["a"]);
-    world.service("web", 2, |spec| {
+    world.create_service("web", 2, |spec| {
         let (parallelism, delay) = (1, seconds(100_000));
         spec.update = Some(UpdateConfig { parallelism, delay, ..UpdateConfig::default() });
     });
@@ -289,11 +293,11 @@ fn restart_during_update_keeps_old_image_access() {
     world.set_image("web", "app:2");
     world.converge();
     let outdated = |world: &World| {
-        world.live_tasks("web").into_iter().find(|task| task.spec_version == 1).unwrap()
+        world.active_tasks("web").into_iter().find(|task| task.spec_version == 1).unwrap()
     };
     let first = outdated(&world);
-    world.report(&first.id, TaskState::Failed);
-    world.advance(60);
+    world.report_state(&first.id, TaskState::Failed);
+    world.advance_secs(60);
     let second = outdated(&world);
     assert_ne!(second.id, first.id);
     assert_eq!(second.image_access(), ImageAccess::Registry);

@@ -55,7 +55,7 @@ async fn assigns_task_in_commit_after_service_creation() {
 #[tokio::test(start_paused = true)]
 async fn restart_timer_fires_without_commits() {
     let world = World::new(&["a"]);
-    world.service("web", 1, |_| {});
+    world.create_service("web", 1, |_| {});
     let cancel = CancellationToken::new();
     let _guard = cancel.clone().drop_guard();
     tokio::spawn(run_with_clock(world.store.clone(), clock(), cancel.clone()));
@@ -79,7 +79,7 @@ async fn restart_timer_fires_without_commits() {
 #[tokio::test(start_paused = true)]
 async fn idle_loop_neither_writes_nor_spins() {
     let world = World::new(&["a"]);
-    world.service("web", 2, |_| {});
+    world.create_service("web", 2, |_| {});
     let reads = Arc::new(AtomicI64::new(0));
     let counter = Arc::clone(&reads);
     let clock = Clock::new(move || {
@@ -101,8 +101,8 @@ async fn idle_loop_neither_writes_nor_spins() {
 async fn pending_task_is_retried_after_no_op_pass() {
     let world = World::new(&["a"]);
     let config = |text: &str| swarm_api::IpamConfig { subnet: text.into(), ..Default::default() };
-    world.network("tiny", |spec| spec.ipam.push(config("192.168.9.0/29")));
-    world.service("web", 5, |spec| on_network(spec, "tiny"));
+    world.create_network("tiny", |spec| spec.ipam.push(config("192.168.9.0/29")));
+    world.create_service("web", 5, |spec| on_network(spec, "tiny"));
     let cancel = CancellationToken::new();
     let _guard = cancel.clone().drop_guard();
     tokio::spawn(run_with_clock(world.store.clone(), clock(), cancel.clone()));
@@ -132,7 +132,7 @@ async fn pending_task_is_retried_after_no_op_pass() {
 #[tokio::test(start_paused = true)]
 async fn large_service_is_created_over_multiple_passes() {
     let world = World::new(&["a", "b"]);
-    world.service("web", 11_000, |_| {});
+    world.create_service("web", 11_000, |_| {});
     let cancel = CancellationToken::new();
     let _guard = cancel.clone().drop_guard();
     tokio::spawn(run_with_clock(world.store.clone(), clock(), cancel.clone()));

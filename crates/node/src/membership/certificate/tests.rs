@@ -29,12 +29,12 @@ struct Cluster {
 fn identity(root: &Root, node: &str, role: NodeRole, age: Duration) -> Identity {
     let (key, csr) = new_csr().unwrap();
     let issued_at = SystemTime::now() - age;
-    let pem = root.issue(&csr, node, role, "c1", DAY, issued_at).unwrap();
+    let pem = root.issue_node_cert(&csr, node, role, "c1", DAY, issued_at).unwrap();
     Identity::new(pem, key, root.certificate_pem().into()).unwrap()
 }
 
 /// Starts a single-manager cluster with a certificate of the specified age.
-async fn cluster(age: Duration) -> Cluster {
+async fn start_cluster(age: Duration) -> Cluster {
     let root = Root::generate("c1", SystemTime::now() - age).unwrap();
     let credentials = Credentials::new(identity(&root, "m1", NodeRole::Manager, age));
     let seed = ClusterSeed {
@@ -62,7 +62,7 @@ async fn cluster(age: Duration) -> Cluster {
         ),
     };
     let manager = Manager::start(config, Mode::Bootstrap(Box::new(seed))).await.unwrap();
-    let manager_routes = ManagerRoutes::absent("");
+    let manager_routes = ManagerRoutes::rejecting("");
     manager_routes.set(manager.routes());
     let router = Router::new(Routes::default(), &[], manager_routes);
     let cancel = CancellationToken::new();
@@ -103,8 +103,8 @@ impl Cluster {
         CertificateRenewer::new(Credentials::new(identity), state)
     }
 
-    fn control(&self) -> ControlClient<tonic::transport::Channel> {
-        ControlClient::new(self.credentials.channel(&self.addr).unwrap())
+    fn control_socket(&self) -> ControlClient<tonic::transport::Channel> {
+        ControlClient::new(self.credentials.manager_channel(&self.addr).unwrap())
     }
 
     async fn renew(&self, renewer: &CertificateRenewer) -> Result<(), RenewError> {
@@ -114,7 +114,7 @@ impl Cluster {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn renews_expired_certificate_with_key() {
-    let cluster = cluster(Duration::ZERO).await;
+    let cluster = start_cluster(Duration::ZERO).await;
     let renewer = cluster.expired_worker().await;
     let before = renewer.credentials.identity();
     assert!(before.is_expired(SystemTime::now()));
@@ -131,11 +131,11 @@ async fn renews_expired_certificate_with_key() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn removed_or_unknown_node_cannot_recover_certificate() {
-    let cluster = cluster(Duration::ZERO).await;
+    let cluster = start_cluster(Duration::ZERO).await;
     let renewer = cluster.expired_worker().await;
     let node = renewer.credentials.identity().node_id.clone();
     let request = RemoveNodeRequest { node: node.clone(), force: true };
-    cluster.control().remove_node(request).await.unwrap();
+    cluster.control_socket().remove_node(request).await.unwrap();
     let error = cluster.renew(&renewer).await.unwrap_err().to_string();
     assert!(error.contains(&format!("node {node} was removed from the swarm")), "{error}");
 
@@ -147,22 +147,22 @@ async fn removed_or_unknown_node_cannot_recover_certificate() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn single_manager_renews_its_expired_certificate() {
-    let cluster = cluster(DAY * 400).await;
-    let result = cluster.control().list_nodes(ListNodesRequest::default()).await;
+    let cluster = start_cluster(DAY * 400).await;
+    let result = cluster.control_socket().list_nodes(ListNodesRequest::default()).await;
     assert!(result.is_err(), "expired certificate should be rejected");
     let state = StateDir::new(&cluster.dir.path().join("m1"));
     let renewer = CertificateRenewer::new(cluster.credentials.clone(), state);
     cluster.renew(&renewer).await.unwrap();
     let current = cluster.credentials.identity();
     assert_eq!((current.role, current.is_expired(SystemTime::now())), (NodeRole::Manager, false));
-    let nodes = cluster.control().list_nodes(ListNodesRequest::default()).await.unwrap();
+    let nodes = cluster.control_socket().list_nodes(ListNodesRequest::default()).await.unwrap();
     assert_eq!(nodes.into_inner().nodes.len(), 1);
     cluster.manager.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn updates_roots_and_renews_on_issuer_change() {
-    let cluster = cluster(Duration::ZERO).await;
+    let cluster = start_cluster(Duration::ZERO).await;
     let current = cluster.credentials.identity();
     let new = Root::generate("c1", SystemTime::now()).unwrap();
     let bundle = format!("{}{}", current.root_pem, new.certificate_pem());
@@ -176,10 +176,11 @@ async fn updates_roots_and_renews_on_issuer_change() {
     };
     renewer.apply_session(&message(cluster.root.digest())).await;
     assert_eq!(cluster.credentials.identity().root_pem, bundle);
-    let notified = tokio::time::timeout(Duration::from_millis(1), renewer.urgent.notified()).await;
+    let notified =
+        tokio::time::timeout(Duration::from_millis(1), renewer.urgent_renewal.notified()).await;
     assert!(notified.is_err(), "matching issuer should not trigger a renewal");
     renewer.apply_session(&message(new.digest())).await;
-    tokio::time::timeout(DAY, renewer.urgent.notified()).await.unwrap();
+    tokio::time::timeout(DAY, renewer.urgent_renewal.notified()).await.unwrap();
     let on_disk = saved_identity(&renewer);
     assert_eq!(on_disk.root_pem, bundle);
     cluster.manager.shutdown().await;

@@ -18,7 +18,7 @@ pub(in crate::state) fn identity() -> Identity {
     let root = Root::generate("c1", now).unwrap();
     let (key, csr) = new_csr().unwrap();
     let hour = Duration::from_secs(3600);
-    let pem = root.issue(&csr, "n1", NodeRole::Manager, "c1", hour, now).unwrap();
+    let pem = root.issue_node_cert(&csr, "n1", NodeRole::Manager, "c1", hour, now).unwrap();
     Identity::new(pem, key, root.certificate_pem().to_owned()).unwrap()
 }
 
@@ -65,7 +65,7 @@ fn locked_secrets_require_unlock_key() {
     let (key, other) = (UnlockKey::generate().unwrap(), UnlockKey::generate().unwrap());
     let vault = open_vault(&dir);
     assert!(has_plaintext(&dir) && !vault.is_locked().unwrap());
-    vault.set_lock(3, Some(&key)).unwrap();
+    vault.set_autolock(3, Some(&key)).unwrap();
     assert_readable(&vault);
     assert!(!has_plaintext(&dir) && !vault.is_locked().unwrap());
 
@@ -84,7 +84,7 @@ fn locked_secrets_require_unlock_key() {
     vault.write("a", b"hunter2").unwrap();
     assert!(!has_plaintext(&dir), "secrets written with autolock enabled should be wrapped");
 
-    vault.set_lock(4, None).unwrap();
+    vault.set_autolock(4, None).unwrap();
     assert_readable(&vault);
     assert_readable(&open_vault(&dir));
 }
@@ -94,8 +94,8 @@ fn new_unlock_key_invalidates_old_key() {
     let dir = populated_dir();
     let (first, second) = (UnlockKey::generate().unwrap(), UnlockKey::generate().unwrap());
     let vault = open_vault(&dir);
-    vault.set_lock(1, Some(&first)).unwrap();
-    vault.set_lock(2, Some(&second)).unwrap();
+    vault.set_autolock(1, Some(&first)).unwrap();
+    vault.set_autolock(2, Some(&second)).unwrap();
     assert_readable(&vault);
     let vault = open_vault(&dir);
     assert!(matches!(vault.unlock(&first), Err(VaultError::InvalidKey)));
@@ -113,10 +113,10 @@ fn interrupted_key_change_is_completed_later() {
         {
             let dir = populated_dir();
             let vault = open_vault(&dir);
-            vault.set_lock(1, from).unwrap();
+            vault.set_autolock(1, from).unwrap();
             let obstacle = dir.path().join(blocked);
             fs::create_dir_all(obstacle.join("x")).unwrap();
-            assert!(vault.set_lock(2, to).is_err(), "{blocked}");
+            assert!(vault.set_autolock(2, to).is_err(), "{blocked}");
             fs::remove_dir_all(&obstacle).unwrap();
             // After a restart, the key that wraps the lock file unlocks all secrets.
             let vault = open_vault(&dir);
@@ -124,7 +124,7 @@ fn interrupted_key_change_is_completed_later() {
                 vault.unlock(to.unwrap_or(&first)).unwrap();
             }
             assert_readable(&vault);
-            vault.set_lock(2, to).unwrap();
+            vault.set_autolock(2, to).unwrap();
             assert_eq!(has_plaintext(&dir), to.is_none(), "{blocked}");
             let vault = open_vault(&dir);
             if let Some(key) = to {
@@ -138,16 +138,16 @@ fn interrupted_key_change_is_completed_later() {
 #[test]
 fn corrupt_lock_file_fails_only_if_locked() {
     let dir = populated_dir();
-    let corrupt = || fs::write(dir.path().join(LOCK_FILE), "").unwrap();
+    let corrupt = || fs::write(dir.path().join(LOCK_KEYS_FILE), "").unwrap();
     corrupt();
     let vault = open_vault(&dir);
     assert_eq!(vault.version().unwrap(), 0);
     let key = UnlockKey::generate().unwrap();
-    vault.set_lock(1, Some(&key)).unwrap();
+    vault.set_autolock(1, Some(&key)).unwrap();
     corrupt();
     assert!(matches!(open_vault(&dir).unlock(&key), Err(VaultError::Corrupt(_))));
     // A vault that has the keys in memory rewrites the file.
-    vault.set_lock(2, Some(&key)).unwrap();
+    vault.set_autolock(2, Some(&key)).unwrap();
     let vault = open_vault(&dir);
     vault.unlock(&key).unwrap();
     assert_readable(&vault);

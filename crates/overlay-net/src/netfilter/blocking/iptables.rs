@@ -37,14 +37,14 @@ const ENTRY_IP_END: usize = 84;
 const ENTRY_TARGET_OFFSET: usize = 88;
 const ENTRY_NEXT_OFFSET: usize = 90;
 /// Name field of `struct xt_entry_match` and `struct xt_entry_target`.
-const PART_NAME: std::ops::Range<usize> = 2..31;
+const EXTENSION_NAME: std::ops::Range<usize> = 2..31;
 /// Offset of the data that follows the header of a match or target.
-const PART_DATA: usize = 32;
+const EXTENSION_DATA: usize = 32;
 /// Verdicts of the standard target, which has an empty name.
 const DROP: i32 = -libc::NF_DROP - 1;
 const ACCEPT: i32 = -libc::NF_ACCEPT - 1;
 /// Offset of the destination port range in the `udp` match.
-const UDP_DPORTS: usize = PART_DATA + 4;
+const UDP_DPORTS: usize = EXTENSION_DATA + 4;
 
 /// Returns the chain that blocks `traffic` in the calling thread's namespace, unless a rule in the table references the traffic.
 pub(crate) fn find_blocking_chain(traffic: Traffic) -> io::Result<Option<String>> {
@@ -67,7 +67,7 @@ pub(crate) fn find_blocking_chain(traffic: Traffic) -> io::Result<Option<String>
     let first = read_u32(&info, GETINFO_HOOK_ENTRY + hook) as usize;
     let last = read_u32(&info, GETINFO_UNDERFLOW + hook) as usize;
     let chain = if matches!(traffic, Traffic::Forwarded(_)) { "FORWARD" } else { "INPUT" };
-    let blocks = blocks(&entries[GET_ENTRIES_LEN..], first..=last, traffic);
+    let blocks = chain_blocks(&entries[GET_ENTRIES_LEN..], first..=last, traffic);
     Ok(blocks.then(|| format!("iptables-legacy {TABLE} {chain}")))
 }
 
@@ -90,14 +90,14 @@ fn new_request(length: usize) -> Vec<u8> {
 }
 
 /// Returns whether the chain in the given offset range blocks `traffic`.
-fn blocks(table: &[u8], chain: RangeInclusive<usize>, traffic: Traffic) -> bool {
+fn chain_blocks(table: &[u8], chain: RangeInclusive<usize>, traffic: Traffic) -> bool {
     let entries: Vec<(usize, &[u8])> = entries(table).collect();
-    if entries.iter().any(|(_, entry)| references(entry, traffic)) {
+    if entries.iter().any(|(_, entry)| matches_explicitly(entry, traffic)) {
         return false;
     }
     let chain = entries.iter().filter(|(offset, _)| chain.contains(offset));
     // The last entry is the chain policy.
-    chain.filter_map(|(_, entry)| blocks_all(entry)).next().unwrap_or(false)
+    chain.filter_map(|(_, entry)| unconditional_verdict(entry)).next().unwrap_or(false)
 }
 
 /// Iterates over the table entries and their offsets.
@@ -114,15 +114,15 @@ fn entries(table: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
 
 /// Returns `Some(true)` if the entry blocks all packets, `Some(false)` if it accepts all packets, and `None` if packets
 /// can fall through to the next entry.
-fn blocks_all(entry: &[u8]) -> Option<bool> {
+fn unconditional_verdict(entry: &[u8]) -> Option<bool> {
     let matches_all = entry[..ENTRY_IP_END].iter().all(|byte| *byte == 0);
     if !matches_all || usize::from(read_u16(entry, ENTRY_TARGET_OFFSET)) != ENTRY_LEN {
         return None;
     }
     let target = entry.get(ENTRY_LEN..)?;
-    match name(target) {
+    match extension_name(target) {
         b"REJECT" => Some(true),
-        b"" => match read_u32(target, PART_DATA) as i32 {
+        b"" => match read_u32(target, EXTENSION_DATA) as i32 {
             DROP => Some(true),
             ACCEPT => Some(false),
             _ => None,
@@ -131,7 +131,7 @@ fn blocks_all(entry: &[u8]) -> Option<bool> {
     }
 }
 
-fn references(entry: &[u8], traffic: Traffic) -> bool {
+fn matches_explicitly(entry: &[u8], traffic: Traffic) -> bool {
     match traffic {
         Traffic::Forwarded(prefix) => [ENTRY_IIFNAME, ENTRY_OIFNAME]
             .iter()
@@ -141,14 +141,14 @@ fn references(entry: &[u8], traffic: Traffic) -> bool {
             let matches = entry.get(ENTRY_LEN..target).unwrap_or_default();
             // A range starting at 0 matches all ports and is not an explicit reference.
             let (first, last) = (read_u16(matches, UDP_DPORTS), read_u16(matches, UDP_DPORTS + 2));
-            name(matches) == b"udp" && first > 0 && (first..=last).contains(&port)
+            extension_name(matches) == b"udp" && first > 0 && (first..=last).contains(&port)
         }
     }
 }
 
 /// Returns the name of a match or target.
-fn name(part: &[u8]) -> &[u8] {
-    let name = part.get(PART_NAME).unwrap_or_default();
+fn extension_name(extension: &[u8]) -> &[u8] {
+    let name = extension.get(EXTENSION_NAME).unwrap_or_default();
     name.split(|byte| *byte == 0).next().unwrap_or_default()
 }
 

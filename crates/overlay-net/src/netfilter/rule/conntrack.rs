@@ -31,14 +31,14 @@ impl Rule {
     /// Assigns new connections to a zone, which separates them from connections with the same tuple in other zones. Must
     /// run before connection tracking.
     pub fn set_ct_zone(self, zone: u16) -> Self {
-        self.load(0, &zone.to_ne_bytes()).set_ct_zone_to_loaded()
+        self.load_constant(0, &zone.to_ne_bytes()).set_ct_zone_to_loaded()
     }
 
     /// Like [`Rule::set_ct_zone`], but looks up the zone in `map` by source MAC address.
     pub fn set_ct_zone_by_ether_saddr(self, map: &str) -> Self {
         let ethernet =
             self.meta(libc::NFT_META_IIFTYPE, 0).equals(&libc::ARPHRD_ETHER.to_ne_bytes());
-        ethernet.payload(ETHER_SADDR, 0).load_from(map).set_ct_zone_to_loaded()
+        ethernet.payload(ETHER_SADDR, 0).load_from_map(map).set_ct_zone_to_loaded()
     }
 
     /// Sets the packet mark to the connection's zone.
@@ -47,7 +47,7 @@ impl Rule {
     }
 
     pub fn clear_mark(self) -> Self {
-        self.load(0, &[0; 4]).set_mark_to_loaded()
+        self.load_constant(0, &[0; 4]).set_mark_to_loaded()
     }
 
     /// Applies the named idle timeout to the connection. Only effective on the first packet.

@@ -9,7 +9,7 @@ use crate::netlink::message::Buffer;
 
 /// The first 4-byte register. Longer values and concatenations continue in the following registers.
 pub(super) const FIRST_REGISTER: u32 = libc::NFT_REG32_00 as u32;
-pub(super) const VERDICT: u32 = libc::NFT_REG_VERDICT as u32;
+pub(super) const VERDICT_REGISTER: u32 = libc::NFT_REG_VERDICT as u32;
 
 /// User ID of packets that were not sent by a process.
 pub(super) const NO_USER: u32 = u32::MAX;
@@ -24,21 +24,21 @@ pub(super) struct Field {
     pub length: u32,
 }
 
-pub(super) const fn network(offset: u32, length: u32) -> Field {
+pub(super) const fn network_field(offset: u32, length: u32) -> Field {
     Field { base: libc::NFT_PAYLOAD_NETWORK_HEADER, offset, length }
 }
 
-pub(super) const fn transport(offset: u32, length: u32) -> Field {
+pub(super) const fn transport_field(offset: u32, length: u32) -> Field {
     Field { base: libc::NFT_PAYLOAD_TRANSPORT_HEADER, offset, length }
 }
 
-pub(super) const SOURCE: Field = network(12, 4);
-pub(super) const DESTINATION: Field = network(16, 4);
+pub(super) const SOURCE_ADDRESS: Field = network_field(12, 4);
+pub(super) const DESTINATION_ADDRESS: Field = network_field(16, 4);
 /// Destination port in TCP, UDP and SCTP headers.
-pub(super) const DESTINATION_PORT: Field = transport(2, 2);
-pub(super) const TCP_FLAGS: Field = transport(13, 1);
+pub(super) const DESTINATION_PORT: Field = transport_field(2, 2);
+pub(super) const TCP_FLAGS: Field = transport_field(13, 1);
 /// VXLAN network identifier, following the UDP header and the VXLAN flags (RFC 7348).
-pub(super) const VNI: Field = transport(12, 3);
+pub(super) const VNI: Field = transport_field(12, 3);
 
 pub(super) const TCP_SYN: u8 = 0x02;
 
@@ -65,7 +65,7 @@ impl Rule {
 
     pub(super) fn dnat_to_port(self, port: Option<u16>) -> Self {
         match port {
-            Some(port) => self.load(1, &port.to_be_bytes()).dnat_to_loaded(true),
+            Some(port) => self.load_constant(1, &port.to_be_bytes()).dnat_to_loaded(true),
             None => self.dnat_to_loaded(false),
         }
     }
@@ -92,7 +92,7 @@ impl Rule {
 
     pub(super) fn verdict(self, code: c_int) -> Self {
         self.expression("immediate", |body| {
-            body.be32(NFTA_IMMEDIATE_DREG, VERDICT);
+            body.be32(NFTA_IMMEDIATE_DREG, VERDICT_REGISTER);
             body.nested(NFTA_IMMEDIATE_DATA, |data| {
                 data.nested(NFTA_DATA_VERDICT, |verdict| {
                     verdict.be32(NFTA_VERDICT_CODE, code as u32);
@@ -164,7 +164,7 @@ impl Rule {
         })
     }
 
-    pub(super) fn load(self, register: u32, value: &[u8]) -> Self {
+    pub(super) fn load_constant(self, register: u32, value: &[u8]) -> Self {
         self.expression("immediate", |body| {
             body.be32(NFTA_IMMEDIATE_DREG, FIRST_REGISTER + register);
             body.nested(NFTA_IMMEDIATE_DATA, |data| data.attribute(NFTA_DATA_VALUE, value));

@@ -3,42 +3,42 @@
 use std::net::Ipv6Addr;
 
 use super::super::uapi::*;
-use super::expression::{FIRST_REGISTER, Field, network};
+use super::expression::{FIRST_REGISTER, Field, network_field};
 use super::{ANONYMOUS_MAP, Rule};
 
 const ICMPV6_PORT_UNREACHABLE: u8 = 4;
-const SOURCE: Field = network(8, 16);
-const DESTINATION: Field = network(24, 16);
+const SOURCE_ADDRESS: Field = network_field(8, 16);
+const DESTINATION_ADDRESS: Field = network_field(24, 16);
 /// Number of 32-bit registers per address.
 const ADDRESS_REGISTERS: u32 = 4;
 
 impl Rule {
     /// Loads the destination address as a set key.
     pub fn load_daddr6(self) -> Self {
-        self.payload(DESTINATION, 0)
+        self.payload(DESTINATION_ADDRESS, 0)
     }
 
     /// Loads the source and destination addresses as a concatenated set key.
     pub fn load_saddr6_daddr6(self) -> Self {
-        self.payload(SOURCE, 0).payload(DESTINATION, ADDRESS_REGISTERS)
+        self.payload(SOURCE_ADDRESS, 0).payload(DESTINATION_ADDRESS, ADDRESS_REGISTERS)
     }
 
     pub fn dnat6_to(self, address: Ipv6Addr) -> Self {
-        self.load(0, &address.octets()).nat6(libc::NFT_NAT_DNAT)
+        self.load_constant(0, &address.octets()).nat6(libc::NFT_NAT_DNAT)
     }
 
     /// Rewrites the destination address by looking up the selected index in an anonymous map.
-    pub fn dnat6_to_indexed(self, map: u32) -> Self {
-        self.lookup(ANONYMOUS_MAP, Some(map), Some(FIRST_REGISTER)).nat6(libc::NFT_NAT_DNAT)
+    pub fn dnat6_to_indexed(self, map_id: u32) -> Self {
+        self.lookup(ANONYMOUS_MAP, Some(map_id), Some(FIRST_REGISTER)).nat6(libc::NFT_NAT_DNAT)
     }
 
     /// Hashes the source address to an index below `count`, so that all packets from a client select the same index.
     pub fn select_by_saddr6(self, count: usize) -> Self {
-        self.payload(SOURCE, 0).hash(SOURCE.length, count)
+        self.payload(SOURCE_ADDRESS, 0).hash(SOURCE_ADDRESS.length, count)
     }
 
     pub fn snat6_to(self, address: Ipv6Addr) -> Self {
-        self.load(0, &address.octets()).nat6(libc::NFT_NAT_SNAT)
+        self.load_constant(0, &address.octets()).nat6(libc::NFT_NAT_SNAT)
     }
 
     pub fn reject6_with_tcp_reset(self) -> Self {

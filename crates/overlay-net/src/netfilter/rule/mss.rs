@@ -6,7 +6,7 @@ use super::expression::{FIRST_REGISTER, TCP_FLAGS, TCP_SYN};
 
 const TCP_RST: u8 = 0x04;
 /// Kind of the TCP maximum segment size option, followed by the offset and length of its value.
-const MSS: u8 = 2;
+const TCP_OPTION_MSS: u8 = 2;
 const MSS_OFFSET: u32 = 2;
 const MSS_LENGTH: u32 = 2;
 
@@ -28,7 +28,7 @@ impl Rule {
         });
         big_endian.expression("exthdr", |body| {
             body.be32(NFTA_EXTHDR_SREG, FIRST_REGISTER);
-            body.attribute(NFTA_EXTHDR_TYPE, &[MSS]);
+            body.attribute(NFTA_EXTHDR_TYPE, &[TCP_OPTION_MSS]);
             body.be32(NFTA_EXTHDR_OFFSET, MSS_OFFSET);
             body.be32(NFTA_EXTHDR_LEN, MSS_LENGTH);
             body.be32(NFTA_EXTHDR_OP, NFT_EXTHDR_OP_TCPOPT);

@@ -27,12 +27,12 @@ pub(crate) struct Batch(Vec<(RouteNetlinkMessage, u16)>);
 
 impl Batch {
     /// Adds a veth pair. The local end is created in this namespace and brought up.
-    pub fn veth(self, veth: &Veth<'_>) -> Self {
+    pub fn add_veth(self, veth: &Veth<'_>) -> Self {
         self.with_message(RouteNetlinkMessage::NewLink(veth.message()), NLM_F_CREATE | NLM_F_EXCL)
     }
 
     /// Brings a link up.
-    pub fn up(self, name: &str) -> Self {
+    pub fn set_up(self, name: &str) -> Self {
         self.with_message(
             RouteNetlinkMessage::NewLink(LinkUnspec::new_with_name(name).up().build()),
             0,
@@ -45,27 +45,27 @@ impl Batch {
     }
 
     /// Adds an address to a link without a prefix route.
-    pub fn address(self, link: u32, address: Ipv4Addr, prefix: u8) -> Self {
+    pub fn add_address(self, link: u32, address: Ipv4Addr, prefix_len: u8) -> Self {
         let builder = AddressMessageBuilder::<Ipv4Addr>::new().index(link);
-        let mut message = builder.address(address, prefix).build();
+        let mut message = builder.address(address, prefix_len).build();
         message.attributes.push(AddressAttribute::Flags(AddressFlags::Noprefixroute));
         self.with_message(RouteNetlinkMessage::NewAddress(message), NLM_F_CREATE | NLM_F_REPLACE)
     }
 
     /// Adds or replaces a permanent neighbor entry.
-    pub fn neighbor(self, link: u32, address: Ipv4Addr, mac: Mac) -> Self {
+    pub fn add_neighbor(self, link: u32, address: Ipv4Addr, mac: Mac) -> Self {
         let mut message = Neighbor::Address { address, mac }.message(link);
         message.attributes.push(NeighbourAttribute::LinkLayerAddress(mac.to_vec()));
         self.with_message(RouteNetlinkMessage::NewNeighbour(message), NLM_F_CREATE | NLM_F_REPLACE)
     }
 
     /// Adds or replaces routes.
-    pub fn routes(self, routes: impl IntoIterator<Item = (Ipv4Net, Route)>) -> Self {
-        self.messages(routes.into_iter().map(|(to, route)| route.message(to)))
+    pub fn add_routes(self, routes: impl IntoIterator<Item = (Ipv4Net, Route)>) -> Self {
+        self.add_route_messages(routes.into_iter().map(|(to, route)| route.message(to)))
     }
 
     /// Adds or replaces routes of either address family.
-    pub fn messages(mut self, routes: impl IntoIterator<Item = RouteMessage>) -> Self {
+    pub fn add_route_messages(mut self, routes: impl IntoIterator<Item = RouteMessage>) -> Self {
         let add = |route| (RouteNetlinkMessage::NewRoute(route), NLM_F_CREATE | NLM_F_REPLACE);
         self.0.extend(routes.into_iter().map(add));
         self
@@ -84,13 +84,13 @@ impl Batch {
     /// Applies the batch. If the kernel rejects a change, it still processes the remaining messages of that system call.
     pub fn commit(&self, socket: &Socket) -> io::Result<()> {
         for chunk in self.0.chunks(MESSAGES_PER_CALL) {
-            let (mut batch, mut last) = (Buffer::default(), 0);
+            let (mut batch, mut last_offset) = (Buffer::default(), 0);
             for (message, flags) in chunk {
-                last = batch.len();
+                last_offset = batch.len();
                 append_message(&mut batch, message, *flags);
             }
             // Only the last message is acknowledged, but errors are reported for every message.
-            batch.finish(last, LAST_SEQUENCE);
+            batch.request_ack(last_offset, LAST_SEQUENCE);
             socket.send(&batch)?;
             socket.receive(LAST_SEQUENCE, |_| {})?;
         }

@@ -47,7 +47,8 @@ impl Links {
     /// Adds or replaces routes.
     pub(crate) async fn set_routes6(&self, routes: Vec<(Ipv6Net, Route6)>) -> Result<()> {
         let operation = format!("add {} IPv6 routes", routes.len());
-        let batch = Batch::default().messages(routes.iter().map(|(to, r)| r.message(*to)));
+        let batch =
+            Batch::default().add_route_messages(routes.iter().map(|(to, r)| r.message(*to)));
         self.ns.run(move || batch.open_and_commit()).await?.context(|| operation)
     }
 
@@ -121,8 +122,8 @@ impl Links {
     /// packets until then.
     pub(crate) async fn wait_address6(&self, address: Ipv6Addr) -> Result<()> {
         for _ in 0..READY_MAX_ATTEMPTS {
-            let local = self.ns.run(move || is_local_address(address)).await?;
-            if local.context(|| format!("look up route to {address}"))? {
+            let is_local = self.ns.run(move || is_local_address(address)).await?;
+            if is_local.context(|| format!("look up route to {address}"))? {
                 return Ok(());
             }
             tokio::time::sleep(READY_POLL_INTERVAL).await;

@@ -67,7 +67,7 @@ fn read_in_current_ns() -> io::Result<NamespaceState> {
         let to = to.and_then(|(_, value)| parse_address(value));
         state.neighbors.extend(to.map(|to| (read_u32(header, INDEX_OFFSET), to)));
     })?;
-    let routes = route::list_on(&socket)?;
+    let routes = route::list_all_tables(&socket)?;
     let main = routes.into_iter().filter(|((table, _), _)| *table == TABLE_MAIN);
     state.routes = main.map(|((_, to), route)| (to, route)).collect();
     state.routes6 = ipv6::list_in_current_ns()?.into_keys().collect();
@@ -76,7 +76,7 @@ fn read_in_current_ns() -> io::Result<NamespaceState> {
 }
 
 /// Blocking version of [`Links::wait_ready`]. Takes a link index and a socket in the link's namespace.
-pub(crate) fn wait_ready_on(socket: &Socket, link: u32) -> io::Result<()> {
+pub(crate) fn wait_ready_blocking(socket: &Socket, link: u32) -> io::Result<()> {
     for _ in 0..READY_MAX_ATTEMPTS {
         let mut request = Buffer::default();
         request.netlink_message(libc::RTM_GETLINK, NLM_F_ACK, 1, |body| {

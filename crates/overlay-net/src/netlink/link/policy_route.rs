@@ -23,7 +23,7 @@ const SOURCE_TABLE: u32 = 0x5358_0000;
 const TABLE_MAIN: u32 = libc::RT_TABLE_MAIN as u32;
 /// Rule priorities. The kernel evaluates the rules in this order, followed by the main table.
 const PRIORITY_UNMARKED: u32 = 5000;
-const PRIORITY: u32 = 5001;
+const PRIORITY_SELECTED: u32 = 5001;
 
 // Size and field offsets of `struct fib_rule_hdr`, and constants missing from the `libc` crate (linux/fib_rules.h).
 const HEADER_LEN: usize = 12;
@@ -94,28 +94,28 @@ impl Selector {
     }
 
     /// Encodes the rule into `body`.
-    fn write(self, body: &mut Buffer) {
+    fn encode(self, body: &mut Buffer) {
         let mut header = [0; HEADER_LEN];
         header[FAMILY_OFFSET] = libc::AF_INET as u8;
         header[SRC_LEN_OFFSET] = if matches!(self, Self::Source(_)) { 32 } else { 0 };
         header[ACTION_OFFSET] = FR_ACT_TO_TBL;
         body.raw(&header);
-        let mark = |body: &mut Buffer, mark: u16| {
-            body.attribute(FRA_FWMARK, &u32::from(mark).to_ne_bytes());
+        let write_mark = |body: &mut Buffer, write_mark: u16| {
+            body.attribute(FRA_FWMARK, &u32::from(write_mark).to_ne_bytes());
             body.attribute(FRA_FWMASK, &u32::MAX.to_ne_bytes());
         };
         let priority = match self {
             Self::Unmarked => {
-                mark(body, 0);
+                write_mark(body, 0);
                 PRIORITY_UNMARKED
             }
             Self::Mark(number) => {
-                mark(body, number);
-                PRIORITY
+                write_mark(body, number);
+                PRIORITY_SELECTED
             }
             Self::Source(address) => {
                 body.attribute(FRA_SRC, &address.octets());
-                PRIORITY
+                PRIORITY_SELECTED
             }
         };
         body.attribute(FRA_PRIORITY, &priority.to_ne_bytes());
@@ -130,7 +130,7 @@ pub(crate) fn set_policy_route_in_current_ns(
 ) -> io::Result<()> {
     let socket = Socket::open_in_current_ns(SockProtocol::NetlinkRoute)?;
     if let Some(route) = route {
-        route::set_on(&socket, &[(Ipv4Net::default(), route)], selector.table())?;
+        route::set_in_table(&socket, &[(Ipv4Net::default(), route)], selector.table())?;
     }
     change_rule(&socket, libc::RTM_NEWRULE, NLM_F_CREATE | NLM_F_EXCL, selector, libc::EEXIST)
 }
@@ -141,7 +141,7 @@ fn delete_in_current_ns(selector: Selector) -> io::Result<()> {
     if selector == Selector::Unmarked {
         return Ok(());
     }
-    route::delete_on(&socket, Ipv4Net::default(), selector.table())
+    route::delete_from_table(&socket, Ipv4Net::default(), selector.table())
 }
 
 /// Adds or deletes a rule. `ignored_errno` indicates that the change was already applied and is treated as success.
@@ -153,7 +153,7 @@ fn change_rule(
     ignored_errno: i32,
 ) -> io::Result<()> {
     let mut request = Buffer::default();
-    request.netlink_message(kind, flags | NLM_F_ACK, 1, |body| selector.write(body));
+    request.netlink_message(kind, flags | NLM_F_ACK, 1, |body| selector.encode(body));
     socket.send(&request)?;
     match socket.receive(1, |_| {}) {
         Err(error) if error.raw_os_error() == Some(ignored_errno) => Ok(()),
@@ -172,7 +172,7 @@ pub(super) fn list_in_current_ns() -> io::Result<PolicyRoutes> {
     let mut selectors = BTreeSet::new();
     socket.send(&request)?;
     socket.receive(1, |body| selectors.extend(parse_rule(body)))?;
-    let routes = route::list_on(&socket)?;
+    let routes = route::list_all_tables(&socket)?;
     let route = |selector: &Selector| match selector {
         Selector::Unmarked => None,
         _ => routes.get(&(selector.table(), Ipv4Net::default())).copied(),
@@ -194,8 +194,8 @@ fn parse_rule(body: &[u8]) -> Option<Selector> {
     }
     match (priority, table) {
         (PRIORITY_UNMARKED, TABLE_MAIN) => Some(Selector::Unmarked),
-        (PRIORITY, SOURCE_TABLE) => source.map(Selector::Source),
-        (PRIORITY, _) if table.checked_sub(MARK_TABLE_BASE) == Some(mark) => {
+        (PRIORITY_SELECTED, SOURCE_TABLE) => source.map(Selector::Source),
+        (PRIORITY_SELECTED, _) if table.checked_sub(MARK_TABLE_BASE) == Some(mark) => {
             u16::try_from(mark).ok().map(Selector::Mark)
         }
         _ => None,

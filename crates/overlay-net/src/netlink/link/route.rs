@@ -59,18 +59,18 @@ impl Links {
             (Some(gateway), None) => route_builder(to).gateway(gateway).build(),
             (None, None) => Route::Unreachable.message(to),
         };
-        self.put_route(to, message).await
+        self.send_route(to, message).await
     }
 
     /// Adds or replaces the route to a prefix.
     pub(crate) async fn set_route(&self, to: Ipv4Net, route: Route) -> Result<()> {
-        self.put_route(to, route.message(to)).await
+        self.send_route(to, route.message(to)).await
     }
 
     /// Adds or replaces routes in batches.
     pub(crate) async fn set_routes(&self, routes: Vec<(Ipv4Net, Route)>) -> Result<()> {
         let operation = format!("add {} routes", routes.len());
-        let batch = Batch::default().routes(routes);
+        let batch = Batch::default().add_routes(routes);
         self.ns.run(move || batch.open_and_commit()).await?.context(|| operation)
     }
 
@@ -92,7 +92,7 @@ impl Links {
         self.ns.run(|| list_in_current_ns().context(|| "list routes".to_owned())).await?
     }
 
-    async fn put_route(&self, to: Ipv4Net, message: RouteMessage) -> Result<()> {
+    async fn send_route(&self, to: Ipv4Net, message: RouteMessage) -> Result<()> {
         let flags = NLM_F_REQUEST | NLM_F_ACK | NLM_F_CREATE | NLM_F_REPLACE;
         let message = RouteNetlinkMessage::NewRoute(message);
         self.send(message, flags, || format!("add route {to}")).await
@@ -130,13 +130,17 @@ fn route_builder(to: Ipv4Net) -> RouteMessageBuilder<Ipv4Addr> {
 }
 
 /// Adds or replaces routes in `table`.
-pub(super) fn set_on(socket: &Socket, routes: &[(Ipv4Net, Route)], table: u32) -> io::Result<()> {
+pub(super) fn set_in_table(
+    socket: &Socket,
+    routes: &[(Ipv4Net, Route)],
+    table: u32,
+) -> io::Result<()> {
     let messages = routes.iter().map(|(to, route)| table_message(*route, *to, table));
-    Batch::default().messages(messages).commit(socket)
+    Batch::default().add_route_messages(messages).commit(socket)
 }
 
 /// Deletes the route to a prefix from `table` if it exists.
-pub(super) fn delete_on(socket: &Socket, to: Ipv4Net, table: u32) -> io::Result<()> {
+pub(super) fn delete_from_table(socket: &Socket, to: Ipv4Net, table: u32) -> io::Result<()> {
     let mut message = table_message(Route::Unreachable, to, table);
     // Unspecified values match any route, regardless of its origin.
     message.header.protocol = RouteProtocol::Unspec;
@@ -144,7 +148,7 @@ pub(super) fn delete_on(socket: &Socket, to: Ipv4Net, table: u32) -> io::Result<
     message.header.scope = RouteScope::NoWhere;
     let mut request = Buffer::default();
     append_message(&mut request, &RouteNetlinkMessage::DelRoute(message), NLM_F_ACK);
-    request.finish(0, LAST_SEQUENCE);
+    request.request_ack(0, LAST_SEQUENCE);
     socket.send(&request)?;
     match socket.receive(LAST_SEQUENCE, |_| {}) {
         Err(error) if error.raw_os_error() == Some(libc::ESRCH) => Ok(()),
@@ -154,19 +158,19 @@ pub(super) fn delete_on(socket: &Socket, to: Ipv4Net, table: u32) -> io::Result<
 
 /// Lists the main-table routes. Bypasses the netlink library, which is five times slower for thousands of routes.
 fn list_in_current_ns() -> io::Result<BTreeMap<Ipv4Net, Route>> {
-    let routes = list_on(&Socket::open_in_current_ns(SockProtocol::NetlinkRoute)?)?;
+    let routes = list_all_tables(&Socket::open_in_current_ns(SockProtocol::NetlinkRoute)?)?;
     let main = routes.into_iter().filter(|((table, _), _)| *table == TABLE_MAIN);
     Ok(main.map(|((_, to), route)| (to, route)).collect())
 }
 
 /// Lists the routes in all tables.
-pub(super) fn list_on(socket: &Socket) -> io::Result<BTreeMap<(u32, Ipv4Net), Route>> {
+pub(super) fn list_all_tables(socket: &Socket) -> io::Result<BTreeMap<(u32, Ipv4Net), Route>> {
     let mut routes = BTreeMap::new();
-    dump_on(socket, |body| routes.extend(parse_route(body)))?;
+    dump_routes(socket, |body| routes.extend(parse_route(body)))?;
     Ok(routes)
 }
 
-fn dump_on(socket: &Socket, callback: impl FnMut(&[u8])) -> io::Result<()> {
+fn dump_routes(socket: &Socket, callback: impl FnMut(&[u8])) -> io::Result<()> {
     let mut request = Buffer::default();
     request.netlink_message(libc::RTM_GETROUTE, NLM_F_DUMP, 1, |body| {
         let mut header = [0; HEADER_LEN];
@@ -189,7 +193,7 @@ pub(crate) struct HostRoute {
 pub(crate) fn list_host_routes() -> io::Result<Vec<HostRoute>> {
     let mut routes = Vec::new();
     let socket = Socket::open_in_current_ns(SockProtocol::NetlinkRoute)?;
-    dump_on(&socket, |body| routes.extend(parse_host_route(body)))?;
+    dump_routes(&socket, |body| routes.extend(parse_host_route(body)))?;
     Ok(routes)
 }
 
@@ -198,12 +202,12 @@ fn parse_host_route(body: &[u8]) -> Option<HostRoute> {
     if !matches!(header[TYPE_OFFSET], libc::RTN_UNICAST | libc::RTN_LOCAL) {
         return None;
     }
-    let value = |expected: u16| {
+    let find_attribute = |expected: u16| {
         let attribute = attributes(&body[HEADER_LEN..]).find(|(kind, _)| *kind == expected);
         attribute.and_then(|(_, value)| <[u8; 4]>::try_from(value).ok())
     };
-    let to = value(libc::RTA_DST).map_or(Ipv4Addr::UNSPECIFIED, Ipv4Addr::from);
-    let link = value(libc::RTA_OIF).map(u32::from_ne_bytes);
+    let to = find_attribute(libc::RTA_DST).map_or(Ipv4Addr::UNSPECIFIED, Ipv4Addr::from);
+    let link = find_attribute(libc::RTA_OIF).map(u32::from_ne_bytes);
     Some(HostRoute { to: Ipv4Net::new(to, header[DST_LEN_OFFSET]).ok()?, link })
 }
 

@@ -8,20 +8,24 @@ use crate::testbed::TempNamespaces;
 #[tokio::test]
 async fn bridge_connects_namespaces_and_setup_is_idempotent() {
     let scratch = TempNamespaces::new();
-    let (hub, a, b) = (scratch.ns("hub").await, scratch.ns("a").await, scratch.ns("b").await);
-    let links = Links::open(&hub).await.unwrap();
+    let (bridge_ns, a, b) = (
+        scratch.create_ns("hub").await,
+        scratch.create_ns("a").await,
+        scratch.create_ns("b").await,
+    );
+    let links = Links::open(&bridge_ns).await.unwrap();
     for _ in 0..2 {
         let bridge = links.add_bridge("br0").await.unwrap();
         for (ns, name, address) in [(&a, "pa", "192.0.2.1"), (&b, "pb", "192.0.2.2")] {
             let veth = Veth {
                 name,
                 mac: None,
-                controller: Some(bridge),
+                bridge: Some(bridge),
                 peer: "eth0",
                 peer_mac: Some([2, 0, 0, 0, 0, 7]),
                 peer_ns: ns,
                 mtu: Some(1400),
-                gso_max: None,
+                gso_max_size: None,
             };
             links.add_veth(&veth).await.unwrap();
             let inside = Links::open(ns).await.unwrap();
@@ -47,15 +51,15 @@ async fn bridge_connects_namespaces_and_setup_is_idempotent() {
 #[tokio::test]
 async fn routes_and_neighbors_round_trip() {
     let scratch = TempNamespaces::new();
-    let (host, inner) = (scratch.ns("host").await, scratch.ns("inner").await);
-    let outside = Links::open(&host).await.unwrap();
-    outside.set_up("lo").await.unwrap();
+    let (host, network_ns) = (scratch.create_ns("host").await, scratch.create_ns("inner").await);
+    let host_links = Links::open(&host).await.unwrap();
+    host_links.set_up("lo").await.unwrap();
     let local = "192.0.2.1".parse().unwrap();
-    outside.add_address("lo", IpAddr::V4(local), 32).await.unwrap();
+    host_links.add_address("lo", IpAddr::V4(local), 32).await.unwrap();
     let vxlan = Vxlan { vni: 77, local: Some(local), port: 4789, learning: false };
     let mac = [2, 1, 1, 1, 1, 1];
-    outside.add_vxlan("vx77", &vxlan, (mac, 1450), &inner).await.unwrap();
-    let links = Links::open(&inner).await.unwrap();
+    host_links.add_vxlan("vx77", &vxlan, (mac, 1450), &network_ns).await.unwrap();
+    let links = Links::open(&network_ns).await.unwrap();
     // Without any local address in the namespace, the kernel treats every gateway as a broadcast address.
     links.set_up("lo").await.unwrap();
     let link = links.find("vx77").await.unwrap().unwrap();
@@ -74,12 +78,12 @@ async fn routes_and_neighbors_round_trip() {
     assert_eq!(links.routes().await.unwrap(), routes.into_iter().collect());
     let address = Neighbor::Address { address: gateway, mac: [2, 2, 2, 2, 2, 2] };
     let node = "192.0.2.2".parse().unwrap();
-    let forward = Neighbor::Fdb { mac: [2, 2, 2, 2, 2, 2], node };
+    let fdb_entry = Neighbor::Fdb { mac: [2, 2, 2, 2, 2, 2], node };
     links.set_neighbor(link, address).await.unwrap();
-    links.set_neighbor(link, forward).await.unwrap();
+    links.set_neighbor(link, fdb_entry).await.unwrap();
     assert_eq!(links.neighbors().await.unwrap(), [(link, address)]);
-    assert_eq!(links.fdb().await.unwrap(), [(link, forward)]);
-    for entry in [address, forward, address, forward] {
+    assert_eq!(links.fdb().await.unwrap(), [(link, fdb_entry)]);
+    for entry in [address, fdb_entry, address, fdb_entry] {
         links.delete_neighbor(link, entry).await.unwrap();
     }
     assert!(links.neighbors().await.unwrap().is_empty());

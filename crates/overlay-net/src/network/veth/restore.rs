@@ -17,9 +17,9 @@ use crate::netlink::link::{Links, NamespaceState, Neighbor, Route, Selector};
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct MissingConfig {
     link: u32,
-    up: bool,
+    link_down: bool,
     address: bool,
-    gateway: bool,
+    gateway_neighbor: bool,
     routes: Vec<(Ipv4Net, Route)>,
     policy_route: bool,
     /// Whether any IPv6 configuration is missing. Bringing a link down removes all of it, so it is restored as a unit.
@@ -37,9 +37,9 @@ impl VethLink<'_> {
         let routes = self.routes(link).into_iter();
         let missing = MissingConfig {
             link,
-            up: !up,
+            link_down: !up,
             address: !is_assigned(self.address.into()),
-            gateway: !has_neighbor(self.network.gateway.into()),
+            gateway_neighbor: !has_neighbor(self.network.gateway.into()),
             routes: routes.filter(|(to, _)| !state.routes.contains_key(to)).collect(),
             policy_route: self.network.ingress && !state.policy_routes.contains(&source),
             ipv6: self.network.ipv6.is_some_and(|ipv6| {
@@ -63,35 +63,35 @@ impl VethLink<'_> {
     /// Restores the missing configuration. `inner` is connected to the container's namespace.
     pub async fn restore(
         &self,
-        inner: &Links,
+        container: &Links,
         missing: MissingConfig,
         changes: &mut Changes,
     ) -> Result<()> {
         let (link, eth) = (missing.link, naming::eth(self.position));
-        if missing.up {
-            inner.set_up(&eth).await?;
+        if missing.link_down {
+            container.set_up(&eth).await?;
             changes.record(ObjectKind::Link, &eth);
         }
         if missing.address {
-            self.add_address(inner, link).await?;
+            self.add_address(container, link).await?;
             changes.record(ObjectKind::Address, self.address);
         }
-        if missing.gateway {
+        if missing.gateway_neighbor {
             let (address, mac) = (self.network.gateway, naming::ROUTER_MAC);
-            inner.set_neighbor(link, Neighbor::Address { address, mac }).await?;
+            container.set_neighbor(link, Neighbor::Address { address, mac }).await?;
             changes.record(ObjectKind::Neighbor, address);
         }
         if !missing.routes.is_empty() {
             missing.routes.iter().for_each(|(to, _)| changes.record(ObjectKind::Route, to));
-            inner.set_routes(missing.routes).await?;
+            container.set_routes(missing.routes).await?;
         }
         if missing.policy_route {
             let source = Selector::Source(self.address);
-            inner.set_policy_route(source, Some(self.via_gateway(link))).await?;
+            container.set_policy_route(source, Some(self.via_gateway(link))).await?;
             changes.record(ObjectKind::PolicyRoute, source);
         }
         if let Some(subnet) = self.network.ipv6.filter(|_| missing.ipv6) {
-            self.configure_ipv6(inner, &eth, subnet).await?;
+            self.configure_ipv6(container, &eth, subnet).await?;
             changes.record(ObjectKind::Address, subnet.derive_address(self.address));
         }
         Ok(())

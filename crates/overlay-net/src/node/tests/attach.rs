@@ -23,27 +23,27 @@ async fn connections_survive_attach_and_detach() {
     for net in [1, 2, 3] {
         cluster.apply(net, &[(0, 10), (1, 11)], |_| {}).await;
     }
-    let a = cluster.container(0, 1, 10, vec![host_port(8080, 80, Protocol::Tcp)]).await;
-    let b = cluster.container_on(1, &[1, 2, 3], 11, vec![]).await;
+    let a = cluster.create_container(0, 1, 10, vec![host_port(8080, 80, Protocol::Tcp)]).await;
+    let b = cluster.create_container_on(1, &[1, 2, 3], 11, vec![]).await;
     serve_echo(&b, 7).await;
     serve_tcp(&b, 80, "b").await;
     serve_tcp(&a, 80, "a").await;
     let connect = || TcpStream::connect((address(1, 11), 7)).unwrap();
     let mut stream = a.run(connect).await.unwrap();
     assert!(request_tcp(&a, (address(2, 11), 80)).await.is_err());
-    cluster.container_on(0, &[1, 2, 3], 10, vec![]).await;
+    cluster.create_container_on(0, &[1, 2, 3], 10, vec![]).await;
     assert_eq!(request_tcp(&a, (address(2, 11), 80)).await.unwrap(), "b 10.0.2.10");
     assert_eq!(request_tcp(&b, (address(3, 10), 80)).await.unwrap(), "a 10.0.3.11");
     // The third link keeps its name after the second is deleted.
-    cluster.container_on(0, &[1, 3], 10, vec![]).await;
+    cluster.create_container_on(0, &[1, 3], 10, vec![]).await;
     assert_eq!(eth_link_names(&a).await, ["eth0", "eth2"]);
     assert!(request_tcp(&a, (address(2, 11), 80)).await.is_err());
     assert_eq!(request_tcp(&a, (address(3, 11), 80)).await.unwrap(), "b 10.0.3.10");
-    cluster.container_on(0, &[1, 2], 10, vec![]).await;
+    cluster.create_container_on(0, &[1, 2], 10, vec![]).await;
     assert_eq!(request_tcp(&a, (address(2, 11), 80)).await.unwrap(), "b 10.0.2.10");
-    let response = request_tcp(&cluster.client, (underlay(0), 8080)).await.unwrap();
+    let response = request_tcp(&cluster.client, (underlay_address(0), 8080)).await.unwrap();
     assert_eq!(response, "a 192.0.2.100");
-    a.run(move || echo(&mut stream)).await.unwrap().unwrap();
+    a.run(move || echo_byte(&mut stream)).await.unwrap().unwrap();
     let repairs = cluster.hosts[0].net.repair().await;
     assert!(repairs.is_empty(), "{repairs:?}");
     let err = cluster.hosts[0].net.create_sandbox("c10", vec![], vec![]).await.unwrap_err();
@@ -57,14 +57,14 @@ async fn egress_uses_non_internal_network() {
     cluster.apply(2, &[], |_| {}).await;
     cluster.apply(3, &[], |_| {}).await;
     serve_tcp(&cluster.client, 80, "world").await;
-    let a = cluster.container(0, 1, 10, vec![]).await;
-    let has_egress = async || request_tcp(&a, (underlay(99), 80)).await.is_ok();
+    let a = cluster.create_container(0, 1, 10, vec![]).await;
+    let has_egress = async || request_tcp(&a, (underlay_address(99), 80)).await.is_ok();
     assert!(!has_egress().await);
     for nets in [&[1, 2][..], &[1, 2, 3], &[1, 3]] {
-        cluster.container_on(0, nets, 10, vec![]).await;
+        cluster.create_container_on(0, nets, 10, vec![]).await;
         assert!(has_egress().await, "{nets:?}");
     }
-    cluster.container(0, 1, 10, vec![]).await;
+    cluster.create_container(0, 1, 10, vec![]).await;
     assert!(!has_egress().await);
 }
 
@@ -74,14 +74,14 @@ async fn restarted_daemon_applies_attachment_changes() {
     for net in [1, 2, 3] {
         cluster.apply(net, &[], |_| {}).await;
     }
-    let a = cluster.container_on(0, &[1, 2], 10, vec![]).await;
-    let b = cluster.container_on(0, &[1, 3], 11, vec![]).await;
+    let a = cluster.create_container_on(0, &[1, 2], 10, vec![]).await;
+    let b = cluster.create_container_on(0, &[1, 3], 11, vec![]).await;
     serve_tcp(&b, 80, "b").await;
     cluster.hosts[0].net = NodeNet::open(cluster.hosts[0].config.clone()).await.unwrap();
     for net in [1, 2, 3] {
         cluster.apply(net, &[], |_| {}).await;
     }
-    cluster.container_on(0, &[1, 3], 10, vec![]).await;
+    cluster.create_container_on(0, &[1, 3], 10, vec![]).await;
     assert_eq!(eth_link_names(&a).await.len(), 2);
     assert_eq!(request_tcp(&a, (address(3, 11), 80)).await.unwrap(), "b 10.0.3.10");
     assert_eq!(request_tcp(&a, (address(1, 11), 80)).await.unwrap(), "b 10.0.1.10");
@@ -97,16 +97,16 @@ async fn macvlan_keeps_default_route() {
         parent: "eth0".into(),
         mode: MacvlanMode::Bridge,
         subnet: "192.0.2.0/24".parse().unwrap(),
-        gateway: Some(underlay(99)),
+        gateway: Some(underlay_address(99)),
     };
-    net.attach_macvlan("c10", &lan, underlay(49)).await.unwrap();
-    let a = cluster.container(0, 2, 10, vec![]).await;
+    net.attach_macvlan("c10", &lan, underlay_address(49)).await.unwrap();
+    let a = cluster.create_container(0, 2, 10, vec![]).await;
     assert_eq!(eth_link_names(&a).await, ["eth0", "eth1"]);
     let show = || std::process::Command::new("ip").args(["route", "show", "default"]).output();
     let output = NetNs::open(&sandbox.netns).unwrap().run(show).await.unwrap().unwrap();
     let output = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.lines().count() == 1 && output.contains("192.0.2.100 dev eth0 "), "{output}");
-    net.attach_macvlan("c10", &lan, underlay(49)).await.unwrap();
+    net.attach_macvlan("c10", &lan, underlay_address(49)).await.unwrap();
     assert_eq!(eth_link_names(&a).await.len(), 2);
     assert!(net.repair().await.is_empty());
 }

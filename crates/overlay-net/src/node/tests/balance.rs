@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use super::harness::*;
 use crate::kernel::netns::NetNs;
-use crate::netfilter::conntrack::{Flow, Flows};
-use crate::table::{Balance, IDLE_MAX, NetworkTable, Policy};
+use crate::netfilter::conntrack::{ConntrackTable, Flow};
+use crate::table::{Balance, BalancePolicy, MAX_IDLE_SECS, NetworkTable};
 
 /// Maximum time to wait for an idle connection to expire.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -30,11 +30,11 @@ async fn collect_responses(from: &NetNs, count: usize) -> Vec<String> {
 async fn source_hash_pins_client_to_backend() {
     let cluster = TestCluster::new(2).await;
     let endpoints = [(0, 10), (0, 11), (1, 12), (0, 13), (0, 14), (0, 15), (1, 16)];
-    let policy = |policy| Balance { policy, idle: None };
-    cluster.apply(1, &endpoints, with_balance(&[11, 12], policy(Policy::SourceHash))).await;
+    let policy = |policy| Balance { policy, idle_timeout_secs: None };
+    cluster.apply(1, &endpoints, with_balance(&[11, 12], policy(BalancePolicy::SourceHash))).await;
     let mut clients = vec![];
     for (host, last) in endpoints {
-        let ns = cluster.container(host, 1, last, vec![]).await;
+        let ns = cluster.create_container(host, 1, last, vec![]).await;
         if [11, 12].contains(&last) {
             serve_tcp(&ns, 80, &format!("{last}")).await;
         } else {
@@ -44,12 +44,12 @@ async fn source_hash_pins_client_to_backend() {
     let mut used = BTreeSet::new();
     for client in &clients {
         let responses: BTreeSet<String> = collect_responses(client, 10).await.into_iter().collect();
-        assert_eq!(responses.len(), 1, "{responses:?} {}", ruleset(client).await);
+        assert_eq!(responses.len(), 1, "{responses:?} {}", dump_ruleset(client).await);
         used.extend(responses.iter().map(|response| response[..2].to_owned()));
     }
     assert_eq!(used.len(), 2, "clients should be spread across both backends");
     // The random policy uses both backends, but not in strict alternation.
-    cluster.apply(1, &endpoints, with_balance(&[11, 12], policy(Policy::Random))).await;
+    cluster.apply(1, &endpoints, with_balance(&[11, 12], policy(BalancePolicy::Random))).await;
     let responses = collect_responses(&clients[0], 60).await;
     let repeats = responses.windows(2).filter(|pair| pair[0] == pair[1]).count();
     assert!((1..59).contains(&repeats), "{repeats} of 59 responses repeated the previous backend");
@@ -59,19 +59,23 @@ async fn source_hash_pins_client_to_backend() {
 async fn count_flows(host: &Host, port: u16) -> usize {
     let pin = host.config.run_dir.join("net/network/net1");
     let (sender, receiver) = std::sync::mpsc::channel();
-    let inner = NetNs::open(&pin).unwrap();
-    let list = move |flow: &Flow| {
+    let network_ns = NetNs::open(&pin).unwrap();
+    let record_port = move |flow: &Flow| {
         sender.send(flow.original.source_port).unwrap();
         false
     };
-    Flows::open(&inner).await.unwrap().delete(list).await.unwrap();
+    ConntrackTable::open(&network_ns).await.unwrap().delete(record_port).await.unwrap();
     receiver.into_iter().filter(|source_port| *source_port == port).count()
 }
 
-async fn idle_until_expired(cluster: &TestCluster, from: &NetNs, to: Ipv4Addr) -> TcpStream {
+async fn connect_and_wait_for_expiry(
+    cluster: &TestCluster,
+    from: &NetNs,
+    to: Ipv4Addr,
+) -> TcpStream {
     let open = move || {
         let mut stream = TcpStream::connect((to, 80)).unwrap();
-        echo(&mut stream).unwrap();
+        echo_byte(&mut stream).unwrap();
         stream
     };
     let stream = from.run(open).await.unwrap();
@@ -88,35 +92,36 @@ async fn idle_until_expired(cluster: &TestCluster, from: &NetNs, to: Ipv4Addr) -
 async fn expired_connection_resets_on_client_write() {
     let cluster = TestCluster::new(2).await;
     let endpoints = [(0, 10), (1, 12)];
-    let short = Balance { idle: Some(1), ..Balance::default() };
-    cluster.apply(1, &endpoints, with_balance(&[12], short)).await;
-    let client = cluster.container(0, 1, 10, vec![]).await;
-    serve_echo(&cluster.container(1, 1, 12, vec![]).await, 80).await;
-    let mut stream = idle_until_expired(&cluster, &client, address(1, 5)).await;
-    let reset = echo(&mut stream).unwrap_err();
+    let short_timeout = Balance { idle_timeout_secs: Some(1), ..Balance::default() };
+    cluster.apply(1, &endpoints, with_balance(&[12], short_timeout)).await;
+    let client = cluster.create_container(0, 1, 10, vec![]).await;
+    serve_echo(&cluster.create_container(1, 1, 12, vec![]).await, 80).await;
+    let mut stream = connect_and_wait_for_expiry(&cluster, &client, address(1, 5)).await;
+    let reset = echo_byte(&mut stream).unwrap_err();
     assert_eq!(reset.kind(), ErrorKind::ConnectionReset, "{reset}");
     // Without a service idle timeout, the kernel default applies.
     cluster.apply(1, &endpoints, with_balance(&[12], Balance::default())).await;
     let open = move || TcpStream::connect((address(1, 5), 80)).unwrap();
     let mut long_lived = client.run(open).await.unwrap();
-    echo(&mut long_lived).unwrap();
-    let inner = NetNs::open(&cluster.hosts[0].config.run_dir.join("net/network/net1")).unwrap();
+    echo_byte(&mut long_lived).unwrap();
+    let network_ns =
+        NetNs::open(&cluster.hosts[0].config.run_dir.join("net/network/net1")).unwrap();
     let setting = "/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_established";
-    let timeout: u32 = inner
+    let timeout: u32 = network_ns
         .run(move || std::fs::read_to_string(setting).unwrap().trim().parse().unwrap())
         .await
         .unwrap();
-    assert!(timeout >= 8100 && timeout == IDLE_MAX, "{timeout} s");
+    assert!(timeout >= 8100 && timeout == MAX_IDLE_SECS, "{timeout} s");
     assert_eq!(count_flows(&cluster.hosts[0], long_lived.local_addr().unwrap().port()).await, 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn expired_connection_resets_on_server_write() {
     let cluster = TestCluster::new(2).await;
-    let short = Balance { idle: Some(1), ..Balance::default() };
-    cluster.apply(1, &[(0, 10), (1, 12)], with_balance(&[12], short)).await;
-    let client = cluster.container(0, 1, 10, vec![]).await;
-    let server = cluster.container(1, 1, 12, vec![]).await;
+    let short_timeout = Balance { idle_timeout_secs: Some(1), ..Balance::default() };
+    cluster.apply(1, &[(0, 10), (1, 12)], with_balance(&[12], short_timeout)).await;
+    let client = cluster.create_container(0, 1, 10, vec![]).await;
+    let server = cluster.create_container(1, 1, 12, vec![]).await;
     let listen = || std::net::TcpListener::bind((Ipv4Addr::UNSPECIFIED, 80)).unwrap();
     let listener = server.run(listen).await.unwrap();
     let accepted = std::thread::spawn(move || {
@@ -125,7 +130,7 @@ async fn expired_connection_resets_on_server_write() {
         stream.write_all(b"x").unwrap();
         stream
     });
-    let stream = idle_until_expired(&cluster, &client, address(1, 5)).await;
+    let stream = connect_and_wait_for_expiry(&cluster, &client, address(1, 5)).await;
     let mut server_stream = accepted.join().unwrap();
     server_stream.set_read_timeout(Some(Duration::from_secs(3))).unwrap();
     server_stream.write_all(b"late").unwrap();

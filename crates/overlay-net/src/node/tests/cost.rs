@@ -5,7 +5,7 @@ use std::time::Instant;
 use super::harness::*;
 use crate::table::{Attachment, Balance, RemoteEndpoint, Vip};
 
-const SERVICES: u16 = 1000;
+const SERVICE_COUNT: u16 = 1000;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn adding_endpoint_to_large_network_is_incremental() {
@@ -16,8 +16,8 @@ async fn adding_endpoint_to_large_network_is_incremental() {
     let nth_address =
         |n: u16| std::net::Ipv4Addr::new(10, 0, 100 + (n / 250) as u8, (n % 250) as u8);
     let node_address = node_address(1, 1);
-    for n in 0..SERVICES {
-        let backends: Vec<_> = (0..3).map(|b| nth_address(SERVICES + n * 3 + b)).collect();
+    for n in 0..SERVICE_COUNT {
+        let backends: Vec<_> = (0..3).map(|b| nth_address(SERVICE_COUNT + n * 3 + b)).collect();
         let remote = |address: &_| RemoteEndpoint { address: *address, node_address };
         table.endpoints.extend(backends.iter().map(remote));
         table.vips.push(Vip { address: nth_address(n), backends, balance: Balance::default() });
@@ -26,16 +26,16 @@ async fn adding_endpoint_to_large_network_is_incremental() {
     net.apply(table.clone()).await.unwrap();
     println!("first apply: {:?}", start.elapsed());
     for n in 0..5 {
-        let address = nth_address(SERVICES * 4 + n);
+        let address = nth_address(SERVICE_COUNT * 4 + n);
         table.endpoints.push(RemoteEndpoint { address, node_address });
         table.vips[7].backends.push(address);
         let start = Instant::now();
         let applied = net.apply(table.clone()).await.unwrap();
         println!("add one endpoint: {:?}", start.elapsed());
-        assert_eq!(applied.changes, 2);
+        assert_eq!(applied.change_count, 2);
     }
     let start = Instant::now();
-    assert_eq!(net.apply(table).await.unwrap().changes, 0);
+    assert_eq!(net.apply(table).await.unwrap().change_count, 0);
     println!("no-op apply: {:?}", start.elapsed());
     cluster.apply(2, &[], |_| {}).await;
     for last in 10..30 {

@@ -27,13 +27,14 @@ async fn encrypted_network_hides_payload_on_wire() {
             table.vips = vec![vip(net, 5, &[20 + net])];
         };
         cluster.apply(net, &[(0, 10 + net), (1, 20 + net)], configure).await;
-        let a = cluster.container(0, net, 10 + net, vec![]).await;
-        let b = cluster.container(1, net, 20 + net, vec![]).await;
+        let a = cluster.create_container(0, net, 10 + net, vec![]).await;
+        let b = cluster.create_container(1, net, 20 + net, vec![]).await;
         let link = Links::open(&a).await.unwrap().find("eth0").await.unwrap().unwrap();
         assert_eq!(link.mtu, mtu);
         serve_tcp(&b, 80, MARKER).await;
         serve_echo(&b, 81).await;
-        let capture = cluster.hub.run(|| Capture::start(MARKER.as_bytes())).await.unwrap().unwrap();
+        let capture =
+            cluster.bridge_ns.run(|| Capture::start(MARKER.as_bytes())).await.unwrap().unwrap();
         let remote = address(net, 20 + net);
         for to in [
             IpAddr::V4(remote),
@@ -45,7 +46,7 @@ async fn encrypted_network_hides_payload_on_wire() {
             a.run(move || echo_megabyte((to, 81).into())).await.unwrap().unwrap();
         }
         let captured = capture.finish();
-        assert_eq!(captured.marked > 0, !encrypted, "{captured:?}");
+        assert_eq!(captured.frames_with_marker > 0, !encrypted, "{captured:?}");
         assert!(captured.frames > 0);
     }
 }
@@ -72,7 +73,7 @@ async fn probe_reports_mtu_plaintext_and_spoofing() {
         assert!(!healthy.accepts_spoofed && !limited.accepts_spoofed, "{report:?}");
         assert_eq!(limited.mtu, 1300 - overhead, "{report:?}");
     }
-    cluster.hosts[1].net.remove("net1").await.unwrap();
+    cluster.hosts[1].net.remove_network("net1").await.unwrap();
     let report = cluster.hosts[0].net.probe("net1").await.unwrap();
     assert_eq!((report.paths[0].round_trip, report.paths[0].mtu), (None, 0), "{report:?}");
 }

@@ -24,10 +24,10 @@ use crate::tunnel::{Mesh, MeshPeer};
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 pub struct TestCluster {
-    pub scratch: TempNamespaces,
+    pub namespaces: TempNamespaces,
     pub hosts: Vec<Host>,
     /// Namespace of the bridge that connects the hosts.
-    pub hub: NetNs,
+    pub bridge_ns: NetNs,
     /// An external machine at 192.0.2.100 without a data plane.
     pub client: NetNs,
 }
@@ -39,28 +39,35 @@ pub struct Host {
 }
 
 impl TestCluster {
-    pub async fn new(hosts: usize) -> Self {
-        Self::with_mtus(&vec![1500; hosts]).await
+    pub async fn new(host_count: usize) -> Self {
+        Self::with_mtus(&vec![1500; host_count]).await
     }
 
     /// Creates one host for each link MTU in `hosts`.
-    pub async fn with_mtus(hosts: &[u32]) -> Self {
-        let scratch = TempNamespaces::new();
-        let hub = Links::open(&scratch.ns("hub").await).await.unwrap();
+    pub async fn with_mtus(mtus: &[u32]) -> Self {
+        let namespaces = TempNamespaces::new();
+        let hub = Links::open(&namespaces.create_ns("hub").await).await.unwrap();
         hub.set_up("lo").await.unwrap();
         let bridge = hub.add_bridge("br0").await.unwrap();
-        let client = add_machine(&scratch, &hub, bridge, "client", (underlay(99), 1500)).await;
-        let mut cluster = Self { scratch, hosts: vec![], hub: hub.ns().clone(), client };
-        for (number, mtu) in hosts.iter().enumerate() {
+        let client =
+            add_machine(&namespaces, &hub, bridge, "client", (underlay_address(99), 1500)).await;
+        let mut cluster = Self { namespaces, hosts: vec![], bridge_ns: hub.ns().clone(), client };
+        for (number, mtu) in mtus.iter().enumerate() {
             let name = format!("host{number}");
-            let ns =
-                add_machine(&cluster.scratch, &hub, bridge, &name, (underlay(number), *mtu)).await;
+            let ns = add_machine(
+                &cluster.namespaces,
+                &hub,
+                bridge,
+                &name,
+                (underlay_address(number), *mtu),
+            )
+            .await;
             let config = NetConfig {
-                run_dir: cluster.scratch.path(&format!("run{number}")),
-                underlay: underlay(number).into(),
+                run_dir: cluster.namespaces.path(&format!("run{number}")),
+                data_path_address: underlay_address(number).into(),
                 vxlan_port: VXLAN_PORT,
-                tunnel: vec![],
-                host_netns: Some(cluster.scratch.path(&name)),
+                tunnel_command: vec![],
+                host_netns: Some(cluster.namespaces.path(&name)),
             };
             let net = NodeNet::open(config.clone()).await.unwrap();
             cluster.hosts.push(Host { ns, net, config });
@@ -72,7 +79,7 @@ impl TestCluster {
     /// Sets every host's peers to the other hosts plus `extra_nodes`.
     pub async fn set_nodes(&self, extra_nodes: &[Ipv4Addr]) {
         for (host_index, host) in self.hosts.iter().enumerate() {
-            let peers = (0..self.hosts.len()).filter(|n| *n != host_index).map(underlay);
+            let peers = (0..self.hosts.len()).filter(|n| *n != host_index).map(underlay_address);
             let addresses = peers.chain(extra_nodes.iter().copied());
             let peer =
                 |underlay: Ipv4Addr| MeshPeer { id: underlay.to_string(), underlay, keys: vec![] };
@@ -95,14 +102,14 @@ impl TestCluster {
             node_address: node_address(net, host_index),
             mtu: None,
             internal: false,
-            reachable: false,
+            host_reachable: false,
             ingress: false,
             encrypted: false,
             peers: peers
                 .iter()
                 .map(|n| Peer {
                     id: format!("host{n}"),
-                    underlay: underlay(*n).into(),
+                    underlay: underlay_address(*n).into(),
                     node_address: node_address(net, *n),
                     mtu: None,
                 })
@@ -140,7 +147,11 @@ impl TestCluster {
         for (number, host) in self.hosts.iter().enumerate() {
             let without_peers = Mesh { secrets: vec![secret.clone()], peers: vec![] };
             let keys = host.net.set_mesh(&without_peers).await.unwrap();
-            peers.push(MeshPeer { id: format!("host{number}"), underlay: underlay(number), keys });
+            peers.push(MeshPeer {
+                id: format!("host{number}"),
+                underlay: underlay_address(number),
+                keys,
+            });
         }
         for (number, host) in self.hosts.iter().enumerate() {
             let mut peers = peers.clone();
@@ -159,20 +170,26 @@ impl TestCluster {
     }
 
     /// Creates container `c<last>` on one network.
-    pub async fn container(&self, host: usize, net: u8, last: u8, ports: Vec<HostPort>) -> NetNs {
-        self.container_on(host, &[net], last, ports).await
+    pub async fn create_container(
+        &self,
+        host: usize,
+        net: u8,
+        last_octet: u8,
+        ports: Vec<HostPort>,
+    ) -> NetNs {
+        self.create_container_on(host, &[net], last_octet, ports).await
     }
 
     /// Creates a container on several networks, attached in the given order.
-    pub async fn container_on(
+    pub async fn create_container_on(
         &self,
         host: usize,
         nets: &[u8],
-        last: u8,
+        last_octet: u8,
         ports: Vec<HostPort>,
     ) -> NetNs {
-        let attach = |net: &u8| Attachment::new(format!("net{net}"), address(*net, last));
-        let id = format!("c{last}");
+        let attach = |net: &u8| Attachment::new(format!("net{net}"), address(*net, last_octet));
+        let id = format!("c{last_octet}");
         let attachments = nets.iter().map(attach).collect();
         let create = self.hosts[host].net.create_sandbox(&id, attachments, ports);
         let Sandbox { netns, .. } = create.await.unwrap();
@@ -187,16 +204,16 @@ async fn add_machine(
     name: &str,
     (address, mtu): (Ipv4Addr, u32),
 ) -> NetNs {
-    let ns = scratch.ns(name).await;
+    let ns = scratch.create_ns(name).await;
     let veth = Veth {
         name,
         mac: None,
-        controller: Some(bridge),
+        bridge: Some(bridge),
         peer: "eth0",
         peer_mac: None,
         peer_ns: &ns,
         mtu: Some(mtu),
-        gso_max: None,
+        gso_max_size: None,
     };
     hub.add_veth(&veth).await.unwrap();
     let links = Links::open(&ns).await.unwrap();
@@ -207,21 +224,21 @@ async fn add_machine(
     ns
 }
 
-pub fn underlay(host: usize) -> Ipv4Addr {
+pub fn underlay_address(host: usize) -> Ipv4Addr {
     Ipv4Addr::new(192, 0, 2, host as u8 + 1)
 }
 
-pub fn address(net: u8, last: u8) -> Ipv4Addr {
-    Ipv4Addr::new(10, 0, net, last)
+pub fn address(net: u8, last_octet: u8) -> Ipv4Addr {
+    Ipv4Addr::new(10, 0, net, last_octet)
 }
 
 pub fn node_address(net: u8, host: usize) -> Ipv4Addr {
     address(net, 200 + host as u8)
 }
 
-pub fn vip(net: u8, last: u8, backends: &[u8]) -> Vip {
+pub fn vip(net: u8, last_octet: u8, backends: &[u8]) -> Vip {
     Vip {
-        address: address(net, last),
+        address: address(net, last_octet),
         backends: backends.iter().map(|last| address(net, *last)).collect(),
         balance: Balance::default(),
     }
@@ -287,7 +304,7 @@ pub async fn request_tcp(ns: &NetNs, to: impl Into<SocketAddr>) -> io::Result<St
 
 pub async fn request_udp(ns: &NetNs, to: impl Into<SocketAddr>) -> io::Result<String> {
     let socket = connect_udp(ns, to).await;
-    ns.run(move || exchange(&socket)).await.unwrap()
+    ns.run(move || udp_round_trip(&socket)).await.unwrap()
 }
 
 /// Returns a connected UDP socket in `ns`.
@@ -303,7 +320,7 @@ pub async fn connect_udp(ns: &NetNs, to: impl Into<SocketAddr>) -> UdpSocket {
     .unwrap()
 }
 
-pub fn exchange(socket: &UdpSocket) -> io::Result<String> {
+pub fn udp_round_trip(socket: &UdpSocket) -> io::Result<String> {
     socket.send(b"?")?;
     let mut buffer = [0; 64];
     let length = socket.recv(&mut buffer)?;
@@ -324,7 +341,7 @@ pub fn is_installed(tool: &str) -> bool {
 }
 
 /// Returns the output of `nft list ruleset`, or an empty string if `nft` is not installed.
-pub async fn ruleset(ns: &NetNs) -> String {
+pub async fn dump_ruleset(ns: &NetNs) -> String {
     ns.run(|| {
         let output = std::process::Command::new("nft").args(["list", "ruleset"]).output();
         output.map(|o| String::from_utf8_lossy(&o.stdout).into_owned()).unwrap_or_default()
@@ -347,7 +364,7 @@ pub fn list_files(dir: &Path) -> Vec<String> {
 }
 
 /// Writes one byte to an open stream and reads the echo.
-pub fn echo(stream: &mut TcpStream) -> io::Result<()> {
+pub fn echo_byte(stream: &mut TcpStream) -> io::Result<()> {
     stream.set_read_timeout(Some(TIMEOUT))?;
     stream.write_all(b"x")?;
     stream.read_exact(&mut [0])

@@ -34,9 +34,9 @@ async fn reports_drop_policy_until_uplinks_are_allowed() {
     let host = &cluster.hosts[0];
     cluster.apply(1, &[(0, 10)], |_| {}).await;
     let port = host_port(8080, 80, Protocol::Tcp);
-    let container = cluster.container(0, 1, 10, vec![port]).await;
+    let container = cluster.create_container(0, 1, 10, vec![port]).await;
     serve_tcp(&container, 80, "a").await;
-    let request = async || request_tcp(&cluster.client, (underlay(0), 8080)).await;
+    let request = async || request_tcp(&cluster.client, (underlay_address(0), 8080)).await;
     assert!(request().await.is_ok());
     assert!(host.net.chains_blocking_containers().await.unwrap().is_empty());
     run_command(&host.ns, "nft add table ip filter").await;

@@ -9,18 +9,18 @@ use crate::kernel::netns::NetNs;
 use crate::netlink::link::Links;
 use crate::table::{Attachment, Ipv6Subnet, NetworkTable};
 
-fn ipv6(net: u8) -> Ipv6Subnet {
+fn ipv6_subnet(net: u8) -> Ipv6Subnet {
     let subnet = format!("fd00:{net}::/64").parse().unwrap();
     Ipv6Subnet { subnet, gateway: format!("fd00:{net}::1").parse().unwrap() }
 }
 
 fn with_ipv6(table: &mut NetworkTable) {
     let net = table.id.strip_prefix("net").unwrap().parse().unwrap();
-    table.ipv6 = Some(ipv6(net));
+    table.ipv6 = Some(ipv6_subnet(net));
 }
 
 fn ipv6_address(net: u8, last: u8) -> Ipv6Addr {
-    ipv6(net).derive_address(address(net, last))
+    ipv6_subnet(net).derive_address(address(net, last))
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -28,9 +28,9 @@ async fn dual_stack_works_within_and_across_hosts() {
     let cluster = TestCluster::new(2).await;
     let endpoints = [(0, 10), (1, 11), (1, 12)];
     cluster.apply(1, &endpoints, with_ipv6).await;
-    let a = cluster.container(0, 1, 10, vec![]).await;
-    let b = cluster.container(1, 1, 11, vec![]).await;
-    let c = cluster.container(1, 1, 12, vec![]).await;
+    let a = cluster.create_container(0, 1, 10, vec![]).await;
+    let b = cluster.create_container(1, 1, 11, vec![]).await;
+    let c = cluster.create_container(1, 1, 12, vec![]).await;
     serve_tcp(&b, 80, "b").await;
     for (from, last) in [(&a, 10), (&c, 12)] {
         let ipv4_response = request_tcp(from, (address(1, 11), 80)).await.unwrap();
@@ -46,24 +46,24 @@ async fn dual_stack_works_within_and_across_hosts() {
     assert_eq!(err.kind(), ErrorKind::NetworkUnreachable, "{err}");
     let mut table = cluster.table(1, 0, &endpoints);
     with_ipv6(&mut table);
-    assert_eq!(cluster.hosts[0].net.apply(table).await.unwrap().changes, 0);
+    assert_eq!(cluster.hosts[0].net.apply(table).await.unwrap().change_count, 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn vips_share_backends_across_address_families() {
     let cluster = TestCluster::new(2).await;
     let endpoints = [(0, 10), (0, 11), (1, 12)];
-    let services = |backends: &'static [u8]| {
+    let with_backends = |backends: &'static [u8]| {
         move |table: &mut NetworkTable| {
             with_ipv6(table);
             table.vips = vec![vip(1, 5, backends), vip(1, 6, &[])];
         }
     };
-    cluster.apply(1, &endpoints, services(&[11, 12])).await;
-    let client = cluster.container(0, 1, 10, vec![]).await;
+    cluster.apply(1, &endpoints, with_backends(&[11, 12])).await;
+    let client = cluster.create_container(0, 1, 10, vec![]).await;
     let mut servers = vec![];
     for (host, last) in [(0, 11), (1, 12)] {
-        let ns = cluster.container(host, 1, last, vec![]).await;
+        let ns = cluster.create_container(host, 1, last, vec![]).await;
         serve_tcp(&ns, 80, &format!("{last}")).await;
         servers.push(ns);
     }
@@ -77,26 +77,29 @@ async fn vips_share_backends_across_address_families() {
     assert_eq!(responses, BTreeMap::from(expected));
     let err = request_tcp(&client, (ipv6_address(1, 6), 80)).await.unwrap_err();
     assert_eq!(err.kind(), ErrorKind::ConnectionRefused, "{err}");
-    cluster.apply(1, &endpoints, services(&[11])).await;
+    cluster.apply(1, &endpoints, with_backends(&[11])).await;
     for _ in 0..4 {
         let response = request_tcp(&client, (ipv6_address(1, 5), 80)).await.unwrap();
         assert_eq!(response, format!("11 {}", ipv6_address(1, 10)));
     }
     // A container that is its own backend observes the node address as the source.
     let response = request_tcp(&servers[0], (ipv6_address(1, 5), 80)).await.unwrap();
-    assert_eq!(response, format!("11 {}", ipv6(1).derive_address(Ipv4Addr::new(10, 0, 1, 200))));
+    assert_eq!(
+        response,
+        format!("11 {}", ipv6_subnet(1).derive_address(Ipv4Addr::new(10, 0, 1, 200)))
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn container_cannot_spoof_ipv6_source() {
     let cluster = TestCluster::new(1).await;
     cluster.apply(1, &[], with_ipv6).await;
-    let a = cluster.container(0, 1, 10, vec![]).await;
-    let b = cluster.container(0, 1, 11, vec![]).await;
+    let a = cluster.create_container(0, 1, 10, vec![]).await;
+    let b = cluster.create_container(0, 1, 11, vec![]).await;
     let links = Links::open(&a).await.unwrap();
     let link = links.index("eth0").await.unwrap();
     links.add_address_by_index(link, ipv6_address(1, 77).into(), 128, true).await.unwrap();
-    let sources = received_from(&b, &a).await;
+    let sources = received_sources(&b, &a).await;
     assert_eq!(
         sources,
         [ipv6_address(1, 10)],
@@ -105,7 +108,7 @@ async fn container_cannot_spoof_ipv6_source() {
 }
 
 /// Sends one datagram from each address of `from` and returns the source addresses received in `ns`.
-async fn received_from(ns: &NetNs, from: &NetNs) -> Vec<Ipv6Addr> {
+async fn received_sources(ns: &NetNs, from: &NetNs) -> Vec<Ipv6Addr> {
     let bind = || std::net::UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 5353)).unwrap();
     let socket = ns.run(bind).await.unwrap();
     socket.set_read_timeout(Some(std::time::Duration::from_millis(500))).unwrap();
@@ -128,24 +131,24 @@ async fn received_from(ns: &NetNs, from: &NetNs) -> Vec<Ipv6Addr> {
 async fn repairs_deleted_ipv6_state() {
     let cluster = TestCluster::new(2).await;
     let endpoints = [(0, 10), (1, 11)];
-    let change = |table: &mut NetworkTable| {
+    let configure = |table: &mut NetworkTable| {
         with_ipv6(table);
         table.vips = vec![vip(1, 5, &[11])];
     };
-    cluster.apply(1, &endpoints, change).await;
-    let a = cluster.container(0, 1, 10, vec![]).await;
-    let b = cluster.container(1, 1, 11, vec![]).await;
+    cluster.apply(1, &endpoints, configure).await;
+    let a = cluster.create_container(0, 1, 10, vec![]).await;
+    let b = cluster.create_container(1, 1, 11, vec![]).await;
     serve_tcp(&b, 80, "b").await;
     let pin = cluster.hosts[0].config.run_dir.join("net/network/net1");
-    let inner = NetNs::open(&pin).unwrap();
-    let links = Links::open(&inner).await.unwrap();
+    let network_ns = NetNs::open(&pin).unwrap();
+    let links = Links::open(&network_ns).await.unwrap();
     for round in 0..4 {
         match round {
             0 => links.delete_route6(ipv6_address(1, 11).into()).await.unwrap(),
             1 => links.delete_route6(ipv6_address(1, 10).into()).await.unwrap(),
             2 => {
                 let lo = links.index("lo").await.unwrap();
-                links.delete_address6(lo, ipv6(1).gateway).await.unwrap();
+                links.delete_address6(lo, ipv6_subnet(1).gateway).await.unwrap();
             }
             _ => links.delete("vx4097").await.unwrap(),
         }
@@ -160,12 +163,12 @@ async fn repairs_deleted_ipv6_state() {
 async fn running_containers_reach_added_subnet() {
     let cluster = TestCluster::new(2).await;
     cluster.apply(1, &[(0, 10), (1, 11)], |table| table.internal = true).await;
-    let a = cluster.container(0, 1, 10, vec![]).await;
-    let b = cluster.container(1, 1, 11, vec![]).await;
+    let a = cluster.create_container(0, 1, 10, vec![]).await;
+    let b = cluster.create_container(1, 1, 11, vec![]).await;
     serve_echo(&b, 80).await;
     let to = (address(1, 11), 80);
     let mut stream = a.run(move || TcpStream::connect(to).unwrap()).await.unwrap();
-    echo(&mut stream).unwrap();
+    echo_byte(&mut stream).unwrap();
     let new_address = Ipv4Addr::new(10, 77, 0, 5);
     let add_subnet = |table: &mut NetworkTable| {
         table.internal = true;
@@ -184,7 +187,7 @@ async fn running_containers_reach_added_subnet() {
     let c = NetNs::open(&sandbox.netns).unwrap();
     serve_tcp(&c, 80, "c").await;
     assert_eq!(request_tcp(&a, (new_address, 80)).await.unwrap(), "c 10.0.1.10");
-    echo(&mut stream).unwrap();
+    echo_byte(&mut stream).unwrap();
     serve_tcp(&a, 81, "a").await;
     assert_eq!(request_tcp(&c, (address(1, 10), 81)).await.unwrap(), "a 10.77.0.5");
 }
@@ -193,7 +196,7 @@ async fn running_containers_reach_added_subnet() {
 async fn container_supports_custom_mac_and_extra_addresses() {
     let cluster = TestCluster::new(1).await;
     cluster.apply(1, &[], with_ipv6).await;
-    let other = cluster.container(0, 1, 10, vec![]).await;
+    let other = cluster.create_container(0, 1, 10, vec![]).await;
     let mac = [2, 0, 0, 0, 0, 7];
     let extra: Vec<IpAddr> = ["fd00:1::7", "169.254.8.8"].map(|a| a.parse().unwrap()).to_vec();
     let attachment = Attachment {

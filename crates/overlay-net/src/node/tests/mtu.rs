@@ -12,16 +12,16 @@ use crate::naming;
 use crate::netlink::link::Links;
 use crate::table::{Ipv6Subnet, NetworkTable};
 
-async fn mtu(ns: &NetNs, link: &str) -> u32 {
+async fn link_mtu(ns: &NetNs, link: &str) -> u32 {
     Links::open(ns).await.unwrap().find(link).await.unwrap().unwrap().mtu
 }
 
 /// Sets each peer's MTU from `hosts`, as the managers would report it.
-fn with_peer_mtus(hosts: &'static [u32]) -> impl Fn(&mut NetworkTable) {
+fn with_peer_mtus(mtus: &'static [u32]) -> impl Fn(&mut NetworkTable) {
     move |table| {
         for peer in &mut table.peers {
-            let host = (0..hosts.len()).find(|n| peer.underlay == underlay(*n));
-            peer.mtu = host.map(|n| hosts[n]);
+            let host = (0..mtus.len()).find(|n| peer.underlay == underlay_address(*n));
+            peer.mtu = host.map(|n| mtus[n]);
         }
     }
 }
@@ -53,8 +53,8 @@ async fn container_mtu_matches_jumbo_and_small_underlays() {
     let encrypted = plain.map(|(hosts, expected)| (hosts, true, expected - 60));
     let plain = plain.map(|(hosts, expected)| (hosts, false, expected));
     for (hosts, encrypted, expected) in plain.into_iter().chain(encrypted) {
-        let world = TestCluster::with_mtus(hosts).await;
-        world.start_tunnels().await;
+        let cluster = TestCluster::with_mtus(hosts).await;
+        cluster.start_tunnels().await;
         let ipv6 = Ipv6Subnet {
             subnet: "fd00::/64".parse().unwrap(),
             gateway: "fd00::1".parse().unwrap(),
@@ -64,10 +64,10 @@ async fn container_mtu_matches_jumbo_and_small_underlays() {
             table.ipv6 = Some(ipv6);
             table.encrypted = encrypted;
         };
-        world.apply(1, &[(0, 10), (1, 11)], configure).await;
-        let a = world.container(0, 1, 10, vec![]).await;
-        let b = world.container(1, 1, 11, vec![]).await;
-        assert_eq!((mtu(&a, "eth0").await, mtu(&b, "eth0").await), (expected, expected));
+        cluster.apply(1, &[(0, 10), (1, 11)], configure).await;
+        let a = cluster.create_container(0, 1, 10, vec![]).await;
+        let b = cluster.create_container(1, 1, 11, vec![]).await;
+        assert_eq!((link_mtu(&a, "eth0").await, link_mtu(&b, "eth0").await), (expected, expected));
         serve_echo(&b, 80).await;
         let to = (address(1, 11), 80).into();
         a.run(move || echo_megabyte(to)).await.unwrap().unwrap();
@@ -80,8 +80,8 @@ async fn container_mtu_matches_jumbo_and_small_underlays() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn route_mtu_limits_container_mtu() {
-    let world = TestCluster::with_mtus(&[1500, 1500]).await;
-    world.hosts[0]
+    let cluster = TestCluster::with_mtus(&[1500, 1500]).await;
+    cluster.hosts[0]
         .ns
         .run(|| {
             let args = ["route", "add", "192.0.2.2/32", "dev", "eth0", "mtu", "1300"];
@@ -89,66 +89,66 @@ async fn route_mtu_limits_container_mtu() {
         })
         .await
         .unwrap();
-    let applied = world.hosts[0].net.apply(world.table(1, 0, &[])).await.unwrap();
+    let applied = cluster.hosts[0].net.apply(cluster.table(1, 0, &[])).await.unwrap();
     assert_eq!(applied.mtu, 1250);
-    let other = world.hosts[1].net.apply(world.table(1, 1, &[])).await.unwrap();
+    let other = cluster.hosts[1].net.apply(cluster.table(1, 1, &[])).await.unwrap();
     assert_eq!(other.mtu, 1450, "the other host should use its link MTU");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn requested_mtu_is_used_if_it_fits() {
-    let world = TestCluster::with_mtus(&[1500, 1450]).await;
+    let cluster = TestCluster::with_mtus(&[1500, 1450]).await;
     let table_with_mtu = |host_index: usize, mtu: u32| {
-        let mut table = world.table(1, host_index, &[]);
+        let mut table = cluster.table(1, host_index, &[]);
         with_peer_mtus(&[1500, 1450])(&mut table);
         table.mtu = Some(mtu);
         table
     };
-    let err = world.hosts[0].net.apply(table_with_mtu(0, 1450)).await.unwrap_err().to_string();
+    let err = cluster.hosts[0].net.apply(table_with_mtu(0, 1450)).await.unwrap_err().to_string();
     assert_eq!(
         err,
         "invalid mtu 1450 for network network-1: the underlay MTU to 192.0.2.2 is 1450 bytes \
          and VXLAN uses 50, so the maximum is 1400"
     );
-    assert!(world.hosts[0].net.list().await.is_empty());
-    assert_eq!(world.hosts[0].net.apply(table_with_mtu(0, 1200)).await.unwrap().mtu, 1200);
-    let a = world.container(0, 1, 10, vec![]).await;
-    assert_eq!(mtu(&a, "eth0").await, 1200);
+    assert!(cluster.hosts[0].net.network_ids().await.is_empty());
+    assert_eq!(cluster.hosts[0].net.apply(table_with_mtu(0, 1200)).await.unwrap().mtu, 1200);
+    let a = cluster.create_container(0, 1, 10, vec![]).await;
+    assert_eq!(link_mtu(&a, "eth0").await, 1200);
     // An existing network keeps its MTU even if it no longer fits.
-    assert_eq!(world.hosts[0].net.apply(table_with_mtu(0, 1450)).await.unwrap().mtu, 1450);
+    assert_eq!(cluster.hosts[0].net.apply(table_with_mtu(0, 1450)).await.unwrap().mtu, 1450);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn running_containers_follow_underlay_mtu_changes() {
-    let world = TestCluster::with_mtus(&[1500, 1500]).await;
-    world.apply(1, &[(0, 10), (1, 11)], |_| {}).await;
-    let a = world.container(0, 1, 10, vec![]).await;
-    let b = world.container(1, 1, 11, vec![]).await;
+    let cluster = TestCluster::with_mtus(&[1500, 1500]).await;
+    cluster.apply(1, &[(0, 10), (1, 11)], |_| {}).await;
+    let a = cluster.create_container(0, 1, 10, vec![]).await;
+    let b = cluster.create_container(1, 1, 11, vec![]).await;
     serve_echo(&b, 80).await;
     let to = (address(1, 11), 80);
     let mut stream = a.run(move || TcpStream::connect(to).unwrap()).await.unwrap();
-    echo(&mut stream).unwrap();
+    echo_byte(&mut stream).unwrap();
     for (underlay, expected) in [(1400, 1350), (1500, 1450)] {
-        for host in &world.hosts {
+        for host in &cluster.hosts {
             Links::open(&host.ns).await.unwrap().set_mtu("eth0", underlay).await.unwrap();
         }
-        world.apply(1, &[(0, 10), (1, 11)], |_| {}).await;
-        assert_eq!((mtu(&a, "eth0").await, mtu(&b, "eth0").await), (expected, expected));
-        echo(&mut stream).unwrap();
+        cluster.apply(1, &[(0, 10), (1, 11)], |_| {}).await;
+        assert_eq!((link_mtu(&a, "eth0").await, link_mtu(&b, "eth0").await), (expected, expected));
+        echo_byte(&mut stream).unwrap();
         a.run(move || echo_megabyte(to.into())).await.unwrap().unwrap();
-        let reapplied = world.hosts[0].net.apply(world.table(1, 0, &[(1, 11)])).await.unwrap();
-        assert_eq!(reapplied.changes, 0);
+        let reapplied = cluster.hosts[0].net.apply(cluster.table(1, 0, &[(1, 11)])).await.unwrap();
+        assert_eq!(reapplied.change_count, 0);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mss_is_clamped_to_route_mtu() {
-    let world = TestCluster::with_mtus(&[1500, 1500]).await;
-    world.apply(1, &[(0, 10), (1, 11)], |_| {}).await;
-    let a = world.container(0, 1, 10, vec![]).await;
-    let b = world.container(1, 1, 11, vec![]).await;
+    let cluster = TestCluster::with_mtus(&[1500, 1500]).await;
+    cluster.apply(1, &[(0, 10), (1, 11)], |_| {}).await;
+    let a = cluster.create_container(0, 1, 10, vec![]).await;
+    let b = cluster.create_container(1, 1, 11, vec![]).await;
     for (host, last, ns) in [(0, 10, &a), (1, 11, &b)] {
-        let pin = world.hosts[host].config.run_dir.join("net/network/net1");
+        let pin = cluster.hosts[host].config.run_dir.join("net/network/net1");
         let router = Links::open(&NetNs::open(&pin).unwrap()).await.unwrap();
         router.set_mtu(&naming::veth("net1", &format!("c{last}")), 9000).await.unwrap();
         Links::open(ns).await.unwrap().set_mtu("eth0", 9000).await.unwrap();

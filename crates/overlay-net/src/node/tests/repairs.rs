@@ -14,7 +14,7 @@ use crate::table::{Ipv6Subnet, NetworkTable, Protocol};
 enum Fault {
     Shell(&'static str),
     Unpin(&'static str),
-    Neighbor(Neighbor),
+    DeleteNeighbor(Neighbor),
 }
 
 /// The namespace in which a fault is injected.
@@ -69,12 +69,12 @@ const CASES: [Case; 24] = [
     shell(
         Scope::Network,
         "sysctl -qw net.ipv4.ip_forward=0",
-        &[(ObjectKind::Setting, "ipv4/ip_forward")],
+        &[(ObjectKind::Sysctl, "ipv4/ip_forward")],
     ),
     shell(
         Scope::Network,
         "sysctl -qw net.ipv4.conf.vx4097.rp_filter=1",
-        &[(ObjectKind::Setting, "ipv4/conf/vx4097/rp_filter")],
+        &[(ObjectKind::Sysctl, "ipv4/conf/vx4097/rp_filter")],
     ),
     shell(
         Scope::Network,
@@ -107,7 +107,7 @@ const CASES: [Case; 24] = [
     shell(
         Scope::Host,
         "sysctl -qw net.ipv4.ip_forward=0",
-        &[(ObjectKind::Setting, "ipv4/ip_forward")],
+        &[(ObjectKind::Sysctl, "ipv4/ip_forward")],
     ),
     shell(Scope::Container, "ip route del default", &[(ObjectKind::Route, "0.0.0.0/0")]),
     shell(
@@ -119,7 +119,7 @@ const CASES: [Case; 24] = [
     (Scope::Container, Fault::Unpin("sandbox/c10"), &[(ObjectKind::Namespace, "c10")]),
     (
         Scope::Network,
-        Fault::Neighbor(Neighbor::Fdb {
+        Fault::DeleteNeighbor(Neighbor::Fdb {
             mac: [2, 0x53, 10, 0, 1, 201],
             node: Ipv4Addr::new(192, 0, 2, 2),
         }),
@@ -129,32 +129,35 @@ const CASES: [Case; 24] = [
 
 /// Two hosts with one container each, plus a connection on a second network that no fault should affect.
 struct Fixture {
-    world: TestCluster,
+    cluster: TestCluster,
     network: NetNs,
     container: NetNs,
-    unrelated: TcpStream,
+    unrelated_stream: TcpStream,
 }
 
 impl Fixture {
     async fn new() -> Self {
-        let world = TestCluster::new(2).await;
-        world.apply(1, &[(0, 10), (1, 11)], dual_stack).await;
-        world.apply(2, &[], |table| table.vips = vec![vip(2, 5, &[21])]).await;
-        let container = world.container(0, 1, 10, vec![host_port(8080, 80, Protocol::Tcp)]).await;
-        let server = world.container(1, 1, 11, vec![]).await;
+        let cluster = TestCluster::new(2).await;
+        cluster.apply(1, &[(0, 10), (1, 11)], dual_stack).await;
+        cluster.apply(2, &[], |table| table.vips = vec![vip(2, 5, &[21])]).await;
+        let container =
+            cluster.create_container(0, 1, 10, vec![host_port(8080, 80, Protocol::Tcp)]).await;
+        let server = cluster.create_container(1, 1, 11, vec![]).await;
         serve_tcp(&server, 80, "there").await;
         serve_tcp(&container, 80, "here").await;
-        let local =
-            [world.container(0, 2, 20, vec![]).await, world.container(0, 2, 21, vec![]).await];
+        let local = [
+            cluster.create_container(0, 2, 20, vec![]).await,
+            cluster.create_container(0, 2, 21, vec![]).await,
+        ];
         serve_echo(&local[1], 80).await;
         let to = (address(2, 5), 80);
-        let unrelated = local[0].run(move || TcpStream::connect(to).unwrap()).await.unwrap();
-        let pin = world.hosts[0].config.run_dir.join("net/network/net1");
-        Self { network: NetNs::open(&pin).unwrap(), world, container, unrelated }
+        let unrelated_stream = local[0].run(move || TcpStream::connect(to).unwrap()).await.unwrap();
+        let pin = cluster.hosts[0].config.run_dir.join("net/network/net1");
+        Self { network: NetNs::open(&pin).unwrap(), cluster, container, unrelated_stream }
     }
 
     async fn inject(&self, scope: Scope, fault: &Fault) {
-        let host = &self.world.hosts[0];
+        let host = &self.cluster.hosts[0];
         let ns = match scope {
             Scope::Host => &host.ns,
             Scope::Network => &self.network,
@@ -163,7 +166,7 @@ impl Fixture {
         match fault {
             Fault::Shell(command) => sh(ns, command).await,
             Fault::Unpin(pin) => netns::delete(&host.config.run_dir.join("net").join(pin)).unwrap(),
-            Fault::Neighbor(entry) => {
+            Fault::DeleteNeighbor(entry) => {
                 let links = Links::open(ns).await.unwrap();
                 let link = links.index("vx4097").await.unwrap();
                 links.delete_neighbor(link, *entry).await.unwrap();
@@ -173,16 +176,16 @@ impl Fixture {
 
     /// Runs one repair pass on the first host and returns the changes.
     async fn repair(&self) -> Vec<Change> {
-        let repairs = self.world.hosts[0].net.repair().await;
+        let repairs = self.cluster.hosts[0].net.repair().await;
         repairs.into_iter().flat_map(|repair| repair.outcome.unwrap()).collect()
     }
 
     async fn assert_connectivity(&mut self, context: &str) {
-        echo(&mut self.unrelated)
+        echo_byte(&mut self.unrelated_stream)
             .unwrap_or_else(|error| panic!("{context}: unrelated connection failed: {error}"));
         let response = request_tcp(&self.container, (address(1, 5), 80)).await;
         assert_eq!(response.unwrap(), "there 10.0.1.10", "{context}");
-        let published = request_tcp(&self.world.client, (underlay(0), 8080)).await;
+        let published = request_tcp(&self.cluster.client, (underlay_address(0), 8080)).await;
         assert_eq!(published.unwrap(), "here 192.0.2.100", "{context}");
     }
 }
@@ -209,7 +212,7 @@ async fn repairs_only_modified_object() {
         let context = match fault {
             Fault::Shell(command) => (*command).to_owned(),
             Fault::Unpin(pin) => format!("umount {pin}"),
-            Fault::Neighbor(entry) => format!("delete {entry}"),
+            Fault::DeleteNeighbor(entry) => format!("delete {entry}"),
         };
         fixture.inject(*scope, fault).await;
         let changes = fixture.repair().await;
@@ -224,17 +227,17 @@ async fn repairs_only_modified_object() {
 async fn repairs_lost_link_and_dependent_state() {
     let mut fixture = Fixture::new().await;
     fixture.repair().await;
-    let port = naming::veth("net1", "c10");
+    let veth_name = naming::veth("net1", "c10");
     let uplink = naming::uplink("net1");
     let commands: [(Scope, String); 8] = [
         (Scope::Network, "ip link set lo down".into()),
         (Scope::Container, "ip link set lo down".into()),
         (Scope::Network, "ip link del vx4097".into()),
-        (Scope::Network, format!("ip link del {port}")),
+        (Scope::Network, format!("ip link del {veth_name}")),
         (Scope::Network, "ip link set vx4097 down".into()),
         (Scope::Host, format!("ip link del {uplink}")),
         (Scope::Container, "ip link set eth0 down".into()),
-        (Scope::Network, format!("ip link set {port} down")),
+        (Scope::Network, format!("ip link set {veth_name} down")),
     ];
     for (scope, command) in commands {
         fixture.inject(scope, &Fault::Shell(command.clone().leak())).await;

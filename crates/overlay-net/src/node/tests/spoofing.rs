@@ -19,12 +19,12 @@ async fn send_spoofed(from: &NetNs, destination: Ipv4Addr) {
     let node = SocketAddrV4::new(node_address(1, 1), PORT);
     let mut frame = spoof::frame(4097, source, node, b"forged");
     // The frame is addressed to the node and the inner packet to one of its containers.
-    let target = 8 + 14 + 16;
-    frame[target..target + 4].copy_from_slice(&address(1, 20).octets());
-    let header = 8 + 14;
-    frame[header + 10..header + 12].fill(0);
-    let checksum = swarm_wireguard::checksum(&frame[header..header + 20]);
-    frame[header + 10..header + 12].copy_from_slice(&checksum);
+    let destination_offset = 8 + 14 + 16;
+    frame[destination_offset..destination_offset + 4].copy_from_slice(&address(1, 20).octets());
+    let ip_header = 8 + 14;
+    frame[ip_header + 10..ip_header + 12].fill(0);
+    let checksum = swarm_wireguard::checksum(&frame[ip_header..ip_header + 20]);
+    frame[ip_header + 10..ip_header + 12].copy_from_slice(&checksum);
     let send = move || {
         let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).unwrap();
         socket.set_broadcast(true).unwrap();
@@ -36,40 +36,44 @@ async fn send_spoofed(from: &NetNs, destination: Ipv4Addr) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unencrypted_network_accepts_frames_only_from_nodes() {
-    let world = TestCluster::new(2).await;
-    world.apply(1, &[(1, 20)], |_| {}).await;
-    world.apply(2, &[(0, 30), (1, 31)], |_| {}).await;
-    let container = world.container(1, 1, 20, vec![]).await;
+    let cluster = TestCluster::new(2).await;
+    cluster.apply(1, &[(1, 20)], |_| {}).await;
+    cluster.apply(2, &[(0, 30), (1, 31)], |_| {}).await;
+    let container = cluster.create_container(1, 1, 20, vec![]).await;
     let listen = || UdpSocket::bind((Ipv4Addr::UNSPECIFIED, PORT)).unwrap();
     let listener = container.run(listen).await.unwrap();
     listener.set_read_timeout(Some(DELIVERY_TIMEOUT)).unwrap();
     let is_delivered = || listener.recv(&mut [0; 64]).is_ok();
-    let remote_container = world.container(0, 2, 30, vec![]).await;
-    let local_container = world.container(1, 2, 31, vec![]).await;
-    let other = Ipv4Addr::new(192, 0, 2, 77);
-    let links = crate::netlink::link::Links::open(&world.hosts[1].ns).await.unwrap();
-    links.add_address("eth0", other.into(), 24).await.unwrap();
+    let remote_container = cluster.create_container(0, 2, 30, vec![]).await;
+    let local_container = cluster.create_container(1, 2, 31, vec![]).await;
+    let secondary_address = Ipv4Addr::new(192, 0, 2, 77);
+    let links = crate::netlink::link::Links::open(&cluster.hosts[1].ns).await.unwrap();
+    links.add_address("eth0", secondary_address.into(), 24).await.unwrap();
     for (sender, from) in [
-        ("non-cluster machine", &world.client),
+        ("non-cluster machine", &cluster.client),
         ("container on another network", &remote_container),
         ("container on the same host", &local_container),
-        ("host process on a node", &world.hosts[0].ns),
+        ("host process on a node", &cluster.hosts[0].ns),
     ] {
-        for destination in [underlay(1), other, Ipv4Addr::new(192, 0, 2, 255), Ipv4Addr::BROADCAST]
-        {
+        for destination in [
+            underlay_address(1),
+            secondary_address,
+            Ipv4Addr::new(192, 0, 2, 255),
+            Ipv4Addr::BROADCAST,
+        ] {
             send_spoofed(from, destination).await;
             assert!(
                 !is_delivered(),
                 "frame from {sender} to {destination} should be dropped: {}",
-                ruleset(&world.hosts[1].ns).await
+                dump_ruleset(&cluster.hosts[1].ns).await
             );
         }
     }
     // The same frame is accepted from a cluster node.
-    world.set_nodes(&[underlay(99)]).await;
+    cluster.set_nodes(&[underlay_address(99)]).await;
     let start = Instant::now();
     loop {
-        send_spoofed(&world.client, underlay(1)).await;
+        send_spoofed(&cluster.client, underlay_address(1)).await;
         if is_delivered() {
             break;
         }
@@ -82,23 +86,23 @@ async fn unencrypted_network_accepts_frames_only_from_nodes() {
         "ip link set other-end up",
         "ip route add 192.0.2.100/32 dev detour",
     ] {
-        run_command(&world.hosts[1].ns, command).await;
+        run_command(&cluster.hosts[1].ns, command).await;
     }
-    send_spoofed(&world.client, underlay(1)).await;
+    send_spoofed(&cluster.client, underlay_address(1)).await;
     assert!(!is_delivered(), "frame from the wrong link should be dropped");
-    run_command(&world.hosts[1].ns, "ip link delete detour").await;
-    world.set_nodes(&[]).await;
-    send_spoofed(&world.client, underlay(1)).await;
+    run_command(&cluster.hosts[1].ns, "ip link delete detour").await;
+    cluster.set_nodes(&[]).await;
+    send_spoofed(&cluster.client, underlay_address(1)).await;
     assert!(!is_delivered(), "frame from a removed node should be dropped");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn containers_cannot_reach_wireguard_port() {
-    let world = TestCluster::new(2).await;
-    world.apply(1, &[(0, 10)], |_| {}).await;
-    let container = world.container(0, 1, 10, vec![]).await;
-    let port = world.hosts[0].net.data_path_port(true);
-    for (number, host) in world.hosts.iter().enumerate() {
+    let cluster = TestCluster::new(2).await;
+    cluster.apply(1, &[(0, 10)], |_| {}).await;
+    let container = cluster.create_container(0, 1, 10, vec![]).await;
+    let port = cluster.hosts[0].net.data_path_port(true);
+    for (number, host) in cluster.hosts.iter().enumerate() {
         for (port, is_open) in [(port + 1, true), (port, false)] {
             let bind = move || UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port)).unwrap();
             let listener = host.ns.run(bind).await.unwrap();
@@ -106,7 +110,7 @@ async fn containers_cannot_reach_wireguard_port() {
             listener.set_read_timeout(Some(timeout)).unwrap();
             let send = move || {
                 let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).unwrap();
-                socket.send_to(b"?", (underlay(number), port)).unwrap();
+                socket.send_to(b"?", (underlay_address(number), port)).unwrap();
             };
             container.run(send).await.unwrap();
             assert_eq!(listener.recv(&mut [0; 8]).is_ok(), is_open, "port {port} of host {number}");
@@ -116,32 +120,32 @@ async fn containers_cannot_reach_wireguard_port() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn node_filter_updates_despite_write_failures() {
-    let world = TestCluster::new(2).await;
-    world.apply(1, &[(1, 20)], |_| {}).await;
-    let container = world.container(1, 1, 20, vec![]).await;
+    let cluster = TestCluster::new(2).await;
+    cluster.apply(1, &[(1, 20)], |_| {}).await;
+    let container = cluster.create_container(1, 1, 20, vec![]).await;
     let listen = || UdpSocket::bind((Ipv4Addr::UNSPECIFIED, PORT)).unwrap();
     let listener = container.run(listen).await.unwrap();
     listener.set_read_timeout(Some(DELIVERY_TIMEOUT)).unwrap();
     let is_accepted = async || {
-        send_spoofed(&world.client, underlay(1)).await;
+        send_spoofed(&cluster.client, underlay_address(1)).await;
         listener.recv(&mut [0; 64]).is_ok()
     };
-    let state = world.hosts[1].config.run_dir.join("net/state");
-    let record = state.join("nodes-addresses.json");
-    let blocker = state.join("nodes-addresses.json.part");
+    let state_dir = cluster.hosts[1].config.run_dir.join("net/state");
+    let record = state_dir.join("nodes-addresses.json");
+    let blocker = state_dir.join("nodes-addresses.json.part");
     let before = std::fs::read(&record).unwrap();
     std::fs::create_dir(&blocker).unwrap();
-    world.set_nodes(&[underlay(99)]).await;
+    cluster.set_nodes(&[underlay_address(99)]).await;
     let start = Instant::now();
     while !is_accepted().await {
         assert!(start.elapsed() < TIMEOUT, "frame from a new node should be accepted");
     }
-    world.set_nodes(&[]).await;
+    cluster.set_nodes(&[]).await;
     assert!(!is_accepted().await, "frame from a removed node should be dropped");
-    world.set_nodes(&[underlay(98)]).await;
+    cluster.set_nodes(&[underlay_address(98)]).await;
     assert_eq!(std::fs::read(&record).unwrap(), before);
     std::fs::remove_dir(&blocker).unwrap();
-    world.hosts[1].net.repair().await;
+    cluster.hosts[1].net.repair().await;
     let contents = std::fs::read_to_string(&record).unwrap();
-    assert!(contents.contains(&underlay(98).to_string()), "{contents}");
+    assert!(contents.contains(&underlay_address(98).to_string()), "{contents}");
 }

@@ -27,17 +27,17 @@ fn owner_inode(path: &Path) -> u64 {
 async fn create_sandbox(net: &NodeNet, last: u8) -> Sandbox {
     let attachment = Attachment::new("net1", address(1, last));
     let ports = vec![host_port(8000 + u16::from(last), 80, Protocol::Tcp)];
-    net.create_private_sandbox(&format!("c{last}"), vec![attachment], ports).await.unwrap()
+    net.create_userns_sandbox(&format!("c{last}"), vec![attachment], ports).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn private_sandbox_is_owned_and_reachable() {
-    let mut world = TestCluster::new(1).await;
-    world.apply(1, &[], |_| {}).await;
-    let plain = world.container(0, 1, 10, vec![]).await;
+    let mut cluster = TestCluster::new(1).await;
+    cluster.apply(1, &[], |_| {}).await;
+    let plain = cluster.create_container(0, 1, 10, vec![]).await;
     let (a, b) = (
-        create_sandbox(&world.hosts[0].net, 11).await,
-        create_sandbox(&world.hosts[0].net, 12).await,
+        create_sandbox(&cluster.hosts[0].net, 11).await,
+        create_sandbox(&cluster.hosts[0].net, 12).await,
     );
     let host = std::fs::metadata("/proc/self/ns/user").unwrap().ino();
     let owners = [owner_inode(&a.netns), owner_inode(&b.netns)];
@@ -46,11 +46,14 @@ async fn private_sandbox_is_owned_and_reachable() {
     let inside = crate::kernel::netns::NetNs::open(&a.netns).unwrap();
     serve_tcp(&inside, 80, "a").await;
     assert_eq!(request_tcp(&plain, (address(1, 11), 80)).await.unwrap(), "a 10.0.1.10");
-    assert_eq!(request_tcp(&world.client, (underlay(0), 8011)).await.unwrap(), "a 192.0.2.100");
+    assert_eq!(
+        request_tcp(&cluster.client, (underlay_address(0), 8011)).await.unwrap(),
+        "a 192.0.2.100"
+    );
     // A restarted daemon restores the UID range assignments.
-    world.hosts[0].net = NodeNet::open(world.hosts[0].config.clone()).await.unwrap();
-    world.apply(1, &[], |_| {}).await;
-    assert_eq!(create_sandbox(&world.hosts[0].net, 11).await, a);
+    cluster.hosts[0].net = NodeNet::open(cluster.hosts[0].config.clone()).await.unwrap();
+    cluster.apply(1, &[], |_| {}).await;
+    assert_eq!(create_sandbox(&cluster.hosts[0].net, 11).await, a);
     assert_eq!(owner_inode(&a.netns), owners[0]);
-    assert!(world.hosts[0].net.repair().await.is_empty());
+    assert!(cluster.hosts[0].net.repair().await.is_empty());
 }

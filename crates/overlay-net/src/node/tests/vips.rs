@@ -14,12 +14,12 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cross_host_traffic_preserves_source_address() {
-    let world = TestCluster::new(2).await;
+    let cluster = TestCluster::new(2).await;
     let endpoints = [(0, 10), (1, 11), (1, 12)];
-    world.apply(1, &endpoints, |_| {}).await;
-    let a = world.container(0, 1, 10, vec![]).await;
-    let b = world.container(1, 1, 11, vec![]).await;
-    let c = world.container(1, 1, 12, vec![]).await;
+    cluster.apply(1, &endpoints, |_| {}).await;
+    let a = cluster.create_container(0, 1, 10, vec![]).await;
+    let b = cluster.create_container(1, 1, 11, vec![]).await;
+    let c = cluster.create_container(1, 1, 12, vec![]).await;
     serve_tcp(&b, 80, "b").await;
     serve_udp(&b, 53, "b").await;
     for from in [&a, &c] {
@@ -34,12 +34,12 @@ async fn cross_host_traffic_preserves_source_address() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn vip_balances_connections_and_preserves_source() {
-    let world = TestCluster::new(2).await;
+    let cluster = TestCluster::new(2).await;
     let endpoints = [(0, 10), (0, 11), (1, 12)];
-    world.apply(1, &endpoints, |table| table.vips = vec![vip(1, 5, &[11, 12])]).await;
-    let client = world.container(0, 1, 10, vec![]).await;
+    cluster.apply(1, &endpoints, |table| table.vips = vec![vip(1, 5, &[11, 12])]).await;
+    let client = cluster.create_container(0, 1, 10, vec![]).await;
     for (host, last) in [(0, 11), (1, 12)] {
-        let ns = world.container(host, 1, last, vec![]).await;
+        let ns = cluster.create_container(host, 1, last, vec![]).await;
         serve_tcp(&ns, 80, &format!("{last}")).await;
         serve_udp(&ns, 53, &format!("{last}")).await;
     }
@@ -52,14 +52,14 @@ async fn vip_balances_connections_and_preserves_source() {
     }
     let expected =
         BTreeMap::from([("11 10.0.1.10".to_owned(), 20), ("12 10.0.1.10".to_owned(), 20)]);
-    assert_eq!(responses, expected, "{}", ruleset(&client).await);
+    assert_eq!(responses, expected, "{}", dump_ruleset(&client).await);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn container_reaches_itself_through_vip() {
-    let world = TestCluster::new(1).await;
-    world.apply(1, &[], |table| table.vips = vec![vip(1, 5, &[10])]).await;
-    let container = world.container(0, 1, 10, vec![]).await;
+    let cluster = TestCluster::new(1).await;
+    cluster.apply(1, &[], |table| table.vips = vec![vip(1, 5, &[10])]).await;
+    let container = cluster.create_container(0, 1, 10, vec![]).await;
     serve_tcp(&container, 80, "me").await;
     assert_eq!(request_tcp(&container, (address(1, 5), 80)).await.unwrap(), "me 10.0.1.200");
     serve_udp(&container, 53, "me").await;
@@ -68,9 +68,9 @@ async fn container_reaches_itself_through_vip() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn vip_without_backends_rejects_immediately() {
-    let world = TestCluster::new(1).await;
-    world.apply(1, &[], |table| table.vips = vec![vip(1, 5, &[])]).await;
-    let client = world.container(0, 1, 10, vec![]).await;
+    let cluster = TestCluster::new(1).await;
+    cluster.apply(1, &[], |table| table.vips = vec![vip(1, 5, &[])]).await;
+    let client = cluster.create_container(0, 1, 10, vec![]).await;
     for _ in 0..20 {
         let tcp = request_tcp(&client, (address(1, 5), 80)).await.unwrap_err();
         assert_eq!(tcp.kind(), ErrorKind::ConnectionRefused, "{tcp}");
@@ -81,52 +81,52 @@ async fn vip_without_backends_rejects_immediately() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn draining_keeps_flows_and_removal_moves_them() {
-    let world = TestCluster::new(2).await;
+    let cluster = TestCluster::new(2).await;
     let endpoints = [(0, 10), (1, 11), (1, 12)];
     let table_with_backends =
-        |world: &TestCluster, backends: &'static [u8], endpoints: &'static [(usize, u8)]| {
-            let mut table = world.table(1, 0, endpoints);
+        |cluster: &TestCluster, backends: &'static [u8], endpoints: &'static [(usize, u8)]| {
+            let mut table = cluster.table(1, 0, endpoints);
             table.vips = vec![vip(1, 5, backends)];
             table
         };
-    world.apply(1, &endpoints, |_| {}).await;
-    let client = world.container(0, 1, 10, vec![]).await;
+    cluster.apply(1, &endpoints, |_| {}).await;
+    let client = cluster.create_container(0, 1, 10, vec![]).await;
     for last in [11, 12] {
-        let ns = world.container(1, 1, last, vec![]).await;
+        let ns = cluster.create_container(1, 1, last, vec![]).await;
         serve_echo(&ns, 80).await;
         serve_udp(&ns, 53, &format!("{last}")).await;
     }
-    let net = &world.hosts[0].net;
-    net.apply(table_with_backends(&world, &[11], &[(1, 11), (1, 12)])).await.unwrap();
+    let net = &cluster.hosts[0].net;
+    net.apply(table_with_backends(&cluster, &[11], &[(1, 11), (1, 12)])).await.unwrap();
     let to = (address(1, 5), 80);
     let mut stream = client.run(move || TcpStream::connect(to).unwrap()).await.unwrap();
-    echo(&mut stream).unwrap();
+    echo_byte(&mut stream).unwrap();
     let socket = connect_udp(&client, (address(1, 5), 53)).await;
-    assert_eq!(exchange(&socket).unwrap(), "11 10.0.1.10");
+    assert_eq!(udp_round_trip(&socket).unwrap(), "11 10.0.1.10");
     // The container is still an endpoint but no longer a backend, so it is draining.
-    net.apply(table_with_backends(&world, &[12], &[(1, 11), (1, 12)])).await.unwrap();
-    assert_eq!(exchange(&socket).unwrap(), "11 10.0.1.10");
-    echo(&mut stream).unwrap();
+    net.apply(table_with_backends(&cluster, &[12], &[(1, 11), (1, 12)])).await.unwrap();
+    assert_eq!(udp_round_trip(&socket).unwrap(), "11 10.0.1.10");
+    echo_byte(&mut stream).unwrap();
     assert_eq!(request_udp(&client, (address(1, 5), 53)).await.unwrap(), "12 10.0.1.10");
     // The endpoint is removed.
-    net.apply(table_with_backends(&world, &[12], &[(1, 12)])).await.unwrap();
-    assert_eq!(exchange(&socket).unwrap(), "12 10.0.1.10");
-    let reset = echo(&mut stream).unwrap_err();
+    net.apply(table_with_backends(&cluster, &[12], &[(1, 12)])).await.unwrap();
+    assert_eq!(udp_round_trip(&socket).unwrap(), "12 10.0.1.10");
+    let reset = echo_byte(&mut stream).unwrap_err();
     assert_eq!(reset.kind(), ErrorKind::ConnectionReset, "{reset}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn backend_replacement_never_rejects_connections() {
-    let world = TestCluster::new(2).await;
-    world.apply(1, &[(0, 10), (1, 11), (1, 12)], |_| {}).await;
-    let client = world.container(0, 1, 10, vec![]).await;
+    let cluster = TestCluster::new(2).await;
+    cluster.apply(1, &[(0, 10), (1, 11), (1, 12)], |_| {}).await;
+    let client = cluster.create_container(0, 1, 10, vec![]).await;
     for last in [11, 12] {
-        serve_echo(&world.container(1, 1, last, vec![]).await, 80).await;
+        serve_echo(&cluster.create_container(1, 1, last, vec![]).await, 80).await;
     }
     let set_backend = async |last: u8| {
-        let mut table = world.table(1, 0, &[(1, last)]);
+        let mut table = cluster.table(1, 0, &[(1, last)]);
         table.vips = vec![vip(1, 5, &[last])];
-        world.hosts[0].net.apply(table).await.unwrap();
+        cluster.hosts[0].net.apply(table).await.unwrap();
     };
     set_backend(11).await;
     let done = Arc::new(AtomicBool::new(false));
@@ -154,10 +154,10 @@ async fn backend_replacement_never_rejects_connections() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn networks_with_same_subnet_are_isolated() {
-    let world = TestCluster::new(2).await;
+    let cluster = TestCluster::new(2).await;
     for (id, vni) in [("red", 5001), ("blue", 5002)] {
-        for (host_index, host) in world.hosts.iter().enumerate() {
-            let mut table = world.table(1, host_index, &[(0, 10), (1, 20)]);
+        for (host_index, host) in cluster.hosts.iter().enumerate() {
+            let mut table = cluster.table(1, host_index, &[(0, 10), (1, 20)]);
             (table.id, table.vni) = (id.to_owned(), vni);
             host.net.apply(table).await.unwrap();
         }
@@ -167,7 +167,7 @@ async fn networks_with_same_subnet_are_isolated() {
         for (host, last) in [(0, 10), (1, 20)] {
             let attachment = crate::Attachment::new(id.to_owned(), address(1, last));
             let name = format!("{id}{last}");
-            let net = &world.hosts[host].net;
+            let net = &cluster.hosts[host].net;
             let sandbox = net.create_sandbox(&name, vec![attachment], vec![]).await.unwrap();
             let ns = crate::kernel::netns::NetNs::open(&sandbox.netns).unwrap();
             if last == 20 {

@@ -9,22 +9,22 @@ use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use crate::naming::UPLINK_PREFIX;
-use crate::netfilter::batch::{Batch, Data, Element, Hook, IPV4_ADDR, VNI};
+use crate::netfilter::batch::{Batch, Element, ElementData, Hook, IPV4_ADDR, VNI};
 use crate::netfilter::rule::Rule;
 use crate::uplink;
 
 /// Set of the other nodes' data-path addresses.
-const NODES: &str = "nodes";
+const NODES_SET: &str = "nodes";
 /// Set of the VNIs of this node's unencrypted networks.
-const UNENCRYPTED_VNIS: &str = "unencrypted-networks";
+const UNENCRYPTED_VNIS_SET: &str = "unencrypted-networks";
 
 /// Runs before conntrack and after defragmentation, which conntrack registers at priority -400.
 const PREROUTING: Hook =
-    Hook { kind: "filter", point: libc::NF_INET_PRE_ROUTING, priority: libc::NF_IP_PRI_RAW };
+    Hook { kind: "filter", hook_number: libc::NF_INET_PRE_ROUTING, priority: libc::NF_IP_PRI_RAW };
 const OUTPUT: Hook =
-    Hook { kind: "filter", point: libc::NF_INET_LOCAL_OUT, priority: libc::NF_IP_PRI_RAW };
+    Hook { kind: "filter", hook_number: libc::NF_INET_LOCAL_OUT, priority: libc::NF_IP_PRI_RAW };
 const FORWARD: Hook =
-    Hook { kind: "filter", point: libc::NF_INET_FORWARD, priority: libc::NF_IP_PRI_FILTER };
+    Hook { kind: "filter", hook_number: libc::NF_INET_FORWARD, priority: libc::NF_IP_PRI_FILTER };
 
 /// Underlay configuration for traffic between nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,31 +43,33 @@ pub(crate) struct DataPath {
 
 /// Adds the filter chains. If `path` is `None`, the other nodes are not available yet and there is no overlay network to
 /// protect.
-pub(super) fn add_filter_chains(batch: &mut Batch, path: Option<&DataPath>) {
-    batch.chain("guard", Some(PREROUTING));
-    let loopback = Rule::new().iifname_prefix(UPLINK_PREFIX).daddr_in(uplink::LOOPBACK);
-    batch.rule("guard", &loopback.drop());
-    if let Some(path) = path {
-        path.add_sets(batch);
-        path.add_rules(batch);
+pub(super) fn add_filter_chains(batch: &mut Batch, data_path: Option<&DataPath>) {
+    batch.add_chain("guard", Some(PREROUTING));
+    let loopback = Rule::new().iifname_prefix(UPLINK_PREFIX).daddr_in_subnet(uplink::LOOPBACK);
+    batch.add_rule("guard", &loopback.drop());
+    if let Some(data_path) = data_path {
+        data_path.add_sets(batch);
+        data_path.add_rules(batch);
     }
-    batch.chain("forward", Some(FORWARD));
+    batch.add_chain("forward", Some(FORWARD));
     let between_uplinks = Rule::new().iifname_prefix(UPLINK_PREFIX).oifname_prefix(UPLINK_PREFIX);
-    batch.rule("forward", &between_uplinks.ct_status_not_dnat().drop());
+    batch.add_rule("forward", &between_uplinks.ct_status_not_dnat().drop());
     // The host has routes to containers on node-local networks, but other machines may only reach them through published ports.
     let inbound = Rule::new().oifname_prefix(UPLINK_PREFIX).ct_state_new();
-    batch.rule("forward", &inbound.ct_status_not_dnat().drop());
+    batch.add_rule("forward", &inbound.ct_status_not_dnat().drop());
 }
 
 impl DataPath {
     fn add_sets(&self, batch: &mut Batch) {
-        batch.set(NODES, IPV4_ADDR, None);
-        batch.set(UNENCRYPTED_VNIS, VNI, None);
-        let node = |address: &Ipv4Addr| -> Element { (address.octets().to_vec(), Data::None) };
-        batch.add_elements(NODES, &self.nodes.iter().map(node).collect::<Vec<_>>());
-        let network = |vni: &u32| -> Element { ((vni << 8).to_be_bytes().to_vec(), Data::None) };
+        batch.add_set(NODES_SET, IPV4_ADDR, None);
+        batch.add_set(UNENCRYPTED_VNIS_SET, VNI, None);
+        let node =
+            |address: &Ipv4Addr| -> Element { (address.octets().to_vec(), ElementData::None) };
+        batch.add_elements(NODES_SET, &self.nodes.iter().map(node).collect::<Vec<_>>());
+        let network =
+            |vni: &u32| -> Element { ((vni << 8).to_be_bytes().to_vec(), ElementData::None) };
         batch.add_elements(
-            UNENCRYPTED_VNIS,
+            UNENCRYPTED_VNIS_SET,
             &self.unencrypted_vnis.iter().map(network).collect::<Vec<_>>(),
         );
     }
@@ -75,23 +77,23 @@ impl DataPath {
     fn add_rules(&self, batch: &mut Batch) {
         // Match only this node's VNIs, because other applications may share the VXLAN port.
         let incoming = || Rule::new().udp_dport(self.unencrypted_port).daddr_is_not_unicast();
-        let local_vni = || incoming().load_vni().in_set(UNENCRYPTED_VNIS);
-        batch.rule("guard", &local_vni().load_saddr().not_in_set(NODES).drop());
+        let local_vni = || incoming().load_vni().in_set(UNENCRYPTED_VNIS_SET);
+        batch.add_rule("guard", &local_vni().load_saddr().not_in_set(NODES_SET).drop());
         // Reverse path check: a frame with a node's address must arrive on the link that routes to that node.
-        batch.rule("guard", &local_vni().saddr_has_no_reverse_path().drop());
+        batch.add_rule("guard", &local_vni().saddr_has_no_reverse_path().drop());
         // Container traffic is masqueraded to its node's address, so accept frames only on the data-path address.
-        batch.rule("guard", &local_vni().daddr_is_not(self.address).drop());
+        batch.add_rule("guard", &local_vni().daddr_is_not(self.address).drop());
         // Frames that this host would forward to a node originate from containers or virtual machines.
-        let forwarded = Rule::new().udp_dport(self.unencrypted_port).load_daddr().in_set(NODES);
-        batch.rule("guard", &forwarded.load_saddr().not_in_set(NODES).drop());
+        let forwarded = Rule::new().udp_dport(self.unencrypted_port).load_daddr().in_set(NODES_SET);
+        batch.add_rule("guard", &forwarded.load_saddr().not_in_set(NODES_SET).drop());
         // Encrypted networks authenticate their senders, but containers have no reason to reach that port.
         let from_container =
             || Rule::new().iifname_prefix(UPLINK_PREFIX).udp_dport(self.encrypted_port);
-        batch.rule("guard", &from_container().daddr_is_not_unicast().drop());
-        batch.rule("guard", &from_container().load_daddr().in_set(NODES).drop());
+        batch.add_rule("guard", &from_container().daddr_is_not_unicast().drop());
+        batch.add_rule("guard", &from_container().load_daddr().in_set(NODES_SET).drop());
         // The kernel generates all legitimate VXLAN frames, so any frame from a user-space socket is spoofed.
-        batch.chain("output-guard", Some(OUTPUT));
-        let spoofed = Rule::new().udp_dport(self.unencrypted_port).load_daddr().in_set(NODES);
-        batch.rule("output-guard", &spoofed.sent_by_process().drop());
+        batch.add_chain("output-guard", Some(OUTPUT));
+        let spoofed = Rule::new().udp_dport(self.unencrypted_port).load_daddr().in_set(NODES_SET);
+        batch.add_rule("output-guard", &spoofed.sent_by_process().drop());
     }
 }

@@ -7,7 +7,7 @@ use super::{Backends, Frontend, Services};
 use crate::map_diff::{Difference, differences};
 
 /// Difference between two service maps.
-pub(super) struct Delta<'a> {
+pub(super) struct ServiceDelta<'a> {
     pub services: Vec<Difference<'a, Frontend, Backends>>,
     /// Connection idle timeouts, in seconds.
     pub timeouts: SetDelta<u32>,
@@ -20,28 +20,33 @@ pub(super) struct SetDelta<T> {
     pub added: Vec<T>,
 }
 
-impl<'a> Delta<'a> {
+impl<'a> ServiceDelta<'a> {
     pub fn between(old: &'a Services, new: &'a Services) -> Self {
         let services: Vec<_> = differences(old, new).collect();
         // Only backends of changed services can be added or removed. An unchanged service may still use the same backend.
-        let sides =
+        let versions =
             services.iter().flat_map(|(_, previous, current)| previous.iter().chain(current));
-        let affected: BTreeSet<_> = sides.flat_map(|side| &side.addresses).copied().collect();
+        let affected: BTreeSet<_> =
+            versions.flat_map(|version| &version.addresses).copied().collect();
         let backends = |services: &Services| -> BTreeSet<Ipv4Addr> {
             let addresses = services.values().flat_map(|backends| &backends.addresses);
             addresses.filter(|address| affected.contains(address)).copied().collect()
         };
         let backends = SetDelta::between(&backends(old), &backends(new));
-        Self { services, timeouts: SetDelta::between(&timeouts(old), &timeouts(new)), backends }
+        Self {
+            services,
+            timeouts: SetDelta::between(&idle_timeouts(old), &idle_timeouts(new)),
+            backends,
+        }
     }
 
     /// Returns the removed frontends.
-    pub fn removed(&self) -> Vec<Frontend> {
+    pub fn removed_frontends(&self) -> Vec<Frontend> {
         let removed = self.services.iter().filter(|(_, _, current)| current.is_none());
         removed.map(|(frontend, ..)| **frontend).collect()
     }
 
-    pub fn added(&self) -> Vec<Frontend> {
+    pub fn added_frontends(&self) -> Vec<Frontend> {
         let added = self.services.iter().filter(|(_, previous, _)| previous.is_none());
         added.map(|(frontend, ..)| **frontend).collect()
     }
@@ -54,7 +59,7 @@ impl<T: Copy + Ord> SetDelta<T> {
     }
 }
 
-fn timeouts(services: &Services) -> BTreeSet<u32> {
+fn idle_timeouts(services: &Services) -> BTreeSet<u32> {
     let used = services.values().filter(|backends| !backends.addresses.is_empty());
-    used.filter_map(|backends| backends.balance.idle).collect()
+    used.filter_map(|backends| backends.balance.idle_timeout_secs).collect()
 }

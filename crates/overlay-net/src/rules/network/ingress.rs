@@ -12,55 +12,59 @@ use super::NetworkRules;
 use super::delta::SetDelta;
 use crate::map_diff::differences;
 use crate::naming::UPLINK_PEER;
-use crate::netfilter::batch::{Batch, CT_ZONE, Data, ETHER_ADDR, Element, Hook, IPV4_ADDR};
+use crate::netfilter::batch::{Batch, CT_ZONE, ETHER_ADDR, Element, ElementData, Hook, IPV4_ADDR};
 use crate::netfilter::rule::Rule;
 use crate::netlink::link::Mac;
 
 /// Zone for connections from the host. Node zones are derived from their addresses and are always lower.
 pub(crate) const UPLINK_ZONE: u16 = u16::MAX;
 
-const ZONES: &str = "zones";
-const INTERNAL: &str = "internal";
+const ZONES_MAP: &str = "zones";
+const INTERNAL_SET: &str = "internal";
 
 /// Runs before conntrack.
-const ZONE: Hook =
-    Hook { kind: "filter", point: libc::NF_INET_PRE_ROUTING, priority: libc::NF_IP_PRI_RAW };
+const ZONE_HOOK: Hook =
+    Hook { kind: "filter", hook_number: libc::NF_INET_PRE_ROUTING, priority: libc::NF_IP_PRI_RAW };
 /// Runs after conntrack and before routing.
-const MARK: Hook =
-    Hook { kind: "filter", point: libc::NF_INET_PRE_ROUTING, priority: libc::NF_IP_PRI_MANGLE };
-const FORWARD: Hook =
-    Hook { kind: "filter", point: libc::NF_INET_FORWARD, priority: libc::NF_IP_PRI_FILTER };
-/// Runs last, because the mark is meaningless in other namespaces.
-const UNMARK: Hook = Hook {
+const MARK_HOOK: Hook = Hook {
     kind: "filter",
-    point: libc::NF_INET_POST_ROUTING,
+    hook_number: libc::NF_INET_PRE_ROUTING,
+    priority: libc::NF_IP_PRI_MANGLE,
+};
+const FORWARD: Hook =
+    Hook { kind: "filter", hook_number: libc::NF_INET_FORWARD, priority: libc::NF_IP_PRI_FILTER };
+/// Runs last, because the mark is meaningless in other namespaces.
+const UNMARK_HOOK: Hook = Hook {
+    kind: "filter",
+    hook_number: libc::NF_INET_POST_ROUTING,
     priority: libc::NF_IP_PRI_CONNTRACK_HELPER,
 };
 
 pub(super) fn add_sets(batch: &mut Batch) {
-    batch.set(ZONES, ETHER_ADDR, Some(CT_ZONE));
-    batch.set(INTERNAL, IPV4_ADDR, None);
+    batch.add_set(ZONES_MAP, ETHER_ADDR, Some(CT_ZONE));
+    batch.add_set(INTERNAL_SET, IPV4_ADDR, None);
 }
 
 /// Adds the ingress chains. `trunk` is the link to the other nodes.
 pub(super) fn add_rules(batch: &mut Batch, trunk: &str) {
-    batch.chain("zone", Some(ZONE));
-    batch.rule("zone", &Rule::new().iifname(UPLINK_PEER).set_ct_zone(UPLINK_ZONE));
-    batch.rule("zone", &Rule::new().iifname(trunk).set_ct_zone_by_ether_saddr(ZONES));
-    batch.chain("mark", Some(MARK));
-    batch.rule("mark", &Rule::new().ct_direction_reply().mark_with_ct_zone());
-    batch.chain("unmark", Some(UNMARK));
-    batch.rule("unmark", &Rule::new().clear_mark());
+    batch.add_chain("zone", Some(ZONE_HOOK));
+    batch.add_rule("zone", &Rule::new().iifname(UPLINK_PEER).set_ct_zone(UPLINK_ZONE));
+    batch.add_rule("zone", &Rule::new().iifname(trunk).set_ct_zone_by_ether_saddr(ZONES_MAP));
+    batch.add_chain("mark", Some(MARK_HOOK));
+    batch.add_rule("mark", &Rule::new().ct_direction_reply().mark_with_ct_zone());
+    batch.add_chain("unmark", Some(UNMARK_HOOK));
+    batch.add_rule("unmark", &Rule::new().clear_mark());
     // Reset mid-stream packets of connections that the entry node no longer tracks.
     let untracked = Rule::new().iifname(trunk).tcp_without_syn();
-    batch.rule("prerouting", &untracked.reject_with_tcp_reset());
-    batch.chain("forward", Some(FORWARD));
-    let internal = Rule::new().ct_state_new().oifname(UPLINK_PEER).load_saddr().in_set(INTERNAL);
-    batch.rule("forward", &internal.reject());
+    batch.add_rule("prerouting", &untracked.reject_with_tcp_reset());
+    batch.add_chain("forward", Some(FORWARD));
+    let internal =
+        Rule::new().ct_state_new().oifname(UPLINK_PEER).load_saddr().in_set(INTERNAL_SET);
+    batch.add_rule("forward", &internal.reject());
     // The ingress network serves external clients only. Reject container-to-container connections.
     let from_container =
         Rule::new().ct_state_new().iifname_is_not(UPLINK_PEER).iifname_is_not(trunk);
-    batch.rule("forward", &from_container.oifname_is_not(UPLINK_PEER).reject());
+    batch.add_rule("forward", &from_container.oifname_is_not(UPLINK_PEER).reject());
 }
 
 pub(super) fn update(batch: &mut Batch, old: &NetworkRules, new: &NetworkRules) {
@@ -68,17 +72,17 @@ pub(super) fn update(batch: &mut Batch, old: &NetworkRules, new: &NetworkRules) 
         return;
     }
     let zone = |mac: &Mac, zone: &u16| -> Element {
-        (mac.to_vec(), Data::Value(zone.to_ne_bytes().to_vec()))
+        (mac.to_vec(), ElementData::Value(zone.to_ne_bytes().to_vec()))
     };
     let changed = || differences(&old.zones, &new.zones);
     let removed: Vec<_> =
         changed().filter_map(|(mac, previous, _)| Some(zone(mac, previous?))).collect();
     let added: Vec<_> =
         changed().filter_map(|(mac, _, current)| Some(zone(mac, current?))).collect();
-    batch.delete_elements(ZONES, &removed);
-    batch.add_elements(ZONES, &added);
-    let element = |address: &Ipv4Addr| (address.octets().to_vec(), Data::None);
-    let internal = SetDelta::between(&old.internal, &new.internal);
-    batch.delete_elements(INTERNAL, &internal.removed.iter().map(element).collect::<Vec<_>>());
-    batch.add_elements(INTERNAL, &internal.added.iter().map(element).collect::<Vec<_>>());
+    batch.delete_elements(ZONES_MAP, &removed);
+    batch.add_elements(ZONES_MAP, &added);
+    let element = |address: &Ipv4Addr| (address.octets().to_vec(), ElementData::None);
+    let internal = SetDelta::between(&old.internal_containers, &new.internal_containers);
+    batch.delete_elements(INTERNAL_SET, &internal.removed.iter().map(element).collect::<Vec<_>>());
+    batch.add_elements(INTERNAL_SET, &internal.added.iter().map(element).collect::<Vec<_>>());
 }

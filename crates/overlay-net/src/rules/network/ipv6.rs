@@ -3,77 +3,77 @@
 
 use std::net::Ipv4Addr;
 
-use super::delta::{Delta, SetDelta};
+use super::delta::{ServiceDelta, SetDelta};
 use super::{
-    Backends, Frontend, HAIRPIN, NetworkRules, POSTROUTING, PREROUTING, VIPS, clamp_mss,
-    timeout_name,
+    Backends, Frontend, HAIRPIN_SET, NetworkRules, POSTROUTING, PREROUTING, VIPS_MAP,
+    add_mss_clamp_chain, timeout_name,
 };
 use crate::naming::VETH_PREFIX;
-use crate::netfilter::batch::{Batch, Data, DataType, Element, Hook, IPV6_ADDR, VERDICT};
+use crate::netfilter::batch::{Batch, DataType, Element, ElementData, Hook, IPV6_ADDR, VERDICT};
 use crate::netfilter::rule::Rule;
-use crate::table::{Ipv6Subnet, Policy};
+use crate::table::{BalancePolicy, Ipv6Subnet};
 
 const ADDRESS_PAIR: DataType = IPV6_ADDR.concat(IPV6_ADDR);
 
 /// Runs before conntrack.
-const GUARD: Hook =
-    Hook { kind: "filter", point: libc::NF_INET_PRE_ROUTING, priority: libc::NF_IP_PRI_RAW };
+const GUARD_HOOK: Hook =
+    Hook { kind: "filter", hook_number: libc::NF_INET_PRE_ROUTING, priority: libc::NF_IP_PRI_RAW };
 
 /// Adds the entire table except for the services.
-pub(super) fn replace(batch: &mut Batch, new: &NetworkRules) {
+pub(super) fn add_base_table(batch: &mut Batch, new: &NetworkRules) {
     let Some(subnet) = new.base.ipv6 else { return };
     let node_address = new.base.node_address;
-    batch.ipv6(|batch| {
+    batch.with_ipv6_table(|batch| {
         batch.reset_table();
-        batch.set(VIPS, IPV6_ADDR, Some(VERDICT));
-        batch.set(HAIRPIN, ADDRESS_PAIR, None);
-        clamp_mss(batch);
-        batch.chain("guard", Some(GUARD));
+        batch.add_set(VIPS_MAP, IPV6_ADDR, Some(VERDICT));
+        batch.add_set(HAIRPIN_SET, ADDRESS_PAIR, None);
+        add_mss_clamp_chain(batch);
+        batch.add_chain("guard", Some(GUARD_HOOK));
         let container = Rule::new().iifname_prefix(VETH_PREFIX);
-        batch.rule("guard", &container.saddr_has_no_reverse_path().drop());
-        batch.chain("prerouting", Some(PREROUTING));
-        batch.rule("prerouting", &Rule::new().load_daddr6().vmap(VIPS));
-        batch.chain("postrouting", Some(POSTROUTING));
-        let hairpin = Rule::new().ct_status_dnat().load_saddr6_daddr6().in_set(HAIRPIN);
-        batch.rule("postrouting", &hairpin.snat6_to(subnet.derive_address(node_address)));
+        batch.add_rule("guard", &container.saddr_has_no_reverse_path().drop());
+        batch.add_chain("prerouting", Some(PREROUTING));
+        batch.add_rule("prerouting", &Rule::new().load_daddr6().vmap(VIPS_MAP));
+        batch.add_chain("postrouting", Some(POSTROUTING));
+        let hairpin = Rule::new().ct_status_dnat().load_saddr6_daddr6().in_set(HAIRPIN_SET);
+        batch.add_rule("postrouting", &hairpin.snat6_to(subnet.derive_address(node_address)));
     });
 }
 
 /// Adds the service changes in `delta`.
-pub(super) fn update(batch: &mut Batch, subnet: Ipv6Subnet, delta: &Delta<'_>) {
-    batch.ipv6(|batch| {
+pub(super) fn update(batch: &mut Batch, subnet: Ipv6Subnet, delta: &ServiceDelta<'_>) {
+    batch.with_ipv6_table(|batch| {
         update_services(batch, subnet, delta);
         let pair = |address: &Ipv4Addr| -> Element {
             let octets = subnet.derive_address(*address).octets();
-            ([octets, octets].concat(), Data::None)
+            ([octets, octets].concat(), ElementData::None)
         };
         let SetDelta { removed, added } = &delta.backends;
-        batch.delete_elements(HAIRPIN, &removed.iter().map(pair).collect::<Vec<_>>());
-        batch.add_elements(HAIRPIN, &added.iter().map(pair).collect::<Vec<_>>());
+        batch.delete_elements(HAIRPIN_SET, &removed.iter().map(pair).collect::<Vec<_>>());
+        batch.add_elements(HAIRPIN_SET, &added.iter().map(pair).collect::<Vec<_>>());
     });
 }
 
-fn update_services(batch: &mut Batch, subnet: Ipv6Subnet, delta: &Delta<'_>) {
-    let (removed, added) = (vips(delta.removed()), vips(delta.added()));
-    delta.timeouts.added.iter().for_each(|idle| batch.timeout(&timeout_name(*idle), *idle));
+fn update_services(batch: &mut Batch, subnet: Ipv6Subnet, delta: &ServiceDelta<'_>) {
+    let (removed, added) = (vips(delta.removed_frontends()), vips(delta.added_frontends()));
+    delta.timeouts.added.iter().for_each(|idle| batch.add_timeout(&timeout_name(*idle), *idle));
     let element = |(vip, frontend): &(Ipv4Addr, Frontend)| -> Element {
-        (subnet.derive_address(*vip).octets().to_vec(), Data::Jump(frontend.chain()))
+        (subnet.derive_address(*vip).octets().to_vec(), ElementData::Jump(frontend.chain_name()))
     };
-    batch.delete_elements(VIPS, &removed.iter().map(element).collect::<Vec<_>>());
+    batch.delete_elements(VIPS_MAP, &removed.iter().map(element).collect::<Vec<_>>());
     for (_, frontend) in &removed {
-        batch.flush_chain(&frontend.chain());
-        batch.delete_chain(&frontend.chain());
+        batch.flush_chain(&frontend.chain_name());
+        batch.delete_chain(&frontend.chain_name());
     }
     for (frontend, previous, current) in &delta.services {
         let (Frontend::Vip(_), Some(backends)) = (frontend, current) else { continue };
-        let chain = frontend.chain();
+        let chain = frontend.chain_name();
         match previous {
             Some(_) => batch.flush_chain(&chain),
-            None => batch.chain(&chain, None),
+            None => batch.add_chain(&chain, None),
         }
         add_rules(backends, subnet, batch, &chain);
     }
-    batch.add_elements(VIPS, &added.iter().map(element).collect::<Vec<_>>());
+    batch.add_elements(VIPS_MAP, &added.iter().map(element).collect::<Vec<_>>());
     delta.timeouts.removed.iter().for_each(|idle| batch.delete_timeout(&timeout_name(*idle)));
 }
 
@@ -90,24 +90,24 @@ fn vips(frontends: Vec<Frontend>) -> Vec<(Ipv4Addr, Frontend)> {
 fn add_rules(backends: &Backends, subnet: Ipv6Subnet, batch: &mut Batch, chain: &str) {
     let addresses = &backends.addresses;
     if addresses.is_empty() {
-        batch.rule(chain, &Rule::new().tcp().reject6_with_tcp_reset());
-        batch.rule(chain, &Rule::new().reject6());
+        batch.add_rule(chain, &Rule::new().tcp().reject6_with_tcp_reset());
+        batch.add_rule(chain, &Rule::new().reject6());
         return;
     }
-    batch.rule(chain, &Rule::new().tcp_without_syn().reject6_with_tcp_reset());
-    if let Some(idle) = backends.balance.idle {
-        batch.rule(chain, &Rule::new().ct_timeout(&timeout_name(idle)));
+    batch.add_rule(chain, &Rule::new().tcp_without_syn().reject6_with_tcp_reset());
+    if let Some(idle) = backends.balance.idle_timeout_secs {
+        batch.add_rule(chain, &Rule::new().ct_timeout(&timeout_name(idle)));
     }
     if let [backend] = addresses.as_slice() {
-        return batch.rule(chain, &Rule::new().dnat6_to(subnet.derive_address(*backend)));
+        return batch.add_rule(chain, &Rule::new().dnat6_to(subnet.derive_address(*backend)));
     }
     let octets = addresses.iter().map(|address| subnet.derive_address(*address).octets().to_vec());
-    let map = batch.indexed_map_with_type(IPV6_ADDR, &octets.collect::<Vec<_>>());
+    let map = batch.add_indexed_map_with_type(IPV6_ADDR, &octets.collect::<Vec<_>>());
     let selected = match backends.balance.policy {
-        Policy::RoundRobin => Rule::new().select_round_robin(addresses.len()),
-        Policy::Random => Rule::new().select_random(addresses.len()),
-        Policy::SourceHash => Rule::new().select_by_saddr6(addresses.len()),
+        BalancePolicy::RoundRobin => Rule::new().select_round_robin(addresses.len()),
+        BalancePolicy::Random => Rule::new().select_random(addresses.len()),
+        BalancePolicy::SourceHash => Rule::new().select_by_saddr6(addresses.len()),
     };
-    batch.rule(chain, &selected.dnat6_to_indexed(map));
-    batch.rule(chain, &Rule::new().drop());
+    batch.add_rule(chain, &selected.dnat6_to_indexed(map));
+    batch.add_rule(chain, &Rule::new().drop());
 }

@@ -103,11 +103,11 @@ impl PreallocatedFile {
 
     /// Preallocates space for the file. Takes at most half of the free space, so that other files can still be written,
     /// but may always reclaim the `previous` allocation.
-    fn preallocate(&self, previous: u64) {
+    fn preallocate(&self, previous_bytes: u64) {
         let Ok(space) = DiskSpace::measure(&self.path) else { return };
         let allocated = allocated_bytes(&self.path);
-        let target = PREALLOCATE_BYTES.min(space.total / PREALLOCATE_DIVISOR);
-        let mut target = target.min(previous.max(allocated + space.free / 2));
+        let target = PREALLOCATE_BYTES.min(space.total_bytes / PREALLOCATE_DIVISOR);
+        let mut target = target.min(previous_bytes.max(allocated + space.free_bytes / 2));
         while target > allocated_bytes(&self.path) {
             match fallocate(&self.file, FallocateFlags::KEEP_SIZE, 0, target) {
                 Err(Errno::NOSPC | Errno::DQUOT) => target /= 2,
@@ -139,10 +139,10 @@ impl StorageBackend for PreallocatedFile {
         if self.backend.len()? == len {
             return Ok(());
         }
-        let previous = allocated_bytes(&self.path);
+        let previous_bytes = allocated_bytes(&self.path);
         self.full_disk.retry_write(&self.path, || self.backend.set_len(len))?;
         // Truncation releases the space beyond the end of the file.
-        self.preallocate(previous);
+        self.preallocate(previous_bytes);
         Ok(())
     }
 
@@ -192,7 +192,7 @@ mod tests {
     use super::*;
 
     /// Runs a write that succeeds on the third attempt.
-    fn write(full_disk: &FullDiskPolicy) -> io::Result<()> {
+    fn write_with_retries(full_disk: &FullDiskPolicy) -> io::Result<()> {
         let mut attempts = 0;
         full_disk.retry_write(Path::new("/none"), || {
             attempts += 1;
@@ -202,7 +202,7 @@ mod tests {
 
     #[test]
     fn write_during_open_waits_for_disk_space() {
-        write(&FullDiskPolicy::for_open()).unwrap();
-        assert!(write(&FullDiskPolicy::default()).is_err());
+        write_with_retries(&FullDiskPolicy::for_open()).unwrap();
+        assert!(write_with_retries(&FullDiskPolicy::default()).is_err());
     }
 }

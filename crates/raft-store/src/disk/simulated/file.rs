@@ -98,10 +98,10 @@ impl VolatileFile {
     pub(crate) fn crash_image(&self, rng: &mut StdRng) -> Vec<u8> {
         let state = self.state();
         let mut image = state.durable.clone();
-        let cut = rng.random_range(0..=state.pending.len());
-        let synced_count = count_synced(&state.pending, cut);
+        let crash_point = rng.random_range(0..=state.pending.len());
+        let synced_count = count_synced(&state.pending, crash_point);
         state.pending[..synced_count].iter().for_each(|op| op.apply(&mut image));
-        for op in &state.pending[synced_count..cut] {
+        for op in &state.pending[synced_count..crash_point] {
             op.apply_randomly(&mut image, rng);
         }
         image

@@ -5,13 +5,13 @@ use crate::{Store, StoreError};
 
 const KEY: [u8; 32] = [5; 32];
 
-async fn populated_view(secrets: usize, bytes: usize) -> View {
+async fn populated_view(secret_count: usize, secret_bytes: usize) -> View {
     let store = Store::standalone();
-    for n in 0..secrets {
+    for n in 0..secret_count {
         let annotations = Some(Annotations { name: format!("s{n}"), ..Annotations::default() });
         let spec = SecretSpec {
             annotations,
-            data: b"correct horse ".repeat(bytes / 14 + 1),
+            data: b"correct horse ".repeat(secret_bytes / 14 + 1),
             ..Default::default()
         };
         let secret = Secret { id: format!("id{n}"), spec: Some(spec), ..Secret::default() };

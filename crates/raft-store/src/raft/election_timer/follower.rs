@@ -17,7 +17,7 @@ pub(super) struct FollowerTimer {
     /// Whether a leader is known and has not timed out.
     has_leader: bool,
     /// Number of elections started since the last leader contact.
-    attempts: u32,
+    election_attempts: u32,
     /// Position between the minimum and maximum timeout, from 0 to 1.
     jitter: f64,
     elapsed: Duration,
@@ -29,9 +29,9 @@ impl FollowerTimer {
     pub(super) fn new(timeouts: Timeouts, now: Instant, jitter: f64) -> Self {
         Self {
             timeouts,
-            election_timeout: timeouts.election.0,
+            election_timeout: timeouts.election_range.0,
             has_leader: false,
-            attempts: 0,
+            election_attempts: 0,
             jitter,
             elapsed: Duration::ZERO,
             last_tick: now,
@@ -41,9 +41,9 @@ impl FollowerTimer {
     /// Records contact from the leader, optionally with a requested election timeout.
     pub(super) fn record_contact(&mut self, now: Instant, election_timeout: Option<Duration>) {
         if let Some(requested) = election_timeout {
-            self.election_timeout = self.timeouts.election_timeout(requested);
+            self.election_timeout = self.timeouts.clamp_election_timeout(requested);
         }
-        (self.has_leader, self.attempts) = (true, 0);
+        (self.has_leader, self.election_attempts) = (true, 0);
         self.restart(now);
     }
 
@@ -65,20 +65,22 @@ impl FollowerTimer {
         let is_expired = self.elapsed >= self.current_timeout();
         if is_expired {
             self.clear_leader(now);
-            (self.attempts, self.jitter) = (self.attempts.saturating_add(1), jitter());
+            (self.election_attempts, self.jitter) =
+                (self.election_attempts.saturating_add(1), jitter());
         }
         is_expired
     }
 
     /// Returns the delay until the next tick.
-    pub(super) fn next_tick(&self) -> Duration {
-        self.current_timeout().saturating_sub(self.elapsed).min(self.timeouts.heartbeat)
+    pub(super) fn next_tick_delay(&self) -> Duration {
+        self.current_timeout().saturating_sub(self.elapsed).min(self.timeouts.heartbeat_interval)
     }
 
     /// Returns whether the leader is considered alive, in which case other candidates are rejected.
     pub(super) fn has_live_leader(&self, now: Instant) -> bool {
         self.has_leader
-            && self.elapsed + self.active_time(now) < Timeouts::sticky_period(self.election_timeout)
+            && self.elapsed + self.active_time(now)
+                < Timeouts::leader_stickiness(self.election_timeout)
     }
 
     pub(super) fn election_timeout(&self) -> Duration {
@@ -89,13 +91,13 @@ impl FollowerTimer {
         if self.has_leader {
             self.timeouts.with_jitter(self.election_timeout, self.jitter)
         } else {
-            self.timeouts.election_backoff(self.attempts, self.jitter)
+            self.timeouts.election_backoff(self.election_attempts, self.jitter)
         }
     }
 
     /// Returns the part of the time since the last tick during which this member could receive heartbeats.
     fn active_time(&self, now: Instant) -> Duration {
-        (now - self.last_tick).min(self.timeouts.heartbeat * 2)
+        (now - self.last_tick).min(self.timeouts.heartbeat_interval * 2)
     }
 }
 
@@ -104,8 +106,8 @@ mod tests {
     use super::*;
 
     const TIMEOUTS: Timeouts = Timeouts {
-        heartbeat: Duration::from_millis(150),
-        election: (Duration::from_millis(1000), Duration::from_millis(1500)),
+        heartbeat_interval: Duration::from_millis(150),
+        election_range: (Duration::from_millis(1000), Duration::from_millis(1500)),
     };
 
     fn millis(millis: u64) -> Duration {
@@ -121,7 +123,7 @@ mod tests {
     ) -> Duration {
         let mut now = last_contact;
         loop {
-            now += follower.next_tick() + wakeup_delay;
+            now += follower.next_tick_delay() + wakeup_delay;
             if follower.advance(now, || 0.5) {
                 return now - last_contact;
             }

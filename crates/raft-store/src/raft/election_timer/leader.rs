@@ -10,7 +10,7 @@ use super::timeouts::Timeouts;
 /// The requested election timeout is at least this multiple of the highest recent latency.
 const LATENCY_FACTOR: u32 = 3;
 /// Length of a latency window. Samples expire after one to two windows.
-const WINDOW: Duration = Duration::from_secs(60);
+const LATENCY_WINDOW: Duration = Duration::from_secs(60);
 
 /// Heartbeat latency statistics of a leader.
 pub(super) struct LeaderTimer {
@@ -32,7 +32,7 @@ impl LeaderTimer {
 
     /// Records the age of the newest quorum-acknowledged heartbeat, or `None` if no heartbeat was acknowledged yet.
     pub(super) fn tick(&mut self, now: Instant, ack_age: Option<Duration>) {
-        if now - self.window_start >= WINDOW {
+        if now - self.window_start >= LATENCY_WINDOW {
             self.max_latency = [Duration::ZERO, self.max_latency[0]];
             self.window_start = now;
         }
@@ -49,12 +49,12 @@ impl LeaderTimer {
     /// Returns the election timeout to request from followers.
     pub(super) fn election_timeout(&self) -> Duration {
         self.timeouts
-            .election_timeout(self.max_latency[0].max(self.max_latency[1]) * LATENCY_FACTOR)
+            .clamp_election_timeout(self.max_latency[0].max(self.max_latency[1]) * LATENCY_FACTOR)
     }
 
     /// Returns whether a quorum is still guaranteed to reject other candidates.
     pub(super) fn has_quorum_lease(&self, now: Instant) -> bool {
-        self.current_ack_age(now) < Timeouts::sticky_period(self.election_timeout())
+        self.current_ack_age(now) < Timeouts::leader_stickiness(self.election_timeout())
     }
 
     /// Returns whether heartbeats are paused. After quorum loss, the followers that are still reachable may be needed to
@@ -77,8 +77,8 @@ mod tests {
     use super::*;
 
     const TIMEOUTS: Timeouts = Timeouts {
-        heartbeat: Duration::from_millis(150),
-        election: (Duration::from_millis(1000), Duration::from_millis(1500)),
+        heartbeat_interval: Duration::from_millis(150),
+        election_range: (Duration::from_millis(1000), Duration::from_millis(1500)),
     };
 
     fn millis(millis: u64) -> Duration {
@@ -105,38 +105,38 @@ mod tests {
     #[test]
     fn low_latency_keeps_default_timeout() {
         let now = Instant::now();
-        let mut leader = LeaderTimer::new(TIMEOUTS, now, TIMEOUTS.election.0);
+        let mut leader = LeaderTimer::new(TIMEOUTS, now, TIMEOUTS.election_range.0);
         run_leader(&mut leader, now, 300, 20);
-        assert_eq!(leader.election_timeout(), TIMEOUTS.election.0);
+        assert_eq!(leader.election_timeout(), TIMEOUTS.election_range.0);
     }
 
     #[test]
     fn high_latency_raises_timeout_until_window_expires() {
         let now = Instant::now();
-        let mut leader = LeaderTimer::new(TIMEOUTS, now, TIMEOUTS.election.0);
+        let mut leader = LeaderTimer::new(TIMEOUTS, now, TIMEOUTS.election_range.0);
         let now = run_leader(&mut leader, now, 10, 500);
         let requested = leader.election_timeout();
         assert!(requested >= millis(1500), "{requested:?}");
         let now = run_leader(&mut leader, now, 45, 20);
         assert_eq!(leader.election_timeout(), requested, "timeout should remain raised");
         run_leader(&mut leader, now, 100, 20);
-        assert_eq!(leader.election_timeout(), TIMEOUTS.election.0);
+        assert_eq!(leader.election_timeout(), TIMEOUTS.election_range.0);
     }
 
     #[test]
     fn long_outage_does_not_raise_timeout() {
         let now = Instant::now();
-        let mut leader = LeaderTimer::new(TIMEOUTS, now, TIMEOUTS.election.0);
+        let mut leader = LeaderTimer::new(TIMEOUTS, now, TIMEOUTS.election_range.0);
         let recovered_at = now + Duration::from_secs(20);
         leader.tick(recovered_at, None);
         leader.tick(recovered_at, Some(Duration::ZERO));
-        assert_eq!(leader.election_timeout(), TIMEOUTS.election.0);
+        assert_eq!(leader.election_timeout(), TIMEOUTS.election_range.0);
     }
 
     #[test]
     fn leader_without_quorum_pauses_heartbeats() {
         let now = Instant::now();
-        let leader = LeaderTimer::new(TIMEOUTS, now, TIMEOUTS.election.0);
+        let leader = LeaderTimer::new(TIMEOUTS, now, TIMEOUTS.election_range.0);
         let states = [700, 800, 1600, 2900, 3100].map(|after| {
             let at = now + millis(after);
             (leader.has_quorum_lease(at), leader.is_paused(at))

@@ -19,38 +19,38 @@ const MAX_BACKOFF_EXPONENT: u32 = 2;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Timeouts {
     /// Interval between heartbeats.
-    pub(crate) heartbeat: Duration,
+    pub(crate) heartbeat_interval: Duration,
     /// Lower and upper bound of the base election timeout.
-    pub(crate) election: (Duration, Duration),
+    pub(crate) election_range: (Duration, Duration),
 }
 
 impl Timeouts {
     /// Clamps a requested election timeout to the allowed range.
-    pub(crate) fn election_timeout(&self, requested: Duration) -> Duration {
-        requested.clamp(self.election.0, self.max_timeout())
+    pub(crate) fn clamp_election_timeout(&self, requested: Duration) -> Duration {
+        requested.clamp(self.election_range.0, self.max_timeout())
     }
 
     /// Returns the maximum election timeout that a leader can request.
     pub(crate) fn max_timeout(&self) -> Duration {
-        self.election.0 * MAX_TIMEOUT_FACTOR
+        self.election_range.0 * MAX_TIMEOUT_FACTOR
     }
 
     /// Returns the randomized timeout for a `jitter` between 0 and 1.
     pub(crate) fn with_jitter(&self, election_timeout: Duration, jitter: f64) -> Duration {
-        let (min, max) = self.election;
+        let (min, max) = self.election_range;
         let spread = max.as_secs_f64() / min.as_secs_f64() - 1.0;
         election_timeout.mul_f64(1.0 + spread * jitter)
     }
 
     /// Returns the delay before the next election after `attempts` failed elections.
     pub(crate) fn election_backoff(&self, attempts: u32, jitter: f64) -> Duration {
-        let (min, max) = (self.election.0 / 4, self.election.1 / 2);
+        let (min, max) = (self.election_range.0 / 4, self.election_range.1 / 2);
         let first = min + max.saturating_sub(min).mul_f64(jitter);
         first * (1 << attempts.saturating_sub(1).min(MAX_BACKOFF_EXPONENT))
     }
 
     /// Returns the time after the last leader contact during which followers reject other candidates.
-    pub(crate) fn sticky_period(election_timeout: Duration) -> Duration {
+    pub(crate) fn leader_stickiness(election_timeout: Duration) -> Duration {
         election_timeout * 3 / 4
     }
 }

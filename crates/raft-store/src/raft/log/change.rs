@@ -2,23 +2,23 @@
 
 use std::io;
 
-use crate::disk::database::Write;
+use crate::disk::database::WriteOp;
 use crate::disk::seal::Sealer;
 
 pub(super) enum Change {
-    Set { name: &'static str, plaintext: Vec<u8> },
+    PutNamed { name: &'static str, plaintext: Vec<u8> },
     TruncateFrom(u64),
     PurgeTo(u64),
 }
 
 impl Change {
-    pub(super) fn seal(self, sealer: &Sealer) -> io::Result<Write> {
+    pub(super) fn seal(self, sealer: &Sealer) -> io::Result<WriteOp> {
         Ok(match self {
-            Change::Set { name, plaintext } => {
-                Write::Set { name, record: sealer.seal(name.as_bytes(), &plaintext)? }
+            Change::PutNamed { name, plaintext } => {
+                WriteOp::PutNamed { name, record: sealer.seal(name.as_bytes(), &plaintext)? }
             }
-            Change::TruncateFrom(index) => Write::TruncateFrom(index),
-            Change::PurgeTo(index) => Write::PurgeTo(index),
+            Change::TruncateFrom(index) => WriteOp::TruncateFrom(index),
+            Change::PurgeTo(index) => WriteOp::PurgeTo(index),
         })
     }
 }

@@ -13,11 +13,11 @@ const HEADROOM_BYTES: u64 = 1 << 20;
 impl Log {
     /// Returns whether more entries can be accepted. `writable` is set if the disk is full and contains the remaining
     /// writable bytes. In that case, space must remain for votes and the purge marker.
-    pub(crate) fn has_capacity(&self, writable: Option<u64>) -> bool {
+    pub(crate) fn has_capacity(&self, writable_bytes: Option<u64>) -> bool {
         let Ok(backend) = self.0.backend() else { return true };
-        let shared_bytes = writable.filter(|_| backend.preallocation_failed()).unwrap_or(0);
-        let entries_fit = || fits(self.bytes_after(None), backend.allocated_bytes(), shared_bytes);
-        !backend.is_waiting() && (writable.is_none() || entries_fit())
+        let free_bytes = writable_bytes.filter(|_| backend.preallocation_failed()).unwrap_or(0);
+        let entries_fit = || fits(self.bytes_after(None), backend.allocated_bytes(), free_bytes);
+        !backend.is_waiting_for_space() && (writable_bytes.is_none() || entries_fit())
     }
 
     /// Returns the total entry size in bytes to retain while the disk is full.
@@ -27,7 +27,7 @@ impl Log {
     }
 
     /// Aborts writes that are waiting for disk space, in preparation for closing the log.
-    pub(crate) fn stop_waiting(&self) {
+    pub(crate) fn stop_waiting_for_space(&self) {
         self.0.closing.store(true, Ordering::Release);
         if let Ok(backend) = self.0.backend() {
             backend.set_wait_when_full(false);
@@ -37,9 +37,9 @@ impl Log {
 
 /// Returns whether a log with `entry_bytes` of entries can grow within its `allocated` bytes plus `shared_bytes` of free
 /// disk space.
-fn fits(entry_bytes: u64, allocated: u64, shared_bytes: u64) -> bool {
+fn fits(entry_bytes: u64, allocated: u64, free_bytes: u64) -> bool {
     entry_bytes.saturating_mul(SPACE_AMPLIFICATION).saturating_add(HEADROOM_BYTES)
-        <= allocated.saturating_add(shared_bytes)
+        <= allocated.saturating_add(free_bytes)
 }
 
 #[cfg(test)]

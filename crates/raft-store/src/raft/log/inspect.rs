@@ -10,7 +10,7 @@ use crate::raft::{Entry, LogId, Vote};
 /// Log positions and the current vote.
 pub(crate) struct LogPositions {
     pub(crate) vote: Option<Vote>,
-    pub(crate) last: Option<LogId>,
+    pub(crate) last_log_id: Option<LogId>,
     pub(crate) purged: Option<LogId>,
     pub(crate) committed: Option<LogId>,
 }
@@ -18,8 +18,8 @@ pub(crate) struct LogPositions {
 impl Log {
     pub(crate) fn positions(&self) -> LogPositions {
         let tail = self.0.tail();
-        let (vote, last) = (tail.vote, tail.last);
-        LogPositions { vote, last, purged: tail.purged, committed: tail.committed }
+        let (vote, last_log_id) = (tail.vote, tail.last_log_id);
+        LogPositions { vote, last_log_id, purged: tail.purged, committed: tail.committed }
     }
 
     /// Returns the log ID and content digest of each cached entry starting at `index`.

@@ -3,11 +3,12 @@
 use std::io;
 
 use super::{
-    COMMITTED, IDENTITY, PURGED, SCAN_BYTES, VOTE, corruption_error, decode_entry, read_named,
+    COMMITTED_RECORD, IDENTITY_RECORD, PURGED_RECORD, SCAN_BATCH_BYTES, VOTE_RECORD,
+    corruption_error, decode_entry, read_named,
 };
-use crate::disk::database::{LogBackend, Write};
+use crate::disk::database::{LogBackend, WriteOp};
 use crate::disk::seal::{RecordError, Sealer};
-use crate::raft::wire::{Identity, Position, VoteRecord};
+use crate::raft::wire::{Identity, LogIdRecord, VoteRecord};
 use crate::raft::{Entry, Vote};
 use prost::Message;
 
@@ -16,20 +17,20 @@ pub(crate) struct LogMetadata {
     pub(crate) identity: Option<Identity>,
     pub(crate) term: u64,
     /// Last persisted commit index, which may be behind the actual commit index.
-    pub(crate) committed: u64,
-    pub(crate) purged: u64,
+    pub(crate) commit_index: u64,
+    pub(crate) purged_index: u64,
 }
 
 /// Reads the named records. Blocking.
 pub(crate) fn read_metadata(backend: &dyn LogBackend, sealer: &Sealer) -> io::Result<LogMetadata> {
-    let index = |name| {
-        Ok::<_, io::Error>(read_named::<Position>(backend, sealer, name)?.map_or(0, |p| p.index))
+    let read_index = |name| {
+        Ok::<_, io::Error>(read_named::<LogIdRecord>(backend, sealer, name)?.map_or(0, |p| p.index))
     };
     Ok(LogMetadata {
-        identity: read_named(backend, sealer, IDENTITY)?,
-        term: read_named::<VoteRecord>(backend, sealer, VOTE)?.map_or(0, |b| b.term),
-        committed: index(COMMITTED)?,
-        purged: index(PURGED)?,
+        identity: read_named(backend, sealer, IDENTITY_RECORD)?,
+        term: read_named::<VoteRecord>(backend, sealer, VOTE_RECORD)?.map_or(0, |b| b.term),
+        commit_index: read_index(COMMITTED_RECORD)?,
+        purged_index: read_index(PURGED_RECORD)?,
     })
 }
 
@@ -42,7 +43,7 @@ pub(crate) fn scan(
 ) -> io::Result<()> {
     let mut next = from;
     loop {
-        let records = backend.read(next, u64::MAX, SCAN_BYTES)?;
+        let records = backend.read(next, u64::MAX, SCAN_BATCH_BYTES)?;
         if records.is_empty() {
             return Ok(());
         }
@@ -64,11 +65,14 @@ pub(crate) fn initialize(
     identity: &Identity,
     vote: &Vote,
 ) -> io::Result<()> {
-    let set = |name: &'static str, plaintext: Vec<u8>| {
-        Ok::<_, io::Error>(Write::Set { name, record: sealer.seal(name.as_bytes(), &plaintext)? })
+    let put_named = |name: &'static str, plaintext: Vec<u8>| {
+        Ok::<_, io::Error>(WriteOp::PutNamed {
+            name,
+            record: sealer.seal(name.as_bytes(), &plaintext)?,
+        })
     };
     backend.commit(vec![
-        set(IDENTITY, identity.encode_to_vec())?,
-        set(VOTE, VoteRecord::from(vote).encode_to_vec())?,
+        put_named(IDENTITY_RECORD, identity.encode_to_vec())?,
+        put_named(VOTE_RECORD, VoteRecord::from(vote).encode_to_vec())?,
     ])
 }

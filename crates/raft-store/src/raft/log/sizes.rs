@@ -5,18 +5,18 @@ use std::collections::VecDeque;
 /// Sizes in bytes of consecutive log entries, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct EntrySizes {
-    first: u64,
+    first_index: u64,
     sizes: VecDeque<usize>,
 }
 
 impl EntrySizes {
     /// Creates an empty list for a log that starts at index `first`.
-    pub(super) fn starting_at(first: u64) -> Self {
-        Self { first, sizes: VecDeque::new() }
+    pub(super) fn starting_at(first_index: u64) -> Self {
+        Self { first_index, sizes: VecDeque::new() }
     }
 
     fn offset(&self, index: u64) -> usize {
-        usize::try_from(index.saturating_sub(self.first)).unwrap_or(usize::MAX)
+        usize::try_from(index.saturating_sub(self.first_index)).unwrap_or(usize::MAX)
     }
 
     /// Records an appended entry, discarding any entries at or after `index`.
@@ -32,7 +32,7 @@ impl EntrySizes {
     pub(super) fn purge(&mut self, last: u64) {
         let count = self.offset(last + 1).min(self.sizes.len());
         self.sizes.drain(..count);
-        self.first = self.first.max(last + 1);
+        self.first_index = self.first_index.max(last + 1);
     }
 
     /// Returns the total size of the entries after `index`.
@@ -42,12 +42,12 @@ impl EntrySizes {
     }
 
     /// Returns the index up to which entries must be purged to leave at most `bytes`, or `None` if the log already fits.
-    pub(super) fn purge_index(&self, bytes: u64) -> Option<u64> {
+    pub(super) fn purge_index_to_fit(&self, bytes: u64) -> Option<u64> {
         let mut remaining = bytes;
         for (offset, size) in self.sizes.iter().enumerate().rev() {
             match remaining.checked_sub(*size as u64) {
                 Some(new_remaining) => remaining = new_remaining,
-                None => return Some(self.first + offset as u64),
+                None => return Some(self.first_index + offset as u64),
             }
         }
         None
@@ -67,17 +67,21 @@ mod tests {
             (50, 20, 0)
         );
         assert_eq!(
-            (sizes.purge_index(50), sizes.purge_index(25), sizes.purge_index(0)),
+            (
+                sizes.purge_index_to_fit(50),
+                sizes.purge_index_to_fit(25),
+                sizes.purge_index_to_fit(0)
+            ),
             (None, Some(7), Some(9))
         );
         sizes.push(8, 1);
         assert_eq!(sizes.bytes_after(None), 31);
         sizes.purge(6);
-        assert_eq!((sizes.bytes_after(None), sizes.purge_index(10)), (11, Some(7)));
+        assert_eq!((sizes.bytes_after(None), sizes.purge_index_to_fit(10)), (11, Some(7)));
         sizes.truncate(8);
         assert_eq!(sizes.bytes_after(None), 10);
         sizes.purge(20);
         sizes.push(21, 3);
-        assert_eq!((sizes.bytes_after(Some(20)), sizes.purge_index(2)), (3, Some(21)));
+        assert_eq!((sizes.bytes_after(Some(20)), sizes.purge_index_to_fit(2)), (3, Some(21)));
     }
 }

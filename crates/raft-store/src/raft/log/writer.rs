@@ -10,10 +10,10 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::oneshot;
 
 use super::change::Change;
-use super::{COMMITTED, Shared, entry_context};
-use crate::disk::database::{LogBackend, Write};
+use super::{COMMITTED_RECORD, Shared, entry_context};
+use crate::disk::database::{LogBackend, WriteOp};
 use crate::disk::platform::Platform;
-use crate::raft::wire::{EntryRecord, Position};
+use crate::raft::wire::{EntryRecord, LogIdRecord};
 use crate::raft::{Entry, Types};
 
 /// Maximum number of jobs per batch, which bounds the latency of the first job.
@@ -63,7 +63,7 @@ impl Drop for Writer {
 
 #[derive(Default)]
 struct Batch {
-    writes: Vec<Write>,
+    writes: Vec<WriteOp>,
     waiters: Vec<Waiter>,
     last_index: Option<u64>,
     /// Action that closes the batch and runs after it is written.
@@ -76,9 +76,9 @@ impl Batch {
     /// Returns the total size of the records in bytes.
     #[cfg(feature = "simulation")]
     fn bytes(&self) -> usize {
-        let size = |write: &Write| match write {
-            Write::Put { record, .. } | Write::Set { record, .. } => record.len(),
-            Write::TruncateFrom(_) | Write::PurgeTo(_) => 0,
+        let size = |write: &WriteOp| match write {
+            WriteOp::Put { record, .. } | WriteOp::PutNamed { record, .. } => record.len(),
+            WriteOp::TruncateFrom(_) | WriteOp::PurgeTo(_) => 0,
         };
         self.writes.iter().map(size).sum()
     }
@@ -132,7 +132,7 @@ impl Writer {
     #[cfg(feature = "simulation")]
     async fn run_simulated(
         mut self,
-        disk: crate::disk::simulated::Disk,
+        disk: crate::disk::simulated::SimulatedDisk,
         mut queue: UnboundedReceiver<Job>,
     ) {
         while let Some(first) = queue.recv().await {
@@ -156,19 +156,21 @@ impl Writer {
     /// Collects the queued jobs into one batch.
     fn collect_batch(&self, first: Job, queue: &mut UnboundedReceiver<Job>) -> Batch {
         let mut batch = Batch::default();
-        let mut sealed = self.add(&mut batch, first);
-        while sealed.is_ok() && batch.next_action.is_none() && batch.waiters.len() < MAX_BATCH_JOBS
+        let mut seal_result = self.add_job(&mut batch, first);
+        while seal_result.is_ok()
+            && batch.next_action.is_none()
+            && batch.waiters.len() < MAX_BATCH_JOBS
         {
             match queue.try_recv() {
-                Ok(job) => sealed = self.add(&mut batch, job),
+                Ok(job) => seal_result = self.add_job(&mut batch, job),
                 Err(_) => break,
             }
         }
-        batch.seal_error = sealed.err();
+        batch.seal_error = seal_result.err();
         batch
     }
 
-    fn add(&self, batch: &mut Batch, job: Job) -> io::Result<()> {
+    fn add_job(&self, batch: &mut Batch, job: Job) -> io::Result<()> {
         let shared = self.shared.upgrade();
         match job {
             Job::Stop(done) => batch.next_action = Some(NextAction::Stop(done)),
@@ -180,7 +182,7 @@ impl Writer {
                     let index = entry.log_id.index;
                     let plaintext = EntryRecord::from(entry).encode_to_vec();
                     let record = shared.sealer.seal(&entry_context(index), &plaintext)?;
-                    batch.writes.push(Write::Put { index, record });
+                    batch.writes.push(WriteOp::Put { index, record });
                     batch.last_index = Some(index);
                 }
             }
@@ -202,7 +204,7 @@ impl Writer {
         if let Some(error) = batch.seal_error.take() {
             return Err(error);
         }
-        self.add_committed(batch)?;
+        self.add_commit_index(batch)?;
         if batch.writes.is_empty() {
             Ok(())
         } else {
@@ -223,15 +225,17 @@ impl Writer {
         batch.next_action
     }
 
-    fn add_committed(&self, batch: &mut Batch) -> io::Result<()> {
+    fn add_commit_index(&self, batch: &mut Batch) -> io::Result<()> {
         let Some(shared) = self.shared.upgrade() else { return Ok(()) };
         let committed = {
             let mut tail = shared.tail();
             std::mem::take(&mut tail.committed_dirty).then_some(tail.committed).flatten()
         };
         if let Some(committed) = committed {
-            let plaintext = Position::from(&committed).encode_to_vec();
-            batch.writes.push(Change::Set { name: COMMITTED, plaintext }.seal(&shared.sealer)?);
+            let plaintext = LogIdRecord::from(&committed).encode_to_vec();
+            batch
+                .writes
+                .push(Change::PutNamed { name: COMMITTED_RECORD, plaintext }.seal(&shared.sealer)?);
         }
         Ok(())
     }
@@ -239,7 +243,7 @@ impl Writer {
     fn mark_durable(&self, last: Option<u64>) {
         if let (Some(last), Some(shared)) = (last, self.shared.upgrade()) {
             let mut tail = shared.tail();
-            tail.durable = last + 1;
+            tail.durable_end = last + 1;
             tail.evict();
         }
     }
@@ -263,7 +267,7 @@ impl Writer {
         if let Some(shared) = self.shared.upgrade()
             && !shared.closing.load(Ordering::Acquire)
         {
-            shared.fatal.send_if_modified(|fatal| {
+            shared.fatal_error.send_if_modified(|fatal| {
                 fatal.is_none() && fatal.replace(error.to_string()).is_none()
             });
         }

@@ -110,16 +110,16 @@ impl StorageBackend for FlippedFile {
 
 /// Returns the offsets to flip: every byte of nonzero sectors and one byte of each other sector. If `SWARM_CRASH_CYCLES`
 /// is set, uses pages instead of sectors.
-fn positions(original: &[u8]) -> Vec<usize> {
+fn flip_positions(original: &[u8]) -> Vec<usize> {
     let exhaustive = std::env::var_os("SWARM_CRASH_CYCLES").is_some();
     let size = if exhaustive { PAGE_SIZE } else { SECTOR_SIZE };
     let parts = original.chunks(size).enumerate();
-    let range = |(n, part): (usize, &[u8])| {
+    let flip_offsets = |(n, part): (usize, &[u8])| {
         let used = part.iter().any(|byte| *byte != 0);
         let offsets = if used { 0..part.len() } else { n % part.len()..n % part.len() + 1 };
         offsets.map(move |pos| n * size + pos)
     };
-    parts.flat_map(range).collect()
+    parts.flat_map(flip_offsets).collect()
 }
 
 fn sealer() -> Arc<Sealer> {
@@ -129,7 +129,7 @@ fn sealer() -> Arc<Sealer> {
 /// Returns the database file of a log with a few entries.
 async fn small_log(sealer: &Arc<Sealer>) -> Vec<u8> {
     let disk = MemoryDisk::new(Vec::new(), u64::MAX);
-    let backend = Arc::new(Redb::with_storage(disk.clone()).unwrap());
+    let backend = Arc::new(Redb::open_or_init_storage(disk.clone()).unwrap());
     let fatal = watch::Sender::new(None);
     let (mut log, _) = Log::open(Platform::Host, backend, Arc::clone(sealer), fatal).unwrap();
     log.save_vote(&Vote::new(3, 1)).await.unwrap();
@@ -142,13 +142,13 @@ async fn small_log(sealer: &Arc<Sealer>) -> Vec<u8> {
     // This write is ordered after the append, so awaiting it also flushes the entries.
     log.set_identity(&Identity { raft_id: 1, node_id: "m1".into() }).await.unwrap();
     log.close().await;
-    disk.synced()
+    disk.synced_content()
 }
 
 type Content = (Vec<Entry>, Option<Vote>);
 
 fn read_log(disk: FlippedFile, sealer: &Sealer) -> io::Result<Content> {
-    contents(&Redb::open_storage(disk)?, sealer)
+    contents(&Redb::open_existing_storage(disk)?, sealer)
 }
 
 #[derive(Debug, Default)]
@@ -177,7 +177,7 @@ async fn log_bit_flips_are_detected_or_harmless() {
     let original = Arc::new(small_log(&sealer).await);
     let expected = read_log(FlippedFile::new(&original, None), &sealer).unwrap();
     assert_eq!(expected.0.len(), 6);
-    let positions = positions(&original);
+    let positions = flip_positions(&original);
     // redb panics on some kinds of corruption, which is treated as detection. Suppress the panic output.
     let panic_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(|_| {}));

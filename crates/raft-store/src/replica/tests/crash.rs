@@ -18,15 +18,15 @@ const CYCLES: u64 = 100;
 /// Number of stores tested in parallel, because a cycle mostly waits.
 const WORKERS: u64 = 4;
 /// Kill delays in milliseconds. Early kills hit startup and recovery; late kills follow the first write.
-const EARLY_MS: std::ops::Range<u64> = 0..160;
-const LATE_MS: std::ops::Range<u64> = 0..40;
+const EARLY_KILL_MS: std::ops::Range<u64> = 0..160;
+const LATE_KILL_MS: std::ops::Range<u64> = 0..40;
 
 /// Returns the number of crash cycles and the seeded random number generator.
 pub(super) fn crash_params(default_cycles: u64) -> (u64, StdRng) {
-    let number = |name: &str| std::env::var(name).ok().map(|n| n.parse::<u64>().unwrap());
+    let env_number = |name: &str| std::env::var(name).ok().map(|n| n.parse::<u64>().unwrap());
     let scale = |total: u64| total * default_cycles / CYCLES;
-    let cycles = number("SWARM_CRASH_CYCLES").map_or(default_cycles, scale).max(1);
-    (cycles, StdRng::seed_from_u64(number("SWARM_CRASH_SEED").unwrap_or(1)))
+    let cycles = env_number("SWARM_CRASH_CYCLES").map_or(default_cycles, scale).max(1);
+    (cycles, StdRng::seed_from_u64(env_number("SWARM_CRASH_SEED").unwrap_or(1)))
 }
 
 /// Child process that is killed and reaped on drop, even if the test fails.
@@ -39,7 +39,7 @@ impl Drop for ChildGuard {
     }
 }
 
-fn counter(replica: &Replica, name: &str) -> u64 {
+fn read_counter(replica: &Replica, name: &str) -> u64 {
     let view = replica.store().view();
     let object = view.by_name::<Secret>(name);
     object.map_or(0, |s| u64::from_be_bytes(s.spec.as_ref().unwrap().data[..8].try_into().unwrap()))
@@ -47,8 +47,8 @@ fn counter(replica: &Replica, name: &str) -> u64 {
 
 /// Returns a writer's counter and asserts that its last transaction was applied atomically.
 fn writer_progress(replica: &Replica, writer: usize) -> u64 {
-    let (count, twin) = (counter(replica, &format!("w{writer}")), format!("twin{writer}"));
-    assert_eq!(count, counter(replica, &twin), "partial transaction from writer {writer}");
+    let (count, twin) = (read_counter(replica, &format!("w{writer}")), format!("twin{writer}"));
+    assert_eq!(count, read_counter(replica, &twin), "partial transaction from writer {writer}");
     let newest = (count > 0).then(|| format!("w{writer}-{count}"));
     assert!(
         newest.is_none_or(|name| has_secret(replica, &name)),
@@ -64,7 +64,7 @@ fn print_line(line: &str) {
 }
 
 async fn write_next(store: Store, writer: usize, n: u64) {
-    let set = |tx: &mut crate::Transaction, name: String| {
+    let put_counter = |tx: &mut crate::Transaction, name: String| {
         let mut object = secret(&name);
         object.spec.as_mut().unwrap().data = n.to_be_bytes().to_vec();
         match tx.view().by_name::<Secret>(&name).map(|s| s.meta) {
@@ -73,8 +73,8 @@ async fn write_next(store: Store, writer: usize, n: u64) {
         }
     };
     let step = store.transact(1, |tx| {
-        set(tx, format!("w{writer}"))?;
-        set(tx, format!("twin{writer}"))?;
+        put_counter(tx, format!("w{writer}"))?;
+        put_counter(tx, format!("twin{writer}"))?;
         tx.create(secret(&format!("w{writer}-{n}")))?;
         match n.checked_sub(20).map(|old| format!("id-w{writer}-{old}")) {
             Some(old) if tx.view().get::<Secret>(&old).is_some() => tx.remove::<Secret>(&old),
@@ -94,15 +94,16 @@ fn backend() -> Backend {
 
 async fn reopen(dir: &Path, backend: Backend) -> Replica {
     let transport = Arc::new(TestTransport { network: Arc::default(), from: 1 });
-    let mut config = config(dir, 1);
+    let mut config = test_config(dir, 1);
     config.backend = backend;
-    config.snapshot_every = 40;
+    config.snapshot_interval = 40;
     config.retained_entries = 5;
     let replica = Replica::open(config, transport).await.unwrap();
     if !replica.is_initialized() {
         replica.bootstrap(1).await.unwrap();
     }
-    wait_until("the replica is the leader", async || replica.leadership().borrow().is_leader).await;
+    wait_until("the replica is the leader", async || replica.watch_leadership().borrow().is_leader)
+        .await;
     replica
 }
 
@@ -127,7 +128,7 @@ async fn child_writes_until_killed() {
     writers.join_next().await.unwrap().unwrap();
 }
 
-fn spawn(dir: &Path, backend: Backend) -> ChildGuard {
+fn spawn_writer_process(dir: &Path, backend: Backend) -> ChildGuard {
     let child = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "replica::tests::crash::child_writes_until_killed"])
         .arg("--nocapture")
@@ -146,7 +147,7 @@ struct AckTracker {
 }
 
 impl AckTracker {
-    fn record(&mut self, line: &str) {
+    fn record_line(&mut self, line: &str) {
         let fields: Vec<&str> = line.split(' ').collect();
         let [event @ ("found" | "acknowledged"), writer, n] = fields[..] else { return };
         let (writer, n): (usize, u64) = (writer.parse().unwrap(), n.parse().unwrap());
@@ -161,11 +162,11 @@ impl AckTracker {
 
     /// Starts a child process and kills it after a random delay, measured either from startup (to hit recovery) or from
     /// its first write.
-    fn crash(&mut self, dir: &Path, backend: Backend, rng: &mut StdRng) {
+    fn run_and_kill(&mut self, dir: &Path, backend: Backend, rng: &mut StdRng) {
         let early = rng.random_bool(0.5);
-        let delay = rng.random_range(if early { EARLY_MS } else { LATE_MS });
+        let delay = rng.random_range(if early { EARLY_KILL_MS } else { LATE_KILL_MS });
         let mut deadline = early.then(|| Instant::now() + Duration::from_millis(delay));
-        let mut child = spawn(dir, backend);
+        let mut child = spawn_writer_process(dir, backend);
         let out = BufReader::new(child.0.stdout.take().unwrap());
         let (lines, receiver) = mpsc::channel();
         let reader = std::thread::spawn(move || {
@@ -178,7 +179,7 @@ impl AckTracker {
                     if line.starts_with("acknowledged") && deadline.is_none() {
                         deadline = Some(Instant::now() + Duration::from_millis(delay));
                     }
-                    self.record(&line);
+                    self.record_line(&line);
                 }
                 Err(RecvTimeoutError::Timeout) if deadline.is_some() => break,
                 Err(_) => panic!("child process exited unexpectedly or hung"),
@@ -186,7 +187,7 @@ impl AckTracker {
         }
         drop(child);
         reader.join().unwrap();
-        receiver.iter().for_each(|line| self.record(&line));
+        receiver.iter().for_each(|line| self.record_line(&line));
     }
 }
 
@@ -195,7 +196,7 @@ fn run_worker(cycles: u64, mut rng: StdRng, backend: Backend) -> u64 {
     let dir = tempfile::tempdir().unwrap();
     let mut tracker = AckTracker::default();
     for _ in 0..cycles {
-        tracker.crash(dir.path(), backend, &mut rng);
+        tracker.run_and_kill(dir.path(), backend, &mut rng);
     }
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {

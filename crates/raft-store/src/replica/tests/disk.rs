@@ -12,11 +12,11 @@ struct TestStoreBuilder(Backend);
 impl StoreBuilder<Types, Log, StateMachine, TempDir> for TestStoreBuilder {
     async fn build(&self) -> Result<(TempDir, Log, StateMachine), StorageError<Types>> {
         let dir = tempfile::tempdir().unwrap();
-        let mut config = config(dir.path(), 1);
+        let mut config = test_config(dir.path(), 1);
         config.backend = self.0;
         let sinks = (Publisher::new(), PrecomputedCell::default());
         let opened = open_storage(config, watch::Sender::new(None), sinks).await.unwrap();
-        Ok((dir, opened.log, opened.machine))
+        Ok((dir, opened.log, opened.state_machine))
     }
 }
 
@@ -32,7 +32,7 @@ async fn passes_openraft_storage_suite_over_sled() {
 }
 
 async fn populate(cluster: &TestCluster) {
-    let group = cluster.group(1).await;
+    let group = cluster.start_group(1).await;
     for n in 0..60 {
         write_secret(&group[0], &format!("s{n}")).await.unwrap();
     }
@@ -58,7 +58,7 @@ async fn secrets_are_encrypted_on_disk() {
 async fn open_fails_with_wrong_data_key() {
     let cluster = TestCluster::with_snapshots_every(50);
     populate(&cluster).await;
-    let mut wrong_config = config(cluster.dir.path(), 1);
+    let mut wrong_config = test_config(cluster.dir.path(), 1);
     wrong_config.data_keys = [1; 32].into();
     let transport = Arc::new(TestTransport { network: Arc::clone(&cluster.network), from: 1 });
     let error = Replica::open(wrong_config, transport).await.err().unwrap();
@@ -80,7 +80,7 @@ async fn corrupted_byte_is_detected_or_harmless() {
             std::fs::write(&path, &corrupted).unwrap();
             let transport =
                 Arc::new(TestTransport { network: Arc::clone(&cluster.network), from: 1 });
-            match Replica::open(config(cluster.dir.path(), 1), transport).await {
+            match Replica::open(test_config(cluster.dir.path(), 1), transport).await {
                 Err(error) => {
                     assert!(error.to_string().contains(name), "{position}: {error}");
                     detected += 1;
@@ -107,7 +107,7 @@ fn disk_usage(cluster: &TestCluster) -> u64 {
     files.map(|file| file.unwrap().metadata().map_or(0, |m| m.len())).sum()
 }
 
-async fn overwrite(replica: &Replica, size: usize, count: u8) {
+async fn overwrite_secret(replica: &Replica, size: usize, count: u8) {
     for n in 0..count {
         let put = |tx: &mut crate::Transaction| {
             let mut object = secret("large");
@@ -125,7 +125,7 @@ async fn overwrite(replica: &Replica, size: usize, count: u8) {
 async fn peak_usage(cluster: &TestCluster, replica: &Replica, size: usize) -> u64 {
     let mut peak = 0;
     for _ in 0..5 {
-        overwrite(replica, size, 100).await;
+        overwrite_secret(replica, size, 100).await;
         peak = peak.max(disk_usage(cluster));
     }
     peak
@@ -134,7 +134,7 @@ async fn peak_usage(cluster: &TestCluster, replica: &Replica, size: usize) -> u6
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn repeated_updates_keep_disk_usage_bounded() {
     let cluster = TestCluster::with_snapshots_every(50);
-    let group = cluster.group(1).await;
+    let group = cluster.start_group(1).await;
     let mut peak = 0;
     for _ in 0..3 {
         peak = peak.max(peak_usage(&cluster, &group[0], 4096).await);
@@ -149,12 +149,12 @@ async fn repeated_updates_keep_disk_usage_bounded() {
 async fn log_size_is_bounded_with_large_entries() {
     let cluster = TestCluster::with_snapshots_every(10_000);
     let transport = Arc::new(TestTransport { network: Arc::clone(&cluster.network), from: 1 });
-    let mut config = config(cluster.dir.path(), 1);
-    (config.snapshot_bytes, config.retained_entries) = (1 << 20, 500);
+    let mut config = test_config(cluster.dir.path(), 1);
+    (config.snapshot_threshold_bytes, config.retained_entries) = (1 << 20, 500);
     let replica = Replica::open(config, transport).await.unwrap();
     replica.bootstrap(1).await.unwrap();
     for _ in 0..8 {
-        overwrite(&replica, 100_000, 20).await;
+        overwrite_secret(&replica, 100_000, 20).await;
         // Each round writes 2 MB, twice the snapshot threshold.
         let is_bounded = async || replica.0.log.bytes_after(None) <= 2 << 20;
         wait_until("the log is within its size limit", is_bounded).await;
@@ -174,15 +174,15 @@ async fn log_size_is_bounded_with_large_entries() {
 }
 
 fn cluster_config(cluster: &TestCluster) -> ReplicaConfig {
-    config(cluster.dir.path(), 1)
+    test_config(cluster.dir.path(), 1)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rejects_directory_of_another_node() {
     let cluster = TestCluster::new();
-    let group = cluster.group(1).await;
+    let group = cluster.start_group(1).await;
     cluster.stop(&group[0]).await;
-    let mut other = config(cluster.dir.path(), 1);
+    let mut other = test_config(cluster.dir.path(), 1);
     other.node_id = "m2".into();
     let transport = Arc::new(TestTransport { network: Arc::clone(&cluster.network), from: 1 });
     let error = Replica::open(other, transport).await.err().unwrap();
@@ -193,7 +193,7 @@ async fn rejects_directory_of_another_node() {
 async fn resumes_interrupted_bootstrap() {
     let cluster = TestCluster::new();
     let replica = cluster.open(1).await;
-    replica.prepare(7).await.unwrap();
+    replica.prepare_join(7).await.unwrap();
     replica.shutdown().await;
     let replica = cluster.open(1).await;
     assert!(!replica.is_initialized());
@@ -207,7 +207,7 @@ async fn resumes_interrupted_bootstrap() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn single_commit_costs_about_one_sync() {
     let cluster = TestCluster::new();
-    let group = cluster.group(1).await;
+    let group = cluster.start_group(1).await;
     let started = Instant::now();
     for n in 0..200 {
         write_secret(&group[0], &format!("s{n}")).await.unwrap();

@@ -34,7 +34,7 @@ impl SmallDisk {
         }
     }
 
-    fn clear(&self) {
+    fn free_space(&self) {
         std::fs::remove_file(self.0.join("filler")).unwrap();
     }
 }
@@ -105,7 +105,7 @@ async fn preallocation_on_full_disk_leaves_free_space() {
     let cluster = TestCluster::new();
     let dir = cluster.dir.path().join("m1");
     let Some(disk) = SmallDisk::mount(&dir, 64) else { return };
-    let group = cluster.group(1).await;
+    let group = cluster.start_group(1).await;
     cluster.stop(&group[0]).await;
     // Copying the file drops its preallocated space.
     let (log, copy) = (dir.join("raft.redb"), dir.join("copy"));
@@ -126,7 +126,7 @@ async fn preallocation_on_full_disk_leaves_free_space() {
 async fn full_disk_rejects_entries_without_data_loss() {
     let cluster = TestCluster::new();
     let Some(disk) = SmallDisk::mount(&cluster.dir.path().join("m1"), 48) else { return };
-    let group = cluster.group(1).await;
+    let group = cluster.start_group(1).await;
     disk.fill();
     let error = group[0].check_disk_space().unwrap_err().to_string();
     assert!(error.starts_with("not enough disk space: "), "{error}");
@@ -138,19 +138,19 @@ async fn full_disk_rejects_entries_without_data_loss() {
         write_count > 5 && matches!(error, Some(StoreError::InsufficientSpace(_))),
         "{write_count} {error:?}"
     );
-    assert!(group[0].fatal().borrow().is_none());
+    assert!(group[0].watch_fatal_error().borrow().is_none());
 
     cluster.stop(&group[0]).await;
     let reopened = cluster.open(1).await;
     wait_until("the replica is the leader again", async || {
-        reopened.leadership().borrow().is_leader
+        reopened.watch_leadership().borrow().is_leader
     })
     .await;
     assert!(
         (0..write_count).all(|n| has_secret(&reopened, &format!("s{n}")))
             && has_secret(&reopened, "small19")
     );
-    disk.clear();
+    disk.free_space();
     wait_until_writable(&reopened).await;
     cluster.stop(&reopened).await;
 }
@@ -159,20 +159,23 @@ async fn full_disk_rejects_entries_without_data_loss() {
 async fn write_on_full_disk_blocks_without_fatal_error() {
     let cluster = TestCluster::new();
     let Some(disk) = SmallDisk::mount(&cluster.dir.path().join("m1"), 24) else { return };
-    let group = cluster.group(1).await;
+    let group = cluster.start_group(1).await;
     disk.fill();
     let result = write_large(&group[0], "large", 3_900_000).await;
     assert!(matches!(result, Err(StoreError::Timeout { .. })), "{result:?}");
-    assert!(group[0].fatal().borrow().is_none());
-    disk.clear();
+    assert!(group[0].watch_fatal_error().borrow().is_none());
+    disk.free_space();
     wait_until("the write is applied", async || has_secret(&group[0], "large")).await;
     disk.fill();
     // Shut down while another write is blocked. That write was never acknowledged.
     let result = write_large(&group[0], "larger", 3_900_000).await;
     assert!(result.is_err());
     cluster.stop(&group[0]).await;
-    assert!(group[0].fatal().borrow().is_none(), "shutdown should not report a fatal error");
-    disk.clear();
+    assert!(
+        group[0].watch_fatal_error().borrow().is_none(),
+        "shutdown should not report a fatal error"
+    );
+    disk.free_space();
     let reopened = cluster.open(1).await;
     wait_until_writable(&reopened).await;
     assert!(has_secret(&reopened, "large"));
@@ -185,13 +188,13 @@ async fn follower_with_full_disk_catches_up_later() {
     // Avoid a leader change on a busy machine.
     cluster.default_timeouts = true;
     let Some(disk) = SmallDisk::mount(&cluster.dir.path().join("m3"), 48) else { return };
-    let group = cluster.group(3).await;
+    let group = cluster.start_group(3).await;
     disk.fill();
     assert_eq!(write_until_rejected(&group[0], 100).await, (100, None));
     let all_reachable = async || group[0].members().iter().all(|m| m.reachable);
     wait_until("the full follower responds to heartbeats", all_reachable).await;
-    assert!(group[2].fatal().borrow().is_none());
-    disk.clear();
+    assert!(group[2].watch_fatal_error().borrow().is_none());
+    disk.free_space();
     wait_until("the follower catches up", async || has_secret(&group[2], "s99")).await;
     for replica in &group {
         cluster.stop(replica).await;

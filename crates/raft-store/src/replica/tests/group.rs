@@ -7,7 +7,7 @@ use crate::Lagged;
 fn _assert_futures_are_send(replica: &Replica) {
     fn check<T: Send>(_: T) {}
     check(replica.bootstrap(1));
-    check(replica.prepare(1));
+    check(replica.prepare_join(1));
     check(replica.add_member(member(1)));
     check(replica.remove_member("m1"));
     check(replica.transfer_leadership());
@@ -19,7 +19,7 @@ fn _assert_futures_are_send(replica: &Replica) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acknowledged_writes_survive_leader_failure() {
     let cluster = TestCluster::with_default_timeouts();
-    let group = cluster.group(3).await;
+    let group = cluster.start_group(3).await;
     for n in 0..50 {
         write_secret(&group[0], &format!("s{n}")).await.unwrap();
     }
@@ -30,10 +30,10 @@ async fn acknowledged_writes_survive_leader_failure() {
 
     cluster.stop(&group[0]).await;
     let killed_at = Instant::now();
-    let next = wait_for_leader(&group[1..]).await;
-    write_secret(&next, "after").await.unwrap();
+    let new_leader = wait_for_leader(&group[1..]).await;
+    write_secret(&new_leader, "after").await.unwrap();
     assert!(killed_at.elapsed() < Duration::from_secs(3), "{:?}", killed_at.elapsed());
-    assert!((0..50).all(|n| has_secret(&next, &format!("s{n}"))));
+    assert!((0..50).all(|n| has_secret(&new_leader, &format!("s{n}"))));
 
     let old_leader = cluster.open(1).await;
     wait_until("the old leader catches up", async || has_secret(&old_leader, "after")).await;
@@ -41,7 +41,7 @@ async fn acknowledged_writes_survive_leader_failure() {
         let view = r.store().view();
         view.all::<Secret>().map(|s| (s.id.clone(), s.meta)).collect::<Vec<_>>()
     };
-    assert_eq!(versions(&old_leader), versions(&next));
+    assert_eq!(versions(&old_leader), versions(&new_leader));
     for replica in [&old_leader, &group[1], &group[2]] {
         cluster.stop(replica).await;
     }
@@ -50,7 +50,7 @@ async fn acknowledged_writes_survive_leader_failure() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn full_restart_preserves_state() {
     let cluster = TestCluster::new();
-    let group = cluster.group(3).await;
+    let group = cluster.start_group(3).await;
     for n in 0..20 {
         write_secret(&group[0], &format!("s{n}")).await.unwrap();
     }
@@ -73,15 +73,15 @@ async fn full_restart_preserves_state() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_member_catches_up_from_snapshot() {
     let cluster = TestCluster::with_snapshots_every(50);
-    let group = cluster.group(1).await;
+    let group = cluster.start_group(1).await;
     for n in 0..200 {
         write_secret(&group[0], &format!("s{n}")).await.unwrap();
     }
-    let purged = async || group[0].consensus().unwrap().metrics().purged.is_some();
-    wait_until("the log is purged", purged).await;
+    let is_purged = async || group[0].consensus().unwrap().metrics().purged.is_some();
+    wait_until("the log is purged", is_purged).await;
     let joiner = cluster.open(2).await;
     let mut subscription = joiner.store().subscribe();
-    joiner.prepare(2).await.unwrap();
+    joiner.prepare_join(2).await.unwrap();
     group[0].add_member(member(2)).await.unwrap();
     wait_until("the new member has all secrets", async || {
         joiner.store().view().count::<Secret>() == 200
@@ -89,7 +89,7 @@ async fn new_member_catches_up_from_snapshot() {
     .await;
     assert_eq!(subscription.next().await.unwrap_err(), Lagged);
     assert!(subscription.resync().count::<Secret>() > 0);
-    assert!(joiner.members().iter().all(|m| m.voter));
+    assert!(joiner.members().iter().all(|m| m.is_voter));
 
     cluster.stop(&joiner).await;
     let joiner = cluster.open(2).await;
@@ -102,9 +102,9 @@ async fn new_member_catches_up_from_snapshot() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn completes_abandoned_joint_consensus() {
     let cluster = TestCluster::new();
-    let group = cluster.group(1).await;
+    let group = cluster.start_group(1).await;
     let joiner = cluster.open(2).await;
-    joiner.prepare(2).await.unwrap();
+    joiner.prepare_join(2).await.unwrap();
     let consensus = group[0].consensus().unwrap();
     let nodes = BTreeMap::from([(2, (&member(2)).into())]);
     consensus.change_membership(openraft::ChangeMembers::AddNodes(nodes), true).await.unwrap();
@@ -115,12 +115,12 @@ async fn completes_abandoned_joint_consensus() {
     assert!(consensus.is_joint_leader(), "group should be in joint consensus");
     let has_unreachable = async || group[0].members().iter().any(|m| !m.reachable);
     wait_until("the member is unreachable", has_unreachable).await;
-    let error = consensus.no_quorum().to_string();
+    let error = consensus.no_quorum_error().to_string();
     assert!(error.contains("1 of 2 managers are reachable, 2 required"), "{error}");
     assert!(error.ends_with("unreachable: m2"), "{error}");
     cluster.heal(2);
     wait_until("joint consensus completes", async || !consensus.is_joint_leader()).await;
-    assert!(group[0].members().iter().all(|m| m.voter));
+    assert!(group[0].members().iter().all(|m| m.is_voter));
     write_secret(&group[0], "after").await.unwrap();
     wait_until("the write is replicated", async || has_secret(&joiner, "after")).await;
     cluster.stop(&joiner).await;
@@ -130,7 +130,7 @@ async fn completes_abandoned_joint_consensus() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rejects_quorum_loss_until_failed_member_is_removed() {
     let cluster = TestCluster::new();
-    let group = cluster.group(3).await;
+    let group = cluster.start_group(3).await;
     cluster.stop(&group[2]).await;
     let has_unreachable = async || group[0].members().iter().any(|m| !m.reachable);
     wait_until("the member is unreachable", has_unreachable).await;
@@ -155,12 +155,14 @@ async fn rejects_quorum_loss_until_failed_member_is_removed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_transfers_leadership_before_removal() {
     let cluster = TestCluster::new();
-    let group = cluster.group(3).await;
+    let group = cluster.start_group(3).await;
     let error = group[0].remove_member("m1").await.unwrap_err();
     let StoreError::NotLeader { leader: Some(successor) } = error else { panic!("{error}") };
     let successor = group.iter().find(|r| r.raft_id() == Some(successor.raft_id)).unwrap();
-    wait_until("the successor is the leader", async || successor.leadership().borrow().is_leader)
-        .await;
+    wait_until("the successor is the leader", async || {
+        successor.watch_leadership().borrow().is_leader
+    })
+    .await;
     successor.remove_member("m1").await.unwrap();
     assert_eq!(successor.members().len(), 2);
     write_secret(successor, "after").await.unwrap();
@@ -172,12 +174,14 @@ async fn leader_transfers_leadership_before_removal() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn partitioned_leader_rejects_writes_and_steps_down() {
     let cluster = TestCluster::new();
-    let group = cluster.group(3).await;
+    let group = cluster.start_group(3).await;
     cluster.partition(1);
-    let next = wait_for_leader(&group[1..]).await;
-    write_secret(&next, "other side").await.unwrap();
-    wait_until("the old leader steps down", async || !group[0].leadership().borrow().is_leader)
-        .await;
+    let new_leader = wait_for_leader(&group[1..]).await;
+    write_secret(&new_leader, "other side").await.unwrap();
+    wait_until("the old leader steps down", async || {
+        !group[0].watch_leadership().borrow().is_leader
+    })
+    .await;
     let error = write_secret(&group[0], "lost").await.unwrap_err();
     assert!(matches!(error, StoreError::NoQuorum { .. } | StoreError::Timeout { .. }), "{error}");
     assert!(group[0].read_barrier().await.is_err());
@@ -192,11 +196,15 @@ async fn partitioned_leader_rejects_writes_and_steps_down() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn partitioned_leader_does_not_report_stale_conflicts() {
     let cluster = TestCluster::new();
-    let group = cluster.group(3).await;
+    let group = cluster.start_group(3).await;
     write_secret(&group[0], "s").await.unwrap();
     cluster.partition(1);
-    let next = wait_for_leader(&group[1..]).await;
-    next.store().transact::<_, StoreError>(1, |tx| tx.remove::<Secret>("id-s")).await.unwrap();
+    let new_leader = wait_for_leader(&group[1..]).await;
+    new_leader
+        .store()
+        .transact::<_, StoreError>(1, |tx| tx.remove::<Secret>("id-s"))
+        .await
+        .unwrap();
     let error = write_secret(&group[0], "s").await.unwrap_err();
     assert!(
         matches!(error, StoreError::NoQuorum { .. }),
@@ -211,13 +219,13 @@ async fn partitioned_leader_does_not_report_stale_conflicts() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn request_is_deduplicated_across_leaders() {
     let cluster = TestCluster::new();
-    let group = cluster.group(3).await;
+    let group = cluster.start_group(3).await;
     let create = |tx: &mut crate::Transaction| tx.create(secret("once"));
-    group[0].store().transact_once(1, "r1", create).await.unwrap();
+    group[0].store().transact_idempotent(1, "r1", create).await.unwrap();
     cluster.stop(&group[0]).await;
-    let next = wait_for_leader(&group[1..]).await;
-    let error = next.store().transact_once(1, "r1", create).await.unwrap_err();
-    assert!(matches!(error, StoreError::Duplicate { .. }), "{error}");
+    let new_leader = wait_for_leader(&group[1..]).await;
+    let error = new_leader.store().transact_idempotent(1, "r1", create).await.unwrap_err();
+    assert!(matches!(error, StoreError::DuplicateRequest { .. }), "{error}");
     for replica in &group[1..] {
         cluster.stop(replica).await;
     }
@@ -226,7 +234,7 @@ async fn request_is_deduplicated_across_leaders() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_transactions_are_serialized() {
     let cluster = TestCluster::new();
-    let group = cluster.group(3).await;
+    let group = cluster.start_group(3).await;
     let mut writers = tokio::task::JoinSet::new();
     for w in 0..8 {
         let store = group[0].store();
@@ -253,18 +261,18 @@ async fn concurrent_transactions_are_serialized() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn manager_with_lost_log_rejoins_with_new_id() {
     let cluster = TestCluster::new();
-    let group = cluster.group(3).await;
+    let group = cluster.start_group(3).await;
     cluster.stop(&group[2]).await;
     std::fs::remove_dir_all(cluster.dir.path().join("m3")).unwrap();
     let has_unreachable = async || group[0].members().iter().any(|m| !m.reachable);
     wait_until("the member is unreachable", has_unreachable).await;
     let replacement = Replica::open(
-        config(cluster.dir.path(), 3),
+        test_config(cluster.dir.path(), 3),
         Arc::new(TestTransport { network: Arc::clone(&cluster.network), from: 33 }),
     );
     let replacement = replacement.await.unwrap();
     cluster.network.replicas.lock().insert(33, replacement.clone());
-    replacement.prepare(33).await.unwrap();
+    replacement.prepare_join(33).await.unwrap();
     group[0].add_member(Member { raft_id: 33, ..member(3) }).await.unwrap();
     let ids: Vec<u64> = group[0].members().iter().map(|m| m.member.raft_id).collect();
     assert_eq!(ids, [1, 2, 33]);
@@ -276,15 +284,17 @@ async fn manager_with_lost_log_rejoins_with_new_id() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn idle_leader_retains_leadership() {
     let cluster = TestCluster::new();
-    let group = cluster.group(3).await;
-    wait_until("the replica is the leader", async || group[0].leadership().borrow().is_leader)
-        .await;
-    let mut leadership = group[0].leadership();
+    let group = cluster.start_group(3).await;
+    wait_until("the replica is the leader", async || {
+        group[0].watch_leadership().borrow().is_leader
+    })
+    .await;
+    let mut leadership = group[0].watch_leadership();
     leadership.borrow_and_update();
     // Twice the leader lease.
     let changed = tokio::time::timeout(Duration::from_millis(2400), leadership.changed()).await;
     assert!(changed.is_err(), "{:?}", leadership.borrow());
-    assert!(group[0].members().iter().all(|m| m.reachable && m.voter));
+    assert!(group[0].members().iter().all(|m| m.reachable && m.is_voter));
     for replica in &group {
         cluster.stop(replica).await;
     }
@@ -293,7 +303,7 @@ async fn idle_leader_retains_leadership() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_one_conflicting_update_succeeds() {
     let cluster = TestCluster::new();
-    let group = cluster.group(3).await;
+    let group = cluster.start_group(3).await;
     write_secret(&group[0], "shared").await.unwrap();
     let original = group[0].store().view().by_name::<Secret>("shared").unwrap().clone();
     let mut writers = tokio::task::JoinSet::new();
@@ -318,7 +328,7 @@ async fn only_one_conflicting_update_succeeds() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_duplicate_requests_apply_once() {
     let cluster = TestCluster::new();
-    let group = cluster.group(1).await;
+    let group = cluster.start_group(1).await;
     for round in 0..20 {
         let (name, request) = (format!("n{round}"), format!("r{round}"));
         let mut calls = tokio::task::JoinSet::new();
@@ -327,14 +337,14 @@ async fn concurrent_duplicate_requests_apply_once() {
             calls.spawn(async move {
                 let request = if n < 3 { request } else { format!("{request}-{n}") };
                 let create = |tx: &mut crate::Transaction| tx.create(secret(&name));
-                store.transact_once(1, &request, create).await
+                store.transact_idempotent(1, &request, create).await
             });
         }
         let results = calls.join_all().await;
         assert_eq!(results.iter().filter(|r| r.is_ok()).count(), 1, "{results:?}");
         let is_expected = |r: &Result<(), StoreError>| {
-            use StoreError::{AlreadyExists, Duplicate};
-            matches!(r, Ok(()) | Err(AlreadyExists { .. } | Duplicate { .. }))
+            use StoreError::{AlreadyExists, DuplicateRequest};
+            matches!(r, Ok(()) | Err(AlreadyExists { .. } | DuplicateRequest { .. }))
         };
         assert!(results.iter().all(is_expected), "{results:?}");
     }
@@ -344,7 +354,7 @@ async fn concurrent_duplicate_requests_apply_once() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn batched_writes_replicate_consistently_and_in_order() {
     let cluster = TestCluster::new();
-    let group = cluster.group(3).await;
+    let group = cluster.start_group(3).await;
     let mut subscription = group[1].store().subscribe();
     let mut writers = tokio::task::JoinSet::new();
     for w in 0..32 {
@@ -353,26 +363,31 @@ async fn batched_writes_replicate_consistently_and_in_order() {
             for n in 0..10 {
                 let name = format!("{w}-{n}");
                 store.transact(n, |tx| tx.create(secret(&name))).await.unwrap();
-                let change = |tx: &mut crate::Transaction| {
+                let update = |tx: &mut crate::Transaction| {
                     let mut object = tx.view().by_name::<Secret>(&name).unwrap().clone();
                     object.spec.as_mut().unwrap().data = name.clone().into_bytes();
                     tx.update(object)
                 };
-                store.transact(n, change).await.unwrap();
+                store.transact(n, update).await.unwrap();
             }
         });
     }
     while let Some(result) = writers.join_next().await {
         result.unwrap();
     }
-    let (first, start) = (group[0].store().view(), Instant::now());
-    assert!(first.version() < 500, "640 writes in {} commands", first.version());
-    let all = |r: &Replica| r.store().view().all::<Secret>().cloned().collect::<Vec<_>>();
+    let (leader_view, start) = (group[0].store().view(), Instant::now());
+    assert!(leader_view.version() < 500, "640 writes in {} commands", leader_view.version());
+    let all_secrets = |r: &Replica| r.store().view().all::<Secret>().cloned().collect::<Vec<_>>();
     for replica in &group[1..] {
-        wait_until("the follower has all writes", async || all(replica) == all(&group[0])).await;
+        wait_until("the follower has all writes", async || {
+            all_secrets(replica) == all_secrets(&group[0])
+        })
+        .await;
     }
     let mut version = 0;
-    while version < first.all::<Secret>().map(swarm_api::object::Stored::version).max().unwrap() {
+    while version
+        < leader_view.all::<Secret>().map(swarm_api::object::Stored::version).max().unwrap()
+    {
         let commit = subscription.next().await.unwrap();
         assert!(commit.version > version && start.elapsed() < Duration::from_secs(10));
         version = commit.version;
@@ -385,29 +400,31 @@ async fn batched_writes_replicate_consistently_and_in_order() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rejects_impersonated_and_removed_senders() {
     let cluster = TestCluster::new();
-    let group = cluster.group(3).await;
+    let group = cluster.start_group(3).await;
     wait_until("the follower has the full membership", async || {
-        group[1].group().borrow().len() == 3
+        group[1].watch_members().borrow().len() == 3
     })
     .await;
     // Pre-vote request from replica 3 to replica 2.
-    let vote = crate::raft::wire::VoteRecord { term: 1, node: 3, committed: false };
-    let call = crate::raft::wire::VoteCall {
+    let vote = crate::raft::wire::VoteRecord { term: 1, raft_id: 3, committed: false };
+    let call = crate::raft::wire::WireVoteRequest {
         target: 2,
         vote: Some(vote),
-        last: None,
-        transfer: false,
+        last_log_id: None,
+        leadership_transfer: false,
         pre_vote: true,
     };
     let body = prost::Message::encode_to_vec(&call);
-    group[1].handle_from("m3", RaftRpc::Vote, &body).await.unwrap();
-    let forged = group[1].handle_from("m1", RaftRpc::Vote, &body).await.unwrap_err();
+    group[1].handle_rpc_from("m3", RaftRpc::Vote, &body).await.unwrap();
+    let forged = group[1].handle_rpc_from("m1", RaftRpc::Vote, &body).await.unwrap_err();
     assert_eq!(forged.to_string(), "node m1 attempted to impersonate manager m3");
 
     group[0].remove_member("m3").await.unwrap();
-    wait_until("the follower receives the removal", async || group[1].group().borrow().len() == 2)
-        .await;
-    let stale = group[1].handle_from("m3", RaftRpc::Vote, &body).await.unwrap_err();
+    wait_until("the follower receives the removal", async || {
+        group[1].watch_members().borrow().len() == 2
+    })
+    .await;
+    let stale = group[1].handle_rpc_from("m3", RaftRpc::Vote, &body).await.unwrap_err();
     assert_eq!(stale.to_string(), "node m3 was removed from the raft group");
     for replica in &group {
         cluster.stop(replica).await;
@@ -417,16 +434,16 @@ async fn rejects_impersonated_and_removed_senders() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn address_change_preserves_voter_status() {
     let cluster = TestCluster::new();
-    let group = cluster.group(3).await;
+    let group = cluster.start_group(3).await;
     let moved = Member { addr: "new-host:2377".to_owned(), ..member(2) };
     group[0].add_member(moved.clone()).await.unwrap();
     for replica in &group {
         wait_until("all replicas have the new address", async || {
-            replica.group().borrow().contains(&moved)
+            replica.watch_members().borrow().contains(&moved)
         })
         .await;
     }
-    assert!(group[0].members().iter().all(|m| m.voter));
+    assert!(group[0].members().iter().all(|m| m.is_voter));
     write_secret(&group[0], "after").await.unwrap();
     wait_until("the moved member catches up", async || has_secret(&group[1], "after")).await;
     for replica in &group {

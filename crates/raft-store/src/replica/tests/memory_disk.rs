@@ -46,7 +46,7 @@ impl MemoryDisk {
     }
 
     /// Returns the durable content.
-    pub(super) fn synced(&self) -> Vec<u8> {
+    pub(super) fn synced_content(&self) -> Vec<u8> {
         self.0.lock().synced.clone()
     }
 

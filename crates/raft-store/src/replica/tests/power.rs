@@ -6,7 +6,7 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::memory_disk::MemoryDisk;
-use crate::disk::database::{LogBackend, Write};
+use crate::disk::database::{LogBackend, WriteOp};
 use crate::disk::redb::Redb;
 
 /// Expected database contents.
@@ -27,12 +27,13 @@ impl Model {
     fn random_step(&self, rng: &mut StdRng) -> Step {
         let first = self.log.first_key_value().map_or(1, |(index, _)| *index);
         let next = self.log.last_key_value().map_or(first, |(index, _)| index + 1);
-        let mut blob = |max_len| {
+        let mut random_bytes = |max_len| {
             let length = rng.random_range(1..max_len);
             (0..length).map(|_| rng.random()).collect::<Vec<u8>>()
         };
-        let records: Vec<_> = (0..8).map(|n| blob(if n == 0 { 6000 } else { 400 })).collect();
-        let vote = blob(30);
+        let records: Vec<_> =
+            (0..8).map(|n| random_bytes(if n == 0 { 6000 } else { 400 })).collect();
+        let vote = random_bytes(30);
         let index = rng.random_range(first..=next);
         match rng.random_range(0..20) {
             0 => Step::Truncate(index),
@@ -55,19 +56,19 @@ impl Model {
 
     fn read(backend: &Redb) -> Self {
         let log = backend.read(0, u64::MAX, usize::MAX).unwrap().into_iter().collect();
-        Self { log, vote: backend.get("vote").unwrap() }
+        Self { log, vote: backend.get_named("vote").unwrap() }
     }
 }
 
-fn writes(step: &Step) -> Vec<Write> {
+fn to_writes(step: &Step) -> Vec<WriteOp> {
     match step {
         Step::Append(from, records) => (*from..)
             .zip(records.iter().cloned())
-            .map(|(index, record)| Write::Put { index, record })
+            .map(|(index, record)| WriteOp::Put { index, record })
             .collect(),
-        Step::Truncate(index) => vec![Write::TruncateFrom(*index)],
-        Step::Purge(index) => vec![Write::PurgeTo(*index)],
-        Step::Vote(vote) => vec![Write::Set { name: "vote", record: vote.clone() }],
+        Step::Truncate(index) => vec![WriteOp::TruncateFrom(*index)],
+        Step::Purge(index) => vec![WriteOp::PurgeTo(*index)],
+        Step::Vote(vote) => vec![WriteOp::PutNamed { name: "vote", record: vote.clone() }],
     }
 }
 
@@ -80,12 +81,12 @@ fn run_until_power_loss(
 ) -> Option<(Model, Model, u64)> {
     let mut acknowledged = 0;
     let mut model = initial;
-    let backend = Redb::with_storage(disk).ok()?;
+    let backend = Redb::open_or_init_storage(disk).ok()?;
     assert_eq!(Model::read(&backend), model);
     loop {
         let step = model.random_step(rng);
         let next = model.with_step(&step);
-        if backend.commit(writes(&step)).is_err() {
+        if backend.commit(to_writes(&step)).is_err() {
             return Some((model, next, acknowledged));
         }
         (model, acknowledged) = (next, acknowledged + 1);
@@ -108,14 +109,15 @@ fn acknowledged_commits_survive_power_loss() {
             // A new database is only renamed into position once complete, so no file remains.
             continue;
         }
-        let (before, after, count) = outcome.unwrap_or((model.clone(), model, 0));
+        let (before, after, commit_count) = outcome.unwrap_or((model.clone(), model, 0));
         image = disk.crash_image(&mut rng);
         let reopened = MemoryDisk::new(image, u64::MAX);
-        let backend = Redb::with_storage(reopened.clone());
+        let backend = Redb::open_or_init_storage(reopened.clone());
         let actual = Model::read(&backend.unwrap_or_else(|e| panic!("cycle {cycle}: {e}")));
         let allowed = actual == before || actual == after;
-        assert!(allowed, "cycle {cycle}: after {count} commits");
-        (image, model, acknowledged) = (reopened.synced(), actual, acknowledged + count);
+        assert!(allowed, "cycle {cycle}: after {commit_count} commits");
+        (image, model, acknowledged) =
+            (reopened.synced_content(), actual, acknowledged + commit_count);
     }
     println!("{cycles} power losses, {acknowledged} acknowledged commits, none lost");
 }

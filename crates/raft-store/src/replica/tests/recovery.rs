@@ -1,10 +1,10 @@
 //! Tests for offline recovery after a permanent loss of quorum.
 
 use super::*;
-use crate::{OfflineReplica, amend, create_group};
+use crate::{OfflineReplica, amend_view, create_group};
 
 async fn reopen(dir: &Path, node: &str) -> Replica {
-    let mut config = config(dir, 1);
+    let mut config = test_config(dir, 1);
     config.dir = dir.to_owned();
     config.node_id = node.into();
     let transport = Arc::new(TestTransport { network: Arc::default(), from: 1 });
@@ -15,7 +15,7 @@ async fn reopen(dir: &Path, node: &str) -> Replica {
 async fn recovers_new_group_from_last_manager() {
     // Spread the data across the snapshot and the log.
     let cluster = TestCluster::with_snapshots_every(20);
-    let group = cluster.group(3).await;
+    let group = cluster.start_group(3).await;
     for n in 0..50 {
         write_secret(&group[0], &format!("s{n}")).await.unwrap();
     }
@@ -27,11 +27,11 @@ async fn recovers_new_group_from_last_manager() {
     let offline = OfflineReplica::read(&cluster.dir.path().join("m3"), &KEY.into()).unwrap();
     assert_eq!((offline.node_id.as_str(), offline.view.count::<Secret>()), ("m3", 50));
     assert_eq!(offline.members.len(), 3);
-    assert!(offline.view.version() >= version && offline.committed <= offline.view.version());
-    assert!(offline.last_term >= 1 && offline.term >= offline.last_term);
+    assert!(offline.view.version() >= version && offline.commit_index <= offline.view.version());
+    assert!(offline.last_log_term >= 1 && offline.term >= offline.last_log_term);
 
     let amended =
-        amend(&offline.view, 1, |tx| tx.create(secret("found"))).map_err(|e: StoreError| e);
+        amend_view(&offline.view, 1, |tx| tx.create(secret("found"))).map_err(|e: StoreError| e);
     let amended = amended.unwrap();
     let dir = cluster.dir.path().join("new");
     let sole_member = Member { raft_id: 77, node_id: "m3".into(), addr: "m3:2377".into() };
@@ -43,10 +43,10 @@ async fn recovers_new_group_from_last_manager() {
     // Start twice to verify that a restart does not depend on first-start state.
     for name in ["first", "second"] {
         let replica = reopen(&dir, "m3").await;
-        let is_leader = async || replica.leadership().borrow().is_leader;
+        let is_leader = async || replica.watch_leadership().borrow().is_leader;
         wait_until("the recovered replica is the leader", is_leader).await;
         assert!(has_secret(&replica, "s49") && has_secret(&replica, "found"));
-        assert!(replica.leadership().borrow().term > offline.term);
+        assert!(replica.watch_leadership().borrow().term > offline.term);
         assert_eq!(replica.members().len(), 1);
         write_secret(&replica, name).await.unwrap();
         replica.shutdown().await;
@@ -70,7 +70,7 @@ async fn reports_missing_log_and_wrong_key() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn archive_metadata_matches_replica_state() {
     let cluster = TestCluster::new();
-    let group = cluster.group(1).await;
+    let group = cluster.start_group(1).await;
     write_secret(&group[0], "s").await.unwrap();
     let view = group[0].store().view();
     let meta = group[0].archive_meta(&view, 5);

@@ -6,14 +6,14 @@ const NEW_KEY: [u8; 32] = [10; 32];
 
 async fn open_with(cluster: &TestCluster, keys: DataKeys) -> Result<Replica, StoreError> {
     let transport = Arc::new(TestTransport { network: Arc::clone(&cluster.network), from: 1 });
-    let mut config = config(cluster.dir.path(), 1);
-    (config.data_keys, config.snapshot_every, config.retained_entries) = (keys, 50, 5);
+    let mut config = test_config(cluster.dir.path(), 1);
+    (config.data_keys, config.snapshot_interval, config.retained_entries) = (keys, 50, 5);
     Replica::open(config, transport).await
 }
 
 async fn populate() -> (TestCluster, Replica) {
     let cluster = TestCluster::with_snapshots_every(50);
-    let replica = cluster.group(1).await.remove(0);
+    let replica = cluster.start_group(1).await.remove(0);
     for n in 0..70 {
         write_secret(&replica, &format!("s{n}")).await.unwrap();
     }
@@ -46,7 +46,7 @@ async fn rotation_removes_dependency_on_old_key() {
     });
     replica.rotate_data_key(&NEW_KEY).await.unwrap();
     writer.await.unwrap();
-    assert_eq!(replica.fatal().borrow().clone(), None);
+    assert_eq!(replica.watch_fatal_error().borrow().clone(), None);
     cluster.stop(&replica).await;
     assert_rotated(&cluster, 140).await;
 }
@@ -61,7 +61,7 @@ async fn interrupted_rotation_completes_with_both_keys() {
         let error = open_with(&cluster, key.into()).await.err().unwrap().to_string();
         assert!(error.contains("failed to decrypt with this data key"), "{error}");
     }
-    let replica = open_with(&cluster, DataKeys::from(KEY).rotated(NEW_KEY)).await.unwrap();
+    let replica = open_with(&cluster, DataKeys::from(KEY).with_new_key(NEW_KEY)).await.unwrap();
     replica.reseal().await.unwrap();
     replica.shutdown().await;
     assert_rotated(&cluster, 71).await;
@@ -71,7 +71,7 @@ async fn interrupted_rotation_completes_with_both_keys() {
 async fn rotates_key_of_uninitialized_replica() {
     let cluster = TestCluster::new();
     let replica = cluster.open(1).await;
-    replica.prepare(7).await.unwrap();
+    replica.prepare_join(7).await.unwrap();
     replica.rotate_data_key(&NEW_KEY).await.unwrap();
     replica.shutdown().await;
     let replica = open_with(&cluster, NEW_KEY.into()).await.unwrap();

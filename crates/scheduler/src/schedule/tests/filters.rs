@@ -14,7 +14,7 @@ struct TaskInput {
     ports: Vec<PortConfig>,
 }
 
-type Row = (&'static str, fn(&mut Node), fn(&mut TaskInput), &'static str);
+type TestCase = (&'static str, fn(&mut Node), fn(&mut TaskInput), &'static str);
 
 const NOT_AVAILABLE: &str = "1 node not available for new tasks";
 const NO_RESOURCES: &str = "insufficient resources on 1 node";
@@ -27,25 +27,30 @@ const HAS_WRITER: &str = "single-writer volume already in use on 1 node";
 const TOO_OLD: &str = "swarmd too old on 1 node";
 const PLACED: &str = "";
 
-const ROWS: [Row; 27] = [
+const CASES: [TestCase; 27] = [
     ("idle node", |_| {}, |_| {}, PLACED),
     ("paused node", |n| set_availability(n, NodeAvailability::Pause), |_| {}, NOT_AVAILABLE),
     ("drained node", |n| set_availability(n, NodeAvailability::Drain), |_| {}, NOT_AVAILABLE),
     ("down node", |n| set_state(n, NodeState::NodeDown), |_| {}, NOT_AVAILABLE),
     ("unknown node", |n| set_state(n, NodeState::NodeUnknown), |_| {}, NOT_AVAILABLE),
-    ("enough memory", |_| {}, |w| w.spec = reserving(100), PLACED),
-    ("too little memory", |_| {}, |w| w.spec = reserving(101), NO_RESOURCES),
-    ("too few CPUs", |_| {}, |w| reserve(w, Resources { nano_cpus: 3, ..amount() }), NO_RESOURCES),
+    ("enough memory", |_| {}, |w| w.spec = spec_reserving(100), PLACED),
+    ("too little memory", |_| {}, |w| w.spec = spec_reserving(101), NO_RESOURCES),
+    (
+        "too few CPUs",
+        |_| {},
+        |w| reserve(w, Resources { nano_cpus: 3, ..no_resources() }),
+        NO_RESOURCES,
+    ),
     (
         "too few SSDs",
         |_| {},
-        |w| reserve(w, Resources { generic: ssd(2), ..amount() }),
+        |w| reserve(w, Resources { generic: ssd(2), ..no_resources() }),
         NO_RESOURCES,
     ),
     ("limits without reservations", |_| {}, set_limits, PLACED),
-    ("missing volume driver", |_| {}, |w| volume(w, "nfs", ""), NO_PLUGIN),
-    ("missing log driver", |_| {}, |w| log(w, "syslog"), NO_PLUGIN),
-    ("no plugins reported", |n| engine(n).plugins.clear(), |w| log(w, "syslog"), PLACED),
+    ("missing volume driver", |_| {}, |w| mount_volume(w, "nfs", ""), NO_PLUGIN),
+    ("missing log driver", |_| {}, |w| set_log_driver(w, "syslog"), NO_PLUGIN),
+    ("no plugins reported", |n| engine(n).plugins.clear(), |w| set_log_driver(w, "syslog"), PLACED),
     ("userns on an old node", |_| {}, use_private_userns, TOO_OLD),
     (
         "userns on a current node",
@@ -55,22 +60,22 @@ const ROWS: [Row; 27] = [
     ),
     ("matching constraint", |_| {}, |w| constrain(w, "node.id==a"), PLACED),
     ("failing constraint", |_| {}, |w| constrain(w, "node.id!=a"), UNMET_CONSTRAINT),
-    ("matching platform", |_| {}, |w| platform(w, "linux", "aarch64"), PLACED),
-    ("any architecture", |_| {}, |w| platform(w, "linux", ""), PLACED),
-    ("another architecture", |_| {}, |w| platform(w, "linux", "amd64"), BAD_PLATFORM),
+    ("matching platform", |_| {}, |w| require_platform(w, "linux", "aarch64"), PLACED),
+    ("any architecture", |_| {}, |w| require_platform(w, "linux", ""), PLACED),
+    ("another architecture", |_| {}, |w| require_platform(w, "linux", "amd64"), BAD_PLATFORM),
     ("port in use", |_| {}, |w| publish(w, 8080, Protocol::Tcp), PORT_IN_USE),
     ("same port, other protocol", |_| {}, |w| publish(w, 8080, Protocol::Udp), PLACED),
     ("dynamic port", |_| {}, |w| publish(w, 0, Protocol::Tcp), PLACED),
     ("below max replicas", |_| {}, |w| limit_replicas(w, 2), PLACED),
     ("at max replicas", |_| {}, |w| limit_replicas(w, 1), MAX_REPLICAS),
-    ("shared volume", |_| {}, |w| volume(w, "local", "all"), PLACED),
-    ("single-writer volume", |_| {}, |w| volume(w, "", "onewriter"), HAS_WRITER),
+    ("shared volume", |_| {}, |w| mount_volume(w, "local", "all"), PLACED),
+    ("single-writer volume", |_| {}, |w| mount_volume(w, "", "onewriter"), HAS_WRITER),
 ];
 
 #[test]
 fn each_filter_reports_its_message() {
-    for (name, edit_node, edit_input, reason) in ROWS {
-        let mut node = with_memory("a", 100);
+    for (name, edit_node, edit_input, reason) in CASES {
+        let mut node = node_with_memory("a", 100);
         let description = node.description.as_mut().unwrap();
         description.platform = Some(Platform { os: "linux".into(), architecture: "arm64".into() });
         let resources = description.resources.as_mut().unwrap();
@@ -95,7 +100,7 @@ fn each_filter_reports_its_message() {
 #[test]
 fn stopping_tasks_are_not_counted() {
     let mut cluster = cluster([node("a"), node("b")]);
-    run_on(&mut cluster, "s1", "b", 1);
+    add_running_tasks(&mut cluster, "s1", "b", 1);
     for id in ["x", "y"] {
         let mut stopping = task(id, "s1", "a", TaskState::Running);
         stopping.set_desired_state(TaskState::Shutdown);
@@ -107,10 +112,10 @@ fn stopping_tasks_are_not_counted() {
 #[test]
 fn unlabeled_nodes_form_one_branch() {
     let preferences = vec![PlacementPreference { spread: "node.labels.az".into() }];
-    let spec = with_placement(Placement { preferences, ..Default::default() });
-    let nodes = [labeled("a", "az", "1"), node("b"), node("c")];
+    let spec = spec_with_placement(Placement { preferences, ..Default::default() });
+    let nodes = [labeled_node("a", "az", "1"), node("b"), node("c")];
     let actual = schedule_tasks(&mut cluster(nodes), &spec, &[], 4);
-    assert_eq!(count(&actual), BTreeMap::from([("a", 2), ("b", 1), ("c", 1)]));
+    assert_eq!(count_per_node(&actual), BTreeMap::from([("a", 2), ("b", 1), ("c", 1)]));
 }
 
 fn set_availability(node: &mut Node, availability: NodeAvailability) {
@@ -125,7 +130,7 @@ fn engine(node: &mut Node) -> &mut EngineDescription {
     node.description.get_or_insert_default().engine.get_or_insert_default()
 }
 
-fn amount() -> Resources {
+fn no_resources() -> Resources {
     Resources::default()
 }
 
@@ -139,11 +144,11 @@ fn reserve(input: &mut TaskInput, amount: Resources) {
 }
 
 fn set_limits(input: &mut TaskInput) {
-    let limits = Some(Resources { memory_bytes: 1 << 40, nano_cpus: 1 << 40, ..amount() });
+    let limits = Some(Resources { memory_bytes: 1 << 40, nano_cpus: 1 << 40, ..no_resources() });
     input.spec.resources = Some(ResourceRequirements { limits, ..Default::default() });
 }
 
-fn volume(input: &mut TaskInput, driver: &str, sharing: &str) {
+fn mount_volume(input: &mut TaskInput, driver: &str, sharing: &str) {
     let sharing = Some(sharing).filter(|sharing| !sharing.is_empty());
     let labels = sharing.map(|sharing| ("swarm.sharing".to_owned(), sharing.to_owned()));
     let volume_labels = labels.into_iter().collect();
@@ -157,18 +162,20 @@ fn use_private_userns(input: &mut TaskInput) {
     input.spec.container = Some(ContainerSpec { userns, ..ContainerSpec::default() });
 }
 
-fn log(input: &mut TaskInput, driver: &str) {
+fn set_log_driver(input: &mut TaskInput, driver: &str) {
     input.spec.log_driver = Some(LogDriver { name: driver.into(), ..LogDriver::default() });
 }
 
 fn constrain(input: &mut TaskInput, constraint: &str) {
-    input.spec =
-        with_placement(Placement { constraints: vec![constraint.into()], ..Default::default() });
+    input.spec = spec_with_placement(Placement {
+        constraints: vec![constraint.into()],
+        ..Default::default()
+    });
 }
 
-fn platform(input: &mut TaskInput, os: &str, architecture: &str) {
+fn require_platform(input: &mut TaskInput, os: &str, architecture: &str) {
     let platforms = vec![Platform { os: os.into(), architecture: architecture.into() }];
-    input.spec = with_placement(Placement { platforms, ..Default::default() });
+    input.spec = spec_with_placement(Placement { platforms, ..Default::default() });
 }
 
 fn publish(input: &mut TaskInput, published: u32, protocol: Protocol) {
@@ -178,5 +185,5 @@ fn publish(input: &mut TaskInput, published: u32, protocol: Protocol) {
 }
 
 fn limit_replicas(input: &mut TaskInput, max_replicas: u64) {
-    input.spec = with_placement(Placement { max_replicas, ..Default::default() });
+    input.spec = spec_with_placement(Placement { max_replicas, ..Default::default() });
 }

@@ -25,11 +25,11 @@ fn spec(params: &ServiceParams) -> TaskSpec {
         max_replicas,
         ..Placement::default()
     };
-    TaskSpec { placement: Some(placement), ..reserving(memory) }
+    TaskSpec { placement: Some(placement), ..spec_reserving(memory) }
 }
 
 /// Returns the node for the next task of the group.
-fn next_node(cluster: &ClusterView, group: &Group<'_>, now: i64) -> Option<String> {
+fn next_node(cluster: &ClusterView, group: &TaskGroup<'_>, now: i64) -> Option<String> {
     let requirements = Requirements::new(
         crate::Reservation::new(group.service_id, group.spec, group.ports),
         group.spec,
@@ -60,7 +60,7 @@ fn next_node(cluster: &ClusterView, group: &Group<'_>, now: i64) -> Option<Strin
     let rank = |id: &&&str| {
         let info = &cluster.nodes[**id];
         let failures = info.recent_failures(group.service_id, group.spec_version, now);
-        let fullness = if binpack { info.resources.utilization() } else { 0 };
+        let fullness = if binpack { info.resources.utilization_permille() } else { 0 };
         (failures, -fullness, info.active_for_service(group.service_id), info.active_count())
     };
     eligible.iter().min_by_key(rank).map(|id| (*id).to_owned())
@@ -68,7 +68,7 @@ fn next_node(cluster: &ClusterView, group: &Group<'_>, now: i64) -> Option<Strin
 
 fn schedule_naive(
     cluster: &mut ClusterView,
-    groups: &[Group<'_>],
+    groups: &[TaskGroup<'_>],
     now: i64,
 ) -> Vec<Option<String>> {
     let mut chosen = Vec::new();
@@ -77,7 +77,7 @@ fn schedule_naive(
             Arc::new(crate::Reservation::new(group.service_id, group.spec, group.ports));
         for task in &group.tasks {
             let node_id = next_node(cluster, group, now);
-            if let Some(info) = node_id.as_ref().and_then(|id| cluster.info_mut(id)) {
+            if let Some(info) = node_id.as_ref().and_then(|id| cluster.node_mut(id)) {
                 info.reserve(task.task_id, &reservation);
             }
             chosen.push(node_id);
@@ -95,7 +95,7 @@ fn build_node(
     number: usize,
     (zone, rack, ssd, memory, active): (Option<u8>, u8, bool, i64, bool),
 ) -> Node {
-    let mut node = with_memory(&format!("n{number:02}"), memory);
+    let mut node = node_with_memory(&format!("n{number:02}"), memory);
     let spec = node.spec.get_or_insert_default();
     let labels = &mut spec.annotations.get_or_insert_default().labels;
     labels.extend(zone.map(|zone| ("zone".to_owned(), zone.to_string())));
@@ -139,14 +139,14 @@ proptest! {
         let mode = PublishMode::Host.into();
         let port = PortConfig { published: 80, mode, ..PortConfig::default() };
         let specs: Vec<TaskSpec> = services.iter().map(spec).collect();
-        let named = |at: usize, params: &ServiceParams| {
+        let generate_ids = |at: usize, params: &ServiceParams| {
             let ids = (0..params.6).map(|task| format!("new{at}-{task}")).collect::<Vec<_>>();
             (format!("s{}", params.0), ids)
         };
         let names: Vec<_> =
-            services.iter().enumerate().map(|(at, params)| named(at, params)).collect();
-        let groups: Vec<Group<'_>> = services.iter().zip(&specs).zip(&names)
-            .map(|((params, spec), (service_id, ids))| Group {
+            services.iter().enumerate().map(|(at, params)| generate_ids(at, params)).collect();
+        let groups: Vec<TaskGroup<'_>> = services.iter().zip(&specs).zip(&names)
+            .map(|((params, spec), (service_id, ids))| TaskGroup {
                 service_id,
                 spec_version: 1,
                 spec,
@@ -163,7 +163,7 @@ proptest! {
         let mut actual = schedule(&mut optimized, first, SECOND);
         actual.extend(schedule(&mut optimized, second, SECOND));
         let node = |decision: Decision| match decision.outcome {
-            Outcome::Node(id) => (decision.task_id, Some(id)),
+            Outcome::Assigned(id) => (decision.task_id, Some(id)),
             _ => (decision.task_id, None),
         };
         let mut actual: Vec<_> = actual.into_iter().map(node).collect();

@@ -10,35 +10,41 @@ use crate::frame::segment::Segmenter;
 const HEADROOM: usize = 36;
 
 /// Builds a TCP superframe with a partial checksum, as the kernel sends it.
-fn superframe(v6: bool, options: usize, payload: &[u8], flags: u8, size: u16) -> (Header, Vec<u8>) {
+fn superframe(
+    v6: bool,
+    options_len: usize,
+    payload: &[u8],
+    flags: u8,
+    gso_size: u16,
+) -> (Header, Vec<u8>) {
     let mut frame = vec![2, 0, 0, 0, 0, 1, 2, 0, 0, 0, 0, 2];
-    let tcp = 20 + options + payload.len();
+    let tcp_len = 20 + options_len + payload.len();
     if v6 {
         frame.extend([0x86, 0xdd, 0x60, 0, 0, 0]);
-        frame.extend((tcp as u16).to_be_bytes());
+        frame.extend((tcp_len as u16).to_be_bytes());
         frame.extend([TCP, 64]);
         frame.extend([0xfd; 16]);
         frame.extend([0xfc; 16]);
     } else {
         frame.extend([0x08, 0x00, 0x45, 0]);
-        frame.extend(((tcp + 20) as u16).to_be_bytes());
+        frame.extend(((tcp_len + 20) as u16).to_be_bytes());
         frame.extend([0x12, 0x34, 0x40, 0, 64, TCP, 0, 0, 10, 0, 0, 1, 10, 0, 0, 2]);
-        let sum = Sum::default().add_bytes(&frame[ETHERNET..]).finish();
-        put(&mut frame, ETHERNET + 10, &sum);
+        let sum = Sum::default().add_bytes(&frame[ETH_HLEN..]).finish();
+        write_bytes(&mut frame, ETH_HLEN + 10, &sum);
     }
     let transport = frame.len();
     frame.extend([0x1f, 0x90, 0xc0, 0x00, 0xff, 0xff, 0xf0, 0x00, 0, 0, 0, 9]);
-    frame.extend([(((20 + options) / 4) << 4) as u8, flags, 0x01, 0xf6, 0, 0, 0, 0]);
-    frame.extend((0..options).map(|n| n as u8 + 1));
+    frame.extend([(((20 + options_len) / 4) << 4) as u8, flags, 0x01, 0xf6, 0, 0, 0, 0]);
+    frame.extend((0..options_len).map(|n| n as u8 + 1));
     frame.extend(payload);
-    let (source, target) = addresses(&frame).unwrap();
-    let partial = Sum::pseudo(source, target, TCP, tcp).partial();
-    put(&mut frame, transport + CHECKSUM_OFFSET, &partial);
+    let (source, target) = ip_addresses(&frame).unwrap();
+    let partial = Sum::pseudo_header(source, target, TCP, tcp_len).fold();
+    write_bytes(&mut frame, transport + CHECKSUM_OFFSET, &partial);
     let header = Header {
         flags: NEEDS_CSUM,
         gso: if v6 { Gso::Tcp6 } else { Gso::Tcp4 },
-        hdr_len: (transport + 20 + options) as u16,
-        gso_size: size,
+        hdr_len: (transport + 20 + options_len) as u16,
+        gso_size,
         csum_start: transport as u16,
         csum_offset: CHECKSUM_OFFSET as u16,
     };
@@ -62,7 +68,7 @@ fn split(header: Header, frame: &[u8]) -> Vec<Vec<u8>> {
 /// Coalesces frames that have partial checksums.
 fn coalesce<'a>(frames: impl IntoIterator<Item = &'a Vec<u8>>) -> Vec<(Header, Vec<u8>)> {
     coalesce_with(frames, |frame| {
-        let start = Segment::parse(frame)?.transport as u16;
+        let start = Segment::parse(frame)?.tcp_start as u16;
         Some(PartialChecksum { start, offset: CHECKSUM_OFFSET as u16 })
     })
 }
@@ -81,13 +87,13 @@ fn coalesce_with<'a>(
 /// Completes the checksum like the kernel does.
 fn complete_checksum(frame: &mut [u8], PartialChecksum { start, offset }: PartialChecksum) {
     let sum = Sum::default().add_bytes(&frame[usize::from(start)..]).finish();
-    put(frame, usize::from(start + offset), &sum);
+    write_bytes(frame, usize::from(start + offset), &sum);
 }
 
 fn with_checksums(frames: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let mut frames = frames.to_vec();
     for frame in &mut frames {
-        let start = Segment::parse(frame).unwrap().transport as u16;
+        let start = Segment::parse(frame).unwrap().tcp_start as u16;
         complete_checksum(frame, PartialChecksum { start, offset: CHECKSUM_OFFSET as u16 });
     }
     frames
@@ -95,10 +101,10 @@ fn with_checksums(frames: &[Vec<u8>]) -> Vec<Vec<u8>> {
 
 fn has_valid_checksum(frame: &[u8]) -> bool {
     let segment = Segment::parse(frame).unwrap();
-    let (source, target) = addresses(frame).unwrap();
-    let tcp = &frame[segment.transport..segment.end];
+    let (source, target) = ip_addresses(frame).unwrap();
+    let tcp = &frame[segment.tcp_start..segment.end];
     segment.end == frame.len()
-        && Sum::pseudo(source, target, TCP, tcp.len()).add_bytes(tcp).is_valid()
+        && Sum::pseudo_header(source, target, TCP, tcp.len()).add_bytes(tcp).is_valid()
 }
 
 proptest! {
@@ -134,10 +140,10 @@ proptest! {
                 _ => split(*header, frame),
             })
             .collect();
-        let parts = |f: &Vec<u8>| (sequence(f, &Segment::parse(f).unwrap()), f[66..].to_vec());
+        let sequence_and_payload = |f: &Vec<u8>| (sequence_number(f, &Segment::parse(f).unwrap()), f[66..].to_vec());
         prop_assert_eq!(
-            resegmented.iter().map(parts).collect::<Vec<_>>(),
-            frames.iter().map(parts).collect::<Vec<_>>()
+            resegmented.iter().map(sequence_and_payload).collect::<Vec<_>>(),
+            frames.iter().map(sequence_and_payload).collect::<Vec<_>>()
         );
     }
 
@@ -170,15 +176,18 @@ fn short_segment_terminates_superframe() {
     let payload: Vec<u8> = (0..2 * 1000 + 300).map(|n| (n / 10) as u8).collect();
     let (header, frame) = superframe(false, 12, &payload, ACK, 1000);
     let mut frames = split(header, &frame);
-    let first = sequence(&frames[0], &Segment::parse(&frames[0]).unwrap());
+    let first = sequence_number(&frames[0], &Segment::parse(&frames[0]).unwrap());
     let (_, mut next) = superframe(false, 12, &[7; 1000], ACK, 1000);
-    put(&mut next, 34 + 4, &first.wrapping_add(2300).to_be_bytes());
+    write_bytes(&mut next, 34 + 4, &first.wrapping_add(2300).to_be_bytes());
     let next = split(Header { gso: Gso::None, ..header }, &next).remove(0);
     let last = frames.pop().unwrap();
     let merged = coalesce([&last, &next]);
     assert_eq!(merged.len(), 2, "a longer segment should not be merged after a shorter one");
     assert_eq!(merged[0].1, last);
-    assert_eq!(sequence(&merged[0].1, &Segment::parse(&last).unwrap()), first.wrapping_add(2000));
+    assert_eq!(
+        sequence_number(&merged[0].1, &Segment::parse(&last).unwrap()),
+        first.wrapping_add(2000)
+    );
     assert_eq!(merged[1].1, next);
 }
 
@@ -225,9 +234,9 @@ fn udp_segments_have_own_lengths_and_checksums() {
         assert_eq!(lengths, [508, 508, 208]);
         for frame in &mut frames {
             complete_checksum(frame, PartialChecksum { start: transport as u16, offset: 6 });
-            let (source, target) = addresses(frame).unwrap();
+            let (source, target) = ip_addresses(frame).unwrap();
             let udp = &frame[transport..];
-            assert!(Sum::pseudo(source, target, UDP, udp.len()).add_bytes(udp).is_valid());
+            assert!(Sum::pseudo_header(source, target, UDP, udp.len()).add_bytes(udp).is_valid());
         }
     }
 }

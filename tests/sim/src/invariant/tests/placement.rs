@@ -38,7 +38,7 @@ fn task(id: &str, state: TaskState) -> Task {
 }
 
 /// Returns a write that creates or replaces the tasks.
-fn put(tasks: Vec<Task>) -> Write {
+fn put_tasks(tasks: Vec<Task>) -> Write {
     Box::new(move |tx| {
         for task in &tasks {
             match tx.view().get::<Task>(&task.id).cloned() {
@@ -77,8 +77,8 @@ fn assert_violation<T: StoreInvariant + Default>(views: &[View], name: &str) {
 fn detects_second_task_in_slot_unless_replacing() {
     let writes = || {
         // Exceed the number of commits within which reconciliation must remove the extra task.
-        let filler = (0..21).map(|n| put(vec![task(&format!("x{n}"), TaskState::Failed)]));
-        let two = ["a", "b"].map(|id| put(vec![task(id, TaskState::Running)]));
+        let filler = (0..21).map(|n| put_tasks(vec![task(&format!("x{n}"), TaskState::Failed)]));
+        let two = ["a", "b"].map(|id| put_tasks(vec![task(id, TaskState::Running)]));
         two.into_iter().chain(filler).collect::<Vec<_>>()
     };
     let snapshots = views_after(NodeAvailability::Active, writes());
@@ -95,14 +95,14 @@ fn detects_overcommitted_node() {
         let spec = TaskSpec { resources, ..TaskSpec::default() };
         Task { spec: Some(spec.into()), ..task(id, TaskState::Running) }
     };
-    let writes = vec![put(vec![reserving("a", 60)]), put(vec![reserving("b", 60)])];
+    let writes = vec![put_tasks(vec![reserving("a", 60)]), put_tasks(vec![reserving("b", 60)])];
     let snapshots = views_after(NodeAvailability::Active, writes);
     assert_violation::<node_capacity::NodeCapacity>(&snapshots, "node capacity");
 }
 
 #[test]
 fn detects_task_on_ineligible_node() {
-    let placed = || put(vec![task("a", TaskState::Assigned)]);
+    let placed = || put_tasks(vec![task("a", TaskState::Assigned)]);
     check_all::<placement_filters::PlacementFilters>(&views_after(
         NodeAvailability::Active,
         vec![placed()],
@@ -113,7 +113,7 @@ fn detects_task_on_ineligible_node() {
     let constraints = vec!["node.labels.disk==ssd".to_owned()];
     let placement = Some(Placement { constraints, ..Placement::default() });
     let spec = Some(TaskSpec { placement, ..TaskSpec::default() }.into());
-    let constrained = put(vec![Task { spec, ..task("a", TaskState::Assigned) }]);
+    let constrained = put_tasks(vec![Task { spec, ..task("a", TaskState::Assigned) }]);
     let snapshots = views_after(NodeAvailability::Active, vec![constrained]);
     assert_violation::<placement_filters::PlacementFilters>(&snapshots, "placement filters");
 }
@@ -127,7 +127,7 @@ fn detects_duplicate_address() {
     };
     let snapshots = views_after(
         NodeAvailability::Active,
-        vec![put(vec![attached("a")]), put(vec![attached("b")])],
+        vec![put_tasks(vec![attached("a")]), put_tasks(vec![attached("b")])],
     );
     assert_violation::<unique_addresses::UniqueAddresses>(&snapshots, "unique addresses");
 }
@@ -137,9 +137,10 @@ fn detects_shutdown_without_cause() {
     let mut stopped = task("a", TaskState::Running);
     stopped.set_desired_state(TaskState::Shutdown);
     let moved = Task { eviction_reason: "rebalanced".into(), ..stopped.clone() };
-    let running = || put(vec![task("a", TaskState::Running)]);
-    let snapshots = views_after(NodeAvailability::Active, vec![running(), put(vec![stopped])]);
+    let running = || put_tasks(vec![task("a", TaskState::Running)]);
+    let snapshots =
+        views_after(NodeAvailability::Active, vec![running(), put_tasks(vec![stopped])]);
     assert_violation::<restart_needs_cause::RestartNeedsCause>(&snapshots, "restart needs cause");
-    let snapshots = views_after(NodeAvailability::Active, vec![running(), put(vec![moved])]);
+    let snapshots = views_after(NodeAvailability::Active, vec![running(), put_tasks(vec![moved])]);
     check_all::<restart_needs_cause::RestartNeedsCause>(&snapshots).unwrap();
 }

@@ -9,7 +9,7 @@ use swarm_dns::normalize_name;
 pub struct Visibility<'a> {
     endpoint: &'a EndpointAssignment,
     /// Normalized exported names of a scoped service, or the aliases of an unscoped service.
-    listed: BTreeSet<String>,
+    public_names: BTreeSet<String>,
     /// Whether the network and the service belong to the same stack, or both to none.
     is_own_network: bool,
 }
@@ -20,7 +20,7 @@ impl<'a> Visibility<'a> {
         let annotations = network.spec.as_ref().and_then(|spec| spec.annotations.as_ref());
         Self {
             endpoint,
-            listed: names.iter().map(|name| normalize_name(name)).collect(),
+            public_names: names.iter().map(|name| normalize_name(name)).collect(),
             is_own_network: stack::namespace(annotations) == endpoint.stack,
         }
     }
@@ -29,8 +29,8 @@ impl<'a> Visibility<'a> {
     pub fn is_exported(&self, name: &str) -> bool {
         let name = normalize_name(name);
         // For other stacks, a hostname that contains dots could shadow an external host.
-        let is_plain = self.endpoint.stack.is_empty() || !name.contains('.');
-        self.listed.contains(&name) || (!self.endpoint.dns_scoped && is_plain)
+        let is_safe_name = self.endpoint.stack.is_empty() || !name.contains('.');
+        self.public_names.contains(&name) || (!self.endpoint.dns_scoped && is_safe_name)
     }
 
     /// Whether a private name is resolved as a last resort, for containers that an admin attached

@@ -11,21 +11,21 @@ async fn resumes_interrupted_layer_download() {
     let mut corrupt = pushed.layer[..half].to_vec();
     corrupt[7] ^= 1;
     for (part, resumes) in [(&pushed.layer[..half], true), (&corrupt, false)] {
-        let (dir, images) = store().await;
+        let (dir, images) = temp_store().await;
         let partial = dir.path().join("images").join(PARTIAL_DIR);
         std::fs::create_dir_all(&partial).unwrap();
         let (host, _) = name.split_once('/').unwrap();
         let file = partial_name(host, &from_bytes(&pushed.layer)).unwrap();
         std::fs::write(partial.join(file), part).unwrap();
-        let starts = Mutex::new(Vec::new());
+        let offsets = Mutex::new(Vec::new());
         let on_progress = |p: PullProgress| {
             if p.step == PullStep::Downloading && p.total == pushed.layer.len() as u64 {
-                starts.lock().push(p.current);
+                offsets.lock().push(p.current);
             }
         };
         images.pull(&name, PullOptions::default(), on_progress).await.unwrap();
-        assert_eq!(starts.lock()[0], half as u64);
-        assert_eq!(!starts.lock().contains(&0), resumes);
+        assert_eq!(offsets.lock()[0], half as u64);
+        assert_eq!(!offsets.lock().contains(&0), resumes);
         assert_eq!(std::fs::read_dir(&partial).unwrap().count(), 0);
     }
 }
@@ -37,9 +37,13 @@ async fn resumes_after_dropped_connections() {
     let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let name = format!("{}/big:1", listener.local_addr().unwrap());
     let disconnects = Arc::new(AtomicUsize::new(0));
-    let proxy =
-        tokio::spawn(proxy(listener, registry.port, Fault::Disconnect, disconnects.clone()));
-    let (_dir, images) = store().await;
+    let proxy = tokio::spawn(run_faulty_proxy(
+        listener,
+        registry.port,
+        Fault::Disconnect,
+        disconnects.clone(),
+    ));
+    let (_dir, images) = temp_store().await;
     let image = pull(&images, &name).await;
     proxy.abort();
     image.unwrap();
@@ -54,8 +58,9 @@ async fn stalled_registry_does_not_block_other_pulls() {
     let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let stalling = format!("{}/big:1", listener.local_addr().unwrap());
     let stalled = Arc::new(AtomicUsize::new(0));
-    let proxy = tokio::spawn(proxy(listener, registry.port, Fault::Stall, stalled.clone()));
-    let (_dir, images) = store().await;
+    let proxy =
+        tokio::spawn(run_faulty_proxy(listener, registry.port, Fault::Stall, stalled.clone()));
+    let (_dir, images) = temp_store().await;
     let waiting = tokio::spawn({
         let images = images.clone();
         async move { pull(&images, &stalling).await }
@@ -83,15 +88,15 @@ enum Fault {
 }
 
 /// Proxies connections until the byte limit is reached, and counts the injected faults.
-async fn proxy(
+async fn run_faulty_proxy(
     listener: tokio::net::TcpListener,
     port: u16,
     fault: Fault,
-    count: Arc<AtomicUsize>,
+    fault_count: Arc<AtomicUsize>,
 ) {
     const FAULT_AFTER_BYTES: u64 = 1_200_000;
     while let Ok((client, _)) = listener.accept().await {
-        let count = count.clone();
+        let fault_count = fault_count.clone();
         tokio::spawn(async move {
             let server = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await.unwrap();
             let (mut from_client, mut to_client) = client.into_split();
@@ -101,7 +106,7 @@ async fn proxy(
             });
             let mut limited = from_server.take(FAULT_AFTER_BYTES);
             let _ = tokio::io::copy(&mut limited, &mut to_client).await;
-            count.fetch_add(usize::from(limited.limit() == 0), Ordering::SeqCst);
+            fault_count.fetch_add(usize::from(limited.limit() == 0), Ordering::SeqCst);
             if fault == Fault::Stall {
                 std::future::pending::<()>().await;
             }

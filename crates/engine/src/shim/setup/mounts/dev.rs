@@ -13,10 +13,10 @@ use rustix::io::Errno;
 use rustix::mount::{OpenTreeFlags, open_tree};
 
 use super::paths;
-use super::system::{DATA_ONLY, bind_at, bind_on, mount_at};
+use super::system::{NOSUID_NODEV_NOEXEC, bind_at_path, bind_on_fd, mount_at_path};
 use crate::plan::{Devices, Plan};
 use crate::profile::device::{self, DeviceNode};
-use crate::shim::open_tree::{Attributes, Tree};
+use crate::shim::open_tree::{Attributes, DetachedMount};
 use crate::spec::{Device, Sharing};
 
 /// The character devices of every container, with their major and minor numbers.
@@ -45,7 +45,7 @@ const TTY_GROUP: u32 = 5;
 /// Mounts and populates `/dev`.
 pub fn create(plan: &Plan, root: &Root) -> Result<(), String> {
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_STRICTATIME;
-    mount_at(root, "/dev", "tmpfs", flags, "mode=755,size=65536k")?;
+    mount_at_path(root, "/dev", "tmpfs", flags, "mode=755,size=65536k")?;
     create_nodes(plan, root)?;
     create_symlinks(root).map_err(|e| format!("failed to create symlinks in /dev: {e}"))?;
     if plan.terminal.is_some() && root.resolve_nofollow(CONSOLE).is_err() {
@@ -53,12 +53,18 @@ pub fn create(plan: &Plan, root: &Root) -> Result<(), String> {
             .map_err(|e| format!("failed to create {CONSOLE}: {e}"))?;
     }
     let options = format!("newinstance,ptmxmode=0666,mode=0620,gid={}", plan.to_host_id(TTY_GROUP));
-    mount_at(root, "/dev/pts", "devpts", MsFlags::MS_NOSUID | MsFlags::MS_NOEXEC, &options)?;
-    mount_at(root, "/dev/mqueue", "mqueue", DATA_ONLY, "")?;
+    mount_at_path(root, "/dev/pts", "devpts", MsFlags::MS_NOSUID | MsFlags::MS_NOEXEC, &options)?;
+    mount_at_path(root, "/dev/mqueue", "mqueue", NOSUID_NODEV_NOEXEC, "")?;
     if plan.ipc == Sharing::Host {
-        return bind_at(root, Path::new("/dev/shm"), Path::new("/dev/shm"), false);
+        return bind_at_path(root, Path::new("/dev/shm"), Path::new("/dev/shm"), false);
     }
-    mount_at(root, "/dev/shm", "tmpfs", DATA_ONLY, &format!("mode=1777,size={}", plan.shm_size))
+    mount_at_path(
+        root,
+        "/dev/shm",
+        "tmpfs",
+        NOSUID_NODEV_NOEXEC,
+        &format!("mode=1777,size={}", plan.shm_size),
+    )
 }
 
 /// Bind-mounts the terminal on standard input on `/dev/console`. Called after `pivot_root`.
@@ -68,7 +74,7 @@ pub fn bind_console() -> io::Result<()> {
     let flags = OpenTreeFlags::OPEN_TREE_CLONE
         | OpenTreeFlags::OPEN_TREE_CLOEXEC
         | OpenTreeFlags::AT_EMPTY_PATH;
-    Tree::from_fd(open_tree(io::stdin(), "", flags)?, Attributes::default())?
+    DetachedMount::from_fd(open_tree(io::stdin(), "", flags)?, Attributes::default())?
         .attach(console.as_fd())
 }
 
@@ -97,12 +103,12 @@ fn create_nodes(plan: &Plan, root: &Root) -> Result<(), String> {
 }
 
 fn create_node(root: &Root, source: &Path, target: &Path, node: &DeviceNode) -> io::Result<()> {
-    let target = paths::clean(target);
+    let target = paths::normalize(target);
     let parent = target.parent().filter(|parent| parent.starts_with("/dev"));
     let (Some(parent), Some(name)) = (parent, target.file_name()) else {
         return Err(io::Error::other("path must be under /dev"));
     };
-    let directory = paths::open_exact_dir(root, parent)?;
+    let directory = paths::open_or_create_dir(root, parent)?;
     let kind = if node.kind == 'b' { FileType::BlockDevice } else { FileType::CharacterDevice };
     match mknodat(&directory, name, kind, Mode::empty(), makedev(node.major, node.minor)) {
         Ok(()) => {}
@@ -110,7 +116,7 @@ fn create_node(root: &Root, source: &Path, target: &Path, node: &DeviceNode) -> 
         // A daemon that runs in a user namespace cannot create device nodes, but can bind-mount existing ones.
         Err(Errno::PERM) => {
             let file = paths::create(root, &target, false).map_err(io::Error::other)?;
-            return bind_on(&file, source, false, 0);
+            return bind_on_fd(&file, source, false, 0);
         }
         Err(error) => return Err(error.into()),
     }
@@ -120,8 +126,8 @@ fn create_node(root: &Root, source: &Path, target: &Path, node: &DeviceNode) -> 
 }
 
 fn create_symlinks(root: &Root) -> io::Result<()> {
-    let directory = paths::open_exact_dir(root, Path::new("/dev"))?;
-    let core = paths::open_exact(root, Path::new(KCORE))?.map(|_| ("core", KCORE));
+    let directory = paths::open_or_create_dir(root, Path::new("/dev"))?;
+    let core = paths::open_no_symlinks(root, Path::new(KCORE))?.map(|_| ("core", KCORE));
     for (name, target) in SYMLINKS.into_iter().chain(core) {
         match rustix::fs::symlinkat(target, &directory, name) {
             // A requested device has this name.

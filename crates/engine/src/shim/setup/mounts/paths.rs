@@ -40,7 +40,7 @@ pub fn check_target(path: &Path) -> Result<(), String> {
     if path == Path::new("/") {
         return Err("the target resolves to the root directory".to_owned());
     }
-    let in_proc = path.starts_with("/proc") && !is_informational(path);
+    let in_proc = path.starts_with("/proc") && !is_overridable_proc_file(path);
     let is_device = RESERVED_DEVICES.iter().any(|name| path == Path::new("/dev").join(name));
     if in_proc || path == Path::new("/dev") || is_device {
         return Err(format!("the target resolves to {}, which is reserved", path.display()));
@@ -48,7 +48,7 @@ pub fn check_target(path: &Path) -> Result<(), String> {
     Ok(())
 }
 
-fn is_informational(path: &Path) -> bool {
+fn is_overridable_proc_file(path: &Path) -> bool {
     // /proc/net is a symlink into the directory of the calling process.
     let network = format!("/proc/{}/net/dev", std::process::id());
     OVERRIDABLE_PROC_FILES.iter().chain([&network.as_str()]).any(|file| path == Path::new(file))
@@ -69,7 +69,7 @@ pub fn is_directory(file: &impl AsFd) -> bool {
 }
 
 /// Opens `path` with `O_PATH`. Returns `None` if it is missing or contains a symlink.
-pub fn open_exact(root: &Root, path: &Path) -> io::Result<Option<OwnedFd>> {
+pub fn open_no_symlinks(root: &Root, path: &Path) -> io::Result<Option<OwnedFd>> {
     let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_SYMLINKS;
     match openat2(root, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), resolve) {
         Ok(fd) => Ok(Some(fd)),
@@ -79,12 +79,12 @@ pub fn open_exact(root: &Root, path: &Path) -> io::Result<Option<OwnedFd>> {
 }
 
 /// Like [`open_exact`], but creates a missing directory.
-pub fn open_exact_dir(root: &Root, path: &Path) -> io::Result<OwnedFd> {
-    if let Some(fd) = open_exact(root, path)? {
+pub fn open_or_create_dir(root: &Root, path: &Path) -> io::Result<OwnedFd> {
+    if let Some(fd) = open_no_symlinks(root, path)? {
         return Ok(fd);
     }
     create(root, path, true).map_err(io::Error::other)?;
-    open_exact(root, path)?.ok_or_else(|| io::Error::other("the path contains a symlink"))
+    open_no_symlinks(root, path)?.ok_or_else(|| io::Error::other("the path contains a symlink"))
 }
 
 /// Creates a directory or an empty file, and its parents. Returns an `O_PATH` file descriptor for it.
@@ -105,13 +105,13 @@ pub fn create(root: &Root, path: &Path, is_directory: bool) -> Result<OwnedFd, S
 /// Resolves the symlinks in a path within the container. Dangling symlinks are followed too, because many images have one at
 /// `/etc/resolv.conf`. Missing trailing components are kept. Magic links in `/proc` are not followed.
 pub fn resolve_path(root: &Root, path: &Path) -> Result<PathBuf, String> {
-    let mut path = clean(path);
+    let mut path = normalize(path);
     for _ in 0..MAX_SYMLINKS {
         let (existing, missing) = split_existing(root, &path)?;
         let mut names = missing.components();
         let next = names.next().filter(|_| !existing.starts_with("/proc"));
         match next.and_then(|name| root.readlink(existing.join(name)).ok()) {
-            Some(link) => path = clean(&existing.join(link).join(names.as_path())),
+            Some(link) => path = normalize(&existing.join(link).join(names.as_path())),
             None => return Ok(existing.components().chain(missing.components()).collect()),
         }
     }
@@ -134,23 +134,23 @@ pub fn container_path(root: &Root, fd: &impl AsFd) -> Result<PathBuf, String> {
     let (root_path, path) = fs::read_link(descriptor_path(root))
         .and_then(|root_path| Ok((root_path, fs::read_link(descriptor_path(fd))?)))
         .map_err(|e| format!("failed to resolve container path: {e}"))?;
-    let inner = path
+    let relative = path
         .strip_prefix(&root_path)
         .map_err(|_| format!("{} is outside of the image", path.display()))?;
-    Ok(Path::new("/").join(inner))
+    Ok(Path::new("/").join(relative))
 }
 
 /// Removes `.` and `..` components from a path without accessing the filesystem.
-pub fn clean(path: &Path) -> PathBuf {
-    let mut clean = PathBuf::from("/");
+pub fn normalize(path: &Path) -> PathBuf {
+    let mut normalized = PathBuf::from("/");
     for component in path.components() {
         match component {
-            Component::Normal(name) => clean.push(name),
-            Component::ParentDir => drop(clean.pop()),
+            Component::Normal(name) => normalized.push(name),
+            Component::ParentDir => drop(normalized.pop()),
             _ => {}
         }
     }
-    clean
+    normalized
 }
 
 /// Returns the OS error description without the path.

@@ -14,9 +14,9 @@ use nix::mount::MsFlags;
 use pathrs::Root;
 
 use super::paths;
-use super::system::{self, DATA_ONLY, DATA_ONLY_ATTRIBUTES};
+use super::system::{self, ATTR_NOSUID_NODEV_NOEXEC, NOSUID_NODEV_NOEXEC};
 use crate::plan::{MaskedPath, Plan, PlanMount};
-use crate::shim::open_tree::{Attributes, SharedTrees, Tree};
+use crate::shim::open_tree::{Attributes, DetachedMount, SharedMounts};
 use crate::shim::setup::secrets::SecretFile;
 use crate::shim::user_namespace::UserNamespace;
 use crate::spec::Propagation;
@@ -30,7 +30,7 @@ pub struct Sources<'a> {
     pub secrets: Vec<SecretFile>,
     /// The user namespace for ID-mapped mounts.
     pub userns: Option<&'a UserNamespace>,
-    pub shared: &'a SharedTrees,
+    pub shared: &'a SharedMounts,
 }
 
 struct Mount {
@@ -45,13 +45,13 @@ struct Mount {
 }
 
 enum Source {
-    Tree {
+    Bind {
         path: PathBuf,
         recursive: bool,
         attributes: Attributes,
     },
     /// A bind mount in the same peer group as the host's mount.
-    Shared {
+    SharedBind {
         root: OwnedFd,
         is_directory: bool,
         attributes: Attributes,
@@ -73,14 +73,14 @@ struct Location {
 
 /// The attached mounts that affect the following ones.
 #[derive(Default)]
-struct Attached {
+struct AttachedMounts {
     /// The mounts above the current target, outermost first.
     parents: Vec<Location>,
     /// Bind mounts that propagate their submounts to the host.
     shared: Vec<Location>,
 }
 
-impl Attached {
+impl AttachedMounts {
     /// Returns `target` relative to the actual location of its parent mount. Targets must be passed in sorted order.
     ///
     /// The parent can hide a symlink that its own target was resolved through. Resolving that path again would let an image move
@@ -98,21 +98,21 @@ impl Attached {
 
 /// Creates all requested mounts.
 pub fn mount_all(plan: &Plan, root: &Root, sources: Sources<'_>) -> Result<(), String> {
-    let mut attached = Attached::default();
-    mounts(plan, sources)?.iter().try_for_each(|mount| mount.attach(root, &mut attached))
+    let mut attached = AttachedMounts::default();
+    list_mounts(plan, sources)?.iter().try_for_each(|mount| mount.attach(root, &mut attached))
 }
 
 /// Lists all mounts, parents before children, so that none hides another.
-fn mounts(plan: &Plan, sources: Sources<'_>) -> Result<Vec<Mount>, String> {
+fn list_mounts(plan: &Plan, sources: Sources<'_>) -> Result<Vec<Mount>, String> {
     let Sources { secrets, userns, shared } = sources;
     let replaced = |target: &str| plan.mounts.iter().any(|m| m.target() == Path::new(target));
     let generated =
         GENERATED_FILES.iter().filter(|(_, target)| !replaced(target)).map(|(name, target)| {
             let path = plan.dir.join(name);
-            let userns = userns.and_then(|userns| userns.mapping(&path));
+            let userns = userns.and_then(|userns| userns.idmap_fd(&path));
             let flags = if plan.read_only { libc::MOUNT_ATTR_RDONLY } else { 0 };
             let attributes = Attributes { flags, private: true, user_namespace: userns };
-            let source = Source::Tree { path, recursive: false, attributes };
+            let source = Source::Bind { path, recursive: false, attributes };
             let description = format!("the container's {name}");
             Ok(Mount {
                 target: target.into(),
@@ -123,10 +123,10 @@ fn mounts(plan: &Plan, sources: Sources<'_>) -> Result<Vec<Mount>, String> {
             })
         });
     let secrets = secrets.into_iter().map(|SecretFile { target, source: path }| {
-        let flags = libc::MOUNT_ATTR_RDONLY | DATA_ONLY_ATTRIBUTES;
+        let flags = libc::MOUNT_ATTR_RDONLY | ATTR_NOSUID_NODEV_NOEXEC;
         // The files already have the owners of the user namespace.
         let attributes = Attributes { flags, private: true, user_namespace: None };
-        let source = Source::Tree { path, recursive: false, attributes };
+        let source = Source::Bind { path, recursive: false, attributes };
         let description = "a secret or config".to_owned();
         Ok(Mount { target, description, source, optional: false, binds_host_devices: false })
     });
@@ -144,7 +144,7 @@ impl Mount {
         plan: &Plan,
         mount: &PlanMount,
         userns: Option<&UserNamespace>,
-        shared: &SharedTrees,
+        shared: &SharedMounts,
     ) -> Result<Self, String> {
         let target = mount.target().clone();
         let (description, source) = match mount {
@@ -152,15 +152,15 @@ impl Mount {
                 let flags = flags | if *read_only { libc::MOUNT_ATTR_RDONLY } else { 0 };
                 let private = matches!(propagation, Propagation::Rprivate | Propagation::Private);
                 let path = source.clone();
-                let users = userns.and_then(|users| users.mapping(source));
-                let attributes = Attributes { flags, private, user_namespace: users };
+                let userns_fd = userns.and_then(|userns_fd| userns_fd.idmap_fd(source));
+                let attributes = Attributes { flags, private, user_namespace: userns_fd };
                 let tree = match shared.get(source) {
-                    Some(root) => Source::Shared {
+                    Some(root) => Source::SharedBind {
                         root: root.try_clone().map_err(|error| error.to_string())?,
                         is_directory: source.is_dir(),
                         attributes,
                     },
-                    None => Source::Tree { path, recursive: *recursive, attributes },
+                    None => Source::Bind { path, recursive: *recursive, attributes },
                 };
                 (describe_source(source)?, tree)
             }
@@ -193,7 +193,7 @@ impl Mount {
         format!("cannot mount {} on {}: {reason}", self.description, self.target.display())
     }
 
-    fn attach(&self, root: &Root, attached: &mut Attached) -> Result<(), String> {
+    fn attach(&self, root: &Root, attached: &mut AttachedMounts) -> Result<(), String> {
         let target = attached.rebase(&self.target);
         let mount_point = match self.open_target(root, &target, &attached.shared) {
             Ok(Some(mount_point)) => mount_point,
@@ -205,7 +205,7 @@ impl Mount {
             requested: self.target.clone(),
             resolved: paths::container_path(root, &mount_point)?,
         };
-        if matches!(self.source, Source::Shared { .. }) {
+        if matches!(self.source, Source::SharedBind { .. }) {
             attached.shared.push(location.clone());
         }
         attached.parents.push(location);
@@ -289,8 +289,8 @@ impl Source {
     /// Returns whether the mount point must be a directory, or `None` if it can be any file.
     fn is_directory(&self) -> Option<bool> {
         match self {
-            Self::Tree { path, .. } => Some(path.is_dir()),
-            Self::Shared { is_directory, .. } => Some(*is_directory),
+            Self::Bind { path, .. } => Some(path.is_dir()),
+            Self::SharedBind { is_directory, .. } => Some(*is_directory),
             Self::Tmpfs { .. } => Some(true),
             Self::Mask => None,
         }
@@ -298,16 +298,16 @@ impl Source {
 
     fn attach(&self, target: &OwnedFd) -> io::Result<()> {
         match self {
-            Self::Tree { path, recursive, attributes } => {
-                Tree::open(path, *recursive, *attributes)?.attach(target.as_fd())
+            Self::Bind { path, recursive, attributes } => {
+                DetachedMount::open(path, *recursive, *attributes)?.attach(target.as_fd())
             }
-            Self::Shared { root, attributes, .. } => {
-                Tree::from_fd(root.try_clone()?, *attributes)?.attach(target.as_fd())
+            Self::SharedBind { root, attributes, .. } => {
+                DetachedMount::from_fd(root.try_clone()?, *attributes)?.attach(target.as_fd())
             }
             Self::Tmpfs { options, executable } => {
-                let mut flags = DATA_ONLY;
+                let mut flags = NOSUID_NODEV_NOEXEC;
                 flags.set(MsFlags::MS_NOEXEC, !executable);
-                system::mount_on(target, "tmpfs", flags, options)
+                system::mount_on_fd(target, "tmpfs", flags, options)
             }
             Self::Mask => system::mask(target),
         }

@@ -16,80 +16,96 @@ use crate::cgroup::{self, ROOT as CGROUP_ROOT};
 use crate::inode::descriptor_path;
 use crate::plan::Plan;
 use crate::profile::{MASKED_PATHS, READONLY_PATHS};
-use crate::shim::open_tree::{Attributes, Tree, set_read_only};
+use crate::shim::open_tree::{Attributes, DetachedMount, set_read_only};
 use crate::spec::Sharing;
 
 /// The cgroup v1 controllers from which applications read their limits.
 const V1_CONTROLLERS: &[&str] = &["cpu", "cpuacct", "cpu,cpuacct", "cpuset", "memory", "pids"];
 
 /// Mount flags for filesystems that contain no executables or devices.
-pub const DATA_ONLY: MsFlags =
+pub const NOSUID_NODEV_NOEXEC: MsFlags =
     MsFlags::MS_NOSUID.union(MsFlags::MS_NODEV).union(MsFlags::MS_NOEXEC);
 /// [`DATA_ONLY`] for mount_setattr(2).
-pub const DATA_ONLY_ATTRIBUTES: u64 =
+pub const ATTR_NOSUID_NODEV_NOEXEC: u64 =
     libc::MOUNT_ATTR_NOSUID | libc::MOUNT_ATTR_NODEV | libc::MOUNT_ATTR_NOEXEC;
 
 /// Mounts a new filesystem of type `kind` on an open directory.
-pub fn mount_on(target: &impl AsFd, kind: &str, flags: MsFlags, options: &str) -> io::Result<()> {
+pub fn mount_on_fd(
+    target: &impl AsFd,
+    kind: &str,
+    flags: MsFlags,
+    options: &str,
+) -> io::Result<()> {
     let options = Some(options).filter(|options| !options.is_empty());
     Ok(mount(Some(kind), &descriptor_path(target), Some(kind), flags, options)?)
 }
 
 /// Mounts a new filesystem of type `kind` on the directory `target`, which is created if it is missing.
-pub fn mount_at(
+pub fn mount_at_path(
     root: &Root,
     target: &str,
     kind: &str,
     flags: MsFlags,
     options: &str,
 ) -> Result<(), String> {
-    paths::open_exact_dir(root, Path::new(target))
-        .and_then(|directory| mount_on(&directory, kind, flags, options))
+    paths::open_or_create_dir(root, Path::new(target))
+        .and_then(|directory| mount_on_fd(&directory, kind, flags, options))
         .map_err(|e| format!("cannot mount {kind} on {target}: {e}"))
 }
 
 /// Bind-mounts the host directory `source` on the directory `target`, which is created if it is missing.
-pub fn bind_at(root: &Root, source: &Path, target: &Path, read_only: bool) -> Result<(), String> {
-    let flags = DATA_ONLY_ATTRIBUTES | if read_only { libc::MOUNT_ATTR_RDONLY } else { 0 };
-    paths::open_exact_dir(root, target)
-        .and_then(|directory| bind_on(&directory, source, false, flags))
+pub fn bind_at_path(
+    root: &Root,
+    source: &Path,
+    target: &Path,
+    read_only: bool,
+) -> Result<(), String> {
+    let flags = ATTR_NOSUID_NODEV_NOEXEC | if read_only { libc::MOUNT_ATTR_RDONLY } else { 0 };
+    paths::open_or_create_dir(root, target)
+        .and_then(|directory| bind_on_fd(&directory, source, false, flags))
         .map_err(|e| format!("cannot mount {} on {}: {e}", source.display(), target.display()))
 }
 
 /// Creates a private bind mount with the `MOUNT_ATTR_*` `flags` on an open file or directory.
-pub fn bind_on(target: &impl AsFd, source: &Path, recursive: bool, flags: u64) -> io::Result<()> {
+pub fn bind_on_fd(
+    target: &impl AsFd,
+    source: &Path,
+    recursive: bool,
+    flags: u64,
+) -> io::Result<()> {
     let attributes = Attributes { flags, private: true, user_namespace: None };
-    Tree::open(source, recursive, attributes)?.attach(target.as_fd())
+    DetachedMount::open(source, recursive, attributes)?.attach(target.as_fd())
 }
 
 pub fn mount_proc(root: &Root) -> Result<(), String> {
-    mount_at(root, "/proc", "proc", DATA_ONLY, "")
+    mount_at_path(root, "/proc", "proc", NOSUID_NODEV_NOEXEC, "")
 }
 
 /// Mounts sysfs and the container's cgroups, where many runtimes read their limits. On cgroup v1, returns the tmpfs that holds
 /// the hierarchies.
 pub fn mount_sys(plan: &Plan, root: &Root) -> Result<Option<OwnedFd>, String> {
     let read_only = !plan.system_paths;
-    let flags = if read_only { DATA_ONLY | MsFlags::MS_RDONLY } else { DATA_ONLY };
-    mount_at(root, "/sys", "sysfs", flags, "")?;
+    let flags =
+        if read_only { NOSUID_NODEV_NOEXEC | MsFlags::MS_RDONLY } else { NOSUID_NODEV_NOEXEC };
+    mount_at_path(root, "/sys", "sysfs", flags, "")?;
     let cgroups = Path::new(CGROUP_ROOT);
     if cgroup::is_unified() {
         if plan.cgroup_namespace == Sharing::Host {
             // A new mount in the host's cgroup namespace would reset the host's mount options, such as nsdelegate.
-            bind_at(root, cgroups, cgroups, read_only)?;
+            bind_at_path(root, cgroups, cgroups, read_only)?;
         } else {
-            mount_at(root, CGROUP_ROOT, "cgroup2", flags, "")?;
+            mount_at_path(root, CGROUP_ROOT, "cgroup2", flags, "")?;
         }
         return Ok(None);
     }
-    mount_at(root, CGROUP_ROOT, "tmpfs", DATA_ONLY, "mode=755")?;
+    mount_at_path(root, CGROUP_ROOT, "tmpfs", NOSUID_NODEV_NOEXEC, "mode=755")?;
     for hierarchy in V1_CONTROLLERS.iter().map(|name| cgroups.join(name)) {
         if hierarchy.is_dir() {
             let source = hierarchy.join(plan.cgroup.trim_start_matches('/'));
-            bind_at(root, &source, &hierarchy, read_only)?;
+            bind_at_path(root, &source, &hierarchy, read_only)?;
         }
     }
-    paths::open_exact(root, cgroups).map_err(|e| format!("failed to open {CGROUP_ROOT}: {e}"))
+    paths::open_no_symlinks(root, cgroups).map_err(|e| format!("failed to open {CGROUP_ROOT}: {e}"))
 }
 
 /// Writes a kernel parameter through the container's procfs.
@@ -102,13 +118,13 @@ pub fn write_sysctl(root: &Root, name: &str, value: &str) -> io::Result<()> {
 
 /// Applies the read-only and masked paths of the default profile. Skips paths that are missing or that a mount has
 /// replaced with a symlink, because they expose no data.
-pub fn restrict(root: &Root, cgroup_tmpfs: Option<&OwnedFd>) -> Result<(), String> {
+pub fn restrict_system_paths(root: &Root, cgroup_tmpfs: Option<&OwnedFd>) -> Result<(), String> {
     if let Some(tmpfs) = cgroup_tmpfs {
         set_read_only(tmpfs)
             .map_err(|e| format!("failed to remount {CGROUP_ROOT} read-only: {e}"))?;
     }
     let apply = |path: &str, restriction: fn(&OwnedFd) -> io::Result<()>| {
-        paths::open_exact(root, Path::new(path))
+        paths::open_no_symlinks(root, Path::new(path))
             .and_then(|fd| fd.as_ref().map_or(Ok(()), restriction))
             .map_err(|e| format!("failed to restrict access to {path}: {e}"))
     };
@@ -117,15 +133,15 @@ pub fn restrict(root: &Root, cgroup_tmpfs: Option<&OwnedFd>) -> Result<(), Strin
 }
 
 fn bind_read_only(target: &OwnedFd) -> io::Result<()> {
-    let flags = DATA_ONLY_ATTRIBUTES | libc::MOUNT_ATTR_RDONLY;
-    bind_on(target, &descriptor_path(target), true, flags)
+    let flags = ATTR_NOSUID_NODEV_NOEXEC | libc::MOUNT_ATTR_RDONLY;
+    bind_on_fd(target, &descriptor_path(target), true, flags)
 }
 
 /// Hides a directory under an empty read-only tmpfs, or another file under `/dev/null`.
 pub fn mask(target: &impl AsFd) -> io::Result<()> {
     if paths::is_directory(target) {
-        mount_on(target, "tmpfs", DATA_ONLY | MsFlags::MS_RDONLY, "mode=755")
+        mount_on_fd(target, "tmpfs", NOSUID_NODEV_NOEXEC | MsFlags::MS_RDONLY, "mode=755")
     } else {
-        bind_on(target, Path::new("/dev/null"), false, libc::MOUNT_ATTR_RDONLY)
+        bind_on_fd(target, Path::new("/dev/null"), false, libc::MOUNT_ATTR_RDONLY)
     }
 }

@@ -25,8 +25,8 @@ pub fn check(container: &ContainerSpec) -> Result<(), ApiError> {
             "no command specified: clearing the entrypoint also clears the image's command";
         return Err(ApiError::Invalid(message.into()));
     }
-    let probe = container.healthcheck.iter().flat_map(|health| &health.test);
-    let mut args = container.command.iter().chain(&container.args).chain(probe);
+    let health_args = container.healthcheck.iter().flat_map(|health| &health.test);
+    let mut args = container.command.iter().chain(&container.args).chain(health_args);
     if args.any(|arg| arg.contains('\0')) {
         let message = "command and health check arguments must not contain NUL bytes";
         return Err(ApiError::Invalid(message.into()));
@@ -38,10 +38,10 @@ pub fn check(container: &ContainerSpec) -> Result<(), ApiError> {
     check_templates(container)?;
     check_env(&container.env)?;
     check_mounts(&container.mounts)?;
-    check_files(container)?;
-    check_names(container)?;
-    check_health(container.healthcheck.as_ref())?;
-    let (allowed, score) = (limits::OOM_SCORE, container.oom_score_adj);
+    check_file_targets(container)?;
+    check_network_settings(container)?;
+    check_healthcheck(container.healthcheck.as_ref())?;
+    let (allowed, score) = (limits::OOM_SCORE_ADJ_RANGE, container.oom_score_adj);
     if !allowed.contains(&score) {
         let (min, max) = (allowed.start(), allowed.end());
         let message = format!("oom score {score} must be from {min} to {max}");
@@ -66,10 +66,11 @@ fn check_templates(container: &ContainerSpec) -> Result<(), ApiError> {
         volume_values.chain([&m.source, &m.target])
     });
     for value in mounts.chain([&container.hostname]) {
-        template::check(value).map_err(invalid)?;
+        template::check_value(value).map_err(invalid)?;
     }
     for (name, value) in container.env.iter().filter_map(|entry| entry.split_once('=')) {
-        template::check(value).map_err(|error| invalid(format!("variable {name}: {error}")))?;
+        template::check_value(value)
+            .map_err(|error| invalid(format!("variable {name}: {error}")))?;
     }
     Ok(())
 }
@@ -121,18 +122,20 @@ fn check_mounts(mounts: &[Mount]) -> Result<(), ApiError> {
             let message = format!("ContainerSpec: duplicate mount point: {target}");
             return Err(ApiError::Invalid(message));
         }
-        check_source(mount)?;
-        check_sharing(mount)?;
-        check_driver(mount)?;
+        check_mount_source(mount)?;
+        check_sharing_label(mount)?;
+        check_mount_options(mount)?;
         check_propagation(mount)?;
     }
     Ok(())
 }
 
-fn check_driver(mount: &Mount) -> Result<(), ApiError> {
+fn check_mount_options(mount: &Mount) -> Result<(), ApiError> {
     let describe = |error| format!("volume {}: {error}", mount.source);
-    mount::check_driver(&mount.volume_driver).map_err(|e| ApiError::Unsupported(describe(e)))?;
-    mount::check_options(&mount.volume_driver_opts).map_err(|e| ApiError::Invalid(describe(e)))?;
+    mount::check_volume_driver(&mount.volume_driver)
+        .map_err(|e| ApiError::Unsupported(describe(e)))?;
+    mount::check_volume_options(&mount.volume_driver_opts)
+        .map_err(|e| ApiError::Invalid(describe(e)))?;
     mount
         .tmpfs_options
         .iter()
@@ -140,7 +143,7 @@ fn check_driver(mount: &Mount) -> Result<(), ApiError> {
         .map_err(invalid)
 }
 
-fn check_sharing(mount: &Mount) -> Result<(), ApiError> {
+fn check_sharing_label(mount: &Mount) -> Result<(), ApiError> {
     match mount.volume_labels.get(mount::SHARING_LABEL).map(String::as_str) {
         Some(other) if !mount::SHARING_MODES.contains(&other) => Err(ApiError::Invalid(format!(
             "volume {}: invalid label {}={other}: expected {}",
@@ -166,7 +169,7 @@ fn check_propagation(mount: &Mount) -> Result<(), ApiError> {
     }
 }
 
-fn check_source(mount: &Mount) -> Result<(), ApiError> {
+fn check_mount_source(mount: &Mount) -> Result<(), ApiError> {
     let source = mount.source.as_str();
     match mount.r#type() {
         Type::Bind if !source.starts_with('/') => Err(ApiError::Invalid(format!(
@@ -185,7 +188,7 @@ fn check_source(mount: &Mount) -> Result<(), ApiError> {
 }
 
 /// Rejects secrets or configs with duplicate target paths.
-fn check_files(container: &ContainerSpec) -> Result<(), ApiError> {
+fn check_file_targets(container: &ContainerSpec) -> Result<(), ApiError> {
     let mut paths = BTreeSet::new();
     for secret in &container.secrets {
         let file = target_path(secret.file.as_ref(), "secret", &secret.secret_name)?;
@@ -237,7 +240,7 @@ fn insert_target(
 }
 
 /// Validates the hostname, `/etc/hosts` entries, DNS settings and sysctls.
-fn check_names(container: &ContainerSpec) -> Result<(), ApiError> {
+fn check_network_settings(container: &ContainerSpec) -> Result<(), ApiError> {
     if container.hostname.len() > MAX_HOSTNAME_TEMPLATE_BYTES {
         return Err(invalid(format!(
             "the hostname is longer than {MAX_HOSTNAME_TEMPLATE_BYTES} bytes"
@@ -245,7 +248,7 @@ fn check_names(container: &ContainerSpec) -> Result<(), ApiError> {
     }
     if !container.hostname.is_empty() {
         let masked = template::mask_placeholders(&container.hostname).map_err(invalid)?;
-        name::validate_hostname(&masked).map_err(invalid)?;
+        name::validate_container_hostname(&masked).map_err(invalid)?;
     }
     if let Some(value) = container.hosts.iter().find(|line| !hosts::is_valid_entry(line)) {
         return Err(ApiError::Invalid(format!(
@@ -275,7 +278,7 @@ fn check_names(container: &ContainerSpec) -> Result<(), ApiError> {
     Ok(())
 }
 
-fn check_health(health: Option<&HealthConfig>) -> Result<(), ApiError> {
+fn check_healthcheck(health: Option<&HealthConfig>) -> Result<(), ApiError> {
     let Some(health) = health else { return Ok(()) };
     match health.test.first().map(String::as_str) {
         None | Some("NONE" | "CMD" | "CMD-SHELL") => {}

@@ -10,7 +10,7 @@ use crate::control::service::ports;
 use crate::error::ApiError;
 
 /// Maximum idle timeout in seconds. Nodes expire idle connections after this time regardless.
-const MAX_IDLE_SECS: i64 = 5 * 24 * 3600;
+const MAX_IDLE_TIMEOUT_SECS: i64 = 5 * 24 * 3600;
 /// Maximum number of host addresses on which a service publishes one port. Conflict checks compare
 /// these entries pairwise.
 const MAX_ADDRESSES_PER_PORT: usize = 64;
@@ -27,7 +27,7 @@ pub fn check(endpoint: Option<&EndpointSpec>) -> Result<(), ApiError> {
                 port.published
             )));
         }
-        if published.same_number(port).len() == MAX_ADDRESSES_PER_PORT {
+        if published.with_same_number(port).len() == MAX_ADDRESSES_PER_PORT {
             return Err(ApiError::Invalid(format!(
                 "EndpointSpec: port {} can be published on at most {MAX_ADDRESSES_PER_PORT} host \
                  addresses",
@@ -40,13 +40,16 @@ pub fn check(endpoint: Option<&EndpointSpec>) -> Result<(), ApiError> {
         }
     }
     let mut proxied = endpoint.ports.iter().filter(|port| port.proxy);
-    proxied.try_for_each(|port| check_proxy(port, &tcp_targets))?;
+    proxied.try_for_each(|port| check_proxy_protocol(port, &tcp_targets))?;
     check_load_balancing(endpoint)
 }
 
 /// Validates a port that uses the PROXY protocol. The header is added per target port, so no other TCP port may have the
 /// same target. `tcp_targets` counts the service's TCP ports by target port.
-fn check_proxy(port: &PortConfig, tcp_targets: &HashMap<u32, usize>) -> Result<(), ApiError> {
+fn check_proxy_protocol(
+    port: &PortConfig,
+    tcp_targets: &HashMap<u32, usize>,
+) -> Result<(), ApiError> {
     let reject = |reason: &str| {
         let message = format!("EndpointSpec: port {} with proxy=v2 {reason}", port.target);
         Err(ApiError::Invalid(message))
@@ -117,10 +120,10 @@ fn check_load_balancing(endpoint: &EndpointSpec) -> Result<(), ApiError> {
         ));
     }
     match &endpoint.idle_timeout {
-        Some(idle) if !(1..=MAX_IDLE_SECS).contains(&idle.seconds) || idle.nanos != 0 => {
+        Some(idle) if !(1..=MAX_IDLE_TIMEOUT_SECS).contains(&idle.seconds) || idle.nanos != 0 => {
             Err(ApiError::Invalid(format!(
                 "EndpointSpec: idle timeout must be whole seconds from 1s to {}h",
-                MAX_IDLE_SECS / 3600
+                MAX_IDLE_TIMEOUT_SECS / 3600
             )))
         }
         _ => Ok(()),

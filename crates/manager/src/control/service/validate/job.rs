@@ -7,7 +7,7 @@ use crate::error::ApiError;
 use crate::reconcile::cron::CronSchedule;
 
 /// Maximum number of finished runs retained per job. Runs are stored with their tasks.
-const MAX_HISTORY: u32 = 100;
+const MAX_RETAINED_RUNS: u32 = 100;
 
 pub(super) fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
     if spec.is_job() && (spec.update.is_some() || spec.rollback.is_some()) {
@@ -17,9 +17,9 @@ pub(super) fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
     if !spec.is_job() {
         return Err(invalid("a schedule requires mode replicated-job or global-job"));
     }
-    if schedule.history_limit > MAX_HISTORY {
+    if schedule.history_limit > MAX_RETAINED_RUNS {
         let message = format!(
-            "job history {} exceeds the limit of {MAX_HISTORY} runs",
+            "job history {} exceeds the limit of {MAX_RETAINED_RUNS} runs",
             schedule.history_limit
         );
         return Err(ApiError::Invalid(message));

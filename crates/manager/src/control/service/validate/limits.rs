@@ -2,40 +2,41 @@
 
 use prost::Message;
 use swarm_api::ServiceSpec;
-use swarm_api::limits::OBJECT_BYTES;
+use swarm_api::limits::MAX_OBJECT_BYTES;
 
 use crate::error::ApiError;
 
 /// Maximum number of entries per list.
-const MAX_ENTRIES: usize = 1000;
+const MAX_ENTRIES_PER_LIST: usize = 1000;
 
 /// Rejects an oversized spec. The error identifies the list that is too long, if any.
 pub fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
-    let lists = lists(spec);
-    if let Some((field, count)) = lists.into_iter().find(|(_, count)| *count > MAX_ENTRIES) {
+    let lists = list_lengths(spec);
+    if let Some((field, count)) = lists.into_iter().find(|(_, count)| *count > MAX_ENTRIES_PER_LIST)
+    {
         let hint = match field {
             "ports" => "; use --network host to expose all ports on the node",
             _ => "",
         };
-        let message = format!("{count} {field} exceed the limit of {MAX_ENTRIES}{hint}");
+        let message = format!("{count} {field} exceed the limit of {MAX_ENTRIES_PER_LIST}{hint}");
         return Err(ApiError::Invalid(message));
     }
     match spec.encoded_len() {
-        0..=OBJECT_BYTES => Ok(()),
+        0..=MAX_OBJECT_BYTES => Ok(()),
         bytes => Err(ApiError::Invalid(format!(
-            "spec is {bytes} bytes, which exceeds the limit of {OBJECT_BYTES}: put large data \
+            "spec is {bytes} bytes, which exceeds the limit of {MAX_OBJECT_BYTES}: put large data \
              into configs"
         ))),
     }
 }
 
 /// Returns the total number of entries in the lists of a spec.
-pub fn list_entries(spec: &ServiceSpec) -> usize {
-    lists(spec).into_iter().map(|(_, count)| count).sum()
+pub fn count_list_entries(spec: &ServiceSpec) -> usize {
+    list_lengths(spec).into_iter().map(|(_, count)| count).sum()
 }
 
 /// Returns the name and length of each list in a spec.
-fn lists(spec: &ServiceSpec) -> Vec<(&'static str, usize)> {
+fn list_lengths(spec: &ServiceSpec) -> Vec<(&'static str, usize)> {
     let mut lists = vec![
         ("ports", spec.endpoint.as_ref().map_or(0, |endpoint| endpoint.ports.len())),
         ("dependencies", spec.depends_on.len()),

@@ -23,7 +23,7 @@ fn set_ports(spec: &mut ServiceSpec, mode: EndpointMode, ports: Vec<PortConfig>)
     spec.endpoint = Some(EndpointSpec { mode: mode.into(), ports, ..EndpointSpec::default() });
 }
 
-fn port(published: u32) -> PortConfig {
+fn published_port(published: u32) -> PortConfig {
     PortConfig { published, target: 80, ..PortConfig::default() }
 }
 
@@ -118,17 +118,20 @@ fn rejects_shared_secret_and_config_target() {
 
 #[test]
 fn ingress_ports_require_vip_mode() {
-    let message = validation_error(|s| set_ports(s, EndpointMode::Dnsrr, vec![port(8080)]));
-    assert!(message.contains("can't be used with dnsrr mode"), "{message}");
     let message =
-        validation_error(|s| set_ports(s, EndpointMode::Vip, vec![port(8080), port(8080)]));
+        validation_error(|s| set_ports(s, EndpointMode::Dnsrr, vec![published_port(8080)]));
+    assert!(message.contains("can't be used with dnsrr mode"), "{message}");
+    let message = validation_error(|s| {
+        set_ports(s, EndpointMode::Vip, vec![published_port(8080), published_port(8080)])
+    });
     assert!(message.contains("duplicate published ports provided: 8080"), "{message}");
 }
 
 #[test]
 fn limits_host_addresses_per_port() {
     let on_addresses = |count: u8| {
-        let on_address = |last| PortConfig { host_ip: format!("10.0.0.{last}"), ..port(8080) };
+        let on_address =
+            |last| PortConfig { host_ip: format!("10.0.0.{last}"), ..published_port(8080) };
         (1..=count).map(on_address).collect()
     };
     let mut accepted = spec();
@@ -254,7 +257,7 @@ fn host_network_excludes_other_networks_and_ingress() {
     }
     assert_rejected("cannot publish ports in ingress mode", |s| {
         attach(s, &["host"]);
-        set_ports(s, EndpointMode::Vip, vec![port(8080)]);
+        set_ports(s, EndpointMode::Vip, vec![published_port(8080)]);
     });
     assert_rejected("driver option com.docker.a=b is not supported", |s| {
         attach(s, &["app"]);
@@ -266,7 +269,7 @@ fn host_network_excludes_other_networks_and_ingress() {
     set_ports(
         &mut valid,
         EndpointMode::Vip,
-        vec![PortConfig { mode: PublishMode::Host.into(), ..port(8080) }],
+        vec![PortConfig { mode: PublishMode::Host.into(), ..published_port(8080) }],
     );
     service(valid).unwrap();
 }
@@ -292,22 +295,25 @@ fn rejects_invalid_endpoint_settings() {
             s.endpoint = Some(endpoint);
         }
     };
-    let sctp = PortConfig { protocol: Protocol::Sctp.into(), ..port(80) };
+    let sctp = PortConfig { protocol: Protocol::Sctp.into(), ..published_port(80) };
     assert_rejected("sctp ports is not supported", endpoint(sctp, |_| {}));
-    let v6 = PortConfig { host_ip: "::1".into(), ..port(80) };
+    let v6 = PortConfig { host_ip: "::1".into(), ..published_port(80) };
     assert_rejected("::1", endpoint(v6, |_| {}));
-    let name = PortConfig { host_ip: "localhost".into(), ..port(80) };
+    let name = PortConfig { host_ip: "localhost".into(), ..published_port(80) };
     assert_rejected("invalid host address \"localhost\"", endpoint(name, |_| {}));
-    let both = PortConfig { local: true, mode: PublishMode::Host.into(), ..port(80) };
+    let both = PortConfig { local: true, mode: PublishMode::Host.into(), ..published_port(80) };
     assert_rejected("mode host or local", endpoint(both, |_| {}));
-    let proxy = PortConfig { proxy: true, ..port(80) };
+    let proxy = PortConfig { proxy: true, ..published_port(80) };
     let udp = PortConfig { protocol: Protocol::Udp.into(), ..proxy.clone() };
     assert_rejected("port 80 with proxy=v2 must be tcp", endpoint(udp, |_| {}));
     let host = PortConfig { mode: PublishMode::Host.into(), ..proxy.clone() };
     assert_rejected("mode ingress or local, not host", endpoint(host, |_| {}));
     let dynamic = PortConfig { published: 0, ..proxy.clone() };
     assert_rejected("must have a published port", endpoint(dynamic, |_| {}));
-    assert_rejected("the only one with this target", endpoint(proxy, |e| e.ports.push(port(81))));
+    assert_rejected(
+        "the only one with this target",
+        endpoint(proxy, |e| e.ports.push(published_port(81))),
+    );
     let idle = |seconds| Some(prost_types::Duration { seconds, nanos: 0 });
     for seconds in [-1, 0, 432_001] {
         assert_rejected("idle timeout must be whole seconds from 1s to 120h", |s| {
@@ -319,9 +325,9 @@ fn rejects_invalid_endpoint_settings() {
         endpoint.set_mode(EndpointMode::Dnsrr);
         endpoint.set_lb_policy(LbPolicy::SourceHash);
     });
-    let overlapping = PortConfig { host_ip: "127.0.0.1".into(), ..port(80) };
+    let overlapping = PortConfig { host_ip: "127.0.0.1".into(), ..published_port(80) };
     assert_rejected("duplicate published ports provided: 80", |s| {
-        s.endpoint.get_or_insert_default().ports = vec![port(80), overlapping];
+        s.endpoint.get_or_insert_default().ports = vec![published_port(80), overlapping];
     });
 }
 
@@ -347,7 +353,7 @@ fn rejects_overflowing_durations_and_counts() {
 
 #[test]
 fn limits_published_port_count() {
-    let range = |last: u32| (1..=last).map(port).collect::<Vec<_>>();
+    let range = |last: u32| (1..=last).map(published_port).collect::<Vec<_>>();
     let mut valid = spec();
     set_ports(&mut valid, EndpointMode::Vip, range(1000));
     service(valid).unwrap();

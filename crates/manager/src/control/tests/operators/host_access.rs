@@ -1,14 +1,14 @@
 //! User namespaces, admin-only settings, and updates of services with host access.
 
 use super::*;
-use crate::control::tests::placement::{converge, with_nodes};
+use crate::control::tests::placement::{context_with_nodes, converge};
 
 type Edit = fn(&mut ServiceSpec);
 
-fn with_bind() -> ServiceSpec {
+fn spec_with_bind_mount() -> ServiceSpec {
     let mut spec = stack_service("shop_files", "shop");
     let bind = mount::parse_csv("type=bind,source=/tenants/{{.Service.Labels.dir}},target=/data");
-    container(&mut spec).mounts = vec![bind.unwrap()];
+    container_mut(&mut spec).mounts = vec![bind.unwrap()];
     spec
 }
 
@@ -18,77 +18,80 @@ fn service_userns(service: &Service) -> Userns {
 
 #[tokio::test]
 async fn operator_services_use_private_user_namespace() {
-    let (root, ci) = contexts(&["shop"]).await;
+    let (root, ci) = root_and_operator(&["shop"]).await;
     for userns in [Userns::Default, Userns::Auto, Userns::Private, Userns::Host] {
         let mut spec = stack_service(&format!("shop_{}", userns::as_str(userns)), "shop");
-        container(&mut spec).set_userns(userns);
+        container_mut(&mut spec).set_userns(userns);
         let stored = create_service(&ci, spec).await.ok().map(|service| service_userns(&service));
         assert_eq!(stored, (userns != Userns::Host).then_some(Userns::Private), "{userns:?}");
     }
-    let error = edit(&ci, "shop_auto", |spec| container(spec).user = "70000".into()).await;
+    let error =
+        edit_service(&ci, "shop_auto", |spec| container_mut(spec).user = "70000".into()).await;
     assert!(error.unwrap_err().contains("user or group 70000"));
 
     // Scaling does not replace an admin's tasks, but a new image or a rollback does.
     create_service(&root, stack_service("shop_db", "shop")).await.unwrap();
-    let scaled = edit(&ci, "shop_db", |spec| spec.mode = replicas(2)).await.unwrap();
+    let scaled = edit_service(&ci, "shop_db", |spec| spec.mode = replicas(2)).await.unwrap();
     assert_eq!(service_userns(&scaled), Userns::Default);
-    edit(&ci, "shop_db", |spec| container(spec).args = vec!["x".into()]).await.unwrap();
+    edit_service(&ci, "shop_db", |spec| container_mut(spec).args = vec!["x".into()]).await.unwrap();
     roll_back(&ci, "shop_db").await.unwrap();
     assert_eq!(service_userns(root.store.view().resolve("shop_db").unwrap()), Userns::Private);
 }
 
 #[tokio::test]
 async fn redeploying_unchanged_spec_is_noop() {
-    let (_, ci) = contexts(&["shop"]).await;
+    let (_, ci) = root_and_operator(&["shop"]).await;
     let spec = stack_service("shop_web", "shop");
     let stored = create_service(&ci, spec.clone()).await.unwrap();
-    let unchanged = service::unchanged(&ci, &ci.store.view(), &[update_request(&stored, spec)]);
+    let unchanged = service::unchanged_ids(&ci, &ci.store.view(), &[update_request(&stored, spec)]);
     assert_eq!(unchanged.unwrap(), [stored.id]);
 }
 
 #[tokio::test]
 async fn host_access_service_allows_only_scale_or_restart() {
-    let (root, ci) = contexts(&["shop"]).await;
-    create_service(&root, with_bind()).await.unwrap();
+    let (root, ci) = root_and_operator(&["shop"]).await;
+    create_service(&root, spec_with_bind_mount()).await.unwrap();
     let edits: [(Edit, bool); 6] = [
         (|spec| spec.mode = replicas(3), true),
         (|spec| spec.task.as_mut().unwrap().force_update += 1, true),
-        (|spec| drop(labels(spec).insert("dir".into(), "..".into())), false),
-        (|spec| container(spec).mounts.clear(), false),
+        (|spec| drop(labels_mut(spec).insert("dir".into(), "..".into())), false),
+        (|spec| container_mut(spec).mounts.clear(), false),
         (|spec| spec.endpoint = spec_with_port("x", 8080, PublishMode::Ingress).endpoint, false),
         (|spec| spec.priority = -1, false),
     ];
     for (index, (change, is_allowed)) in edits.into_iter().enumerate() {
-        let result = edit(&ci, "shop_files", change).await;
+        let result = edit_service(&ci, "shop_files", change).await;
         assert_eq!(result.is_ok(), is_allowed, "{index}: {result:?}");
     }
 }
 
 #[tokio::test]
 async fn host_access_applies_until_last_task_stops() {
-    let root = with_nodes(&[("n1", 100 << 20)]).await;
+    let root = context_with_nodes(&[("n1", 100 << 20)]).await;
     let mut ci = ControlContext::new(root.store.clone(), Managers::Standalone, root.clock.clone());
     ci.client = Some(ApiClient { role: ClientRole::Operator.into(), ..ApiClient::default() });
     create_shared_network(&root).await;
-    create_service(&root, with_bind()).await.unwrap();
+    create_service(&root, spec_with_bind_mount()).await.unwrap();
     converge(&root).await;
-    edit(&root, "shop_files", |spec| container(spec).mounts.clear()).await.unwrap();
-    let relabel = |spec: &mut ServiceSpec| drop(labels(spec).insert("dir".into(), "bank".into()));
-    assert!(edit(&ci, "shop_files", relabel).await.unwrap_err().contains("a bind mount"));
+    edit_service(&root, "shop_files", |spec| container_mut(spec).mounts.clear()).await.unwrap();
+    let relabel =
+        |spec: &mut ServiceSpec| drop(labels_mut(spec).insert("dir".into(), "bank".into()));
+    assert!(edit_service(&ci, "shop_files", relabel).await.unwrap_err().contains("a bind mount"));
     let (network, task) = ("shared".to_owned(), "shop_files.1".to_owned());
     let connected =
         task::connect::connect(&ci, ConnectTaskRequest { network, task, aliases: vec![] });
     assert!(connected.await.unwrap_err().to_string().contains("a bind mount"));
     converge(&root).await;
-    edit(&ci, "shop_files", relabel).await.unwrap();
+    edit_service(&ci, "shop_files", relabel).await.unwrap();
 }
 
 #[tokio::test]
 async fn high_limits_require_admin_and_survive_updates() {
-    let (root, ci) = contexts(&["shop"]).await;
+    let (root, ci) = root_and_operator(&["shop"]).await;
     let edits: [Edit; 3] = [
         |spec| {
-            container(spec).ulimits = vec![Ulimit { name: "memlock".into(), soft: -1, hard: -1 }]
+            container_mut(spec).ulimits =
+                vec![Ulimit { name: "memlock".into(), soft: -1, hard: -1 }]
         },
         |spec| {
             let resources = spec.task.as_mut().unwrap().resources.get_or_insert_default();
@@ -106,17 +109,19 @@ async fn high_limits_require_admin_and_survive_updates() {
         change(&mut spec);
         assert!(create_service(&ci, spec.clone()).await.unwrap_err().contains("requires an admin"));
         create_service(&root, spec).await.unwrap();
-        edit(&ci, &name, |spec| container(spec).args = vec!["new".into()]).await.unwrap();
+        edit_service(&ci, &name, |spec| container_mut(spec).args = vec!["new".into()])
+            .await
+            .unwrap();
     }
 }
 
 #[tokio::test]
 async fn volume_shared_with_host_access_requires_admin() {
-    let (root, ci) = contexts(&["shop"]).await;
-    let (mut agent, mut web) = (with_bind(), stack_service("shop_web", "shop"));
+    let (root, ci) = root_and_operator(&["shop"]).await;
+    let (mut agent, mut web) = (spec_with_bind_mount(), stack_service("shop_web", "shop"));
     let volume = mount::parse_csv("source=shop_scripts,target=/scripts").unwrap();
-    container(&mut agent).mounts.push(volume.clone());
-    container(&mut web).mounts.push(volume);
+    container_mut(&mut agent).mounts.push(volume.clone());
+    container_mut(&mut web).mounts.push(volume);
     create_service(&root, agent).await.unwrap();
     assert!(create_service(&ci, web).await.unwrap_err().contains("is used by service shop_files"));
 }

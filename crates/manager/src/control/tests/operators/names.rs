@@ -1,17 +1,17 @@
 //! Ownership of object names and DNS names, and system objects.
 
 use super::*;
-use crate::control::tests::placement::{converge, with_nodes};
+use crate::control::tests::placement::{context_with_nodes, converge};
 
-fn on_shared(name: &str, stack: &str, aliases: &[&str]) -> ServiceSpec {
+fn on_shared_network(name: &str, stack: &str, aliases: &[&str]) -> ServiceSpec {
     let mut spec = stack_service(name, stack);
-    attach(&mut spec, "shared", aliases);
+    attach_network(&mut spec, "shared", aliases);
     spec
 }
 
 #[tokio::test]
 async fn operator_can_only_create_names_owned_by_stack() {
-    let (root, ci) = contexts(&["shop"]).await;
+    let (root, ci) = root_and_operator(&["shop"]).await;
     create_stack_secret(&root, "shop_db_password", "shop_db").await.unwrap();
     for (name, is_allowed) in [
         ("shop_web", true),
@@ -38,10 +38,11 @@ async fn operator_can_only_create_names_owned_by_stack() {
 
 #[tokio::test]
 async fn new_stack_cannot_adopt_operator_names() {
-    let (root, ci) = contexts(&["shop"]).await;
+    let (root, ci) = root_and_operator(&["shop"]).await;
     create_stack_secret(&ci, "shop_db_tls", "shop").await.unwrap();
     let mut web = stack_service("shop_web", "shop");
-    container(&mut web).mounts = vec![mount::parse_csv("source=shop_mq_data,target=/d").unwrap()];
+    container_mut(&mut web).mounts =
+        vec![mount::parse_csv("source=shop_mq_data,target=/d").unwrap()];
     create_service(&ci, web).await.unwrap();
     for (stack, conflict) in [("shop_db", "secret shop_db_tls"), ("shop_mq", "volume shop_mq_data")]
     {
@@ -55,11 +56,11 @@ async fn new_stack_cannot_adopt_operator_names() {
 
 #[tokio::test]
 async fn exports_only_owned_and_admin_granted_names() {
-    let (root, ci) = contexts(&["shop"]).await;
+    let (root, ci) = root_and_operator(&["shop"]).await;
     create_shared_network(&root).await;
-    let visible = |service: Service| visible_names(&root.store.view(), &service);
+    let visible = |service: Service| exported_names(&root.store.view(), &service);
     let aliases = ["web", "db", "bank_db", "Shop_API", "shop_db_pg", "shop_x.example.com"];
-    let web = create_service(&ci, on_shared("shop_web", "shop", &aliases)).await.unwrap();
+    let web = create_service(&ci, on_shared_network("shop_web", "shop", &aliases)).await.unwrap();
     assert_eq!(visible(web), ["shop_api", "shop_web"]);
 
     // An admin's update exports only the aliases that it adds, not the operator's aliases.
@@ -68,35 +69,36 @@ async fn exports_only_owned_and_admin_granted_names() {
             spec.task.as_mut().unwrap().networks[0].aliases.push(alias.into())
         }
     };
-    edit(&root, "shop_web", add("www")).await.unwrap();
-    let web = edit(&ci, "shop_web", add("cache")).await.unwrap();
+    edit_service(&root, "shop_web", add("www")).await.unwrap();
+    let web = edit_service(&ci, "shop_web", add("cache")).await.unwrap();
     assert_eq!(visible(web), ["shop_api", "shop_web", "www"]);
     roll_back(&ci, "shop_web").await.unwrap();
     roll_back(&root, "shop_web").await.unwrap();
     let web = root.store.view().resolve::<Service>("shop_web").unwrap().clone();
     assert_eq!(visible(web), ["shop_api", "shop_web", "www"]);
 
-    create_service(&root, on_shared("shop_mail", "shop", &["smtp"])).await.unwrap();
-    let mail = edit(&ci, "shop_mail", add("db")).await.unwrap();
+    create_service(&root, on_shared_network("shop_mail", "shop", &["smtp"])).await.unwrap();
+    let mail = edit_service(&ci, "shop_mail", add("db")).await.unwrap();
     assert_eq!(visible(mail), ["shop_mail", "smtp"]);
 }
 
 #[tokio::test]
 async fn exported_names_are_unique_across_stacks() {
-    let (root, ci) = contexts(&["shop"]).await;
+    let (root, ci) = root_and_operator(&["shop"]).await;
     create_shared_network(&root).await;
-    create_service(&root, on_shared("legacy", "", &["shop_cache"])).await.unwrap();
-    let error =
-        create_service(&ci, on_shared("shop_web", "shop", &["shop_CACHE"])).await.unwrap_err();
+    create_service(&root, on_shared_network("legacy", "", &["shop_cache"])).await.unwrap();
+    let error = create_service(&ci, on_shared_network("shop_web", "shop", &["shop_CACHE"]))
+        .await
+        .unwrap_err();
     assert!(error.contains("shop_cache is used by service legacy"), "{error}");
-    create_service(&ci, on_shared("shop_web", "shop", &[])).await.unwrap();
-    let error = create_service(&root, on_shared("SHOP_web", "", &[])).await.unwrap_err();
+    create_service(&ci, on_shared_network("shop_web", "shop", &[])).await.unwrap();
+    let error = create_service(&root, on_shared_network("SHOP_web", "", &[])).await.unwrap_err();
     assert!(error.contains("shop_web is used by service shop_web"), "{error}");
 }
 
 #[tokio::test]
 async fn connecting_task_scopes_service_names() {
-    let root = with_nodes(&[("n1", 100 << 20)]).await;
+    let root = context_with_nodes(&[("n1", 100 << 20)]).await;
     let mut ci = ControlContext::new(root.store.clone(), Managers::Standalone, root.clock.clone());
     ci.client = Some(ApiClient { role: ClientRole::Operator.into(), ..ApiClient::default() });
     create_shared_network(&root).await;
@@ -112,7 +114,7 @@ async fn connecting_task_scopes_service_names() {
 
 #[tokio::test]
 async fn unscoped_operator_cannot_access_system_objects() {
-    let (root, ci) = contexts(&[]).await;
+    let (root, ci) = root_and_operator(&[]).await;
     let system = |name: &str| {
         let labels = [(stack::REGISTRY_LABEL.to_owned(), "true".to_owned())].into();
         Some(Annotations { name: name.into(), labels })
@@ -124,23 +126,24 @@ async fn unscoped_operator_cannot_access_system_objects() {
         SecretSpec { annotations: system("registry.pem"), data: vec![1], ..Default::default() };
     secret::create(&root, CreateSecretRequest { spec: Some(key) }).await.unwrap();
     let mut registry = ServiceSpec { annotations: system("registry"), ..spec("registry") };
-    container(&mut registry).mounts = volume("all_images");
+    container_mut(&mut registry).mounts = volume("all_images");
     let registry = create_service(&root, registry).await.unwrap();
 
     let mut attacker = spec("thief");
     let secret_name = "registry.pem".to_owned();
-    container(&mut attacker).secrets = vec![SecretReference { secret_name, ..Default::default() }];
+    container_mut(&mut attacker).secrets =
+        vec![SecretReference { secret_name, ..Default::default() }];
     assert!(create_service(&ci, attacker).await.unwrap_err().contains("system object"));
     for (stack, source) in [("", "registry"), ("", "all_images"), ("all", "all_images")] {
         let mut attacker = stack_service("all_thief", stack);
-        container(&mut attacker).mounts = volume(source);
+        container_mut(&mut attacker).mounts = volume(source);
         assert!(
             create_service(&ci, attacker).await.unwrap_err().contains("volume"),
             "{stack} {source}"
         );
     }
-    assert!(edit(&ci, "registry", |spec| labels(spec).clear()).await.is_err());
-    assert!(edit(&ci, "registry", |spec| spec.mode = replicas(0)).await.is_err());
+    assert!(edit_service(&ci, "registry", |spec| labels_mut(spec).clear()).await.is_err());
+    assert!(edit_service(&ci, "registry", |spec| spec.mode = replicas(0)).await.is_err());
     let remove = RemoveServiceRequest { service: "registry".into() };
     assert!(service::remove(&ci, remove).await.is_err());
     assert!(

@@ -38,7 +38,7 @@ const VICTIMS: &[(&str, &str, &str)] =
     &[("bank", "bank_db", "db"), ("shop_db", "shop_db_pg", "pg"), ("", "cache", "shop_cache")];
 
 #[derive(Debug, Clone, Copy)]
-enum Call {
+enum Operation {
     CreateService,
     CreateSecret,
     CreateConfig,
@@ -51,61 +51,63 @@ enum Call {
     RemoveSecret,
     RemoveNetwork,
     /// An admin creates a victim service and secret.
-    Victim(usize),
+    CreateVictim(usize),
 }
 
-type Step = (Call, &'static str, &'static str, &'static str);
+type Step = (Operation, &'static str, &'static str, &'static str);
 
 fn step() -> impl Strategy<Value = Step> {
-    use Call::*;
+    use Operation::*;
     let other_calls = vec![CreateSecret, CreateConfig, CreateNetwork, RemoveSecret, RemoveNetwork];
     let call = prop_oneof![
         3 => Just(CreateService),
         3 => select(vec![AddAlias, SetHostname, SetStack, RollBack, RemoveService]),
         2 => select(other_calls),
-        1 => (0..VICTIMS.len()).prop_map(Victim),
+        1 => (0..VICTIMS.len()).prop_map(CreateVictim),
     ];
     (call, select(STACKS), select(NAMES), select(NAMES))
 }
 
 /// Sends a request and ignores the result; only its effect matters.
-async fn apply(root: &ControlContext, ci: &ControlContext, (call, stack, name, other): Step) {
+async fn apply_step(root: &ControlContext, ci: &ControlContext, (call, stack, name, other): Step) {
     let service = |name, stack, alias| {
         let mut spec = stack_service(name, stack);
-        attach(&mut spec, "shared", &[alias]);
+        attach_network(&mut spec, "shared", &[alias]);
         spec
     };
     let (annotations, reference) = (stack_annotations(name, stack), name.to_owned());
     match call {
-        Call::CreateService => drop(create_service(ci, service(name, stack, other)).await),
-        Call::CreateSecret => drop(create_stack_secret(ci, name, stack).await),
-        Call::CreateConfig => {
+        Operation::CreateService => drop(create_service(ci, service(name, stack, other)).await),
+        Operation::CreateSecret => drop(create_stack_secret(ci, name, stack).await),
+        Operation::CreateConfig => {
             let spec = Some(ConfigSpec { annotations, data: vec![1], ..Default::default() });
             drop(config::create(ci, CreateConfigRequest { spec }).await);
         }
-        Call::CreateNetwork => {
+        Operation::CreateNetwork => {
             let spec = Some(NetworkSpec { annotations, ..Default::default() });
             drop(network::create(ci, CreateNetworkRequest { spec }).await);
         }
-        Call::AddAlias => {
+        Operation::AddAlias => {
             let add = |s: &mut ServiceSpec| {
                 s.task.as_mut().unwrap().networks[0].aliases.push(other.into())
             };
-            drop(edit(ci, name, add).await);
+            drop(edit_service(ci, name, add).await);
         }
-        Call::SetHostname => drop(edit(ci, name, |s| container(s).hostname = other.into()).await),
-        Call::SetStack => drop(edit(ci, name, |s| s.annotations = annotations).await),
-        Call::RollBack => drop(roll_back(ci, name).await),
-        Call::RemoveService => {
+        Operation::SetHostname => {
+            drop(edit_service(ci, name, |s| container_mut(s).hostname = other.into()).await)
+        }
+        Operation::SetStack => drop(edit_service(ci, name, |s| s.annotations = annotations).await),
+        Operation::RollBack => drop(roll_back(ci, name).await),
+        Operation::RemoveService => {
             drop(service::remove(ci, RemoveServiceRequest { service: reference }).await)
         }
-        Call::RemoveSecret => {
+        Operation::RemoveSecret => {
             drop(secret::remove(ci, RemoveSecretRequest { secret: reference }).await)
         }
-        Call::RemoveNetwork => {
+        Operation::RemoveNetwork => {
             drop(network::remove(ci, RemoveNetworkRequest { network: reference }).await)
         }
-        Call::Victim(index) => {
+        Operation::CreateVictim(index) => {
             let (stack, name, alias) = VICTIMS[index];
             drop(create_service(root, service(name, stack, alias)).await);
             drop(create_stack_secret(root, name, stack).await);
@@ -127,16 +129,16 @@ fn all_objects(view: &View) -> Vec<(String, String, String, u64)> {
     objects::<Service>(view).chain(objects::<Network>(view)).chain(files).collect()
 }
 
-async fn run(steps: Vec<Step>) {
-    let (root, ci) = contexts(&[OPERATOR_STACK]).await;
+async fn run_steps(steps: Vec<Step>) {
+    let (root, ci) = root_and_operator(&[OPERATOR_STACK]).await;
     create_shared_network(&root).await;
     for step in steps {
         let before = all_objects(&root.store.view());
-        apply(&root, &ci, step).await;
+        apply_step(&root, &ci, step).await;
         let view = root.store.view();
         let (owned, foreign): (Vec<_>, Vec<_>) =
             all_objects(&view).into_iter().partition(|o| o.0 == OPERATOR_STACK);
-        if !matches!(step.0, Call::Victim(_)) {
+        if !matches!(step.0, Operation::CreateVictim(_)) {
             let before: Vec<_> =
                 before.into_iter().filter(|object| object.0 != OPERATOR_STACK).collect();
             assert_eq!(before, foreign, "{step:?} changed another stack");
@@ -149,8 +151,8 @@ async fn run(steps: Vec<Step>) {
         let is_attacker = |s: &&Service| owned.iter().any(|object| object.2 == s.id);
         let (attackers, victims): (Vec<_>, Vec<_>) = view.all::<Service>().partition(is_attacker);
         let victim_names: Vec<String> =
-            victims.into_iter().flat_map(|s| visible_names(&view, s)).collect();
-        for name in attackers.into_iter().flat_map(|service| visible_names(&view, service)) {
+            victims.into_iter().flat_map(|s| exported_names(&view, s)).collect();
+        for name in attackers.into_iter().flat_map(|service| exported_names(&view, service)) {
             assert!(is_owned(&name) && !victim_names.contains(&name), "{step:?} exports {name}");
         }
     }
@@ -164,6 +166,6 @@ proptest! {
         steps in proptest::collection::vec(step(), 1..30),
     ) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        runtime.unwrap().block_on(run(steps));
+        runtime.unwrap().block_on(run_steps(steps));
     }
 }

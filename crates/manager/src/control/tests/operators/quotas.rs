@@ -10,7 +10,7 @@ async fn set_quota(root: &ControlContext, stack: &str, resource: Resource, limit
     stack_quota::set(root, SetStackQuotaRequest { stack: stack.into(), quota }).await.unwrap();
 }
 
-fn scaled(name: &str, stack: &str, count: u64) -> ServiceSpec {
+fn spec_with_replicas(name: &str, stack: &str, count: u64) -> ServiceSpec {
     ServiceSpec { mode: replicas(count), ..stack_service(name, stack) }
 }
 
@@ -21,11 +21,14 @@ fn assert_exceeds<T: std::fmt::Debug>(result: Result<T, String>, resource: &str)
 
 #[tokio::test]
 async fn default_quota_limits_operators_but_not_admins() {
-    let (root, ci) = contexts(&["shop"]).await;
-    assert_exceeds(create_service(&ci, scaled("shop_web", "shop", 1_000_000)).await, "replicas");
-    create_service(&root, scaled("shop_web", "shop", 2000)).await.unwrap();
+    let (root, ci) = root_and_operator(&["shop"]).await;
+    assert_exceeds(
+        create_service(&ci, spec_with_replicas("shop_web", "shop", 1_000_000)).await,
+        "replicas",
+    );
+    create_service(&root, spec_with_replicas("shop_web", "shop", 2000)).await.unwrap();
     // Reducing usage is allowed even if the stack remains above its quota.
-    edit(&ci, "shop_web", |spec| spec.mode = replicas(1500)).await.unwrap();
+    edit_service(&ci, "shop_web", |spec| spec.mode = replicas(1500)).await.unwrap();
     assert_exceeds(roll_back(&ci, "shop_web").await, "replicas");
     set_quota(&root, "shop", Resource::Replicas, UNLIMITED).await;
     roll_back(&ci, "shop_web").await.unwrap();
@@ -37,12 +40,12 @@ async fn default_quota_limits_operators_but_not_admins() {
 
 #[tokio::test]
 async fn every_mode_counts_its_largest_number_of_tasks() {
-    let (root, ci) = contexts(&["shop"]).await;
+    let (root, ci) = root_and_operator(&["shop"]).await;
     set_quota(&root, "shop", Resource::Replicas, 3).await;
     for id in ["n1", "n2", "n3"] {
         root.write(|tx| Ok(tx.create(Node { id: id.into(), ..Node::default() })?)).await.unwrap();
     }
-    create_service(&ci, scaled("shop_web", "shop", 1)).await.unwrap();
+    create_service(&ci, spec_with_replicas("shop_web", "shop", 1)).await.unwrap();
     let base = || stack_service("shop_more", "shop");
     let job = ReplicatedJobMode { max_concurrent: 1, total_completions: 3 };
     let autoscale = Some(Autoscale { min: 1, max: 3, cpu_percent: 50, cooldown: None });
@@ -59,25 +62,28 @@ async fn every_mode_counts_its_largest_number_of_tasks() {
 
 #[tokio::test]
 async fn pending_automatic_rollback_counts_toward_quota() {
-    let (root, ci) = contexts(&["shop"]).await;
+    let (root, ci) = root_and_operator(&["shop"]).await;
     set_quota(&root, "shop", Resource::Replicas, 3).await;
-    create_service(&ci, scaled("shop_web", "shop", 3)).await.unwrap();
+    create_service(&ci, spec_with_replicas("shop_web", "shop", 3)).await.unwrap();
     let failing = |spec: &mut ServiceSpec| {
         spec.mode = replicas(1);
         spec.update.as_mut().unwrap().set_failure_action(FailureAction::FailureRollback);
-        container(spec).args = vec!["false".into()];
+        container_mut(spec).args = vec!["false".into()];
     };
-    edit(&ci, "shop_web", failing).await.unwrap();
-    assert_exceeds(create_service(&ci, scaled("shop_api", "shop", 2)).await, "replicas");
+    edit_service(&ci, "shop_web", failing).await.unwrap();
+    assert_exceeds(
+        create_service(&ci, spec_with_replicas("shop_api", "shop", 2)).await,
+        "replicas",
+    );
 }
 
 #[tokio::test]
 async fn resource_quota_requires_and_sums_limits() {
-    let (root, ci) = contexts(&["shop"]).await;
+    let (root, ci) = root_and_operator(&["shop"]).await;
     set_quota(&root, "", Resource::Memory, 1 << 30).await;
     set_quota(&root, "shop", Resource::Cpu, 2_000_000_000).await;
     let limited = |nano_cpus, memory_bytes| {
-        let mut spec = scaled("shop_web", "shop", 2);
+        let mut spec = spec_with_replicas("shop_web", "shop", 2);
         let limits = Some(Resources { nano_cpus, memory_bytes, ..Resources::default() });
         spec.task.as_mut().unwrap().resources.get_or_insert_default().limits = limits;
         spec
@@ -91,9 +97,9 @@ async fn resource_quota_requires_and_sums_limits() {
 
 #[tokio::test]
 async fn objects_and_their_copies_in_tasks_are_limited() {
-    let (root, ci) = contexts(&["shop"]).await;
-    let mut large = scaled("shop_web", "shop", 400);
-    labels(&mut large).insert("large".into(), "x".repeat(500 << 10));
+    let (root, ci) = root_and_operator(&["shop"]).await;
+    let mut large = spec_with_replicas("shop_web", "shop", 400);
+    labels_mut(&mut large).insert("large".into(), "x".repeat(500 << 10));
     assert_exceeds(create_service(&ci, large).await, "size");
     set_quota(&root, "shop", Resource::Objects, 1).await;
     create_stack_secret(&ci, "shop_one", "shop").await.unwrap();
@@ -102,17 +108,22 @@ async fn objects_and_their_copies_in_tasks_are_limited() {
 
 #[tokio::test]
 async fn unassigned_stacks_share_one_quota() {
-    let (root, ci) = contexts(&[]).await;
+    let (root, ci) = root_and_operator(&[]).await;
     set_quota(&root, "", Resource::Replicas, 3).await;
-    create_service(&ci, scaled("one_web", "one", 2)).await.unwrap();
-    assert_exceeds(create_service(&ci, scaled("two_web", "two", 2)).await, "replicas");
-    assert_exceeds(create_service(&ci, scaled("web", "", 2)).await, "replicas");
+    create_service(&ci, spec_with_replicas("one_web", "one", 2)).await.unwrap();
+    assert_exceeds(create_service(&ci, spec_with_replicas("two_web", "two", 2)).await, "replicas");
+    assert_exceeds(create_service(&ci, spec_with_replicas("web", "", 2)).await, "replicas");
     set_quota(&root, "two", Resource::Objects, 10).await;
-    create_service(&ci, scaled("two_web", "two", 2)).await.unwrap();
+    create_service(&ci, spec_with_replicas("two_web", "two", 2)).await.unwrap();
 }
 
 /// Creates a running task of `service` on the node `n1`.
-async fn run_task(root: &ControlContext, service: &Service, id: &str, desired: TaskState) {
+async fn create_running_task(
+    root: &ControlContext,
+    service: &Service,
+    id: &str,
+    desired: TaskState,
+) {
     let task = Task {
         id: id.into(),
         service_id: service.id.clone(),
@@ -134,14 +145,15 @@ fn limit_memory(spec: &mut ServiceSpec, mebibytes: i64) {
 
 #[tokio::test]
 async fn outdated_tasks_count_toward_quota() {
-    let (root, ci) = contexts(&["shop"]).await;
+    let (root, ci) = root_and_operator(&["shop"]).await;
     set_quota(&root, "shop", Resource::Memory, 100 << 20).await;
-    let (mut web, mut api) = (scaled("shop_web", "shop", 1), scaled("shop_api", "shop", 1));
+    let (mut web, mut api) =
+        (spec_with_replicas("shop_web", "shop", 1), spec_with_replicas("shop_api", "shop", 1));
     limit_memory(&mut web, 90);
     limit_memory(&mut api, 90);
     let web = create_service(&ci, web).await.unwrap();
-    run_task(&root, &web, "t1", TaskState::Running).await;
-    edit(&ci, "shop_web", |spec| limit_memory(spec, 5)).await.unwrap();
+    create_running_task(&root, &web, "t1", TaskState::Running).await;
+    edit_service(&ci, "shop_web", |spec| limit_memory(spec, 5)).await.unwrap();
     assert_exceeds(create_service(&ci, api.clone()).await, "memory");
     root.write(|tx| Ok(tx.remove::<Task>("t1")?)).await.unwrap();
     create_service(&ci, api).await.unwrap();
@@ -149,31 +161,34 @@ async fn outdated_tasks_count_toward_quota() {
 
 #[tokio::test]
 async fn long_grace_period_tasks_count_until_exit() {
-    let (root, ci) = contexts(&["shop"]).await;
+    let (root, ci) = root_and_operator(&["shop"]).await;
     set_quota(&root, "shop", Resource::Replicas, 1).await;
     root.write(|tx| Ok(tx.create(Node { id: "n1".into(), ..Node::default() })?)).await.unwrap();
-    let mut web = scaled("shop_web", "shop", 1);
-    container(&mut web).stop_grace_period = Some(time::to_proto(Duration::from_secs(86_400)));
+    let mut web = spec_with_replicas("shop_web", "shop", 1);
+    container_mut(&mut web).stop_grace_period = Some(time::to_proto(Duration::from_secs(86_400)));
     let web = create_service(&ci, web).await.unwrap();
-    run_task(&root, &web, "t1", TaskState::Shutdown).await;
+    create_running_task(&root, &web, "t1", TaskState::Shutdown).await;
     let restart = |spec: &mut ServiceSpec| spec.task.as_mut().unwrap().force_update += 1;
-    assert_exceeds(edit(&ci, "shop_web", restart).await, "replicas");
-    edit(&ci, "shop_web", |spec| spec.mode = replicas(0)).await.unwrap();
-    assert_exceeds(create_service(&ci, scaled("shop_api", "shop", 1)).await, "replicas");
+    assert_exceeds(edit_service(&ci, "shop_web", restart).await, "replicas");
+    edit_service(&ci, "shop_web", |spec| spec.mode = replicas(0)).await.unwrap();
+    assert_exceeds(
+        create_service(&ci, spec_with_replicas("shop_api", "shop", 1)).await,
+        "replicas",
+    );
     root.write(|tx| Ok(tx.remove::<Task>("t1")?)).await.unwrap();
-    create_service(&ci, scaled("shop_api", "shop", 1)).await.unwrap();
+    create_service(&ci, spec_with_replicas("shop_api", "shop", 1)).await.unwrap();
 }
 
 /// Also checks performance: comparing volumes pairwise would take minutes.
 #[tokio::test]
 async fn bounds_work_per_transaction() {
-    let (_, ci) = contexts(&["shop"]).await;
+    let (_, ci) = root_and_operator(&["shop"]).await;
     let with_volumes = |number: usize| {
-        let mut spec = scaled(&format!("shop_{number}"), "shop", 0);
+        let mut spec = spec_with_replicas(&format!("shop_{number}"), "shop", 0);
         let volume = |index: usize| {
             mount::parse_csv(&format!("source=shop_{number}x{index},target=/{index}")).unwrap()
         };
-        container(&mut spec).mounts = (0..1000).map(volume).collect();
+        container_mut(&mut spec).mounts = (0..1000).map(volume).collect();
         CreateServiceRequest { spec: Some(spec), registry_auth: None }
     };
     let change = async |creations, updates| {
@@ -193,7 +208,7 @@ async fn bounds_work_per_transaction() {
 
 #[tokio::test]
 async fn explicit_subnets_cannot_exhaust_address_pool() {
-    let (root, ci) = contexts(&["shop"]).await;
+    let (root, ci) = root_and_operator(&["shop"]).await;
     let request = |name: &str, numbers: std::ops::Range<u8>| {
         let config =
             |number| IpamConfig { subnet: format!("10.{number}.0.0/16"), ..Default::default() };

@@ -25,7 +25,7 @@ enum Message {
     /// A status for the first node's task, reporting the container ID of the second node's task.
     Status(usize, usize, TaskState),
     Attach(Vec<ContainerAttachment>),
-    Applied(u64),
+    NetworksApplied(u64),
 }
 
 fn description() -> impl Strategy<Value = NodeDescription> {
@@ -52,7 +52,7 @@ fn attachments() -> impl Strategy<Value = Vec<ContainerAttachment>> {
         attachment.prop_map(|(name, aliases, network, host, number)| ContainerAttachment {
             aliases: aliases.into_iter().map(str::to_owned).collect(),
             address: if host < 12 { format!("10.0.1.{host}") } else { String::new() },
-            ..container(number, name, network)
+            ..container_attachment(number, name, network)
         });
     vec(attachment, 0..40)
 }
@@ -65,7 +65,7 @@ fn message() -> impl Strategy<Value = Message> {
         (description(), 0..3usize).prop_map(|(new, task)| Message::Heartbeat(new, task)),
         (0..3usize, 0..3usize, select(states)).prop_map(|(t, c, s)| Message::Status(t, c, s)),
         attachments().prop_map(Message::Attach),
-        any::<u64>().prop_map(Message::Applied),
+        any::<u64>().prop_map(Message::NetworksApplied),
     ]
 }
 
@@ -74,7 +74,7 @@ fn message() -> impl Strategy<Value = Message> {
 struct ProtectedState {
     nodes: Vec<Node>,
     tasks: Vec<Task>,
-    assignments: Vec<BTreeMap<Key, Assignment>>,
+    assignments: Vec<BTreeMap<AssignmentKey, Assignment>>,
     /// The node that each name or ID refers to.
     resolved: Vec<Result<String, String>>,
 }
@@ -82,7 +82,7 @@ struct ProtectedState {
 impl Fixture {
     /// Sends a message, which the managers may reject.
     async fn send(&mut self, message: Message) {
-        let (session_id, dispatcher) = (self.agents[0].session.clone(), &self.term.dispatcher);
+        let (session_id, dispatcher) = (self.agents[0].session_id.clone(), &self.leader.dispatcher);
         match message {
             Message::Register(description) => {
                 // After a rejection, the attacker needs a valid session to continue.
@@ -111,10 +111,10 @@ impl Fixture {
                     [task, container].map(|node| self.first_task_id(NODES[node].0));
                 let mut update = running_update(&task, container_id(&container));
                 update.status.as_mut().unwrap().set_state(state);
-                self.term.send_updates(&self.agents[0], vec![update]).await.unwrap();
+                self.leader.send_updates(&self.agents[0], vec![update]).await.unwrap();
             }
             Message::Attach(attachments) => drop(self.attach(ATTACKER, attachments).await),
-            Message::Applied(version) => {
+            Message::NetworksApplied(version) => {
                 let request =
                     request_from(ATTACKER, NetworksAppliedRequest { session_id, version });
                 dispatcher.networks_applied(request).await.unwrap();
@@ -161,8 +161,11 @@ impl Fixture {
     }
 }
 
-fn without_attacker(mut assignments: BTreeMap<Key, Assignment>) -> BTreeMap<Key, Assignment> {
-    assignments.retain(|key, _| !matches!(key, Key::Endpoint(owner, _) if owner == ATTACKER));
+fn without_attacker(
+    mut assignments: BTreeMap<AssignmentKey, Assignment>,
+) -> BTreeMap<AssignmentKey, Assignment> {
+    assignments
+        .retain(|key, _| !matches!(key, AssignmentKey::Endpoint(owner, _) if owner == ATTACKER));
     for assignment in assignments.values_mut() {
         if let Some(Item::Endpoint(endpoint)) = &mut assignment.item {
             endpoint.backends.retain(|backend| backend.node_id != ATTACKER);
@@ -171,9 +174,9 @@ fn without_attacker(mut assignments: BTreeMap<Key, Assignment>) -> BTreeMap<Key,
     assignments
 }
 
-async fn run(messages: Vec<Message>) {
+async fn check_containment(messages: Vec<Message>) {
     let mut fixture = Fixture::new().await;
-    fixture.attach(VICTIM, vec![container(99, "db", "app")]).await;
+    fixture.attach(VICTIM, vec![container_attachment(99, "db", "app")]).await;
     fixture.world.run_passes();
     let before = fixture.protected_state();
     assert!(before.resolved.iter().all(Result::is_ok), "{:?}", before.resolved);
@@ -182,15 +185,15 @@ async fn run(messages: Vec<Message>) {
         // Descriptions in heartbeats are stored at most once a second.
         sleep_secs(1.0).await;
         for agent in &fixture.agents {
-            fixture.term.heartbeat(agent).await.unwrap();
+            fixture.leader.heartbeat(agent).await.unwrap();
         }
         fixture.world.now += 1_000_000_000;
         fixture.world.run_passes();
         assert_eq!(fixture.protected_state(), before);
         fixture.check_attacker_names();
     }
-    fixture.publish(8081).await.unwrap();
-    let response = fixture.attach(MANAGER, vec![container(98, "late", "fixed")]).await;
+    fixture.publish_port(8081).await.unwrap();
+    let response = fixture.attach(MANAGER, vec![container_attachment(98, "late", "fixed")]).await;
     assert_eq!(response.rejected, []);
 }
 
@@ -200,6 +203,6 @@ proptest! {
     #[test]
     fn worker_messages_cannot_change_other_nodes(messages in vec(message(), 1..12)) {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
-        runtime.enable_time().start_paused(true).build().unwrap().block_on(run(messages));
+        runtime.enable_time().start_paused(true).build().unwrap().block_on(check_containment(messages));
     }
 }

@@ -7,7 +7,7 @@ use super::*;
 
 /// Registers a node with `description` from the address `remote`.
 async fn register(
-    term: &Term,
+    leader: &TestDispatcher,
     node: &str,
     remote: &str,
     description: NodeDescription,
@@ -15,7 +15,7 @@ async fn register(
     let mut request = request_from(node, SessionRequest { description: Some(description) });
     let remote_addr = Some(format!("{remote}:40000").parse().unwrap());
     request.extensions_mut().insert(TcpConnectInfo { local_addr: None, remote_addr });
-    Ok(term.dispatcher.session(request).await?.into_inner())
+    Ok(leader.dispatcher.session(request).await?.into_inner())
 }
 
 fn node_description(hostname: &str, data_path_addr: &str) -> NodeDescription {
@@ -26,61 +26,74 @@ fn node_description(hostname: &str, data_path_addr: &str) -> NodeDescription {
 #[tokio::test(start_paused = true)]
 async fn rejects_address_of_another_live_node() {
     let world = World::new(&["w1", "w2"]);
-    let term = start_term(&world.store);
-    let _w1 = register(&term, "w1", "10.0.0.1", node_description("w1", "10.0.0.1")).await.unwrap();
-    let status =
-        register(&term, "w2", "10.0.0.2", node_description("w2", "10.0.0.1")).await.err().unwrap();
+    let leader = start_dispatcher(&world.store);
+    let _w1 =
+        register(&leader, "w1", "10.0.0.1", node_description("w1", "10.0.0.1")).await.unwrap();
+    let status = register(&leader, "w2", "10.0.0.2", node_description("w2", "10.0.0.1"))
+        .await
+        .err()
+        .unwrap();
     assert!(status.message().contains("10.0.0.1 is already used by node w1 (w1)"), "{status:?}");
-    assert_eq!(state(&world, "w2"), NodeState::NodeDown);
+    assert_eq!(node_state(&world, "w2"), NodeState::NodeDown);
     assert_eq!(world.get_node("w2").status.unwrap().message, status.message());
     assert_eq!(world.get_node("w2").description.unwrap().data_path_addr, "");
-    assert_eq!(state(&world, "w1"), NodeState::NodeReady);
-    let _w2 = register(&term, "w2", "10.0.0.2", node_description("w2", "10.0.0.2")).await.unwrap();
-    assert_eq!(state(&world, "w2"), NodeState::NodeReady, "a unique address should be accepted");
+    assert_eq!(node_state(&world, "w1"), NodeState::NodeReady);
+    let _w2 =
+        register(&leader, "w2", "10.0.0.2", node_description("w2", "10.0.0.2")).await.unwrap();
+    assert_eq!(
+        node_state(&world, "w2"),
+        NodeState::NodeReady,
+        "a unique address should be accepted"
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn address_owner_evicts_false_claimant() {
     let world = World::new(&["w1", "w2"]);
-    let term = start_term(&world.store);
-    let _w2 = register(&term, "w2", "10.0.0.2", node_description("w2", "10.0.0.1")).await.unwrap();
-    let _w1 = register(&term, "w1", "10.0.0.1", node_description("w1", "10.0.0.1")).await.unwrap();
-    assert_eq!(state(&world, "w1"), NodeState::NodeReady);
-    assert_eq!(state(&world, "w2"), NodeState::NodeDown);
-    assert!(!term.dispatcher.shared.sessions.contains("w2"));
-    let retry = register(&term, "w2", "10.0.0.2", node_description("w2", "10.0.0.1")).await;
+    let leader = start_dispatcher(&world.store);
+    let _w2 =
+        register(&leader, "w2", "10.0.0.2", node_description("w2", "10.0.0.1")).await.unwrap();
+    let _w1 =
+        register(&leader, "w1", "10.0.0.1", node_description("w1", "10.0.0.1")).await.unwrap();
+    assert_eq!(node_state(&world, "w1"), NodeState::NodeReady);
+    assert_eq!(node_state(&world, "w2"), NodeState::NodeDown);
+    assert!(!leader.dispatcher.shared.sessions.contains("w2"));
+    let retry = register(&leader, "w2", "10.0.0.2", node_description("w2", "10.0.0.1")).await;
     assert!(retry.err().unwrap().message().contains("is already used by node w1"));
 }
 
 #[tokio::test(start_paused = true)]
 async fn rejoined_host_replaces_disconnected_node() {
     let world = World::new(&["old", "new"]);
-    let term = start_term(&world.store);
-    let old = register(&term, "old", "10.0.0.1", node_description("w1", "10.0.0.1")).await.unwrap();
-    assert!(register(&term, "new", "10.0.0.1", node_description("w1", "10.0.0.1")).await.is_err());
+    let leader = start_dispatcher(&world.store);
+    let old =
+        register(&leader, "old", "10.0.0.1", node_description("w1", "10.0.0.1")).await.unwrap();
+    assert!(
+        register(&leader, "new", "10.0.0.1", node_description("w1", "10.0.0.1")).await.is_err()
+    );
     drop(old);
     sleep_secs(0.1).await;
     let _new =
-        register(&term, "new", "10.0.0.1", node_description("w1", "10.0.0.1")).await.unwrap();
-    assert_eq!(state(&world, "new"), NodeState::NodeReady);
-    assert_eq!(state(&world, "old"), NodeState::NodeDown);
+        register(&leader, "new", "10.0.0.1", node_description("w1", "10.0.0.1")).await.unwrap();
+    assert_eq!(node_state(&world, "new"), NodeState::NodeReady);
+    assert_eq!(node_state(&world, "old"), NodeState::NodeDown);
 }
 
 #[tokio::test(start_paused = true)]
 async fn hostname_belongs_to_first_claimant() {
     let world = World::new(&["w1", "w2", "w3"]);
-    let term = start_term(&world.store);
+    let leader = start_dispatcher(&world.store);
     let has_conflict = |id: &str| world.get_node(id).status.unwrap().hostname_conflict;
-    let _w1 = register(&term, "w1", "10.0.0.1", node_description("w1", "")).await.unwrap();
+    let _w1 = register(&leader, "w1", "10.0.0.1", node_description("w1", "")).await.unwrap();
     // A node with a duplicate hostname can still join.
-    let _w2 = register(&term, "w2", "10.0.0.2", node_description("W1", "")).await.unwrap();
+    let _w2 = register(&leader, "w2", "10.0.0.2", node_description("W1", "")).await.unwrap();
     assert_eq!((has_conflict("w1"), has_conflict("w2")), (false, true));
-    assert_eq!(state(&world, "w2"), NodeState::NodeReady);
-    let _again = register(&term, "w1", "10.0.0.1", node_description("w1", "")).await.unwrap();
+    assert_eq!(node_state(&world, "w2"), NodeState::NodeReady);
+    let _again = register(&leader, "w1", "10.0.0.1", node_description("w1", "")).await.unwrap();
     assert!(!has_conflict("w1"), "owner should keep the hostname after reregistering");
-    let _other = register(&term, "w1", "10.0.0.1", node_description("other", "")).await.unwrap();
+    let _other = register(&leader, "w1", "10.0.0.1", node_description("other", "")).await.unwrap();
     assert!(!has_conflict("w2"), "hostname should pass on after the owner is renamed");
-    let _w3 = register(&term, "w3", "10.0.0.3", node_description("w1", "")).await.unwrap();
+    let _w3 = register(&leader, "w3", "10.0.0.3", node_description("w1", "")).await.unwrap();
     assert!(has_conflict("w3"));
 }
 
@@ -95,38 +108,39 @@ fn with_separate_data_path(hostname: &str, listen: &str, data_path_addr: &str) -
 #[tokio::test(start_paused = true)]
 async fn address_is_reserved_during_host_restart() {
     let world = World::new(&["w1", "w2", "new"]);
-    let term = start_term(&world.store);
+    let leader = start_dispatcher(&world.store);
     let original = || with_separate_data_path("w1", "10.0.0.1", "10.9.0.1");
     let other = || with_separate_data_path("w2", "10.0.0.2", "10.9.0.1");
-    let w1 = register(&term, "w1", "10.0.0.1", original()).await.unwrap();
+    let w1 = register(&leader, "w1", "10.0.0.1", original()).await.unwrap();
     drop(w1);
     sleep_secs(16.0).await;
-    assert_eq!(state(&world, "w1"), NodeState::NodeDown);
-    let status = register(&term, "w2", "10.0.0.2", other()).await.err().unwrap();
+    assert_eq!(node_state(&world, "w1"), NodeState::NodeDown);
+    let status = register(&leader, "w2", "10.0.0.2", other()).await.err().unwrap();
     assert!(status.message().contains("10.9.0.1 is already used by node w1"), "{status}");
     assert!(status.message().ends_with("remove that node if it is permanently down"), "{status}");
     // The same host may rejoin as a new node.
-    let new = register(&term, "new", "10.0.0.1", original()).await.unwrap();
-    assert_eq!(state(&world, "new"), NodeState::NodeReady);
+    let new = register(&leader, "new", "10.0.0.1", original()).await.unwrap();
+    assert_eq!(node_state(&world, "new"), NodeState::NodeReady);
     drop(new);
     sleep_secs(16.0 * 60.0).await;
-    register(&term, "w2", "10.0.0.2", other()).await.unwrap();
-    assert_eq!(state(&world, "w2"), NodeState::NodeReady, "reservation should have expired");
+    register(&leader, "w2", "10.0.0.2", other()).await.unwrap();
+    assert_eq!(node_state(&world, "w2"), NodeState::NodeReady, "reservation should have expired");
 }
 
 #[tokio::test(start_paused = true)]
 async fn rejoined_host_reclaims_hostname() {
     let world = World::new(&["old", "clone", "new"]);
-    let term = start_term(&world.store);
+    let leader = start_dispatcher(&world.store);
     let has_conflict = |id: &str| world.get_node(id).has_hostname_conflict();
-    let old = register(&term, "old", "10.0.0.1", node_description("w1", "10.0.0.1")).await.unwrap();
+    let old =
+        register(&leader, "old", "10.0.0.1", node_description("w1", "10.0.0.1")).await.unwrap();
     drop(old);
     sleep_secs(10.0).await;
     let _clone =
-        register(&term, "clone", "10.0.0.2", node_description("w1", "10.0.0.2")).await.unwrap();
+        register(&leader, "clone", "10.0.0.2", node_description("w1", "10.0.0.2")).await.unwrap();
     assert_eq!((has_conflict("old"), has_conflict("clone")), (false, true));
     let _new =
-        register(&term, "new", "10.0.0.1", node_description("w1", "10.0.0.1")).await.unwrap();
+        register(&leader, "new", "10.0.0.1", node_description("w1", "10.0.0.1")).await.unwrap();
     assert_eq!(
         (has_conflict("old"), has_conflict("clone"), has_conflict("new")),
         (true, true, false)
@@ -141,58 +155,64 @@ async fn renamed_node_does_not_inherit_hostname() {
         let hostname = "gone".to_owned();
         cluster.removed_nodes.push(RemovedNode { hostname, ..RemovedNode::default() });
     });
-    let term = start_term(&world.store);
+    let leader = start_dispatcher(&world.store);
     let has_conflict = || world.get_node("w2").has_hostname_conflict();
-    let _w1 = register(&term, "w1", "10.0.0.1", node_description("w1", "")).await.unwrap();
-    let _w2 = register(&term, "w2", "10.0.0.2", node_description("w1", "")).await.unwrap();
-    let _other = register(&term, "w1", "10.0.0.1", node_description("other", "")).await.unwrap();
+    let _w1 = register(&leader, "w1", "10.0.0.1", node_description("w1", "")).await.unwrap();
+    let _w2 = register(&leader, "w2", "10.0.0.2", node_description("w1", "")).await.unwrap();
+    let _other = register(&leader, "w1", "10.0.0.1", node_description("other", "")).await.unwrap();
     assert!(has_conflict(), "released hostname should not pass to a renamed node");
-    let _removed = register(&term, "w2", "10.0.0.2", node_description("gone", "")).await.unwrap();
+    let _removed = register(&leader, "w2", "10.0.0.2", node_description("gone", "")).await.unwrap();
     assert!(has_conflict(), "hostname of a removed node should not be claimable");
-    let _original = register(&term, "w2", "10.0.0.2", node_description("w2", "")).await.unwrap();
+    let _original = register(&leader, "w2", "10.0.0.2", node_description("w2", "")).await.unwrap();
     assert!(!has_conflict());
 }
 
 #[tokio::test(start_paused = true)]
 async fn lookalike_hostnames_are_conflicts() {
     let world = World::new(&["w1", "w2"]);
-    let term = start_term(&world.store);
-    let _w1 = register(&term, "w1", "10.0.0.1", node_description("host-1", "")).await.unwrap();
+    let leader = start_dispatcher(&world.store);
+    let _w1 = register(&leader, "w1", "10.0.0.1", node_description("host-1", "")).await.unwrap();
     for lookalike in ["host-1 ", "host-1.", "host-1\u{2063}", "w1"] {
-        let _w2 = register(&term, "w2", "10.0.0.2", node_description(lookalike, "")).await.unwrap();
+        let _w2 =
+            register(&leader, "w2", "10.0.0.2", node_description(lookalike, "")).await.unwrap();
         assert!(world.get_node("w2").has_hostname_conflict(), "{lookalike:?}");
     }
     let _w2 =
-        register(&term, "w2", "10.0.0.2", node_description("host-2.example", "")).await.unwrap();
+        register(&leader, "w2", "10.0.0.2", node_description("host-2.example", "")).await.unwrap();
     assert!(!world.get_node("w2").has_hostname_conflict());
 }
 
 #[tokio::test(start_paused = true)]
 async fn rejects_duplicate_key_unless_same_host() {
     let world = World::new(&["w1", "w2", "new"]);
-    let term = start_term(&world.store);
+    let leader = start_dispatcher(&world.store);
     let tunnel_keys = vec![TunnelKey { public_key: vec![7; 32], epoch: 1 }];
-    let keyed = |hostname, addr| {
+    let description_with_keys = |hostname, addr| {
         let tunnel_keys = tunnel_keys.clone();
         NodeDescription { tunnel_keys, ..node_description(hostname, addr) }
     };
-    register(&term, "w1", "10.0.0.1", keyed("w1", "10.0.0.1")).await.unwrap();
+    register(&leader, "w1", "10.0.0.1", description_with_keys("w1", "10.0.0.1")).await.unwrap();
     // The daemon restarted and has not loaded its keys yet.
-    let w1 = register(&term, "w1", "10.0.0.1", node_description("w1", "10.0.0.1")).await.unwrap();
-    let status = register(&term, "w2", "10.0.0.2", keyed("w2", "10.0.0.2")).await.err().unwrap();
+    let w1 = register(&leader, "w1", "10.0.0.1", node_description("w1", "10.0.0.1")).await.unwrap();
+    let status = register(&leader, "w2", "10.0.0.2", description_with_keys("w2", "10.0.0.2"))
+        .await
+        .err()
+        .unwrap();
     assert!(status.message().contains("is already used by node w1 (w1)"), "{status}");
     let mut w2 =
-        register(&term, "w2", "10.0.0.2", node_description("w2", "10.0.0.2")).await.unwrap();
+        register(&leader, "w2", "10.0.0.2", node_description("w2", "10.0.0.2")).await.unwrap();
     let session_id = w2.next().await.unwrap().unwrap().session_id;
     let heartbeat = HeartbeatRequest {
         session_id,
         tunnel_keys: tunnel_keys.clone(),
         ..HeartbeatRequest::default()
     };
-    let status = term.dispatcher.heartbeat(request_from("w2", heartbeat)).await.err().unwrap();
+    let status = leader.dispatcher.heartbeat(request_from("w2", heartbeat)).await.err().unwrap();
     assert!(status.message().contains("is already used by node w1 (w1)"), "{status}");
     drop(w1);
     sleep_secs(2.0).await;
-    let _new = register(&term, "new", "10.0.0.1", keyed("w1", "10.0.0.1")).await.unwrap();
+    let _new = register(&leader, "new", "10.0.0.1", description_with_keys("w1", "10.0.0.1"))
+        .await
+        .unwrap();
     assert_eq!(world.get_node("new").description.unwrap().tunnel_keys, tunnel_keys);
 }

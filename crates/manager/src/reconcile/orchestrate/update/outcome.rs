@@ -2,40 +2,40 @@
 
 use std::time::Duration;
 
-use swarm_api::time::{from_nanos, nanos, or_default, to_nanos};
+use swarm_api::time::{from_nanos, nanos, to_nanos, to_std_or};
 use swarm_api::{FailureAction, Task, TaskState, UpdateState, defaults};
 
 use super::slot::SlotUpdate;
 use super::status::{set_status, stop_first_suffix};
-use super::{Update, running_since};
+use super::{RollingUpdate, running_since};
 use crate::reconcile::orchestrate::reference;
 use crate::reconcile::pass::Pass;
-use crate::reconcile::pass::wake::Wake;
+use crate::reconcile::pass::wake::WakeupTime;
 use crate::reconcile::revision;
-use crate::reconcile::slot::{self_terminated, status_at};
+use crate::reconcile::slot::{self_terminated, status_time};
 
-impl Update<'_> {
+impl RollingUpdate<'_> {
     /// Pauses the update when only slots that cannot be retried remain.
-    pub fn pause(&self, pass: &mut Pass<'_>, slot: &str) {
+    pub fn pause(&self, pass: &mut Pass<'_>, slot_name: &str) {
         let (state, operation) = if self.rolling_back {
             (UpdateState::RollbackPaused, "rollback")
         } else {
             (UpdateState::UpdatePaused, "update")
         };
         let message = format!(
-            "{operation} paused: the new task of {slot} failed and its restart policy allows no \
+            "{operation} paused: the new task of {slot_name} failed and its restart policy allows no \
              retry; the old task keeps running"
         );
         set_status(pass, self.service.clone(), state, &message);
     }
 
     /// Completes the update once the monitor period of the last new task has elapsed.
-    pub fn finish(&self, pass: &mut Pass<'_>, slots: &[SlotUpdate], wake: &mut Wake) {
-        let running = slots.iter().flat_map(|s| &s.created).filter(|t| !t.is_terminal());
-        let last = running.map(running_since).max().unwrap_or(self.started_at);
-        let done_at = last.saturating_add(nanos(self.monitor_period()));
+    pub fn finish(&self, pass: &mut Pass<'_>, slots: &[SlotUpdate], wakeup: &mut WakeupTime) {
+        let running = slots.iter().flat_map(|s| &s.created_tasks).filter(|t| !t.is_terminal());
+        let last_started_at = running.map(running_since).max().unwrap_or(self.started_at);
+        let done_at = last_started_at.saturating_add(nanos(self.monitor_period()));
         if done_at > pass.now {
-            return wake.request_at(done_at);
+            return wakeup.request_at(done_at);
         }
         let (state, operation) = if self.rolling_back {
             (UpdateState::RollbackCompleted, "rollback")
@@ -47,17 +47,18 @@ impl Update<'_> {
     }
 
     fn monitor_period(&self) -> Duration {
-        or_default(self.config.monitor.as_ref(), defaults::UPDATE_MONITOR)
+        to_std_or(self.config.monitor.as_ref(), defaults::UPDATE_MONITOR)
     }
 
     /// Returns the ID of a failed task if the update exceeded its maximum failure ratio.
-    pub fn too_many_failures(&self, slots: &[SlotUpdate]) -> Option<String> {
+    pub fn check_failure_ratio(&self, slots: &[SlotUpdate]) -> Option<String> {
         if !self.rolling_back && self.config.failure_action() == FailureAction::FailureContinue {
             return None;
         }
         let failed: Vec<&Task> =
-            slots.iter().flat_map(|s| &s.created).filter(|t| self.is_failure(t)).collect();
-        let total = slots.iter().filter(|s| s.is_dirty || !s.created.is_empty()).count().max(1);
+            slots.iter().flat_map(|s| &s.created_tasks).filter(|t| self.is_failure(t)).collect();
+        let total =
+            slots.iter().filter(|s| s.needs_update || !s.created_tasks.is_empty()).count().max(1);
         #[expect(clippy::cast_precision_loss, reason = "counts are far below 2^24")]
         let ratio = failed.len() as f32 / total as f32;
         let too_many = ratio > self.config.max_failure_ratio;
@@ -69,14 +70,15 @@ impl Update<'_> {
         let within_monitor = || match task.running_since.as_ref() {
             None => true,
             Some(started_at) => {
-                status_at(task).saturating_sub(to_nanos(started_at)) <= nanos(self.monitor_period())
+                status_time(task).saturating_sub(to_nanos(started_at))
+                    <= nanos(self.monitor_period())
             }
         };
         self_terminated(task) && (task.state() == TaskState::Rejected || within_monitor())
     }
 
     /// Handles the failure of task `task_id`: starts a rollback if configured and possible, and otherwise pauses the update.
-    pub fn fail(&self, pass: &mut Pass<'_>, task_id: &str) {
+    pub fn roll_back_or_pause(&self, pass: &mut Pass<'_>, task_id: &str) {
         let operation = if self.rolling_back { "rollback" } else { "update" };
         let reason = format!("due to failure or early termination of task {task_id}");
         let rolls_back =
@@ -88,7 +90,7 @@ impl Update<'_> {
             return set_status(pass, service, UpdateState::UpdatePaused, &message);
         }
         if let Some(previous) = service.previous_spec.take_if(|_| rolls_back) {
-            revision::replace(&mut service, previous, from_nanos(pass.now));
+            revision::replace_spec(&mut service, previous, from_nanos(pass.now));
             // Do not keep the failed spec as a rollback target.
             service.previous_spec = None;
             service.spec_version = std::mem::take(&mut service.previous_spec_version);

@@ -39,7 +39,7 @@ pub fn stop_first_suffix(pass: &Pass<'_>, service: &Service) -> String {
     let tasks = pass.tasks_of_service(&service.id);
     let stop_first_task = tasks
         .filter(|t| t.spec_version == service.spec_version && !t.stop_first_reason.is_empty())
-        .min_by_key(|t| (pass.age_rank(t), &t.id));
+        .min_by_key(|t| (pass.creation_order(t), &t.id));
     let reason =
         exclusivity_reason(service).or(stop_first_task.map(|t| t.stop_first_reason.as_str()));
     reason.map_or_else(String::new, |reason| format!(" (stop-first: {reason})"))

@@ -59,14 +59,15 @@ fn resolver(
     (db.aliases, db.backends[0].names) = (vec!["db".into()], vec!["db-host".into()]);
     let endpoints = [db, service("", "cache", "private", 2)].into_iter().chain(attacker);
     let endpoints = endpoints.map(|endpoint| (endpoint.id.clone(), Arc::new(endpoint))).collect();
-    let (set, catalog) = (Assignments { endpoints, ..Assignments::default() }, Catalog::default());
+    let (assignments, catalog) =
+        (Assignments { endpoints, ..Assignments::default() }, Catalog::default());
     let networks =
         [("shop_default", "shop"), ("shared", ""), ("private", "")].map(|(id, owner)| {
             let labels = [(stack::NAMESPACE_LABEL.to_owned(), owner.to_owned())].into();
             let annotations = Some(Annotations { name: id.into(), labels });
             let spec = Some(NetworkSpec { annotations, ..NetworkSpec::default() });
             let network = NetworkAssignment { id: id.into(), name: id.into(), spec, ..fixture().1 };
-            catalog.set(id, zone_for(&set, &network, "n1"));
+            catalog.set_zone(id, zone_for(&assignments, &network, "n1"));
             id.to_owned()
         });
     let zones = catalog.visible_zones(stack, &networks);

@@ -30,8 +30,8 @@ pub fn parse(view: &View<'_>) -> Result<u32, Diagnostic> {
 pub fn warn_if_decimal(item: &View<'_>, report: &mut Report) {
     let Some(view) = item.get("mode") else { return };
     let Some(text) = view.node.scalar() else { return };
-    let octal_digits = text.len() >= 3 && text.bytes().all(|b| (b'0'..=b'7').contains(&b));
-    if octal_digits && !text.starts_with('0') && !is_quoted(&view) {
+    let looks_octal = text.len() >= 3 && text.bytes().all(|b| (b'0'..=b'7').contains(&b));
+    if looks_octal && !text.starts_with('0') && !is_quoted(&view) {
         let bits = parse(&view).unwrap_or_default();
         let message =
             format!("{text} is parsed as decimal (octal 0{bits:o}): use 0{text} for octal");

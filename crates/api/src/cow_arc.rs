@@ -11,22 +11,22 @@ use prost::{DecodeError, Message};
 
 /// A shared `M` that is cloned on write.
 #[derive(Clone, Default)]
-pub struct Interned<M>(Arc<M>);
+pub struct CowArc<M>(Arc<M>);
 
-impl<M> Interned<M> {
+impl<M> CowArc<M> {
     /// Returns whether both values point to the same allocation.
     pub fn ptr_eq(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
 }
 
-impl<M> From<M> for Interned<M> {
+impl<M> From<M> for CowArc<M> {
     fn from(message: M) -> Self {
         Self(Arc::new(message))
     }
 }
 
-impl<M> Deref for Interned<M> {
+impl<M> Deref for CowArc<M> {
     type Target = M;
 
     fn deref(&self) -> &M {
@@ -35,25 +35,25 @@ impl<M> Deref for Interned<M> {
 }
 
 /// Clones the message first if it is shared.
-impl<M: Clone> DerefMut for Interned<M> {
+impl<M: Clone> DerefMut for CowArc<M> {
     fn deref_mut(&mut self) -> &mut M {
         Arc::make_mut(&mut self.0)
     }
 }
 
-impl<M: PartialEq> PartialEq for Interned<M> {
+impl<M: PartialEq> PartialEq for CowArc<M> {
     fn eq(&self, other: &Self) -> bool {
         self.ptr_eq(other) || *self.0 == *other.0
     }
 }
 
-impl<M: fmt::Debug> fmt::Debug for Interned<M> {
+impl<M: fmt::Debug> fmt::Debug for CowArc<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
     }
 }
 
-impl<M: Message + Clone + Default> Message for Interned<M> {
+impl<M: Message + Clone + Default> Message for CowArc<M> {
     fn encode_raw(&self, buffer: &mut impl BufMut) {
         self.0.encode_raw(buffer);
     }
@@ -88,12 +88,12 @@ mod tests {
         let task = Task { spec: Some(spec.clone().into()), ..Task::default() };
         let decoded = Task::decode(&*task.encode_to_vec()).unwrap();
         assert_eq!(decoded, task);
-        assert_eq!(Interned::<TaskSpec>::decode(&*spec.encode_to_vec()).unwrap(), spec.into());
+        assert_eq!(CowArc::<TaskSpec>::decode(&*spec.encode_to_vec()).unwrap(), spec.into());
     }
 
     #[test]
     fn clones_share_allocation() {
-        let spec = Interned::from(TaskSpec::default());
+        let spec = CowArc::from(TaskSpec::default());
         assert!(spec.ptr_eq(&spec.clone()));
         assert!(!spec.ptr_eq(&TaskSpec::default().into()));
     }
