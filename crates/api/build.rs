@@ -24,7 +24,7 @@ const PROTO_FILES: [&str; 14] = [
 ];
 
 /// Protobuf type name substituted for `Task.spec`: a `TaskSpec` shared in memory by all tasks of a service.
-const SHARED_TASK_SPEC: &str = ".swarm.v1.InternedTaskSpec";
+const SHARED_TASK_SPEC: &str = ".swarm.v1.SharedTaskSpec";
 
 fn main() -> Result<(), Box<dyn Error>> {
     let root = Path::new("../../proto");
@@ -35,7 +35,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     std::fs::write(out.join("descriptors.bin"), descriptors.encode_to_vec())?;
     use_shared_task_spec(&mut descriptors)?;
     tonic_prost_build::configure()
-        .extern_path(SHARED_TASK_SPEC, "crate::interned::Interned<crate::TaskSpec>")
+        .extern_path(SHARED_TASK_SPEC, "crate::cow_arc::CowArc<crate::TaskSpec>")
         // These messages contain secrets or keys; the `redact` module implements `Debug` for them.
         .skip_debug(
             [
@@ -73,7 +73,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 fn use_shared_task_spec(descriptors: &mut FileDescriptorSet) -> Result<(), Box<dyn Error>> {
     for file in &mut descriptors.file {
         if let Some(task_spec) = file.message_type.iter().find(|m| m.name() == "TaskSpec") {
-            let name = Some("InternedTaskSpec".to_owned());
+            let name = Some("SharedTaskSpec".to_owned());
             file.message_type.push(DescriptorProto { name, ..task_spec.clone() });
         }
     }

@@ -118,6 +118,7 @@ impl World {
         self.started.len()
     }
 
+    /// Alternates between the orchestrator and the agent until the store stops changing.
     fn run_until_stable(&mut self) -> Result<(), SimError> {
         for _ in 0..MAX_ROUNDS {
             let version = self.store.view().version();
@@ -171,6 +172,7 @@ impl World {
         Ok(())
     }
 
+    /// Returns the number of tasks with the same image that were started before the task `id`.
     fn start_index(&self, id: &str, image: &str) -> usize {
         let same_image = self.started.iter().filter(|(_, other)| other == image);
         same_image.take_while(|(other, _)| other != id).count()

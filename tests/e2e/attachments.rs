@@ -130,7 +130,8 @@ fn attached_containers_and_services_connect_across_nodes() {
     fixture.docker("m1", "network rm app").ok();
 }
 
-/// Directories that show a container's startup progress: its record, network namespace and process.
+/// Directories that gain an entry as a container starts: for its record, its network namespace and its process. `STATE`
+/// stands for the daemon's state directory.
 const STARTUP_DIRS: [&str; 3] =
     ["STATE/containers", "/run/swarmd/net/net/sandbox", "/run/swarmd/containers"];
 

@@ -178,7 +178,7 @@ fn failed_container_start_reports_reason_and_releases_name() {
     assert_rejected(&cluster, "m1", &["run", "-it", "busybox"], &["input device is not a TTY"]);
     let command = ["--name", "bad", "--detach", "busybox", "/nosuch"];
     cluster.ctl("m1", &[&["service", "create"], &command[..]].concat()).ok();
-    // The error column is narrow, so it omits the task name, which has its own column.
+    // The error column is narrow, so the message must not start with the task name, which is shown in another column.
     eventually("the task table shows the error", || {
         let output = cluster.ctl("m1", &["service", "ps", "bad"]).ok();
         if output.contains("\"no such file or directory") { Ok(()) } else { Err(output) }

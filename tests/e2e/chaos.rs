@@ -50,7 +50,8 @@ fn faults_during_updates_preserve_requests_and_kernel_state() {
     let report = load.report(&partitions);
     let elapsed = started.elapsed();
     println!(
-        "{elapsed:.0?}: {update_count} updates of {service_count} services, {} partitions: {report}",
+        "{elapsed:.0?}: {update_count} updates of {service_count} services, {} partitions: \
+         {report}",
         partitions.len()
     );
     kernel_state::check(&cluster, &names);

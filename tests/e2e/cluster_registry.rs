@@ -49,7 +49,7 @@ fn registry_access_requires_manager_role_or_credentials() {
     cluster.ctl("m2", &["image", "tag", "busybox", image]).ok();
     cluster.ctl("m2", &["push", image]).ok();
     join(&cluster, "m3");
-    // Pulling by tag rules out a fetch from peers.
+    // Pull by tag, because an image that is requested by digest could be fetched from a peer instead.
     eventually("the new node pulls from the registry", || {
         let pulled = cluster.ctl("m3", &["pull", image]);
         if pulled.code == Some(0) { Ok(()) } else { Err(pulled.stderr) }

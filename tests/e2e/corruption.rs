@@ -1,5 +1,5 @@
-//! Recovery from state files that were corrupted while the daemon was down. Anything that does not depend on the files
-//! keeps working, and the log identifies them.
+//! Recovery from state files that were corrupted while the daemon was down. Anything that does not depend on these files
+//! keeps working, and the log names each corrupted file.
 
 use std::time::Duration;
 
@@ -63,7 +63,7 @@ fn manager_without_identity_reports_fix_and_keeps_store() {
         let logged = log.contains("node identity is missing") && log.contains("join again");
         if logged { Ok(()) } else { Err(log) }
     });
-    // The message is logged shortly before the daemon exits.
+    // The daemon logs the message shortly before it exits, so it may still be running.
     let _ = cluster.lab().kill("m1");
     run_in_state_dir(&cluster, "m1", &format!("mv kept {IDENTITY_FILE}"));
     cluster.lab().start("m1").expect("failed to start daemon");

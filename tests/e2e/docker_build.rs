@@ -9,7 +9,7 @@ use std::process::Command;
 use support::{Cluster, Outcome, eventually, find_tool};
 use tempfile::TempDir;
 
-/// Docker CLI connected to m1, with its own working directory.
+/// Docker CLI connected to m1, with a temporary working directory.
 struct Docker {
     cluster: Cluster,
     binary: PathBuf,

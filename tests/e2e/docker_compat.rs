@@ -3,6 +3,7 @@
 use support::docker::DockerCli;
 use support::{Cluster, Outcome, eventually};
 
+/// Starts a host outside a cluster. Returns it with a function that runs `docker LINE`, or `None` if `docker` is not installed.
 fn start_host() -> Option<(Cluster, impl Fn(&str) -> Outcome)> {
     let cluster = Cluster::unjoined(1);
     cluster.load_busybox("m1");

@@ -7,7 +7,7 @@ use serde_json::json;
 use support::{Cluster, Outcome, REGISTRY_ADDR, Registry, busybox, find_tool};
 use tempfile::TempDir;
 
-/// Docker CLI connected to m1, with its own home directory.
+/// Docker CLI connected to m1, with a temporary home directory.
 struct Docker<'a> {
     cluster: &'a Cluster,
     binary: PathBuf,

@@ -208,7 +208,7 @@ fn host_root_bypasses_connection_limits() {
     let socket = cluster.docker_socket("m1");
     let connect = || UnixStream::connect(&socket).map_err(|error| error.to_string());
     eventually("the Docker API is available", connect);
-    // Exceed both the per-peer limit and the reserve.
+    // Open more connections than the per-client limit and the reserved connections allow together.
     let streams: Vec<UnixStream> = (0..1100)
         .map(|_| {
             let mut stream = connect().expect("failed to connect");

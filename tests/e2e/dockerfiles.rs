@@ -45,6 +45,7 @@ const RUNTIME_PATHS: [&str; 8] = [
 struct Docker {
     binary: PathBuf,
     host: String,
+    /// Value of `DOCKER_BUILDKIT`.
     buildkit_env: &'static str,
 }
 

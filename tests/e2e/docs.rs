@@ -1,6 +1,6 @@
 //! Runs every line that starts with `$ ` in the README and the guide.
 //!
-//! Each page gets its own cluster. The first page creates the cluster with its own commands.
+//! Each page runs against a separate cluster. The first page is an exception, because its commands create the cluster.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -60,7 +60,7 @@ fn run_page(page: &str, cluster: &Cluster) -> String {
     }
     let line = format!("exec bash {}", write_script(dir.path(), &commands).display());
     let mut shell = cluster.shell_command("m1", &line);
-    // Do not modify the user's real contexts.
+    // Use a temporary configuration directory, so that the user's CLI contexts are not modified.
     shell.current_dir(dir.path()).env("SWARM_CONFIG", dir.path().join("config"));
     Outcome::run(&mut shell).ok()
 }

@@ -207,7 +207,7 @@ fn transfer_is_intact_over_lossy_reordering_link() {
     start_echo_server(&remote);
     eventually("the containers can connect", || round_trip(&local, &remote.address()));
     let relay = Relay::start(&cluster, "m1");
-    // From m1's perspective the peer has moved to a new address, and m1 replies to that address.
+    // The relay makes w1's packets arrive at m1 from a new address, so m1 also sends its replies through the relay.
     for (from, to) in [(&remote, &local), (&local, &remote)] {
         let start = std::time::Instant::now();
         transfer(from, to, transfer_size());
@@ -215,7 +215,7 @@ fn transfer_is_intact_over_lossy_reordering_link() {
     }
     let relayed = relay.stop();
     assert!(relayed > 2 * transfer_size() / 1400, "only {relayed} datagrams were relayed");
-    // The peer is back at its original address.
+    // Without the relay, w1's packets arrive from its original address again.
     eventually("the containers can connect", || round_trip(&local, &remote.address()));
     transfer(&local, &remote, 1 << 20);
 }
@@ -223,8 +223,8 @@ fn transfer_is_intact_over_lossy_reordering_link() {
 #[test]
 fn node_behind_nat_is_reachable() {
     let cluster = Cluster::with_busybox(1, 1);
-    // NAT rewrites the source of w1's packets, and unsolicited packets to w1's own address are dropped. The rules use a
-    // separate conntrack zone because existing flows are not translated.
+    // Simulate NAT: rewrite the source of w1's packets, and drop unsolicited packets to w1's real address. The rules use
+    // a separate conntrack zone, because NAT rules do not apply to flows that are already tracked.
     let address = cluster.address("w1");
     let (prefix, _) = address.rsplit_once('.').unwrap();
     let nat_setup = format!(

@@ -174,7 +174,7 @@ fn build_mounts_and_symlinks_cannot_reach_host() {
         log
     };
     for (id, link) in ["/", host_dir].into_iter().enumerate() {
-        // The same hostile directories exist in a stage, as /a and /b, and in two caches.
+        // Create the same directories with malicious symlinks twice: as /a and /b in a stage, and in two cache mounts.
         let create_links =
             format!("mkdir -p /a /b{host_dir}; ln -sfn {link} /a/r; ln -sfn {host_dir} /b/dev");
         let caches =

@@ -159,7 +159,7 @@ fn rotation_waits_until_down_node_returns_or_is_removed() {
     cluster.lab().kill("w2").expect("failed to kill daemon");
     wait_status(&cluster, "m1", "w2 Down");
     assert_eq!(cluster.ctl("m1", &["ca", "--rotate", "--detach"]).ok(), "");
-    // Start a second rotation before the first completes, then a third to a custom root. The last one takes precedence.
+    // Start another rotation before this one completes, and then one more to a custom root. The last rotation takes precedence.
     assert_eq!(cluster.ctl("m1", &["ca", "--rotate", "-d"]).ok(), "");
     let custom_root =
         Root::generate("mine", SystemTime::now()).expect("failed to generate root CA");
@@ -175,7 +175,7 @@ fn rotation_waits_until_down_node_returns_or_is_removed() {
     let error = cluster.ctl("m1", &rotate_to_custom).failure();
     assert!(error.contains("rotation would have no effect"), "{error}");
     cluster.lab().start("w2").expect("failed to start daemon");
-    // The node and the current managers no longer trust each other.
+    // w2 missed the rotation, so it and the managers no longer trust each other's certificates.
     eventually("w2 reports that it has no manager", || {
         let info = cluster.ctl("w2", &["info"]);
         let reported = info.stdout.contains("no manager has responded yet");

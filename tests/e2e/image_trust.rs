@@ -1,4 +1,5 @@
-//! Images as a trust boundary: which nodes can define a name, and which images workers and operators can read.
+//! Images as a trust boundary: which nodes can decide what an image name refers to, and which images workers and
+//! operators can read.
 
 use std::fs;
 use std::process::Command;
@@ -17,7 +18,7 @@ fn ctl(cluster: &Cluster, node: &str, line: &str) -> Outcome {
     cluster.ctl(node, &line.split(' ').collect::<Vec<_>>())
 }
 
-/// Builds an image on m1 that contains its own name in `/name`, and returns its ID.
+/// Builds an image on m1 whose file `/name` contains the image name, and returns the image ID.
 fn build(cluster: &Cluster, name: &str) -> String {
     let context = TempDir::new().unwrap();
     fs::write(context.path().join("Dockerfile"), "FROM busybox\nCOPY name /\n").unwrap();
@@ -76,6 +77,7 @@ impl<'a> MaliciousWorker<'a> {
         response.is_ok_and(|response| response.get_ref().found)
     }
 
+    /// Requests a blob from `node` on behalf of a task, and returns the status code.
     fn fetch_blob(
         &self,
         node: &str,
@@ -141,7 +143,7 @@ fn digest_reference_creates_no_tag() {
     let registry = Registry::start(&cluster, "m1").expect("docker-registry should be installed");
     let original = registry.push(&busybox(), "app", "1");
     let digest = pinned_digest(&cluster, &original);
-    // m1 pulls it from the registry on its loopback address, and w1 fetches it from m1.
+    // m1 pulls the image from the registry on its loopback address, and w1 fetches it from m1.
     let forged = original.replace("app:1", "app:v9");
     start_task(&cluster, "m1", &format!("{forged}@{digest}"));
     start_task(&cluster, "w1", &format!("node-exporter:v9@{digest}"));

@@ -53,7 +53,7 @@ fn idle_connections_do_not_block_metrics_scrapes() {
     eventually("the port is open", scrape);
     let connect = |_| TcpStream::connect((address.as_str(), 9323)).expect("failed to connect");
     let idle: Vec<TcpStream> = (0..200).map(connect).collect();
-    // A 401 response shows that the connection was accepted.
+    // A 401 response shows that the server still accepts new connections.
     assert_eq!(scrape(), Ok(()));
     drop(idle);
 }

@@ -1,5 +1,5 @@
-//! Manager membership: changes that would lose quorum are rejected with the quorum calculation, managers are
-//! rediscovered after an address change, a lost Raft log is recovered, and commands are applied exactly once.
+//! Manager membership. Changes that would lose quorum are rejected with an error that shows the calculation. Managers
+//! are rediscovered after an address change, a lost Raft log is recovered, and commands are applied exactly once.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -329,8 +329,8 @@ fn commands_apply_exactly_once_across_leader_kills() {
     );
 }
 
-/// Runs a command on `node`, retrying until its daemon accepts connections. Retrying is safe because such attempts have
-/// no effect.
+/// Runs a command on `node`, retrying until its daemon accepts connections. Retrying is safe because a command that
+/// fails to connect has no effect.
 fn run_when_up(cluster: &Cluster, node: &str, args: &[&str]) -> Outcome {
     eventually(&format!("{node} is up"), || {
         let outcome = cluster.ctl(node, args);

@@ -24,7 +24,7 @@ impl DpkgRoot {
     fn dpkg(&self, args: &[&str]) -> String {
         let mut dpkg = Command::new("dpkg");
         dpkg.arg("--root").arg(self.0.path());
-        // The directory contains no system that dpkg could chroot into or check dependencies against.
+        // The root directory has no installed system, so dpkg can neither chroot into it nor check dependencies.
         dpkg.args(["--force-script-chrootless", "--force-depends"]).args(args);
         Outcome::run(&mut dpkg).ok()
     }

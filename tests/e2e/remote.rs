@@ -1,5 +1,5 @@
-//! Remote use of `swarmctl`: contexts, transports and role permissions. Lab nodes run in their own network namespaces,
-//! so the test process acts as a machine outside the cluster.
+//! Remote use of `swarmctl`: contexts, transports and role permissions. Lab nodes run in separate network namespaces, so
+//! the test process acts as a machine outside the cluster.
 
 mod operator;
 
@@ -111,7 +111,8 @@ fn enforces_role_permissions() {
     ];
     for (line, allowed) in cases {
         for (name, allowed) in ["viewer", "ops", "admin"].into_iter().zip(allowed) {
-            // The operator has already run this command, so the admin would get a name conflict or a missing object.
+            // Skip the admin if the operator has already created or removed the object, because the command would fail
+            // for that reason.
             if name == "admin" && !allowed && line != "leave --force" {
                 continue;
             }

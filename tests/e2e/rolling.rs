@@ -22,7 +22,7 @@ fn create_web_and_client(cluster: &Cluster, flags: &str) -> Container {
     cluster.wait_container("client", "m1")
 }
 
-/// Returns the routes to the service: the published port on every node, and the virtual IP.
+/// Returns the addresses of the service: the published port on every node, and the virtual IP.
 fn load_targets<'c>(cluster: &Cluster, client: &'c Container) -> Vec<Target<'c>> {
     let published = NODES.map(|node| format!("{}:8097", cluster.address(node)));
     let parse_addr = |address: &str| address.parse::<SocketAddr>().unwrap();

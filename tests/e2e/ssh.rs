@@ -119,7 +119,7 @@ fn context_connects_through_real_sshd() {
     let logins = fs::read_to_string(fixture.path("logins")).expect("failed to read login log");
     assert_eq!(logins.lines().count(), 2, "each command should log in once");
 
-    // Larger than any intermediate buffer.
+    // Copy a file that is larger than any intermediate buffer.
     let file = fixture.path("large");
     fs::write(&file, vec![b'x'; 3 << 20]).expect("failed to write file");
     ctl(&["run", "-d", "--name", "box", "busybox", "sleep", "1000"]).ok();

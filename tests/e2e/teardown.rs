@@ -83,7 +83,7 @@ fn stopping_task_of_removed_service_keeps_connectivity() {
             Err(format!("{resolved:?} {expected:?}"))
         }
     });
-    // Node repair must not treat the stopping task as a fault.
+    // The node's self-checks must not report the stopping task as a problem.
     cluster.shell("m1", "swarmctl doctor").ok();
     kill_task(&stopping_task);
     eventually("the old container is removed", || {

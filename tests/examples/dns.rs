@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 use support::{Cluster, eventually};
 
 const NODE_COUNT: u8 = 3;
-/// Enough samples for a 99th percentile across all nodes.
+/// Number of services to create, which gives enough samples for a 99th percentile.
 const NEW_SERVICE_COUNT: usize = 100;
-/// Number of records that fit in a 512-byte DNS response.
+/// Number of tasks, chosen so that their records fit in a 512-byte DNS response.
 const TASK_COUNT: usize = 20;
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(10);
 const RESOLVER_ADDR: &str = "127.0.0.11:53";
@@ -96,7 +96,7 @@ impl Resolver {
         let container = cluster.wait_container("client", node);
         let socket = container.in_netns(|| UdpSocket::bind("127.0.0.1:0")).unwrap();
         socket.connect(RESOLVER_ADDR).unwrap();
-        // Also the retry interval when a response is slow.
+        // The read timeout also acts as the retry interval when a response is slow.
         socket.set_read_timeout(Some(Duration::from_millis(2))).unwrap();
         Self(socket)
     }

@@ -42,7 +42,8 @@ fn main() -> ExitCode {
         std::thread::sleep(SAMPLE_INTERVAL);
     }
     drop((viewer, flood));
-    // A lost session is counted only after the worker opens a new one, so nodes that are down are counted too.
+    // A lost session appears in the log only when the worker opens a new one. Add the nodes that are still down, which
+    // have not done so yet.
     let nodes = cluster.ctl("m1", &["node", "ls", "--format", "{{.Status}}"]).ok();
     let down = nodes.lines().filter(|status| *status != "Ready").count();
     let lost = session_count(&cluster) - initial_sessions + down;

@@ -14,7 +14,8 @@ const PORT: u16 = 8097;
 const REPLICAS: usize = 3;
 /// Number of times a node is partitioned.
 const PARTITION_ROUNDS: usize = 3;
-const NGINX_CONFIG: &str = "user www-data; worker_processes 1; daemon off; error_log /dev/stderr warn; \
+const NGINX_CONFIG: &str = "user www-data; worker_processes 1; daemon off; error_log \
+ /dev/stderr warn; \
     events { worker_connections 1024; } \
     http { access_log off; server { listen 80; return 200 ok; } }";
 

@@ -14,8 +14,9 @@ use tempfile::TempDir;
 const SERVICE_COUNT: usize = 200;
 /// Timeout for all services to start.
 const START_TIMEOUT: Duration = Duration::from_secs(300);
-/// Duration of a CPU measurement, and the number of service changes during it.
+/// Duration of a CPU measurement.
 const MEASURE_DURATION: Duration = Duration::from_secs(60);
+/// Number of service changes during a CPU measurement.
 const CHANGE_COUNT: u32 = 12;
 /// Linux reports process CPU time in hundredths of a second.
 const TICKS_PER_SECOND: f64 = 100.0;

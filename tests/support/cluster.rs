@@ -152,7 +152,7 @@ impl Cluster {
     pub fn move_host(&mut self, node: &str) -> String {
         let host = self.lab.hosts().iter().find(|h| h.name == node);
         let [a, b, c, last] = host.unwrap_or_else(|| panic!("no node {node}")).address.octets();
-        // This range lies between the manager and worker addresses.
+        // The new address is unused, because it lies between the manager and worker address ranges.
         let address = std::net::Ipv4Addr::new(a, b, c, last + 40);
         self.lab.kill(node).expect("failed to kill daemon");
         self.lab.set_address(node, address).expect("failed to change host address");

@@ -1,5 +1,5 @@
 //! Docker Engine API client over a Unix socket. [`scenario`] creates the same small swarm on any engine, and [`shape`]
-//! compares the responses.
+//! compares the structure of the responses.
 
 mod cli;
 pub mod scenario;
@@ -68,7 +68,8 @@ impl Docker {
         let payload = if body.is_null() { String::new() } else { body.to_string() };
         // HTTP/1.0 avoids chunked encoding.
         let request = format!(
-            "{method} /{API_VERSION}{} HTTP/1.0\r\nHost: docker\r\nContent-Type: application/json\r\n\
+            "{method} /{API_VERSION}{} HTTP/1.0\r\nHost: docker\r\nContent-Type: \
+             application/json\r\n\
              Content-Length: {}\r\n\r\n{payload}",
             percent_encode(path),
             payload.len()

@@ -1,4 +1,5 @@
-//! Hostile clients of a lab's manager, for tests and for `cargo xtask bench flood`. They run until the [`Flood`] is dropped.
+//! Clients that flood a lab's manager with requests, for tests and for `cargo xtask bench flood`. They run until the
+//! [`Flood`] is dropped.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -184,7 +185,8 @@ impl Flood {
         responses
     }
 
-    /// Repeats `attempt`, which returns whether it was rejected, or `None` without a response.
+    /// Spawns a task that calls `attempt` in a loop. `attempt` returns whether the request was rejected, or `None` if
+    /// there was no response.
     fn spawn_loop<F>(
         &self,
         responses: &Arc<ResponseCounts>,
@@ -205,6 +207,7 @@ impl Flood {
     }
 }
 
+/// Sends a join request whose length prefix announces one byte more than `message` contains.
 async fn send_incomplete_join(mut channel: Channel, message: Bytes) -> Option<bool> {
     let length = u32::try_from(message.len() + 1).ok()?;
     let prefix = Bytes::from([&[0], &length.to_be_bytes()[..]].concat());
@@ -238,7 +241,8 @@ async fn list_tasks(client: Client) -> Option<bool> {
 
 async fn get(socket: PathBuf, path: String) -> Option<bool> {
     let mut stream = UnixStream::connect(socket).await.ok()?;
-    // A connection above the limit is closed before the request is read, but its response can still be read.
+    // Ignore write errors. Above its connection limit, the server responds and closes the connection without reading the
+    // request.
     let _: io::Result<()> =
         stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await;
     let mut status = [0; 12];

@@ -12,7 +12,8 @@ pub fn get(address: &str, port: u16) -> Result<String, String> {
     fetch(address, port, &format!("{address}/"))
 }
 
-/// Returns the body of `http://URL`, e.g. `shop.test/cart`, from the server at `address` and `port`.
+/// Returns the response body for `url`, which has the form `HOST/PATH` (for example, `shop.test/cart`), from the server
+/// at `address` and `port`.
 pub fn fetch(address: &str, port: u16, url: &str) -> Result<String, String> {
     let (host, path) = url.split_once('/').ok_or("expected HOST/PATH")?;
     let target = SocketAddr::new(address.parse().map_err(|e| format!("{address}: {e}"))?, port);

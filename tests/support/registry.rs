@@ -137,7 +137,8 @@ impl<'a> Registry<'a> {
         body: &[u8],
     ) -> Result<String, String> {
         let head = format!(
-            "{method} {path} HTTP/1.1\r\nHost: {REGISTRY_ADDR}\r\nConnection: close\r\nContent-Type: \
+            "{method} {path} HTTP/1.1\r\nHost: {REGISTRY_ADDR}\r\nConnection: \
+             close\r\nContent-Type: \
              {content_type}\r\nContent-Length: {}\r\n\r\n",
             body.len()
         );
@@ -158,7 +159,7 @@ impl<'a> Registry<'a> {
     }
 }
 
-/// Starts docker-registry on `node`. `http` and `extra` are YAML fragments for its configuration file.
+/// Starts docker-registry on `node`. `http_config` and `extra_config` are YAML fragments for its configuration file.
 fn serve(
     cluster: &Cluster,
     node: &str,
@@ -168,7 +169,8 @@ fn serve(
 ) -> BackgroundProcess {
     let config = storage.join(format!("config-{}.yml", extra_config.len()));
     let text = format!(
-        "version: 0.1\nlog: {{level: error, accesslog: {{disabled: true}}}}\nhttp: {{{http_config}}}\n\
+        "version: 0.1\nlog: {{level: error, accesslog: {{disabled: true}}}}\nhttp: \
+         {{{http_config}}}\n\
          storage: {{filesystem: {{rootdirectory: {}}}}}\n{extra_config}\n",
         storage.join("data").display()
     );

@@ -46,7 +46,8 @@ impl Cluster {
 
     fn start_service(&self, name: &str, flags: &str, image_and_command: &str) {
         let line = format!(
-            "swarmctl service create -d --stop-signal KILL --name {name} {flags} {image_and_command}"
+            "swarmctl service create -d --stop-signal KILL --name {name} {flags} \
+             {image_and_command}"
         );
         self.shell("m1", &line).ok();
     }

@@ -30,7 +30,7 @@ impl Terminal {
         let pty = openpty(&size, None).expect("failed to open pty");
         let slave_path = ttyname(&pty.slave).expect("failed to get pty name");
         let slave = || Stdio::from(pty.slave.try_clone().expect("failed to duplicate pty slave"));
-        // Only a session's controlling terminal generates signals.
+        // Make the pty the controlling terminal of a new session, so that keys such as Ctrl-C generate signals.
         let mut setsid = Command::new("setsid");
         setsid.args(["--ctty", "--wait"]).arg(command.get_program()).args(command.get_args());
         for (name, value) in command.get_envs() {

@@ -114,7 +114,7 @@ fn bench_containers(peer_script: Option<&Path>) -> Result<()> {
     Ok(())
 }
 
-/// `bench images`: also compares with daemonless tools.
+/// `bench images`: image builds, pushes and pulls, also compared with `buildah` and `skopeo`.
 fn bench_images(peer_script: Option<&Path>) -> Result<()> {
     let (swarmd, dir, mut report) = (prepare_swarmd()?, images::WorkDir::new()?, Report::default());
     let base = swarmd.image_archive.display().to_string();
@@ -124,7 +124,7 @@ fn bench_images(peer_script: Option<&Path>) -> Result<()> {
     Ok(())
 }
 
-/// Measures a single node of this project and, if a script is specified, of the peer.
+/// Measures a single node of this project and, if `peer_script` is specified, a single Docker node.
 fn for_each_system(
     swarmd: Swarmd,
     peer_script: Option<&Path>,

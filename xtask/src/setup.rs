@@ -16,7 +16,8 @@ use anyhow::{Context, Result, bail};
 use crate::process;
 use crate::workspace::cargo;
 
-/// Check for a requirement. The package database is not used, because software may have been installed without apt.
+/// A way to check whether a requirement is present. The package database is not used, because software may have been
+/// installed without apt.
 #[derive(Debug, Clone, Copy)]
 enum Probe {
     Binary(&'static str),
@@ -37,7 +38,8 @@ const fn require(package: &'static str, probe: Probe, reason: &'static str) -> R
     Requirement { package, probe, reason }
 }
 
-/// All required packages. Protobuf files are compiled by a Rust crate, and aws-lc builds without CMake.
+/// All required packages. `protoc` and CMake are not needed: a Rust crate compiles the Protobuf files, and aws-lc builds
+/// without CMake.
 const REQUIREMENTS: &[Requirement] = &[
     require("gcc", Probe::Binary("cc"), "build: linker, and C compiler for aws-lc and zstd"),
     require("libc6-dev", Probe::File("/usr/include/stdlib.h"), "build: C library headers"),

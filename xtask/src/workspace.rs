@@ -18,8 +18,9 @@ pub fn root() -> PathBuf {
 /// Prefixes of the environment variables that `cargo run` sets for this package.
 const PACKAGE_ENV_PREFIXES: [&str; 2] = ["CARGO_PKG_", "CARGO_MANIFEST_"];
 
-/// Returns a `cargo` command that runs in the repository root. This package's variables are removed, because ring's
-/// build script tracks them and would rerun on every switch between `cargo xtask` and `cargo build`.
+/// Returns a `cargo` command that runs in the repository root. The environment variables that Cargo set for xtask are
+/// removed, because ring's build script tracks them and would rerun on every switch between `cargo xtask` and `cargo
+/// build`.
 pub fn cargo() -> Command {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
@@ -37,7 +38,8 @@ pub fn cargo() -> Command {
 /// Builds all binaries in debug mode, as the tests use them, and returns their directory. This is about four times
 /// faster than a release build.
 pub fn build_debug() -> Result<PathBuf> {
-    // A smaller selection would enable different features, and the tests would rebuild all libraries.
+    // Build the whole workspace. Building fewer packages would enable different features, so the tests would have to
+    // rebuild all libraries.
     process::run(cargo().args(["build", "--locked", "--workspace", "--bins"]))?;
     Ok(metadata()?.target_dir.join("debug"))
 }

@@ -179,7 +179,7 @@ impl Agent {
         self.session.clone()
     }
 
-    /// Returns a receiver that is set to the reason when an agent component fails. The node must then shut down.
+    /// Returns a receiver that holds the error message once an agent component has failed. The node must then shut down.
     pub fn fatal_error(&self) -> watch::Receiver<Option<String>> {
         self.fatal_error.subscribe()
     }
@@ -199,7 +199,7 @@ impl Agent {
         &self.doctor.networks
     }
 
-    /// Returns the monitor for paths to other nodes.
+    /// Returns the monitor that probes connectivity to other nodes.
     pub fn path_monitor(&self) -> PathMonitor {
         self.path_monitor.clone()
     }

@@ -1,4 +1,5 @@
-//! Container attachments on this node, as required by the network layer: the attached networks and the DNS server.
+//! The container attachments on this node, shared with the networking code so that it keeps the attached networks up and
+//! their DNS records current.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,12 +14,13 @@ use tokio::sync::watch;
 pub struct AttachmentSet {
     /// Attachments with their addresses. `None` until the running containers have been restored.
     pub(crate) entries: Arc<watch::Sender<Option<Vec<ContainerAttachment>>>>,
-    /// Networks for which the attached containers' DNS server has records.
+    /// IDs of the networks with records loaded in the DNS server for attached containers.
     pub(crate) dns_ready_networks: Arc<watch::Sender<BTreeSet<String>>>,
     resolver: Arc<Mutex<Option<Supervisor>>>,
 }
 
 impl AttachmentSet {
+    /// Stores the DNS server for attached containers. Passing `None` keeps the current one.
     pub(crate) fn set_resolver(&self, resolver: Option<Supervisor>) {
         if resolver.is_some() {
             *self.resolver.lock() = resolver;

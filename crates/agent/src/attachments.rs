@@ -1,8 +1,8 @@
 //! Attaches standalone containers to attachable cluster networks. The managers allocate the addresses.
 //!
 //! The node always sends its complete attachment list: on every change, on every new session, and after every call with
-//! an unknown outcome. Unused addresses are therefore released as soon as a manager responds. The list outlives cluster
-//! memberships and must first be initialized by the owner of the containers.
+//! an unknown outcome. Unused addresses are therefore released as soon as a manager responds. The list is kept when the
+//! node leaves or joins a cluster. Nothing is sent until [`Attachments::restore`] has initialized it.
 
 mod sync;
 
@@ -75,9 +75,9 @@ pub struct Attachments {
 #[derive(Default)]
 struct Shared {
     attachment_set: AttachmentSet,
-    /// Revoked attachments with the reason for each. The owner of the containers must disconnect them.
+    /// Revoked attachments with the reason for each. The caller of `wait_revoked` must disconnect these containers.
     revoked: watch::Sender<Vec<(ContainerAttachment, String)>>,
-    /// Agent of the current membership.
+    /// Handle to the running agent. `None` while the node is not a cluster member.
     agent: watch::Sender<Option<AgentHandle>>,
     /// Locked for the duration of a sync.
     sync_state: tokio::sync::Mutex<SyncState>,
@@ -126,7 +126,7 @@ impl Attachments {
         let result = timeout(ATTACH_TIMEOUT, self.allocate(&agent, &attachment, &last_error)).await;
         let allocated = result.unwrap_or_else(|_| Err(last_error.lock().clone()));
         if allocated.is_err() {
-            // A manager may have applied the abandoned call.
+            // A manager may have allocated an address even though the call failed or timed out. Sync again to release it.
             self.shared.sync_needed.notify_one();
         }
         let attachment = allocated?;
@@ -172,7 +172,7 @@ impl Attachments {
     /// Waits until attachments are revoked and returns each with its reason.
     pub async fn wait_revoked(&self) -> Vec<(ContainerAttachment, String)> {
         let mut revoked = self.shared.revoked.subscribe();
-        // The sender outlives this call.
+        // This cannot fail, because `self` holds the sender.
         let _ = revoked.wait_for(|revoked| !revoked.is_empty()).await;
         self.shared.revoked.send_replace(Vec::new())
     }
@@ -302,12 +302,12 @@ impl Attachments {
         Ok(Allocation { network, address })
     }
 
-    /// Connects to the agent of a new membership.
+    /// Sets the agent to use after the node has joined a cluster.
     pub(crate) fn set_agent(&self, agent: AgentHandle) {
         self.shared.agent.send_replace(Some(agent));
     }
 
-    /// Syncs the attachments with the managers until the membership is canceled.
+    /// Syncs the attachments with the managers until `cancel` is triggered.
     pub(crate) async fn run(self, cancel: CancellationToken) {
         let Some(agent) = self.shared.agent.borrow().clone() else { return };
         let sync =
@@ -316,6 +316,7 @@ impl Attachments {
         self.shared.agent.send_replace(None);
     }
 
+    /// Sends the attachment list after every change and on every new session, retrying on failure.
     async fn sync_loop(&self, agent: &AgentHandle) {
         let mut list = self.shared.attachment_set.entries.subscribe();
         // Syncing before the list is restored would release every attachment.

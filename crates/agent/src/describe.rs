@@ -38,6 +38,7 @@ pub struct NodeInfo {
     client_ports: Vec<u32>,
     /// Additional names in the certificates for the client ports.
     certificate_names: Vec<String>,
+    /// Most recently reported total memory, used to suppress small changes.
     reported_memory_bytes: Arc<AtomicI64>,
 }
 
@@ -78,6 +79,7 @@ impl NodeInfo {
         self.hostname.clone().unwrap_or_else(kernel_hostname)
     }
 
+    /// Returns the total memory to report. Small changes since the previous call are ignored.
     fn memory_bytes(&self) -> i64 {
         let previous = self.reported_memory_bytes.load(Ordering::Relaxed);
         let meminfo = std::fs::read_to_string("/proc/meminfo").ok();

@@ -260,7 +260,8 @@ fn check_status_reports(
     findings
 }
 
-/// Returns how far `clock` is outside the interval from `from` to `to`.
+/// Returns how far the peer's `clock` is outside the interval in which the request was in flight, so that latency is not
+/// counted as skew.
 fn clock_skew(clock: SystemTime, sent_at: SystemTime, received_at: SystemTime) -> Duration {
     let ahead = clock.duration_since(received_at).unwrap_or_default();
     ahead.max(sent_at.duration_since(clock).unwrap_or_default())

@@ -72,6 +72,7 @@ pub async fn run(
     }
 }
 
+/// Receives log subscriptions and runs a publisher for each until the stream closes.
 async fn listen(engine: &Engine, node_id: &str, channel: Channel) -> Result<(), Status> {
     let mut client = LogBrokerClient::new(channel);
     let request = ListenSubscriptionsRequest {};
@@ -179,6 +180,7 @@ async fn wait_for_container(
     }
 }
 
+/// Sends the log lines of one task, or a read error if its logs are unavailable.
 async fn send_task_logs(
     engine: &Engine,
     node_id: &str,

@@ -66,6 +66,7 @@ struct Shared {
     node_id: String,
     resolver: Supervisor,
     ref_counts: NetworkRefs,
+    /// Version of the assignments that was last applied.
     applied: watch::Sender<AppliedVersion>,
     /// This node's public keys for encrypted networks.
     tunnel_keys: watch::Sender<Vec<TunnelKey>>,
@@ -74,6 +75,7 @@ struct Shared {
     macvlans: Mutex<BTreeMap<String, MacvlanNetwork>>,
     internal_network_ids: Mutex<BTreeSet<String>>,
     ingress_network_id: Mutex<Option<String>>,
+    /// Addresses of tasks on the default bridge.
     bridge_addresses: DefaultBridgeAddresses,
     attachments: AttachmentSet,
     repairs: RepairCounters,
@@ -322,7 +324,8 @@ impl Networks {
                 last_applied.tables.insert(id, table);
                 Ok(subnets)
             }
-            // The secret arrives with the first assignments. Tasks waiting for the network report this error.
+            // Not logged, because the tunnel secret arrives with the first assignments. Tasks waiting for the network
+            // report this error.
             Err(error @ NetError::SecretUnavailable(_)) => Err(error.to_string()),
             Err(error) => {
                 tracing::warn!(network = %id, name = %name, %error,
@@ -393,7 +396,8 @@ impl Networks {
         Ok(())
     }
 
-    /// Forwards host ports to a task's existing sandbox. Another task may hold the ports until this task starts.
+    /// Forwards host ports to a task's existing sandbox. This is separate from creating the sandbox, because another
+    /// task may hold the ports until this task starts.
     pub async fn publish_ports(
         &self,
         task_id: &str,
@@ -446,7 +450,7 @@ impl Networks {
         self.shared.resolver.remove_task(task_id).await.map_err(NetworksError::Dns)?;
         self.shared.net.delete_sandbox(task_id).await?;
         let (addresses, id) = (self.shared.bridge_addresses.clone(), task_id.to_owned());
-        // The closure cannot panic, and a failure would only leak a local address.
+        // The closure cannot panic, and a failure would only leak an address on the default bridge.
         let _ = tokio::task::spawn_blocking(move || addresses.release(&id)).await;
         self.shared.ref_counts.release(task_id);
         self.shared.reapply.notify_one();

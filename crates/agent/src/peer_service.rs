@@ -34,8 +34,7 @@ pub struct PeerService {
 }
 
 impl PeerService {
-    /// Creates the service. `local_id` is this node's ID, which is also authorized so that the local manager can call
-    /// the service.
+    /// Creates the service. `local_node_id` is also authorized as a caller, so that the local manager can call the service.
     pub fn new(engine: &Engine, agent: &Agent, local_node_id: String) -> Self {
         let (doctor, path_monitor) = (agent.doctor(), agent.path_monitor());
         let images = ImageSource { images: engine.images().clone(), session: agent.session() };

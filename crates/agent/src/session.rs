@@ -100,6 +100,7 @@ pub async fn run(config: SessionConfig, cancel: CancellationToken) {
     }
 }
 
+/// Clears the assignments, which stops all tasks, if `status` says that the node was removed from the cluster.
 fn handle_removal(config: &SessionConfig, status: &Status) {
     if ErrorReason::from_status(status) == ErrorReason::NodeRemoved {
         let reason = status.message().to_owned();

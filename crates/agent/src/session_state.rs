@@ -29,7 +29,8 @@ impl SessionState {
         self.message.as_ref()?.api_clients.iter().find(|client| predicate(client))
     }
 
-    /// Returns whether the node is a manager according to the latest session message. A certificate does not reflect a demotion.
+    /// Returns whether the node is a manager according to the latest session message. The node's certificate cannot be
+    /// used for this, because it may predate a demotion.
     pub fn is_manager(&self, node_id: &str) -> bool {
         let mut managers = self.message.iter().flat_map(|message| &message.managers);
         managers.any(|manager| manager.node_id == node_id)

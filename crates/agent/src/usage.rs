@@ -28,7 +28,7 @@ pub struct UsageReport {
     pub tasks: Vec<TaskUsage>,
 }
 
-/// Channels that connect the meter to the session.
+/// Channels that connect the sampler to the session.
 pub struct UsageFeed {
     /// Latest report, or `None` until two readings have been taken.
     pub latest: watch::Receiver<Option<Arc<UsageReport>>>,
@@ -45,7 +45,7 @@ pub struct UsageSampler {
 }
 
 impl UsageSampler {
-    /// Creates a meter for the containers of `engine` and the filesystem that contains `dir`.
+    /// Creates a sampler for the containers of `engine` and the filesystem that contains `dir`.
     pub fn new(engine: Engine, dir: PathBuf) -> (Self, UsageFeed) {
         let (sender, latest) = watch::channel(None);
         let (period_sender, period) = watch::channel(DEFAULT_PERIOD);

@@ -19,7 +19,7 @@ pub const UPDATE_PARALLELISM: u64 = 1;
 pub const STOP_GRACE_PERIOD: Duration = Duration::from_secs(10);
 /// Minimum interval between autoscaling steps.
 pub const AUTOSCALE_COOLDOWN: Duration = Duration::from_secs(60);
-/// Number of finished runs retained for a scheduled job.
+/// Number of finished runs retained for a cron job.
 pub const JOB_HISTORY: usize = 5;
 /// Number of tasks retained per slot, including the current task.
 pub const TASK_HISTORY: i64 = 5;
@@ -58,8 +58,8 @@ impl ServiceSpec {
         }
     }
 
-    /// Clears fields that equal their defaults; [`Self::fill_defaults`] restores the original spec. The endpoint mode is
-    /// preserved because Docker clients expect it.
+    /// Clears fields that equal their defaults; [`Self::fill_defaults`] restores the original spec. The endpoint spec is
+    /// always kept, because Docker clients expect its mode to be present.
     pub fn omit_defaults(&mut self) {
         let mut defaults = ServiceSpec { mode: self.mode, ..ServiceSpec::default() };
         defaults.fill_defaults();

@@ -54,7 +54,8 @@ pub fn required_to_store(spec: &TaskSpec) -> impl Iterator<Item = &'static Featu
     features.into_iter().flatten()
 }
 
-/// Returns the features that a node must support to run a task with `spec`. A best-effort user namespace is not required.
+/// Returns the features that a node must support to run a task with `spec`. `Userns::Auto` does not require user
+/// namespace support, because it may fall back to the host user namespace.
 pub fn required_to_run(spec: &TaskSpec) -> impl Iterator<Item = &'static Feature> {
     let private = spec.container.as_ref().is_some_and(|c| c.userns() == Userns::Private);
     let features = [

@@ -1,8 +1,9 @@
-//! Classifies every field of a spec as available to operators or as needing an admin's grant.
+//! Classifies every field of a spec as either available to clients with the `operator` role or requiring an admin. A
+//! setting that requires an admin is called a [`Grant`].
 //!
-//! This is an allow-list. Each message is destructured without `..`, so a new field does not
-//! compile until it is classified here. `field: _` means that any value is allowed. References to
-//! other objects depend on the cluster's state and are checked by the managers.
+//! This is an allow-list. Each message is destructured without `..`, so a new field does not compile until it is
+//! classified here. `field: _` means that any value is allowed. References to other objects depend on the cluster's
+//! state and are checked by the managers.
 
 mod container;
 #[cfg(test)]
@@ -35,16 +36,16 @@ pub enum Grant {
     Port(PortConfig),
     /// A process limit above [`MAX_PIDS`].
     Pids(i64),
-    /// A limit of unswappable memory above [`MAX_LOCKED_BYTES`].
+    /// A ulimit that allows more than [`MAX_LOCKED_BYTES`] of unswappable memory.
     Ulimit(Ulimit),
-    /// Overlapping runs of a scheduled job, which no quota can bound.
+    /// Overlapping runs of a cron job. No quota can limit how many tasks they create.
     ConcurrentRuns,
     /// Full access to the Docker API regardless of the cluster's default.
     FullDockerSocket,
 }
 
 impl Grant {
-    /// Returns whether the existing grant `self` permits `other` in an operator's update.
+    /// Returns whether an operator may request `other` when updating a service that already has the grant `self`.
     pub fn covers(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::HostAccess(_), _) => false,
@@ -106,7 +107,7 @@ pub fn service_grants(spec: &ServiceSpec) -> Vec<Grant> {
     grants
 }
 
-/// Returns the first kind of host access in a task spec, if it has any.
+/// Returns a description of the first setting in a task spec that gives access to the host, if any.
 pub fn first_host_access(task: &TaskSpec) -> Option<String> {
     task_grants(task).into_iter().find_map(|grant| match grant {
         Grant::HostAccess(description) => Some(description),
@@ -225,6 +226,7 @@ fn allow_annotations(annotations: Option<&Annotations>) {
     annotations.into_iter().for_each(|Annotations { name: _, labels: _ }| {});
 }
 
+/// Allows any update config. The destructuring forces new fields to be classified.
 fn allow_update_config(config: &UpdateConfig) {
     let UpdateConfig {
         parallelism: _,
@@ -236,6 +238,7 @@ fn allow_update_config(config: &UpdateConfig) {
     } = config;
 }
 
+/// Allows any placement. The destructuring forces new fields to be classified.
 fn allow_placement(placement: &Placement) {
     let Placement { constraints: _, preferences, max_replicas: _, platforms } = placement;
     preferences.iter().for_each(|PlacementPreference { spread: _ }| {});

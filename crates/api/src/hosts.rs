@@ -5,7 +5,7 @@ use std::net::IpAddr;
 /// Placeholder for the address of the task's node.
 pub const HOST_GATEWAY: &str = "host-gateway";
 
-/// Returns whether `text` is an IP address or [`GATEWAY`].
+/// Returns whether `text` is an IP address or [`HOST_GATEWAY`].
 pub fn is_address(text: &str) -> bool {
     text == HOST_GATEWAY || text.parse::<IpAddr>().is_ok()
 }

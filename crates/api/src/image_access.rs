@@ -1,6 +1,7 @@
-//! Policy for the image repositories that an operator may use.
+//! Policy for the image repositories that a client with the `operator` role may use.
 //!
-//! The policy classifies names only. A digest can be appended to any name, so the node that runs a task enforces the result.
+//! The policy classifies only repository names. The digest of any image can be appended to an allowed name, so the node
+//! that runs the task must also enforce the decision when it fetches the image.
 
 use crate::generated::{ApiClient, ClientRole, ImageAccess, Service};
 use crate::image::ImageRef;
@@ -36,6 +37,7 @@ impl ImagePolicy<'_> {
         self.registry_hosts.contains(&image.domain)
     }
 
+    /// Returns whether the repository matches one of the patterns that an admin allowed for the client.
     fn is_explicitly_allowed(&self, client: &ApiClient, image: &ImageRef) -> bool {
         let name = match self.registry_hosts.first() {
             Some(host) if self.is_in_cluster_registry(image) => format!("{host}/{}", image.path),
@@ -62,7 +64,8 @@ impl ImagePolicy<'_> {
         let stacks = self.stacks.iter().copied().chain(client.stacks.iter().map(String::as_str));
         match stacks.filter(owns_repository).max_by_key(|stack| stack.len()) {
             Some(owner) => client.may_change(owner),
-            // A name with a separator may belong to a stack that is not deployed at the moment.
+            // No known stack owns the name. Docker Hub names without a separator are shared, but a name with one may
+            // belong to a stack that is not currently deployed.
             None => client.may_change("") || (is_hub && !name.contains(SEPARATORS)),
         }
     }

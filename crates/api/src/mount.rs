@@ -131,7 +131,7 @@ fn split_fields(text: &str) -> Result<Vec<String>, MountError> {
             continue;
         };
         let unclosed = || MountError::UnterminatedQuote(text.to_owned());
-        // A doubled quote is an escaped quote.
+        // A doubled quote is an escaped quote. Mask those with two other bytes to find the closing quote at the same offset.
         let masked = quoted.replace("\"\"", "\0\0");
         let end = masked.find('"').ok_or_else(unclosed)?;
         fields.push(quoted[..end].replace("\"\"", "\""));

@@ -17,7 +17,7 @@ pub enum PortError {
         "invalid port \"{0}\": expected a number from 1 to 65535, or a range such as 8080-8081"
     )]
     Number(String),
-    /// The range exceeds [`MAX_PER_SERVICE`].
+    /// The range exceeds [`MAX_PORTS_PER_SERVICE`].
     #[error(
         "\"{0}\" exceeds the maximum of {max} published ports per service: to expose all ports \
          of the node, use the host network (--network host, or an external network named host \

@@ -35,7 +35,8 @@ pub enum PrivilegesError {
 }
 
 impl Privileges {
-    /// Applies a security option, overriding any earlier option of the same kind. `read` loads a seccomp profile from a path.
+    /// Applies a security option, overriding any earlier option of the same kind. `read_profile` loads a seccomp profile
+    /// from a path.
     pub fn apply_option(
         &mut self,
         option: &str,

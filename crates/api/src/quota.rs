@@ -68,7 +68,7 @@ impl Resource {
 }
 
 impl StackQuota {
-    /// Builds a quota from the value of each resource.
+    /// Builds a quota by calling `value` for each resource.
     pub fn from_fn(value: impl Fn(Resource) -> Option<u64>) -> Self {
         Self {
             replicas: value(Resource::Replicas),

@@ -1,5 +1,5 @@
-//! Lists all gRPC methods and messages from the protobuf descriptors. Tests use the list to verify that every method is
-//! covered by a rule.
+//! Lists all gRPC methods and messages from the protobuf descriptors. Tests use the list to verify that every method has
+//! an authorization rule.
 
 use prost::Message;
 use prost_types::{DescriptorProto, FileDescriptorSet};

@@ -19,7 +19,7 @@ pub fn truncate_middle(text: &mut String, max: usize) {
     *text = format!("{}{ELLIPSIS}{}", &text[..head_end], &text[tail_start..]);
 }
 
-/// Formats an error for an API response, truncated to [`crate::limits::ERROR_BYTES`].
+/// Formats an error for an API response, truncated to [`crate::limits::MAX_ERROR_BYTES`].
 pub fn error_message(error: &impl std::fmt::Display) -> String {
     let mut message = error.to_string();
     truncate_middle(&mut message, crate::limits::MAX_ERROR_BYTES);

@@ -23,8 +23,8 @@ pub fn is_system(labels: Option<&BTreeMap<String, String>>) -> bool {
     labels.is_some_and(|labels| labels.contains_key(REGISTRY_LABEL))
 }
 
-/// Returns the part of `name` after `STACK_`. Ignores ASCII case, as DNS does. The empty stack
-/// name has no prefix.
+/// Returns the part of `name` after `STACK_`, ignoring ASCII case as DNS does. Returns `None` if the prefix is missing
+/// or `stack` is empty.
 pub fn strip_prefix<'a>(name: &'a str, stack: &str) -> Option<&'a str> {
     let (head, tail) = name.split_at_checked(stack.len())?;
     tail.strip_prefix('_').filter(|_| !stack.is_empty() && head.eq_ignore_ascii_case(stack))

@@ -28,8 +28,8 @@ const PRIVATE_RANGES: [Ipv4Net; 3] = [
     Ipv4Net::new_assert(Ipv4Addr::new(192, 168, 0, 0), 16),
 ];
 
-/// Returns whether a host route covers an entire private range, as VPN routes often do. Like a default route, it does
-/// not indicate that the addresses are in use.
+/// Returns whether a host route covers an entire private range, as VPN routes often do. Like a default route, such a
+/// route does not indicate that the addresses are in use.
 pub fn is_catch_all(route: &Ipv4Net) -> bool {
     PRIVATE_RANGES.iter().any(|range| route.contains(range))
 }

@@ -22,7 +22,8 @@ use self::syntax::Template;
 pub const DRIVER: &str = "golang";
 /// Maximum total number of bytes that a task's placeholders may read, compare and print.
 const TASK_BUDGET: usize = 4 << 20;
-/// Share of the task budget for the hostname, in bytes. Managers also expand the hostname of every task.
+/// Part of the task budget that the hostname may use, in bytes. Kept small because the managers also expand the hostname
+/// of every task.
 const HOSTNAME_BUDGET: usize = 64 << 10;
 
 /// Values available to template placeholders.
@@ -161,6 +162,7 @@ impl<'a> Expander<'a> {
         Ok(out)
     }
 
+    /// Adds `bytes` to the amount spent. Fails if the budget is exceeded.
     fn charge(&self, bytes: usize) -> Result<(), TemplateError> {
         self.spent_bytes.set(self.spent_bytes.get().saturating_add(bytes));
         match self.spent_bytes.get() <= self.budget_bytes {

@@ -1,8 +1,8 @@
 //! Redacts credentials in volume options (`o=username=…,password=…`) for callers that are not admins.
 //!
 //! Filesystems differ in how they name and escape credentials. A value is therefore shown only if all of it is known to
-//! be harmless; otherwise the whole value is replaced by [`REDACTED`]. [`restore`] reverses this when a spec is written
-//! back.
+//! be harmless; otherwise the whole value is replaced by [`REDACTED`]. [`restore_redacted`] reverses this when a spec is
+//! written back.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +38,7 @@ fn is_public(key: &str, value: &str) -> bool {
     };
     match key {
         "type" => true,
-        // As in `//user:password@server/share`.
+        // A device can embed credentials, as in `//user:password@server/share`.
         "device" => !value.contains(['@', '?', '=']),
         "o" => value.split(',').all(is_public_option),
         _ => false,
@@ -66,7 +66,7 @@ pub fn redact_service(service: &mut Service) {
 /// Redacts the spec of a task.
 pub fn redact_task(task: &mut Task) {
     let mut mounts = task.container().into_iter().flat_map(|container| &container.mounts);
-    // Tasks share their spec, and mutable access copies it.
+    // Return early if no mount has options, because mutable access would copy the spec that the tasks share.
     if mounts.all(|mount| mount.volume_driver_opts.is_empty()) {
         return;
     }

@@ -33,7 +33,9 @@ pub struct Budgets(Arc<Registry>);
 struct Registry {
     handles: Handles,
     table: Mutex<AccountTable>,
+    /// Combined usage of all callers in [`Tier::Anonymous`].
     anonymous_usage: Usage,
+    /// Combined usage of all callers in [`Tier::AnonymousHttp`].
     anonymous_http_usage: Usage,
     rejections: Rejections,
 }
@@ -59,7 +61,7 @@ struct AccountState {
 }
 
 impl Budgets {
-    /// Runs API work on `runtimes` and the requests of nodes on `cluster`.
+    /// Runs API work on `runtimes`, and requests from other nodes on `main_runtime`.
     pub fn new(runtimes: &Runtimes, main_runtime: Handle) -> Self {
         Self::with_handles(runtimes.handles(main_runtime))
     }
@@ -84,7 +86,7 @@ impl Budgets {
     pub fn account(&self, caller: Caller) -> Account {
         let (mut table, now) = (self.0.table.lock(), Instant::now());
         if table.accounts.len() >= table.next_sweep_size {
-            // An account that has used CPU time is kept: reconnecting must not refill it.
+            // Keep accounts with a partly used CPU bucket, so that a caller cannot refill it by reconnecting.
             let is_full = |cpu: &Mutex<CpuBucket>| cpu.lock().is_full(now);
             table.accounts.retain(|_, state| {
                 Arc::strong_count(state) > 1 || !state.cpu.as_ref().is_none_or(is_full)

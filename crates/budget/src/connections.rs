@@ -133,7 +133,7 @@ impl<K: Hash + Eq + Clone> ConnectionLimit<K> {
     }
 
     /// Like [`ConnectionLimit::acquire`], for authenticated keys. If all connections are busy, evicts the oldest
-    /// connection of the key with the most connections, unless that key would then have fewer than `key`.
+    /// connection of the key with the most connections, unless that would leave it with fewer connections than `key`.
     pub fn acquire_fair(&self, key: K) -> Option<Permit<K>> {
         if let Some(permit) = self.acquire(key.clone()) {
             return Some(permit);

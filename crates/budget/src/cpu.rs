@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Debt at which throttling starts, in seconds. Rejections start earlier, so the caller receives an error promptly.
+/// Debt at which running work is throttled. New requests are rejected as soon as there is any debt, so a caller receives
+/// an error before its work slows down.
 const THROTTLE_DEBT_SECS: f64 = 0.25;
 /// Maximum delay before one poll, in seconds. A throttled connection must still respond to keepalive pings.
 const MAX_THROTTLE_DELAY_SECS: f64 = 1.0;

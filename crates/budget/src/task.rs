@@ -91,8 +91,8 @@ impl Account {
         work()
     }
 
-    /// Drives the future of a task. Each poll needs one of the caller's few run slots, so the runtime's queue alternates between
-    /// callers no matter how many tasks each has. A slot is never held while the future waits.
+    /// Drives the future of a task. Each poll needs one of the caller's few run slots, so the runtime alternates between
+    /// callers regardless of how many tasks each has. The slot is released while the future is pending.
     async fn run_fairly<F: Future>(self, mut future: Pin<Box<F>>) -> F::Output {
         let Some(slots) = self.run_slots() else { return self.scope(future).await };
         loop {
@@ -113,7 +113,8 @@ impl Account {
     }
 }
 
-/// Returns `Pending` once. With `requeue` the task moves to the end of the run queue; without, it waits for its waker.
+/// Returns `Pending` once. If `requeue` is set, the task moves to the end of the run queue. Otherwise it sleeps until
+/// its waker is called.
 async fn suspend(requeue: bool) {
     let mut is_resumed = false;
     poll_fn(|cx| {
@@ -146,7 +147,8 @@ impl Drop for AccountGuard<'_> {
     }
 }
 
-/// Uses the thread's CPU clock: wall-clock time would charge callers for the load of the machine.
+/// Returns the CPU time of this thread that has not been charged to an account. Wall-clock time is not used, because it
+/// would charge callers for unrelated load on the machine.
 fn uncharged_cpu_time() -> Duration {
     let total = clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map_or(Duration::ZERO, Into::into);
     total.saturating_sub(CHARGED.get())

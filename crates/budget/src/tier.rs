@@ -8,7 +8,7 @@ const MIB: usize = 1 << 20;
 /// A class of callers with the same limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Tier {
-    /// The TLS handshakes of an address.
+    /// An address that is performing TLS handshakes.
     Handshake,
     /// An address without a certificate on the cluster port.
     Anonymous,
@@ -70,7 +70,8 @@ const UNAUTHENTICATED: Limits = Limits {
     cpu_burst: Duration::from_secs(5),
 };
 
-/// Monitoring tools keep a stream open for each container of a node.
+/// Limits for read-only callers. The request limit is high because monitoring tools keep a stream open for each
+/// container of a node.
 const READ_ONLY: Limits = Limits {
     requests: 256,
     message_bytes: 256 * KIB,
@@ -91,7 +92,7 @@ const OPERATOR: Limits = Limits {
     cpu_burst: Duration::from_secs(60),
 };
 
-/// A newly promoted manager is briefly treated as a worker, so the limits must accommodate a Raft message.
+/// Limits for workers. A newly promoted manager is briefly treated as a worker, so they must accommodate a Raft message.
 const WORKER: Limits = Limits {
     requests: 4096,
     message_bytes: 32 * MIB,
@@ -138,10 +139,11 @@ impl Tier {
     /// Returns the limits of each caller of this tier.
     pub fn limits(self) -> Limits {
         match self {
-            // Nodes that share an address reconnect together, and their connect timeout leaves no time for throttling.
+            // Allow more CPU, because nodes behind one address reconnect together and would reach their connect timeout
+            // if throttled.
             Self::Handshake => Limits { cpu_percent: Some(100), ..UNAUTHENTICATED },
             Self::Anonymous | Self::AnonymousHttp => UNAUTHENTICATED,
-            // Scaling a service from the web UI sends its whole spec to the leader.
+            // Allow larger messages, because scaling a service from the web UI sends its whole spec to the leader.
             Self::Browser => Limits { requests: 128, message_bytes: 2 * MIB, ..READ_ONLY },
             Self::ReadOnly => READ_ONLY,
             Self::Operator => OPERATOR,

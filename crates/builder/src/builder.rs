@@ -35,7 +35,7 @@ pub struct Builder {
 }
 
 impl Builder {
-    /// Creates a builder. `caches` is the directory for cache mounts, which persist across builds.
+    /// Creates a builder. `cache_mount_dir` holds the cache mounts, which persist across builds.
     pub fn new(engine: Engine, containers: Containers, cache_mount_dir: PathBuf) -> Self {
         let (empty_steps, cache_mount_locks) = (EmptyStepCache::default(), Mutex::default());
         Self {
@@ -135,7 +135,7 @@ impl Builder {
     }
 }
 
-/// Returns the target platform. Only `RUN` requires that the host can execute it.
+/// Returns the target platform. The host needs to support it only if the build has a `RUN` instruction.
 fn target_platform(request: &Request) -> Platform {
     let host = Platform::host();
     let foreign = request.platform.clone().filter(|requested| !is_same_platform(requested, &host));

@@ -31,7 +31,7 @@ enum CopySource {
 }
 
 impl Stage {
-    /// Executes a `COPY` or `ADD` instruction.
+    /// Executes a `COPY` or `ADD` instruction. Returns whether it was cached.
     pub(crate) async fn copy(
         &mut self,
         copy: CopySpec,

@@ -139,7 +139,7 @@ impl LayerEntries {
         })
     }
 
-    /// Adds the descendants of `source`. `find` returns the existing directory to merge an entry with.
+    /// Adds the descendants of `source`. `find_merge_dir` returns the existing directory to merge an entry with.
     fn add_children(
         &mut self,
         source: &Node,

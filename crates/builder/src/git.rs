@@ -128,7 +128,7 @@ impl Drop for ProcessGroupGuard {
     }
 }
 
-/// Reads to EOF and returns the last [`MAX_STDERR`] bytes.
+/// Reads to EOF and returns the last [`MAX_STDERR_BYTES`] bytes.
 async fn read_tail(mut output: impl AsyncRead + Unpin) -> io::Result<Vec<u8>> {
     let (mut tail, mut chunk) = (Vec::new(), vec![0; MAX_STDERR_BYTES]);
     loop {

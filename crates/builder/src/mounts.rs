@@ -19,8 +19,9 @@ use crate::error::{BuildError, Result, run_blocking};
 use crate::image_state::normalize_path;
 use crate::stage::{Stage, missing_paths};
 
-/// Data directory of a cache mount. `ID_FILE`, next to it, contains the cache ID.
+/// Subdirectory that holds the data of a cache mount.
 pub(crate) const CONTENT_DIR: &str = "content";
+/// File next to the data directory that contains the cache ID.
 pub(crate) const ID_FILE: &str = "id";
 
 /// Path prefix of SSH agent sockets.

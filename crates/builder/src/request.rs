@@ -45,7 +45,8 @@ pub struct Request {
     pub pull: bool,
     /// Images to use as cache sources.
     pub cache_from: Vec<String>,
-    /// Also uses the node's build cache when [`Request::cache_from`] is set. Otherwise the node's cache is always used.
+    /// Whether to use the node's build cache in addition to [`Request::cache_from`]. Has no effect if `cache_from` is
+    /// empty, because the node's cache is then used anyway.
     pub use_local_cache: bool,
     pub platform: Option<Platform>,
     /// Network and hosts configuration of `RUN` containers.

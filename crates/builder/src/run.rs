@@ -90,6 +90,7 @@ impl Stage {
         self.state.config.env.iter().any(|variable| variable.split('=').next() == Some(name))
     }
 
+    /// Returns the network settings for a `RUN` instruction after checking its `--network` and `--security` options.
     fn network_settings_for(&self, run: &Run) -> Result<ContainerSettings> {
         let request = &self.session.request;
         let mut settings = request.network_settings.clone();

@@ -24,7 +24,8 @@ use crate::session::BuildSession;
 /// Maximum total size in bytes of the configuration and history of all stages. Large builds use a few megabytes.
 const MAX_METADATA_SIZE: usize = 256 << 20;
 
-/// Minimum length of a base image ID. Shorter strings are names, as in `FROM ada`.
+/// Minimum length at which a base image may be an image ID. Shorter strings are always names, even if they are valid
+/// hexadecimal, as in `FROM ada`.
 const MIN_ID_LEN: usize = 12;
 
 /// A stage being built.
@@ -320,7 +321,8 @@ impl Stage {
     /// Finalizes the cache key of a step that produces a layer.
     pub fn finish_key(&self, key: CacheKey) -> String {
         let key = key.with(format!("{:?}", self.session.source_date_epoch));
-        // A stage for the host platform is shared by the builds for all target platforms.
+        // Leave the host platform out of the key, so that builds for different target platforms share the stages that
+        // run natively.
         match self.state.platform.as_ref().unwrap_or(&self.session.platform) {
             platform if is_same_platform(platform, &Platform::host()) => key.finish(),
             other => key.with(other.to_string()).finish(),

@@ -102,7 +102,7 @@ impl GlobalArgs {
         unused.map(str::to_owned).collect()
     }
 
-    /// Parses [`EPOCH`], if set.
+    /// Parses the [`EPOCH_ARG`] build argument, if it is set.
     pub fn source_date_epoch(&self) -> Result<Option<u64>, String> {
         let text = self.build_args.get(EPOCH_ARG).filter(|text| !text.is_empty());
         let invalid = |text: &String| {

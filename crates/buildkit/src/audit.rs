@@ -66,7 +66,8 @@ fn classify(path: &str) -> Option<(&'static str, &'static str)> {
             "Status" | "Session" | "ListWorkers" | "Info" | "DiskUsage" | "ListenBuildHistory",
         ) => None,
         Some(_) => Some(("call_builder", "builder")),
-        // The gateway's calls are steps of a build that `Solve` started. There are no other services.
+        // Gateway calls are not audited separately, because they are steps of a build that `Solve` started. There are no
+        // other services.
         None => None,
     }
 }

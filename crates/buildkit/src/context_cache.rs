@@ -9,7 +9,7 @@ use swarm_engine::image::TempDir;
 /// Maximum number of cached contexts. Unchanged files share their storage on disk.
 const MAX_CONTEXTS: usize = 8;
 
-/// Contexts by shared key, oldest first.
+/// Contexts by the client's shared key, which identifies a client directory across builds. Ordered oldest first.
 #[derive(Debug, Default)]
 pub struct ContextCache(Mutex<VecDeque<(String, Arc<TempDir>)>>);
 

@@ -98,7 +98,8 @@ impl Control for ControlService {
             request.get_ref().exporters.iter().flat_map(export::image_names),
         );
         let request = request.into_inner();
-        // `check` rejects unsupported entitlements once the client can follow the job.
+        // Ignore unsupported entitlements here. `reject_unsupported` reports them after the job is registered, so that
+        // the client's status request still finds the job.
         let granted = request.entitlements.iter().filter_map(|name| name.parse().ok()).collect();
         let job = Arc::new(Job::new(&request.r#ref, &request.session, granted));
         let entry = self.0.jobs.register(&job.id, job.clone());
@@ -115,7 +116,7 @@ impl Control for ControlService {
             Some(Err(error)) => return Err(from_rpc_status(&error)),
             None => return Err(BuildkitError::Interrupted.into()),
         };
-        // Terminate the job first, so that no step can start after the check.
+        // Terminate the job first, so that no step can start after `has_started` is read.
         job.finish();
         let mut response = Response::new(SolveResponse { exporter_response });
         if !job.has_started.load(Ordering::SeqCst) {

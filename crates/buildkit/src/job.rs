@@ -22,7 +22,8 @@ pub struct Job {
     pub id: String,
     /// ID of the client's session.
     pub session_id: String,
-    /// Entitlements granted by the control request, which apply to every gateway build.
+    /// Entitlements granted in the `Solve` request of the `Control` service. They apply to every build that the client
+    /// starts through the gateway.
     pub entitlements: Vec<Entitlement>,
     pub progress: Progress,
     /// Canceled when the client stops waiting for the build.

@@ -5,13 +5,13 @@
 //! credentials ([`Buildkit::serve_session`]).
 //!
 //! - `control`: starts a `job`, streams its `progress`, and receives the export settings.
-//! - `gateway`: handles solve requests and the client's choice of result. `options` parses the requests.
+//! - `gateway`: handles solve requests and the `Return` call, which selects the build result. `options` parses the requests.
 //! - `solve`: fetches the Dockerfile and context from the `session` and runs `swarm-builder`; `steps` reports the progress.
 //! - `filesync`: file transfer; `context_cache`: previously transferred contexts.
 //! - `export`: stores the result as an image or sends it to the client.
 //!
-//! BuildKit also accepts LLB graphs from clients. This daemon only builds Dockerfiles and rejects other requests with an
-//! error that names the feature. Clients pass results between builds as a `result_ref`.
+//! Upstream BuildKit also accepts LLB graphs from clients. This daemon only builds Dockerfiles and rejects other
+//! requests with an error that names the feature. Clients pass results between builds as a `result_ref`.
 #![forbid(unsafe_code)]
 
 mod audit;

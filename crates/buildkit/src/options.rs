@@ -25,10 +25,11 @@ const BUILTIN_FRONTEND_IMAGES: [&str; 2] = ["docker/dockerfile", "docker.io/dock
 #[derive(Default)]
 pub struct Options {
     pub request: Request,
-    /// Path of the Dockerfile, relative to the client directory `dir`.
+    /// Path of the Dockerfile, relative to `dockerfile_dir`.
     pub dockerfile_path: String,
+    /// Name of the client directory that contains the Dockerfile, if it is not the default.
     pub dockerfile_dir: Option<String>,
-    /// The context, unless it is a client directory.
+    /// The build context, or `None` if it is a client directory.
     pub remote_context: Option<RemoteContext>,
     /// Named contexts, which override images or stages.
     pub named_contexts: Vec<(ContextName, ContextSource)>,

@@ -1,4 +1,5 @@
-//! Build progress, reported to clients as a list of vertices with their output.
+//! Build progress, reported to clients as a list of vertices with their output. A vertex is BuildKit's term for one
+//! displayed step.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

@@ -61,7 +61,7 @@ pub struct ApiTls {
 }
 
 impl ApiTls {
-    /// Creates a configuration that presents the specified certificate and accepts the clients returned by `find`.
+    /// Creates a configuration that presents the specified certificate and accepts the clients returned by `find_client`.
     pub fn new(
         certificate_pem: &str,
         key_pem: &str,

@@ -147,7 +147,7 @@ pub(crate) fn anonymous_tls(
     Ok(config)
 }
 
-/// Creates a lazy channel that calls `tls` to configure each new connection.
+/// Creates a lazy channel that calls `make_tls_config` to configure each new connection.
 pub(crate) fn connect_lazily(
     addr: &str,
     name: &str,

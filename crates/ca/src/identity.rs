@@ -132,11 +132,12 @@ impl Identity {
     /// Returns the local time at which `fraction` of the certificate's lifetime has elapsed.
     pub fn renewal_time(&self, fraction: f64) -> SystemTime {
         let lifetime = self.not_after.duration_since(self.issued_at()).unwrap_or_default();
-        // Copying the file moves the time of receipt forward, so clamp it.
+        // After a load, the time of receipt is the file's modification time, which moves forward if the file is copied.
+        // Clamp it so that renewal is not postponed.
         self.received_at.min(self.issued_at() + MAX_SKEW) + lifetime.mul_f64(fraction)
     }
 
-    /// Returns whether the certificate has expired at local time `local`, corrected for clock offset.
+    /// Returns whether the certificate has expired at `local_time`, corrected for clock offset.
     pub fn is_expired(&self, local_time: SystemTime) -> bool {
         let offset = self.clock_offset_secs();
         let skew = Duration::from_secs(offset.unsigned_abs());
@@ -228,7 +229,8 @@ impl Identity {
         unlocked_identity(Zeroizing::new(String::from_utf8(key.to_vec()).map_err(malformed)?))
     }
 
-    /// Saves only the trusted root CAs, preserving the modification time of the certificate file.
+    /// Saves only the trusted root CAs. The certificate file is not touched, because its modification time records when
+    /// the certificate was received.
     pub fn save_roots(&self, dir: &Path) -> Result<(), CaError> {
         let path = dir.join(ROOT_FILE);
         match swarm_disk::write_atomic(&path, 0o644, self.root_pem.as_bytes()) {

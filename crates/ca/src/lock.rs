@@ -1,8 +1,8 @@
 //! Key wrapping for manager secrets at rest, and the keys held by administrators: `SWMKEY-1-…` unlocks managers and
 //! `SWMSNAP-1-…` decrypts snapshots.
 //!
-//! The node decides when it is locked. A wrapped secret is a 32-byte salt followed by the AES-256-GCM ciphertext and
-//! tag, encrypted with a key derived from the wrapping key and the salt.
+//! This module provides only the cryptography; the caller decides when to lock a node. A wrapped secret is a 32-byte
+//! salt followed by the AES-256-GCM ciphertext and tag, encrypted with a key derived from the wrapping key and the salt.
 
 use std::fmt::{Debug, Display, Formatter};
 use std::str::FromStr;

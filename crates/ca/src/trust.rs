@@ -28,6 +28,7 @@ pub const MAX_SKEW: Duration = Duration::from_secs(24 * 3600);
 
 /// The root CAs that a node trusts.
 pub(crate) struct TrustStore {
+    /// One store per root CA with its digest, used to find the issuer of a certificate.
     roots_by_digest: Vec<(String, RootCertStore)>,
     all_roots: RootCertStore,
     provider: Arc<CryptoProvider>,
@@ -117,6 +118,7 @@ impl Verifier {
         Self { trust, time_check, cluster_id: cluster_id.map(str::to_owned) }
     }
 
+    /// Verifies the chain and the cluster ID, and returns the subject of the leaf certificate.
     fn verify_member(
         &self,
         leaf: &CertificateDer<'_>,
@@ -142,6 +144,7 @@ impl Verifier {
         }
     }
 
+    /// Verifies the chain at `now`. If only the dates are invalid, retries with the clock corrected by `offset` seconds.
     fn verify_with_clock_offset(
         &self,
         leaf: &CertificateDer<'_>,

@@ -189,7 +189,7 @@ mod tests {
         .await
         .unwrap_err();
         assert!(matches!(error, CallError::Indeterminate(_)), "{error:?}");
-        // Reads and writes that were never started have a definite outcome.
+        // Reads, and writes that never started, have a definite outcome.
         for (method, first) in
             [("get_service", indeterminate()), ("create_service", Status::unavailable(""))]
         {

@@ -124,7 +124,7 @@ impl Client {
         Self { retry_timeout, ..self }
     }
 
-    /// Sets a callback that is invoked once, with the cause, when a call is delayed for longer than an election.
+    /// Sets a callback that is invoked once, with the cause, when a call has been retried for longer than a normal election.
     pub fn with_retry_callback(self, on_retry: fn(&CallError)) -> Self {
         Self { on_retry: Some(on_retry), ..self }
     }
@@ -135,7 +135,7 @@ impl Client {
         Self { allows_replica_reads: true, ..self }
     }
 
-    /// Returns a control API client that sends one request ID.
+    /// Returns a control API client that attaches the interceptor's request ID to every request.
     fn control(&self, interceptor: RequestIdInterceptor) -> Control {
         ControlClient::with_interceptor(self.transport.clone(), interceptor)
             .max_decoding_message_size(MAX_MESSAGE_SIZE)

@@ -111,7 +111,7 @@ struct Converter<'a> {
     report: &'a mut Report,
     /// Keys of the networks that services are attached to.
     used_networks: BTreeSet<String>,
-    /// Keys of the services that dependents require to complete.
+    /// Keys of the services that are listed in `depends_on` with `service_completed_successfully`.
     must_complete_services: BTreeSet<String>,
     /// Published ports, keyed by port number and protocol.
     published_ports: BTreeMap<(u32, i32), Vec<PublishedPort>>,
@@ -142,7 +142,8 @@ impl ObjectMeta {
 }
 
 impl<'a> Converter<'a> {
-    /// Parses the common fields of the object at `view`. `create_keys` lists the keys that do not apply to external objects.
+    /// Parses the common fields of the object at `view`. `creation_only_keys` lists the keys that do not apply to
+    /// external objects.
     fn object_meta(
         &mut self,
         entry: &Entry,

@@ -238,6 +238,7 @@ impl<'a> Parser<'a> {
         line[..comment_start.unwrap_or(line.len())].trim()
     }
 
+    /// Consumes `length` bytes of input and updates the line number.
     fn consume(&mut self, length: usize) -> &'a str {
         let (head, rest) = self.input.split_at(length);
         self.line += head.matches('\n').count();

@@ -47,12 +47,12 @@ impl LoadContext {
         Ok(())
     }
 
-    /// Reads a text file that a source refers to.
+    /// Reads a text file referenced by a Compose file.
     pub fn read_text(&self, path: &Path) -> io::Result<String> {
         self.check_file_access().and_then(|()| read_text(path))
     }
 
-    /// Reads a file of at most `max` bytes that a source refers to.
+    /// Reads a file referenced by a Compose file. Fails if it is larger than `max_bytes`.
     pub fn read_bytes(&self, path: &Path, max_bytes: usize) -> io::Result<Vec<u8>> {
         self.check_file_access().and_then(|()| read_bytes(path, max_bytes))
     }
@@ -136,7 +136,7 @@ fn read_text(path: &Path) -> io::Result<String> {
     String::from_utf8(bytes).map_err(|_| io::Error::other("file is not valid UTF-8"))
 }
 
-/// Reads a regular file of at most `max` bytes. Other file types are rejected because reading a pipe or device may never finish.
+/// Reads a regular file of at most `max_bytes`. Other file types are rejected because reading a pipe or device may never finish.
 fn read_bytes(path: &Path, max_bytes: usize) -> io::Result<Vec<u8>> {
     let metadata = std::fs::metadata(path)?;
     let kind = metadata.file_type();

@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 
 /// Maximum nesting depth of defaults.
 const MAX_DEPTH: usize = 16;
-/// Maximum size of an interpolated string in bytes, equal to the file size limit. A large variable can be referenced many times.
+/// Maximum size of an interpolated string in bytes, equal to the file size limit. Without a limit, referencing a large
+/// variable many times could exhaust memory.
 const MAX_LENGTH: usize = 4 << 20;
 /// Maximum number of characters of an invalid placeholder to include in an error.
 const MAX_EXCERPT_CHARS: usize = 40;
@@ -124,7 +125,8 @@ impl Interpolator<'_> {
         Ok(out)
     }
 
-    /// Returns the length of the literal sequence following a dollar sign in a default.
+    /// Returns the length of the literal sequence following a dollar sign in a default. Records the sequence if it would
+    /// have been expanded outside a default.
     fn scan_literal(&mut self, after_dollar: &str) -> usize {
         let name = &after_dollar[..name_length(after_dollar)];
         if after_dollar.starts_with('$') {
@@ -137,7 +139,8 @@ impl Interpolator<'_> {
         name.len()
     }
 
-    /// Returns the length of an unbraced placeholder.
+    /// Returns the length of an unbraced placeholder, excluding the dollar sign. Records the placeholder if its suffix
+    /// is parsed as a default.
     fn scan_unbraced(&mut self, after_dollar: &str) -> usize {
         let name_len = name_length(after_dollar);
         let tail = &after_dollar[name_len..];

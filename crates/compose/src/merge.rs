@@ -15,10 +15,10 @@ const REPLACED_KEYS: [&str; 5] = [
     "services.*.ulimits.*",
 ];
 
-/// Maps in which a null value is significant.
+/// Maps in which a null value overrides the base value instead of leaving it unchanged.
 const NULLABLE_MAPS: [&str; 1] = ["services.*.environment"];
 
-/// Merges `overlay` into `base`. Values in `overlay` take precedence.
+/// Merges `override_file` into `base`. Values in `override_file` take precedence.
 pub fn merge(base: &mut Node, override_file: Node) {
     merge_at(base, override_file, "");
 }
@@ -38,6 +38,7 @@ pub fn remove_resets(node: &mut Node) {
     }
 }
 
+/// Merges two values whose location matches the schema pattern `pattern`, such as `services.*.ports`.
 fn merge_at(base: &mut Node, overriding: Node, pattern: &str) {
     let replaces = overriding.merge_mode == MergeMode::Override
         || REPLACED_KEYS.contains(&pattern)
@@ -110,6 +111,7 @@ fn item_identity(node: &Node, pattern: &str) -> Option<String> {
     matches!(node.value, Value::Map(_)).then_some(item_key)
 }
 
+/// Returns whether both `logging` sections specify a driver and the drivers differ.
 fn changes_driver(base: &Node, overriding: &Node) -> bool {
     let driver = |node: &Node| node.get("driver").and_then(Node::scalar).map(str::to_owned);
     matches!((driver(base), driver(overriding)), (Some(a), Some(b)) if a != b)

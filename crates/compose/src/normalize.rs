@@ -70,6 +70,7 @@ pub fn normalize(root: &mut Node, normalizer: &mut Normalizer<'_>) {
     }
 }
 
+/// Returns the name and value of each entry in the top-level section `key`, along with the key path of the section.
 fn section_entries<'a>(
     root: &'a mut Node,
     key: &'a str,
@@ -78,6 +79,7 @@ fn section_entries<'a>(
     entries.iter_mut().map(move |entry| (entry.key.clone(), &mut entry.node, key.to_owned()))
 }
 
+/// Applies `rule` to the value reached by following `keys` from `node`, if that value exists.
 fn apply_rule(
     node: &mut Node,
     keys: &[&str],
@@ -205,7 +207,8 @@ fn split_command(
     };
     let args =
         shlex::split(text).ok_or_else(|| view.error(format!("\"{text}\": unterminated quote")))?;
-    // Detect comments: if a `#` started one, replacing it with another character yields more arguments.
+    // `shlex` silently drops shell comments. To detect one, split the string again with every `#` replaced and check
+    // whether that yields more arguments.
     if shlex::split(&text.replace('#', "_"))
         .is_some_and(|uncommented| uncommented.len() > args.len())
     {

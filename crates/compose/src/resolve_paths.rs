@@ -11,7 +11,8 @@ use crate::view::View;
 /// Service lists with items that contain a client-side path, paired with the key of that path.
 const PATH_KEYS: [(&str, &str); 2] = [("env_file", "path"), ("volumes", "source")];
 
-/// Resolves the paths in the normalized tree `root`. If `interpolated` is set, dollar signs are literal characters.
+/// Resolves the paths in the normalized tree `root`. If `interpolated` is set, variables have already been substituted,
+/// so any remaining dollar signs are literal characters.
 pub fn resolve(root: &mut Node, context: &LoadContext, interpolated: bool) {
     let resolve_node = |node: &mut Node| make_absolute(node, context, interpolated);
     for section in ["secrets", "configs"] {
@@ -81,6 +82,8 @@ fn resolve_seccomp_path(option: &mut Node, context: &LoadContext, interpolated: 
     }
 }
 
+/// Makes the path in `node` absolute. Without interpolation, a path that starts with `$` or `~` is left unchanged
+/// because its value is not known yet.
 fn make_absolute(node: &mut Node, context: &LoadContext, interpolated: bool) {
     let Value::Scalar(scalar) = &mut node.value else { return };
     if interpolated {

@@ -1,4 +1,5 @@
-//! Interpolates variables in the values of a file. Keys and values under top-level `x-` keys are left unchanged.
+//! Interpolates variables in the values of a file. Map keys are never interpolated, and top-level `x-` sections are
+//! skipped entirely.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,8 @@ use crate::interpolate::{Interpolated, interpolate};
 use crate::node::{Node, Value};
 use crate::view::{error_at, join_path};
 
-/// Maximum total size of interpolated values, in bytes. A large variable can be referenced many times.
+/// Maximum total size of interpolated values, in bytes. Without a limit, referencing a large variable many times could
+/// exhaust memory.
 const MAX_TOTAL_SIZE: usize = 32 << 20;
 
 /// Interpolates every value under `node` and returns whether all succeeded. Failed values are reported and set to null.

@@ -58,19 +58,24 @@ struct OpenCollection {
     node: Node,
     memory_bytes: usize,
     depth: usize,
+    /// ID of the collection's anchor, or 0 if it has none.
     anchor_id: usize,
+    /// Map key whose value has not been parsed yet.
     pending_key: Option<ParsedNode>,
     seen_keys: HashSet<String>,
+    /// Maps referenced by merge keys. Their entries are added when this map ends.
     merged_maps: Vec<Node>,
 }
 
 #[derive(Default)]
 struct Builder {
     file: Arc<str>,
+    /// Stack of the enclosing collections, innermost last.
     open_collections: Vec<OpenCollection>,
     anchors: HashMap<usize, ParsedNode>,
     root: Option<Node>,
     value_count: usize,
+    /// Estimated memory use of all nodes parsed so far.
     memory_bytes: usize,
 }
 
@@ -149,7 +154,8 @@ impl Builder {
             }
         }
         let OpenCollection { node, memory_bytes, depth, anchor_id, .. } = open;
-        // The children were already counted; avoid counting them twice.
+        // Subtract the size of the children: they were counted when they were parsed, and `finish_node` counts the whole
+        // collection again.
         self.memory_bytes -= memory_bytes - NODE_OVERHEAD_BYTES;
         self.finish_node(ParsedNode { node, memory_bytes, depth, is_merge_key: false }, anchor_id)
     }

@@ -65,7 +65,7 @@ impl Client {
         Self::connect_from(target, 0).await
     }
 
-    /// Connects to the first reachable endpoint, starting at index `offset`.
+    /// Connects to the first reachable endpoint, starting at index `first_endpoint`.
     async fn connect_from(target: &DaemonTarget, first_endpoint: usize) -> Result<Self> {
         let mut resolved = target.resolve()?;
         let count = resolved.endpoints.len().max(1);
@@ -92,8 +92,8 @@ impl Client {
         &self.target
     }
 
-    /// Returns a client for commands that monitor a background operation. The client waits longer for a leader, up to
-    /// the command's `limit`, and prints the reason for waiting.
+    /// Returns a client for commands that monitor a background operation. The client waits for a leader for up to
+    /// `LEADER_TIMEOUT`, or `command_timeout` if that is shorter, and prints the reason for waiting.
     pub fn with_leader_wait(&self, command_timeout: Option<Duration>) -> Self {
         let timeout = command_timeout.map_or(LEADER_TIMEOUT, |limit| limit.min(LEADER_TIMEOUT));
         let daemon =
@@ -111,7 +111,8 @@ impl Client {
         into_local_response(result)
     }
 
-    /// Calls `method` on a manager, retrying while there is no leader or the daemon is restarting.
+    /// Calls a manager by running `send_request`, retrying while there is no leader or the daemon is restarting.
+    /// `method` is the name of the RPC.
     pub async fn call<T, F, Fut>(&self, method: &str, send_request: F) -> Result<T>
     where
         F: Fn(Control) -> Fut,
@@ -120,8 +121,8 @@ impl Client {
         self.daemon.call(method, send_request).await.map_err(|error| self.convert_error(error))
     }
 
-    /// Converts the status of a failed call to a user-facing error. If this node is not a manager, the error includes
-    /// that reason.
+    /// Converts the status of a failed call to a user-facing error. If the call failed because this node is not a
+    /// manager, the error says so.
     pub async fn status_to_error(&self, status: Status) -> Error {
         self.convert_error(self.daemon.classify_error(status).await)
     }

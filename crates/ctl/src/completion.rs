@@ -73,7 +73,7 @@ fn find_candidates(line: &CommandLine) -> Vec<CompletionCandidate> {
 }
 
 /// Keeps long flags only if the current word starts with `-` or there are no other candidates. Short flags are always
-/// omitted, because typing them is faster.
+/// omitted, because typing them is faster than completing them.
 fn filter_flags(
     mut candidates: Vec<CompletionCandidate>,
     current_word: &str,

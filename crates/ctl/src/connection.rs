@@ -53,6 +53,7 @@ pub fn open_lazy(endpoints: Arc<Endpoints>) -> swarm_client::Client {
     build_client(endpoints, None)
 }
 
+/// Builds a client that uses `initial_stream`, if any, for its first connection and connects to `endpoints` for later ones.
 fn build_client(
     endpoints: Arc<Endpoints>,
     initial_stream: Option<Box<dyn Transport>>,
@@ -77,6 +78,8 @@ impl Endpoints {
         urls.join(" or ")
     }
 
+    /// Tries the endpoints in order, starting the next attempt after `ATTEMPT_DELAY` or a failure, and returns the first
+    /// established connection.
     async fn connect(&self) -> io::Result<Box<dyn Transport>> {
         let (mut remaining, mut errors) = (self.endpoints.iter(), Vec::new());
         let mut attempts = FuturesUnordered::new();

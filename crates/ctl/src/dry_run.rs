@@ -57,7 +57,7 @@ fn row(slot: &SimulatedSlot) -> String {
 }
 
 fn format_summary(response: &SimulateChangeResponse) -> String {
-    // Entries without a slot describe services that have no tasks.
+    // Count only tasks, which have names such as `web.1`. An entry without a dot describes a service that has no tasks.
     let slots = response.slots.iter().filter(|slot| slot.name.contains('.'));
     let (unplaced, placed): (Vec<_>, Vec<_>) = slots.partition(|slot| slot.node_after.is_empty());
     let tasks = |count: usize| match count {

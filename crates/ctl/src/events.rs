@@ -50,7 +50,8 @@ const FILTERS: FilterKeys = FilterKeys(&[
     ),
     ("volume", &[]),
 ]);
-/// Maximum size of an event in bytes. Events include all labels of an object, which the managers limit to a smaller size.
+/// Maximum size of an event in bytes. An event includes all labels of its object, so this must exceed the managers'
+/// limit on the size of labels.
 const MAX_EVENT_SIZE: usize = 8 << 20;
 
 /// Options for `events`.

@@ -12,6 +12,7 @@ use clap_mangen::Man;
 const EXTRA_SECTIONS: &[u8] = include_bytes!("man_pages/more.roff");
 /// Manual title in the page header.
 const MANUAL_TITLE: &str = "swarmctl manual";
+/// Program name and version in the page footer.
 const SOURCE: &str = concat!("swarmctl ", env!("CARGO_PKG_VERSION"));
 
 /// Options for `manual`.

@@ -112,7 +112,8 @@ pub async fn wait(client: &Client, targets: Vec<WaitTarget>, options: WaitOption
         result = track_until_final(client, targets, options) => result,
         _ = tokio::signal::ctrl_c() => {
             output::diagnostic(format_args!(
-                "Operation continuing in background.\nUse `swarmctl service ps {first_service_id}` to \
+                "Operation continuing in background.\nUse `swarmctl service ps \
+                 {first_service_id}` to \
                  check progress."
             ));
             Err(interrupted())
@@ -290,6 +291,7 @@ fn timeout_error(tracked: &[TrackedService], summary: &str) -> anyhow::Error {
     anyhow!("{summary} (the operation continues in the background):\n{}", errors.join("\n"))
 }
 
+/// Returns the errors of the failed services. If a single service was tracked and it succeeded, prints a confirmation.
 fn report_results(tracked: &[TrackedService], quiet: bool) -> Result<()> {
     let mut errors = Vec::new();
     for entry in tracked {

@@ -92,7 +92,7 @@ pub async fn find(client: &Client, reference: &str) -> Result<Service> {
     response.service.with_context(|| format!("service {reference} not found"))
 }
 
-/// Returns whether the service is a scheduled job. Commands do not wait for scheduled jobs.
+/// Returns whether the service is a job with a cron schedule. Commands do not wait for such jobs.
 pub fn is_cron_job(service: &Service) -> bool {
     service.spec.as_ref().is_some_and(|spec| spec.schedule.is_some())
 }

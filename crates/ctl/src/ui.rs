@@ -97,7 +97,8 @@ async fn serve(server: &Server, listener: &TcpListener) -> Infallible {
     }
 }
 
-/// Returns the user name displayed in the UI: the endpoint that determines its permissions.
+/// Returns the user name displayed in the UI. This is the daemon endpoint, because the endpoint determines the user's
+/// permissions.
 fn user_name(endpoints: &Endpoints) -> String {
     match endpoints.endpoints.first() {
         Some(Endpoint::Unix(_)) | None => "this host".to_owned(),

@@ -40,6 +40,7 @@ pub struct Usage {
     pub data: GetUsageResponse,
     /// Start of the range as a Unix timestamp in seconds.
     start_secs: Option<i64>,
+    /// End of the range as a Unix timestamp in seconds.
     end_secs: i64,
 }
 
@@ -62,7 +63,7 @@ impl UsageFlags {
             Ok(response) => response.into_inner(),
             Err(status) => return Err(client.status_to_error(status).await),
         };
-        // Use the leader's clock instead of the local one.
+        // End the range at the newest sample, so that it follows the leader's clock instead of the local one.
         let samples = data.nodes.iter().chain(&data.services).flat_map(|series| &series.samples);
         let end_secs = samples.map(timestamp_secs).max().unwrap_or(0);
         let window = window.map(|window| i64::try_from(window.as_secs()).unwrap_or(i64::MAX));

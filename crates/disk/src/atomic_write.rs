@@ -52,12 +52,13 @@ pub fn write_atomic_with(
     result.inspect_err(|_| drop(fs::remove_file(&temp)))?;
     record_step(path, None);
     sync_parent_dir(path)?;
-    // Otherwise the next write would block until the caller closes the file.
+    // Release the lock explicitly. Otherwise the next write would block until the caller closes the returned file.
     file.unlock()?;
     Ok(file)
 }
 
-/// Writes the new content to a temporary file next to `path`, which remains locked until it is renamed.
+/// Writes the new content to a temporary file next to `path`. The temporary file is returned locked, and must stay
+/// locked until it has been renamed.
 fn write_temp(
     path: &Path,
     mode: u32,

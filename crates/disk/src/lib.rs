@@ -39,7 +39,8 @@ pub enum Level {
 }
 
 /// Thresholds as `(level, divisor, bytes)`. A level is reached when the free space is below both `total / divisor` and
-/// `bytes`. The byte limit prevents a large disk from being reported as full while it can still store another image.
+/// `bytes`. Without the absolute limit, a large disk would be reported as full while it still has space for another
+/// image.
 const THRESHOLDS: [(Level, u64, u64); 3] = [
     (Level::Full, 40, 64 * MIB),
     (Level::Critical, 20, 256 * MIB),
@@ -160,7 +161,7 @@ pub fn check_space(dir: &Path, level: Level) -> Result<(), InsufficientSpace> {
     check_space_for(dir, level, 0)
 }
 
-/// Like [`check`], but accounts for writing `required` more bytes.
+/// Like [`check_space`], but accounts for writing `required` more bytes.
 pub fn check_space_for(dir: &Path, level: Level, required: u64) -> Result<(), InsufficientSpace> {
     DiskSpace::measure(dir).map_or(Ok(()), |space| space.check(level, required))
 }

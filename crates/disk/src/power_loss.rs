@@ -16,6 +16,7 @@ static RECORDINGS: Mutex<Vec<Recording>> = Mutex::new(Vec::new());
 struct Recording {
     dir: PathBuf,
     output_dir: PathBuf,
+    /// Paths of the directory copies made so far, in step order.
     copies: Vec<PathBuf>,
     error: Option<io::Error>,
 }

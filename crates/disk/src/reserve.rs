@@ -1,5 +1,5 @@
-//! Reserve file that preallocates disk space. Writes that must succeed on a full disk shrink it in steps, and it is
-//! restored once space is available again.
+//! Reserve file that preallocates disk space. Writes that must succeed on a full disk shrink the file in steps, and the
+//! file is restored once space is available again.
 //!
 //! The file length is the only state, so all processes on the node can share the reserve.
 
@@ -17,7 +17,7 @@ pub const FILE: &str = "reserve";
 
 /// The reserve size is the disk size divided by this value, capped at [`MAX_SIZE`].
 const SIZE_DIVISOR: u64 = 64;
-/// Maximum reserve size in bytes, enough for thousands of records and keys.
+/// Maximum reserve size in bytes, enough for thousands of small state files and keys.
 const MAX_SIZE: u64 = 32 * MIB;
 /// Number of steps in which the reserve is released.
 const RELEASE_STEPS: u64 = 8;

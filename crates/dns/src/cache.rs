@@ -106,6 +106,8 @@ impl Cache {
 }
 
 impl Table {
+    /// Inserts or replaces an entry. After inserting a new key, evicts the oldest entries while they are expired or the
+    /// table is too large.
     fn insert(&mut self, key: Key, entry: Entry, now: Instant) {
         if self.entries.insert(key.clone(), entry).is_some() {
             return;

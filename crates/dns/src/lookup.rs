@@ -62,11 +62,11 @@ pub fn lookup(zones: &[Arc<Zone>], name: &str, kind: RecordType) -> LookupResult
     }
 }
 
-/// Returns the addresses of a service or task, falling back to the attached containers with the highest-priority claim
-/// to the name.
+/// Returns the addresses of a service or task. If there is none, returns the addresses of the attached container with
+/// the highest-priority claim to the name, and otherwise those in a fallback zone.
 fn lookup_addresses<'z>(zones: &'z [Arc<Zone>], name: &str) -> Option<&'z [IpAddr]> {
     let entry = find_in_zones(zones, name, Zone::addresses);
-    // Fallback names are not owned by the service, so they must not shadow an attached container.
+    // A name in a fallback zone is not owned by the service, so it must not shadow an attached container.
     if let Some((_, addresses)) = entry.filter(|(zone, _)| !zone.is_fallback()) {
         return Some(addresses);
     }
@@ -78,7 +78,8 @@ fn lookup_addresses<'z>(zones: &'z [Arc<Zone>], name: &str) -> Option<&'z [IpAdd
     best.or(entry.map(|(_, addresses)| addresses))
 }
 
-/// Returns the first zone that contains `name`, together with the result of `get`.
+/// Returns the first zone that contains `name`, together with the result of `get`. If no zone contains the full name,
+/// tries it as `<name>.<network>`.
 fn find_in_zones<'z, T: ?Sized>(
     zones: &'z [Arc<Zone>],
     name: &str,
@@ -112,7 +113,8 @@ fn lookup_srv(zones: &[Arc<Zone>], name: &str, kind: RecordType) -> LookupResult
             _ => LookupResult::NoData,
         };
     }
-    // An unknown port on an existing service cannot be resolved upstream either.
+    // If the service exists but the port does not, return `NXDOMAIN` without forwarding, because upstream servers cannot
+    // resolve the name either.
     let service = name.splitn(3, '.').nth(2);
     match service.and_then(|service| lookup_addresses(zones, service)) {
         Some(_) => LookupResult::NxDomain,

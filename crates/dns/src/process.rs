@@ -37,6 +37,7 @@ pub(crate) struct Process {
     catalog: Catalog,
     cache: Cache,
     zone_versions: Mutex<BTreeMap<String, u64>>,
+    /// Running resolvers and proxies, keyed by the name passed to [`Request::Serve`].
     workers: Mutex<BTreeMap<String, Worker>>,
     connections: Mutex<Connections>,
     runtime: Handle,
@@ -232,7 +233,8 @@ impl Process {
 
     /// Removes a failed worker and closes the control connections, which prompts the agent to reconnect and open new sockets.
     fn remove_failed_worker(&self, task: &str, abort: &CancellationToken, error: &dyn Error) {
-        // The canceled token distinguishes this worker from a replacement with the same name.
+        // Cancel this worker's token first. If the registered worker's token is then not canceled, it is a replacement
+        // with the same name and must be kept.
         abort.cancel();
         let mut workers = self.workers.lock();
         if !workers.get(task).is_some_and(|worker| worker.abort_token.is_cancelled()) {

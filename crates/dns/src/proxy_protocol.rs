@@ -42,7 +42,7 @@ pub struct Relay {
 }
 
 /// Accepts connections until `stop` is canceled, then waits for open connections to close. Dropping the future aborts
-/// all connections. `network` is the container's network namespace.
+/// all connections. `netns` is the container's network namespace.
 pub async fn serve_relay(
     listener: std::net::TcpListener,
     netns: OwnedFd,
@@ -124,6 +124,7 @@ fn spawn_socket_pool(netns: OwnedFd) -> io::Result<mpsc::Receiver<OwnedFd>> {
     Ok(sockets)
 }
 
+/// Connects `socket` to the container, sends `header`, and copies data in both directions.
 async fn proxy_connection(
     (client, slot): (&TcpStream, &Slot),
     socket: Option<OwnedFd>,
@@ -145,6 +146,7 @@ async fn proxy_connection(
     result
 }
 
+/// Sends `header` to the backend, then copies data until both directions reach EOF.
 async fn copy_bidirectional(
     (client, backend): (&TcpStream, &TcpStream),
     slot: &Slot,
@@ -184,6 +186,7 @@ async fn write_all(to: &TcpStream, mut bytes: &[u8]) -> io::Result<()> {
     Ok(())
 }
 
+/// Encodes the PROXY protocol v2 header for a connection from `from` to `to`.
 fn proxy_header(from: SocketAddrV4, to: SocketAddrV4) -> Vec<u8> {
     let addresses = [from.ip().octets(), to.ip().octets()].concat();
     let ports = [from.port().to_be_bytes(), to.port().to_be_bytes()].concat();

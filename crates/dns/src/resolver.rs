@@ -46,7 +46,8 @@ pub fn query_count() -> u64 {
     QUERY_COUNT.load(Ordering::Relaxed)
 }
 
-/// Resolver configuration for a container. Exchanged between different versions, so new fields must have a default.
+/// Resolver configuration for a container. The daemon and `swarmd-dns` may run different versions, so new fields must
+/// have a default.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Scope {
@@ -124,6 +125,7 @@ struct Lifecycle {
     tasks: TaskTracker,
 }
 
+/// Makes a socket non-blocking and registers it with the Tokio runtime.
 fn register_socket<S, T>(
     socket: &'static str,
     std_socket: S,
@@ -136,6 +138,7 @@ fn register_socket<S, T>(
 }
 
 impl Resolver {
+    /// Decides whether to answer a query from the local zones, forward it or drop it.
     fn decide(&self, query: &[u8], transport: Transport) -> Decision {
         QUERY_COUNT.fetch_add(1, Ordering::Relaxed);
         let zones = self.catalog.visible_zones(&self.scope.stack, &self.scope.networks);
@@ -152,6 +155,7 @@ impl Resolver {
         Some(reply)
     }
 
+    /// Returns the upstream response to a query, from the cache if possible.
     async fn upstream_reply(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
         if self.scope.internal {
             return forward(query, transport, &[]).await;
@@ -285,6 +289,7 @@ async fn serve_connection(
     Ok(())
 }
 
+/// Counts a socket error and waits before the next attempt. Fails after [`MAX_CONSECUTIVE_ERRORS`] errors.
 async fn backoff_or_fail(
     socket: &'static str,
     errors: &mut u32,

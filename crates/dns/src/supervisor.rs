@@ -37,7 +37,7 @@ pub struct Supervisor {
 
 impl Supervisor {
     /// Reattaches to the server started by a previous daemon. If that fails, the server is stopped and the containers
-    /// are given new sockets.
+    /// need new sockets.
     pub async fn open(config: DnsProcessConfig) -> io::Result<Self> {
         let process_exited = Arc::new(Notify::new());
         let notify = process_exited.clone();

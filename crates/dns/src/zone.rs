@@ -21,10 +21,12 @@ pub const FALLBACK_STACK: &str = "*";
 pub struct Zone {
     network: String,
     names: HashMap<String, Vec<IpAddr>>,
+    /// Names of attached standalone containers.
     attached: HashMap<String, Claim>,
     reverse: HashMap<IpAddr, String>,
     servers: HashMap<String, Vec<SrvRecord>>,
     subnets: Vec<IpNet>,
+    /// Records that are visible only within a stack, by stack name.
     stacks: HashMap<String, Zone>,
     is_fallback: bool,
 }
@@ -47,8 +49,8 @@ pub struct ZoneChange {
 /// Updated entries. A value of `None` removes the entry.
 type Entries<K, V> = Vec<(K, Option<V>)>;
 
-/// A name claimed by standalone containers attached to a cluster network. Because the node chooses the name, it resolves
-/// only if no service or task on any of the client's networks uses it.
+/// A name claimed by standalone containers attached to a cluster network. The name is chosen by a node rather than by
+/// the managers, so it resolves only if no service or task on any of the client's networks uses it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
     /// Priority if the name is claimed on multiple networks. The lowest rank takes precedence.

@@ -72,7 +72,7 @@ const READ_ONLY_ROUTES: &[&str] = &[
     "/nodes",
     "/nodes/*",
     "/plugins",
-    // `docker inspect NAME` tries plugins before secrets and configs, and stops at a denial.
+    // `docker inspect NAME` looks up plugins before secrets and configs, and gives up if a lookup is denied.
     "/plugins/**/json",
     "/secrets",
     "/secrets/*",

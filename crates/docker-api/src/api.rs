@@ -56,7 +56,7 @@ pub struct NodeAssignments {
     pub networks: Vec<Network>,
 }
 
-/// Shared handler state. Cheap to clone, because each request holds a copy.
+/// Shared handler state. Each request holds a copy, so cloning must be cheap.
 #[derive(Clone)]
 pub struct Api {
     client: Client,
@@ -78,7 +78,7 @@ pub struct Api {
 }
 
 impl Api {
-    /// Creates the API state. Swarm requests use `client`, and streams are closed when `stopping` is canceled. Must be
+    /// Creates the API state. Swarm requests use `client`, and streams are closed when `shutdown` is canceled. Must be
     /// called within a Tokio runtime, because it starts collecting events.
     pub fn new(
         client: Client,

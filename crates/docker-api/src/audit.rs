@@ -32,9 +32,11 @@ use crate::user::User;
 #[derive(Debug, Clone, Default)]
 pub struct AuditHandle(Arc<Mutex<Amendments>>);
 
+/// Changes that a handler has made to its request's audit event.
 #[derive(Debug, Default)]
 struct Amendments {
     object: Option<String>,
+    /// Whether a gRPC service records the request instead.
     is_delegated: bool,
 }
 
@@ -169,8 +171,8 @@ pub fn buildkit_auditor(api: Api) -> Auditor {
     })
 }
 
-/// Builds the audit event for a request, without an outcome, and returns whether recording is delegated to a gRPC
-/// service. Returns `None` if the request is not audited.
+/// Builds the audit event for a request, without an outcome. The flag in the result is set if a gRPC service records the
+/// event instead. Returns `None` if the request is not audited.
 fn event_for_request(
     api: &Api,
     user: Option<&User>,
@@ -234,6 +236,7 @@ fn new_event(user: Option<&User>, action: &str, object: String) -> AuditEvent {
     }
 }
 
+/// Returns the outcome to record: the status code for an error, or [`OUTCOME_DONE`].
 fn audit_outcome(status: StatusCode) -> String {
     let has_failed = status.is_client_error() || status.is_server_error();
     if has_failed { status.as_u16().to_string() } else { OUTCOME_DONE.into() }

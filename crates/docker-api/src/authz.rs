@@ -68,6 +68,7 @@ pub async fn authorize(State(api): State<Api>, request: Request, next: Next) -> 
     }
 }
 
+/// Returns an error unless the operator `user` may make this request.
 fn check_request(api: &Api, user: &User, method: &Method, path: &str) -> Result<()> {
     if access::is_read_only_route(method, path) {
         return Ok(());
@@ -78,7 +79,8 @@ fn check_request(api: &Api, user: &User, method: &Method, path: &str) -> Result<
         RequestKind::Access(name) => api.check_container_access(user, name),
         RequestKind::Exec(id) => {
             let exec = api.execs().get(id)?;
-            // The exec may have been created by an admin, and its ID is visible in the container state.
+            // An operator can find the ID of an admin's exec instance by inspecting the container, so privileged
+            // commands must be rejected here too.
             if exec.config.command.privileged {
                 return Err(user.permission_denied("a privileged command"));
             }
@@ -99,6 +101,7 @@ enum RequestKind<'a> {
     Access(&'a str),
     /// A request for the exec instance with the given ID.
     Exec(&'a str),
+    /// Any other request. Operators are always denied.
     Denied,
 }
 

@@ -29,6 +29,7 @@ const ECHOED_CONFIG_KEYS: &[&str] =
 #[derive(Debug, Default)]
 pub struct ContainerCreate {
     pub spec: ContainerSpec,
+    /// Settings that only apply to standalone containers, such as the restart policy and ports.
     pub settings: ContainerSettings,
     /// Networks to connect to, by name or ID.
     pub endpoints: Vec<(String, Endpoint)>,
@@ -86,6 +87,7 @@ fn echoed_request(body: &Fields) -> Value {
     json!({ "Config": config, "HostConfig": host_config })
 }
 
+/// Parses the top-level fields of the body, which Docker calls `Config`.
 fn parse_config(name: &str, body: &mut Fields) -> Result<ContainerSpec> {
     let non_empty = |text: String| Some(text).filter(|text| !text.is_empty());
     let image = body.string("Image")?;

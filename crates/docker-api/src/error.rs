@@ -53,6 +53,7 @@ impl Error {
 /// Docker's error for a node that is not in a swarm. Clients match on its prefix.
 const NOT_IN_SWARM_MESSAGE: &str = "This node is not a swarm manager. Use \"docker swarm init\" or \
                             \"docker swarm join\" to connect this node to swarm and try again.";
+/// Docker's error for a cluster request on a worker node.
 const WORKER_NODE_MESSAGE: &str = "This node is not a swarm manager. Worker nodes can't be used to \
                                   view or modify cluster state. Please run this command on a \
                                   manager node or promote the current node to a manager.";
@@ -93,7 +94,8 @@ impl From<EngineError> for Error {
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
         let message = match error {
-            // Omit the name: the container does not exist yet, and the name may have been generated.
+            // Omit the container name, because the container does not exist yet and the user may never have seen its
+            // generated name.
             EngineError::InvalidSpec { .. } => error.short_message(),
             _ => error.to_string(),
         };
@@ -141,7 +143,7 @@ impl From<ContainersError> for Error {
 impl From<ImageError> for Error {
     fn from(error: ImageError) -> Self {
         let status = match error {
-            // Registries may return these errors for missing images, and clients rely on 404 to try other sources.
+            // Registries report missing images in several ways. Map them all to 404, which makes clients try other sources.
             ImageError::NotFound(_)
             | ImageError::NotInRegistry { .. }
             | ImageError::Unauthorized { .. }

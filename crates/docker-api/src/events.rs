@@ -44,7 +44,7 @@ struct Inner {
 }
 
 impl EventBus {
-    /// Creates the bus and collects cluster and engine events until `stopping` is canceled.
+    /// Creates the bus and collects cluster and engine events until `shutdown` is canceled.
     pub fn spawn(
         client: Client,
         engine: Engine,

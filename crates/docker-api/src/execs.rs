@@ -37,12 +37,13 @@ pub struct ExecConfig {
     pub stdin: bool,
     pub stdout: bool,
     pub stderr: bool,
-    /// Detach key sequence as specified by the client; `keys` is the parsed form.
+    /// Detach key sequence as specified by the client.
     pub detach_keys: String,
     pub parsed_detach_keys: DetachKeys,
 }
 
 impl ExecConfig {
+    /// Returns the total size of the arguments and environment variables.
     fn size_bytes(&self) -> usize {
         self.command.args.iter().chain(&self.command.env).map(String::len).sum()
     }
@@ -101,6 +102,7 @@ impl Execs {
 }
 
 impl Exec {
+    /// Returns whether the instance is running or still within [`RETENTION`].
     fn should_retain(&self) -> bool {
         match *self.state.lock() {
             State::Running(_) => true,

@@ -22,6 +22,7 @@ use crate::error::{Error, Result};
 /// A JSON object. Reading a field removes it.
 #[derive(Debug, Default)]
 pub struct Fields {
+    /// Location of this object in the request body, for error messages. Empty at the top level.
     json_path: String,
     // Keyed by lowercase field name.
     values: BTreeMap<String, Value>,
@@ -244,6 +245,7 @@ impl Fields {
     }
 }
 
+/// Returns the elements of an array. Null is treated as empty, and a string as a single element.
 fn into_array(path: &str, value: Value) -> Result<Vec<Value>> {
     match value {
         Value::Null => Ok(Vec::new()),

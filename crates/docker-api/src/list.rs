@@ -9,10 +9,10 @@ use axum::response::{IntoResponse, Response};
 use futures::stream;
 use serde::Serialize;
 
-/// Number of elements serialized per chunk. A chunk of services takes less than a millisecond.
+/// Number of elements serialized per chunk. Serializing this many services takes less than a millisecond.
 const CHUNK_SIZE: usize = 64;
 
-/// Returns a JSON array response. `write` appends the JSON for one item to the buffer.
+/// Returns a JSON array response. `write_item` appends the JSON for one item to the buffer.
 pub fn response<T, F>(items: Vec<T>, write_item: F) -> Response
 where
     T: Send + 'static,

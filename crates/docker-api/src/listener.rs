@@ -51,8 +51,8 @@ pub trait Listener: Send + Sync + 'static {
         incoming: Self::Incoming,
     ) -> impl Future<Output = Option<ClientConn<Self::Stream>>> + Send;
 
-    /// Duplicates the socket, if the transport can distinguish a full disconnect from a half-close. Otherwise EOF is
-    /// treated as a disconnect.
+    /// Duplicates the socket, so that the server can distinguish a full disconnect from a half-close. Returns `None` if
+    /// the transport cannot, in which case EOF is treated as a disconnect.
     fn dup_socket(_: &Self::Stream) -> Option<UnixStream> {
         None
     }

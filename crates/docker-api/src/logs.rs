@@ -43,6 +43,7 @@ pub struct LogQuery {
     /// End time in Unix nanoseconds.
     pub until: Option<i64>,
     pub timestamps: bool,
+    /// Whether to prefix each line with its node, service and task IDs.
     details: bool,
 }
 
@@ -225,6 +226,7 @@ impl LineAssembler {
         Self { params, format, partial_lines, pending_bytes: 0, read_errors }
     }
 
+    /// Appends `part` to its task's current line, and writes the line to `out` once it is complete.
     fn push(&mut self, part: LogMessage, out: &mut Vec<u8>) {
         let task = part.context.as_ref().map_or("", |context| &context.task_id);
         let key = (task.to_owned(), part.stream);
@@ -245,6 +247,7 @@ impl LineAssembler {
         }
     }
 
+    /// Writes the remaining partial lines and any read errors.
     fn finish(&mut self, out: &mut Vec<u8>) {
         for line in std::mem::take(&mut self.partial_lines).into_values() {
             self.write_line(&line, out);

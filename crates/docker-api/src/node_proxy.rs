@@ -93,6 +93,7 @@ impl NodeProxy {
         }
     }
 
+    /// Sends the request to `node` and returns its response, bridging the connections if it is upgraded.
     async fn forward(&self, node: &str, mut request: Request) -> Result<Response> {
         let upgrade = request.extensions_mut().remove::<OnUpgrade>();
         let version = request.extensions().get::<Version>();

@@ -55,8 +55,8 @@ pub fn container_inspect(inspect: &mut Value) {
         // The error and health log may contain the command or its output.
         ("/State/Error", json!("")),
         ("/State/Health/Log", json!([])),
-        // Mounts and log options are stored as sent by the client, so credentials may appear under any capitalization of
-        // a key. The top-level `Mounts` has no options and is not redacted.
+        // Mounts and log options are stored as sent by the client, so keys that hold credentials may have any
+        // capitalization. Remove them entirely. The top-level `Mounts` has no options and is not redacted.
         ("/HostConfig/Mounts", json!([])),
         ("/HostConfig/LogConfig/Config", json!({})),
     ] {
@@ -70,6 +70,7 @@ pub fn image_inspect(inspect: &mut Value) {
     replace_if_present(inspect, "/ContainerConfig", json!({}));
 }
 
+/// Removes the environment and all command lines from `Config`.
 fn redact_config(inspect: &mut Value) {
     replace_if_present(inspect, "/Config/Env", json!([]));
     for key in ["Cmd", "Entrypoint", "OnBuild", "Healthcheck/Test"] {

@@ -109,7 +109,7 @@ mod tests {
         let auth =
             parse_json(r#"{"username":"u","password":"p","serveraddress":"x"}"#).unwrap().unwrap();
         assert_eq!((auth.registry.as_str(), auth.username.as_str()), ("r.example:5000", "u"));
-        // "u:p?"
+        // The `auth` value is the base64 encoding of `u:p?`.
         let auth = parse_json(r#"{"auth":"dTpwPw=="}"#).unwrap().unwrap();
         assert_eq!((auth.username.as_str(), auth.password.as_str()), ("u", "p?"));
     }

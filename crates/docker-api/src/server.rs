@@ -42,7 +42,7 @@ pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay before retrying after an accept error, such as file descriptor exhaustion.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Serves `routes` on `listener` until `cancel` is triggered.
+/// Serves clients of `listener` until `cancel` is canceled.
 pub async fn serve<E: Listener>(listener: E, routers: Routers, cancel: CancellationToken) {
     let listener = Arc::new(listener);
     let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
@@ -91,7 +91,8 @@ async fn handle_connection<E: Listener>(
         serve_connection(client, hangup_socket, routes, cancel).await;
     };
     match account {
-        // A throttled connection would detect its eviction late and block other callers from connecting until then.
+        // Watch for eviction outside the account's runtime. A throttled task would notice it late, and would occupy the
+        // connection slot until then.
         Some(account) => drop(evicted.run_until_cancelled(account.run(serve_client)).await),
         None => serve_client.await,
     }
@@ -117,8 +118,8 @@ async fn route_request(
     }
 }
 
-/// Serves an admitted client until it disconnects. `socket` is a duplicate used to detect a hangup; see
-/// [`Listener::dup_socket`].
+/// Serves an admitted client until it disconnects. `hangup_socket` is a duplicate of the connection, used to detect a
+/// hangup; see [`Listener::dup_socket`].
 pub async fn serve_connection<S>(
     client: ClientConn<S>,
     hangup_socket: Option<UnixStream>,
@@ -191,7 +192,8 @@ async fn wait_for_hangup(socket: Option<UnixStream>) {
         if ready.is_write_closed() {
             return;
         }
-        // Does not write; clears the readiness to wait for the next change.
+        // Returning `WouldBlock` clears Tokio's cached readiness, so that the next iteration waits for a new event.
+        // Nothing is written.
         let _ = socket.try_io(Interest::WRITABLE, || Err::<(), _>(ErrorKind::WouldBlock.into()));
     }
 }
@@ -216,7 +218,7 @@ mod tests {
         (client, cancel, server)
     }
 
-    /// Like [`connect`], but does not send a request.
+    /// Like [`start_and_request`], but does not send a request.
     async fn start_and_connect(routes: Router) -> (UnixStream, CancellationToken, JoinHandle<()>) {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("socket");

@@ -1,5 +1,5 @@
-//! Parses Docker's `ServiceSpec`. Every Docker field is either converted or rejected by name. The extension fields that
-//! this API returns are accepted as well.
+//! Parses Docker's `ServiceSpec`. Every Docker field is either converted or rejected with an error that names it. The
+//! extension fields that this API returns are accepted as well.
 
 mod container;
 mod endpoint;
@@ -108,7 +108,7 @@ fn parse_networks(parent: &mut Fields) -> Result<Vec<NetworkAttachmentConfig>> {
 }
 
 fn parse_requirements(mut requirements: Fields) -> Result<ResourceRequirements> {
-    // Added in Docker API 1.52.
+    // These fields were added in Docker API 1.52, which is newer than the supported version.
     requirements.reject_if_set("SwapBytes")?;
     requirements.reject_if_set("MemorySwappiness")?;
     Ok(ResourceRequirements {

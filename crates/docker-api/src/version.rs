@@ -22,7 +22,7 @@ const ENGINE_VERSION: &str = "28.5.2";
 /// Maximum size in bytes of a plain-text error body.
 const MAX_ERROR_SIZE: usize = 4096;
 
-/// Returns the version string that is reported as the Docker Engine version, for `swarmd` release `version`.
+/// Returns the version that is reported as the Docker Engine version, given the `swarmd` version.
 pub fn server_version(version: &str) -> String {
     format!("{ENGINE_VERSION}+swarmd.{version}")
 }

@@ -49,6 +49,7 @@ impl Networks {
 }
 
 impl NetworkEntry {
+    /// Appends the prefix length of the subnet that contains `address`.
     fn to_cidr(&self, address: &str) -> Option<String> {
         let address: std::net::Ipv4Addr = address.parse().ok()?;
         let subnet = self.subnets.iter().find(|subnet| subnet.contains(&address))?;

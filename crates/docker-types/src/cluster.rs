@@ -6,7 +6,8 @@ use swarm_api::{Cluster, ClusterSpec, defaults};
 use crate::tls::RootCas;
 use crate::{ObjectBuilder, duration_nanos, map_to_json, object_header};
 
-/// Docker's default election timeout, in heartbeats. Elections here are time-based, so any other value is rejected.
+/// Docker's default election timeout, in ticks. This daemon's Raft implementation does not use ticks, so it always
+/// reports this value and rejects any other.
 pub const ELECTION_TICK: u64 = 10;
 /// Docker's default heartbeat tick. See [`ELECTION_TICK`].
 pub const HEARTBEAT_TICK: u64 = 1;

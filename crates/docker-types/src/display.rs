@@ -31,7 +31,7 @@ pub fn status_reason(task: &Task) -> &str {
     }
 }
 
-/// Like [`reason`], but also explains the delay for a task that has not started yet.
+/// Like [`status_reason`], but also explains an eviction, or the delay for a task that has not started yet.
 pub fn waiting_reason(task: &Task, now: SystemTime) -> String {
     if !task.eviction_reason.is_empty() && task.desired_state() >= TaskState::Shutdown {
         return task.eviction_reason.clone();

@@ -46,6 +46,7 @@ fn changed_fields(before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
     names
 }
 
+/// Appends the keys whose values differ, descending into nested objects.
 fn collect_changed_keys(before: &Value, after: &Value, names: &mut Vec<String>) {
     let (Value::Object(before), Value::Object(after)) = (before, after) else { return };
     let keys = before.keys().chain(after.keys().filter(|key| !before.contains_key(*key)));

@@ -43,7 +43,7 @@ pub fn network(network: &Network) -> Value {
         .set("Ingress", spec.ingress)
         .set("ConfigFrom", json!({"Network": ""}))
         .set("ConfigOnly", false)
-        // Managers can also populate this field; see `containers`.
+        // The Docker API server fills in this field for swarm-scoped networks; see `containers`.
         .set("Containers", if is_local { json!({}) } else { Value::Null })
         .set("Encrypted", network.is_encrypted())
         .set_non_empty("VNI", network.vni)
@@ -98,6 +98,7 @@ fn container_id(task: &Task) -> &str {
     container.map_or("", |container| &container.container_id)
 }
 
+/// Returns `address` in CIDR notation, or an empty string if no subnet contains it.
 fn ipv4_with_prefix(subnets: &[Ipv4Net], address: &str) -> String {
     let parsed = address.parse::<Ipv4Addr>().ok();
     let subnet = parsed.and_then(|ip| subnets.iter().find(|subnet| subnet.contains(&ip)));

@@ -54,7 +54,7 @@ fn scale_event(event: &ScaleEvent) -> Value {
     })
 }
 
-/// Converts a job status. Docker's two standard fields precede the extensions.
+/// Converts a job status. `JobIteration` and `LastExecution` are Docker fields; the others are extensions.
 fn job_status(status: &JobStatus) -> Value {
     let latest = status.runs.last();
     ObjectBuilder::default()

@@ -29,8 +29,9 @@ pub fn expand(text: &str, escape: char, lookup: Lookup<'_>) -> Result<String, St
     Budget::default().expand(text, escape, lookup)
 }
 
-/// Limit on the total size of substituted values across several expansions. An instruction can have 100,000 arguments,
-/// each referring to the same large value. The default is the budget for one instruction.
+/// Limit on the total size of substituted values across several expansions. A per-string limit is not enough, because an
+/// instruction can have 100,000 arguments that all refer to the same large value. The default is the budget for one
+/// instruction.
 #[derive(Debug)]
 pub struct Budget {
     limit: usize,
@@ -89,7 +90,7 @@ struct Expander<'a> {
 }
 
 impl Expander<'_> {
-    /// Expands input up to and including a character in `stop`, or to the end of input if `stop` is `None`.
+    /// Expands input until it consumes one of the `terminators`, or to the end of input if `terminators` is `None`.
     fn expand_until(&mut self, terminators: Option<&[char]>) -> Result<String, String> {
         let mut text = String::new();
         while let Some(ch) = self.chars.next() {
@@ -141,7 +142,8 @@ impl Expander<'_> {
                 '"' => return Ok(()),
                 '$' => text.push_str(&self.expand_variable()?),
                 _ if ch == self.escape => {
-                    // The escape character is preserved before any other character.
+                    // Inside double quotes, only these characters can be escaped. Before any other, the escape character
+                    // is literal.
                     let is_escapable = |next: &char| ['"', '$', self.escape].contains(next);
                     text.push(self.chars.next_if(is_escapable).unwrap_or(ch));
                 }
@@ -178,6 +180,7 @@ impl Expander<'_> {
         Ok(modified)
     }
 
+    /// Reads a variable name. As in a shell, a name that starts with a digit contains only digits.
     fn parse_name(&mut self) -> String {
         let is_name_char = |ch: &char| ch.is_ascii_alphanumeric() || *ch == '_';
         let Some(first) = self.chars.next_if(is_name_char) else { return String::new() };
@@ -257,7 +260,8 @@ fn check_length(text: &str) -> Result<(), String> {
 fn compile_pattern(value: &str, pattern: &str) -> Result<Glob, String> {
     if value.len() > MAX_MATCH_INPUT_LEN {
         return Err(format!(
-            "pattern substitution is not supported for values longer than {MAX_MATCH_INPUT_LEN} bytes"
+            "pattern substitution is not supported for values longer than {MAX_MATCH_INPUT_LEN} \
+             bytes"
         ));
     }
     if pattern.len() > MAX_PATTERN_LEN {
@@ -266,6 +270,7 @@ fn compile_pattern(value: &str, pattern: &str) -> Result<Glob, String> {
     Glob::parse_text_pattern(pattern)
 }
 
+/// Removes the shortest or longest prefix or suffix of `value` that matches `pattern`.
 fn trim_match(
     value: &str,
     pattern: &str,
@@ -282,6 +287,7 @@ fn trim_match(
     Ok(if is_prefix { &value[length..] } else { &value[..value.len() - length] }.to_owned())
 }
 
+/// Replaces the first match of `pattern` in `value`, or all matches. Matching is greedy.
 fn replace_matches(
     value: &str,
     pattern: &str,
@@ -289,7 +295,8 @@ fn replace_matches(
     replace_all: bool,
 ) -> Result<String, String> {
     let pattern = compile_pattern(value, pattern)?;
-    // Find all match start offsets in one reverse pass. Attempting a match at every offset would take quadratic time.
+    // Find where matches start in one reverse pass, as distances from the end of the value. Attempting a match at every
+    // offset would take quadratic time.
     let suffix_lengths =
         pattern.reversed().unanchored().matching_prefix_lengths(value.chars().rev());
     let (mut output, mut copied_until) = (String::new(), 0);

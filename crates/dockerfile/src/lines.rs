@@ -141,6 +141,7 @@ fn find_heredocs(text: &str, escape: char) -> Vec<Heredoc> {
     tokens.filter_map(|token| parse_heredoc_marker(&token)).take(MAX_HEREDOCS + 1).collect()
 }
 
+/// Parses an opening marker such as `<<EOF`, `<<-'EOF'` or `3<<EOF`.
 fn parse_heredoc_marker(token: &str) -> Option<Heredoc> {
     let rest = token.trim_start_matches(|ch: char| ch.is_ascii_digit());
     let quoted = rest.strip_prefix("<<")?;

@@ -176,6 +176,7 @@ impl Parser<'_> {
         self.split_args(text)?.iter().map(parse_pair).collect()
     }
 
+    /// Parses `COPY` or `ADD`.
     fn parse_copy(
         &self,
         mut flags: Flags,

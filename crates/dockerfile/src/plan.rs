@@ -73,8 +73,8 @@ impl Dockerfile {
         Ok(Plan { stages })
     }
 
-    /// Sorts all stages topologically, preserving file order where possible. Invalid stages are skipped; they only cause
-    /// an error if the target requires them.
+    /// Sorts all stages topologically, preserving file order where possible. Invalid stages are skipped, because they
+    /// are an error only if the target requires them. Fails if the stages contain a cycle.
     fn sorted_stages(&self, lookup: Lookup<'_>) -> Result<Vec<PlannedStage>, ParseError> {
         let valid_stages =
             (0..self.stages.len()).filter_map(|index| self.plan_stage(index, lookup).ok());

@@ -78,6 +78,7 @@ impl Drop for CgroupCleanup {
     }
 }
 
+/// Creates, starts, waits for and removes one container.
 async fn run_lifecycle(engine: &Engine, rootfs: &Rootfs) -> Result<(), EngineError> {
     let id = start(engine, rootfs, &["true"]).await?;
     engine.wait(&id).await?;

@@ -25,7 +25,7 @@ fn check_profile_in(sysfs: &Path, profile: &str) -> Result<(), String> {
             "AppArmor profile {profile:?} was requested, but AppArmor is not enabled on this node"
         ));
     }
-    // Some hosts hide the list of profiles.
+    // If the host hides the list of loaded profiles, assume that this one is loaded.
     let Ok(loaded) = fs::read_to_string(sysfs.join("kernel/security/apparmor/profiles")) else {
         return Ok(());
     };

@@ -58,7 +58,8 @@ pub(crate) fn resolve(names: &[String]) -> Result<Edits, String> {
 #[derive(Default)]
 struct Registry {
     specs: Vec<CdiSpec>,
-    /// Maps device names to their file index and device index. `None` if two files in the same directory define the name.
+    /// Maps device names to an index into `specs` and an index into that spec's devices. `None` if two files in the same
+    /// directory define the name.
     devices: BTreeMap<String, Option<(usize, usize)>>,
     /// Error messages for invalid spec files.
     errors: Vec<String>,
@@ -84,7 +85,7 @@ impl Registry {
         registry
     }
 
-    /// Adds a spec. `dir_names` contains the device names already defined in the same directory.
+    /// Adds a spec. `names_in_dir` contains the device names already defined in the same directory.
     fn add(&mut self, spec: CdiSpec, names_in_dir: &mut BTreeSet<String>) {
         for (index, name) in spec.device_names().enumerate() {
             let location = names_in_dir.insert(name.clone()).then_some((self.specs.len(), index));

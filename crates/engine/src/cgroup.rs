@@ -45,7 +45,7 @@ const V1_CONTROLLERS: &[&str] = &[
 ];
 /// File that lists a cgroup's processes. Writing a PID moves that process into the cgroup.
 const PROCS_FILE: &str = "cgroup.procs";
-/// Equivalent of [`PROCS`] for individual threads on cgroup v1.
+/// Equivalent of [`PROCS_FILE`] for individual threads on cgroup v1.
 const TASKS_FILE: &str = "tasks";
 
 /// Returns whether the host uses only cgroup v2. Hybrid hosts are treated as v1.
@@ -162,8 +162,9 @@ pub fn create(cgroup: &str) -> io::Result<()> {
         .try_for_each(|mount| fs::create_dir_all(mount.join(relative)))
 }
 
-/// Warms up the kernel's cgroup migration path. The first migration waits about 10 ms for all CPUs, but migrations
-/// shortly afterwards do not. This call incurs that delay, so it should run in an otherwise idle process.
+/// Performs a no-op cgroup migration to speed up the next one. A migration waits about 10 ms for all CPUs to
+/// synchronize, unless another migration happened shortly before. This call incurs that delay, so it should run in an
+/// otherwise idle process.
 pub fn warm_up_migration() {
     let Some(current) = process_cgroup("self") else { return };
     let root = Path::new(ROOT).join(if is_unified() { "" } else { "unified" });
@@ -171,9 +172,9 @@ pub fn warm_up_migration() {
     let _ = fs::write(root.join(current.trim_start_matches('/')).join(PROCS_FILE), "0");
 }
 
-/// Moves the calling process, which must be single-threaded, into the container's cgroups. On cgroup v2, a container
-/// cgroup with child cgroups cannot contain processes. In that case, the caller joins the cgroup of the container's main
-/// process, `init`.
+/// Moves the calling process, which must be single-threaded, into the container's cgroups. On cgroup v2, a cgroup with
+/// child cgroups cannot contain processes. If the container has created some, the caller joins the cgroup of the
+/// container's main process, `init_pid`, instead.
 pub fn join(cgroup: &str, init_pid: i32) -> io::Result<()> {
     for directory in directories(cgroup) {
         // Moving the calling thread is immediate, whereas moving a process takes about 10 ms.

@@ -32,7 +32,7 @@ pub fn dir_size(dir: &Path) -> io::Result<u64> {
         for entry in entries {
             let entry = entry?;
             let Ok(meta) = entry.metadata() else { continue };
-            // Count hard-linked files once.
+            // Skip other filesystems, and count hard-linked files once.
             if meta.dev() != device
                 || meta.nlink() > 1 && !meta.is_dir() && !seen_inodes.insert(meta.ino())
             {

@@ -115,6 +115,7 @@ struct ContainerEntry {
     /// Failure reason of the last health check, or empty if it passed.
     health_failure: Mutex<String>,
     health_log: Mutex<Arc<HealthLog>>,
+    /// State of the current run.
     live: Mutex<LiveState>,
     /// Notified when the shim is unresponsive and must be killed.
     shim_hung: Notify,
@@ -201,8 +202,8 @@ impl Engine {
                 .map_err(EngineError::io(format!("create {}", dir.display())))?;
         }
         let cgroup = format!("/{}/any", config.cgroup_parent.trim_matches('/'));
-        // Do this early because it may move the daemon to another cgroup. On failure, the engine still opens but rejects
-        // new containers with the same error.
+        // Prepare the cgroups early, because this may move the daemon to another cgroup. On failure, the engine still
+        // opens, and creating a container fails with the same error.
         if let Err(error) =
             run_blocking(move || Ok(crate::cgroup::prepare_ancestors(&cgroup)?)).await
         {
@@ -263,6 +264,7 @@ impl Engine {
         Ok(reader::read(dir, options, entry.exited.subscribe()))
     }
 
+    /// Looks up a container by name, ID or unique ID prefix.
     fn find_entry(&self, id: &str) -> Result<Arc<ContainerEntry>, EngineError> {
         let table = self.table();
         let id = table.ids_by_name.get(id).map_or(id, String::as_str);

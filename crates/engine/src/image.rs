@@ -210,7 +210,7 @@ impl ImageStore {
             let before = inner.catalog.records();
             let mut records = before.as_ref().clone();
             let (index_digest, tag) = (records.index_digest(&name).cloned(), reference.familiar());
-            // Existing tags are preserved.
+            // `Records::add` merges this into the existing record, so its other tags are preserved.
             let record = ImageRecord { tags: [tag.clone()].into(), ..records.find(&name)?.clone() };
             records.add(record);
             records.lists.extend(index_digest.map(|list| (tag, list)));
@@ -221,8 +221,8 @@ impl ImageStore {
         .await
     }
 
-    /// Returns the image's layer directories for overlayfs, top layer first, unpacking missing layers. An upper
-    /// directory should have the owner and mode of the first directory.
+    /// Returns the image's layer directories for overlayfs, top layer first, unpacking missing layers. The overlay's
+    /// upper directory should copy the owner and mode of the top layer.
     pub async fn layer_dirs(&self, image: &Image) -> Result<Vec<PathBuf>> {
         self.unpack_layers(&image.layers).await
     }
@@ -265,7 +265,7 @@ impl ImageStore {
         self.with_inner(move |inner| inner.blobs.open_blob(&digest)).await
     }
 
-    /// Stores a blob. Fails if its digest is not `expected`.
+    /// Stores a blob. Fails if its digest is not `expected_digest`.
     pub async fn put_blob(
         &self,
         expected_digest: &str,
@@ -276,9 +276,9 @@ impl ImageStore {
         self.with_inner(move |inner| inner.blobs.put(&expected_digest, reader)).await
     }
 
-    /// Returns the digests and sizes in bytes of the blobs referenced by a stored manifest or index. For an index, only
-    /// the manifest for this platform is returned until that manifest is stored too, so the caller must repeat the call
-    /// until no blob is missing.
+    /// Returns the digests and sizes in bytes of the blobs referenced by a stored manifest or index. For an index, the
+    /// result contains only this platform's manifest until that manifest is stored too. The caller must therefore repeat
+    /// the call until no blob is missing.
     pub async fn manifest_blobs(&self, digest: &str) -> Result<Vec<(String, u64)>> {
         let digest = digest.to_owned();
         self.with_inner(move |inner| inner.required_blobs(&digest)).await
@@ -438,7 +438,7 @@ impl Inner {
         self.load_image(&ImageRecord { digest, id, ..ImageRecord::default() })
     }
 
-    /// Records an image. Fails if a blob is missing. The caller must hold `catalog_lock`.
+    /// Adds an image to the catalog. Fails if a blob is missing. The caller must hold `catalog_lock`.
     fn register_image(&self, digest: &str, names: &Names) -> Result<Image> {
         let id = self.verify_complete(digest, names)?.id;
         let before = self.catalog.records();

@@ -14,7 +14,7 @@ use std::rc::Rc;
 use rustix::fs::{CWD, Dir, Mode, OFlags, openat, readlinkat};
 
 const LOOKUP_FLAGS: OFlags = OFlags::PATH.union(OFlags::CLOEXEC);
-/// `NONBLOCK` keeps a lease on the file from blocking the reader.
+/// `NONBLOCK` prevents `open` from blocking if the container holds a file lease (`F_SETLEASE`) on the file.
 const READ_FLAGS: OFlags =
     OFlags::RDONLY.union(OFlags::NONBLOCK).union(OFlags::NOCTTY).union(OFlags::CLOEXEC);
 

@@ -72,7 +72,7 @@ impl LogOptions {
     }
 }
 
-/// Appends a record to `out`. `data` must not exceed [`MAX_DATA`] bytes.
+/// Appends a record to `out`. `data` must not exceed [`MAX_PAYLOAD_SIZE`] bytes.
 pub fn encode(out: &mut Vec<u8>, time: u64, stream: LogStream, partial: bool, data: &[u8]) {
     let length = (data.len() as u32).to_le_bytes();
     out.extend_from_slice(&time.to_le_bytes());

@@ -26,7 +26,7 @@ pub struct Plan {
     pub cgroup: String,
     pub args: Vec<String>,
     pub env: Vec<String>,
-    /// Environment variables for this run only. Entries in `env` take precedence.
+    /// Environment variables that apply only until the container next stops. Entries in `env` take precedence.
     pub run_env: Vec<String>,
     pub workdir: String,
     pub user: String,
@@ -58,7 +58,7 @@ pub struct Plan {
     /// AppArmor profile name.
     pub apparmor: Option<String>,
     pub devices: Devices,
-    /// Whether to skip masking system paths and mounting them read-only.
+    /// Whether system paths are unconfined: if set, none are masked or mounted read-only.
     pub system_paths: bool,
     /// Terminal size, if the main process has a terminal.
     pub terminal: Option<TerminalSize>,
@@ -252,7 +252,7 @@ pub enum SetupReport {
 pub mod file {
     /// Shim socket, in the run directory.
     pub const SOCKET: &str = "shim.sock";
-    /// PID and start time of the main process once it has started, in the run directory.
+    /// Start time of the container, in the run directory. Exists only after the container has started.
     pub const STARTED: &str = "started";
     /// PID of the main process, in the run directory.
     pub const PID: &str = "pid";

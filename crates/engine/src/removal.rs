@@ -82,6 +82,7 @@ fn ignore_not_found(result: rustix::io::Result<()>) -> io::Result<bool> {
     }
 }
 
+/// Moves a deeply nested directory directly into `top`, under the first unused name in `spare_names`.
 fn move_to_top(
     dir: &File,
     name: &CStr,

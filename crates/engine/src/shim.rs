@@ -282,7 +282,7 @@ fn release_code_pages() {
     }
 }
 
-/// Creates a failure that is not attributable to the command.
+/// Creates a failure with code 0, which indicates a runtime error rather than a command that cannot be executed.
 fn failure(message: impl Into<String>) -> Failure {
     Failure { message: message.into(), code: 0 }
 }

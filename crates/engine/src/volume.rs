@@ -37,7 +37,7 @@ pub struct VolumeStore {
     /// IDs of the containers that use each volume.
     containers_by_volume: Arc<Mutex<BTreeMap<String, BTreeSet<String>>>>,
     /// Per-volume locks, held while a volume is created, removed, mounted or unmounted. These operations can be slow, so
-    /// `users` is never locked first.
+    /// never wait for one of these locks while holding `containers_by_volume`.
     locks: Arc<Mutex<BTreeMap<String, Arc<Mutex<()>>>>>,
     events: broadcast::Sender<(VolumeAction, String)>,
 }
@@ -224,7 +224,7 @@ impl VolumeStore {
                 ));
             }
             Some(mut existing) => {
-                // The new labels may restrict access to the new device.
+                // Merge the labels too, because they may restrict access to the new device.
                 existing.labels.extend(labels);
                 Volume { options, ..existing }
             }
@@ -298,7 +298,8 @@ impl VolumeStore {
         })
     }
 
-    /// Adds a container to the volume's users. The caller must have [checked](check_name) the name.
+    /// Records that a container uses the volume, which prevents its removal. The caller must have [checked](check_name)
+    /// the name.
     pub(crate) fn acquire(&self, name: &str, container: &str) {
         self.containers_by_volume
             .lock()

@@ -128,7 +128,7 @@ pub enum FrameKind {
     Ok = 0,
     /// A [`Failure`] as JSON.
     Error = 1,
-    /// Output of a command or of the container.
+    /// Stdout of the container, or the combined stdout and stderr of a command.
     Output = 2,
     /// An exit status as JSON.
     Exit = 3,

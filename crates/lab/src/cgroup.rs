@@ -61,12 +61,13 @@ pub(crate) fn remove(path: &str) -> Vec<String> {
         if !removed && let Err(error) = last_result {
             failures.push(error.to_string());
         }
-        // Fails if other labs exist.
+        // Removing the shared parent fails harmlessly if other labs exist.
         let _ = std::fs::remove_dir(root.join(PARENT_CGROUP));
     }
     failures
 }
 
+/// Returns the root of every cgroup hierarchy, for both cgroup v1 and v2.
 fn hierarchies() -> Vec<PathBuf> {
     let mount = PathBuf::from(CGROUP_ROOT);
     let subdirs = std::fs::read_dir(&mount).into_iter().flatten().flatten().map(|e| e.path());

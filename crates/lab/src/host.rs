@@ -1,8 +1,8 @@
-//! Network, mount and UTS namespaces of a host. The namespaces are pinned to files so that container mounts survive a
-//! daemon restart.
+//! Network, mount and UTS namespaces of a host. Each namespace is pinned (bind-mounted to a file), so that it and its
+//! container mounts survive a daemon restart.
 //!
-//! A host shares the machine's filesystem but has its own `/run`, hostname and resolver configuration. Hosts are
-//! connected only to the lab network and have no internet access.
+//! A host shares the filesystem of the physical machine but has a private `/run`, hostname and resolver configuration.
+//! Hosts are connected only to the lab network and have no internet access.
 
 use std::ffi::OsString;
 use std::fs::{self, File};

@@ -119,7 +119,7 @@ impl Lab {
         Ok(self.layout.log_path(&self.record.host(host)?.name))
     }
 
-    /// Acquires the lock that serializes cluster formation (`init` and `join`). Does not block other lab operations.
+    /// Acquires the lock that serializes cluster setup (`init` and `join`). Does not block other lab operations.
     pub fn lock_cluster_setup(
         &self,
         progress: ProgressCallback<'_>,
@@ -165,6 +165,7 @@ impl Lab {
         Ok(())
     }
 
+    /// Starts the daemon unless it is running, and returns its PID. The caller must hold the lab lock.
     fn start_locked(&self, host: &HostRecord) -> Result<i32, LabError> {
         match daemon::running_pid(&self.layout, &host.name) {
             Some(pid) => Ok(pid),
@@ -248,6 +249,7 @@ impl Lab {
         network::set_partition(&self.layout, &groups)
     }
 
+    /// Validates the groups of a partition and adds a group for all unlisted hosts.
     fn with_unlisted_group(&self, groups: &[Vec<String>]) -> Result<Vec<Vec<String>>, LabError> {
         let mut listed: Vec<&str> = Vec::new();
         for name in groups.iter().flatten() {
@@ -330,6 +332,7 @@ impl Lab {
         LabError::NoSuchLab(self.record.name.clone())
     }
 
+    /// Locks the lab and checks that `host` is up.
     fn lock_host(&self, host: &str) -> Result<(&HostRecord, LockGuard), LabError> {
         let record = self.record.host(host)?;
         let guard = self.lock(&|_| ())?;
@@ -337,6 +340,7 @@ impl Lab {
         Ok((record, guard))
     }
 
+    /// Locks the lab and checks that all hosts are up.
     fn lock_network(&self) -> Result<LockGuard, LabError> {
         let guard = self.lock(&|_| ())?;
         self.record.hosts.iter().try_for_each(|host| self.require_up(host))?;

@@ -138,7 +138,7 @@ impl Labs {
     }
 
     /// Opens an existing lab, regardless of its state. Returns [`LabError::NoSuchLab`] if it does not exist, or
-    /// [`LabError::Record`] if its record is unreadable.
+    /// [`LabError::LabRecord`] if its record is unreadable.
     pub fn open(&self, name: &str) -> Result<Lab, LabError> {
         validate_name(name)?;
         let not_found = || LabError::NoSuchLab(name.to_owned());

@@ -24,11 +24,13 @@ pub(crate) const MAX_SOCKET_PATH: usize = 107;
 pub(crate) struct Layout {
     /// Lab directory (`<root>/<lab>`).
     pub dir: PathBuf,
+    /// Lab name, with a hash suffix if the lab is not under the default root.
     unique_name: String,
 }
 
 impl Layout {
-    /// Creates the layout. `root` must be canonical. Labs with the same name under different roots have different keys.
+    /// Creates the layout. `root` must be canonical. Labs with the same name under different roots get different cgroups
+    /// and links.
     pub(crate) fn new(root: &Path, lab: &str, is_default_root: bool) -> Self {
         let dir = root.join(lab);
         let unique_name = if is_default_root {
@@ -59,7 +61,8 @@ impl Layout {
         format!("{}/{host}", self.cgroup())
     }
 
-    /// Returns the private mount that contains all namespace pins.
+    /// Returns the private mount that contains all namespace pins. A pin is a file on which a namespace is bind-mounted
+    /// to keep it alive.
     pub(crate) fn pin_dir(&self) -> PathBuf {
         self.dir.join("ns")
     }

@@ -231,6 +231,7 @@ pub(crate) fn remove_machine_link(layout: &Layout) -> Result<(), LabError> {
     run(Command::new("ip").args(["link", "delete", &link]), "").map(drop)
 }
 
+/// Lists all links in the bridge's network namespace, including the bridge and the loopback interface.
 fn bridge_links(layout: &Layout) -> Result<Vec<Link>, LabError> {
     let text =
         run(netns_command(&layout.bridge_pin(), "ip").args(["-j", "-d", "link", "show"]), "")?;

@@ -1,7 +1,7 @@
-//! The audit log. Events are queued in memory and written to the store in batches, so no call waits for them. If a leader
-//! crashes, its most recent events may be lost.
+//! The audit log. Events are queued in memory and written to the store in batches, so no call waits for them. If a
+//! leader crashes, its most recent events may be lost.
 //!
-//! Events that workers report are untrusted. They have their own share of the queue and of the stored log.
+//! Events that workers report are untrusted, so separate limits apply to them in both the queue and the stored log.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

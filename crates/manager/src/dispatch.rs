@@ -58,7 +58,8 @@ pub(crate) use status::record_task_statuses;
 /// Error message for a stale session, which causes the agent to register again.
 const SESSION_INVALID: &str = "session invalid";
 
-/// Maximum wait for other nodes to drain. Agents time out earlier; this bounds calls from disconnected agents.
+/// Maximum wait for other nodes to stop routing traffic to a task. Agents time out earlier, so this limit only matters
+/// for calls whose agent has disconnected.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// Error that stops the dispatcher.
@@ -91,11 +92,12 @@ struct Shared {
     managers: Managers,
     usage: UsageRecords,
     clock: Clock,
+    /// Canceled when this manager's leadership term is over.
     leadership_lost: CancellationToken,
     sessions: Sessions,
     streams: TaskTracker,
     /// Serializes assignment computation across nodes. If thousands of agents connect to a new leader simultaneously,
-    /// Raft must be able to run between them or this manager would lose leadership.
+    /// computing their assignments in parallel would starve Raft heartbeats, and this manager would lose leadership.
     cache: tokio::sync::Mutex<AssignmentCache>,
 }
 
@@ -107,7 +109,7 @@ struct AssignmentCache {
 }
 
 impl Dispatcher {
-    /// Creates a dispatcher that stops when `term` is canceled. [`Self::run`] must be running to serve requests.
+    /// Creates a dispatcher that stops when `leadership_lost` is canceled. [`Self::run`] must be running to serve requests.
     pub fn new(store: Store, leadership_lost: CancellationToken) -> Dispatcher {
         Self::with_managers(store, Managers::Standalone, Clock::system(), leadership_lost)
     }

@@ -4,7 +4,7 @@ use swarm_api::{ErrorReason, request_id, sanitize};
 use swarm_raft_store::{ResolveError, StoreError};
 use tonic::{Code, Status};
 
-/// Likely cause of a missing leader, as reported by the former leader.
+/// Likely cause of a missing leader, shown if the actual cause is unknown.
 const NO_QUORUM_HINT: &str = "it is possible that too few managers are online; make sure more than \
      half of the managers are online";
 

@@ -128,8 +128,8 @@ struct ManagerInner {
     task_tracker: TaskTracker,
 }
 
-/// Opens the store. A corrupted store is moved aside if other managers can replicate it again. The manager then rejoins
-/// with a new Raft ID, because its previous votes are lost.
+/// Opens the store. A corrupted store is moved aside if other managers are known, because they can replicate the data
+/// again. The manager then rejoins with a new Raft ID, because its previous votes are lost.
 async fn open_store(
     config: ReplicaConfig,
     transport: Arc<PeerTransport>,
@@ -157,8 +157,8 @@ async fn open_store(
 
 impl Manager {
     /// Opens the store and starts the manager. When bootstrapping, returns once the cluster exists. Otherwise the caller
-    /// must start serving and then wait for [`Manager::ready`], because joining requires the other managers to reach
-    /// this manager's listener.
+    /// must start serving and then call [`Manager::wait_until_ready`], because joining requires the other managers to
+    /// reach this manager's listener.
     pub async fn start(config: ManagerConfig, mode: Mode) -> Result<Self, ManagerError> {
         let identity = config.credentials.identity();
         let new_peers =
@@ -292,6 +292,7 @@ impl Manager {
         self.spawn_supervised("raft join", self.until_cancelled(joiner.run()));
     }
 
+    /// Spawns an actor that turns a fatal replica error into a fatal manager error.
     fn spawn_replica_monitor(&self) {
         let (mut fatal, cancel) = (self.0.replica.watch_fatal_error(), self.0.cancel.clone());
         self.spawn_supervised("replica", async move {
@@ -370,7 +371,7 @@ impl Manager {
         self.0.not_ready.message()
     }
 
-    /// Announces this manager to `addrs` and keeps retrying them until it has joined the Raft group.
+    /// Announces this manager to `addrs`, and adds them to the addresses that it retries until it has joined the Raft group.
     pub async fn set_managers(&self, addrs: &[String]) -> Vec<AnnounceResult> {
         let group = self.0.replica.watch_members().borrow().clone();
         let targets = addrs.iter().map(AnnounceTarget::any_manager).collect();
@@ -400,7 +401,7 @@ impl Manager {
         self.0.join_status.borrow().is_none() && self.0.leader_state.borrow().is_known()
     }
 
-    /// Returns the leader's node ID and address, if there is a leader. Used by `info`.
+    /// Returns the leader's node ID and address, if there is a leader.
     pub fn leader(&self) -> Option<(String, String)> {
         let leader = self.0.replica.watch_leadership().borrow().leader.clone()?;
         Some((leader.node_id, leader.addr))
@@ -416,7 +417,8 @@ impl Manager {
         group.into_iter().map(id_and_addr).collect()
     }
 
-    /// Calls `on_commit` for each commit while this manager is the leader, until shutdown. Commits may be skipped after a burst.
+    /// Calls `on_commit` for each commit while this manager is the leader, until shutdown. Commits are skipped if the
+    /// subscription falls behind.
     pub async fn watch_leader_commits(&self, mut on_commit: impl FnMut(&Commit)) {
         let (mut events, cancel) = (self.store().subscribe(), self.0.cancel.clone());
         while let Some(next) = cancel.run_until_cancelled(events.next()).await {

@@ -49,7 +49,7 @@ use pass::cache::PassCache;
 use pass::scope::Scope;
 
 /// Runs a pass over the entire view. `now_ns` is the timestamp of the plan's transaction, in nanoseconds since the
-/// epoch. `ids` generates task IDs.
+/// epoch. `new_task_id` generates task IDs.
 pub fn compute_plan(view: &View, now_ns: i64, new_task_id: &mut impl FnMut() -> String) -> Plan {
     compute_scoped_plan(&PassCache::new(view), now_ns, new_task_id, &Scope::full())
 }

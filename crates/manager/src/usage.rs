@@ -1,5 +1,5 @@
 //! Resource usage of nodes, services and tasks, reported with heartbeats. The data is held only in the leader's memory:
-//! a new leader has current values within seconds, but its history starts with its term.
+//! a new leader has current values within seconds, but no history from before its election.
 
 mod history;
 
@@ -19,11 +19,11 @@ use tokio_util::sync::CancellationToken;
 use self::history::History;
 use crate::clock::Clock;
 
-/// Sampling interval.
+/// Sampling interval, unless the cluster has too many tasks.
 const MIN_SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum rate of task samples at the leader. Above 100,000 tasks, nodes sample less often.
 const MAX_SAMPLES_PER_SECOND: u32 = 20_000;
-/// Number of periods after which a node's report expires.
+/// Number of sampling intervals after which a node's report expires.
 const EXPIRY_INTERVALS: u32 = 3;
 /// Maximum number of node histories, and of service histories, at 13 KB each. Any further objects have only current values.
 const MAX_HISTORIES: usize = 5_000;

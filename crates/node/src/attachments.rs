@@ -98,7 +98,7 @@ pub async fn handle_revocations(attachments: Attachments, containers: Containers
             if let Err(error) = containers.force_detach(&container_id, &network_id).await {
                 tracing::warn!(container = %name, %error,
                     "failed to disconnect container from cluster network");
-                // The container has already been removed.
+                // Release the attachment anyway; the container may already have been removed.
                 attachments.detach(&container_id, Some(&network_id));
             }
         }

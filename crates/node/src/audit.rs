@@ -21,7 +21,8 @@ use tonic::codegen::http::Request;
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout of one report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Timeout for reporting an event before its call is served. A node must be able to leave without a manager.
+/// Timeout for reporting an event before its call is served. Short, because a node must be able to leave even if no
+/// manager is reachable.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for a session to become available. `init`, `join` and `unlock` may return before the session starts.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -100,7 +101,7 @@ impl NodeAudit {
         }
     }
 
-    /// Reports one batch. Requeues the batch and returns `false` if no manager accepted it within `limit`.
+    /// Reports one batch. Requeues the batch and returns `false` if no manager accepted it within `time_limit`.
     async fn report_batch(&self, connection: Connection, time_limit: Duration) -> bool {
         let (events, dropped) = self.recorder.take_batch();
         let request = ReportAuditEventsRequest { events: events.clone(), dropped };

@@ -95,7 +95,7 @@ async fn open_standalone_containers(host: &Arc<Host>) -> Result<Containers> {
     let net_host = host.clone();
     let open_data_plane = move || -> BoxFuture<'static, Result<NodeNet, String>> {
         let host = net_host.clone();
-        // The agent uses the same data plane, so its tasks must not start on an API pool.
+        // The agent shares this data plane, so its background tasks must run on the cluster runtime instead of an API runtime.
         let runtime = host.budgets.runtime(Pool::Cluster).clone();
         let opening =
             async move { network::open_for_host(&host).await.map_err(|e| format!("{e:#}")) };

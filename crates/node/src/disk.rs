@@ -42,7 +42,8 @@ pub fn monitor(dirs: Vec<PathBuf>, cancel: CancellationToken) -> watch::Receiver
 fn check_disks(dirs: &[PathBuf]) -> Option<DiskSpace> {
     let mut disks = BTreeMap::new();
     for dir in dirs {
-        // A missing directory will either share a filesystem with another entry or be mounted before use.
+        // Skip a directory that does not exist yet. It will be created on the filesystem of another entry, or mounted
+        // before use.
         if let Ok(metadata) = dir.metadata() {
             disks.entry(metadata.dev()).or_insert(dir);
         }

@@ -35,7 +35,7 @@ pub struct EngineService {
 enum AllowedCallers {
     /// The local root user and API clients.
     Users,
-    /// The current managers and this node, identified by `local_id`.
+    /// The current managers and this node, identified by `local_node_id`.
     Managers { local_node_id: String },
 }
 
@@ -45,7 +45,7 @@ impl EngineService {
         Self { handler, allowed_callers: AllowedCallers::Users, session }
     }
 
-    /// Creates the service for other nodes. `local_id` is this node's ID.
+    /// Creates the service for calls from managers. `local_node_id` is this node's ID.
     pub fn for_managers(
         handler: HandlerCell,
         local_node_id: String,

@@ -60,7 +60,7 @@ pub async fn run(engine: Engine, watermarks: Watermarks, dir: PathBuf) {
     }
 }
 
-/// Removes images one at a time until disk usage is below `low` percent.
+/// Removes images one at a time until disk usage is below `low_watermark` percent.
 async fn remove_unused_images(
     engine: &Engine,
     dir: &Path,

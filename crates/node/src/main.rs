@@ -90,7 +90,8 @@ fn run(args: Args) -> anyhow::Result<()> {
     }
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     let runtime = runtime.thread_keep_alive(THREAD_KEEP_ALIVE).enable_all().build()?;
-    // Declared last so that they are dropped first, because their tasks use sockets registered with the main runtime.
+    // The API runtimes are declared after the main runtime so that they are dropped first: their tasks use sockets that
+    // are registered with the main runtime.
     let api_runtimes = Runtimes::start(THREAD_KEEP_ALIVE)?;
     let budgets = Budgets::new(&api_runtimes, runtime.handle().clone());
     let cancel = CancellationToken::new();

@@ -1,6 +1,6 @@
-//! Cluster membership of this node: `join` enters a cluster, `member` runs the node in it, and `leave` exits it.
+//! Cluster membership of this node. The `join` module enters a cluster, `member` runs the node in it, and `leave` exits it.
 //!
-//! A node has at most one membership. While its keys are locked, the node only waits for `unlock`.
+//! A node has at most one membership. While its keys are locked, the node only waits for `swarmctl unlock`.
 
 mod announce;
 mod certificate;
@@ -31,7 +31,7 @@ use crate::state::settings::Settings;
 /// Holds the node's current membership, if any.
 pub struct Membership {
     pub host: Arc<Host>,
-    /// Locked while a membership starts or stops.
+    /// The mutex is held while a membership starts or stops.
     member: Mutex<Option<Member>>,
     /// Set while the node waits for the unlock key.
     locked_state: parking_lot::Mutex<Option<LockedState>>,
@@ -59,7 +59,7 @@ impl Membership {
                 }
             }
             (None, None) => {}
-            // An init or join was interrupted before its files were used.
+            // Only one of the two files exists: an init or join was interrupted before the node became a member.
             _ => host
                 .state_dir
                 .wipe()

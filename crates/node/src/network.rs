@@ -67,7 +67,8 @@ async fn open(host: &Host, data_path_address: IpAddr, vxlan_port: u16) -> Result
     init.await.cloned()
 }
 
-/// Returns the DNS server process configuration for one kind of container. `dir` is its subdirectory in the run directory.
+/// Returns the process configuration of the DNS server for tasks or for standalone containers. `dir` is the server's
+/// subdirectory in the run directory.
 pub fn dns_config(host: &Host, dir: &str) -> Result<DnsProcessConfig> {
     let path = host.args.helper_path(host.args.dns_path.as_ref(), DNS_BINARY, "--dns-path")?;
     Ok(DnsProcessConfig { command: helper_command(host, path), dir: host.args.run_dir.join(dir) })

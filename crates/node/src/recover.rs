@@ -183,6 +183,7 @@ fn install_state(
     Ok(swarm_disk::rename(staging.root(), local_state.root())?)
 }
 
+/// Returns the path next to `path` that is named like the cluster directory, plus `suffix`.
 fn cluster_dir_sibling(path: &Path, suffix: &str) -> PathBuf {
     path.with_file_name(format!("{CLUSTER_DIR}.{suffix}"))
 }

@@ -8,7 +8,8 @@ use swarm_agent::session_state::SessionState;
 use swarm_engine::image::{RegistryAuth, TrustedRegistries, TrustedRegistry};
 use tokio::sync::watch;
 
-/// Returns a lookup for the cluster registry. Lookups fail if the node is not in a cluster or the cluster has no registry.
+/// Returns a lookup for the cluster registry. The lookup returns `None` if the node is not in a cluster or the cluster
+/// has no registry.
 pub fn lookup(session: watch::Receiver<SessionState>) -> TrustedRegistries {
     TrustedRegistries::new(Arc::new(move |host| find_registry(&session.borrow(), host)))
 }

@@ -145,7 +145,8 @@ impl StateDir {
 
     /// Deletes all cluster state after the node leaves the cluster.
     pub fn wipe(&self) -> io::Result<()> {
-        // Delete the membership markers first, so that the next start removes the rest after a crash.
+        // Delete the files that mark a membership first. If the daemon crashes midway, the next start then treats the
+        // rest as leftovers and removes it.
         remove_tree(&self.agent_dir())?;
         for name in [data_keys::FILE, settings::FILE, settings::BACKUP_FILE] {
             remove_file(&self.root.join(name))?;

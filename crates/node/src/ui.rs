@@ -54,7 +54,7 @@ pub async fn serve(host: &Host, router: Router) -> Result<()> {
     let service = Mutex::new(ClientService { router, session: host.session.subscribe() });
     let authenticator =
         ClientAuthenticator { service, session: host.session.subscribe(), tls: tls_rx.clone() };
-    // Page rendering tasks are spawned on the current runtime.
+    // The server spawns its page rendering tasks on the current runtime, so enter the runtime for browsers.
     let runtime_guard = host.budgets.runtime(Tier::Browser.pool()).enter();
     let server = Server::new(ServerConfig {
         connection: Connection::new(Arc::new(move || local_client.clone())),

@@ -90,7 +90,8 @@ impl Changes {
         self.repairs.push(Change { kind, name: name.to_string() });
     }
 
-    /// Records a ruleset update. `before` is the table state prior to the update.
+    /// Records a ruleset update. `before` is the table state prior to the update. The update counts as a repair only if
+    /// the table was modified externally.
     pub fn record_rules(&mut self, before: TableState) {
         match before {
             TableState::Changed(objects) => {

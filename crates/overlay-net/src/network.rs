@@ -67,6 +67,7 @@ impl Host {
 /// A network and its open netlink connections.
 #[derive(Debug)]
 pub(crate) struct Network {
+    /// Persisted configuration of the network.
     pub record: NetworkRecord,
     pub links: Links,
     /// Most recently applied table, or `None` if the network was just restored.
@@ -75,6 +76,7 @@ pub(crate) struct Network {
     pub kernel_state: Option<KernelState>,
     pub conntrack: ConntrackTable,
     nftables: Nftables,
+    /// Most recently committed rules, or `None` if they are unknown.
     rules: Option<NetworkRules>,
     echo_server: Option<EchoServer>,
 }
@@ -272,7 +274,7 @@ impl Network {
         removed
     }
 
-    /// Creates or repairs the links to other nodes and to the host.
+    /// Creates or repairs the trunk (the VXLAN or TAP link to other nodes) and the uplink to the host.
     async fn ensure_trunks(
         &self,
         host: &Host,

@@ -123,7 +123,8 @@ struct SandboxState {
     ns: Option<NetNs>,
     /// Whether this daemon has fully created or verified the sandbox.
     ready: bool,
-    /// Routed subnets for each network. A network has no entry if a previous daemon created its routes.
+    /// Subnets that the container has routes to, keyed by network ID. A network has no entry if a previous daemon
+    /// created its routes.
     routed_subnets: BTreeMap<String, Vec<Ipv4Net>>,
     reservations: Vec<Reservation>,
 }

@@ -22,7 +22,7 @@ pub(crate) const ECHO_PORT: u16 = 7;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Retransmission interval for packets without a response.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
-/// Time to wait for the echo of a spoofed frame.
+/// Time to wait for the echo of a spoofed frame, and for the responses in each step of path MTU discovery.
 const SPOOF_TIMEOUT: Duration = Duration::from_millis(300);
 /// Number of packet sizes tried per step of path MTU discovery.
 const SIZES_PER_STEP: u32 = 16;

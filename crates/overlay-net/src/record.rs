@@ -40,6 +40,7 @@ pub(crate) struct NetworkRecord {
     pub node_address: Ipv4Addr,
     pub mtu: u32,
     pub internal: bool,
+    /// Whether the host has routes to the network's containers.
     pub reachable: bool,
     pub ingress: bool,
     pub encrypted: bool,
@@ -123,7 +124,7 @@ pub(crate) struct RecordStore {
 impl fmt::Debug for RecordStore {
     /// Omits pending writes, which may contain keys.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Records").field("dir", &self.dir).finish_non_exhaustive()
+        f.debug_struct("RecordStore").field("dir", &self.dir).finish_non_exhaustive()
     }
 }
 
@@ -245,6 +246,7 @@ impl RecordStore {
         self.delete_record(self.record_path(TUNNEL_KIND, "keys")).await
     }
 
+    /// Deletes a record and cancels any pending write to it.
     async fn delete_record(&self, file: PathBuf) -> Result<()> {
         self.pending_writes.lock().await.remove(&file);
         remove_if_exists(&file).await
@@ -262,8 +264,8 @@ impl RecordStore {
     }
 
     /// Updates the record of an existing resource. If the write fails, for example on a full disk, the update still
-    /// succeeds and [`Records::write_pending`] retries later. New resources must be saved before they are created
-    /// instead, or a crash would orphan them.
+    /// succeeds and [`RecordStore::write_pending`] retries later. Do not use this for new resources: their record must
+    /// be written before they are created, or a crash would orphan them.
     async fn update(&self, path: PathBuf, value: &impl Serialize) -> Result<()> {
         let bytes = encode(&path, value)?;
         let mut pending = self.pending_writes.lock().await;

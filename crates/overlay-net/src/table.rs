@@ -81,7 +81,7 @@ pub struct Ipv6Subnet {
 /// Another node in a network.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
-    /// Node ID. A node cannot choose its own ID.
+    /// Node ID. Assigned by the cluster, so a node cannot forge it.
     pub id: String,
     /// Data-path address of the node.
     pub underlay: IpAddr,
@@ -117,7 +117,7 @@ pub struct Vip {
 pub struct Balance {
     /// Backend selection policy for new connections.
     pub policy: BalancePolicy,
-    /// TCP idle timeout in seconds. An expired connection is reset on its next packet. Defaults to [`IDLE_MAX`].
+    /// TCP idle timeout in seconds. An expired connection is reset on its next packet. Defaults to [`MAX_IDLE_SECS`].
     pub idle_timeout_secs: Option<u32>,
 }
 

@@ -65,7 +65,8 @@ pub(crate) struct LocalEndpoint {
 }
 
 impl Tunnel {
-    /// Creates the manager. `keyring` and `restored` are the keys and encrypted network VNIs left by a previous daemon.
+    /// Creates the tunnel supervisor. `keyring` and `restored_vnis` are the keys and encrypted network VNIs left by a
+    /// previous daemon.
     pub fn new(launcher: Launcher, keyring: Keyring, restored_vnis: Vec<u32>) -> Self {
         let exited = launcher.exited.clone();
         let process = Arc::new(Mutex::new(Process::new(launcher, restored_vnis)));

@@ -52,7 +52,7 @@ pub use compaction::LogLimits;
 #[cfg(feature = "simulation")]
 pub use inspect::{EntrySummary, ReplicaStatus};
 
-/// Replica configuration. The timeouts must satisfy `4 * heartbeat < election.0 < election.1`.
+/// Replica configuration. The timeouts must satisfy `4 * heartbeat_interval < election_range.0 < election_range.1`.
 #[derive(Clone)]
 pub struct ReplicaConfig {
     /// Dedicated directory for the log and the snapshot. Created if missing.
@@ -280,13 +280,13 @@ impl Replica {
         Ok(())
     }
 
-    /// Returns whether this replica has ever been in a group. Returns `false` after only [`Self::prepare`] or an
+    /// Returns whether this replica has ever been in a group. Returns `false` after only [`Self::prepare_join`] or an
     /// interrupted [`Self::bootstrap`].
     pub fn is_initialized(&self) -> bool {
         self.0.consensus.get().is_some_and(|c| c.in_group())
     }
 
-    /// Returns the Raft ID, which is assigned once by [`Self::bootstrap`] or [`Self::prepare`] and persisted.
+    /// Returns the Raft ID, which is assigned once by [`Self::bootstrap`] or [`Self::prepare_join`] and persisted.
     pub fn raft_id(&self) -> Option<u64> {
         self.0.consensus.get().map(|c| c.raft_id)
     }

@@ -100,8 +100,8 @@ impl Store {
     }
 
     /// Like [`Self::transact`], but applies each `request_id` at most once, even across leader changes. A repeated
-    /// request fails with [`StoreError::Duplicate`], which contains the original version. The last 10,000 request IDs
-    /// are retained.
+    /// request fails with [`StoreError::DuplicateRequest`], which contains the original version. The last 10,000 request
+    /// IDs are retained.
     pub async fn transact_idempotent<R, E: From<StoreError>>(
         &self,
         now_ns: i64,

@@ -43,7 +43,7 @@ pub enum TransportError {
 
 /// Sends opaque messages to other replicas. The caller enforces timeouts and may drop a call at any time.
 pub trait Transport: Send + Sync + 'static {
-    /// Sends an RPC and returns the result of [`crate::Replica::handle`] on the target.
+    /// Sends an RPC and returns the result of [`crate::Replica::handle_rpc`] on the target.
     fn call<'a>(
         &'a self,
         target: &'a Member,

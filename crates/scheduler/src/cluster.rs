@@ -87,7 +87,7 @@ impl ClusterView {
         self.nodes.get_mut(node_id).map(Arc::make_mut)
     }
 
-    /// Modifies the tasks of a node. Unlike [`Self::info_mut`], this updates the cached rankings incrementally instead
+    /// Modifies the tasks of a node. Unlike [`Self::node_mut`], this updates the cached rankings incrementally instead
     /// of invalidating them.
     pub(crate) fn update_node_tasks<R>(
         &mut self,

@@ -62,6 +62,7 @@ pub(crate) fn spec_with_placement(placement: Placement) -> TaskSpec {
     TaskSpec { placement: Some(placement), ..Default::default() }
 }
 
+/// Schedules `n` tasks and returns the node ID or the failure reason for each.
 pub(crate) fn schedule_tasks(
     cluster: &mut ClusterView,
     spec: &TaskSpec,

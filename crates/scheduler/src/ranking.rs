@@ -34,7 +34,7 @@ impl BaseRank {
 }
 
 /// Requirements of a group that do not depend on a node's tasks. Groups with equal profiles share a ranking, so the
-/// profile must include every input of the `Filter::BY_NODE` filters.
+/// profile must include every input of `Filter::NODE_FILTERS`.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Profile {
     pub(crate) constraints: Vec<String>,
@@ -61,7 +61,7 @@ pub(crate) struct Ranking {
     /// Leaf index and rank of each node, by node index. The rank is `None` for ineligible nodes.
     positions: Vec<(usize, Option<BaseRank>)>,
     binpack: bool,
-    /// Number of entries in [`Rankings::changed`] that have been applied.
+    /// Number of entries in [`Rankings::changed_nodes`] that have been applied.
     applied_changes: usize,
 }
 
@@ -118,6 +118,7 @@ pub(crate) struct Rankings {
     /// Node IDs by index.
     pub(crate) node_ids: Vec<Arc<str>>,
     cached: Vec<(Profile, Ranking)>,
+    /// Indexes of the nodes whose tasks have changed, in order.
     changed_nodes: Vec<usize>,
 }
 

@@ -64,7 +64,8 @@ pub fn rebalance(
         let Some((group, task_move)) = best else { break };
         apply_move(cluster, group, task_move, now_ns);
         moves.push(task_move.clone());
-        // Drop groups without a move. Moving other groups' tasks can affect them only through total task counts.
+        // Drop the groups that have no move. Moving the tasks of other groups only changes the total task counts, so it
+        // is unlikely to create a move for them.
         pending = proposals.into_iter().map(|(group, _)| group).collect();
     }
     moves

@@ -7,7 +7,7 @@ use std::iter::Peekable;
 
 use crate::ranking::{BaseRank, Leaf, Ranking};
 
-/// Rank of a node; lower is better. `index` is the node's position in ID order and breaks ties deterministically.
+/// Rank of a node; lower is better. `node_index` is the node's position in ID order and breaks ties deterministically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank {
     pub(crate) failures: usize,

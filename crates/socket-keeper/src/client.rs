@@ -19,7 +19,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// Connects to the control socket at `control`.
+    /// Connects to the control socket at `control_path`.
     pub fn connect(control_path: &Path) -> io::Result<Self> {
         Ok(Self { stream: swarm_supervisor::connect(control_path, TIMEOUT)? })
     }

@@ -50,6 +50,7 @@ pub enum AttachError {
     NotFound,
     /// The managers are currently unreachable.
     Unavailable(String),
+    /// The managers rejected the attachment.
     Rejected(String),
 }
 

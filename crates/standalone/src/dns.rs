@@ -56,7 +56,8 @@ impl Containers {
                 .into_iter()
                 .map(|attachment| attachment.network_id)
                 .collect(),
-            // Link records are scoped by treating the container as its own stack.
+            // The resolver limits some records to one stack. Using the container ID as the stack makes link records
+            // visible only to this container.
             stack: id.to_owned(),
             ndots: host_conf.for_container(&settings.dns).ndots(),
             upstreams: host_conf.for_host_network(&settings.dns).upstreams(),

@@ -116,7 +116,7 @@ impl Containers {
     ) -> Result<()> {
         let sandbox = Self::sandbox_id(&container.id);
         self.net().await?.delete_sandbox(&sandbox).await?;
-        // Release the addresses only after the sandbox has been deleted, so that no traffic reaches it.
+        // Delete the sandbox before releasing the addresses, so that traffic for their next owner cannot reach this container.
         for allocated in self.inner.allocated_addresses.lock().values_mut() {
             allocated.retain(|_, owner| *owner != container.id);
         }

@@ -33,7 +33,7 @@ impl Containers {
             return Ok(());
         }
         let net = self.net().await?;
-        // If the node runs tasks, the agent repairs all networks.
+        // If the node also runs tasks, the agent already repairs all networks, so do it here only if it does not.
         if net.sandbox_ids().await.iter().all(|id| id.starts_with(NODE_LOCAL_PREFIX)) {
             net.repair_networks().await.into_iter().for_each(log_repair);
         }

@@ -178,7 +178,7 @@ impl Containers {
         }
     }
 
-    /// Starts a container after `delay` unless the restart is canceled first. `is_restart` determines whether the
+    /// Starts a container after `delay` unless the restart is canceled first. `counts_as_restart` determines whether the
     /// restart count is incremented.
     fn schedule_restart(&self, id: String, delay: Duration, counts_as_restart: bool) {
         let token = CancellationToken::new();

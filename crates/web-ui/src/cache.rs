@@ -273,7 +273,7 @@ impl Shared {
         }
     }
 
-    /// Polls the stack quotas. Keeps the last values after an error, because `check_leader` reports outages.
+    /// Polls the stack quotas. Keeps the last values after an error, because `monitor_leader` reports outages.
     async fn poll_quotas(&self, client: &Client) -> Infallible {
         loop {
             let request = async { call!(client, list_stack_quotas, ListStackQuotasRequest {}) };

@@ -94,7 +94,7 @@ impl LiveViews {
         (self.0.state_id(channel.version), channel.content.clone())
     }
 
-    /// Returns the event stream for a client with the state ID `state`.
+    /// Returns the event stream for a client with the state ID `state_id`.
     pub fn events(&self, view: &View, state_id: &str) -> impl Stream<Item = Bytes> + Send + use<> {
         let subscriber = self.0.cache.subscribe();
         let mut channels = self.0.channels.lock();
@@ -177,7 +177,7 @@ impl ViewChannel {
 async fn publish_changes(inner: Weak<Inner>, mut versions: watch::Receiver<u64>) {
     while versions.changed().await.is_ok() {
         let Some(inner) = inner.upgrade() else { return };
-        // Always lock in this order to avoid deadlocks.
+        // Always lock the channels before the cache to avoid deadlocks.
         let mut channels = inner.channels.lock();
         let cluster = inner.cache.read();
         channels.retain(|_, channel| {

@@ -40,6 +40,7 @@ struct LogLine {
 /// Reassembles partial messages into lines and sorts the lines by timestamp.
 #[derive(Default)]
 struct LineBuffer {
+    /// Incomplete lines, keyed by task ID and stream.
     partial_lines: HashMap<(String, i32), Vec<u8>>,
     complete_lines: Vec<(i64, LogLine)>,
 }

@@ -95,7 +95,7 @@ impl Layout<'_> {
     }
 }
 
-/// Renders the content of a live page. `state` is the state ID of `content`.
+/// Renders the content of a live page. `state_id` is the state ID of `content`.
 pub fn live_page(view: &View, title: &str, state_id: &str, content: &PageContent) -> Markup {
     let fragments: String =
         content.fragments.iter().map(|fragment| fragment.html.as_str()).collect();
@@ -266,8 +266,8 @@ fn minimal_page(title: &str, content: &Markup) -> String {
     page.into_string()
 }
 
-/// Renders the page that stores the page key and redirects to the map. An HTTP redirect does not work, because browsers
-/// omit a `SameSite=Strict` cookie after a cross-site navigation.
+/// Renders the page that stores the page key (the session's CSRF token) and redirects to the map. An HTTP redirect does
+/// not work, because browsers omit a `SameSite=Strict` cookie after a cross-site navigation.
 pub fn post_login_page(page_key: &str) -> String {
     let page = html! {
         (DOCTYPE)

@@ -80,6 +80,7 @@ struct Inner {
     live_views: LiveViews,
     sessions: Sessions,
     challenges: Challenges,
+    /// Limits the number of connections per user that are marked as busy.
     busy_permits: Permits,
     /// Permits for terminals. These are counted separately, because the HTTP server no longer owns a connection after it
     /// is upgraded to a terminal.

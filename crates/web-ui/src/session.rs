@@ -1,6 +1,8 @@
-//! Web UI sessions, used by both the local and the TLS server. A session has two secrets. The cookie authenticates page
-//! loads. The page key is required for all other requests, because browsers send cookies to every port of a host; the
-//! key is kept in local storage, which is private to one origin.
+//! Web UI sessions, used by both the local and the TLS server.
+//!
+//! A session has two secrets. The cookie authenticates page loads. All other requests also require the page key. The
+//! cookie alone is not sufficient, because browsers send it to every port of a host, whereas the page key is kept in
+//! local storage, which only this origin can read.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,8 +21,8 @@ const TOKEN_LIFETIME: Duration = Duration::from_secs(120);
 const SESSION_TIMEOUT: Duration = Duration::from_secs(12 * 60 * 60);
 /// Maximum number of concurrent sessions.
 const MAX_SESSIONS: usize = 256;
-/// Maximum number of connections per user that are protected from eviction. Allows several users to share one client
-/// certificate.
+/// Maximum number of connections per user that the server does not evict when it reaches its connection limit. The value
+/// is high because several people may share one client certificate.
 pub const MAX_PERMITS_PER_USER: usize = 64;
 /// Interval for checking whether a user with open streams has been revoked.
 const REVOCATION_POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -60,7 +62,7 @@ impl User {
 #[error("the login link has expired or was already used")]
 pub struct InvalidToken;
 
-/// Per-user count of protected connections. Clones share the same counts.
+/// Counts the connections of each user that are exempt from eviction. Clones share the same counts.
 #[derive(Clone, Default)]
 pub struct Permits(Arc<Mutex<HashMap<String, usize>>>);
 
@@ -101,6 +103,7 @@ pub struct Sessions(Mutex<SessionState>);
 
 #[derive(Default)]
 struct SessionState {
+    /// Unused login tokens, each with its user and issue time.
     login_tokens: HashMap<String, (User, Instant)>,
     /// Sessions keyed by cookie.
     sessions: HashMap<String, Session>,
@@ -134,7 +137,7 @@ pub struct Authenticated {
     pub has_page_key: bool,
 }
 
-/// Compares two secrets in a time that does not depend on their common prefix.
+/// Compares two secrets in constant time.
 fn is_same_secret(left: &str, right: &str) -> bool {
     let difference = left.bytes().zip(right.bytes()).fold(0, |acc, (a, b)| acc | (a ^ b));
     left.len() == right.len() && difference == 0
@@ -184,6 +187,7 @@ impl Sessions {
 }
 
 impl SessionState {
+    /// Opens a session, evicting another one if [`MAX_SESSIONS`] has been reached.
     fn open(&mut self, user: User) -> Credentials {
         self.sessions.retain(|_, session| session.last_seen.elapsed() < SESSION_TIMEOUT);
         if self.sessions.len() >= MAX_SESSIONS

@@ -58,12 +58,14 @@ enum TerminalError {
     ConnectionLost,
 }
 
+/// Client for the exec endpoints of one node's Docker Engine API.
 struct ExecClient {
     client: Client,
     node_id: String,
 }
 
 impl ExecClient {
+    /// Starts a shell in the container. Returns the exec ID and the stream attached to its TTY.
     async fn start_shell(
         &self,
         container_id: &str,
@@ -123,7 +125,7 @@ impl ExecClient {
         }
     }
 
-    /// Resizes the terminal to `COLUMNS ROWS`. Errors are ignored because the terminal remains usable.
+    /// Resizes the terminal. `size` has the format `COLUMNS ROWS`. Errors are ignored because the terminal remains usable.
     async fn resize(&self, exec_id: &str, size: &str) {
         let mut numbers = size.split(' ').map(|field| field.parse::<u64>().unwrap_or(0));
         let (Some(width @ 1..=MAX_DIMENSION), Some(height @ 1..=MAX_DIMENSION)) =
@@ -148,6 +150,7 @@ impl ExecClient {
         }
     }
 
+    /// Sends an Engine API request. If `upgrade` is set, requests an upgrade to a raw stream.
     async fn send(
         &self,
         method: Method,

@@ -43,7 +43,7 @@ impl PrivateKey {
 }
 
 impl PublicKey {
-    /// Creates a key from a slice. Returns `None` unless the slice has [`LENGTH`] bytes.
+    /// Creates a key from a slice. Returns `None` unless the slice has [`KEY_LEN`] bytes.
     pub fn from_slice(bytes: &[u8]) -> Option<Self> {
         bytes.try_into().ok().map(Self)
     }

@@ -66,9 +66,9 @@ impl KeyringEntry {
 }
 
 impl Keyring {
-    /// Generates a new key if there is a new secret. Drops the previous keys once [`OVERLAP`] has elapsed and all other
-    /// nodes have rotated too, so that a node without manager access keeps its connections. `now` is in seconds since
-    /// the Unix epoch. Returns whether the keyring changed.
+    /// Generates a new key if there is a new secret. Drops the previous keys once [`ROTATION_OVERLAP`] has elapsed and
+    /// all other nodes have rotated too. Waiting for the other nodes keeps a node connected even if it cannot reach a
+    /// manager. `now` is in seconds since the Unix epoch. Returns whether the keyring changed.
     pub fn rotate(
         &mut self,
         epochs: Epochs,

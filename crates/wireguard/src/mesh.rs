@@ -37,6 +37,7 @@ pub struct LocalKey {
 /// This node's tunnels. Immutable: reconfiguration creates a new instance.
 #[derive(Default)]
 pub struct Mesh {
+    /// Digest of the configuration from which the mesh was built.
     pub digest: u64,
     pub port: u16,
     pub address: Option<Ipv4Addr>,
@@ -125,8 +126,8 @@ impl Mesh {
         }
     }
 
-    /// Finds the tunnel for a handshake initiation, which has no receiver index. Its first MAC identifies the local key,
-    /// and its encrypted static key identifies the sender.
+    /// Finds the tunnel for a handshake initiation, which has no receiver index. The `mac1` field of the message
+    /// identifies the local key, and the encrypted static key identifies the sender.
     fn classify_handshake(&self, datagram: &[u8], from: SocketAddr) -> Incoming {
         for key in &self.keys {
             let mut cookie = [0; 64];
@@ -154,6 +155,7 @@ impl Mesh {
         Incoming::Unknown
     }
 
+    /// Returns the existing [`LocalKey`] for `key`, or creates one.
     fn local_key(&self, key: &PrivateKey) -> Arc<LocalKey> {
         let public = key.public();
         if let Some(existing) = self.keys.iter().find(|existing| existing.public == public) {

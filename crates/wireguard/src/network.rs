@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use crate::frame::ethernet::{Mac, macs, source_ip};
 use crate::protocol;
 
-/// A network, indexed for per-frame lookups. Map values are indexes into the member table.
+/// A network, indexed for per-frame lookups. The values of the maps are indexes into `config.members`.
 #[derive(Debug)]
 pub struct Network {
     pub vni: u32,
@@ -45,9 +45,9 @@ impl Network {
         }
     }
 
-    /// Returns whether member `from` may use these source addresses. The MAC address must be the node's, and the IP
-    /// address must belong to the node, one of its containers or the gateway. Transit networks also allow unassigned
-    /// addresses, which belong to clients of published ports.
+    /// Returns whether the member at `sender_index` may use these source addresses. The MAC address must be the node's,
+    /// and the IP address must belong to the node, one of its containers or the gateway. Networks with `transit` set
+    /// also allow unassigned addresses, which belong to clients of published ports.
     fn allows(&self, sender_index: usize, (mac, source): (Mac, IpAddr)) -> bool {
         if self.by_mac.get(&mac) != Some(&sender_index) {
             return false;

@@ -51,6 +51,7 @@ pub enum ProcessError {
 /// Process state shared by all threads.
 pub(crate) struct Process {
     config: ArcSwap<Config>,
+    /// TAP devices by VNI.
     taps: ArcSwap<HashMap<u32, Arc<Tap>>>,
     socket: ArcSwapOption<UdpSocket>,
     workers: Workers,

@@ -33,7 +33,8 @@ pub fn max_gso_size(mtu: u32) -> u32 {
     segments * (mtu - TCP_IP_HEADERS_LEN) + KERNEL_HEADROOM
 }
 
-/// A range of datagrams sent in a single system call. All datagrams are `size` bytes long, except that the last may be shorter.
+/// A range of datagrams sent in a single system call. All datagrams are `datagram_size` bytes long, except that the last
+/// may be shorter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GsoBatch {
     pub start: usize,

@@ -137,7 +137,7 @@ impl Load {
 
 impl Request {
     /// Returns whether a partition explains the failure: the client was partitioned, or the partition started during the
-    /// request. A response from the wrong service is never excused.
+    /// request. A partition never explains a response from the wrong service.
     fn is_explained_by(&self, partition: &Partition) -> bool {
         let stage = self.outcome.as_ref().err().map(|failure| failure.stage);
         let is_explained = self.client_was_isolated(partition)
@@ -156,6 +156,7 @@ impl Request {
             && self.finished_at > partition.started_at
     }
 
+    /// Returns whether the request was in progress when the partition started.
     fn was_in_flight(&self, partition: &Partition) -> bool {
         self.started_at < partition.isolated_at && self.finished_at > partition.started_at
     }

@@ -87,7 +87,7 @@ fn assert_recorded_once(remote: &RemoteUser, expected: &[&str]) {
         let missing = expected.iter().find(|line| !events.iter().any(|event| event == *line));
         missing.map_or(Ok(events.clone()), |line| Err(format!("{line} is not in {events:#?}")))
     });
-    // Check that no other layer recorded the same call under a different user or object.
+    // Check that each call was recorded only once, rather than again by another API layer under a different user or object.
     let action = |line: &str| line.split('|').nth(1).map(str::to_owned);
     for line in expected {
         let recorded = events.iter().filter(|event| action(event) == action(line)).count();

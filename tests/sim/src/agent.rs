@@ -51,7 +51,7 @@ pub struct AgentFaults {
     pub crashes: bool,
     /// Whether the agent resends old status reports in random order.
     pub repeats_reports: bool,
-    /// Average number of ticks skipped per status report.
+    /// Average number of ticks that the agent skips between status reports.
     pub skipped_ticks: u32,
 }
 

@@ -139,6 +139,7 @@ impl Client {
         None
     }
 
+    /// Sets the register to `to` if its value is `from`, retrying with the same request ID, and records the outcome.
     async fn swap(&mut self, register: usize, from: Value, to: Value) -> Outcome {
         let request_id = format!("c-{}", self.unique_value());
         let id = self.world.with_rng(swarm_api::id::new_id);

@@ -62,8 +62,9 @@ pub struct Recorder {
 
 #[derive(Default)]
 struct RecorderState {
-    /// Invocations (`true`) and responses (`false`) per register, in chronological order.
+    /// Events per register in chronological order: the operation ID, and `true` for an invocation or `false` for a response.
     events: BTreeMap<usize, Vec<(usize, bool)>>,
+    /// Outcome of each operation, indexed by operation ID.
     outcomes: Vec<Option<Op>>,
 }
 
@@ -120,6 +121,7 @@ impl Recorder {
     }
 }
 
+/// Converts events to the checker's format. Operations without a response complete at the end of the history.
 fn to_actions(events: &[(usize, bool)], outcomes: &[Option<Op>]) -> Vec<(usize, Action<Op>)> {
     let mut actions = Vec::new();
     let mut unanswered = Vec::new();

@@ -29,7 +29,7 @@ mod version_monotonic;
 /// State of a replica at one point in time.
 pub struct Observation<'a> {
     pub host: usize,
-    /// Previous observation of this instance. Its `log` field already contains the current log.
+    /// Previous observation of this instance. As an exception, its `log` field has already been updated to the current log.
     pub previous: &'a ObservedState,
     pub status: &'a ReplicaStatus,
     /// Log entries added since the previous observation.

@@ -32,7 +32,7 @@ pub async fn bootstrap(world: &Arc<World>, size: usize) -> Result<(), String> {
     Ok(())
 }
 
-/// Maximum join attempts and the delay between them. Slow disks are the only fault during bootstrap.
+/// Maximum number of attempts to add a manager. Slow disks are the only fault during bootstrap.
 const MAX_JOIN_ATTEMPTS: usize = 10;
 const JOIN_RETRY_DELAY: std::time::Duration = std::time::Duration::from_millis(500);
 
@@ -99,8 +99,8 @@ pub async fn remove(world: &Arc<World>, host: usize) {
     world.trace.record(format!("{name}: {message}"));
 }
 
-/// Returns whether the group has at least three members, all of them running voters with their disks. Only then is it
-/// safe to lose a disk.
+/// Returns whether the group has at least three members, and all of them are running voters that still have their Raft
+/// state. Only then is it safe to lose a disk.
 pub fn is_intact(world: &World) -> bool {
     let members = members(world);
     let is_running = |m: &MemberState| {

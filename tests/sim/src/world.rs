@@ -27,7 +27,9 @@ const EPOCH_NS: i64 = 1_700_000_000_000_000_000;
 #[derive(Debug, Clone)]
 pub struct Settings {
     pub host_count: usize,
+    /// Number of log entries between snapshots.
     pub snapshot_every: u64,
+    /// Minimum and maximum election timeout.
     pub election_timeout: (Duration, Duration),
     pub disk_latency: DiskLatency,
     /// Whether the disks acknowledge syncs without persisting the data.

@@ -113,7 +113,8 @@ fn compare(path: &str, reference: &Value, actual: &Value, diffs: &mut Vec<String
     }
 }
 
-/// Plain strings may be empty on either side; timestamps, addresses and IDs may not.
+/// Returns whether two string formats match. Plain text may be empty on either side, whereas timestamps, addresses and
+/// IDs may not.
 fn is_compatible(reference: &str, actual: &str) -> bool {
     let is_plain = |shape: &str| shape.split('|').all(|format| matches!(format, "text" | "empty"));
     let actual: Vec<&str> = actual.split('|').collect();

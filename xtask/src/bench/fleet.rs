@@ -1,4 +1,5 @@
-//! `cargo xtask bench fleet [AGENTS] [TASKS]`: assigns many tasks to a simulated cluster in one burst. Runs the `fleet`
+//! `cargo xtask bench fleet [DEFAULT_AGENTS] [DEFAULT_TASKS]`: assigns many tasks to a simulated cluster in one burst.
+//! Runs the `fleet`
 //! example of the `manager` crate, which documents the simulation.
 
 use anyhow::{Context, Result, bail};
@@ -14,7 +15,7 @@ const DEFAULT_TASKS: usize = 50_000;
 pub fn run(args: &[String]) -> Result<()> {
     let agents = parse_size("AGENTS", args.first(), DEFAULT_AGENTS)?;
     let tasks = parse_size("TASKS", args.get(1), DEFAULT_TASKS)?;
-    // Use the repository's disk, as `bench store` does.
+    // Store the data in the target directory, which is on a real disk, as `bench store` does.
     let target = workspace::metadata()?.target_dir;
     let dir = target.join(format!("bench-fleet-{}", std::process::id()));
     let mut report = Report::default();

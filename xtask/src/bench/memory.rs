@@ -8,7 +8,7 @@ use std::path::PathBuf;
 pub struct MemoryUsage {
     /// Total of all daemons.
     pub daemons_kib: u64,
-    /// Total of all task supervisors.
+    /// Total of all container shims.
     pub shims_kib: u64,
     /// Number of tasks.
     pub tasks: u64,

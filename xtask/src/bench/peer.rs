@@ -25,7 +25,8 @@ pub struct Docker {
 }
 
 impl Docker {
-    /// Prepares the peer, installing Debian's `docker.io` if necessary. The inner `Err` is the reason why Docker is unavailable.
+    /// Prepares Docker for the comparison, installing Debian's `docker.io` if necessary. The inner `Err` is the reason
+    /// why Docker is unavailable.
     pub fn find(script: &Path) -> Result<std::result::Result<Self, String>> {
         if !script.is_file() {
             return Ok(Err(format!("script {} not found", script.display())));

@@ -51,7 +51,7 @@ impl Metric {
         Self { label, system, unit: "MB".into(), values: vec![kib as f64 / KIB_PER_MB] }
     }
 
-    /// Creates the metric for supervisor memory per task, from KiB.
+    /// Creates the metric for shim memory per task, from KiB.
     pub fn shim_memory(system: &'static str, kib: f64) -> Self {
         let label = "memory of the shim per task".into();
         Self { label, system, unit: "MB".into(), values: vec![kib / KIB_PER_MB] }

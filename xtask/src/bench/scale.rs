@@ -1,4 +1,4 @@
-//! `cargo xtask bench scale [SERVICES]`: checks whether start time degrades with hundreds of services on one network.
+//! `cargo xtask bench scale [DEFAULT_SERVICES]`: checks whether start time degrades with hundreds of services on one network.
 //! Services with two tasks each are created sequentially on three nodes. The run is repeated, because the 99th
 //! percentile of only 50 samples would be the maximum.
 
@@ -19,7 +19,7 @@ const NODES: usize = 3;
 const CREATE_NETWORK_ARGS: [&str; 7] =
     ["network", "create", "-d", "overlay", "--subnet", "10.64.0.0/16", "scale"];
 
-/// Runs the benchmark with the given number of services (default: [`SERVICES`]).
+/// Runs the benchmark with the given number of services (default: [`DEFAULT_SERVICES`]).
 pub fn run(args: &[String], system: &mut Swarmd) -> Result<()> {
     let services = match args {
         [] => DEFAULT_SERVICES,

@@ -9,7 +9,7 @@ use crate::workspace;
 
 /// Runs the named benchmarks (`writes`, `tables`, `reopen`, `failover`), or all of them.
 pub fn run(names: &[String]) -> Result<()> {
-    // Use the repository's disk. Its sync latency is measured in the same run.
+    // Store the data in the target directory, which is on a real disk. The benchmark also measures that disk's sync latency.
     let target = workspace::metadata()?.target_dir;
     let dir = target.join(format!("bench-store-{}", std::process::id()));
     let mut report = Report::default();

@@ -29,7 +29,7 @@ pub trait System {
     fn docker_socket(&self) -> Result<PathBuf>;
     /// Returns additional flags for `service create`.
     fn create_flags(&self) -> &'static [&'static str];
-    /// Measures the memory of the daemons and supervisors on the first node.
+    /// Measures the memory of the daemons and container shims on the first node.
     fn measure_memory(&self) -> Result<MemoryUsage>;
 }
 

@@ -1,4 +1,5 @@
-//! `cargo xtask bench transfer [MIB]`: runs the end-to-end transfer test at full size. It sends data in both directions
+//! `cargo xtask bench transfer [DEFAULT_SIZE_MIB]`: runs the end-to-end transfer test at full size. It sends data in
+//! both directions
 //! through an encrypted network over a link that drops and reorders packets, and verifies every byte.
 
 use anyhow::{Context, Result, bail};

@@ -23,6 +23,7 @@ const MAX_CONCURRENCY: usize = 16;
 /// Names and addresses to check from one container.
 #[derive(Debug, Default)]
 struct PlannedChecks {
+    /// DNS names, each with the addresses that it must resolve to.
     names: Vec<(String, BTreeSet<Ipv4Addr>)>,
     addresses: Vec<Ipv4Addr>,
 }
@@ -30,6 +31,7 @@ struct PlannedChecks {
 /// Checks that failed in one container.
 #[derive(Debug, Default)]
 struct Failures {
+    /// DNS names, each with the reason for the failure.
     names: Vec<(String, String)>,
     addresses: BTreeSet<Ipv4Addr>,
 }
@@ -99,7 +101,7 @@ fn expected_record(
     let expected: BTreeSet<Ipv4Addr> =
         endpoint.virtual_ip.parse().map_or_else(|_| tasks(), |address| [address].into());
     let name = format!("{}.{}", endpoint.service_name, network.name);
-    // The probing container may be in another stack.
+    // Skip names that are visible only within their stack, because the probing container may be in another stack.
     let exported = |name: &String| name.eq_ignore_ascii_case(&endpoint.service_name);
     let is_visible = !endpoint.dns_scoped || endpoint.exported_names.iter().any(exported);
     // The name of a removed service may already belong to another service.

@@ -109,7 +109,7 @@ impl PathMonitor {
     }
 }
 
-/// Returns the ready peers that are unreachable now but were not in the previous probe.
+/// Returns the ready peers that are unreachable now and were not already unreachable in the previous probe.
 fn newly_unreachable<'a>(
     previous: Option<&NetworkProbeResult>,
     current: &NetworkProbeResult,

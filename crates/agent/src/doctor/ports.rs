@@ -52,7 +52,8 @@ pub(super) async fn check(
         };
         let subject = format!("published port {addr} of {node_name} (service {service})");
         let remedy = format!(
-            "check that the tasks listen on port {target_port} on all addresses and that no firewall \
+            "check that the tasks listen on port {target_port} on all addresses and that no \
+             firewall \
              blocks the port"
         );
         findings.add(subject, reason, remedy);
@@ -100,6 +101,7 @@ fn local_address_for<'a>(port: &'a PortConfig, local_address: &'a str) -> Option
     }
 }
 
+/// Returns whether a ready task can serve the port on node `node_id`.
 fn is_expected_open(endpoint: &EndpointAssignment, port: &PortConfig, node_id: &str) -> bool {
     endpoint.backends.iter().any(|b| b.ready && (!port.local || b.node_id == node_id))
 }

@@ -45,19 +45,21 @@ pub enum FetchError {
     NotFound { registry_error: ImageError },
     /// The registry requires credentials, and the service's credentials are missing or expired.
     #[error(
-        "{registry_error}; no reachable node has the image: run 'swarmctl login {host}', then create \
+        "{registry_error}; no reachable node has the image: run 'swarmctl login {host}', then \
+         create \
          or update the service or stack with --with-registry-auth"
     )]
     Unauthorized { registry_error: ImageError, host: String },
-    /// Workers fetch images from the cluster registry through the managers.
+    /// The image belongs to the cluster registry, which workers can reach only through a manager, and no manager supplied it.
     #[error(
         "cannot pull {0}: the image is not in the cluster registry, or no manager can reach the \
          registry"
     )]
     NotRelayed(String),
-    /// An operator selected the image. The cluster may hold a copy that the task is not allowed to use.
+    /// A client with the `operator` role selected the image. The cluster may hold a copy that the task is not allowed to use.
     #[error(
-        "{registry_error}; no node has a copy that an operator of this stack is allowed to use (see \
+        "{registry_error}; no node has a copy that an operator of this stack is allowed to use \
+         (see \
          'swarmctl client create --image' and --with-registry-auth)"
     )]
     Restricted { registry_error: ImageError },
@@ -122,7 +124,8 @@ impl Fetcher {
         if request.restriction.is_none() || reference.contains('@') {
             return Ok(reference.to_owned());
         }
-        // A restricted fetch creates no tag, and a local tag of that name may be another image.
+        // Pin the digest, because a restricted fetch does not create the tag and an existing local tag with that name
+        // may refer to another image.
         Ok(format!("{reference}@{}", image.digest))
     }
 

@@ -1,4 +1,4 @@
-//! Converts the managers' decision about an image into the engine's [`Restriction`].
+//! Converts the [`ImageAccess`] that the managers granted for an image into the engine's [`Restriction`].
 
 use swarm_api::ImageAccess;
 use swarm_engine::image::Restriction;

@@ -144,7 +144,7 @@ impl ImageService {
             stacks: stacks.map(String::as_str).collect(),
         };
         let access = rule.access(client, &parse_reference(reference)?);
-        // The request names no stack. Prefer one that already has the image.
+        // The request does not name a stack, so prefer one of the client's stacks that already has the image.
         for stack in &client.stacks {
             let restriction = restriction::from_access(access, stack);
             if self.engine.images().get_allowed(reference, restriction.as_ref()).await.is_ok() {

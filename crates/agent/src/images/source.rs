@@ -1,7 +1,8 @@
 //! Serves images to other nodes.
 //!
-//! A node receives only the images of its assigned tasks, which the leader confirms for each request. Managers also relay these
-//! images from the cluster registry, so a worker's certificate is its only credential there, and it can only pull.
+//! A node receives only the images of its assigned tasks, which the leader confirms for each request. Managers also
+//! relay these images from the cluster registry. A worker therefore needs only its node certificate to pull from that
+//! registry, and it cannot push.
 
 use std::io;
 use std::time::Duration;

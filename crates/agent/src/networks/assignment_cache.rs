@@ -18,8 +18,7 @@ use swarm_api::{Assignment, AssignmentChange, AssignmentsMessage};
 
 use crate::assignment::{Assignments, ById};
 
-/// Minimum size in bytes of the appended changes before the file is rewritten. The changes must also be larger than the
-/// first message.
+/// The file is rewritten once the appended changes exceed both this size in bytes and the size of the first message.
 const MIN_COMPACTION_SIZE: usize = 256 << 10;
 
 /// Assignment cache file. Reads and writes are blocking.
@@ -152,7 +151,7 @@ fn diff<'a, T: Clone + PartialEq>(
     new: &'a ById<T>,
     item: fn(T) -> Item,
 ) -> impl Iterator<Item = AssignmentChange> + 'a {
-    // Most entries share an allocation. After a new session they must be compared by value.
+    // Unchanged entries usually share the same `Arc`. After a new session they do not, so fall back to comparing values.
     let same = |a: &Arc<T>, b: &Arc<T>| Arc::ptr_eq(a, b) || a == b;
     let removed = old.iter().filter(|(id, _)| !new.contains_key(*id));
     let updated = new

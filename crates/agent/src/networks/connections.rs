@@ -1,8 +1,8 @@
-//! Waits on the state of a task's TCP connections. A task without a health check is ready when it is listening. A task
-//! is stopped only after its clients have been served, and its network is removed only after all sent data has been
+//! Waits for a task's TCP sockets to reach a given state. A task without a health check is ready when it is listening. A
+//! task is stopped only after its clients have been served, and its network is removed only after all sent data has been
 //! acknowledged.
 //!
-//! Every wait has a timeout, because it only benefits clients and is not required for correctness.
+//! Every wait has a timeout, because waiting only benefits clients and is not required for correctness.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -158,12 +158,14 @@ impl TcpCounters {
 /// Detects when connections have stopped opening and closing.
 #[derive(Debug, Default)]
 struct QuietPeriod {
+    /// Most recent counters and the time at which they were first observed.
     last: Option<(TcpCounters, Instant)>,
     /// Number of consecutive checks without a change.
     unchanged_checks: u32,
 }
 
 impl QuietPeriod {
+    /// Records a sample and returns whether the connections have been quiet for long enough.
     fn observe(&mut self, counters: TcpCounters, now: Instant) -> bool {
         match self.last {
             Some((last, since)) if last == counters => {

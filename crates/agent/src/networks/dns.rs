@@ -116,6 +116,7 @@ impl Networks {
         Ok(())
     }
 
+    /// Configures the task's worker in the DNS server process and opens its sockets if it has none.
     async fn ensure_worker(&self, task_id: &str, spec: WorkerSpec) -> Result<(), NetworksError> {
         let resolver = &self.shared.resolver;
         if !resolver.start_worker(task_id, spec.clone()).await.map_err(NetworksError::Dns)? {
@@ -138,6 +139,7 @@ impl Networks {
         self.shared.resolver.set_sockets(task_id, spec, sockets).await.map_err(NetworksError::Dns)
     }
 
+    /// Builds the configuration of a task's resolver: the networks it can query and its upstream servers.
     fn resolver_scope(&self, settings: &DnsSettings) -> Scope {
         let DnsSettings { networks, has_default_bridge, stack, dns } = settings.clone();
         let internal_networks = self.shared.internal_network_ids.lock();

@@ -1,9 +1,9 @@
 //! Monitors the host's network configuration and detects conflicts with cluster networks. The host's routes and
-//! listening ports are reported to the managers, so that subnets do not overlap the routes and operators cannot publish
-//! the ports.
+//! listening ports are reported to the managers, so that subnets do not overlap the routes and clients with the
+//! `operator` role cannot publish those ports.
 //!
 //! A conflict occurs when a route, listening process or firewall rule is added after the network or service. Conflicts
-//! are logged and reported by the doctor.
+//! are logged and reported by `swarmctl doctor`.
 
 pub(crate) mod firewall;
 
@@ -31,7 +31,8 @@ use crate::networks::plan;
 
 /// Ratio of the check interval to the duration of the last check. Checks can be expensive on hosts with many routes and sockets.
 const INTERVAL_FACTOR: u32 = 100;
-/// Maximum interval between checks. A check may have been slow only because it waited for network updates.
+/// Upper bound on the interval between checks. The interval is derived from the duration of the last check, which can
+/// include time spent waiting for network updates.
 const MAX_INTERVAL: Duration = Duration::from_secs(60);
 
 /// First port of the ephemeral range. Ephemeral ports are not reported, because clients do not rely on their numbers.
@@ -192,7 +193,7 @@ impl Networks {
                 return None;
             }
         };
-        // Reservations may change while the sockets are listed.
+        // Reservations may change while the sockets are listed, so exclude those seen before and after.
         let reserved = &reserved_before | &reserved().await;
         bound.retain(|address| !reserved.contains(address));
         Some(non_ephemeral_ports(bound))
@@ -253,6 +254,7 @@ impl Networks {
         }
     }
 
+    /// Checks for conflicts periodically and logs each new one.
     pub(super) async fn watch_host(
         &self,
         assignments: watch::Receiver<Option<Arc<Assignments>>>,

@@ -226,6 +226,7 @@ fn load_balancing_config(endpoint: &EndpointAssignment) -> Balance {
     Balance { policy, idle_timeout_secs: idle_secs }
 }
 
+/// Returns the addresses of tasks on other nodes, each with the node through which it is routed.
 fn remote_endpoints(
     assignments: &Assignments,
     services: &[Cow<'_, EndpointAssignment>],
@@ -243,7 +244,7 @@ fn remote_endpoints(
         Some(RemoteEndpoint { address: backend.address.parse().ok()?, node_address })
     });
     let mut endpoints: Vec<_> = remote.collect();
-    // A task appears once per service and network.
+    // Remove duplicates, because a task may be listed in more than one endpoint.
     endpoints.sort_unstable_by_key(|endpoint| (endpoint.address, endpoint.node_address));
     endpoints.dedup_by_key(|endpoint| endpoint.address);
     endpoints

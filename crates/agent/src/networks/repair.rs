@@ -1,4 +1,4 @@
-//! Repairs external changes to this node's networks and inspects them for the doctor.
+//! Repairs external changes to this node's networks and inspects them for `swarmctl doctor`.
 
 pub mod log;
 
@@ -51,7 +51,7 @@ impl Networks {
         Ok(self.shared.net.run_in_sandbox(task_id, work).await?)
     }
 
-    /// Repairs periodically until `done` is canceled. A check in progress runs to completion.
+    /// Repairs periodically until `shutdown` is canceled. A check in progress runs to completion.
     pub(super) async fn repair_loop(&self, shutdown: &CancellationToken) {
         tokio::join!(
             self.repair_networks_loop(shutdown),

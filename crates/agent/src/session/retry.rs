@@ -37,7 +37,7 @@ impl ManagerPicker {
 
     /// Records that a session with `manager` failed with `status`.
     pub fn record_failure(&mut self, manager: &str, status: &Status, now: Instant) {
-        // A status sent by a manager has no source error.
+        // Only transport errors have a source error, so a status without one was sent by the manager.
         let has_responded = status.source().is_none() && status.code() != Code::DeadlineExceeded;
         let rank = if has_responded { now } else { now + UNREACHABLE_PENALTY };
         self.last_attempt_at.insert(manager.to_owned(), rank);

@@ -180,7 +180,7 @@ impl Controller for ContainerController {
             self.find_container().ok_or_else(|| fatal("the task's container no longer exists"))?;
         let mut health = engine.subscribe_health(&container.id)?;
         let unhealthy = async {
-            // The health is unknown once the sender is dropped.
+            // The sender was dropped, so the container can no longer become unhealthy.
             if health.wait_for(|h| *h == HealthState::Unhealthy).await.is_err() {
                 std::future::pending::<()>().await;
             }
@@ -325,11 +325,13 @@ impl ContainerController {
         self.network_targets().next().unwrap_or_default()
     }
 
+    /// Returns the networks named in the task spec, including `host`, `none` and `bridge`.
     fn network_targets(&self) -> impl Iterator<Item = &str> {
         let targets = self.task.spec.as_ref().map(|s| s.networks.as_slice()).unwrap_or_default();
         targets.iter().map(|t| t.target.as_str())
     }
 
+    /// Creates or updates the task's sandbox. `resumed` means that a previous daemon created it.
     async fn ensure_sandbox(
         &self,
         resumed: bool,
@@ -339,7 +341,7 @@ impl ContainerController {
             attachments: self.attachments()?,
             private_userns,
             needs_default_bridge: self.needs_default_bridge(),
-            // The previous task may hold the ports until this task starts.
+            // Do not publish the ports before the container starts, because the previous task may still hold them.
             host_ports: if self.is_running() { self.requested_host_ports() } else { Vec::new() },
             proxy_protocol_ports: self.proxy_protocol_ports(),
             stack: stack::namespace(self.task.service_annotations.as_ref()).to_owned(),

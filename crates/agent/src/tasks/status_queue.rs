@@ -76,6 +76,7 @@ impl Drop for Batch {
 struct Shared {
     /// All tasks on this node with their latest status.
     tasks: Mutex<BTreeMap<String, Arc<Task>>>,
+    /// Statuses that have not been sent yet, by task ID.
     pending: Mutex<BTreeMap<String, TaskStatus>>,
     changes: broadcast::Sender<StatusChange>,
     status_available: Notify,
@@ -86,7 +87,7 @@ struct Shared {
 /// Status delivery failures.
 #[derive(Clone, Debug, Default)]
 pub struct DeliveryProblems {
-    /// Start time of the current run of failed calls, and the most recent error.
+    /// Time of the first of the current consecutive failed calls, and the most recent error.
     pub failing: Option<(Instant, String)>,
     /// Rejection reason by task ID, for tasks with a rejected latest status.
     pub rejected: BTreeMap<String, String>,

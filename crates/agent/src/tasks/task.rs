@@ -206,7 +206,7 @@ impl TaskActor {
     }
 
     /// Returns whether the exit is a successful completion. Many processes exit with code 0 when their node shuts down,
-    /// which is only a completion for jobs.
+    /// so such an exit counts as a completion only for jobs.
     fn is_successful_exit(&self, exit: &Exit) -> bool {
         let is_job = self.task.desired_state() == TaskState::Complete;
         exit.code == 0 && exit.detail.is_none() && (is_job || !exit.node_restarted)
@@ -247,7 +247,7 @@ impl TaskActor {
     }
 
     async fn remove(&mut self) {
-        // Leftovers from a failure are cleaned up at the next daemon start.
+        // If removal fails, the container is removed as an orphan at the next daemon startup.
         if let Err(error) = self.controller.shutdown().await {
             tracing::warn!(task = %self.task.id, %error, "failed to stop task container");
         }
@@ -317,6 +317,7 @@ impl TaskActor {
         self.transition(state, &error).await;
     }
 
+    /// Moves the task to `state` and reports it. Does nothing unless `state` is later than the current state.
     async fn transition(&mut self, state: TaskState, message: &str) {
         if state <= self.status.state() {
             return;

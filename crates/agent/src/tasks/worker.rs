@@ -72,6 +72,7 @@ impl Worker {
         while self.actors.join_next().await.is_some() {}
     }
 
+    /// Starts, updates and removes actors so that they match the assigned tasks.
     fn sync(&mut self, assignments: &Assignments) {
         for task in assignments.tasks.values() {
             match self.commands.get(&task.id) {

@@ -50,7 +50,7 @@ pub(super) fn grants(container: &ContainerSpec) -> Vec<Grant> {
         labels: _,
         command: _,
         args: _,
-        // Scoped to the stack in DNS.
+        // Any hostname is allowed, because its DNS record is visible only within the stack.
         hostname: _,
         env: _,
         dir: _,
@@ -88,7 +88,7 @@ pub(super) fn grants(container: &ContainerSpec) -> Vec<Grant> {
     host_access_reasons.extend(sysctls.keys().filter_map(|name| restricted_sysctl(name)));
     host_access_reasons.extend((*oom_score_adj < 0).then(|| "a negative OOM score".into()));
     host_access_reasons.extend(match container.userns() {
-        // Capabilities and system calls apply only to the container's own namespaces.
+        // In a private user namespace, extra capabilities and system calls affect only the container's own namespaces.
         Userns::Private => None,
         Userns::Default | Userns::Auto => weakened_confinement(cap_add, privileges.as_ref()),
         Userns::Host => Some("the host's user namespace".into()),
@@ -127,6 +127,7 @@ fn weakened_confinement(cap_add: &[String], privileges: Option<&Privileges>) -> 
         .then(|| "a seccomp or AppArmor profile without --userns private".into())
 }
 
+/// Returns a description of the mount if it requires an admin.
 fn restricted_mount(mount: &Mount) -> Option<String> {
     let Mount {
         r#type: _,
@@ -148,7 +149,7 @@ fn restricted_mount(mount: &Mount) -> Option<String> {
     match mount.r#type() {
         Type::Tmpfs => None,
         Type::Volume if is_local && is_plain_or_tmpfs(volume_driver_opts) => None,
-        // File servers trust the node, whichever stack uses the share.
+        // File servers authenticate the node rather than the stack, so any stack could reach another stack's data.
         Type::Volume => Some(format!("a volume with a device or network share at {target}")),
         Type::Bind => Some(format!("a bind mount at {target}")),
     }
@@ -197,6 +198,7 @@ fn allow_files(secrets: &[SecretReference], configs: &[ConfigReference]) {
     secrets.chain(configs).flatten().for_each(|FileTarget { name: _, uid: _, gid: _, mode: _ }| {});
 }
 
+/// Allows any health check. The destructuring forces new fields to be classified.
 fn allow_healthcheck(config: &HealthConfig) {
     let HealthConfig {
         test: _,

@@ -15,8 +15,8 @@ impl ClientRole {
 }
 
 impl ApiClient {
-    /// Returns whether the client may modify objects in `stack`. An empty name selects objects outside any stack. Always
-    /// false for viewers.
+    /// Returns whether the client may modify objects in `stack`. An empty `stack` means objects that belong to no stack.
+    /// Always false for viewers.
     pub fn may_change(&self, stack: &str) -> bool {
         match self.role() {
             ClientRole::Admin => true,

@@ -33,8 +33,8 @@ impl Node {
         !self.join_hostname.is_empty() && !self.join_hostname.eq_ignore_ascii_case(self.hostname())
     }
 
-    /// Returns the hostname if it can be trusted: the node joined with it and no other node had it first. A node can
-    /// report any hostname after joining.
+    /// Returns the hostname if it can be trusted, meaning that the node joined with this hostname and no other node
+    /// registered it first. The check is needed because a node can report any hostname after joining.
     pub fn verified_hostname(&self) -> Option<&str> {
         (!self.is_renamed() && !self.has_hostname_conflict()).then(|| self.hostname())
     }
@@ -73,7 +73,7 @@ impl Node {
         self.is_ready() && self.availability() == NodeAvailability::Active
     }
 
-    /// Returns the configured role. `role` is reconciled to it when the change is safe.
+    /// Returns the configured role. The managers change the actual `role` to match once doing so is safe.
     pub fn desired_role(&self) -> NodeRole {
         self.spec.as_ref().map_or(NodeRole::Worker, |spec| spec.desired_role())
     }

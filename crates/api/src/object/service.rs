@@ -125,7 +125,7 @@ impl Service {
         self.ports().iter().any(PortConfig::is_ingress)
     }
 
-    /// Returns the schedule if the service is a scheduled job.
+    /// Returns the schedule if the service is a cron job.
     pub fn schedule(&self) -> Option<&Schedule> {
         self.spec.as_ref()?.schedule.as_ref()
     }

@@ -68,7 +68,7 @@ impl<'a, 'v: 'a> Evaluation<'a, 'v> {
         Ok(&[])
     }
 
-    /// Converts a value to a string, and charges its length.
+    /// Converts a value to a string and charges its length to the budget.
     fn to_text(&self, value: Value<'a>) -> Result<Cow<'a, str>, TemplateError> {
         let text = match value {
             Value::Text(text) => text,
@@ -133,6 +133,8 @@ impl<'a, 'v: 'a> Evaluation<'a, 'v> {
         Ok(false)
     }
 
+    /// Looks up an environment variable, secret or config. A missing variable expands to an empty string, whereas a
+    /// missing secret or config is an error.
     fn resolve(&self, source: LookupSource, key: &str) -> Result<&'a str, TemplateError> {
         let kind = match ((self.lookup)(source, key), source) {
             (Some(data), _) => {
@@ -148,6 +150,7 @@ impl<'a, 'v: 'a> Evaluation<'a, 'v> {
     }
 }
 
+/// Returns the value of a field. The parser has validated `name`, so any other name is `.Service.Labels`.
 fn field_value<'a>(context: &'a Context, name: &str) -> Value<'a> {
     Value::Text(match name {
         ".Service.ID" => &context.service_id,

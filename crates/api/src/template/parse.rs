@@ -14,6 +14,7 @@ const MAX_EXCERPT_LEN: usize = 80;
 
 /// An unterminated `{{if}}`, with its completed branches and the condition of the current branch.
 struct OpenConditional {
+    /// Segments that precede the `{{if}}`, restored at its `{{end}}`.
     outer_segments: Vec<Segment>,
     branches: Vec<(Option<Expression>, Vec<Segment>)>,
     condition: Option<Expression>,
@@ -254,7 +255,7 @@ impl ExpressionParser {
         Some(value)
     }
 
-    /// Parses an operand or a function call. `last` is the piped-in final argument.
+    /// Parses an operand or a function call. `piped_argument` becomes the final argument of the call.
     fn parse_command(
         &mut self,
         depth: usize,

@@ -68,7 +68,7 @@ pub enum Function {
 }
 
 impl Function {
-    /// Parses a function name. Lookup functions are available only if `is_file` is true.
+    /// Parses a function name. Lookup functions are available only if `allows_lookups` is true.
     pub fn parse(name: &str, allows_lookups: bool) -> Option<Self> {
         Some(match name {
             "index" => Self::Index,

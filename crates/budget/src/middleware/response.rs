@@ -1,4 +1,5 @@
-//! A response body that keeps its request counted, and counts the bytes that a slow reader leaves in memory.
+//! A response body that holds the request's slot until it is dropped, and charges the caller for response data that it
+//! has not read yet.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -31,7 +32,7 @@ impl<B> ResponseBody<B> {
 
     fn next_chunk(&mut self) -> Option<Frame<Bytes>> {
         let (data, _) = self.unsent.as_mut()?;
-        // A slice would keep the whole allocation alive after its reservation is released.
+        // Copy the chunk, because a slice would keep the whole allocation alive after its reservation is released.
         let chunk = Bytes::copy_from_slice(&data[..data.len().min(MAX_CHUNK_SIZE)]);
         data.advance(chunk.len());
         if data.is_empty() {

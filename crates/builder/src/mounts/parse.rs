@@ -28,7 +28,9 @@ pub struct MountSpec {
     pub source: String,
     pub from: Option<String>,
     pub id: Option<String>,
+    /// Whether a bind mount is writable. Bind mounts are read-only by default.
     pub is_writable: bool,
+    /// Whether a cache mount is read-only. Cache mounts are writable by default.
     pub is_read_only: bool,
     pub is_required: bool,
     pub sharing: Sharing,

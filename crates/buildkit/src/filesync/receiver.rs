@@ -35,10 +35,13 @@ pub struct Receiver {
     /// Index of the next file.
     next_id: u32,
     created_dirs: BTreeSet<PathBuf>,
+    /// Files whose contents have not been requested yet, by index.
     files_to_request: VecDeque<(u32, Stat)>,
+    /// Files whose contents are being received, by index.
     requested_files: BTreeMap<u32, (File, Stat)>,
-    /// Hard links and directory timestamps, which are applied last.
+    /// Hard links as pairs of target and link path. They are created after all files are written.
     hard_links: Vec<(PathBuf, PathBuf)>,
+    /// Directory modification times in nanoseconds, which are applied last.
     dir_mtimes: Vec<(PathBuf, i64)>,
     listing_complete: bool,
     is_done: bool,

@@ -50,7 +50,8 @@ impl ClientCredentials {
         tcp.set_nodelay(true)?;
         let stream = TlsConnector::from(self.0.clone()).connect(name, tcp).await?;
         let mut stream = BufReader::new(stream);
-        // The server sends data first, after verifying the client certificate.
+        // In TLS 1.3 the client finishes its handshake before the server has verified it. Wait for the server's first
+        // data, so that a rejection is reported here.
         match stream.fill_buf().await.map_err(map_tls_alert)? {
             [] => {
                 Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the node closed the connection"))

@@ -16,7 +16,7 @@ use crate::{CaError, new_csr};
 
 const CERTIFICATE_CONTEXT: &str = "CA certificate";
 const KEY_CONTEXT: &str = "CA key";
-/// Minimum remaining validity, as in Docker. A root CA that expires sooner would soon need another rotation.
+/// Minimum remaining validity, as in Docker. A root CA with less would soon need another rotation.
 const MIN_VALIDITY: Duration = Duration::from_secs(365 * 24 * 3600);
 
 impl Root {

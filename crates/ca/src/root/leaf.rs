@@ -17,6 +17,7 @@ use crate::caller::{API_OU, client_ou, node_ou};
 
 /// Subject and key usages of a leaf certificate.
 struct LeafParams<'a> {
+    /// Description of the certificate for error messages.
     kind: &'static str,
     common_name: &'a str,
     organizational_unit: &'a str,

@@ -58,7 +58,7 @@ impl<'a> Converter<'a> {
     /// Sorts services topologically, otherwise preserving their order. Reports an error for circular dependencies.
     pub fn sort_by_dependencies(&mut self, services: Vec<StackService>) -> Vec<StackService> {
         let indices: BTreeMap<String, usize> = services.iter().map(service_name).zip(0..).collect();
-        // For each service: the indices of its dependents and its number of unresolved dependencies.
+        // For each service, record the indices of its dependents and its number of unresolved dependencies.
         let mut dependents = vec![Vec::new(); services.len()];
         let mut in_degree = vec![0; services.len()];
         for (index, service) in services.iter().enumerate() {

@@ -12,8 +12,8 @@ use crate::diagnostic::Diagnostic;
 use crate::view::View;
 
 impl<'a> Converter<'a> {
-    /// Returns the service mode. `default_to_job` selects `replicated-job` if no mode is specified; it is set for
-    /// scheduled services and for services that a dependent requires to complete.
+    /// Returns the service mode. `default_to_job` selects `replicated-job` if no mode is specified. It is set for cron
+    /// jobs and for services listed in `depends_on` with `service_completed_successfully`.
     pub fn mode(&mut self, service: &View<'a>, deploy: &View<'a>, default_to_job: bool) -> Mode {
         let single_replica = ReplicatedMode { replicas: 1 };
         let single_run = ReplicatedJobMode { max_concurrent: 1, total_completions: 1 };

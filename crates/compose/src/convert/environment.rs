@@ -64,8 +64,8 @@ impl<'a> Converter<'a> {
         Ok(variables)
     }
 
-    /// Reads the variables from an env file. Warnings about suspicious lines are emitted with `hint` appended, or
-    /// suppressed if `hint` is `None`.
+    /// Reads the variables from an env file. Warnings about suspicious lines are emitted with `warning_hint` appended,
+    /// or suppressed if it is `None`.
     fn read_variables(
         &mut self,
         view: &View<'a>,

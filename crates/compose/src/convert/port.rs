@@ -78,7 +78,7 @@ fn parse_port(item: &View<'_>) -> Result<Vec<PortConfig>, Diagnostic> {
     for key in ["target", "published", "protocol", "mode", "host_ip", "x-proxy"] {
         let Some(view) = item.get(key) else { continue };
         let value = view.str()?;
-        // Port 0 is allocated by the cluster.
+        // Skip port 0, which the cluster allocates, and ranges, which are expanded below.
         if key == "published" && (value == "0" || value.contains('-')) {
             continue;
         }

@@ -53,7 +53,7 @@ fn creates_only_used_networks_or_default() {
     assert_eq!(actual, [("shop_front", false), ("real", true)]);
 }
 
-/// `{"stack": "shop", "network": "back"}` and similar cases are from the Compose conformance suite.
+/// The `scoped_name` cases are from the Compose conformance suite.
 #[test]
 fn explicit_name_overrides_stack_prefix() {
     assert_eq!(scoped_name("shop", "back", None), "shop_back");

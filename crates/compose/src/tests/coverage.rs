@@ -15,6 +15,7 @@ const DEFAULT_ONLY_KEYS: [&str; 3] =
 /// Location of an entry, as a sequence of map and list indices.
 type IndexPath = Vec<usize>;
 
+/// Collects the schema pattern and index path of every map entry below `node` that the schema describes.
 fn collect_locations(
     node: &Node,
     pattern: &str,
@@ -52,7 +53,7 @@ fn collect_locations(
     }
 }
 
-/// Applies `edit` to the entry at `steps`.
+/// Applies `edit` to the entry at `index_path`.
 fn edit_entry(node: &mut Node, index_path: &[usize], edit: &dyn Fn(&mut Vec<Entry>, usize)) {
     match (&mut node.value, index_path) {
         (Value::Map(entries), [index]) => edit(entries, *index),

@@ -90,7 +90,7 @@ impl CreateFlags {
                 Ok(())
             }
             Err(error) => {
-                // The credentials could not be saved, so remove the client again.
+                // The credentials could not be saved, so remove the client that was just created.
                 let request = RemoveApiClientRequest { client: self.name.clone() };
                 call!(client, remove_api_client, request)?;
                 Err(error)
@@ -99,7 +99,8 @@ impl CreateFlags {
     }
 }
 
-/// Returns the managers' client endpoints and `true`, or their default endpoints and `false` if no manager is listening.
+/// Returns the endpoints on which the managers accept remote clients, and whether any manager is listening. If none is,
+/// returns each manager's address with the default port instead.
 async fn manager_endpoints(client: &Client) -> Result<(Vec<String>, bool)> {
     let mut managers = call!(client, list_nodes, ListNodesRequest::default())?.nodes;
     managers.retain(|node| node.role() == NodeRole::Manager);

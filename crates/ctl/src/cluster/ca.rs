@@ -45,6 +45,7 @@ pub struct CaFlags {
     quiet: bool,
 }
 
+/// Omits the paths of the certificate and the key.
 impl std::fmt::Debug for CaFlags {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("CaFlags").field("rotate", &self.rotate).finish_non_exhaustive()
@@ -136,8 +137,8 @@ async fn print_root_ca(client: &Client) -> Result<()> {
     Ok(output::line(root.certificate_pem.trim_end())?)
 }
 
-/// Warns about clients that still trust a replaced root CA. These clients continue to work, but also trust certificates
-/// forged with the old CA key.
+/// Warns about clients that still trust a replaced root CA. These clients continue to work, but would also accept
+/// certificates forged with the old CA key.
 fn warn_stale_clients(cluster: &Cluster) {
     let root_digest = cluster.root_ca.as_ref().map_or("", |root_digest| &root_digest.digest);
     let stale: Vec<&str> = cluster

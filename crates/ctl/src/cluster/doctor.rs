@@ -25,7 +25,7 @@ pub struct DoctorFlags {
 }
 
 impl DoctorFlags {
-    /// Runs the diagnostics through this node, which queries the other nodes. Fails if any problem is found.
+    /// Asks the connected node to run the diagnostics on all nodes and prints the report. Fails if any problem is found.
     pub async fn run(self, client: &Client) -> Result<()> {
         let format = self.format.parse()?;
         let info = client.info().await?;
@@ -81,8 +81,9 @@ fn degraded_service_findings(response: &ListServicesResponse) -> Vec<Finding> {
     response.services.iter().filter_map(finding).collect()
 }
 
-/// Returns a finding for each resource that exceeds the stack's quota. The shared quota is skipped, because its usage
-/// includes services created by admins and it only applies to operators without `--stack`.
+/// Returns a finding for each resource that exceeds the stack's quota. The shared quota, which has an empty stack name,
+/// is skipped: it only limits operators that are not restricted to a stack, but its usage also counts services created
+/// by admins.
 fn quota_findings(quota: &StackQuotaStatus) -> impl Iterator<Item = Finding> {
     let exceeds_quota = |r: &Resource| !quota.stack.is_empty() && quota.usage(*r) > quota.limit(*r);
     Resource::ALL.into_iter().filter(exceeds_quota).map(|resource| {

@@ -100,8 +100,8 @@ impl JoinFlags {
     }
 }
 
-/// Re-executes the process with the token in the environment, because any local user can read process arguments while
-/// the join is pending. Returns normally if `exec` fails.
+/// Re-executes the process with the token moved from the arguments to the environment, because any local user can read
+/// process arguments while the join is pending. Returns normally if there is no `--token` argument or `exec` fails.
 fn reexec_without_token(token: &str) {
     let mut args = std::env::args_os();
     let name = args.next().unwrap_or_default();

@@ -1,4 +1,5 @@
-//! `swarmctl cluster recover`: executes the `swarmd` binary, because recovery requires that no daemon or manager is running.
+//! `swarmctl cluster recover`: runs `swarmd recover` directly instead of calling the API, because the daemon must be
+//! stopped during recovery.
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
@@ -91,6 +92,7 @@ pub fn daemon_output(arguments: &[OsString]) -> Result<Vec<u8>> {
     }
 }
 
+/// Returns the path of the `swarmd` binary next to this executable, or only its name so that it is looked up in `PATH`.
 fn daemon_path() -> PathBuf {
     let sibling = std::env::current_exe().map(|exe| exe.with_file_name(DAEMON_BINARY));
     sibling.ok().filter(|path| path.exists()).unwrap_or_else(|| PathBuf::from(DAEMON_BINARY))

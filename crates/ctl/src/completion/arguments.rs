@@ -11,7 +11,7 @@ use crate::target::DaemonTarget;
 
 /// Commands that take new names as positional arguments. Their flags still refer to existing objects.
 const CREATE_COMMANDS: [&str; 2] = ["create", "import"];
-/// Command that uses no daemon; its node arguments are lab hosts.
+/// Command that gets no completers, because its node arguments name lab hosts rather than objects known to a daemon.
 const LAB_COMMAND: &str = "lab";
 
 /// Adds completers that fetch object names from the daemon selected by `target`.
@@ -131,7 +131,7 @@ fn listed_kinds(parent: &str, name: &str) -> &'static [Kind] {
     }
 }
 
-/// Returns the filter keys and their values, as listed in the help.
+/// Returns the filter keys of `arg` and the fixed values of each key. The values are parsed from the key's help text.
 fn filter_keys(arg: &Arg) -> Vec<(String, Vec<String>)> {
     let keys = arg.get_value_parser().possible_values().into_iter().flatten();
     keys.map(|key| {

@@ -117,6 +117,7 @@ struct PathStat {
     link_target: String,
 }
 
+/// Access to a container's filesystem through the archive endpoints of the Docker API.
 struct ContainerFs {
     container: ResolvedContainer,
     keep_owners: bool,
@@ -141,13 +142,16 @@ impl ContainerFs {
         let source = path.to_owned();
         let pack_task =
             tokio::task::spawn_blocking(move || archive::pack(Path::new(&source), &name, writer));
-        // Check the upload first: if the node aborts, packing fails only as a side effect.
+        // Check the upload result first: if the node aborts the upload, packing also fails, but with a less useful error.
         self.upload_archive(&dir, body).await?;
         pack_task.await?.with_context(|| path.to_owned())
     }
 
-    /// Copies a container path to the local filesystem. The copy is named after `source_arg`, the user's argument,
-    /// because with `-L` the container controls `path` and could otherwise overwrite any file below the destination.
+    /// Copies a container path to the local filesystem.
+    ///
+    /// The copy is named after `source_arg`, the path that the user typed, rather than after `path`. With `-L`, `path`
+    /// is a symlink target that the container controls, so using its name would let the container overwrite any file in
+    /// the destination.
     async fn copy_to_local(&self, path: &str, source_arg: &str, dest: &str) -> Result<()> {
         if dest == STDIO_PATH {
             let mut archive = self

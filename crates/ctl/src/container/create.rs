@@ -108,7 +108,7 @@ impl CreateFlags {
         })
     }
 
-    /// Creates the container and returns its ID. `is_attached` indicates that a client will attach before the container starts.
+    /// Creates the container and returns its ID. `will_attach` indicates that a client will attach before the container starts.
     pub async fn create(&self, client: &Client, will_attach: bool) -> Result<String> {
         let engine = self.node.engine(client);
         let (image_name, _) = self.command.split_first().context("an image is required")?;

@@ -8,7 +8,7 @@ use super::resolve::NodeFlag;
 use crate::client::Client;
 use crate::output;
 
-/// Markers for changed, added and deleted paths.
+/// Markers for changed, added and deleted paths, indexed by the `Kind` field of the Docker API.
 const CHANGE_MARKERS: [&str; 3] = ["C", "A", "D"];
 
 /// Options for `diff`.

@@ -87,7 +87,7 @@ async fn start_container(container: &ResolvedContainer) -> Result<()> {
     };
     if error.downcast_ref::<ApiError>().is_some() {
         let delete_path = api_path(&["containers", &container.id], &[("v", "1")]);
-        // With `--rm`, the container has already been removed.
+        // Ignore errors: with `--rm`, the engine has already removed the container.
         let _ = container.engine.request(Method::DELETE, delete_path).await;
     }
     Err(report_start_failure(error))

@@ -68,16 +68,18 @@ pub struct SignalProxy {
 }
 
 impl SignalProxy {
-    /// Waits until the user has sent [`MAX_INTERRUPTS`] termination signals, and returns the error to report.
+    /// Waits until the user has sent [`MAX_TERMINATION_SIGNALS`] termination signals, and returns the error to report.
     pub async fn aborted(&self) -> Error {
         self.abort.cancelled().await;
         anyhow!(
-            "container is still running after {MAX_TERMINATION_SIGNALS} termination signals; detaching"
+            "container is still running after {MAX_TERMINATION_SIGNALS} termination signals; \
+             detaching"
         )
     }
 }
 
-/// Runs `future`, failing early on SIGINT or SIGTERM. For use while signal handlers are installed.
+/// Runs `future`, failing early on SIGINT or SIGTERM. Needed after [`SignalHandlers::install`], because those signals
+/// then no longer terminate the process.
 pub async fn interruptible<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
     let mut sigterm = signal(SignalKind::terminate())?;
     tokio::select! {

@@ -22,8 +22,8 @@ use crate::error::terminated as terminated_by_signal;
 
 /// Size of the copy buffer in bytes.
 const BUFFER_SIZE: usize = 64 << 10;
-/// Length of a multiplexed frame header: the stream ID is the first byte and the payload length is the last four. See
-/// `/containers/{id}/attach`.
+/// Length of a multiplexed frame header. The first byte is the stream ID, and the last four bytes are the payload
+/// length. See the Docker API documentation for `/containers/{id}/attach`.
 const HEADER_LEN: usize = 8;
 const STDERR_STREAM_ID: u8 = 2;
 
@@ -135,7 +135,8 @@ pub async fn copy_multiplexed(reader: &mut (impl AsyncRead + Unpin)) -> std::io:
     Ok(())
 }
 
-/// Forwards stdin until EOF. The daemon also scans for the detach keys and closes the connection.
+/// Forwards stdin until EOF, and cancels `detached` when the user enters the detach keys. The keys are still forwarded,
+/// because the daemon scans for them too and then closes the connection.
 async fn send_input(
     mut writer: WriteHalf<TokioIo<Upgraded>>,
     attach_stdin: bool,
@@ -159,7 +160,7 @@ async fn send_input(
 /// TTY of a container or exec instance, resized to match the local terminal.
 pub struct RemoteTty {
     engine: Engine,
-    /// `containers` or `exec`.
+    /// First segment of the API path: `containers` or `exec`.
     collection: &'static str,
     id: String,
 }
@@ -173,6 +174,7 @@ impl RemoteTty {
         Self { engine: engine.clone(), collection: "exec", id: id.to_owned() }
     }
 
+    /// Resizes the remote TTY immediately and whenever the local terminal is resized.
     async fn sync_size(self) {
         let Ok(mut sigwinch) = signal(SignalKind::window_change()) else { return };
         loop {

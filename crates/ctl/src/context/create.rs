@@ -40,6 +40,7 @@ impl CreateFlags {
     }
 }
 
+/// Parses the `--docker` value into the daemon endpoints and the TLS credentials.
 fn parse_endpoint(text: &str) -> Result<(Vec<String>, Option<TlsFiles>)> {
     let (mut hosts, mut files) = (Vec::new(), [const { None }; 3]);
     let read_file = |path: &str| {

@@ -62,7 +62,8 @@ impl TlsFiles {
 }
 
 impl Context {
-    /// Returns the content of `meta.json`. Docker supports only one host and ignores the additional `swarm` endpoint.
+    /// Returns the content of `meta.json`. Docker supports only one host per context, so the full list is stored under
+    /// an additional `swarm` endpoint, which Docker ignores.
     pub fn to_meta(&self) -> Value {
         let mut endpoints = json!({ "swarm": { "Hosts": self.hosts } });
         if let Some(host) = self.hosts.iter().find(|host| !host.starts_with("unix:")) {
@@ -72,7 +73,7 @@ impl Context {
         json!({ "Name": self.name, "Metadata": metadata, "Endpoints": endpoints })
     }
 
-    /// Creates a context from metadata written by [`Self::meta`] or by Docker.
+    /// Creates a context from metadata written by [`Self::to_meta`] or by Docker.
     pub fn from_meta(name: &str, meta: &Value, tls_files: Option<TlsFiles>) -> Self {
         let endpoints = &meta["Endpoints"];
         let swarm_hosts = endpoints["swarm"]["Hosts"].as_array().into_iter().flatten();

@@ -48,7 +48,7 @@ impl ContextStore {
         }
     }
 
-    /// Returns the name of the context in effect. The environment takes precedence over [`Self::current`].
+    /// Returns the name of the context in effect. The environment takes precedence over [`Self::saved_name`].
     pub fn effective_name(&self) -> Result<String> {
         let from_env = std::env::var(CONTEXT_ENV).ok().filter(|name| !name.is_empty());
         from_env.map_or_else(|| self.saved_name(), Ok)

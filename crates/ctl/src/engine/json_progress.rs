@@ -114,6 +114,7 @@ impl Renderer {
         }
     }
 
+    /// Returns the output that overwrites the line of layer `id`, or that appends a line if the layer is new.
     fn redraw(&mut self, id: &str, line: String, height: usize) -> String {
         let Some(index) = self.layers.iter().position(|(layer, _)| layer == id) else {
             self.layers.push((id.to_owned(), String::new()));

@@ -195,6 +195,7 @@ impl BuildFlags {
         Ok(image_id(&display_progress(response, progress).await?))
     }
 
+    /// Returns a builder for the build request, with the secrets in the `X-Build-Secrets` header.
     fn request_builder(&self, path: String) -> Result<hyper::http::request::Builder> {
         let secrets = secrets::read_secrets(&self.secret)?;
         let request = Request::post(path).header(HOST, "node");

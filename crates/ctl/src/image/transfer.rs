@@ -96,8 +96,8 @@ pub async fn find_image_source(client: &Client, image: &str) -> Option<Engine> {
     timeout(LOOKUP_TIMEOUT, first).await.ok().flatten()
 }
 
-/// Copies an image between nodes. Returns `false` if the source does not have the image. The source controls the tags in
-/// the archive, so `with_tags` must be `false` unless it is trusted.
+/// Copies an image between nodes. Returns `false` if the source node does not have the image. The source node controls
+/// the tags in the archive, so `with_tags` must be `false` unless that node is trusted.
 pub async fn copy_image(from: &Engine, to: &Engine, image: &str, with_tags: bool) -> Result<bool> {
     let archive =
         match from.request(Method::GET, api_path(&["images", "get"], &[("names", image)])).await {

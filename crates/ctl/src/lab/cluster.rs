@@ -20,7 +20,7 @@ use crate::target::DaemonTarget;
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for all nodes to become ready after the last join.
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
-/// Delay before the pending nodes are reported.
+/// Time to wait before printing the nodes that are not ready yet.
 const REPORT_DELAY: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -74,7 +74,8 @@ pub async fn form_cluster(members: &[Member]) -> Result<()> {
     wait_until_ready(manager_client, members).await
 }
 
-/// Returns the index of the first member that serves a cluster, waiting for managers that are still starting.
+/// Returns the index of the first member that serves the control API, waiting for managers that are still starting.
+/// Returns `None` if no member is a manager yet.
 async fn find_manager(clients: &[Client]) -> Result<Option<usize>> {
     let deadline = Instant::now() + READY_TIMEOUT;
     loop {
@@ -96,6 +97,7 @@ async fn find_manager(clients: &[Client]) -> Result<Option<usize>> {
     }
 }
 
+/// Initializes the cluster on the first manager and returns the index of that member.
 async fn init_cluster(members: &[Member], clients: &[Client]) -> Result<usize> {
     let index = members.iter().position(|m| m.is_manager).context("the lab has no manager")?;
     let (member, client) = (&members[index], &clients[index]);

@@ -159,6 +159,7 @@ fn parse_net(text: &str) -> Option<IpNet> {
     text.parse().ok().or_else(|| text.parse::<std::net::IpAddr>().ok().map(IpNet::from))
 }
 
+/// Returns the configuration of the subnet that contains `range`. `kind` and `text` describe the range in the error message.
 fn find_subnet<'p>(
     subnets: &'p mut [(IpNet, IpamConfig)],
     kind: &str,

@@ -89,7 +89,7 @@ struct DrainStatus {
 }
 
 impl DrainStatus {
-    /// Builds the status for the `remaining` tasks. `all` contains every task of their services.
+    /// Builds the status for the `remaining` tasks. `service_tasks` contains every task of their services.
     fn new(remaining: &[Task], service_tasks: &[Task]) -> DrainStatus {
         let is_pending = |t: &&Task| t.should_run() && t.state() < TaskState::Running;
         let blocker = |t: &Task| match (status_reason(t), t.consecutive_failures) {

@@ -9,7 +9,8 @@ use swarm_api::{
 
 use crate::task_list::status_reason;
 
-/// Extra time for the manager, which monitors the tasks for the same period and may finish slightly later.
+/// Extra time to wait after the monitor period during an update. The manager monitors the tasks for the same period and
+/// may report its result slightly later.
 const MONITOR_GRACE: Duration = Duration::from_secs(2);
 /// Time allowed for the manager to create the tasks of a global service.
 const GLOBAL_TASKS_DELAY: Duration = Duration::from_secs(2);
@@ -107,9 +108,12 @@ impl Progress {
 pub struct ProgressState {
     rollback_requested: bool,
     verify_stability: bool,
+    /// Number of failures in one slot after which the wait fails. `None` means no limit.
     max_failures: Option<usize>,
-    /// IDs of the tasks that existed at the start of the wait. The cause of their failures may have been fixed since.
+    /// IDs of the tasks that existed at the start of the wait. Their failures alone do not fail the wait, because the
+    /// cause may have been fixed since.
     initial_task_ids: Option<BTreeSet<String>>,
+    /// Elapsed time of the wait at which all tasks were first seen running. Reset if a task stops.
     stable_since: Option<Duration>,
     rolling_back: bool,
     /// Reason for the rollback, which later manager messages omit.
@@ -120,10 +124,12 @@ pub struct ProgressState {
     last_update_message: String,
 }
 
+/// Tasks grouped by slot number and node ID. The node ID is empty for replicated services, and the slot number is 0 for
+/// global services.
 type Slots<'a> = BTreeMap<(u64, &'a str), Vec<&'a Task>>;
 
 impl ProgressState {
-    /// Creates the initial state. With `verify`, tasks must remain running for the service's monitor period.
+    /// Creates the initial state. With `verify_stability`, tasks must remain running for the service's monitor period.
     pub fn new(
         rollback_requested: bool,
         verify_stability: bool,
@@ -317,14 +323,15 @@ fn monitor_period(service: &Service, rolling_back: bool) -> Duration {
     swarm_api::time::to_std_or(config.and_then(|c| c.monitor.as_ref()), defaults::UPDATE_MONITOR)
 }
 
-/// Groups tasks by slot, newest first, excluding tasks that are pending removal.
+/// Groups tasks by slot, excluding tasks that are pending removal.
 fn group_by_slot<'a>(tasks: &[&'a Task]) -> Slots<'a> {
     let mut slots = Slots::new();
     for task in tasks.iter().filter(|t| t.desired_state() < TaskState::Remove) {
         let node = if task.slot == 0 { task.node_id.as_str() } else { "" };
         slots.entry((task.slot, node)).or_default().push(task);
     }
-    // A slot removed by scaling has no desired task but may still have history.
+    // Sort the tasks that should still run first, and then from newest to oldest. A slot removed by scaling may contain
+    // only old tasks.
     for tasks in slots.values_mut() {
         tasks.sort_by_key(|t| {
             let created = t.meta.as_ref().map_or(0, |m| m.created_index);
@@ -352,7 +359,7 @@ fn failure_reason(task: &Task) -> String {
     }
 }
 
-/// Returns whether the slot's task is running or has completed successfully.
+/// Returns whether the slot's current task is running, or has completed and will not be restarted.
 fn is_slot_done(tasks: &[&Task], restart: &RestartPolicy) -> bool {
     let Some(task) = tasks.first() else { return false };
     match task.state() {

@@ -44,7 +44,7 @@ impl ChangeWatcher {
         }
     }
 
-    /// Opens the watch stream if necessary. On failure, [`ChangeWatcher::next`] falls back to polling.
+    /// Opens the watch stream if necessary. On failure, [`ChangeWatcher::wait_for_refresh`] falls back to polling.
     pub async fn subscribe(&mut self) {
         if self.stream.is_some() {
             return;

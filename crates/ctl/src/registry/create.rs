@@ -34,9 +34,10 @@ const CERTIFICATE_SECRET: &str = "registry.pem";
 const HTPASSWD_SECRET: &str = "registry.users";
 /// The only registry account. Its password is available to managers and admins, but not to workers.
 const USER: &str = "swarm";
-/// Default placement constraint. The registry runs on a manager because its node can replace any stored image.
+/// Default placement constraint. The registry runs on a manager because the node that hosts it can replace any stored image.
 const DEFAULT_CONSTRAINT: &str = "node.role==manager";
-/// Minimum bcrypt cost. The password is random, so it cannot be guessed, and it is verified on every request.
+/// The lowest cost that bcrypt allows. The password is random, so slow hashing adds no security, and the registry
+/// verifies it on every request.
 const BCRYPT_COST: u32 = 4;
 /// Maximum time for the registry to respond after its tasks have started.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -213,7 +214,7 @@ fn registry_config() -> String {
         },
         "http": {
             "addr": format!(":{DEFAULT_PORT}"),
-            // All replicas must share this secret because an upload can span several of them.
+            // All replicas must share this secret because the requests of one upload can reach different replicas.
             "secret": id::random_id(),
             "tls": { "certificate": certificate_path, "key": certificate_path },
         },
@@ -222,7 +223,8 @@ fn registry_config() -> String {
     .to_string()
 }
 
-/// Polls the registry until it accepts `auth`. Its configuration propagates to the nodes while it starts.
+/// Polls the registry until it accepts `auth`. The first attempts may fail because the registry's certificate and
+/// credentials are still propagating to the nodes.
 async fn wait_until_ready(client: &Client, auth: &RegistryAuth) -> Result<()> {
     let started = Instant::now();
     loop {

@@ -49,6 +49,7 @@ pub async fn remove(client: &Client) -> Result<()> {
     join_errors(errors)
 }
 
+/// Adds the error of `result` to `errors`, unless the object was not found.
 fn collect_error(errors: &mut Vec<Error>, result: Result<()>) {
     errors.extend(result.err().filter(|error| !is_not_found(error)));
 }

@@ -188,8 +188,8 @@ impl SharedFlags {
     }
 }
 
-/// Sets the replica count. Returns `false` if the service mode has no replica count. A job that allows all of its tasks
-/// to run concurrently continues to do so.
+/// Sets the replica count. Returns `false` if the service mode has no replica count. If a job allowed all of its tasks
+/// to run concurrently, its concurrency limit is set to the new count as well.
 pub fn set_replicas(spec: &mut ServiceSpec, replicas: u64) -> bool {
     match &mut spec.mode {
         Some(service_spec::Mode::Replicated(mode)) => mode.replicas = replicas,

@@ -45,8 +45,8 @@ pub fn image_mut(spec: &mut ServiceSpec) -> &mut String {
     &mut container_mut(task_mut(spec)).image
 }
 
-/// Resolves `image` to a digest. Returns `None` if that fails, because the nodes may still reach its registry. Returns an error
-/// if this client is not allowed to use the image.
+/// Resolves `image` to a digest. Returns `None` instead of an error if that fails, because other nodes may still be able
+/// to reach the registry. Returns an error if this client is not allowed to use the image.
 pub async fn resolve(client: &Client, image: &str) -> Result<Option<PinnedImage>> {
     let auth = registry_auth::try_auth_for(image).await;
     let request = ResolveImageRequest { reference: image.to_owned(), auth, local_only: false };

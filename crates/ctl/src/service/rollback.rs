@@ -47,7 +47,7 @@ impl RollbackFlags {
     }
 }
 
-/// Rolls back to version `to` and waits for convergence. Version 0 swaps the current and previous specs.
+/// Rolls back to `to_version` and waits for convergence. Version 0 swaps the current and previous specs.
 pub async fn roll_back(
     client: &Client,
     reference: &str,
@@ -82,7 +82,8 @@ pub async fn start_rollback(
             Err(error) => retry.backoff(error, format_args!("service {reference}")).await?,
         }
         let current = find(client, reference).await?;
-        // Do not silently revert a concurrent spec change. Any other change only reflects update progress and is safe to retry.
+        // If the conflict was caused by a spec change, fail instead of silently reverting that change. Any other
+        // conflict only reflects update progress, so retrying is safe.
         if current.spec != service.spec {
             bail!(
                 "service {reference} was modified concurrently: check 'swarmctl service history \
@@ -93,7 +94,7 @@ pub async fn start_rollback(
     }
 }
 
-/// Builds the request to roll back to version `to`, or to the previous spec if `to` is 0.
+/// Builds the request to roll back to `to_version`, or to the previous spec if `to_version` is 0.
 pub fn rollback_request(service: &Service, to_version: u64) -> Result<UpdateServiceRequest> {
     if to_version == 0 && service.previous_spec.is_none() {
         bail!("service {} does not have a previous spec", service.spec_name());

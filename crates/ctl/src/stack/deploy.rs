@@ -131,7 +131,8 @@ impl DeployFlags {
         progress::wait(client, targets, self.timeout.to_wait_options(self.quiet)).await
     }
 
-    /// Removes, creates and updates services in a single transaction, because names and ports may move between services.
+    /// Removes, creates and updates services in a single transaction, because a name or port that one service releases
+    /// may be taken by another.
     async fn apply_services(
         &self,
         client: &Client,
@@ -203,6 +204,7 @@ async fn fetch_existing(client: &Client) -> Result<ExistingObjects> {
     })
 }
 
+/// Creates or updates the networks, secrets and configs in `plan`.
 async fn apply_resources(client: &Client, plan: &Plan<'_>) -> Result<()> {
     for (secret, stored) in &plan.secrets_to_update {
         call!(client, update_secret, requests::update_secret(secret, stored))?;
@@ -255,8 +257,10 @@ impl ImageResolver<'_> {
         Ok(())
     }
 
-    /// Pins the image of `spec`. `current` is the service's existing digest if the Compose file still names the same
-    /// image. It is retained if the registry is unreachable or this client is not allowed to use the image.
+    /// Pins the image of `spec`.
+    ///
+    /// `current` is the image that the service is already pinned to, if the Compose file still names the same image. It
+    /// is used as a fallback if the registry is unreachable or this client is not allowed to use the image.
     async fn pin(&mut self, spec: &mut ServiceSpec, current: Option<PinnedImage>) -> Result<()> {
         let should_resolve = match self.mode {
             ResolveImage::Always => true,

@@ -34,7 +34,7 @@ pub struct Plan<'a> {
     pub new_networks: Vec<&'a StackNetwork>,
     /// New secrets.
     pub new_secrets: Vec<&'a StackSecret>,
-    /// Existing secrets that need a label update.
+    /// Existing secrets, each with its stored object. Their labels are always updated.
     pub secrets_to_update: Vec<(&'a StackSecret, &'a Secret)>,
     /// New configs.
     pub new_configs: Vec<&'a StackConfig>,
@@ -155,8 +155,10 @@ fn missing_external(stack: &Stack, kind: &str, key: &str, name: &str) -> Error {
     Error::msg(stack.diagnostic(format!("{kind}s.{key}"), message))
 }
 
-/// Returns the existing service that `desired` updates, if any. Copies its force-update counter into `desired` to avoid
-/// replacing its tasks, and its replica count if the service is autoscaled.
+/// Returns the existing service that `desired` updates, if any.
+///
+/// Copies the force-update counter of that service into `desired`, so that its tasks are not replaced needlessly. If the
+/// service is autoscaled, also copies its replica count, clamped to the new autoscaling range.
 pub fn merge_existing<'a>(
     desired: &mut ServiceSpec,
     existing: &'a ExistingObjects,

@@ -46,9 +46,10 @@ pub fn rotate_configs(stack: &mut Stack, existing: &ExistingObjects) {
     });
 }
 
-/// Like [`rotate_configs`], but for secrets. Only managers can read secret data, so a dry-run update compares it with
-/// the newest version, which the last deployment used. This takes one request per secret, regardless of the number of
-/// versions.
+/// Like [`rotate_configs`], but for secrets.
+///
+/// Clients cannot read secret data, so a dry-run update asks the managers to compare the data. Only the newest version,
+/// which the last deployment used, is compared. This takes one request per secret, regardless of the number of versions.
 pub async fn rotate_secrets(
     client: &Client,
     stack: &mut Stack,
@@ -80,7 +81,8 @@ fn newest<'a>(versions: &BTreeMap<usize, &'a Secret>) -> Option<(usize, &'a Secr
         .max_by_key(|(_, stored)| created(stored))
 }
 
-/// Returns whether `stored` has the same data as `secret`.
+/// Returns whether `stored` has the same data as `secret`. Secret data is immutable, so the managers reject a simulated
+/// update with different data.
 async fn has_same_data(client: &Client, stored: &Secret, secret: &StackSecret) -> Result<bool> {
     let mut candidate = secret.clone();
     stored.name().clone_into(&mut candidate.spec.annotations.get_or_insert_default().name);
@@ -98,6 +100,7 @@ fn is_invalid_argument(error: &Error) -> bool {
         .is_some_and(|rejection| rejection.code == Code::InvalidArgument)
 }
 
+/// Changes `name` and the name in `annotations` to version `number`, and records the change in `renamed`.
 fn rename_to_version(
     renamed: &mut RenameMap,
     name: &mut String,

@@ -53,7 +53,7 @@ async fn find_rejected_change(
     batch.changes.get(accepted_len)?.change.clone()
 }
 
-/// Returns the Compose file path of the object that `change` affects.
+/// Returns the key path in the Compose file, such as `services.web`, of the object that `change` affects.
 fn compose_key_path(stack: &Stack, change: &Change) -> Option<String> {
     let name = |annotations: Option<&Annotations>| annotations.map(|a| a.name.clone());
     match change {

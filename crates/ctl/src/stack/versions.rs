@@ -22,7 +22,8 @@ pub fn version_name(base: &str, number: usize) -> String {
     prefix + &suffix
 }
 
-/// Returns the 32-bit FNV-1a hash. The result is persisted in names, so the unstable standard library hasher cannot be used.
+/// Returns the 32-bit FNV-1a hash. The result is persisted in names, so the standard library's hasher, which may change
+/// between Rust releases, cannot be used.
 fn checksum(text: &str) -> u32 {
     text.bytes().fold(0x811c_9dc5, |sum, byte| (sum ^ u32::from(byte)).wrapping_mul(0x0100_0193))
 }

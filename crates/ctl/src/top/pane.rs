@@ -48,7 +48,7 @@ impl Pane {
         }
     }
 
-    /// Returns the rows of the pane. Tasks are filtered by `selection`.
+    /// Returns the rows of the pane. Tasks are filtered by `task_filter`.
     pub fn rows(self, state: &State, task_filter: &TaskFilter, now: SystemTime) -> Vec<Row> {
         match self {
             Self::Nodes => nodes::rows(state),

@@ -15,7 +15,7 @@ use super::view::{Prompt, View, ViewContext};
 
 /// Minimum terminal size in columns and lines.
 const MIN_SIZE: (u16, u16) = (60, 10);
-/// Height at which each pane is guaranteed a minimum share of the screen.
+/// Screen height from which each pane is guaranteed a minimum share of the lines.
 const LARGE_HEIGHT: u16 = 40;
 /// Divisor of the screen height that yields the guaranteed share.
 const MIN_SHARE_DIVISOR: u16 = 6;

@@ -62,7 +62,7 @@ impl Nsd {
 
 impl Drop for Nsd {
     fn drop(&mut self) {
-        // NSD only terminates its child processes on SIGTERM.
+        // NSD terminates its child processes only if it receives SIGTERM, so SIGKILL would leave them running.
         let process = Pid::from_raw(self.process.id().cast_signed());
         let _ = kill(process, Signal::SIGTERM).map(|()| self.process.wait());
     }

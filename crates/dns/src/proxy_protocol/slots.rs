@@ -61,7 +61,7 @@ impl Slots {
         Self { created_at: Instant::now(), table: Arc::default() }
     }
 
-    /// Acquires a slot for a connection from `from`. Returns `None` if all slots are in use and none can be evicted.
+    /// Acquires a slot for a connection from `client_ip`. Returns `None` if all slots are in use and none can be evicted.
     pub fn acquire(&self, client_ip: Ipv4Addr) -> Option<Slot> {
         let (now, mut table) = (self.elapsed_ms(), self.table.lock());
         if table.connections.len() >= MAX_CONNECTIONS {
@@ -100,7 +100,7 @@ impl Drop for Slot {
     }
 }
 
-/// Selects the connection to evict for a new connection from `from`, and returns its ID.
+/// Selects the connection to evict for a new connection from `client_ip`, and returns its ID.
 fn select_victim(candidates: &[Candidate], client_ip: Ipv4Addr) -> Option<u64> {
     let mut counts: HashMap<Ipv4Addr, usize> = HashMap::new();
     candidates.iter().for_each(|candidate| *counts.entry(candidate.client_ip).or_default() += 1);

@@ -54,7 +54,8 @@ fn to_socket_addr(storage: SockaddrStorage) -> Option<SocketAddr> {
     v4.or_else(|| storage.as_sockaddr_in6().map(|v6| SocketAddr::V6((*v6).into())))
 }
 
-/// Sends multiple responses in a single system call. Returns the number sent.
+/// Sends multiple responses in a single system call and returns the number sent. Leaves a single response for the caller
+/// to send.
 pub(super) fn send_batch(socket: &UdpSocket, replies: &[(Vec<u8>, SocketAddr)]) -> usize {
     if replies.len() < 2 {
         return 0;

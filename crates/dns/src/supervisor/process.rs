@@ -25,7 +25,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between connection attempts.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// File descriptors for a worker: the UDP and TCP sockets of a resolver, or the two sides of a relay.
+/// File descriptors for a worker: the UDP and TCP sockets of a resolver, or the listener and network namespace of a relay.
 pub type Sockets = [OwnedFd; 2];
 
 /// A zone with its version and most recent update.
@@ -43,10 +43,12 @@ pub(super) struct Process {
     client: Client,
     /// Second connection, used by a background thread to detect process exit.
     exit_watch: Client,
-    /// Set when the daemon closes `watch` intentionally.
+    /// Set when the daemon closes `exit_watch` intentionally.
     is_closing: Arc<AtomicBool>,
     pub binary_id: BinaryId,
+    /// Version of each loaded zone, by network ID.
     pub zone_versions: BTreeMap<String, u64>,
+    /// Running workers by name.
     pub workers: BTreeMap<String, WorkerSpec>,
 }
 
@@ -223,15 +225,15 @@ impl Process {
         Ok(())
     }
 
-    /// Returns duplicates of the sockets used to serve a task.
+    /// Returns duplicates of a worker's sockets.
     pub fn sockets(&mut self, name: &str) -> io::Result<Sockets> {
         let (_, fds) = self.client.call(&Request::Sockets { task: name.to_owned() }, &[])?;
         fds.try_into()
             .map_err(|_| io::Error::other("swarmd-dns did not return the expected sockets"))
     }
 
-    /// Stops serving a task. If `immediate` is set, pending queries are dropped; otherwise another process continues
-    /// serving them.
+    /// Stops a worker. If `immediate` is set, its in-flight queries are dropped. Otherwise they are completed, which
+    /// allows a handover to another process.
     pub fn stop_worker(&mut self, name: &str, immediate: bool) -> io::Result<()> {
         self.client.call(&Request::StopWorker { task: name.to_owned(), now: immediate }, &[])?;
         self.workers.remove(name);

@@ -32,14 +32,16 @@ pub struct HealthCheck {
 pub(super) struct SupervisorState {
     config: DnsProcessConfig,
     process_exited: Arc<Notify>,
-    /// Identity of the current server binary. Its process replaces servers running other binaries.
+    /// Identity of the current server binary. A server running this binary replaces servers that run any other.
     binary_id: BinaryId,
     processes: Vec<Process>,
     /// Zones by network ID.
     zones: HashMap<String, VersionedZone>,
+    /// Desired workers by name.
     workers: HashMap<String, Worker>,
     /// Whether a server has already run the current binary. If so, the next start is a restart.
     has_run: bool,
+    /// Whether the server was restarted since the last health check.
     restarted: bool,
 }
 
@@ -52,7 +54,7 @@ struct Worker {
 }
 
 impl SupervisorState {
-    /// Restores the tasks from any servers that are already running.
+    /// Restores the workers from any servers that are already running.
     pub fn open(config: DnsProcessConfig, process_exited: Arc<Notify>) -> io::Result<Self> {
         let binary_id =
             config.command.first().map(|binary_id| BinaryId::from_path(Path::new(binary_id)));
@@ -127,7 +129,7 @@ impl SupervisorState {
     }
 
     pub fn set_sockets(&mut self, name: &str, sockets: Sockets) -> io::Result<()> {
-        // The task may have been removed concurrently.
+        // The worker may have been removed concurrently.
         let Some(worker) = self.workers.get_mut(name) else { return Ok(()) };
         (worker.sockets, worker.sockets_lost) = (Some(sockets), false);
         self.reconcile()
@@ -161,8 +163,8 @@ impl SupervisorState {
         Ok(HealthCheck { restarted: std::mem::take(&mut self.restarted), needs_sockets })
     }
 
-    /// Rediscovers the running servers and reloads their state. If a server has dropped a task, the task's sockets are
-    /// marked as lost.
+    /// Rediscovers the running servers and reloads their state. If a server has dropped a worker, the worker's sockets
+    /// are marked as lost.
     fn rediscover(&mut self) -> io::Result<()> {
         let previous = std::mem::take(&mut self.processes);
         self.processes = find_processes(&self.config.dir, &self.process_exited)?;
@@ -193,6 +195,7 @@ impl SupervisorState {
         }
     }
 
+    /// Updates the current server, then stops outdated servers that have no workers left.
     fn push_state(&mut self) -> io::Result<()> {
         if self.workers.is_empty() && self.processes.is_empty() {
             return Ok(());
@@ -225,6 +228,8 @@ impl SupervisorState {
         Ok(self.processes.len() - 1)
     }
 
+    /// Sends the zones and workers to `current`, takes over workers from outdated servers, and stops workers that are no
+    /// longer needed.
     fn push_state_to(&mut self, current: &mut Process) -> io::Result<()> {
         for (network, entry) in &mut self.zones {
             if current.zone_versions.get(network) != Some(&entry.version) {

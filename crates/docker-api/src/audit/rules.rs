@@ -12,11 +12,12 @@ use crate::route_pattern::capture;
 pub enum Effect {
     /// Does not modify state or disclose files.
     ReadOnly,
-    /// Adjusts the terminal of an already audited stream.
+    /// Resizes the terminal of a stream that has already been audited.
     TerminalResize,
     /// Recorded with this action.
     Audited(&'static str, ObjectSource),
-    /// Recorded by the gRPC service that the handler calls. Recorded here only if the request is denied first.
+    /// Recorded by the gRPC service that the handler calls. Recorded here only if the request is denied before it
+    /// reaches the handler.
     Delegated(&'static str, ObjectSource),
     /// Opens a BuildKit connection. Its calls are audited individually, so it is recorded here only if it is denied.
     BuildkitTunnel(&'static str),

@@ -7,7 +7,7 @@ use crate::fields::Fields;
 
 /// CDI device kinds that `--gpus` can resolve to.
 const GPU_KINDS: &[&str] = &["nvidia.com/gpu", "amd.com/gpu"];
-/// Accepted GPU capabilities. The vendor's tooling provides all of them.
+/// Accepted GPU capabilities. They are not configured individually, because the vendor's CDI specification provides all of them.
 const GPU_CAPABILITIES: &[&str] =
     &["gpu", "nvidia", "amd", "compute", "compat32", "graphics", "utility", "video", "display"];
 /// Maximum GPU count in a request. Bounds the number of generated names and exceeds any real machine.

@@ -48,7 +48,8 @@ pub(super) fn parse(
     host_config.strings("VolumesFrom")?.iter().map(|from| parse_volumes_from(from)).collect()
 }
 
-/// Returns the `Binds` source directories that do not exist. Sources in `Mounts` are required to exist.
+/// Returns the `Binds` source directories that do not exist yet. `Mounts` is not included, because its sources must
+/// already exist.
 pub(super) fn missing_bind_sources(host_config: &Fields) -> Vec<PathBuf> {
     let binds = host_config.peek("Binds").and_then(Value::as_array).into_iter().flatten();
     let sources = binds.filter_map(|bind| bind.as_str()?.split_once(':').map(|(source, _)| source));
@@ -104,7 +105,7 @@ fn parse_bind(text: &str) -> Result<Mount> {
     for option in options.split(',').filter(|option| !option.is_empty()) {
         match option {
             "ro" => read_only = true,
-            // Ignore SELinux labels, which are not supported on these nodes, and options with no effect.
+            // Ignore SELinux relabeling, which is not supported, and options that have no effect.
             "rw" | "z" | "Z" | "consistent" | "cached" | "delegated" => {}
             "nocopy" => nocopy = true,
             name => propagation = Some(parse_propagation(name).ok_or_else(|| invalid(""))?),

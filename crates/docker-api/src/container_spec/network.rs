@@ -65,7 +65,7 @@ pub(super) fn parse(
             let entry = endpoints.remove(index);
             endpoints.insert(0, (primary, entry.1));
         }
-        // Older clients specify the network in both places, or only in `EndpointsConfig`.
+        // The client listed its networks only in `EndpointsConfig`, so do not add the default bridge.
         None if is_default && !endpoints.is_empty() => {}
         None => endpoints.insert(0, (primary, Endpoint::default())),
     }
@@ -133,6 +133,7 @@ fn parse_address<A: FromStr>(text: &str, kind: &str) -> Result<Option<A>> {
     text.parse().map(Some).map_err(|_| Error::invalid(message))
 }
 
+/// Parses the exposed and published ports into `settings`.
 fn parse_ports(
     body: &mut Fields,
     host_config: &mut Fields,
@@ -172,6 +173,7 @@ fn parse_host_ports(text: &str) -> Result<(u16, u16)> {
     if range.0 <= range.1 { Ok(range) } else { Err(invalid()) }
 }
 
+/// Parses a container port of the form `PORT[/PROTOCOL]`.
 fn parse_port(name: &str) -> Result<(u16, Protocol)> {
     let port =
         swarm_standalone::host_config::parse_container_port(name).filter(|(number, _)| *number > 0);

@@ -133,6 +133,7 @@ fn parse_device_rule(text: &str) -> Result<DeviceRule> {
         .ok_or_else(|| Error::invalid(format!("invalid device cgroup rule format: '{text}'")))
 }
 
+/// Applies a single `--security-opt` value to `spec`.
 fn apply_security_opt(option: &str, spec: &mut ContainerSpec) -> Result<()> {
     // Docker also accepts a colon as a legacy separator.
     let (key, value) = option.split_once(['=', ':']).unwrap_or((option, ""));

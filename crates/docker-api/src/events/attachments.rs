@@ -12,6 +12,7 @@ use super::{Event, EventBus};
 /// Networks and volumes used by a container.
 #[derive(Default)]
 struct Attachments {
+    /// Whether the container runs a build step.
     is_build: bool,
     /// Network IDs and names.
     networks: Vec<(String, String)>,

@@ -33,6 +33,7 @@ pub async fn forward_events(client: &Client, events: &EventBus) {
     }
 }
 
+/// Emits events from a single watch stream until it ends. Updates `last_version` so that the next watch can resume.
 async fn watch(client: &Client, events: &EventBus, last_version: &mut u64) -> Result<(), Code> {
     let kinds = [Kind::Node, Kind::Service, Kind::Network, Kind::Secret, Kind::Config];
     let selector = |kind: Kind| WatchSelector { kind: kind.into(), ..WatchSelector::default() };
@@ -99,6 +100,7 @@ fn action_and_time(action: ChangeAction, meta: Option<&Meta>, now: i64) -> (&'st
     (name, time.map_or(now, to_nanos))
 }
 
+/// Adds attributes for changes to the node's availability, role and state.
 fn with_node_changes(event: Event, previous: &Node, node: &Node) -> Event {
     let availability = |node: &Node| {
         let spec = node.spec.as_ref().map(NodeSpec::availability);
@@ -114,6 +116,7 @@ fn with_node_changes(event: Event, previous: &Node, node: &Node) -> Event {
         .with_change("state", state(previous), state(node))
 }
 
+/// Adds attributes for changes to the service's image, replica count and update state.
 fn with_service_changes(event: Event, previous: &Service, service: &Service) -> Event {
     let image = |service: &Service| {
         let container = service.spec.as_ref().and_then(|spec| spec.container());

@@ -1,6 +1,6 @@
 //! Estimates the memory used by a parsed JSON document, which can be a hundred times its encoded size.
 
-/// Size of the first node of an object's map in bytes.
+/// Memory that an object needs for the first node of its B-tree, in bytes.
 const OBJECT_BYTES: usize = 700;
 /// Size of an array element or object member in bytes, including spare capacity.
 const VALUE_BYTES: usize = 128;

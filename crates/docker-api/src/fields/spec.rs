@@ -31,7 +31,7 @@ impl Fields {
         driver.string("Name")
     }
 
-    /// Reads a string map if present. A map that is present replaces the existing values.
+    /// Reads a string map. Returns `None` if it is absent, so that callers can distinguish an omitted map from an empty one.
     pub fn optional_string_map(&mut self, key: &str) -> Result<Option<BTreeMap<String, String>>> {
         if self.has(key) { self.string_map(key).map(Some) } else { Ok(None) }
     }

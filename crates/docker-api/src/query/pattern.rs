@@ -16,12 +16,13 @@ const MAX_COMPILED_SIZE: usize = 64 << 10;
 const METACHARACTERS: [char; 14] =
     ['\\', '.', '+', '*', '?', '(', ')', '|', '[', ']', '{', '}', '^', '$'];
 
-/// The compiled values of a filter. A string matches if it equals a value or contains a match.
+/// The compiled values of a filter. A string matches if it equals a value, or if a value matches any part of it.
 #[derive(Debug)]
 pub struct Patterns<'a> {
     /// Values without special characters.
     literals: Vec<&'a str>,
-    /// As in Docker, an invalid expression is not an error and matches only an identical string.
+    /// Regular expressions with their source text. An invalid expression is `None` and, as in Docker, matches only a
+    /// string equal to its source.
     expressions: Vec<(&'a str, Option<Regex>)>,
 }
 
@@ -48,7 +49,8 @@ impl Filters {
         Ok(Patterns { literals, expressions: compiled.collect::<Result<_>>()? })
     }
 
-    /// Returns the values of `key` for a caller that compiles them itself. Fails with 400 if they exceed the limits.
+    /// Returns the uncompiled values of `key`, for filters that use another pattern syntax. Fails with 400 if they
+    /// exceed the limits.
     pub fn checked_patterns(&self, key: &str) -> Result<&[String]> {
         check_limits(key, self.values(key))?;
         Ok(self.values(key))
@@ -67,8 +69,8 @@ fn check_limits(key: &str, patterns: &[impl AsRef<str>]) -> Result<()> {
     Err(Error::invalid(format!("invalid filter '{key}': {reason}")))
 }
 
-/// Compiles `pattern` with Unicode disabled. `\w` and `\d` are ASCII classes in Docker too, and case-folding a Unicode
-/// class takes milliseconds before any size limit applies.
+/// Compiles `pattern` with Unicode disabled, because case-folding a Unicode class takes milliseconds before any size
+/// limit applies. `\w` and `\d` are ASCII classes in Docker too. Returns `None` if the pattern is invalid.
 fn compile(key: &str, pattern: &str) -> Result<Option<Regex>> {
     let mut builder = RegexBuilder::new(pattern);
     builder.unicode(false).size_limit(MAX_COMPILED_SIZE).dfa_size_limit(MAX_COMPILED_SIZE);
@@ -86,7 +88,8 @@ fn compile(key: &str, pattern: &str) -> Result<Option<Regex>> {
 /// Returns whether the pattern contains `\p`, `\P` or a flag group that re-enables Unicode.
 fn needs_unicode(pattern: &str) -> bool {
     let has_flag = |group: &str| {
-        // Verbose mode (`x`) would allow whitespace inside the next flag group. Docker has neither flag.
+        // Also reject verbose mode (`x`), because it would allow a later `u` flag to be hidden behind whitespace. Docker
+        // supports neither flag.
         let mut flags = group.chars().take_while(|c| c.is_ascii_alphabetic() || *c == '-');
         flags.any(|flag| matches!(flag, 'u' | 'x'))
     };

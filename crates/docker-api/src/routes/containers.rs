@@ -177,7 +177,8 @@ async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
     }))
 }
 
-/// Creation times from the `before` and `since` filters. To refer to a container on another node, a client passes its timestamp.
+/// Creation times from the `before` and `since` filters. A filter value is either a local container or a timestamp,
+/// which lets clients compare against a container on another node.
 struct TimeFilter {
     before: Option<u64>,
     since: Option<u64>,

@@ -50,7 +50,7 @@ async fn create(State(api): State<Api>, query: Query, request: Request) -> Resul
     }
 }
 
-/// `GET /images/NAME/json`, `history` and `get`
+/// Handles `GET /images/NAME/json`, `GET /images/NAME/history` and `GET /images/NAME/get`.
 async fn dispatch_get(State(api): State<Api>, Path(path): Path<String>) -> Result<Response> {
     let (name, action) = path.rsplit_once('/').unwrap_or(("", path.as_str()));
     match action {
@@ -69,7 +69,7 @@ async fn dispatch_get(State(api): State<Api>, Path(path): Path<String>) -> Resul
     }
 }
 
-/// `POST /images/NAME/tag` and `push`
+/// Handles `POST /images/NAME/tag` and `POST /images/NAME/push`.
 async fn dispatch_post(
     State(api): State<Api>,
     Path(path): Path<String>,

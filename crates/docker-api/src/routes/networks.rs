@@ -278,7 +278,7 @@ async fn prune(State(api): State<Api>, audit: AuditHandle, query: Query) -> Resu
             removed.push(deleted.name);
         }
     }
-    // The managers record the removal of each cluster network.
+    // Audit only the local networks. The managers record the removal of each swarm-scoped network.
     audit.set_objects("network", &removed);
     for network in cluster_networks(&api).await?.iter().filter(|n| should_prune(n, &filters, until))
     {

@@ -62,8 +62,8 @@ fn list_request(filters: &Filters) -> Result<ListNodesRequest> {
     Ok(ListNodesRequest { filters: Some(list_filters), roles })
 }
 
-/// Applies the local filters. `label` matches engine labels and `node.label` matches node labels. All listed nodes have
-/// the membership `accepted`.
+/// Applies the filters that the managers do not evaluate. `label` matches engine labels and `node.label` matches node
+/// labels. All listed nodes have the membership `accepted`.
 fn matches_filters(node: &Node, filters: &Filters) -> bool {
     let engine = node.description.as_ref().and_then(|description| description.engine.as_ref());
     filters.match_any("membership", |value| value == "accepted")

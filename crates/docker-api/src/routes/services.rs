@@ -125,6 +125,7 @@ fn omit_spec_defaults(service: &mut Service) {
     specs.into_iter().flatten().for_each(ServiceSpec::omit_defaults);
 }
 
+/// Fetches a service by name or ID, redacted if the caller is restricted.
 async fn find(api: &Api, reference: &str) -> Result<Service> {
     let request = GetServiceRequest { service: reference.to_owned() };
     let mut service = call!(api, get_service, request)?.service.unwrap_or_default();
@@ -176,7 +177,7 @@ async fn update(
     body: Fields,
 ) -> Result<Json<Value>> {
     let version = Some(query.object_version("service")?);
-    // Credentials are stored per service, not per spec version, so both values have the same effect.
+    // Credentials are stored per service, not per spec version, so `spec` and `previous-spec` have the same effect.
     let auth_source = query.get("registryAuthFrom");
     if !matches!(auth_source, "" | "spec" | "previous-spec") {
         let message = format!(

@@ -38,7 +38,8 @@ const READY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval for polling the node.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-const ALREADY_IN_SWARM_MESSAGE: &str = "This node is already part of a swarm. Use \"docker swarm leave\" \
+const ALREADY_IN_SWARM_MESSAGE: &str = "This node is already part of a swarm. Use \"docker \
+ swarm leave\" \
                                 to leave this swarm and join another one.";
 const NOT_IN_SWARM_MESSAGE: &str = "This node is not part of a swarm";
 
@@ -100,11 +101,11 @@ async fn init(State(api): State<Api>, mut body: Fields) -> Result<Json<Value>> {
     }
     let is_new_swarm = !request.force_new_cluster;
     let response = api.client().node().init(request).await.map_err(to_api_error)?.into_inner();
-    // Blocks until the new manager is serving.
+    // This call waits until the new manager is serving requests.
     let cluster = fetch_cluster(&api).await?;
     if let Err(error) = apply_initial_settings(&api, cluster, &changes).await {
         if is_new_swarm {
-            // The client receives an error, so undo the initialization.
+            // Undo the initialization, so that a failed request does not leave a swarm behind.
             let result = api.client().node().leave(LeaveRequest { force: true }).await;
             result.map_err(to_api_error)?;
         }

@@ -1,5 +1,5 @@
-//! Service spec fields that extend the Docker API. Clients that read a spec and send it back unintentionally drop these
-//! fields; see [`preserve`].
+//! Service spec fields that extend the Docker API. Docker clients update a service by reading its spec and sending it
+//! back, which drops unknown fields; see [`preserve`].
 
 use swarm_api::time::to_proto;
 use swarm_api::{
@@ -97,8 +97,8 @@ pub(super) fn parse_host_access(mut access: Fields) -> Result<HostAccess> {
     })
 }
 
-/// Copies the extension fields that `spec` omits from `stored`, so that they survive an update by a client that does not
-/// support them.
+/// Fills in the extension fields that `spec` omits with the values from `stored`, so that they survive an update by a
+/// client that does not support them.
 pub fn preserve(spec: &mut ServiceSpec, stored: &ServiceSpec) {
     spec.schedule = spec.schedule.take().or_else(|| stored.schedule.clone());
     spec.autoscale = spec.autoscale.or(stored.autoscale);

@@ -124,6 +124,7 @@ fn app_armor(options: &AppArmorOptions) -> Value {
         .build()
 }
 
+/// Converts a secret or config reference. `kind` is `Secret` or `Config`.
 fn file(kind: &str, id: &str, name: &str, target: Option<&FileTarget>) -> Value {
     let target = target.cloned().unwrap_or_default();
     let file =

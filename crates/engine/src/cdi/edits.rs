@@ -9,7 +9,8 @@ use serde_json::Value;
 use crate::plan::{Devices, Hook, Plan, PlanMount};
 use crate::spec::{Device, DeviceFile, Propagation};
 
-/// Supported hooks. The engine runs hooks only while it sets up a container, so later hooks are not supported.
+/// Supported hook stages. The engine runs hooks only while it sets up a container, so `poststart` and `poststop` are not
+/// supported.
 const SUPPORTED_HOOKS: [&str; 4] =
     ["prestart", "createRuntime", "createContainer", "startContainer"];
 
@@ -122,6 +123,7 @@ impl CdiSpec {
 }
 
 impl Edits {
+    /// Validates `edits` and appends them.
     pub(super) fn add(&mut self, edits: &ContainerEdits) -> Result<(), String> {
         let unsupported =
             |feature: &str| Err(format!("{feature} is not supported for CDI devices"));

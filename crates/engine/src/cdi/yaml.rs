@@ -10,6 +10,7 @@ const MAX_DEPTH: usize = 32;
 /// A sequence or mapping that is still being parsed.
 enum Collection {
     List(Vec<Value>),
+    /// The entries so far, and the key that is waiting for its value.
     Map(Map<String, Value>, Option<String>),
 }
 

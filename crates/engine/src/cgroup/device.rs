@@ -79,6 +79,7 @@ fn format_rule(rule: &Rule) -> String {
     format!("{} {}:{} {}", rule.kind, number(rule.major), number(rule.minor), rule.access)
 }
 
+/// Assembles a filter that loads the access context into registers, tries each rule, and denies access if none matches.
 fn assemble(allowed: &[Rule]) -> Vec<Instruction> {
     let mut insns = vec![
         load_field(REG_ACCESS, 0),

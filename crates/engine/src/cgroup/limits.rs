@@ -60,6 +60,7 @@ pub fn oci_resources(plan: &Plan) -> Value {
     value
 }
 
+/// Returns the OCI memory object. As in Docker, the limit for memory plus swap defaults to twice the memory limit.
 fn memory_limits(limits: &Resources, cgroup: &str) -> Option<Value> {
     let mut memory = serde_json::Map::new();
     if let Some(limit) = limits.memory {

@@ -30,7 +30,7 @@ pub enum SubtreeError {
 }
 
 /// Creates the cgroup `parent` under the mount point `root`, and enables the available controllers in every cgroup along
-/// the path. `current` is the caller's cgroup.
+/// the path.
 pub fn prepare(root: &Path, caller_cgroup: &str, parent: &str) -> Result<(), SubtreeError> {
     let caller_cgroup = root.join(caller_cgroup.trim_start_matches('/'));
     let mut group = root.to_owned();
@@ -61,8 +61,8 @@ fn enable_controllers(group: &Path, caller_cgroup: &Path) -> Result<(), SubtreeE
     }
     move_to_leaf(group, caller_cgroup)?;
     for name in missing {
-        // Enable controllers individually because one may be in use by another hierarchy. Containers that require a
-        // missing controller are rejected later.
+        // Enable the controllers individually, because one may be bound to a v1 hierarchy and fail. Containers that
+        // require a missing controller are rejected later.
         if let Err(error) = fs::write(&control, format!("+{name}")) {
             tracing::debug!(
                 group = %group.display(), controller = name, %error,

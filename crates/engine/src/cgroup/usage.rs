@@ -40,9 +40,7 @@ pub struct BasicUsage {
 pub struct DiskUsage {
     pub major: u64,
     pub minor: u64,
-    /// Bytes read.
     pub read_bytes: u64,
-    /// Bytes written.
     pub written_bytes: u64,
 }
 
@@ -68,7 +66,7 @@ pub fn usage(cgroup: &str) -> Usage {
 
 /// Reads the CPU and memory usage of each cgroup, in order. Values are 0 for cgroups that do not exist.
 pub fn basic_usage<'a>(cgroups: impl Iterator<Item = &'a str>) -> Vec<BasicUsage> {
-    // Read the mount table once. With many containers, it is larger than all their statistics combined.
+    // Read the mount table only once. With many containers, it is more expensive to read than all their statistics combined.
     let mounts = mount_points();
     cgroups.map(|cgroup| CgroupDirs(directories_in(&mounts, cgroup)).basic_usage()).collect()
 }
@@ -105,7 +103,7 @@ impl CgroupDirs {
         parse_table(&self.read(name).unwrap_or_default())
     }
 
-    /// Returns the value of the first key in `names` that exists in the file `table`.
+    /// Returns the value of the first key in `names` that exists in `file`.
     fn read_entry(&self, file: &str, names: &[&str]) -> Option<u64> {
         let table = self.read(file)?;
         let find_value = |name: &&str| {

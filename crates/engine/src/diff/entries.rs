@@ -175,8 +175,8 @@ fn read_xattrs(file: &File) -> io::Result<Vec<(String, Vec<u8>)>> {
     Ok(xattrs)
 }
 
-/// Converts version 3 file capabilities to version 2, which apply in every container. Version 3 includes a root user ID
-/// and applies only to the user namespace that set it (capabilities(7)).
+/// Converts version 3 file capabilities to version 2. Version 3 includes a root user ID and applies only in the user
+/// namespace that set it (capabilities(7)), whereas version 2 applies in every container.
 fn strip_root_id(mut value: Vec<u8>) -> Vec<u8> {
     const VERSION_OFFSET: usize = 3;
     if value.len() == 24 && value[VERSION_OFFSET] == 3 {

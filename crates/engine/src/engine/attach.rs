@@ -102,6 +102,7 @@ impl Attachment {
     }
 }
 
+/// Copies output from the shim to `spool` until the container exits. `dir` holds the overflow file.
 async fn spool_output(mut call: ShimCall, spool: Arc<Spool>, dir: impl AsRef<Path> + Send) {
     loop {
         let (stream, bytes) = match call.next_response().await {

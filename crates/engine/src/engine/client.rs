@@ -17,7 +17,7 @@ use crate::ExitStatus;
 use crate::plan::file;
 use crate::wire::{Failure, FrameKind, MAX_FRAME_SIZE, Request, ShimState};
 
-/// Maximum socket path length in bytes. Longer paths are shortened because the kernel's limit is 107 bytes.
+/// Maximum socket path length in bytes. The kernel's limit is 107 bytes, so longer paths are accessed through `/proc/self/fd`.
 const MAX_SOCKET_PATH_LEN: usize = 100;
 /// Timeout for a shim to respond to a short request.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -153,7 +153,7 @@ impl ShimCall {
 }
 
 /// Retries `attempt` while the daemon is out of file descriptors or memory, so that a running container is not mistaken
-/// for an exited container. A shim that accepts no connection within the response timeout is treated as unresponsive.
+/// for an exited one. If the shim's listen backlog is full, retries only until the response timeout.
 pub async fn retry_transient<T, F>(attempt: impl Fn() -> F) -> Result<T, CallError>
 where
     F: Future<Output = Result<T, CallError>>,

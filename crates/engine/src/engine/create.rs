@@ -77,6 +77,7 @@ impl Engine {
         result.map(|()| Container { id, name })
     }
 
+    /// Reserves `name` for the container `id`. Fails if another container has it.
     pub(super) fn reserve_name(&self, name: &str, id: &str) -> Result<(), EngineError> {
         let mut table = self.table();
         if let Some(owner) = table.ids_by_name.get(name) {
@@ -87,6 +88,7 @@ impl Engine {
         Ok(())
     }
 
+    /// Writes the record and registers the container. A task container is also set up immediately.
     async fn create_entry(
         &self,
         id: &str,
@@ -322,8 +324,8 @@ impl Engine {
             });
         }
         for target in image.volumes.keys().map(PathBuf::from) {
-            // Skip image volumes that are already mounted or that are below a shared bind mount, because an image must
-            // not create mounts on the host.
+            // Skip image volumes that are already mounted. Also skip those below a shared bind mount, because the mount
+            // would propagate to the host.
             let covers_target = |mount: &PlanMount| {
                 *mount.target() == target
                     || (mount.is_shared() && target.starts_with(mount.target()))
@@ -343,6 +345,8 @@ impl Engine {
         if source.starts_with(&self.inner.config.root) { libc::MOUNT_ATTR_NODEV } else { 0 }
     }
 
+    /// Marks a volume as used by the container, creating it if necessary. An empty `name` creates an anonymous volume
+    /// and adds it to `anonymous_volumes`.
     fn acquire_volume(
         &self,
         id: &str,
@@ -369,8 +373,8 @@ impl Engine {
 
     /// Starts the shim and waits until the container is set up. Returns the PID of the main process.
     ///
-    /// The shim starts immediately, but waits for `env_ready` before it uses external resources such as the network
-    /// namespace. It aborts if `env_ready` resolves to `false`.
+    /// The shim starts immediately, but waits for `resources_ready` before it uses external resources such as the
+    /// network namespace. It aborts if `resources_ready` resolves to `false`.
     pub(super) async fn spawn_shim(
         &self,
         record: &Record,

@@ -46,7 +46,7 @@ pub enum ContainerAction {
     Update,
     Pause,
     Unpause,
-    /// The container was restarted by its owner.
+    /// The container was restarted on request.
     Restart,
 }
 

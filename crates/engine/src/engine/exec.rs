@@ -26,11 +26,12 @@ use crate::{EngineError, ExitStatus};
 const KILLED_EXIT_CODE: i32 = 137;
 /// Maximum size of an output chunk in bytes.
 const CHUNK_SIZE: usize = 16 << 10;
-/// Maximum number of bytes read from an output after the command exits. No container pipe holds more than this, and the
-/// limit prevents leftover processes from writing indefinitely.
+/// Maximum number of bytes read from each output after the command exits. A pipe never buffers more than this, and the
+/// limit prevents leftover background processes from extending the session indefinitely.
 const MAX_DRAIN_SIZE: usize = 1 << 20;
 
-/// A command running in a container. Unless it was detached, dropping the session hangs up the command, like closing a terminal.
+/// A command running in a container. Unless the session was detached, dropping it hangs up the command, as closing a
+/// terminal would.
 #[derive(Debug)]
 pub struct Session {
     process: Process,
@@ -69,7 +70,7 @@ type AsyncStream = Arc<AsyncFd<OwnedFd>>;
 pub(super) enum Process {
     /// The command runs under the container's shim.
     Shim(ShimCall),
-    /// The command is a child process of the daemon. The container cannot be started until this is dropped.
+    /// The command is a child process of the daemon. The container cannot be started until this value is dropped.
     Helper { child: Box<Child>, _start_guard: OwnedMutexGuard<()> },
 }
 
@@ -260,6 +261,7 @@ impl SessionTerminal {
     }
 }
 
+/// Makes the descriptor non-blocking and registers it with the Tokio runtime.
 pub(super) fn register_fd(descriptor: OwnedFd) -> std::io::Result<AsyncStream> {
     let flags = fcntl_getfl(&descriptor)?;
     fcntl_setfl(&descriptor, flags | OFlags::NONBLOCK)?;

@@ -73,6 +73,7 @@ pub(super) fn reject_nul_bytes(container: &str, command: &Command) -> Result<(),
     })
 }
 
+/// Sends an exec request, appends up to `limit` bytes to `output`, and returns the exit code.
 async fn collect_output(
     run_dir: &std::path::Path,
     request: &Request,

@@ -34,6 +34,7 @@ impl Engine {
         Ok((!is_active).then_some(StoppedGuard { entry, guard }))
     }
 
+    /// Starts a file operation on a stopped container, using a helper process.
     pub(super) async fn start_offline_file_op(
         &self,
         StoppedGuard { entry, guard }: StoppedGuard,

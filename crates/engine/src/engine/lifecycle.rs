@@ -22,14 +22,15 @@ use crate::{EngineError, ExitStatus, Phase, cgroup, removal};
 pub const DEFAULT_STOP_GRACE_PERIOD: Duration = Duration::from_secs(10);
 /// Time for a killed container to exit before its processes are considered stuck in the kernel.
 const KILL_TIMEOUT: Duration = Duration::from_secs(30);
-/// Timeout for a shim to forward a signal. A command that fails to start can block the shim for 10 s.
+/// Timeout for a shim to forward a signal. Longer than the 10 s for which the shim can block while it waits for a
+/// process to start.
 const SIGNAL_TIMEOUT: Duration = Duration::from_secs(12);
 /// Time for a shim to respond after its container was killed, before it is considered unresponsive.
 const SHIM_PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Engine {
-    /// Starts a container's command. An exited container is set up again first, which fails if it had secrets or configs
-    /// because they are not persisted.
+    /// Starts a container's command. An exited container is set up again first. That fails if the container had secrets
+    /// or configs, because they are not persisted.
     pub async fn start(&self, id: &str) -> Result<(), EngineError> {
         let entry = self.find_entry(id)?;
         let _guard = entry.op_lock.lock().await;
@@ -50,8 +51,8 @@ impl Engine {
     }
 
     /// Sets up a standalone container with the options for this run. [`Engine::start`] then starts its command. Files
-    /// referenced by `options`, such as the network namespace, must exist once `env_ready` resolves to `true`. A value
-    /// of `false` aborts the setup.
+    /// referenced by `options`, such as the network namespace, must exist once `resources_ready` resolves to `true`. A
+    /// value of `false` aborts the setup.
     pub async fn set_up_with(
         &self,
         id: &str,
@@ -63,7 +64,7 @@ impl Engine {
         let phase = entry.phase.borrow().clone();
         match phase {
             Phase::Running => return Err(invalid_state(&entry, "start")),
-            // A killed daemon left the container partially started, with resources that no longer exist.
+            // A previous daemon was killed between setup and start. The resources of that setup no longer exist, so discard it.
             Phase::Created if entry.is_set_up() => drop(self.terminate(&entry, None, None).await?),
             Phase::Created | Phase::Exited(_) => {}
         }
@@ -178,7 +179,7 @@ impl Engine {
     /// the lease even while the daemon is down. If the shim is unresponsive, the container is killed immediately.
     pub async fn renew_lease(&self, id: &str, ttl: Duration) -> Result<(), EngineError> {
         let entry = self.find_entry(id)?;
-        // The previous lease has also expired by this deadline.
+        // Wait at least `ttl`, so that the previous lease has expired before the container is killed.
         let response_timeout = ttl.max(SIGNAL_TIMEOUT);
         let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
         let run_dir = self.run_dir(&entry.id);
@@ -205,8 +206,8 @@ impl Engine {
         }
     }
 
-    /// Sends `signal` or the container's stop signal, and kills the container if it has not exited within `grace`. The
-    /// grace period defaults to the spec's value, or 10 s.
+    /// Sends `signal` or the container's stop signal, and kills the container if it has not exited within
+    /// `grace_period`, which defaults to the spec's value, or 10 s.
     pub async fn stop(
         &self,
         id: &str,
@@ -225,6 +226,7 @@ impl Engine {
         Ok(status)
     }
 
+    /// Sends the stop signal, then `SIGKILL`, and finally kills the cgroup, until the container exits.
     async fn terminate(
         &self,
         entry: &ContainerEntry,
@@ -295,10 +297,11 @@ impl Engine {
             let context = |resource: &str| EngineError::io(format!("remove {resource} of {name}"));
             cgroup::remove(&cgroup).map_err(context("cgroup"))?;
             cgroup::remove(&cgroup::file_helper_cgroup(&cgroup)).map_err(context("cgroup"))?;
-            // Remove the pending volume list first. Without a record, it would cause the volumes to be deleted.
+            // Remove this list before the record, because crash recovery deletes the listed volumes if the record is missing.
             ignore_not_found(fs::remove_file(dir.join(file::VOLUMES)))
                 .map_err(context("pending volume list"))?;
-            // Remove the record next. After a crash, the next start removes directories without a record.
+            // Remove the record next. If the daemon crashes after this, it removes the rest of the directory at its next
+            // startup.
             ignore_not_found(fs::remove_file(dir.join(file::RECORD))).map_err(context("record"))?;
             removal::remove_tree(&run_dir).map_err(context("run directory"))?;
             removal::remove_tree(&dir).map_err(context("directory"))

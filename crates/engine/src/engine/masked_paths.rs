@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use crate::plan::{MaskedPath, PlanMount};
 
-/// Returns the paths to mask so that no directory bind mount exposes a path in `hidden`. Explicitly bound files and
-/// paths replaced by another mount are not masked. Volumes under the engine directory `root` remain visible even if
-/// `root` is inside a hidden path. Performs blocking I/O.
+/// Returns the paths to mask so that no directory bind mount exposes one of `hidden_paths`. Explicitly bound files and
+/// paths replaced by another mount are not masked. Volumes under `engine_root` remain visible even if `engine_root` is
+/// inside a hidden path. Performs blocking I/O.
 pub fn masked_paths(
     mounts: &[PlanMount],
     hidden_paths: &[PathBuf],

@@ -51,7 +51,8 @@ fn sync_file(host: &Path, copy: &Path) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         file => file.map(|file| (file.mtime(), file.mtime_nsec()))?,
     };
-    // Compare ctimes, because a file restored from a backup or the new target of a symlink can have an old mtime.
+    // Use the host file's ctime rather than its mtime, because a file restored from a backup or the new target of a
+    // symlink can have an old mtime.
     let host_metadata = [fs::metadata(host)?, fs::symlink_metadata(host)?];
     if host_metadata.iter().any(|file| (file.ctime(), file.ctime_nsec()) > copy_mtime) {
         fs::write(copy, fs::read(host)?)?;

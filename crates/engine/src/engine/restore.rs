@@ -21,6 +21,7 @@ use crate::{EngineError, ExitStatus, Phase, cgroup, removal};
 const UNKNOWN_EXIT_CODE: i32 = 255;
 
 impl Engine {
+    /// Loads all container records and reconnects to their shims.
     pub(super) async fn restore(&self) -> Result<(), EngineError> {
         let root = self.inner.config.root.join("containers");
         let engine = self.clone();
@@ -88,6 +89,7 @@ impl Engine {
         let _ = std::fs::remove_dir_all(self.run_dir(id));
     }
 
+    /// Determines a container's phase from its shim or exit status, and registers the container.
     async fn restore_container(&self, record: Record) {
         let (dir, run_dir) = (self.container_dir(&record.id), self.run_dir(&record.id));
         for name in record.volumes() {
@@ -176,6 +178,7 @@ async fn was_never_set_up(record: &Record, dir: &Path, run_dir: &Path) -> bool {
         && is_missing(dir.join(file::EXIT)).await
 }
 
+/// Waits for the container to exit, then updates its state and emits the exit events.
 async fn monitor_exit(
     entry: &ContainerEntry,
     dir: PathBuf,
@@ -199,8 +202,7 @@ async fn monitor_exit(
     if status.oom_killed {
         emit(events, entry, ContainerAction::OutOfMemory);
     }
-    // Update the phase first, so that the health state never changes before its cause and event subscribers observe the
-    // exited phase.
+    // Update the phase first. Subscribers that see the `die` event or the health reset must already observe the exited phase.
     entry.phase.send_replace(Phase::Exited(status.clone()));
     emit(events, entry, ContainerAction::Die(status.code));
     entry.last_exit.send_replace(Some(status));

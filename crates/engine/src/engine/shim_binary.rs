@@ -1,9 +1,9 @@
 //! A read-only copy of the shim binary.
 //!
 //! A container process can open the binary that set it up, for example through a script with `/proc/self/exe` as its
-//! interpreter. If that were the host's file, the container could change its mode and later its content. Shims therefore
-//! run from a copy on a read-only tmpfs that is not attached to any mount point. Each daemon creates one copy, which
-//! exists as long as a shim is running from it.
+//! interpreter. If that were the host's file, the container could make it writable and overwrite it. Shims therefore run
+//! from a copy on a read-only tmpfs that is not attached to any mount point. Each daemon creates one copy, which exists
+//! as long as a shim is running from it.
 
 use std::fs::File;
 use std::io;

@@ -18,8 +18,8 @@ use crate::log::LogStream;
 
 /// Maximum number of bytes buffered in memory before spilling to disk.
 const MAX_MEMORY: usize = 1 << 20;
-/// Maximum time that the writer waits for buffer space. An active reader frees space much sooner and thereby paces the
-/// writer. Otherwise, the data spills to disk.
+/// Maximum time that the writer waits for memory to become available before it spills to disk. An active reader frees
+/// memory much sooner, and so applies backpressure to the writer.
 const BACKPRESSURE_TIMEOUT: Duration = Duration::from_millis(10);
 /// Size of the header before each chunk in the file: the stream ID and the length.
 const HEADER_LEN: usize = 5;
@@ -148,6 +148,7 @@ impl Spool {
 }
 
 impl Queue {
+    /// Returns whether `length` more bytes fit in memory. An oversized chunk fits if the queue is empty.
     fn has_capacity(&self, length: usize) -> bool {
         self.memory_bytes + length <= MAX_MEMORY.max(length)
     }

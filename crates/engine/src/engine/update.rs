@@ -1,4 +1,4 @@
-//! Updates to existing containers: rename, resource limits, owner data, pause and terminal size.
+//! Updates to existing containers: name, resource limits, metadata, pause state and terminal size.
 
 use std::sync::Arc;
 

@@ -90,12 +90,12 @@ impl Engine {
         run_blocking(move || Ok(usage::processes(&cgroup_path))).await
     }
 
-    /// Returns the container that a host process belongs to, based on its cgroups, which it cannot leave. Fails if the
-    /// process has exited.
+    /// Returns the container that a host process belongs to. The result is based on the process's cgroups, which a
+    /// container process cannot leave. Fails if the process has exited.
     pub async fn find_by_pid(&self, pid: i32) -> io::Result<Option<ContainerState>> {
         let groups = tokio::fs::read_to_string(format!("/proc/{pid}/cgroup")).await?;
-        // Linux reports an exiting process as being in no cgroup. Check this after reading the cgroups, because exiting
-        // is irreversible.
+        // An exiting process appears to be in no cgroup and would be mistaken for a host process. Check the flag after
+        // reading the cgroups: if the process is not exiting now, it was not exiting then.
         let stat = tokio::fs::read_to_string(format!("/proc/{pid}/stat")).await?;
         if is_exiting(&stat) {
             return Err(io::ErrorKind::NotFound.into());

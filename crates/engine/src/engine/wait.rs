@@ -32,7 +32,7 @@ impl Engine {
             let removal = async { drop(removed.wait_for(|removed| *removed).await) };
             match condition {
                 WaitCondition::NotRunning => {
-                    // `phase` is updated before `last_exit`.
+                    // Take the status from `phase`, because `last_exit` is updated later and may still be stale.
                     if let Ok(phase) = phase.wait_for(|phase| *phase != Phase::Running).await
                         && let Phase::Exited(status) = &*phase
                     {

@@ -35,13 +35,13 @@ const MAX_NAME_LEN: usize = 4096;
 const MAX_IMAGES: usize = 1000;
 /// Maximum length of a link chain.
 const MAX_LINK_HOPS: usize = 8;
-/// Maximum total size in bytes of the documents read for one archive, because many tags can reference the same large
-/// documents. Real archives need a few megabytes.
+/// Maximum total size in bytes of the JSON documents read for one archive. A total limit is needed because many tags can
+/// reference the same large document. Real archives need a few megabytes.
 const MAX_DOCUMENT_BYTES: u64 = 256 << 20;
 /// Top-level documents that are held in memory and parsed.
 const TOP_LEVEL_DOCUMENTS: [&str; 3] = ["manifest.json", "index.json", "oci-layout"];
 
-/// A tag loaded from an archive. An untagged image also has one entry.
+/// An image loaded from an archive. There is one entry per tag, or a single entry if the image has no tags.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoadedImage {
     /// Reference in the familiar `name:tag` form.
@@ -68,7 +68,7 @@ impl ImageStore {
         self.with_catalog_lock(move |inner| contents.load(inner, keep_tags)).await
     }
 
-    /// Like [`Self::load`], for an asynchronous stream. Unless `with_names` is set, the tags in the archive are ignored
+    /// Like [`Self::load`], for an asynchronous stream. Unless `keep_tags` is set, the tags in the archive are ignored
     /// so that an untrusted archive cannot replace a tag.
     pub async fn load_stream(
         &self,
@@ -138,7 +138,7 @@ impl ArchiveContents {
         Ok(())
     }
 
-    /// The caller must hold the store's `catalog_lock`.
+    /// Moves the archive's images into the store. The caller must hold the store's `catalog_lock`.
     fn load(mut self, inner: &Inner, keep_tags: bool) -> Result<Vec<LoadedImage>> {
         let images = if self.documents.contains_key("index.json") {
             layout::store_images(&mut self, inner)?
@@ -257,6 +257,7 @@ fn check_layers(
     Ok(compressions)
 }
 
+/// Returns a layer's uncompressed digest and its compression format.
 fn inspect_layer(inner: &Inner, digest: &str) -> Result<(String, Compression)> {
     let context = || format!("read layer {digest}");
     let (file, _) = inner.blobs.open_blob(digest)?;
@@ -277,6 +278,7 @@ fn entry_name(raw: &[u8]) -> Result<String> {
     Ok(String::from_utf8_lossy(raw).into_owned())
 }
 
+/// Fails if `count` exceeds [`MAX_IMAGES`].
 fn check_count(subject: &str, count: usize) -> Result<()> {
     let over_limit =
         || ImageError::LimitExceeded { subject: subject.to_owned(), limit: MAX_IMAGES as u64 };

@@ -31,7 +31,7 @@ pub(super) struct Blobs {
 pub(super) struct StagedBlob {
     pub digest: String,
     pub size: u64,
-    /// The file is closed because an archive may contain thousands of files.
+    /// Path of the temporary file. The file is not kept open, because an archive may contain thousands of files.
     pub path: TempPath,
 }
 
@@ -66,7 +66,7 @@ impl Blobs {
         Ok((file, size))
     }
 
-    /// Reads a small blob and verifies its digest again.
+    /// Reads a JSON blob into memory and verifies its digest.
     pub(super) fn read_json(&self, digest: &str) -> Result<Vec<u8>> {
         let (file, size) = self.open_blob(digest)?;
         if size > MAX_JSON_SIZE {
@@ -180,7 +180,7 @@ impl Blobs {
         Ok(digests)
     }
 
-    /// Returns the digests of all blobs written before `deadline`.
+    /// Returns the digests of all blobs written before `cutoff`.
     pub(super) fn older_than(&self, cutoff: std::time::SystemTime) -> Result<Vec<String>> {
         let old = files_older_than(&self.dir, cutoff)?;
         let names = old.iter().filter_map(|path| path.file_name()?.to_str());
@@ -194,7 +194,7 @@ impl Blobs {
     }
 }
 
-/// Returns the files in `dir` that were last modified before `deadline`. Empty if the directory does not exist.
+/// Returns the files in `dir` that were last modified before `cutoff`. Empty if the directory does not exist.
 pub(super) fn files_older_than(dir: &Path, cutoff: std::time::SystemTime) -> Result<Vec<PathBuf>> {
     let context = || format!("list {}", dir.display());
     let entries = match fs::read_dir(dir) {

@@ -33,6 +33,7 @@ pub struct CachedStep {
     pub created_at: u64,
     /// Time of last use in seconds since the Unix epoch.
     pub used_at: u64,
+    /// Number of cache hits.
     pub uses: u64,
 }
 

@@ -17,8 +17,9 @@ use super::error::{ImageError, IoContext, Result};
 use super::json::parse_json;
 use super::reference::Reference;
 
-/// Minimum length of an ID prefix that can select an untagged image supplied by an operator. Without this limit, an
-/// operator could brute-force an ID that starts with an image name such as `db`.
+/// Minimum length of an ID prefix that can select an untagged image pulled for a client with the operator role. Without
+/// this limit, such a client could craft an image with an ID that starts with a name such as `db`, and that image would
+/// be used for the name.
 const MIN_UNTRUSTED_PREFIX_LEN: usize = 12;
 
 /// Catalog entry for an image.
@@ -188,6 +189,7 @@ impl Catalog {
     }
 }
 
+/// Renames a corrupt catalog file and returns an empty catalog.
 fn quarantine(path: &Path, error: &ImageError) -> Result<Records> {
     let quarantine_path = path.with_extension("corrupt");
     tracing::warn!(%error, "quarantined corrupt image catalog {}", path.display());

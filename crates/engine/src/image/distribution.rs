@@ -26,8 +26,9 @@ pub struct Distribution {
 impl ImageStore {
     /// Resolves a name against its registry, falling back to local images.
     ///
-    /// Local images take precedence for digests, and for names without a registry host that were built, loaded or tagged
-    /// on this node. This prevents an unrelated Docker Hub repository from replacing such an image.
+    /// A local image takes precedence in two cases: the name contains a digest, or it has no registry host and was
+    /// built, loaded or tagged on this node. This prevents an unrelated Docker Hub repository from replacing such an
+    /// image.
     pub async fn resolve_distribution(
         &self,
         name: &str,
@@ -105,6 +106,7 @@ impl ImageStore {
         }
     }
 
+    /// Fetches the manifest or index from the first source that has it. Returns that source, the content and its digest.
     async fn fetch_document(
         &self,
         name: &str,

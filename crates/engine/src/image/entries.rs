@@ -56,8 +56,8 @@ impl<R: Read> Read for LimitedReader<R> {
     }
 }
 
-/// Converts a tar read error. The `tar` crate echoes unparsable numeric fields, which can contain arbitrary bytes if the
-/// input is not an archive.
+/// Converts a tar read error. The messages of the `tar` crate quote unparsable header fields, which contain arbitrary
+/// bytes if the input is not an archive, so those messages are replaced.
 pub(super) fn malformed_error(subject: &str, error: &io::Error) -> ImageError {
     // The `tar` crate distinguishes these errors only by their text.
     let tar_text = error.to_string();
@@ -96,7 +96,7 @@ pub(super) fn for_each<R: Read>(
         let Some(entry) = entries.next() else { return Ok(()) };
         let mut entry = entry.map_err(malformed)?;
         remaining.set(u64::MAX);
-        // Holes in sparse files are read as zeros but occupy no space in the archive.
+        // Limit the total size, because a small archive can contain huge sparse files.
         total_size = total_size.saturating_add(entry.size());
         if total_size > MAX_UNPACKED_SIZE {
             let subject = format!("total file size of the {subject}");

@@ -40,8 +40,8 @@ impl ImageStore {
 
 impl Records {
     /// Returns whether the image is untagged or every tag can be fetched again. Pulls and pushes record a digest
-    /// reference for the repository, which shows that a remote copy exists. Manifest lists are excluded because they
-    /// have a digest reference from creation.
+    /// reference for the repository, which shows that a remote copy exists. Manifest lists are never collectable,
+    /// because they receive a digest reference even if they were only created locally.
     fn is_collectable(&self, record: &ImageRecord) -> bool {
         let is_manifest_list = record.tags.iter().any(|tag| self.lists.contains_key(tag));
         let has_repo_digest =

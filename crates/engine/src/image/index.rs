@@ -9,7 +9,7 @@ use super::manifest::{Descriptor, Document, Index, OCI_INDEX, OCI_MANIFEST, Plat
 use super::reference::Reference;
 use super::{ConfigFile, Image, ImageStore, Inner, Names};
 
-/// Maximum number of images in an index. Exceeds the number of existing platforms.
+/// Maximum number of images in an index. More than there are platforms.
 pub(super) const MAX_INDEX_ENTRIES: usize = 64;
 
 /// Image to add to a manifest list, or to annotate in one.

@@ -188,7 +188,8 @@ fn sync_in_background(layer_dir: PathBuf) {
     let _ = std::thread::Builder::new().name("sync-layer".to_owned()).spawn(sync);
 }
 
-/// Unpacks a layer and verifies its diff ID against the image config.
+/// Unpacks a layer, verifies its diff ID against the image config, and returns the unpacked size. Fails if the size
+/// exceeds `quota` bytes.
 fn unpack_verified(blobs: &Blobs, layer: &Layer, diff: &Path, quota: u64) -> Result<u64> {
     let (file, _) = blobs.open_blob(&layer.digest).map_err(|error| match error {
         ImageError::NotFound(digest) => {

@@ -56,7 +56,7 @@ impl ImageStore {
         write: impl FnOnce(PipeWriter) -> io::Result<()> + Send + 'static,
     ) -> Result<Option<Layer>> {
         let parent = parents.last().map(|layer| layer.chain_id.clone());
-        // Holding this lock prevents the blob from being deleted before it is leased.
+        // The catalog lock is acquired below, so that the blob cannot be deleted between being committed and being leased.
         let catalog_lock = self.inner.catalog_lock.clone();
         let cancel_guard = Arc::new(());
         let weak_guard = Arc::downgrade(&cancel_guard);

@@ -39,10 +39,11 @@ pub struct PullOptions {
     pub auth: Option<RegistryAuth>,
     /// Maximum time to wait for data from the registry. Defaults to 30 seconds.
     pub response_timeout: Option<Duration>,
-    /// Whether to store the image without a name, because the name belongs to the host platform's image.
+    /// Whether to store the image without a name. Used when pulling for another platform, so that the name keeps
+    /// referring to the host platform's image.
     pub unnamed: bool,
-    /// Set when pulling for an operator's task. Blobs cached only by other stacks must then be downloaded again from the
-    /// registry.
+    /// Set when pulling for an operator's task. Such a pull may reuse only the blobs of its own stack; other blobs are
+    /// downloaded even if they are cached.
     pub restriction: Option<Restriction>,
 }
 

@@ -108,6 +108,7 @@ impl fmt::Display for Reference {
     }
 }
 
+/// Splits a name into its registry and repository, applying Docker Hub's defaults.
 fn split_registry(name: &str) -> (String, String) {
     if let Some((host, rest)) = name.split_once('/')
         && (host.contains(['.', ':']) || host == "localhost")

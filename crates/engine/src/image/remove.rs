@@ -131,7 +131,7 @@ impl Inner {
     }
 
     /// Cleans up after crashes and abandoned transfers: removes unreferenced unpacked layers, plus unreferenced blobs
-    /// and partial downloads older than `deadline`. Requires exclusive access to the store.
+    /// and partial downloads older than `cutoff`. Requires exclusive access to the store.
     pub(super) fn remove_orphans(&self, cutoff: SystemTime) -> Result<()> {
         let (blobs, chains) = self.referenced_content(&self.catalog.records());
         for chain in self.layers.chain_ids()?.iter().filter(|chain| !chains.contains(*chain)) {

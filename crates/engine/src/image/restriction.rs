@@ -1,4 +1,4 @@
-//! Access control for images used by operator-defined tasks.
+//! Access control for the images of tasks created by clients with the `operator` role.
 //!
 //! The store shares blobs and unpacked layers between all images, and digests are not secret, so possession of a digest
 //! must not grant access to cached content. A restricted task uses a cached image only if an admin stored it in a
@@ -56,7 +56,7 @@ impl ImageStore {
                 Err(ImageError::NotFound(_)) => return Ok(false),
                 result => result?,
             };
-            // Only trust lists assembled by an admin. An index from a registry can reference any manifest.
+            // Only trust an index that an admin assembled, because an index from a registry can reference any manifest.
             let index_blobs = records.index_digest(&name).map(|index| inner.index_blobs(index));
             let is_pinned = name.split_once('@').is_some_and(|(_, pinned)| pinned == digest);
             Ok((is_pinned && record.has_digest(&digest))
@@ -137,8 +137,9 @@ impl Inner {
         let (decoded, _) = compression::decompress(file).context(context)?;
         let (actual, size) =
             HashingReader::new(decoded, MAX_BLOB_SIZE).finish().context(context)?;
-        // A chain ID is the digest of a short string. Used as a base layer, that string would select another image's
-        // unpacked layer.
+        // A chain ID is the digest of the string "<parent chain ID> <diff ID>". A base layer with that string as its
+        // content would have the same chain ID, and so would reuse another image's unpacked layer. The string is shorter
+        // than any tar archive.
         if (1..TAR_BLOCK_SIZE).contains(&size) {
             return Err(ImageError::Invalid(format!("layer {} is not an archive", layer.digest)));
         }

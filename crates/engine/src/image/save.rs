@@ -25,8 +25,8 @@ impl ImageStore {
         self.with_inner(move |inner| inner.save(&names, writer)).await
     }
 
-    /// Writes uncataloged images, one per platform, to an archive under the shared `names`. Returns the digest of the
-    /// manifest or index.
+    /// Writes images that are not in the catalog, one per platform, to an archive that tags them with `names`. Returns
+    /// the digest of the manifest or index.
     pub async fn export(
         &self,
         images: Vec<ImageParts>,

@@ -182,6 +182,7 @@ impl Cursor {
         Ok((lines, true))
     }
 
+    /// Moves to the start of the next segment. Returns `false` if there is none.
     fn advance_segment(&mut self) -> bool {
         match segment_numbers(&self.dir).into_iter().find(|number| *number > self.segment) {
             Some(number) => {
@@ -212,6 +213,7 @@ fn next_record(reader: &mut impl Read) -> io::Result<Option<(LogLine, u64)>> {
     Ok(Some((line, (HEADER_SIZE + length + TRAILER_SIZE) as u64)))
 }
 
+/// Fills `buffer`. Returns `false` if the input ends first.
 fn try_read_exact(reader: &mut impl Read, buffer: &mut [u8]) -> io::Result<bool> {
     match reader.read_exact(buffer) {
         Ok(()) => Ok(true),

@@ -19,10 +19,11 @@ pub struct Writer {
     segment_size: u64,
     file: Option<File>,
     dropped_bytes: u64,
+    /// Portion of `dropped_bytes` that a notice in the log has already reported.
     reported_bytes: u64,
     /// Whether the last check detected disk pressure.
     disk_pressure: bool,
-    /// Time of the last check, in nanoseconds since the Unix epoch.
+    /// Time of the last disk space check, in nanoseconds since the Unix epoch.
     last_disk_check: u64,
 }
 
@@ -91,6 +92,7 @@ impl Writer {
         }
     }
 
+    /// Writes to the current segment, rotating first if necessary. Returns whether the write succeeded.
     fn write(&mut self, records: &[u8]) -> bool {
         if self.segment_size > 0 && self.segment_size + records.len() as u64 > self.max_size {
             self.rotate();
@@ -166,7 +168,7 @@ impl LineSplitter {
         }
     }
 
-    /// Emits partial records while the line exceeds [`MAX_DATA`]. Returns the remaining bytes.
+    /// Emits partial records while the line exceeds [`MAX_PAYLOAD_SIZE`]. Returns the remaining bytes.
     fn emit_full_records<'a>(
         &mut self,
         mut bytes: &'a [u8],

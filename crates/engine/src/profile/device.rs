@@ -143,6 +143,7 @@ pub fn host_devices() -> Vec<Device> {
     devices
 }
 
+/// Converts a user-supplied rule. The device type `a` (all) yields one rule for character devices and one for block devices.
 fn expand_rule(rule: &DeviceRule) -> Vec<Rule> {
     let kinds: &[char] = if rule.kind == 'a' { &['c', 'b'] } else { &[rule.kind] };
     let Some(access) = normalize_access(&rule.access) else { return Vec::new() };

@@ -105,7 +105,8 @@ fn run_helper(
     action: &FileAction,
     parent: &Channel,
 ) -> Result<i32, String> {
-    // The engine cancels an action by killing the parent. The notification fails if that has already happened.
+    // The engine cancels an action by killing the parent, so this process must exit with it. If the parent died before
+    // the signal was set up, `notify` fails.
     nix::sys::prctl::set_pdeathsig(Signal::SIGKILL).map_err(|e| format!("prctl: {e}"))?;
     parent.notify()?;
     let confinement = Confinement {

@@ -174,6 +174,8 @@ fn last_os_failure(message: &str) -> Failure {
     Failure { message: format!("{message}: {}", io::Error::last_os_error()), code: 0 }
 }
 
+/// Installs a compiled BPF filter. If `notifier` is set, also creates a seccomp listener and sends it to the shim on
+/// that socket.
 fn load_filter(filter: &[u8], notifier: Option<RawFd>) -> Result<(), ()> {
     let instruction_size = size_of::<libc::sock_filter>();
     let program: Vec<libc::sock_filter> = filter

@@ -52,7 +52,7 @@ pub struct Container {
     pub dir: PathBuf,
     pub cgroup: String,
     pub init_pid: Pid,
-    /// Status pipe of the main process. `None` once the container has started.
+    /// Pipe on which the main process reports a failed `execve`. `None` once the container has started.
     pub status_pipe: Option<OwnedFd>,
     pub started_at: Option<u64>,
 }
@@ -73,8 +73,8 @@ struct Server {
     execs: Vec<RunningExec>,
     notifier: SeccompNotifier,
     exit_status: Option<ExitStatus>,
-    /// Deadline at which the container is killed unless its lease is renewed. Ensures that the container never runs
-    /// twice in the cluster, even while the local daemon is down.
+    /// Deadline at which the container is killed unless its lease is renewed. Ensures that the container never runs on
+    /// two nodes at once, even while the local daemon is down.
     lease_deadline: Option<Instant>,
     lease_expired: bool,
     buffer: Box<[u8; CHUNK_SIZE]>,
@@ -133,7 +133,7 @@ enum PollSource {
     Output(usize),
     Client(usize),
     ExecStatus(usize),
-    /// Command index and output index.
+    /// Index of the exec process and index of its output.
     ExecOutput(usize, usize),
     Notifier(usize),
 }
@@ -339,7 +339,7 @@ impl Server {
         }
     }
 
-    /// Releases the main process and waits until it has executed its command.
+    /// Unblocks the main process and waits for its `execve` to succeed or fail.
     fn start(&mut self) -> Result<(), Failure> {
         let Some(status) = self.container.status_pipe.take() else {
             return Err(super::failure("container has already been started"));

@@ -151,7 +151,7 @@ fn open_network_namespace(plan: &mut Plan, host: HostRoot) -> Option<OwnedFd> {
 /// Changes the owner of the standard streams so that unprivileged commands, such as web servers, can open `/dev/stdout`.
 fn chown_streams(plan: &Plan, stdio: &ChildStdio, user: &user::User) -> Result<(), Failure> {
     let (uid, gid) = (plan.to_host_id(user.uid), plan.to_host_id(user.gid));
-    // Without a dedicated stdin, the descriptor initially refers to a host file and must not be modified.
+    // If stdin is not kept open, its descriptor still refers to a host file, whose owner must not be changed.
     for end in if plan.stdin { &stdio[..] } else { &stdio[1..] } {
         nix::unistd::fchown(end, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)))
             .map_err(|e| failure(format!("failed to change owner of standard stream: {e}")))?;

@@ -51,7 +51,7 @@ pub trait AccountFiles {
     fn read(&self, path: &str) -> String;
 }
 
-/// Reads from a root filesystem from the outside. Symlinks cannot escape the root.
+/// Reads from a container's root filesystem without entering it. Symlinks cannot escape the root.
 pub struct ContainerRoot<'a>(pub &'a Root);
 
 impl AccountFiles for ContainerRoot<'_> {
@@ -143,6 +143,7 @@ fn group_id(groups: &str, group: &str) -> Result<u32, String> {
     })
 }
 
+/// Returns the IDs of the groups that list `account` as a member.
 fn member_group_ids(groups: &str, account: &str) -> Vec<u32> {
     groups
         .lines()

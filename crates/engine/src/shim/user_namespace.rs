@@ -94,7 +94,8 @@ impl UserNamespace {
         f: impl FnOnce(&Path) -> Result<(), E>,
     ) -> Result<(), E> {
         let target = Path::new("./volume");
-        // The parent of a volume's data directory belongs to the volume, but the parent of a host directory does not.
+        // Copy-up stages files in the parent of a volume's data directory, so map that parent. For a host directory, map
+        // only the directory itself.
         let (dir, mapped_volume) = match volume.parent() {
             Some(dir) if volume.ends_with(DATA_DIR) => (dir, target.join(DATA_DIR)),
             _ => (volume, target.to_owned()),

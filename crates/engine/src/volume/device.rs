@@ -178,7 +178,7 @@ fn with_server_address(kind: &str, device: &str, data: &[String]) -> Result<Vec<
     let name = name
         .filter(|name| !name.is_empty())
         .ok_or("no server specified: add addr=<host> to option o")?;
-    // The name may be a fragment of the credentials in the device.
+    // If the device contains credentials, the parsed host name may be a part of them, so omit it from errors.
     let display_name = if redact(device) == device { redact(&name) } else { "the server" };
     data.push(format!("addr={}", resolve_host(&name, display_name)?));
     Ok(data)

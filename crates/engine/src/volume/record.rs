@@ -61,7 +61,7 @@ fn recover_volume(dir: &Path, name: &str) -> io::Result<()> {
         labels: BTreeMap::new(),
         options: BTreeMap::new(),
         created_at: crate::state::now_nanos(),
-        // Anonymous volumes are removed with their container, which could delete the content.
+        // Treat the volume as named, because an anonymous volume would be removed with its container.
         anonymous: false,
         mountpoint: data_dir,
     };

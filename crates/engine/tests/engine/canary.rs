@@ -1,4 +1,4 @@
-//! A directory and a device of the host that no container may read or change.
+//! A host directory and a host device that no container may read or change.
 //!
 //! inotify reports every access to the directory. The device is a loop device that contains a secret.
 

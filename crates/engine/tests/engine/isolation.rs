@@ -61,7 +61,8 @@ struct Case {
     image_volumes: Vec<&'static str>,
     /// Each mount has a target, or a name to append to the target of the previous mount.
     mounts: Vec<(Source, &'static str, Option<&'static str>)>,
-    /// The `cp` calls: an index into the generated paths, a suffix, and the kind of call.
+    /// The `cp` calls. Each has an index into the paths returned by `Fixture::spec`, a suffix to append to that path,
+    /// and a kind.
     copies: Vec<(usize, &'static str, CopyKind)>,
     user_namespace: bool,
     read_only: bool,

@@ -14,6 +14,7 @@ use swarm_engine::{
 /// Timeout for a single test step.
 pub const STEP_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// BusyBox commands that are linked into the test image.
 const APPLETS: &[&str] = &[
     "cat", "chmod", "dd", "echo", "env", "false", "grep", "head", "hostname", "id", "kill", "ln",
     "ls", "mknod", "readlink", "mkdir", "mount", "ps", "seq", "sh", "sleep", "stat", "stty",

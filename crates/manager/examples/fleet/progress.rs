@@ -26,7 +26,7 @@ impl Progress {
         Progress { store: store.clone(), commits: store.subscribe(), counts: TaskCounts::default() }
     }
 
-    /// Waits until the counter selected by `reached` is at least `tasks`.
+    /// Waits until the counter selected by `select_count` is at least `tasks`.
     pub async fn wait(&mut self, tasks: usize, select_count: impl Fn(TaskCounts) -> usize) {
         let done = async {
             while select_count(self.counts) < tasks {
@@ -48,6 +48,7 @@ impl Progress {
         self.counts.running += usize::from(entered(TaskState::Running));
     }
 
+    /// Recomputes the counts from the store after the subscription has missed commits.
     fn recount(&mut self) {
         let view = self.store.view();
         // If the version has already been evicted, the next read lags again and retries.

@@ -25,7 +25,7 @@ pub struct PendingEvent {
 impl PendingEvent {
     /// Records the event with the status of `response`.
     pub fn finish<B>(mut self, response: &http::Response<B>) {
-        // A handler's error is a response with the status in its headers.
+        // gRPC reports a handler's error in the response headers.
         match Status::from_header_map(response.headers()).filter(|s| s.code() != Code::Ok) {
             Some(status) => self.fail(&status),
             None => self.event.outcome = OUTCOME_DONE.into(),

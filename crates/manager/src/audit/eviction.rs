@@ -1,8 +1,9 @@
 //! Evicts audit events when the log is full.
 //!
 //! Events recorded by managers and events reported by workers have separate limits, so a worker never evicts a manager's
-//! event. Within each limit, only owners with more than an equal share lose events, starting with the oldest events of
-//! their most frequent action.
+//! event. Each event is charged to an owner: the reporting worker, or otherwise the user (failed and successful calls
+//! count separately). Within each limit, only owners with more than an equal share lose events, starting with the oldest
+//! events of their most frequent action.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;

@@ -62,7 +62,7 @@ pub struct RecoveredState {
     pub members: Vec<Member>,
     /// ID of the node that owns the state directory. Not set for snapshots.
     pub node_id: Option<String>,
-    // Higher than any known term.
+    // Raft term for the recovered group, higher than any known term.
     next_term: u64,
 }
 

@@ -20,7 +20,7 @@ use crate::reconcile::NetworkConnector;
 
 /// Maximum encoded size of a node's attachments in bytes, enough for a few thousand. Every manager stores them.
 const MAX_ATTACHMENT_BYTES: usize = 128 << 10;
-/// Maximum number of attachments per node. Admission compares them pairwise.
+/// Maximum number of attachments per node. Validation compares them pairwise, so it takes quadratic time.
 const MAX_ATTACHMENTS: usize = 2048;
 /// Length of a container ID, in hexadecimal digits.
 const CONTAINER_ID_LEN: usize = 64;
@@ -71,7 +71,7 @@ impl AttachmentService {
         let mut connector = self.connector.lock().await;
         if connector.is_none() {
             let view = self.store.view();
-            // Reading all tasks would block the runtime.
+            // Building the allocator reads all tasks, which would block the runtime.
             let result = tokio::task::spawn_blocking(move || NetworkConnector::new(&view)).await;
             *connector = Some(result.map_err(|e| ApiError::Internal(format!("addresses: {e}")))?);
         }
@@ -125,7 +125,8 @@ fn sync_attachments(
     Ok(SyncAttachmentsResponse { version, attachments, rejected, outdated: false })
 }
 
-/// Returns the store version since which the container has had its current names. Changing any name starts a new claim.
+/// Returns the store version at which the container claimed its current DNS name and aliases. Changing any of them
+/// counts as a new claim.
 fn claimed_at(view: &View, node: &Node, attachment: &ContainerAttachment) -> u64 {
     let is_same = |stored: &&ContainerAttachment| {
         (&stored.container_id, &stored.network_id, &stored.name, &stored.aliases)
@@ -170,7 +171,7 @@ fn check_names(node: &Node, attachment: &ContainerAttachment) -> Result<(), ApiE
     }
 }
 
-/// Validates an attachment and resolves its network ID. `accepted` contains the attachments admitted so far.
+/// Validates an attachment and resolves its network ID. `accepted` contains the attachments validated so far.
 fn validate_attachment(
     view: &View,
     node: &Node,

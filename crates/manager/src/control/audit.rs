@@ -81,7 +81,7 @@ fn attribute_to_worker(
     report: ReportAuditEventsRequest,
     now: i64,
 ) -> Vec<AuditEvent> {
-    // Record an event instead of incrementing the log's counter, which does not identify the node.
+    // Report the worker's dropped events as an event, because the log's `dropped` counter does not identify the node.
     let overflow = (report.dropped > 0).then(|| AuditEvent {
         action: "drop_audit_events".into(),
         outcome: OUTCOME_UNKNOWN.into(),

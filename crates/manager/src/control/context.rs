@@ -40,7 +40,7 @@ impl ControlContext {
         Self { store, managers, clock, idempotency_key, replica_read, client }
     }
 
-    /// Creates the context for one request to the RPC `call`, using the client's request ID.
+    /// Creates the context for one request to the RPC `rpc_name`, using the client's request ID.
     pub(super) fn for_request<T>(
         &self,
         rpc_name: &str,

@@ -94,7 +94,7 @@ pub async fn simulate(
     let (store, now) = (simulated.store.clone(), context.clock.now_nanos());
     // Simulating a large cluster takes seconds and would block the runtime.
     let cancel = CancellationToken::new();
-    // This future is dropped when the client disconnects; the blocking thread is not.
+    // A client disconnect drops this future but does not stop the blocking thread, so cancel the simulation explicitly.
     let _cancel_on_drop = cancel.clone().drop_guard();
     let converged = swarm_budget::spawn_blocking(move || {
         let _permit = permit;
@@ -165,7 +165,8 @@ fn compare_slots(before: &View, after: &View, affected: &Affected) -> SimulateCh
     response
 }
 
-/// Explains why a service has no tasks before and after the change.
+/// Returns a placeholder slot that explains why a service has no tasks. Returns `None` if it has tasks before or after
+/// the change.
 fn no_tasks_slot(before: &View, after: &View, service_id: &str, now: i64) -> Option<SimulatedSlot> {
     let service = after.get::<Service>(service_id)?;
     let is_idle =

@@ -69,8 +69,8 @@ impl<'a> Filter<'a> {
     }
 }
 
-/// Sorted prefixes, none of which starts with another. A string can therefore only match the greatest prefix that is not
-/// greater than it.
+/// Sorted prefixes, none of which starts with another. A string can therefore match only the last prefix that sorts at
+/// or before it, which a binary search finds.
 #[derive(Default)]
 struct Prefixes<'a>(Vec<&'a str>);
 

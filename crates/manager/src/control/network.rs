@@ -134,8 +134,9 @@ pub async fn remove(
         .write_idempotent(|tx| {
             let network = tx.view().resolve::<Network>(&reference)?.clone();
             check_not_in_use(tx.view(), &network)?;
-            // Delete an ingress network immediately so that it can be replaced; only one may exist. Older managers do
-            // not support deferred deletion and would reject a new network with the same name.
+            // Skip deferred deletion in two cases. An ingress network must be deleted before it can be replaced, because
+            // only one may exist. Older managers do not support deferred deletion and would reject a new network with
+            // the same name.
             if network.is_ingress() || !is_supported(tx.view(), &PENDING_DELETE) {
                 Ok(tx.remove::<Network>(&network.id)?)
             } else {
@@ -252,7 +253,7 @@ fn check_mtu(name: &str, spec: &NetworkSpec, value: &str) -> Result<(), ApiError
     }
 }
 
-/// Rejects an MTU that no node's underlay can carry.
+/// Rejects an MTU that no node's underlay can carry. The check is skipped if any node has not reported its MTU.
 fn check_underlay_mtu(view: &View, new: &Network) -> Result<(), ApiError> {
     let spec = new.spec.clone().unwrap_or_default();
     let mtu = spec.driver_opts.get("mtu").or_else(|| spec.driver_opts.get(DOCKER_MTU_OPTION));

@@ -35,8 +35,7 @@ pub fn check(client: Option<&ApiClient>, tx: &Transaction) -> Result<(), ApiErro
     dns_scope::check_conflicts(tx)
 }
 
-/// Denies access to an object that `client` may not change, for responses that would reveal its
-/// data.
+/// Denies access to an object that `client` may not change. Used where a response would reveal the object's data.
 pub fn check_readable<T: Stored>(client: Option<&ApiClient>, object: &T) -> Result<(), ApiError> {
     restricted_client(client).map_or(Ok(()), |client| check_access(client, object))
 }
@@ -116,7 +115,7 @@ impl<'a> OperatorAuthorizer<'a> {
         Ok(())
     }
 
-    /// Checks a write to an object. `grant` returns the object's first admin-only setting.
+    /// Checks a write to an object. `restricted_setting` returns the object's first admin-only setting.
     fn check_object<T: Stored>(
         &self,
         before: Option<&T>,

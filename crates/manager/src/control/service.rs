@@ -333,7 +333,7 @@ fn apply_spec(mut service: Service, spec: ServiceSpec, now: i64) -> Result<Servi
     Ok(service)
 }
 
-/// Reruns an updated job. A scheduled job waits for its next run unless the update is forced.
+/// Reruns an updated job. A cron job waits for its next run unless the update is forced.
 fn rerun_job(service: &mut Service, before: &ServiceSpec, after: &ServiceSpec, now: i64) {
     let force_update = |spec: &ServiceSpec| spec.task.as_ref().map_or(0, |t| t.force_update);
     let is_cron_job = after.schedule.is_some() || before.schedule.is_some();
@@ -345,8 +345,8 @@ fn rerun_job(service: &mut Service, before: &ServiceSpec, after: &ServiceSpec, n
     }
 }
 
-/// Rolls back to revision `number`. If `number` is 0, swaps the current and previous specs, so a second rollback undoes
-/// the first.
+/// Rolls back to revision `revision_number`. If it is 0, swaps the current and previous specs, so a second rollback
+/// undoes the first.
 fn roll_back(
     context: &ControlContext,
     tx: &Transaction,

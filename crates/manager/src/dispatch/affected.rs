@@ -20,14 +20,17 @@ pub(super) struct Affected {
     tasks_by_node: BTreeMap<String, BTreeSet<String>>,
     /// Nodes that gained or lost a singleton task.
     nodes_with_lease_changes: BTreeSet<String>,
-    /// Nodes with changed network attachments.
+    /// Nodes whose network attachments changed, so that all of their assignments must be recomputed.
     nodes_to_recompute: BTreeSet<String>,
+    /// Whether a network, secret, config or tunnel secret changed, which any node may depend on.
     all_nodes_have_local_changes: bool,
+    /// Nodes whose entry in the peer list changed.
     changed_peers: BTreeSet<String>,
     /// Changed services, each with its affected networks.
     services: BTreeMap<String, BTreeSet<String>>,
     /// Nodes with a changed session message.
     sessions: BTreeSet<String>,
+    /// Whether the session message of every node may have changed.
     all_sessions: bool,
 }
 

@@ -276,8 +276,8 @@ fn expanded_hostname(view: &View, task: &Task) -> String {
         .unwrap_or_default()
 }
 
-/// Returns whether the task is assigned and not terminal, so its address is valid. A task abandoned with its down node
-/// is not routable, so that clients fail immediately instead of timing out.
+/// Returns whether the task is assigned and not terminal, so its address is valid. A task that is being shut down on a
+/// down node is not routable, so that clients fail immediately instead of timing out.
 pub(super) fn is_routable(view: &View, task: &Task) -> bool {
     (TaskState::Assigned..=TaskState::Running).contains(&task.state())
         && !(task.desired_state() >= TaskState::Shutdown && is_node_down(view, task))

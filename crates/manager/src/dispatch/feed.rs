@@ -14,7 +14,7 @@ const MAX_COALESCED_COMMITS: usize = 1000;
 /// Number of sessions notified before yielding to other tasks, especially Raft.
 const NOTIFY_BATCH_SIZE: usize = 16;
 
-/// Runs until dropped.
+/// Notifies the affected sessions of each batch of commits. Runs until dropped.
 pub(super) async fn forward_store_events(shared: &Shared, mut events: Subscription) {
     loop {
         let mut changes = Affected::default();

@@ -23,7 +23,7 @@ pub(crate) struct PeerList {
     last_change: u64,
     /// Manager addresses keyed by node ID.
     managers: BTreeMap<String, ManagerPeer>,
-    /// Cached result of the last [`Self::since`] call and its change range. Most nodes request the same range.
+    /// Cached result of the last [`Self::changes_since`] call and its change range. Most nodes request the same range.
     cached: (u64, u64, Bytes),
 }
 
@@ -69,7 +69,7 @@ impl PeerList {
         self.last_change
     }
 
-    /// Returns whether [`Self::since`] includes this node.
+    /// Returns whether [`Self::changes_since`] includes this node.
     pub(crate) fn changed_since(&self, node_id: &str, after: u64) -> bool {
         self.last_change_by_node.get(node_id).is_some_and(|last| *last > after)
     }

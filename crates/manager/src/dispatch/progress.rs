@@ -1,5 +1,5 @@
 //! Tracks which changes a node has applied. Each change is sent in a versioned message, and the node acknowledges the
-//! version once its networks are configured accordingly.
+//! version once its networks are configured accordingly. A change is settled once its message is acknowledged.
 
 use std::collections::VecDeque;
 

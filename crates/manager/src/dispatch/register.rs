@@ -90,6 +90,7 @@ fn owns_address(shared: &Shared, session: &Session, conflict: &AddressConflict) 
             && !conflict.matches_source_ip(other_remote)
 }
 
+/// Stores the node's description, hostname claim and address, and marks it ready.
 fn accept_registration(
     tx: &mut Transaction,
     node: &Node,

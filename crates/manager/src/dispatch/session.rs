@@ -95,7 +95,7 @@ impl Session {
 
     /// Returns whether the node needs a lease. This runs on every heartbeat and a node may have hundreds of tasks, so
     /// `compute` is called only after its singletons change. Any view read by `compute` includes the changes passed to
-    /// [`Self::touch`].
+    /// [`Self::queue_changes`].
     pub(super) fn needs_lease(&self, compute: impl FnOnce() -> bool) -> bool {
         let changes = self.pending.lock().singleton_changes;
         if let Some((_, cached)) =
@@ -138,7 +138,7 @@ impl Session {
         }
     }
 
-    /// Resets the liveness deadline to `grace` from now.
+    /// Resets the liveness deadline to `timeout` from now.
     pub(super) fn reset_deadline(&self, timeout: Duration) {
         *self.deadline.lock() = Instant::now() + timeout;
     }

@@ -31,10 +31,11 @@ pub(super) const REPORT_QUEUE_CAPACITY: usize = 1024;
 pub(super) struct Report {
     pub(super) node_id: String,
     pub(super) updates: Vec<TaskStatusUpdate>,
+    /// Receives the rejected updates after the report is committed.
     pub(super) reply: oneshot::Sender<Result<Vec<RejectedStatus>, StoreError>>,
 }
 
-/// Writes reports until the store fails permanently.
+/// Writes queued reports until the queue closes or this manager loses leadership.
 pub(super) async fn write_reports(
     shared: &Shared,
     reports: &mut mpsc::Receiver<Report>,
@@ -65,8 +66,10 @@ async fn write_batch(shared: &Shared, batch: &[Report]) -> Result<Vec<RejectedSt
     record_task_statuses(&shared.store, &shared.clock, &updates.collect::<Vec<_>>()).await
 }
 
-/// Writes task status updates, split into commits by size because each update rewrites the whole task. Returns the
-/// updates that are too large for any commit; these do not block the rest.
+/// Writes task status updates, each paired with the ID of the reporting node. The updates are split into commits by
+/// size, because each one rewrites the whole task.
+///
+/// Returns the updates that are too large for any commit; these do not block the rest.
 pub(crate) async fn record_task_statuses(
     store: &Store,
     clock: &Clock,
@@ -108,6 +111,7 @@ fn write_partial_batch(
     Ok(updates.len())
 }
 
+/// Collects the reports that arrive within [`BATCH_DELAY`] of `first`, until the batch is full.
 async fn collect_batch(first: Report, reports: &mut mpsc::Receiver<Report>) -> Vec<Report> {
     let mut count = first.updates.len();
     let mut batch = vec![first];
@@ -155,7 +159,7 @@ fn apply_update(
 /// Sanitizes a reported status: truncates messages and limits ports and networks to the task's own.
 fn sanitize(task: &Task, status: &TaskStatus) -> TaskStatus {
     let mut status = status.clone();
-    // Only managers evict tasks, and only a running task can be terminated by a node restart.
+    // A node may report only `NodeRestarted`, and only for a running task. Managers set the other termination reasons.
     if status.termination_reason() != TerminationReason::NodeRestarted
         || task.state() != TaskState::Running
     {
@@ -185,6 +189,8 @@ fn is_detached(attachment: &NetworkAttachment, status: &TaskStatus) -> bool {
     attachment.detaching && !status.connected_networks.contains(&attachment.network_id)
 }
 
+/// Returns whether `status` must be stored: it is valid for the task's current state, and it either differs from the
+/// stored status or completes a network detachment.
 fn should_store(task: &Task, status: &TaskStatus) -> bool {
     let reportable = TaskState::Assigned..=TaskState::Rejected;
     if !reportable.contains(&status.state()) || task.is_terminal() {

@@ -128,6 +128,7 @@ pub(super) async fn stream_assignments(
     }
 }
 
+/// Builds the first message of an assignments stream, which contains the node's complete set.
 async fn complete_message(
     shared: &Shared,
     session: &Session,
@@ -144,6 +145,7 @@ async fn complete_message(
     first
 }
 
+/// Builds the messages for the changes that are pending for the session.
 async fn incremental_messages(
     shared: &Shared,
     session: &Session,
@@ -157,7 +159,7 @@ async fn incremental_messages(
     let view = shared.store.view();
     peers.advance(&view);
     let mut desired = assignments_in_scope(&view, endpoints, &session.node_id, &scope);
-    // A different set of networks changes the endpoints and peer addresses.
+    // If the node joined or left a network, its endpoints and peer addresses change too, so recompute all assignments.
     if scope.node_assignments && !scope.all && assignment_set.networks_differ(&desired) {
         scope = Scope::all();
         desired = assignments_in_scope(&view, endpoints, &session.node_id, &scope);

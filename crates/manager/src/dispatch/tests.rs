@@ -113,6 +113,7 @@ impl TestDispatcher {
     }
 }
 
+/// A fake agent with an open session.
 struct Agent {
     node_id: String,
     session_id: String,

@@ -69,7 +69,8 @@ pub(super) fn check(description: &NodeDescription) -> Result<(), ApiError> {
     }
 }
 
-/// Hostname templates can put the platform into DNS names, so it must not contain dots.
+/// Returns whether `text` is a valid OS or architecture name. Dots are not allowed, because hostname templates can put
+/// these names into DNS names.
 fn is_platform_name(text: &str) -> bool {
     text.len() <= MAX_PLATFORM_LEN && text.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_')
 }
@@ -115,7 +116,8 @@ fn check_keys(keys: &[TunnelKey]) -> Result<(), ApiError> {
         return Ok(());
     }
     Err(ApiError::Invalid(format!(
-        "invalid WireGuard keys: a node has at most {MAX_TUNNEL_KEYS}, of {TUNNEL_KEY_BYTES} bytes each"
+        "invalid WireGuard keys: a node has at most {MAX_TUNNEL_KEYS}, of {TUNNEL_KEY_BYTES} \
+         bytes each"
     )))
 }
 
@@ -151,12 +153,13 @@ pub(super) fn check_key_ownership(
     }
 }
 
-/// Conflict with another node that already has a reported address.
+/// A conflict between the registering node and another node that already uses one of its addresses.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct AddressConflict {
+    /// ID of the other node.
     pub(super) node_id: String,
     hostname: String,
-    /// Address kind and value.
+    /// Address kind (`data-path` or `advertise`) and the address.
     address: (&'static str, String),
     /// Whether the other node is currently not ready.
     is_not_ready: bool,
@@ -165,8 +168,8 @@ pub(super) struct AddressConflict {
 }
 
 impl AddressConflict {
-    /// Finds a node that already has an address in `description`. `node` is the registering node and `remote` its source
-    /// address.
+    /// Finds a node that already has an address in `description`. `node` is the registering node and `remote_ip` its
+    /// source address.
     pub(super) fn find(
         view: &View,
         node: &Node,
@@ -188,6 +191,7 @@ impl AddressConflict {
         ready.into_iter().find_map(conflict).or_else(|| not_ready.find_map(conflict))
     }
 
+    /// Returns the conflict with `other`, if it uses an address in `description`.
     fn with_node(
         other: &Node,
         description: &NodeDescription,
@@ -211,7 +215,7 @@ impl AddressConflict {
         })
     }
 
-    /// Returns whether the conflicting address is `remote`.
+    /// Returns whether the conflicting address is `remote_ip`.
     pub(super) fn matches_source_ip(&self, remote_ip: Option<IpAddr>) -> bool {
         let (_, addr) = &self.address;
         let ip = addr.parse().ok().or_else(|| addr.rsplit_once(':')?.0.parse().ok());

@@ -33,8 +33,8 @@ pub enum RequiredRole {
     Operators,
     /// Full access: root on a manager host, managers, and admin API clients.
     Admins,
-    /// Raft peers. A manager certificate is sufficient unless the node is recorded as demoted, because a lagging
-    /// follower may not have applied its leader's promotion yet and must accept its messages to catch up.
+    /// Raft peers. A manager certificate is sufficient unless the node is recorded as demoted. A lagging follower may
+    /// still have its leader stored as a worker, and must accept that leader's messages to catch up.
     RaftPeers,
     /// Local root, for operations on this host.
     LocalRoot,
@@ -89,6 +89,7 @@ impl Authorizer {
         authorize(&self.store.view(), &self.cluster_id, caller, required)
     }
 
+    /// Authorizes any kind of caller: an API client by its role, and all others with [`Self::authorize`].
     fn authorize_call(
         &self,
         caller: &Caller,
@@ -134,7 +135,7 @@ impl Authorizer {
         }
     }
 
-    /// Returns the node's release if it is older than this manager's.
+    /// Returns a description of the node's version if the node does not support all of this manager's features.
     pub fn older_release(&self, node_id: &str) -> Option<String> {
         let view = self.store.view();
         view.get::<Node>(node_id)

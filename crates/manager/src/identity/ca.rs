@@ -220,6 +220,7 @@ pub fn new_node(node_id: &str, hostname: &str, spec: NodeSpec) -> Node {
     }
 }
 
+/// Returns the role that the join token `text` grants, or `None` if the token is invalid.
 fn role_for_token(cluster: &Cluster, text: &str) -> Option<NodeRole> {
     let provided: JoinToken = text.parse().ok()?;
     let tokens = cluster.root_ca.as_ref()?.join_tokens.as_ref()?;

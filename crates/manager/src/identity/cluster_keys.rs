@@ -1,5 +1,5 @@
-//! Synchronizes the keys on a manager's disk with the cluster object. Each manager notifies its node when the keys
-//! change and re-encrypts the store when the data key epoch increases.
+//! Synchronizes the keys on a manager's disk with the cluster object. Each manager saves the keys when they change and
+//! re-encrypts the store when the data key epoch increases.
 //!
 //! This module performs no file I/O; it delegates to [`KeyStore`] and [`EncryptedStore`].
 
@@ -47,6 +47,7 @@ impl ManagerKeys {
         })
     }
 
+    /// Returns whether `other` is equal apart from the version.
     fn same_keys(&self, other: &Self) -> bool {
         self == &Self { version: self.version, ..other.clone() }
     }
@@ -68,7 +69,7 @@ pub trait KeyStore: Send + Sync + 'static {
 /// Storage that is encrypted with the data key.
 #[tonic::async_trait]
 pub trait EncryptedStore: Send + Sync + 'static {
-    /// Re-encrypts all data on disk with `new`. May be called again with the same key.
+    /// Re-encrypts all data on disk with `new_key`. May be called again with the same key.
     async fn reencrypt(&self, new_key: &DataKey) -> Result<(), StoreError>;
 }
 
@@ -185,6 +186,7 @@ mod tests {
             )
         }
 
+        /// Returns the first byte of each data key, newest first.
         fn data_key_ids(&self) -> Vec<u8> {
             self.data_keys.lock().1.iter().map(|key| key[0]).collect()
         }

@@ -10,8 +10,10 @@ use std::net::IpAddr;
 use swarm_api::{Node, name};
 use swarm_raft_store::{StoreError, Transaction, View};
 
-/// Sets the hostname conflict flag on `updated`. `stored` is the node's previous state and `remote` is its source
-/// address. Returns earlier registrations of the same host, which lose the hostname.
+/// Claims the hostname of `updated`, or sets its conflict flag if the hostname is unavailable. `stored` is the node's
+/// previous state and `remote_ip` is its source address.
+///
+/// Returns the nodes that the same host registered earlier. They lose the hostname, and the caller must store them.
 pub(crate) fn claim(
     view: &View,
     stored: &Node,
@@ -82,8 +84,8 @@ fn is_confusable(view: &View, node: &Node) -> bool {
     let hostname = node.hostname();
     let is_valid = name::validate_container_hostname(hostname).is_ok() && !hostname.ends_with('.');
     let is_id = view.get::<Node>(&hostname.to_ascii_lowercase()).is_some_and(|n| n.id != node.id);
-    // Users abbreviate IDs, and a hostname takes precedence over an ID prefix. The join hostname is exempt because it
-    // may match a prefix by chance.
+    // Users abbreviate IDs, and a hostname takes precedence over an ID prefix, so a node could rename itself to capture
+    // another node's short ID. The join hostname is exempt because it may match a prefix by chance.
     let has_id_prefix = |other: &Node| other.id != node.id && other.id.starts_with(hostname);
     let is_id_prefix = node.is_renamed() && view.all::<Node>().any(has_id_prefix);
     !hostname.is_empty() && (!is_valid || is_id || is_id_prefix)

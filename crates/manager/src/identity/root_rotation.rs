@@ -22,15 +22,16 @@ mod tests;
 /// Maximum number of cross-signed certificates retained for Docker API clients that still trust a previous root CA.
 const MAX_CROSS_SIGNED: usize = 8;
 
-/// Starts a rotation to the root CA `new`. If `new` has the key of the current root CA, cancels the rotation in
-/// progress, or fails if there is none.
+/// Starts a rotation to `new_root`. If `new_root` has the key of the current root CA, cancels the rotation in progress,
+/// or fails if there is none.
 pub fn start(cluster: &mut Cluster, new_root: &Root, now: SystemTime) -> Result<(), ApiError> {
     let root_ca = cluster.root_ca.as_mut().ok_or_else(ApiError::initializing)?;
     let internal_error = |e: swarm_ca::CaError| ApiError::Internal(e.to_string());
     let current =
         Root::from_pem(&root_ca.certificate_pem, Some(&root_ca.key_pem)).map_err(internal_error)?;
     if current.has_same_key(new_root) {
-        // Every node still trusts the current root CA. Nodes with a certificate from the abandoned one renew it again.
+        // Canceling is safe because every node still trusts the current root CA. Nodes that already have a certificate
+        // from the abandoned root CA renew it again.
         return match root_ca.rotation.take() {
             Some(_) => Ok(()),
             None => Err(ApiError::Invalid(
@@ -60,7 +61,7 @@ fn is_complete(view: &View) -> Option<bool> {
     Some(view.all::<Node>().all(|node| uses_root(node, &rotation.digest)))
 }
 
-/// Returns whether the node reports that it trusts `root` and holds a certificate issued by it.
+/// Returns whether the node reports that it trusts the root CA with `root_digest` and holds a certificate issued by it.
 fn uses_root(node: &Node, root_digest: &str) -> bool {
     let tls = node.description.as_ref().and_then(|d| d.tls.as_ref());
     let is_rotated =

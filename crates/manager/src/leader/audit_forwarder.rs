@@ -44,6 +44,8 @@ impl AuditForwarder {
         }
     }
 
+    /// Writes the events to the store on the leader, or forwards them to it. `dropped` counts the events that were lost
+    /// because the queue was full.
     async fn flush(&self, events: &[AuditEvent], dropped: u64) -> Result<(), String> {
         let state = self.leader_state.borrow().clone();
         match state {

@@ -19,7 +19,8 @@ const CLUSTER_NAME: &str = "default";
 const INGRESS_NAME: &str = "ingress";
 
 const DEFAULT_HEARTBEAT_PERIOD: Duration = Duration::from_secs(1);
-/// Matches Docker. A /24 holds 254 endpoints; networks get additional subnets on demand.
+/// Default prefix length of allocated subnets, as in Docker. A /24 holds 254 endpoints; networks get additional subnets
+/// on demand.
 const DEFAULT_SUBNET_SIZE: u32 = 24;
 
 /// Parameters for a new cluster, as specified by `init`.

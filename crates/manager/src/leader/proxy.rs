@@ -214,7 +214,7 @@ async fn wait_for_leader(
     }
 }
 
-/// Runs `future` to completion. Fails if the term is over first.
+/// Runs `future` to completion. Fails if the leader's term ends first.
 async fn run_in_term<F: Future>(
     term_ended: &CancellationToken,
     future: F,
@@ -233,7 +233,7 @@ fn restore_caller(authorizer: &Authorizer, request: &mut Request<Body>) -> Resul
     };
     let forwarder = request.extensions().get::<Caller>().unwrap_or(&Caller::Anonymous);
     let from_manager = matches!(forwarder, Caller::Node { role: NodeRole::Manager, .. });
-    // A demoted or removed manager still holds a manager certificate.
+    // Check the store too, because a demoted or removed manager still holds a manager certificate.
     if !from_manager || authorizer.authorize(forwarder, RequiredRole::Admins).is_err() {
         return Err(Status::permission_denied("only managers can forward requests"));
     }
@@ -244,13 +244,14 @@ fn restore_caller(authorizer: &Authorizer, request: &mut Request<Body>) -> Resul
     let caller = header.to_str().ok().and_then(decode_caller);
     let caller = caller.ok_or_else(|| Status::invalid_argument("malformed caller header"))?;
     let remote_addr = remote.and_then(|remote| remote.to_str().ok()?.parse().ok());
-    // Overwrite the forwarding manager's address.
+    // Replace the forwarding manager's address with the original caller's.
     request.extensions_mut().insert(TcpConnectInfo { local_addr: None, remote_addr });
     request.extensions_mut().insert(forwarder);
     request.extensions_mut().insert(caller);
     Ok(true)
 }
 
+/// Writes the caller's identity and source address into the headers that the leader restores.
 fn set_caller_headers(request: &mut Request<Body>) -> Result<(), Status> {
     let caller = request.extensions().get::<Caller>().unwrap_or(&Caller::Anonymous);
     let value = HeaderValue::try_from(encode_caller(caller))
@@ -265,6 +266,7 @@ fn set_caller_headers(request: &mut Request<Body>) -> Result<(), Status> {
     Ok(())
 }
 
+/// Formats the value of [`CALLER_HEADER`].
 fn encode_caller(caller: &Caller) -> String {
     match caller {
         Caller::Anonymous => "anonymous".into(),
@@ -329,7 +331,8 @@ mod tests {
         }
     }
 
-    /// Returns an authorizer for cluster `c1` with manager `n1`, former manager `demoted` and deleted node `removed`.
+    /// Returns an authorizer for cluster `c1` with manager `n1`, former manager `demoted`, deleted node `removed`, and
+    /// node `old`, which runs an older release.
     async fn authorizer() -> Authorizer {
         let store = Store::standalone();
         let annotations = Some(Annotations { name: "default".into(), ..Default::default() });

@@ -1,5 +1,5 @@
 //! Automatic manager replacement. If enabled, a manager that has been unreachable for too long is replaced by a spare
-//! node, and is a worker when it returns.
+//! node and demoted to a worker.
 //!
 //! The controller only sets desired roles, like `node promote` and `node demote`; the role manager applies them. Runs on
 //! the leader, and a new leader restarts the timers.

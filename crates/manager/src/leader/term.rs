@@ -35,7 +35,8 @@ use crate::usage;
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay before leading again after an actor failure, which allows another manager to take over.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// Maximum time for the replica to report a leadership loss that an actor detected first, even on a busy host.
+/// Time to wait for the replica to report a leadership loss after an actor has exited. An actor can notice the loss
+/// first. Long enough for a busy host.
 const LOSS_DETECTION_TIMEOUT: Duration = Duration::from_secs(2);
 /// Number of consecutive failed terms after which the failure is considered permanent.
 const MAX_FAILED_TERMS: u32 = 5;
@@ -87,6 +88,7 @@ impl TermRunner {
         Ok(())
     }
 
+    /// Publishes the leader that Raft reports while this manager is not leading.
     fn publish_remote_leader(&self, state: &Leadership) {
         let Some(leader) = &state.leader else { return self.publish(LeaderState::Unknown) };
         let current = self.leader_state.borrow().clone();
@@ -255,6 +257,7 @@ impl TermRunner {
         LeaderServices { dispatcher, log_broker }
     }
 
+    /// Transfers leadership to another manager after a failed term.
     async fn step_down(&self, reason: &str) {
         tracing::error!(reason, "stepping down as leader");
         let managers = Managers::Replicated(self.replica.clone());

@@ -92,8 +92,8 @@ impl Broker {
             follow,
         };
         let cancel = self.cancel.clone();
-        // Per-commit work is charged to the subscriber's budget. The end of the term aborts the task instead of waiting
-        // for a throttled subscriber.
+        // Per-commit work is charged to the subscriber's request budget. When the leader's term ends, the task is
+        // aborted, so that shutdown does not wait for a throttled subscriber.
         let task = AbortOnDropHandle::new(swarm_budget::spawn(driver.run()));
         self.tasks.spawn(cancel.run_until_cancelled_owned(task));
         Ok(messages)
@@ -180,7 +180,7 @@ fn resolve_selector(view: &View, selector: &LogSelector) -> Result<LogSelector, 
         let task = view.resolve::<Task>(reference).map_err(|e| not_found(e, reference))?;
         ids.task_ids.push(task.id.clone());
     }
-    // The subscription scans the tasks of each entry after every commit.
+    // Remove duplicates, because the subscription scans the tasks of each entry after every commit.
     for list in [&mut ids.service_ids, &mut ids.task_ids] {
         list.sort_unstable();
         list.dedup();
@@ -235,7 +235,8 @@ impl SubscriptionDriver {
         }
     }
 
-    /// Advances the subscription. Returns new read errors and whether it is finished.
+    /// Advances the subscription, first adding newly selected tasks if `should_discover` is set. Returns new read errors
+    /// and whether the subscription is finished.
     fn step(&self, view: &View, should_discover: bool) -> (Vec<String>, bool) {
         let now = Instant::now();
         let mut guard = self.shared.state();

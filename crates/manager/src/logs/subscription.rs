@@ -22,12 +22,14 @@ pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A node's selected tasks and read progress.
 struct NodeProgress {
-    // Service ID by task ID.
+    // The selected tasks on this node: service ID by task ID.
     service_by_task: BTreeMap<String, String>,
+    /// IDs of the tasks whose logs have not been requested from the node yet.
     unrequested_tasks: BTreeSet<String>,
     // The node reconnected. Its existing lines were already read, so only new lines are requested.
     is_resuming: bool,
     has_sent_request: bool,
+    /// Whether the node has sent all logs or is no longer waited for.
     done: bool,
     reported_unavailable: bool,
     last_activity: Instant,
@@ -40,6 +42,7 @@ pub struct Subscription {
     options: LogOptions,
     sink: mpsc::Sender<SubscribeLogsMessage>,
     nodes: BTreeMap<String, NodeProgress>,
+    /// IDs of the tasks that were already reported as not scheduled.
     reported_unscheduled: BTreeSet<String>,
 }
 

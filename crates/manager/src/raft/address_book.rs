@@ -128,6 +128,7 @@ fn serialize(entries: &BTreeMap<String, AddressEntry>) -> String {
     overrides.map(line).collect()
 }
 
+/// Parses a line written by [`serialize`]: `NODE_ID ADDR COMMITTED_ADDR`.
 fn parse_line(line: &str) -> Option<(String, AddressEntry)> {
     let mut fields = line.split(' ');
     let (node_id, addr, committed_addr) = (fields.next()?, fields.next()?, fields.next()?);

@@ -103,7 +103,8 @@ pub struct Announcer {
 }
 
 impl Announcer {
-    /// Announces to all `targets` concurrently, then to any `members` that the targets report at other addresses.
+    /// Announces to all `targets` concurrently. If their responses list any of `members` at an address that was not
+    /// contacted yet, announces to that address too.
     pub async fn announce(
         &self,
         targets: Vec<AnnounceTarget>,
@@ -135,7 +136,8 @@ impl Announcer {
         AnnounceResult { target, response }
     }
 
-    /// Records a manager's address after verifying its node ID.
+    /// Records a manager's address. If `target` accepted any manager, first connects again to verify the reported node
+    /// ID against the certificate.
     async fn verify_and_record(
         &self,
         target: &AnnounceTarget,

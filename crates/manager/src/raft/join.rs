@@ -81,13 +81,14 @@ impl Joiner {
         loop {
             self.join_with_retries(raft_id).await;
             self.join_status.send_replace(None);
-            // The watched member list may lag behind the state observed by `join`.
+            // The watched member list may lag behind the replica's own state, so check both.
             let is_removed =
                 |group: &Vec<Member>| !self.is_listed(group, raft_id) && !self.is_voter(raft_id);
             if members_watch.wait_for(is_removed).await.is_err() {
                 return Ok(());
             }
-            // A demoted node stops its manager within seconds. If it is promoted again first, it must rejoin.
+            // A demoted node stops its manager within seconds. If it is promoted again before that, the manager keeps
+            // running and must rejoin.
             tracing::info!("this node was removed from the Raft group");
         }
     }
@@ -167,6 +168,7 @@ impl Joiner {
         targets
     }
 
+    /// Returns a few nodes outside the Raft group to ask for manager addresses, preferring nodes that are not down.
     fn worker_targets(&self, group: &[Member]) -> Vec<AnnounceTarget> {
         let view = self.replica.store().view();
         let nodes = view.all::<Node>().filter(|n| !group.iter().any(|m| m.node_id == n.id));
@@ -179,6 +181,7 @@ impl Joiner {
         nodes.iter().filter_map(to_target).take(MAX_WORKER_QUERIES).collect()
     }
 
+    /// Returns whether this replica is a voter with its current address.
     fn is_voter(&self, raft_id: u64) -> bool {
         let members = self.replica.members();
         members.iter().any(|m| {

@@ -24,7 +24,7 @@ pub async fn run(replica: Replica) -> Result<(), String> {
     }
 }
 
-/// Zero values select the defaults.
+/// Returns the log limits in `spec`. Zero values select the defaults.
 fn log_limits_from_spec(spec: &ClusterSpec) -> LogLimits {
     let or_default = |value: u64, default: u64| if value == 0 { default } else { value };
     LogLimits {

@@ -34,7 +34,7 @@ pub struct RoleManager {
 }
 
 impl RoleManager {
-    /// Creates a role manager. `local_id` is the node ID of this manager, the leader.
+    /// Creates a role manager. `local_node_id` identifies this manager, the leader.
     pub fn new(store: Store, managers: Managers, clock: Clock, local_node_id: String) -> Self {
         Self { store, managers, clock, local_node_id }
     }

@@ -1,5 +1,5 @@
 //! Diagnostics for a manager that cannot serve requests: the join failure, or the unreachable managers and a suggested
-//! fix. The message is returned for requests that find no leader and is shown by `info`.
+//! fix. The message is returned for requests that find no leader and is shown by `swarmctl info`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -118,7 +118,8 @@ fn format_quorum_message(manager_count: usize, unreachable: &[String]) -> String
         return "an election is in progress".into();
     }
     format!(
-        "{} of {manager_count} managers are reachable and {} are required; no response from {}; if a \
+        "{} of {manager_count} managers are reachable and {} are required; no response from {}; \
+         if a \
          manager's address has changed, specify it with 'swarmctl cluster set-managers ADDRESS'",
         manager_count.saturating_sub(unreachable.len()),
         quorum(manager_count),

@@ -128,7 +128,7 @@ impl RaftService {
         request: Request<RaftEnvelope>,
         rpc: RaftRpc,
     ) -> Result<Response<RaftEnvelope>, Status> {
-        // A node can send messages only for its own replica.
+        // The replica checks that the message's Raft ID belongs to the authenticated node.
         let caller_node_id = calling_node(&request)?;
         let body =
             self.replica.handle_rpc_from(&caller_node_id, rpc, &request.into_inner().body).await;
@@ -161,7 +161,7 @@ impl raft_server::Raft for RaftService {
         &self,
         request: Request<Streaming<RaftEnvelope>>,
     ) -> Result<Response<RaftEnvelope>, Status> {
-        // A node can send messages only for its own replica.
+        // The replica checks that the snapshot's Raft ID belongs to the authenticated node.
         let caller_node_id = calling_node(&request)?;
         let chunks = request.into_inner().map(|chunk| {
             chunk.map(|envelope| envelope.body).map_err(|status| TransportError::Failed {

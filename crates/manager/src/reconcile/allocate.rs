@@ -1,7 +1,7 @@
 //! Resource allocator: network subnets and VXLAN IDs, service virtual IPs and published ports, and task and node addresses.
 //!
 //! Allocation state is derived from the objects. An unreferenced address is free, so addresses cannot leak. Allocation
-//! failures are returned as messages, which the caller sets on the pending tasks. `control` has already rejected
+//! failures are returned as messages, which the caller sets on the pending tasks. The control API has already rejected
 //! conflicting user requests. Networks with automatically allocated subnets get an additional subnet when they are
 //! exhausted.
 

@@ -1,8 +1,8 @@
 //! CPU-based autoscaling of replicated services.
 //!
-//! [`Scaler::decide`] is a pure function of the loads and the current time. The surrounding actor applies each decision
-//! like `service scale` and records the reason. Runs on the leader; a new leader waits until it has collected its own
-//! samples.
+//! [`Scaler::decide`] depends only on the CPU loads, its earlier recommendations and the current time. [`run`] applies
+//! each decision like `service scale` and records the reason. Runs on the leader; a new leader waits until it has
+//! collected its own samples.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

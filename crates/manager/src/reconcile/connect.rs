@@ -19,7 +19,7 @@ pub(crate) struct ConnectResult {
     pub(crate) network: Option<Network>,
 }
 
-/// Allocates addresses outside the reconciler. Scans the full state once and then updates incrementally.
+/// Allocates addresses outside the reconciler's passes. Indexes the whole store once and then updates the index incrementally.
 pub(crate) struct NetworkConnector(PassCache);
 
 impl NetworkConnector {

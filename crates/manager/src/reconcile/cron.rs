@@ -63,7 +63,7 @@ impl CronSchedule {
         i64::try_from(next.timestamp().as_nanosecond()).ok()
     }
 
-    /// Counts the occurrences from `first` to `now`, inclusive. `first` must be an occurrence.
+    /// Counts the occurrences from `first` to `now`, inclusive, up to [`MAX_OCCURRENCES`]. `first` must be an occurrence.
     pub(crate) fn count_occurrences(&self, first: i64, now: i64) -> u64 {
         let times = std::iter::successors(Some(first), |time| self.next_after(*time));
         times.take_while(|time| *time <= now).zip(0..MAX_OCCURRENCES).count() as u64

@@ -9,7 +9,8 @@ use super::pass::cache::PassCache;
 use super::schedule::volume_affinity::has_writable_volumes;
 use super::schedule::{network_drivers, scheduler_view, task_group};
 
-/// Evaluates all nodes for `task` as if it were unscheduled, or for a new task of the service. The best node is first.
+/// Evaluates every node for `task` as if it were not assigned yet or, if `task` is `None`, for a new task of the
+/// service. The result is sorted with the best node first.
 pub(crate) fn explain(
     view: &View,
     service: &Service,

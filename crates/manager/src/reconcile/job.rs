@@ -1,5 +1,5 @@
-//! Job run history, stored in the service object. `control` starts a run whenever a job changes, and `reconcile` starts
-//! scheduled runs. Only `reconcile` creates tasks.
+//! Job run history, stored in the service object. The control API starts a run whenever a job changes, and the
+//! reconciler starts the runs of a cron schedule. Only the reconciler creates tasks.
 
 use swarm_api::time::from_nanos;
 use swarm_api::{Concurrency, JobRun, RunState, Service, defaults};
@@ -29,8 +29,8 @@ pub(crate) fn finish_run(run: &mut JobRun, now: i64, state: RunState, message: S
     run.message = message;
 }
 
-/// Prunes finished runs beyond the history limit. The newest run is always retained, and is the only one retained for an
-/// unscheduled job.
+/// Prunes finished runs beyond the history limit. The newest run is always retained; a job without a cron schedule
+/// retains no other finished run.
 pub(crate) fn prune_history(service: &mut Service) {
     let keep = match service.schedule() {
         None => 0,

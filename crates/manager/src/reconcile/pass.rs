@@ -33,6 +33,7 @@ pub(crate) struct Pass<'a> {
     id_generator: &'a mut dyn FnMut() -> String,
     /// Pending task changes by ID. `None` marks a deletion.
     pub(crate) tasks: HashMap<String, Option<Task>>,
+    /// IDs of the tasks created in this pass, by service ID.
     created_by_service: BTreeMap<String, Vec<String>>,
     /// IDs of tasks assigned to a different node in this pass, by node ID.
     assigned_by_node: BTreeMap<String, BTreeSet<String>>,
@@ -240,7 +241,7 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// Returns a sort key for task age; higher is newer. Uses the store index because manager clocks may differ.
+    /// Returns a sort key by creation; higher is newer. Uses the store index because manager clocks may differ.
     pub(crate) fn creation_order(&self, task: &Task) -> u64 {
         task.meta().map_or(u64::MAX, |m| m.created_index)
     }

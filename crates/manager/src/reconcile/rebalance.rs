@@ -62,7 +62,8 @@ fn relocation(view: &View, task_move: &Move) -> Option<Relocation> {
         Imbalance::TotalTasks => ("tasks", "on"),
     };
     let reason = format!(
-        "rebalanced: {from_count} {subject} are {preposition} {from_hostname}, {to_count} {preposition} {to_hostname}"
+        "rebalanced: {from_count} {subject} are {preposition} {from_hostname}, {to_count} \
+         {preposition} {to_hostname}"
     );
     Some(Relocation {
         task: view.get::<Task>(&task_move.task_id)?.clone(),

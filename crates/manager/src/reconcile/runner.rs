@@ -60,6 +60,7 @@ pub async fn run_with_clock(
 pub(super) struct Runner {
     store: Store,
     clock: Clock,
+    /// Objects to reconcile in the next pass.
     scope: Scope,
     backlog: Backlog,
     cache: PassCache,
@@ -180,7 +181,7 @@ impl Runner {
         self.cache.update(&view);
         self.backlog.defer_full_scope(&mut scope, &view);
         self.backlog.take_batch(&mut scope);
-        // With preemption, pending tasks keep their reservations only if they are included in every pass.
+        // A task that waits for preempted tasks to stop keeps its reservation only if it is scheduled again in every pass.
         let spec = view.cluster().and_then(|c| c.spec.clone());
         if scope.retry_waiting || spec.is_some_and(|s| s.preemption) {
             scope.services.extend(self.waiting_services.iter().cloned());
@@ -236,7 +237,7 @@ impl Runner {
     }
 }
 
-/// Sleeps after a transient error and returns a permanent one.
+/// Sleeps before the retry if the error is transient. Otherwise returns the error.
 async fn handle_error(error: StoreError) -> Result<(), ReconcileError> {
     match error {
         StoreError::NotLeader { .. } => Err(ReconcileError::NotLeader(error)),

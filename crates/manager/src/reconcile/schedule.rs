@@ -110,7 +110,7 @@ fn place_tasks(
         let result = match decision.outcome {
             Outcome::Unschedulable(reason) => Err(reason),
             Outcome::Preempt(preemption) => {
-                // All tasks have been placed, so the reservation can be released.
+                // The scheduler has placed all tasks of this pass, so the reservation is no longer needed.
                 cluster.release_task(&preemption.node_id, &task.id);
                 Err(preempt(pass, service, &task, &preemption))
             }

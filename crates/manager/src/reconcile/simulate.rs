@@ -47,7 +47,7 @@ pub(crate) async fn simulate(
             runner.run_pass().await?;
         } else if !agents.report(store, &clock).await.map_err(ReconcileError::Store)? {
             let view = store.view();
-            // Ignore scheduled jobs, which never converge.
+            // Ignore cron jobs, which never converge.
             let next_wake = |(id, wake_at): (&str, i64)| {
                 (!is_cron_job(&view, id) && wake_at <= end).then_some(wake_at)
             };

@@ -22,7 +22,9 @@ use node_condition::NodeCondition;
 pub(crate) struct Slot {
     /// Job iteration, or 0 if the service is not a job.
     pub(crate) job_iteration: u64,
+    /// Slot number, or 0 for a global service.
     pub(crate) number: u64,
+    /// Node ID for a global service, otherwise empty.
     pub(crate) node_id: String,
 }
 

@@ -35,6 +35,7 @@ const SECOND: i64 = 1_000_000_000;
 /// Maximum number of passes before the cluster must converge.
 const MAX_PASSES: usize = 20;
 
+/// A simulated cluster with a manual clock. `now` is in nanoseconds since the epoch.
 pub(crate) struct World {
     pub(crate) store: Store,
     pub(crate) now: i64,
@@ -148,7 +149,8 @@ impl World {
         self.create(service);
     }
 
-    /// Updates a service like `control`: saves the previous spec and increments the version if the task template changed.
+    /// Updates a service as the control API does: saves the previous spec and increments the version if the task
+    /// template changed.
     pub(crate) fn update_service(&self, name: &str, change: impl Fn(&mut ServiceSpec)) {
         self.edit::<Service>(name, |s| {
             let previous = s.spec.clone().unwrap();
@@ -203,6 +205,7 @@ impl World {
         tasks
     }
 
+    /// Returns the tasks that should run and have not terminated.
     pub(crate) fn active_tasks(&self, service: &str) -> Vec<Task> {
         let mut tasks = self.tasks(service);
         tasks.retain(|t| t.desired_state() <= TaskState::Running && !t.is_terminal());
@@ -225,7 +228,7 @@ impl World {
         self.get_service(name).update_status.map_or(UpdateState::UpdateNone, |s| s.state())
     }
 
-    /// Reports a task state like the dispatcher.
+    /// Sets a task's observed state, as the dispatcher does for an agent's report.
     pub(crate) fn report_state(&self, task: &str, state: TaskState) {
         let now = Some(from_nanos(self.now));
         self.edit::<Task>(task, |t| {

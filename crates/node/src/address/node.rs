@@ -61,8 +61,9 @@ impl NodeAddresses {
     }
 }
 
-/// Returns the settings for this start. A flag overrides the saved request only if it has changed since the last start.
-/// An autodetected address is retained while the host still has it. If resolution fails, the saved addresses are kept.
+/// Returns the settings for this daemon start. A flag overrides the saved request only if it has changed since the last
+/// start. An autodetected address is retained while the host still has it. If resolution fails, the saved addresses are
+/// kept.
 pub fn refresh_settings(
     saved: &Settings,
     flags: &RequestedAddresses,
@@ -83,6 +84,7 @@ pub fn refresh_settings(
     settings
 }
 
+/// Combines the saved request with the flags that changed since the last daemon start.
 fn effective_request(saved: &Settings, flags: &RequestedAddresses) -> RequestedAddresses {
     let choose = |flag: &str, previous_flag: &str, requested: &str| {
         // Omitting a flag does not reset the saved value.

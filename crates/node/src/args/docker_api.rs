@@ -47,7 +47,7 @@ pub struct PortArg {
 
 impl PortArg {
     /// Returns the `HOST:PORT` addresses at which a remote `swarmctl` can reach this port, starting with the configured
-    /// names. `host` is the node's advertised address.
+    /// names. Empty for a read-only or loopback port, which a remote `swarmctl` cannot use.
     pub fn swarmctl_endpoints(&self, advertise_host: &str) -> Vec<String> {
         let ip = self.address.ip();
         if self.access == Access::ReadOnly || ip.is_loopback() {

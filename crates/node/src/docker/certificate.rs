@@ -15,7 +15,8 @@ use tokio::time::{sleep, timeout};
 use super::port::find_client;
 use crate::address::interface_addrs;
 
-/// Interval between checks of the host's names and the renewal time. Timers do not advance while the host is suspended.
+/// Interval between checks of the host's names and the renewal time. Polling is needed because timers do not advance
+/// while the host is suspended.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// Delay before retrying a failed request.
 const RETRY_DELAY: Duration = Duration::from_secs(2);

@@ -20,8 +20,8 @@ use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use crate::server::peer;
 
-/// Maximum number of concurrent connections. Together with the reserve it is below the server's limit, so that a new
-/// connection can always be accepted and evict an idle one.
+/// Maximum number of concurrent connections. This plus [`RESERVED_CONNECTIONS`] is below the server's limit, so that a
+/// new connection can always be accepted and evict an idle one.
 const MAX_CONNECTIONS: usize = 2048;
 /// Maximum number of connections per container, or for the host. Large enough for tools that hold many streaming connections.
 const MAX_CONNECTIONS_PER_PEER: usize = 1024;

@@ -24,8 +24,8 @@ use crate::server::clients::AcceptedConnection;
 const MAX_HANDSHAKES: usize = 512;
 /// Maximum number of concurrent handshakes per source address, so that one address cannot block other clients.
 const MAX_HANDSHAKES_PER_ADDRESS: usize = 64;
-/// Maximum number of authenticated connections. Together with the handshakes it is below the server's limit, so that a
-/// new connection can always be accepted and evict an idle one.
+/// Maximum number of authenticated connections. This plus [`MAX_HANDSHAKES`] is below the server's limit, so that a new
+/// connection can always be accepted and evict an idle one.
 const MAX_CONNECTIONS: usize = 448;
 /// Maximum number of connections per client. Several processes may share one certificate.
 const MAX_CONNECTIONS_PER_CLIENT: usize = 128;
@@ -122,7 +122,7 @@ impl ClientPort {
         tracing::debug!(client = client.name, is_swarmctl, "client connected");
         let (is_busy, evicted) = (permit.activity.busy_flag(), permit.activity.evicted.clone());
         if is_swarmctl {
-            // `swarmctl` closes its connection after its last request.
+            // Exempt the connection from idle eviction: `swarmctl` closes it after its last request.
             permit.activity.mark_busy();
         }
         let remote_addr = connection.connect_info().remote_addr;

@@ -196,7 +196,7 @@ fn set_permissions(spec: &SocketSpec) -> Result<()> {
     apply().with_context(|| format!("failed to set permissions of {}", path.display()))
 }
 
-/// Supervises the process that holds duplicates of the sockets while the daemon is running.
+/// Supervises the socket keeper, the process that holds duplicates of the sockets so that they stay open across daemon restarts.
 struct KeeperSupervisor {
     binary: PathBuf,
     control_socket: PathBuf,
@@ -207,7 +207,8 @@ struct KeeperSupervisor {
 }
 
 impl KeeperSupervisor {
-    /// Stops the `previous` daemon's process, which may be an older version, and runs a new one. Blocks until the daemon stops.
+    /// Stops the previous daemon's socket keeper, which may be an older version, and runs a new one. Blocks until the
+    /// daemon stops.
     fn run(self, previous_keeper: Option<Client>) {
         if let Some(Err(error)) = previous_keeper.map(Client::shutdown) {
             tracing::warn!(%error, "failed to stop the previous {KEEPER_BINARY}");
@@ -247,6 +248,7 @@ impl KeeperSupervisor {
         result
     }
 
+    /// Sends the sockets to the socket keeper, then blocks until it closes the control connection.
     fn hand_over(&self, process: &mut Child) -> io::Result<()> {
         let mut client = connect_to_keeper(&self.control_socket, process)?;
         for (path, listener) in &self.fds {

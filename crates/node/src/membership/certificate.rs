@@ -28,7 +28,7 @@ const MAX_JITTER: Duration = Duration::from_millis(500);
 const RENEW_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay before retrying a failed renewal.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
-/// Maximum interval between expiry checks. Timers do not advance while the host is suspended.
+/// Maximum interval between expiry checks. Polling is needed because timers do not advance while the host is suspended.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Error from a failed renewal, which is retried later.
@@ -46,6 +46,7 @@ pub struct CertificateRenewer {
     state: StateDir,
     /// Locked during identity updates, so that a slow response cannot overwrite a newer identity.
     update_lock: Mutex<()>,
+    /// Notified when the certificate must be renewed ahead of schedule.
     urgent_renewal: Notify,
     /// Whether the key may be compromised because it was stored unencrypted.
     is_key_exposed: AtomicBool,
@@ -171,7 +172,8 @@ impl CertificateRenewer {
                 Err(status) => status,
             }
         };
-        // The local clock may be wrong. If an old certificate fails to connect, the manager may consider it expired.
+        // The local clock may be behind. If the connection fails late in the certificate's lifetime, the manager may
+        // already consider the certificate expired.
         let no_connection = matches!(cert_error.code(), Code::Unavailable | Code::Unknown);
         let may_be_expired = no_connection && now >= renewal_time(current, 1.0);
         if !current.is_expired(now) && !may_be_expired {
@@ -216,7 +218,8 @@ async fn renew_by_key(
     let mut client = NodeRecoveryClient::new(recovery_channel(addr, current).map_err(internal)?);
     let response = tokio::time::timeout(RENEW_TIMEOUT, client.recover_certificate(request)).await;
     let mut response = response.map_err(|_| timeout_error())??.into_inner();
-    // This connection only verifies the manager's signature. New root CAs are accepted later, over a fully verified connection.
+    // The recovery connection verifies the manager's certificate only partially, so keep the current root CAs. New ones
+    // are accepted later, over a fully verified connection.
     response.root_ca_pem.clone_from(&current.root_pem);
     Ok(response)
 }

@@ -22,7 +22,7 @@ impl NodeKeyStore {
 
     fn apply(&self, keys: &ManagerKeys) -> Result<(), VaultError> {
         let vault = self.state.vault();
-        // Ignore old settings, which a restarted manager replays before the latest.
+        // Ignore outdated settings, which a restarted manager applies while it replays its log.
         if keys.version < vault.version()? {
             return Ok(());
         }

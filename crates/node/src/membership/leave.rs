@@ -1,4 +1,5 @@
-//! Leaves a cluster. A worker leaves immediately. A manager must be forced, and reports the impact on the remaining managers.
+//! Leaves a cluster. A worker leaves immediately. A manager leaves only with `--force`, and reports the impact on the
+//! remaining managers.
 
 use std::time::Duration;
 

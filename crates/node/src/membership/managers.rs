@@ -18,7 +18,7 @@ pub struct KnownManagers {
     settings: Mutex<Settings>,
     /// Addresses of relocated managers.
     address_book: AddressBook,
-    /// Local manager. Locked while it is starting.
+    /// The manager on this node, if any. The mutex is held while it is starting.
     local_manager: Mutex<Option<Manager>>,
     /// Addresses to connect to, in no particular order.
     addresses: watch::Sender<Vec<String>>,
@@ -32,7 +32,7 @@ impl KnownManagers {
             state,
             settings: Mutex::new(settings),
             local_manager: Mutex::new(None),
-            // Empty until `publish`, because the local manager must not be called before it has started.
+            // Empty until `publish_addresses`, because the local manager must not be called before it has started.
             addresses: watch::Sender::new(Vec::new()),
         }
     }
@@ -60,7 +60,7 @@ impl KnownManagers {
         self.local_manager.lock().await.clone()
     }
 
-    /// Starts the local manager. Calls to [`Self::local`] wait until startup completes.
+    /// Starts the local manager. Calls to [`Self::local_manager`] wait until startup completes.
     pub async fn start_local_manager(
         &self,
         config: ManagerConfig,
@@ -72,7 +72,7 @@ impl KnownManagers {
         Ok(manager)
     }
 
-    /// Removes and returns the local manager. The caller shuts it down without blocking concurrent lookups.
+    /// Removes and returns the local manager, so that the caller can shut it down without holding the mutex.
     pub async fn take_local_manager(&self) -> Option<Manager> {
         self.local_manager.lock().await.take()
     }

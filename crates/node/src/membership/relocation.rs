@@ -14,8 +14,8 @@ use crate::state::settings::{RequestedAddresses, Settings};
 
 /// Interval between checks of the host's addresses.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// Number of consecutive checks that must agree before the node is relocated. An address can disappear briefly while it
-/// is renewed.
+/// Number of consecutive checks that must agree before the node is relocated. An address can disappear briefly, for
+/// example during a DHCP renewal.
 const REQUIRED_CHECKS: u32 = 3;
 
 impl Membership {
@@ -48,7 +48,8 @@ impl Membership {
         member.stop().await;
         let (identity, mut settings) =
             (Identity::clone(&member.identity()), member.settings().await);
-        // Save first, because autodetection fails on a host with several interfaces and would keep the old address.
+        // Save the addresses before resuming. On a host with several interfaces, autodetection would fail and keep the
+        // old address.
         addresses.write_to(&mut settings);
         self.host.state_dir.save_settings(&settings).context("failed to save node addresses")?;
         *current_member = Some(Member::resume(&self.host, identity, settings).await?);
@@ -60,7 +61,7 @@ impl Membership {
 #[derive(Default)]
 struct AddressWatcher {
     /// The node's address and the interface on which it was last observed. An address that was never on this host is
-    /// assumed to be forwarded to it and is kept.
+    /// assumed to be forwarded to the host, for example by NAT, and is kept.
     last_seen: Option<InterfaceAddr>,
     /// Candidate addresses and the number of consecutive checks that found them.
     candidate: Option<(NodeAddresses, u32)>,

@@ -150,8 +150,8 @@ async fn handshake_and_serve(
     }
 }
 
-/// Serves HTTP requests on `stream`. `digest` identifies the client certificate and is empty if there is none. `is_busy`
-/// is set while an authorized request is being handled.
+/// Serves HTTP requests on `stream`. `cert_digest` identifies the client certificate and is empty if there is none.
+/// `is_busy` is set while an authorized request is being handled.
 async fn serve_connection<S>(
     stream: S,
     cert_digest: String,

@@ -12,7 +12,7 @@ use crate::args::RecoverArgs;
 use crate::recover::prompt;
 use crate::state::{CLUSTER_DIR, StateDir};
 
-/// Reads the specified source, using keys from `local`, a key file or standard input.
+/// Reads the specified source, using keys from `local_state`, a key file or standard input.
 pub fn read(local_state: &StateDir, options: &RecoverArgs) -> Result<RecoveredState> {
     let from = &options.from;
     let metadata =
@@ -60,7 +60,7 @@ fn read_state_dir(
     if !source.raft_dir().is_dir() {
         bail!("no manager state found: specify a manager's state directory or a snapshot");
     }
-    // The local state directory is already locked.
+    // Lock the source's state directory, unless it is the local one, which is already locked.
     let parent =
         root.parent().filter(|p| !local_state.root().parent().is_some_and(|h| is_same_path(p, h)));
     let _lock = parent.map(lock_state_dir).transpose()?;

@@ -56,7 +56,8 @@ pub fn request_owner<B>(
     if let Some(caller) = header.and_then(|header| Caller::from_header(&header, node_id)) {
         return BudgetOwner::Forwarded(caller);
     }
-    // Users can cause a node to open streams, for example for logs. These streams must not exhaust the heartbeat budget.
+    // Give session RPCs a separate budget. Users can cause a node to open streams, for example for logs, and these must
+    // not exhaust the budget that its heartbeats use.
     if request.uri().path().starts_with(SESSION_PATH_PREFIX) {
         return BudgetOwner::Peer(Caller::new(peer.tier, format!("session of {peer}")));
     }

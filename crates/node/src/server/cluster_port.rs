@@ -96,8 +96,8 @@ impl ClusterPort {
         let Some(connection) = handshake.await.flatten() else { return };
         let info = connection.info().clone();
         let evicted = info.evicted().clone();
-        // The manager list may change while the connection is open, so the connection settings depend only on the
-        // certificate. Each request is checked against the list.
+        // The manager list may change while the connection is open, so the connection's budget depends only on the
+        // certificate. Each request's budget is selected with the current list.
         let peer = callers::peer_caller(info.caller(), remote, &SessionState::default());
         let account = self.budgets.account(peer);
         let http2 =
@@ -142,7 +142,8 @@ impl ClusterPort {
         let router = self.router.lock().clone();
         match callers::request_owner(info.caller(), self.peer_caller(info), &mut request) {
             BudgetOwner::Forwarded(caller) if caller.tier.pool() != Pool::Cluster => {
-                // A manager opens these connections for its users, and the users' budgets limit their number.
+                // The connection carries requests that a manager forwards for its users. Their budgets limit the number
+                // of such connections, so it does not count against the manager's limit.
                 info.release_permit();
                 let account = self.budgets.account(caller);
                 Either::Left(grpc::relay(account.clone(), grpc::call(account, router, request)))

@@ -47,6 +47,7 @@ static SCHEMA: LazyLock<HashMap<String, HashMap<usize, FieldLayout>>> = LazyLock
     schema
 });
 
+/// Properties of a message field that determine its decoded size.
 struct FieldLayout {
     /// Heap bytes per element; 0 unless the field is repeated.
     element_bytes: usize,

@@ -138,9 +138,10 @@ where
     }
 }
 
-/// Runs `response` and polls its body in a task charged to `account`, and relays the frames. Forwarded requests need
-/// this because they arrive on a manager's connection, which shares threads with heartbeats. The task is aborted when
-/// the result is dropped.
+/// Runs `response` and polls its body in a task charged to `account`, and relays the frames.
+///
+/// A forwarded request arrives on a manager's connection, so it would otherwise run on the threads that serve
+/// heartbeats. The task is aborted when the returned response is dropped.
 pub async fn relay(
     account: Account,
     response: impl Future<Output = Response<Body>> + Send + 'static,

@@ -38,7 +38,7 @@ pub async fn identify(engine: &Engine, stream: &UnixStream) -> Peer {
     let pid = stream.peer_cred().ok().and_then(|peer| peer.pid()).filter(|pid| *pid > 0);
     let Some(pid) = pid else { return host };
     match engine.find_by_pid(pid).await {
-        // Check for exit after the PID lookup, to detect PID reuse.
+        // If the process is still alive after the lookup, its PID cannot have been reused.
         Ok(None) if !has_exited(stream) => host,
         Ok(Some(container)) => {
             Peer { access: container_access(&container), container: Some(container.id) }

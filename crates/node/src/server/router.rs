@@ -52,7 +52,7 @@ impl ManagerRoutes {
         self.0.store(Arc::new(ManagerTarget::Absent(Status::failed_precondition(reason))));
     }
 
-    /// Like [`Self::clear`], but returns `Unavailable` so that clients retry.
+    /// Like [`Self::reject_with`], but returns `Unavailable` so that clients retry.
     pub fn set_unavailable(&self, reason: &str) {
         self.0.store(Arc::new(ManagerTarget::Absent(Status::unavailable(reason))));
     }
@@ -78,8 +78,8 @@ pub struct Router {
 }
 
 impl Router {
-    /// Creates a router that sends requests matching one of `local_prefixes` to `local`, and all other requests to the
-    /// manager. Must be called on the daemon's main runtime.
+    /// Creates a router that sends requests matching one of `node_prefixes` to `node_routes`, and all other requests to
+    /// the manager. Must be called on the daemon's main runtime.
     pub fn new(
         node_routes: Routes,
         node_prefixes: &[&'static str],

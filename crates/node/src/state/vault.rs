@@ -72,7 +72,7 @@ pub struct Vault {
 }
 
 impl Vault {
-    /// Creates a vault that stores `secrets` in `dir` and the node identity in `identity`.
+    /// Creates a vault that stores the files `secret_names` in `dir` and the node identity in `identity_dir`.
     pub fn new(dir: &Path, identity_dir: &Path, secret_names: &'static [&'static str]) -> Self {
         let (dir, identity_dir) = (dir.to_owned(), identity_dir.to_owned());
         Self { dir, identity_dir, secret_names, state: Mutex::default() }
@@ -177,8 +177,9 @@ impl Vault {
         Ok(self.read_lock_keys_file()?.version)
     }
 
-    /// Applies the autolock setting of cluster settings `version`: wraps all secrets under `unlock`, or unwraps them if
-    /// it is `None`. The change is durable on return. After a failure, the next call completes the change.
+    /// Applies the autolock setting from version `version` of the cluster settings: wraps all secrets under
+    /// `unlock_key`, or unwraps them if it is `None`. The change is durable on return. After a failure, the next call
+    /// completes the change.
     pub fn set_autolock(
         &self,
         version: u64,
@@ -211,6 +212,7 @@ impl Vault {
         Ok(())
     }
 
+    /// Reads every secret with `keys` and writes it back wrapped with `wrap_key`, or unwrapped if that is `None`.
     fn rewrap_secrets(
         &self,
         wrap_key: Option<&WrapKey>,

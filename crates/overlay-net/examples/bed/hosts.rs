@@ -121,7 +121,7 @@ pub async fn create_container(host: &Host, network: u8, octet: u8) -> BenchResul
     Ok(NetNs::open(&sandbox.netns)?)
 }
 
-/// Builds the network table for host `number`, with the `remote` containers on the other host.
+/// Builds the network table for the host `host_index`. `remote` has the last address octet of each container on the other host.
 pub fn table(network: u8, host_index: u8, remote: &[u8]) -> NetworkTable {
     let other = 1 - host_index;
     let remote_endpoint = |octet: &u8| RemoteEndpoint {

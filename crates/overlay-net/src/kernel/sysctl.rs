@@ -50,16 +50,16 @@ pub(crate) fn network_settings(ipv6: bool) -> Vec<Setting> {
         // Forwarded packets have no local socket, so early demux has no benefit (Linux `networking/ip-sysctl`).
         optional("ipv4/ip_early_demux", "0"),
         required("ipv4/conf/all/rp_filter", "0"),
-        // Links created later belong to containers. Drop packets with spoofed source addresses.
+        // Links created later belong to containers, so make them drop packets with spoofed source addresses.
         required("ipv4/conf/default/rp_filter", "1"),
         required("ipv4/conf/all/send_redirects", "0"),
         required("ipv4/conf/default/send_redirects", "0"),
         required("ipv4/conf/all/proxy_arp", "1"),
         // Send an ICMP error for every rejected connection instead of rate limiting.
         required("ipv4/icmp_ratelimit", "0"),
-        // The reset for a connection to a removed backend is outside the TCP window.
+        // Accept the TCP reset for a connection to a removed backend, although it is outside the TCP window.
         optional("netfilter/nf_conntrack_tcp_be_liberal", "1"),
-        // Idle connections expire after five days ([`crate::table::IDLE_MAX`]) unless the service overrides the timeout.
+        // Idle connections expire after five days ([`crate::table::MAX_IDLE_SECS`]) unless the service overrides the timeout.
         optional("netfilter/nf_conntrack_tcp_timeout_established", "432000"),
     ];
     if ipv6 {

@@ -42,16 +42,17 @@ pub(crate) fn find_free_range(in_use: &BTreeSet<u32>, id: &str) -> Option<u32> {
 /// Creates a network namespace in a new user namespace mapped to host IDs starting at `base_uid`. Only call this from a
 /// short-lived thread, because it blocks the thread's signals.
 ///
-/// Creating a user namespace requires a single-threaded process. The helper process never blocks and shares the file
-/// descriptor table instead of copying it, so killing the daemon cannot leave behind a process that holds its locks and
-/// ports.
+/// Creating a user namespace requires a single-threaded process, so a child process does it. The child never blocks and
+/// shares the file descriptor table instead of copying it, so killing the daemon cannot leave behind a process that
+/// holds the daemon's locks and ports.
 pub(crate) fn create(base_uid: u32) -> io::Result<File> {
     // The child shares this process's memory and must not run its signal handlers.
     SigSet::all().thread_block()?;
     let mut stack = vec![0_u128; STACK_SIZE / size_of::<u128>()];
     let mut args = ChildArgs { base_uid, netns_fd: Err(Errno::ESRCH) };
     let (top, argument) = (stack.as_mut_ptr_range().end, std::ptr::from_mut(&mut args));
-    // The kernel marks the shared address space as non-dumpable when the child changes its user ID.
+    // Save the dumpable flag to restore it later: the kernel clears it for the shared address space when the child
+    // changes its user ID.
     let dumpable = nix::sys::prctl::get_dumpable()?;
     let flags = libc::CLONE_VM | libc::CLONE_FILES | libc::CLONE_VFORK;
     // SAFETY: with `CLONE_VFORK`, the call returns only after the child has exited and no longer uses the stack, the

@@ -206,7 +206,7 @@ impl Batch {
         self.add_indexed_map_with_type(IPV4_ADDR, &addresses)
     }
 
-    /// Like [`Batch::indexed_map`], but with values of any type.
+    /// Like [`Batch::add_indexed_map`], but with values of any type.
     pub fn add_indexed_map_with_type(&mut self, data: DataType, values: &[Vec<u8>]) -> u32 {
         let flags = libc::NFT_SET_ANONYMOUS | libc::NFT_SET_CONSTANT;
         let id = self.new_set(rule::ANONYMOUS_MAP, INTEGER, Some(data), flags);

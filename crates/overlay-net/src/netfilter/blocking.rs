@@ -38,8 +38,8 @@ impl Traffic {
         }
     }
 
-    /// Returns whether an encoded rule references this traffic. The interface prefix or port being compared is encoded
-    /// as an attribute of exactly that length.
+    /// Returns whether an encoded rule references this traffic. Searches the rule's bytes for a data attribute that
+    /// holds exactly the interface prefix or the port.
     fn is_referenced_by(self, rule: &[u8]) -> bool {
         let value = match self {
             Self::Forwarded(prefix) => prefix.as_bytes().to_vec(),

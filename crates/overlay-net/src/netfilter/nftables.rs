@@ -97,7 +97,7 @@ impl Nftables {
         task.await?.context(|| "read host firewall rules".to_owned())
     }
 
-    /// Commits a transaction. On failure, the table is unchanged and its state becomes unknown.
+    /// Commits a transaction. On failure, the table is unchanged, but the next check reports [`TableState::Unknown`].
     pub async fn commit(&mut self, batch: Batch, operation: impl Fn() -> String) -> Result<()> {
         self.committed = None;
         let socket = Arc::clone(&self.socket);

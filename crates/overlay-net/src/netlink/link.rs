@@ -69,6 +69,7 @@ pub struct Link {
     pub up: bool,
     /// Whether the link is operationally up and can carry packets.
     pub ready: bool,
+    /// VXLAN configuration, if the link is a VXLAN device.
     pub(crate) vxlan: Option<Vxlan>,
     pub(crate) is_tap: bool,
 }

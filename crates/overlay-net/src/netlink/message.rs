@@ -1,5 +1,5 @@
-//! Generic netlink message encoding, decoding and socket I/O. Used if the netlink library has no support (netfilter) or
-//! is too slow (thousands of routes).
+//! Generic netlink message encoding, decoding and socket I/O. Used where the netlink library lacks support (netfilter)
+//! or is too slow (thousands of routes).
 
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};

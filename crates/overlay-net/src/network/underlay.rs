@@ -127,7 +127,7 @@ impl Underlay {
         let index = links.addresses().await?.into_iter().find_map(match_address);
         let mtu = match (index.and_then(|index| link_mtu(&host_links, index)), cache.read_at) {
             (Some(mtu), _) => mtu,
-            // The address may be reassigned shortly.
+            // The address was removed but may return shortly, so keep the last known MTU.
             (None, Some(_)) => cache.mtu,
             (None, None) => {
                 let address = cache.address;

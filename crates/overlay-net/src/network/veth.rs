@@ -35,8 +35,8 @@ pub(crate) struct VethLink<'a> {
 }
 
 impl VethLink<'_> {
-    /// Creates the veth pair, replacing any left over from a crash. `outer` is connected to the network's namespace and
-    /// `inner` is the sandbox's namespace. Returns the index of the network-side end.
+    /// Creates the veth pair, replacing any left over from a crash. `router` is connected to the network's namespace and
+    /// `sandbox_ns` is the container's namespace. Returns the index of the network-side end.
     pub async fn create(&self, router: &Links, sandbox_ns: &NetNs) -> Result<u32> {
         let (network, sandbox) = (self.network.clone(), self.sandbox_id.to_owned());
         let attachment = self.attachment.clone();

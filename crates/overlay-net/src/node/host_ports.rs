@@ -105,7 +105,8 @@ impl NodeNet {
         };
         let used_uplink_ports = state.used_uplink_ports(&bound, &sandbox.record.ports);
         while used_uplink_ports.contains(&bound.inner) {
-            // The same port is published on two host addresses. Any unused inner port works on the uplink.
+            // The same port is published on two host addresses. The intermediate port on the uplink only has to be
+            // unique per network and protocol.
             bound.inner = bound.inner.checked_add(1).unwrap_or(1);
         }
         sandbox.record.ports.push(bound);
@@ -151,7 +152,7 @@ impl State {
         Ok(())
     }
 
-    /// Returns the inner ports in use for the network and protocol of `bound`.
+    /// Returns the uplink ports in use for the network and protocol of `bound`.
     fn used_uplink_ports(&self, bound: &BoundPort, pending: &[BoundPort]) -> BTreeSet<u16> {
         let ports =
             self.sandboxes.values().flat_map(|sandbox| &sandbox.record.ports).chain(pending);

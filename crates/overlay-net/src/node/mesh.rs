@@ -23,7 +23,7 @@ impl NodeNet {
     }
 
     /// Deletes this node's keys. A node that leaves and rejoins a cluster gets a new ID, and its peers briefly list both
-    /// IDs. They could not distinguish the two if the key were the same.
+    /// IDs. The peers could not distinguish the two entries if the key were the same.
     pub async fn delete_keys(&self) -> Result<()> {
         self.inner.tunnel.delete_keys(&self.inner.records).await
     }

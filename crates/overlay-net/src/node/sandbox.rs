@@ -390,7 +390,8 @@ impl State {
         ingress.or_else(|| earlier.find(|a| network_record(a).is_some_and(|n| !n.internal)))
     }
 
-    /// Returns the ingress addresses of containers for which all other networks are internal.
+    /// Returns the ingress addresses of the containers whose other networks are all internal. These containers may not
+    /// open outbound connections.
     pub(super) fn internal_containers(&self) -> BTreeSet<Ipv4Addr> {
         let mut internal = BTreeSet::new();
         if !self.networks.values().any(|network| network.record.internal) {

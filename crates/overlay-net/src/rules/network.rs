@@ -210,7 +210,7 @@ impl Backends {
             batch.add_rule(chain, &Rule::new().reject());
             return;
         }
-        // Reset connections that are no longer tracked.
+        // A non-SYN packet only reaches this NAT chain if its conntrack entry has expired. Reset that connection.
         batch.add_rule(chain, &Rule::new().tcp_without_syn().reject_with_tcp_reset());
         if let Some(idle) = self.balance.idle_timeout_secs {
             batch.add_rule(chain, &Rule::new().ct_timeout(&timeout_name(idle)));

@@ -51,7 +51,7 @@ pub(crate) fn resolver_rules(Resolver { address, query_port, listen_port }: Reso
     batch
 }
 
-/// Redirects external connections for `target` to port `proxy` on the same address.
+/// Returns the rules that redirect external connections for `target` to `proxy_port` on the same address.
 pub(crate) fn redirect_rules(target: SocketAddrV4, proxy_port: u16) -> Batch {
     let (mut batch, chain) = (Batch::new(), format!("port-{}", target.port()));
     batch.new_table();

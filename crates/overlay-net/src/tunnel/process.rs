@@ -36,7 +36,7 @@ struct Network {
 }
 
 impl Process {
-    /// Creates the reconciler. `restored` contains the VNIs of the networks left by a previous daemon.
+    /// Creates the reconciler. `restored_vnis` identifies the networks left by a previous daemon.
     pub fn new(launcher: Launcher, restored_vnis: Vec<u32>) -> Self {
         let networks = restored_vnis.into_iter().map(|vni| (vni, None)).collect();
         let connection = Connection::new(launcher);

@@ -22,8 +22,8 @@ pub(crate) enum WriteOp {
 pub(crate) trait LogBackend: Send + Sync {
     /// Applies `writes` atomically and in order. They are durable when this method returns.
     fn commit(&self, writes: Vec<WriteOp>) -> io::Result<()>;
-    /// Reads the log records in `from..to` in order, stopping once `limit` bytes are reached. Returns at least one
-    /// record if the range is not empty.
+    /// Reads the log records in `from..to` in order, stopping once `max_bytes` is reached. Returns at least one record
+    /// if the range is not empty.
     fn read(&self, from: u64, to: u64, max_bytes: usize) -> io::Result<Vec<(u64, Vec<u8>)>>;
     /// Returns the named record, if it exists.
     fn get_named(&self, name: &str) -> io::Result<Option<Vec<u8>>>;

@@ -1,6 +1,6 @@
 //! Offline recovery: reads the directory of a stopped replica and creates a new group from saved tables.
 //!
-//! The tables are only modified through [`amend`]. All calls are blocking.
+//! The tables are only modified through [`amend_view`]. All calls are blocking.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

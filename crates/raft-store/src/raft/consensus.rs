@@ -161,6 +161,8 @@ impl Consensus {
         }
     }
 
+    /// Converts openraft's redirect to [`StoreError::NotLeader`], or to a no-quorum error if this replica is still the
+    /// elected leader.
     pub(crate) fn not_leader_error(&self, forward: &ForwardToLeader<Types>) -> StoreError {
         if let (Some(id), Some(address)) = (forward.leader_id, &forward.leader_node) {
             return StoreError::NotLeader { leader: Some(address.member(id)) };

@@ -60,6 +60,7 @@ struct Shared {
     // Cleared on close, so that the file is released even if clones still exist.
     backend: Mutex<Option<Arc<dyn LogBackend>>>,
     sealer: Arc<Sealer>,
+    /// Publishes the first unrecoverable storage error.
     fatal_error: watch::Sender<Option<String>>,
     /// Set during shutdown, when write failures are no longer fatal.
     closing: AtomicBool,
@@ -236,7 +237,7 @@ impl Log {
         self.0.jobs.send(job).map_err(|_| closed_error())
     }
 
-    /// Reads the entries in `from..to`, stopping once `limit` bytes are reached.
+    /// Reads the entries in `from..to`, stopping once `max_bytes` is reached.
     async fn read(&self, from: u64, to: u64, max_bytes: usize) -> io::Result<Vec<Entry>> {
         // Purged entries may still exist on disk.
         let from = self.purged_index().map_or(from, |purged| from.max(purged + 1));

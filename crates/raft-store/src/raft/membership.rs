@@ -222,6 +222,8 @@ impl Consensus {
         is_elected(&current) && current.membership_config.membership().get_joint_config().len() > 1
     }
 
+    /// Changes the membership and waits for the change to commit. If `retain_as_learners` is set, removed voters stay in
+    /// the group as learners.
     pub(crate) async fn change_membership(
         &self,
         change: ChangeMembers<u64, crate::raft::NodeAddress>,

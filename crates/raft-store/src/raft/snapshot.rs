@@ -55,10 +55,10 @@ pub(crate) fn item_count(state: &State) -> u64 {
     (objects + state.requests().count()) as u64
 }
 
-/// Protobuf key (field number and wire type) of [`Item::object`].
+/// Protobuf key (field number and wire type) of [`SnapshotItem::object`].
 const ITEM_OBJECT: u8 = 1 << 3 | 2;
 
-/// Encodes an [`Item`] without cloning the object.
+/// Encodes a [`SnapshotItem`] without cloning the object.
 fn encode_object(out: &mut Vec<u8>, object: &Object) {
     let length = object.encoded_len() as u64;
     encode_varint(1 + encoded_len_varint(length) as u64 + length, out);
@@ -209,8 +209,8 @@ impl SnapshotFile {
     /// Durably replaces the snapshot, unless a newer one has already been written. Blocking.
     pub(crate) fn write(&self, meta: &SnapshotMeta, state: &State) -> io::Result<()> {
         let mut last_written = self.write_lock.lock();
-        // A write that waited for disk space may be older than a snapshot since received from the leader, and the log
-        // entries after it have been purged.
+        // A write that waited for disk space may be older than a snapshot that was received from the leader in the
+        // meantime. Writing it would lose data, because the log entries between the two snapshots have been purged.
         if meta.last_log_id < *last_written {
             return Ok(());
         }

@@ -58,7 +58,7 @@ pub(crate) struct MembershipRecord {
     pub(crate) members: Vec<RaftMember>,
 }
 
-/// Log entry. An entry without a command or group is a leader's blank entry.
+/// Log entry. An entry without a command or membership is a leader's blank entry.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct EntryRecord {
     #[prost(message, optional, tag = "1")]

@@ -65,7 +65,7 @@ impl Replica {
                     heartbeat.map(|h| Duration::from_millis(h.election_timeout_ms.into()));
                 consensus.record_contact(&request.vote, timeout);
                 if !request.entries.is_empty() {
-                    // The leader resends rejected entries. Heartbeats are still handled.
+                    // Reject entries if the disk is full; the leader resends them later. Heartbeats are still handled.
                     consensus.admission.check_space_for_entries()?;
                 }
                 let response = match heartbeat {
@@ -107,7 +107,7 @@ impl Replica {
         self.receive_snapshot(None, chunks).boxed().await
     }
 
-    /// Like [`Self::handle_snapshot`], but verifies the sender as in [`Self::handle_from`].
+    /// Like [`Self::handle_snapshot`], but verifies the sender as in [`Self::handle_rpc_from`].
     pub async fn handle_snapshot_from(
         &self,
         from: &str,
@@ -155,8 +155,8 @@ impl Replica {
         Ok(WireSnapshotResponse { vote }.encode_to_vec())
     }
 
-    /// Verifies that a known replica runs on the calling node, and rejects removed replicas. Unknown replicas are
-    /// allowed, because the local membership may be stale.
+    /// Verifies that the Raft ID in `vote` belongs to the authenticated node `from`, and rejects recently removed
+    /// members. An unknown Raft ID is allowed, because the local membership may be stale.
     fn check_sender(&self, from: Option<&str>, vote: Option<VoteRecord>) -> Result<(), StoreError> {
         let (Some(from), Some(vote)) = (from, vote) else { return Ok(()) };
         let group = self.0.group_members.borrow();
@@ -173,6 +173,7 @@ impl Replica {
         }
     }
 
+    /// Returns the Raft core if `target` is this replica's Raft ID, and rejects the RPC otherwise.
     fn check_target(&self, target: u64) -> Result<&Consensus, StoreError> {
         match self.0.consensus.get() {
             Some(consensus) if consensus.raft_id == target => Ok(consensus),

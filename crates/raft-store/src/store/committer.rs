@@ -30,12 +30,12 @@ use crate::tables::view::View;
 const MAX_ATTEMPTS: usize = 8;
 
 /// Maximum command size in bytes, enough for two transactions of the maximum size. A transaction that does not fit in
-/// the open batch must run again, so a lower limit would repeat slow reconciler transactions whenever thousands of
-/// agents report status.
+/// the open batch must run again. With a lower limit, slow reconciler transactions would be rerun whenever status
+/// reports from thousands of agents fill the batch.
 const MAX_BATCH_BYTES: usize = 2 * MAX_COMMAND_BYTES;
 
-/// Number of runtime yields without a new transaction before a batch is proposed. Callers that just received a response
-/// may be running on another thread.
+/// Number of runtime yields without a new transaction before a batch is proposed. More than one is needed, because
+/// callers that just received a response may still be preparing their next transaction on another thread.
 const IDLE_YIELDS: usize = 3;
 
 /// Batches transactions and proposes them to Raft.
@@ -115,6 +115,7 @@ struct PendingBatch {
 enum Submission<R, E> {
     /// The transaction was read-only or failed. The result is only valid if its base state is committed.
     NoWrites(Result<R, E>, Option<PendingBatch>),
+    /// The transaction was added to the open batch.
     Joined(R, PendingBatch),
     /// The batch is full, so the transaction must run again in the next batch.
     Full(PendingBatch),

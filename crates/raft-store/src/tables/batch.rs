@@ -31,6 +31,7 @@ pub(crate) struct Batch {
     index: u64,
     /// Wall-clock time of the first transaction, used for the whole batch.
     now_ns: i64,
+    /// Keys of the written objects, in order of first write.
     written_keys: Vec<(Kind, Id)>,
     written_key_set: HashSet<(Kind, Id)>,
     encoded_bytes: usize,

@@ -116,7 +116,7 @@ impl<K: Ord + Clone> Index<K> {
         self.0.range((first, Id::MIN)..).next()
     }
 
-    /// Returns the IDs for all consecutive keys from `first` that satisfy `in_group`.
+    /// Returns the IDs of all consecutive keys, starting at `first`, that satisfy `in_group`.
     pub(crate) fn range_while(
         &self,
         first: K,
@@ -128,6 +128,7 @@ impl<K: Ord + Clone> Index<K> {
 }
 
 impl Index<Id> {
+    /// Replaces all keys of an object that can have several, such as the secrets of a service.
     fn update_all<'a>(
         &mut self,
         id: &Id,
@@ -239,7 +240,7 @@ impl State {
         self.requests_by_version.iter().map(|(version, id)| (&**id, *version))
     }
 
-    /// Prepares an object for storage. Tasks created from the same template share one spec allocation.
+    /// Wraps an object for storage. Tasks with the same service and spec version share one spec allocation.
     pub(crate) fn share_spec(&self, mut object: Object) -> Arc<Object> {
         if let Some(task) = Task::from_object_mut(&mut object) {
             let siblings = self.indexes.tasks_by_spec_version.get(spec_version_key(task));

@@ -35,6 +35,7 @@ pub struct Transaction {
     working: View,
     meta: Meta,
     undo_log: Vec<UndoRecord>,
+    /// Position in `undo_log` of each written object.
     undo_positions: HashMap<(Kind, Id), usize>,
 }
 
@@ -101,7 +102,7 @@ impl Transaction {
         self.undo_log.is_empty()
     }
 
-    /// Returns whether the transaction creates an object or grows one by more than `slack` bytes.
+    /// Returns whether the transaction creates an object or grows one by more than `tolerance_bytes`.
     pub fn grows_store(&self, tolerance_bytes: usize) -> bool {
         self.undo_log.iter().any(|UndoRecord { key: (kind, id), before, .. }| {
             let after = self.working.0.table(*kind).get(*id).map_or(0, |o| o.encoded_len());
@@ -132,6 +133,7 @@ impl Transaction {
         Some(self.undo_log[*index].base_version)
     }
 
+    /// Writes an object and returns the position of its undo record.
     fn put<T: Stored>(&mut self, mut object: T) -> usize {
         let mut meta = self.meta;
         if let Some(old) = self.base.get_including_deleted::<T>(object.id()) {
@@ -145,6 +147,7 @@ impl Transaction {
         self.record_undo(key, before)
     }
 
+    /// Creates the undo record on the first write to an object and returns its position.
     fn record_undo(&mut self, key: (Kind, Id), before: Option<Arc<Object>>) -> usize {
         let touched = &mut self.undo_log;
         *self.undo_positions.entry(key).or_insert_with_key(|key| {

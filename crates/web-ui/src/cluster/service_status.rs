@@ -118,7 +118,8 @@ pub fn pending_reason(task: &Task) -> String {
     if is_delayed(task) && task.consecutive_failures > 0 {
         return format!("failed {} in a row", format_times(task.consecutive_failures));
     }
-    // Evaluate after the scheduled start time, when the task can only be waiting for its predecessor.
+    // Evaluate the reason at a time just after the scheduled start. The restart delay is then over, so the task can only
+    // be waiting for its predecessor.
     let after_start_secs = task.start_after.map_or(0, |at| at.seconds.max(0).unsigned_abs() + 1);
     waiting_reason(task, SystemTime::UNIX_EPOCH + Duration::from_secs(after_start_secs))
 }

@@ -27,7 +27,8 @@ const CSP: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-
 const CSP_INLINE_STYLES: &str = "default-src 'none'; script-src 'self'; \
     style-src 'self' 'unsafe-inline'; img-src 'self'; connect-src 'self'; form-action 'self'; \
     frame-ancestors 'none'; base-uri 'none'";
-/// Header that contains the page key. Cross-origin pages cannot send it without a CORS preflight, which is never approved.
+/// Header that contains the page key, which is the session's CSRF token. Cross-origin pages cannot send it without a
+/// CORS preflight, which is never approved.
 const PAGE_KEY_HEADER: &str = "x-swarm-page";
 
 /// Rejects a request, or forwards it with its authenticated user.

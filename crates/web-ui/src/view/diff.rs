@@ -55,7 +55,8 @@ impl PageContent {
         self.add_list(id, html, &[]);
     }
 
-    /// Adds a fragment that contains `rows` as consecutive children of one element. Each row must have a unique ID or link.
+    /// Adds a fragment whose `html` contains `rows` as consecutive children of one element. Patches omit unchanged rows,
+    /// so each row needs a unique ID or link by which the browser script can find it.
     pub fn add_list(&mut self, id: impl Into<String>, html: Markup, rows: &[Markup]) {
         let (html, mut end) = (html.into_string(), 0);
         let ranges = rows.iter().filter_map(|row| {
@@ -95,7 +96,7 @@ impl Fragment {
         self.row_ranges.iter().map(|range| &self.html[range.clone()]).collect()
     }
 
-    /// Returns the HTML with each run of unchanged rows from `previous` replaced by a stub.
+    /// Returns the HTML in which each run of rows that are unchanged since `previous` is replaced by a placeholder.
     fn diff(&self, previous: &Self) -> String {
         let (Some(first), Some(last)) = (self.row_ranges.first(), self.row_ranges.last()) else {
             return self.html.clone();

@@ -51,7 +51,7 @@ fn format_age(seconds: i64) -> String {
     if seconds < 0 { format!("in {text}") } else { text }
 }
 
-/// Renders a task as a block with the text `label`. Color and shape indicate the task's state.
+/// Renders a task as a small box (a block) with the text `label`. Color and shape indicate the task's state.
 pub fn render_block(cluster: &ClusterState, task: &Task, label: &str, body: Markup) -> Markup {
     let style = TaskStyle::for_task(task, cluster.nodes.get(&task.node_id)).as_str();
     let name = cluster.task_name(task);

@@ -14,7 +14,7 @@ use crate::cluster::ClusterState;
 use crate::cluster::service_status::ServiceStatus;
 use crate::cluster::task_style::{TaskStyle, is_on_map};
 
-/// Maximum tasks per node and maximum nodes for the layout that shows each task's name and image.
+/// Limits of the detailed layout, which shows each task's name and image: (maximum tasks per node, maximum nodes).
 const DETAILED_LAYOUT_LIMITS: (usize, usize) = (16, 6);
 /// Usage percentage at which a node is highlighted, even in layouts that otherwise hide usage.
 const HIGH_USAGE_PERCENT: u64 = 85;
@@ -61,6 +61,7 @@ fn compare_tasks(a: &Task, b: &Task) -> std::cmp::Ordering {
         .then_with(|| (a.slot, &a.id).cmp(&(b.slot, &b.id)))
 }
 
+/// Returns the CSS class of the most detailed layout that fits the cluster.
 fn density_class(node_count: usize, tasks_by_node: &HashMap<&str, Vec<&Task>>) -> &'static str {
     let (max_per_node, total) = (
         tasks_by_node.values().map(Vec::len).max(),
@@ -177,7 +178,8 @@ fn summary(cluster: &ClusterState, tasks_by_node: &HashMap<&str, Vec<&Task>>) ->
     }
 }
 
-/// Renders degraded and updating services with their errors. Blocked services are listed first.
+/// Renders degraded and updating services with their errors. Blocked services (those with task errors or a paused
+/// update) are listed first.
 fn problems(cluster: &ClusterState) -> Markup {
     let tasks_by_service = cluster.tasks_by_service();
     let mut services: Vec<_> = cluster.services.values().collect();

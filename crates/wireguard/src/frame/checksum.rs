@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
-/// Location of a checksum that covers only the pseudo-header. The receiver completes it if necessary. This is not needed
-/// between nodes, because WireGuard authenticates every byte.
+/// Location of a partial checksum, which covers only the pseudo-header. The receiving kernel completes it if necessary.
+/// A full checksum is not needed between nodes, because WireGuard authenticates every byte.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartialChecksum {
     /// Offset of the transport header, at which checksumming starts.

@@ -20,8 +20,8 @@ const PSH: u8 = 0x08;
 /// Offset of the checksum in a TCP header.
 const CHECKSUM_OFFSET: usize = 16;
 
-/// Pending superframes, which borrow their frames without copying. The `out` callback receives the header and parts of
-/// each completed superframe.
+/// Pending superframes, which borrow their frames without copying. The `out` callback of each method receives the virtio
+/// header and the buffers of every completed superframe.
 #[derive(Debug, Default)]
 pub struct Coalescer<'a>(Vec<Superframe<'a>>);
 

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// Ethernet header length in bytes.
+/// Ethernet header length in bytes, named as in Linux.
 pub const ETH_HLEN: usize = 14;
 /// IPv6 header length in bytes.
 pub const IPV6_HEADER_LEN: usize = 40;

@@ -35,6 +35,7 @@ struct HeaderTemplate {
     /// Headers of the superframe, or empty if the frame is not segmented.
     bytes: Vec<u8>,
     virtio: Header,
+    /// Offset of the transport header.
     transport: usize,
     /// Payload size of every segment except the last, in bytes.
     payload_size: usize,
@@ -62,7 +63,7 @@ impl<'a> Segmenter<'a> {
         }
     }
 
-    /// Returns the location of the offloaded checksum, or `None` if the segments are complete.
+    /// Returns the location of the offloaded checksum, or `None` if the segments have full checksums.
     pub fn partial_checksum(&self) -> Option<PartialChecksum> {
         self.template.partial_checksum()
     }

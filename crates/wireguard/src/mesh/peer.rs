@@ -15,6 +15,7 @@ pub struct Peer {
     pub id: String,
     /// Data-path address.
     pub address: Ipv4Addr,
+    /// Endpoint configured by the managers.
     configured: SocketAddr,
     /// Tunnels in order of key pair preference.
     pub tunnels: Vec<Arc<Tunnel>>,

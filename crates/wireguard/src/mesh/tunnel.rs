@@ -34,7 +34,7 @@ pub enum Decrypted<'b> {
     Packet(&'b [u8]),
     /// An authenticated datagram without a packet.
     Empty,
-    /// A reply to send to the peer. Afterward, [`Session::next_queued`] may return packets.
+    /// A reply to send to the peer. Afterward, [`TunnelGuard::next_queued`] may return packets.
     Reply(&'b [u8]),
     /// The datagram failed authentication, has expired or is a replay.
     Rejected,

@@ -20,8 +20,8 @@ pub(super) fn listen(dir: &Path) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-/// Serves requests until the process is stopped. Recreates the socket if it is removed, because no other instance can
-/// use `dir` while this one is running.
+/// Serves requests until the process is stopped. Recreates the socket if it is removed. Otherwise the daemon would be
+/// locked out: it could neither reach this process nor start another one in `dir`.
 pub(super) fn serve(
     dir: &Path,
     mut listener: UnixListener,

@@ -38,7 +38,8 @@ impl<'a> Receiver<'a> {
         Self { process, socket, buffers }
     }
 
-    /// Receives up to `max_batches` batches, stopping early after a large one.
+    /// Receives up to `max_batches` batches. Stops after a batch larger than [`SMALL_FRAME_SIZE`], so that other sources
+    /// get a turn.
     pub fn receive_batches(&mut self, max_batches: usize) {
         let mut buffer = std::mem::take(&mut self.buffers.received);
         buffer.resize(MAX_BATCH_SIZE, 0);
@@ -61,7 +62,7 @@ impl<'a> Receiver<'a> {
         self.buffers.received = buffer;
     }
 
-    /// Processes a batch of datagrams of `size` bytes each.
+    /// Processes a batch of datagrams of `datagram_size` bytes each.
     fn handle_batch(&mut self, bytes: &[u8], datagram_size: usize, from: SocketAddr) {
         let config = self.process.config();
         let mut datagrams = bytes.chunks(datagram_size).peekable();

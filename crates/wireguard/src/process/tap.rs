@@ -52,7 +52,8 @@ impl Tap {
         writev(&self.file, &parts).is_ok()
     }
 
-    /// Forwards up to `count` outgoing frames, stopping early after a large one. Returns `false` if the device was deleted.
+    /// Forwards up to `max_frames` outgoing frames, stopping after one larger than [`SMALL_FRAME_SIZE`]. Returns `false`
+    /// if the device was deleted.
     pub fn forward_frames(
         &self,
         process: &Process,
@@ -91,7 +92,7 @@ impl Tap {
 #[derive(Default)]
 pub struct Sender {
     read_buffer: Vec<u8>,
-    /// Encrypted datagrams. Only the first `length` bytes are valid.
+    /// Encrypted datagrams. Only the first `encrypted_len` bytes are valid.
     encrypted: Vec<u8>,
     encrypted_len: usize,
     batches: GsoBatches,
@@ -161,6 +162,7 @@ impl Sender {
         Ok(())
     }
 
+    /// Sends the pending datagrams.
     fn flush(&mut self, process: &Process) {
         let target = self.destination.zip(process.socket());
         for batch in self.batches.iter() {

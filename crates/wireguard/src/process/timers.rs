@@ -52,8 +52,8 @@ pub fn start_handshakes(process: &Process, peer: &Peer) {
     }
 }
 
-/// Sends a message to the peer's most recent endpoint. Handshakes are also sent to the configured endpoint, because both
-/// nodes may be using NAT mappings that have expired. Lost messages are retransmitted later.
+/// Sends a message to the peer's most recent endpoint. Handshakes are also sent to the configured endpoint, because the
+/// most recent one may be an expired NAT mapping. Lost messages are retransmitted later.
 fn send(socket: &UdpSocket, peer: &Peer, bytes: &[u8]) {
     let (endpoint, configured) = (peer.endpoint(), peer.configured_endpoint());
     udp::send(socket, endpoint, bytes, bytes.len());

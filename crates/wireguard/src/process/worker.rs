@@ -1,6 +1,6 @@
-//! Packet worker threads. Each worker serves several TAP devices, and the first one serves the UDP socket. A worker
-//! processes a few packets from each source in turn, so that a stream's acknowledgments are handled by the sending
-//! thread before it blocks.
+//! Packet worker threads. The first worker serves the UDP socket, and the TAP devices are distributed among the others,
+//! if any. A worker processes a few packets from each of its sources in turn, so that it handles the acknowledgments of
+//! a TCP stream before it blocks.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -16,12 +16,12 @@ use super::{Process, spawn_thread};
 
 /// Maximum number of workers. More would only add lock contention, because packets to a peer are encrypted sequentially.
 const MAX_WORKERS: usize = 8;
-/// Maximum number of small packets read from one device or the socket per turn. A large packet finishes the turn so that
-/// the next worker can start on it early.
+/// Maximum number of small packets read from one device or the socket per turn. A large packet ends the turn, so that
+/// the next processing stage can start on it without delay.
 const PACKETS_PER_TURN: usize = 8;
-/// Worker nice value (setpriority(2)). The kernel also prioritizes packet processing over applications. With two busy
-/// CPUs, this value increases stream throughput by 8%. A value of -20 has no benefit because it starves the receiving
-/// application.
+/// Nice value of the workers (setpriority(2)). Workers run at a higher priority than applications, as the kernel's
+/// packet processing does. With two busy CPUs, this value increases stream throughput by 8%. A value of -20 has no
+/// benefit because it starves the receiving application.
 const NICE: i32 = -10;
 /// Maximum number of events per `epoll_wait` call.
 const MAX_EVENTS: usize = 32;

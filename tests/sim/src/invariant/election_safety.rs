@@ -8,6 +8,7 @@ use super::{Invariant, Observation};
 
 #[derive(Default)]
 pub struct ElectionSafety {
+    /// Raft ID of the leader by term.
     leaders: BTreeMap<u64, u64>,
 }
 

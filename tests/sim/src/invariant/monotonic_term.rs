@@ -6,7 +6,7 @@ use super::{Invariant, Observation};
 
 #[derive(Default)]
 pub struct MonotonicTerm {
-    /// By host: term, candidate, and whether the candidate is known to have won.
+    /// Last observed vote of each host: (term, candidate's Raft ID, whether the candidate is known to have won).
     votes: BTreeMap<usize, (u64, u64, bool)>,
 }
 

@@ -12,6 +12,7 @@ use super::store::StoreInvariant;
 /// reconciliation.
 const GRACE_COMMITS: u64 = 20;
 
+/// Service ID, slot number and, for global services, node ID.
 type Slot = (String, u64, String);
 
 #[derive(Default)]
@@ -53,6 +54,7 @@ fn uses_start_first(service: &Service) -> bool {
     configs.any(|config| config.order() == UpdateOrder::StartFirst)
 }
 
+/// Returns whether the task is being moved off its node by an eviction or a drain.
 fn is_leaving(view: &View, task: &Task) -> bool {
     let node = view.get::<Node>(&task.node_id);
     let availability = node.and_then(|node| node.spec.as_ref()).map(|spec| spec.availability());

@@ -46,7 +46,7 @@ impl StoreInvariant for RestartNeedsCause {
 
 impl RestartNeedsCause {
     fn has_cause(&self, view: &View, task: &Task) -> bool {
-        // Scaled down, or removed with its service.
+        // A task is expected to stop when its service has been removed.
         let Some(service) = view.get::<Service>(&task.service_id) else { return true };
         let changed_since_previous = |version: u64| version > self.previous_version;
         let availability = |node: &Node| node.spec.as_ref().map(|s| s.availability());

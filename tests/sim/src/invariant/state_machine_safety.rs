@@ -6,6 +6,7 @@ use super::{Invariant, Observation};
 
 #[derive(Default)]
 pub struct StateMachineSafety {
+    /// By store version: the digest and the host on which it was first observed.
     digests: BTreeMap<u64, (u64, usize)>,
 }
 

@@ -10,7 +10,7 @@ pub trait StoreInvariant: Send {
     fn check(&mut self, view: &View) -> Result<(), String>;
 }
 
-/// Adapter that passes a store to the invariant only if it is newer than all previous ones.
+/// Adapter that runs a [`StoreInvariant`] only on store versions that are newer than every version checked so far.
 #[derive(Default)]
 pub struct LatestVersion<T> {
     invariant: T,

@@ -48,8 +48,8 @@ impl StoreInvariant for UniqueAddresses {
             for attachment in task.networks.iter().filter(|a| !a.address.is_empty()) {
                 claim(format!("{} in {}", attachment.address, attachment.network_id), &task.id)?;
             }
-            // Host ports are bound when a task starts. A task that was only prepared has none, even if it has since been
-            // shut down; its predecessor in the slot may still hold them.
+            // Host ports are bound when a task starts. A task that was only prepared never bound them, even if it has
+            // since been shut down, so its predecessor in the slot may still hold them.
             if task.state() < TaskState::Starting && task.desired_state() != TaskState::Running {
                 continue;
             }

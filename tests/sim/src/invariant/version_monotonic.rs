@@ -39,7 +39,8 @@ fn check<T: Stored>(
         let host_number = obs.host + 1;
         if version < before {
             return Err(format!(
-                "version monotonic: {id} regressed from version {before} to {version} on n{host_number}"
+                "version monotonic: {id} regressed from version {before} to {version} on \
+                 n{host_number}"
             ));
         }
         if version > obs.view.version() {

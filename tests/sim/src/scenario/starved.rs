@@ -19,8 +19,9 @@ use crate::world::{Settings, World};
 const STARVATION_PERIOD: Duration = Duration::from_secs(60);
 /// Maximum number of leadership losses during starvation.
 const MAX_LEADER_LOSSES: u32 = 1;
-/// Maximum failover time for healthy and for starved managers.
+/// Maximum failover time for healthy managers.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum failover time for starved managers.
 const STARVED_FAILOVER_TIMEOUT: Duration = Duration::from_secs(20);
 /// Probability per delay change that all hosts stall simultaneously, as when their shared machine pauses.
 const STALL_PROBABILITY: f64 = 0.01;
@@ -50,7 +51,8 @@ pub async fn run(world: Arc<World>) -> Result<String, String> {
     chaos::wait_converged(&world).await?;
     recorder.check()?;
     Ok(format!(
-        "leadership lost {losses} times; failovers took {healthy_failover:?} and {starved_failover:?}"
+        "leadership lost {losses} times; failovers took {healthy_failover:?} and \
+         {starved_failover:?}"
     ))
 }
 

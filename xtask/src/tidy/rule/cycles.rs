@@ -1,6 +1,7 @@
 //! Sibling modules must not have cyclic imports. Shared items belong in a third module.
 //!
-//! An import is attributed to the sibling ancestors of both ends: if `a/x.rs` uses `b::y::Z`, then `a` imports from `b`.
+//! An import between nested modules counts as an import between their ancestors that are siblings: if `a/x.rs` uses
+//! `b::y::Z`, then `a` imports from `b`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

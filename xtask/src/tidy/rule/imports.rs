@@ -83,7 +83,7 @@ const FUZZ_DEPS: &[&str] = &[
     "swarm-wireguard",
 ];
 
-/// The composition root may use all crates except the client-side ones.
+/// The daemon crate assembles all components, so it may use every crate except the client-side ones.
 const NODE_DEPS: &[&str] = &[
     "swarm-api",
     "swarm-budget",

@@ -4,7 +4,7 @@ use crate::tidy::source::Source;
 use crate::tidy::violation::Violation;
 
 /// Packages that may use unsafe code. The engine and overlay-net make system calls that have no safe binding, and the
-/// simulator overrides a system call.
+/// simulator overrides `getrandom`.
 const ALLOWED_DIRS: [&str; 3] = ["crates/engine/", "crates/overlay-net/", "tests/sim/"];
 /// Maximum number of lines between the comment and the unsafe block. The enclosing statement may start on an earlier line.
 const MAX_COMMENT_DISTANCE: usize = 8;

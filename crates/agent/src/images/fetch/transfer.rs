@@ -1,7 +1,7 @@
 //! Copies one image from another node. Every blob is verified against its digest.
 //!
-//! For a restricted task the other node must also send the blobs that only other stacks have cached here. Otherwise a worker
-//! could unlock a cached image just by claiming to have it.
+//! A task that is restricted to a stack may reuse only the blobs of that stack. Other blobs are downloaded even if they
+//! are cached. Otherwise a peer could give the task access to another stack's image merely by advertising its digest.
 
 use std::collections::HashSet;
 use std::io;
@@ -115,8 +115,8 @@ impl Transfer<'_> {
     }
 }
 
-/// Truncates a blob that is larger than declared. The digest is verified only at the end, so any worker could otherwise block a
-/// fetch for hours and fill the disk.
+/// Truncates a blob to its declared size or `MAX_JSON_SIZE`, whichever is larger. The digest is verified only at the
+/// end, so any worker could otherwise block a fetch for hours and fill the disk.
 fn limit_size(
     chunks: impl Stream<Item = io::Result<Bytes>> + Unpin,
     size: Option<u64>,

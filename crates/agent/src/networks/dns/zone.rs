@@ -39,6 +39,7 @@ pub enum ZoneUpdate {
     Change(ZoneChange),
 }
 
+/// Records, each scoped to the stack that can resolve it.
 type ScopedRecords = BTreeSet<(ScopedKey, RecordValue)>;
 /// Records that are not yet scoped to a stack.
 type UnscopedRecords = BTreeSet<(RecordKey, RecordValue)>;
@@ -69,7 +70,8 @@ enum RecordValue {
     Address(IpAddr),
     Name(String),
     Srv(SrvRecord),
-    /// Rank, node ID and address of an attached container. The best claim sorts first.
+    /// An attached container's claim to a name: its rank, node ID and address. The lowest rank wins, so the best claim
+    /// sorts first.
     Claim(u64, String, IpAddr),
 }
 
@@ -143,6 +145,7 @@ impl NetworkRecords {
         self.change_for(modified)
     }
 
+    /// Updates the reference counts from `old` to `new` and adds the affected keys to `modified`.
     fn replace_records(
         &mut self,
         old: &ScopedRecords,
@@ -212,6 +215,8 @@ impl NetworkRecords {
         ZoneChange { stacks: changes.into_iter().collect(), ..common }
     }
 
+    /// Returns the addresses of a name. Service and task names take precedence over hostnames, and hostnames over
+    /// fallback names.
     fn addresses(&self, stack: &str, name: &str) -> Option<Vec<IpAddr>> {
         let lookup = |key: fn(String) -> RecordKey| {
             self.entries.get(&(stack.to_owned(), key(name.to_owned())))
@@ -226,7 +231,8 @@ impl NetworkRecords {
         Some(addresses.collect())
     }
 
-    /// Returns the records of a service for each audience: its own stack, all containers, and as a fallback.
+    /// Returns the records of a service in each scope: visible to all containers, visible to its own stack, and visible
+    /// only as a fallback.
     fn scoped_records(&self, endpoint: &EndpointAssignment, local_id: &str) -> ScopedRecords {
         if endpoint.service_name.is_empty() {
             return self.attached_records(endpoint, local_id);
@@ -251,8 +257,8 @@ impl NetworkRecords {
         records
     }
 
-    /// Returns the records of one node's attached containers. Containers on node `local_id` rank first, and the rest
-    /// rank by claim age.
+    /// Returns the records of one node's attached containers. If several containers claim a name, those on node
+    /// `local_id` win, followed by the oldest claim.
     fn attached_records(&self, endpoint: &EndpointAssignment, local_id: &str) -> ScopedRecords {
         let mut records = UnscopedRecords::new();
         for (container, address) in self.running_backends(endpoint, local_id) {

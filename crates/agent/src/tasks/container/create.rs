@@ -52,7 +52,7 @@ impl ContainerController {
         }
     }
 
-    /// Creates the container, in a private user namespace if `private` is set.
+    /// Creates the container, in a private user namespace if `private_userns` is set.
     async fn create(&self, image: &str, private_userns: bool) -> Result<(), CreateError> {
         let (network, base_uid) = self.prepare_network(private_userns).await?;
         let assignments = self.node.assignments.borrow().clone().unwrap_or_default();
@@ -107,7 +107,8 @@ impl ContainerController {
         }
     }
 
-    /// Returns the container's network mode and the first ID of its user namespace, if any.
+    /// Creates the sandbox if one is needed. Returns the container's network mode and the first host UID of its user
+    /// namespace, if it has one.
     async fn prepare_network(
         &self,
         private_userns: bool,

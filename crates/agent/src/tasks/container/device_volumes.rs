@@ -1,4 +1,5 @@
-//! Prevents operators from mounting a volume backed by a device or network share after the service that defined it is removed.
+//! Prevents clients with the `operator` role from mounting a volume backed by a device or network share after the
+//! service that defined it is removed.
 //!
 //! The managers can only check volume options in specs, but the options persist in the volume, which any later task
 //! could mount by name. The node therefore labels such a volume when a task creates it, and denies it to tasks defined
@@ -25,7 +26,7 @@ pub async fn check_and_label(
     task: &Task,
     spec: &mut ContainerSpec,
 ) -> Result<(), SpecError> {
-    // Operators cannot redefine a service with host access.
+    // A service with host access must have been defined by an admin, because operators cannot redefine it.
     let is_operator_task =
         task.dns_scoped && task.spec.as_deref().and_then(grant::first_host_access).is_none();
     for mount in &mut spec.mounts {

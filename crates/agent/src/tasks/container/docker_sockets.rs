@@ -18,7 +18,7 @@ pub struct DockerSockets {
     pub host: PathBuf,
     /// Additional Docker API sockets specified on the command line.
     pub extra: Vec<PathBuf>,
-    /// Directory that contains all sockets except the `named` sockets.
+    /// Directory that contains all sockets except the `extra` sockets.
     pub dir: PathBuf,
 }
 

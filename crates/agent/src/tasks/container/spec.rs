@@ -150,7 +150,7 @@ fn labels(task: &Task, spec: &ContainerSpec, context: &Context) -> BTreeMap<Stri
     labels
 }
 
-/// Parses hosts entries of the form `IP NAME`. `node` is the address substituted for `host-gateway`.
+/// Parses hosts entries of the form `IP NAME`. `node_address` is substituted for `host-gateway`.
 pub fn parse_hosts(
     spec: &ContainerSpec,
     node_address: &str,

@@ -23,7 +23,7 @@ pub struct RotationProgress {
     reissued_count: usize,
     /// Number of nodes that trust only the new root CA.
     trusting_count: usize,
-    /// Whether the rotation is complete.
+    /// Whether the managers have switched to the new root CA. Nodes may still trust the old one.
     is_root_replaced: bool,
     /// Unavailable nodes that block the rotation, formatted as `name (state)`.
     blocking_nodes: Vec<String>,
@@ -73,7 +73,7 @@ impl RotationProgress {
 
     fn lines(&self) -> Vec<String> {
         let Self { desired_digest, node_count, reissued_count, trusting_count, .. } = self;
-        // Report the second phase only after the first is complete.
+        // Nodes drop the old root CA only after the managers have switched to the new one, so report 0 until then.
         let trusting = if self.is_root_replaced { *trusting_count } else { 0 };
         let mut lines = vec![
             format!("desired root digest: {desired_digest}"),

@@ -101,7 +101,7 @@ impl PartialFile {
         if overwrite {
             fs::rename(&self.path, &self.target)?;
         } else {
-            // Unlike a rename, a hard link fails if the target now exists.
+            // Unlike a rename, a hard link fails if the target was created in the meantime.
             fs::hard_link(&self.path, &self.target)?;
         }
         let dir = self.target.parent().filter(|p| !p.as_os_str().is_empty());

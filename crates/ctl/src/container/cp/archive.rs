@@ -115,13 +115,14 @@ pub fn unpack(reader: impl Read, target: &CopyTarget, keep_owners: bool) -> Resu
     Ok(())
 }
 
-/// Checks that a hard link refers to a file of the copy, and deletes the file that the link replaces.
+/// Checks that the file that a hard link points to is part of the copy, and deletes any existing file at `path` so that
+/// the link can be created.
 fn prepare_hard_link(target: &CopyTarget, path: &Path, source: &Path) -> Result<()> {
     if !source.starts_with(&target.name) {
         bail!("hard link target {} is outside the destination", source.display());
     }
     let root = Path::new(&target.dir);
-    // This rejects `..` and symlinks in the parents of the source.
+    // As a side effect, `create_dirs` rejects `..` and symlinks among the parent directories of `source`.
     create_dirs(root, source.parent().unwrap_or(Path::new("")))?;
     match fs::remove_file(root.join(path)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {

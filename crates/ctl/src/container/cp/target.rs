@@ -31,7 +31,7 @@ pub struct CopyTarget {
 }
 
 impl CopyTarget {
-    /// Resolves the destination for copying `source` to `dest`. `is_dir` is `None` if `dest` does not exist.
+    /// Resolves the destination for copying `source` to `dest`. `dest_is_dir` is `None` if `dest` does not exist.
     pub fn resolve(source: &str, dest: &str, dest_is_dir: Option<bool>) -> Result<Self> {
         if dest_is_dir == Some(true) {
             let only_contents = source == "." || source.ends_with("/.");

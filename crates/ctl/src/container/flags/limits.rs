@@ -63,7 +63,7 @@ fn parse_swap(text: &str) -> Result<i64, SizeError> {
 }
 
 impl LimitFlags {
-    /// Sets the limits in the `HostConfig` object `host`. Fails if a ulimit is invalid.
+    /// Sets the limits in the `HostConfig` object. Fails if a ulimit is invalid.
     pub fn apply(&self, host_config: &mut Value) -> Result<()> {
         let ulimits =
             self.ulimit.iter().map(|text| parse_ulimit(text)).collect::<Result<Vec<_>>>()?;

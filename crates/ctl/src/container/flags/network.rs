@@ -63,8 +63,7 @@ pub struct NetworkFlags {
 }
 
 impl NetworkFlags {
-    /// Adds the flags to the container config `config` and the `HostConfig` object `host`. Fails if a port or network is
-    /// invalid.
+    /// Adds the flags to the container config and the `HostConfig` object. Fails if a port or network is invalid.
     pub fn apply(&self, config: &mut Value, host_config: &mut Value) -> Result<()> {
         let mut exposed = BTreeMap::new();
         let mut bindings: BTreeMap<String, Vec<Value>> = BTreeMap::new();
@@ -207,7 +206,7 @@ fn parse_publish(text: &str) -> Result<Vec<(String, Value)>> {
     Ok(pairs.map(|(port, target)| (target, binding(&port.to_string()))).collect())
 }
 
-/// Expands `80`, `80-81` or `80/udp` into `PORT/PROTOCOL` entries. `text` is the full flag value, used in errors.
+/// Expands `80`, `80-81` or `80/udp` into `PORT/PROTOCOL` entries. `flag_value` is only used in error messages.
 fn parse_container_ports(flag_value: &str, ports: &str) -> Result<Vec<String>> {
     let (ports, protocol) = ports.rsplit_once('/').unwrap_or((ports, "tcp"));
     let protocol = protocol.to_ascii_lowercase();

@@ -86,7 +86,7 @@ struct HealthFlags {
 }
 
 impl ProcessFlags {
-    /// Adds the flags to the request. `is_attached` indicates that a client will attach before the container starts.
+    /// Adds the flags to the request. `will_attach` indicates that a client will attach before the container starts.
     pub fn apply(
         &self,
         will_attach: bool,

@@ -51,8 +51,8 @@ pub struct SecurityFlags {
 }
 
 impl SecurityFlags {
-    /// Adds the flags to the `HostConfig` object `host`. Fails if `--gpus` or `--sysctl` is invalid, or if a seccomp
-    /// profile cannot be read.
+    /// Adds the flags to the `HostConfig` object. Fails if `--gpus` or `--sysctl` is invalid, or if a seccomp profile
+    /// cannot be read.
     pub fn apply(&self, host_config: &mut Value) -> Result<()> {
         let (cdi_names, device_paths): (Vec<_>, Vec<_>) =
             self.device.iter().partition(|device| !device.starts_with('/') && device.contains('='));
@@ -98,7 +98,8 @@ fn parse_device(text: &str) -> Value {
     json!({ "PathOnHost": source, "PathInContainer": target, "CgroupPermissions": permissions })
 }
 
-/// Inlines a seccomp profile, because the file may not exist on the node.
+/// Replaces the file name in a `seccomp=FILE` option with the file's contents, because the file may not exist on the
+/// node. Other options are returned unchanged.
 fn parse_security_opt(option: &str) -> Result<String> {
     match option.split_once('=') {
         Some(("seccomp", file)) if !matches!(file, "unconfined" | "builtin" | "default") => {

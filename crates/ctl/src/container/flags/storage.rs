@@ -31,7 +31,7 @@ pub struct StorageFlags {
 }
 
 impl StorageFlags {
-    /// Adds the flags to the `HostConfig` object `host`. Fails if a relative mount source cannot be resolved.
+    /// Adds the flags to the `HostConfig` object. Fails if a relative mount source cannot be resolved.
     pub fn apply(&self, host_config: &mut Value) -> Result<()> {
         let binds =
             self.volume.iter().map(|volume| absolute_source(volume)).collect::<Result<Vec<_>>>()?;
@@ -54,7 +54,8 @@ impl StorageFlags {
         Ok(())
     }
 
-    /// Encodes the mounts through a task spec, because containers and services use the same format.
+    /// Encodes the mounts for the Docker API. Containers and services use the same format, so this reuses the encoder
+    /// for task specs.
     fn mounts_json(&self) -> Result<Value> {
         let mut mounts = self.mount.clone();
         for mount in &mut mounts {

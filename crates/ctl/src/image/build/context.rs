@@ -110,7 +110,7 @@ impl BuildContext {
                 let (path, kind) = (dir.join(entry.file_name()), entry.file_type()?);
                 let is_ignored = self.ignore.is_ignored(&path.to_string_lossy());
                 if kind.is_dir() {
-                    // Descend into ignored directories too, because an exception may match below.
+                    // Descend into ignored directories too, because a `!` pattern may re-include files in them.
                     pending.push(path.clone());
                 }
                 if is_ignored {

@@ -29,7 +29,7 @@ pub async fn build(
         bail!("a multi-platform image requires a name: specify one with --tag");
     };
     let (local_id, local_engine) = (client.info().await?.node_id, Engine::new(client, None));
-    // Workers cannot list nodes.
+    // If the nodes cannot be listed, as on a worker, build every platform on the connected node.
     let nodes = match call!(client, list_nodes, ListNodesRequest::default()) {
         Ok(response) => response.nodes,
         Err(_) => Vec::new(),
@@ -83,8 +83,8 @@ fn platform_matches(platform: &str, os: &str, arch: &str) -> bool {
     parts.next() == Some(os) && parts.next().map(normalize_arch) == Some(normalize_arch(arch))
 }
 
-/// Selects a remote node to build on, or `None` for the connected node. Prefers managers, because the builder receives
-/// the context and secrets and controls the image content.
+/// Selects a remote node to build on, or `None` for the connected node. Prefers managers, because the selected node must
+/// be trusted: it receives the context and secrets and controls the image content.
 fn select_node<'n>(nodes: &'n [Node], platform: &str, local_id: &str) -> Option<&'n Node> {
     let is_match = |node: &&Node| {
         let reported =

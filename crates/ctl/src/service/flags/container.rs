@@ -11,7 +11,7 @@ use swarm_api::{
 
 use crate::input;
 
-/// Value that restores the image's default entrypoint.
+/// Flag value that restores the image's default entrypoint, or clears the list of added or dropped capabilities.
 const RESET: &str = "RESET";
 
 /// Value of `--device` that removes all devices.

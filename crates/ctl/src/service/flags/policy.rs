@@ -161,6 +161,7 @@ impl RollbackPolicyFlags {
     }
 }
 
+/// Optional changes to an `UpdateConfig`, shared by the update and rollback options.
 struct UpdateConfigPatch {
     parallelism: Option<u64>,
     delay: Option<Duration>,

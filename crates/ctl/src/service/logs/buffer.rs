@@ -28,12 +28,14 @@ pub struct LineBuffer {
     incomplete: HashMap<StreamKey, LogMessage>,
     /// Complete lines with their arrival time, keyed by timestamp and arrival order.
     pending: BTreeMap<(i64, u64), (LogMessage, Instant)>,
-    /// Latest timestamp of each task, which preserves its line order if its clock moves backward.
+    /// Latest timestamp of each task. Lines are sorted by this value, so the lines of a task stay in order if its clock
+    /// moves backward.
     latest_timestamps: HashMap<String, i64>,
-    /// Snapshot of `latest` at the last interruption, used to drop duplicates. An entry is removed when its task
-    /// produces a newer line.
+    /// Snapshot of `latest_timestamps` at the last interruption, used to drop duplicates. An entry is removed when its
+    /// task produces a newer line.
     resume_after: HashMap<String, i64>,
     buffered_bytes: usize,
+    /// Number of lines added so far, which orders lines with equal timestamps.
     sequence: u64,
 }
 
@@ -57,7 +59,7 @@ impl LineBuffer {
     }
 
     /// Prepares for resubscribing after an interruption. Returns the timestamp to resume from, in nanoseconds; all older
-    /// lines have been received. Duplicate lines are dropped.
+    /// lines are assumed to have been received. Lines that arrive a second time are dropped.
     pub fn prepare_resume(&mut self) -> Option<i64> {
         self.incomplete.clear();
         self.resume_after = self.latest_timestamps.clone();

@@ -104,7 +104,7 @@ impl LogReader<'_> {
                     sleep(RECONNECT_DELAY).await;
                 }
             }
-            // This blocks until a leader is available.
+            // Reloading the names also waits until the cluster has a leader again.
             let selector = self.request.selector.get_or_insert_default();
             self.names = NameCache::load(&self.client, selector).await?;
             if let (Some(since), Some(options)) =

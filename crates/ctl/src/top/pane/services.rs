@@ -31,7 +31,8 @@ pub const COLUMNS: &[Column] = &[
 struct TaskSummary {
     running: u64,
     desired: u64,
-    /// Most relevant waiting reason or task failure, with its rank.
+    /// Most relevant error as `(rank, message)`. The rank is `(is_waiting, created_index)`, so a waiting task outranks a
+    /// failed one, and a newer task outranks an older one.
     ranked_error: Option<((bool, u64), String)>,
 }
 

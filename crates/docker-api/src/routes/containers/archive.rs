@@ -62,6 +62,7 @@ async fn collect_output(mut session: Session, container: &str, path: &str) -> Re
     }
 }
 
+/// Returns the metadata of `path` in a container.
 async fn stat_path(api: &Api, id: &str, path: &str) -> Result<FileInfo> {
     let container = find(api, id)?;
     let action = FileAction::Describe { path: path.into() };

@@ -143,6 +143,7 @@ struct AttachSession {
 }
 
 impl AttachSession {
+    /// Sends the existing logs, then forwards live streams until the container exits or the client detaches.
     async fn run(
         self,
         client: TokioIo<Upgraded>,

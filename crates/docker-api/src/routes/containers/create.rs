@@ -90,8 +90,8 @@ async fn create_bind_source(source: PathBuf) -> Result<()> {
     })
 }
 
-/// Resolves `reference` to the ID of a local network or the name of a swarm-scoped network. An unknown network is looked
-/// up again when the container starts.
+/// Resolves `reference` to the ID of a local network or the name of a swarm-scoped network. An unknown reference is
+/// returned unchanged and resolved when the container starts.
 pub async fn resolve_network(api: &Api, reference: String) -> Result<String> {
     if reference == swarm_standalone::network::DEFAULT_NETWORK_NAME {
         return Ok(api.containers().default_network().await?.id);
@@ -102,7 +102,7 @@ pub async fn resolve_network(api: &Api, reference: String) -> Result<String> {
     let request = GetNetworkRequest { network: reference.clone() };
     let existing =
         call!(api.client(), get_network, request).ok().and_then(|response| response.network);
-    // If the network still does not exist at start, the error is reported then.
+    // If the network is still unknown when the container starts, the start fails.
     Ok(existing.map_or(reference, |network| network.name().to_owned()))
 }
 

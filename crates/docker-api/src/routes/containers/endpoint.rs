@@ -69,7 +69,8 @@ impl Endpoint {
         &self.network
     }
 
-    /// Sets the current IPv4 address and prefix length.
+    /// Sets the current IPv4 address and prefix length, and derives the MAC address. Without an address, the endpoint is
+    /// inactive and its ID is cleared.
     pub fn with_ipv4(mut self, address: Option<Ipv4Addr>, prefix: Option<u8>) -> Self {
         self.prefix = prefix.unwrap_or(0);
         match address {

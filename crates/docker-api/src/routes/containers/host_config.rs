@@ -11,7 +11,7 @@ use super::network_settings::default_network_mode;
 /// Keys that Docker omits unless they are set.
 const OPTIONAL_KEYS: &[&str] = &["Mounts", "Tmpfs"];
 
-/// Unsupported keys that default to `null`.
+/// Keys that default to `null`.
 const DEFAULT_NULL_KEYS: &[&str] = &[
     "Binds",
     "BlkioDeviceReadBps",
@@ -29,10 +29,10 @@ const DEFAULT_NULL_KEYS: &[&str] = &[
     "OomKillDisable",
     "VolumesFrom",
 ];
-/// Unsupported keys that default to an empty string.
+/// Keys that default to an empty string.
 const DEFAULT_EMPTY_KEYS: &[&str] =
     &["Cgroup", "ContainerIDFile", "CpusetMems", "Isolation", "PidMode", "UTSMode", "VolumeDriver"];
-/// Unsupported keys that default to 0.
+/// Keys that default to 0.
 const DEFAULT_ZERO_KEYS: &[&str] = &[
     "BlkioWeight",
     "CpuCount",
@@ -93,7 +93,7 @@ pub fn host_config(container: &ContainerState) -> Value {
         .set("MaskedPaths", unless_unconfined(profile::MASKED_PATHS))
         .set("ReadonlyPaths", unless_unconfined(profile::READONLY_PATHS))
         .set("MemorySwappiness", spec.resources.swappiness)
-        // Clients send 0 to select the daemon's default.
+        // Report the effective size, because the request contains 0 if the client selected the default.
         .set("ShmSize", container.plan().shm_size)
         .set("NetworkMode", network_mode(container))
         .set("RestartPolicy", restart_policy(container, settings.restart))
@@ -125,7 +125,7 @@ fn log_config(requested: &Value) -> Value {
     json!({"Type": driver, "Config": options})
 }
 
-/// `HostConfig.NetworkMode`
+/// Returns the value of `HostConfig.NetworkMode`.
 pub fn network_mode(container: &ContainerState) -> String {
     let settings = ContainerSettings::from_container(container);
     match settings.request["HostConfig"]["NetworkMode"].as_str() {
@@ -145,6 +145,7 @@ fn restart_policy(container: &ContainerState, policy: RestartPolicy) -> Value {
     json!({"Name": name, "MaximumRetryCount": max_retries})
 }
 
+/// Adds the container's current resource limits to `builder`.
 fn with_resources(builder: ObjectBuilder, container: &ContainerState) -> ObjectBuilder {
     let limits = &container.spec().resources;
     let ulimit = |u: &Ulimit| json!({"Name": u.name, "Soft": u.soft, "Hard": u.hard});

@@ -53,7 +53,7 @@ struct SummaryNetworkSettings {
 }
 
 impl<'c> Summary<'c> {
-    /// Summarizes `container` at time `now`. `size` is `None` if the size was not measured.
+    /// Summarizes `container` at time `now`, in Unix nanoseconds. `size` is `None` if the size was not measured.
     pub fn new(
         api: &Api,
         container: &'c ContainerState,
@@ -179,6 +179,7 @@ fn format_time(nanos: Option<u64>) -> String {
     rfc3339_or_zero(time.as_ref())
 }
 
+/// Builds the `State` object of the inspect response.
 fn state_json(container: &ContainerState, state_name: &str) -> Value {
     let exit = match &container.phase {
         Phase::Exited(status) => Some(status),
@@ -221,6 +222,7 @@ fn state_json(container: &ContainerState, state_name: &str) -> Value {
         .build()
 }
 
+/// Builds the `Config` object, using the image's values where the container does not override them.
 fn config_json(
     container: &ContainerState,
     image: Option<&Image>,

@@ -32,7 +32,7 @@ pub fn validate_for_host(api: &Api, limits: &mut Resources) -> Result<Vec<String
     Ok(warnings)
 }
 
-/// Validates the CPU limits. Skips validation if `cpus` is 0, which means that the host's CPU count is unknown.
+/// Validates the CPU limits. Skips validation if `cpu_count` is 0, which means that it is unknown.
 fn validate_cpus(limits: &Resources, cpu_count: u64) -> Result<()> {
     if cpu_count == 0 {
         return Ok(());
@@ -41,7 +41,8 @@ fn validate_cpus(limits: &Resources, cpu_count: u64) -> Result<()> {
         |requested| (MIN_NANO_CPUS..=cpu_count.saturating_mul(NANOS_PER_CPU)).contains(&requested);
     if limits.nano_cpus.is_some_and(|requested| !in_range(requested)) {
         return Err(Error::invalid(format!(
-            "range of CPUs is from 0.01 to {cpu_count}.00, as there are only {cpu_count} CPUs available"
+            "range of CPUs is from 0.01 to {cpu_count}.00, as there are only {cpu_count} CPUs \
+             available"
         )));
     }
     let Some(text) = &limits.cpuset_cpus else { return Ok(()) };

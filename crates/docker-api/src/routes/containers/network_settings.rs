@@ -22,7 +22,7 @@ pub fn is_task(container: &ContainerState) -> bool {
     container.task_labels().is_some_and(|labels| labels.contains_key(TASK_LABEL))
 }
 
-/// Snapshot of this node's tasks, networks and exposed image ports, keyed by ID.
+/// Snapshot of the node state needed to describe containers: tasks, networks, exposed image ports and pending restarts.
 #[derive(Debug, Default)]
 pub struct NetworkState {
     tasks: HashMap<String, Arc<Task>>,
@@ -88,7 +88,7 @@ impl NetworkState {
         names.chain([default_network_mode(container).to_owned()]).collect()
     }
 
-    /// `NetworkSettings.Networks`.
+    /// Returns the value of `NetworkSettings.Networks`.
     pub fn networks(&self, container: &ContainerState) -> Networks {
         let mode_name = match container.spec().network {
             NetworkMode::Host => Some("host"),
@@ -219,7 +219,7 @@ impl NetworkState {
         map
     }
 
-    /// `Config.ExposedPorts`
+    /// Returns the value of `Config.ExposedPorts`.
     pub fn exposed_ports_json(&self, container: &ContainerState) -> Value {
         self.exposed_ports(container).into_iter().map(|name| (name, json!({}))).collect()
     }

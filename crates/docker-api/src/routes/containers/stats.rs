@@ -148,7 +148,8 @@ impl Sample {
     }
 }
 
-/// Parses `/proc/stat`. The first line has the user, nice, system, idle and other times, summed over all CPUs.
+/// Returns the total host CPU time in nanoseconds. The first line of `/proc/stat` has the user, nice, system, idle and
+/// other times, summed over all CPUs.
 fn parse_host_cpu(stat: &str) -> u64 {
     let line = stat.lines().next().unwrap_or_default();
     let numbers = line.split_whitespace().skip(1).take(8);
@@ -212,7 +213,8 @@ pub async fn top(
         "" => "-ef",
         args => args,
     };
-    // Rows are selected by the column titled PID, so renaming another column would reveal processes outside the container.
+    // Output rows are filtered by the column titled PID. Giving that title to another column (`-o uid=PID`) would reveal
+    // processes outside the container.
     if api.is_restricted() && args.contains('=') {
         let message = "only admins can rename columns in ps_args";
         return Err(Error::new(axum::http::StatusCode::FORBIDDEN, message));
@@ -237,7 +239,7 @@ pub async fn top(
     parse_ps_output(&text, &pids).map(Json).ok_or_else(|| ps_error("output has no PID column"))
 }
 
-/// Runs `ps` with `args`, restricted to the comma-separated PIDs in `processes` if specified.
+/// Runs `ps` with `args`, restricted to the comma-separated `pids` if specified.
 async fn run_ps(args: &str, pids: Option<&str>) -> Result<Output, String> {
     let mut ps = Command::new("ps");
     ps.args(args.split_whitespace()).args(pids.map(|list| format!("-q{list}")));
@@ -246,7 +248,7 @@ async fn run_ps(args: &str, pids: Option<&str>) -> Result<Output, String> {
     output.map_err(|_| "timed out".to_owned())?.map_err(|error| error.to_string())
 }
 
-/// Parses `ps` output into titles and the rows for `processes`. The last column may contain spaces.
+/// Parses `ps` output into titles and the rows for `pids`. The last column may contain spaces.
 fn parse_ps_output(text: &str, pids: &[i32]) -> Option<Value> {
     let mut lines = text.lines();
     let titles: Vec<&str> = lines.next()?.split_whitespace().collect();

@@ -25,7 +25,7 @@ pub async fn wait(
         "removed" => WaitCondition::Removed,
         other => return Err(Error::invalid(format!("invalid condition: \"{other}\""))),
     };
-    // Register the wait now, regardless of when the client reads the body.
+    // Start waiting now, so that an exit is not missed if the client reads the body later.
     let exit = api.engine().wait_for(&find(&api, &id)?.id, condition)?;
     let body = stream::once(async move {
         let status = exit.await;

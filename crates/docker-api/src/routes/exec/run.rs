@@ -28,6 +28,7 @@ const EXIT_START_FAILED: i32 = 126;
 /// Exit code when the client disconnects, as if the process was terminated by SIGHUP.
 const EXIT_SIGHUP: i32 = 129;
 
+/// Starts the exec process. Marks the instance as exited if that fails.
 async fn open_session(
     api: &Api,
     exec: &Exec,
@@ -88,7 +89,8 @@ pub async fn start_attached(
         return Ok(format.response_with_body(api.stream_body(frames)));
     };
     let (api, mut guard) = (api.clone(), UpgradeGuard(Some(exec)));
-    // The Docker SDK for Python drops data that arrives with the response headers, so start the command after sending them.
+    // The Docker SDK for Python drops data that arrives together with the response headers, so start the command only
+    // after the headers are sent.
     Ok(upgrade.accept_raw_stream(format.content_type(), move |client| async move {
         let Some(exec) = guard.0.take() else { return };
         match open_session(&api, &exec, size, !has_attached_streams(&exec)).await {
@@ -132,7 +134,7 @@ impl Drop for UpgradeGuard {
     }
 }
 
-/// Writes a start error to the stream, because clients print the stream but show only the status of an error response.
+/// Writes a start error to the stream. Clients print the stream, whereas for an HTTP error they would show only the status code.
 async fn send_error(mut client: TokioIo<Upgraded>, format: LogFormat, error: &EngineError) {
     let mut frame = Vec::new();
     format.write_frame(&mut frame, 1, &[error.to_string().as_bytes(), b"\r\n"]);
@@ -224,7 +226,7 @@ async fn forward_input(
                     input.close();
                     continue;
                 }
-                // Most connections report no further events after EOF.
+                // This is the second EOF. Most transports cannot report a disconnect after a half-close, so stop reading.
                 None => return,
             },
             Ok(count) => &buffer[..count],

@@ -21,7 +21,7 @@ use crate::api::Api;
 use crate::audit::StreamStatus;
 use crate::error::{Error, Result};
 
-/// Number of lines buffered for a slow client. When the queue is full, only progress lines are dropped.
+/// Number of lines buffered for a slow client. When the queue is full, progress updates are dropped and other lines wait.
 const QUEUE_SIZE: usize = 1024;
 /// Minimum interval between progress updates for the same ID.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);

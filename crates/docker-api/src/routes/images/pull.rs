@@ -52,8 +52,8 @@ pub async fn pull(api: &Api, query: &Query, headers: &HeaderMap) -> Result<Respo
     .await
 }
 
-/// Returns the digest that `reference` resolved to. Prefers a new digest, because the image may have been pulled by
-/// other digests before.
+/// Returns the digest that `reference` resolved to. An image that was pulled before can have several digests, so one
+/// that `previous` lacks is preferred.
 fn pulled_digest<'i>(
     image: &'i Image,
     previous: Option<&Image>,
@@ -104,6 +104,7 @@ impl PullReporter {
         }
     }
 
+    /// Reports all downloaded layers as complete.
     fn finish(&self) {
         for id in self.reported_layers.lock().iter().flatten() {
             self.progress.report_status(id, "Pull complete");

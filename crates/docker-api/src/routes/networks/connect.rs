@@ -27,7 +27,8 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(40);
 /// Interval for polling the task.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Handles `/networks/{id}/connect`. `network` is the lookup result for `reference`, which may be unknown to a worker.
+/// Handles `/networks/{id}/connect`. `network` is the result of looking up `reference`. On a worker, the lookup fails
+/// for networks that the node does not use yet.
 pub async fn connect(
     api: &Api,
     audit: &AuditHandle,
@@ -52,7 +53,8 @@ pub async fn connect(
     }
     let task = resolve_task_reference(api, &container)?;
     let aliases = config.strings("Aliases")?;
-    // The cluster allocates addresses, and tasks already resolve all services on their networks by name.
+    // Tasks need none of these options: the managers allocate their addresses, and they can already resolve all services
+    // on their networks by name.
     let unsupported = ["IPAMConfig", "Links", "DriverOpts", "MacAddress", "GwPriority"];
     unsupported.iter().try_for_each(|key| config.reject_if_set(key))?;
     let request = ConnectTaskRequest { network: network.id.clone(), task, aliases };

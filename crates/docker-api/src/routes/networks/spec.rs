@@ -72,6 +72,7 @@ pub fn parse(mut body: Fields) -> Result<NetworkCreate> {
     }
 }
 
+/// Converts a spec to the options of a node-local network.
 fn local_config(spec: NetworkSpec) -> Result<LocalConfig> {
     if spec.ingress {
         let message = "Ingress network can only be global in scope";
@@ -111,7 +112,8 @@ fn local_config(spec: NetworkSpec) -> Result<LocalConfig> {
     Ok(local)
 }
 
-/// Accepts only the bridge driver options that match the existing behavior, because any other value would be silently ignored.
+/// Accepts bridge driver options only if their value matches the daemon's fixed behavior, because any other value would
+/// be silently ignored.
 fn validate_options(options: &BTreeMap<String, String>) -> Result<()> {
     for (key, value) in options {
         let Some(name) = key.strip_prefix("com.docker.network.") else { continue };

@@ -74,6 +74,7 @@ struct LayerUsage {
     ref_count: usize,
 }
 
+/// Counts the images that use each layer, keyed by chain ID.
 fn count_layers<'a>(
     images: impl Iterator<Item = &'a [image::Layer]>,
 ) -> HashMap<&'a str, LayerUsage> {
@@ -85,6 +86,7 @@ fn count_layers<'a>(
     layers
 }
 
+/// Returns the total size of the layers of `image` that other images also use.
 fn shared_size(image: &[image::Layer], layers: &HashMap<&str, LayerUsage>) -> u64 {
     let usages = image.iter().filter_map(|layer| layers.get(layer.chain_id.as_str()));
     usages.filter(|layer| layer.ref_count > 1).map(|layer| layer.size).sum()

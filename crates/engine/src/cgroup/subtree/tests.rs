@@ -1,5 +1,5 @@
 //! Tests against a fake hierarchy of regular files. Writes to `cgroup.procs` and `cgroup.subtree_control` are stored
-//! verbatim and move no processes. Real kernel behavior is tested on the test machine.
+//! verbatim and move no processes. These tests do not cover real kernel behavior.
 
 use std::fs;
 use std::path::Path;

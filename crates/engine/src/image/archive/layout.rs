@@ -120,6 +120,7 @@ impl LayoutLoader<'_> {
         Ok(is_complete)
     }
 
+    /// Returns whether the blob is in the store or in the archive.
     fn is_available(&self, digest: &str) -> bool {
         let is_in_archive = |name: String| self.contents.files.contains_key(&name);
         self.inner.blobs.has(digest) || blob_name(digest).is_ok_and(is_in_archive)
@@ -166,7 +167,7 @@ fn annotated_names(entry: &Descriptor) -> Names {
     let Some(reference) = reference.filter(|name| name.digest.is_none()) else {
         return Names::default();
     };
-    // Tools that support only the OCI annotation update only that annotation when retagging, so its tag takes precedence.
+    // Some tools update only the OCI annotation when they retag an image, so its tag takes precedence.
     let tag = ref_name.filter(|tag| !tag.contains(['/', ':', '@']));
     let retagged =
         tag.and_then(|tag| Reference::parse(&format!("{}:{tag}", reference.familiar_name())).ok());

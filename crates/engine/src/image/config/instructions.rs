@@ -9,7 +9,7 @@ const SUPPORTED_INSTRUCTIONS: &str = "CMD, ENTRYPOINT, ENV, EXPOSE, HEALTHCHECK,
                                       STOPSIGNAL, USER, VOLUME or WORKDIR";
 /// Instructions that are not allowed as `ONBUILD` triggers.
 const FORBIDDEN_TRIGGERS: [&str; 3] = ["FROM", "MAINTAINER", "ONBUILD"];
-/// Maximum number of ports in a range. A larger range is effectively a request to expose all ports.
+/// Maximum number of ports in an `EXPOSE` range. Each port is stored as a separate entry.
 const MAX_PORT_RANGE_LEN: u16 = 1000;
 
 impl ImageConfig {

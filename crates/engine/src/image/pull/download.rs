@@ -85,6 +85,7 @@ impl Download<'_> {
         }
     }
 
+    /// Makes one download attempt, resuming from the partial file.
     async fn attempt(&self, on_bytes: &(impl Fn(u64) + Send + Sync)) -> Result<()> {
         let (path, limit, context, lock) =
             (self.partial_path.clone(), self.blob.size, self.error_context(), self.lock.clone());

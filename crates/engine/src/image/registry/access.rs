@@ -23,7 +23,7 @@ use crate::image::Restriction;
 use crate::image::error::{ImageError, IoContext, Result};
 use crate::image::reference::is_valid_host;
 
-/// Connection timeout. Allows for high-latency registries while remaining acceptable for interactive use.
+/// Connection timeout. Long enough for high-latency registries, and short enough for interactive use.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of redirects per request.
 const MAX_REDIRECTS: usize = 10;
@@ -212,6 +212,7 @@ impl RegistryAccess {
         })
     }
 
+    /// Loads the trusted certificates and the client identity configured for `registry`.
     async fn load_certificates(
         &self,
         registry: &str,

@@ -143,8 +143,8 @@ fn parse_challenge(header: &str) -> Option<Challenge> {
 }
 
 /// Returns whether `to` is loopback or link-local and has a different address or port than `from`. Registries must not
-/// direct the daemon to such endpoints, for example a cloud metadata service. A registry on localhost is not exempt,
-/// because it may be a container's published port.
+/// direct the daemon to such endpoints, for example a cloud metadata service. This also applies to a localhost registry,
+/// which may be an untrusted container behind a published port.
 pub fn is_local_redirect(from: &Url, to: &Url) -> bool {
     let endpoint = |url: &Url| (local_address(url), url.port_or_known_default());
     local_address(to).is_some() && endpoint(from) != endpoint(to)
@@ -162,6 +162,7 @@ fn local_address(url: &Url) -> Option<IpAddr> {
     })
 }
 
+/// Requests a bearer token from the token service at `realm`. An identity token is sent as an OAuth 2 refresh token.
 async fn request_token(
     http: &Client,
     auth: Option<&RegistryAuth>,

@@ -61,6 +61,7 @@ pub fn count_certificates(files: &[Vec<u8>]) -> Option<usize> {
     (!files.is_empty()).then(|| certificates.filter(Result::is_ok).count())
 }
 
+/// Accepts a certificate that exactly matches one in `trusted`, and passes all others to the standard verifier in `fallback`.
 #[derive(Debug)]
 struct RegistryVerifier {
     trusted: Vec<CertificateDer<'static>>,

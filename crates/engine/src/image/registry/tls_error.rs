@@ -56,6 +56,7 @@ impl TlsHints {
     }
 }
 
+/// Searches the chain of error sources for a TLS error.
 fn find_tls_error<'e>(error: &'e (dyn Error + 'static)) -> Option<&'e rustls::Error> {
     if let Some(cause) = error.downcast_ref() {
         return Some(cause);
@@ -67,7 +68,7 @@ fn find_tls_error<'e>(error: &'e (dyn Error + 'static)) -> Option<&'e rustls::Er
     }
 }
 
-/// Returns a predicate that follows "the certificate" in an error message.
+/// Describes the problem as a phrase that completes "the certificate ...", such as "was revoked".
 fn describe_certificate_error(error: &CertificateError) -> String {
     use CertificateError as E;
     let problem = match error {

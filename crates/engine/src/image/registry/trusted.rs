@@ -23,7 +23,7 @@ pub type RegistryLookup = dyn Fn(&str) -> Option<TrustedRegistry> + Send + Sync;
 pub struct TrustedRegistries(Option<Arc<RegistryLookup>>);
 
 impl TrustedRegistries {
-    /// Creates a set backed by the `find` callback.
+    /// Creates a set backed by the `lookup` callback.
     pub fn new(lookup: Arc<RegistryLookup>) -> Self {
         Self(Some(lookup))
     }

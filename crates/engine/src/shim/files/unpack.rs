@@ -14,7 +14,7 @@ pub fn unpack(mut input: impl Read, directory: &Path, keep_owners: bool) -> io::
     let mut archive = Archive::new(&mut input);
     archive.set_preserve_permissions(true);
     archive.set_preserve_ownerships(keep_owners);
-    // Directories get their metadata last, children first, because extracting into them changes it.
+    // Apply directory metadata last, children first, because extracting a file changes the mtime of its directory.
     let mut directories = Vec::new();
     for entry in archive.entries()? {
         let mut entry = entry?;

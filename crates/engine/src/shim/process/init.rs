@@ -89,6 +89,7 @@ fn forward_signals(child: Pid, signals: &SigSet) -> ! {
     }
 }
 
+/// Reaps all exited processes. If `child` is among them, exits with its exit code.
 fn reap(child: Pid) {
     loop {
         match waitpid(None::<Pid>, Some(WaitPidFlag::WNOHANG)) {

@@ -157,7 +157,7 @@ impl Client {
         }
     }
 
-    /// Confirms that the command is running and sends its stream descriptors.
+    /// Sends a success response with `descriptors` attached. The connection stays open for further frames.
     pub fn send_ok_with_fds(&mut self, descriptors: &[RawFd]) {
         let response = encode_frame(FrameKind::Ok, &[]);
         // This is the first frame, so the send can only fail if the client has disconnected.

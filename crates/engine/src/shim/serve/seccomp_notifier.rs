@@ -93,7 +93,8 @@ impl SeccompNotifier {
         })
     }
 
-    /// Returns the descriptors to poll: the inbox, followed by the listeners. Listeners are omitted while a call is pending.
+    /// Returns the descriptors to poll: the registration socket, followed by the listeners. Listeners are omitted while
+    /// a call is pending.
     pub fn sources(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         let listeners = self.listeners.iter().filter(|_| self.pending_call.is_none());
         let listeners = listeners.map(|listener| &listener.fd);

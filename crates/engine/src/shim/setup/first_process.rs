@@ -60,6 +60,7 @@ impl FirstProcess<'_> {
         exit_with_failure(self.status_pipe, &self.execute(&env))
     }
 
+    /// Unwraps `result`, or reports the failure on the status pipe and exits.
     fn or_exit<T>(&self, result: Result<T, Failure>) -> T {
         result.unwrap_or_else(|err| exit_with_failure(self.status_pipe, &err))
     }
@@ -105,7 +106,7 @@ impl FirstProcess<'_> {
         capabilities::set(caps).map_err(|()| failure("failed to restore effective capabilities"))
     }
 
-    /// Replaces the standard streams that must be files of the container.
+    /// Connects the standard streams to a new terminal, or stdin to the container's `/dev/null` if stdin is not kept open.
     fn open_streams(&self) -> Result<(), Failure> {
         if let Some(size) = self.plan.terminal {
             terminal::allocate(size, self.plan.to_host_id(self.user.uid))?;
@@ -140,7 +141,7 @@ impl FirstProcess<'_> {
         };
         entry.enter()?;
         self.confinement.apply(|| entry.switch_user())?;
-        // Only a process with the container's user can check which commands it may execute.
+        // Resolve the command last, because execute permission depends on the container's user.
         self.resolve_command(env)
     }
 

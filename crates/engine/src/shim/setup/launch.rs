@@ -77,8 +77,8 @@ pub fn spawn(plan: &Plan, body: impl FnOnce(Channel) -> i32) -> Result<Child, St
 /// Closes all file descriptors except the standard streams and `keep`.
 ///
 /// Close-on-exec is not sufficient for host directories: the kernel resolves the working directory, the command and its
-/// interpreter earlier, and an image can point those paths at `/proc/self/fd`. The caller must be a child of [`spawn`],
-/// which exits without dropping the owners of the closed descriptors.
+/// interpreter before `execve` closes them, and an image can point those paths at `/proc/self/fd`. The caller must be a
+/// child of [`spawn`], which exits without dropping the owners of the closed descriptors.
 pub fn close_descriptors_except(keep: &[RawFd]) {
     let mut keep = keep.to_vec();
     keep.sort_unstable();

@@ -95,7 +95,8 @@ impl<'a> Filesystem<'a> {
             set_read_only(&self.root)
                 .map_err(|e| format!("failed to remount root filesystem read-only: {e}"))?;
         }
-        // This stacks the old root on top of the new one, so it needs no directory in the image (pivot_root(2)).
+        // With both arguments set to ".", pivot_root(2) stacks the old root on top of the new one, so the image needs no
+        // directory for the old root.
         nix::unistd::fchdir(&self.root)
             .and_then(|()| nix::unistd::pivot_root(".", "."))
             .and_then(|()| umount2(".", MntFlags::MNT_DETACH))

@@ -8,7 +8,7 @@ use nix::sched::{CloneFlags, setns, unshare};
 use crate::plan::Plan;
 use crate::spec::{NetworkMode, Sharing};
 
-/// The original PID namespace of a process that creates its children in another namespace.
+/// Holds this process's original PID namespace while its children are created in a different one.
 pub struct ChildPidNamespace(File);
 
 impl ChildPidNamespace {

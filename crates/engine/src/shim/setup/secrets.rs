@@ -27,14 +27,14 @@ pub struct SecretFile {
 pub fn read_env(mut input: impl BufRead) -> Result<SecretEnv, String> {
     let mut line = Zeroizing::new(String::new());
     input.read_line(&mut line).map_err(|e| format!("failed to read secret variables: {e}"))?;
-    // The parser's error could quote a value.
+    // Discard the parser error because it could contain a secret value.
     let env =
         serde_json::from_str(&line).map_err(|_| "failed to read secret variables: invalid JSON")?;
     Ok(SecretEnv(Zeroizing::new(env)))
 }
 
-/// Reads files until EOF, which also signals that the container's environment is ready. The tmpfs is only mounted if
-/// there is at least one file.
+/// Reads secrets and configs until EOF. The engine closes the pipe only after the container's other resources, such as
+/// its network, are ready. The tmpfs is only mounted if there is at least one file.
 pub fn mount(
     plan: &Plan,
     run_dir: &Path,

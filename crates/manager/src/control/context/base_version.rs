@@ -51,7 +51,7 @@ fn is_spec_unchanged_since<T: Updatable>(store: &Store, stored: &T, base_version
     if base_version == stored.version() {
         return true;
     }
-    // A transaction also includes pending writes that are not committed yet.
+    // `stored` may include pending writes that are not committed yet, so also compare it with the committed object.
     let committed = store.view();
     let committed =
         committed.get::<T>(stored.id()).filter(|existing| existing.has_same_spec(stored));

@@ -8,8 +8,8 @@ use swarm_raft_store::Transaction;
 
 use crate::error::ApiError;
 
-/// Rejects a transaction that grows a spec beyond the limit. Services are checked against the same
-/// limit before their validation, which is too slow for larger specs.
+/// Rejects a transaction that grows a spec beyond the limit. Services are omitted here because they are checked earlier,
+/// before validation, which would be too slow for an oversized spec.
 pub fn check(tx: &Transaction) -> Result<(), ApiError> {
     check_kind(tx, |object: &Network| object.spec.as_ref())?;
     check_kind(tx, |object: &Secret| object.spec.as_ref())?;

@@ -58,7 +58,7 @@ pub async fn apply(context: &ControlContext, change: Change) -> Result<ApplyResu
     }
 }
 
-/// Applies changes to dependencies first, then all service changes in one batch.
+/// Applies network, secret and config changes first, then all service changes in one batch.
 async fn apply_batch(
     context: &ControlContext,
     changes: Vec<Change>,

@@ -1,8 +1,8 @@
-//! Determines which DNS names of a service other stacks can resolve.
+//! Determines which DNS names of a service other stacks can resolve. Such names are called exported.
 //!
-//! A service defined only by admins exports all of its names, as in Docker. Once an operator defines it, it permanently
-//! has a [`DnsScope`] and exports only the names that its stack owns or that an admin added. Nodes keep all other names
-//! private to the stack.
+//! A service that only admins have changed exports all of its names, as in Docker. Once an operator creates or modifies
+//! the service, it permanently has a [`DnsScope`] and exports only the names that its stack owns or that an admin added.
+//! Nodes keep all other names private to the stack.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +39,8 @@ pub fn update_scope(client: Option<&ApiClient>, before: Option<&Service>, after:
     }
 }
 
-/// Scopes the service of a task that `client` connects to a network, if `client` is an operator.
+/// Restricts the DNS names of a task that an operator connects to a network, and gives the task's service a scope if it
+/// has none. Has no effect for admins.
 pub fn restrict_task(
     client: Option<&ApiClient>,
     tx: &mut Transaction,
@@ -73,8 +74,9 @@ fn build_scope(service: &Service, granted: BTreeSet<NetworkDnsName>) -> DnsScope
     let specs = service.spec.iter().chain(&service.previous_spec);
     let names: BTreeSet<NetworkDnsName> = specs.flat_map(declared_names).collect();
     let stack = stack_name(service);
-    // `shop_db_pg` could be a name of a later stack `shop_db`. Service names are protected against
-    // that when the stack is created; aliases are exported only if they are unambiguous.
+    // A name such as `shop_db_pg` could belong to stack `shop` or to a future stack `shop_db`. Creating a stack checks
+    // for this conflict with service names but not with aliases, so an alias counts as owned only if it has no further
+    // `_` or `.` after the prefix.
     let is_owned = |name: &&String| {
         stack::strip_prefix(name, stack).is_some_and(|rest| !rest.contains(['_', '.']))
     };

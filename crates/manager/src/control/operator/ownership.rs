@@ -75,7 +75,7 @@ impl<'a> Stacks<'a> {
         Self(stacks)
     }
 
-    /// Returns the stacks with a more specific prefix than `stack`.
+    /// Returns the stacks whose names start with `STACK_`, such as `shop_db` for `shop`. Returns all stacks if `stack` is empty.
     pub fn nested_in(&self, stack: &str) -> impl Iterator<Item = &'a str> {
         let is_nested =
             move |other: &&str| stack.is_empty() || stack::strip_prefix(other, stack).is_some();
@@ -117,8 +117,9 @@ fn is_reserved(view: &View, name: &str) -> bool {
         || (may_be_id && ids.any(|id| id.starts_with(name)))
 }
 
-/// Rejects a new stack if an enclosing stack already uses its prefix and either has an operator. Otherwise the new stack
-/// would adopt a secret or volume created by the enclosing stack.
+/// Rejects a new stack, such as `shop_db`, if an enclosing stack, such as `shop`, already has names with the new prefix
+/// and either stack has an operator. Otherwise the new stack would adopt a secret or volume created by the enclosing
+/// stack.
 pub fn check_new_stacks(tx: &Transaction) -> Result<(), ApiError> {
     let view = tx.view();
     let assigned_now = assigned_stacks(view.cluster());

@@ -14,7 +14,7 @@ use super::ownership::{assigned_stacks, stack_name};
 use super::usage::{QuotaUsage, Usage, is_lingering, task_usage};
 use crate::error::ApiError;
 
-/// The key of the shared quota, and of the default for all stacks.
+/// Key of the shared quota. Limits configured under this key are also the defaults for all stacks.
 const SHARED_KEY: &str = "";
 
 /// Maximum address space of the subnets that operators choose within one quota, in blocks of 256 addresses. Automatic
@@ -27,7 +27,7 @@ type Totals<'a> = BTreeMap<&'a str, Usage>;
 /// The quotas of a cluster.
 struct Quotas<'a> {
     view: &'a View,
-    /// Stacks with a dedicated quota, plus [`SHARED`].
+    /// Stacks with a dedicated quota, plus [`SHARED_KEY`].
     keys: BTreeSet<&'a str>,
 }
 
@@ -62,6 +62,7 @@ impl<'a> Quotas<'a> {
         }
     }
 
+    /// Returns the key of the quota that applies to `stack`.
     fn quota_key(&self, stack: &str) -> &'a str {
         self.keys.get(stack).copied().unwrap_or(SHARED_KEY)
     }

@@ -52,8 +52,8 @@ impl OperatorAuthorizer<'_> {
         Ok(())
     }
 
-    /// Returns the host access of a service or of its remaining tasks. During an update, tasks
-    /// of an earlier spec are restarted with the service's current labels.
+    /// Describes the host access of a service or of any of its remaining tasks. Tasks of an earlier spec count too,
+    /// because during an update they are restarted with the service's current labels.
     fn host_access(&self, service: &Service) -> Option<String> {
         let tasks = self.view.tasks_by_service(&service.id);
         let mut tasks: Vec<&Task> = tasks.filter(|t| t.should_run() || !t.is_terminal()).collect();

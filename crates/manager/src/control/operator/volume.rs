@@ -39,7 +39,7 @@ impl OperatorAuthorizer<'_> {
         if volumes.foreign.find_overlap(source).is_some() {
             return Err(foreign());
         }
-        // The volume could be a host directory, or hold files that the other service executes.
+        // A volume of a service with host access could be a host directory, or could contain files that the service executes.
         let Some(other) = volumes.with_host_access.find_overlap(source).filter(|_| is_new) else {
             return Ok(());
         };

@@ -1,7 +1,7 @@
 //! Records whether an operator selected a service's image, so that nodes can restrict where the image is fetched from.
 //!
-//! The record is kept per image reference while a rollback can return to it. An unchanged image keeps its record
-//! regardless of which client updates the service.
+//! There is one record per image reference, and it is kept as long as a rollback could restore that image. An unchanged
+//! image keeps its record regardless of which client updates the service.
 
 use swarm_api::image::ImageRef;
 use swarm_api::image_access::ImagePolicy;
@@ -37,6 +37,7 @@ pub fn update_records(
     Ok(())
 }
 
+/// Records the access that `operator` has to `image`. An image that the service has used before keeps its existing record.
 fn record_operator_image(
     operator: &ApiClient,
     view: &View,

@@ -45,7 +45,8 @@ fn daemon_port_purpose(node: &Node, port: &PortConfig) -> Option<&'static str> {
     description.client_ports.contains(&port.published).then_some("client connections")
 }
 
-/// Rejects the data path ports and ports used by manager daemons. Ports reported by workers only cause [`warnings`].
+/// Rejects the data path ports and ports used by manager daemons. Ports reported by workers only cause a
+/// [`daemon_port_warning`].
 fn check_reserved(view: &View, added: &[&PortConfig]) -> Result<(), ApiError> {
     let data_path_port = view.cluster().map_or(0, |cluster| cluster.data_path_port);
     let managers: Vec<&Node> =

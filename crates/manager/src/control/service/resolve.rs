@@ -39,8 +39,8 @@ pub fn service(view: &View, mut spec: ServiceSpec) -> Result<ServiceSpec, ApiErr
     Ok(spec)
 }
 
-/// Restores volume credentials that were redacted when the caller read the spec. Services cannot be renamed, so the name
-/// identifies the stored one.
+/// Restores volume credentials that were redacted when the caller read the spec. The stored service is looked up by
+/// name, which is safe because services cannot be renamed.
 fn restore_credentials(view: &View, spec: &mut ServiceSpec) -> Result<(), ApiError> {
     let stored = view.by_name::<Service>(spec.name()).and_then(|service| service.spec.as_ref());
     volume_credentials::restore_redacted(spec, stored)

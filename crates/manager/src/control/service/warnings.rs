@@ -54,7 +54,7 @@ fn ineffective_spread(view: &View, spread: &str) -> Option<String> {
             "tasks are not spread by {spread}: expected node.labels.NAME or engine.labels.NAME"
         ));
     }
-    // The constraint is only used to look up the label.
+    // Parse a placeholder constraint only to reuse its label lookup; the value `x` is never compared.
     let lookup = Constraint::parse(&format!("{spread}!=x")).ok()?;
     let has_label =
         |node: &Node| lookup.label_value(node).is_some_and(|has_label| !has_label.is_empty());

@@ -153,7 +153,8 @@ fn resolve_attachable<'v>(
     match network::find_overlap(network, attached) {
         None => Ok(network),
         Some((other, subnet, other_subnet)) => conflict(format!(
-            "task {task_name} cannot connect to both network {name} and network {}: subnets {subnet} \
+            "task {task_name} cannot connect to both network {name} and network {}: subnets \
+             {subnet} \
              and {other_subnet} overlap",
             other.name()
         )),

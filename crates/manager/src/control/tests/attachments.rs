@@ -46,7 +46,7 @@ async fn disconnect(context: &ControlContext, network: &str, task: &str) -> Resu
     response.map(|response| response.task.unwrap()).map_err(|error| error.to_string())
 }
 
-/// Reports the task as running and connected to the given network.
+/// Reports the task as running and connected to the network `connected`, or to none if it is empty.
 async fn report_running(context: &ControlContext, task: &Task, connected: &str) {
     let connected_networks =
         Some(connected.to_owned()).filter(|id| !id.is_empty()).into_iter().collect();

@@ -174,7 +174,7 @@ async fn worker_ports_do_not_block_service_updates() {
         let warnings = fixture.publish_port(port).await.unwrap();
         assert!(warnings.iter().any(|text| text.starts_with("node w2 uses port")), "{warnings:?}");
     }
-    // A manager's ports block only newly added ports.
+    // A port that a manager uses is rejected only if the update adds it; 8080 is already published.
     let description =
         NodeDescription { client_ports: vec![8080, 443], ..honest_description("m1", "192.0.2.1") };
     let _session = fixture.register(MANAGER, description).await.unwrap();

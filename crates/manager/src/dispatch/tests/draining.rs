@@ -33,7 +33,7 @@ impl TestDispatcher {
     }
 }
 
-/// Drains the stream and returns the latest version.
+/// Reads all pending messages from the stream and returns the latest version.
 async fn latest_version(stream: &mut ReceiverStream<Result<AssignmentsMessage, Status>>) -> u64 {
     let mut version = stream.next().await.unwrap().unwrap().results_in;
     sleep_secs(0.1).await;
@@ -51,7 +51,7 @@ async fn drain_waits_for_all_nodes_to_apply() {
     let (mut stream_a, mut stream_b) = (leader.assignments(&a).await, leader.assignments(&b).await);
     leader.ack_networks_applied(&a, latest_version(&mut stream_a).await).await;
     leader.ack_networks_applied(&b, latest_version(&mut stream_b).await).await;
-    // With no pending changes, draining needs no message.
+    // No change is pending, so the call returns without waiting for an acknowledgment.
     leader.await_drained(&a, "ingress").await.unwrap();
     let task = world.store.view().tasks_by_service("web").next().unwrap().id.clone();
     world.edit::<Task>(&task, |t| t.set_desired_state(TaskState::Shutdown));

@@ -188,7 +188,7 @@ async fn slow_agent_converges_with_fewer_messages() {
     assert_eq!(AssignmentTable::normalize(&table.items), AssignmentTable::normalize(&expected));
 }
 
-/// Applies commits to all nodes, like `feed` and `stream`.
+/// Simulates the assignments streams of all nodes: applies each store commit to the nodes' tables, as the dispatcher does.
 struct SimulatedAgents {
     events: Subscription,
     cache: AssignmentCache,
@@ -209,6 +209,7 @@ impl SimulatedAgents {
         SimulatedAgents { events: world.store.subscribe(), cache, nodes }
     }
 
+    /// Sends the pending changes to each node and checks that its table equals its complete set.
     fn sync_and_verify(&mut self, world: &World) {
         let view = world.store.view();
         let mut affected = Affected::default();

@@ -16,7 +16,7 @@ use crate::error::ApiError;
 /// Maximum number of names and addresses per certificate.
 const MAX_NAMES: usize = 64;
 
-/// Signs a certificate for node `node_id`, which connects from `remote`. Disallowed names are omitted.
+/// Signs a certificate for node `node_id`, which connects from `remote_ip`. Disallowed names are omitted.
 pub fn issue(
     view: &View,
     node_id: &str,

@@ -20,7 +20,7 @@ impl JoinRateLimiter {
     /// Returns whether a node may join now, and counts it if so.
     pub fn try_acquire(&mut self, now: SystemTime) -> bool {
         let burst_limit = now + JOIN_INTERVAL * BURST;
-        // Limits the effect of a clock that was set back.
+        // Clamp to the burst limit, so that setting the clock back does not block joins for long.
         let start = self.caught_up_at.unwrap_or(now).clamp(now, burst_limit);
         let is_allowed = start + JOIN_INTERVAL <= burst_limit;
         self.caught_up_at = Some(if is_allowed { start + JOIN_INTERVAL } else { start });

@@ -14,6 +14,7 @@ use crate::error::ApiError;
 use crate::identity::authorize::is_removed;
 
 impl NodeCa {
+    /// Verifies the proof of key possession and issues a new certificate to the node.
     pub(super) fn recover(
         &self,
         request: &RecoverCertificateRequest,

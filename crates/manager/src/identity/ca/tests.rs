@@ -158,7 +158,7 @@ async fn recovery_requires_latest_certificate() {
     let root = swarm.store.view().cluster().unwrap().root_ca.clone().unwrap();
     let root = Root::from_pem(&root.certificate_pem, Some(&root.key_pem)).unwrap();
     let hour = Duration::from_secs(3600);
-    // A certificate from a backup, and the last one that the node reported.
+    // `old` is a certificate from a backup; `new` is the last one that the node reported.
     let [old, new] = [200, 100].map(|days| {
         let issued_at = SystemTime::now() - hour * 24 * days;
         let (key, csr) = new_csr().unwrap();

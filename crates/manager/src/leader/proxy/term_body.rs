@@ -18,7 +18,7 @@ pub fn leader_changed_status() -> Status {
     request_id::mark_indeterminate(ErrorReason::NoLeader.status(Code::Unavailable, message, ""))
 }
 
-/// Wraps `response` so that its body is terminated when `term` is canceled.
+/// Wraps `response` so that its body is terminated when `term_ended` is canceled.
 pub fn bind_to_term(term_ended: CancellationToken, response: Response<Body>) -> Response<Body> {
     // Error and empty responses have no body to terminate.
     if http_body::Body::is_end_stream(response.body()) {

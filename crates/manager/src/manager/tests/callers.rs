@@ -17,7 +17,7 @@ const NODE_SERVICES: [&str; 6] =
 /// A stream that is still open after this time is considered authorized.
 const STREAM_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// Returns each kind of caller with the roles it satisfies.
+/// Returns each kind of caller with the roles it satisfies. `identity` is the manager's `NODE_ID/CLUSTER_ID`.
 fn callers(identity: &str) -> Vec<(&'static str, Caller, &'static [RequiredRole])> {
     use RequiredRole::{Admins, Anyone, Nodes, Operators, RaftPeers, Viewers};
     let node = |id: &str, role, cluster: &str| Caller::Node {

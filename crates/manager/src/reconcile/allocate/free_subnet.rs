@@ -16,8 +16,8 @@ const MAX_LISTED_ROUTES: usize = 3;
 /// Address ranges that no new subnet may overlap.
 pub(crate) struct UsedRanges {
     subnets: Vec<Ipv4Net>,
-    /// Routes that cover an entire private range, such as a VPN route. Excluding them would leave no subnets, so they
-    /// only cause allocation to start from the top of the pool, which is rarely used.
+    /// Routes that cover an entire private range, such as a VPN route. Excluding them would leave no subnets. Instead,
+    /// allocation starts from the top of the pool, where real hosts are least likely to be.
     catch_all_routes: Vec<Ipv4Net>,
 }
 
@@ -29,7 +29,8 @@ impl UsedRanges {
         Self { subnets: claimed_ranges(pass).chain(routes).collect(), catch_all_routes }
     }
 
-    /// Treats host routes as catch-all routes, because a VPN may cover the pools with a few smaller routes.
+    /// Like [`Self::new`], but allows subnets that overlap host routes and allocates them from the top of `pools`.
+    /// Needed if a VPN covers the pools with a few smaller routes.
     pub fn ignoring_routes(pass: &Pass<'_>, pools: &[Ipv4Net]) -> Self {
         Self { subnets: claimed_ranges(pass).collect(), catch_all_routes: pools.to_vec() }
     }
@@ -117,7 +118,7 @@ fn used_index_ranges(pool: Ipv4Net, prefix_len: u8, used: &[Ipv4Net]) -> Vec<(u6
 }
 
 fn lowest_free_index(index_ranges: &[(u64, u64)], count: u64) -> Option<u64> {
-    // Runs are never adjacent.
+    // Adjacent ranges were merged, so the index after a range is always free.
     let next =
         index_ranges.first().filter(|(first, _)| *first == 0).map_or(0, |(_, last)| last + 1);
     (next < count).then_some(next)

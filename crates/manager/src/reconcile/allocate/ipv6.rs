@@ -42,7 +42,7 @@ fn find_free(pass: &Pass<'_>, network_id: &str) -> Option<Ipv6Net> {
     let used: BTreeSet<Ipv6Net> = pass.all_networks().filter_map(claimed_subnet).collect();
     let count = subnet_count(pool);
     let start = hash(network_id) % count;
-    // One attempt more than the number of networks is sufficient.
+    // With N subnets in use, one of any N + 1 candidates is free.
     let attempts = count.min(used.len() as u64 + 1);
     let candidates = (0..attempts).map(|n| nth_subnet(pool, (start + n) % count));
     candidates.into_iter().find(|net| !used.iter().any(|t| t.contains(net) || net.contains(t)))

@@ -32,7 +32,7 @@ pub(crate) struct IpPool {
     /// Addresses in use or recently released. Released addresses are reused last, because DNS records and connections
     /// may still refer to them.
     usage: Arc<AddressRefs>,
-    /// Number of addresses scanned from the bottom (`low`) and the top (`high`).
+    /// Number of addresses already scanned from the bottom and from the top of the ranges.
     scanned_from_bottom: u64,
     scanned_from_top: u64,
 }
@@ -126,7 +126,7 @@ impl IpPools {
             let network = pass.network(network_id)?;
             let mut pool = IpPool::new(network, self.addresses.get(network_id))?;
             if network.driver() == Driver::Macvlan {
-                // The hosts have their own addresses on a macvlan network.
+                // The nodes' own addresses can be inside a macvlan subnet and must not be allocated.
                 pool.reserved.extend(host_addresses(pass).map(u32::from));
             }
             Some(pool)
@@ -134,7 +134,7 @@ impl IpPools {
         pool.as_mut()
     }
 
-    /// Allocates the address selected by `choose`, expanding an exhausted network if possible.
+    /// Allocates the address returned by `select_address`, expanding an exhausted network if possible.
     fn allocate_with(
         &mut self,
         pass: &mut Pass<'_>,
@@ -212,6 +212,7 @@ impl IpPool {
         self.size().saturating_sub(self.reserved.iter().chain(live).filter(inside).count() as u64)
     }
 
+    /// Returns the lowest fresh address or, if none is left, the lowest recently released one.
     fn next_from_bottom(&mut self) -> Option<u32> {
         while let Some(address) = self.address_at(self.scanned_from_bottom) {
             self.scanned_from_bottom += 1;
@@ -222,6 +223,7 @@ impl IpPool {
         self.ranges.iter().cloned().flatten().find(|a| !self.is_used(*a))
     }
 
+    /// Returns the highest fresh address or, if none is left, the highest recently released one.
     fn next_from_top(&mut self) -> Option<u32> {
         let size = self.size();
         while self.scanned_from_top < size {

@@ -10,9 +10,11 @@ use crate::reconcile::pass::Pass;
 /// Range for dynamically assigned ports.
 const DYNAMIC_PORTS: std::ops::RangeInclusive<u32> = 30000..=32767;
 
-/// Returns the service's ports with a published number for each ingress port. A dynamic number is retained while its
-/// port is unchanged. Fails if the range is exhausted or another service holds a requested port. `control` rejects such
-/// conflicts, so they occur only if the port was reassigned after validation.
+/// Returns the service's ports with a published number for each ingress port. A dynamically assigned number is kept
+/// while its port is unchanged.
+///
+/// Fails if the range is exhausted or another service holds a requested port. The control API rejects such conflicts, so
+/// they occur only if the port was reassigned after validation.
 pub(crate) fn allocate_ports(
     pass: &Pass<'_>,
     service: &Service,
@@ -53,8 +55,8 @@ pub(crate) fn allocate_ports(
     Ok(ports)
 }
 
-/// Returns the first port that is not used by a service or by a host process on any node. The service would intercept
-/// that process's traffic.
+/// Returns the first dynamic port that is used neither by a service nor by a host process on any node. Publishing a host
+/// process's port would intercept its traffic.
 fn find_free_port(pass: &Pass<'_>, protocol: Protocol, used: &BTreeSet<(i32, u32)>) -> Option<u32> {
     let host_ports: BTreeSet<&u32> =
         pass.all_nodes().flat_map(|node| node.host_process_ports(protocol)).collect();
@@ -68,6 +70,7 @@ fn conflict_message(port: &PortConfig, owner: &Service) -> String {
     format!("port {number} is already published by service {name}: use a different port")
 }
 
+/// Returns the protocol and the published port number.
 fn port_key(port: &PortConfig) -> (i32, u32) {
     (port.protocol, port.published)
 }

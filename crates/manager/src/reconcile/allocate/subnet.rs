@@ -10,7 +10,7 @@ use crate::reconcile::pass::Pass;
 
 /// Minimum prefix length of a subnet added by expansion.
 const MIN_EXPANSION_PREFIX_LEN: u8 = 16;
-/// Maximum size of the ingress network. It identifies nodes by a 16-bit number with two reserved values.
+/// Maximum number of addresses in the ingress network, which identifies each node by a 16-bit number. Two values are reserved.
 const MAX_INGRESS_ADDRESSES: u64 = (1 << 16) - 2;
 
 /// Returns whether subnets can be allocated. In a new cluster, allocation waits until the first node has reported its

@@ -45,7 +45,7 @@ impl NetworkConnector {
                 .iter()
                 .find(|existing| is_same_attachment(&attachment, existing))
                 .map(|existing| &existing.address);
-            // The node may have missed an earlier response.
+            // Return the address that is already allocated, because the node may have missed an earlier response.
             if let Some(existing) = existing.filter(|existing| {
                 attachment.address.is_empty() || attachment.address == **existing
             }) {

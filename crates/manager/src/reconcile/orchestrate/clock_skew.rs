@@ -1,4 +1,4 @@
-//! Corrects task timestamps written by a previous leader with a clock that was ahead. Delays are measured from these
+//! Corrects task timestamps that were written by a previous leader whose clock was ahead. Delays are measured from these
 //! timestamps and would otherwise be extended by the skew. Timestamps in the future are shifted back once.
 
 use swarm_api::time::{from_nanos, to_nanos};

@@ -23,6 +23,7 @@ pub(crate) struct DrainBudget {
 }
 
 impl DrainBudget {
+    /// Reserves one slot move. Returns `false` if the parallelism is exhausted.
     fn try_take_move(&mut self, pass: &Pass<'_>, service: &Service) -> bool {
         let remaining =
             self.remaining_moves.get_or_insert_with(|| available_parallelism(pass, service));
@@ -83,7 +84,7 @@ pub(crate) fn drain_slot(
     let should_move =
         on_other_nodes.is_empty() && !service.is_global() && should_restart(last_draining, tasks);
     let is_replaced = on_other_nodes.iter().any(|t| t.state() == TaskState::Running);
-    // A job task restarts from scratch on another node, so there is no benefit in keeping it running.
+    // A job task restarts from scratch on another node, so there is no benefit in keeping the old task running.
     let should_stop = (on_other_nodes.is_empty() && !should_move) || service.is_job();
     let is_replacement_prepared = on_other_nodes.iter().any(|t| is_prepared(pass, t));
     // The last task that serves requests stops only after another task is serving.

@@ -61,8 +61,8 @@ fn shares_reservation(pass: &Pass<'_>, task: &Task) -> bool {
         && pass.tasks_of_service(&task.service_id).any(is_predecessor)
 }
 
-/// Checks the service's constraints if the task is up to date and the task's own constraints otherwise, so that a
-/// constraint change moves tasks as a rolling update.
+/// Returns whether the node satisfies the task's placement constraints. An outdated task is checked against its own spec
+/// instead of the service's, so that a constraint change moves tasks through a rolling update.
 fn satisfies_constraints(pass: &Pass<'_>, node: &Node, task: &Task) -> bool {
     let service = pass.service(&task.service_id).filter(|s| matches_spec(pass, s, task));
     let spec = service.and_then(Service::task_spec).or(task.spec.as_deref());

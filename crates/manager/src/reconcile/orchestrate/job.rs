@@ -30,7 +30,7 @@ pub(crate) fn reconcile(pass: &mut Pass<'_>, service: &Service, wakeup: &mut Wak
     let is_cron_job = service.schedule().is_some();
     let may_create_tasks = |run: &JobRun| match run.state() {
         RunState::Active => true,
-        // The newest run of an unscheduled job also creates tasks for nodes that join later.
+        // The newest run of a job without a cron schedule also creates tasks for nodes that join later.
         RunState::Complete | RunState::Failed => !is_cron_job,
         RunState::Replaced => false,
     };
@@ -48,7 +48,7 @@ pub(crate) fn reconcile(pass: &mut Pass<'_>, service: &Service, wakeup: &mut Wak
 /// Starts a scheduled run if one is due. Missed occurrences are coalesced into a single run.
 fn start_due_run(now: i64, service: &mut Service, wakeup: &mut WakeupTime) {
     let Some(schedule) = service.schedule().cloned() else { return };
-    // `control` rejects invalid schedules.
+    // The control API rejects invalid schedules.
     let Ok(cron) = CronSchedule::parse(&schedule) else { return };
     let status: &mut JobStatus = service.job_status.get_or_insert_default();
     let due = status.next_run_at.as_ref().map(to_nanos);

@@ -1,4 +1,5 @@
-//! Reference validation for a previous spec that is about to be restored. `control` validates incoming specs.
+//! Checks that the objects referenced by a previous spec still exist before it is restored. The control API validates
+//! incoming specs.
 
 use swarm_api::{Config, Secret, ServiceSpec, name};
 

@@ -63,7 +63,8 @@ fn surplus_task_ids(occupied: &BTreeMap<&Slot, &Vec<&Task>>, target: usize) -> V
             (*rank_on_node, tasks)
         })
         .collect();
-    // The sort is stable, so running and low-numbered slots remain first among equal shares.
+    // Keep each node's first slot before any node's second. The sort is stable, so running and low-numbered slots remain
+    // first among equal ranks.
     by_rank_on_node.sort_by_key(|(rank_on_node, _)| *rank_on_node);
     by_rank_on_node
         .split_off(target)

@@ -32,6 +32,7 @@ pub(crate) fn restart_tasks(pass: &mut Pass<'_>, service: &Service, wakeup: &mut
     }
 }
 
+/// Returns whether the task should run but terminated or is on an unhealthy node, or whether its node was removed.
 fn needs_attention(pass: &Pass<'_>, task: &Task) -> bool {
     if task.is_completed_job_task() {
         return false;
@@ -89,8 +90,8 @@ fn restart_slot(
     }
 }
 
-/// Returns the task's scheduled start time if it failed earlier, during preparation (for example, on an image pull). The
-/// replacement is deferred until then to avoid a tight restart loop.
+/// Returns the task's planned start time if the task failed before that time, while being prepared (for example, on an
+/// image pull). The replacement is deferred until then to avoid a tight restart loop.
 fn deferred_restart_time(pass: &Pass<'_>, task: &Task, slot_tasks: &[Task]) -> Option<i64> {
     let due = task.start_after.as_ref().map(to_nanos).filter(|time| *time > pass.now)?;
     let would_spin = exited_unexpectedly(task)
@@ -99,8 +100,9 @@ fn deferred_restart_time(pass: &Pass<'_>, task: &Task, slot_tasks: &[Task]) -> O
     would_spin.then_some(due)
 }
 
-/// Shuts down redundant tasks. A slot keeps at most one long-lived task (on a healthy node and, if possible, up to date)
-/// and at most one task that it replaces. Any further tasks are left over from canceled drains or superseded updates.
+/// Shuts down redundant tasks. A slot keeps at most one target task (on a healthy node and, if possible, up to date) and
+/// at most one task that the target replaces. Any further tasks are left over from canceled drains or superseded
+/// updates.
 pub(crate) fn shut_down_redundant(pass: &mut Pass<'_>, service: &Service) {
     let mut surplus = Vec::new();
     for tasks in tasks_by_slot(pass, &service.id).values() {
@@ -140,7 +142,8 @@ pub(crate) fn start_prepared_tasks(
         for task in waiting {
             let earlier = tasks.iter().take_while(|t| t.id != task.id);
             let has_predecessor = earlier.copied().any(|t| is_active(pass, t));
-            // The predecessor is stopped once this task is prepared. Whether the two can overlap is determined at scheduling.
+            // With stop-first order, the predecessor is stopped once this task is prepared. The scheduler decides the
+            // order, so an unassigned task waits too.
             let is_assigned = task.state() >= TaskState::Assigned;
             if has_predecessor && (is_stop_first(service, task) || !is_assigned) {
                 continue;

@@ -33,7 +33,7 @@ enum SlotPhase {
     Pending,
     /// In progress until the new task changes state.
     InProgress,
-    /// In progress until the given time, in nanoseconds since the epoch.
+    /// The slot counts as in progress until the update delay ends at the given time, in nanoseconds since the epoch.
     DelayedUntil(i64),
 }
 
@@ -43,6 +43,7 @@ impl SlotPhase {
     }
 }
 
+/// A service's update or rollback, with the configuration that applies to it.
 struct RollingUpdate<'s> {
     service: &'s Service,
     config: UpdateConfig,
@@ -50,7 +51,7 @@ struct RollingUpdate<'s> {
     rolling_back: bool,
 }
 
-/// Moves tasks that already match the current spec to the current spec version, so that they are reported as up to date.
+/// Sets the current spec version on tasks that already match the current spec, so that they are reported as up to date.
 pub(crate) fn adopt_matching_tasks(pass: &mut Pass<'_>, service: &Service) {
     let has_old_version = |t: &&Task| t.should_run() && t.spec_version != service.spec_version;
     let adopted: Vec<String> = pass
@@ -189,8 +190,9 @@ impl<'s> RollingUpdate<'s> {
         last_serving
     }
 
-    /// Stops old tasks once their replacement is running or, for stop-first slots, prepared. At most `remaining`
-    /// stop-first slots are stopped. Returns the name of the last serving task if it blocks progress.
+    /// Stops old tasks once their replacement is running or, for stop-first slots, prepared. At most
+    /// `stop_first_capacity` stop-first slots are stopped. Returns the name of the last serving task if it blocks
+    /// progress.
     fn stop_replaced_tasks<'p>(
         &self,
         pass: &mut Pass<'_>,

@@ -13,6 +13,7 @@ pub(crate) struct AddressIndex(BTreeMap<String, Arc<AddressRefs>>);
 /// Reference counts of one network's addresses.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct AddressRefs {
+    /// Addresses of nodes, services and tasks that have not terminated.
     pub(crate) in_use: HashMap<u32, u32>,
     /// Addresses of terminated tasks that are retained as history.
     pub(crate) released: HashMap<u32, u32>,

@@ -78,8 +78,8 @@ impl Plan {
             && self.released_networks.is_empty()
     }
 
-    /// Moves the plan's writes into `tx`, leaving the scheduling hints. Returns whether all writes fit in one commit; if
-    /// not, the next pass recomputes the rest.
+    /// Moves the plan's writes into `tx`; the wake-up times and service sets remain in the plan. Returns whether all
+    /// writes fit in one commit; if not, the next pass recomputes the rest.
     ///
     /// Referenced objects are written before tasks, so a truncated plan never leaves a task with an unreserved address.
     /// Each task is written atomically.

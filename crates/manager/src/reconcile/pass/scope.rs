@@ -8,8 +8,10 @@ use swarm_raft_store::{Action, Change, View};
 /// Services and nodes to reconcile.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Scope {
+    /// Whether all services and nodes are reconciled.
     pub(crate) full: bool,
     pub(crate) services: BTreeSet<String>,
+    /// Nodes whose network attachments may need to change.
     pub(crate) nodes: BTreeSet<String>,
     /// Nodes that may no longer satisfy their tasks' requirements.
     pub(crate) nodes_to_enforce: BTreeSet<String>,

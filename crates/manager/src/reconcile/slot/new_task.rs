@@ -14,7 +14,7 @@ use super::{Slot, status_time, target_state};
 use crate::reconcile::pass::Pass;
 use crate::reconcile::pass::wake::WakeupTime;
 
-/// Creates a task in `slot`. If `delayed`, its desired state is `Ready`, so that it waits for the slot's previous task.
+/// Creates a task in `slot`. If `must_wait` is set, its desired state is `Ready`, so that it waits for the slot's previous task.
 pub(crate) fn create_task(pass: &mut Pass<'_>, service: &Service, slot: &Slot, must_wait: bool) {
     let desired = if must_wait { TaskState::Ready } else { target_state(service) };
     create_with_state(pass, service, slot, desired);

@@ -27,7 +27,7 @@ fn restart_policy(task: &Task) -> RestartPolicy {
     task.spec.as_ref().and_then(|s| s.restart).unwrap_or_default()
 }
 
-/// Returns whether `task` should be replaced after terminating. `slot` contains all tasks of its slot.
+/// Returns whether `task` should be replaced after terminating. `slot_tasks` contains all tasks of its slot.
 pub(crate) fn should_restart<T: Borrow<Task>>(task: &Task, slot_tasks: &[T]) -> bool {
     let policy = restart_policy(task);
     match policy.condition() {
@@ -78,7 +78,7 @@ impl RestartCounts {
                 if old.state() < TaskState::Running { old.consecutive_failures } else { 0 };
             return RestartCounts { restarts: old.restart_count, consecutive_failures };
         }
-        // A task that never ran failed during preparation, so measure from its scheduled start.
+        // A task that never ran failed during preparation, so measure from its planned start time.
         let started_at = old.running_since.as_ref().or(old.start_after.as_ref());
         let started_at = started_at.map_or_else(|| pass.created_at(old), to_nanos);
         let run_time = status_time(old).saturating_sub(started_at);
@@ -122,7 +122,7 @@ pub(crate) fn restart_delay(pass: &Pass<'_>, task: &Task) -> i64 {
     if doubled == base {
         return nanos(base);
     }
-    // The remainder is less than 256.
+    // The remainder is less than `JITTER_STEPS`, so it fits in a `u32`.
     let jitter = (id::stable_hash(&task.id) % JITTER_STEPS) as u32;
     nanos(doubled + doubled * jitter / (JITTER_STEPS as u32 * JITTER_DIVISOR))
 }

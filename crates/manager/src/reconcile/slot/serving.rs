@@ -102,7 +102,7 @@ mod tests {
         Slot { job_iteration: 0, number, node_id: String::new() }
     }
 
-    /// Releases each slot in order and returns the results.
+    /// Tries to stop each slot's task in order and returns the results.
     fn try_stop_all(slots: &[SlotAvailability], replace_all: bool) -> Vec<bool> {
         let numbered = (1..).map(slot).zip(slots.iter().copied());
         let mut guard = AvailabilityGuard::new(numbered.collect(), replace_all);

@@ -50,6 +50,7 @@ fn endpoint_matches(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
     task_level_ports(service.ports()) == task_level_ports(ports) && !missing_ingress
 }
 
+/// Returns the sorted protocol, target port, published port, host IP and PROXY flag of the ports that affect a task.
 fn task_level_ports(ports: &[PortConfig]) -> Vec<(i32, u32, u32, &str, bool)> {
     let task_level = ports.iter().filter(|p| !p.is_ingress() || p.proxy);
     let mut keys: Vec<_> = task_level

@@ -279,7 +279,7 @@ fn conflicting_published_port_is_not_allocated_twice() {
     let mut world = World::new(&["n1"]);
     world.create_service("old", 1, |spec| publish_port(spec, 80, 8080));
     world.converge();
-    // `control` would reject this, so write it directly to the store.
+    // The control API would reject this, so write it directly to the store.
     world.create_service("new", 1, |spec| publish_port(spec, 80, 8080));
     world.converge();
     assert_eq!((world.running_count("old"), world.running_count("new")), (1, 0));

@@ -1,4 +1,4 @@
-//! Tests for one-off and scheduled jobs.
+//! Tests for one-off jobs and cron jobs.
 
 use swarm_api::{
     Concurrency, GlobalJobMode, JobRun, ReplicatedJobMode, RestartCondition, RunState, Schedule,
@@ -46,7 +46,7 @@ fn run_states(world: &World, service: &str) -> Vec<RunState> {
     runs(world, service).iter().map(JobRun::state).collect()
 }
 
-/// Updates a job and starts a new run, like `control`.
+/// Updates a job and starts a new run, as the control API does.
 fn update_job(world: &World, service: &str, image: &str) {
     world.set_image(service, image);
     let now = world.now;

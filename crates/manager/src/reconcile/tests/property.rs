@@ -17,6 +17,7 @@ use crate::reconcile::pass::cache::PassCache;
 use crate::reconcile::pass::wake::WakeupTime;
 use crate::reconcile::runner::Runner;
 
+/// A random change to the cluster. Node arguments are indexes into [`NODES`].
 #[derive(Clone, Debug)]
 pub(crate) enum Event {
     Scale(u64),
@@ -24,6 +25,7 @@ pub(crate) enum Event {
     NodeUp(usize),
     DrainNode(usize),
     ActivateNode(usize),
+    /// Fails the running task with this index.
     FailTask(usize),
     SetImage(u8),
     /// Sets the number of attached containers on a node.

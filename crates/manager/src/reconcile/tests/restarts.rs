@@ -14,6 +14,7 @@ fn world_with_one_replica(policy: Option<RestartPolicy>) -> World {
     world
 }
 
+/// Reports the service's task as terminated with `state` and runs the passes.
 fn terminate_task(world: &mut World, state: TaskState) -> Plan {
     let task = world.active_tasks("web").remove(0);
     world.report_state(&task.id, state);

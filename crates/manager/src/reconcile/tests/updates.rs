@@ -249,7 +249,7 @@ fn rollback_uses_rollback_config() {
     let mut world = world_with_service(3, one_by_one());
     world.set_image("web", "app:2");
     world.advance_secs(60);
-    // Start the rollback like `control`.
+    // Start the rollback as the control API does.
     let now = Some(from_nanos(world.now));
     world.update_service("web", |s| {
         task_template(s).container.as_mut().unwrap().image = "app:1".into();
@@ -452,7 +452,8 @@ fn is_stopping(world: &World, task: &Task) -> bool {
     tasks.iter().find(|t| t.id == task.id).unwrap().desired_state() >= TaskState::Shutdown
 }
 
-/// Half-updates two tasks so that the new task has failed and its replacement has not started. Returns the old task.
+/// Starts updating a service with two replicas, then fails the first new task before its replacement starts. Returns the
+/// remaining old task, which is the only one serving.
 fn world_with_one_serving_task(config: UpdateConfig) -> (World, Task) {
     let mut world =
         world_with_service(2, UpdateConfig { monitor: seconds(1), delay: seconds(10), ..config });

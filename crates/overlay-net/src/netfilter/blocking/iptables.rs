@@ -27,6 +27,7 @@ const GETINFO_UNDERFLOW: usize = 56;
 const GETINFO_SIZE: usize = 80;
 /// Size of `struct ipt_get_entries` without its entries.
 const GET_ENTRIES_LEN: usize = 40;
+/// Offset of the `size` field in `struct ipt_get_entries`.
 const GET_ENTRIES_SIZE: usize = 32;
 /// Size of `struct ipt_entry` without its matches and its target.
 const ENTRY_LEN: usize = 112;
@@ -46,7 +47,8 @@ const ACCEPT: i32 = -libc::NF_ACCEPT - 1;
 /// Offset of the destination port range in the `udp` match.
 const UDP_DPORTS: usize = EXTENSION_DATA + 4;
 
-/// Returns the chain that blocks `traffic` in the calling thread's namespace, unless a rule in the table references the traffic.
+/// Returns the chain that blocks `traffic` in the calling thread's namespace. Returns `None` if any rule matches the
+/// traffic explicitly, because the administrator has then configured the firewall for it.
 pub(crate) fn find_blocking_chain(traffic: Traffic) -> io::Result<Option<String>> {
     let names =
         openat(mount::procfs()?, TABLE_NAMES, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty());
@@ -131,6 +133,7 @@ fn unconditional_verdict(entry: &[u8]) -> Option<bool> {
     }
 }
 
+/// Returns whether the entry names the interface prefix or UDP port of `traffic`.
 fn matches_explicitly(entry: &[u8], traffic: Traffic) -> bool {
     match traffic {
         Traffic::Forwarded(prefix) => [ENTRY_IIFNAME, ENTRY_OIFNAME]

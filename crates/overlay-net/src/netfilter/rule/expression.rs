@@ -63,6 +63,7 @@ impl Rule {
         self.mask(&subnet.netmask().octets()).equals(&subnet.network().octets())
     }
 
+    /// Translates the destination to the loaded address and, optionally, to `port`.
     pub(super) fn dnat_to_port(self, port: Option<u16>) -> Self {
         match port {
             Some(port) => self.load_constant(1, &port.to_be_bytes()).dnat_to_loaded(true),
@@ -70,6 +71,7 @@ impl Rule {
         }
     }
 
+    /// Loads a generated number below `count`. `kind` selects round-robin or random generation.
     pub(super) fn numgen(self, kind: c_int, count: usize) -> Self {
         self.expression("numgen", |body| {
             body.be32(NFTA_NG_DREG, FIRST_REGISTER);
@@ -120,6 +122,7 @@ impl Rule {
         })
     }
 
+    /// Loads packet metadata into the register with index `register`.
     pub(super) fn meta(self, key: c_int, register: u32) -> Self {
         self.expression("meta", |body| {
             body.be32(NFTA_META_DREG, FIRST_REGISTER + register);
@@ -127,6 +130,7 @@ impl Rule {
         })
     }
 
+    /// Loads a header field into the register with index `register`.
     pub(super) fn payload(self, field: Field, register: u32) -> Self {
         self.expression("payload", |body| {
             body.be32(NFTA_PAYLOAD_DREG, FIRST_REGISTER + register);
@@ -185,6 +189,7 @@ impl Rule {
         })
     }
 
+    /// Appends the expression `name`. `data` writes its attributes.
     pub(super) fn expression(mut self, name: &str, data: impl FnOnce(&mut Buffer)) -> Self {
         self.0.nested(NFTA_LIST_ELEM, |element| {
             element.string(NFTA_EXPR_NAME, name);

@@ -60,7 +60,7 @@ impl VethLink<'_> {
         }
     }
 
-    /// Restores the missing configuration. `inner` is connected to the container's namespace.
+    /// Restores the missing configuration. `container` is connected to the container's namespace.
     pub async fn restore(
         &self,
         container: &Links,

@@ -43,7 +43,7 @@ impl TestCluster {
         Self::with_mtus(&vec![1500; host_count]).await
     }
 
-    /// Creates one host for each link MTU in `hosts`.
+    /// Creates one host for each link MTU in `mtus`.
     pub async fn with_mtus(mtus: &[u32]) -> Self {
         let namespaces = TempNamespaces::new();
         let hub = Links::open(&namespaces.create_ns("hub").await).await.unwrap();
@@ -169,7 +169,7 @@ impl TestCluster {
         }
     }
 
-    /// Creates container `c<last>` on one network.
+    /// Creates container `c<last_octet>` on one network.
     pub async fn create_container(
         &self,
         host: usize,
@@ -197,6 +197,7 @@ impl TestCluster {
     }
 }
 
+/// Creates a namespace that is connected to the shared bridge.
 async fn add_machine(
     scratch: &TempNamespaces,
     hub: &Links,
@@ -228,6 +229,7 @@ pub fn underlay_address(host: usize) -> Ipv4Addr {
     Ipv4Addr::new(192, 0, 2, host as u8 + 1)
 }
 
+/// Returns the address `10.0.<net>.<last_octet>`.
 pub fn address(net: u8, last_octet: u8) -> Ipv4Addr {
     Ipv4Addr::new(10, 0, net, last_octet)
 }

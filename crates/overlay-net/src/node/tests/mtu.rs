@@ -16,7 +16,7 @@ async fn link_mtu(ns: &NetNs, link: &str) -> u32 {
     Links::open(ns).await.unwrap().find(link).await.unwrap().unwrap().mtu
 }
 
-/// Sets each peer's MTU from `hosts`, as the managers would report it.
+/// Sets each peer's MTU from `mtus`, as the managers would report it.
 fn with_peer_mtus(mtus: &'static [u32]) -> impl Fn(&mut NetworkTable) {
     move |table| {
         for peer in &mut table.peers {

@@ -33,6 +33,7 @@ const fn shell(
     (scope, Fault::Shell(command), repaired)
 }
 
+/// A fault, its namespace and the objects that a repair must report.
 type Case = (Scope, Fault, &'static [(ObjectKind, &'static str)]);
 
 /// 10.0.1.11 is on the other host and 10.0.1.10 is a local container. The first network's uplink uses 169.254.128.0 and

@@ -41,8 +41,8 @@ pub(crate) struct DataPath {
     pub unencrypted_vnis: BTreeSet<u32>,
 }
 
-/// Adds the filter chains. If `path` is `None`, the other nodes are not available yet and there is no overlay network to
-/// protect.
+/// Adds the filter chains. If `data_path` is `None`, the node list has not been received yet and there is no overlay
+/// network to protect.
 pub(super) fn add_filter_chains(batch: &mut Batch, data_path: Option<&DataPath>) {
     batch.add_chain("guard", Some(PREROUTING));
     let loopback = Rule::new().iifname_prefix(UPLINK_PREFIX).daddr_in_subnet(uplink::LOOPBACK);

@@ -19,7 +19,9 @@ use crate::netlink::link::Mac;
 /// Zone for connections from the host. Node zones are derived from their addresses and are always lower.
 pub(crate) const UPLINK_ZONE: u16 = u16::MAX;
 
+/// Map from a peer's MAC address to its conntrack zone.
 const ZONES_MAP: &str = "zones";
+/// Set of the containers that may not open outbound connections.
 const INTERNAL_SET: &str = "internal";
 
 /// Runs before conntrack.

@@ -24,8 +24,8 @@ const PREALLOCATE_DIVISOR: u64 = 8;
 /// Retry interval for writes on a full disk.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Maximum time to wait for disk space while opening, which may run a repair that writes. After the timeout, the service
-/// manager retries, and the daemon can be stopped between attempts.
+/// Maximum time to wait for disk space while opening the database, which may write to repair it. After the timeout, the
+/// daemon exits and the service manager restarts it, so it can be stopped between attempts.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Policy and status for writes on a full disk.
@@ -102,7 +102,7 @@ impl PreallocatedFile {
     }
 
     /// Preallocates space for the file. Takes at most half of the free space, so that other files can still be written,
-    /// but may always reclaim the `previous` allocation.
+    /// but may always grow back to `previous_bytes`, its allocation before a truncation.
     fn preallocate(&self, previous_bytes: u64) {
         let Ok(space) = DiskSpace::measure(&self.path) else { return };
         let allocated = allocated_bytes(&self.path);

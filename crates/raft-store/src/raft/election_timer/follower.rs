@@ -20,6 +20,7 @@ pub(super) struct FollowerTimer {
     election_attempts: u32,
     /// Position between the minimum and maximum timeout, from 0 to 1.
     jitter: f64,
+    /// Time counted toward the timeout since the timer was last restarted.
     elapsed: Duration,
     last_tick: Instant,
 }

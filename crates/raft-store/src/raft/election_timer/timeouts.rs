@@ -14,8 +14,9 @@ const MAX_BACKOFF_EXPONENT: u32 = 2;
 
 /// Base timeouts of a healthy group.
 ///
-/// The election timeout is the minimum time without leader contact before a member starts an election. The upper bound
-/// scales with the same ratio as in `election`. Each member picks a random value between the two to avoid split votes.
+/// The election timeout is the minimum time without leader contact before a member starts an election. If the leader
+/// extends it, the upper bound grows by the same factor. Each member picks a random value between the two bounds to
+/// avoid split votes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Timeouts {
     /// Interval between heartbeats.

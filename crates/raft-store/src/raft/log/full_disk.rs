@@ -11,8 +11,8 @@ const SPACE_AMPLIFICATION: u64 = 3;
 const HEADROOM_BYTES: u64 = 1 << 20;
 
 impl Log {
-    /// Returns whether more entries can be accepted. `writable` is set if the disk is full and contains the remaining
-    /// writable bytes. In that case, space must remain for votes and the purge marker.
+    /// Returns whether more entries can be accepted. `writable_bytes` is only set if the disk is full, and is the space
+    /// that can still be written. In that case, space must remain for votes and the purge marker.
     pub(crate) fn has_capacity(&self, writable_bytes: Option<u64>) -> bool {
         let Ok(backend) = self.0.backend() else { return true };
         let free_bytes = writable_bytes.filter(|_| backend.preallocation_failed()).unwrap_or(0);
@@ -35,7 +35,7 @@ impl Log {
     }
 }
 
-/// Returns whether a log with `entry_bytes` of entries can grow within its `allocated` bytes plus `shared_bytes` of free
+/// Returns whether a log with `entry_bytes` of entries can grow within its `allocated` bytes plus `free_bytes` of free
 /// disk space.
 fn fits(entry_bytes: u64, allocated: u64, free_bytes: u64) -> bool {
     entry_bytes.saturating_mul(SPACE_AMPLIFICATION).saturating_add(HEADROOM_BYTES)

@@ -225,6 +225,7 @@ impl Writer {
         batch.next_action
     }
 
+    /// Adds the commit index to the batch if it has changed since it was last written.
     fn add_commit_index(&self, batch: &mut Batch) -> io::Result<()> {
         let Some(shared) = self.shared.upgrade() else { return Ok(()) };
         let committed = {

@@ -14,6 +14,7 @@ struct TaskInput {
     ports: Vec<PortConfig>,
 }
 
+/// Case name, node edit, task edit and the expected failure message.
 type TestCase = (&'static str, fn(&mut Node), fn(&mut TaskInput), &'static str);
 
 const NOT_AVAILABLE: &str = "1 node not available for new tasks";

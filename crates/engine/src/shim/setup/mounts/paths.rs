@@ -78,7 +78,7 @@ pub fn open_no_symlinks(root: &Root, path: &Path) -> io::Result<Option<OwnedFd>>
     }
 }
 
-/// Like [`open_exact`], but creates a missing directory.
+/// Like [`open_no_symlinks`], but creates a missing directory.
 pub fn open_or_create_dir(root: &Root, path: &Path) -> io::Result<OwnedFd> {
     if let Some(fd) = open_no_symlinks(root, path)? {
         return Ok(fd);

@@ -2,8 +2,8 @@
 //! generated files in `/etc`.
 //!
 //! Symlinks in a target are followed within the container, including symlinks in earlier mounts. [`paths::check_target`]
-//! is applied to the file descriptor that the mount is attached to. A mount requested below another one is always
-//! created inside that one.
+//! is applied to the file descriptor that the mount is attached to. A nested target is resolved relative to its parent
+//! mount.
 
 use std::fs;
 use std::io;
@@ -71,7 +71,7 @@ struct Location {
     resolved: PathBuf,
 }
 
-/// The attached mounts that affect the following ones.
+/// Mounts attached so far, used to resolve and check later targets.
 #[derive(Default)]
 struct AttachedMounts {
     /// The mounts above the current target, outermost first.
@@ -81,10 +81,10 @@ struct AttachedMounts {
 }
 
 impl AttachedMounts {
-    /// Returns `target` relative to the actual location of its parent mount. Targets must be passed in sorted order.
+    /// Replaces the parent mount's requested path in `target` with its resolved path. Targets must be passed in sorted order.
     ///
-    /// The parent can hide a symlink that its own target was resolved through. Resolving that path again would let an image move
-    /// masks and read-only mounts away from the files that they protect.
+    /// Mounting the parent can cover a symlink in the parent's target path. Resolving that path again would let an image
+    /// move masks and read-only mounts away from the files that they protect.
     fn rebase(&mut self, target: &Path) -> PathBuf {
         while let Some(parent) = self.parents.last() {
             if let Ok(relative) = target.strip_prefix(&parent.requested) {
@@ -124,7 +124,7 @@ fn list_mounts(plan: &Plan, sources: Sources<'_>) -> Result<Vec<Mount>, String> 
         });
     let secrets = secrets.into_iter().map(|SecretFile { target, source: path }| {
         let flags = libc::MOUNT_ATTR_RDONLY | ATTR_NOSUID_NODEV_NOEXEC;
-        // The files already have the owners of the user namespace.
+        // The files are already chowned to the mapped IDs, so no ID-mapped mount is needed.
         let attributes = Attributes { flags, private: true, user_namespace: None };
         let source = Source::Bind { path, recursive: false, attributes };
         let description = "a secret or config".to_owned();
@@ -256,8 +256,8 @@ impl Mount {
     }
 }
 
-/// Returns whether this is a bind mount such as `/dev:/dev` or `/dev/urandom:/dev/random`. Neither images nor operators can
-/// request one.
+/// Returns whether this is a bind mount such as `/dev:/dev` or `/dev/urandom:/dev/random`. Such a mount may use a
+/// reserved target because only an admin can request it.
 fn binds_host_devices(mount: &PlanMount) -> bool {
     let PlanMount::Bind { source, target, .. } = mount else { return false };
     let dev = Path::new("/dev");

@@ -25,7 +25,7 @@ const V1_CONTROLLERS: &[&str] = &["cpu", "cpuacct", "cpu,cpuacct", "cpuset", "me
 /// Mount flags for filesystems that contain no executables or devices.
 pub const NOSUID_NODEV_NOEXEC: MsFlags =
     MsFlags::MS_NOSUID.union(MsFlags::MS_NODEV).union(MsFlags::MS_NOEXEC);
-/// [`DATA_ONLY`] for mount_setattr(2).
+/// [`NOSUID_NODEV_NOEXEC`] for mount_setattr(2).
 pub const ATTR_NOSUID_NODEV_NOEXEC: u64 =
     libc::MOUNT_ATTR_NOSUID | libc::MOUNT_ATTR_NODEV | libc::MOUNT_ATTR_NOEXEC;
 

@@ -6,7 +6,7 @@ use super::invalid;
 use crate::error::ApiError;
 use crate::reconcile::cron::CronSchedule;
 
-/// Maximum number of finished runs retained per job. Runs are stored with their tasks.
+/// Maximum number of finished runs retained per job. Each retained run also keeps its tasks in the store.
 const MAX_RETAINED_RUNS: u32 = 100;
 
 pub(super) fn check(spec: &ServiceSpec) -> Result<(), ApiError> {

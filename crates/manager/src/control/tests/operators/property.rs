@@ -54,6 +54,7 @@ enum Operation {
     CreateVictim(usize),
 }
 
+/// An operation with its stack, object name, and alias or hostname.
 type Step = (Operation, &'static str, &'static str, &'static str);
 
 fn step() -> impl Strategy<Value = Step> {

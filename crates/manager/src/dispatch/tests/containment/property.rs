@@ -20,9 +20,10 @@ const NETWORKS: &[&str] = &["app", "app", "fixed", "ingress"];
 #[derive(Debug, Clone)]
 enum Message {
     Register(NodeDescription),
-    /// A heartbeat with a new description and the usage of the indexed node's task.
+    /// A heartbeat with a new description and the resource usage of the task on the indexed node.
     Heartbeat(NodeDescription, usize),
-    /// A status for the first node's task, reporting the container ID of the second node's task.
+    /// A task status. The first index selects the node whose task is reported; the second selects the node whose
+    /// container ID the status claims.
     Status(usize, usize, TaskState),
     Attach(Vec<ContainerAttachment>),
     NetworksApplied(u64),

@@ -23,7 +23,8 @@ impl RollingUpdate<'_> {
             (UpdateState::UpdatePaused, "update")
         };
         let message = format!(
-            "{operation} paused: the new task of {slot_name} failed and its restart policy allows no \
+            "{operation} paused: the new task of {slot_name} failed and its restart policy \
+             allows no \
              retry; the old task keeps running"
         );
         set_status(pass, self.service.clone(), state, &message);
@@ -65,7 +66,7 @@ impl RollingUpdate<'_> {
         failed.last().filter(|_| too_many).map(|t| t.id.clone())
     }
 
-    /// Returns whether the task terminated on its own before running or within the monitor period.
+    /// Returns whether the task terminated unexpectedly, before running or within the monitor period.
     fn is_failure(&self, task: &Task) -> bool {
         let within_monitor = || match task.running_since.as_ref() {
             None => true,

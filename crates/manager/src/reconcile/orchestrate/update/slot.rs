@@ -29,7 +29,8 @@ impl SlotUpdate {
     }
 }
 
-/// Returns the service's slots, excluding global slots on nodes that are down.
+/// Returns the service's slots, excluding global slots on nodes that are down. `started_index` is the store version at
+/// which the update started.
 pub fn slot_updates(pass: &Pass<'_>, service: &Service, started_index: u64) -> Vec<SlotUpdate> {
     let global = service.is_global();
     let unreachable = |slot: &Slot| global && pass.node(&slot.node_id).is_none_or(Node::is_down);
