@@ -104,14 +104,13 @@ impl Agent {
         let (lease_sender, lease) = watch::channel(None);
         let lease = Lease::new(lease);
         let task_dir = config.state_dir.join("tasks");
-        let (task_store, task_ids) = open_task_store(&task_dir)?;
+        let (store, task_ids) = open_task_store(&task_dir)?;
         let fetcher = new_fetcher(&config, &assignments, &session);
         let path_monitor = PathMonitor::new(config.net.clone(), assignments.clone());
         // Restore networks first, because tasks need DNS and routes.
         let (networks, cache) = restore_networks(&config, cancel.child_token()).await?;
-        let status_queue = StatusQueue::new(task_store.clone());
-        let doctor =
-            new_doctor(&config, &networks, &path_monitor, &assignments, &session, &status_queue);
+        let queue = StatusQueue::new(store.clone());
+        let doctor = new_doctor(&config, &networks, &path_monitor, &assignments, &session, &queue);
         let executor = Arc::new(NodeExecutor::new(NodeContext {
             engine: config.engine.clone(),
             networks: networks.clone(),
@@ -123,13 +122,8 @@ impl Agent {
             lease: lease.clone(),
             docker_sockets: config.docker_sockets,
         }));
-        let worker = Worker::restore(
-            executor.clone(),
-            &task_store,
-            status_queue.clone(),
-            cancel.child_token(),
-        )
-        .map_err(state_error(&task_dir))?;
+        let worker = Worker::restore(executor.clone(), &store, queue.clone(), cancel.child_token())
+            .map_err(state_error(&task_dir))?;
         let fatal_error = watch::Sender::new(None);
         let actors = ActorSupervisor { tracker: &tracker, fatal_error: &fatal_error };
         // Find orphans before any task starts, so that new containers are not mistaken for orphans.
@@ -143,14 +137,13 @@ impl Agent {
         actors.spawn("lease", lease.run(config.engine.clone(), cancel.child_token()));
         let (meter, usage) = UsageSampler::new(config.engine.clone(), config.state_dir.clone());
         actors.spawn("usage-sampler", meter.run(cancel.child_token()));
-        let log_publisher =
-            logs::run(config.engine, node_id, session.clone(), cancel.child_token());
-        actors.spawn("log publisher", log_publisher);
+        let publisher = logs::run(config.engine, node_id, session.clone(), cancel.child_token());
+        actors.spawn("log publisher", publisher);
         let session_config = SessionConfig {
             credentials: config.credentials,
             managers: config.managers,
             executor,
-            status_queue: status_queue.clone(),
+            status_queue: queue.clone(),
             networks,
             disk_pressure: config.disk_pressure,
             usage,
@@ -160,7 +153,6 @@ impl Agent {
         };
         actors.spawn("session", session::run(session_config, cancel.child_token()));
         tracker.close();
-        let local_state = LocalState { status_queue, assignments: assignments.clone() };
         Ok(Self {
             cancel,
             tracker,
@@ -168,8 +160,8 @@ impl Agent {
             fetcher,
             doctor,
             path_monitor,
+            local_state: LocalState { status_queue: queue, assignments: assignments.clone() },
             assignments,
-            local_state,
             fatal_error,
         })
     }

@@ -53,7 +53,7 @@ impl PublicKey {
         &self.0
     }
 
-    pub(crate) fn to_x25519(&self) -> x25519::PublicKey {
+    pub(crate) fn to_x25519(self) -> x25519::PublicKey {
         x25519::PublicKey::from(self.0)
     }
 }

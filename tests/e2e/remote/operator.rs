@@ -46,7 +46,7 @@ fn stack_on_shared_network_cannot_hijack_dns_names() {
     assert_eq!(resolve("cache"), resolve("cache.private"));
     assert_eq!(web.resolve("db"), Ok(shop_db_addrs));
     let create_foreign_name =
-        format!("service create -d --label {STACK} --name bank_web busybox true");
+        format!("service create -d --label {STACK_LABEL} --name bank_web busybox true");
     assert!(remote.ctl("ops", &create_foreign_name).failure().contains("must start with shop_"));
 }
 
@@ -57,7 +57,7 @@ fn host_access_blocks_exec_and_label_updates() {
     let tenants = remote.home.path().join("tenants");
     std::fs::create_dir_all(tenants.join("shop")).expect("failed to create directory");
     let bind = format!("type=bind,src={}/{{{{.Service.Labels.dir}}}},dst=/data", tenants.display());
-    let flags = format!("--label {STACK} --label dir=shop --constraint node.role==worker");
+    let flags = format!("--label {STACK_LABEL} --label dir=shop --constraint node.role==worker");
     cluster.create_idle("shop_files", &format!("{flags} --mount {bind}"));
     cluster.wait_running("m1", "shop_files", 1);
     for line in [
@@ -76,7 +76,7 @@ fn operator_service_gets_user_namespace_and_quota() {
     let remote = cluster_with_operator(0);
     let cluster = &remote.cluster;
     cluster.ctl("m1", &["update", "--default-userns", "host"]).ok();
-    let create = format!("service create --label {STACK} --name shop_web busybox sleep 1000");
+    let create = format!("service create --label {STACK_LABEL} --name shop_web busybox sleep 1000");
     remote.ctl("ops", &create).ok();
     let uid_map = remote.ctl("ops", "exec shop_web cat /proc/self/uid_map").ok();
     assert_ne!(uid_map.split_whitespace().nth(1), Some("0"), "{uid_map}");
@@ -101,7 +101,7 @@ fn host_directory_volume_stays_protected_after_service_removal() {
     let directory = remote.home.path().join("host");
     std::fs::create_dir(&directory).expect("failed to create directory");
     let options = "volume-opt=type=none,volume-opt=o=bind,volume-opt=device";
-    let mount = format!("--label {STACK} --mount source=shop_host,target=/host");
+    let mount = format!("--label {STACK_LABEL} --mount source=shop_host,target=/host");
     cluster.create_idle("shop_files", &format!("{mount},{options}={}", directory.display()));
     cluster.wait_running("m1", "shop_files", 1);
     remote.ctl("ops", "service rm shop_files").ok();

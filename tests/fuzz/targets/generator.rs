@@ -9,7 +9,7 @@ use aws_lc_rs::digest::{SHA256, digest};
 use tar::{EntryType, Header};
 
 /// Entry separator. The next lower byte value is the field separator.
-pub const PORT_SEPARATOR: u8 = 0xff;
+pub const SEPARATOR: u8 = 0xff;
 /// Entry separator for an archive that contains nested archives.
 pub const OUTER_SEPARATOR: u8 = 0xfd;
 /// Placeholder for the digest of the first file. Subsequent byte values refer to subsequent files.
@@ -32,11 +32,11 @@ pub fn archive(input: &[u8], separator: u8) -> Vec<u8> {
         let mut part = || parts.next().unwrap_or_default();
         let (head, name, link, content) = (part(), part(), part(), part());
         let content = match head.first() {
-            Some(&ARCHIVE) if separator != PORT_SEPARATOR => self::archive(content, PORT_SEPARATOR),
-            _ => references_to_untag(content, &digests),
+            Some(&ARCHIVE) if separator != SEPARATOR => self::archive(content, SEPARATOR),
+            _ => with_digests(content, &digests),
         };
         digests.push(sha256_hex(&content));
-        let header = header(head, &references_to_untag(name, &digests), link, content.len());
+        let header = header(head, &with_digests(name, &digests), link, content.len());
         archive.extend(header.as_bytes());
         archive.extend(content);
         archive.resize(archive.len().next_multiple_of(BLOCK_SIZE), 0);
@@ -66,7 +66,7 @@ fn header(head: &[u8], name: &[u8], link: &[u8], size: usize) -> Header {
 }
 
 /// Replaces digest placeholders with the corresponding digests.
-pub fn references_to_untag(text: &[u8], digests: &[String]) -> Vec<u8> {
+pub fn with_digests(text: &[u8], digests: &[String]) -> Vec<u8> {
     let mut expanded = Vec::with_capacity(text.len());
     for byte in text {
         match byte.checked_sub(FIRST_DIGEST).and_then(|file| digests.get(usize::from(file))) {

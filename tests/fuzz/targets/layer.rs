@@ -11,6 +11,6 @@ mod store;
 
 fuzz_target!(|input: &[u8]| {
     let _ = is_archive(input);
-    let archive = Cursor::new(generator::archive(input, generator::PORT_SEPARATOR));
+    let archive = Cursor::new(generator::archive(input, generator::SEPARATOR));
     store::with(async |store| store.import(archive, NewImage::default()).await.map(drop));
 });

@@ -53,12 +53,12 @@ fuzz_target!(|input: &[u8]| {
 
 /// Responses with the digests of their bodies. A response may reference the digests of later responses, which are
 /// numbered from the end.
-type ResponseCounts = VecDeque<(String, Vec<u8>)>;
+type Responses = VecDeque<(String, Vec<u8>)>;
 
-fn responses(input: &[u8]) -> ResponseCounts {
-    let (mut responses, mut digests) = (ResponseCounts::new(), Vec::new());
-    for response in input.split(|byte| *byte == generator::PORT_SEPARATOR).rev() {
-        let response = generator::references_to_untag(response, &digests);
+fn responses(input: &[u8]) -> Responses {
+    let (mut responses, mut digests) = (Responses::new(), Vec::new());
+    for response in input.split(|byte| *byte == generator::SEPARATOR).rev() {
+        let response = generator::with_digests(response, &digests);
         let body = body_offset(&response).unwrap_or(response.len());
         let digest = generator::sha256_hex(&response[body..]);
         digests.push(digest.clone());
@@ -74,7 +74,7 @@ fn body_offset(message: &[u8]) -> Option<usize> {
         .map(|end| end + HEADER_END.len())
 }
 
-async fn serve(listener: &TcpListener, responses: &mut ResponseCounts) -> io::Error {
+async fn serve(listener: &TcpListener, responses: &mut Responses) -> io::Error {
     loop {
         match listener.accept().await {
             // Ignore client disconnects.
@@ -85,7 +85,7 @@ async fn serve(listener: &TcpListener, responses: &mut ResponseCounts) -> io::Er
 }
 
 /// Reads one request and sends the response with the requested digest, or else the next response. TLS is not supported.
-async fn respond(mut client: TcpStream, responses: &mut ResponseCounts) -> io::Result<()> {
+async fn respond(mut client: TcpStream, responses: &mut Responses) -> io::Result<()> {
     let mut request = Vec::new();
     while body_offset(&request).is_none() {
         if client.read_buf(&mut request).await? == 0 || request[0] == TLS_HANDSHAKE {

@@ -17,7 +17,7 @@ use swarm_wireguard::protocol::{self, KeyPair, Member, Peer};
 
 const ENDPOINTS: Endpoints = Endpoints {
     source: Ipv4Addr::new(192, 0, 2, 1),
-    target: Ipv4Addr::new(192, 0, 2, 2),
+    destination: Ipv4Addr::new(192, 0, 2, 2),
     port: 4789,
 };
 const VNI: u32 = 4097;
@@ -40,7 +40,7 @@ static MESH: LazyLock<Mesh> = LazyLock::new(|| {
     let (address, port) = (ENDPOINTS.source, 51820);
     let config = protocol::Mesh {
         port,
-        address: ENDPOINTS.target,
+        address: ENDPOINTS.destination,
         vxlan_port: ENDPOINTS.port,
         keys: vec![local],
         peers: vec![Peer { id: "node1".into(), address, port, key_pairs }],
@@ -97,14 +97,15 @@ fn from_node(packets: &[&[u8]]) {
 
 /// Processes an outgoing packet from the kernel.
 fn from_container(packet: &[u8]) {
-    let Some((header, frame)) = packet.split_first_chunk::<{ virtio_net::LENGTH }>() else {
+    let Some((header, frame)) = packet.split_first_chunk::<{ virtio_net::HEADER_LEN }>() else {
         return;
     };
     let Some(header) = Header::parse(header) else { return };
     let mut bytes = [&[0; vxlan::HEADER_LEN], frame].concat();
     let Some(mut segments) = Segmenter::new(header, &mut bytes, vxlan::HEADER_LEN) else { return };
     let (max_len, partial_checksum) = (segments.max_len(), segments.partial_checksum());
-    let encapsulation = Encapsulation { endpoints: ENDPOINTS, vni: VNI, flow: 1, partial_checksum };
+    let encapsulation =
+        Encapsulation { endpoints: ENDPOINTS, vni: VNI, flow_hash: 1, partial_checksum };
     while let Some(segment) = segments.next_segment() {
         encapsulation.write(segment);
         assert!(segment.len() <= vxlan::HEADER_LEN + max_len);
@@ -115,8 +116,8 @@ fn from_container(packet: &[u8]) {
 fn from_unknown_host(datagram: &[u8]) {
     let from = SocketAddr::from((ENDPOINTS.source, 51820));
     MESH.reset_rate_limits();
-    if let Incoming::Tunnel(_, tunnel) = MESH.incoming(datagram, from) {
+    if let Incoming::Tunnel(_, tunnel) = MESH.classify(datagram, from) {
         let mut out = vec![0; datagram.len() + OVERHEAD];
-        let _ = tunnel.session().decrypt(from.ip(), datagram, &mut out);
+        let _ = tunnel.lock().decrypt(from.ip(), datagram, &mut out);
     }
 }

@@ -79,9 +79,8 @@ async fn build(State(api): State<Api>, query: Query, request: Request) -> Result
                 if let Some(span) =
                     error.lines().filter(|_| error.exit_code().is_some() || is_step_error(&error))
                 {
-                    progress
-                        .send(json!({ "stream": excerpt(&dockerfile, dockerfile_display_name(&dockerfile_name), span) }))
-                        .await;
+                    let name = dockerfile_display_name(&dockerfile_name);
+                    progress.send(json!({ "stream": excerpt(&dockerfile, name, span) })).await;
                 }
                 return report_failure(&progress, error).await;
             }

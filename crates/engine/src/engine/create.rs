@@ -100,10 +100,8 @@ impl Engine {
         let pid = match pending.record.spec.owner {
             Owner::Task => {
                 let env = SecretEnv::default();
-                Some(
-                    self.spawn_shim(&pending.record, pending.secret_files, env, ready(true))
-                        .await?,
-                )
+                let files = pending.secret_files;
+                Some(self.spawn_shim(&pending.record, files, env, ready(true)).await?)
             }
             Owner::User => None,
         };

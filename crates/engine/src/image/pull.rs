@@ -42,7 +42,7 @@ pub struct PullOptions {
     /// Whether to store the image without a name. Used when pulling for another platform, so that the name keeps
     /// referring to the host platform's image.
     pub unnamed: bool,
-    /// Set when pulling for an operator's task. Such a pull may reuse only the blobs of its own stack; other blobs are
+    /// Set when pulling for an operator's task. Such a pull may reuse only its own stack's blobs; other blobs are
     /// downloaded even if they are cached.
     pub restriction: Option<Restriction>,
 }

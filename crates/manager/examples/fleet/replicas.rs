@@ -9,7 +9,7 @@ use std::sync::Arc;
 use swarm_raft_store::{Member, Replica, ReplicaConfig};
 use tokio::net::TcpListener;
 
-use crate::tcp::{self, Tcp};
+use crate::tcp::{self, TcpTransport};
 
 /// Follower process, killed and reaped on drop. It also exits if the leader process is killed.
 pub struct Follower(Child);
@@ -64,7 +64,7 @@ pub async fn run_follower(id: &str, addr: &str, dir: &Path) {
 
 async fn open(id: u64, addr: &str, dir: &Path) -> Replica {
     let config = ReplicaConfig::new(dir.join(manager_name(id)), manager_name(id), addr, [7; 32]);
-    let replica = Replica::open(config, Arc::new(Tcp::default())).await.unwrap();
+    let replica = Replica::open(config, Arc::new(TcpTransport::default())).await.unwrap();
     let listener = TcpListener::bind(addr).await.unwrap();
     tokio::spawn(tcp::serve(listener, replica.clone()));
     replica

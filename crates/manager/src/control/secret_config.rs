@@ -66,11 +66,11 @@ macro_rules! secret_or_config {
                     .filter_map(|(field, differs)| differs.then_some(field))
                     .collect())
             }
-            fn users(view: &View, id: &str) -> Vec<String> {
+            fn services_using(view: &View, id: &str) -> Vec<String> {
                 let uses_object = |spec: &ServiceSpec| {
                     spec.container().is_some_and(|c| c.$refs.iter().any(|r| r.$id == id))
                 };
-                in_use::services(view.$users(id), view, uses_object)
+                in_use::service_names(view.$users(id), view, uses_object)
             }
         }
     };

@@ -29,6 +29,7 @@ mod replicated;
 mod restarts;
 mod runner;
 mod singletons;
+mod update_availability;
 mod updates;
 
 const SECOND: i64 = 1_000_000_000;

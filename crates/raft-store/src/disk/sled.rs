@@ -7,7 +7,7 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::database::{LogBackend, Write};
+use super::database::{LogBackend, WriteOp};
 
 pub(super) const DIR: &str = "raft.sled";
 
@@ -68,22 +68,22 @@ fn key(index: u64) -> Vec<u8> {
 }
 
 impl LogBackend for Sled {
-    fn commit(&self, writes: Vec<Write>) -> io::Result<()> {
+    fn commit(&self, writes: Vec<WriteOp>) -> io::Result<()> {
         let mut log = sled::Batch::default();
         let mut named = sled::Batch::default();
         for write in writes {
             match write {
-                Write::Put { index, record } => log.insert(key(index), record),
-                Write::TruncateFrom(index) => {
+                WriteOp::Put { index, record } => log.insert(key(index), record),
+                WriteOp::TruncateFrom(index) => {
                     // Apply earlier inserts first, so that the removal covers them.
                     self.apply(&mut log)?;
                     self.remove(&mut log, key(index)..)?;
                 }
-                Write::PurgeTo(index) => {
+                WriteOp::PurgeTo(index) => {
                     self.apply(&mut log)?;
                     self.remove(&mut log, ..=key(index))?;
                 }
-                Write::Set { name, record } => named.insert(name, record),
+                WriteOp::PutNamed { name, record } => named.insert(name, record),
             }
         }
         self.named.apply_batch(named).map_err(|e| self.io_error(e))?;
@@ -91,7 +91,7 @@ impl LogBackend for Sled {
         self.sync()
     }
 
-    fn read(&self, from: u64, to: u64, limit: usize) -> io::Result<Vec<(u64, Vec<u8>)>> {
+    fn read(&self, from: u64, to: u64, max_bytes: usize) -> io::Result<Vec<(u64, Vec<u8>)>> {
         let mut records = Vec::new();
         let mut bytes = 0;
         for row in self.log.range(key(from)..key(to)) {
@@ -99,14 +99,14 @@ impl LogBackend for Sled {
             let index = <[u8; 8]>::try_from(&*index).map_err(|e| self.io_error(e))?;
             bytes += record.len();
             records.push((u64::from_be_bytes(index), record.to_vec()));
-            if bytes >= limit {
+            if bytes >= max_bytes {
                 break;
             }
         }
         Ok(records)
     }
 
-    fn get(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
+    fn get_named(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
         let record = self.named.get(name).map_err(|e| self.io_error(e))?;
         Ok(record.map(|r| r.to_vec()))
     }

@@ -109,7 +109,8 @@ proptest! {
         let mut rounds = 0;
         loop {
             let mut cluster = cluster_with_tasks(&["a", "b", "c"], &layout);
-            let result = run_rebalance(&mut cluster, &TaskSpec::default(), &layout, rebalance_limits(1, 2));
+            let limits = rebalance_limits(1, 2);
+            let result = run_rebalance(&mut cluster, &TaskSpec::default(), &layout, limits);
             let Some(task_move) = result.first() else { break };
             rounds += 1;
             prop_assert!(rounds < 200, "rebalancing should terminate");

@@ -299,7 +299,8 @@ proptest! {
         replicas in 0usize..40,
     ) {
         let nodes = sizes.iter().enumerate().map(|(i, s)| node_with_memory(&format!("n{i}"), *s));
-        let actual = schedule_tasks(&mut cluster(nodes), &spec_reserving(reservation), &[], replicas);
+        let spec = spec_reserving(reservation);
+        let actual = schedule_tasks(&mut cluster(nodes), &spec, &[], replicas);
         let counts = count_per_node(&actual);
         let capacity: i64 = sizes.iter().map(|s| s / reservation).sum();
         let mut placed = 0;

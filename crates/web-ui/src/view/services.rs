@@ -115,7 +115,9 @@ pub fn status_badges(status: &ServiceStatus<'_>) -> Markup {
         @if is_scaled_to_zero { " " span.muted { "scaled to 0" } }
         @for error in status.errors() {
             " " span.reason { (error.message) }
-            @if let Some(at) = error.retry_at { span.muted { ", retry " (time_element(Some(&at))) } }
+            @if let Some(at) = error.retry_at {
+                span.muted { ", retry " (time_element(Some(&at))) }
+            }
         }
     }
 }

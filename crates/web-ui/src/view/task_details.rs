@@ -123,7 +123,9 @@ pub fn render(cluster: &ClusterState, id: &str) -> PageContent {
     let image = task.container().map_or("", |container| &container.image);
     let overview = html! {
         div.overview #overview {
-            p.status-line { (task_state(cluster, task)) " " (time_element(status.timestamp.as_ref())) }
+            p.status-line {
+                (task_state(cluster, task)) " " (time_element(status.timestamp.as_ref()))
+            }
             dl.properties {
                 div { dt { "Service" } dd {
                     a href={ "/service/" (task.service_name()) } { (task.service_name()) }

@@ -86,10 +86,7 @@ pub fn container_spec(
         oom_score_adj: i32::try_from(spec.oom_score_adj).ok().filter(|adj| *adj != 0),
         no_new_privileges: privileges.no_new_privileges,
         seccomp: to_engine_seccomp(privileges.seccomp.as_ref()),
-        apparmor: privileges
-            .apparmor
-            .map(|options| options.profile)
-            .filter(|name| !name.is_empty()),
+        apparmor: privileges.apparmor.and_then(|options| non_empty(&options.profile)),
         log: log_limits(task_spec.log_driver.as_ref())?,
         ..engine::ContainerSpec::default()
     })

@@ -101,7 +101,8 @@ impl ProcessFlags {
         let labels = labels::parse(&self.label)?;
         let log_options = parse_pairs("--log-opt", &self.log_opt)?;
         let has_log_config = self.log_driver.is_some() || !log_options.is_null();
-        let log_config = || json!({ "Type": self.log_driver.as_deref().unwrap_or_default(), "Config": log_options });
+        let log_driver = self.log_driver.as_deref().unwrap_or_default();
+        let log_config = || json!({ "Type": log_driver, "Config": log_options });
         set_non_null(
             host_config,
             [

@@ -233,7 +233,8 @@ proptest! {
             let rebuilt = PassCache::new(&world.store.view());
             prop_assert_eq!(&*cache.scheduler_view(), &*rebuilt.scheduler_view());
             prop_assert_eq!(cache.addresses(), rebuilt.addresses());
-            let remaining = compute_plan(&world.store.view(), world.now, &mut swarm_api::id::random_id);
+            let remaining =
+                compute_plan(&world.store.view(), world.now, &mut swarm_api::id::random_id);
             prop_assert!(remaining.is_empty(), "after {:?}: {:#?}", event, remaining);
         }
     }

@@ -140,7 +140,8 @@ proptest! {
                 _ => split(*header, frame),
             })
             .collect();
-        let sequence_and_payload = |f: &Vec<u8>| (sequence_number(f, &Segment::parse(f).unwrap()), f[66..].to_vec());
+        let sequence_and_payload =
+            |f: &Vec<u8>| (sequence_number(f, &Segment::parse(f).unwrap()), f[66..].to_vec());
         prop_assert_eq!(
             resegmented.iter().map(sequence_and_payload).collect::<Vec<_>>(),
             frames.iter().map(sequence_and_payload).collect::<Vec<_>>()

@@ -204,7 +204,7 @@ proptest! {
         let (mut records, mut zone) = NetworkRecords::new(&assignments, &network, "node-1");
         for (id, endpoint) in changes {
             match endpoint {
-                Some(endpoint) => drop(assignments.endpoints.insert(id.to_string(), endpoint.into())),
+                Some(new) => drop(assignments.endpoints.insert(id.to_string(), new.into())),
                 None => drop(assignments.endpoints.remove(&id.to_string())),
             }
             match records.update(&assignments, &network, "node-1") {

@@ -203,7 +203,8 @@ proptest! {
 
     #[test]
     fn worker_messages_cannot_change_other_nodes(messages in vec(message(), 1..12)) {
-        let mut runtime = tokio::runtime::Builder::new_current_thread();
-        runtime.enable_time().start_paused(true).build().unwrap().block_on(check_containment(messages));
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        let runtime = builder.enable_time().start_paused(true).build().unwrap();
+        runtime.block_on(check_containment(messages));
     }
 }

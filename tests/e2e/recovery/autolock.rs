@@ -1,0 +1,151 @@
+//! Autolock: locking, unlocking and rotating the unlock key.
+
+use support::{Cluster, eventually};
+
+use super::{container_pids_on, ctl_with_input, node_rows, populate, restart};
+
+const LOCKED_MESSAGE: &str = "Swarm is encrypted and needs to be unlocked before it can be \
+    used. Please use \"swarmctl unlock\" to unlock it.";
+
+/// Reads a node's lock file, which changes whenever the unlock key does.
+fn read_lock_file(cluster: &Cluster, node: &str) -> String {
+    let path = cluster.state_dir(node).join("cluster/lock.json");
+    std::fs::read_to_string(path).unwrap_or_default()
+}
+
+/// Waits until the node's key file is locked and its lock file differs from `before`.
+fn wait_locked(cluster: &Cluster, node: &str, before: &str) {
+    let path = cluster.state_dir(node).join("cluster/certificates/swarm-node.pem");
+    eventually(&format!("{node} has locked its keys with the new unlock key"), || {
+        let text = std::fs::read_to_string(&path).unwrap_or_default();
+        let contents = read_lock_file(cluster, node);
+        let is_rotated = contents != before && contents.contains("\"rotating\": false");
+        let locked = text.contains("LOCKED KEY") && !text.contains("PRIVATE KEY");
+        if is_rotated && locked { Ok(()) } else { Err(contents) }
+    });
+}
+
+fn certificate_pem(cluster: &Cluster, node: &str) -> String {
+    let path = cluster.state_dir(node).join("cluster/certificates/swarm-node.pem");
+    let text = std::fs::read_to_string(path).expect("failed to read node identity");
+    text.lines().take_while(|line| !line.contains("END CERTIFICATE")).collect()
+}
+
+/// Checks that a node can leave without its unlock key.
+fn leave_without_key(cluster: &Cluster, node: &str) {
+    restart(cluster, node);
+    let error = cluster.ctl(node, &["leave"]).failure();
+    assert!(error.contains("To leave without the key, use `--force`"), "{error}");
+    let output = cluster.ctl(node, &["leave", "--force"]).ok();
+    assert!(output.contains("Node left the swarm"), "{output}");
+    assert!(cluster.ctl(node, &["info"]).ok().contains("Swarm: inactive"));
+    assert!(!cluster.state_dir(node).join("cluster/store.key").exists());
+}
+
+/// Checks that the unlock commands fail while autolock is off.
+fn assert_not_locked(cluster: &Cluster) {
+    let error = cluster.ctl("m1", &["unlock-key"]).failure();
+    assert!(error.contains("no unlock key is set"), "{error}");
+    let error = cluster.ctl("m1", &["unlock-key", "--rotate"]).failure();
+    assert!(error.contains("cannot rotate because autolock is not turned on"), "{error}");
+    assert!(cluster.ctl("m1", &["unlock"]).failure().contains("swarm is not locked"));
+}
+
+#[test]
+fn locked_manager_rejects_requests_until_unlocked() {
+    let cluster = Cluster::with_busybox(3, 0);
+    populate(&cluster, 3);
+    assert_not_locked(&cluster);
+
+    let certificate = certificate_pem(&cluster, "m2");
+    let output = cluster.ctl("m1", &["update", "--autolock"]).ok();
+    let key = cluster.ctl("m2", &["unlock-key", "-q"]).ok();
+    assert!(output.starts_with("Swarm updated.") && output.contains(&key), "{output}");
+    assert!(key.starts_with("SWMKEY-1-"), "{key}");
+    for node in ["m1", "m2", "m3"] {
+        wait_locked(&cluster, node, "");
+    }
+    eventually("m2 has replaced the key that was stored in plaintext", || {
+        let current = certificate_pem(&cluster, "m2");
+        (current != certificate).then_some(()).ok_or(current)
+    });
+    let before = container_pids_on(&cluster, "s", &["m2"]);
+    restart(&cluster, "m2");
+    assert!(cluster.ctl("m2", &["info"]).ok().contains("Swarm: locked"));
+    for args in [&["node", "ls"][..], &["service", "ls"], &["unlock-key"], &["leave"], &["init"]] {
+        let error = cluster.ctl("m2", args).failure();
+        assert!(error.contains(LOCKED_MESSAGE), "{args:?}: {error}");
+    }
+    assert_eq!(
+        container_pids_on(&cluster, "s", &["m2"]),
+        before,
+        "the container should keep running"
+    );
+    let wrong_key = format!("SWMKEY-1-{}", "A".repeat(43));
+    for invalid in [wrong_key.as_str(), "nonsense", ""] {
+        let error = ctl_with_input(&cluster, "m2", &["unlock"], invalid).failure();
+        assert!(error.contains("swarm could not be unlocked: invalid key provided"), "{error}");
+    }
+    ctl_with_input(&cluster, "m2", &["unlock"], &key).ok();
+    eventually("m2 is a manager again", || {
+        let actual = node_rows(&cluster, "m2");
+        let ready = actual.iter().filter(|n| n.contains(" Ready ")).count();
+        if ready == 3 { Ok(()) } else { Err(format!("{actual:?}")) }
+    });
+    assert_eq!(container_pids_on(&cluster, "s", &["m2"]), before);
+
+    // A new unlock key replaces the old one on every manager.
+    let locks = ["m1", "m2", "m3"].map(|node| read_lock_file(&cluster, node));
+    let new_key = cluster.ctl("m3", &["unlock-key", "--rotate", "-q"]).ok();
+    for (node, before) in ["m1", "m2", "m3"].iter().zip(&locks) {
+        wait_locked(&cluster, node, before);
+    }
+    restart(&cluster, "m3");
+    let error = ctl_with_input(&cluster, "m3", &["unlock"], &key).failure();
+    assert!(error.contains("invalid key provided"), "{error}");
+    ctl_with_input(&cluster, "m3", &["unlock"], &new_key).ok();
+    leave_without_key(&cluster, "m2");
+
+    // Without autolock, a manager starts without the key.
+    eventually("autolock is disabled", || {
+        let updated = cluster.ctl("m1", &["update", "--autolock=false"]);
+        if updated.code == Some(0) { Ok(()) } else { Err(updated.stderr) }
+    });
+    eventually("m1 stores its keys unlocked", || {
+        let contents = read_lock_file(&cluster, "m1");
+        if contents.contains("\"keys\": []") { Ok(()) } else { Err(contents) }
+    });
+    restart(&cluster, "m1");
+    eventually("m1 serves requests", || match node_rows(&cluster, "m1") {
+        actual if actual.len() == 3 => Ok(()),
+        actual => Err(format!("{actual:?}")),
+    });
+}
+
+#[test]
+fn init_with_autolock_and_demotion_removes_keys() {
+    let cluster = Cluster::unjoined(3);
+    let output = cluster.ctl("m1", &["init", "--autolock"]).ok();
+    let key = cluster.ctl("m1", &["unlock-key", "-q"]).ok();
+    assert!(output.contains(&format!("    {key}\n")), "{output}");
+    wait_locked(&cluster, "m1", "");
+    let token = cluster.ctl("m1", &["join-token", "-q", "manager"]).ok();
+    for node in ["m2", "m3"] {
+        cluster.ctl(node, &["join", "--token", &token, &cluster.address("m1")]).ok();
+        wait_locked(&cluster, node, "");
+    }
+    cluster.ctl("m1", &["node", "demote", "m3"]).ok();
+    eventually("m3 is a worker without keys", || {
+        let files = ["store.key", "recovery.key", "raft"];
+        let remaining: Vec<&str> = files
+            .into_iter()
+            .filter(|name| cluster.state_dir("m3").join("cluster").join(name).exists())
+            .collect();
+        if remaining.is_empty() { Ok(()) } else { Err(format!("{remaining:?}")) }
+    });
+    restart(&cluster, "m3");
+    eventually("m3 is active without an unlock key", || {
+        let info = cluster.ctl("m3", &["info"]);
+        if info.stdout.contains("Swarm: active") { Ok(()) } else { Err(format!("{info:?}")) }
+    });
+}
