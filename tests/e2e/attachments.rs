@@ -178,7 +178,7 @@ fn daemon_kills_neither_leak_nor_duplicate_addresses() {
         let _ = lab.kill(manager);
     }
     let result = fixture.docker("w1", "run --rm --network app busybox true");
-    let reason = "Could not attach to cluster network app: no manager responded within 10 s";
+    let reason = "Could not attach to network app: no manager responded within 10 s";
     assert!(result.stderr.contains(reason), "{result:#?}");
     fixture.docker("w1", "exec last ping -c1 kept").ok();
     for manager in ["m1", "m2", "m3"] {

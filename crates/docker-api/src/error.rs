@@ -1,5 +1,7 @@
 //! Docker-compatible error responses: an HTTP status code and a `{"message"}` body.
 
+mod hints;
+
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Json, Response};
 use serde_json::json;
@@ -74,7 +76,7 @@ impl From<Status> for Error {
             Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
-        Self::new(code, status.message())
+        Self::new(code, hints::with_docker_commands(status.message()))
     }
 }
 
@@ -191,7 +193,10 @@ fn not_manager_message(info: &InfoResponse) -> String {
              Please use \"docker swarm unlock\" to unlock it."
             .into(),
         LocalState::InCluster | LocalState::Joining | LocalState::Error => {
-            format!("This node is not a swarm manager yet: {}", info.error)
+            format!(
+                "This node is not a swarm manager yet: {}",
+                hints::with_docker_commands(&info.error)
+            )
         }
     }
 }

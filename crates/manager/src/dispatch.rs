@@ -311,7 +311,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
             () = drain::wait_drained(&self.shared, &session.node_id, request.get_ref()) => {}
             () = session.closed.cancelled() => return Err(Status::unavailable(SESSION_INVALID)),
             () = tokio::time::sleep(DRAIN_TIMEOUT) => {
-                return Err(Status::deadline_exceeded("timed out waiting for nodes to drain"));
+                return Err(Status::deadline_exceeded("timed out waiting to drain the task"));
             }
         }
         Ok(Response::new(AwaitDrainedResponse {}))

@@ -36,7 +36,7 @@ pub enum ContainersError {
     #[error("could not attach to network {network}: {reason}")]
     AttachRejected { network: String, reason: String },
     /// No manager is reachable to allocate an address.
-    #[error("could not attach to cluster network {network}: {reason}")]
+    #[error("could not attach to network {network}: {reason}")]
     ManagerUnavailable { network: String, reason: String },
     #[error("network with name {0} already exists")]
     NetworkExists(String),

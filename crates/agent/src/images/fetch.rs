@@ -45,9 +45,8 @@ pub enum FetchError {
     NotFound { registry_error: ImageError },
     /// The registry requires credentials, and the service's credentials are missing or expired.
     #[error(
-        "{registry_error}; no reachable node has the image: run 'swarmctl login {host}', then \
-         create \
-         or update the service or stack with --with-registry-auth"
+        "{registry_error}; no reachable node has the image: log in to {host}, then create or \
+         update the service or stack with --with-registry-auth"
     )]
     Unauthorized { registry_error: ImageError, host: String },
     /// The image belongs to the cluster registry, which workers can reach only through a manager, and no manager supplied it.

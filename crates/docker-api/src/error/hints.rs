@@ -1,0 +1,39 @@
+//! Adapts the commands suggested in cluster errors to Docker clients.
+//!
+//! Managers and nodes suggest `swarmctl` commands, because they do not know which client sent the request.
+
+/// `swarmctl` commands and their Docker equivalents. Commands that Docker does not have are not listed.
+const EQUIVALENTS: [(&str, &str); 8] = [
+    ("swarmctl info", "docker info"),
+    ("swarmctl init", "docker swarm init"),
+    ("swarmctl join", "docker swarm join"),
+    ("swarmctl leave", "docker swarm leave"),
+    ("swarmctl unlock", "docker swarm unlock"),
+    ("swarmctl node ", "docker node "),
+    ("swarmctl service update", "docker service update"),
+    ("swarmctl network disconnect", "docker network disconnect"),
+];
+
+/// Replaces the `swarmctl` commands in `message` with their Docker equivalents.
+pub fn with_docker_commands(message: &str) -> String {
+    EQUIVALENTS.iter().fold(message.to_owned(), |text, (from, to)| text.replace(from, to))
+}
+
+#[cfg(test)]
+mod tests {
+    use tonic::Status;
+
+    use crate::error::Error;
+
+    #[test]
+    fn suggests_docker_commands_if_they_exist() {
+        for (command, expected) in [
+            ("swarmctl join-token worker", "docker swarm join-token worker"),
+            ("swarmctl node demote m2", "docker node demote m2"),
+            ("swarmctl network update --add-subnet", "swarmctl network update --add-subnet"),
+        ] {
+            let error = Error::from(Status::failed_precondition(format!("run '{command}'")));
+            assert_eq!(error.message, format!("run '{expected}'"));
+        }
+    }
+}
