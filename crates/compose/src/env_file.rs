@@ -53,9 +53,8 @@ pub fn parse(text: &str, lookup: impl Fn(&str) -> Option<String>) -> Result<EnvF
         }
         if is_quoted {
             file.warnings.push(format!(
-                "line {line_number}: the quotes around {name} are part of its value: remove \
-                 them if \
-                 this is not intended"
+                "line {line_number}: the quotes around {name} are part of its value: remove them \
+                 if this is not intended"
             ));
         }
     }

@@ -96,7 +96,7 @@ struct TrackedService {
     pending_dependencies: Vec<String>,
     /// Most recently observed task states.
     tasks: Vec<TaskSummary>,
-    /// Longest delay expected from the service's configuration.
+    /// Longest pause between task changes that the service's configuration specifies.
     expected_delay: Duration,
 }
 

@@ -43,7 +43,7 @@ pub enum Request {
     CloseInput,
     /// Resizes the container's terminal. The response is `Ok` or `Error`.
     Resize(TerminalSize),
-    /// Runs a file operation in the container like a command. Its input and output pipes are passed as for `Open`.
+    /// Runs a file operation as a process in the container. Its input and output pipes are passed as for `Open`.
     Files(FileAction),
 }
 
@@ -56,7 +56,8 @@ pub enum FileAction {
     /// Writes an archive of a file or directory. Entries are prefixed with `name`; if `name` is empty, the archive
     /// contains only the directory's contents.
     Pack { path: PathBuf, name: String },
-    /// Writes an archive of the container's root filesystem. Includes files hidden under volumes, but not the volumes' contents.
+    /// Writes an archive of the container's root filesystem. Includes files shadowed by volume mounts, but not the volumes'
+    /// contents.
     Export,
     /// Extracts an archive into a directory. Files are owned by the container's root user unless `keep_owners` is set.
     Unpack { dir: PathBuf, keep_owners: bool },
@@ -177,6 +178,6 @@ pub fn encode_frame(kind: FrameKind, payload: &[u8]) -> Vec<u8> {
 
 /// Encodes a frame with a JSON payload.
 pub fn encode_json_frame<T: Serialize>(kind: FrameKind, value: &T) -> Vec<u8> {
-    // Serializing structs of strings and numbers cannot fail. The reader would reject an empty payload.
+    // Serializing structs of strings and numbers cannot fail. If it did, the reader would reject the empty payload.
     encode_frame(kind, &serde_json::to_vec(value).unwrap_or_default())
 }

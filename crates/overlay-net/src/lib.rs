@@ -1,5 +1,6 @@
 //! Node data plane: network namespaces, links, VXLAN in L3 mode, virtual IPs and published ports. The crate is
-//! independent of clusters, services and tasks; callers provide address tables. It is the only crate that uses netlink.
+//! independent of clusters, services and tasks; callers provide the desired state of each network. It is the only crate
+//! that uses netlink.
 //!
 //! A container's `eth0` is a veth with its peer in the network's namespace on the same node. That namespace forwards
 //! packets using /32 routes: to a local container, to another node through the VXLAN device (for encrypted networks, a

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use swarm_api::{GenericResource, Node, PlacementStrategy, Task, TaskState};
 
 use crate::node::{NodeInfo, PlacedTask};
-use crate::ranking::Rankings;
+use crate::ranking_cache::Rankings;
 use crate::reservation::Reservation;
 
 /// All nodes and their assigned tasks. Clones share unmodified data.

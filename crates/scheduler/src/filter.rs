@@ -164,7 +164,7 @@ pub(crate) fn summarize_failures(failed: impl Iterator<Item = Filter>) -> String
 }
 
 impl Filter {
-    /// Filters that depend only on the node. Their inputs from the task spec must be part of `ranking::Profile`, because
+    /// Filters that depend only on the node. Their inputs from the task spec must be part of `ranking_cache::Profile`, because
     /// services with equal profiles share the set of eligible nodes.
     pub(crate) const NODE_FILTERS: [Filter; 6] = [
         Filter::Ready,

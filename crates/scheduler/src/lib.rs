@@ -3,7 +3,7 @@
 //! The scheduler is deterministic. It does not read the clock, perform I/O, allocate addresses or ports, or modify
 //! objects. The caller keeps a [`ClusterView`] in sync with the nodes and tasks, and calls:
 //!
-//! - `schedule` to assign pending tasks. `filter` selects the eligible nodes, and `ranking` and `spread` order them.
+//! - `schedule` to assign pending tasks. `filter` selects the eligible nodes, and `ranking_cache` and `spread` order them.
 //! - `explain` to evaluate a task against every node.
 //! - `rebalance` to compute moves that even out the load.
 #![forbid(unsafe_code)]
@@ -18,7 +18,7 @@ mod group;
 mod node;
 mod preempt;
 mod preference;
-mod ranking;
+mod ranking_cache;
 mod rebalance;
 mod replace;
 mod reservation;

@@ -9,7 +9,7 @@ use crate::cluster::ClusterView;
 use crate::filter::{Filter, Requirements};
 use crate::group::TaskGroup;
 use crate::node::NodeInfo;
-use crate::ranking::{BaseRank, Profile, Ranking};
+use crate::ranking_cache::{BaseRank, Profile, Ranking};
 use crate::reservation::Reservation;
 use crate::spread::{Branch, NodeAccess, Rank};
 

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, btree_set};
 use std::iter::Peekable;
 
-use crate::ranking::{BaseRank, Leaf, Ranking};
+use crate::ranking_cache::{BaseRank, Leaf, Ranking};
 
 /// Rank of a node; lower is better. `node_index` is the node's position in ID order and breaks ties deterministically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -53,8 +53,7 @@ pub(super) async fn check(
         let subject = format!("published port {addr} of {node_name} (service {service})");
         let remedy = format!(
             "check that the tasks listen on port {target_port} on all addresses and that no \
-             firewall \
-             blocks the port"
+             firewall blocks the port"
         );
         findings.add(subject, reason, remedy);
     }

@@ -38,9 +38,8 @@ const READY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval for polling the node.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-const ALREADY_IN_SWARM_MESSAGE: &str = "This node is already part of a swarm. Use \"docker \
- swarm leave\" \
-                                to leave this swarm and join another one.";
+const ALREADY_IN_SWARM_MESSAGE: &str = "This node is already part of a swarm. Use \"docker swarm \
+                                        leave\" to leave this swarm and join another one.";
 const NOT_IN_SWARM_MESSAGE: &str = "This node is not part of a swarm";
 
 /// Returns the `/swarm` routes.

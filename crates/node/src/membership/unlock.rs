@@ -11,8 +11,7 @@ use crate::state::vault::VaultError;
 
 /// Error message returned for every request to a locked manager.
 pub const LOCKED_MESSAGE: &str = "Swarm is encrypted and needs to be unlocked before it can be \
- used. \
-     Please use \"swarmctl unlock\" to unlock it.";
+                                  used. Please use \"swarmctl unlock\" to unlock it.";
 const INVALID_KEY: &str = "swarm could not be unlocked: invalid key provided";
 
 /// Membership details that are available while the keys are locked.

@@ -39,7 +39,7 @@ pub struct NodeMetrics {
 pub struct NetworkMetrics {
     pub network_count: usize,
     pub dns_queries: Option<u64>,
-    /// Number of tunnels to other nodes, both open and idle.
+    /// Number of tunnels to other nodes, both active and idle.
     pub tunnels: usize,
     pub open_tunnels: usize,
     /// Dropped frame counts by reason.

@@ -32,7 +32,7 @@ const KEEPALIVE: Keepalive =
 pub struct AcceptedConnection {
     pub stream: ClientConnection,
     pub account: Account,
-    /// Canceled when the connection loses its permit.
+    /// Canceled when the connection limiter evicts the connection.
     pub evicted: CancellationToken,
 }
 

@@ -90,16 +90,16 @@ fn task(id: u8, (service, node, slot, desired): TaskRow) -> Task {
     }
 }
 
-fn set_bits(mask: u8) -> impl Iterator<Item = u8> {
+fn bit_indices(mask: u8) -> impl Iterator<Item = u8> {
     (0..3).filter(move |bit| mask & 1 << bit != 0)
 }
 
 fn service(id: u8, (secrets, configs, networks): ServiceRow) -> Service {
-    let secrets = set_bits(secrets)
+    let secrets = bit_indices(secrets)
         .map(|n| SecretReference { secret_id: format!("r{n}"), ..SecretReference::default() });
-    let configs = set_bits(configs)
+    let configs = bit_indices(configs)
         .map(|n| ConfigReference { config_id: format!("r{n}"), ..ConfigReference::default() });
-    let networks = set_bits(networks).map(|n| NetworkAttachmentConfig {
+    let networks = bit_indices(networks).map(|n| NetworkAttachmentConfig {
         target: format!("r{n}"),
         ..NetworkAttachmentConfig::default()
     });
@@ -272,8 +272,9 @@ impl Model {
     }
 
     fn check_services(&self, view: &View, n: u8) {
-        let scan = |refers: &dyn Fn(&ServiceRow) -> u8| -> Vec<String> {
-            let matching = self.services.iter().filter(|(_, (row, _))| refers(row) & 1 << n != 0);
+        let scan = |reference_mask: &dyn Fn(&ServiceRow) -> u8| -> Vec<String> {
+            let matching =
+                self.services.iter().filter(|(_, (row, _))| reference_mask(row) & 1 << n != 0);
             matching.map(|(id, _)| format!("v{id}")).collect()
         };
         let id = format!("r{n}");

@@ -18,9 +18,8 @@ impl Invariant for CommittedIsImmutable {
         if obs.status.last.is_none_or(|(_, last)| last < commit_index) {
             let last = obs.status.last;
             return Err(format!(
-                "committed is immutable: n{host_number} has commit index {commit_index}, but \
-                 its last \
-                 log entry is {last:?}"
+                "committed is immutable: n{host_number} has commit index {commit_index}, but its \
+                 last log entry is {last:?}"
             ));
         }
         let previous_commit = obs.previous.status.committed.map_or(0, |(_, index)| index);

@@ -154,8 +154,7 @@ fn resolve_attachable<'v>(
         None => Ok(network),
         Some((other, subnet, other_subnet)) => conflict(format!(
             "task {task_name} cannot connect to both network {name} and network {}: subnets \
-             {subnet} \
-             and {other_subnet} overlap",
+             {subnet} and {other_subnet} overlap",
             other.name()
         )),
     }

@@ -8,7 +8,7 @@ use swarm_api::{Node, TaskState};
 use crate::reconcile::pass::Pass;
 use crate::reconcile::pass::wake::WakeupTime;
 
-/// Time a node must be down before its tasks are orphaned, which releases their history, addresses and ports. If the
+/// Time a node must be down before its tasks are orphaned, which frees their addresses and ports and lets them be deleted. If the
 /// node returns, it is instructed to stop them.
 const ORPHAN_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 

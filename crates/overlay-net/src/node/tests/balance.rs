@@ -55,7 +55,7 @@ async fn source_hash_pins_client_to_backend() {
     assert!((1..59).contains(&repeats), "{repeats} of 59 responses repeated the previous backend");
 }
 
-/// Counts the conntrack entries with source port `port` in the host's network namespace.
+/// Counts the conntrack entries with source port `port` in the overlay network's namespace on `host`.
 async fn count_flows(host: &Host, port: u16) -> usize {
     let pin = host.config.run_dir.join("net/network/net1");
     let (sender, receiver) = std::sync::mpsc::channel();
@@ -99,7 +99,7 @@ async fn expired_connection_resets_on_client_write() {
     let mut stream = connect_and_wait_for_expiry(&cluster, &client, address(1, 5)).await;
     let reset = echo_byte(&mut stream).unwrap_err();
     assert_eq!(reset.kind(), ErrorKind::ConnectionReset, "{reset}");
-    // Without a service idle timeout, the kernel default applies.
+    // Without a service idle timeout, `MAX_IDLE_SECS` applies.
     cluster.apply(1, &endpoints, with_balance(&[12], Balance::default())).await;
     let open = move || TcpStream::connect((address(1, 5), 80)).unwrap();
     let mut long_lived = client.run(open).await.unwrap();

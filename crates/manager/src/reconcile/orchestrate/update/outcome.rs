@@ -23,9 +23,8 @@ impl RollingUpdate<'_> {
             (UpdateState::UpdatePaused, "update")
         };
         let message = format!(
-            "{operation} paused: the new task of {slot_name} failed and its restart policy \
-             allows no \
-             retry; the old task keeps running"
+            "{operation} paused: the new task of {slot_name} failed and its restart policy allows \
+             no retry; the old task keeps running"
         );
         set_status(pass, self.service.clone(), state, &message);
     }
