@@ -104,7 +104,7 @@ pub fn live_page(view: &View, title: &str, state_id: &str, content: &PageContent
             h1 { (title) }
             @if matches!(view, View::Map | View::Services | View::Events) { (filter_input()) }
         }
-        div #live class=(content.class) data-page=(view.path()) data-state_id=(state_id) {
+        div #live class=(content.class) data-page=(view.path()) data-state=(state_id) {
             (PreEscaped(fragments))
         }
         (panels(view))
@@ -143,7 +143,7 @@ fn panels(view: &View) -> Markup {
                 h2 { "Terminal" }
                 button type="button" data-open { "Open shell" }
                 p.muted hidden {}
-                div.output_text hidden {}
+                div.screen hidden {}
             }
             (log_panel(&format!("task={id}")))
         },

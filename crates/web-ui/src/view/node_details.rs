@@ -70,7 +70,7 @@ fn render_properties(node: &Node) -> Markup {
 fn action_buttons(node: &Node) -> Markup {
     let is_active = node.availability() == NodeAvailability::Active;
     html! {
-        div.action_buttons data-target=(node.id) data-name=(node.hostname()) {
+        div.actions data-target=(node.id) data-name=(node.hostname()) {
             @if !is_active { button type="button" data-action="active" { "Activate…" } }
             @if is_active { button type="button" data-action="pause" { "Pause…" } }
             @if node.availability() != NodeAvailability::Drain {

@@ -60,7 +60,7 @@ fn action_buttons(service: &Service) -> Markup {
     let name = service.spec_name();
     let has_previous_spec = service.previous_spec.is_some();
     html! {
-        div.action_buttons data-target=(name) {
+        div.actions data-target=(name) {
             @if let Some(replicas) = service.replicas() {
                 button type="button" data-action="scale" data-value=(replicas) { "Scale…" }
             }
