@@ -13,9 +13,11 @@
 //! - `cache`: looks up previous steps by `cache_key`, a digest of all their inputs.
 //! - `result`: the build result, which is stored as an image or exported as files.
 //! - `events`: progress reporting; `credentials`: secrets and credentials provided by the client.
+//! - [`buildkit`]: the BuildKit protocol, as a frontend to the builder.
 #![forbid(unsafe_code)]
 
 mod builder;
+pub mod buildkit;
 mod cache;
 mod cache_key;
 mod chown;

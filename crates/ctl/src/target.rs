@@ -7,9 +7,9 @@ use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use swarm_ca::ClientCredentials;
 
+use crate::commands::context::format::TlsFiles;
+use crate::commands::context::store::{CONTEXT_ENV, ContextStore, DEFAULT_CONTEXT};
 use crate::connection::Endpoints;
-use crate::context::format::TlsFiles;
-use crate::context::store::{CONTEXT_ENV, ContextStore, DEFAULT_CONTEXT};
 use crate::endpoint::{DEFAULT_SOCKET, Endpoint};
 
 /// Global options that select the daemon.

@@ -7,7 +7,7 @@ use axum::body::{Body, Bytes};
 use futures::{Stream, StreamExt};
 use swarm_api::{AuditEvent, Network, NodeDescription, Task};
 use swarm_builder::Builder;
-use swarm_buildkit::Buildkit;
+use swarm_builder::buildkit::Buildkit;
 use swarm_client::{Client, Control};
 use swarm_engine::{ContainerState, Engine};
 use swarm_standalone::Containers;

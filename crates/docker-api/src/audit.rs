@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use swarm_api::AuditEvent;
 use swarm_api::audit::{OUTCOME_DONE, OUTCOME_UNKNOWN};
 use swarm_api::time::timestamp;
-use swarm_buildkit::{AuditedCall, Auditor};
+use swarm_builder::buildkit::{AuditedCall, Auditor};
 use tonic::Code;
 
 use self::rules::{Effect, ObjectSource};

@@ -15,8 +15,8 @@ use swarm_compose::NAMESPACE_LABEL;
 use tokio::time::timeout;
 
 use crate::client::{Client, call};
-use crate::cluster::get_cluster;
-use crate::context::store::{ContextStore, DEFAULT_CONTEXT};
+use crate::commands::cluster::get_cluster;
+use crate::commands::context::store::{ContextStore, DEFAULT_CONTEXT};
 use crate::engine::{Engine, api_path};
 use crate::natural_sort::natural_cmp;
 use crate::target::DaemonTarget;

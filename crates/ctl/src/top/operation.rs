@@ -4,8 +4,8 @@ use anyhow::{Result, bail};
 use swarm_api::NodeAvailability;
 
 use crate::client::Client;
-use crate::service::rollback;
-use crate::{node, service};
+use crate::commands::service::rollback;
+use crate::commands::{node, service};
 
 /// An operation on a service or node.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -100,7 +100,7 @@ impl Commands<'_> {
     }
 
     fn has_subcommand(&self, group: &str, subcommand: &str) -> bool {
-        let path = format!("{CLI_SRC}/{group}.rs");
+        let path = format!("{CLI_SRC}/commands/{group}.rs");
         let source = self.tree.sources.iter().find(|source| source.path == path);
         source
             .is_some_and(|source| !source.find_tokens(&[&variant_name(subcommand), "("]).is_empty())

@@ -21,7 +21,7 @@ const RESTRICTED: &[(&str, &[&str])] = &[
     ("clap", &["swarm-ctl", "swarm-node"]),
     ("anyhow", &["swarm-ctl", "swarm-node", "swarm-tests", "swarm-fuzz", "xtask"]),
     ("axum", &["swarm-docker-api", "swarm-fuzz", "swarm-web-ui"]),
-    ("bollard*", &["swarm-buildkit"]),
+    ("bollard*", &["swarm-builder"]),
     // The scheduler and the Compose parser are pure and must not use async code.
     ("tokio*", ASYNC_PACKAGES),
     ("futures", ASYNC_PACKAGES),
@@ -33,7 +33,6 @@ const ASYNC_PACKAGES: &[&str] = &[
     "swarm-api",
     "swarm-budget",
     "swarm-builder",
-    "swarm-buildkit",
     "swarm-ca",
     "swarm-standalone",
     "swarm-ctl",

@@ -6,7 +6,7 @@ use swarm_api::{Node, NodeAvailability, UsageSample};
 use swarm_docker_types::node::{availability, state as state_name};
 
 use super::percent_cell;
-use crate::node::manager_status;
+use crate::commands::node::manager_status;
 use crate::task_list::capitalize;
 use crate::top::state::State;
 use crate::top::table::{Cell, Column, Highlight, Row};

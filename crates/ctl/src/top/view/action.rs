@@ -4,7 +4,7 @@ use crossterm::event::KeyCode;
 use swarm_api::{Service, Task, TaskState};
 
 use super::{Prompt, View};
-use crate::service::logs::has_tty;
+use crate::commands::service::logs::has_tty;
 use crate::top::operation::{Operation, OperationKind};
 use crate::top::pane::{Pane, TaskScope};
 use crate::top::state::State;

@@ -1,0 +1,91 @@
+//! BuildKit API for the node's builder, as used by `docker build`, `docker buildx` and `docker compose build`.
+//!
+//! A client opens two kinds of connections. On a control connection, it calls the daemon
+//! ([`Buildkit::serve_connection`]). On a session connection, the daemon calls the client for files, secrets and
+//! credentials ([`Buildkit::serve_session`]).
+//!
+//! - `control`: starts a `job`, streams its `progress`, and receives the export settings.
+//! - `gateway`: handles solve requests and the `Return` call, which selects the build result. `options` parses the requests.
+//! - `solve`: fetches the Dockerfile and context from the `session` and runs the builder; `steps` reports the progress.
+//! - `filesync`: file transfer; `context_cache`: previously transferred contexts.
+//! - `export`: stores the result as an image or sends it to the client.
+//!
+//! Upstream BuildKit also accepts LLB graphs from clients. This daemon only builds Dockerfiles and rejects other
+//! requests with an error that names the feature. Clients pass results between builds as a `result_ref`.
+
+mod audit;
+mod connection;
+mod context_cache;
+mod control;
+mod error;
+mod export;
+mod filesync;
+mod gateway;
+mod job;
+mod options;
+mod progress;
+mod proto;
+mod rendezvous;
+mod result_ref;
+mod service;
+mod session;
+mod solve;
+mod steps;
+mod usage;
+mod worker;
+
+use std::sync::Arc;
+
+use crate::Builder;
+use http::HeaderMap;
+use tonic::service::Routes;
+
+pub use audit::{AuditedCall, Auditor};
+pub use connection::Stream;
+use proto::control::control_server::ControlServer;
+use proto::frontend::llb_bridge_server::LlbBridgeServer;
+use service::Service;
+use session::{Session, SessionInfo};
+
+/// BuildKit API server. Clones share the same state.
+#[derive(Clone)]
+pub struct Buildkit(Arc<Service>);
+
+impl Buildkit {
+    /// Creates a server that builds with `builder`. `on_tag` is called with the ID and repository name of each tagged image.
+    pub fn new(builder: Builder, on_tag: impl Fn(&str, &str) + Send + Sync + 'static) -> Self {
+        let (sessions, jobs, context_cache) = Default::default();
+        Self(Arc::new(Service { builder, on_tag: Box::new(on_tag), sessions, jobs, context_cache }))
+    }
+
+    /// Returns the gRPC routes.
+    pub fn routes(&self) -> Routes {
+        let control = ControlServer::new(control::ControlService(self.0.clone()));
+        Routes::new(control)
+            .add_service(LlbBridgeServer::new(gateway::GatewayService(self.0.clone())))
+    }
+
+    /// Serves a control connection until the client disconnects. Reports mutating calls to `auditor`.
+    pub async fn serve_connection(&self, stream: impl Stream, auditor: Auditor) {
+        connection::serve(stream, self.routes(), auditor).await;
+    }
+
+    /// Serves the session described by `headers` until the client disconnects. Returns immediately if they contain no
+    /// session ID.
+    pub async fn serve_session(&self, headers: &HeaderMap, stream: impl Stream) {
+        if let Some(info) = SessionInfo::from_headers(headers) {
+            run_session(&self.0, info, stream).await;
+        }
+    }
+}
+
+/// Registers a session for use by builds until the client disconnects.
+async fn run_session(service: &Service, info: SessionInfo, stream: impl Stream) {
+    let (channel, driver) = match connection::SessionChannel::new(stream).await {
+        Ok(pair) => pair,
+        Err(error) => return tracing::debug!(%error, "failed to open client session"),
+    };
+    let id = info.id.clone();
+    let _entry = service.sessions.register(&id, Arc::new(Session { info, channel }));
+    driver.await;
+}

@@ -1,0 +1,212 @@
+//! The `moby.buildkit.v1.Control` service, which starts and monitors builds.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use crate::Entitlement;
+use futures::Stream;
+use tokio::io::{AsyncWriteExt, split};
+use tokio::runtime::Handle;
+use tokio::time::sleep;
+use tokio_stream::StreamExt;
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::io::ReaderStream;
+use tonic::{Request, Response, Status, Streaming, async_trait};
+
+use crate::buildkit::error::{BuildkitError, from_rpc_status};
+use crate::buildkit::export;
+use crate::buildkit::job::Job;
+use crate::buildkit::proto::control::control_server::Control;
+use crate::buildkit::proto::control::{
+    BuildHistoryEvent, BuildHistoryRequest, BytesMessage, DiskUsageRequest, DiskUsageResponse,
+    InfoRequest, InfoResponse, ListWorkersRequest, ListWorkersResponse, PruneRequest, SolveRequest,
+    SolveResponse, StatusRequest, StatusResponse, UpdateBuildHistoryRequest,
+    UpdateBuildHistoryResponse, UsageRecord,
+};
+use crate::buildkit::rendezvous::{LOOKUP_TIMEOUT, Registration};
+use crate::buildkit::service::Service;
+use crate::buildkit::session::SessionInfo;
+use crate::buildkit::{audit, run_session, usage, worker};
+
+/// Buffer size of a tunneled session in bytes.
+const SESSION_BUFFER_SIZE: usize = 256 << 10;
+/// Cache type that is embedded in the image. Images from this builder always include it.
+const INLINE_CACHE_TYPE: &str = "inline";
+
+type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+
+/// Implementation of the `Control` service.
+pub struct ControlService(pub Arc<Service>);
+
+/// Terminates a job when its `Solve` call returns or is canceled.
+struct JobGuard {
+    job: Arc<Job>,
+    entry: Option<Registration<Arc<Job>>>,
+}
+
+impl Drop for JobGuard {
+    fn drop(&mut self) {
+        self.job.finish();
+        let (entry, runtime) = (self.entry.take(), Handle::try_current());
+        // Keep the job registered for a while, so that a late status request still succeeds.
+        if let Ok(runtime) = runtime {
+            runtime.spawn(async move {
+                sleep(LOOKUP_TIMEOUT).await;
+                drop(entry);
+            });
+        }
+    }
+}
+
+/// Rejects unsupported features.
+fn reject_unsupported(request: &SolveRequest) -> Result<(), BuildkitError> {
+    let has_graph =
+        request.definition.as_ref().is_some_and(|definition| !definition.def.is_empty());
+    let is_unsupported = |name: &&String| name.parse::<Entitlement>().is_err();
+    let caches = request.cache.iter().flat_map(|cache| &cache.exports);
+    let feature = if has_graph || !request.frontend.is_empty() {
+        "building without the gateway API".to_owned()
+    } else if request.source_policy.is_some() || !request.source_policy_session.is_empty() {
+        "source policy".to_owned()
+    } else if request.proxy_network {
+        "proxy networking".to_owned()
+    } else if let Some(name) = request.entitlements.iter().find(is_unsupported) {
+        format!("entitlement {name}")
+    } else if let Some(cache) = { caches }.find(|cache| cache.r#type != INLINE_CACHE_TYPE) {
+        format!("cache type {}", cache.r#type)
+    } else {
+        return export::check(&request.exporters);
+    };
+    Err(BuildkitError::Unsupported(feature))
+}
+
+#[async_trait]
+impl Control for ControlService {
+    type PruneStream = ResponseStream<UsageRecord>;
+    type StatusStream = ResponseStream<StatusResponse>;
+    type SessionStream = ResponseStream<BytesMessage>;
+    type ListenBuildHistoryStream = ResponseStream<BuildHistoryEvent>;
+
+    /// Waits for the client to return a result, then exports it.
+    async fn solve(
+        &self,
+        request: Request<SolveRequest>,
+    ) -> Result<Response<SolveResponse>, Status> {
+        audit::set_image_names(
+            &request,
+            request.get_ref().exporters.iter().flat_map(export::image_names),
+        );
+        let request = request.into_inner();
+        // Ignore unsupported entitlements here. `reject_unsupported` reports them after the job is registered, so that
+        // the client's status request still finds the job.
+        let granted = request.entitlements.iter().filter_map(|name| name.parse().ok()).collect();
+        let job = Arc::new(Job::new(&request.r#ref, &request.session, granted));
+        let entry = self.0.jobs.register(&job.id, job.clone());
+        if entry.is_none() {
+            return Err(Status::already_exists(format!("build {} is already in progress", job.id)));
+        }
+        let _guard = JobGuard { job: job.clone(), entry };
+        reject_unsupported(&request)?;
+        let exporter_response = match job.wait_returned().await {
+            Some(Ok(results)) if results.is_empty() => Default::default(),
+            Some(Ok(results)) => {
+                export::export(&self.0, &job, &results, &request.exporters).await?
+            }
+            Some(Err(error)) => return Err(from_rpc_status(&error)),
+            None => return Err(BuildkitError::Interrupted.into()),
+        };
+        // Terminate the job first, so that no step can start after `has_started` is read.
+        job.finish();
+        let mut response = Response::new(SolveResponse { exporter_response });
+        if !job.has_started.load(Ordering::SeqCst) {
+            response.extensions_mut().insert(audit::NoEffect);
+        }
+        Ok(response)
+    }
+
+    async fn status(
+        &self,
+        request: Request<StatusRequest>,
+    ) -> Result<Response<Self::StatusStream>, Status> {
+        let id = request.into_inner().r#ref;
+        let job = self.0.jobs.find(&id).await;
+        let updates = job.and_then(|job| job.progress.subscribe());
+        let updates = updates
+            .ok_or_else(|| BuildkitError::NotFound(format!("status stream of build {id}")))?;
+        Ok(Response::new(Box::pin(ReceiverStream::new(updates).map(Ok))))
+    }
+
+    /// Opens a session tunneled through the control connection.
+    async fn session(
+        &self,
+        request: Request<Streaming<BytesMessage>>,
+    ) -> Result<Response<Self::SessionStream>, Status> {
+        let info = SessionInfo::from_headers(&request.metadata().clone().into_headers());
+        let info = info.ok_or_else(|| Status::invalid_argument("missing session ID"))?;
+        let (local, remote) = tokio::io::duplex(SESSION_BUFFER_SIZE);
+        let (reader, mut writer) = split(remote);
+        let mut inbound = request.into_inner();
+        let service = self.0.clone();
+        tokio::spawn(async move {
+            let forward = async {
+                while let Ok(Some(chunk)) = inbound.message().await {
+                    if writer.write_all(&chunk.data).await.is_err() {
+                        return;
+                    }
+                }
+            };
+            // Stop when either side closes.
+            tokio::select! {
+                () = forward => {}
+                () = run_session(&service, info, local) => {}
+            }
+        });
+        let chunks = ReaderStream::with_capacity(reader, SESSION_BUFFER_SIZE).map(|chunk| {
+            chunk.map(|data| BytesMessage { data: data.into() }).map_err(Status::from)
+        });
+        Ok(Response::new(Box::pin(chunks)))
+    }
+
+    async fn list_workers(
+        &self,
+        _: Request<ListWorkersRequest>,
+    ) -> Result<Response<ListWorkersResponse>, Status> {
+        Ok(Response::new(ListWorkersResponse { record: vec![worker::worker_record().await] }))
+    }
+
+    async fn info(&self, _: Request<InfoRequest>) -> Result<Response<InfoResponse>, Status> {
+        Ok(Response::new(InfoResponse { buildkit_version: Some(worker::version()) }))
+    }
+
+    async fn disk_usage(
+        &self,
+        request: Request<DiskUsageRequest>,
+    ) -> Result<Response<DiskUsageResponse>, Status> {
+        let record = usage::list(&self.0, &request.into_inner().filter).await?;
+        Ok(Response::new(DiskUsageResponse { record }))
+    }
+
+    async fn prune(
+        &self,
+        request: Request<PruneRequest>,
+    ) -> Result<Response<Self::PruneStream>, Status> {
+        let removed = usage::prune(&self.0, &request.into_inner()).await?;
+        let removed = removed.into_iter().map(Ok);
+        Ok(Response::new(Box::pin(tokio_stream::iter(removed))))
+    }
+
+    async fn listen_build_history(
+        &self,
+        _: Request<BuildHistoryRequest>,
+    ) -> Result<Response<Self::ListenBuildHistoryStream>, Status> {
+        Err(BuildkitError::Unsupported("build history".to_owned()).into())
+    }
+
+    async fn update_build_history(
+        &self,
+        _: Request<UpdateBuildHistoryRequest>,
+    ) -> Result<Response<UpdateBuildHistoryResponse>, Status> {
+        Err(BuildkitError::Unsupported("build history".to_owned()).into())
+    }
+}

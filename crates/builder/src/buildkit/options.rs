@@ -1,0 +1,289 @@
+//! Parses the frontend options of a solve request. Unsupported options that would affect the result are rejected.
+
+use std::collections::{BTreeMap, HashMap};
+
+use crate::Request;
+use serde_json::Value;
+use swarm_engine::Ulimit;
+use swarm_engine::image::Platform;
+use swarm_standalone::host_config::NetworkMode;
+
+use crate::buildkit::error::{BuildkitError, Result};
+
+/// Placeholder host gateway address reported to clients. It is from a reserved range (RFC 5737).
+pub const HOST_GATEWAY_IP: &str = "192.0.2.254";
+/// Special `--add-host` value that resolves to the host's address.
+const HOST_GATEWAY: &str = "host-gateway";
+/// URL prefix of a context that is piped to the client's stdin.
+const SESSION_URL_PREFIX: &str = "http://buildkit-session/";
+/// Request ID used by `docker build --check`.
+const LINT_REQUEST: &str = "frontend.lint";
+/// Frontend images that the built-in Dockerfile frontend replaces.
+const BUILTIN_FRONTEND_IMAGES: [&str; 2] = ["docker/dockerfile", "docker.io/docker/dockerfile"];
+
+/// Parsed frontend options.
+#[derive(Default)]
+pub struct Options {
+    pub request: Request,
+    /// Path of the Dockerfile, relative to `dockerfile_dir`.
+    pub dockerfile_path: String,
+    /// Name of the client directory that contains the Dockerfile, if it is not the default.
+    pub dockerfile_dir: Option<String>,
+    /// The build context, or `None` if it is a client directory.
+    pub remote_context: Option<RemoteContext>,
+    /// Named contexts, which override images or stages.
+    pub named_contexts: Vec<(ContextName, ContextSource)>,
+    /// Target platforms. If empty, the host platform is used.
+    pub platforms: Vec<Platform>,
+    /// Session IDs by directory name.
+    pub session_ids: HashMap<String, String>,
+    /// Keys that identify a directory across builds, by directory name.
+    pub shared_keys: HashMap<String, String>,
+}
+
+/// A context that is not a client directory.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum RemoteContext {
+    /// An archive piped to the client's stdin.
+    Piped(String),
+    /// URL of an archive or Git repository.
+    Url(String),
+}
+
+/// Name of a named context.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ContextName {
+    pub text: String,
+    /// Platform to which the context applies, or `None` for all platforms.
+    pub platform: Option<Platform>,
+}
+
+/// Source of a named context.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ContextSource {
+    Image(String),
+    /// A client directory.
+    Dir(String),
+    /// The result of another build, identified by its input name.
+    Input(String),
+}
+
+impl Options {
+    /// Parses the frontend options. Fails if an option is invalid or unsupported.
+    pub fn parse(attrs: HashMap<String, String>) -> Result<Self> {
+        let mut options = Self { dockerfile_path: "Dockerfile".to_owned(), ..Self::default() };
+        options.request.interleave_events = true;
+        options.request.use_local_cache = true;
+        // Sort the options so that errors are deterministic.
+        for (name, value) in attrs.into_iter().collect::<BTreeMap<_, _>>() {
+            options.set_option(&name, value)?;
+        }
+        Ok(options)
+    }
+
+    fn set_option(&mut self, name: &str, value: String) -> Result<()> {
+        let request = &mut self.request;
+        if let Some((kind, name)) = name.split_once(':') {
+            match kind {
+                "build-arg" => drop(request.build_args.insert(name.to_owned(), value)),
+                "label" => drop(request.labels.insert(name.to_owned(), value)),
+                "context" => {
+                    let source = parse_source(name, &value)?;
+                    self.named_contexts.push((parse_context_name(name)?, source));
+                }
+                "local-sessionid" => drop(self.session_ids.insert(name.to_owned(), value)),
+                "sharedkey" => {
+                    let name = name.trim_start_matches("localdir:").to_owned();
+                    self.shared_keys.insert(name, value);
+                }
+                // Results carry their own metadata, and `vcs` options only describe provenance.
+                "input-metadata" | "vcs" => {}
+                _ => return unsupported(&format!("build option {kind}:{name}")),
+            }
+            return Ok(());
+        }
+        match name {
+            "filename" => self.dockerfile_path = value,
+            "dockerfilekey" => self.dockerfile_dir = Some(value),
+            "context" => {
+                let piped = value
+                    .strip_prefix(SESSION_URL_PREFIX)
+                    .map(|id| RemoteContext::Piped(id.to_owned()));
+                self.remote_context = Some(piped.unwrap_or(RemoteContext::Url(value)));
+            }
+            "target" => request.target = Some(value),
+            "no-cache" if value.is_empty() => request.no_cache = true,
+            "no-cache" => request.no_cache_stages = split_list(&value),
+            "platform" => {
+                let platforms = split_list(&value).into_iter().map(|text| text.parse());
+                self.platforms = platforms.collect::<Result<_, _>>()?;
+            }
+            "image-resolve-mode" => request.pull = value == "pull",
+            "force-network-mode" => request.network_settings.network = parse_network(value)?,
+            "add-hosts" => request.network_settings.hosts = parse_hosts(&value)?,
+            "shm-size" => request.shm_size = Some(parse_number("shm-size", &value)?),
+            "ulimit" => request.ulimits = parse_ulimits(&value)?,
+            "cache-from" => request.cache_from.extend(split_list(&value)),
+            "cache-imports" => request.cache_from.extend(cache_images(&value)),
+            "requestid" if value == LINT_REQUEST => return unsupported("--check"),
+            "requestid" => return unsupported(&format!("frontend request {value}")),
+            "source" if !is_builtin_frontend(&value) => {
+                return unsupported(&format!("syntax {value}"));
+            }
+            // These options do not affect the result.
+            "source" | "cmdline" | "frontend.caps" | "multi-platform" => {}
+            _ if value.is_empty() => {}
+            _ => return unsupported(&format!("build option {name}")),
+        }
+        Ok(())
+    }
+}
+
+fn unsupported<T>(feature: &str) -> Result<T> {
+    Err(BuildkitError::Unsupported(feature.to_owned()))
+}
+
+/// Parses a context name with an optional `::platform` suffix.
+fn parse_context_name(text: &str) -> Result<ContextName> {
+    let (text, platform) = match text.split_once("::") {
+        Some((text, platform)) => (text, Some(platform.parse()?)),
+        None => (text, None),
+    };
+    Ok(ContextName { text: text.strip_suffix(":latest").unwrap_or(text).to_owned(), platform })
+}
+
+fn parse_source(name: &str, value: &str) -> Result<ContextSource> {
+    match value.split_once(':') {
+        Some(("docker-image", image)) => {
+            Ok(ContextSource::Image(image.trim_start_matches("//").to_owned()))
+        }
+        Some(("local", dir)) => Ok(ContextSource::Dir(dir.to_owned())),
+        Some(("input", input)) => Ok(ContextSource::Input(input.to_owned())),
+        _ => unsupported(&format!("context {name}={value}")),
+    }
+}
+
+fn is_builtin_frontend(image: &str) -> bool {
+    BUILTIN_FRONTEND_IMAGES.iter().any(|frontend| {
+        image
+            .strip_prefix(frontend)
+            .is_some_and(|rest| rest.is_empty() || rest.starts_with([':', '@']))
+    })
+}
+
+fn split_list(text: &str) -> Vec<String> {
+    text.split(',').filter(|part| !part.is_empty()).map(str::to_owned).collect()
+}
+
+fn parse_number(name: &'static str, value: &str) -> Result<u64> {
+    let expected = "an integer";
+    value.parse().map_err(|_| BuildkitError::Invalid { name, value: value.to_owned(), expected })
+}
+
+fn parse_network(value: String) -> Result<NetworkMode> {
+    match value.as_str() {
+        "" | "default" | "sandbox" => Ok(NetworkMode::Private),
+        "host" => Ok(NetworkMode::Host),
+        "none" => Ok(NetworkMode::None),
+        _ => {
+            let (name, expected) = ("network", "default, host or none");
+            Err(BuildkitError::Invalid { name, value, expected })
+        }
+    }
+}
+
+/// Parses `NAME=ADDRESS,…`.
+fn parse_hosts(text: &str) -> Result<Vec<(String, String)>> {
+    let host = |line: String| match line.split_once('=') {
+        Some((name, HOST_GATEWAY_IP)) => Ok((name.to_owned(), HOST_GATEWAY.to_owned())),
+        Some((name, address)) => Ok((name.to_owned(), address.to_owned())),
+        None => {
+            Err(BuildkitError::Invalid { name: "add-host", value: line, expected: "NAME=ADDRESS" })
+        }
+    };
+    split_list(text).into_iter().map(host).collect()
+}
+
+/// Parses `NAME=SOFT[:HARD],…`.
+fn parse_ulimits(text: &str) -> Result<Vec<Ulimit>> {
+    let limit = |text: String| {
+        let (name, limits) = text.split_once('=').unwrap_or((&text, ""));
+        let (soft, hard) = limits.split_once(':').unwrap_or((limits, limits));
+        // -1 means unlimited.
+        let number = |text: &str| match text {
+            "-1" => Ok(u64::MAX),
+            text => parse_number("ulimit", text),
+        };
+        let (soft, hard) = (number(soft)?, number(hard)?);
+        Ok::<_, BuildkitError>(Ulimit { name: name.to_owned(), soft, hard })
+    };
+    split_list(text).into_iter().map(limit).collect()
+}
+
+/// Returns the image references in `cache-imports`. Other entries are ignored, because caches only affect build speed.
+fn cache_images(text: &str) -> Vec<String> {
+    let imports: Vec<Value> = serde_json::from_str(text).unwrap_or_default();
+    let image = |import: &Value| import["Attrs"]["ref"].as_str().map(str::to_owned);
+    imports.iter().filter_map(image).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(attrs: &[(&str, &str)]) -> Result<Options> {
+        let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
+        Options::parse(attrs.iter().map(owned).collect())
+    }
+
+    #[test]
+    fn parses_client_options() {
+        let options = parse(&[
+            ("build-arg:A", "1"),
+            ("context:alpine:latest", "docker-image://mine:3"),
+            ("context:src::linux/amd64", "local:src"),
+            ("context:base", "input:0-base"),
+            ("no-cache", "a,b"),
+            ("add-hosts", "db=10.0.0.1,me=192.0.2.254"),
+            ("ulimit", "nofile=10:-1"),
+            ("cache-imports", r#"[{"Type":"registry","Attrs":{"ref":"r/c"}}]"#),
+            ("vcs:revision", "x"),
+            ("cgroup-parent", ""),
+            ("platform", "linux/amd64,linux/arm64"),
+        ])
+        .unwrap();
+        let request = options.request;
+        assert_eq!(request.build_args["A"], "1");
+        assert_eq!((request.no_cache, request.no_cache_stages.len()), (false, 2));
+        assert_eq!(request.network_settings.hosts[1], ("me".into(), "host-gateway".into()));
+        assert_eq!((request.ulimits[0].soft, request.ulimits[0].hard), (10, u64::MAX));
+        assert_eq!(request.cache_from, ["r/c"]);
+        let name = |text: &str, platform| ContextName { text: text.to_owned(), platform };
+        let amd64: Platform = "linux/amd64".parse().unwrap();
+        assert_eq!(
+            options.named_contexts,
+            [
+                (name("alpine", None), ContextSource::Image("mine:3".into())),
+                (name("base", None), ContextSource::Input("0-base".into())),
+                (name("src", Some(amd64.clone())), ContextSource::Dir("src".into())),
+            ]
+        );
+        assert_eq!((options.platforms.len(), &options.platforms[0]), (2, &amd64));
+    }
+
+    #[test]
+    fn rejects_unsupported_options() {
+        for (name, value, expected) in [
+            ("cgroup-parent", "x", "cgroup-parent"),
+            ("attest:sbom", "", "attest:sbom"),
+            ("context:a", "oci-layout://b", "oci-layout://b"),
+            ("platform", "linux/amd64,foobar", "foobar"),
+            ("source", "docker/dockerfile-upstream", "docker/dockerfile-upstream"),
+            ("requestid", "frontend.lint", "--check"),
+            ("force-network-mode", "mine", "mine"),
+        ] {
+            let error = parse(&[(name, value)]).err().unwrap().to_string();
+            assert!(error.contains(expected), "{name}: {error}");
+        }
+    }
+}

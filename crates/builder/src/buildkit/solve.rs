@@ -1,0 +1,290 @@
+//! Builds a Dockerfile for a client: fetches the inputs, runs the build and reports progress.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use crate::{BuildError, BuildResult, Context, NamedContext, Request as BuildRequest};
+use swarm_dockerfile::Dockerfile;
+use swarm_engine::image::Platform;
+use tokio::sync::mpsc;
+use tokio_stream::StreamExt;
+use tokio_util::io::{StreamReader, SyncIoBridge};
+use tonic::Request;
+use tonic::metadata::AsciiMetadataValue;
+
+use crate::buildkit::error::{BuildkitError, Result, SourceFile};
+use crate::buildkit::filesync::fetch::{FetchOptions, fetch};
+use crate::buildkit::job::Job;
+use crate::buildkit::options::{ContextName, ContextSource, Options, RemoteContext};
+use crate::buildkit::progress::RunningVertex;
+use crate::buildkit::proto::llb::Definition;
+use crate::buildkit::proto::upload;
+use crate::buildkit::result_ref;
+use crate::buildkit::service::Service;
+use crate::buildkit::session::Session;
+use crate::buildkit::steps::Steps;
+
+/// Capacity of the build event queue.
+const EVENT_QUEUE_SIZE: usize = 1024;
+/// Names of the directories that clients expose.
+const CONTEXT_DIR: &str = "context";
+const DOCKERFILE_DIR: &str = "dockerfile";
+/// Name of the ignore file. A Dockerfile-specific file is named `<dockerfile>.dockerignore`.
+const DOCKERIGNORE: &str = ".dockerignore";
+/// Metadata key that selects the piped input.
+const URL_PATH_KEY: &str = "urlpath";
+
+/// A solve request in progress.
+pub struct Solve<'a> {
+    pub service: &'a Service,
+    pub job: &'a Job,
+    pub options: Options,
+    /// LLB inputs of the request, by name.
+    pub inputs: HashMap<String, Definition>,
+    /// The Dockerfile, set once it has been fetched.
+    pub dockerfile: SourceFile,
+}
+
+impl Solve<'_> {
+    /// Runs the build and returns one result per platform.
+    pub async fn run(&mut self) -> Result<Vec<BuildResult>> {
+        let session = self.find_session(&self.job.session_id).await?;
+        let remote = match self.options.remote_context.take() {
+            Some(remote) => Some(self.fetch_remote(&session, &remote).await?),
+            None => None,
+        };
+        let excludes = self.load_dockerfile(remote.as_ref()).await?;
+        let file = Dockerfile::parse(&self.dockerfile.text)?;
+        let context = match remote {
+            Some(context) => context,
+            None => {
+                let task = self.job.progress.start_vertex("[internal] load build context").await;
+                let context = self.fetch_context(&task, CONTEXT_DIR, excludes).await;
+                task.finish(context).await?
+            }
+        };
+        let named_contexts = self.resolve_contexts().await?;
+        let mut request = std::mem::take(&mut self.options.request);
+        request.dockerfile.clone_from(&self.dockerfile.text);
+        let mut platforms = std::mem::take(&mut self.options.platforms);
+        if platforms.len() <= 1 {
+            request.platform = platforms.pop();
+            request.contexts = contexts_for_platform(&named_contexts, request.platform.as_ref());
+            return Ok(vec![self.build(request, &file, context, session, None).await?]);
+        }
+        let mut results = Vec::new();
+        // Build sequentially, so that later platforms reuse cached steps.
+        for platform in platforms {
+            let contexts = contexts_for_platform(&named_contexts, Some(&platform));
+            let request =
+                BuildRequest { platform: Some(platform.clone()), contexts, ..request.clone() };
+            let (context, session) = (context.clone(), session.clone());
+            results.push(self.build(request, &file, context, session, Some(&platform)).await?);
+        }
+        Ok(results)
+    }
+
+    /// Builds one image. `display_platform` is included in step names for multi-platform builds.
+    async fn build(
+        &self,
+        request: BuildRequest,
+        file: &Dockerfile,
+        context: Context,
+        session: Arc<Session>,
+        display_platform: Option<&Platform>,
+    ) -> Result<BuildResult> {
+        let (events, mut receiver) = mpsc::channel(EVENT_QUEUE_SIZE);
+        let build = self.service.builder.build(request, context, session, events);
+        let report = async {
+            let mut steps = Steps::new(file, display_platform, &self.job.progress);
+            while let Some(event) = receiver.recv().await {
+                steps.report(event).await;
+            }
+            steps.cancel_remaining().await;
+        };
+        Ok(tokio::join!(build, report).0?)
+    }
+
+    /// Returns the session that exposes the named directory. That session may provide no other services.
+    async fn session_for_dir(&self, dir: &str) -> Result<Arc<Session>> {
+        self.find_session(self.options.session_ids.get(dir).unwrap_or(&self.job.session_id)).await
+    }
+
+    async fn find_session(&self, id: &str) -> Result<Arc<Session>> {
+        let session = self.service.sessions.find(id).await;
+        session.ok_or_else(|| BuildkitError::NotFound(format!("client session {id}")))
+    }
+
+    /// Fetches the Dockerfile and returns the exclude patterns for the context.
+    async fn load_dockerfile(&mut self, remote: Option<&Context>) -> Result<Vec<String>> {
+        let name = self.options.dockerfile_path.clone();
+        let ignore_file_name = format!("{name}{DOCKERIGNORE}");
+        let title = format!("[internal] load build definition from {name}");
+        let task = self.job.progress.start_vertex(&title).await;
+        let reading = async {
+            let files = match (remote, &self.options.dockerfile_dir) {
+                (Some(context), None) => context.clone(),
+                (_, dir) => {
+                    let lower = name.to_lowercase();
+                    let include = vec![name.clone(), ignore_file_name.clone(), lower];
+                    let dir = dir.as_deref().unwrap_or(DOCKERFILE_DIR);
+                    self.fetch_files(dir, include).await?
+                }
+            };
+            let text = match files.read_text(&name).await? {
+                None => files.read_text(&name.to_lowercase()).await?,
+                text => text,
+            };
+            let text = text.ok_or_else(|| BuildError::NoDockerfile(name.clone()))?;
+            Ok::<_, BuildkitError>((text, files.read_text(&ignore_file_name).await?))
+        };
+        let (text, ignore_file) = task.finish(reading.await).await?;
+        self.dockerfile = SourceFile { name, text };
+        if remote.is_some() {
+            return Ok(Vec::new());
+        }
+        match ignore_file {
+            Some(text) => Ok(parse_ignore_patterns(&text)),
+            None => {
+                let task = self.job.progress.start_vertex("[internal] load .dockerignore").await;
+                task.finish(self.load_excludes(CONTEXT_DIR).await).await
+            }
+        }
+    }
+
+    /// Returns the patterns in a client directory's `.dockerignore`.
+    async fn load_excludes(&self, dir: &str) -> Result<Vec<String>> {
+        let files = self.fetch_files(dir, vec![DOCKERIGNORE.to_owned()]).await?;
+        Ok(files
+            .read_text(DOCKERIGNORE)
+            .await?
+            .map(|text| parse_ignore_patterns(&text))
+            .unwrap_or_default())
+    }
+
+    /// Fetches specific files from a client directory.
+    async fn fetch_files(&self, name: &str, include: Vec<String>) -> Result<Context> {
+        let session = self.session_for_dir(name).await?;
+        let options = FetchOptions { name, include, ..FetchOptions::default() };
+        let fetched = fetch(&session, &options, self.service.builder.images(), None).await?;
+        Ok(Context::new(fetched.dir))
+    }
+
+    /// Fetches a client directory except for `exclude`, and caches it for the next build.
+    async fn fetch_context(
+        &self,
+        task: &RunningVertex<'_>,
+        name: &str,
+        exclude: Vec<String>,
+    ) -> Result<Context> {
+        let session = self.session_for_dir(name).await?;
+        let key = self.options.shared_keys.get(name).unwrap_or(&session.info.shared_key);
+        let key = (!key.is_empty()).then(|| format!("{name} {key}"));
+        let options = FetchOptions { name, exclude, ..FetchOptions::default() };
+        let previous = key.as_ref().and_then(|key| self.service.context_cache.get(key));
+        let fetched = fetch(&session, &options, self.service.builder.images(), previous).await?;
+        task.report_status("transferring context:".to_owned(), fetched.received_bytes).await;
+        if let Some(key) = key {
+            self.service.context_cache.insert(key, fetched.dir.clone());
+        }
+        Ok(Context::new(fetched.dir))
+    }
+
+    /// Fetches a remote or piped context.
+    async fn fetch_remote(&self, session: &Session, remote: &RemoteContext) -> Result<Context> {
+        let task = self.job.progress.start_vertex("[internal] load remote build context").await;
+        let context = match remote {
+            RemoteContext::Piped(id) => self.fetch_piped(session, id).await,
+            RemoteContext::Url(address) => {
+                Context::from_url(self.service.builder.images(), address).await.map_err(Into::into)
+            }
+        };
+        task.finish(context).await
+    }
+
+    async fn fetch_piped(&self, session: &Session, id: &str) -> Result<Context> {
+        let mut request = Request::new(tokio_stream::empty::<upload::BytesMessage>());
+        let path = AsciiMetadataValue::try_from(format!("/{id}"));
+        let path = path.map_err(|_| BuildkitError::NotFound(format!("context {id}")))?;
+        request.metadata_mut().insert(URL_PATH_KEY, path);
+        let chunks = session.upload().pull(request).await?.into_inner();
+        let bytes = |chunk: Result<upload::BytesMessage, tonic::Status>| {
+            chunk.map(|chunk| std::io::Cursor::new(chunk.data)).map_err(std::io::Error::other)
+        };
+        let archive = SyncIoBridge::new(StreamReader::new(chunks.map(bytes)));
+        Ok(Context::unpack(self.service.builder.images(), archive).await?)
+    }
+
+    /// Resolves the named contexts.
+    async fn resolve_contexts(&mut self) -> Result<Vec<(ContextName, NamedContext)>> {
+        let mut named = Vec::new();
+        for (name, source) in std::mem::take(&mut self.options.named_contexts) {
+            let context = match source {
+                ContextSource::Image(image) => NamedContext::Image(image),
+                ContextSource::Input(input) => {
+                    NamedContext::Build(self.input_result(&input).await?)
+                }
+                ContextSource::Dir(dir) => {
+                    let task = format!("[context {}] load from client", name.text);
+                    let task = self.job.progress.start_vertex(&task).await;
+                    let loading = async {
+                        let excludes = self.load_excludes(&dir).await?;
+                        self.fetch_context(&task, &dir, excludes).await
+                    };
+                    let files = loading.await;
+                    NamedContext::Files(task.finish(files).await?)
+                }
+            };
+            named.push((name, context));
+        }
+        Ok(named)
+    }
+
+    /// Returns the result of another build that was passed as an input.
+    async fn input_result(&self, name: &str) -> Result<BuildResult> {
+        let missing = || BuildkitError::NotFound(format!("input {name}"));
+        let graph = self.inputs.get(name).ok_or_else(missing)?;
+        let Some((build, result)) = result_ref::decode(graph) else {
+            return Err(BuildkitError::Unsupported(format!("LLB input {name}")));
+        };
+        let job = self.service.jobs.find(&build).await;
+        job.and_then(|job| job.result(&result)).ok_or_else(missing)
+    }
+}
+
+/// Returns the named contexts for a platform. Platform-specific entries take precedence.
+fn contexts_for_platform(
+    named_contexts: &[(ContextName, NamedContext)],
+    platform: Option<&Platform>,
+) -> BTreeMap<String, NamedContext> {
+    let platform = platform.cloned().unwrap_or_else(Platform::host);
+    let generic = named_contexts.iter().filter(|(name, _)| name.platform.is_none());
+    let matches_platform = |name: &ContextName| {
+        name.platform.as_ref().is_some_and(|target| target.is_compatible_with(&platform))
+    };
+    let specific = named_contexts.iter().filter(|(name, _)| matches_platform(name));
+    generic.chain(specific).map(|(name, context)| (name.text.clone(), context.clone())).collect()
+}
+
+/// Normalizes `.dockerignore` lines into patterns for the client, which applies them.
+fn parse_ignore_patterns(text: &str) -> Vec<String> {
+    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+    let lines = text.lines().filter(|line| !line.starts_with('#')).map(str::trim);
+    let pattern = |line: &str| {
+        let (negation, path) = line.strip_prefix('!').map_or(("", line), |path| ("!", path.trim()));
+        let names: Vec<&str> = path.split('/').filter(|name| !["", "."].contains(name)).collect();
+        (!names.is_empty()).then(|| format!("{negation}{}", names.join("/")))
+    };
+    lines.filter_map(pattern).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn normalizes_ignore_patterns() {
+        let text = "\u{feff}# none\n\n /a/b/ \n!./c//*.md\n!\n.\n";
+        assert_eq!(parse_ignore_patterns(text), ["a/b", "!c/*.md"]);
+    }
+}

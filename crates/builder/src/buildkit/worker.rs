@@ -1,0 +1,66 @@
+//! Worker information and capabilities. Clients use them to decide which operations to request and which to perform locally.
+
+use crate::supported_platforms;
+use swarm_engine::image::Platform;
+
+use crate::buildkit::options::HOST_GATEWAY_IP;
+use crate::buildkit::proto::apicaps::ApiCap;
+use crate::buildkit::proto::llb;
+use crate::buildkit::proto::types::{BuildkitVersion, WorkerRecord};
+
+/// BuildKit version reported to clients.
+const VERSION: &str = "v0.25.1+swarmd";
+/// Label with the address at which containers reach the host.
+const HOST_GATEWAY_LABEL: &str = "org.mobyproject.buildkit.worker.moby.host-gateway-ip";
+/// Label with the snapshotter name. Clients request multi-platform builds, archive exports and registry pushes only if
+/// it is set.
+const SNAPSHOTTER_LABEL: &str = "org.mobyproject.buildkit.worker.snapshotter";
+const SNAPSHOTTER: &str = "overlayfs";
+/// Gateway API capabilities. Clients interpret an empty list as the oldest capability set.
+const GATEWAY_CAPS: [&str; 10] = [
+    "solve.base",
+    "return",
+    "returnmap",
+    "proto.refarray",
+    "reference.output",
+    "frontend.inputs",
+    "frontend.caps",
+    "gateway.evaluate",
+    "gateway.solve.metadata",
+    "gateway.warnings",
+];
+const LLB_CAPS: [&str; 1] = ["exporter.multiple"];
+
+pub fn version() -> BuildkitVersion {
+    BuildkitVersion {
+        package: "github.com/moby/buildkit".to_owned(),
+        version: VERSION.to_owned(),
+        ..BuildkitVersion::default()
+    }
+}
+
+/// Returns the record of the only worker, which is this node.
+pub async fn worker_record() -> WorkerRecord {
+    let to_proto = |Platform { os, architecture, variant }| {
+        let variant = variant.unwrap_or_default();
+        llb::Platform { os, architecture, variant, ..llb::Platform::default() }
+    };
+    let labels = [(HOST_GATEWAY_LABEL, HOST_GATEWAY_IP), (SNAPSHOTTER_LABEL, SNAPSHOTTER)];
+    WorkerRecord {
+        id: "swarmd".to_owned(),
+        labels: labels.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
+        platforms: supported_platforms().await.into_iter().map(to_proto).collect(),
+        buildkit_version: Some(version()),
+        ..WorkerRecord::default()
+    }
+}
+
+/// Returns the gateway API and LLB capabilities.
+pub fn capabilities() -> [Vec<ApiCap>; 2] {
+    let enabled = |names: &[&str]| {
+        let capability =
+            |name: &&str| ApiCap { id: (*name).to_owned(), enabled: true, ..ApiCap::default() };
+        names.iter().map(capability).collect()
+    };
+    [enabled(&GATEWAY_CAPS), enabled(&LLB_CAPS)]
+}

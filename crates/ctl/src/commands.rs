@@ -1,0 +1,24 @@
+//! The commands of `swarmctl`: one module per noun, and one file per verb. They parse flags and print results.
+
+pub mod api_client;
+pub mod audit;
+pub mod cluster;
+pub mod config;
+pub mod container;
+pub mod context;
+pub mod events;
+pub mod image;
+pub mod inspect_any;
+pub mod lab;
+pub mod man_pages;
+pub mod manifest;
+pub mod network;
+pub mod node;
+pub mod registry;
+pub mod secret;
+pub mod service;
+pub mod stack;
+pub mod system;
+pub mod ui;
+pub mod version;
+pub mod volume;

@@ -1,0 +1,194 @@
+//! `swarmctl client create`.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use clap::Args;
+use swarm_api::time::to_proto;
+use swarm_api::{CreateApiClientRequest, ListNodesRequest, Node, NodeRole, RemoveApiClientRequest};
+use swarm_ca::new_csr;
+
+use super::Role;
+use crate::client::{Client, call};
+use crate::commands::context::format::{Context, TlsFiles};
+use crate::endpoint::{DEFAULT_PORT, Endpoint};
+use crate::output;
+use crate::private_file::{StagingDir, write_private_file};
+
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+/// Options for `client create`.
+#[derive(Args, Debug)]
+pub struct CreateFlags {
+    /// Role of the client
+    #[arg(long, value_enum)]
+    role: Role,
+    /// Restrict an operator to a stack (repeatable; default: all stacks)
+    #[arg(long, value_name = "STACK")]
+    stack: Vec<String>,
+    /// Allow an operator to run images from an additional repository (format: NAME or PREFIX*; repeatable)
+    #[arg(long, value_name = "PATTERN")]
+    image: Vec<String>,
+    /// Validity period of the certificate (e.g., 30d, 12h)
+    #[arg(long, value_name = "DURATION", default_value = "365d", value_parser = parse_validity)]
+    expires: Duration,
+    /// Cluster endpoint for the client (format: tcp://HOST[:PORT]; repeatable; default: the manager addresses)
+    #[arg(long, value_name = "URL")]
+    endpoint: Vec<Endpoint>,
+    /// Write ca.pem, cert.pem and key.pem to a new directory instead of an archive for 'context import'
+    #[arg(short, long, value_name = "DIR")]
+    output: Option<PathBuf>,
+    /// Client name
+    #[arg(value_name = "CLIENT")]
+    name: String,
+}
+
+/// Parses a duration, additionally accepting a number of days such as `30d`.
+fn parse_validity(text: &str) -> Result<Duration, String> {
+    let days = text.strip_suffix('d').and_then(|days| days.parse::<u32>().ok());
+    match days.and_then(|days| DAY.checked_mul(days)) {
+        Some(validity) => Ok(validity),
+        None => swarm_api::duration::parse(text).map_err(|error| format!("{error}, or 30d")),
+    }
+}
+
+impl CreateFlags {
+    /// Generates a key locally, requests a certificate from a manager and prints the client ID.
+    pub async fn run(self, client: &Client) -> Result<()> {
+        swarm_api::name::validate_secret_or_config(&self.name)?;
+        let destination = Destination::prepare(&self)?;
+        let (hosts, is_listening) = match self.endpoint.as_slice() {
+            [] => manager_endpoints(client).await?,
+            endpoints => (endpoints.iter().map(Endpoint::to_string).collect(), true),
+        };
+        let (key, csr_der) = new_csr()?;
+        let request = CreateApiClientRequest {
+            name: self.name.clone(),
+            role: swarm_api::ClientRole::from(self.role).into(),
+            validity: Some(to_proto(self.expires)),
+            csr_der,
+            stacks: self.stack,
+            images: self.image,
+        };
+        let response = call!(client, create_api_client, request)?;
+        let files = TlsFiles {
+            ca: response.root_ca_pem,
+            certificate: response.certificate_pem,
+            key: key.to_string(),
+        };
+        match destination.write(&self.name, hosts, files) {
+            Ok(hint) => {
+                output::line(response.client.unwrap_or_default().id)?;
+                output::diagnostic(hint);
+                if !is_listening {
+                    output::diagnostic(format_args!(
+                        "No manager accepts remote clients yet. Start swarmd on a manager with \
+                         --docker-api-tcp 0.0.0.0:{DEFAULT_PORT}"
+                    ));
+                }
+                Ok(())
+            }
+            Err(error) => {
+                // The credentials could not be saved, so remove the client that was just created.
+                let request = RemoveApiClientRequest { client: self.name.clone() };
+                call!(client, remove_api_client, request)?;
+                Err(error)
+            }
+        }
+    }
+}
+
+/// Returns the endpoints on which the managers accept remote clients, and whether any manager is listening. If none is,
+/// returns each manager's address with the default port instead.
+async fn manager_endpoints(client: &Client) -> Result<(Vec<String>, bool)> {
+    let mut managers = call!(client, list_nodes, ListNodesRequest::default())?.nodes;
+    managers.retain(|node| node.role() == NodeRole::Manager);
+    let descriptions = managers.iter().filter_map(|node| node.description.as_ref());
+    let endpoints: Vec<String> = descriptions
+        .flat_map(|description| &description.client_addrs)
+        .map(|addr| tcp_url(addr))
+        .collect();
+    if !endpoints.is_empty() {
+        return Ok((endpoints, true));
+    }
+    let default_endpoint = |node: &Node| {
+        let addr = node.description.as_ref()?.listen_addr.clone();
+        Some(tcp_url(&format!("{}:{DEFAULT_PORT}", addr.rsplit_once(':')?.0)))
+    };
+    Ok((managers.iter().filter_map(default_endpoint).collect(), false))
+}
+
+fn tcp_url(addr: &str) -> String {
+    format!("tcp://{addr}")
+}
+
+/// Output location for the credentials. Prepared first, so that no certificate is issued for a key that cannot be saved.
+enum Destination {
+    ContextArchive(PathBuf),
+    CertDir(PathBuf, StagingDir),
+}
+
+impl Destination {
+    fn prepare(flags: &CreateFlags) -> Result<Self> {
+        if let Some(dir) = &flags.output {
+            return Ok(Self::CertDir(dir.clone(), StagingDir::new(dir)?));
+        }
+        let file = PathBuf::from(format!("{}.dockercontext", flags.name));
+        if file.exists() {
+            bail!(
+                "{} already exists: remove it or specify a directory with --output",
+                file.display()
+            );
+        }
+        Ok(Self::ContextArchive(file))
+    }
+
+    /// Writes the credentials and returns usage instructions.
+    fn write(self, name: &str, hosts: Vec<String>, files: TlsFiles) -> Result<String> {
+        let host = hosts.first().cloned().unwrap_or_default();
+        match self {
+            Self::ContextArchive(path) => {
+                let description = format!("Client {name}");
+                let context =
+                    Context { name: name.into(), description, hosts, tls_files: Some(files) };
+                write_private_file(&path, &context.to_archive()?)?;
+                Ok(format!(
+                    "{0} contains the client's credentials; keep it private. To use it, \
+                     run:\n\n    swarmctl context import {name} {0} && swarmctl context use \
+                     {name}\n",
+                    path.display()
+                ))
+            }
+            Self::CertDir(dir, staging) => {
+                files.entries().iter().try_for_each(|(name, text)| staging.write(name, text))?;
+                staging.finish()?;
+                env_hint(&dir, &host)
+            }
+        }
+    }
+}
+
+fn env_hint(dir: &Path, host: &str) -> Result<String> {
+    let dir = dir.canonicalize().with_context(|| format!("failed to resolve {}", dir.display()))?;
+    Ok(format!(
+        "Credentials written to {0}. To use them, run:\n\n    export DOCKER_HOST={host} \
+         DOCKER_TLS_VERIFY=1 \
+         DOCKER_CERT_PATH={0}\n",
+        dir.display()
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_validity_in_days() {
+        assert_eq!(parse_validity("30d"), Ok(DAY * 30));
+        assert_eq!(parse_validity("90m"), Ok(Duration::from_secs(5400)));
+        for bad in ["d", "-1d", "30", "1.5d", "99999999999d"] {
+            assert!(parse_validity(bad).is_err(), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! `swarmctl client ls`.
+
+use std::time::{Duration, SystemTime};
+
+use anyhow::Result;
+use clap::Args;
+use serde_json::{Value, json};
+use swarm_api::ApiClient;
+use swarm_api::time::{to_nanos, unix_nanos};
+use swarm_docker_types::time::human_duration;
+
+use crate::age::format_ago;
+use crate::client::Client;
+use crate::commands::cluster::get_cluster;
+use crate::listing::{Column, ListFlags, Listing};
+use crate::natural_sort::natural_cmp;
+
+const COLUMNS: &[Column] = &[
+    ("ID", "ID"),
+    ("NAME", "Name"),
+    ("ROLE", "Role"),
+    ("STACKS", "Stacks"),
+    ("IMAGES", "Images"),
+    ("CREATED", "CreatedAt"),
+    ("EXPIRES", "ExpiresAt"),
+];
+
+/// Options for `client ls`.
+#[derive(Args, Debug)]
+pub struct LsFlags {
+    #[command(flatten)]
+    list: ListFlags,
+}
+
+impl LsFlags {
+    /// Lists API clients.
+    pub async fn run(self, client: &Client) -> Result<()> {
+        let mut clients = get_cluster(client).await?.api_clients;
+        clients.sort_by(|a, b| natural_cmp(&a.name, &b.name));
+        let now = SystemTime::now();
+        let rows = clients.iter().map(|client| row(client, now)).collect();
+        Listing { columns: COLUMNS, rows, quiet_field: "ID" }.print(&self.list)
+    }
+}
+
+fn row(client: &ApiClient, now: SystemTime) -> Value {
+    json!({
+        "ID": client.id,
+        "Name": client.name,
+        "Role": client.role().as_str(),
+        "Stacks": client.stacks.join(","),
+        "Images": client.images.join(","),
+        "CreatedAt": format_ago(client.created_at.as_ref(), now),
+        "ExpiresAt": format_expiry(client, now),
+    })
+}
+
+fn format_expiry(client: &ApiClient, now: SystemTime) -> String {
+    let expiry = client.expires_at.as_ref().map_or(0, to_nanos);
+    match u64::try_from(expiry.saturating_sub(unix_nanos(now))) {
+        Ok(remaining) if remaining > 0 => {
+            format!("in {}", human_duration(Duration::from_nanos(remaining)).to_lowercase())
+        }
+        _ => "expired".into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_api::time::timestamp;
+
+    use super::*;
+
+    #[test]
+    fn row_shows_remaining_validity() {
+        let now = SystemTime::UNIX_EPOCH + Duration::from_secs(1_000_000);
+        let row_until = |expiry: SystemTime| {
+            let client = ApiClient { expires_at: Some(timestamp(expiry)), ..ApiClient::default() };
+            row(&client, now)
+        };
+        let actual = row_until(now + Duration::from_secs(30 * 24 * 3600));
+        assert_eq!(actual["Role"], json!("viewer"));
+        assert_eq!(actual["ExpiresAt"], json!("in 4 weeks"));
+        assert_eq!(row_until(now)["ExpiresAt"], json!("expired"));
+    }
+}

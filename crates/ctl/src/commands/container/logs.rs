@@ -1,0 +1,73 @@
+//! `swarmctl logs`: fetches the logs of a container or task, or the merged logs of a service.
+
+use std::time::SystemTime;
+
+use anyhow::{Result, bail};
+use clap::Args;
+use futures::TryStreamExt;
+use http_body_util::BodyExt;
+use hyper::{Method, StatusCode};
+use tokio_util::io::StreamReader;
+
+use super::resolve::NodeFlag;
+use super::streams::{copy_multiplexed, copy_raw};
+use crate::age::to_docker_timestamp;
+use crate::client::Client;
+use crate::commands::service::LogsFlags;
+use crate::engine::has_status;
+
+/// Options for `logs`.
+#[derive(Args, Debug)]
+#[command(mut_arg("reference", |arg| {
+    arg.value_name("CONTAINER|TASK|SERVICE").help("Container, task (e.g., web.1) or service")
+}))]
+pub struct ContainerLogsFlags {
+    /// Show logs until a timestamp (e.g., 2026-01-02T15:04:05Z) or relative time (e.g., 10m); standalone containers only
+    #[arg(long, value_name = "TIME")]
+    until: Option<String>,
+    #[command(flatten)]
+    node: NodeFlag,
+    #[command(flatten)]
+    common: LogsFlags,
+}
+
+impl ContainerLogsFlags {
+    /// Prints the logs of the named container, falling back to a service or task.
+    pub async fn run(mut self, client: &Client) -> Result<()> {
+        let common = &self.common;
+        let container = match self.node.find_container(client, &common.reference).await {
+            Ok(container) if !container.is_task() => container,
+            Err(error) if has_status(&error, StatusCode::NOT_FOUND) => return Err(error),
+            // The reference is a task or a service.
+            _ if self.until.is_some() => bail!("--until is not supported for services and tasks"),
+            result => {
+                let task =
+                    result.ok().and_then(|container| container.task_id(&self.common.reference));
+                self.common.reference = task.unwrap_or(self.common.reference);
+                return self.common.run(client).await;
+            }
+        };
+        let now = SystemTime::now();
+        let bool_param = |flag: bool| if flag { "1" } else { "0" };
+        let since = to_docker_timestamp(common.read.since.as_deref(), now)?;
+        let until = to_docker_timestamp(self.until.as_deref(), now)?;
+        let query = [
+            ("stdout", "1"),
+            ("stderr", "1"),
+            ("follow", bool_param(common.read.follow)),
+            ("timestamps", bool_param(common.read.timestamps)),
+            ("tail", &common.read.tail),
+            ("since", &since),
+            ("until", &until),
+        ];
+        let response =
+            container.engine.request(Method::GET, container.api_path("logs", &query)).await?;
+        let body = response.into_body().into_data_stream().map_err(std::io::Error::other);
+        let mut reader = StreamReader::new(body);
+        match container.has_tty() {
+            true => copy_raw(&mut reader).await?,
+            false => copy_multiplexed(&mut reader).await?,
+        }
+        Ok(())
+    }
+}

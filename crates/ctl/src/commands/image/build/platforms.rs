@@ -1,0 +1,139 @@
+//! Multi-platform builds. Each image is built on a node with a matching platform, or else on the connected node, which
+//! requires an emulator for `RUN` instructions. The images are then combined into a manifest list.
+
+use anyhow::{Result, bail};
+use serde::Deserialize;
+use swarm_api::constraint::normalize_arch;
+use swarm_api::{CreateManifestListRequest, ListNodesRequest, ManifestListEntry, Node, NodeRole};
+
+use super::BuildFlags;
+use crate::client::{Client, call, into_local_response};
+use crate::commands::image::{copy_image, tag};
+use crate::engine::json_progress::ProgressOutput;
+use crate::engine::{Engine, api_path};
+use crate::output;
+
+/// Builds an image for each platform and returns the digest of the index.
+pub async fn build(
+    flags: &BuildFlags,
+    client: &Client,
+    platforms: &[&str],
+    progress: ProgressOutput,
+) -> Result<String> {
+    if flags.node.is_set() {
+        bail!(
+            "--node cannot be used with multiple platforms: a node is selected for each platform"
+        );
+    }
+    let Some((name, extra_tags)) = flags.tag.split_first() else {
+        bail!("a multi-platform image requires a name: specify one with --tag");
+    };
+    let (local_id, local_engine) = (client.info().await?.node_id, Engine::new(client, None));
+    // If the nodes cannot be listed, as on a worker, build every platform on the connected node.
+    let nodes = match call!(client, list_nodes, ListNodesRequest::default()) {
+        Ok(response) => response.nodes,
+        Err(_) => Vec::new(),
+    };
+    let mut images = Vec::new();
+    for platform in platforms {
+        let node = select_node(&nodes, platform, &local_id);
+        if progress != ProgressOutput::Quiet {
+            let hostname = node.map_or("this node", Node::hostname);
+            output::line(format_args!("Building for {platform} on {hostname}"))?;
+        }
+        let engine = Engine::new(client, node.map(|node| node.id.as_str()));
+        let image = flags.build_on(&engine, platform, &[], progress).await?;
+        if let Some(node) = node {
+            if !copy_image(&engine, &local_engine, &image, false).await? {
+                bail!("the image for {platform} was removed before it could be fetched");
+            }
+            let inspect = local_engine.get(api_path(&["images", &image, "json"], &[])).await?;
+            check_platform(&serde_json::from_value(inspect)?, platform, node.hostname())?;
+        }
+        images.push(ManifestListEntry { image, ..ManifestListEntry::default() });
+    }
+    let request = CreateManifestListRequest { name: name.clone(), images, amend: false };
+    let response = into_local_response(client.images().create_manifest_list(request).await)?;
+    for extra_tag in extra_tags {
+        tag(&local_engine, name, extra_tag).await?;
+    }
+    Ok(response.digest)
+}
+
+/// The platform in the response to `image inspect`.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct ImagePlatform {
+    os: String,
+    architecture: String,
+}
+
+/// Rejects an image that does not match the requested platform, because it would replace another platform's image in the index.
+fn check_platform(image: &ImagePlatform, platform: &str, node: &str) -> Result<()> {
+    if !platform_matches(platform, &image.os, &image.architecture) {
+        let actual = format!("{}/{}", image.os, image.architecture);
+        bail!("node {node} returned an image for {actual:?} instead of {platform}");
+    }
+    Ok(())
+}
+
+/// Returns whether `platform` (`OS/ARCHITECTURE[/VARIANT]`) has this OS and architecture.
+fn platform_matches(platform: &str, os: &str, arch: &str) -> bool {
+    let mut parts = platform.split('/');
+    parts.next() == Some(os) && parts.next().map(normalize_arch) == Some(normalize_arch(arch))
+}
+
+/// Selects a remote node to build on, or `None` for the connected node. Prefers managers, because the selected node must
+/// be trusted: it receives the context and secrets and controls the image content.
+fn select_node<'n>(nodes: &'n [Node], platform: &str, local_id: &str) -> Option<&'n Node> {
+    let is_match = |node: &&Node| {
+        let reported =
+            node.description.as_ref().and_then(|description| description.platform.as_ref());
+        reported.is_some_and(|actual| platform_matches(platform, &actual.os, &actual.architecture))
+    };
+    let candidates: Vec<&Node> =
+        nodes.iter().filter(|node| node.is_ready()).filter(is_match).collect();
+    if candidates.iter().any(|node| node.id == local_id) {
+        return None;
+    }
+    candidates.into_iter().min_by_key(|node| node.role() != NodeRole::Manager)
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_api::{NodeDescription, NodeState, NodeStatus, Platform};
+
+    use super::*;
+
+    #[test]
+    fn rejects_image_for_wrong_platform() {
+        let image = ImagePlatform { os: "linux".into(), architecture: "arm64".into() };
+        assert!(check_platform(&image, "linux/arm64/v8", "w1").is_ok());
+        assert!(check_platform(&image, "linux/aarch64", "w1").is_ok());
+        assert!(check_platform(&image, "linux/amd64", "w1").is_err());
+    }
+
+    #[test]
+    fn selects_matching_node_preferring_local() {
+        let node = |id: &str, architecture: &str| {
+            let platform = Platform { os: "linux".into(), architecture: architecture.into() };
+            let state = NodeState::NodeReady.into();
+            Node {
+                id: id.into(),
+                description: Some(NodeDescription {
+                    platform: Some(platform),
+                    ..NodeDescription::default()
+                }),
+                status: Some(NodeStatus { state, ..NodeStatus::default() }),
+                ..Node::default()
+            }
+        };
+        let nodes = [node("a", "x86_64"), node("b", "aarch64"), node("c", "x86_64")];
+        let select = |platform| select_node(&nodes, platform, "c").map(|node| node.id.as_str());
+        assert_eq!(select("linux/arm64/v8"), Some("b"));
+        assert_eq!(
+            (select("linux/amd64"), select("linux/riscv64"), select("x")),
+            (None, None, None)
+        );
+    }
+}

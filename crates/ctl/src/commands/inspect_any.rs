@@ -1,0 +1,93 @@
+//! `swarmctl inspect`: looks up an object of any type by name or ID, like `docker inspect`.
+
+use anyhow::Result;
+use clap::Args;
+use clap::builder::PossibleValuesParser;
+use hyper::StatusCode;
+use serde_json::Value;
+
+use crate::client::Client;
+use crate::commands::container::NodeFlag;
+use crate::engine::{ApiError, Engine, api_path, has_status};
+use crate::inspect::{FormatFlags, print};
+
+/// Object types in lookup order, with their Engine API collection paths.
+const OBJECT_TYPES: [(&str, &str); 9] = [
+    (CONTAINER, "containers"),
+    ("image", "images"),
+    ("network", "networks"),
+    ("volume", "volumes"),
+    ("service", "services"),
+    ("task", "tasks"),
+    ("node", "nodes"),
+    ("secret", "secrets"),
+    ("config", "configs"),
+];
+const CONTAINER: &str = "container";
+/// Collections with an inspect endpoint that has a `/json` suffix.
+const JSON_SUFFIX_COLLECTIONS: [&str; 2] = ["containers", "images"];
+
+fn object_type_parser() -> PossibleValuesParser {
+    PossibleValuesParser::new(OBJECT_TYPES.map(|(kind, _)| kind))
+}
+
+/// Options for `inspect`.
+#[derive(Args, Debug)]
+pub struct InspectFlags {
+    /// Restrict the lookup to one object type
+    #[arg(long = "type", value_name = "TYPE", value_parser = object_type_parser())]
+    kind: Option<String>,
+    #[command(flatten)]
+    format: FormatFlags,
+    /// Names or IDs of containers, tasks, images, services, nodes or other objects
+    #[arg(value_name = "OBJECT", required = true)]
+    objects: Vec<String>,
+}
+
+impl InspectFlags {
+    /// Prints low-level information on each object.
+    pub async fn run(self, client: &Client) -> Result<()> {
+        let (mut objects, mut errors) = (Vec::new(), Vec::new());
+        for name in &self.objects {
+            match self.find(client, name).await {
+                Ok(object) => objects.push(object),
+                Err(error) => errors.push(error),
+            }
+        }
+        print(&objects, errors, &self.format)
+    }
+
+    async fn find(&self, client: &Client, name: &str) -> Result<Value> {
+        let engine = Engine::new(client, None);
+        let matches_type =
+            |kind: &str| self.kind.as_deref().is_none_or(|expected| expected == kind);
+        for (_, collection) in OBJECT_TYPES.iter().filter(|(kind, _)| matches_type(kind)) {
+            let segments = [*collection, name, "json"];
+            let segments = if JSON_SUFFIX_COLLECTIONS.contains(collection) {
+                &segments[..]
+            } else {
+                &segments[..2]
+            };
+            match engine.get(api_path(segments, &[])).await {
+                Err(error) if is_absent(&error) => {}
+                result => return result,
+            }
+        }
+        // The container may be on another node.
+        if matches_type(CONTAINER) {
+            match NodeFlag::default().find_container(client, name).await {
+                Err(error) if is_absent(&error) => {}
+                container => return Ok(container?.inspect),
+            }
+        }
+        let kind = self.kind.as_deref().unwrap_or("object");
+        Err(ApiError::not_found(format!("no such {kind}: {name}")).into())
+    }
+}
+
+/// Returns whether the object does not exist, or cannot be looked up because this node is not a manager.
+fn is_absent(error: &anyhow::Error) -> bool {
+    [StatusCode::NOT_FOUND, StatusCode::SERVICE_UNAVAILABLE]
+        .into_iter()
+        .any(|status| has_status(error, status))
+}

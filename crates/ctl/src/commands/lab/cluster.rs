@@ -1,0 +1,181 @@
+//! Forms a cluster from a lab's hosts by running `init` on the first manager and `join` on the rest.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use futures::future::try_join_all;
+use swarm_api::{
+    ErrorReason, InitRequest, JoinRequest, ListNodesRequest, LocalState, Node, NodeRole, NodeState,
+    Reachability,
+};
+use tokio::time::{Instant, sleep, timeout_at};
+use tonic::Code;
+
+use crate::client::{Client, call, into_local_response};
+use crate::commands::cluster::{Role, get_cluster, join_token};
+use crate::output;
+use crate::target::DaemonTarget;
+
+/// Timeout for a join, which takes one or two round trips plus a snapshot transfer for a manager.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
+/// Timeout for all nodes to become ready after the last join.
+const READY_TIMEOUT: Duration = Duration::from_secs(120);
+/// Time to wait before printing the nodes that are not ready yet.
+const REPORT_DELAY: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Lab host that joins the cluster.
+pub struct Member {
+    /// Host name.
+    pub name: String,
+    /// Address on the lab network.
+    pub address: String,
+    /// Whether the host joins as a manager.
+    pub is_manager: bool,
+    /// Control socket, in `SWARM_HOST` format.
+    pub socket: String,
+}
+
+/// Creates the cluster or adds missing members, and waits until all are ready.
+pub async fn form_cluster(members: &[Member]) -> Result<()> {
+    let mut clients = Vec::new();
+    for member in members {
+        clients.push(
+            Client::connect(&DaemonTarget::from_host(&member.socket)).await?.with_leader_wait(None),
+        );
+    }
+    let manager_index = match find_manager(&clients).await? {
+        Some(index) => index,
+        None => init_cluster(members, &clients).await?,
+    };
+    let manager_client = clients.get(manager_index).context("no manager available")?;
+    let cluster = get_cluster(manager_client).await?;
+    let addr = manager_client.info().await?.addr;
+    let join_request = |member: &'_ Member| -> Result<JoinRequest> {
+        let role = if member.is_manager { Role::Manager } else { Role::Worker };
+        Ok(JoinRequest {
+            advertise_addr: member.address.clone(),
+            remote_addrs: vec![addr.clone()],
+            token: join_token(&cluster, role)?.to_owned(),
+            ..JoinRequest::default()
+        })
+    };
+    let pairs = || members.iter().zip(&clients);
+    // Managers join sequentially, because each join changes the quorum.
+    for (member, client) in pairs().filter(|(m, _)| m.is_manager) {
+        join_member(member, client, join_request(member)?).await?;
+    }
+    let workers = pairs().filter(|(m, _)| !m.is_manager);
+    try_join_all(workers.map(|(member, client)| async {
+        let request = join_request(member)?;
+        join_member(member, client, request).await
+    }))
+    .await?;
+    wait_until_ready(manager_client, members).await
+}
+
+/// Returns the index of the first member that serves the control API, waiting for managers that are still starting.
+/// Returns `None` if no member is a manager yet.
+async fn find_manager(clients: &[Client]) -> Result<Option<usize>> {
+    let deadline = Instant::now() + READY_TIMEOUT;
+    loop {
+        let mut has_manager = false;
+        for (i, client) in clients.iter().enumerate() {
+            let info = client.info().await?;
+            if info.control_available {
+                return Ok(Some(i));
+            }
+            has_manager |= info.state() != LocalState::Inactive && info.role() == NodeRole::Manager;
+        }
+        if !has_manager {
+            return Ok(None);
+        }
+        if Instant::now() >= deadline {
+            bail!("the lab's managers did not become ready: see 'swarmctl lab ls'");
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Initializes the cluster on the first manager and returns the index of that member.
+async fn init_cluster(members: &[Member], clients: &[Client]) -> Result<usize> {
+    let index = members.iter().position(|m| m.is_manager).context("the lab has no manager")?;
+    let (member, client) = (&members[index], &clients[index]);
+    let request = InitRequest { advertise_addr: member.address.clone(), ..InitRequest::default() };
+    into_local_response(client.node().init(request).await).with_context(|| member.name.clone())?;
+    let deadline = Instant::now() + READY_TIMEOUT;
+    while !client.info().await?.control_available {
+        if Instant::now() >= deadline {
+            bail!("{}: the first manager did not become ready", member.name);
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    output::diagnostic(format_args!("{} initialized the cluster", member.name));
+    Ok(index)
+}
+
+/// Joins the member unless it has already joined. Retries while the cluster is unavailable, which happens on a busy machine.
+async fn join_member(member: &Member, client: &Client, request: JoinRequest) -> Result<()> {
+    let deadline = Instant::now() + JOIN_TIMEOUT;
+    while client.info().await?.state() == LocalState::Inactive {
+        let mut node = client.node();
+        let Ok(result) = timeout_at(deadline, node.join(request.clone())).await else {
+            bail!("{} did not join within {} s", member.name, JOIN_TIMEOUT.as_secs());
+        };
+        let is_unavailable = result.as_ref().is_err_and(|status| {
+            status.code() == Code::Unavailable
+                || ErrorReason::from_status(status) == ErrorReason::NoLeader
+        });
+        if is_unavailable && Instant::now() < deadline {
+            sleep(POLL_INTERVAL).await;
+            continue;
+        }
+        // An admitted node finishes joining in the background; `wait_until_ready` waits for it.
+        if result.is_err() && client.info().await?.state() != LocalState::Inactive {
+            output::diagnostic(format_args!("{} is joining", member.name));
+            break;
+        }
+        let response = into_local_response(result).with_context(|| member.name.clone())?;
+        let role = match response.role() {
+            NodeRole::Manager => "manager",
+            NodeRole::Worker => "worker",
+        };
+        output::diagnostic(format_args!("{} joined as a {role}", member.name));
+        break;
+    }
+    Ok(())
+}
+
+async fn wait_until_ready(manager_client: &Client, members: &[Member]) -> Result<()> {
+    let start = Instant::now();
+    let mut reported = false;
+    loop {
+        let nodes = call!(manager_client, list_nodes, ListNodesRequest::default())?.nodes;
+        let not_ready: Vec<&str> = members
+            .iter()
+            .filter(|m| !nodes.iter().any(|n| n.hostname() == m.name && is_ready(n, m.is_manager)))
+            .map(|m| m.name.as_str())
+            .collect();
+        if not_ready.is_empty() {
+            return Ok(());
+        }
+        if start.elapsed() >= READY_TIMEOUT {
+            bail!("not ready after {} s: {}", READY_TIMEOUT.as_secs(), not_ready.join(", "));
+        }
+        if !reported && start.elapsed() >= REPORT_DELAY {
+            output::diagnostic(format_args!(
+                "waiting for nodes to become ready: {}",
+                not_ready.join(", ")
+            ));
+            reported = true;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn is_ready(node: &Node, is_manager: bool) -> bool {
+    let ready = node.status.as_ref().is_some_and(|s| s.state() == NodeState::NodeReady);
+    let reachable =
+        node.manager_status.as_ref().is_some_and(|s| s.reachability() == Reachability::Reachable);
+    ready && (reachable || !is_manager)
+}

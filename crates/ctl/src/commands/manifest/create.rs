@@ -1,0 +1,48 @@
+//! `swarmctl manifest create`.
+
+use anyhow::Result;
+use clap::Args;
+use hyper::{Method, StatusCode};
+use swarm_api::image::ImageRef;
+use swarm_api::{CreateManifestListRequest, ManifestListEntry};
+
+use crate::client::{Client, into_local_response};
+use crate::commands::image;
+use crate::engine::json_progress::ProgressOutput;
+use crate::engine::{Engine, api_path, has_status};
+use crate::output;
+
+/// Options for `manifest create`.
+#[derive(Args, Debug)]
+pub struct CreateFlags {
+    /// Add the images to the list if it already exists
+    #[arg(short, long)]
+    amend: bool,
+    /// Name of the manifest list
+    #[arg(value_name = "LIST")]
+    list: String,
+    /// Images to include, one per platform (pulled if missing)
+    #[arg(value_name = "IMAGE", required = true)]
+    images: Vec<String>,
+}
+
+impl CreateFlags {
+    /// Creates the manifest list.
+    pub async fn run(self, client: &Client) -> Result<()> {
+        let engine = Engine::new(client, None);
+        for image in &self.images {
+            match engine.request(Method::GET, api_path(&["images", image, "json"], &[])).await {
+                Err(error) if has_status(&error, StatusCode::NOT_FOUND) => {
+                    image::pull(&engine, image, "", ProgressOutput::Stderr).await?;
+                }
+                result => drop(result?),
+            }
+        }
+        let to_entry = |image| ManifestListEntry { image, ..ManifestListEntry::default() };
+        let images = self.images.into_iter().map(to_entry).collect();
+        let name = ImageRef::parse(&self.list)?.to_string();
+        let request = CreateManifestListRequest { name: self.list, images, amend: self.amend };
+        into_local_response(client.images().create_manifest_list(request).await)?;
+        Ok(output::line(format_args!("Created manifest list {name}"))?)
+    }
+}

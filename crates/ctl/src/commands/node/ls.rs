@@ -1,0 +1,205 @@
+//! `swarmctl node ls`.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use clap::Args;
+use serde_json::{Value, json};
+use swarm_api::{ListNodesRequest, Node, Reachability};
+
+use crate::client::{Client, call};
+use crate::commands::cluster::get_cluster;
+use crate::filter::{Filter, FilterKeys, FilterSet};
+use crate::labels;
+use crate::listing::{Column, ListFlags, Listing};
+use crate::natural_sort::natural_cmp;
+use crate::task_list::capitalize;
+use swarm_docker_types::node::{availability, reachability, role, state};
+
+const COLUMNS: &[Column] = &[
+    ("ID", "_ID"),
+    ("HOSTNAME", "_Hostname"),
+    ("STATUS", "_Status"),
+    ("AVAILABILITY", "Availability"),
+    ("MANAGER STATUS", "ManagerStatus"),
+    ("ENGINE VERSION", "EngineVersion"),
+];
+
+const FILTERS: FilterKeys = FilterKeys(&[
+    ("id", &[]),
+    ("label", &[]),
+    ("membership", &["accepted", "pending"]),
+    ("name", &[]),
+    ("node.label", &[]),
+    ("role", &["manager", "worker"]),
+]);
+
+/// Options for `node ls`.
+#[derive(Args, Debug)]
+pub struct LsFlags {
+    /// Only show results that match a filter (repeatable)
+    #[arg(short, long, value_name = "KEY=VALUE", value_parser = FILTERS)]
+    filter: Vec<Filter>,
+    #[command(flatten)]
+    list: ListFlags,
+}
+
+impl LsFlags {
+    /// Lists the nodes that match the filters.
+    pub async fn run(self, client: &Client) -> Result<()> {
+        let filters = FilterSet::from(self.filter.as_slice());
+        let self_id = client.info().await?.node_id;
+        let mut nodes = call!(client, list_nodes, ListNodesRequest::default())?.nodes;
+        nodes.retain(|node| matches_filters(node, &filters));
+        nodes.sort_by(|a, b| natural_cmp(a.hostname(), b.hostname()));
+        let root_ca = get_cluster(client).await?.root_ca.unwrap_or_default();
+        let root_digest = root_ca.rotation.map_or(root_ca.digest, |rotation| rotation.digest);
+        let rows = nodes.iter().map(|node| row(node, &self_id, &root_digest)).collect();
+        Listing { columns: COLUMNS, rows, quiet_field: "ID" }.print(&self.list)
+    }
+}
+
+fn matches_filters(node: &Node, filters: &FilterSet) -> bool {
+    let node_labels = node.spec.as_ref().and_then(|s| s.annotations.as_ref()).map(|a| &a.labels);
+    let engine_labels =
+        node.description.as_ref().and_then(|d| d.engine.as_ref()).map(|e| &e.labels);
+    filters.allows("id", |id| node.id.starts_with(id))
+        && filters.allows("name", |name| node.hostname().starts_with(name))
+        && filters.allows("role", |r| r == role(node.role()))
+        // Nodes are accepted automatically when they join.
+        && filters.allows("membership", |membership| membership == "accepted")
+        && filters.labels_match("label", engine_labels)
+        && filters.labels_match("node.label", node_labels)
+}
+
+/// Returns the value of the `MANAGER STATUS` column, which is empty for workers.
+pub fn manager_status(node: &Node) -> String {
+    match &node.manager_status {
+        None => String::new(),
+        Some(m) if m.leader => "Leader".into(),
+        Some(m) if m.reachability() == Reachability::Unknown => "Unknown".into(),
+        Some(m) => capitalize(reachability(m.reachability())),
+    }
+}
+
+/// Formats a clock skew, e.g. `+3m2s` if the node is ahead of the leader. Returns an empty string for less than one second.
+fn format_skew(milliseconds: i64) -> String {
+    let seconds = Duration::from_millis(milliseconds.unsigned_abs()).as_secs();
+    match (seconds, milliseconds > 0) {
+        (0, _) => String::new(),
+        (_, ahead) => {
+            let sign = if ahead { '+' } else { '-' };
+            format!("{sign}{}", swarm_api::duration::format(Duration::from_secs(seconds)))
+        }
+    }
+}
+
+/// Returns the TLS status of the node: `Ready` if its certificate was issued by the root CA with digest `root_digest`.
+fn tls_status(node: &Node, root_digest: &str) -> &'static str {
+    match node.description.as_ref().and_then(|d| d.tls.as_ref()) {
+        None => "Unknown",
+        Some(tls) if tls.issuer == root_digest => "Ready",
+        Some(_) => "Needs Rotation",
+    }
+}
+
+fn row(node: &Node, self_id: &str, root_digest: &str) -> Value {
+    let spec = node.spec.clone().unwrap_or_default();
+    let status = node.status.clone().unwrap_or_default();
+    let engine = node.description.as_ref().and_then(|d| d.engine.as_ref());
+    let is_self = node.id == self_id;
+    let state = capitalize(state(status.state()));
+    let skew = format_skew(status.clock_skew_ms);
+    let disk_available =
+        status.disk.map(|disk_available| disk_available.available).unwrap_or_default();
+    let clock_remark = if skew.is_empty() { skew.clone() } else { format!("clock {skew}") };
+    let remarks: Vec<&str> =
+        [clock_remark.as_str(), &disk_available].into_iter().filter(|n| !n.is_empty()).collect();
+    let annotated_state = match remarks.as_slice() {
+        [] => state.clone(),
+        remarks => format!("{state} ({})", remarks.join(", ")),
+    };
+    let conflict_suffix = if status.hostname_conflict { " (taken)" } else { "" };
+    json!({
+        "ID": node.id,
+        "_ID": format!("{} {}", node.id, if is_self { "*" } else { " " }),
+        "Self": is_self,
+        "Hostname": node.hostname(),
+        "_Hostname": format!("{}{conflict_suffix}", node.hostname()),
+        "HostnameConflict": status.hostname_conflict,
+        "Status": state,
+        "_Status": annotated_state,
+        "ClockSkew": skew,
+        "DiskAvailable": disk_available,
+        "Availability": capitalize(availability(spec.availability())),
+        "ManagerStatus": manager_status(node),
+        "TLSStatus": tls_status(node, root_digest),
+        "EngineVersion": engine.map_or("", |e| e.version.as_str()),
+        "Labels": labels::join(spec.annotations.as_ref().map(|a| &a.labels)),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_api::disk_pressure::Level;
+    use swarm_api::{
+        DiskPressure, ManagerStatus, NodeDescription, NodeState, NodeStatus, NodeTlsInfo,
+    };
+
+    use super::*;
+
+    #[test]
+    fn marks_current_node_and_leader() {
+        let node = Node {
+            id: "abc".into(),
+            status: Some(NodeStatus { state: NodeState::NodeReady.into(), ..Default::default() }),
+            manager_status: Some(ManagerStatus { leader: true, ..Default::default() }),
+            ..Node::default()
+        };
+        let row = row(&node, "abc", "");
+        assert_eq!((&row["_ID"], &row["ID"]), (&json!("abc *"), &json!("abc")));
+        assert_eq!((&row["Status"], &row["ManagerStatus"]), (&json!("Ready"), &json!("Leader")));
+        assert_eq!(row["Availability"], "Active");
+    }
+
+    #[test]
+    fn reports_tls_status_and_filters_by_membership() {
+        let tls = NodeTlsInfo { issuer: "new".into(), ..NodeTlsInfo::default() };
+        let description = NodeDescription { tls: Some(tls), ..NodeDescription::default() };
+        let node = Node { description: Some(description), ..Node::default() };
+        assert_eq!(row(&node, "", "new")["TLSStatus"], "Ready");
+        assert_eq!(row(&node, "", "newer")["TLSStatus"], "Needs Rotation");
+        let filter = |text: &str| crate::filter::tests::filter_set(&[text]);
+        assert!(matches_filters(&node, &filter("membership=accepted")));
+        assert!(!matches_filters(&node, &filter("membership=pending")));
+    }
+
+    #[test]
+    fn shows_clock_skew_only_in_table_status() {
+        let status = |clock_skew_ms| {
+            let state = NodeState::NodeReady.into();
+            Some(NodeStatus { state, clock_skew_ms, ..Default::default() })
+        };
+        let fields = |skew| {
+            let row = row(&Node { status: status(skew), ..Node::default() }, "", "");
+            ["_Status", "Status", "ClockSkew"].map(|f| row[f].as_str().unwrap().to_owned())
+        };
+        assert_eq!(fields(0), ["Ready", "Ready", ""]);
+        assert_eq!(fields(182_400), ["Ready (clock +3m2s)", "Ready", "+3m2s"]);
+        assert_eq!(fields(-7_200_000), ["Ready (clock -2h0m0s)", "Ready", "-2h0m0s"]);
+    }
+
+    #[test]
+    fn shows_disk_pressure_next_to_status() {
+        let available = "120 MB left on /var/lib/swarmd".to_owned();
+        let disk = Some(DiskPressure { level: Level::Critical.into(), available });
+        let state = NodeState::NodeReady.into();
+        let status = Some(NodeStatus { state, disk, ..Default::default() });
+        let row = row(&Node { status, ..Node::default() }, "", "");
+        assert_eq!(row["_Status"], "Ready (120 MB left on /var/lib/swarmd)");
+        assert_eq!(
+            (&row["Status"], &row["DiskAvailable"]),
+            (&json!("Ready"), &json!("120 MB left on /var/lib/swarmd"))
+        );
+    }
+}

@@ -1,0 +1,134 @@
+//! `swarmctl stack`: manages stacks. A stack is the set of services, networks, secrets and configs with its namespace label.
+
+mod build;
+mod config;
+mod deploy;
+mod gc;
+mod logs;
+mod ls;
+mod plan;
+mod ps;
+mod quota;
+mod requests;
+mod rm;
+mod rotate;
+mod services;
+mod validate;
+mod versions;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use anyhow::{Context, Result, anyhow, bail};
+use clap::Subcommand;
+use swarm_api::object::Stored;
+use swarm_api::{Filters, ListServicesRequest, Service};
+use swarm_compose::{NAMESPACE_LABEL, Source};
+
+use crate::client::{Client, call};
+use crate::commands::service::print_warnings;
+use crate::error::join_errors;
+use crate::input;
+
+/// Subcommands of `swarmctl stack`.
+#[derive(Subcommand, Debug)]
+pub enum StackCommand {
+    /// Output the final Compose file, after merging and interpolation
+    Config(config::ConfigFlags),
+    /// Create or update a stack from Compose files
+    #[command(alias = "up")]
+    Deploy(deploy::DeployFlags),
+    /// Show logs from all of a stack's services
+    Logs(logs::LogsFlags),
+    /// List stacks
+    #[command(alias = "list")]
+    Ls(ls::LsFlags),
+    /// List a stack's tasks
+    Ps(ps::PsFlags),
+    /// Manage stack resource quotas for clients with the operator role
+    #[command(subcommand)]
+    Quota(quota::QuotaCommand),
+    /// Remove stacks
+    #[command(aliases = ["remove", "down"])]
+    Rm(rm::RmFlags),
+    /// List a stack's services
+    Services(services::ServicesFlags),
+}
+
+impl StackCommand {
+    /// Runs the subcommand.
+    pub async fn run(self, client: &Client) -> Result<()> {
+        match self {
+            Self::Config(flags) => flags.run().await,
+            Self::Deploy(flags) => flags.run(client).await,
+            Self::Logs(flags) => flags.run(client).await,
+            Self::Ls(flags) => flags.run(client).await,
+            Self::Ps(flags) => flags.run(client).await,
+            Self::Quota(command) => command.run(client).await,
+            Self::Rm(flags) => flags.run(client).await,
+            Self::Services(flags) => flags.run(client).await,
+        }
+    }
+}
+
+fn validate_name(stack: &str) -> Result<()> {
+    let invalid = stack.trim().is_empty() || stack.contains(['\'', '"']);
+    if invalid || swarm_api::name::validate_service(stack).is_err() {
+        bail!("invalid stack name: \"{stack}\"");
+    }
+    Ok(())
+}
+
+/// Returns a filter that matches the objects of `stack`.
+fn stack_filter(stack: &str) -> Option<Filters> {
+    let labels = BTreeMap::from([(NAMESPACE_LABEL.to_owned(), stack.to_owned())]);
+    Some(Filters { labels, ..Filters::default() })
+}
+
+/// Returns the name of the stack that `object` belongs to.
+fn stack_name<T: Stored>(object: &T) -> Option<&str> {
+    object.labels()?.get(NAMESPACE_LABEL).map(String::as_str)
+}
+
+/// Lists the services of `stack`.
+async fn list_stack_services(client: &Client, stack: &str) -> Result<Vec<Service>> {
+    let request = ListServicesRequest {
+        filters: stack_filter(stack),
+        omit_history: true,
+        ..ListServicesRequest::default()
+    };
+    let mut services = call!(client, list_services, request)?.services;
+    services.retain(|s| stack_name(s) == Some(stack));
+    Ok(services)
+}
+
+/// Prints Compose file warnings, or returns them as errors if `strict` is set.
+fn report_warnings(warnings: &[String], strict: bool) -> Result<()> {
+    if strict {
+        return join_errors(warnings.iter().map(|warning| anyhow!("{warning}")).collect());
+    }
+    print_warnings(warnings);
+    Ok(())
+}
+
+/// Converts Compose file arguments to sources. `-` and `<(command)` are read immediately and treated as stdin.
+async fn read_sources(files: &[String]) -> Result<Vec<Source>> {
+    let mut sources = Vec::new();
+    for file in files {
+        sources.push(match file.as_str() {
+            path if path == "-" || input::is_stream(path) => {
+                let text = input::read(path).await?;
+                Source::Stdin(String::from_utf8(text).context("stdin is not valid UTF-8")?)
+            }
+            path => Source::File(PathBuf::from(path)),
+        });
+    }
+    Ok(sources)
+}
+
+/// Returns the process environment for Compose variable interpolation.
+fn process_environment() -> BTreeMap<String, String> {
+    std::env::vars_os()
+        .filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_string().ok()?)))
+        .collect()
+}

@@ -1,0 +1,38 @@
+//! `swarmctl stack services`.
+
+use anyhow::Result;
+use clap::Args;
+
+use super::{list_stack_services, stack_name, validate_name};
+use crate::client::Client;
+use crate::commands::service;
+use crate::filter::Filter;
+use crate::listing::ListFlags;
+use crate::output;
+
+/// Options for `stack services`.
+#[derive(Args, Debug)]
+pub struct ServicesFlags {
+    /// Only show results that match a filter (repeatable)
+    #[arg(short, long, value_name = "KEY=VALUE", value_parser = service::FILTERS)]
+    filter: Vec<Filter>,
+    #[command(flatten)]
+    list: ListFlags,
+    /// Stack name
+    #[arg(value_name = "STACK")]
+    stack: String,
+}
+
+impl ServicesFlags {
+    /// Lists the stack's services.
+    pub async fn run(self, client: &Client) -> Result<()> {
+        validate_name(&self.stack)?;
+        if list_stack_services(client, &self.stack).await?.is_empty() {
+            output::diagnostic(format_args!("Nothing found in stack: {}", self.stack));
+            return Ok(());
+        }
+        let stack = self.stack.as_str();
+        let in_stack = |s: &swarm_api::Service| stack_name(s) == Some(stack);
+        service::list(client, &self.filter, &self.list, in_stack).await.map(drop)
+    }
+}
