@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use support::{Cluster, Outcome, binary, eventually, find_tool, workspace};
+use support::{Cluster, Outcome, binary, eventually, find_tool, isolate_network, workspace};
 use tempfile::TempDir;
 
 /// Read timeout after which an idle event stream is considered closed.
@@ -216,6 +216,7 @@ fn login_link_is_passed_in_private_file() {
 
 #[test]
 fn live_view_survives_manager_failover_and_reports_staleness() {
+    isolate_network();
     let flags = "--docker-api-tcp 0.0.0.0:2376";
     let cluster = Cluster::with_flags(3, 0, flags);
     let home = TempDir::new().expect("failed to create temp directory");
@@ -297,6 +298,7 @@ fn run_browser(
 
 #[test]
 fn browser_shows_rescheduling_logs_and_terminal() {
+    isolate_network();
     let cluster = Cluster::with_busybox(1, 2);
     // XSS payload that would execute if the UI did not escape it.
     let payload = "<img src=x onerror=alert(1)>";
@@ -315,6 +317,7 @@ fn browser_shows_rescheduling_logs_and_terminal() {
 
 #[test]
 fn browser_deploys_and_drains_with_keyboard_only() {
+    isolate_network();
     let cluster = Cluster::with_busybox(1, 1);
     let ui = WebUi::spawn(&mut cluster.ctl_command("m1", &["ui", "--no-open"]));
     run_browser("deploy", &ui.login_link, &[], |action| panic!("{action}"));
@@ -322,6 +325,7 @@ fn browser_deploys_and_drains_with_keyboard_only() {
 
 #[test]
 fn browser_logs_in_with_client_context_file() {
+    isolate_network();
     let cluster = Cluster::with_flags(1, 0, "--ui-addr 0.0.0.0:8443");
     let home = TempDir::new().expect("failed to create temp directory");
     let create = "swarmctl client create --role viewer reader";
