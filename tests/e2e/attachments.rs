@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use support::docker::DockerCli;
-use support::{Cluster, Outcome, eventually, find_tool};
+use support::{Cluster, Outcome, eventually};
 
 /// A cluster with the attachable network `app`, controlled through the Docker CLI.
 struct Fixture {
@@ -11,19 +11,17 @@ struct Fixture {
 }
 
 impl Fixture {
-    /// Returns `None` if `docker` is not installed.
-    fn new(managers: u8, workers: u8) -> Option<Self> {
-        find_tool("docker")?;
+    fn new(managers: u8, workers: u8) -> Self {
         let cluster = Cluster::new(managers, workers);
         cluster.lab().hosts().iter().for_each(|node| cluster.load_busybox(&node.name));
         let fixture = Self { cluster };
         fixture.docker("m1", "network create --driver overlay --attachable app").ok();
-        Some(fixture)
+        fixture
     }
 
     /// Runs `docker LINE` on a node.
     fn docker(&self, node: &str, line: &str) -> Outcome {
-        let docker = DockerCli::for_node(&self.cluster, node).expect("docker should be installed");
+        let docker = DockerCli::for_node(&self.cluster, node);
         docker.shell(&format!("docker {line}"))
     }
 
@@ -72,7 +70,7 @@ impl Fixture {
 
 #[test]
 fn attached_containers_and_services_connect_across_nodes() {
-    let Some(fixture) = Fixture::new(1, 2) else { return };
+    let fixture = Fixture::new(1, 2);
     fixture.cluster.create_web("web", "--network app --constraint node.hostname==m1");
     fixture.cluster.wait_running("m1", "web", 1);
     let id = fixture.run_idle("w1", "one", "--network-alias other");
@@ -137,7 +135,7 @@ const STARTUP_DIRS: [&str; 3] =
 
 #[test]
 fn daemon_kills_neither_leak_nor_duplicate_addresses() {
-    let Some(fixture) = Fixture::new(3, 1) else { return };
+    let fixture = Fixture::new(3, 1);
     let lab = fixture.cluster.lab();
     fixture.run_idle("w1", "kept", "");
     fixture.run_idle("m2", "far", "");

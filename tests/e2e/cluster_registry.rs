@@ -30,9 +30,8 @@ fn skopeo(cluster: &Cluster, args: &[&str]) -> Outcome {
 
 #[test]
 fn registry_access_requires_manager_role_or_credentials() {
-    if find_tool("docker-registry").is_none() || find_tool("skopeo").is_none() {
-        return;
-    }
+    find_tool("docker-registry");
+    find_tool("skopeo");
     let cluster = Cluster::unjoined(3);
     cluster.ctl("m1", &["init"]).ok();
     join(&cluster, "m2");
@@ -129,9 +128,7 @@ fn stack_builds_run_with_and_without_registry() {
     let output = deploy();
     assert!(output.contains("Service shop_web is unchanged"), "{output}");
 
-    if find_tool("docker-registry").is_none() {
-        return;
-    }
+    find_tool("docker-registry");
     cluster.ctl("m1", &["registry", "create", "--port", "5001"]).ok();
     write("compose.yaml", &compose_file("second"));
     deploy();

@@ -88,7 +88,7 @@ fn detaches_and_reattaches_terminal_on_remote_node() {
 
 #[test]
 fn docker_cli_reaches_task_containers_on_remote_nodes() {
-    let Some(docker) = find_tool("docker") else { return };
+    let docker = find_tool("docker");
     let cluster = Cluster::with_busybox(1, 1);
     let placement = ["--constraint", "node.hostname==w1"];
     cluster.create_service(

@@ -5,7 +5,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use support::docker::DockerCli;
-use support::{Cluster, Container, Outcome, Terminal, eventually, find_tool, get};
+use support::{Cluster, Container, Outcome, Terminal, eventually, get};
 
 /// A host with the busybox image and a Docker CLI connected to it.
 struct Host {
@@ -14,13 +14,11 @@ struct Host {
 }
 
 impl Host {
-    /// Returns `None` if `docker` is not installed.
-    fn new() -> Option<Self> {
-        find_tool("docker")?;
+    fn new() -> Self {
         let cluster = Cluster::unjoined(1);
         cluster.load_busybox("m1");
-        let docker = DockerCli::for_node(&cluster, "m1")?;
-        Some(Self { cluster, docker })
+        let docker = DockerCli::for_node(&cluster, "m1");
+        Self { cluster, docker }
     }
 
     /// Runs `docker LINE`.
@@ -58,7 +56,7 @@ impl Host {
 
 #[test]
 fn run_forwards_streams_and_exit_code_without_leaks() {
-    let Some(host) = Host::new() else { return };
+    let host = Host::new();
     let run = |line: &str| host.docker(&format!("run --rm {line}"));
     // The first run creates the default network, which later runs share.
     run("busybox true").ok();
@@ -89,7 +87,7 @@ fn run_forwards_streams_and_exit_code_without_leaks() {
 
 #[test]
 fn short_lived_container_output_is_never_lost() {
-    let Some(host) = Host::new() else { return };
+    let host = Host::new();
     std::thread::scope(|scope| {
         for thread in 0..4 {
             let host = &host;
@@ -110,7 +108,7 @@ fn short_lived_container_output_is_never_lost() {
 
 #[test]
 fn detaches_and_reattaches_terminal() {
-    let Some(host) = Host::new() else { return };
+    let host = Host::new();
     let on_terminal = |line: &str| Terminal::run(&host.docker.shell_command(line));
     let mut shell = on_terminal("exec docker run -it --name shell -e 'PS1=> ' busybox sh");
     shell.wait_for("> ");
@@ -152,7 +150,7 @@ fn detaches_and_reattaches_terminal() {
 
 #[test]
 fn inspects_updates_and_restarts_running_container() {
-    let Some(host) = Host::new() else { return };
+    let host = Host::new();
     let docker = |line: &str| host.docker(line).ok();
     let dir = tempfile::tempdir().expect("failed to create temp directory");
     let path = |name: &str| dir.path().join(name).display().to_string();
@@ -206,7 +204,7 @@ fn inspects_updates_and_restarts_running_container() {
 
 #[test]
 fn log_options_and_restart_policies_work() {
-    let Some(host) = Host::new() else { return };
+    let host = Host::new();
     let docker = |line: &str| host.docker(line).ok();
     let count_command = "sh -c 'seq 3; while [ ! -e /go ]; do usleep 20000; done; echo 4'";
     docker(&format!("run -d --name count busybox {count_command}"));
@@ -251,7 +249,7 @@ fn log_options_and_restart_policies_work() {
 
 #[test]
 fn local_networks_provide_dns_and_published_ports() {
-    let Some(host) = Host::new() else { return };
+    let host = Host::new();
     let docker = |line: &str| host.docker(line).ok();
     docker("network create shop");
     let serve = "sh -c 'mkdir /w; hostname > /w/index.html; exec httpd -f -p 80 -h /w'";
@@ -308,7 +306,7 @@ fn local_networks_provide_dns_and_published_ports() {
 
 #[test]
 fn killed_daemon_neither_loses_nor_leaks_containers() {
-    let Some(host) = Host::new() else { return };
+    let host = Host::new();
     host.docker("run -d --name stays -p 8080:80 busybox httpd -f -p 80 -h /etc").ok();
     let id_and_pid = || host.docker("inspect -f '{{.Id}} {{.State.Pid}}' stays").ok();
     let (before, expected) = (host.resource_summary(), id_and_pid());

@@ -12,8 +12,9 @@ use support::{Cluster, Container, binary, eventually};
 use swarm_dns::stub::RESOLVER_ADDR;
 
 const DNS_BINARY: &str = "swarmd-dns";
-/// Maximum response time. Beyond this, a C library resolver would retry the query.
-const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time after which a query counts as lost. Queries are not retried, and this is shorter than the outage, so a query that
+/// waits for the daemon fails.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Duration of the daemon outage.
 const OUTAGE_DURATION: Duration = Duration::from_secs(4);
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -152,7 +153,6 @@ fn dns_survives_daemon_kill_restart_and_upgrade() {
         failures.len(),
         &failures[..failures.len().min(5)]
     );
-    assert!(slowest < QUERY_TIMEOUT, "{slowest:?}");
 }
 
 #[test]

@@ -19,12 +19,12 @@ struct Docker {
 }
 
 impl Docker {
-    fn start() -> Option<Self> {
-        let binary = find_tool("docker")?;
+    fn start() -> Self {
+        let binary = find_tool("docker");
         let cluster = Cluster::unjoined(1);
         cluster.load_busybox("m1");
         let dir = TempDir::new().expect("failed to create temp directory");
-        Some(Self { cluster, binary, dir, buildkit_env: "0" })
+        Self { cluster, binary, dir, buildkit_env: "0" }
     }
 
     /// Runs a shell command in which `docker` invokes the CLI.
@@ -55,7 +55,7 @@ impl Docker {
 
 #[test]
 fn onbuild_trigger_copies_from_otherwise_unused_stage() {
-    let Some(docker) = Docker::start() else { return };
+    let docker = Docker::start();
     let dockerfile = "FROM busybox AS files\nRUN echo made > /made\n\
         FROM busybox AS base\nONBUILD COPY --from=files /made /taken\nFROM base\n";
     docker.write_files(&[("app/Dockerfile", dockerfile)]);
@@ -65,7 +65,7 @@ fn onbuild_trigger_copies_from_otherwise_unused_stage() {
 
 #[test]
 fn multi_stage_build_caches_unchanged_steps() {
-    let Some(docker) = Docker::start() else { return };
+    let docker = Docker::start();
     let dockerfile = "ARG BASE=busybox\n\
         FROM $BASE AS build\n\
         ARG VERSION=1\n\
@@ -113,7 +113,7 @@ fn multi_stage_build_caches_unchanged_steps() {
 
 #[test]
 fn supports_modern_dockerfile_instructions() {
-    let Some(docker) = Docker::start() else { return };
+    let docker = Docker::start();
     let dockerfile = "# syntax=docker/dockerfile:1\n\
         FROM busybox AS tools\n\
         RUN <<EOF\necho one > /one\necho two > /two\nEOF\n\
@@ -166,7 +166,7 @@ fn supports_modern_dockerfile_instructions() {
 
 #[test]
 fn rejects_files_that_layers_cannot_contain() {
-    let Some(docker) = Docker::start() else { return };
+    let docker = Docker::start();
     for (command, reason) in [
         ("touch /.wh.bin", "/.wh.bin: file names starting with .wh. are not allowed"),
         // A fully sparse file.
@@ -183,7 +183,7 @@ fn rejects_files_that_layers_cannot_contain() {
 
 #[test]
 fn errors_report_line_and_leave_no_containers() {
-    let Some(docker) = Docker::start() else { return };
+    let docker = Docker::start();
     for (dockerfile, reason) in [
         ("FROM busybox\n\nRUN echo before && \\\n  exit 3\n", "returned a non-zero code: 3"),
         ("FROM busybox\n\nRUN echo before && \\\n  exit 3\n", "   3 | >>> RUN echo before"),
@@ -206,7 +206,7 @@ fn errors_report_line_and_leave_no_containers() {
 
 #[test]
 fn client_disconnect_cancels_build() {
-    let Some(docker) = Docker::start() else { return };
+    let docker = Docker::start();
     docker.write_files(&[("app/Dockerfile", "FROM busybox\nRUN echo started; sleep 1000\n")]);
     // Bypass the shell function; otherwise `kill` would only hit the CLI's parent subshell.
     let line = "\"$program\" build app > output 2>&1 & until grep -qx started output; do sleep \
@@ -220,7 +220,7 @@ fn client_disconnect_cancels_build() {
 
 #[test]
 fn builds_are_reproducible_with_source_date_epoch() {
-    let Some(docker) = Docker::start() else { return };
+    let docker = Docker::start();
     let dockerfile = "FROM busybox\nWORKDIR /made\nCOPY . .\nRUN date > /dev/null; echo x > y\n";
     docker.write_files(&[("app/Dockerfile", dockerfile), ("app/file", "text")]);
     let flags = "--no-cache --build-arg SOURCE_DATE_EPOCH=1700000000";
@@ -236,7 +236,7 @@ fn builds_are_reproducible_with_source_date_epoch() {
 
 #[test]
 fn swarmctl_build_keeps_secrets_out_of_image() {
-    let Some(docker) = Docker::start() else { return };
+    let docker = Docker::start();
     let dockerfile = "FROM busybox\n\
         RUN --mount=type=secret,id=key,required sha256sum < /run/secrets/key > /sum\n\
         COPY . /files\n\

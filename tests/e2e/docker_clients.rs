@@ -32,7 +32,7 @@ fn traefik_flags(name: &str) -> String {
 
 #[test]
 fn traefik_routes_by_labels_and_tracks_changes() {
-    let Some(traefik) = find_tool("traefik") else { return };
+    let traefik = find_tool("traefik");
     let cluster = Cluster::with_busybox(1, 0);
     cluster.shell("m1", "swarmctl network create net").ok();
     cluster.create_web("one", &traefik_flags("one"));
@@ -105,7 +105,7 @@ fn describe_target(target: &Value) -> String {
 
 #[test]
 fn prometheus_discovers_and_scrapes_swarm_targets() {
-    let Some(prometheus) = find_tool("prometheus") else { return };
+    let prometheus = find_tool("prometheus");
     let cluster = Cluster::with_busybox(1, 0);
     cluster.shell("m1", "swarmctl network create net").ok();
     let serve = "mkdir /w; echo visits 1 > /w/metrics; exec httpd -f -p 80 -h /w";
@@ -136,7 +136,7 @@ fn prometheus_discovers_and_scrapes_swarm_targets() {
 
 #[test]
 fn lazydocker_lists_task_container_and_shows_logs() {
-    let Some(lazydocker) = find_tool("lazydocker") else { return };
+    let lazydocker = find_tool("lazydocker");
     let cluster = Cluster::with_busybox(1, 0);
     let script = "echo hello world; sleep 1000";
     cluster.create_service("m1", &["--name", "web", "busybox", "sh", "-c", script]);
@@ -153,7 +153,7 @@ fn lazydocker_lists_task_container_and_shows_logs() {
 
 #[test]
 fn docker_cli_deploys_and_removes_demo_stack() {
-    let Some(docker) = find_tool("docker") else { return };
+    let docker = find_tool("docker");
     let cluster = Cluster::new(1, 0);
     demo::load_images(&cluster);
     let home = TempDir::new().expect("failed to create temp directory");

@@ -3,17 +3,17 @@
 use support::docker::DockerCli;
 use support::{Cluster, Outcome, eventually};
 
-/// Starts a host outside a cluster. Returns it with a function that runs `docker LINE`, or `None` if `docker` is not installed.
-fn start_host() -> Option<(Cluster, impl Fn(&str) -> Outcome)> {
+/// Starts a host outside a cluster. Returns it with a function that runs `docker LINE`.
+fn start_host() -> (Cluster, impl Fn(&str) -> Outcome) {
     let cluster = Cluster::unjoined(1);
     cluster.load_busybox("m1");
-    let docker = DockerCli::for_node(&cluster, "m1")?;
-    Some((cluster, move |line: &str| docker.shell(&format!("docker {line}"))))
+    let docker = DockerCli::for_node(&cluster, "m1");
+    (cluster, move |line: &str| docker.shell(&format!("docker {line}")))
 }
 
 #[test]
 fn invalid_operations_fail_with_docker_error_messages() {
-    let Some((_cluster, docker)) = start_host() else { return };
+    let (_cluster, docker) = start_host();
     docker("run -d --name runs --log-driver none busybox sleep 1000").ok();
     docker("create --name rests busybox true").ok();
     for (line, reason) in [
@@ -45,7 +45,7 @@ fn invalid_operations_fail_with_docker_error_messages() {
 
 #[test]
 fn containers_have_generated_names_defaults_and_health_logs() {
-    let Some((_cluster, docker)) = start_host() else { return };
+    let (_cluster, docker) = start_host();
     let failing_check =
         "--health-cmd 'echo unwell; exit 3' --health-interval 100ms --health-retries 2";
     let id = docker(&format!("run -d {failing_check} busybox sleep 1000")).ok();
@@ -69,7 +69,7 @@ fn containers_have_generated_names_defaults_and_health_logs() {
 
 #[test]
 fn emits_container_network_volume_and_image_events() {
-    let Some((_cluster, docker)) = start_host() else { return };
+    let (_cluster, docker) = start_host();
     docker("run --rm -v data:/data --name one busybox true").ok();
     docker("run -d --name two busybox sleep 1000").ok();
     assert_eq!(docker("exec two sh -c 'exit 3'").code, Some(3));

@@ -14,14 +14,12 @@ struct Host {
 }
 
 impl Host {
-    /// Returns `None` if docker-compose is not installed.
-    fn new() -> Option<Self> {
-        let python = find_tool("docker-compose/bin/python")?;
-        find_tool("docker")?;
+    fn new() -> Self {
+        let python = find_tool("docker-compose/bin/python");
         let cluster = Cluster::unjoined(1);
         cluster.load_busybox("m1");
-        let docker = DockerCli::for_node(&cluster, "m1")?;
-        Some(Self { cluster, docker, python })
+        let docker = DockerCli::for_node(&cluster, "m1");
+        Self { cluster, docker, python }
     }
 
     /// Runs `docker-compose LINE` for a project.
@@ -51,7 +49,7 @@ impl Host {
 
 #[test]
 fn deploys_recreates_and_removes_web_and_database() {
-    let Some(host) = Host::new() else { return };
+    let host = Host::new();
     let compose = |line: &str| host.compose("shop", line);
     compose("up -d").ok();
     host.wait_for_page(8080, "first\n");
@@ -81,7 +79,7 @@ fn deploys_recreates_and_removes_web_and_database() {
 
 #[test]
 fn reads_settings_from_files_and_publishes_ports() {
-    let Some(host) = Host::new() else { return };
+    let host = Host::new();
     let compose = |line: &str| host.compose("settings", line);
     compose("up -d").ok();
     host.wait_for_page(8081, "hello from here\n");
@@ -99,7 +97,7 @@ fn reads_settings_from_files_and_publishes_ports() {
 
 #[test]
 fn supports_network_modes_restarts_and_scaling() {
-    let Some(host) = Host::new() else { return };
+    let host = Host::new();
     let compose = |line: &str| host.compose("modes", line);
     compose("up -d --scale worker=3").ok();
     eventually("every service has logged its expected lines", || {
@@ -120,7 +118,7 @@ fn supports_network_modes_restarts_and_scaling() {
 
 #[test]
 fn builds_services_from_their_directories() {
-    let Some(host) = Host::new() else { return };
+    let host = Host::new();
     let compose = |line: &str| host.compose("built", line);
     compose("build").ok();
     assert_eq!(compose("run --rm -T page").ok(), "composed");

@@ -15,9 +15,9 @@ struct Docker<'a> {
 }
 
 impl<'a> Docker<'a> {
-    fn for_cluster(cluster: &'a Cluster) -> Option<Self> {
+    fn for_cluster(cluster: &'a Cluster) -> Self {
         let home = TempDir::new().expect("failed to create temp directory");
-        Some(Self { cluster, binary: find_tool("docker")?, home })
+        Self { cluster, binary: find_tool("docker"), home }
     }
 
     /// Runs a shell command in which `docker` invokes the CLI.
@@ -49,7 +49,7 @@ impl<'a> Docker<'a> {
 #[test]
 fn image_lifecycle_from_import_to_removal() {
     let cluster = Cluster::unjoined(1);
-    let Some(docker) = Docker::for_cluster(&cluster) else { return };
+    let docker = Docker::for_cluster(&cluster);
     docker.create_rootfs();
     let change = "-c 'CMD [\"echo\", \"imported\"]' -c 'ENV WORD=\"a b\"'";
     docker.run(&format!("docker import -m made {change} - box:1 < root.tar")).ok();
@@ -87,7 +87,7 @@ fn image_lifecycle_from_import_to_removal() {
 #[test]
 fn invalid_image_operations_fail_without_leftovers() {
     let cluster = Cluster::unjoined(1);
-    let Some(docker) = Docker::for_cluster(&cluster) else { return };
+    let docker = Docker::for_cluster(&cluster);
     docker.create_rootfs();
     docker.run("head -c 9000000 /dev/urandom > junk; head -c 300000 root.tar > half").ok();
     docker.run(&format!("head -c 300000 {} > half-image", busybox().display())).ok();
@@ -128,8 +128,8 @@ fn push_and_pull_preserve_digest() {
     let certificates = TempDir::new().expect("failed to create temp directory");
     let flags = format!("--registry-certs {}", certificates.path().display());
     let cluster = Cluster::with_flags(1, 0, &flags);
-    let Some(docker) = Docker::for_cluster(&cluster) else { return };
-    let Some(registry) = Registry::start(&cluster, "m1") else { return };
+    let docker = Docker::for_cluster(&cluster);
+    let registry = Registry::start(&cluster, "m1");
     let auth_registry = registry.start_auth_endpoint();
     let cert_dir = certificates.path().join(&auth_registry.address);
     std::fs::create_dir_all(&cert_dir).expect("failed to create certificate directory");

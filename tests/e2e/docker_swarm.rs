@@ -45,7 +45,7 @@ impl Hosts {
 
 #[test]
 fn docker_cli_manages_swarm_lifecycle() {
-    let Some(docker) = find_tool("docker") else { return };
+    let docker = find_tool("docker");
     let home = TempDir::new().expect("failed to create temp directory");
     let hosts = Hosts { cluster: Cluster::unjoined(2), docker, home };
     let address = hosts.cluster.address("m1");

@@ -20,15 +20,10 @@ struct Clients {
 }
 
 impl Clients {
-    /// Returns `None` if `docker` is not installed.
-    fn new(managers: u8, workers: u8) -> Option<Self> {
-        let docker = find_tool("docker")?;
+    fn new(managers: u8, workers: u8) -> Self {
+        let docker = find_tool("docker");
         let cluster = Cluster::with_flags(managers, workers, DAEMON_FLAGS);
-        Some(Self {
-            cluster,
-            docker,
-            dir: TempDir::new().expect("failed to create temp directory"),
-        })
+        Self { cluster, docker, dir: TempDir::new().expect("failed to create temp directory") }
     }
 
     fn create_client(&self, name: &str, flags: &str) {
@@ -92,7 +87,7 @@ impl Drop for KillOnDrop {
 
 #[test]
 fn tcp_api_serves_client_until_it_is_removed() {
-    let Some(clients) = Clients::new(1, 1) else { return };
+    let clients = Clients::new(1, 1);
     clients.create_client("admin", "--role admin");
     clients.create_client("viewer", "--role viewer");
     for node in ["m1", "w1"] {
@@ -126,7 +121,7 @@ fn tcp_api_serves_client_until_it_is_removed() {
 
 #[test]
 fn rejects_unauthorized_certificates_with_reason() {
-    let Some(clients) = Clients::new(1, 0) else { return };
+    let clients = Clients::new(1, 0);
     clients.create_client("viewer", "--role viewer");
     clients.wait_served("m1", "viewer");
     clients.create_client("late", "--role admin --expires 1s");
@@ -155,7 +150,7 @@ fn rejects_unauthorized_certificates_with_reason() {
 
 #[test]
 fn client_keeps_working_after_root_ca_rotation() {
-    let Some(clients) = Clients::new(1, 0) else { return };
+    let clients = Clients::new(1, 0);
     clients.create_client("admin", "--role admin");
     clients.wait_served("m1", "admin");
     for _ in 0..2 {

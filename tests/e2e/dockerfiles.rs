@@ -187,7 +187,7 @@ fn describe_entry(entry: &mut Entry<'_, &[u8]>) -> String {
 
 #[test]
 fn built_images_match_docker() {
-    let Some(binary) = find_tool("docker") else { return };
+    let binary = find_tool("docker");
     let dir = workspace().join("tests/e2e/dockerfiles");
     let context = TempDir::new().expect("failed to create temp directory");
     let mut create_context = Command::new("sh");

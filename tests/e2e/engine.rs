@@ -310,9 +310,13 @@ fn security_options_are_applied_or_rejected() {
     let inspected = cluster.ctl("m1", &["service", "inspect", "s"]).ok();
     assert!(inspected.contains("\"NoNewPrivileges\": true"), "{inspected}");
 
-    if !Path::new("/sys/module/apparmor").exists() {
-        let options = ["--security-opt", "apparmor=web", "--restart-condition", "none"];
-        cluster.create_service("m1", &[&["--name", "a"], &options[..], &command[..]].concat());
-        cluster.wait_task_error("m1", "a", "AppArmor is not enabled on this node");
-    }
+    let options = ["--security-opt", "apparmor=web", "--restart-condition", "none"];
+    cluster.create_service("m1", &[&["--name", "a"], &options[..], &command[..]].concat());
+    let enabled = std::fs::read_to_string("/sys/module/apparmor/parameters/enabled");
+    let expected = if enabled.is_ok_and(|text| text.starts_with('Y')) {
+        "AppArmor profile"
+    } else {
+        "AppArmor is not enabled on this node"
+    };
+    cluster.wait_task_error("m1", "a", expected);
 }

@@ -204,7 +204,7 @@ fn build_mounts_and_symlinks_cannot_reach_host() {
 #[test]
 fn docker_cp_respects_read_only_root_filesystem() {
     let fixture = Fixture::new();
-    let Some(docker) = DockerCli::for_node(&fixture.cluster, "m1") else { return };
+    let docker = DockerCli::for_node(&fixture.cluster, "m1");
     let local = tempfile::tempdir().expect("failed to create temp directory");
     let shell = |line: &str| docker.shell(&format!("cd {} && {line}", local.path().display()));
     shell("docker run --rm -v shared:/vol busybox ln -s /etc /vol/out").ok();

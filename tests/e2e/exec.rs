@@ -138,7 +138,7 @@ fn exec_forwards_streams_exit_code_and_user() {
 
 #[test]
 fn docker_cli_execs_and_attaches_to_task_container() {
-    let Some(docker) = find_tool("docker") else { return };
+    let docker = find_tool("docker");
     let cluster = Cluster::with_busybox(1, 0);
     let line = "while [ ! -e /go ]; do echo beat; usleep 20000; done; echo err >&2; exit 3";
     let flags = ["--name", "s", "--restart-condition", "none", "busybox", "sh", "-c", line];

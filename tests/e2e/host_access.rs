@@ -49,7 +49,7 @@ devices:
 #[test]
 fn cdi_device_applies_all_container_edits() {
     let cluster = Cluster::with_busybox(1, 0);
-    let Some(docker) = DockerCli::for_node(&cluster, "m1") else { return };
+    let docker = DockerCli::for_node(&cluster, "m1");
     let run_with_gpus = "docker run --rm --gpus all busybox env";
     let no_driver_error = "could not select device driver \"\" with capabilities: [[gpu]]";
     assert!(docker.shell(run_with_gpus).stderr.contains(no_driver_error));
@@ -86,7 +86,7 @@ fn cdi_device_applies_all_container_edits() {
 fn shared_mounts_propagate_between_host_and_container() {
     let cluster = Cluster::unjoined(1);
     cluster.load_busybox("m1");
-    let Some(docker) = DockerCli::for_node(&cluster, "m1") else { return };
+    let docker = DockerCli::for_node(&cluster, "m1");
     let run_on_host = |line: &str| cluster.run_on_host("m1", line).ok();
     run_on_host(
         "mkdir /run/both && mount --bind /run/both /run/both && mount --make-private /run/both",
@@ -125,7 +125,7 @@ fn shared_mounts_propagate_between_host_and_container() {
 fn remote_hosts_reach_only_published_ports() {
     let cluster = Cluster::unjoined(2);
     cluster.load_busybox("m1");
-    let Some(docker) = DockerCli::for_node(&cluster, "m1") else { return };
+    let docker = DockerCli::for_node(&cluster, "m1");
     let serve =
         "mkdir /www; echo here > /www/index.html; httpd -p 80 -h /www; exec httpd -f -p 81 -h /www";
     docker.shell(&format!("docker run -d --name web -p 8080:80 busybox sh -c '{serve}'")).ok();

@@ -10,13 +10,12 @@ struct Fixture {
 }
 
 impl Fixture {
-    /// Prints a message and returns `None` if any tool is not installed.
-    fn with_tools(tools: &[&str]) -> Option<Self> {
+    fn with_tools(tools: &[&str]) -> Self {
         for tool in tools {
-            find_tool(tool)?;
+            find_tool(tool);
         }
         let dir = TempDir::new().expect("failed to create temp directory");
-        Some(Self { cluster: Cluster::with_busybox(1, 0), dir })
+        Self { cluster: Cluster::with_busybox(1, 0), dir }
     }
 
     fn path(&self, name: &str) -> String {
@@ -42,7 +41,7 @@ impl Fixture {
 
 #[test]
 fn loads_umoci_image_with_tag_and_digest() {
-    let Some(fixture) = Fixture::with_tools(&["umoci", "skopeo"]) else { return };
+    let fixture = Fixture::with_tools(&["umoci", "skopeo"]);
     fixture.save("busybox", "ours.tar");
     fixture.run(
         "mkdir layout; tar -C layout -xf ours.tar; \
@@ -60,8 +59,8 @@ fn loads_umoci_image_with_tag_and_digest() {
 
 #[test]
 fn buildah_multi_platform_image_survives_load_and_push() {
-    let Some(fixture) = Fixture::with_tools(&["buildah", "skopeo"]) else { return };
-    let Some(_registry) = Registry::start(&fixture.cluster, "m1") else { return };
+    let fixture = Fixture::with_tools(&["buildah", "skopeo"]);
+    let _registry = Registry::start(&fixture.cluster, "m1");
     let image = format!("{REGISTRY_ADDR}/tools/both:1");
     let digest = fixture.run(&format!(
         "b() {{ buildah --root $PWD/store --runroot $PWD/run --storage-driver vfs \"$@\"; }}; \

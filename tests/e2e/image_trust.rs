@@ -140,7 +140,7 @@ impl Operator {
 #[test]
 fn digest_reference_creates_no_tag() {
     let cluster = Cluster::new(1, 1);
-    let registry = Registry::start(&cluster, "m1").expect("docker-registry should be installed");
+    let registry = Registry::start(&cluster, "m1");
     let original = registry.push(&busybox(), "app", "1");
     let digest = pinned_digest(&cluster, &original);
     // m1 pulls the image from the registry on its loopback address, and w1 fetches it from m1.
@@ -238,7 +238,7 @@ fn operator_runs_only_images_of_allowed_repositories() {
     let private_id = build(&cluster, "bank/private:1");
     build(&cluster, "shop/web:1");
     build(&cluster, "base/java:1");
-    let registry = Registry::start(&cluster, "m1").expect("docker-registry should be installed");
+    let registry = Registry::start(&cluster, "m1");
     let public = registry.push(&busybox(), "public", "1");
     let operator = Operator::new(&cluster, "ci", "--stack shop");
 

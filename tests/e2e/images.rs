@@ -100,7 +100,7 @@ fn images_are_loaded_imported_tagged_run_and_removed() {
 #[test]
 fn pulls_fall_back_to_peers_without_registry() {
     let cluster = Cluster::new(1, 2);
-    let Some(registry) = Registry::start(&cluster, "m1") else { return };
+    let registry = Registry::start(&cluster, "m1");
     let image = registry.push(&busybox(), "tools/busybox", "1");
     let pulled = cluster.ctl("m1", &["image", "pull", &image]).ok();
     assert!(pulled.contains(&image), "{pulled}");
@@ -144,7 +144,7 @@ fn image_on_one_node_is_distributed_by_digest() {
 fn image_gc_removes_only_unused_pullable_images() {
     // Any disk exceeds a 1% threshold.
     let cluster = Cluster::with_flags(1, 0, "--image-gc 1:0");
-    let Some(_registry) = Registry::start(&cluster, "m1") else { return };
+    let _registry = Registry::start(&cluster, "m1");
     let dir = tempfile::tempdir().expect("failed to create temp directory");
     let path = dir.path().display().to_string();
     let build = |name: &str| {

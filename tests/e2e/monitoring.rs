@@ -112,7 +112,7 @@ fn dashboard_queries() -> Vec<String> {
 
 #[test]
 fn bundled_prometheus_config_scrapes_all_nodes() {
-    let Some(prometheus) = find_tool("prometheus") else { return };
+    let prometheus = find_tool("prometheus");
     let flags = "--docker-api-tcp 0.0.0.0:2376 --metrics-addr 0.0.0.0:9323";
     let cluster = Cluster::with_flags(1, 1, flags);
     let dir = TempDir::new().expect("failed to create temp directory");
@@ -157,7 +157,7 @@ fn bundled_prometheus_config_scrapes_all_nodes() {
 
 #[test]
 fn bundled_alert_rules_pass_promtool() {
-    let Some(promtool) = find_tool("promtool") else { return };
+    let promtool = find_tool("promtool");
     for line in [
         "check config --syntax-only prometheus.yml",
         "check rules rules.yml",

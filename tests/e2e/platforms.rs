@@ -20,9 +20,7 @@ fn architectures(index: &str) -> Vec<String> {
 
 #[test]
 fn multi_platform_build_pushes_image_index() {
-    if find_tool("docker-registry").is_none() {
-        return;
-    }
+    find_tool("docker-registry");
     let cluster = Cluster::with_busybox(2, 0);
     cluster.ctl("m1", &["registry", "create"]).ok();
     let dir = TempDir::new().expect("failed to create temp directory");

@@ -45,7 +45,7 @@ fn private_images_run_everywhere_without_exposing_credentials() {
     let certificates = tempfile::tempdir().expect("failed to create temp directory");
     let flags = format!("--registry-certs {}", certificates.path().display());
     let cluster = Cluster::with_flags(1, 2, &flags);
-    let Some(registry) = Registry::start(&cluster, "m1") else { return };
+    let registry = Registry::start(&cluster, "m1");
     let auth_registry = registry.start_auth_endpoint();
     registry.push(&busybox(), "team/app", "1");
     let image = format!("{}/team/app:1", auth_registry.address);

@@ -254,7 +254,7 @@ fn context_supports_socket_tls_ssh_and_docker_import() {
     assert!(error.contains("context \"tls\" is in use"), "{error}");
     remote.ctl("default", "context export tls copy.dockercontext").ok();
 
-    let Some(docker) = find_tool("docker") else { return };
+    let docker = find_tool("docker");
     let docker = |line: &str| {
         let mut command = Command::new(&docker);
         command.args(line.split(' ')).current_dir(remote.home.path());

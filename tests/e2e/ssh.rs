@@ -16,9 +16,8 @@ struct SshFixture {
 }
 
 impl SshFixture {
-    /// Returns `None` and prints a message if OpenSSH is not installed.
-    fn new() -> Option<Self> {
-        let (server, client) = (find_tool("sshd")?, find_tool("ssh")?);
+    fn new() -> Self {
+        let (server, client) = (find_tool("sshd"), find_tool("ssh"));
         let fixture = Self {
             cluster: Cluster::with_busybox(1, 1),
             home: TempDir::new().expect("failed to create temp directory"),
@@ -57,7 +56,7 @@ impl SshFixture {
             .expect("failed to set permissions");
         let start = format!("mkdir -p /run/sshd && {} -f {home}/sshd_config", server.display());
         fixture.cluster.run_on_host("m1", &start).ok();
-        Some(fixture)
+        fixture
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -107,7 +106,7 @@ fn last_error_line(outcome: &Outcome) -> &str {
 
 #[test]
 fn context_connects_through_real_sshd() {
-    let Some(fixture) = SshFixture::new() else { return };
+    let fixture = SshFixture::new();
     let ctl = |args: &[&str]| fixture.ctl("user", args);
     let endpoint = format!("host={}", fixture.ssh_url());
     ctl(&["context", "create", "far", "--docker", &endpoint]).ok();
@@ -135,7 +134,7 @@ fn path_str(path: &Path) -> &str {
 
 #[test]
 fn ssh_failures_report_their_cause() {
-    let Some(fixture) = SshFixture::new() else { return };
+    let fixture = SshFixture::new();
     let host = fixture.ssh_url();
     let outcome = fixture.ctl("stranger", &["--host", &host, "node", "ls"]);
     let expected = format!("ssh login to root@{} failed", fixture.cluster.address("m1"));

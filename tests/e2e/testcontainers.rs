@@ -6,8 +6,8 @@ use support::{Cluster, Outcome, eventually, find_tool, postgres, workspace};
 
 #[test]
 fn starts_database_container_and_cleans_up() {
-    let Some(python) = find_tool("testcontainers/bin/python") else { return };
-    let Some(image) = postgres() else { return };
+    let python = find_tool("testcontainers/bin/python");
+    let image = postgres();
     let cluster = Cluster::unjoined(1);
     cluster.ctl("m1", &["image", "load", "-q", "-i", &image.display().to_string()]).ok();
     let mut test = Command::new(python);

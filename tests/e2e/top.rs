@@ -64,7 +64,7 @@ impl Drop for TmuxSession {
 
 #[test]
 fn displays_cluster_and_handles_key_bindings() {
-    let Some(tmux) = find_tool("tmux") else { return };
+    let tmux = find_tool("tmux");
     let cluster = Cluster::with_busybox(1, 1);
     let line = "echo written by $(hostname); exec sleep 1000";
     cluster.create_service("m1", &["--name", "web", "busybox", "sh", "-c", line]);

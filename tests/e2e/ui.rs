@@ -266,23 +266,15 @@ fn live_view_survives_manager_failover_and_reports_staleness() {
         _ => panic!("{action}"),
     };
     let browser_ui = WebUi::spawn(&mut ctl(&["--context", "anna", "ui", "--no-open"]));
-    if !run_browser("failover", &browser_ui.login_link, &[], on_action) {
-        on_action("kill-leader");
-    }
+    run_browser("failover", &browser_ui.login_link, &[], on_action);
     wait_for_line(&|line| line.contains("/service/late")).expect("new service should appear");
     wait_for_line(&is_fresh).expect("expected an up-to-date status after failover");
 }
 
 /// Runs a scenario from `ui/browser.py` in a browser, calling `on_action` for each action that the script requests.
-/// Returns whether a browser is available.
-fn run_browser(
-    scenario: &str,
-    address: &str,
-    extra_args: &[&str],
-    on_action: impl Fn(&str),
-) -> bool {
-    let Some(python) = find_tool("browser/bin/python") else { return false };
-    let Some(browser) = find_tool("chromium") else { return false };
+fn run_browser(scenario: &str, address: &str, extra_args: &[&str], on_action: impl Fn(&str)) {
+    let python = find_tool("browser/bin/python");
+    let browser = find_tool("chromium");
     let mut test = Command::new(python);
     test.arg(workspace().join("tests/e2e/ui/browser.py")).arg(browser);
     test.args([scenario, address]).args(extra_args).stdin(Stdio::null()).stdout(Stdio::piped());
@@ -293,7 +285,6 @@ fn run_browser(
         test.wait().expect("failed to wait for browser script").success(),
         "{scenario} failed; see the error above"
     );
-    true
 }
 
 #[test]

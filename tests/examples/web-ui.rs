@@ -22,9 +22,8 @@ const CHANGE_COUNT: u32 = 12;
 const TICKS_PER_SECOND: f64 = 100.0;
 
 fn main() {
-    let python =
-        find_tool("browser/bin/python").expect("browser test environment should be installed");
-    let browser = find_tool("chromium").expect("chromium should be installed");
+    let python = find_tool("browser/bin/python");
+    let browser = find_tool("chromium");
     let cluster = Cluster::with_flags(1, 0, "--ui-addr 0.0.0.0:8443");
     let dir = TempDir::new().expect("failed to create temp directory");
     deploy(&cluster, &dir);

@@ -5,16 +5,13 @@ use std::process::{Child, Command, Stdio};
 
 use crate::command::workspace;
 
-/// Returns the path of a tool installed by `cargo xtask setup`. Returns `None` and prints a skip message if it is missing.
-pub fn find_tool(name: &str) -> Option<PathBuf> {
+/// Returns the path of a tool installed by `cargo xtask setup`. Panics if it is missing.
+pub fn find_tool(name: &str) -> PathBuf {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let mut dirs = vec![workspace().join("target/clients")];
     dirs.extend(std::env::split_paths(&path));
     let tool = dirs.iter().map(|dir| dir.join(name)).find(|path| path.is_file());
-    if tool.is_none() {
-        eprintln!("skipped: {name} is not installed (cargo xtask setup)");
-    }
-    tool
+    tool.unwrap_or_else(|| panic!("{name} is not installed: run cargo xtask setup"))
 }
 
 /// A background process with its output discarded. It is killed on drop.

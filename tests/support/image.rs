@@ -12,13 +12,11 @@ pub fn busybox() -> PathBuf {
     ARCHIVE.get_or_init(|| build_archive("busybox", "deploy/demo/busybox.sh")).clone()
 }
 
-/// Returns the path of the PostgreSQL image archive. Returns `None` and prints a skip message if PostgreSQL is not installed.
-pub fn postgres() -> Option<PathBuf> {
-    if !Path::new("/usr/lib/postgresql").exists() {
-        eprintln!("skipped: PostgreSQL is not installed (cargo xtask setup)");
-        return None;
-    }
-    Some(build_archive("postgres", "tests/images/postgres.sh"))
+/// Returns the path of the PostgreSQL image archive, building it if necessary.
+pub fn postgres() -> PathBuf {
+    let is_installed = Path::new("/usr/lib/postgresql").exists();
+    assert!(is_installed, "PostgreSQL is not installed: run cargo xtask setup");
+    build_archive("postgres", "tests/images/postgres.sh")
 }
 
 fn build_archive(name: &str, script: &str) -> PathBuf {

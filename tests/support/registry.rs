@@ -39,15 +39,15 @@ pub struct AuthRegistry {
 }
 
 impl<'a> Registry<'a> {
-    /// Starts a registry on `node`. Prints a message and returns `None` if docker-registry is not installed.
-    pub fn start(cluster: &'a Cluster, node: &str) -> Option<Self> {
-        find_tool("docker-registry")?;
+    /// Starts a registry on `node`.
+    pub fn start(cluster: &'a Cluster, node: &str) -> Self {
+        find_tool("docker-registry");
         let storage = tempfile::tempdir().expect("failed to create temp directory");
         let server =
             serve(cluster, node, storage.path(), "", &format!("addr: \"{REGISTRY_ADDR}\""));
         let registry = Self { cluster, node: node.to_owned(), _server: server, storage };
         eventually("the registry responds", || registry.request("GET", "/v2/", "", &[]).map(drop));
-        Some(registry)
+        registry
     }
 
     /// Starts the authenticated endpoint, which accepts user "user" with password "pass".

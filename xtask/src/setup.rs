@@ -59,6 +59,7 @@ const REQUIREMENTS: &[Requirement] = &[
     ),
     require("docker-registry", Probe::Binary("docker-registry"), "tests: image registry"),
     require("openssh-server", Probe::File("/usr/sbin/sshd"), "tests: SSH transport"),
+    require("iptables", Probe::File("/usr/sbin/iptables-legacy"), "tests: legacy firewall rules"),
     require("tmux", Probe::Binary("tmux"), "tests: terminal screen capture"),
     require("zsh", Probe::Binary("zsh"), "tests: shell completion"),
     require("fish", Probe::Binary("fish"), "tests: shell completion"),

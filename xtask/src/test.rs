@@ -1,5 +1,7 @@
 //! `cargo xtask test`: installs missing test dependencies and runs all tests.
 
+mod kernel;
+
 use std::num::NonZero;
 use std::path::Path;
 use std::thread;
@@ -40,6 +42,12 @@ fn run_nextest(bin_dir: &Path, filters: &[String]) -> Result<()> {
         thread::available_parallelism().map_or(1, NonZero::get).max(MAX_CONCURRENT_CLUSTERS);
     command.env(BIN_DIR_VAR, bin_dir).args(["nextest", "run", "--locked", "--workspace"]);
     command.arg(format!("--test-threads={threads}"));
+    let mut filterset = "all()".to_owned();
+    for feature in kernel::unsupported() {
+        println!("test: skipping the tests that require this kernel feature: {}", feature.name);
+        filterset += &format!(" - ({})", feature.filter);
+    }
+    command.args(["--filterset", &filterset]);
     process::run(command.args(filters)).context("some tests failed")
 }
 

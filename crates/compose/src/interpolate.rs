@@ -320,14 +320,14 @@ mod tests {
 
     #[test]
     fn rejects_excessive_nesting_quickly() {
-        let start = std::time::Instant::now();
         let nested = format!("{}x{}", "${A:-".repeat(5000), "}".repeat(5000));
         for template in [nested, "${A:-${b}".repeat(100_000), "${".repeat(1 << 20)] {
             assert!(interpolate(&template, &env()).is_err());
         }
         let template = format!("${{A:-{}}}", "${A:-x}".repeat(100_000));
         assert!(interpolate(&template, &env()).is_ok());
-        assert!(start.elapsed().as_secs() < 5, "{:?}", start.elapsed());
+        let cpu_time = nix::time::ClockId::CLOCK_THREAD_CPUTIME_ID.now().unwrap();
+        assert!(cpu_time.tv_sec() < 5, "used {cpu_time} of CPU time");
     }
 
     #[test]

@@ -223,9 +223,7 @@ mod tests {
 
     #[test]
     fn sends_proxy_header_and_supports_half_close() {
-        if !nix::unistd::geteuid().is_root() {
-            return eprintln!("skipped: entering a network namespace requires root");
-        }
+        assert!(nix::unistd::geteuid().is_root(), "this test requires root");
         let (server, port, stop, thread) = start_proxy();
         let mut client = TcpStream::connect(localhost(port)).unwrap();
         let (mut backend, _) = server.accept().unwrap();
@@ -256,9 +254,7 @@ mod tests {
 
     #[test]
     fn idle_connections_do_not_block_new_clients() {
-        if !nix::unistd::geteuid().is_root() {
-            return eprintln!("skipped: entering a network namespace requires root");
-        }
+        assert!(nix::unistd::geteuid().is_root(), "this test requires root");
         let (server, port, stop, thread) = start_proxy();
         let connect = || {
             let client = TcpStream::connect(localhost(port)).unwrap();

@@ -353,12 +353,12 @@ mod tests {
     fn pattern_substitution_on_long_value_is_fast() {
         let long = |_: &str| Some("a".repeat(MAX_MATCH_INPUT_LEN));
         let pattern = "*a".repeat(MAX_PATTERN_LEN / 2 - 1);
-        let start = std::time::Instant::now();
         for text in ["${v#P*b}", "${v##P*b}", "${v%b*P}", "${v/P*b/x}", "${v//P*b/x}"] {
             let text = text.replace('P', &pattern[..MAX_PATTERN_LEN - 2]);
             assert_eq!(expand(&text, '\\', &long).unwrap().len(), MAX_MATCH_INPUT_LEN);
         }
-        assert!(start.elapsed().as_secs() < 5, "{:?}", start.elapsed());
+        let cpu_time = nix::time::ClockId::CLOCK_THREAD_CPUTIME_ID.now().unwrap();
+        assert!(cpu_time.tv_sec() < 5, "used {cpu_time} of CPU time");
     }
 
     #[test]

@@ -93,10 +93,10 @@ mod tests {
     #[test]
     fn matching_deep_path_is_fast() {
         let ignore = Ignore::parse("**/*.log\n").unwrap();
-        let start = std::time::Instant::now();
         assert!(!ignore.is_ignored(&"a/".repeat(100_000)));
         assert!(ignore.is_ignored(&format!("a.log/{}", "a/".repeat(100_000))));
-        assert!(start.elapsed().as_secs() < 5, "{:?}", start.elapsed());
+        let cpu_time = nix::time::ClockId::CLOCK_THREAD_CPUTIME_ID.now().unwrap();
+        assert!(cpu_time.tv_sec() < 5, "used {cpu_time} of CPU time");
     }
 
     #[test]

@@ -109,10 +109,7 @@ mod tests {
     #[test]
     fn remove_kills_remaining_processes() {
         let path = format!("{PARENT_CGROUP}/test-{}", std::process::id());
-        let Some(procs_file) = create(&path) else {
-            println!("skipped: cgroups are not writable");
-            return;
-        };
+        let procs_file = create(&path).expect("this test requires root and writable cgroups");
         let mut child = Command::new("sleep").arg("60").spawn().unwrap();
         std::fs::write(procs_file, child.id().to_string()).unwrap();
         assert_eq!(remove(&path), Vec::<String>::new());

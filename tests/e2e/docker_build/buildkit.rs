@@ -5,18 +5,18 @@ use support::{REGISTRY_ADDR, Registry, eventually, find_tool};
 use super::Docker;
 
 /// Returns a Docker CLI with its plugins enabled.
-pub(super) fn start() -> Option<Docker> {
-    let plugin = find_tool("cli-plugins/docker-buildx")?;
-    let docker = Docker { buildkit_env: "1", ..Docker::start()? };
+pub(super) fn start() -> Docker {
+    let plugin = find_tool("cli-plugins/docker-buildx");
+    let docker = Docker { buildkit_env: "1", ..Docker::start() };
     let dir = plugin.parent().expect("plugin should have a parent directory").display().to_string();
     let config = format!("{{\"cliPluginsExtraDirs\":[{dir:?}]}}");
     docker.write_files(&[(".docker/config.json", &config)]);
-    Some(docker)
+    docker
 }
 
 #[test]
 fn supports_stages_secrets_logs_and_incremental_context() {
-    let Some(docker) = start() else { return };
+    let docker = start();
     let dockerfile = "# syntax=docker/dockerfile:1\n\
         FROM busybox AS build\n\
         ARG VERSION=1\n\
@@ -64,7 +64,7 @@ fn supports_stages_secrets_logs_and_incremental_context() {
 
 #[test]
 fn build_and_prune_are_audited_once() {
-    let Some(docker) = start() else { return };
+    let docker = start();
     docker.cluster.ctl("m1", &["init"]).ok();
     docker.write_files(&[("app/Dockerfile", "FROM busybox\nLABEL a=b\n")]);
     docker.run("docker build -t app:1 app && docker buildx prune -f").ok();
@@ -83,7 +83,7 @@ fn build_and_prune_are_audited_once() {
 
 #[test]
 fn exports_to_directories_archives_and_registries() {
-    let Some(docker) = start() else { return };
+    let docker = start();
     let dockerfile = "FROM busybox AS build\n\
         RUN mkdir -p /out/deep && echo made > /out/deep/file && ln -s deep/file /out/link\n\
         FROM scratch\n\
@@ -94,7 +94,7 @@ fn exports_to_directories_archives_and_registries() {
     assert_eq!(docker.run("docker build -o - app | tar -xO deep/file").ok(), "made");
     assert_eq!(docker.run("docker images -q app").ok(), "");
 
-    let Some(_registry) = Registry::start(&docker.cluster, "m1") else { return };
+    let _registry = Registry::start(&docker.cluster, "m1");
     docker.run(&format!("docker build --push -t {REGISTRY_ADDR}/made app")).ok();
     docker
         .run(&format!("docker rmi {REGISTRY_ADDR}/made && docker pull {REGISTRY_ADDR}/made"))
@@ -103,7 +103,7 @@ fn exports_to_directories_archives_and_registries() {
 
 #[test]
 fn builds_and_exports_multi_platform_images() {
-    let Some(docker) = start() else { return };
+    let docker = start();
     let dockerfile = "FROM scratch AS files\nCOPY Dockerfile /\n\
         FROM scratch\nARG TARGETARCH\nCOPY --from=files Dockerfile /$TARGETARCH\n";
     docker.write_files(&[("app/Dockerfile", dockerfile)]);
@@ -120,7 +120,7 @@ fn builds_and_exports_multi_platform_images() {
         assert_eq!(docker.run("docker load -i one.tar").ok(), "Loaded image: one:latest");
         docker.run("docker rmi one").ok();
     }
-    let Some(_registry) = Registry::start(&docker.cluster, "m1") else { return };
+    let _registry = Registry::start(&docker.cluster, "m1");
     let (image, second) = (format!("{REGISTRY_ADDR}/all:1"), format!("{REGISTRY_ADDR}/all:2"));
     docker.run(&format!("docker build {platforms} --push -t {image} -t {second} app")).ok();
     let inspect = |name: &str| docker.cluster.ctl("m1", &["manifest", "inspect", name]).ok();
@@ -131,7 +131,7 @@ fn builds_and_exports_multi_platform_images() {
 
 #[test]
 fn reports_error_lines_and_rejects_unsupported_options() {
-    let Some(docker) = start() else { return };
+    let docker = start();
     for (dockerfile, flags, reason) in [
         ("FROM busybox\nRUN echo a; exit 3\n", "", "exit code: 3"),
         ("FROM busybox\nRUN echo a; exit 3\n", "", "   2 | >>> RUN echo a"),
@@ -160,7 +160,7 @@ fn reports_error_lines_and_rejects_unsupported_options() {
 
 #[test]
 fn named_contexts_can_reference_other_builds() {
-    let Some(docker) = start() else { return };
+    let docker = start();
     let dockerfile = "FROM base\nCOPY --from=files more /more\nCMD cat /own /more\n";
     let bake_file = "target \"base\" {\n  context = \"base\"\n}\n\
         target \"app\" {\n  context = \"app\"\n  tags = [\"app\"]\n\
@@ -181,7 +181,7 @@ fn named_contexts_can_reference_other_builds() {
 
 #[test]
 fn compose_builds_services_sharing_one_context() {
-    let Some(docker) = start() else { return };
+    let docker = start();
     let project = "services:\n  \
         one:\n    image: one\n    build: { context: app, args: { WORD: first } }\n  \
         two:\n    image: two\n    build:\n      context: app\n      args: { WORD: second }\n";
@@ -195,7 +195,7 @@ fn compose_builds_services_sharing_one_context() {
 
 #[test]
 fn run_steps_use_client_ssh_agent() {
-    let (Some(docker), Some(ssh_add)) = (start(), find_tool("ssh-add")) else { return };
+    let (docker, ssh_add) = (start(), find_tool("ssh-add"));
     let dockerfile = "FROM busybox\nCOPY root /\nRUN --mount=type=ssh ssh-add -l && env\n";
     docker.write_files(&[("app/Dockerfile", dockerfile), ("app/root/note", "")]);
     let line = format!(
@@ -213,7 +213,7 @@ fn run_steps_use_client_ssh_agent() {
 
 #[test]
 fn git_repositories_are_added_and_built() {
-    let Some(docker) = start() else { return };
+    let docker = start();
     docker.write_files(&[
         ("source/app/Dockerfile", "FROM busybox\nADD git://127.0.0.1/source#v1:app/more /more\n"),
         ("source/app/more/file", "kept"),

@@ -12,7 +12,7 @@ fn dockerfile(docker: &Docker, prefix: &str) -> String {
 
 #[test]
 fn host_network_requires_entitlement_in_classic_builds() {
-    let Some(docker) = Docker::start() else { return };
+    let docker = Docker::start();
     let stack = "services: {web: {image: web, build: {context: app, no_cache: true, KEY}}}";
     docker.write_files(&[
         ("app/Dockerfile", &dockerfile(&docker, "")),
@@ -43,7 +43,7 @@ fn host_network_requires_entitlement_in_classic_builds() {
 
 #[test]
 fn host_network_requires_entitlement_in_buildkit() {
-    let Some(docker) = buildkit::start() else { return };
+    let docker = buildkit::start();
     docker.write_files(&[("app/Dockerfile", &dockerfile(&docker, ""))]);
     let denied = docker.run("docker build app");
     assert!(denied.stderr.contains("network.host is not allowed"), "{denied:?}");

@@ -15,10 +15,10 @@ pub struct DockerCli {
 }
 
 impl DockerCli {
-    /// Creates a CLI for `node`. Returns `None` and prints a skip message if `docker` is not installed.
-    pub fn for_node(cluster: &Cluster, node: &str) -> Option<Self> {
+    /// Creates a CLI for `node`.
+    pub fn for_node(cluster: &Cluster, node: &str) -> Self {
         let host = format!("unix://{}", cluster.docker_socket(node).display());
-        Some(Self { binary: find_tool("docker")?, host })
+        Self { binary: find_tool("docker"), host }
     }
 
     /// Builds the command `docker ARGS`.

@@ -90,10 +90,9 @@ within() {
 
 # engine_tests [FILTER...]: runs the engine's test binary and reports each test as a check.
 engine_tests() {
-    /vm/engine-tests --test-threads 2 --show-output "$@" >/tmp/engine-tests.log 2>&1
+    /vm/engine-tests --test-threads 2 "$@" >/tmp/engine-tests.log 2>&1
     engine_status=$?
     sed -n 's/^test \(.*\) \.\.\. ok$/PASS engine: \1/p' /tmp/engine-tests.log
-    grep '^skipped: ' /tmp/engine-tests.log | sort | uniq -c
     if [ $engine_status -ne 0 ] || ! grep -q '^test .* ok$' /tmp/engine-tests.log; then
         sed -n '/^failures:/,$s/^/    /p' /tmp/engine-tests.log
         fail "engine tests" "$(tail -n 12 /tmp/engine-tests.log)"

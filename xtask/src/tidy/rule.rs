@@ -3,6 +3,7 @@
 mod comments;
 mod cycles;
 mod docs;
+mod early_returns;
 mod errors;
 mod imports;
 mod lints;
@@ -30,6 +31,7 @@ type SourceRule = fn(&Source) -> Vec<Violation>;
 
 const SOURCE_RULES: &[SourceRule] = &[
     comments::check,
+    early_returns::check,
     errors::check,
     lints::check,
     logs::check,

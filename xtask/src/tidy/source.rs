@@ -84,6 +84,8 @@ pub struct Outline {
     /// Lines of `#[ignore]`.
     pub ignore_lines: Vec<usize>,
     pub sleeps: Vec<Sleep>,
+    /// Lines of `return` expressions that leave a test function.
+    pub test_returns: Vec<usize>,
     /// Test-only items.
     pub test_ranges: Vec<LineRange>,
     /// Tests that run with a paused clock.

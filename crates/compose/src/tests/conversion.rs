@@ -413,8 +413,8 @@ fn long_dependency_chain_loads_quickly() {
     for n in 0..10_000 {
         text.push_str(&format!("  s{n}: {{image: i, depends_on: [s{}]}}\n", n + 1));
     }
-    let start = std::time::Instant::now();
     let stack = load_text(&text).unwrap();
     assert_eq!((stack.services[0].key.as_str(), stack.services.len()), ("s10000", 10_001));
-    assert!(start.elapsed().as_secs() < 20, "{:?}", start.elapsed());
+    let cpu_time = nix::time::ClockId::CLOCK_THREAD_CPUTIME_ID.now().unwrap();
+    assert!(cpu_time.tv_sec() < 20, "used {cpu_time} of CPU time");
 }

@@ -254,12 +254,6 @@ mod tests {
 
     #[test]
     fn kernel_accepts_filter() {
-        match load_program(&assemble(DEFAULT_RULES)) {
-            Ok(_) => {}
-            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-                println!("skipped: loading BPF filters requires root");
-            }
-            Err(error) => panic!("{error}"),
-        }
+        load_program(&assemble(DEFAULT_RULES)).expect("this test requires root and cgroup BPF");
     }
 }

@@ -81,11 +81,7 @@ mod tests {
 
     #[test]
     fn copy_is_executable_and_immutable() {
-        // SAFETY: `geteuid` takes no arguments and cannot fail.
-        if unsafe { libc::geteuid() } != 0 {
-            println!("skipped: requires root");
-            return;
-        }
+        assert!(nix::unistd::geteuid().is_root(), "this test requires root");
         let original = Path::new("/bin/true");
         let binary = ShimBinary::copy_from(original).unwrap();
         let path = binary.path();
@@ -104,11 +100,7 @@ mod tests {
 
     #[test]
     fn copy_succeeds_during_concurrent_forks() {
-        // SAFETY: `geteuid` takes no arguments and cannot fail.
-        if unsafe { libc::geteuid() } != 0 {
-            println!("skipped: requires root");
-            return;
-        }
+        assert!(nix::unistd::geteuid().is_root(), "this test requires root");
         let original = Path::new("/bin/true");
         std::thread::scope(|scope| {
             let copies = scope.spawn(|| {

@@ -42,7 +42,7 @@ const EXPECTED_OUTPUT: &str = "/data:\nlink\nown\nsame\nsub\n\n/etc:\nhostname\n
 
 #[tokio::test]
 async fn commit_preserves_files_with_and_without_userns() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     node.import_rootfs("base").await;
     let network = UsernsNetwork::new();
     for (name, spec) in [
@@ -65,7 +65,7 @@ async fn commit_preserves_files_with_and_without_userns() {
 
 #[tokio::test]
 async fn commit_skips_empty_layer_and_keeps_symlinks() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     node.import_rootfs("base").await;
     let unchanged = node.engine.create(image_spec("base", "true")).await.unwrap();
     let image = node.engine.commit(&unchanged.id, NewImage::named("same"), true).await.unwrap();

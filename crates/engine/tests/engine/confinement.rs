@@ -8,7 +8,7 @@ use crate::node::{node, sh};
 
 #[tokio::test]
 async fn applies_default_capabilities_and_seccomp() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let script = "grep -E '^(CapEff|CapBnd|Seccomp):' /proc/self/status; \
                 mount -t tmpfs x /mnt 2>/dev/null && echo mounted; \
                 unshare -m true 2>/dev/null && echo unshared; \
@@ -33,7 +33,7 @@ async fn applies_default_capabilities_and_seccomp() {
 
 #[tokio::test]
 async fn applies_user_groups_and_ulimits() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let nofile = Ulimit { name: "nofile".to_owned(), soft: 100, hard: 200 };
     let spec = ContainerSpec {
         user: Some("web".to_owned()),
@@ -51,7 +51,7 @@ async fn applies_user_groups_and_ulimits() {
 
 #[tokio::test]
 async fn starts_with_minimum_memory_limit() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let resources =
         Resources { memory: Some(4 << 20), memory_swap: Some(4 << 20), ..Resources::default() };
     let (status, output) = node.run_to_exit(ContainerSpec { resources, ..sh("echo up") }).await;
@@ -61,7 +61,7 @@ async fn starts_with_minimum_memory_limit() {
 
 #[tokio::test]
 async fn exceeding_memory_limit_triggers_oom_kill() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let resources =
         Resources { memory: Some(16 << 20), memory_swap: Some(16 << 20), ..Resources::default() };
     let spec = ContainerSpec { resources, ..sh("x=$(yes | head -c 64000000); echo survived") };
@@ -73,7 +73,7 @@ async fn exceeding_memory_limit_triggers_oom_kill() {
 
 #[tokio::test]
 async fn enforces_pid_and_cpu_limits() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let resources =
         Resources { pids: Some(5), nano_cpus: Some(500_000_000), ..Resources::default() };
     let script = "cat /sys/fs/cgroup/cpu/cpu.cfs_quota_us /sys/fs/cgroup/cpu.max 2>/dev/null; \
@@ -87,7 +87,7 @@ async fn enforces_pid_and_cpu_limits() {
 
 #[tokio::test]
 async fn read_only_root_allows_tmpfs_writes() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let mount = swarm_engine::Mount {
         target: "/scratch".into(),
         kind: swarm_engine::MountKind::Tmpfs {
@@ -107,7 +107,7 @@ async fn read_only_root_allows_tmpfs_writes() {
 
 #[tokio::test]
 async fn denies_access_to_host_block_devices() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     // 254:0 is the first virtio disk, 8:0 the first SCSI disk; either may be absent.
     let script = "for d in '254 0' '8 0'; do mknod /disk b $d 2>/dev/null; \
                 head -c 1 /disk 2>/dev/null | wc -c; done";
@@ -117,7 +117,7 @@ async fn denies_access_to_host_block_devices() {
 
 #[tokio::test]
 async fn uses_requested_network_namespace() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let script = "readlink /proc/self/ns/net; cat /etc/resolv.conf; tail -n 1 /etc/hosts";
     let spec = |network: NetworkMode| ContainerSpec {
         network,

@@ -40,7 +40,7 @@ fn proc_status_field(pid: i32, field: &str) -> String {
 
 #[tokio::test]
 async fn shim_runs_from_read_only_copy() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let container = node.run(sh("sleep 1000")).await;
     let pid = node.engine.inspect(&container.id).unwrap().pid.unwrap();
     let running = format!("/proc/{}/exe", proc_status_field(pid, "PPid"));
@@ -55,7 +55,7 @@ async fn shim_runs_from_read_only_copy() {
 
 #[tokio::test]
 async fn init_has_same_privileges_as_command() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     for (user, capabilities) in [("0", "00000000a80425fb"), ("1000", "0000000000000000")] {
         let user = Some(user.to_owned());
         let spec = ContainerSpec { init: true, user, ..sh("echo up; sleep 1000") };
@@ -74,7 +74,7 @@ async fn init_has_same_privileges_as_command() {
 
 #[tokio::test]
 async fn exec_inherits_no_extra_descriptors() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let container = node.run(sh("sleep 1000")).await;
     let cmd = ["ls", "/proc/self/fd"].map(str::to_owned).to_vec();
     let result = node.engine.exec(&container.id, ExecSpec { cmd, ..ExecSpec::default() });
@@ -85,7 +85,7 @@ async fn exec_inherits_no_extra_descriptors() {
 
 #[tokio::test]
 async fn exec_with_background_writers_does_not_block_shim() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let container = node.run(sh("sleep 1000")).await;
     let script = "for i in $(seq 50); do yes & done; echo done";
     let cmd = ["sh", "-c", script].map(str::to_owned).to_vec();
@@ -99,7 +99,7 @@ async fn exec_with_background_writers_does_not_block_shim() {
 
 #[tokio::test]
 async fn oom_score_adj_is_not_inherited() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let path = "/proc/self/oom_score_adj";
     let before = fs::read_to_string(path).unwrap();
     fs::write(path, "300").unwrap();
@@ -118,7 +118,7 @@ async fn oom_score_adj_is_not_inherited() {
 
 #[tokio::test]
 async fn rejects_image_with_symlinked_system_dir() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let host = host_dir(&node);
     let rootfs = image_with(&node, |layer| {
         symlink(&host, layer.join("dev")).unwrap();
@@ -132,7 +132,7 @@ async fn rejects_image_with_symlinked_system_dir() {
 
 #[tokio::test]
 async fn rejects_volume_on_system_dir() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let mut rootfs = image_with(&node, |layer| symlink("/dev", layer.join("devices")).unwrap());
     for target in ["/dev", "/devices", "/proc", "/proc/sys", "/"] {
         rootfs.config.volumes = [(target.to_owned(), Default::default())].into();
@@ -145,7 +145,7 @@ async fn rejects_volume_on_system_dir() {
 
 #[tokio::test]
 async fn allows_only_default_devices() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     // 10:200 is the TUN device, which creates network interfaces.
     let script = "mknod /dev/tun c 10 200 && { true < /dev/tun; } 2>/dev/null && echo opened; \
                 true < /dev/zero && echo zero";
@@ -155,7 +155,7 @@ async fn allows_only_default_devices() {
 
 #[tokio::test]
 async fn mount_errors_describe_conflict() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let host = host_dir(&node);
     let bind = |source: &Path, target: &str| Mount {
         target: target.into(),
@@ -258,9 +258,9 @@ async fn socketcall_allows_only_default_families() {
             [libc::AF_INET, libc::AF_UNIX, libc::AF_ALG, libc::AF_VSOCK, libc::AF_PACKET];
         let results = families.map(|family| socketcall(family as u32).min(0));
         println!("results {results:?}");
-        return;
+        std::process::exit(0);
     }
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let name = "socketcall_allows_only_default_families";
     let (_, output) = node.run_to_exit(probe_spec("", name)).await;
     assert!(output.contains("results [0, 0, -1, -1, -1]"), "{output}");
@@ -289,7 +289,7 @@ async fn concurrent_socketcalls_use_one_helper_process() {
             std::thread::park();
         }
     }
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let name = "concurrent_socketcalls_use_one_helper_process";
     let container = node.run(probe_spec("exec", name)).await;
     node.wait_for_output(&container, "opening").await;

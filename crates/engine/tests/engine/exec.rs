@@ -103,7 +103,7 @@ async fn read_until(session: &mut Session, text: &str) -> String {
 
 #[tokio::test]
 async fn pipes_are_separate_and_stdin_closes() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let container = node.run(sh("sleep 1000")).await;
     let script = "cat; echo wrong >&2; echo $A $(id -u) $PWD; ls /proc/self/fd; exit 7";
     let command = Command {
@@ -132,7 +132,7 @@ async fn pipes_are_separate_and_stdin_closes() {
 
 #[tokio::test]
 async fn only_privileged_exec_gains_capabilities() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let container = node.run(sh("sleep 1000")).await;
     let script = "mount -t tmpfs none /dev/shm && echo mounted";
     let (code, output, _) = node.run_session(&container, command(script, None), PIPES).await;
@@ -145,7 +145,7 @@ async fn only_privileged_exec_gains_capabilities() {
 
 #[tokio::test]
 async fn exec_tty_has_name_size_and_signals() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let container = node.run(sh("sleep 1000")).await;
     let script = "tty; echo $TERM; stty size; PS1='> ' exec sh";
     let (mut session, mut input) = node.start_session(&container, script, TERMINAL).await;
@@ -166,7 +166,7 @@ async fn exec_tty_has_name_size_and_signals() {
 
 #[tokio::test]
 async fn invalid_command_fails_with_shell_exit_code() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let container = node.run(sh("sleep 1000")).await;
     for streams in [PIPES, TERMINAL, StreamOptions { detached: true, ..StreamOptions::default() }] {
         for (name, code) in [("nothere", 127), ("/etc/passwd", 126)] {
@@ -186,7 +186,7 @@ async fn invalid_command_fails_with_shell_exit_code() {
 
 #[tokio::test]
 async fn short_lived_exec_loses_no_output() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let container = node.run(sh("sleep 1000")).await;
     let runs = std::env::var(RUNS_ENV).map_or(20, |runs| runs.parse().unwrap());
     for number in 0..runs {
@@ -202,7 +202,7 @@ async fn short_lived_exec_loses_no_output() {
 
 #[tokio::test]
 async fn stalled_reader_does_not_block_other_commands() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let container = node.run(sh("while :; do echo beat; sleep 0.05; done")).await;
     // These sessions are never read, so the commands block indefinitely.
     let stalled_pipe = node.start_session(&container, "yes", PIPES).await;
@@ -227,7 +227,7 @@ async fn stalled_reader_does_not_block_other_commands() {
 
 #[tokio::test]
 async fn detached_exec_does_not_block_on_output() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let container = node.run(sh("sleep 1000")).await;
     let script = |file: &str| {
         format!("while [ ! -e /go ]; do sleep 0.01; done; seq 99999; touch /{file}; exit 3")
@@ -251,7 +251,7 @@ async fn detached_exec_does_not_block_on_output() {
 
 #[tokio::test]
 async fn stopping_container_terminates_exec_sessions() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let container = node.run(sh("sleep 1000")).await;
     let (mut session, _input) =
         node.start_session(&container, "echo up; exec sleep 1000", PIPES).await;

@@ -37,7 +37,7 @@ impl TestNode {
 
 #[tokio::test]
 async fn copies_directory_without_tools_in_image() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let script = "mkdir -p /a/b; echo deep > /a/b/file; chmod 640 /a/b/file; echo up; sleep 1000";
     // Copying does not depend on the container's capabilities.
     let spec = ContainerSpec { cap_drop: vec!["ALL".to_owned()], ..sh(script) };
@@ -63,7 +63,7 @@ async fn copies_directory_without_tools_in_image() {
 
 #[tokio::test]
 async fn copy_does_not_follow_symlinks_to_host() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let host = node.dir().join("host");
     fs::create_dir(&host).unwrap();
     fs::write(host.join("secret"), "host data").unwrap();
@@ -103,7 +103,7 @@ fn unpack_action(directory: &str) -> FileAction {
 
 #[tokio::test]
 async fn copy_never_reads_device_swapped_with_file() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let canary = Canary::new(&node);
     // A bind mount is not nodev, so this tests the helper's own protection.
     let shared = node.dir().join("shared");
@@ -133,7 +133,7 @@ async fn copy_never_reads_device_swapped_with_file() {
 
 #[tokio::test]
 async fn offline_copy_helper_is_confined_and_removes_cgroup() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let spec = ContainerSpec { mounts: vec![volume("", "/v")], ..standalone_sh("true") };
     let container = node.create(spec).await;
     let (session, mut input) =
@@ -175,7 +175,7 @@ async fn offline_copy_helper_is_confined_and_removes_cgroup() {
 
 #[tokio::test]
 async fn volume_symlink_cannot_write_to_read_only_root() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let shared = node.dir().join("shared");
     fs::create_dir(&shared).unwrap();
     symlink("/data", shared.join("out")).unwrap();
@@ -205,7 +205,7 @@ async fn volume_symlink_cannot_write_to_read_only_root() {
 
 #[tokio::test]
 async fn copies_hard_links_repeatedly_before_start() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let source = node.dir().join("source");
     fs::create_dir(&source).unwrap();
     fs::write(source.join("a"), "text").unwrap();

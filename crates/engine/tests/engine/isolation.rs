@@ -229,7 +229,7 @@ impl Fixture {
 #[test]
 fn images_mounts_and_copies_cannot_reach_canary() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let Some(node) = runtime.block_on(node()) else { return };
+    let node = runtime.block_on(node());
     let (canary, network) = (Canary::new(&node), UsernsNetwork::new());
     let fixture =
         Fixture { canary, network, node, next_id: Cell::new(0), started_count: Cell::new(0) };

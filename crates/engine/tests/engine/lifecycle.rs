@@ -12,7 +12,7 @@ use crate::node::{STEP_TIMEOUT, node, sh};
 
 #[tokio::test]
 async fn failed_exec_reports_reason_and_shell_exit_code() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let container = node.run(sh("sleep 1000")).await;
     for (arg, workdir, code, reason) in [
         ("true", "/nothere", 127, "working directory \"/nothere\" does not exist"),
@@ -37,7 +37,7 @@ async fn failed_exec_reports_reason_and_shell_exit_code() {
 
 #[tokio::test]
 async fn reports_output_and_exit_code() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let container = node.create(sh("echo hello; echo wrong >&2; hostname; exit 7")).await;
     assert_eq!(node.engine.inspect(&container.id).unwrap().phase, Phase::Created);
     node.engine.start(&container.id).await.unwrap();
@@ -59,7 +59,7 @@ async fn reports_output_and_exit_code() {
 
 #[tokio::test]
 async fn kills_container_when_lease_expires() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let container = node.run(sh("sleep 1000")).await;
     let renewed = std::time::Instant::now();
     for millis in [500, 1500] {
@@ -73,7 +73,7 @@ async fn kills_container_when_lease_expires() {
 
 #[tokio::test]
 async fn rejects_duplicate_name() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let spec = ContainerSpec { name: "web".to_owned(), ..sh("true") };
     let first = node.create(spec.clone()).await;
     let error = node.engine.create_with_rootfs(spec.clone(), node.rootfs()).await.unwrap_err();
@@ -85,7 +85,7 @@ async fn rejects_duplicate_name() {
 
 #[tokio::test]
 async fn failed_create_reports_error_and_cleans_up() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let run = |command: &str| ContainerSpec {
         name: "c1".to_owned(),
         cmd: vec![command.to_owned()],
@@ -107,7 +107,7 @@ async fn failed_create_reports_error_and_cleans_up() {
 
 #[tokio::test]
 async fn stop_kills_container_after_grace_period() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let graceful = node.run(sh("trap 'exit 3' TERM; echo up; while :; do sleep 0.05; done")).await;
     node.wait_for_output(&graceful, "up").await;
     let status = node.engine.stop(&graceful.id, None, None).await.unwrap();
@@ -122,7 +122,7 @@ async fn stop_kills_container_after_grace_period() {
 
 #[tokio::test]
 async fn log_follower_receives_all_lines_across_rotations() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let log = LogLimits { max_size: 20_000, max_files: 1000 };
     let container = node.create(ContainerSpec { log, ..sh("seq 1 5000") }).await;
     let options = LogOptions { follow: true, ..LogOptions::default() };
@@ -144,7 +144,7 @@ async fn log_follower_receives_all_lines_across_rotations() {
 
 #[tokio::test]
 async fn preserves_environment_order() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let env: Vec<String> = (0..20).map(|n| format!("V{}={n}", (n * 7) % 20)).collect();
     let spec = ContainerSpec { env: env.clone(), cmd: vec!["env".to_owned()], ..sh("") };
     let (_, output) = node.run_to_exit(spec).await;
@@ -155,7 +155,7 @@ async fn preserves_environment_order() {
 
 #[tokio::test]
 async fn exec_runs_in_container_and_enforces_timeout() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let container = node.run(sh("touch /here; echo up; sleep 1000")).await;
     node.wait_for_output(&container, "up").await;
     let command = |script: &str| ExecSpec {
@@ -189,7 +189,7 @@ async fn exec_runs_in_container_and_enforces_timeout() {
 
 #[tokio::test]
 async fn health_state_tracks_check_results() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let check = Healthcheck {
         test: vec![
             "CMD-SHELL".to_owned(),
@@ -224,7 +224,7 @@ async fn health_state_tracks_check_results() {
 
 #[tokio::test]
 async fn init_reaps_orphans_and_forwards_signals() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let with_init = |script: &str| ContainerSpec { init: true, ..sh(script) };
     let (status, output) = node.run_to_exit(with_init("echo $$; exit 9")).await;
     assert_eq!((status.code, output.as_str()), (9, "2\n"));
@@ -237,7 +237,7 @@ async fn init_reaps_orphans_and_forwards_signals() {
 
 #[tokio::test]
 async fn restart_preserves_files() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let container = node.run(sh("test -e /mark && exit 8; touch /mark")).await;
     assert_eq!(node.wait_for_exit(&container).await.code, 0);
     node.engine.start(&container.id).await.unwrap();
@@ -247,17 +247,15 @@ async fn restart_preserves_files() {
 
 #[tokio::test]
 async fn exec_in_frozen_container_does_not_block_shim() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let container = node.run(sh("sleep 1000")).await;
     let groups = node.cgroups();
     let states = groups.iter().flat_map(|group| {
         [("freezer.state", "FROZEN", "THAWED"), ("cgroup.freeze", "1", "0")]
             .map(|(name, frozen, thawed)| (group.join(name), frozen, thawed))
     });
-    let Some((state, frozen, thawed)) = states.into_iter().find(|(path, ..)| path.exists()) else {
-        println!("skipped: cgroup freezer is not available");
-        return;
-    };
+    let freezer = states.into_iter().find(|(path, ..)| path.exists());
+    let (state, frozen, thawed) = freezer.expect("this test requires the cgroup freezer");
     std::fs::write(&state, frozen).unwrap();
     let exec = ExecSpec { cmd: vec!["true".to_owned()], ..ExecSpec::default() };
     let result = tokio::time::timeout(STEP_TIMEOUT, node.engine.exec(&container.id, exec)).await;

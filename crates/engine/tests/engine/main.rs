@@ -1,5 +1,5 @@
 //! Engine integration tests, which run containers on a busybox root filesystem in a temporary directory. They require
-//! root and the Debian package `busybox-static`, and are skipped with a message otherwise.
+//! root and the Debian package `busybox-static`.
 
 #![expect(clippy::unwrap_used, clippy::expect_used, reason = "tests unwrap to assert success")]
 

@@ -33,7 +33,7 @@ impl TestNode {
 
 #[tokio::test]
 async fn volume_under_dev_cannot_redirect_mount_to_root() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let (canary, network) = (Canary::new(&node), UsernsNetwork::new());
     symlink("/", node.create_volume("a").await.join("r")).unwrap();
     let second = node.create_volume("b").await;
@@ -52,7 +52,7 @@ async fn volume_under_dev_cannot_redirect_mount_to_root() {
 
 #[tokio::test]
 async fn image_volumes_cannot_reach_host_through_sysfs() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let canary = Canary::new(&node);
     let (mut rootfs, layer) = node.rootfs_with_new_layer("hostile");
     for (name, target) in [("a", "sys/devices/virtual/net/lo"), ("b", "sys/class/net/lo/r")] {
@@ -72,7 +72,7 @@ async fn image_volumes_cannot_reach_host_through_sysfs() {
 
 #[tokio::test]
 async fn leaked_descriptor_cannot_execute_host_binary() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let binary = node.dir().join("busybox");
     fs::copy("/bin/busybox", &binary).unwrap();
     let (rootfs, layer) = node.rootfs_with_new_layer("hostile");
@@ -95,7 +95,7 @@ async fn leaked_descriptor_cannot_execute_host_binary() {
 
 #[tokio::test]
 async fn run_dir_bind_mount_excludes_proc() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let mounts = vec![bind(&node.config.run_dir, "/host")];
     let spec = ContainerSpec { mounts, ..sh("grep -c ' /host' /proc/mounts") };
     assert_eq!(node.run_to_exit(spec).await.1, "1\n");
@@ -123,7 +123,7 @@ impl Drop for SharedDirectory {
 
 #[tokio::test]
 async fn image_cannot_mount_on_host_through_shared_bind() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let shared = SharedDirectory::new(&node);
     fs::create_dir(shared.0.join("etc")).unwrap();
     fs::write(shared.0.join("etc/file"), "host").unwrap();
@@ -145,7 +145,7 @@ async fn image_cannot_mount_on_host_through_shared_bind() {
 
 #[tokio::test]
 async fn volumes_are_nodev_by_default() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let with_options = |name: &str, options: [&str; 3]| {
         let mut mount = volume(name, &format!("/{name}"));
         if let MountKind::Volume { options: map, .. } = &mut mount.kind {
@@ -203,7 +203,7 @@ fn expected_system_mounts(sysfs_access: &str) -> String {
 
 #[tokio::test]
 async fn system_mounts_are_restricted_unless_privileged() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let network = UsernsNetwork::new();
     let restricted =
         expected_system_mounts("ro") + "/proc/sys proc ro\n/sys/firmware tmpfs ro\n4096\n";
@@ -224,7 +224,7 @@ async fn system_mounts_are_restricted_unless_privileged() {
 
 #[tokio::test]
 async fn host_namespaces_use_host_mounts() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let kinds = ["pid", "ipc", "uts", "cgroup", "net"];
     let script = format!(
         "for n in {}; do readlink /proc/self/ns/$n; done; \
@@ -248,7 +248,7 @@ async fn host_namespaces_use_host_mounts() {
 
 #[tokio::test]
 async fn sets_up_devices_console_and_sysctls() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let network = UsernsNetwork::new();
     let device = |target: &str| Device {
         source: "/dev/zero".into(),
@@ -278,7 +278,7 @@ async fn sets_up_devices_console_and_sysctls() {
 
 #[tokio::test]
 async fn image_cannot_displace_masks_or_read_only_mounts() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let host = node.dir().join("host");
     for name in ["hidden", "config"] {
         fs::create_dir_all(host.join(name)).unwrap();
@@ -305,7 +305,7 @@ async fn image_cannot_displace_masks_or_read_only_mounts() {
 
 #[tokio::test]
 async fn host_devices_can_replace_default_devices() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let mounts = vec![bind(Path::new("/dev/urandom"), "/dev/random")];
     let spec = ContainerSpec { mounts, ..sh("stat -c %t:%T /dev/random") };
     assert_eq!(node.run_to_exit(spec).await.1, "1:9\n");

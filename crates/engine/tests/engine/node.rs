@@ -29,14 +29,11 @@ pub struct TestNode {
     dir: tempfile::TempDir,
 }
 
-/// Creates a test node. Prints a message and returns `None` if the prerequisites are missing.
-pub async fn node() -> Option<TestNode> {
+/// Creates a test node.
+pub async fn node() -> TestNode {
     let busybox = Path::new("/bin/busybox");
-    // SAFETY: `geteuid` takes no arguments and cannot fail.
-    if unsafe { libc::geteuid() } != 0 || !busybox.exists() {
-        println!("skipped: requires root and the busybox-static package");
-        return None;
-    }
+    assert!(nix::unistd::geteuid().is_root(), "this test requires root");
+    assert!(busybox.exists(), "busybox-static is not installed: run cargo xtask setup");
     static NEXT_ID: AtomicU32 = AtomicU32::new(0);
     let number = NEXT_ID.fetch_add(1, Ordering::Relaxed);
     let dir = tempfile::tempdir().unwrap();
@@ -61,7 +58,7 @@ pub async fn node() -> Option<TestNode> {
         registries: RegistryAccess::default(),
     };
     let engine = Engine::open(config.clone()).await.unwrap();
-    Some(TestNode { engine, config, layer, dir })
+    TestNode { engine, config, layer, dir }
 }
 
 impl TestNode {

@@ -11,7 +11,7 @@ use crate::node::{TestNode, node, sh};
 
 #[tokio::test]
 async fn power_loss_preserves_existing_containers() {
-    let Some(mut node) = node().await else { return };
+    let mut node = node().await;
     let old = node.run(sh("exit 3")).await;
     node.wait_for_exit(&old).await;
     let containers = node.config.root.join("containers");

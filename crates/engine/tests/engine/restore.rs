@@ -10,7 +10,7 @@ use crate::node::{STEP_TIMEOUT, node, sh};
 
 #[tokio::test]
 async fn restores_running_container_and_continues_log() {
-    let Some(mut node) = node().await else { return };
+    let mut node = node().await;
     let script = "echo before; while [ ! -e /go ]; do sleep 0.05; done; echo after; exit 6";
     let container = node.run(sh(script)).await;
     node.wait_for_output(&container, "before").await;
@@ -30,7 +30,7 @@ async fn restores_running_container_and_continues_log() {
 
 #[tokio::test]
 async fn reports_exit_that_occurred_before_restore() {
-    let Some(mut node) = node().await else { return };
+    let mut node = node().await;
     let container = node.run(sh("read x < /fifo; exit 11")).await;
     let unstarted = node.create(sh("exit 12")).await;
     let state = node.engine.inspect(&container.id).unwrap();
@@ -57,7 +57,7 @@ async fn reports_exit_that_occurred_before_restore() {
 
 #[tokio::test]
 async fn killed_shim_terminates_container_with_error() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let container = node.run(sh("sleep 1000")).await;
     // SAFETY: all arguments are integers, and the process is this test's shim.
     unsafe { libc::kill(node.shim_pid(&container), libc::SIGKILL) };
@@ -69,7 +69,7 @@ async fn killed_shim_terminates_container_with_error() {
 
 #[tokio::test]
 async fn recreates_container_that_was_never_set_up() {
-    let Some(mut node) = node().await else { return };
+    let mut node = node().await;
     let spec = || swarm_engine::ContainerSpec { name: "web".into(), ..sh("exit 7") };
     let first = node.create(spec()).await;
     node.engine.stop(&first.id, None, None).await.unwrap();
@@ -85,7 +85,7 @@ async fn recreates_container_that_was_never_set_up() {
 
 #[tokio::test]
 async fn stops_container_with_unresponsive_shim() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let container = node.run(sh("sleep 1000")).await;
     // SAFETY: all arguments are integers, and the process is this test's shim.
     unsafe { libc::kill(node.shim_pid(&container), libc::SIGSTOP) };
@@ -96,7 +96,7 @@ async fn stops_container_with_unresponsive_shim() {
     node.remove_all_containers().await;
 }
 
-/// Environment variable with the directory for the helper daemon process.
+/// Environment variable that makes the test binary run as a daemon in the given directory.
 const DAEMON_DIR_ENV: &str = "SWARM_ENGINE_TEST_DAEMON";
 
 fn daemon_config(dir: &std::path::Path) -> EngineConfig {
@@ -109,12 +109,10 @@ fn daemon_config(dir: &std::path::Path) -> EngineConfig {
     }
 }
 
-#[tokio::test]
-async fn helper_daemon() {
-    // Helper process for the next test. Returns immediately when run directly.
-    let Some(dir) = std::env::var_os(DAEMON_DIR_ENV).map(std::path::PathBuf::from) else { return };
-    let Some(node) = node().await else { return };
-    let engine = Engine::open(daemon_config(&dir)).await.unwrap();
+/// Runs the daemon of the next test, which starts a container and waits to be killed.
+async fn run_daemon(dir: &std::path::Path) {
+    let node = node().await;
+    let engine = Engine::open(daemon_config(dir)).await.unwrap();
     let script = "echo before; while [ ! -e /go ]; do sleep 0.05; done; echo after; exit 6";
     let layers = vec![dir.join("layer")];
     let rootfs = swarm_engine::Rootfs { layers, ..node.rootfs() };
@@ -122,18 +120,21 @@ async fn helper_daemon() {
     engine.start(&container.id).await.unwrap();
     std::fs::write(dir.join("partial"), &container.id).unwrap();
     std::fs::rename(dir.join("partial"), dir.join("ready")).unwrap();
-    std::future::pending::<()>().await;
+    std::future::pending().await
 }
 
 #[tokio::test]
 async fn container_outlives_killed_daemon() {
-    let Some(mut node) = node().await else { return };
+    if let Some(dir) = std::env::var_os(DAEMON_DIR_ENV) {
+        run_daemon(dir.as_ref()).await;
+    }
+    let mut node = node().await;
     let dir = node.dir().join("daemon");
     std::fs::create_dir(&dir).unwrap();
     std::fs::rename(node.dir().join("layer"), dir.join("layer")).unwrap();
     std::fs::write(dir.join("cgroup"), &node.config.cgroup_parent).unwrap();
     let mut daemon = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "restore::helper_daemon"])
+        .args(["--exact", "restore::container_outlives_killed_daemon"])
         .env(DAEMON_DIR_ENV, &dir)
         // The killed helper cannot clean up its temporary files.
         .env("TMPDIR", &dir)
@@ -164,7 +165,7 @@ async fn container_outlives_killed_daemon() {
 
 #[tokio::test]
 async fn engine_opens_despite_invalid_container_dirs() {
-    let Some(mut node) = node().await else { return };
+    let mut node = node().await;
     let (intact, corrupt) = (node.run(sh("sleep 1000")).await, node.run(sh("sleep 1000")).await);
     let containers = node.config.root.join("containers");
     std::fs::write(containers.join("stdin"), "").unwrap();
@@ -182,7 +183,7 @@ async fn engine_opens_despite_invalid_container_dirs() {
 
 #[tokio::test]
 async fn unreadable_record_does_not_affect_container() {
-    let Some(mut node) = node().await else { return };
+    let mut node = node().await;
     let container = node.run(sh("sleep 1000")).await;
     let record = node.config.root.join("containers").join(&container.id).join("record.json");
     let backup = node.dir().join("backup");
@@ -200,7 +201,7 @@ async fn unreadable_record_does_not_affect_container() {
 
 #[tokio::test]
 async fn lost_record_affects_only_its_container() {
-    let Some(mut node) = node().await else { return };
+    let mut node = node().await;
     let containers = node.config.root.join("containers");
     let intact = node.run(sh("sleep 1000")).await;
     let (empty, missing) = (node.run(sh("sleep 1000")).await, node.run(sh("sleep 1000")).await);

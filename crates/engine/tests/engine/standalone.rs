@@ -46,7 +46,7 @@ async fn wait_for_start(attachment: Attachment) -> (Output, SessionInput) {
 
 #[tokio::test]
 async fn attach_before_start_receives_all_output() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let runs = std::env::var(RUNS_ENV).map_or(10, |runs| runs.parse().unwrap());
     for number in 0..runs {
         for tty in [false, true] {
@@ -68,7 +68,7 @@ async fn attach_before_start_receives_all_output() {
 
 #[tokio::test]
 async fn attached_stdin_delivers_data_and_eof() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let spec = ContainerSpec { stdin: true, ..standalone_sh("cat; echo end") };
     let container = node.create(spec).await;
     let attachment = node.attach(&container).await;
@@ -84,7 +84,7 @@ async fn attached_stdin_delivers_data_and_eof() {
 
 #[tokio::test]
 async fn slow_reader_loses_no_output_and_does_not_block() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let container = node.create(standalone_sh("seq 1000000")).await;
     let attachment = node.attach(&container).await;
     node.engine.start(&container.id).await.unwrap();
@@ -98,7 +98,7 @@ async fn slow_reader_loses_no_output_and_does_not_block() {
 
 #[tokio::test]
 async fn main_process_tty_has_name_size_and_signals() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let console = TerminalSize { rows: 24, columns: 80 };
     let script = "trap 'echo caught; exit 3' INT; tty; stty size; while :; do sleep 0.02; done";
     for (init, user) in [(false, None), (true, None), (false, Some("web".to_owned()))] {
@@ -123,7 +123,7 @@ async fn main_process_tty_has_name_size_and_signals() {
 
 #[tokio::test]
 async fn restart_keeps_files_and_applies_start_options() {
-    let Some(mut node) = node().await else { return };
+    let mut node = node().await;
     let script = "echo run >> /runs; cat /runs; grep other /etc/hosts; exit 4";
     let container = node.create(standalone_sh(script)).await;
     node.reopen().await;
@@ -152,7 +152,7 @@ async fn restart_keeps_files_and_applies_start_options() {
 
 #[tokio::test]
 async fn copies_files_before_start_and_after_exit() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let container =
         node.create(standalone_sh("cat /etc/motd; echo left > /left; rm /etc/group")).await;
     let mut archive = tar::Builder::new(Vec::new());
@@ -187,7 +187,7 @@ async fn copies_files_before_start_and_after_exit() {
 
 #[tokio::test]
 async fn pauses_updates_and_renames_running_container() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let script = "while :; do echo beat; sleep 0.02; done";
     let container = node.run(ContainerSpec { name: "first".into(), ..standalone_sh(script) }).await;
     node.wait_for_output(&container, "beat").await;

@@ -28,7 +28,7 @@ fn volume_with_options(name: &str, options: &[(&str, &str)]) -> Mount {
 
 #[tokio::test]
 async fn volume_can_bind_host_directory() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("file"), "shared\n").unwrap();
     let device = dir.path().to_str().unwrap();
@@ -47,7 +47,7 @@ async fn volume_can_bind_host_directory() {
 
 #[tokio::test]
 async fn volume_filesystem_is_mounted_while_in_use() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let spec = |script: &str, kind: &str| {
         let options = [("type", kind), ("o", "size=1m,uid=33"), ("device", "memory")];
         ContainerSpec { mounts: vec![volume_with_options("fast", &options)], ..sh(script) }
@@ -75,7 +75,7 @@ async fn volume_filesystem_is_mounted_while_in_use() {
 
 #[tokio::test]
 async fn rejects_options_for_volume_with_local_data() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let spec = |mount| ContainerSpec { mounts: vec![mount], ..sh("true") };
     node.run_to_exit(spec(volume("mine", "/data"))).await;
     let other = volume_with_options("mine", &[("type", "tmpfs"), ("device", "tmpfs")]);
@@ -87,7 +87,7 @@ async fn rejects_options_for_volume_with_local_data() {
 
 #[tokio::test]
 async fn populates_empty_volume_from_image_once() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let spec = |script: &str| ContainerSpec { mounts: vec![volume("v", "/data")], ..sh(script) };
     let script = "cat /data/sub/file; stat -c %u:%g /data; echo changed > /data/sub/file";
     assert_eq!(node.run_to_exit(spec(script)).await.1, "from the image\n33:34\n");
@@ -100,7 +100,7 @@ async fn populates_empty_volume_from_image_once() {
 
 #[tokio::test]
 async fn bind_mount_honors_read_only_and_requires_source() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("file"), "bound\n").unwrap();
     let bind = |source: &std::path::Path| Mount {
@@ -125,7 +125,7 @@ async fn bind_mount_honors_read_only_and_requires_source() {
 
 #[tokio::test]
 async fn bind_mount_masks_hidden_paths() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let dir = tempfile::tempdir().unwrap();
     let hidden = ["own", "file"].map(|name| dir.path().join(name));
     std::fs::create_dir(&hidden[0]).unwrap();
@@ -150,7 +150,7 @@ async fn bind_mount_masks_hidden_paths() {
 
 #[tokio::test]
 async fn secrets_are_read_only_and_never_on_disk() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let marker = format!("secret-{}", std::process::id());
     let file = SecretFile {
         target: "/run/secrets/token".into(),
@@ -190,7 +190,7 @@ fn dir_contains_bytes(dir: &std::path::Path, needle: &[u8]) -> bool {
 
 #[tokio::test]
 async fn remove_cleans_up_all_resources() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let mounts = vec![volume("", "/data")];
     let spec = ContainerSpec { mounts, ..sh("sleep 1000") };
     let container = node.run(spec).await;
@@ -208,7 +208,7 @@ async fn remove_cleans_up_all_resources() {
 
 #[tokio::test]
 async fn removes_volumes_of_incomplete_container_on_startup() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let anonymous = || ContainerSpec { mounts: vec![volume("", "/data")], ..sh("true") };
     let names = async |engine: &swarm_engine::Engine| {
         let volumes = engine.volumes().list().await.unwrap();

@@ -76,7 +76,7 @@ pub fn bind(source: &Path, target: &str) -> Mount {
 
 #[tokio::test]
 async fn container_root_owns_image_but_is_unprivileged_on_host() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let network = UsernsNetwork::new();
     let script = "id -u; stat -c %u:%g / /data /etc /etc/hosts /dev /dev/shm /new/deep /tmp; \
                 touch /data/x /dev/x && echo >> /etc/hosts && chmod 700 /data && \
@@ -101,7 +101,7 @@ async fn container_root_owns_image_but_is_unprivileged_on_host() {
 
 #[tokio::test]
 async fn exec_tty_is_owned_by_exec_user() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let network = UsernsNetwork::new();
     let container = node.run(network.with_userns(sh("sleep 1000"))).await;
     let streams =
@@ -117,7 +117,7 @@ async fn exec_tty_is_owned_by_exec_user() {
 
 #[tokio::test]
 async fn exec_and_init_share_user_namespace() {
-    let Some(mut node) = node().await else { return };
+    let mut node = node().await;
     let network = UsernsNetwork::new();
     let user = Some("web".to_owned());
     let spec = ContainerSpec { user, init: true, ..sh("id; echo up; sleep 1000") };
@@ -140,7 +140,7 @@ async fn exec_and_init_share_user_namespace() {
 
 #[tokio::test]
 async fn volume_is_shared_with_and_without_userns() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let network = UsernsNetwork::new();
     // Nested volumes, with a missing mount point.
     let mounts = vec![volume("v", "/data"), volume("w", "/data/in/side")];
@@ -161,7 +161,7 @@ async fn volume_is_shared_with_and_without_userns() {
 
 #[tokio::test]
 async fn bind_mounts_and_secrets_keep_owners() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let network = UsernsNetwork::new();
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("file"), "").unwrap();
@@ -180,7 +180,7 @@ async fn bind_mounts_and_secrets_keep_owners() {
 
 #[tokio::test]
 async fn sys_admin_applies_only_to_own_mounts() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let network = UsernsNetwork::new();
     let script = "mount -t tmpfs none /data && ls /data && echo mounted; \
                 umount /proc 2>/dev/null || echo kept";
@@ -191,7 +191,7 @@ async fn sys_admin_applies_only_to_own_mounts() {
 
 #[tokio::test]
 async fn reports_unmapped_file_owner() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let network = UsernsNetwork::new();
     let mut rootfs = node.rootfs();
     // The file in the upper layer takes precedence.
@@ -264,7 +264,7 @@ async fn assert_rejected(node: &TestNode, spec: ContainerSpec, reason: &str) {
 
 #[tokio::test]
 async fn reports_reason_for_unavailable_userns() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let network = UsernsNetwork::new();
     let on_host = ContainerSpec { users: Some(BASE_ID), ..sh("true") };
     assert_rejected(&node, on_host, "container uses the host network").await;

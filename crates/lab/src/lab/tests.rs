@@ -43,25 +43,18 @@ impl Drop for Fixture {
     }
 }
 
-/// Creates the fixture, or prints the reason and returns `None` if labs are not supported.
-fn fixture() -> Option<Fixture> {
-    if !nix::unistd::geteuid().is_root() {
-        eprintln!("skipped: labs require root");
-        return None;
-    }
-    let missing = ["ip", "nft", "nsenter", "unshare"]
-        .into_iter()
-        .find(|tool| Command::new(tool).arg("--version").output().is_err());
-    if let Some(tool) = missing {
-        eprintln!("skipped: {tool} is not installed");
-        return None;
+fn fixture() -> Fixture {
+    assert!(nix::unistd::geteuid().is_root(), "this test requires root");
+    for tool in ["ip", "nft", "nsenter", "unshare"] {
+        let is_installed = Command::new(tool).arg("--version").output().is_ok();
+        assert!(is_installed, "{tool} is not installed: run cargo xtask setup");
     }
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("swarmd");
     fs::write(&path, FAKE_SWARMD).unwrap();
     fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
     let labs = Labs::with_root(&dir.path().join("labs"));
-    Some(Fixture { dir, labs })
+    Fixture { dir, labs }
 }
 
 impl Fixture {
@@ -136,7 +129,7 @@ impl Lab {
 
 #[test]
 fn starts_all_daemons_and_cleans_up() {
-    let Some(fixture) = fixture() else { return };
+    let fixture = fixture();
     let lab = fixture.up("whole", 2, 1);
     let status = lab.status().unwrap();
     let names: Vec<_> = status.iter().map(|s| (s.host.name.as_str(), s.host.role)).collect();
@@ -168,7 +161,7 @@ fn starts_all_daemons_and_cleans_up() {
 
 #[test]
 fn host_has_private_hostname_run_dir_and_resolver() {
-    let Some(fixture) = fixture() else { return };
+    let fixture = fixture();
     let lab = fixture.up("inside", 1, 1);
     let run = |argv: &[&str]| {
         let output = lab.exec("m1", argv).unwrap();
@@ -203,7 +196,7 @@ fn host_has_private_hostname_run_dir_and_resolver() {
 
 #[test]
 fn restart_preserves_mounts_and_child_processes() {
-    let Some(fixture) = fixture() else { return };
+    let fixture = fixture();
     let lab = fixture.up("again", 1, 0);
     let (first, child) = (lab.daemon_pid("m1"), lab.child_pid("m1"));
     let namespaces = |pid| ["mnt", "net", "uts"].map(|kind| namespace_inode(pid, kind));
@@ -230,7 +223,7 @@ fn restart_preserves_mounts_and_child_processes() {
 
 #[test]
 fn disconnected_host_is_unreachable_until_reconnected() {
-    let Some(fixture) = fixture() else { return };
+    let fixture = fixture();
     let lab = fixture.up("cut", 2, 1);
     let _listeners = ["m1", "m2", "w1"].map(|host| lab.listen(host));
     assert!(lab.machine_reaches("m1") && lab.reaches("m1", "m2") && lab.reaches("w1", "m1"));
@@ -246,7 +239,7 @@ fn disconnected_host_is_unreachable_until_reconnected() {
 
 #[test]
 fn partition_isolates_groups_but_not_machine() {
-    let Some(fixture) = fixture() else { return };
+    let fixture = fixture();
     let lab = fixture.up("parts", 3, 1);
     let _listeners = ["m1", "m2", "m3", "w1"].map(|host| lab.listen(host));
     let names = |list: &[&str]| list.iter().map(ToString::to_string).collect::<Vec<_>>();
@@ -271,7 +264,7 @@ fn partition_isolates_groups_but_not_machine() {
 
 #[test]
 fn concurrent_labs_are_isolated() {
-    let Some(fixture) = fixture() else { return };
+    let fixture = fixture();
     let (one, two) = std::thread::scope(|scope| {
         let one = scope.spawn(|| fixture.up("one", 1, 1));
         let two = scope.spawn(|| fixture.up("two", 1, 0));
@@ -294,7 +287,7 @@ fn concurrent_labs_are_isolated() {
 
 #[test]
 fn concurrent_create_is_idempotent_and_can_add_hosts() {
-    let Some(fixture) = fixture() else { return };
+    let fixture = fixture();
     let pids = std::thread::scope(|scope| {
         let handles = [(); 2].map(|()| scope.spawn(|| fixture.up("same", 2, 0)));
         handles.map(|handle| {
@@ -316,7 +309,7 @@ fn concurrent_create_is_idempotent_and_can_add_hosts() {
 
 #[test]
 fn up_recovers_after_reboot() {
-    let Some(fixture) = fixture() else { return };
+    let fixture = fixture();
     let lab = fixture.up("phoenix", 1, 1);
     // Simulate a reboot, which preserves only the files.
     crate::process::kill_matching(
@@ -337,7 +330,7 @@ fn up_recovers_after_reboot() {
 
 #[test]
 fn removes_corrupt_lab_and_reports_missing_lab() {
-    let Some(fixture) = fixture() else { return };
+    let fixture = fixture();
     let lab = fixture.up("wreck", 1, 1);
     let pids =
         [lab.daemon_pid("m1"), lab.child_pid("m1"), lab.daemon_pid("w1"), lab.child_pid("w1")];
@@ -358,7 +351,7 @@ fn removes_corrupt_lab_and_reports_missing_lab() {
 
 #[test]
 fn startup_failure_includes_log_tail() {
-    let Some(fixture) = fixture() else { return };
+    let fixture = fixture();
     fs::write(fixture.dir.path().join("swarmd"), "#!/bin/sh\necho no such flag >&2\nexit 1\n")
         .unwrap();
     let lab = fixture.up("dies", 1, 0);
@@ -369,7 +362,7 @@ fn startup_failure_includes_log_tail() {
 
 #[test]
 fn rejects_invalid_options_without_side_effects() {
-    let Some(fixture) = fixture() else { return };
+    let fixture = fixture();
     let mut options = fixture.options("never", 1, 0);
     options.swarmd = "/nowhere/swarmd".into();
     let error = fixture.labs.create(&options, &|_| ()).unwrap_err().to_string();

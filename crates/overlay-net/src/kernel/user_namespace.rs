@@ -151,10 +151,7 @@ mod tests {
             let closed = parent_socket.read_to_end(&mut Vec::new());
             let _ = killpg(daemon, Signal::SIGKILL);
             waitpid(daemon, None).unwrap();
-            if read_result.is_err_and(|error| error.kind() == io::ErrorKind::UnexpectedEof) {
-                println!("skipped: requires root and user namespaces");
-                return;
-            }
+            read_result.expect("this test requires root and user namespaces");
             closed.expect("socket should be closed when the daemon is killed");
         }
     }

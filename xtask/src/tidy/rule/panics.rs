@@ -38,7 +38,8 @@ pub fn check(source: &Source) -> Vec<Violation> {
     for &line in &source.outline.ignore_lines {
         report(
             line,
-            "#[ignore] is not allowed: skip the test at run time and print the reason".into(),
+            "#[ignore] is not allowed: list a required kernel feature in xtask/src/test/kernel.rs"
+                .into(),
         );
     }
     violations

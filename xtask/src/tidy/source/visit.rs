@@ -95,6 +95,9 @@ impl<'ast> Visit<'ast> for Visitor {
 
     fn visit_item_fn(&mut self, function: &'ast syn::ItemFn) {
         self.record_function(&function.sig, &function.block);
+        if function.attrs.iter().any(is_test) {
+            ReturnVisitor(&mut self.outline.test_returns).visit_block(&function.block);
+        }
         visit::visit_item_fn(self, function);
     }
 
@@ -158,6 +161,26 @@ impl<'ast> Visit<'ast> for Visitor {
             _ => (),
         }
     }
+}
+
+/// Collects the lines of the `return` expressions that leave a function body.
+struct ReturnVisitor<'a>(&'a mut Vec<usize>);
+
+impl<'ast> Visit<'ast> for ReturnVisitor<'_> {
+    fn visit_expr_return(&mut self, node: &'ast syn::ExprReturn) {
+        self.0.push(node.return_token.span.start().line);
+    }
+
+    fn visit_expr_closure(&mut self, _: &'ast syn::ExprClosure) {}
+
+    fn visit_expr_async(&mut self, _: &'ast syn::ExprAsync) {}
+
+    fn visit_item(&mut self, _: &'ast syn::Item) {}
+}
+
+/// Matches `test` and `tokio::test`.
+fn is_test(attribute: &Attribute) -> bool {
+    attribute.path().segments.last().is_some_and(|segment| segment.ident == "test")
 }
 
 /// Returns an attribute's arguments as text without whitespace.

@@ -9,8 +9,7 @@ use crate::image::tests::fixture::{RawTar, load_image, temp_store};
 
 #[tokio::test]
 async fn registry_takes_precedence_over_local_tag() {
-    let registry =
-        RegistryProcess::start(false).await.expect("docker-registry should be installed");
+    let registry = RegistryProcess::start(false).await;
     let name = registry.image_name("app:1");
     let (_dir, images) = temp_store().await;
     let local = load_image(&images, &name, &RawTar::default().file("a", b"local").finish()).await;

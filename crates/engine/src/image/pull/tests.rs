@@ -1,5 +1,4 @@
-//! Pull tests against a real registry (Debian's `docker-registry`) on loopback and against misbehaving servers. Tests
-//! that need the registry are skipped with a message if it is not installed.
+//! Pull tests against a real registry (Debian's `docker-registry`) on loopback and against misbehaving servers.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
@@ -35,25 +34,19 @@ pub(super) struct RegistryProcess {
 }
 
 impl RegistryProcess {
-    /// Starts the registry. Prints a message and returns `None` if the binary is not installed.
-    pub(super) async fn start(with_password: bool) -> Option<Self> {
+    /// Starts the registry.
+    pub(super) async fn start(with_password: bool) -> Self {
         let dir = tempfile::tempdir().unwrap();
         // Another process may claim the port before the registry binds it. In that case the registry exits; retry with a
         // new port.
         for _ in 0..5 {
             let port = free_port();
-            let mut child = match spawn_registry(dir.path(), port, with_password) {
-                Ok(child) => child,
-                Err(e) if e.kind() == std::io::ErrorKind::NotFound => {
-                    println!("skipped: docker-registry is not installed");
-                    return None;
-                }
-                Err(e) => panic!("docker-registry: {e}"),
-            };
+            let mut child = spawn_registry(dir.path(), port, with_password)
+                .expect("failed to start docker-registry: run cargo xtask setup");
             let deadline = Instant::now() + Duration::from_secs(20);
             while child.try_wait().unwrap().is_none() {
                 if TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await.is_ok() {
-                    return Some(Self { child, port, _dir: dir });
+                    return Self { child, port, _dir: dir };
                 }
                 assert!(
                     Instant::now() < deadline,
@@ -189,7 +182,7 @@ fn random_bytes(length: usize) -> Vec<u8> {
 
 #[tokio::test]
 async fn pulls_and_unpacks_by_tag_and_digest() {
-    let Some(registry) = RegistryProcess::start(false).await else { return };
+    let registry = RegistryProcess::start(false).await;
     let name = registry.image_name("team/app:1");
     let pushed = push(&name, "amd64", b"hello", true).await;
     let (_dir, images) = temp_store().await;
@@ -213,7 +206,7 @@ async fn pulls_and_unpacks_by_tag_and_digest() {
 
 #[tokio::test]
 async fn failed_unpack_leaves_no_tag_or_blobs() {
-    let Some(registry) = RegistryProcess::start(false).await else { return };
+    let registry = RegistryProcess::start(false).await;
     let name = registry.image_name("app:1");
     let good = push(&name, "amd64", b"good", false).await;
     let (dir, images) = temp_store().await;
@@ -230,7 +223,7 @@ async fn failed_unpack_leaves_no_tag_or_blobs() {
 
 #[tokio::test]
 async fn selects_platform_from_index() {
-    let Some(registry) = RegistryProcess::start(false).await else { return };
+    let registry = RegistryProcess::start(false).await;
     let mut manifests = Vec::new();
     for architecture in ["riscv64", "amd64", "arm64"] {
         let name = registry.image_name(&format!("multi:{architecture}"));
@@ -263,7 +256,7 @@ async fn selects_platform_from_index() {
 
 #[tokio::test]
 async fn missing_image_returns_not_found() {
-    let Some(registry) = RegistryProcess::start(false).await else { return };
+    let registry = RegistryProcess::start(false).await;
     let existing = registry.image_name("app:1");
     push(&existing, "amd64", b"x", false).await;
     let (_dir, images) = temp_store().await;
@@ -284,7 +277,7 @@ async fn missing_image_returns_not_found() {
 
 #[tokio::test]
 async fn validates_basic_auth_credentials() {
-    let Some(registry) = RegistryProcess::start(true).await else { return };
+    let registry = RegistryProcess::start(true).await;
     let (_dir, images) = temp_store().await;
     let name = registry.image_name("app:1");
     let with_password = |password: &str| {

@@ -3,7 +3,6 @@
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
 
 use tar::EntryType;
 
@@ -250,9 +249,9 @@ fn deep_shared_parents_unpack_quickly() {
         let path = format!("{deep}{number}/f");
         tar.pax(&[("path", path.as_bytes())]).file("short", b"")
     });
-    let start = Instant::now();
     fixture.unpack(tar).unwrap();
     // Regression check: this used to take minutes.
-    assert!(start.elapsed() < Duration::from_secs(30), "{:?}", start.elapsed());
+    let cpu_time = nix::time::ClockId::CLOCK_THREAD_CPUTIME_ID.now().unwrap();
+    assert!(cpu_time.tv_sec() < 30, "used {cpu_time} of CPU time");
     removal::remove_tree(&fixture.layer).unwrap();
 }

@@ -85,9 +85,7 @@ async fn reports_legacy_iptables_chains() {
     let cluster = TestCluster::new(1).await;
     let host = &cluster.hosts[0];
     cluster.apply(1, &[], |_| {}).await;
-    if !is_installed("iptables-legacy") {
-        return eprintln!("skipped: iptables-legacy is not installed");
-    }
+    assert!(is_installed("iptables-legacy"), "iptables is not installed: run cargo xtask setup");
     let forward_blockers = async || host.net.chains_blocking_containers().await.unwrap();
     let input_blockers = async || host.net.chains_blocking_nodes(false).await.unwrap();
     assert!(forward_blockers().await.is_empty());

@@ -243,10 +243,7 @@ async fn rps_mask_matches_irq_affinity() {
     let network_ns =
         NetNs::open(&cluster.hosts[0].config.run_dir.join("net/network/net1")).unwrap();
     let read = || std::fs::read_to_string("/proc/sys/net/core/rps_default_mask");
-    let Ok(rps_mask) = network_ns.run(read).await.unwrap() else {
-        println!("skipped: rps_default_mask requires Linux 6.3");
-        return;
-    };
+    let rps_mask = network_ns.run(read).await.unwrap().expect("this test requires Linux 6.3");
     let irq_affinity = std::fs::read_to_string("/proc/irq/default_smp_affinity").unwrap();
     assert_eq!(rps_mask, irq_affinity);
 }

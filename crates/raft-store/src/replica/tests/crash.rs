@@ -9,6 +9,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::*;
 
+/// Environment variable that makes the test binary run as the child process, with its store in the given directory.
 const DIR_ENV: &str = "SWARM_RAFT_STORE_CRASH_DIR";
 const BACKEND_ENV: &str = "SWARM_RAFT_STORE_CRASH_BACKEND";
 /// Number of concurrent writers in the child process.
@@ -107,12 +108,10 @@ async fn reopen(dir: &Path, backend: Backend) -> Replica {
     replica
 }
 
-/// Entry point of the child process, not a real test. Prints the recovered counters, then writes and prints
-/// acknowledgments until it is killed.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn child_writes_until_killed() {
-    let Some(dir) = std::env::var_os(DIR_ENV) else { return };
-    let replica = reopen(Path::new(&dir), backend()).await;
+/// Runs the child process. Prints the recovered counters, then writes and prints acknowledgments until it is killed.
+#[tokio::main(flavor = "multi_thread", worker_threads = 2)]
+async fn write_until_killed(dir: &Path) {
+    let replica = reopen(dir, backend()).await;
     let mut writers = tokio::task::JoinSet::new();
     for writer in 0..WRITERS {
         let recovered = writer_progress(&replica, writer);
@@ -130,7 +129,7 @@ async fn child_writes_until_killed() {
 
 fn spawn_writer_process(dir: &Path, backend: Backend) -> ChildGuard {
     let child = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "replica::tests::crash::child_writes_until_killed"])
+        .args(["--exact", "replica::tests::crash::acknowledged_writes_survive_sigkill"])
         .arg("--nocapture")
         .env(DIR_ENV, dir)
         .env(BACKEND_ENV, format!("{backend:?}").to_lowercase())
@@ -234,7 +233,10 @@ fn run_crash_test(backend: Backend) {
 
 #[test]
 fn acknowledged_writes_survive_sigkill() {
-    run_crash_test(Backend::Redb);
+    match std::env::var_os(DIR_ENV) {
+        Some(dir) => write_until_killed(Path::new(&dir)),
+        None => run_crash_test(Backend::Redb),
+    }
 }
 
 #[cfg(feature = "sled")]

@@ -204,16 +204,24 @@ async fn resumes_interrupted_bootstrap() {
     replica.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg(feature = "simulation")]
+#[tokio::test(start_paused = true)]
 async fn single_commit_costs_about_one_sync() {
-    let cluster = TestCluster::new();
-    let group = cluster.start_group(1).await;
+    use crate::simulation::{SimulatedCpu, SimulatedDisk};
+
+    const SYNC_TIME: Duration = Duration::from_millis(10);
+    const COMMITS: u32 = 50;
+    let disk = SimulatedDisk::new(Box::new(|| SYNC_TIME));
+    let config = test_config(Path::new(""), 1).with_simulation(disk, SimulatedCpu::default());
+    let transport = Arc::new(TestTransport { network: Arc::default(), from: 1 });
+    let replica = Replica::open(config, transport).await.unwrap();
+    replica.bootstrap(1).await.unwrap();
+    wait_for_leader(std::slice::from_ref(&replica)).await;
     let started = Instant::now();
-    for n in 0..200 {
-        write_secret(&group[0], &format!("s{n}")).await.unwrap();
+    for n in 0..COMMITS {
+        write_secret(&replica, &format!("s{n}")).await.unwrap();
     }
-    // Loose bound that only catches major regressions: a sync takes well under 5 ms even on a busy disk.
-    let per_commit = started.elapsed() / 200;
-    assert!(per_commit < Duration::from_millis(50), "{per_commit:?} per commit");
-    cluster.stop(&group[0]).await;
+    let per_commit = started.elapsed() / COMMITS;
+    assert!((SYNC_TIME..SYNC_TIME * 2).contains(&per_commit), "{per_commit:?} per commit");
+    replica.shutdown().await;
 }

@@ -13,17 +13,13 @@ use crate::tables::state::State;
 struct SmallDisk(std::path::PathBuf);
 
 impl SmallDisk {
-    /// Mounts a tmpfs at `dir`. Prints the reason and returns `None` if mounting requires root.
-    fn mount(dir: &Path, megabytes: usize) -> Option<Self> {
+    /// Mounts a tmpfs at `dir`.
+    fn mount(dir: &Path, megabytes: usize) -> Self {
         std::fs::create_dir_all(dir).unwrap();
         let size = std::ffi::CString::new(format!("size={megabytes}m")).unwrap();
-        match mount("small", dir, "tmpfs", MountFlags::empty(), size.as_c_str()) {
-            Ok(()) => Some(Self(dir.to_owned())),
-            Err(error) => {
-                println!("skipped: failed to mount tmpfs: {error}");
-                None
-            }
-        }
+        mount("small", dir, "tmpfs", MountFlags::empty(), size.as_c_str())
+            .expect("failed to mount tmpfs: this test requires root");
+        Self(dir.to_owned())
     }
 
     /// Fills all remaining space.
@@ -104,7 +100,7 @@ async fn failed_snapshot_write_retries_with_backoff() {
 async fn preallocation_on_full_disk_leaves_free_space() {
     let cluster = TestCluster::new();
     let dir = cluster.dir.path().join("m1");
-    let Some(disk) = SmallDisk::mount(&dir, 64) else { return };
+    let disk = SmallDisk::mount(&dir, 64);
     let group = cluster.start_group(1).await;
     cluster.stop(&group[0]).await;
     // Copying the file drops its preallocated space.
@@ -125,7 +121,7 @@ async fn preallocation_on_full_disk_leaves_free_space() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn full_disk_rejects_entries_without_data_loss() {
     let cluster = TestCluster::new();
-    let Some(disk) = SmallDisk::mount(&cluster.dir.path().join("m1"), 48) else { return };
+    let disk = SmallDisk::mount(&cluster.dir.path().join("m1"), 48);
     let group = cluster.start_group(1).await;
     disk.fill();
     let error = group[0].check_disk_space().unwrap_err().to_string();
@@ -158,7 +154,7 @@ async fn full_disk_rejects_entries_without_data_loss() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn write_on_full_disk_blocks_without_fatal_error() {
     let cluster = TestCluster::new();
-    let Some(disk) = SmallDisk::mount(&cluster.dir.path().join("m1"), 24) else { return };
+    let disk = SmallDisk::mount(&cluster.dir.path().join("m1"), 24);
     let group = cluster.start_group(1).await;
     disk.fill();
     let result = write_large(&group[0], "large", 3_900_000).await;
@@ -187,7 +183,7 @@ async fn follower_with_full_disk_catches_up_later() {
     let mut cluster = TestCluster::with_snapshots_every(20);
     // Avoid a leader change on a busy machine.
     cluster.default_timeouts = true;
-    let Some(disk) = SmallDisk::mount(&cluster.dir.path().join("m3"), 48) else { return };
+    let disk = SmallDisk::mount(&cluster.dir.path().join("m3"), 48);
     let group = cluster.start_group(3).await;
     disk.fill();
     assert_eq!(write_until_rejected(&group[0], 100).await, (100, None));

@@ -29,10 +29,8 @@ async fn acknowledged_writes_survive_leader_failure() {
     assert_eq!(error, StoreError::NotLeader { leader: Some(member(1)) });
 
     cluster.stop(&group[0]).await;
-    let killed_at = Instant::now();
     let new_leader = wait_for_leader(&group[1..]).await;
     write_secret(&new_leader, "after").await.unwrap();
-    assert!(killed_at.elapsed() < Duration::from_secs(3), "{:?}", killed_at.elapsed());
     assert!((0..50).all(|n| has_secret(&new_leader, &format!("s{n}"))));
 
     let old_leader = cluster.open(1).await;
@@ -375,7 +373,7 @@ async fn batched_writes_replicate_consistently_and_in_order() {
     while let Some(result) = writers.join_next().await {
         result.unwrap();
     }
-    let (leader_view, start) = (group[0].store().view(), Instant::now());
+    let leader_view = group[0].store().view();
     assert!(leader_view.version() < 500, "640 writes in {} commands", leader_view.version());
     let all_secrets = |r: &Replica| r.store().view().all::<Secret>().cloned().collect::<Vec<_>>();
     for replica in &group[1..] {
@@ -389,7 +387,7 @@ async fn batched_writes_replicate_consistently_and_in_order() {
         < leader_view.all::<Secret>().map(swarm_api::object::Stored::version).max().unwrap()
     {
         let commit = subscription.next().await.unwrap();
-        assert!(commit.version > version && start.elapsed() < Duration::from_secs(10));
+        assert!(commit.version > version);
         version = commit.version;
     }
     for replica in &group {

@@ -4,7 +4,7 @@ use super::*;
 
 #[tokio::test]
 async fn resumes_interrupted_layer_download() {
-    let Some(registry) = RegistryProcess::start(false).await else { return };
+    let registry = RegistryProcess::start(false).await;
     let name = registry.image_name("big:1");
     let pushed = push(&name, "amd64", &random_bytes(3 << 20), false).await;
     let half = pushed.layer.len() / 2;
@@ -32,7 +32,7 @@ async fn resumes_interrupted_layer_download() {
 
 #[tokio::test]
 async fn resumes_after_dropped_connections() {
-    let Some(registry) = RegistryProcess::start(false).await else { return };
+    let registry = RegistryProcess::start(false).await;
     push(&registry.image_name("big:1"), "amd64", &random_bytes(4 << 20), false).await;
     let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let name = format!("{}/big:1", listener.local_addr().unwrap());
@@ -52,7 +52,7 @@ async fn resumes_after_dropped_connections() {
 
 #[tokio::test]
 async fn stalled_registry_does_not_block_other_pulls() {
-    let Some(registry) = RegistryProcess::start(false).await else { return };
+    let registry = RegistryProcess::start(false).await;
     let healthy = registry.image_name("big:1");
     push(&healthy, "amd64", &random_bytes(4 << 20), false).await;
     let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();

@@ -1,0 +1,53 @@
+//! Optional kernel features that some tests require. Such a test fails without its feature, so the test run excludes it
+//! and reports it as skipped.
+
+use std::path::Path;
+use std::process::Command;
+
+use crate::process;
+
+/// An optional kernel feature and the tests that require it.
+#[derive(Debug)]
+pub struct Feature {
+    pub name: &'static str,
+    /// The nextest filterset that selects the tests.
+    pub filter: &'static str,
+    /// Returns whether the running kernel has the feature.
+    probe: fn() -> bool,
+}
+
+const FEATURES: &[Feature] = &[
+    Feature {
+        name: "cgroup freezer",
+        filter: "package(swarm-engine) & test(exec_in_frozen_container_does_not_block_shim)",
+        // The freezer is always available in cgroup v2.
+        probe: || exists("/sys/fs/cgroup/cgroup.controllers") || exists("/sys/fs/cgroup/freezer"),
+    },
+    Feature {
+        name: "BPF system call",
+        filter: "package(swarm-engine) & test(=cgroup::device::tests::kernel_accepts_filter)",
+        probe: || exists("/proc/sys/kernel/unprivileged_bpf_disabled"),
+    },
+    Feature {
+        name: "default RPS mask (Linux 6.3)",
+        filter: "package(swarm-overlay-net) & test(rps_mask_matches_irq_affinity)",
+        probe: || exists("/proc/sys/net/core/rps_default_mask"),
+    },
+    Feature {
+        name: "legacy iptables",
+        filter: "package(swarm-overlay-net) & test(reports_legacy_iptables_chains)",
+        probe: || {
+            let has_tables = || exists("/proc/net/ip_tables_names");
+            has_tables() || process::succeeds(Command::new("modprobe").args(["-n", "ip_tables"]))
+        },
+    },
+];
+
+/// Returns the features that the running kernel lacks.
+pub fn unsupported() -> Vec<&'static Feature> {
+    FEATURES.iter().filter(|feature| !(feature.probe)()).collect()
+}
+
+fn exists(path: &str) -> bool {
+    Path::new(path).exists()
+}
