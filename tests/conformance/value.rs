@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::{Map, Value, json};
-use swarm_api::image::ImageRef;
 use swarm_api::mount::{self, Type};
 use swarm_api::port::{self, protocol_name};
 use swarm_api::template::{Context, Expander};
 use swarm_api::{Mount, PortConfig, PublishMode, duration, name, size};
 use swarm_ca::JoinToken;
+use swarm_reference::ImageRef;
 
 use crate::case::{Case, CaseResult};
 
@@ -56,8 +56,8 @@ fn format_number(case: &Case, format: impl Fn(u64) -> String) -> CaseResult {
 
 fn image_to_json(image: ImageRef) -> Value {
     json!({
-        "domain": image.domain,
-        "path": image.path,
+        "domain": image.registry,
+        "path": image.repository,
         "tag": image.tag,
         "digest": image.digest,
         "familiar": image.familiar(),

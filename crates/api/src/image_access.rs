@@ -3,10 +3,10 @@
 //! The policy classifies only repository names. The digest of any image can be appended to an allowed name, so the node
 //! that runs the task must also enforce the decision when it fetches the image.
 
-use crate::generated::{ApiClient, ClientRole, ImageAccess, Service};
-use crate::image::ImageRef;
+use swarm_reference::ImageRef;
 
-const DOCKER_HUB: &str = "docker.io";
+use crate::generated::{ApiClient, ClientRole, ImageAccess, Service};
+
 /// Characters that end a stack's prefix in a repository name. Compose names built images `STACK-SERVICE`.
 const SEPARATORS: [char; 3] = ['/', '_', '-'];
 
@@ -34,14 +34,15 @@ impl ImagePolicy<'_> {
 
     /// Returns whether the image's name refers to the cluster registry.
     pub fn is_in_cluster_registry(&self, image: &ImageRef) -> bool {
-        self.registry_hosts.contains(&image.domain)
+        self.registry_hosts.contains(&image.registry)
     }
 
     /// Returns whether the repository matches one of the patterns that an admin allowed for the client.
     fn is_explicitly_allowed(&self, client: &ApiClient, image: &ImageRef) -> bool {
         let name = match self.registry_hosts.first() {
-            Some(host) if self.is_in_cluster_registry(image) => format!("{host}/{}", image.path),
-            _ if image.domain == DOCKER_HUB => hub_name(image).to_owned(),
+            Some(host) if self.is_in_cluster_registry(image) => {
+                format!("{host}/{}", image.repository)
+            }
             _ => image.familiar_name(),
         };
         client.images.iter().any(|pattern| match pattern.strip_suffix('*') {
@@ -52,11 +53,11 @@ impl ImagePolicy<'_> {
 
     /// Returns whether the repository belongs to one of the client's stacks, or is shared by all stacks.
     fn is_allowed_by_default(&self, client: &ApiClient, image: &ImageRef) -> bool {
-        let is_hub = image.domain == DOCKER_HUB;
+        let is_hub = !image.has_registry_host();
         if !is_hub && !self.is_in_cluster_registry(image) {
             return false;
         }
-        let name = if is_hub { hub_name(image) } else { &image.path };
+        let name = if is_hub { image.familiar_name() } else { image.repository.clone() };
         let owns_repository = |stack: &&str| {
             let rest = name.strip_prefix(*stack).filter(|_| !stack.is_empty());
             rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(SEPARATORS))
@@ -69,11 +70,6 @@ impl ImagePolicy<'_> {
             None => client.may_change("") || (is_hub && !name.contains(SEPARATORS)),
         }
     }
-}
-
-/// Returns the name under which nodes store a Docker Hub image.
-fn hub_name(image: &ImageRef) -> &str {
-    image.path.strip_prefix("library/").filter(|rest| !rest.contains('/')).unwrap_or(&image.path)
 }
 
 /// Returns whether `pattern` is a repository name in its short form, or a prefix of one followed by `*`.

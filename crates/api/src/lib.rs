@@ -1,5 +1,5 @@
 //! Cluster API types: the protobuf messages that are stored, replicated and dispatched, with their accessors and
-//! validation (IDs, task states, constraints, image references, ports, sizes).
+//! validation (IDs, task states, constraints, ports, sizes).
 //!
 //! This crate performs no I/O and contains no orchestration logic. All other crates depend on it, and it depends on none
 //! of them.
@@ -23,7 +23,6 @@ pub mod grant;
 pub mod host_access;
 pub mod hosts;
 pub mod id;
-pub mod image;
 pub mod image_access;
 pub mod impersonation;
 pub mod kernel;

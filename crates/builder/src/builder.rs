@@ -7,7 +7,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use swarm_dockerfile::Dockerfile;
 use swarm_engine::Engine;
-use swarm_engine::image::{ImageStore, Platform};
+use swarm_image::{ImageStore, Platform};
 use swarm_standalone::Containers;
 use tokio::sync::{OnceCell, mpsc, watch};
 use tokio::task::JoinSet;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
-use swarm_engine::image::{CachedStep, History, Image, ImageStore};
+use swarm_image::{CachedStep, History, Image, ImageStore};
 
 use crate::error::Result;
 use crate::image_state::ImageState;

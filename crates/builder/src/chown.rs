@@ -3,7 +3,7 @@
 use std::io::Read;
 use std::path::Path;
 
-use swarm_engine::image::Tree;
+use swarm_image::Tree;
 
 use crate::error::{BuildError, Result};
 

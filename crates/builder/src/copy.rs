@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use swarm_dockerfile::{CopySpec, Ignore, Source};
-use swarm_engine::image::{Node, TempDir, Tree, is_archive};
+use swarm_image::{Node, TempDir, Tree, is_archive};
 
 use crate::cache_key::CacheKey;
 use crate::chown;

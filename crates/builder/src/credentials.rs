@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures::future::BoxFuture;
-use swarm_engine::image::RegistryAuth;
+use swarm_image::RegistryAuth;
 use tokio::net::UnixStream;
 use zeroize::Zeroizing;
 

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use aws_lc_rs::digest::{Context, SHA256};
-use swarm_engine::image::{ImageStore, redirect_policy};
+use swarm_image::{ImageStore, redirect_policy};
 
 use crate::error::{BuildError, Result};
 

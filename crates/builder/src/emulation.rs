@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use swarm_engine::image::Platform;
+use swarm_image::Platform;
 
 use crate::error::{BuildError, Result};
 

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{lgetxattr, major, minor};
 use swarm_dockerfile::Ignore;
-use swarm_engine::image::{Node, Tree};
+use swarm_image::{Node, Tree};
 use tar::{Builder, EntryType, Header};
 
 use crate::cache_key::CacheKey;

@@ -2,7 +2,8 @@
 
 use swarm_dockerfile::ParseError;
 use swarm_engine::EngineError;
-use swarm_engine::image::ImageError;
+use swarm_image::ImageError;
+use swarm_reference::ImageRefError;
 use swarm_standalone::ContainersError;
 
 use crate::entitlement::Entitlement;
@@ -42,6 +43,12 @@ pub enum BuildError {
 }
 
 pub type Result<T, E = BuildError> = std::result::Result<T, E>;
+
+impl From<ImageRefError> for BuildError {
+    fn from(error: ImageRefError) -> Self {
+        Self::Image(error.into())
+    }
+}
 
 impl BuildError {
     /// Returns a function that wraps an I/O error. `context` completes the phrase "failed to …".

@@ -6,7 +6,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process_group};
-use swarm_engine::image::ImageStore;
+use swarm_image::ImageStore;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::Command;
 

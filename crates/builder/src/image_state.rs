@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 
 use swarm_dockerfile::{Command, Healthcheck, Instruction};
-use swarm_engine::image::{self, Empty, History, Image, ImageConfig, Layer, Platform};
 use swarm_engine::{DEFAULT_PATH, parse_signal};
+use swarm_image::{Empty, History, Image, ImageConfig, Layer, Platform};
 
 /// Shell used if the image does not specify one.
 const DEFAULT_SHELL: [&str; 2] = ["/bin/sh", "-c"];
@@ -174,9 +174,12 @@ impl ImageState {
         }
     }
 
-    fn to_image_healthcheck(&self, check: Option<Healthcheck>) -> image::Healthcheck {
+    fn to_image_healthcheck(&self, check: Option<Healthcheck>) -> swarm_image::Healthcheck {
         let Some(check) = check else {
-            return image::Healthcheck { test: vec!["NONE".to_owned()], ..Default::default() };
+            return swarm_image::Healthcheck {
+                test: vec!["NONE".to_owned()],
+                ..Default::default()
+            };
         };
         let test = match check.command {
             Command::Exec(args) => [vec!["CMD".to_owned()], args].concat(),

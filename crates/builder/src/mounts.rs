@@ -7,8 +7,8 @@ use std::fs;
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 
-use swarm_engine::image::{Node, TempDir, Tree};
 use swarm_engine::{Mount, MountKind, Propagation, SecretEnv, SecretFile};
+use swarm_image::{Node, TempDir, Tree};
 use tokio::sync::OwnedMutexGuard;
 use tokio::task::JoinSet;
 

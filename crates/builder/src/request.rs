@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use swarm_dockerfile::Ignore;
-use swarm_engine::image::{ImageStore, Platform, TempDir, Tree};
 use swarm_engine::{Resources, Ulimit};
+use swarm_image::{ImageStore, Platform, TempDir, Tree};
 use swarm_standalone::host_config::{ContainerSettings, NetworkMode};
 
 use crate::download;

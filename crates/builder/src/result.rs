@@ -4,9 +4,10 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use swarm_engine::image::{
-    ImageParts, ImageStore, IndexEntrySpec, LayerLease, NewImage, Origin, Platform, Reference, Tree,
+use swarm_image::{
+    ImageParts, ImageStore, IndexEntrySpec, LayerLease, NewImage, Origin, Platform, Tree,
 };
+use swarm_reference::ImageRef;
 
 use crate::entries::LayerEntries;
 use crate::error::{BuildError, Result, run_blocking};
@@ -60,7 +61,7 @@ impl BuildResult {
         };
         let digest = first.images.create_index(name, manifests, false).await?;
         let built = first.tag(name.clone(), aliases).await?;
-        let names = [vec![Reference::parse(name)?.familiar()], built.names].concat();
+        let names = [vec![ImageRef::parse(name)?.tagged_name()], built.names].concat();
         Ok(BuiltImage { id: digest, names })
     }
 
@@ -69,7 +70,7 @@ impl BuildResult {
         let mut built = BuiltImage { id: image, names: Vec::new() };
         for name in names {
             self.images.tag(&built.id, name).await?;
-            built.names.push(Reference::parse(name)?.familiar());
+            built.names.push(ImageRef::parse(name)?.tagged_name());
         }
         Ok(built)
     }

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use swarm_dockerfile::{Command, Heredoc, Run};
-use swarm_engine::image::{ImageConfig, Layer};
 use swarm_engine::{ContainerSpec, LogLimits, RemoveVolumes, Rootfs, SecretFile};
+use swarm_image::{ImageConfig, Layer};
 use swarm_standalone::Containers;
 use swarm_standalone::host_config::{ContainerSettings, NetworkMode};
 use zeroize::Zeroizing;

@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use swarm_dockerfile::Dockerfile;
 use swarm_engine::Engine;
-use swarm_engine::image::{ImageStore, LayerLease, Platform};
+use swarm_image::{ImageStore, LayerLease, Platform};
 use swarm_standalone::Containers;
 use tokio::sync::{OnceCell, watch};
 

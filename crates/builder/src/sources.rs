@@ -5,7 +5,7 @@ use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
 use swarm_dockerfile::Glob;
-use swarm_engine::image::{Node, Tree};
+use swarm_image::{Node, Tree};
 
 use crate::error::{BuildError, Result};
 
@@ -202,6 +202,6 @@ mod tests {
         for text in [deep.as_str(), "**/d"] {
             assert!(find(&tree, text).unwrap().iter().any(|entry| entry.path == Path::new(&deep)));
         }
-        swarm_engine::remove_dir(&top).unwrap();
+        swarm_disk::remove_tree(&top).unwrap();
     }
 }

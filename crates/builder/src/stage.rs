@@ -6,9 +6,8 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use swarm_dockerfile::{Base, Budget, Instruction, PlannedStage, Step, parse_trigger};
-use swarm_engine::image::{
-    CachedStep, Image, ImageError, Layer, Platform, PullOptions, Reference, Tree,
-};
+use swarm_image::{CachedStep, Image, ImageError, Layer, Platform, PullOptions, Tree};
+use swarm_reference::ImageRef;
 
 use crate::cache::{self, Cache, push_history};
 use crate::cache_key::CacheKey;
@@ -183,7 +182,7 @@ impl Stage {
             _ => name,
         };
         let reference = match name.len() {
-            ..MIN_ID_LEN => Reference::parse(name)?.familiar(),
+            ..MIN_ID_LEN => ImageRef::parse(name)?.tagged_name(),
             _ => name.to_owned(),
         };
         let local = match session.request.pull {
@@ -198,7 +197,7 @@ impl Stage {
             None => {
                 self.progress.emit(EventKind::Pulling(name.to_owned())).await;
                 let auth =
-                    session.credentials.registry_auth(&Reference::parse(name)?.registry).await;
+                    session.credentials.registry_auth(&ImageRef::parse(name)?.registry).await;
                 // Do not tag a foreign-platform image, so that the name keeps referring to the native image.
                 let unnamed = !is_same_platform(platform, &Platform::host());
                 let platform = Some(platform.clone());

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::UNIX_EPOCH;
 
 use swarm_engine::dir_size;
-use swarm_engine::image::CachedStep;
+use swarm_image::CachedStep;
 
 use crate::builder::Builder;
 use crate::error::{BuildError, Result, run_blocking};
@@ -79,7 +79,7 @@ impl Builder {
             let dir = self.inner.cache_mount_dir.join(&id);
             let removal = run_blocking(move || {
                 let _lock = lock;
-                swarm_engine::remove_dir(&dir).map_err(BuildError::io("remove cache mount"))
+                swarm_disk::remove_tree(&dir).map_err(BuildError::io("remove cache mount"))
             });
             removal.await?;
             ids.push(id);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use swarm_dockerfile::{Argument, Budget, Dockerfile, ParseError};
-use swarm_engine::image::Platform;
+use swarm_image::Platform;
 
 /// Proxy variables, which commands receive without an `ARG`. They do not affect a step's result, so they are excluded
 /// from its cache key.

@@ -8,7 +8,7 @@ mod logout;
 
 use anyhow::{Context, Result};
 use swarm_api::RegistryAuth;
-use swarm_api::image::ImageRef;
+use swarm_reference::ImageRef;
 
 pub use login::LoginFlags;
 pub use logout::LogoutFlags;
@@ -25,7 +25,7 @@ const DOCKER_HUB_HOSTS: [&str; 3] = ["index.docker.io", "registry-1.docker.io", 
 
 /// Returns the user's stored credentials for the registry of `image`.
 pub async fn auth_for(image: &str) -> Result<Option<RegistryAuth>> {
-    let registry = ImageRef::parse(image)?.domain;
+    let registry = ImageRef::parse(image)?.registry;
     run_blocking(move || CredentialStore::open()?.get(&registry)).await
 }
 
@@ -49,10 +49,11 @@ fn parse_host(server: &str) -> Result<String> {
         return Ok(DOCKER_HUB.to_owned());
     }
     // The repository name is a placeholder; only the host is used.
-    let image = ImageRef::parse(&format!("{host}/image")).ok().filter(|image| image.domain == host);
+    let image =
+        ImageRef::parse(&format!("{host}/image")).ok().filter(|image| image.registry == host);
     let image =
         image.with_context(|| format!("invalid registry \"{server}\": expected HOST[:PORT]"))?;
-    Ok(image.domain)
+    Ok(image.registry)
 }
 
 /// Runs blocking work, such as file I/O or a subprocess, on the blocking thread pool.

@@ -2,7 +2,7 @@
 //!
 //! - Free space measurement, and the pressure levels at which images, logs and new objects are rejected.
 //! - Reserved space for writes that must succeed on a full disk.
-//! - Atomic file replacement.
+//! - Atomic file replacement, and removal of untrusted directory trees.
 //!
 //! This crate does not enforce the levels; callers check for free space before writing. All functions are blocking.
 #![forbid(unsafe_code)]
@@ -11,6 +11,7 @@ mod atomic_write;
 mod exhaustion;
 #[cfg(any(test, feature = "power-loss"))]
 mod power_loss;
+mod removal;
 mod reserve;
 
 use std::fmt::{self, Display, Formatter};
@@ -21,6 +22,7 @@ pub use atomic_write::{rename, write_atomic, write_atomic_nosync, write_atomic_w
 pub use exhaustion::ErrorDisplay;
 #[cfg(any(test, feature = "power-loss"))]
 pub use power_loss::PowerLossRecorder;
+pub use removal::remove_tree;
 pub use reserve::{FILE as RESERVE_FILE, refill, with_reserved_space, writable_bytes};
 
 const MIB: u64 = 1 << 20;

@@ -12,8 +12,7 @@
 //! - [`forward`]: query forwarding to upstream servers.
 //! - [`cache`]: TTL-based cache of upstream responses (no I/O).
 //! - [`resolver`]: per-container UDP and TCP listeners.
-//! - [`proxy_protocol`]: PROXY protocol support for published ports that need the client address.
-//! - [`process`]: the server process, which runs all resolvers and proxies on a node.
+//! - [`process`]: the server process, which runs all resolvers and PROXY protocol relays (`swarm-proxy`) on a node.
 //! - [`protocol`], [`client`]: control protocol and client used by the agent.
 //! - [`supervisor`]: process supervision in the daemon.
 //! - [`resolv_conf`], [`host_config`]: resolver configuration for containers and the host.
@@ -30,7 +29,6 @@ pub mod lookup;
 mod message;
 pub mod process;
 pub mod protocol;
-pub mod proxy_protocol;
 pub mod resolv_conf;
 pub mod resolver;
 pub mod stub;

@@ -16,6 +16,7 @@ use std::thread;
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use parking_lot::Mutex;
+use swarm_proxy::serve_relay;
 use tokio::runtime::{Builder, Handle};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -23,7 +24,6 @@ use tokio_util::task::TaskTracker;
 use crate::cache::Cache;
 use crate::catalog::Catalog;
 use crate::protocol::{BinaryId, Request, Response, Status, WorkerSpec};
-use crate::proxy_protocol::serve_relay;
 use crate::resolver::{query_count, serve};
 use crate::zone::{Zone, ZoneChange};
 

@@ -11,8 +11,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
+use swarm_proxy::Relay;
 
-use crate::proxy_protocol::Relay;
 use crate::resolver::Scope;
 use crate::zone::{Zone, ZoneChange};
 

@@ -8,7 +8,8 @@ use serde_json::json;
 use swarm_api::{InfoResponse, LocalState, NodeRole, sanitize};
 use swarm_client::CallError;
 use swarm_engine::EngineError;
-use swarm_engine::image::ImageError;
+use swarm_image::ImageError;
+use swarm_reference::ImageRefError;
 use swarm_standalone::ContainersError;
 use tonic::{Code, Status};
 
@@ -139,6 +140,12 @@ impl From<ContainersError> for Error {
             }
         };
         Self::new(status, error.to_string())
+    }
+}
+
+impl From<ImageRefError> for Error {
+    fn from(error: ImageRefError) -> Self {
+        ImageError::from(error).into()
     }
 }
 

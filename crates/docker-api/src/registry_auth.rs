@@ -8,8 +8,7 @@ use base64::alphabet::URL_SAFE;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use serde_json::{Value, json};
 use swarm_api::RegistryAuth;
-use swarm_api::image::ImageRef;
-use swarm_engine::image;
+use swarm_reference::ImageRef;
 
 use crate::error::{Error, Result};
 use crate::fields::Fields;
@@ -36,12 +35,14 @@ pub fn for_image(headers: &HeaderMap, image: &str) -> Result<Option<RegistryAuth
     };
     // Ignore the client's server address: credentials are sent only to the image's registry.
     let registry =
-        ImageRef::parse(image).map_err(|error| Error::invalid(error.to_string()))?.domain;
+        ImageRef::parse(image).map_err(|error| Error::invalid(error.to_string()))?.registry;
     Ok(Some(RegistryAuth { registry, username, password, identity_token }))
 }
 
 /// Returns the credentials in the `X-Registry-Config` header, keyed by registry. Used for builds.
-pub fn for_all_registries(headers: &HeaderMap) -> Result<BTreeMap<String, image::RegistryAuth>> {
+pub fn for_all_registries(
+    headers: &HeaderMap,
+) -> Result<BTreeMap<String, swarm_image::RegistryAuth>> {
     let Some(header) = headers.get(CONFIG_HEADER) else { return Ok(BTreeMap::new()) };
     let json = BASE64.decode(header).map_err(|_| invalid_header("expected URL-safe base64"))?;
     if json.is_empty() {
@@ -52,7 +53,7 @@ pub fn for_all_registries(headers: &HeaderMap) -> Result<BTreeMap<String, image:
     for (address, fields) in Fields::parse(body.to_string().as_bytes())?.named_objects("all")? {
         let Some(fields) = fields.into_iter().next() else { continue };
         let Some([user, password, token]) = parse_credentials(fields)? else { continue };
-        if let Some(auth) = image::RegistryAuth::new(&user, &password, &token) {
+        if let Some(auth) = swarm_image::RegistryAuth::new(&user, &password, &token) {
             auths.insert(registry_name(&address).to_owned(), auth);
         }
     }

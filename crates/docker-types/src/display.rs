@@ -2,8 +2,8 @@
 
 use std::time::{Duration, SystemTime};
 
-use swarm_api::image::ImageRef;
 use swarm_api::{PortConfig, PublishMode, Service, Task, TaskState};
+use swarm_reference::ImageRef;
 
 use crate::task::state;
 use crate::time::human_duration;

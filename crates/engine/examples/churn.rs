@@ -6,8 +6,8 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use swarm_engine::image::RegistryAccess;
 use swarm_engine::{ContainerSpec, Engine, EngineConfig, EngineError, RemoveVolumes, Rootfs};
+use swarm_image::RegistryAccess;
 
 const SERIAL_RUNS: u32 = 50;
 const PARALLEL_RUNS: usize = 100;

@@ -14,8 +14,8 @@ use std::path::{Path, PathBuf};
 
 pub use edits::Edits;
 
-use crate::excerpt::excerpt;
 use edits::CdiSpec;
+use swarm_image::excerpt;
 
 /// Directories that contain CDI spec files. The second directory is cleared on reboot and takes precedence.
 pub const SPEC_DIRS: [&str; 2] = ["/etc/cdi", "/var/run/cdi"];

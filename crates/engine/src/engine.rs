@@ -42,10 +42,10 @@ use std::sync::Arc;
 use client::ShimCall;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use shim_binary::ShimBinary;
+use swarm_image::{ImageStore, RegistryAccess};
 use tokio::sync::{Notify, broadcast, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::image::{ImageStore, RegistryAccess};
 use crate::log::{LogOptions, reader};
 use crate::plan::file;
 use crate::state::Record;

@@ -49,7 +49,7 @@ pub enum EngineError {
     Shim { container: String, message: String },
     /// The image store failed.
     #[error(transparent)]
-    Image(crate::image::ImageError),
+    Image(swarm_image::ImageError),
     /// The node's disk is full.
     #[error(transparent)]
     InsufficientSpace(#[from] swarm_disk::InsufficientSpace),

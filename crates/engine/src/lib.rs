@@ -1,4 +1,4 @@
-//! Node-local container engine: containers, images, volumes, logs, exec and health checks.
+//! Node-local container engine: containers, volumes, logs, exec and health checks.
 //!
 //! The engine does not depend on the cluster crates and is used in-process by the agent. Each container has a
 //! `swarmd-shim` process (a binary of this crate) that keeps it running across daemon restarts.
@@ -10,13 +10,10 @@ mod diff;
 mod disk_usage;
 mod engine;
 mod error;
-mod excerpt;
-pub mod image;
 mod inode;
 pub mod log;
 pub mod plan;
 pub mod profile;
-mod removal;
 pub mod shim;
 pub mod spec;
 mod state;
@@ -33,7 +30,6 @@ pub use engine::{
 };
 pub use error::EngineError;
 pub use log::{LogLine, LogOptions, LogStream};
-pub use removal::remove_tree as remove_dir;
 pub use spec::*;
 pub use state::{
     CheckResult, Container, ContainerState, ExitStatus, HealthLog, HealthState, Phase,

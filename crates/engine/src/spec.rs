@@ -353,8 +353,8 @@ impl Default for LogLimits {
     }
 }
 
-impl From<&crate::image::Healthcheck> for Healthcheck {
-    fn from(image: &crate::image::Healthcheck) -> Self {
+impl From<&swarm_image::Healthcheck> for Healthcheck {
+    fn from(image: &swarm_image::Healthcheck) -> Self {
         let positive_nanos = |nanos: i64| u64::try_from(nanos).ok().filter(|n| *n > 0);
         Self {
             test: image.test.clone(),
@@ -367,7 +367,7 @@ impl From<&crate::image::Healthcheck> for Healthcheck {
     }
 }
 
-impl From<&Healthcheck> for crate::image::Healthcheck {
+impl From<&Healthcheck> for swarm_image::Healthcheck {
     fn from(check: &Healthcheck) -> Self {
         let nanos = |time: Option<Duration>| {
             time.map_or(0, |time| i64::try_from(time.as_nanos()).unwrap_or(i64::MAX))

@@ -18,8 +18,8 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::broadcast;
 
 use self::device::ExternalStorage;
+use crate::EngineError;
 use crate::disk_usage::{acquire_scan_permit, dir_size};
-use crate::{EngineError, removal};
 
 /// Maximum length of a volume name, which is the file name limit.
 const MAX_NAME_LEN: usize = 255;
@@ -168,7 +168,7 @@ impl VolumeStore {
             trash
         };
         self.emit(VolumeAction::Destroy, name);
-        removal::remove_tree(&trash.keep()).map_err(context())
+        swarm_disk::remove_tree(&trash.keep()).map_err(context())
     }
 
     /// Returns the volume's disk usage in bytes.
@@ -352,7 +352,7 @@ fn finish_removals(root: &Path) -> std::io::Result<()> {
     }
     std::thread::Builder::new().name("remove-volumes".to_owned()).spawn(move || {
         for trash in dirs {
-            if let Err(error) = removal::remove_tree(&trash) {
+            if let Err(error) = swarm_disk::remove_tree(&trash) {
                 tracing::warn!(%error, "failed to remove {}", trash.display());
             }
         }

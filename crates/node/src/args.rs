@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use clap::{Parser, Subcommand, ValueEnum};
 use swarm_agent::describe::kernel_hostname;
-use swarm_engine::image::{InsecureRegistry, Mirror, RegistryAccess};
+use swarm_image::{InsecureRegistry, Mirror, RegistryAccess};
 
 pub use docker_api::{PortArg, SocketArg};
 

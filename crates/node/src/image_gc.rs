@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 
 use swarm_disk::DiskSpace;
 use swarm_engine::Engine;
-use swarm_engine::image::GcCandidate;
+use swarm_image::GcCandidate;
 
 /// Interval between disk usage checks. Shorter than the time needed to pull a multi-gigabyte image.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -67,7 +67,7 @@ async fn remove_unused_images(
     low_watermark: u64,
     last_used: &mut HashMap<String, SystemTime>,
     now: SystemTime,
-) -> swarm_engine::image::Result<()> {
+) -> swarm_image::Result<()> {
     let candidates = engine.images().gc_candidates().await?;
     last_used.retain(|id, _| candidates.iter().any(|candidate| candidate.id == *id));
     for candidate in eviction_order(candidates, last_used, now) {

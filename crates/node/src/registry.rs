@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use swarm_agent::session_state::SessionState;
-use swarm_engine::image::{RegistryAuth, TrustedRegistries, TrustedRegistry};
+use swarm_image::{RegistryAuth, TrustedRegistries, TrustedRegistry};
 use tokio::sync::watch;
 
 /// Returns a lookup for the cluster registry. The lookup returns `None` if the node is not in a cluster or the cluster

@@ -4,7 +4,7 @@
 use std::io::Cursor;
 
 use libfuzzer_sys::fuzz_target;
-use swarm_engine::image::{NewImage, is_archive};
+use swarm_image::{NewImage, is_archive};
 
 mod generator;
 mod store;

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::fs;
 use std::path::Path;
 
-use swarm_engine::image::{ImageStore, RegistryAccess, Result};
+use swarm_image::{ImageStore, RegistryAccess, Result};
 use tokio::runtime::Builder;
 
 /// Store directory. It must remain the only entry in the working directory.
@@ -27,7 +27,7 @@ pub fn with(operation: impl AsyncFnOnce(ImageStore) -> Result<()>) {
     drop(runtime);
     assert_eq!(list_dir("."), [STORE_DIR], "files were written outside the store");
     assert_eq!(list_dir(TEMP_DIR), [""; 0], "temporary files were left behind");
-    swarm_engine::remove_dir(Path::new(STORE_DIR)).expect("failed to remove store");
+    swarm_disk::remove_tree(Path::new(STORE_DIR)).expect("failed to remove store");
 }
 
 fn list_dir(dir: &str) -> Vec<OsString> {

@@ -1,18 +1,20 @@
 //! Converts registry credentials for the engine. Credentials are only sent to the registry that they were issued for.
 
 use swarm_api::RegistryAuth;
-use swarm_api::image::ImageRef;
-use swarm_engine::image;
+use swarm_reference::ImageRef;
 
 /// Returns the credentials for an image, or `None` if they belong to a different registry.
-pub fn for_image(reference: &str, auth: Option<&RegistryAuth>) -> Option<image::RegistryAuth> {
-    let registry = ImageRef::parse(reference).ok()?.domain;
+pub fn for_image(
+    reference: &str,
+    auth: Option<&RegistryAuth>,
+) -> Option<swarm_image::RegistryAuth> {
+    let registry = ImageRef::parse(reference).ok()?.registry;
     auth.filter(|auth| auth.registry == registry).and_then(to_engine_auth)
 }
 
 /// Converts the credentials. Returns `None` if `auth` is empty.
-pub fn to_engine_auth(auth: &RegistryAuth) -> Option<image::RegistryAuth> {
-    image::RegistryAuth::new(&auth.username, &auth.password, &auth.identity_token)
+pub fn to_engine_auth(auth: &RegistryAuth) -> Option<swarm_image::RegistryAuth> {
+    swarm_image::RegistryAuth::new(&auth.username, &auth.password, &auth.identity_token)
 }
 
 #[cfg(test)]

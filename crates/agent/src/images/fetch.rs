@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use swarm_api::peer_client::PeerClient;
 use swarm_api::{FindImageRequest, PeerAssignment, RegistryAuth, Task, stack};
 use swarm_ca::Credentials;
-use swarm_engine::image::{Image, ImageError, ImageStore, PullOptions, Restriction};
+use swarm_image::{Image, ImageError, ImageStore, PullOptions, Restriction};
 use tokio::sync::watch;
 use tokio::time::timeout;
 

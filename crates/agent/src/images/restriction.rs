@@ -1,7 +1,7 @@
 //! Converts the [`ImageAccess`] that the managers granted for an image into the engine's [`Restriction`].
 
 use swarm_api::ImageAccess;
-use swarm_engine::image::Restriction;
+use swarm_image::Restriction;
 
 /// Returns the restriction for an image of `stack`; `None` if an admin selected the image.
 pub fn from_access(access: ImageAccess, stack: &str) -> Option<Restriction> {

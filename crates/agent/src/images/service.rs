@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use swarm_api::image::ImageRef;
 use swarm_api::image_access::ImagePolicy;
 use swarm_api::images_server::Images;
 use swarm_api::sanitize;
@@ -14,7 +13,8 @@ use swarm_api::{
 };
 use swarm_ca::Caller;
 use swarm_engine::Engine;
-use swarm_engine::image::{self, ImageError, IndexEntrySpec, Restriction};
+use swarm_image::{ImageError, IndexEntrySpec, Restriction};
+use swarm_reference::ImageRef;
 use tokio::sync::watch;
 use tonic::{Code, Request, Response, Status};
 
@@ -69,7 +69,7 @@ impl Images for ImageService {
                 return Ok(Response::new(ResolveImageResponse { pinned, ..Default::default() }));
             }
         };
-        let platform = |platform: image::Platform| Platform {
+        let platform = |platform: swarm_image::Platform| Platform {
             architecture: platform.architecture,
             os: platform.os,
         };

@@ -14,7 +14,7 @@ use swarm_api::image_authorization_client::ImageAuthorizationClient;
 use swarm_api::{
     AuthorizeImageRequest, AuthorizeImageResponse, FetchBlobRequest, FindImageRequest,
 };
-use swarm_engine::image::{ImageError, ImageStore, Restriction};
+use swarm_image::{ImageError, ImageStore, Restriction};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::io::ReaderStream;

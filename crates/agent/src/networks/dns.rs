@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use swarm_api::{DnsConfig, NetworkAssignment};
 use swarm_dns::protocol::WorkerSpec;
-use swarm_dns::proxy_protocol::Relay;
 use swarm_dns::resolv_conf::DnsOverrides;
 use swarm_dns::{Scope, ZoneChange};
+use swarm_proxy::Relay;
 
 use self::zone::ZoneUpdate;
 use super::{LastApplied, Networks, NetworksError, SandboxSpec};

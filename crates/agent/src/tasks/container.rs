@@ -19,9 +19,9 @@ use swarm_api::{
     Userns, stack,
 };
 use swarm_disk::InsufficientSpace;
-use swarm_engine::image::ImageError;
 use swarm_engine::spec::RemoveVolumes;
 use swarm_engine::{ContainerState, Engine, EngineError, HealthState, Owner, Phase};
+use swarm_image::ImageError;
 use swarm_overlay_net::{HostPort, NetError, Sandbox};
 use tokio::sync::watch;
 

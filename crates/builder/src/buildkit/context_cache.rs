@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use swarm_engine::image::TempDir;
+use swarm_image::TempDir;
 
 /// Maximum number of cached contexts. Unchanged files share their storage on disk.
 const MAX_CONTEXTS: usize = 8;

@@ -3,13 +3,14 @@
 use std::io;
 use std::path::PathBuf;
 
+use swarm_image::ImageError;
+
 use crate::BuildError;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use prost::Message;
 use serde_json::json;
 use swarm_dockerfile::ParseError;
-use swarm_engine::image::ImageError;
 use tonic::{Code, Status};
 
 use crate::buildkit::proto::{Any, rpc};

@@ -3,8 +3,10 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use swarm_image::{PushProgress, PushStep};
+use swarm_reference::ImageRef;
+
 use crate::{BuildResult, Credentials};
-use swarm_engine::image::{PushProgress, PushStep, Reference};
 use tokio::sync::mpsc;
 
 use crate::buildkit::error::{BuildkitError, Result};
@@ -141,8 +143,8 @@ async fn export_image(
     };
     let built = store.await;
     let built = task.finish(built).await?;
-    let names: Vec<Reference> =
-        built.names.iter().filter_map(|name| Reference::parse(name).ok()).collect();
+    let names: Vec<ImageRef> =
+        built.names.iter().filter_map(|name| ImageRef::parse(name).ok()).collect();
     for name in &names {
         (service.on_tag)(&built.id, &name.familiar_name());
     }
@@ -163,10 +165,10 @@ async fn export_image(
 }
 
 /// Pushes an image with the client's credentials and returns its digest in the registry.
-async fn push(service: &Service, job: &Job, name: &Reference) -> Result<String> {
+async fn push(service: &Service, job: &Job, name: &ImageRef) -> Result<String> {
     let session = find_session(service, job).await?;
     let auth = session.registry_auth(&name.registry).await;
-    let name = name.familiar();
+    let name = name.tagged_name();
     let task = job.progress.start_vertex(&format!("pushing {name}")).await;
     let (sender, mut steps) = mpsc::channel(PROGRESS_QUEUE_SIZE);
     let on_progress = move |step: PushProgress| {
@@ -189,7 +191,7 @@ async fn push(service: &Service, job: &Job, name: &Reference) -> Result<String> 
 }
 
 /// Returns the fully qualified name, including the registry.
-fn qualified_name(name: Reference) -> String {
+fn qualified_name(name: ImageRef) -> String {
     let tag = name.tag.unwrap_or_default();
     format!("{}/{}:{tag}", name.registry, name.repository)
 }

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use swarm_image::Platform;
+
 use crate::Request;
 use serde_json::Value;
 use swarm_engine::Ulimit;
-use swarm_engine::image::Platform;
 use swarm_standalone::host_config::NetworkMode;
 
 use crate::buildkit::error::{BuildkitError, Result};

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use swarm_image::RegistryAuth;
+
 use crate::{BuildError, Credentials};
 use futures::future::BoxFuture;
 use http::{HeaderMap, Uri};
-use swarm_engine::image::RegistryAuth;
 use tokio::io::AsyncWriteExt;
 use tokio::net::UnixStream;
 use tokio_stream::StreamExt;

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use swarm_image::Platform;
+
 use crate::{BuildError, BuildResult, Context, NamedContext, Request as BuildRequest};
 use swarm_dockerfile::Dockerfile;
-use swarm_engine::image::Platform;
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
 use tokio_util::io::{StreamReader, SyncIoBridge};

@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use swarm_image::Platform;
+
 use crate::{Event, EventKind, Position};
 use swarm_dockerfile::{Dockerfile, Instruction, Stage};
 use swarm_engine::LogStream;
-use swarm_engine::image::Platform;
 
 use crate::buildkit::progress::{Progress, RunningVertex};
 

@@ -1,7 +1,8 @@
 //! Worker information and capabilities. Clients use them to decide which operations to request and which to perform locally.
 
+use swarm_image::Platform;
+
 use crate::supported_platforms;
-use swarm_engine::image::Platform;
 
 use crate::buildkit::options::HOST_GATEWAY_IP;
 use crate::buildkit::proto::apicaps::ApiCap;

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use swarm_api::app_armor_options::Mode as AppArmorMode;
-use swarm_api::image::ImageRef;
 use swarm_api::seccomp_options::Mode as SeccompMode;
 use swarm_api::{
     ContainerSpec, DnsConfig, HostAccess, Privileges, Ulimit, Userns, host_access, hosts, limits,
     template, userns,
 };
+use swarm_reference::ImageRef;
 
 use super::Converter;
 use crate::diagnostic::Diagnostic;

@@ -1,8 +1,8 @@
 //! Cluster registry lookup for commands that use it implicitly.
 
 use anyhow::{Context, Result};
-use swarm_api::image::ImageRef;
 use swarm_api::{ClusterRegistry, GetRegistryRequest};
+use swarm_reference::ImageRef;
 
 use crate::client::{Client, call};
 
@@ -38,7 +38,7 @@ impl RegistryRef {
     pub async fn in_cluster_registry(client: &Client, image: &str) -> Result<Option<Self>> {
         let registry = call!(client, get_registry, GetRegistryRequest {})?.registry;
         match registry {
-            Some(registry) if registry.hosts.contains(&ImageRef::parse(image)?.domain) => {
+            Some(registry) if registry.hosts.contains(&ImageRef::parse(image)?.registry) => {
                 Ok(Some(Self(image.to_owned())))
             }
             Some(registry) if !has_registry(image)? => Self::qualify(&registry, image).map(Some),
@@ -57,7 +57,7 @@ impl RegistryRef {
 /// Returns whether `image` explicitly specifies a registry, including Docker Hub.
 fn has_registry(image: &str) -> Result<bool> {
     let parsed = ImageRef::parse(image)?;
-    Ok(image.starts_with(&format!("{}/", parsed.domain)))
+    Ok(image.starts_with(&format!("{}/", parsed.registry)))
 }
 
 #[cfg(test)]

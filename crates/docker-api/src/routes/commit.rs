@@ -6,7 +6,7 @@ use axum::http::StatusCode;
 use axum::response::Json;
 use axum::routing::post;
 use serde_json::{Value, json};
-use swarm_engine::image::{Empty, ImageConfig, NewImage, Origin};
+use swarm_image::{Empty, ImageConfig, NewImage, Origin};
 use swarm_standalone::host_config::ContainerSettings;
 
 use crate::api::Api;

@@ -16,7 +16,8 @@ use axum::extract::{Path, Request, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::{get, post};
-use swarm_engine::image::{self, Image, ImageError, Platform, Reference};
+use swarm_image::{Image, ImageError, Platform};
+use swarm_reference::ImageRef;
 
 use crate::api::Api;
 use crate::error::{Error, Result};
@@ -87,7 +88,7 @@ async fn dispatch_post(
                 .await
                 .map_err(|error| map_not_found(name, error))?;
             let image = find(&api, name).await?;
-            let name = Reference::parse(&target).map_or(target, |reference| reference.familiar());
+            let name = ImageRef::parse(&target).map_or(target, |reference| reference.tagged_name());
             emit_event(&api, "tag", &image.id, &name);
             Ok(StatusCode::CREATED.into_response())
         }
@@ -133,10 +134,10 @@ fn reject_platform(query: &Query) -> Result<()> {
 }
 
 /// Returns the request's credentials for the registry of `image`.
-fn credentials(headers: &HeaderMap, image: &str) -> Result<Option<image::RegistryAuth>> {
+fn credentials(headers: &HeaderMap, image: &str) -> Result<Option<swarm_image::RegistryAuth>> {
     let auth = registry_auth::for_image(headers, image)?;
     Ok(auth.and_then(|auth| {
-        image::RegistryAuth::new(&auth.username, &auth.password, &auth.identity_token)
+        swarm_image::RegistryAuth::new(&auth.username, &auth.password, &auth.identity_token)
     }))
 }
 

@@ -4,10 +4,11 @@ use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
+use swarm_image::MAX_BLOB_SIZE;
+
 use super::entries::LayerWriter;
 use super::upper::{self, UpperDir};
 use super::{Change, ChangeKind, changes};
-use crate::image::MAX_BLOB_SIZE;
 use crate::plan::Plan;
 
 /// Prefix of reserved whiteout names.

@@ -2,9 +2,10 @@
 
 use std::path::PathBuf;
 
+use swarm_image::{Image, ImageConfig, Layer, LayerLease, NewImage};
+
 use super::Engine;
 use crate::diff::layer;
-use crate::image::{Image, ImageConfig, Layer, LayerLease, NewImage};
 use crate::spec::ContainerSpec;
 use crate::state::Record;
 use crate::{EngineError, Phase};

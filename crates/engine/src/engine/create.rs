@@ -11,18 +11,17 @@ use std::sync::Arc;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use swarm_disk::Level;
+use swarm_image::{ImageConfig, ImageError};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::events::{ContainerAction, emit};
 use super::{ContainerEntry, Engine, run_blocking};
 use super::{masked_paths, resolv_conf, resolve};
-use crate::image::{ImageConfig, ImageError};
 use crate::plan::{
     CANCEL_MARKER, Devices, Plan, PlanMount, SeccompFilter, SetupReport, StandardStreams,
     USERNS_ERROR_CODE, file,
 };
 use crate::profile;
-use crate::removal;
 use crate::spec::{ContainerSpec, MountKind, Owner, Propagation, Seccomp, SecretEnv, SecretFile};
 use crate::state::{Record, now_nanos};
 use crate::volume::{self, MountSource};
@@ -125,7 +124,7 @@ impl Engine {
         let cleanup = run_blocking(move || {
             engine.remove_pending_volumes(&dir);
             for dir in [dir, run_dir] {
-                let _ = removal::remove_tree(&dir);
+                let _ = swarm_disk::remove_tree(&dir);
             }
             cgroup::remove(&cgroup).map_err(EngineError::io("remove cgroup"))
         });

@@ -4,11 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_image::excerpt;
 use tokio::time::Instant;
 
 use super::events::{ContainerAction, emit};
 use super::{ContainerEntry, Engine};
-use crate::excerpt::excerpt;
 use crate::spec::{ExecResult, ExecSpec, Healthcheck};
 use crate::state::now_nanos;
 use crate::{CheckResult, EngineError, HealthLog, HealthState, Phase};

@@ -16,7 +16,7 @@ use crate::plan::file;
 use crate::spec::{RemoveVolumes, SecretEnv, StartOptions};
 use crate::state::{Record, now_nanos};
 use crate::wire::Request;
-use crate::{EngineError, ExitStatus, Phase, cgroup, removal};
+use crate::{EngineError, ExitStatus, Phase, cgroup};
 
 /// Default grace period for stopping a container.
 pub const DEFAULT_STOP_GRACE_PERIOD: Duration = Duration::from_secs(10);
@@ -303,8 +303,8 @@ impl Engine {
             // Remove the record next. If the daemon crashes after this, it removes the rest of the directory at its next
             // startup.
             ignore_not_found(fs::remove_file(dir.join(file::RECORD))).map_err(context("record"))?;
-            removal::remove_tree(&run_dir).map_err(context("run directory"))?;
-            removal::remove_tree(&dir).map_err(context("directory"))
+            swarm_disk::remove_tree(&run_dir).map_err(context("run directory"))?;
+            swarm_disk::remove_tree(&dir).map_err(context("directory"))
         })
         .await?;
         {

@@ -5,9 +5,10 @@ use std::collections::HashMap;
 use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
+use swarm_image::ImageConfig;
+use swarm_image::excerpt;
+
 use super::propagation;
-use crate::excerpt::excerpt;
-use crate::image::ImageConfig;
 use crate::profile;
 use crate::profile::device::normalize_access;
 use crate::spec::{ContainerSpec, Healthcheck, MountKind, Ulimit};

@@ -15,7 +15,7 @@ use crate::shim::write_exit;
 use crate::spec::Owner;
 use crate::state::{Record, now_nanos};
 use crate::wire::Request;
-use crate::{EngineError, ExitStatus, Phase, cgroup, removal};
+use crate::{EngineError, ExitStatus, Phase, cgroup};
 
 /// Exit code of a container if its exit was not observed.
 const UNKNOWN_EXIT_CODE: i32 = 255;
@@ -57,7 +57,7 @@ impl Engine {
                 // A crash interrupted the creation or removal of this container.
                 self.kill_orphan(id);
                 self.remove_pending_volumes(path);
-                if let Err(error) = removal::remove_tree(path) {
+                if let Err(error) = swarm_disk::remove_tree(path) {
                     tracing::warn!(%error, "failed to remove incomplete container {location}");
                 }
                 return Ok(None);

@@ -9,12 +9,12 @@ use std::os::fd::RawFd;
 use std::path::{Path, PathBuf};
 
 use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, SigmaskHow, Signal};
+use swarm_image::excerpt;
 
 use super::pipe::send_descriptors;
 use super::status::{EXIT_NOT_EXECUTABLE, NOT_FOUND};
 use super::user::User;
 use super::{capabilities, failure};
-use crate::excerpt::excerpt;
 use crate::plan::Plan;
 use crate::spec::Ulimit;
 use crate::wire::Failure;

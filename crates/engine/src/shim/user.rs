@@ -6,9 +6,9 @@ use std::io::Read;
 use nix::unistd::{Gid, Uid};
 use pathrs::Root;
 use rustix::fs::{CWD, Mode, OFlags, PROC_SUPER_MAGIC, ResolveFlags, fstatfs, openat2};
+use swarm_image::excerpt;
 
 use super::failure;
-use crate::excerpt::excerpt;
 use crate::inode::Inode;
 use crate::wire::Failure;
 

@@ -3,7 +3,7 @@
 use std::fs;
 
 use swarm_engine::ContainerSpec;
-use swarm_engine::image::NewImage;
+use swarm_image::NewImage;
 
 use crate::node::{TestNode, node, sh};
 use crate::userns::UsernsNetwork;

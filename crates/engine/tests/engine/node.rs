@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use futures::StreamExt;
-use swarm_engine::image::RegistryAccess;
 use swarm_engine::{
     Container, ContainerSpec, Engine, EngineConfig, ExitStatus, LogOptions, Phase, RemoveVolumes,
     Rootfs,
 };
+use swarm_image::RegistryAccess;
 
 /// Timeout for a single test step.
 pub const STEP_TIMEOUT: Duration = Duration::from_secs(20);

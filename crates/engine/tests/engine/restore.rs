@@ -3,8 +3,8 @@
 use std::process::Command;
 use std::time::Duration;
 
-use swarm_engine::image::RegistryAccess;
 use swarm_engine::{Engine, EngineConfig, ExecSpec, Phase};
+use swarm_image::RegistryAccess;
 
 use crate::node::{STEP_TIMEOUT, node, sh};
 

@@ -1,8 +1,8 @@
 //! Configuration of the cluster registry. Every node receives the hostnames and certificate in its session; only
 //! managers receive the credentials.
 
-use swarm_api::image::ImageRef;
 use swarm_api::*;
+use swarm_reference::ImageRef;
 
 use super::context::{ControlContext, stored_cluster};
 use crate::error::ApiError;
@@ -47,7 +47,7 @@ fn validate(registry: &ClusterRegistry) -> Result<(), ApiError> {
     }
     // The image name is a placeholder; only the registry domain is validated.
     let is_host = |host: &str| {
-        ImageRef::parse(&format!("{host}/image")).is_ok_and(|image| image.domain == host)
+        ImageRef::parse(&format!("{host}/image")).is_ok_and(|image| image.registry == host)
             && host.rsplit_once(':').is_some()
     };
     if let Some(host) = registry.hosts.iter().find(|host| !is_host(host)) {

@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use nix::sys::statfs::{self, FsType, statfs};
 use swarm_agent::{LocalState, NodeInfo};
 use swarm_docker_api::{NodeAssignments, SystemInfo};
-use swarm_engine::image::InsecureRegistry;
+use swarm_image::InsecureRegistry;
 
 use crate::host::Host;
 

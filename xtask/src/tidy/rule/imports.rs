@@ -6,24 +6,27 @@ use crate::workspace::Package;
 
 /// Each package and the workspace packages that it may depend on.
 const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
-    ("swarm-api", &[]),
+    ("swarm-reference", &[]),
+    ("swarm-api", &["swarm-reference"]),
     ("swarm-budget", &[]),
     ("swarm-client", &["swarm-api"]),
     ("swarm-disk", &[]),
-    ("swarm-engine", &["swarm-disk"]),
+    ("swarm-image", &["swarm-disk", "swarm-reference"]),
+    ("swarm-engine", &["swarm-disk", "swarm-image"]),
     ("swarm-supervisor", &[]),
     ("swarm-wireguard", &["swarm-supervisor"]),
     ("swarm-socket-keeper", &["swarm-supervisor"]),
     ("swarm-overlay-net", &["swarm-wireguard", "swarm-disk"]),
-    ("swarm-dns", &["swarm-supervisor"]),
+    ("swarm-proxy", &[]),
+    ("swarm-dns", &["swarm-proxy", "swarm-supervisor"]),
     ("swarm-ca", &["swarm-api", "swarm-disk"]),
     ("swarm-scheduler", &["swarm-api"]),
     ("swarm-raft-store", &["swarm-api", "swarm-disk"]),
-    ("swarm-compose", &["swarm-api"]),
-    ("swarm-docker-types", &["swarm-api"]),
+    ("swarm-compose", &["swarm-api", "swarm-reference"]),
+    ("swarm-docker-types", &["swarm-api", "swarm-reference"]),
     ("swarm-dockerfile", &[]),
     ("swarm-standalone", &["swarm-engine", "swarm-overlay-net", "swarm-dns", "swarm-disk"]),
-    ("swarm-builder", &["swarm-standalone", "swarm-dockerfile", "swarm-engine"]),
+    ("swarm-builder", BUILDER_DEPS),
     ("swarm-docker-api", DOCKER_API_DEPS),
     ("swarm-web-ui", &["swarm-api", "swarm-budget", "swarm-client", "swarm-docker-types"]),
     ("swarm-manager", MANAGER_DEPS),
@@ -39,8 +42,19 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("xtask", &[]),
 ];
 
+const BUILDER_DEPS: &[&str] = &[
+    "swarm-disk",
+    "swarm-dockerfile",
+    "swarm-engine",
+    "swarm-image",
+    "swarm-reference",
+    "swarm-standalone",
+];
+
 const DOCKER_API_DEPS: &[&str] = &[
     "swarm-api",
+    "swarm-image",
+    "swarm-reference",
     "swarm-budget",
     "swarm-builder",
     "swarm-client",
@@ -52,6 +66,7 @@ const DOCKER_API_DEPS: &[&str] = &[
 
 const CTL_DEPS: &[&str] = &[
     "swarm-api",
+    "swarm-reference",
     "swarm-ca",
     "swarm-client",
     "swarm-compose",
@@ -61,15 +76,34 @@ const CTL_DEPS: &[&str] = &[
     "swarm-web-ui",
 ];
 
-const MANAGER_DEPS: &[&str] =
-    &["swarm-api", "swarm-budget", "swarm-ca", "swarm-raft-store", "swarm-scheduler", "swarm-disk"];
+const MANAGER_DEPS: &[&str] = &[
+    "swarm-api",
+    "swarm-reference",
+    "swarm-budget",
+    "swarm-ca",
+    "swarm-raft-store",
+    "swarm-scheduler",
+    "swarm-disk",
+];
 
-const AGENT_DEPS: &[&str] =
-    &["swarm-api", "swarm-ca", "swarm-engine", "swarm-overlay-net", "swarm-dns", "swarm-disk"];
+const AGENT_DEPS: &[&str] = &[
+    "swarm-api",
+    "swarm-image",
+    "swarm-proxy",
+    "swarm-reference",
+    "swarm-ca",
+    "swarm-engine",
+    "swarm-overlay-net",
+    "swarm-dns",
+    "swarm-disk",
+];
 
 /// Crates that parse untrusted input.
 const FUZZ_DEPS: &[&str] = &[
     "swarm-api",
+    "swarm-disk",
+    "swarm-image",
+    "swarm-reference",
     "swarm-budget",
     "swarm-client",
     "swarm-compose",
@@ -84,6 +118,7 @@ const FUZZ_DEPS: &[&str] = &[
 /// The daemon crate assembles all components, so it may use every crate except the client-side ones.
 const NODE_DEPS: &[&str] = &[
     "swarm-api",
+    "swarm-image",
     "swarm-budget",
     "swarm-client",
     "swarm-ca",
@@ -105,6 +140,7 @@ const NODE_DEPS: &[&str] = &[
 
 const E2E_DEPS: &[&str] = &[
     "swarm-api",
+    "swarm-reference",
     "swarm-budget",
     "swarm-client",
     "swarm-ca",

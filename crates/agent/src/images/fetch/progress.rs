@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use swarm_api::size::format_decimal;
-use swarm_engine::image::{PullProgress, PullStep};
+use swarm_image::{PullProgress, PullStep};
 use tokio::sync::watch;
 use tokio::time::Instant;
 

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use futures::{Stream, TryStreamExt};
 use swarm_api::peer_client::PeerClient;
 use swarm_api::{BlobChunk, FetchBlobRequest, FindImageRequest};
-use swarm_engine::image::{Image, ImageStore, MAX_JSON_SIZE, PullProgress, PullStep};
+use swarm_image::{Image, ImageStore, MAX_JSON_SIZE, PullProgress, PullStep};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::timeout;
 use tokio_util::io::StreamReader;

@@ -4,8 +4,8 @@ use std::net::IpAddr;
 
 use swarm_api::Userns;
 use swarm_engine::EngineError;
-use swarm_engine::image::ImageError;
 use swarm_engine::spec::NetworkMode;
+use swarm_image::ImageError;
 
 use super::{ContainerController, device_volumes, fatal, spec};
 use crate::tasks::controller::StepError;

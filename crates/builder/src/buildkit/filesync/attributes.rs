@@ -3,7 +3,7 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use swarm_engine::image::Node;
+use swarm_image::Node;
 
 use crate::buildkit::proto::Stat;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use swarm_engine::image::{ImageStore, TempDir, Tree};
+use swarm_image::{ImageStore, TempDir, Tree};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Request;

@@ -8,7 +8,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Component, Path, PathBuf};
 
 use rustix::fs::{AtFlags, CWD, FileType, Mode, Timespec, Timestamps, XattrFlags};
-use swarm_engine::image::{Node, Tree};
+use swarm_image::{Node, Tree};
 
 use super::attributes::{FileKind, file_kind, permissions};
 use crate::buildkit::error::ReceiveError;

@@ -2,8 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
+use swarm_image::{Node, Tree};
+
 use crate::{BuildError, BuildResult, PlatformTree};
-use swarm_engine::image::{Node, Tree};
 use tokio::io::{AsyncReadExt, DuplexStream};
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt;

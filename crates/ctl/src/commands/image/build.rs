@@ -14,8 +14,8 @@ use clap::Args;
 use hyper::Request;
 use hyper::header::{CONTENT_TYPE, HOST};
 use serde_json::{Value, json};
-use swarm_api::image::ImageRef;
 use swarm_dockerfile::Dockerfile;
+use swarm_reference::ImageRef;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -287,7 +287,7 @@ async fn registry_config_header(dockerfile: &str) -> String {
         let Some(image) = ImageRef::parse(&stage.base).ok().filter(|_| !is_skipped) else {
             continue;
         };
-        if auths.contains_key(&image.domain) {
+        if auths.contains_key(&image.registry) {
             continue;
         }
         if let Some(auth) = registry_auth::try_auth_for(&stage.base).await {
@@ -296,7 +296,7 @@ async fn registry_config_header(dockerfile: &str) -> String {
                 "password": auth.password,
                 "identitytoken": auth.identity_token,
             });
-            auths.insert(image.domain, credentials);
+            auths.insert(image.registry, credentials);
         }
     }
     URL_SAFE.encode(json!(auths).to_string())

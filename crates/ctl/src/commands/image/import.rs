@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use clap::Args;
 use hyper::Request;
 use hyper::header::{CONTENT_TYPE, HOST};
-use swarm_api::image::ImageRef;
+use swarm_reference::ImageRef;
 
 use super::NodeFlag;
 use crate::client::Client;

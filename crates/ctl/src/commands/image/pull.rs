@@ -3,7 +3,7 @@
 use anyhow::Result;
 use clap::Args;
 use swarm_api::RegistryAuth;
-use swarm_api::image::ImageRef;
+use swarm_reference::ImageRef;
 
 use super::NodeFlag;
 use super::transfer::pull_with_auth;
@@ -50,7 +50,7 @@ impl PullFlags {
             registry_auth::try_auth_for(&reference).await
         } else {
             Some(RegistryAuth {
-                registry: image.domain,
+                registry: image.registry,
                 username: self.username,
                 password: self.password,
                 ..RegistryAuth::default()

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, bail};
 use clap::Args;
-use swarm_api::image::ImageRef;
+use swarm_reference::ImageRef;
 
 use super::NodeFlag;
 use super::transfer::push;

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use clap::Args;
 use serde_json::Value;
-use swarm_api::image::ImageRef;
+use swarm_reference::ImageRef;
 
 use super::NodeFlag;
 use crate::client::Client;

@@ -10,8 +10,8 @@ use http_body_util::BodyExt;
 use hyper::header::{CONTENT_TYPE, HOST};
 use hyper::{Method, Request, StatusCode};
 use serde_json::json;
-use swarm_api::image::ImageRef;
 use swarm_api::{ListNodesRequest, NodeRole, RegistryAuth};
+use swarm_reference::ImageRef;
 use tokio::time::timeout;
 
 use crate::client::{Client, call};

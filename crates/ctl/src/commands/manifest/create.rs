@@ -3,8 +3,8 @@
 use anyhow::Result;
 use clap::Args;
 use hyper::{Method, StatusCode};
-use swarm_api::image::ImageRef;
 use swarm_api::{CreateManifestListRequest, ManifestListEntry};
+use swarm_reference::ImageRef;
 
 use crate::client::{Client, into_local_response};
 use crate::commands::image;

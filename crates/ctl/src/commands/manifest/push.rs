@@ -3,7 +3,7 @@
 use anyhow::Result;
 use clap::Args;
 use hyper::Method;
-use swarm_api::image::ImageRef;
+use swarm_reference::ImageRef;
 
 use crate::client::Client;
 use crate::commands::image;

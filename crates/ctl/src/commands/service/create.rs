@@ -162,7 +162,7 @@ impl CreateFlags {
         if image.starts_with('-') {
             bail!("unknown flag: {image} (see 'swarmctl service create --help')");
         }
-        swarm_api::image::ImageRef::parse(image)?;
+        swarm_reference::ImageRef::parse(image)?;
         let mut env = Vec::new();
         for file in &self.env_file {
             lists::add_env(&mut env, lists::read_env_file(file)?);

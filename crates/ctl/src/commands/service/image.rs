@@ -1,8 +1,8 @@
 //! Pins a service image to a digest on creation or image change, so that all nodes run the same image.
 
 use anyhow::Result;
-use swarm_api::image::ImageRef;
 use swarm_api::{ErrorReason, Platform, ResolveImageRequest, ResolveImageResponse, ServiceSpec};
+use swarm_reference::ImageRef;
 
 use super::flags::{container_mut, task_mut};
 use crate::client::{Client, into_local_response};

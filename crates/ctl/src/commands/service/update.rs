@@ -265,7 +265,7 @@ impl UpdateFlags {
             container_mut(task).args = super::split_command("--args", args)?;
         }
         if let Some(image) = &self.image {
-            swarm_api::image::ImageRef::parse(image)?;
+            swarm_reference::ImageRef::parse(image)?;
             image_mut(spec).clone_from(image);
         }
         self.shared.apply(spec)

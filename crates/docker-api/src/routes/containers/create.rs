@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 use swarm_api::GetNetworkRequest;
 use swarm_api::object::Stored;
 use swarm_client::call;
-use swarm_engine::image::{ImageError, Platform};
 use swarm_engine::plan::PlanMount;
 use swarm_engine::{EngineError, Mount, MountKind};
+use swarm_image::{ImageError, Platform};
 use swarm_standalone::host_config::Endpoint;
 
 use super::{find, limits};

@@ -8,9 +8,9 @@ use serde_json::{Value, json};
 use swarm_api::time::from_nanos;
 use swarm_docker_types::ObjectBuilder;
 use swarm_docker_types::time::{human_duration, rfc3339_or_zero};
-use swarm_engine::image::Image;
 use swarm_engine::plan::{PlanMount, file};
 use swarm_engine::{CheckResult, ContainerSpec, ContainerState, HealthState, Phase};
+use swarm_image::Image;
 use swarm_standalone::host_config::ContainerSettings;
 
 use super::endpoint::Networks;

@@ -3,7 +3,7 @@
 use axum::body::Body;
 use axum::response::Response;
 use serde_json::json;
-use swarm_engine::image::{NewImage, Origin};
+use swarm_image::{NewImage, Origin};
 
 use super::{emit_event, join_reference, json_progress, now_rfc3339, platform_param, upload};
 use crate::api::Api;

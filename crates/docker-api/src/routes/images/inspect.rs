@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use swarm_docker_types::ObjectBuilder;
 use swarm_engine::Healthcheck;
-use swarm_engine::image::{History, Image, Origin};
+use swarm_image::{History, Image, Origin};
 
 use super::list::created_seconds;
 
@@ -101,7 +101,7 @@ pub fn history(image: &Image) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use swarm_engine::image::{ImageConfig, Layer, Platform};
+    use swarm_image::{ImageConfig, Layer, Platform};
 
     use super::*;
 

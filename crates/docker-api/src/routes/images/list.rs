@@ -5,7 +5,7 @@ use axum::response::Json;
 use serde_json::{Value, json};
 use swarm_api::time::to_nanos;
 use swarm_dockerfile::Glob;
-use swarm_engine::image::ImageSummary;
+use swarm_image::ImageSummary;
 
 use crate::api::Api;
 use crate::error::Result;

@@ -3,7 +3,7 @@
 use axum::extract::{Request, State};
 use axum::response::Response;
 use serde_json::json;
-use swarm_engine::image::LoadedImage;
+use swarm_image::LoadedImage;
 
 use super::json_progress::{self, ProgressWriter};
 use super::{emit_event, reject_platform, upload};

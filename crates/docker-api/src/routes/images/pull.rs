@@ -6,7 +6,8 @@ use axum::http::HeaderMap;
 use axum::response::Response;
 use parking_lot::Mutex;
 use serde_json::json;
-use swarm_engine::image::{Image, PullOptions, PullProgress, PullStep, Reference};
+use swarm_image::{Image, PullOptions, PullProgress, PullStep};
+use swarm_reference::ImageRef;
 
 use super::json_progress::{self, ProgressWriter};
 use super::{credentials, emit_event, join_reference, platform_param};
@@ -22,7 +23,7 @@ const SHORT_DIGEST_LEN: usize = 12;
 pub async fn pull(api: &Api, query: &Query, headers: &HeaderMap) -> Result<Response> {
     let name = join_reference(query.get("fromImage"), query.get("tag"));
     let platform = platform_param(query)?;
-    let reference = Reference::parse(&name)?;
+    let reference = ImageRef::parse(&name)?;
     if strip_tag(&name) == name {
         return Err(Error::unsupported("pulling all tags of an image"));
     }
@@ -39,13 +40,13 @@ pub async fn pull(api: &Api, query: &Query, headers: &HeaderMap) -> Result<Respo
         let image = images.pull(&name, options, |step| reporter.report(&step)).await?;
         reporter.finish();
         let reference = &reporter.reference;
-        emit_event(&owned_api, "pull", &reference.familiar(), &reference.familiar_name());
+        emit_event(&owned_api, "pull", &reference.tagged_name(), &reference.familiar_name());
         if let Some(digest) = pulled_digest(&image, previous.as_ref(), &reporter.reference) {
             progress.send(json!({ "status": format!("Digest: {digest}") })).await;
         }
         let is_new = previous.is_none_or(|previous| previous.id != image.id);
         let outcome = if is_new { "Downloaded newer image" } else { "Image is up to date" };
-        let text = format!("Status: {outcome} for {}", reporter.reference);
+        let text = format!("Status: {outcome} for {}", reporter.reference.familiar());
         progress.send(json!({ "status": text })).await;
         Ok(())
     })
@@ -57,7 +58,7 @@ pub async fn pull(api: &Api, query: &Query, headers: &HeaderMap) -> Result<Respo
 fn pulled_digest<'i>(
     image: &'i Image,
     previous: Option<&Image>,
-    reference: &Reference,
+    reference: &ImageRef,
 ) -> Option<&'i str> {
     let existing = previous.map_or(&[][..], |previous| &previous.repo_digests);
     let mut digests: Vec<&String> = image.repo_digests.iter().collect();
@@ -69,7 +70,7 @@ fn pulled_digest<'i>(
 /// Reports pull progress in Docker's format.
 struct PullReporter {
     progress: ProgressWriter,
-    reference: Reference,
+    reference: ImageRef,
     /// Layers that have been reported to the client. `None` before the first event.
     reported_layers: Mutex<Option<BTreeSet<String>>>,
 }
@@ -80,7 +81,7 @@ impl PullReporter {
         let mut reported_layers = self.reported_layers.lock();
         // The first event confirms that the registry has the image.
         let layers = reported_layers.get_or_insert_with(|| {
-            let Reference { repository, tag, digest, .. } = &self.reference;
+            let ImageRef { repository, tag, digest, .. } = &self.reference;
             let version = tag.as_ref().or(digest.as_ref()).map_or("", String::as_str);
             self.progress.report_status(version, &format!("Pulling from {repository}"));
             BTreeSet::new()

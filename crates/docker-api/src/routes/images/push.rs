@@ -3,7 +3,8 @@
 use axum::http::HeaderMap;
 use axum::response::Response;
 use serde_json::json;
-use swarm_engine::image::{PushProgress, PushStep, Reference};
+use swarm_image::{PushProgress, PushStep};
+use swarm_reference::ImageRef;
 
 use super::json_progress::{self, ProgressWriter};
 use super::pull::short_digest;
@@ -17,7 +18,7 @@ use crate::routes::events::strip_tag;
 pub async fn push(api: &Api, name: &str, query: &Query, headers: &HeaderMap) -> Result<Response> {
     reject_platform(query)?;
     let name = join_reference(name, query.get("tag"));
-    let reference = Reference::parse(&name)?;
+    let reference = ImageRef::parse(&name)?;
     let names = tags_to_push(api, &name, &reference).await?;
     if names.is_empty() {
         let name = reference.familiar_name();
@@ -49,10 +50,10 @@ pub async fn push(api: &Api, name: &str, query: &Query, headers: &HeaderMap) -> 
 }
 
 /// Returns the local tags to push: `name` if it includes a tag, otherwise all tags of the repository.
-async fn tags_to_push(api: &Api, name: &str, reference: &Reference) -> Result<Vec<String>> {
+async fn tags_to_push(api: &Api, name: &str, reference: &ImageRef) -> Result<Vec<String>> {
     let has_tag = strip_tag(name) != name;
     let is_selected = |tag: &String| match has_tag {
-        true => *tag == reference.familiar(),
+        true => *tag == reference.tagged_name(),
         false => strip_tag(tag) == reference.familiar_name(),
     };
     let images = api.engine().images().list().await?;

@@ -7,7 +7,7 @@ use axum::extract::{Path, State};
 use axum::response::Json;
 use serde_json::{Value, json};
 use swarm_api::time::unix_nanos;
-use swarm_engine::image::{ImageError, ImageSummary, Removed};
+use swarm_image::{ImageError, ImageSummary, Removed};
 
 use super::list::created_nanos;
 use super::{emit_event, find, map_not_found};

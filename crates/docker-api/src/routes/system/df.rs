@@ -5,7 +5,6 @@ use std::collections::HashMap;
 use axum::extract::State;
 use axum::response::Json;
 use serde_json::{Value, json};
-use swarm_engine::image;
 
 use crate::api::Api;
 use crate::error::{Error, Result};
@@ -76,7 +75,7 @@ struct LayerUsage {
 
 /// Counts the images that use each layer, keyed by chain ID.
 fn count_layers<'a>(
-    images: impl Iterator<Item = &'a [image::Layer]>,
+    images: impl Iterator<Item = &'a [swarm_image::Layer]>,
 ) -> HashMap<&'a str, LayerUsage> {
     let mut layers: HashMap<&str, LayerUsage> = HashMap::new();
     for layer in images.flatten() {
@@ -87,7 +86,7 @@ fn count_layers<'a>(
 }
 
 /// Returns the total size of the layers of `image` that other images also use.
-fn shared_size(image: &[image::Layer], layers: &HashMap<&str, LayerUsage>) -> u64 {
+fn shared_size(image: &[swarm_image::Layer], layers: &HashMap<&str, LayerUsage>) -> u64 {
     let usages = image.iter().filter_map(|layer| layers.get(layer.chain_id.as_str()));
     usages.filter(|layer| layer.ref_count > 1).map(|layer| layer.size).sum()
 }
@@ -111,7 +110,7 @@ mod tests {
 
     #[test]
     fn shared_layer_is_counted_once() {
-        let layer = |chain_id: &str, size| image::Layer {
+        let layer = |chain_id: &str, size| swarm_image::Layer {
             digest: String::new(),
             size,
             diff_id: String::new(),

@@ -30,8 +30,8 @@ use nix::unistd::{Gid, Uid, fchown, fchownat, linkat, symlinkat};
 use pathrs::Root;
 use pathrs::flags::OpenFlags;
 
+use crate::cgroup;
 use crate::volume::DATA_DIR;
-use crate::{cgroup, removal};
 
 /// Staging directory for a copy in progress, next to the volume's data directory.
 const PARTIAL_DIR: &str = "_copy_up.partial";
@@ -138,7 +138,7 @@ fn move_into_volume(staging_dir: &OwnedFd, data_dir: &OwnedFd, name: &OsStr) -> 
 
 /// Removes a staging directory. Containers cannot write to it.
 fn remove_staging_dir(path: &Path) -> Result<(), String> {
-    removal::remove_tree(path).map_err(|e| format!("failed to remove {}: {e}", path.display()))
+    swarm_disk::remove_tree(path).map_err(|e| format!("failed to remove {}: {e}", path.display()))
 }
 
 /// Recursive directory copy.

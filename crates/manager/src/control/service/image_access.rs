@@ -3,10 +3,10 @@
 //! There is one record per image reference, and it is kept as long as a rollback could restore that image. An unchanged
 //! image keeps its record regardless of which client updates the service.
 
-use swarm_api::image::ImageRef;
 use swarm_api::image_access::ImagePolicy;
 use swarm_api::{ApiClient, ClientRole, ImageAccess, Service, ServiceSpec};
 use swarm_raft_store::View;
+use swarm_reference::ImageRef;
 
 use crate::control::context::{ControlContext, stored_cluster};
 use crate::control::operator::ownership::Stacks;
@@ -47,8 +47,9 @@ fn record_operator_image(
 ) -> Result<(), ApiError> {
     let parsed = ImageRef::parse(image).map_err(|error| ApiError::Invalid(error.to_string()))?;
     let current = stored.and_then(|stored| ImageRef::parse(images(stored).next()?).ok());
-    let is_same_repository = current
-        .is_some_and(|current| current.domain == parsed.domain && current.path == parsed.path);
+    let is_same_repository = current.is_some_and(|current| {
+        current.registry == parsed.registry && current.repository == parsed.repository
+    });
     if stored.is_some() && !is_same_repository {
         // The credentials may belong to an admin and grant access beyond the original repository.
         service.registry_auth = None;

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use swarm_api::image::ImageRef;
 use swarm_api::mount::Type;
 use swarm_api::time::to_std;
 use swarm_api::*;
+use swarm_reference::ImageRef;
 
 use super::{check_duration, invalid};
 use crate::error::ApiError;

@@ -1,0 +1,93 @@
+//! Loads images from a Docker archive, in which `manifest.json` lists the files of each image.
+
+use std::collections::HashMap;
+
+use serde::Deserialize;
+
+use super::{
+    ArchiveContents, DocumentReader, LayerInfoCache, NamedManifest, check_count, check_layers,
+};
+use crate::config::ConfigFile;
+use crate::error::{ImageError, Result};
+use crate::manifest::{Descriptor, Manifest, OCI_CONFIG};
+use crate::{Inner, Names, NewImage};
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct ManifestEntry {
+    config: String,
+    #[serde(default)]
+    repo_tags: Option<Vec<String>>,
+    #[serde(default)]
+    layers: Option<Vec<String>>,
+}
+
+impl ManifestEntry {
+    /// Returns the normalized tags.
+    pub(super) fn tags(&self) -> Result<Names> {
+        let mut names = Names::default();
+        for tag in self.repo_tags.iter().flatten() {
+            names.tags.extend(NewImage::named(tag).names()?.tags);
+        }
+        Ok(names)
+    }
+
+    /// Returns the configuration's file name, which contains its digest in archives with an OCI layout.
+    pub(super) fn config(&self) -> &str {
+        &self.config
+    }
+}
+
+/// Parses `manifest.json` and validates the number of images and tags before they are processed.
+pub(super) fn manifest_entries(contents: &ArchiveContents) -> Result<Vec<ManifestEntry>> {
+    let items: Vec<ManifestEntry> = contents.parse_document("manifest.json")?;
+    check_count("the number of images in the archive", items.len())?;
+    let tag_count: usize =
+        items.iter().filter_map(|item| item.repo_tags.as_ref()).map(Vec::len).sum();
+    check_count("the number of tags in the archive", tag_count)?;
+    Ok(items)
+}
+
+/// Stores the blobs of every image in the archive and generates their manifests.
+pub(super) fn store_images(
+    contents: &mut ArchiveContents,
+    inner: &Inner,
+) -> Result<Vec<NamedManifest>> {
+    let items = manifest_entries(contents)?;
+    let (mut reader, mut layer_cache) = (DocumentReader::new(inner), LayerInfoCache::new());
+    // Images in an archive can share files.
+    let mut stored: HashMap<String, (String, u64)> = HashMap::new();
+    let mut store_once = |name: &str| -> Result<(String, u64)> {
+        let name = contents.resolve_links(name)?;
+        if let Some(blob) = stored.get(&name) {
+            return Ok(blob.clone());
+        }
+        let blob = contents.store_file(inner, &name)?;
+        stored.insert(name, blob.clone());
+        Ok(blob)
+    };
+    let mut images = Vec::with_capacity(items.len());
+    for item in items {
+        let (config_digest, config_size) = store_once(&item.config)?;
+        let config = ConfigFile::parse(&reader.read(&config_digest)?)?;
+        let layers = item.layers.iter().flatten();
+        let layers = layers.map(|name| store_once(name)).collect::<Result<Vec<_>>>()?;
+        let digests: Vec<String> = layers.iter().map(|(digest, _)| digest.clone()).collect();
+        let compressions = check_layers(inner, &config, &digests, &mut layer_cache)?;
+        let descriptors =
+            layers.into_iter().zip(compressions).map(|((digest, size), compression)| {
+                Descriptor::new(compression.layer_media_type(), digest, size)
+            });
+        let config = Descriptor::new(OCI_CONFIG, config_digest, config_size);
+        let manifest = Manifest::oci(config, descriptors.collect());
+        images.push((store_manifest(inner, &manifest)?, item.tags()?));
+    }
+    Ok(images)
+}
+
+/// Stores a manifest and returns its digest.
+pub(crate) fn store_manifest(inner: &Inner, manifest: &Manifest) -> Result<String> {
+    let bytes = serde_json::to_vec(manifest)
+        .map_err(|e| ImageError::Invalid(format!("failed to serialize manifest: {e}")))?;
+    Ok(inner.blobs.put_bytes(&bytes)?.0)
+}

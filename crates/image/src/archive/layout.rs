@@ -1,0 +1,209 @@
+//! Loads images from the `index.json` of an OCI layout, which newer Docker archives also contain.
+//!
+//! Manifests are stored unchanged, so an image retains its registry digest. Used only by the archive loader.
+
+use std::collections::HashSet;
+
+use swarm_reference::ImageRef;
+
+use super::{
+    ArchiveContents, DocumentReader, LayerInfoCache, NamedManifest, blob_name, check_count,
+    check_layers, docker,
+};
+use crate::config::ConfigFile;
+use crate::error::{ImageError, Result};
+use crate::index::MAX_INDEX_ENTRIES;
+use crate::manifest::{Descriptor, Document, Index, Manifest, Platform};
+use crate::{Inner, Names};
+
+/// Maximum nesting depth: an index may reference indexes that reference manifests.
+const MAX_DEPTH: usize = 3;
+/// Annotation with the full image name, written by BuildKit and containerd.
+const IMAGE_NAME_ANNOTATION: &str = "io.containerd.image.name";
+/// Annotation with either a tag or a full image name.
+const REF_NAME_ANNOTATION: &str = "org.opencontainers.image.ref.name";
+
+/// Stores the blobs of every image in the layout. For a multi-platform image, the tags are assigned to the image for
+/// this platform, and the other platforms are stored too if all of them are present.
+pub(super) fn store_images(
+    contents: &mut ArchiveContents,
+    inner: &Inner,
+) -> Result<Vec<NamedManifest>> {
+    let index: Index = contents.parse_document("index.json")?;
+    check_count("the number of images in the archive", index.manifests.len())?;
+    let docker_entries = if contents.documents.contains_key("manifest.json") {
+        docker::manifest_entries(contents)?
+    } else {
+        Vec::new()
+    };
+    let (stored, layer_cache) = (HashSet::new(), LayerInfoCache::new());
+    let mut layout =
+        LayoutLoader { contents, inner, reader: DocumentReader::new(inner), stored, layer_cache };
+    let mut images: Vec<(bool, NamedManifest)> = Vec::new();
+    for entry in index.manifests.iter().filter(|entry| entry.is_image()) {
+        let (digest, manifest, parent_index) = layout.resolve(entry, 1)?;
+        let is_native =
+            layout.store_image(&digest, &manifest)?.is_compatible_with(&Platform::host());
+        let mut names = annotated_names(entry);
+        let config = blob_name(&manifest.config.digest)?;
+        for item in docker_entries.iter().filter(|item| item.config() == config) {
+            names.tags.extend(item.tags()?.tags);
+        }
+        if let Some((digest, index)) = parent_index
+            && !names.tags.is_empty()
+            && layout.store_index(&index)?
+        {
+            names.set_index(digest);
+        }
+        let is_same_image = |existing: &&mut (bool, NamedManifest)| {
+            existing.1.0 == digest && existing.1.1.index_digest == names.index_digest
+        };
+        match images.iter_mut().find(is_same_image) {
+            Some((_, (_, existing))) => {
+                existing.tags.extend(names.tags);
+                existing.digests.extend(names.digests);
+            }
+            None => images.push((is_native, (digest, names))),
+        }
+    }
+    // Sort the native image last so that it receives any tag shared with other images.
+    images.sort_by_key(|(is_native, _)| *is_native);
+    Ok(images.into_iter().map(|(_, image)| image).collect())
+}
+
+/// A manifest digest, the manifest, and the index that referenced it.
+type Resolved = (String, Manifest, Option<(String, Index)>);
+
+struct LayoutLoader<'a> {
+    contents: &'a mut ArchiveContents,
+    inner: &'a Inner,
+    reader: DocumentReader<'a>,
+    stored: HashSet<String>,
+    layer_cache: LayerInfoCache,
+}
+
+impl LayoutLoader<'_> {
+    /// Follows indexes to the manifest for this platform, falling back to the first image. Also returns the outermost
+    /// index and its digest.
+    fn resolve(&mut self, entry: &Descriptor, depth: usize) -> Result<Resolved> {
+        if depth > MAX_DEPTH {
+            return Err(ImageError::Invalid("indexes are nested too deeply".to_owned()));
+        }
+        self.store_blob(&entry.digest)?;
+        match Document::parse(&self.reader.read(&entry.digest)?)? {
+            Document::Manifest(manifest) => Ok((entry.digest.clone(), manifest, None)),
+            Document::Index(index) => {
+                let first = || index.manifests.iter().find(|entry| entry.is_image());
+                let selected = index.select(&entry.digest, &Platform::host());
+                let selected = selected.or_else(|error| first().ok_or(error))?;
+                let (digest, manifest, _) = self.resolve(selected, depth + 1)?;
+                Ok((digest, manifest, Some((entry.digest.clone(), index))))
+            }
+        }
+    }
+
+    /// Stores all content listed in an index. Returns `false` if any is missing, as in a single-platform archive.
+    fn store_index(&mut self, index: &Index) -> Result<bool> {
+        let mut blobs = Vec::new();
+        for entry in &index.manifests {
+            if index.manifests.len() > MAX_INDEX_ENTRIES || !self.is_available(&entry.digest) {
+                return Ok(false);
+            }
+            self.store_blob(&entry.digest)?;
+            let document = Document::parse(&self.reader.read(&entry.digest)?);
+            let Ok(Document::Manifest(manifest)) = document else { return Ok(false) };
+            blobs.extend(manifest.blobs().map(|blob| blob.digest.clone()));
+        }
+        let is_complete = blobs.iter().all(|digest| self.is_available(digest));
+        if is_complete {
+            blobs.iter().try_for_each(|digest| self.store_blob(digest))?;
+        }
+        Ok(is_complete)
+    }
+
+    /// Returns whether the blob is in the store or in the archive.
+    fn is_available(&self, digest: &str) -> bool {
+        let is_in_archive = |name: String| self.contents.files.contains_key(&name);
+        self.inner.blobs.has(digest) || blob_name(digest).is_ok_and(is_in_archive)
+    }
+
+    /// Stores and verifies an image's blobs, and returns its platform.
+    fn store_image(&mut self, digest: &str, manifest: &Manifest) -> Result<Platform> {
+        manifest.check_config_type()?;
+        for blob in manifest.blobs() {
+            self.store_blob(&blob.digest)?;
+        }
+        let config = ConfigFile::parse(&self.reader.read(&manifest.config.digest)?)
+            .map_err(|e| ImageError::Invalid(format!("{digest}: {e}")))?;
+        let layers: Vec<String> = manifest.layers.iter().map(|l| l.digest.clone()).collect();
+        check_layers(self.inner, &config, &layers, &mut self.layer_cache)?;
+        let ConfigFile { os, architecture, variant, .. } = config;
+        Ok(Platform { os, architecture, variant })
+    }
+
+    /// Moves a blob from the archive into the store. Its file name must match its digest.
+    fn store_blob(&mut self, digest: &str) -> Result<()> {
+        if self.stored.contains(digest) || self.inner.blobs.has(digest) {
+            return Ok(());
+        }
+        let name = blob_name(digest)?;
+        if let Some(staged) = self.contents.files.get(&name) {
+            let subject = format!("\"{name}\" in the image archive");
+            crate::blobs::verify_digest(&subject, digest, &staged.digest)?;
+        }
+        self.contents.store_file(self.inner, &name)?;
+        self.stored.insert(digest.to_owned());
+        Ok(())
+    }
+}
+
+/// Returns the image name from the annotations. A bare tag without a repository is ignored.
+fn annotated_names(entry: &Descriptor) -> Names {
+    let annotation = |key: &str| entry.annotations.get(key).map(String::as_str);
+    let ref_name = annotation(REF_NAME_ANNOTATION);
+    let full_name =
+        annotation(IMAGE_NAME_ANNOTATION).or(ref_name.filter(|name| name.contains(['/', ':'])));
+    // Ignore annotation values that are not valid references.
+    let reference = full_name.and_then(|name| ImageRef::parse(name).ok());
+    let Some(reference) = reference.filter(|name| name.digest.is_none()) else {
+        return Names::default();
+    };
+    // Some tools update only the OCI annotation when they retag an image, so its tag takes precedence.
+    let tag = ref_name.filter(|tag| !tag.contains(['/', ':', '@']));
+    let retagged =
+        tag.and_then(|tag| ImageRef::parse(&format!("{}:{tag}", reference.familiar_name())).ok());
+    Names { tags: [retagged.unwrap_or(reference).tagged_name()].into(), ..Names::default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn derives_image_name_from_annotations() {
+        let tag_for = |annotations: &[(&str, &str)]| {
+            let mut entry = Descriptor::new("", String::new(), 0);
+            let owned = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
+            entry.annotations = annotations.iter().map(owned).collect();
+            annotated_names(&entry).tags.pop_first().unwrap_or_default()
+        };
+        assert_eq!(
+            tag_for(&[
+                (IMAGE_NAME_ANNOTATION, "docker.io/library/app:1"),
+                (REF_NAME_ANNOTATION, "1")
+            ]),
+            "app:1"
+        );
+        assert_eq!(
+            tag_for(&[
+                (IMAGE_NAME_ANNOTATION, "docker.io/library/app:1"),
+                (REF_NAME_ANNOTATION, "new")
+            ]),
+            "app:new"
+        );
+        assert_eq!(tag_for(&[(REF_NAME_ANNOTATION, "r.example/app:2")]), "r.example/app:2");
+        for invalid in ["1", "Grüße/x:1", "a/b:c+d", "x:1@y"] {
+            assert_eq!(tag_for(&[(REF_NAME_ANNOTATION, invalid)]), "", "{invalid}");
+        }
+    }
+}

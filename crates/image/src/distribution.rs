@@ -1,0 +1,200 @@
+//! Resolves an image name to a digest and platforms, so that a service can be pinned before any node pulls the image.
+//! Does not fetch layers or modify the store.
+
+use bytes::{Bytes, BytesMut};
+use swarm_reference::ImageRef;
+
+use super::catalog::{Records, repository};
+use super::config::ConfigFile;
+use super::error::{ImageError, Result};
+use super::json::MAX_JSON_SIZE;
+use super::manifest::{Descriptor, Document, OCI_INDEX, OCI_MANIFEST, Platform};
+use super::registry::{Registry, RegistryAuth};
+use super::{ImageStore, Restriction, digest};
+
+/// Summary of the manifest or index that a name resolves to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Distribution {
+    pub media_type: String,
+    pub digest: String,
+    /// Document size in bytes.
+    pub size: u64,
+    /// Supported platforms. Empty if the index does not specify any.
+    pub platforms: Vec<Platform>,
+}
+
+impl ImageStore {
+    /// Resolves a name against its registry, falling back to local images.
+    ///
+    /// A local image takes precedence in two cases: the name contains a digest, or it has no registry host and was
+    /// built, loaded or tagged on this node. This prevents an unrelated Docker Hub repository from replacing such an
+    /// image.
+    pub async fn resolve_distribution(
+        &self,
+        name: &str,
+        auth: Option<RegistryAuth>,
+        restriction: Option<&Restriction>,
+    ) -> Result<Distribution> {
+        let local = match self.local_distribution(name, restriction).await {
+            Err(ImageError::NotFound(_)) => None,
+            result => Some(result?),
+        };
+        match local {
+            Some(local) if !self.inner.catalog.records().may_be_outdated(name) => Ok(local),
+            local => {
+                let remote = self.registry_distribution(name, auth, restriction).await;
+                remote.or_else(|error| local.ok_or(error))
+            }
+        }
+    }
+
+    /// Resolves a name against local images only.
+    pub async fn local_distribution(
+        &self,
+        name: &str,
+        restriction: Option<&Restriction>,
+    ) -> Result<Distribution> {
+        let image = self.get_allowed(name, restriction).await?;
+        let bytes = self.read_document(name).await?;
+        let (document, digest) = (Document::parse(&bytes)?, digest::from_bytes(&bytes));
+        let distribution = Distribution::new(&document, digest, bytes.len());
+        let platforms = match document {
+            Document::Manifest(_) => vec![image.platform],
+            Document::Index(_) => distribution.platforms.clone(),
+        };
+        Ok(Distribution { platforms, ..distribution })
+    }
+
+    async fn registry_distribution(
+        &self,
+        name: &str,
+        auth: Option<RegistryAuth>,
+        restriction: Option<&Restriction>,
+    ) -> Result<Distribution> {
+        let (registry, bytes, digest) = self.fetch_document(name, auth, restriction).await?;
+        let document = Document::parse(&bytes)?;
+        let mut distribution = Distribution::new(&document, digest, bytes.len());
+        if let Document::Manifest(manifest) = &document {
+            manifest.check_config_type()?;
+            let config = ConfigFile::parse(&fetch_small_blob(&registry, &manifest.config).await?)?;
+            distribution.platforms = vec![Platform {
+                os: config.os,
+                architecture: config.architecture,
+                variant: config.variant,
+            }];
+        }
+        Ok(distribution)
+    }
+
+    /// Returns the manifest or index for `name` from the local store, or from its registry if the image is not available
+    /// locally.
+    pub async fn manifest_document(
+        &self,
+        name: &str,
+        auth: Option<RegistryAuth>,
+        restriction: Option<&Restriction>,
+    ) -> Result<Vec<u8>> {
+        match self.get_allowed(name, restriction).await {
+            Err(ImageError::NotFound(_)) => {
+                let (_, bytes, _) = self.fetch_document(name, auth, restriction).await?;
+                // Validate the response so that arbitrary remote content is never returned to the caller.
+                Document::parse(&bytes)?;
+                Ok(bytes.to_vec())
+            }
+            Err(error) => Err(error),
+            Ok(_) => self.read_document(name).await,
+        }
+    }
+
+    /// Fetches the manifest or index from the first source that has it. Returns that source, the content and its digest.
+    async fn fetch_document(
+        &self,
+        name: &str,
+        auth: Option<RegistryAuth>,
+        restriction: Option<&Restriction>,
+    ) -> Result<(Registry, Bytes, String)> {
+        let reference = ImageRef::parse(name)?;
+        let access = &self.inner.registries.with_restriction(restriction);
+        let (mirrors, upstream) = Registry::pull_sources(access, &reference, auth, None).await?;
+        for mirror in mirrors {
+            if let Ok((bytes, digest)) = mirror.fetch_manifest(reference.digest.as_deref()).await {
+                return Ok((mirror, bytes, digest));
+            }
+        }
+        let (bytes, digest) = upstream.fetch_manifest(reference.digest.as_deref()).await?;
+        Ok((upstream, bytes, digest))
+    }
+}
+
+impl Records {
+    /// Returns whether `name` is a local tag for which the registry may have a newer image.
+    fn may_be_outdated(&self, name: &str) -> bool {
+        let Ok(reference @ ImageRef { digest: None, .. }) = ImageRef::parse(name) else {
+            return false;
+        };
+        let tag = reference.tagged_name();
+        let Some(record) = self.find_by_tag(&tag) else { return false };
+        let was_pulled = record.digests.iter().any(|name| repository(name) == repository(&tag));
+        reference.has_registry_host() || (was_pulled && !self.lists.contains_key(&tag))
+    }
+}
+
+impl Distribution {
+    fn new(document: &Document, digest: String, size: usize) -> Self {
+        let (media_type, default_type, platforms) = match document {
+            Document::Manifest(manifest) => (&manifest.media_type, OCI_MANIFEST, Vec::new()),
+            Document::Index(index) => {
+                let images = index.manifests.iter().filter(|entry| entry.is_image());
+                let platforms = images.filter_map(|entry| entry.platform.clone());
+                (&index.media_type, OCI_INDEX, platforms.collect())
+            }
+        };
+        let media_type = media_type.as_deref().unwrap_or(default_type).to_owned();
+        Self { media_type, digest, size: size as u64, platforms }
+    }
+}
+
+/// Downloads a small blob into memory and verifies its digest.
+async fn fetch_small_blob(registry: &Registry, blob: &Descriptor) -> Result<Bytes> {
+    let subject = || format!("blob {}", blob.digest);
+    let mut stream = registry.open_blob(blob, 0).await?;
+    let mut bytes = BytesMut::new();
+    let registry_error = |reason| {
+        let reference = registry.reference();
+        let (name, reference) = (reference.registry.clone(), reference.familiar());
+        ImageError::Registry { registry: name, reference, reason }
+    };
+    while let Some(chunk) = stream.next().await.map_err(registry_error)? {
+        if (bytes.len() + chunk.len()) as u64 > MAX_JSON_SIZE {
+            return Err(ImageError::LimitExceeded { subject: subject(), limit: MAX_JSON_SIZE });
+        }
+        bytes.extend_from_slice(&chunk);
+    }
+    super::blobs::verify_digest(&subject(), &blob.digest, &digest::from_bytes(&bytes))?;
+    Ok(bytes.freeze())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn index_platforms_exclude_non_image_entries() {
+        let entry = |os: &str, architecture: &str| {
+            format!(
+                r#"{{"digest":"sha256:{}","size":1,
+                    "platform":{{"os":"{os}","architecture":"{architecture}"}}}}"#,
+                "a".repeat(64)
+            )
+        };
+        let entries =
+            [entry("linux", "amd64"), entry("linux", "arm64"), entry("unknown", "unknown")];
+        let index = format!(r#"{{"schemaVersion":2,"manifests":[{}]}}"#, entries.join(","));
+        let document = Document::parse(index.as_bytes()).unwrap();
+        let distribution = Distribution::new(&document, "d".into(), index.len());
+        let architectures: Vec<&str> =
+            distribution.platforms.iter().map(|platform| platform.architecture.as_str()).collect();
+        assert_eq!(architectures, ["amd64", "arm64"]);
+        assert_eq!(distribution.media_type, OCI_INDEX);
+    }
+}

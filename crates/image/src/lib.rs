@@ -1,0 +1,485 @@
+//! The node's image store: content-addressed blobs, tags and unpacked layers.
+//!
+//! Images come from archives ([`ImageStore::load`]), root filesystems ([`ImageStore::import`]), registries
+//! ([`ImageStore::pull`]), containers ([`ImageStore::derive`]), builds ([`ImageStore::assemble`]) and other nodes
+//! ([`ImageStore::put_blob`], then [`ImageStore::commit`]). Every image is stored as an OCI manifest, a configuration
+//! and layers, with the same digests on every node.
+#![forbid(unsafe_code)]
+
+mod archive;
+mod blobs;
+mod build_cache;
+mod catalog;
+mod compression;
+mod config;
+mod derive;
+mod digest;
+mod disk_pressure;
+mod distribution;
+mod entries;
+mod error;
+mod excerpt;
+mod gc;
+mod import;
+mod index;
+mod json;
+mod layers;
+mod lease;
+mod manifest;
+mod names;
+mod new_image;
+mod pull;
+mod push;
+mod recovery;
+mod registry;
+mod relay;
+mod remove;
+mod restriction;
+mod save;
+mod temp_dir;
+#[cfg(test)]
+mod tests;
+mod tree;
+mod unpack;
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use futures::stream::{self, StreamExt, TryStreamExt};
+use parking_lot::Mutex;
+use swarm_reference::ImageRef;
+use tokio::io::AsyncRead;
+use tokio_util::io::SyncIoBridge;
+
+use self::blobs::Blobs;
+use self::build_cache::BuildCache;
+use self::catalog::{Catalog, ImageRecord};
+use self::config::ConfigFile;
+use self::error::IoContext;
+use self::layers::{KeyedLocks, Layers};
+use self::manifest::{Descriptor, Document, Manifest};
+use self::names::Names;
+
+pub use self::archive::LoadedImage;
+pub use self::blobs::MAX_BLOB_SIZE;
+pub use self::build_cache::CachedStep;
+pub use self::config::{Empty, Healthcheck, History, ImageConfig};
+pub use self::distribution::Distribution;
+pub use self::error::{ImageError, Result};
+pub use self::excerpt::excerpt;
+pub use self::gc::GcCandidate;
+pub use self::index::IndexEntrySpec;
+pub use self::json::MAX_JSON_SIZE;
+pub use self::lease::{ImageParts, LayerLease};
+pub use self::manifest::{Image, Layer, Platform};
+pub use self::new_image::{NewImage, Origin};
+pub use self::pull::{PullOptions, PullProgress, PullStep};
+pub use self::push::{PushProgress, PushResult, PushStep};
+pub use self::registry::{
+    InsecureRegistry, Mirror, RegistryAccess, RegistryAuth, RegistryLookup, TrustedRegistries,
+    TrustedRegistry, redirect_policy,
+};
+pub use self::remove::Removed;
+pub use self::restriction::Restriction;
+pub use self::temp_dir::{TempDir, is_archive};
+pub use self::tree::{Node, Resolution, Tree};
+
+/// Retention period for unreferenced blobs, so that an interrupted pull can resume.
+const ORPHAN_RETENTION: Duration = Duration::from_secs(24 * 3600);
+/// Maximum number of layers of an image that are unpacked concurrently. Each uses one CPU, and more would be limited by
+/// disk I/O.
+const MAX_CONCURRENT_UNPACKS: usize = 4;
+
+/// The image store. Clones share state.
+#[derive(Clone, Debug)]
+pub struct ImageStore {
+    inner: Arc<Inner>,
+}
+
+#[derive(Debug)]
+struct Inner {
+    root: PathBuf,
+    blobs: Blobs,
+    layers: Layers,
+    catalog: Catalog,
+    build_cache: BuildCache,
+    /// Layers leased by running builds, keyed by build number.
+    leases: Mutex<BTreeMap<u64, Vec<Layer>>>,
+    /// Held while the catalog is modified and while unreferenced content is removed.
+    catalog_lock: Arc<tokio::sync::Mutex<()>>,
+    download_locks: KeyedLocks,
+    registries: RegistryAccess,
+}
+
+/// Summary of an image for listings.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ImageSummary {
+    pub id: String,
+    pub digest: String,
+    pub repo_tags: Vec<String>,
+    pub repo_digests: Vec<String>,
+    /// Creation time in RFC 3339 format, if the configuration specifies it.
+    pub created: Option<String>,
+    /// Total stored size of all blobs in bytes.
+    pub size: u64,
+    pub labels: BTreeMap<String, String>,
+}
+
+impl ImageStore {
+    /// Opens or creates the store in `root` and cleans up after a crash. Only one process may open a store at a time.
+    pub async fn open(root: PathBuf, registries: RegistryAccess) -> Result<Self> {
+        run_blocking(move || {
+            blobs::create_private_dir(&root)?;
+            clear_dir(&root.join("tmp"))?;
+            let inner = Inner {
+                blobs: Blobs::open(&root)?,
+                layers: Layers::open(&root)?,
+                catalog: Catalog::open(&root)?,
+                build_cache: BuildCache::open(&root)?,
+                leases: Mutex::default(),
+                catalog_lock: Arc::default(),
+                download_locks: KeyedLocks::default(),
+                registries,
+                root,
+            };
+            inner.recover_records()?;
+            inner.remove_orphans(SystemTime::now() - ORPHAN_RETENTION)?;
+            Ok(Self { inner: Arc::new(inner) })
+        })
+        .await
+    }
+
+    /// Lists all images, sorted by tag.
+    pub async fn list(&self) -> Result<Vec<ImageSummary>> {
+        self.with_inner(|inner| {
+            let records = inner.catalog.records();
+            let mut list = Vec::with_capacity(records.images.len());
+            for record in &records.images {
+                let image = match inner.load_image(record) {
+                    Ok(image) => image,
+                    Err(error) => {
+                        tracing::warn!(image = record.digest, %error, "failed to read image");
+                        continue;
+                    }
+                };
+                list.push(ImageSummary {
+                    id: image.id,
+                    digest: image.digest,
+                    repo_tags: image.repo_tags,
+                    repo_digests: image.repo_digests,
+                    created: image.created,
+                    size: image.size,
+                    labels: image.config.labels,
+                });
+            }
+            list.sort_by(|a, b| (&a.repo_tags, &a.id).cmp(&(&b.repo_tags, &b.id)));
+            Ok(list)
+        })
+        .await
+    }
+
+    /// Returns the number of images and the total size of their unique layers in bytes.
+    pub async fn count_and_size(&self) -> Result<(usize, u64)> {
+        self.with_inner(|inner| {
+            let records = inner.catalog.records();
+            // Skip unreadable images, which `list` reports.
+            let images = records.images.iter().filter_map(|record| inner.load_image(record).ok());
+            let layers: BTreeMap<String, u64> =
+                images.flat_map(|image| image.layers).map(|l| (l.digest, l.size)).collect();
+            Ok((records.images.len(), layers.values().sum()))
+        })
+        .await
+    }
+
+    /// Finds an image by name (`web`, `web:1`), `name[:tag]@digest`, digest, ID or ID prefix.
+    pub async fn get(&self, name: &str) -> Result<Image> {
+        let name = name.to_owned();
+        self.with_inner(move |inner| inner.load_image(inner.catalog.records().find(&name)?)).await
+    }
+
+    /// Adds the tag `new_tag` to an image, removing it from any image that currently has it.
+    pub async fn tag(&self, name: &str, new_tag: &str) -> Result<()> {
+        let reference = ImageRef::parse(new_tag)?;
+        if reference.digest.is_some() {
+            let reason = "a tag cannot contain a digest".to_owned();
+            return Err(ImageError::InvalidReference { reference: new_tag.to_owned(), reason });
+        }
+        let name = name.to_owned();
+        self.with_catalog_lock(move |inner| {
+            let before = inner.catalog.records();
+            let mut records = before.as_ref().clone();
+            let (index_digest, tag) =
+                (records.index_digest(&name).cloned(), reference.tagged_name());
+            // `Records::add` merges this into the existing record, so its other tags are preserved.
+            let record = ImageRecord { tags: [tag.clone()].into(), ..records.find(&name)?.clone() };
+            records.add(record);
+            records.lists.extend(index_digest.map(|list| (tag, list)));
+            let orphaned = inner.orphaned_index_blobs(&before, &records);
+            inner.catalog.publish(records)?;
+            inner.remove_unreferenced(&orphaned)
+        })
+        .await
+    }
+
+    /// Returns the image's layer directories for overlayfs, top layer first, unpacking missing layers. The overlay's
+    /// upper directory should copy the owner and mode of the top layer.
+    pub async fn layer_dirs(&self, image: &Image) -> Result<Vec<PathBuf>> {
+        self.unpack_layers(&image.layers).await
+    }
+
+    /// Like [`Self::layer_dirs`], for layers (lowest first) that may not belong to an image yet.
+    pub async fn unpack_layers(&self, layers: &[Layer]) -> Result<Vec<PathBuf>> {
+        if layers.is_empty() {
+            return self.with_inner(|inner| Ok(vec![inner.layers.empty_dir()?])).await;
+        }
+        let unpack_jobs: Vec<_> =
+            layers.iter().rev().map(|layer| self.unpack_layer(layer, layers)).collect();
+        stream::iter(unpack_jobs).buffered(MAX_CONCURRENT_UNPACKS).try_collect().await
+    }
+
+    /// Returns the directory of `layer`, unpacking it if necessary.
+    async fn unpack_layer(&self, layer: &Layer, image_layers: &[Layer]) -> Result<PathBuf> {
+        let path = self.inner.layers.path(&layer.chain_id)?;
+        if !tokio::fs::try_exists(&path).await.unwrap_or(false) {
+            // The closure holds the lock so that it is not released if the caller is canceled.
+            let lock = self.inner.layers.locks.lock(&layer.chain_id).await;
+            let (layer, image_layers) = (layer.clone(), image_layers.to_owned());
+            self.with_inner(move |inner| {
+                let _lock = lock;
+                inner.layers.unpack(&inner.blobs, &image_layers, &layer)
+            })
+            .await?;
+        }
+        Ok(path)
+    }
+
+    /// Returns whether the blob with this digest is stored on this node.
+    pub async fn has_blob(&self, digest: &str) -> bool {
+        let digest = digest.to_owned();
+        self.with_inner(move |inner| Ok(inner.blobs.has(&digest))).await.unwrap_or(false)
+    }
+
+    /// Opens a blob for transfer to another node. Returns the file and its size in bytes.
+    pub async fn open_blob(&self, digest: &str) -> Result<(fs::File, u64)> {
+        let digest = digest.to_owned();
+        self.with_inner(move |inner| inner.blobs.open_blob(&digest)).await
+    }
+
+    /// Stores a blob. Fails if its digest is not `expected_digest`.
+    pub async fn put_blob(
+        &self,
+        expected_digest: &str,
+        reader: impl AsyncRead + Send + Unpin + 'static,
+    ) -> Result<()> {
+        let expected_digest = expected_digest.to_owned();
+        let reader = SyncIoBridge::new(reader);
+        self.with_inner(move |inner| inner.blobs.put(&expected_digest, reader)).await
+    }
+
+    /// Returns the digests and sizes in bytes of the blobs referenced by a stored manifest or index. For an index, the
+    /// result contains only this platform's manifest until that manifest is stored too. The caller must therefore repeat
+    /// the call until no blob is missing.
+    pub async fn manifest_blobs(&self, digest: &str) -> Result<Vec<(String, u64)>> {
+        let digest = digest.to_owned();
+        self.with_inner(move |inner| inner.required_blobs(&digest)).await
+    }
+
+    /// Registers an image after its blobs were stored individually. `digest` identifies its manifest or index. Fails if
+    /// a blob is missing or if `name` pins a different digest. With a restriction, the caller must have received every
+    /// blob that is not in [`Self::stack_blobs`].
+    pub async fn commit(
+        &self,
+        name: &str,
+        digest: &str,
+        restriction: Option<&Restriction>,
+    ) -> Result<Image> {
+        let reference = ImageRef::parse(name)?;
+        let names = Names::from_reference(&reference, digest).with_restriction(restriction);
+        let (digest, requested) = (digest.to_owned(), names.clone());
+        let image = self
+            .with_inner(move |inner| inner.verify_received(&reference, &digest, &requested))
+            .await?;
+        self.verify_layers(&image, restriction).await?;
+        self.with_catalog_lock(move |inner| inner.register_image(&image.digest, &names)).await
+    }
+
+    /// Unpacks a stored image and then tags it. An image that fails to unpack is removed and does not take over any
+    /// existing tag.
+    async fn unpack_and_tag(&self, image: &Image, names: Names) -> Result<Image> {
+        // Lease the layers because no record references them yet.
+        let lease = self.create_lease();
+        lease.add(&image.layers);
+        let unpacked = self.layer_dirs(image).await;
+        let (digest, id) = (image.digest.clone(), image.id.clone());
+        self.with_catalog_lock(move |inner| {
+            drop(lease);
+            let Err(error) = unpacked else { return inner.register_image(&digest, &names) };
+            let records = inner.catalog.records();
+            if !records.images.iter().any(|existing| existing.digest == digest) {
+                let record =
+                    ImageRecord { digest, id, digests: names.digests, ..ImageRecord::default() };
+                inner.remove_content(&record, &records)?;
+            }
+            Err(error)
+        })
+        .await
+    }
+
+    /// Runs `f` on the blocking thread pool.
+    async fn with_inner<T: Send + 'static>(
+        &self,
+        f: impl FnOnce(&Inner) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let inner = self.inner.clone();
+        run_blocking(move || f(&inner)).await
+    }
+
+    /// Like [`Self::with_inner`], while holding the catalog lock.
+    async fn with_catalog_lock<T: Send + 'static>(
+        &self,
+        f: impl FnOnce(&Inner) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let lock = self.inner.catalog_lock.clone().lock_owned().await;
+        self.with_inner(move |inner| {
+            let _lock = lock;
+            f(inner)
+        })
+        .await
+    }
+}
+
+impl Inner {
+    fn read_manifest(&self, digest: &str) -> Result<Manifest> {
+        match Document::parse(&self.blobs.read_json(digest)?)? {
+            Document::Manifest(manifest) => Ok(manifest),
+            Document::Index(_) => {
+                Err(ImageError::Invalid(format!("{digest} is an index, not a manifest")))
+            }
+        }
+    }
+
+    /// Resolves a manifest or index digest to the descriptor of the manifest for this platform.
+    fn resolve_manifest(&self, digest: &str) -> Result<Descriptor> {
+        let bytes = self.blobs.read_json(digest)?;
+        match Document::parse(&bytes)? {
+            Document::Index(index) => index.select(digest, &Platform::host()).cloned(),
+            Document::Manifest(_) => {
+                Ok(Descriptor::new(manifest::OCI_MANIFEST, digest.to_owned(), bytes.len() as u64))
+            }
+        }
+    }
+
+    fn required_blobs(&self, digest: &str) -> Result<Vec<(String, u64)>> {
+        let resolved = self.resolve_manifest(digest)?;
+        let mut needed = Vec::new();
+        if resolved.digest != digest {
+            needed.push((resolved.digest.clone(), resolved.size));
+        }
+        if self.blobs.has(&resolved.digest) {
+            let manifest = self.read_manifest(&resolved.digest)?;
+            needed.extend(manifest.blobs().map(|blob| (blob.digest.clone(), blob.size)));
+        }
+        Ok(needed)
+    }
+
+    /// Returns the image with this manifest or index. Fails if it is incomplete or does not match the reference.
+    fn verify_received(&self, reference: &ImageRef, digest: &str, names: &Names) -> Result<Image> {
+        digest::hex_part(digest)?;
+        if !self.blobs.has(digest) {
+            return Err(ImageError::MissingBlob {
+                image: names.display_name(),
+                digest: digest.to_owned(),
+            });
+        }
+        let resolved = self.resolve_manifest(digest)?;
+        if let Some(pinned) = reference.digest.as_deref()
+            && pinned != digest
+        {
+            blobs::verify_digest(
+                &format!("the manifest of {}", reference.familiar()),
+                pinned,
+                &resolved.digest,
+            )?;
+        }
+        self.verify_complete(&resolved.digest, names)
+    }
+
+    fn load_image(&self, record: &ImageRecord) -> Result<Image> {
+        let manifest = self.read_manifest(&record.digest)?;
+        let config = ConfigFile::parse(&self.blobs.read_json(&manifest.config.digest)?)?;
+        let mut image = Image::build(&record.digest, &manifest, config)?;
+        image.repo_tags = record.tags.iter().cloned().collect();
+        image.repo_digests = record.digests.iter().cloned().collect();
+        Ok(image)
+    }
+
+    /// Returns the image with this manifest. Fails if a blob is missing or its size differs from the manifest. `names`
+    /// is used in error messages.
+    fn verify_complete(&self, digest: &str, names: &Names) -> Result<Image> {
+        let missing = |digest: &str| ImageError::MissingBlob {
+            image: names.display_name(),
+            digest: digest.to_owned(),
+        };
+        if !self.blobs.has(digest) {
+            return Err(missing(digest));
+        }
+        let manifest = self.read_manifest(digest)?;
+        if let Some(blob) = self.blobs.find_missing(&manifest) {
+            return Err(missing(blob));
+        }
+        if let Some(blob) = self.blobs.find_size_mismatch(&manifest) {
+            let message = format!(
+                "size of blob {} does not match the {} bytes declared in the manifest",
+                blob.digest, blob.size
+            );
+            return Err(ImageError::Invalid(message));
+        }
+        let (digest, id) = (digest.to_owned(), manifest.config.digest);
+        self.load_image(&ImageRecord { digest, id, ..ImageRecord::default() })
+    }
+
+    /// Adds an image to the catalog. Fails if a blob is missing. The caller must hold `catalog_lock`.
+    fn register_image(&self, digest: &str, names: &Names) -> Result<Image> {
+        let id = self.verify_complete(digest, names)?.id;
+        let before = self.catalog.records();
+        let mut records = before.as_ref().clone();
+        let record = ImageRecord {
+            digest: digest.to_owned(),
+            id,
+            tags: names.tags.clone(),
+            digests: names.digests.clone(),
+            stacks: names.stack.iter().cloned().collect(),
+            ..ImageRecord::default()
+        };
+        let tags = record.tags.clone();
+        let stored = records.add(record).clone();
+        if let Some(list) = &names.index_digest {
+            records.lists.extend(tags.into_iter().map(|tag| (tag, list.clone())));
+        }
+        let orphaned = self.orphaned_index_blobs(&before, &records);
+        self.catalog.publish(records)?;
+        self.remove_unreferenced(&orphaned)?;
+        self.load_image(&stored)
+    }
+}
+
+/// Runs `f` on the blocking thread pool.
+async fn run_blocking<T: Send + 'static>(
+    f: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    match tokio::task::spawn_blocking(f).await {
+        Ok(result) => result,
+        Err(error) => match error.try_into_panic() {
+            Ok(panic) => std::panic::resume_unwind(panic),
+            Err(_) => Err(ImageError::Interrupted),
+        },
+    }
+}
+
+/// Removes a directory of temporary files.
+fn clear_dir(dir: &Path) -> Result<()> {
+    swarm_disk::remove_tree(dir).context(|| format!("clear directory {}", dir.display()))
+}

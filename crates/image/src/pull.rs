@@ -1,0 +1,249 @@
+//! Pulls images using the OCI distribution protocol.
+//!
+//! The manifest is fetched first, followed by the missing layers in parallel. Interrupted downloads are resumed by the
+//! next pull. All content is verified against its digest. Credentials are never stored or logged.
+
+#[cfg(test)]
+mod access_tests;
+mod download;
+mod partial_file;
+#[cfg(test)]
+mod tests;
+
+use std::collections::HashSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::stream::{self, StreamExt, TryStreamExt};
+use swarm_reference::ImageRef;
+
+use self::download::Download;
+use super::error::{ImageError, Result};
+use super::manifest::{Descriptor, Document, Manifest, Platform};
+use super::registry::{self, Registry, RegistryAuth};
+use super::{Image, ImageStore, Names, Restriction, blobs, digest};
+
+/// Maximum number of concurrent layer downloads. Docker uses three; registries rarely allow more than a few per client.
+const MAX_CONCURRENT_LAYERS: usize = 4;
+/// Interval for checking whether a blob being downloaded has arrived from another source.
+const BLOB_POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// Directory for incomplete downloads.
+pub(super) const PARTIAL_DIR: &str = "partial";
+
+/// Options for [`ImageStore::pull`].
+#[derive(Clone, Debug, Default)]
+pub struct PullOptions {
+    /// Platform to select from a multi-platform image. Defaults to the host platform.
+    pub platform: Option<Platform>,
+    pub auth: Option<RegistryAuth>,
+    /// Maximum time to wait for data from the registry. Defaults to 30 seconds.
+    pub response_timeout: Option<Duration>,
+    /// Whether to store the image without a name. Used when pulling for another platform, so that the name keeps
+    /// referring to the host platform's image.
+    pub unnamed: bool,
+    /// Set when pulling for an operator's task. Such a pull may reuse only its own stack's blobs; other blobs are
+    /// downloaded even if they are cached.
+    pub restriction: Option<Restriction>,
+}
+
+/// Pull progress for a single layer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PullProgress {
+    /// Layer blob digest.
+    pub digest: String,
+    pub step: PullStep,
+    /// Bytes received.
+    pub current: u64,
+    /// Blob size in bytes.
+    pub total: u64,
+}
+
+/// State of a blob during a pull.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PullStep {
+    /// The blob already exists locally.
+    Exists,
+    Downloading,
+    /// The blob has been downloaded and verified.
+    Complete,
+    /// The layers are being unpacked. Reported only for the top layer.
+    Unpacking,
+}
+
+impl ImageStore {
+    /// Pulls and unpacks an image. `progress` is called frequently and must not block.
+    pub async fn pull(
+        &self,
+        name: &str,
+        options: PullOptions,
+        progress: impl Fn(PullProgress) + Send + Sync,
+    ) -> Result<Image> {
+        let reference = ImageRef::parse(name)?;
+        let access = &self.inner.registries.with_restriction(options.restriction.as_ref());
+        let timeout = options.response_timeout;
+        let (auth, platform) = (options.auth.clone(), options.platform.clone());
+        let (mirrors, upstream) = Registry::pull_sources(access, &reference, auth, timeout).await?;
+        let platform = platform.unwrap_or_else(Platform::host);
+        for mirror in mirrors {
+            match self.pull_from(&mirror, &platform, &options, &progress).await {
+                // Trying another source cannot fix a lack of disk space.
+                Err(error) if !matches!(error, ImageError::InsufficientSpace(_)) => {
+                    tracing::info!(image = name, %error, "failed to pull from mirror");
+                }
+                result => return result,
+            }
+        }
+        self.pull_from(&upstream, &platform, &options, &progress).await
+    }
+
+    async fn pull_from(
+        &self,
+        registry: &Registry,
+        platform: &Platform,
+        options: &PullOptions,
+        progress: &(impl Fn(PullProgress) + Send + Sync),
+    ) -> Result<Image> {
+        let reference = registry.reference();
+        let resolved = self.resolve_manifest(registry, reference, platform).await?;
+        resolved.manifest.check_config_type()?;
+
+        let config_digest = &resolved.manifest.config.digest;
+        let progress = |step: PullProgress| {
+            if step.digest != *config_digest {
+                progress(step);
+            }
+        };
+        let mut seen = HashSet::new();
+        let blobs: Vec<Descriptor> = resolved.manifest.blobs().cloned().collect();
+        let required = blobs.clone();
+        self.with_inner(move |inner| inner.check_disk_space_for(required.iter())).await?;
+        let unique_blobs = blobs.into_iter().filter(|blob| seen.insert(blob.digest.clone()));
+        let restriction = options.restriction.as_ref();
+        let reusable_blobs = match restriction {
+            Some(restriction) => Some(self.stack_blobs(&restriction.stack).await?),
+            None => None,
+        };
+        stream::iter(unique_blobs)
+            .map(|blob| {
+                let allow_reuse =
+                    reusable_blobs.as_ref().is_none_or(|digests| digests.contains(&blob.digest));
+                self.fetch_blob(registry, blob, allow_reuse, &progress)
+            })
+            .buffer_unordered(MAX_CONCURRENT_LAYERS)
+            .try_collect::<()>()
+            .await?;
+
+        let names = match options.unnamed {
+            true => Names::default(),
+            false => Names::from_reference(reference, &resolved.pinned_digest)
+                .with_restriction(restriction),
+        };
+        let (digest, names_copy) = (resolved.digest.clone(), names.clone());
+        let image =
+            self.with_inner(move |inner| inner.verify_complete(&digest, &names_copy)).await?;
+        self.verify_layers(&image, restriction).await?;
+        if let Some(top) = image.layers.last() {
+            let (digest, step) = (top.digest.clone(), PullStep::Unpacking);
+            progress(PullProgress { digest, step, current: top.size, total: top.size });
+        }
+        self.unpack_and_tag(&image, names).await
+    }
+
+    /// Verifies credentials against the registry (`host[:port]`) without storing them.
+    pub async fn log_in(&self, registry: &str, auth: &RegistryAuth) -> Result<()> {
+        registry::log_in(&self.inner.registries, registry, auth).await
+    }
+
+    /// Fetches and stores the manifest, resolving and storing the index first if there is one.
+    async fn resolve_manifest(
+        &self,
+        registry: &Registry,
+        reference: &ImageRef,
+        platform: &Platform,
+    ) -> Result<ResolvedManifest> {
+        let (bytes, pinned_digest) = registry.fetch_manifest(reference.digest.as_deref()).await?;
+        let document = Document::parse(&bytes)?;
+        self.with_inner(move |inner| inner.blobs.put_bytes(&bytes)).await?;
+        let index = match document {
+            Document::Manifest(manifest) => {
+                return Ok(ResolvedManifest {
+                    digest: pinned_digest.clone(),
+                    pinned_digest,
+                    manifest,
+                });
+            }
+            Document::Index(index) => index,
+        };
+        let entry = index.select(&reference.familiar(), platform)?;
+        let (bytes, digest) = registry.fetch_manifest(Some(&entry.digest)).await?;
+        let Document::Manifest(manifest) = Document::parse(&bytes)? else {
+            let reason = format!("nested index {digest}");
+            return Err(ImageError::Unsupported(reason));
+        };
+        self.with_inner(move |inner| inner.blobs.put_bytes(&bytes)).await?;
+        Ok(ResolvedManifest { digest, pinned_digest, manifest })
+    }
+
+    /// Downloads a blob if it is missing. Concurrent downloads of a blob are serialized per registry, so that a slow
+    /// registry cannot block pulls from other registries.
+    async fn fetch_blob(
+        &self,
+        registry: &Registry,
+        blob: Descriptor,
+        allow_reuse: bool,
+        progress: &(impl Fn(PullProgress) + Send + Sync),
+    ) -> Result<()> {
+        let report = |step, current| {
+            let (digest, total) = (blob.digest.clone(), blob.size);
+            progress(PullProgress { digest, step, current, total });
+        };
+        let partial_path = self.partial_path(&registry.reference().registry, &blob.digest)?;
+        let lock = Arc::new(self.inner.download_locks.lock(&partial_path.to_string_lossy()).await);
+        if allow_reuse && self.has_blob(&blob.digest).await {
+            report(PullStep::Exists, blob.size);
+            return Ok(());
+        }
+        let on_bytes = |current| report(PullStep::Downloading, current);
+        let blob_path = self.inner.blobs.path(&blob.digest)?;
+        let download =
+            Download { registry, blob: &blob, partial_path: partial_path.clone(), blob_path, lock };
+        tokio::select! {
+            result = download.run(&on_bytes) => result?,
+            () = self.wait_for_blob(&blob.digest), if allow_reuse => {
+                drop(tokio::fs::remove_file(partial_path).await);
+            }
+        }
+        report(PullStep::Complete, blob.size);
+        Ok(())
+    }
+
+    /// Waits until the blob exists locally, for example because a faster registry or another node supplied it.
+    async fn wait_for_blob(&self, digest: &str) {
+        while !self.has_blob(digest).await {
+            tokio::time::sleep(BLOB_POLL_INTERVAL).await;
+        }
+    }
+
+    /// Returns the path of the partial download, which persists across restarts.
+    fn partial_path(&self, registry: &str, digest: &str) -> Result<PathBuf> {
+        let dir = self.inner.root.join(PARTIAL_DIR);
+        blobs::create_private_dir(&dir)?;
+        Ok(dir.join(partial_name(registry, digest)?))
+    }
+}
+
+/// Returns the file name for a partial download. The name includes the registry so that one registry cannot corrupt a
+/// download from another.
+fn partial_name(registry: &str, digest: &str) -> Result<String> {
+    let registry = digest::from_bytes(registry.as_bytes());
+    Ok(format!("{}-{}", digest::hex_part(digest)?, digest::hex_part(&registry)?))
+}
+
+struct ResolvedManifest {
+    /// Manifest digest.
+    digest: String,
+    /// Digest of the manifest or index that the name resolves to.
+    pinned_digest: String,
+    manifest: Manifest,
+}

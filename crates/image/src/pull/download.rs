@@ -1,0 +1,207 @@
+//! Resumable blob download.
+//!
+//! The file is moved into the content store after its digest is verified.
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use tokio::fs;
+use tokio::sync::mpsc;
+
+use super::partial_file::{PartialFile, WriteLock};
+use crate::blobs::MAX_BLOB_SIZE;
+use crate::error::{ImageError, IoContext, Result};
+use crate::manifest::Descriptor;
+use crate::registry::{BlobStream, Registry, retry};
+use crate::run_blocking;
+
+/// Maximum number of consecutive attempts without progress.
+const MAX_STALLED_ATTEMPTS: u32 = 4;
+/// Initial retry delay. Doubles after each attempt without progress.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(200);
+/// Minimum number of bytes that must arrive per [`PROGRESS_WINDOW`]. Prevents a slow registry from stalling a pull indefinitely.
+const MIN_PROGRESS_BYTES: u64 = 64 * 1024;
+const PROGRESS_WINDOW: Duration = Duration::from_secs(60);
+/// Number of bytes between progress reports.
+const REPORT_INTERVAL_BYTES: u64 = 256 * 1024;
+/// Maximum number of chunks queued for the writer. Each chunk is typically a few kilobytes.
+const QUEUE_CAPACITY: usize = 64;
+
+/// Download of a single blob from a registry into the content store.
+pub(super) struct Download<'a> {
+    pub registry: &'a Registry,
+    pub blob: &'a Descriptor,
+    /// Path of the partial file.
+    pub partial_path: PathBuf,
+    /// Destination path in the content store.
+    pub blob_path: PathBuf,
+    pub lock: WriteLock,
+}
+
+impl Download<'_> {
+    /// Downloads the blob, retrying transient errors. Calls `on_bytes` with the total number of bytes received.
+    pub(super) async fn run(&self, on_bytes: &(impl Fn(u64) + Send + Sync)) -> Result<()> {
+        if self.blob.size > MAX_BLOB_SIZE {
+            return Err(ImageError::LimitExceeded {
+                subject: self.subject(),
+                limit: MAX_BLOB_SIZE,
+            });
+        }
+        let mut stalled_attempts = 0;
+        loop {
+            let initial_length = self.partial_length().await;
+            match self.attempt(on_bytes).await {
+                Ok(()) => return Ok(()),
+                // The partial file was corrupt or contained other content; restart the download.
+                Err(ImageError::DigestMismatch { .. }) if initial_length > 0 => {
+                    tracing::debug!(
+                        digest = self.blob.digest,
+                        "discarded partial download after digest mismatch"
+                    );
+                }
+                Err(error) if !is_transient(&error) => return Err(error),
+                Err(error) => {
+                    let progressed =
+                        self.partial_length().await > initial_length + MIN_PROGRESS_BYTES;
+                    stalled_attempts = if progressed { 0 } else { stalled_attempts + 1 };
+                    if stalled_attempts == MAX_STALLED_ATTEMPTS {
+                        return Err(error);
+                    }
+                    tracing::debug!(digest = self.blob.digest, %error, "retrying download");
+                    let retry_after = match &error {
+                        ImageError::Busy { retry_after, .. } => retry_after.unwrap_or_default(),
+                        _ => Duration::ZERO,
+                    };
+                    if retry_after > retry::MAX_RETRY_AFTER {
+                        return Err(error);
+                    }
+                    tokio::time::sleep(
+                        retry_after.max(INITIAL_BACKOFF * 2_u32.pow(stalled_attempts)),
+                    )
+                    .await;
+                }
+            }
+        }
+    }
+
+    /// Makes one download attempt, resuming from the partial file.
+    async fn attempt(&self, on_bytes: &(impl Fn(u64) + Send + Sync)) -> Result<()> {
+        let (path, limit, context, lock) =
+            (self.partial_path.clone(), self.blob.size, self.error_context(), self.lock.clone());
+        let mut partial =
+            run_blocking(move || PartialFile::open(&path, limit, context, lock)).await?;
+        if partial.length < self.blob.size {
+            let stream = self.registry.open_blob(self.blob, partial.length).await?;
+            if !stream.resumed && partial.length > 0 {
+                partial.clear()?;
+            }
+            partial = self.receive(stream, partial, on_bytes).await?;
+        }
+        let (subject, blob, target) = (self.subject(), self.blob.clone(), self.blob_path.clone());
+        run_blocking(move || partial.finish(&subject, &blob, &target)).await
+    }
+
+    /// Appends the stream to the partial file and returns the completed file. Data received before an error is retained
+    /// for the next attempt.
+    async fn receive(
+        &self,
+        stream: BlobStream,
+        partial: PartialFile,
+        on_bytes: &(impl Fn(u64) + Send + Sync),
+    ) -> Result<PartialFile> {
+        let (sender, chunks) = mpsc::channel(QUEUE_CAPACITY);
+        let length = partial.length;
+        let (write_result, receive_result) = tokio::join!(
+            run_blocking(move || partial.append(chunks)),
+            self.forward_chunks(stream, length, sender, on_bytes)
+        );
+        let partial = write_result?;
+        if let Err(ImageError::LimitExceeded { .. }) = receive_result {
+            fs::remove_file(&self.partial_path).await.context(|| self.error_context())?;
+        }
+        // A connection error is irrelevant if all bytes arrived. The digest is verified later.
+        if partial.length < self.blob.size {
+            let closed_early = || {
+                self.registry_error("connection closed before the download completed".to_owned())
+            };
+            return receive_result.and_then(|()| Err(closed_early()));
+        }
+        match receive_result {
+            Err(error @ ImageError::LimitExceeded { .. }) => Err(error),
+            _ => Ok(partial),
+        }
+    }
+
+    /// Forwards the stream to the writer until the stream finishes or the channel closes.
+    async fn forward_chunks(
+        &self,
+        mut stream: BlobStream,
+        mut length: u64,
+        sender: mpsc::Sender<Bytes>,
+        on_bytes: &(impl Fn(u64) + Send + Sync),
+    ) -> Result<()> {
+        let mut reported_length = length;
+        let mut window_start = (length, Instant::now());
+        on_bytes(reported_length);
+        loop {
+            let bytes = match stream.next().await {
+                Ok(None) => return Ok(()),
+                Err(reason) => return Err(self.registry_error(reason)),
+                Ok(Some(bytes)) => bytes,
+            };
+            length += bytes.len() as u64;
+            if length > self.blob.size {
+                return Err(ImageError::LimitExceeded {
+                    subject: self.subject(),
+                    limit: self.blob.size,
+                });
+            }
+            if sender.send(bytes).await.is_err() {
+                // The writer reports its own error.
+                return Ok(());
+            }
+            if length - reported_length >= REPORT_INTERVAL_BYTES || length == self.blob.size {
+                reported_length = length;
+                on_bytes(reported_length);
+            }
+            if window_start.1.elapsed() >= PROGRESS_WINDOW {
+                if length < window_start.0 + MIN_PROGRESS_BYTES {
+                    let reason =
+                        format!("transfer rate is below {MIN_PROGRESS_BYTES} bytes per minute");
+                    return Err(self.registry_error(reason));
+                }
+                window_start = (length, Instant::now());
+            }
+        }
+    }
+
+    async fn partial_length(&self) -> u64 {
+        fs::metadata(&self.partial_path).await.map_or(0, |meta| meta.len())
+    }
+
+    fn subject(&self) -> String {
+        format!("blob {} of {}", self.blob.digest, self.registry.reference())
+    }
+
+    fn error_context(&self) -> String {
+        format!("store {}", self.subject())
+    }
+
+    fn registry_error(&self, reason: String) -> ImageError {
+        let reference = self.registry.reference();
+        let (registry, reference) = (reference.registry.clone(), reference.familiar());
+        ImageError::Registry { registry, reference, reason }
+    }
+}
+
+/// Returns whether the error is retryable.
+fn is_transient(error: &ImageError) -> bool {
+    matches!(
+        error,
+        ImageError::Busy { .. }
+            | ImageError::Registry { .. }
+            | ImageError::Timeout { .. }
+            | ImageError::Unreachable { .. }
+    )
+}

@@ -1,0 +1,174 @@
+//! Pushes images using the OCI distribution protocol. Content is uploaded exactly as stored, which preserves image and
+//! index digests.
+
+use futures::stream::{self, StreamExt, TryStreamExt};
+use swarm_reference::ImageRef;
+
+use super::error::{ImageError, Result};
+use super::manifest::{Descriptor, Document, Manifest, OCI_INDEX, OCI_MANIFEST};
+use super::registry::{Registry, RegistryAuth, retry};
+use super::{ImageStore, Names, digest};
+use crate::excerpt::excerpt;
+
+/// Maximum number of concurrent layer uploads. Matches Docker.
+const MAX_CONCURRENT_LAYERS: usize = 5;
+
+/// Push progress for a single layer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PushProgress {
+    /// Layer blob digest.
+    pub digest: String,
+    pub step: PushStep,
+    /// Bytes sent.
+    pub current: u64,
+    /// Blob size in bytes.
+    pub total: u64,
+}
+
+/// State of a layer during a push.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PushStep {
+    /// The layer already exists in the registry.
+    Exists,
+    Sending,
+    Complete,
+}
+
+/// Result of a successful push.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PushResult {
+    /// Manifest digest.
+    pub digest: String,
+    /// Manifest size in bytes.
+    pub size: u64,
+}
+
+impl ImageStore {
+    /// Pushes an image to the registry specified by `name`. `progress` is called frequently and must not block.
+    pub async fn push(
+        &self,
+        name: &str,
+        auth: Option<RegistryAuth>,
+        progress: impl Fn(PushProgress) + Clone + Send + Sync + 'static,
+    ) -> Result<PushResult> {
+        let reference = ImageRef::parse(name)?;
+        let name = reference.tagged_name();
+        let manifest_digest = self.get(&name).await?.digest;
+        let bytes = self.read_document(&name).await?;
+        let (digest, size) = (digest::from_bytes(&bytes), bytes.len() as u64);
+        let document = Document::parse(&bytes)?;
+        let push = async {
+            let registry = Registry::for_push(&self.inner.registries, &reference, auth).await?;
+            let media_type = match document {
+                Document::Manifest(manifest) => {
+                    self.upload_content(&registry, &manifest, &progress).await?;
+                    manifest.media_type.unwrap_or_else(|| OCI_MANIFEST.to_owned())
+                }
+                Document::Index(index) => {
+                    for entry in &index.manifests {
+                        self.upload_index_entry(&registry, entry, &progress).await?;
+                    }
+                    index.media_type.unwrap_or_else(|| OCI_INDEX.to_owned())
+                }
+            };
+            registry.put_manifest(None, &media_type, bytes).await
+        };
+        push.await.map_err(|error| to_push_error(&reference, error))?;
+        let mut names = Names::from_reference(&reference, &digest);
+        names.index_digest = Some(digest.clone()).filter(|digest| *digest != manifest_digest);
+        self.with_catalog_lock(move |inner| inner.register_image(&manifest_digest, &names)).await?;
+        Ok(PushResult { digest, size })
+    }
+
+    /// Uploads an index member by digest, without a tag.
+    async fn upload_index_entry(
+        &self,
+        registry: &Registry,
+        entry: &Descriptor,
+        progress: &(impl Fn(PushProgress) + Clone + Send + Sync + 'static),
+    ) -> Result<()> {
+        let digest = entry.digest.clone();
+        let bytes = self.with_inner(move |inner| inner.blobs.read_json(&digest)).await?;
+        let Document::Manifest(manifest) = Document::parse(&bytes)? else {
+            let reason = format!("nested index {}", entry.digest);
+            return Err(ImageError::Unsupported(reason));
+        };
+        self.upload_content(registry, &manifest, progress).await?;
+        let media_type = manifest.media_type.as_deref().unwrap_or(OCI_MANIFEST);
+        registry.put_manifest(Some(&entry.digest), media_type, bytes).await
+    }
+
+    /// Uploads an image's layers and config.
+    async fn upload_content(
+        &self,
+        registry: &Registry,
+        manifest: &Manifest,
+        progress: &(impl Fn(PushProgress) + Clone + Send + Sync + 'static),
+    ) -> Result<()> {
+        stream::iter(manifest.layers.clone())
+            .map(|blob| self.upload_blob(registry, blob, progress.clone()))
+            .buffer_unordered(MAX_CONCURRENT_LAYERS)
+            .try_collect::<()>()
+            .await?;
+        self.upload_blob(registry, manifest.config.clone(), |_| ()).await
+    }
+
+    /// Uploads a blob unless it already exists, retrying if the registry is busy.
+    async fn upload_blob(
+        &self,
+        registry: &Registry,
+        blob: Descriptor,
+        progress: impl Fn(PushProgress) + Clone + Send + Sync + 'static,
+    ) -> Result<()> {
+        let mut failures = 0;
+        while let Err(error) = self.try_upload_blob(registry, &blob, progress.clone()).await {
+            retry::backoff(error, &mut failures).await?;
+        }
+        Ok(())
+    }
+
+    async fn try_upload_blob(
+        &self,
+        registry: &Registry,
+        blob: &Descriptor,
+        progress: impl Fn(PushProgress) + Send + Sync + 'static,
+    ) -> Result<()> {
+        let (digest, total) = (blob.digest.clone(), blob.size);
+        let report = move |step, current| {
+            progress(PushProgress { digest: digest.clone(), step, current, total });
+        };
+        if registry.has_blob(&blob.digest).await? {
+            report(PushStep::Exists, total);
+            return Ok(());
+        }
+        let (content, size) = self.open_blob(&blob.digest).await?;
+        let report = std::sync::Arc::new(report);
+        let report_sent = report.clone();
+        let on_bytes = move |sent| report_sent(PushStep::Sending, sent);
+        registry.put_blob(&blob.digest, content, size, on_bytes).await?;
+        report(PushStep::Complete, total);
+        Ok(())
+    }
+}
+
+/// Converts a registry error, which is worded for pulls, into [`ImageError::Push`].
+fn to_push_error(reference: &ImageRef, error: ImageError) -> ImageError {
+    let reason = match error {
+        ImageError::Unauthorized { reason, .. } => format!("not authorized: {}", excerpt(reason)),
+        ImageError::ManagersOnly { .. } => {
+            "not authorized: workers cannot push to the cluster registry; push from a manager"
+                .to_owned()
+        }
+        ImageError::Unreachable { reason, .. } => {
+            format!("registry is unreachable: {}", excerpt(reason))
+        }
+        ImageError::Timeout { .. } => "request timed out".to_owned(),
+        ImageError::NotInRegistry { .. } => "repository not found".to_owned(),
+        // The reason is generated locally and includes a remediation hint, so it is not truncated.
+        ImageError::Untrusted { reason, .. } => reason,
+        ImageError::Busy { reason, .. } | ImageError::Registry { reason, .. } => excerpt(reason),
+        other => return other,
+    };
+    let (registry, reference) = (reference.registry.clone(), reference.tagged_name());
+    ImageError::Push { registry, reference, reason }
+}

@@ -1,0 +1,310 @@
+//! OCI distribution client for a single repository.
+//!
+//! Registries are untrusted, so responses are subject to size limits and timeouts. Credentials are sent only to the
+//! registry and to the token service that it specifies.
+
+mod access;
+mod auth;
+mod certificate;
+mod mirror;
+mod response;
+pub(super) mod retry;
+mod tls_error;
+mod trusted;
+mod upload;
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use reqwest::header::{ACCEPT, AUTHORIZATION, HeaderValue, RANGE};
+use reqwest::{Client, RequestBuilder, Response, StatusCode};
+use swarm_reference::ImageRef;
+
+use self::access::Route;
+pub use self::access::{InsecureRegistry, RegistryAccess, redirect_policy};
+use self::auth::AuthError;
+pub use self::auth::RegistryAuth;
+pub use self::mirror::Mirror;
+use self::tls_error::TlsHints;
+pub use self::trusted::{RegistryLookup, TrustedRegistries, TrustedRegistry};
+use super::blobs::verify_digest;
+use super::digest;
+use super::error::{ImageError, Result};
+use super::json::MAX_JSON_SIZE;
+use super::manifest::{DOCKER_MANIFEST, DOCKER_MANIFEST_LIST, Descriptor, OCI_INDEX, OCI_MANIFEST};
+
+/// Docker Hub's host in image references, and its actual registry host.
+const DOCKER_HUB: (&str, &str) = ("docker.io", "registry-1.docker.io");
+/// Maximum time to wait for data from a registry.
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
+/// Total timeout for requests other than blob transfers, as a multiple of [`READ_TIMEOUT`]. Prevents a slow
+/// registry from stalling a pull.
+const REQUEST_TIMEOUT_FACTOR: u32 = 4;
+/// Accepted manifest media types, in order of preference.
+const MANIFEST_MEDIA_TYPES: [&str; 4] =
+    [OCI_MANIFEST, OCI_INDEX, DOCKER_MANIFEST, DOCKER_MANIFEST_LIST];
+
+/// Registry client for a single repository.
+pub(super) struct Registry {
+    http: Client,
+    /// Repository URL without a trailing slash.
+    url: String,
+    reference: ImageRef,
+    auth: Option<RegistryAuth>,
+    /// Scope requested from the token service.
+    scope: String,
+    /// Cached `Authorization` header. The lock is never held across an await.
+    authorization: Mutex<Option<HeaderValue>>,
+    request_timeout: Duration,
+    tls_hints: TlsHints,
+    /// Whether the registry is configured at runtime and reached over the cluster's networks.
+    is_cluster_registry: bool,
+}
+
+/// Stream of blob content starting at an offset.
+pub(super) struct BlobStream {
+    /// Whether the registry honored the range request. If not, the stream contains the entire blob.
+    pub resumed: bool,
+    response: Response,
+}
+
+impl BlobStream {
+    /// Returns the next chunk, or `None` at the end of the stream.
+    pub(super) async fn next(&mut self) -> Result<Option<Bytes>, String> {
+        self.response.chunk().await.map_err(|error| response::failure_reason(&error))
+    }
+}
+
+impl Registry {
+    /// Creates a pull client for the repository of `reference`. Requests fail if no data arrives within `response_timeout`.
+    pub(super) async fn for_pull(
+        access: &RegistryAccess,
+        reference: &ImageRef,
+        auth: Option<RegistryAuth>,
+        response_timeout: Option<Duration>,
+    ) -> Result<Self> {
+        let timeout = response_timeout.unwrap_or(READ_TIMEOUT);
+        let route = access.resolve_route(&reference.registry, timeout).await?;
+        let auth = auth.or_else(|| access.default_credentials(&reference.registry));
+        if auth.is_none() && access.trusted.find(&reference.registry).is_some() {
+            let (registry, reference) = (reference.registry.clone(), reference.familiar());
+            return Err(ImageError::ManagersOnly { registry, reference });
+        }
+        Self::with_route(route, access, reference, auth, response_timeout)
+    }
+
+    fn with_route(
+        route: Route,
+        access: &RegistryAccess,
+        reference: &ImageRef,
+        auth: Option<RegistryAuth>,
+        response_timeout: Option<Duration>,
+    ) -> Result<Self> {
+        let response_timeout = response_timeout.unwrap_or(READ_TIMEOUT);
+        let http = route
+            .build_client(response_timeout)
+            .map_err(|reason| registry_error(reference, reason))?;
+        Ok(Self {
+            http,
+            url: format!("{}{}", route.url(&reference.registry), reference.repository),
+            reference: reference.clone(),
+            auth,
+            scope: format!("repository:{}:pull", reference.repository),
+            authorization: Mutex::default(),
+            request_timeout: response_timeout * REQUEST_TIMEOUT_FACTOR,
+            tls_hints: access.tls_hints(route.host(&reference.registry), &route),
+            is_cluster_registry: access.trusted.find(&reference.registry).is_some(),
+        })
+    }
+
+    /// Creates pull clients for the registry's mirrors and for the upstream registry. Mirrors do not receive credentials.
+    pub(super) async fn pull_sources(
+        access: &RegistryAccess,
+        reference: &ImageRef,
+        auth: Option<RegistryAuth>,
+        response_timeout: Option<Duration>,
+    ) -> Result<(Vec<Self>, Self)> {
+        let mut mirrors = Vec::new();
+        for route in access.mirror_routes(&reference.registry).await? {
+            mirrors.push(Self::with_route(route, access, reference, None, response_timeout)?);
+        }
+        Ok((mirrors, Self::for_pull(access, reference, auth, response_timeout).await?))
+    }
+
+    /// Fetches the manifest or index identified by `digest`, or by the reference if `digest` is `None`. Returns the
+    /// content and its digest.
+    pub(super) async fn fetch_manifest(&self, digest: Option<&str>) -> Result<(Bytes, String)> {
+        let mut failures = 0;
+        loop {
+            match self.try_fetch_manifest(digest).await {
+                Err(error) => retry::backoff(error, &mut failures).await?,
+                result => return result,
+            }
+        }
+    }
+
+    async fn try_fetch_manifest(&self, digest: Option<&str>) -> Result<(Bytes, String)> {
+        let expected = digest.or(self.reference.digest.as_deref());
+        let name = expected.or(self.reference.tag.as_deref()).unwrap_or_default();
+        let request = self.http.get(format!("{}/manifests/{name}", self.url));
+        let request =
+            request.header(ACCEPT, MANIFEST_MEDIA_TYPES.join(", ")).timeout(self.request_timeout);
+        let response = self.send(request).await?;
+        let subject = || format!("manifest for {}", self.reference.familiar());
+        let bytes = response::read_limited(response, MAX_JSON_SIZE)
+            .await
+            .map_err(|error| self.transport_error(&error))?;
+        let Some(bytes) = bytes else {
+            return Err(ImageError::LimitExceeded { subject: subject(), limit: MAX_JSON_SIZE });
+        };
+        let actual = digest::from_bytes(&bytes);
+        if let Some(expected) = expected {
+            verify_digest(&subject(), expected, &actual)?;
+        }
+        Ok((bytes, actual))
+    }
+
+    /// Opens a blob at `offset`. URLs in the descriptor are ignored because they can point to arbitrary hosts.
+    pub(super) async fn open_blob(
+        &self,
+        open_blob: &Descriptor,
+        offset: u64,
+    ) -> Result<BlobStream> {
+        let request = self.http.get(format!("{}/blobs/{}", self.url, open_blob.digest));
+        let request = match offset {
+            0 => request,
+            offset => request.header(RANGE, format!("bytes={offset}-")),
+        };
+        let response = self.send(request).await?;
+        Ok(BlobStream { resumed: response.status() == StatusCode::PARTIAL_CONTENT, response })
+    }
+
+    pub(super) fn reference(&self) -> &ImageRef {
+        &self.reference
+    }
+
+    /// Sends a request and fails on a non-success status. On a 401 response, authenticates and retries once; later
+    /// requests reuse the authorization.
+    async fn send(&self, request: RequestBuilder) -> Result<Response> {
+        let retry_request = request.try_clone();
+        let mut response = self.send_once(request).await?;
+        if let (StatusCode::UNAUTHORIZED, Some(retry_request)) = (response.status(), retry_request)
+        {
+            let (url, headers, auth) = (response.url(), response.headers(), self.auth.as_ref());
+            let result = auth::authorize(&self.http, url, headers, auth, &self.scope).await;
+            let header = result.map_err(|error| match error {
+                AuthError::Denied(reason) => self.unauthorized_error(reason),
+                AuthError::Failed(reason) => registry_error(&self.reference, reason),
+                AuthError::Transport(error) => self.transport_error(&error),
+            })?;
+            *self.authorization.lock() = Some(header);
+            response = self.send_once(retry_request).await?;
+        }
+        if response.status().is_success() {
+            Ok(response)
+        } else {
+            Err(self.status_error(response).await)
+        }
+    }
+
+    async fn send_once(&self, request: RequestBuilder) -> Result<Response> {
+        let header = self.authorization.lock().clone();
+        let request = match header {
+            Some(header) => request.header(AUTHORIZATION, header),
+            None => request,
+        };
+        request.send().await.map_err(|error| self.transport_error(&error))
+    }
+
+    /// Converts a non-success response into an error.
+    async fn status_error(&self, response: Response) -> ImageError {
+        let (status, retry_after) =
+            (response.status(), retry::parse_retry_after(response.headers()));
+        let error = response::read_error(response).await;
+        let busy = |reason| {
+            let reference = self.reference.familiar();
+            ImageError::Busy {
+                registry: self.reference.registry.clone(),
+                reference,
+                reason,
+                retry_after,
+            }
+        };
+        match status {
+            StatusCode::TOO_MANY_REQUESTS => {
+                busy(format!("rate limit exceeded: {}", error.description))
+            }
+            StatusCode::BAD_GATEWAY
+            | StatusCode::SERVICE_UNAVAILABLE
+            | StatusCode::GATEWAY_TIMEOUT => {
+                busy(format!("status {}: {}", status.as_u16(), error.description))
+            }
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
+                self.unauthorized_error(error.description)
+            }
+            StatusCode::NOT_FOUND if error.code != "BLOB_UNKNOWN" => {
+                let reference = self.reference.familiar();
+                ImageError::NotInRegistry { registry: self.reference.registry.clone(), reference }
+            }
+            _ => registry_error(
+                &self.reference,
+                format!("status {}: {}", status.as_u16(), error.description),
+            ),
+        }
+    }
+
+    /// Converts a failed or incomplete request into an error.
+    fn transport_error(&self, error: &reqwest::Error) -> ImageError {
+        let (registry, reference) = (self.reference.registry.clone(), self.reference.familiar());
+        if error.is_timeout() {
+            return ImageError::Timeout { registry, reference };
+        }
+        if let Some(reason) = self.tls_hints.explain(error) {
+            return ImageError::Untrusted { reference, reason };
+        }
+        let reason = response::failure_reason(error);
+        if error.is_connect() && self.is_cluster_registry {
+            // Retryable: on a node that has just joined, the cluster networks may not be ready yet.
+            let reason = format!("not reachable from this node: {reason}");
+            ImageError::Busy { registry, reference, reason, retry_after: None }
+        } else if error.is_connect() {
+            ImageError::Unreachable { registry, reference, reason }
+        } else {
+            ImageError::Registry { registry, reference, reason }
+        }
+    }
+
+    fn unauthorized_error(&self, reason: String) -> ImageError {
+        let (registry, reference) = (self.reference.registry.clone(), self.reference.familiar());
+        ImageError::Unauthorized { registry, reference, reason }
+    }
+}
+
+fn registry_error(reference: &ImageRef, reason: String) -> ImageError {
+    let (registry, reference) = (reference.registry.clone(), reference.familiar());
+    ImageError::Registry { registry, reference, reason }
+}
+
+/// Verifies credentials against the registry (`host[:port]`).
+pub(super) async fn log_in(
+    access: &RegistryAccess,
+    registry: &str,
+    auth: &RegistryAuth,
+) -> Result<()> {
+    let route = access.resolve_route(registry, READ_TIMEOUT).await?;
+    let result = async {
+        let http = route.build_client(READ_TIMEOUT).map_err(AuthError::Failed)?;
+        auth::verify_credentials(&http, &route.url(registry), auth).await
+    };
+    result.await.map_err(|error| {
+        let reason = match error {
+            AuthError::Denied(reason) | AuthError::Failed(reason) => reason,
+            AuthError::Transport(error) => access
+                .tls_hints(registry, &route)
+                .explain(&error)
+                .unwrap_or_else(|| response::failure_reason(&error)),
+        };
+        ImageError::Login { registry: registry.to_owned(), reason }
+    })
+}

@@ -1,0 +1,298 @@
+//! Registry connection settings.
+//!
+//! Connections use TLS and trust the system CAs plus any certificates configured for the registry on this host. Insecure
+//! connections are allowed only to explicitly listed registries.
+
+use std::ffi::OsStr;
+use std::io::ErrorKind;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+use std::time::Duration;
+
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+use reqwest::redirect::Policy;
+use swarm_reference::is_valid_host;
+
+use super::auth::is_local_redirect;
+use super::certificate::ClientIdentity;
+use super::mirror::Mirror;
+use super::tls_error::TlsHints;
+use super::trusted::{TrustedRegistries, TrustedRegistry};
+use super::{DOCKER_HUB, RegistryAuth, certificate};
+use crate::Restriction;
+use crate::error::{ImageError, IoContext, Result};
+
+/// Connection timeout. Long enough for high-latency registries, and short enough for interactive use.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of redirects per request.
+const MAX_REDIRECTS: usize = 10;
+/// Value of the `User-Agent` header.
+const USER_AGENT: &str = concat!("swarmd/", env!("CARGO_PKG_VERSION"));
+
+/// Per-host registry configuration: trust settings, mirrors and credentials.
+#[derive(Clone, Debug)]
+pub struct RegistryAccess {
+    /// Registries that may use plain HTTP or an untrusted certificate.
+    pub insecure: Vec<InsecureRegistry>,
+    /// Directories with a `HOST[:PORT]` subdirectory per registry, like Docker's `/etc/docker/certs.d`. `*.crt` files
+    /// contain trusted CA or server certificates in PEM format; `*.cert` and `*.key` files contain the client
+    /// certificate and key.
+    pub certificate_dirs: Vec<PathBuf>,
+    /// Trusted registries configured at runtime.
+    pub trusted: TrustedRegistries,
+    /// Mirrors to try before the upstream registry.
+    pub mirrors: Vec<Mirror>,
+    /// Whether to use this node's client certificates and cluster registry credentials.
+    pub use_node_credentials: bool,
+}
+
+impl Default for RegistryAccess {
+    /// Allows insecure connections to loopback addresses, matching Docker.
+    fn default() -> Self {
+        let v4 = Ipv4Net::new_assert(Ipv4Addr::new(127, 0, 0, 0), 8);
+        let v6 = Ipv6Net::new_assert(Ipv6Addr::LOCALHOST, 128);
+        let insecure = [IpNet::V4(v4), IpNet::V6(v6)].map(InsecureRegistry::Network).into();
+        Self {
+            insecure,
+            certificate_dirs: Vec::new(),
+            trusted: TrustedRegistries::default(),
+            mirrors: Vec::new(),
+            use_node_credentials: true,
+        }
+    }
+}
+
+/// Entry in the insecure registry list.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum InsecureRegistry {
+    /// `HOST[:PORT]` as written in image references.
+    Host(String),
+    /// Registries addressed by an IP in this network. Host names are not resolved, because a spoofed DNS answer could
+    /// otherwise downgrade a secure registry.
+    Network(IpNet),
+}
+
+impl FromStr for InsecureRegistry {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let network = text.parse().map(Self::Network).ok();
+        let host = || is_valid_host(text).then(|| Self::Host(text.to_owned()));
+        network.or_else(host).ok_or_else(|| {
+            format!("expected HOST[:PORT] or a network such as 10.0.0.0/8, got \"{text}\"")
+        })
+    }
+}
+
+/// Connection parameters for a registry.
+#[derive(Default)]
+pub(super) struct Route {
+    /// Whether to use plain HTTP.
+    plain_http: bool,
+    /// Whether to skip certificate verification.
+    skip_verify: bool,
+    /// Additional trusted certificates in PEM format.
+    certificates: Vec<Vec<u8>>,
+    /// Client certificate and key for mutual TLS.
+    identity: Option<ClientIdentity>,
+    /// Address to connect to, if different from the registry name.
+    address: Option<String>,
+}
+
+impl Route {
+    /// Returns the API base URL for `registry` (`host[:port]`), with a trailing slash.
+    pub(super) fn url(&self, registry: &str) -> String {
+        let scheme = if self.plain_http { "http" } else { "https" };
+        let host = self.host(registry);
+        let host = if host == DOCKER_HUB.0 { DOCKER_HUB.1 } else { host };
+        format!("{scheme}://{host}/v2/")
+    }
+
+    /// Returns the host to connect to for `registry`.
+    pub(super) fn host<'a>(&'a self, registry: &'a str) -> &'a str {
+        self.address.as_deref().unwrap_or(registry)
+    }
+
+    /// Builds an HTTP client for this route.
+    pub(super) fn build_client(
+        &self,
+        response_timeout: Duration,
+    ) -> Result<reqwest::Client, String> {
+        let builder = reqwest::Client::builder()
+            .connect_timeout(CONNECT_TIMEOUT)
+            .read_timeout(response_timeout)
+            .redirect(redirect_policy())
+            .user_agent(USER_AGENT);
+        let builder = if self.skip_verify {
+            builder.tls_danger_accept_invalid_certs(true)
+        } else {
+            builder.tls_backend_preconfigured(certificate::client_config(
+                &self.certificates,
+                self.identity.as_ref(),
+            )?)
+        };
+        builder.build().map_err(|error| error.to_string())
+    }
+}
+
+impl RegistryAccess {
+    /// Returns a copy of the settings with node credentials disabled if `restriction` does not allow the repository.
+    pub(crate) fn with_restriction(&self, restriction: Option<&Restriction>) -> Self {
+        let is_allowed = restriction.is_none_or(|restriction| restriction.repository_allowed);
+        Self { use_node_credentials: self.use_node_credentials && is_allowed, ..self.clone() }
+    }
+
+    /// Determines the connection parameters for `registry` (`host[:port]`). Insecure registries are probed for TLS support.
+    pub(super) async fn resolve_route(
+        &self,
+        registry: &str,
+        response_timeout: Duration,
+    ) -> Result<Route> {
+        if let Some(TrustedRegistry { address, certificate, .. }) = self.trusted.find(registry) {
+            let (certificates, address) = (vec![certificate], Some(address));
+            return Ok(Route { certificates, address, ..Route::default() });
+        }
+        let skip_verify = self.is_insecure(registry);
+        let (certificates, identity) = self.load_certificates(registry).await?;
+        let route = Route { skip_verify, certificates, identity, ..Route::default() };
+        if !skip_verify {
+            return Ok(route);
+        }
+        let client =
+            route.build_client(response_timeout).map_err(|reason| ImageError::Registry {
+                registry: registry.to_owned(),
+                reference: registry.to_owned(),
+                reason,
+            })?;
+        let response = client.get(route.url(registry)).send().await;
+        let plain_http = response.is_err_and(|error| error.is_connect() && !error.is_timeout());
+        Ok(Route { plain_http, ..route })
+    }
+
+    /// Returns the routes to a registry's mirrors, in configured order.
+    pub(super) async fn mirror_routes(&self, registry: &str) -> Result<Vec<Route>> {
+        let mut routes = Vec::new();
+        for mirror in self.mirrors.iter().filter(|mirror| mirror.registry == registry) {
+            let (certificates, identity) = self.load_certificates(&mirror.host).await?;
+            routes.push(Route {
+                plain_http: mirror.plain_http,
+                skip_verify: self.is_insecure(&mirror.host),
+                certificates,
+                identity,
+                address: Some(mirror.host.clone()),
+            });
+        }
+        Ok(routes)
+    }
+
+    /// Returns the default credentials for requests that do not supply any.
+    pub(crate) fn default_credentials(&self, registry: &str) -> Option<RegistryAuth> {
+        self.trusted.find(registry)?.auth.filter(|_| self.use_node_credentials)
+    }
+
+    /// Returns the troubleshooting hints for TLS failures on this route.
+    pub(super) fn tls_hints(&self, registry: &str, route: &Route) -> TlsHints {
+        let dir = self.certificate_dirs.first().map(|dir| dir.join(registry));
+        TlsHints::new(registry, dir, certificate::count_certificates(&route.certificates))
+    }
+
+    fn is_insecure(&self, registry: &str) -> bool {
+        let host = match registry.strip_prefix('[') {
+            Some(rest) => rest.split(']').next().unwrap_or_default(),
+            None => registry.split(':').next().unwrap_or_default(),
+        };
+        let address = match host {
+            "localhost" => Some(IpAddr::V4(Ipv4Addr::LOCALHOST)),
+            _ => host.parse().ok(),
+        };
+        self.insecure.iter().any(|entry| match entry {
+            InsecureRegistry::Host(name) => name == registry,
+            InsecureRegistry::Network(network) => address.is_some_and(|ip| network.contains(&ip)),
+        })
+    }
+
+    /// Loads the trusted certificates and the client identity configured for `registry`.
+    async fn load_certificates(
+        &self,
+        registry: &str,
+    ) -> Result<(Vec<Vec<u8>>, Option<ClientIdentity>)> {
+        let dirs: Vec<PathBuf> =
+            self.certificate_dirs.iter().map(|dir| dir.join(registry)).collect();
+        let use_node_credentials = self.use_node_credentials;
+        crate::run_blocking(move || {
+            let (mut certificates, mut identity) = (Vec::new(), None);
+            for dir in dirs {
+                for path in list_files(&dir)? {
+                    let read = |path: &Path| {
+                        std::fs::read(path).context(|| format!("read {}", path.display()))
+                    };
+                    match path.extension().and_then(OsStr::to_str) {
+                        Some("crt") => certificates.push(read(&path)?),
+                        Some("cert") if use_node_credentials => {
+                            let key = read(&path.with_extension("key"))?;
+                            identity = Some(ClientIdentity { certificate: read(&path)?, key });
+                        }
+                        _ => {}
+                    }
+                }
+            }
+            Ok((certificates, identity))
+        })
+        .await
+    }
+}
+
+/// Returns a policy that follows redirects, except to other endpoints on this node.
+pub fn redirect_policy() -> Policy {
+    Policy::custom(|attempt| {
+        let original_url = attempt.previous().first();
+        let is_forbidden =
+            original_url.is_some_and(|first| is_local_redirect(first, attempt.url()));
+        if attempt.previous().len() > MAX_REDIRECTS {
+            attempt.error("too many redirects")
+        } else if is_forbidden {
+            attempt.error("redirect to a local address is not allowed")
+        } else {
+            attempt.follow()
+        }
+    })
+}
+
+/// Lists a directory. Returns an empty list if the directory does not exist.
+fn list_files(dir: &Path) -> Result<Vec<PathBuf>> {
+    let context = || format!("read registry certificates in {}", dir.display());
+    let entries = match std::fs::read_dir(dir) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries.context(context)?,
+    };
+    entries.map(|entry| Ok(entry.context(context)?.path())).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_loopback_is_insecure_by_default() {
+        let access = RegistryAccess::default();
+        for registry in ["localhost:5000", "127.3.2.1:80", "[::1]:1"] {
+            assert!(access.is_insecure(registry), "{registry}");
+        }
+        for registry in ["docker.io", "127.example.com", "10.0.0.1:1", "[::2]:1"] {
+            assert!(!access.is_insecure(registry), "{registry}");
+        }
+    }
+
+    #[test]
+    fn matches_insecure_registries_by_host_or_network() {
+        let insecure = ["10.0.0.0/8", "r.example:5000"].map(|text| text.parse().unwrap()).into();
+        let access = RegistryAccess { insecure, ..RegistryAccess::default() };
+        assert!(access.is_insecure("10.9.8.7:5000") && access.is_insecure("r.example:5000"));
+        assert!(!access.is_insecure("r.example") && !access.is_insecure("localhost:5000"));
+        for invalid in ["", "http://r.example", "10.0.0.0/33", "a b"] {
+            let error = invalid.parse::<InsecureRegistry>().unwrap_err();
+            assert!(error.contains("HOST[:PORT]"), "{error}");
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! Registry mirror configuration.
+
+use std::str::FromStr;
+
+use swarm_reference::is_valid_host;
+
+use super::DOCKER_HUB;
+
+/// Alternative source for a registry's images.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Mirror {
+    /// Mirrored registry, as written in image references.
+    pub registry: String,
+    /// Mirror address in `HOST[:PORT]` form.
+    pub host: String,
+    /// Whether to use plain HTTP.
+    pub plain_http: bool,
+}
+
+impl FromStr for Mirror {
+    type Err = String;
+
+    /// Parses `https://HOST[:PORT]`, which mirrors Docker Hub, or `REGISTRY=https://HOST[:PORT]`.
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (registry, url) = text.split_once('=').unwrap_or((DOCKER_HUB.0, text));
+        let (scheme, host) = url.split_once("://").unwrap_or_default();
+        let host = host.trim_end_matches('/');
+        if !["http", "https"].contains(&scheme) || !is_valid_host(host) || !is_valid_host(registry)
+        {
+            return Err(format!("expected [REGISTRY=]https://HOST[:PORT], got \"{text}\""));
+        }
+        let (registry, host) = (registry.to_owned(), host.to_owned());
+        Ok(Self { registry, host, plain_http: scheme == "http" })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mirror_defaults_to_docker_hub() {
+        let mirror = |text: &str| text.parse::<Mirror>();
+        let hub = mirror("https://mirror.example:5000/").unwrap();
+        assert_eq!(
+            (hub.registry.as_str(), hub.host.as_str()),
+            ("docker.io", "mirror.example:5000")
+        );
+        let other = mirror("ghcr.io=http://10.0.0.1").unwrap();
+        assert!(other.plain_http && other.registry == "ghcr.io");
+        for invalid in ["mirror.example", "ftp://a", "https://a/b", "=https://a"] {
+            assert!(mirror(invalid).unwrap_err().contains("expected [REGISTRY=]"), "{invalid}");
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! Translates registry TLS failures into actionable error messages.
+
+use std::error::Error;
+use std::io;
+use std::path::PathBuf;
+
+use reqwest::Url;
+use rustls::{CertificateError, InvalidMessage};
+
+use crate::excerpt::excerpt;
+
+/// Context for TLS troubleshooting hints.
+#[derive(Debug)]
+pub struct TlsHints {
+    registry: String,
+    certificate_dir: Option<PathBuf>,
+    /// Number of certificates configured for the registry, or `None` if there are no certificate files.
+    certificate_count: Option<usize>,
+}
+
+impl TlsHints {
+    /// Creates hints from the registry's certificate directory, if configured, and the number of certificates loaded.
+    pub fn new(
+        registry: &str,
+        certificate_dir: Option<PathBuf>,
+        certificate_count: Option<usize>,
+    ) -> Self {
+        Self { registry: registry.to_owned(), certificate_dir, certificate_count }
+    }
+
+    /// Returns the cause and suggested fix if the request failed with a TLS error.
+    pub fn explain(&self, error: &reqwest::Error) -> Option<String> {
+        // The failing host may be the token service, which uses the same trusted certificates.
+        let host = excerpt(error.url().map_or(self.registry.as_str(), Url::authority));
+        let insecure_hint = format!("start swarmd with --insecure-registry {}", self.registry);
+        let problem = match find_tls_error(error)? {
+            rustls::Error::InvalidCertificate(error) => describe_certificate_error(error),
+            rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
+                return Some(format!("{host} does not use TLS; on every node, {insecure_hint}"));
+            }
+            _ => return None,
+        };
+        let trust_hint = self.certificate_dir.as_ref().map(|dir| {
+            let (file, dir) = (dir.join("ca.crt"), dir.display());
+            let note = match self.certificate_count {
+                None => String::new(),
+                Some(0) => format!("no certificate was found in {dir}, so "),
+                Some(_) => format!("the certificates in {dir} do not match, so "),
+            };
+            format!("{note}add the certificate or its CA certificate to {}, or ", file.display())
+        });
+        let trust_hint = trust_hint.unwrap_or_default();
+        Some(format!(
+            "the certificate of {host} {problem}; on every node, {trust_hint}{insecure_hint}"
+        ))
+    }
+}
+
+/// Searches the chain of error sources for a TLS error.
+fn find_tls_error<'e>(error: &'e (dyn Error + 'static)) -> Option<&'e rustls::Error> {
+    if let Some(cause) = error.downcast_ref() {
+        return Some(cause);
+    }
+    // `io::Error::source` skips the wrapped error and returns its source, so use `get_ref`.
+    match error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
+        Some(wrapped) => find_tls_error(wrapped),
+        None => find_tls_error(error.source()?),
+    }
+}
+
+/// Describes the problem as a phrase that completes "the certificate ...", such as "was revoked".
+fn describe_certificate_error(error: &CertificateError) -> String {
+    use CertificateError as E;
+    let problem = match error {
+        E::UnknownIssuer => "is signed by an unknown authority",
+        // Typical of certificates from `openssl req -x509`. The TLS library exposes this cause only as text.
+        E::Other(reason) if format!("{:?}", reason.0) == "CaUsedAsEndEntity" => "is self-signed",
+        E::Expired | E::ExpiredContext { .. } => "has expired, or this node's clock is wrong",
+        E::NotValidYet | E::NotValidYetContext { .. } => {
+            "is not valid yet, or this node's clock is wrong"
+        }
+        E::NotValidForName | E::NotValidForNameContext { .. } => "is not valid for this host name",
+        E::Revoked => "was revoked",
+        other => return format!("is invalid ({other})"),
+    };
+    problem.to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use rustls::Error::InvalidCertificate;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpListener;
+
+    use super::*;
+    use crate::registry::{Registry, RegistryAccess};
+    use swarm_reference::ImageRef;
+
+    #[test]
+    fn describes_nested_certificate_errors() {
+        for (error, problem) in [
+            (CertificateError::UnknownIssuer, "is signed by an unknown authority"),
+            (CertificateError::Expired, "has expired, or this node's clock is wrong"),
+            (CertificateError::NotValidForName, "is not valid for this host name"),
+            (CertificateError::BadSignature, "is invalid (BadSignature)"),
+        ] {
+            let error = InvalidCertificate(error);
+            // Wrap the error like the HTTP client does.
+            let wrapped = io::Error::other(io::Error::new(io::ErrorKind::InvalidData, error));
+            let Some(InvalidCertificate(cause)) = find_tls_error(&wrapped) else {
+                panic!("{wrapped:?}");
+            };
+            assert_eq!(describe_certificate_error(cause), problem);
+        }
+        assert!(find_tls_error(&io::Error::other("no TLS")).is_none());
+    }
+
+    #[tokio::test]
+    async fn plain_http_registry_error_includes_hint() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let registry = listener.local_addr().unwrap().to_string();
+        let server = tokio::spawn(async move {
+            while let Ok((mut client, _)) = listener.accept().await {
+                assert!(client.read(&mut [0; 4096]).await.unwrap() > 0);
+                client.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await.unwrap();
+            }
+        });
+        let access = RegistryAccess { insecure: Vec::new(), ..RegistryAccess::default() };
+        let image = ImageRef::parse(&format!("{registry}/app:1")).unwrap();
+        let client = Registry::for_pull(&access, &image, None, None).await.unwrap();
+        let error = client.fetch_manifest(None).await.unwrap_err().to_string();
+        server.abort();
+        assert_eq!(
+            error,
+            format!(
+                "failed to pull {registry}/app:1: {registry} does not use TLS; on every node, \
+                 start swarmd with --insecure-registry {registry}"
+            )
+        );
+    }
+}

@@ -1,0 +1,120 @@
+//! Blob and manifest uploads.
+
+use std::fs::File;
+use std::io;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::StreamExt;
+use http_body::Frame;
+use http_body_util::StreamBody;
+use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE, LOCATION};
+use reqwest::{Body, RequestBuilder, Response, Url};
+use swarm_reference::ImageRef;
+use tokio_util::io::ReaderStream;
+
+use super::auth::is_local_redirect;
+use super::{Registry, RegistryAccess, RegistryAuth, registry_error};
+use crate::error::{ImageError, Result};
+
+/// Read timeout for uploads, during which the registry sends no data. The timeout is long because the waiting client can
+/// cancel a stalled push.
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
+/// Read buffer size in bytes.
+const CHUNK_SIZE: usize = 128 << 10;
+
+impl Registry {
+    /// Creates a push client for the repository of `reference`.
+    pub async fn for_push(
+        access: &RegistryAccess,
+        reference: &ImageRef,
+        auth: Option<RegistryAuth>,
+    ) -> Result<Self> {
+        let mut registry = Self::for_pull(access, reference, auth, None).await?;
+        registry.scope = format!("repository:{}:pull,push", reference.repository);
+        let route = access.resolve_route(&reference.registry, super::READ_TIMEOUT).await?;
+        registry.http = route
+            .build_client(UPLOAD_TIMEOUT)
+            .map_err(|reason| registry_error(reference, reason))?;
+        Ok(registry)
+    }
+
+    /// Returns whether the blob exists in the repository.
+    pub async fn has_blob(&self, digest: &str) -> Result<bool> {
+        let request = self.http.head(format!("{}/blobs/{digest}", self.url));
+        match self.send(request.timeout(self.request_timeout)).await {
+            Err(ImageError::NotInRegistry { .. }) => Ok(false),
+            response => response.map(|_| true),
+        }
+    }
+
+    /// Uploads a blob. Calls `on_progress` with the total number of bytes sent.
+    pub async fn put_blob(
+        &self,
+        digest: &str,
+        content: File,
+        size: u64,
+        on_progress: impl Fn(u64) + Send + Sync + 'static,
+    ) -> Result<()> {
+        let request = self.http.post(format!("{}/blobs/uploads/", self.url));
+        let response = self.send(request.timeout(self.request_timeout)).await?;
+        // Upload the blob in a single request, which all registries support.
+        let mut uploaded = 0;
+        let chunks = ReaderStream::with_capacity(tokio::fs::File::from_std(content), CHUNK_SIZE);
+        let chunks = chunks.map(move |chunk: io::Result<Bytes>| {
+            uploaded += chunk.as_ref().map_or(0, Bytes::len) as u64;
+            on_progress(uploaded);
+            chunk.map(Frame::data)
+        });
+        let location = self.upload_location(&response)?;
+        let request = self.http.patch(location.clone()).header(CONTENT_LENGTH, size);
+        let request = request.header(CONTENT_TYPE, "application/octet-stream");
+        let response = self
+            .send_to_location(&location, request.body(Body::wrap(StreamBody::new(chunks))))
+            .await?;
+        let mut location = self.upload_location(&response)?;
+        location.query_pairs_mut().append_pair("digest", digest);
+        self.send_to_location(&location, self.http.put(location.clone()).header(CONTENT_LENGTH, 0))
+            .await
+            .map(drop)
+    }
+
+    /// Uploads a manifest or index under `digest`, or under the reference's tag if `digest` is `None`.
+    pub async fn put_manifest(
+        &self,
+        digest: Option<&str>,
+        media_type: &str,
+        manifest: Vec<u8>,
+    ) -> Result<()> {
+        let name = digest.or(self.reference.tag.as_deref()).unwrap_or_default();
+        let request = self.http.put(format!("{}/manifests/{name}", self.url));
+        let request = request.header(CONTENT_TYPE, media_type).timeout(self.request_timeout);
+        self.send(request.body(manifest)).await.map(drop)
+    }
+
+    /// Returns the URL for the next upload request from the `Location` header.
+    fn upload_location(&self, response: &Response) -> Result<Url> {
+        let location = response.headers().get(LOCATION).and_then(|location| location.to_str().ok());
+        let location = location.and_then(|location| response.url().join(location).ok());
+        let reason = match location {
+            Some(location) if !is_local_redirect(response.url(), &location) => return Ok(location),
+            Some(_) => "upload location points to a local address",
+            None => "missing or invalid upload location",
+        };
+        Err(registry_error(&self.reference, reason.to_owned()))
+    }
+
+    /// Sends a request to an upload location. Credentials are included only for the registry's origin.
+    async fn send_to_location(&self, location: &Url, request: RequestBuilder) -> Result<Response> {
+        let origin = Url::parse(&self.url).map(|origin| origin.origin());
+        if origin.is_ok_and(|origin| origin == location.origin()) {
+            return self.send(request).await;
+        }
+        let response = request.send().await.map_err(|error| self.transport_error(&error))?;
+        if response.status().is_success() {
+            Ok(response)
+        } else {
+            Err(self.status_error(response).await)
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! Access control for the images of tasks created by clients with the `operator` role.
+//!
+//! The store shares blobs and unpacked layers between all images, and digests are not secret, so possession of a digest
+//! must not grant access to cached content. A restricted task uses a cached image only if an admin stored it in a
+//! repository that the task may use, or if the task's stack has already received all of its content. Otherwise the
+//! content must be fetched again.
+
+use std::collections::HashSet;
+
+use swarm_reference::ImageRef;
+
+use super::blobs::{MAX_BLOB_SIZE, verify_digest};
+use super::catalog::{ImageRecord, Records, repository};
+use super::digest::HashingReader;
+use super::error::{ImageError, IoContext, Result};
+use super::{Image, ImageStore, Inner, Layer, compression};
+
+/// Size of a tar header in bytes. No archive with content is shorter.
+const TAR_BLOCK_SIZE: u64 = 512;
+
+/// Limits on the sources of a task's image.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Restriction {
+    /// The task's stack; empty if it has none.
+    pub stack: String,
+    /// Whether the task may use this node's cached images from the requested repository, and this node's registry credentials.
+    pub repository_allowed: bool,
+}
+
+impl ImageStore {
+    /// Like [`Self::get`], but fails with [`ImageError::NotFound`] for an image that the restriction excludes. Image IDs
+    /// are not accepted under a restriction.
+    pub async fn get_allowed(
+        &self,
+        name: &str,
+        restriction: Option<&Restriction>,
+    ) -> Result<Image> {
+        let (name, restriction) = (name.to_owned(), restriction.cloned());
+        self.with_inner(move |inner| {
+            inner.load_image(inner.catalog.records().find_allowed(&name, restriction.as_ref())?)
+        })
+        .await
+    }
+
+    /// Returns whether the blob is part of the image that [`Self::get_allowed`] returns, or of the index that `name` refers to.
+    pub async fn image_has_blob(
+        &self,
+        name: &str,
+        restriction: Option<&Restriction>,
+        digest: &str,
+    ) -> Result<bool> {
+        let (name, restriction, digest) =
+            (name.to_owned(), restriction.cloned(), digest.to_owned());
+        self.with_inner(move |inner| {
+            let records = inner.catalog.records();
+            let record = match records.find_allowed(&name, restriction.as_ref()) {
+                Err(ImageError::NotFound(_)) => return Ok(false),
+                result => result?,
+            };
+            // Only trust an index that an admin assembled, because an index from a registry can reference any manifest.
+            let index_blobs = records.index_digest(&name).map(|index| inner.index_blobs(index));
+            let is_pinned = name.split_once('@').is_some_and(|(_, pinned)| pinned == digest);
+            Ok((is_pinned && record.has_digest(&digest))
+                || inner.image_blobs(record).contains(&digest)
+                || index_blobs.is_some_and(|blobs| blobs.contains(&digest)))
+        })
+        .await
+    }
+
+    /// Returns the digests of the blobs that the stack has already received. They need not be sent again.
+    pub async fn stack_blobs(&self, stack: &str) -> Result<HashSet<String>> {
+        let stack = stack.to_owned();
+        self.with_inner(move |inner| {
+            let records = inner.catalog.records();
+            Ok(records.stack_images(&stack).flat_map(|record| inner.image_blobs(record)).collect())
+        })
+        .await
+    }
+
+    /// Checks the layers of a restricted image against its configuration. Unpacking skips this check for a layer that is already
+    /// unpacked, so a configuration could otherwise claim the layers of another image.
+    pub(super) async fn verify_layers(
+        &self,
+        image: &Image,
+        restriction: Option<&Restriction>,
+    ) -> Result<()> {
+        let Some(restriction) = restriction else { return Ok(()) };
+        let (layers, stack) = (image.layers.clone(), restriction.stack.clone());
+        self.with_inner(move |inner| {
+            let records = inner.catalog.records();
+            let images =
+                records.stack_images(&stack).filter_map(|record| inner.load_image(record).ok());
+            let key = |layer: &Layer| (layer.digest.clone(), layer.diff_id.clone());
+            let mut verified: HashSet<_> =
+                images.flat_map(|image| image.layers).map(|layer| key(&layer)).collect();
+            let mut unverified = layers.iter().filter(|layer| verified.insert(key(layer)));
+            unverified.try_for_each(|layer| inner.verify_layer(layer))
+        })
+        .await
+    }
+}
+
+impl Records {
+    fn find_allowed(&self, name: &str, restriction: Option<&Restriction>) -> Result<&ImageRecord> {
+        let Some(restriction) = restriction else { return self.find(name) };
+        let reference = ImageRef::parse(name)?;
+        let (tag, requested_repository) = (reference.tagged_name(), reference.familiar_name());
+        let matches_name = |record: &&ImageRecord| match &reference.digest {
+            Some(digest) => record.has_digest(digest),
+            None => record.tags.contains(&tag),
+        };
+        let is_allowed = |record: &&ImageRecord| {
+            let mut names = record.tags.iter().chain(&record.digests);
+            let is_in_repository = names.any(|name| repository(name) == requested_repository)
+                || record.former_repositories.contains(&requested_repository);
+            record.stacks.contains(&restriction.stack)
+                || (restriction.repository_allowed && is_in_repository)
+        };
+        let result = self.images.iter().filter(matches_name).find(is_allowed);
+        result.ok_or_else(|| ImageError::NotFound(name.to_owned()))
+    }
+
+    fn stack_images<'a>(&'a self, stack: &'a str) -> impl Iterator<Item = &'a ImageRecord> {
+        self.images.iter().filter(move |record| record.stacks.contains(stack))
+    }
+}
+
+impl Inner {
+    /// Returns the digests of an image's manifest, configuration and layers; none if the manifest is unreadable.
+    fn image_blobs(&self, record: &ImageRecord) -> Vec<String> {
+        let Ok(manifest) = self.read_manifest(&record.digest) else { return Vec::new() };
+        manifest.blobs().map(|blob| &blob.digest).chain([&record.digest]).cloned().collect()
+    }
+
+    fn verify_layer(&self, layer: &Layer) -> Result<()> {
+        let context = || format!("read layer {}", layer.digest);
+        let (file, _) = self.blobs.open_blob(&layer.digest)?;
+        let (decoded, _) = compression::decompress(file).context(context)?;
+        let (actual, size) =
+            HashingReader::new(decoded, MAX_BLOB_SIZE).finish().context(context)?;
+        // A chain ID is the digest of the string "<parent chain ID> <diff ID>". A base layer with that string as its
+        // content would have the same chain ID, and so would reuse another image's unpacked layer. The string is shorter
+        // than any tar archive.
+        if (1..TAR_BLOCK_SIZE).contains(&size) {
+            return Err(ImageError::Invalid(format!("layer {} is not an archive", layer.digest)));
+        }
+        verify_digest(&format!("uncompressed layer {}", layer.digest), &layer.diff_id, &actual)
+    }
+}
+
+#[cfg(test)]
+mod tests;

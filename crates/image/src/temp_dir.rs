@@ -1,0 +1,99 @@
+//! Temporary build directories on the image store's filesystem.
+
+use std::io::Read;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use super::error::{IoContext, Result};
+use super::{ImageStore, compression, entries, unpack};
+
+/// Directory that is deleted recursively on drop.
+#[derive(Debug)]
+pub struct TempDir(PathBuf);
+
+impl TempDir {
+    pub fn path(&self) -> &Path {
+        &self.0
+    }
+}
+
+impl Drop for TempDir {
+    fn drop(&mut self) {
+        let path = std::mem::take(&mut self.0);
+        let remove = move || {
+            if let Err(error) = swarm_disk::remove_tree(&path) {
+                tracing::warn!(%error, "failed to remove {}", path.display());
+            }
+        };
+        // Deleting many files is slow. If the thread cannot be spawned, the daemon cleans up on its next start.
+        let _ = std::thread::Builder::new().name("remove-dir".to_owned()).spawn(remove);
+    }
+}
+
+impl ImageStore {
+    /// Creates an empty, world-readable temporary directory.
+    pub fn create_temp_dir(&self) -> Result<TempDir> {
+        let context = || "create a build directory".to_owned();
+        let path = tempfile::TempDir::new_in(self.inner.root.join("tmp")).context(context)?.keep();
+        let dir = TempDir(path);
+        std::fs::set_permissions(dir.path(), std::fs::Permissions::from_mode(0o755))
+            .context(context)?;
+        Ok(dir)
+    }
+
+    /// Extracts an archive, optionally compressed in any common format, into an empty directory. Entries cannot escape
+    /// the directory. Files are owned by root unless `preserve_owners` is set.
+    pub async fn unpack(
+        &self,
+        archive: impl Read + Send + 'static,
+        dir: &Path,
+        preserve_owners: bool,
+    ) -> Result<()> {
+        let dir = dir.to_owned();
+        super::run_blocking(move || {
+            let decoded =
+                compression::decompress_any(archive).context(|| "read the archive".to_owned())?;
+            unpack::unpack_plain(decoded, &dir, entries::MAX_UNPACKED_SIZE, preserve_owners)
+                .map(drop)
+        })
+        .await
+    }
+}
+
+/// Returns whether `file` is a tar archive, optionally compressed. Performs blocking I/O.
+pub fn is_archive(file: impl Read) -> bool {
+    let Ok(decoded) = compression::decompress_any(file) else { return false };
+    let mut head = Vec::new();
+    const HEADER_SIZE: usize = 512;
+    if decoded.take(HEADER_SIZE as u64).read_to_end(&mut head).is_err() || head.len() < HEADER_SIZE
+    {
+        return false;
+    }
+    let header = tar::Header::from_byte_slice(&head);
+    // The checksum is computed with the checksum field set to spaces.
+    let sum = |bytes: &[u8]| bytes.iter().map(|byte| u32::from(*byte)).sum::<u32>();
+    let actual = sum(&head[..148]) + 8 * u32::from(b' ') + sum(&head[156..]);
+    header.cksum().is_ok_and(|expected| expected == actual)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::fixture::RawTar;
+
+    #[test]
+    fn detects_archive_by_first_header() {
+        let tar = RawTar::default().file("a", b"1").finish();
+        assert!(is_archive(&tar[..]));
+        assert!(is_archive(zstd::encode_all(&tar[..], 1).unwrap().as_slice()));
+        assert!(!is_archive(&[0; 1024][..]) && !is_archive(&b"text"[..]));
+    }
+
+    #[test]
+    fn plain_unpack_ignores_whiteout_semantics() {
+        let dir = tempfile::tempdir().unwrap();
+        let tar = RawTar::default().file(".wh.a", b"1").finish();
+        unpack::unpack_plain(&tar[..], dir.path(), 10, true).unwrap();
+        assert_eq!(std::fs::read(dir.path().join(".wh.a")).unwrap(), b"1");
+    }
+}

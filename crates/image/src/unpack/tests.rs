@@ -1,0 +1,250 @@
+//! Unpack tests with malicious and well-formed layers. Requires root to set owners and create devices.
+
+use std::fs;
+use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
+use std::path::PathBuf;
+
+use tar::EntryType;
+
+use super::unpack;
+use crate::entries::MAX_UNPACKED_SIZE;
+use crate::error::{ImageError, Result};
+use crate::tests::fixture::{RawTar, header};
+
+/// Layer directory next to a sentinel directory that unpacking must not modify.
+struct Fixture {
+    dir: tempfile::TempDir,
+    layer: PathBuf,
+}
+
+impl Fixture {
+    fn new() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let layer = dir.path().join("layer");
+        fs::create_dir(&layer).unwrap();
+        fs::create_dir(dir.path().join("outside")).unwrap();
+        fs::write(dir.path().join("outside/secret"), "secret").unwrap();
+        Self { dir, layer }
+    }
+
+    fn unpack(&self, tar: RawTar) -> Result<()> {
+        unpack(&tar.finish()[..], &self.layer, MAX_UNPACKED_SIZE).map(drop)
+    }
+
+    fn outside_is_untouched(&self) -> bool {
+        let outside = self.dir.path().join("outside");
+        let names: Vec<_> = fs::read_dir(&outside).unwrap().map(|e| e.unwrap()).collect();
+        let metadata = outside.join("secret").metadata().unwrap();
+        names.len() == 1
+            && metadata.nlink() == 1
+            && metadata.mode() & 0o7777 == 0o644
+            && fs::read(outside.join("secret")).unwrap() == b"secret"
+            && fs::read_dir(self.dir.path()).unwrap().count() == 2
+    }
+}
+
+#[test]
+fn rejects_malicious_entries_without_escaping() {
+    let tar = RawTar::default;
+    let outside = "../outside";
+    for (case, malicious) in [
+        ("dot dot", tar().file("../outside/new", b"x")),
+        ("dot dot inside", tar().file("a/../../outside/new", b"x")),
+        ("dot dot directory", tar().dir("../outside")),
+        ("symlinked parent", tar().symlink("link", outside).file("link/new", b"x")),
+        ("symlinked parent of a directory", tar().symlink("link", outside).dir("link/new")),
+        ("symlinked parent, absolute", tar().symlink("link", "/tmp").file("link/new", b"x")),
+        (
+            "chain of symlinks",
+            tar().symlink("a", ".").symlink("b", "a/..").file("b/outside/x", b""),
+        ),
+        ("link through a parent", tar().symlink("l", outside).hard_link("x", "l/secret")),
+        ("hard link outside", tar().hard_link("x", "../outside/secret")),
+        ("absolute hard link", tar().hard_link("x", "/etc/passwd")),
+        ("whiteout outside", tar().symlink("l", outside).file("l/.wh.secret", b"")),
+        ("opaque outside", tar().symlink("l", outside).file("l/.wh..wh..opq", b"")),
+        ("whiteout of dot dot", tar().file("a/.wh...", b"")),
+        ("empty whiteout target", tar().file("a/.wh.", b"")),
+        ("link in a symlink", tar().symlink("l", outside).file("f", b"").hard_link("l/f", "f")),
+        ("file as a parent", tar().file("f", b"").file("f/x", b"")),
+        ("a whiteout device", tar().entry(EntryType::Char, "dev", "", b"")),
+        ("root is a file", tar().file("/", b"")),
+        ("replace non-empty directory", tar().file("d/f", b"").symlink("d", outside)),
+    ] {
+        let fixture = Fixture::new();
+        let error = fixture.unpack(malicious).expect_err(case);
+        assert!(matches!(error, ImageError::UnsafeEntry { .. }), "{case}: {error}");
+        assert!(fixture.outside_is_untouched(), "{case}");
+    }
+}
+
+#[test]
+fn replaces_leaf_symlink_without_following() {
+    let fixture = Fixture::new();
+    let tar = RawTar::default()
+        .symlink("a", "../outside/secret")
+        .file("a", b"mine")
+        .symlink("d", "../outside")
+        .dir("d")
+        .file("d/f", b"mine");
+    fixture.unpack(tar).unwrap();
+    assert_eq!(fs::read(fixture.layer.join("a")).unwrap(), b"mine");
+    assert!(fixture.layer.join("d").symlink_metadata().unwrap().is_dir());
+    assert!(fixture.outside_is_untouched());
+}
+
+#[test]
+fn absolute_paths_resolve_within_layer() {
+    let fixture = Fixture::new();
+    let tar = RawTar::default().file("/etc/x", b"1").hard_link("/y", "/etc/x");
+    fixture.unpack(tar).unwrap();
+    assert_eq!(fs::read(fixture.layer.join("y")).unwrap(), b"1");
+    assert_eq!(fs::metadata(fixture.layer.join("etc/x")).unwrap().nlink(), 2);
+}
+
+#[test]
+fn rejects_conflicting_header_sizes() {
+    let fixture = Fixture::new();
+    let smuggle = RawTar::default().pax(&[("size", b"0")]).file("a", &[b'x'; 512]);
+    let error = fixture.unpack(smuggle).unwrap_err();
+    assert!(error.to_string().contains("does not match header size"), "{error}");
+    assert!(matches!(error, ImageError::UnsafeEntry { .. }));
+}
+
+#[test]
+fn rejects_malformed_archives() {
+    let archive = RawTar::default().file("a", &[0; 2048]).finish();
+    let fixture = Fixture::new();
+    assert!(unpack(&archive[..1024], &fixture.layer, MAX_UNPACKED_SIZE).is_err());
+    let mut checksum = RawTar::default().file("a", b"x").finish();
+    checksum[0] = b'b';
+    assert!(unpack(&checksum[..], &fixture.layer, MAX_UNPACKED_SIZE).is_err());
+    let sparse = RawTar::default().pax(&[("GNU.sparse.major", b"1")]).file("s", b"x");
+    assert!(matches!(fixture.unpack(sparse), Err(ImageError::Unsupported(_))));
+    let unknown = RawTar::default().entry(EntryType::new(b'Q'), "q", "", b"");
+    assert!(matches!(fixture.unpack(unknown), Err(ImageError::Unsupported(_))));
+}
+
+#[test]
+fn preserves_owner_mode_mtime_and_xattrs() {
+    let fixture = Fixture::new();
+    let mut setuid = header(EntryType::Regular, "bin/su", "", 2);
+    setuid.set_mode(0o4755);
+    setuid.set_uid(7);
+    setuid.set_gid(8);
+    // cap_net_raw=ep in the kernel's binary format.
+    let capability = b"\x01\0\0\x02\0\x20\0\0\0\0\0\0\0\0\0\0\0\0\0\0";
+    let tar = RawTar::default()
+        .dir("bin/")
+        .pax(&[
+            ("SCHILY.xattr.security.capability", capability),
+            ("SCHILY.xattr.user.note", b"kept"),
+            ("SCHILY.xattr.trusted.overlay.redirect", b"/"),
+            ("mtime", b"1000000000.25"),
+        ])
+        .with_header(setuid, b"su")
+        .entry(EntryType::Fifo, "pipe", "", b"");
+    fixture.unpack(tar).unwrap();
+    let path = fixture.layer.join("bin/su");
+    let meta = fs::metadata(&path).unwrap();
+    assert_eq!((meta.uid(), meta.gid(), meta.mode() & 0o7777), (7, 8, 0o4755));
+    assert_eq!((meta.mtime(), meta.mtime_nsec()), (1_000_000_000, 250_000_000));
+    assert_eq!(fs::metadata(fixture.layer.join("bin")).unwrap().mtime(), 1_000_000_000);
+    assert!(fs::metadata(fixture.layer.join("pipe")).unwrap().file_type().is_fifo());
+    assert_eq!(xattr(&path, "user.note").as_deref(), Some(&b"kept"[..]));
+    assert_eq!(xattr(&path, "security.capability").as_deref(), Some(&capability[..]));
+    assert_eq!(xattr(&path, "trusted.overlay.redirect"), None);
+}
+
+#[test]
+fn rejects_out_of_range_mtime() {
+    let tar = RawTar::default().pax(&[("mtime", b"-9223372036854775808.5")]).file("a", b"x");
+    assert!(matches!(Fixture::new().unpack(tar), Err(ImageError::UnsafeEntry { .. })));
+}
+
+#[test]
+fn creates_device_nodes() {
+    let fixture = Fixture::new();
+    let mut null = header(EntryType::Char, "null", "", 0);
+    null.set_device_major(1).unwrap();
+    null.set_device_minor(3).unwrap();
+    null.set_mode(0o666);
+    fixture.unpack(RawTar::default().with_header(null, b"")).unwrap();
+    let meta = fs::metadata(fixture.layer.join("null")).unwrap();
+    assert_eq!((meta.rdev(), meta.permissions().mode() & 0o777), (0x103, 0o666));
+}
+
+#[test]
+fn converts_whiteouts_without_hiding_layer_entries() {
+    let fixture = Fixture::new();
+    let tar = RawTar::default()
+        .file("etc/.wh.gone", b"")
+        .file("kept", b"new")
+        .file(".wh.kept", b"")
+        .file(".wh.again", b"")
+        .dir("again")
+        .file("opaque/.wh..wh..opq", b"")
+        .file("opaque/.wh..wh.plnk", b"")
+        .file("opaque/f", b"1");
+    fixture.unpack(tar).unwrap();
+    let whiteout = fs::symlink_metadata(fixture.layer.join("etc/gone")).unwrap();
+    assert!(whiteout.file_type().is_char_device() && whiteout.rdev() == 0);
+    assert_eq!(fs::read(fixture.layer.join("kept")).unwrap(), b"new");
+    for dir in ["again", "opaque"] {
+        let mark = xattr(&fixture.layer.join(dir), "trusted.overlay.opaque");
+        assert_eq!(mark.as_deref(), Some(&b"y"[..]), "{dir}");
+    }
+    assert_eq!(fs::read_dir(fixture.layer.join("opaque")).unwrap().count(), 1);
+}
+
+fn xattr(path: &std::path::Path, name: &str) -> Option<Vec<u8>> {
+    let mut value = vec![0; 256];
+    let length = rustix::fs::lgetxattr(path, name, &mut value[..]).ok()?;
+    value.truncate(length);
+    Some(value)
+}
+
+#[test]
+fn rejects_long_path_with_short_error() {
+    let fixture = Fixture::new();
+    let name = "n".repeat(900 << 10);
+    let long = RawTar::default().pax(&[("path", name.as_bytes())]).file("short", b"x");
+    let error = fixture.unpack(long).unwrap_err().to_string();
+    assert!(error.contains("exceeds 4095 bytes") && error.len() < 300, "{error}");
+}
+
+#[test]
+fn sparse_holes_are_charged_to_quota() {
+    let fixture = Fixture::new();
+    // A 1 GiB hole followed by one data block, which occupies only 512 bytes in the archive.
+    let mut sparse = tar::Header::new_gnu();
+    sparse.set_path("hole").unwrap();
+    sparse.set_entry_type(EntryType::GNUSparse);
+    sparse.set_mode(0o644);
+    sparse.set_uid(0);
+    sparse.set_gid(0);
+    sparse.set_mtime(0);
+    sparse.set_size(512);
+    let gnu = sparse.as_gnu_mut().unwrap();
+    gnu.set_real_size((1 << 30) + 512);
+    gnu.sparse[0].set_offset(1 << 30);
+    gnu.sparse[0].set_length(512);
+    let tar = RawTar::default().with_header(sparse, &[b'x'; 512]).finish();
+    let error = unpack(&tar[..], &fixture.layer, 1 << 20).unwrap_err();
+    assert!(matches!(error, ImageError::LimitExceeded { .. }), "{error}");
+    assert!(!fixture.layer.join("hole").exists());
+}
+
+#[test]
+fn deep_shared_parents_unpack_quickly() {
+    let (fixture, deep) = (Fixture::new(), "a/".repeat(2000));
+    let tar = (0..2000).fold(RawTar::default(), |tar, number| {
+        let path = format!("{deep}{number}/f");
+        tar.pax(&[("path", path.as_bytes())]).file("short", b"")
+    });
+    fixture.unpack(tar).unwrap();
+    // Regression check: this used to take minutes.
+    let cpu_time = nix::time::ClockId::CLOCK_THREAD_CPUTIME_ID.now().unwrap();
+    assert!(cpu_time.tv_sec() < 30, "used {cpu_time} of CPU time");
+    swarm_disk::remove_tree(&fixture.layer).unwrap();
+}
