@@ -65,6 +65,13 @@ fn socket_access_follows_service_and_cluster_settings() {
     cluster.wait_running("m1", "look", 1);
     let container = cluster.wait_container("look", "m1");
     assert!(send_from(&container, "GET /services").unwrap().starts_with("HTTP/1.1 200 "));
+    // These names are also the last path segments of other routes.
+    for name in ["ws", "get", "export", "archive", "create"] {
+        let create = ["service", "create", "-d", "--replicas", "0", "--name", name, "busybox"];
+        cluster.ctl("m1", &create).ok();
+        let response = send_from(&container, &format!("GET /services/{name}")).unwrap();
+        assert!(response.contains(&format!("\"Name\":\"{name}\"")), "{response}");
+    }
     for line in ["DELETE /services/look", "GET /swarm", "POST /swarm/leave"] {
         let response = send_from(&container, line).unwrap();
         assert!(

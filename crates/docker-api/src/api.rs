@@ -127,6 +127,11 @@ impl Api {
         Api { is_read_only: true, ..self.clone() }
     }
 
+    /// Returns whether this instance serves read-only connections.
+    pub fn is_read_only(&self) -> bool {
+        self.is_read_only
+    }
+
     /// Returns whether the caller is a read-only client or an operator. See [`crate::redact`].
     pub fn is_restricted(&self) -> bool {
         self.is_read_only || self.user().is_some_and(|user| !user.is_admin())

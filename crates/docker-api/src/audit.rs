@@ -1,19 +1,16 @@
-//! Audits Docker API requests. [`rules`] declares each route's audit action.
+//! Audits Docker API requests. The route table declares each route's audit action.
 //!
 //! A request is recorded once, by the node that serves it, for local and remote users alike. A request that only calls a gRPC
 //! service is recorded by that service. Command lines and bodies are never recorded, because they may contain passwords.
-
-mod rules;
 
 use std::convert::Infallible;
 use std::sync::{Arc, OnceLock};
 use std::time::SystemTime;
 
 use axum::body::Body;
-use axum::extract::{FromRequestParts, Request, State};
+use axum::extract::{FromRequestParts, Request};
+use axum::http::StatusCode;
 use axum::http::request::Parts;
-use axum::http::{Method, StatusCode};
-use axum::middleware::Next;
 use axum::response::Response;
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
@@ -23,9 +20,9 @@ use swarm_api::time::timestamp;
 use swarm_builder::buildkit::{AuditedCall, Auditor};
 use tonic::Code;
 
-use self::rules::{Effect, ObjectSource};
 use crate::api::Api;
 use crate::query::Query;
+use crate::route::{Effect, Match, ObjectSource};
 use crate::user::User;
 
 /// Handle that lets a handler amend its request's audit event. Extraction never fails.
@@ -78,10 +75,6 @@ impl StreamStatus {
     }
 }
 
-/// Response extension indicating that the request passed all authorization layers.
-#[derive(Debug, Clone, Copy)]
-struct Handled;
-
 /// The audit event of an in-flight request. Recorded on drop, even if the client disconnects.
 struct PendingEvent {
     api: Api,
@@ -104,28 +97,24 @@ impl Drop for PendingEvent {
     }
 }
 
-/// Middleware that records requests to audited routes. Must wrap the authorization layers, so that denials are recorded.
-pub async fn audit_request(State(api): State<Api>, mut request: Request, next: Next) -> Response {
-    let query = Query::from_uri(request.uri()).unwrap_or_default();
-    let (method, path) = (request.method(), request.uri().path());
-    let Some((event, is_delegated)) = event_for_request(&api, api.user(), method, path, &query)
-    else {
-        return next.run(request).await;
+/// Calls `handler` with an authorized request, and records the request if its route is audited here.
+pub async fn record_request<F: Future<Output = Response>>(
+    api: &Api,
+    matched: &Match,
+    query: &Query,
+    mut request: Request,
+    handler: impl FnOnce(Request) -> F,
+) -> Response {
+    let event = match matched.route.map(|route| route.effect) {
+        Some(Effect::Delegated(..)) => None,
+        _ => event_for_request(api, api.user(), matched, query),
     };
-    if is_delegated {
-        let response = next.run(request).await;
-        if response.extensions().get::<Handled>().is_none() {
-            (api.system_info().record_audit)(AuditEvent {
-                outcome: audit_outcome(response.status()),
-                ..event
-            });
-        }
-        return response;
-    }
+    let Some(event) = event else { return handler(request).await };
     let audit = AuditHandle::default();
     request.extensions_mut().insert(audit.clone());
-    let mut pending = PendingEvent { api, event, audit, status: StreamStatus::default() };
-    let mut response = next.run(request).await;
+    let mut pending =
+        PendingEvent { api: api.clone(), event, audit, status: StreamStatus::default() };
+    let mut response = handler(request).await;
     let Some(status) = response.extensions_mut().remove::<StreamStatus>() else {
         pending.status.set(response.status());
         return response;
@@ -139,20 +128,10 @@ pub async fn audit_request(State(api): State<Api>, mut request: Request, next: N
     })
 }
 
-/// Marks a response as produced by a handler. Must run inside the authorization layers, so that denied requests, which
-/// never reach a gRPC service, remain unmarked.
-pub async fn mark_handled(mut response: Response) -> Response {
-    response.extensions_mut().insert(Handled);
-    response
-}
-
-/// Records that a read-only client was denied an audited route.
-pub fn record_denial(api: &Api, user: &User, method: &Method, path: &str) {
-    if let Some((event, _)) = event_for_request(api, Some(user), method, path, &Query::default()) {
-        (api.system_info().record_audit)(AuditEvent {
-            outcome: audit_outcome(StatusCode::FORBIDDEN),
-            ..event
-        });
+/// Records that `user` was denied an audited route.
+pub fn record_denial(api: &Api, user: &User, matched: &Match, query: &Query, status: StatusCode) {
+    if let Some(event) = event_for_request(api, Some(user), matched, query) {
+        (api.system_info().record_audit)(AuditEvent { outcome: audit_outcome(status), ..event });
     }
 }
 
@@ -171,28 +150,24 @@ pub fn buildkit_auditor(api: Api) -> Auditor {
     })
 }
 
-/// Builds the audit event for a request, without an outcome. The flag in the result is set if a gRPC service records the
-/// event instead. Returns `None` if the request is not audited.
+/// Builds the audit event for a request, without an outcome. Returns `None` if the request is not audited.
 fn event_for_request(
     api: &Api,
     user: Option<&User>,
-    method: &Method,
-    path: &str,
+    matched: &Match,
     query: &Query,
-) -> Option<(AuditEvent, bool)> {
-    let Some((effect, name)) = rules::find(method, path) else {
-        // A route that was added without a rule is still recorded.
+) -> Option<AuditEvent> {
+    let Match { method, path, route, name } = matched;
+    let Some(route) = route else {
+        // Attempts to modify state through an unknown endpoint are recorded too.
         let action = method.as_str().to_ascii_lowercase();
-        return (!method.is_safe()).then(|| (new_event(user, &action, path.to_owned()), false));
+        return (!method.is_safe()).then(|| new_event(user, &action, path.clone()));
     };
-    let (action, object, is_delegated) = match effect {
+    let (action, object) = match route.effect {
         Effect::ReadOnly | Effect::TerminalResize => return None,
-        Effect::Audited(action, object) => (action, object, false),
-        Effect::Delegated(action, object) => (action, object, true),
-        Effect::BuildkitTunnel(action) => (action, ObjectSource::Path("builder"), true),
+        Effect::Audited(action, object) | Effect::Delegated(action, object) => (action, object),
     };
-    let object = object_name(api, object, &name, query).trim_end().to_owned();
-    Some((new_event(user, action, object), is_delegated))
+    Some(new_event(user, action, object_name(api, object, name, query).trim_end().to_owned()))
 }
 
 /// Returns the object's kind and name. IDs are resolved before the handler runs, because it may remove or rename the object.

@@ -7,14 +7,13 @@
 //! - [`server`]: serves connections, enforces limits, and closes connections on shutdown.
 //! - [`drain_body`]: drains the bodies of rejected requests.
 //! - [`version`]: strips and validates the API version prefix.
-//! - [`uncancellable`]: runs mutating requests to completion.
+//! - [`dispatch`]: matches a request to its [`route`] and applies the route's policies.
 //! - [`access`], [`authz`]: authorization for read-only clients and operators.
 //! - [`user`]: client identity.
 //! - [`redact`]: removes sensitive fields from responses to read-only clients and operators.
 //! - [`node_proxy`]: forwards requests for containers on other nodes.
 //! - [`audit`]: audits requests that modify state or access a container.
-//! - [`route_pattern`]: path pattern matching.
-//! - [`routes`]: one module per object type, named as in the Docker API reference.
+//! - [`routes`]: the route table, and one handler module per object type, named as in the Docker API reference.
 //! - [`events`]: event history and subscriptions.
 //! - [`execs`]: exec instances.
 //! - [`hijack`]: hijacked connections that carry container streams.
@@ -30,6 +29,7 @@ mod api;
 mod audit;
 mod authz;
 mod container_spec;
+mod dispatch;
 mod drain_body;
 mod error;
 mod events;
@@ -43,19 +43,17 @@ mod node_proxy;
 mod query;
 mod redact;
 mod registry_auth;
-mod route_pattern;
+mod route;
 mod routes;
 mod server;
 mod service_cache;
 mod service_spec;
-mod uncancellable;
 mod user;
 mod version;
 
 use std::sync::Arc;
 
 use axum::extract::Request;
-use axum::middleware::{from_fn_with_state, map_response};
 use axum::{Extension, Router};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::sync::CancellationToken;
@@ -65,6 +63,7 @@ use tower::{ServiceExt, service_fn};
 pub use access::Access;
 use access::Routers;
 pub use api::{Api, NodeAssignments, SystemInfo};
+use dispatch::Dispatcher;
 pub use listener::{ClientConn, Listener, TOO_MANY_CONNECTIONS_RESPONSE, UnixSocketListener};
 use node_proxy::{Forwarded, NodeProxy, READ_ONLY_HEADER};
 pub use user::{ClientFactory, User};
@@ -84,19 +83,15 @@ impl ApiServer {
     pub fn new(api: Api, client_factory: ClientFactory) -> Self {
         let server_version = version::server_version(&api.system_info().version);
         let (mutations, shutdown) = (TaskTracker::new(), api.shutdown_token().clone());
-        let proxy = NodeProxy::new(api.clone());
-        let full = build_router(api.clone(), proxy.clone(), mutations.clone());
-        let read_only_layer = from_fn_with_state(api.clone(), access::enforce_read_only);
-        let restricted = build_router(api.to_read_only(), proxy.clone(), mutations.clone());
-        let read_only_routes = Router::new().fallback_service(restricted).layer(read_only_layer);
-        let [full, read_only] =
-            [full, read_only_routes].map(|routes| version::router(routes, &server_version));
-        let user_mutations = mutations.clone();
+        let (proxy, tracker) = (NodeProxy::default(), mutations.clone());
+        let router = move |api: Api| {
+            let dispatcher = Dispatcher { api, proxy: proxy.clone(), mutations: tracker.clone() };
+            version::router(dispatcher.into_router(), &server_version)
+        };
+        let (full, read_only) = (router(api.clone()), router(api.to_read_only()));
         let per_user = Arc::new(move |user: User| {
             let client = client_factory(&user);
-            let api = api.for_user(user, client);
-            let proxy = proxy.with_api(api.clone());
-            version::router(build_router(api, proxy, user_mutations.clone()), &server_version)
+            router(api.for_user(user, client))
         });
         Self { routers: Routers { full, read_only, per_user }, mutations, shutdown }
     }
@@ -127,19 +122,4 @@ impl ApiServer {
         // Requests that exceed the timeout are abandoned, as if the daemon had been killed.
         let _ = tokio::time::timeout(server::DRAIN_TIMEOUT, self.mutations.wait()).await;
     }
-}
-
-/// Builds the router and middleware stack for `api`.
-fn build_router(api: Api, proxy: NodeProxy, mutations: TaskTracker) -> Router {
-    // Wrap the routes as a single service; applying layers directly would clone each route.
-    let mut routes = Router::new().fallback_service(routes::router(api.clone()));
-    routes = routes.layer(map_response(audit::mark_handled));
-    if api.user().is_some_and(|user| !user.is_admin()) {
-        // Authorize on the node that runs the container, after any forwarding.
-        routes = routes.layer(from_fn_with_state(api.clone(), authz::authorize));
-    }
-    routes
-        .layer(from_fn_with_state(api, audit::audit_request))
-        .layer(from_fn_with_state(proxy, node_proxy::proxy_request))
-        .layer(from_fn_with_state(mutations, uncancellable::run_to_completion))
 }

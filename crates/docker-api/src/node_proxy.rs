@@ -5,11 +5,10 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use axum::body::{Body, to_bytes};
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::http::header::HOST;
-use axum::http::{HeaderValue, Method, StatusCode, Uri};
-use axum::middleware::Next;
-use axum::response::{IntoResponse, Response};
+use axum::http::{HeaderValue, StatusCode, Uri};
+use axum::response::Response;
 use hyper::upgrade::{OnUpgrade, on};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
@@ -18,17 +17,15 @@ use swarm_api::FindTaskContainerRequest;
 use swarm_client::engine::EngineError;
 use tokio::io::copy_bidirectional;
 
-use crate::access::Access;
 use crate::api::Api;
 use crate::error::{Error, Result};
+use crate::route::{Forwarding, Match};
 use crate::version::Version;
 
 /// Maximum number of remote exec instances to track. Clients request the exit code shortly after the command exits.
 const MAX_TRACKED_EXECS: usize = 4096;
 /// Maximum size of an exec create response in bytes.
 const MAX_EXEC_RESPONSE_SIZE: usize = 64 << 10;
-/// Path segments under `/containers/` that are endpoints rather than container names.
-const COLLECTION_ENDPOINTS: [&str; 3] = ["create", "json", "prune"];
 
 /// Marks a forwarded request as read-only. Required because the forwarding node connects with full access.
 pub const READ_ONLY_HEADER: &str = "x-swarm-read-only";
@@ -38,77 +35,57 @@ pub const READ_ONLY_HEADER: &str = "x-swarm-read-only";
 pub struct Forwarded;
 
 /// Routes container requests to the node that runs the container. Clones share the same state.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct NodeProxy {
-    api: Api,
     /// Pairs of exec ID and node ID, oldest first.
     exec_nodes: Arc<Mutex<VecDeque<(String, String)>>>,
 }
 
-/// Middleware that handles a request locally or forwards it to the responsible node.
-pub async fn proxy_request(
-    State(proxy): State<NodeProxy>,
-    request: Request,
-    next: Next,
-) -> Response {
-    let is_forwarded = request.extensions().get::<Forwarded>().is_some();
-    let node = if is_forwarded { None } else { proxy.target_node(request.uri().clone()).await };
-    match node {
-        None => next.run(request).await,
-        Some(node) => proxy.forward(&node, request).await.unwrap_or_else(Error::into_response),
-    }
-}
-
 impl NodeProxy {
-    pub fn new(api: Api) -> Self {
-        Self { api, exec_nodes: Arc::default() }
-    }
-
-    /// Returns a copy that forwards requests with the identity of `api`.
-    pub fn with_api(&self, api: Api) -> Self {
-        Self { api, ..self.clone() }
-    }
-
-    /// Returns the remote node responsible for `uri`, or `None` to handle the request locally.
-    async fn target_node(&self, uri: Uri) -> Option<String> {
-        let mut segments = uri.path().trim_start_matches('/').split('/');
-        let (kind, name) = (segments.next()?, segments.next()?);
-        match kind {
-            "exec" => {
+    /// Returns the remote node responsible for a request, or `None` to handle it locally.
+    pub async fn target_node(&self, api: &Api, matched: &Match) -> Option<String> {
+        match matched.forwarding() {
+            Forwarding::Local => None,
+            Forwarding::ExecNode => {
                 let execs = self.exec_nodes.lock();
-                execs.iter().rev().find(|(id, _)| id == name).map(|(_, node)| node.clone())
+                execs.iter().rev().find(|(id, _)| *id == matched.name).map(|(_, node)| node.clone())
             }
-            "containers" if !COLLECTION_ENDPOINTS.contains(&name) => {
-                if self.api.engine().inspect(name).is_ok() {
+            Forwarding::ContainerNode | Forwarding::NewExecNode => {
+                // A container name may have a leading slash, and a link is named `CONTAINER/ALIAS`.
+                let reference = matched.name.split('/').find(|part| !part.is_empty())?.to_owned();
+                if api.engine().inspect(&reference).is_ok() {
                     return None;
                 }
-                let reference = name.to_owned();
                 let request = FindTaskContainerRequest { reference, container_only: true };
                 // Only managers can locate containers on other nodes.
                 let response =
-                    self.api.client().engine_proxy().find_task_container(request).await.ok()?;
+                    api.client().engine_proxy().find_task_container(request).await.ok()?;
                 Some(response.into_inner().node_id)
             }
-            _ => None,
         }
     }
 
     /// Sends the request to `node` and returns its response, bridging the connections if it is upgraded.
-    async fn forward(&self, node: &str, mut request: Request) -> Result<Response> {
+    pub async fn forward(
+        &self,
+        api: &Api,
+        node: &str,
+        matched: &Match,
+        mut request: Request,
+    ) -> Result<Response> {
         let upgrade = request.extensions_mut().remove::<OnUpgrade>();
         let version = request.extensions().get::<Version>();
         let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
         let path = version.map_or_else(|| path.to_owned(), |version| format!("/v{version}{path}"));
-        let creates_exec =
-            *request.method() == Method::POST && request.uri().path().ends_with("/exec");
+        let creates_exec = matched.forwarding() == Forwarding::NewExecNode;
         *request.uri_mut() = Uri::try_from(path).map_err(|e| Error::invalid(e.to_string()))?;
-        if request.extensions().get() == Some(&Access::ReadOnly) {
+        if api.is_read_only() {
             request.headers_mut().insert(READ_ONLY_HEADER, HeaderValue::from_static("1"));
         }
         request.headers_mut().entry(HOST).or_insert(HeaderValue::from_static("node"));
-        let mut response = match self.api.client().send_engine_request(Some(node), request).await {
+        let mut response = match api.client().send_engine_request(Some(node), request).await {
             Ok(response) => response,
-            Err(EngineError::Connect(status)) => return Err(self.api.convert_status(status).await),
+            Err(EngineError::Connect(status)) => return Err(api.convert_status(status).await),
             Err(error @ EngineError::ConnectionLost(_)) => {
                 return Err(Error::new(StatusCode::BAD_GATEWAY, error.to_string()));
             }

@@ -1,10 +1,8 @@
 //! `/auth`: validates registry credentials. Clients store the credentials and send them with each request that requires them.
 
-use axum::Router;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Json;
-use axum::routing::post;
 use serde_json::{Value, json};
 use swarm_api::{CheckRegistryAuthRequest, RegistryAuth};
 use tonic::Code;
@@ -14,12 +12,8 @@ use crate::error::{Error, Result};
 use crate::fields::Fields;
 use crate::registry_auth::registry_name;
 
-/// Returns the `/auth` route.
-pub fn routes() -> Router<Api> {
-    Router::new().route("/auth", post(check_credentials))
-}
-
-async fn check_credentials(State(api): State<Api>, mut body: Fields) -> Result<Json<Value>> {
+/// `POST /auth`
+pub async fn check_credentials(State(api): State<Api>, mut body: Fields) -> Result<Json<Value>> {
     let auth = RegistryAuth {
         registry: registry_name(&body.string("serveraddress")?).to_owned(),
         username: body.string("username")?,

@@ -6,10 +6,8 @@ mod request;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use axum::Router;
 use axum::extract::{Request, State};
 use axum::response::{Json, Response};
-use axum::routing::post;
 use serde_json::{Value, json};
 use swarm_builder::{
     BuildError, Builder, BuiltImage, CacheRecord, Context, dockerfile_display_name,
@@ -30,12 +28,8 @@ use output::{OutputFormatter, short_id};
 /// Number of build events buffered for a slow client.
 const EVENT_QUEUE_SIZE: usize = 256;
 
-/// Returns the `/build` routes.
-pub fn routes() -> Router<Api> {
-    Router::new().route("/build", post(build)).route("/build/prune", post(prune))
-}
-
-async fn build(State(api): State<Api>, query: Query, request: Request) -> Result<Response> {
+/// `POST /build`
+pub async fn build(State(api): State<Api>, query: Query, request: Request) -> Result<Response> {
     let (parts, body) = request.into_parts();
     let mut build_request = request::parse(&api, &query).await?;
     let credentials = Arc::new(request::credentials(&parts.headers)?);
@@ -136,7 +130,7 @@ pub fn to_api_error(error: BuildError) -> Error {
 }
 
 /// Prunes build cache entries that were not used recently or are not referenced by an image.
-async fn prune(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
+pub async fn prune(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
     let filters = query.filters(&["id", "until"])?;
     let until = filters.until()?;
     let builder: &Builder = api.builder();

@@ -1,9 +1,7 @@
 //! `/grpc` and `/session`: connections for BuildKit clients.
 
-use axum::Router;
 use axum::extract::{Request, State};
 use axum::response::Response;
-use axum::routing::post;
 
 use crate::api::Api;
 use crate::audit;
@@ -13,13 +11,8 @@ use crate::hijack::UpgradeRequest;
 /// Protocol of both connections: cleartext HTTP/2.
 const PROTOCOL: &str = "h2c";
 
-/// Returns the BuildKit routes.
-pub fn routes() -> Router<Api> {
-    Router::new().route("/grpc", post(grpc)).route("/session", post(session))
-}
-
 /// Upgrades to a connection for gRPC calls from the client to the daemon.
-async fn grpc(State(api): State<Api>, mut request: Request) -> Result<Response> {
+pub async fn grpc(State(api): State<Api>, mut request: Request) -> Result<Response> {
     let upgrade = require_upgrade(&mut request)?;
     Ok(upgrade.accept_protocol(PROTOCOL, move |connection| async move {
         let serve =
@@ -29,7 +22,7 @@ async fn grpc(State(api): State<Api>, mut request: Request) -> Result<Response> 
 }
 
 /// Upgrades to a connection for gRPC calls from the daemon to the client.
-async fn session(State(api): State<Api>, mut request: Request) -> Result<Response> {
+pub async fn session(State(api): State<Api>, mut request: Request) -> Result<Response> {
     let upgrade = require_upgrade(&mut request)?;
     let headers = request.into_parts().0.headers;
     Ok(upgrade.accept_protocol(PROTOCOL, move |connection| async move {

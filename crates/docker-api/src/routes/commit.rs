@@ -1,10 +1,8 @@
 //! `/commit`: creates an image from a container.
 
-use axum::Router;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Json;
-use axum::routing::post;
 use serde_json::{Value, json};
 use swarm_image::{Empty, ImageConfig, NewImage, Origin};
 use swarm_standalone::host_config::ContainerSettings;
@@ -17,13 +15,8 @@ use crate::query::Query;
 use crate::routes::containers;
 use crate::routes::images::{join_reference, now_rfc3339};
 
-/// Returns the `/commit` route.
-pub fn routes() -> Router<Api> {
-    Router::new().route("/commit", post(commit))
-}
-
 /// Commits a container and returns the image ID.
-async fn commit(
+pub async fn commit(
     State(api): State<Api>,
     query: Query,
     body: Fields,

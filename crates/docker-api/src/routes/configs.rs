@@ -1,10 +1,8 @@
 //! `/configs`: configuration files that are mounted into task containers.
 
-use axum::Router;
-use axum::extract::{Path, State};
+use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Json;
-use axum::routing::{get, post};
 use serde_json::{Value, json};
 use swarm_api::{
     ConfigSpec, CreateConfigRequest, GetConfigRequest, ListConfigsRequest, RemoveConfigRequest,
@@ -17,17 +15,10 @@ use crate::api::Api;
 use crate::error::Result;
 use crate::fields::Fields;
 use crate::query::Query;
+use crate::route::Path;
 
-/// Returns the `/configs` routes.
-pub fn routes() -> Router<Api> {
-    Router::new()
-        .route("/configs", get(list))
-        .route("/configs/create", post(create))
-        .route("/configs/{id}", get(inspect).delete(remove))
-        .route("/configs/{id}/update", post(update))
-}
-
-async fn list(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
+/// `GET /configs`
+pub async fn list(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
     let filters = query.filters(&["id", "label", "name", "names"])?;
     let list_filters = swarm_api::Filters {
         names: filters.values("names").to_vec(),
@@ -45,18 +36,21 @@ fn parse_spec(mut body: Fields) -> Result<ConfigSpec> {
     })
 }
 
-async fn create(State(api): State<Api>, body: Fields) -> Result<(StatusCode, Json<Value>)> {
+/// `POST /configs/create`
+pub async fn create(State(api): State<Api>, body: Fields) -> Result<(StatusCode, Json<Value>)> {
     let request = CreateConfigRequest { spec: Some(parse_spec(body)?) };
     let config = call!(api, create_config, request)?.config.unwrap_or_default();
     Ok((StatusCode::CREATED, Json(json!({ "ID": config.id }))))
 }
 
-async fn inspect(State(api): State<Api>, Path(config): Path<String>) -> Result<Json<Value>> {
+/// `GET /configs/{id}`
+pub async fn inspect(State(api): State<Api>, Path(config): Path<String>) -> Result<Json<Value>> {
     let response = call!(api, get_config, GetConfigRequest { config })?;
     Ok(Json(to_json(&response.config.unwrap_or_default())))
 }
 
-async fn update(
+/// `POST /configs/{id}/update`
+pub async fn update(
     State(api): State<Api>,
     Path(config_id): Path<String>,
     query: Query,
@@ -68,7 +62,8 @@ async fn update(
     Ok(())
 }
 
-async fn remove(State(api): State<Api>, Path(config): Path<String>) -> Result<StatusCode> {
+/// `DELETE /configs/{id}`
+pub async fn remove(State(api): State<Api>, Path(config): Path<String>) -> Result<StatusCode> {
     call!(api, remove_config, RemoveConfigRequest { config })?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -1,29 +1,28 @@
 //! `/containers`: standalone and task containers on this node.
 
-mod archive;
-mod attach;
-mod create;
+pub mod archive;
+pub mod attach;
+pub mod create;
 mod endpoint;
 mod host_config;
 mod inspect;
-mod lifecycle;
+pub mod lifecycle;
 mod limits;
 mod network_settings;
 mod port_filter;
-mod port_forward;
+pub mod port_forward;
 mod size;
-mod stats;
-mod wait;
+pub mod stats;
+pub mod wait;
 
 use std::cell::LazyCell;
 use std::time::SystemTime;
 
+use axum::Extension;
 use axum::body::Bytes;
-use axum::extract::{Path, State};
+use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{Json, Response};
-use axum::routing::{delete, get, post};
-use axum::{Extension, Router};
 use futures::{StreamExt, future};
 use serde_json::{Value, json};
 use swarm_api::time::{to_nanos, unix_nanos};
@@ -36,6 +35,7 @@ use crate::list;
 use crate::logs::{LogFormat, LogQuery};
 use crate::query::{BOOL_VALUES, Filters, Patterns, Query, is_true};
 use crate::redact;
+use crate::route::Path;
 use crate::routes::events::strip_tag;
 use crate::version::Version;
 
@@ -75,38 +75,6 @@ const FILTER_VALUES: &[(&str, &[&str])] = &[
     ("status", &["created", "running", "paused", "restarting", "removing", "exited", "dead"]),
 ];
 
-/// Returns the `/containers` routes.
-pub fn routes() -> Router<Api> {
-    Router::new()
-        .route("/containers/json", get(list))
-        .route("/containers/create", post(create::create))
-        .route("/containers/prune", post(lifecycle::prune))
-        .route("/containers/{id}", delete(lifecycle::remove))
-        .route("/containers/{id}/{alias}", delete(lifecycle::remove_link))
-        .route("/containers/{id}/json", get(inspect))
-        .route(
-            "/containers/{id}/archive",
-            get(archive::get_archive).head(archive::head_archive).put(archive::put_archive),
-        )
-        .route("/containers/{id}/attach", post(attach::attach))
-        .route("/containers/{id}/changes", get(archive::changes))
-        .route("/containers/{id}/export", get(archive::export))
-        .route("/containers/{id}/kill", post(lifecycle::kill))
-        .route("/containers/{id}/logs", get(logs))
-        .route("/containers/{id}/pause", post(lifecycle::pause))
-        .route("/containers/{id}/port-forward", post(port_forward::connect))
-        .route("/containers/{id}/rename", post(lifecycle::rename))
-        .route("/containers/{id}/resize", post(lifecycle::resize))
-        .route("/containers/{id}/restart", post(lifecycle::restart_container))
-        .route("/containers/{id}/start", post(lifecycle::start))
-        .route("/containers/{id}/stats", get(stats::stats))
-        .route("/containers/{id}/stop", post(lifecycle::stop))
-        .route("/containers/{id}/top", get(stats::top))
-        .route("/containers/{id}/unpause", post(lifecycle::unpause))
-        .route("/containers/{id}/update", post(lifecycle::update))
-        .route("/containers/{id}/wait", post(wait::wait))
-}
-
 /// Returns summaries of all containers on this node, including their sizes.
 pub async fn list_with_sizes(api: &Api) -> Vec<Value> {
     let containers = api.visible_containers();
@@ -129,7 +97,8 @@ pub fn find(api: &Api, reference: &str) -> Result<ContainerState> {
     }
 }
 
-async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
+/// `GET /containers/json`
+pub async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
     let filters = query.filters(FILTERS)?;
     filters.validate(FILTER_VALUES)?;
     if let Some(code) = filters.values("exited").iter().find(|code| code.parse::<i32>().is_err()) {
@@ -246,7 +215,8 @@ fn matches_filters(
         && match_any("volume", &|filter| mounts.iter().any(|mount| mount.matches(filter)))
 }
 
-async fn inspect(
+/// `GET /containers/{id}/json`
+pub async fn inspect(
     State(api): State<Api>,
     Path(id): Path<String>,
     query: Query,
@@ -263,7 +233,8 @@ async fn inspect(
     Ok(Json(sizes.add_to_response(&container, response)))
 }
 
-async fn logs(
+/// `GET /containers/{id}/logs`
+pub async fn logs(
     State(api): State<Api>,
     Extension(version): Extension<Version>,
     Path(id): Path<String>,

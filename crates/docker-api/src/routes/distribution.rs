@@ -1,30 +1,22 @@
 //! `/distribution`: resolves an image reference to its current digest. Clients use the digest to pin a service's image.
 
-use axum::Router;
-use axum::extract::{Path, State};
+use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Json;
-use axum::routing::get;
 use serde_json::{Value, json};
 use swarm_api::{Platform, ResolveImageRequest};
 
 use crate::api::Api;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::registry_auth;
+use crate::route::Path;
 
-/// Returns the `/distribution` route.
-pub fn routes() -> Router<Api> {
-    // Image names can contain slashes.
-    Router::new().route("/distribution/{*name}", get(inspect))
-}
-
-async fn inspect(
+/// `GET /distribution/{name}/json`
+pub async fn inspect(
     State(api): State<Api>,
-    Path(path): Path<String>,
+    Path(reference): Path<String>,
     headers: HeaderMap,
 ) -> Result<Json<Value>> {
-    let not_found = || Error::not_found("page not found");
-    let reference = path.strip_suffix("/json").ok_or_else(not_found)?.to_owned();
     let auth = registry_auth::for_image(&headers, &reference)?;
     let request = ResolveImageRequest { reference, auth, local_only: false };
     let resolved = api.client().images().resolve_image(request).await?.into_inner();

@@ -4,12 +4,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use axum::Router;
 use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
 use futures::{Stream, StreamExt, future, stream};
 use swarm_api::time::unix_nanos;
 use tokio::sync::broadcast::Receiver;
@@ -42,12 +40,8 @@ const FILTERS: &[&str] = &[
 const PREFIX_FILTERS: &[&str] =
     &["config", "container", "daemon", "network", "node", "plugin", "secret", "service", "volume"];
 
-/// Returns the `/events` route.
-pub fn routes() -> Router<Api> {
-    Router::new().route("/events", get(events))
-}
-
-async fn events(State(api): State<Api>, query: Query) -> Result<Response> {
+/// `GET /events`
+pub async fn events(State(api): State<Api>, query: Query) -> Result<Response> {
     let filters = query.filters(FILTERS)?;
     let (since, until) = (query.time("since")?, query.time("until")?);
     if let (Some(since), Some(until)) = (since, until)

@@ -2,11 +2,10 @@
 
 mod run;
 
-use axum::extract::{FromRequest, Path, Request, State};
+use axum::Extension;
+use axum::extract::{FromRequest, Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Json, Response};
-use axum::routing::{get, post};
-use axum::{Extension, Router};
 use serde_json::{Value, json};
 use swarm_api::detach_keys::DetachKeys;
 use swarm_engine::{Command, Phase, TerminalSize};
@@ -19,19 +18,12 @@ use crate::fields::Fields;
 use crate::hijack::UpgradeRequest;
 use crate::logs::LogFormat;
 use crate::query::Query;
+use crate::route::Path;
 use crate::routes::containers::{find, terminal_size};
 use crate::version::Version;
 
-/// Returns the exec routes.
-pub fn routes() -> Router<Api> {
-    Router::new()
-        .route("/containers/{id}/exec", post(create))
-        .route("/exec/{id}/start", post(start))
-        .route("/exec/{id}/resize", post(resize))
-        .route("/exec/{id}/json", get(inspect))
-}
-
-async fn create(
+/// `POST /containers/{id}/exec`
+pub async fn create(
     State(api): State<Api>,
     Path(id): Path<String>,
     mut body: Fields,
@@ -88,7 +80,8 @@ fn parse_console_size(value: &Value) -> Option<TerminalSize> {
     Some(TerminalSize { rows: dimension(0)?, columns: dimension(1)? })
 }
 
-async fn start(
+/// `POST /exec/{id}/start`
+pub async fn start(
     State(api): State<Api>,
     Extension(version): Extension<Version>,
     Path(id): Path<String>,
@@ -113,11 +106,13 @@ async fn start(
     run::start_attached(&api, exec, size, format, upgrade).await
 }
 
-async fn resize(State(api): State<Api>, Path(id): Path<String>, query: Query) -> Result<()> {
+/// `POST /exec/{id}/resize`
+pub async fn resize(State(api): State<Api>, Path(id): Path<String>, query: Query) -> Result<()> {
     let size = terminal_size(&query)?;
     api.execs().get(&id)?.resize(size)
 }
 
-async fn inspect(State(api): State<Api>, Path(id): Path<String>) -> Result<Json<Value>> {
+/// `GET /exec/{id}/json`
+pub async fn inspect(State(api): State<Api>, Path(id): Path<String>) -> Result<Json<Value>> {
     Ok(Json(api.execs().get(&id)?.inspect()))
 }

@@ -3,19 +3,17 @@
 mod import;
 mod inspect;
 pub mod json_progress;
-mod list;
-mod load;
+pub mod list;
+pub mod load;
 mod pull;
 mod push;
-mod remove;
-mod save;
+pub mod remove;
+pub mod save;
 pub mod upload;
 
-use axum::Router;
-use axum::extract::{Path, Request, State};
+use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Json, Response};
-use axum::routing::{get, post};
 use swarm_image::{Image, ImageError, Platform};
 use swarm_reference::ImageRef;
 
@@ -23,26 +21,15 @@ use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::events::Event;
 use crate::query::Query;
+use crate::route::Path;
 use crate::routes::events::strip_tag;
 use crate::{redact, registry_auth};
 
 pub use inspect::healthcheck_json;
 pub use list::summary;
 
-/// Returns the `/images` routes.
-pub fn routes() -> Router<Api> {
-    Router::new()
-        .route("/images/create", post(create))
-        .route("/images/get", get(save::save_many))
-        .route("/images/json", get(list::list))
-        .route("/images/load", post(load::load))
-        .route("/images/prune", post(remove::prune))
-        // Image names can contain slashes.
-        .route("/images/{*name}", get(dispatch_get).post(dispatch_post).delete(remove::remove))
-}
-
 /// `POST /images/create`: pulls an image from a registry or imports it from the request body.
-async fn create(State(api): State<Api>, query: Query, request: Request) -> Result<Response> {
+pub async fn create(State(api): State<Api>, query: Query, request: Request) -> Result<Response> {
     match (query.get("fromImage"), query.get("fromSrc")) {
         ("", "") => Err(Error::invalid("either fromImage or fromSrc is required")),
         ("", "-") => import::import(&api, &query, request.into_body()).await,
@@ -51,49 +38,49 @@ async fn create(State(api): State<Api>, query: Query, request: Request) -> Resul
     }
 }
 
-/// Handles `GET /images/NAME/json`, `GET /images/NAME/history` and `GET /images/NAME/get`.
-async fn dispatch_get(State(api): State<Api>, Path(path): Path<String>) -> Result<Response> {
-    let (name, action) = path.rsplit_once('/').unwrap_or(("", path.as_str()));
-    match action {
-        "get" => save::save(&api, vec![name.to_owned()]).await,
-        "history" => Ok(Json(inspect::history(&find(&api, name).await?)).into_response()),
-        "json" => {
-            let image = find(&api, name).await?;
-            let origin = api.engine().images().origin(&image).await?;
-            let mut response = inspect::inspect_response(&image, origin);
-            if api.is_restricted() {
-                redact::image_inspect(&mut response);
-            }
-            Ok(Json(response).into_response())
-        }
-        _ => Err(Error::unsupported(&format!("GET /images/{path}"))),
+/// `GET /images/{name}/json`
+pub async fn inspect(State(api): State<Api>, Path(name): Path<String>) -> Result<Response> {
+    let image = find(&api, &name).await?;
+    let origin = api.engine().images().origin(&image).await?;
+    let mut response = inspect::inspect_response(&image, origin);
+    if api.is_restricted() {
+        redact::image_inspect(&mut response);
     }
+    Ok(Json(response).into_response())
 }
 
-/// Handles `POST /images/NAME/tag` and `POST /images/NAME/push`.
-async fn dispatch_post(
+/// `GET /images/{name}/history`
+pub async fn history(State(api): State<Api>, Path(name): Path<String>) -> Result<Response> {
+    Ok(Json(inspect::history(&find(&api, &name).await?)).into_response())
+}
+
+/// `GET /images/{name}/get`
+pub async fn save_one(State(api): State<Api>, Path(name): Path<String>) -> Result<Response> {
+    save::save(&api, vec![name]).await
+}
+
+/// `POST /images/{name}/push`
+pub async fn push(
     State(api): State<Api>,
-    Path(path): Path<String>,
+    Path(name): Path<String>,
     query: Query,
     headers: HeaderMap,
 ) -> Result<Response> {
-    let (name, action) = path.rsplit_once('/').unwrap_or(("", path.as_str()));
-    match action {
-        "push" => push::push(&api, name, &query, &headers).await,
-        "tag" => {
-            let target = join_reference(query.get("repo"), query.get("tag"));
-            api.engine()
-                .images()
-                .tag(name, &target)
-                .await
-                .map_err(|error| map_not_found(name, error))?;
-            let image = find(&api, name).await?;
-            let name = ImageRef::parse(&target).map_or(target, |reference| reference.tagged_name());
-            emit_event(&api, "tag", &image.id, &name);
-            Ok(StatusCode::CREATED.into_response())
-        }
-        _ => Err(Error::unsupported(&format!("POST /images/{path}"))),
-    }
+    push::push(&api, &name, &query, &headers).await
+}
+
+/// `POST /images/{name}/tag`
+pub async fn tag(
+    State(api): State<Api>,
+    Path(name): Path<String>,
+    query: Query,
+) -> Result<StatusCode> {
+    let target = join_reference(query.get("repo"), query.get("tag"));
+    api.engine().images().tag(&name, &target).await.map_err(|error| map_not_found(&name, error))?;
+    let image = find(&api, &name).await?;
+    let name = ImageRef::parse(&target).map_or(target, |reference| reference.tagged_name());
+    emit_event(&api, "tag", &image.id, &name);
+    Ok(StatusCode::CREATED)
 }
 
 /// Emits an image event.

@@ -7,11 +7,9 @@ mod spec;
 
 use std::collections::HashSet;
 
-use axum::Router;
-use axum::extract::{Path, State};
+use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Json;
-use axum::routing::{get, post};
 use serde_json::{Value, json};
 use swarm_api::name::is_predefined_network;
 use swarm_api::object::Stored;
@@ -31,19 +29,9 @@ use crate::error::{Error, Result};
 use crate::events::Event;
 use crate::fields::Fields;
 use crate::query::{BOOL_VALUES, Filters, Query, is_true};
+use crate::route::Path;
 
 use self::spec::NetworkCreate;
-
-/// Returns the `/networks` routes.
-pub fn routes() -> Router<Api> {
-    Router::new()
-        .route("/networks", get(list))
-        .route("/networks/create", post(create))
-        .route("/networks/prune", post(prune))
-        .route("/networks/{id}", get(inspect).delete(remove))
-        .route("/networks/{id}/connect", post(connect))
-        .route("/networks/{id}/disconnect", post(disconnect))
-}
 
 /// Lists the swarm-scoped networks. On a non-manager node, lists only the networks that the node is attached to.
 async fn cluster_networks(api: &Api) -> Result<Vec<Network>> {
@@ -54,7 +42,8 @@ async fn cluster_networks(api: &Api) -> Result<Vec<Network>> {
     }
 }
 
-async fn list(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
+/// `GET /networks`
+pub async fn list(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
     let allowed = ["dangling", "driver", "id", "label", "name", "scope", "type"];
     let filters = query.filters(&allowed)?;
     filters.validate(&[("type", &["custom", "builtin"]), ("dangling", BOOL_VALUES)])?;
@@ -133,7 +122,8 @@ async fn find(api: &Api, reference: &str, scope: &str) -> Result<Network> {
     }
 }
 
-async fn inspect(
+/// `GET /networks/{id}`
+pub async fn inspect(
     State(api): State<Api>,
     Path(reference): Path<String>,
     query: Query,
@@ -197,7 +187,8 @@ async fn inspect_verbose(api: &Api, network: &Network, nodes: &[Node]) -> Result
     Ok(verbose(network, &members))
 }
 
-async fn create(
+/// `POST /networks/create`
+pub async fn create(
     State(api): State<Api>,
     audit: AuditHandle,
     body: Fields,
@@ -220,7 +211,8 @@ async fn create(
     Ok((StatusCode::CREATED, Json(body)))
 }
 
-async fn remove(
+/// `DELETE /networks/{id}`
+pub async fn remove(
     State(api): State<Api>,
     audit: AuditHandle,
     Path(reference): Path<String>,
@@ -243,7 +235,8 @@ async fn remove(
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn connect(
+/// `POST /networks/{id}/connect`
+pub async fn connect(
     State(api): State<Api>,
     audit: AuditHandle,
     Path(reference): Path<String>,
@@ -253,7 +246,8 @@ async fn connect(
     connect::connect(&api, &audit, &reference, network, body).await
 }
 
-async fn disconnect(
+/// `POST /networks/{id}/disconnect`
+pub async fn disconnect(
     State(api): State<Api>,
     audit: AuditHandle,
     Path(reference): Path<String>,
@@ -264,7 +258,11 @@ async fn disconnect(
 }
 
 /// Removes unused networks. The managers determine whether a swarm-scoped network is in use, and reject its removal if so.
-async fn prune(State(api): State<Api>, audit: AuditHandle, query: Query) -> Result<Json<Value>> {
+pub async fn prune(
+    State(api): State<Api>,
+    audit: AuditHandle,
+    query: Query,
+) -> Result<Json<Value>> {
     let filters = query.filters(&["label", "label!", "until"])?;
     let until = filters.until()?;
     let mut removed = Vec::new();

@@ -1,9 +1,7 @@
 //! `/nodes`: cluster members and their roles.
 
-use axum::Router;
-use axum::extract::{Path, State};
+use axum::extract::State;
 use axum::response::Json;
-use axum::routing::{get, post};
 use futures::future::try_join;
 use serde_json::Value;
 use swarm_api::object::Stored;
@@ -19,6 +17,7 @@ use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::fields::Fields;
 use crate::query::{Filters, Query};
+use crate::route::Path;
 
 const ROLES: &[(&str, NodeRole)] = &[("worker", NodeRole::Worker), ("manager", NodeRole::Manager)];
 const AVAILABILITIES: &[(&str, NodeAvailability)] = &[
@@ -27,21 +26,14 @@ const AVAILABILITIES: &[(&str, NodeAvailability)] = &[
     ("drain", NodeAvailability::Drain),
 ];
 
-/// Returns the `/nodes` routes.
-pub fn routes() -> Router<Api> {
-    Router::new()
-        .route("/nodes", get(list))
-        .route("/nodes/{id}", get(inspect).delete(remove))
-        .route("/nodes/{id}/update", post(update))
-}
-
 /// Fetches the cluster's root CAs. Clients compare them with each node's trust root.
 async fn fetch_root_cas(api: &Api) -> Result<RootCas> {
     let cluster = call!(api, get_cluster, GetClusterRequest {})?.cluster.unwrap_or_default();
     Ok(RootCas::new(cluster.root_ca.as_ref()))
 }
 
-async fn list(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
+/// `GET /nodes`
+pub async fn list(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
     let filters = query.filters(&["id", "label", "membership", "name", "node.label", "role"])?;
     let request = list_request(&filters)?;
     let (response, roots) =
@@ -71,7 +63,8 @@ fn matches_filters(node: &Node, filters: &Filters) -> bool {
         && filters.match_labels("node.label", node.labels())
 }
 
-async fn inspect(State(api): State<Api>, Path(node): Path<String>) -> Result<Json<Value>> {
+/// `GET /nodes/{id}`
+pub async fn inspect(State(api): State<Api>, Path(node): Path<String>) -> Result<Json<Value>> {
     let request = GetNodeRequest { node };
     let (response, roots) =
         try_join(async { call!(api, get_node, request) }, fetch_root_cas(&api)).await?;
@@ -92,7 +85,8 @@ fn parse_spec(mut body: Fields) -> Result<NodeSpec> {
     })
 }
 
-async fn update(
+/// `POST /nodes/{id}/update`
+pub async fn update(
     State(api): State<Api>,
     Path(node_id): Path<String>,
     query: Query,
@@ -103,7 +97,8 @@ async fn update(
     Ok(())
 }
 
-async fn remove(State(api): State<Api>, Path(node): Path<String>, query: Query) -> Result<()> {
+/// `DELETE /nodes/{id}`
+pub async fn remove(State(api): State<Api>, Path(node): Path<String>, query: Query) -> Result<()> {
     call!(api, remove_node, RemoveNodeRequest { node, force: query.flag("force") })?;
     Ok(())
 }

@@ -1,10 +1,8 @@
 //! `/secrets`: sensitive data that only tasks can read.
 
-use axum::Router;
-use axum::extract::{Path, State};
+use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Json;
-use axum::routing::{get, post};
 use serde_json::{Value, json};
 use swarm_api::{
     CreateSecretRequest, GetSecretRequest, ListSecretsRequest, RemoveSecretRequest, SecretSpec,
@@ -17,17 +15,10 @@ use crate::api::Api;
 use crate::error::Result;
 use crate::fields::Fields;
 use crate::query::Query;
+use crate::route::Path;
 
-/// Returns the `/secrets` routes.
-pub fn routes() -> Router<Api> {
-    Router::new()
-        .route("/secrets", get(list))
-        .route("/secrets/create", post(create))
-        .route("/secrets/{id}", get(inspect).delete(remove))
-        .route("/secrets/{id}/update", post(update))
-}
-
-async fn list(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
+/// `GET /secrets`
+pub async fn list(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
     let filters = query.filters(&["id", "label", "name", "names"])?;
     let list_filters = swarm_api::Filters {
         names: filters.values("names").to_vec(),
@@ -47,18 +38,21 @@ fn parse_spec(mut body: Fields) -> Result<SecretSpec> {
     })
 }
 
-async fn create(State(api): State<Api>, body: Fields) -> Result<(StatusCode, Json<Value>)> {
+/// `POST /secrets/create`
+pub async fn create(State(api): State<Api>, body: Fields) -> Result<(StatusCode, Json<Value>)> {
     let request = CreateSecretRequest { spec: Some(parse_spec(body)?) };
     let secret = call!(api, create_secret, request)?.secret.unwrap_or_default();
     Ok((StatusCode::CREATED, Json(json!({ "ID": secret.id }))))
 }
 
-async fn inspect(State(api): State<Api>, Path(secret): Path<String>) -> Result<Json<Value>> {
+/// `GET /secrets/{id}`
+pub async fn inspect(State(api): State<Api>, Path(secret): Path<String>) -> Result<Json<Value>> {
     let response = call!(api, get_secret, GetSecretRequest { secret })?;
     Ok(Json(to_json(&response.secret.unwrap_or_default())))
 }
 
-async fn update(
+/// `POST /secrets/{id}/update`
+pub async fn update(
     State(api): State<Api>,
     Path(secret_id): Path<String>,
     query: Query,
@@ -70,7 +64,8 @@ async fn update(
     Ok(())
 }
 
-async fn remove(State(api): State<Api>, Path(secret): Path<String>) -> Result<StatusCode> {
+/// `DELETE /secrets/{id}`
+pub async fn remove(State(api): State<Api>, Path(secret): Path<String>) -> Result<StatusCode> {
     call!(api, remove_secret, RemoveSecretRequest { secret })?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -3,11 +3,10 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use axum::extract::{Path, State};
+use axum::Extension;
+use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Json, Response};
-use axum::routing::{get, post};
-use axum::{Extension, Router};
 use futures::future::try_join;
 use serde_json::{Value, json};
 use swarm_api::volume_credentials::redact_service;
@@ -25,6 +24,7 @@ use crate::fields::Fields;
 use crate::list;
 use crate::logs::{self, LogQuery};
 use crate::query::Query;
+use crate::route::Path;
 use crate::version::Version;
 use crate::{registry_auth, service_spec};
 
@@ -32,23 +32,14 @@ use crate::{registry_auth, service_spec};
 /// scan every service for each ID.
 const MAX_ID_FILTERS: usize = 64;
 
-/// Returns the `/services` routes.
-pub fn routes() -> Router<Api> {
-    Router::new()
-        .route("/services", get(list))
-        .route("/services/create", post(create))
-        .route("/services/{id}", get(inspect).delete(remove))
-        .route("/services/{id}/update", post(update))
-        .route("/services/{id}/logs", get(read_logs))
-}
-
 /// Fetches the networks, which are needed to format addresses.
 pub async fn fetch_networks(api: &Api) -> Result<Networks> {
     let response = call!(api, list_networks, ListNetworksRequest::default())?;
     Ok(Networks::new(&response.networks))
 }
 
-async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
+/// `GET /services`
+pub async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
     let filters = query.filters(&["id", "label", "mode", "name", "runtime"])?;
     let runtimes = filters.values("runtime");
     if !runtimes.is_empty() && !runtimes.iter().any(|runtime| runtime == "container") {
@@ -135,7 +126,8 @@ async fn find(api: &Api, reference: &str) -> Result<Service> {
     Ok(service)
 }
 
-async fn inspect(
+/// `GET /services/{id}`
+pub async fn inspect(
     State(api): State<Api>,
     Path(id): Path<String>,
     query: Query,
@@ -152,7 +144,8 @@ fn image(spec: &ServiceSpec) -> &str {
     spec.container().map_or("", |container| &container.image)
 }
 
-async fn create(State(api): State<Api>, headers: HeaderMap, body: Fields) -> Result<Response> {
+/// `POST /services/create`
+pub async fn create(State(api): State<Api>, headers: HeaderMap, body: Fields) -> Result<Response> {
     let spec = service_spec::parse(body)?;
     let request = CreateServiceRequest {
         registry_auth: registry_auth::for_image(&headers, image(&spec))?,
@@ -169,7 +162,8 @@ fn none_if_empty(warnings: Vec<String>) -> Option<Vec<String>> {
     Some(warnings).filter(|warnings| !warnings.is_empty())
 }
 
-async fn update(
+/// `POST /services/{id}/update`
+pub async fn update(
     State(api): State<Api>,
     Path(id): Path<String>,
     query: Query,
@@ -211,12 +205,14 @@ async fn update(
     Ok(Json(json!({"Warnings": none_if_empty(response.warnings)})))
 }
 
-async fn remove(State(api): State<Api>, Path(service): Path<String>) -> Result<()> {
+/// `DELETE /services/{id}`
+pub async fn remove(State(api): State<Api>, Path(service): Path<String>) -> Result<()> {
     call!(api, remove_service, RemoveServiceRequest { service })?;
     Ok(())
 }
 
-async fn read_logs(
+/// `GET /services/{id}/logs`
+pub async fn read_logs(
     State(api): State<Api>,
     Extension(version): Extension<Version>,
     Path(id): Path<String>,

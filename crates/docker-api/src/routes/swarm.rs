@@ -4,11 +4,9 @@ mod settings;
 
 use std::time::Duration;
 
-use axum::Router;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Json;
-use axum::routing::{get, post};
 use serde_json::{Value, json};
 use swarm_api::{
     Cluster, GetClusterRequest, GetNodeRequest, GetUnlockKeyRequest, InfoRequest, InitRequest,
@@ -42,23 +40,12 @@ const ALREADY_IN_SWARM_MESSAGE: &str = "This node is already part of a swarm. Us
                                         leave\" to leave this swarm and join another one.";
 const NOT_IN_SWARM_MESSAGE: &str = "This node is not part of a swarm";
 
-/// Returns the `/swarm` routes.
-pub fn routes() -> Router<Api> {
-    Router::new()
-        .route("/swarm", get(inspect))
-        .route("/swarm/init", post(init))
-        .route("/swarm/join", post(join))
-        .route("/swarm/leave", post(leave))
-        .route("/swarm/update", post(update))
-        .route("/swarm/unlockkey", get(get_unlock_key))
-        .route("/swarm/unlock", post(unlock))
-}
-
 async fn fetch_cluster(api: &Api) -> Result<Cluster> {
     Ok(call!(api, get_cluster, GetClusterRequest {})?.cluster.unwrap_or_default())
 }
 
-async fn inspect(State(api): State<Api>) -> Result<Json<Value>> {
+/// `GET /swarm`
+pub async fn inspect(State(api): State<Api>) -> Result<Json<Value>> {
     Ok(Json(to_json(&fetch_cluster(&api).await?)))
 }
 
@@ -80,7 +67,8 @@ fn to_api_error(status: Status) -> Error {
     }
 }
 
-async fn init(State(api): State<Api>, mut body: Fields) -> Result<Json<Value>> {
+/// `POST /swarm/init`
+pub async fn init(State(api): State<Api>, mut body: Fields) -> Result<Json<Value>> {
     let mut changes = SettingsUpdate::parse(body.object("Spec")?)?;
     if body.flag("AutoLockManagers")? {
         changes.enable_autolock();
@@ -150,7 +138,8 @@ async fn apply_initial_settings(
     Ok(())
 }
 
-async fn join(State(api): State<Api>, mut body: Fields) -> Result<()> {
+/// `POST /swarm/join`
+pub async fn join(State(api): State<Api>, mut body: Fields) -> Result<()> {
     let request = JoinRequest {
         listen_addr: body.string("ListenAddr")?,
         advertise_addr: body.string("AdvertiseAddr")?,
@@ -166,7 +155,8 @@ async fn join(State(api): State<Api>, mut body: Fields) -> Result<()> {
     Ok(())
 }
 
-async fn leave(State(api): State<Api>, query: Query) -> Result<()> {
+/// `POST /swarm/leave`
+pub async fn leave(State(api): State<Api>, query: Query) -> Result<()> {
     if local_state(&api).await? == LocalState::Inactive {
         return Err(unavailable(NOT_IN_SWARM_MESSAGE));
     }
@@ -175,7 +165,8 @@ async fn leave(State(api): State<Api>, query: Query) -> Result<()> {
     Ok(())
 }
 
-async fn update(State(api): State<Api>, query: Query, body: Fields) -> Result<()> {
+/// `POST /swarm/update`
+pub async fn update(State(api): State<Api>, query: Query, body: Fields) -> Result<()> {
     let mut version = query.object_version("swarm")?;
     let changes = SettingsUpdate::parse(body)?;
     let mut spec = fetch_cluster(&api).await?.spec.unwrap_or_default();
@@ -201,12 +192,14 @@ async fn update(State(api): State<Api>, query: Query, body: Fields) -> Result<()
     Ok(())
 }
 
-async fn get_unlock_key(State(api): State<Api>) -> Result<Json<Value>> {
+/// `GET /swarm/unlockkey`
+pub async fn get_unlock_key(State(api): State<Api>) -> Result<Json<Value>> {
     let key = call!(api, get_unlock_key, GetUnlockKeyRequest {})?.unlock_key;
     Ok(Json(json!({ "UnlockKey": key })))
 }
 
-async fn unlock(State(api): State<Api>, mut body: Fields) -> Result<()> {
+/// `POST /swarm/unlock`
+pub async fn unlock(State(api): State<Api>, mut body: Fields) -> Result<()> {
     let key = body.string("UnlockKey")?;
     match local_state(&api).await? {
         LocalState::Locked => {}

@@ -1,36 +1,26 @@
 //! System endpoints: `/_ping`, `/version`, `/info`, `/system/df` and `/plugins`.
 
-mod df;
-mod info;
+pub mod df;
+pub mod info;
 
-use axum::Router;
 use axum::extract::State;
 use axum::http::{HeaderName, header};
 use axum::response::{IntoResponse, Json, Response};
-use axum::routing::get;
 use serde_json::{Value, json};
 use swarm_api::constraint::normalize_arch;
 use swarm_api::{InfoRequest, InfoResponse, LocalState, NodeRole};
 
 use crate::api::Api;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::query::{BOOL_VALUES, Query};
+use crate::route::Path;
 use crate::version::{MAX_VERSION, MIN_VERSION, server_version};
-
-/// Returns the system routes.
-pub fn routes() -> Router<Api> {
-    Router::new()
-        .route("/_ping", get(ping))
-        .route("/version", get(version))
-        .route("/info", get(info::info))
-        .route("/system/df", get(df::df))
-        .route("/plugins", get(plugins))
-}
 
 /// Builder version advertised to clients (BuildKit). Clients without BuildKit support use the classic builder.
 const BUILDER_VERSION: &str = "2";
 
-async fn ping(State(api): State<Api>) -> Response {
+/// `GET /_ping`
+pub async fn ping(State(api): State<Api>) -> Response {
     let membership = fetch_membership(&api).await;
     let state = match (local_state_name(&membership), is_manager(&membership)) {
         ("active", true) => "active/manager",
@@ -46,7 +36,8 @@ async fn ping(State(api): State<Api>) -> Response {
     (headers, "OK").into_response()
 }
 
-async fn version(State(api): State<Api>) -> Json<Value> {
+/// `GET /version`
+pub async fn version(State(api): State<Api>) -> Json<Value> {
     let system = api.system_info();
     let (engine_version, arch) =
         (server_version(&system.version), normalize_arch(std::env::consts::ARCH));
@@ -82,9 +73,14 @@ async fn version(State(api): State<Api>) -> Json<Value> {
 }
 
 /// Returns an empty list, because network, volume and log drivers are built in.
-async fn plugins(query: Query) -> Result<Json<Value>> {
+pub async fn plugins(query: Query) -> Result<Json<Value>> {
     query.filters(&["capability", "enabled"])?.validate(&[("enabled", BOOL_VALUES)])?;
     Ok(Json(json!([])))
+}
+
+/// `GET /plugins/{name}/json`
+pub async fn inspect_plugin(Path(name): Path<String>) -> Error {
+    Error::unsupported(&format!("GET /plugins/{name}/json"))
 }
 
 /// Returns the node's cluster membership, or the inactive state if the daemon does not respond.

@@ -1,9 +1,8 @@
 //! `/tasks`: current and past service tasks.
 
-use axum::extract::{Path, State};
+use axum::Extension;
+use axum::extract::State;
 use axum::response::{IntoResponse, Json, Response};
-use axum::routing::get;
-use axum::{Extension, Router};
 use futures::future::try_join;
 use serde_json::{Value, json};
 use swarm_api::volume_credentials::redact_task;
@@ -16,21 +15,15 @@ use crate::error::{Error, Result};
 use crate::list;
 use crate::logs::{self, LogQuery};
 use crate::query::{Filters, Query};
+use crate::route::Path;
 use crate::routes::services::fetch_networks;
 use crate::version::Version;
 
 const FILTERS: &[&str] =
     &["_up-to-date", "desired-state", "id", "label", "name", "node", "runtime", "service"];
 
-/// Returns the `/tasks` routes.
-pub fn routes() -> Router<Api> {
-    Router::new()
-        .route("/tasks", get(list))
-        .route("/tasks/{id}", get(inspect))
-        .route("/tasks/{id}/logs", get(read_logs))
-}
-
-async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
+/// `GET /tasks`
+pub async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
     let filters = query.filters(FILTERS)?;
     let runtimes = filters.values("runtime");
     if !runtimes.is_empty() && !runtimes.iter().any(|runtime| runtime == "container") {
@@ -73,12 +66,14 @@ async fn find(api: &Api, reference: &str) -> Result<Task> {
     Ok(task)
 }
 
-async fn inspect(State(api): State<Api>, Path(id): Path<String>) -> Result<Json<Value>> {
+/// `GET /tasks/{id}`
+pub async fn inspect(State(api): State<Api>, Path(id): Path<String>) -> Result<Json<Value>> {
     let (task, networks) = try_join(find(&api, &id), fetch_networks(&api)).await?;
     Ok(Json(to_json(&task, &networks)))
 }
 
-async fn read_logs(
+/// `GET /tasks/{id}/logs`
+pub async fn read_logs(
     State(api): State<Api>,
     Extension(version): Extension<Version>,
     Path(id): Path<String>,

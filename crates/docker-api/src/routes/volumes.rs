@@ -1,10 +1,8 @@
 //! `/volumes`: volumes on this node.
 
-use axum::Router;
-use axum::extract::{Path, State};
+use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Json;
-use axum::routing::{get, post};
 use serde_json::{Value, json};
 use swarm_api::{
     CreateVolumeRequest, ListVolumesRequest, RemoveVolumeRequest, Volume, mount, volume_credentials,
@@ -16,15 +14,7 @@ use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::fields::Fields;
 use crate::query::{BOOL_VALUES, Filters, Query, is_true};
-
-/// Returns the `/volumes` routes.
-pub fn routes() -> Router<Api> {
-    Router::new()
-        .route("/volumes", get(list))
-        .route("/volumes/create", post(create))
-        .route("/volumes/prune", post(prune))
-        .route("/volumes/{name}", get(inspect).delete(remove))
-}
+use crate::route::Path;
 
 /// Lists the volumes on this node.
 pub async fn list_volumes(api: &Api) -> Result<Vec<Volume>> {
@@ -38,7 +28,8 @@ pub async fn list_volumes(api: &Api) -> Result<Vec<Volume>> {
     Ok(volumes)
 }
 
-async fn list(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
+/// `GET /volumes`
+pub async fn list(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
     let filters = query.filters(&["dangling", "driver", "label", "name"])?;
     filters.validate(&[("dangling", BOOL_VALUES)])?;
     let mut volumes = list_volumes(&api).await?;
@@ -54,7 +45,8 @@ async fn list(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
     Ok(Json(json!({"Volumes": volumes, "Warnings": null})))
 }
 
-async fn inspect(State(api): State<Api>, Path(name): Path<String>) -> Result<Json<Value>> {
+/// `GET /volumes/{id}`
+pub async fn inspect(State(api): State<Api>, Path(name): Path<String>) -> Result<Json<Value>> {
     let volume = list_volumes(&api).await?.into_iter().find(|volume| volume.name == name);
     let not_found = || Error::not_found(format!("volume {name} not found"));
     Ok(Json(to_json(&volume.ok_or_else(not_found)?)))
@@ -81,13 +73,15 @@ fn anonymous_name() -> String {
     rand::random::<[u128; 2]>().map(|half| format!("{half:032x}")).concat()
 }
 
-async fn create(State(api): State<Api>, body: Fields) -> Result<(StatusCode, Json<Value>)> {
+/// `POST /volumes/create`
+pub async fn create(State(api): State<Api>, body: Fields) -> Result<(StatusCode, Json<Value>)> {
     let response = api.client().volumes().create_volume(parse_request(body)?).await?;
     let volume = response.into_inner().volume.unwrap_or_default();
     Ok((StatusCode::CREATED, Json(to_json(&volume))))
 }
 
-async fn remove(
+/// `DELETE /volumes/{id}`
+pub async fn remove(
     State(api): State<Api>,
     Path(name): Path<String>,
     query: Query,
@@ -107,7 +101,7 @@ fn to_api_error(status: Status) -> Error {
 }
 
 /// Removes unused volumes. Named volumes are removed only with the `all` filter.
-async fn prune(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
+pub async fn prune(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
     let filters = query.filters(&["all", "label", "label!"])?;
     let (mut removed, mut reclaimed) = (Vec::new(), 0_u64);
     for volume in

@@ -3,7 +3,7 @@
 use std::io;
 
 use axum::body::{Body, Bytes};
-use axum::extract::{Path, Request, State};
+use axum::extract::{Request, State};
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderName, StatusCode};
 use axum::response::{IntoResponse, Json, Response};
@@ -19,6 +19,7 @@ use super::find;
 use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::query::Query;
+use crate::route::Path;
 
 /// Response header with the metadata of the requested path.
 const PATH_STAT_HEADER: HeaderName = HeaderName::from_static("x-docker-container-path-stat");

@@ -2,7 +2,7 @@
 
 use axum::Extension;
 use axum::body::Bytes;
-use axum::extract::{Path, Request, State};
+use axum::extract::{Request, State};
 use axum::response::Response;
 use futures::{Stream, StreamExt, stream};
 use hyper::upgrade::Upgraded;
@@ -22,6 +22,7 @@ use crate::error::{Error, Result};
 use crate::hijack::UpgradeRequest;
 use crate::logs::LogFormat;
 use crate::query::Query;
+use crate::route::Path;
 use crate::version::Version;
 
 /// Size of the stdin buffer in bytes.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use axum::extract::{Path, State};
+use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Json;
 use serde_json::{Value, json};
@@ -17,6 +17,7 @@ use crate::container_spec::{parse_resources, parse_restart_policy, validate_name
 use crate::error::{Error, Result};
 use crate::fields::Fields;
 use crate::query::{Filters, Query};
+use crate::route::Path;
 
 /// `POST /containers/{id}/start`: returns 304 if the container is already running.
 pub async fn start(State(api): State<Api>, Path(id): Path<String>) -> Result<StatusCode> {
@@ -180,13 +181,14 @@ pub fn terminal_size(query: &Query) -> Result<TerminalSize> {
 /// `DELETE /containers/{id}/{alias}`: removes a link. Link names are prefixed with the name of the owning container.
 pub async fn remove_link(
     State(api): State<Api>,
-    Path((id, alias)): Path<(String, String)>,
+    Path(name): Path<String>,
     query: Query,
 ) -> Result<StatusCode> {
+    let (id, alias) = name.split_once('/').unwrap_or_default();
     if !query.flag("link") {
         return Err(Error::not_found(format!("No such container: {id}/{alias}")));
     }
-    api.containers().unlink(&find(&api, &id)?.id, &alias).await?;
+    api.containers().unlink(&find(&api, id)?.id, alias).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -1,7 +1,7 @@
 //! `POST /containers/{id}/port-forward?port=N`: connects to a port inside a container. This endpoint is an extension of
 //! the Docker API, which `swarmctl` calls once per forwarded connection.
 
-use axum::extract::{Path, Request, State};
+use axum::extract::{Request, State};
 use axum::response::Response;
 use tokio::io::copy_bidirectional;
 
@@ -10,6 +10,7 @@ use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::hijack::UpgradeRequest;
 use crate::query::Query;
+use crate::route::Path;
 
 /// Responds once the container has accepted the connection, then copies data in both directions.
 pub async fn connect(

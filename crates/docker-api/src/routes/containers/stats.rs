@@ -5,7 +5,7 @@ use std::process::Output;
 use std::time::{Duration, SystemTime};
 
 use axum::body::{Body, Bytes};
-use axum::extract::{Path, State};
+use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Json, Response};
 use futures::stream;
@@ -22,6 +22,7 @@ use super::find;
 use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::query::Query;
+use crate::route::Path;
 
 /// Interval between streamed samples. Clients compute rates from consecutive samples.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);

@@ -1,7 +1,7 @@
 //! `POST /containers/{id}/wait`: waits for a container to exit and returns its exit code.
 
 use axum::body::Bytes;
-use axum::extract::{Path, State};
+use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use futures::stream;
@@ -12,6 +12,7 @@ use super::find;
 use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::query::Query;
+use crate::route::Path;
 
 /// Sends the response headers immediately, because clients block until they receive them.
 pub async fn wait(

@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::time::SystemTime;
 
-use axum::extract::{Path, State};
+use axum::extract::State;
 use axum::response::Json;
 use serde_json::{Value, json};
 use swarm_api::time::unix_nanos;
@@ -15,6 +15,7 @@ use crate::api::Api;
 use crate::audit::AuditHandle;
 use crate::error::Result;
 use crate::query::{BOOL_VALUES, Query, is_true};
+use crate::route::Path;
 
 /// Returns the IDs of the images that containers use.
 fn used_images(api: &Api) -> HashSet<String> {
