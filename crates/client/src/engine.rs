@@ -1,130 +1,157 @@
-//! Access to the Docker Engine API of any node. Each HTTP request uses its own connection, tunneled through the messages
-//! of one gRPC stream.
+//! Client for the Docker Engine API of the connected node, or of another node through a manager.
+//!
+//! [`Engine`] has a typed method for each common call, and [`Engine::get`], [`Engine::post`] and [`Engine::delete`] for the rest.
+
+mod container;
+mod error;
+mod image;
+mod json;
+mod system;
+mod tunnel;
 
 use std::io;
-use std::pin::Pin;
-use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use futures::{StreamExt, TryStreamExt, stream};
-use http_body::Body;
-use hyper::body::Incoming;
-use hyper::client::conn::http1;
-use hyper::{Request, Response};
+use futures::{Stream, TryStreamExt};
+use http_body_util::{BodyExt, Empty, Full, StreamBody};
+use hyper::body::{Frame, Incoming};
+use hyper::header::{CONNECTION, CONTENT_TYPE, HOST, HeaderValue, UPGRADE};
+use hyper::http::request::Builder;
+use hyper::upgrade::Upgraded;
+use hyper::{Method, Request, Response};
 use hyper_util::rt::TokioIo;
-use swarm_api::EngineChunk;
-use swarm_api::engine_proxy_client::EngineProxyClient;
-use swarm_api::node_engine_client::NodeEngineClient;
-use tokio::io::{AsyncRead, AsyncWrite, join};
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
-use tokio_util::io::StreamReader;
-use tokio_util::sync::PollSender;
-use tonic::{Status, Streaming};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use swarm_docker_types::response::ErrorResponse;
 
-use crate::{Client, Transport};
+use crate::Client;
 
-/// Number of messages buffered for a slow reader before writes block.
-const QUEUE_CAPACITY: usize = 8;
-/// Maximum payload of a message, in bytes. Well below the message size limit, and large enough to amortize the
-/// per-message overhead.
-const MAX_CHUNK_SIZE: usize = 64 << 10;
+pub use container::PendingWait;
+pub use error::EngineError;
+pub use json::{Document, read_json, read_json_lines};
+pub use tunnel::{ChunkWriter, TunnelError, chunk_reader, chunk_writer};
 
-/// Error returned when an Engine API request receives no response.
-#[derive(Debug, thiserror::Error)]
-pub enum EngineError {
-    /// The connection to the node could not be established. Use [`Client::classify_error`] for details.
-    #[error("{}", .0.message())]
-    Connect(Status),
-    /// The connection was closed before the response arrived.
-    #[error("the connection to the node was closed before a response was received: {0}")]
-    ConnectionLost(#[from] hyper::Error),
+type Result<T> = std::result::Result<T, EngineError>;
+
+/// Query parameters, as pairs of name and value.
+pub type Query<'q> = [(&'q str, &'q str)];
+
+/// Characters to percent-encode: all except the unreserved set (RFC 3986, section 2.3).
+const ENCODE_SET: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
+/// Request body.
+pub type Body = http_body_util::combinators::UnsyncBoxBody<Bytes, io::Error>;
+
+/// Client for the engine of one node. Clones refer to the same engine.
+#[derive(Clone)]
+pub struct Engine {
+    client: Client,
+    /// Node ID or name. `None` selects the node that `client` is connected to.
+    node: Option<String>,
 }
 
-impl Client {
-    /// Sends a request to the Engine API of `node` (an ID or name), or of the connected daemon if `node` is `None`. The
-    /// response may be streamed or upgraded.
-    pub async fn send_engine_request<B>(
-        &self,
-        node: Option<&str>,
-        request: Request<B>,
-    ) -> Result<Response<Incoming>, EngineError>
-    where
-        B: Body<Data: Send, Error: Into<Box<dyn std::error::Error + Send + Sync>>>,
-        B: Send + Unpin + 'static,
-    {
-        let connection = self.connect_engine(node).await.map_err(EngineError::Connect)?;
-        let (mut sender, driver) = http1::handshake(TokioIo::new(connection)).await?;
-        // The task exits when the response is complete or the last handle to the upgraded connection is dropped.
-        tokio::spawn(driver.with_upgrades());
-        Ok(sender.send_request(request).await?)
+/// Builds a percent-encoded request path from segments and query parameters.
+pub fn api_path(segments: &[&str], parameters: &Query<'_>) -> String {
+    let encode = |text| utf8_percent_encode(text, ENCODE_SET);
+    let mut path = String::new();
+    for segment in segments {
+        path += &format!("/{}", encode(segment));
+    }
+    for (index, (name, value)) in parameters.iter().enumerate() {
+        let separator = if index == 0 { '?' } else { '&' };
+        path += &format!("{separator}{name}={}", encode(value));
+    }
+    path
+}
+
+/// Returns an empty request body.
+pub fn empty_body() -> Body {
+    Empty::new().map_err(|never| match never {}).boxed_unsync()
+}
+
+/// Wraps a stream of chunks as a request body.
+pub fn stream_body(chunks: impl Stream<Item = io::Result<Bytes>> + Send + 'static) -> Body {
+    StreamBody::new(chunks.map_ok(Frame::data)).boxed_unsync()
+}
+
+impl Engine {
+    /// Creates a client for `node`, or for the connected node if `None`.
+    pub fn new(client: &Client, node: Option<&str>) -> Self {
+        Self { client: client.clone(), node: node.map(str::to_owned) }
     }
 
-    async fn connect_engine(
-        &self,
-        node: Option<&str>,
-    ) -> Result<impl AsyncRead + AsyncWrite + Unpin + Send + use<>, Status> {
-        let (writer, messages) = chunk_writer();
-        let response = match node {
-            None => NodeEngineClient::new(self.transport.clone()).connect_engine(messages).await,
-            Some(node) => {
-                let first = EngineChunk { node: node.to_owned(), ..EngineChunk::default() };
-                let messages = stream::iter([first]).chain(messages);
-                self.engine_proxy().connect_engine(messages).await
+    /// Sends a request. Returns [`EngineError::Rejected`] for 4xx and 5xx responses.
+    pub async fn send(&self, mut request: Request<Body>) -> Result<Response<Incoming>> {
+        request.headers_mut().insert(HOST, HeaderValue::from_static("node"));
+        let response = match self.client.send_engine_request(self.node.as_deref(), request).await {
+            Ok(response) => response,
+            Err(TunnelError::Connect(status)) => {
+                return Err(self.client.classify_error(status).await.into());
             }
+            Err(TunnelError::ConnectionLost(_)) => return Err(EngineError::ConnectionLost),
         };
-        Ok(join(chunk_reader(response?.into_inner()), writer))
+        let status = response.status();
+        if !status.is_client_error() && !status.is_server_error() {
+            return Ok(response);
+        }
+        let (message, exit_code) = match read_json(response).await {
+            Ok(ErrorResponse { message, exit_code }) => (message, exit_code),
+            Err(_) => (format!("engine returned {status} without an error message"), None),
+        };
+        let exit_code = exit_code.and_then(|code| u8::try_from(code).ok());
+        Err(EngineError::Rejected { status, message, exit_code })
     }
 
-    /// Returns a client for the proxy to other nodes' Engine APIs.
-    pub fn engine_proxy(&self) -> EngineProxyClient<Transport> {
-        EngineProxyClient::new(self.transport.clone())
+    /// Sends a request without a body and returns the response, which may be streamed.
+    pub async fn request(&self, method: Method, path: String) -> Result<Response<Incoming>> {
+        self.send(Request::builder().method(method).uri(path).body(empty_body())?).await
+    }
+
+    /// Sends a GET request and decodes the response.
+    pub async fn get<T: DeserializeOwned>(&self, path: String) -> Result<T> {
+        read_json(self.request(Method::GET, path).await?).await
+    }
+
+    /// Sends a POST request and decodes the response. Use `()` for an empty request or response body.
+    pub async fn post<T: DeserializeOwned>(
+        &self,
+        path: String,
+        body: &impl Serialize,
+    ) -> Result<T> {
+        read_json(self.send(with_json(Request::post(path), body)?).await?).await
+    }
+
+    /// Sends a DELETE request and decodes the response. Use `()` for an empty response.
+    pub async fn delete<T: DeserializeOwned>(&self, path: String) -> Result<T> {
+        read_json(self.request(Method::DELETE, path).await?).await
+    }
+
+    /// Upgrades the connection to a raw stream, as used by attach and exec.
+    pub async fn upgrade(&self, path: String, body: &impl Serialize) -> Result<TokioIo<Upgraded>> {
+        let request = Request::post(path).header(CONNECTION, "Upgrade").header(UPGRADE, "tcp");
+        let mut response = self.send(with_json(request, body)?).await?;
+        let upgraded = hyper::upgrade::on(&mut response).await;
+        upgraded.map(TokioIo::new).map_err(|_| EngineError::ConnectionLost)
     }
 }
 
-/// Adapts a stream of received messages to an [`AsyncRead`].
-pub fn chunk_reader(messages: Streaming<EngineChunk>) -> impl AsyncRead + Unpin + Send {
-    let bytes = messages.map_ok(|message| message.data);
-    StreamReader::new(Box::pin(bytes.map_err(stream_error)))
+/// Completes a request with a JSON body.
+fn with_json(request: Builder, body: &impl Serialize) -> Result<Request<Body>> {
+    let bytes = Full::from(serde_json::to_vec(body)?).map_err(|never| match never {});
+    Ok(request.header(CONTENT_TYPE, "application/json").body(bytes.boxed_unsync())?)
 }
 
-/// Converts the status of an aborted stream to an I/O error.
-fn stream_error(status: Status) -> io::Error {
-    match std::error::Error::source(&status) {
-        Some(_) => io::Error::new(io::ErrorKind::ConnectionAborted, "the connection was aborted"),
-        None => io::Error::other(status.message().to_owned()),
-    }
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-/// Returns a writer and the stream of messages that it produces. The stream finishes when the writer is shut down.
-pub fn chunk_writer() -> (ChunkWriter, ReceiverStream<EngineChunk>) {
-    let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
-    (ChunkWriter(PollSender::new(sender)), ReceiverStream::new(receiver))
-}
-
-/// A writer that splits its input into [`EngineChunk`] messages.
-pub struct ChunkWriter(PollSender<EngineChunk>);
-
-impl AsyncWrite for ChunkWriter {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        let closed = |_| io::Error::from(io::ErrorKind::BrokenPipe);
-        ready!(self.0.poll_reserve(cx)).map_err(closed)?;
-        let chunk = &bytes[..bytes.len().min(MAX_CHUNK_SIZE)];
-        let data = Bytes::copy_from_slice(chunk);
-        self.0.send_item(EngineChunk { data, ..EngineChunk::default() }).map_err(closed)?;
-        Poll::Ready(Ok(chunk.len()))
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.0.close();
-        Poll::Ready(Ok(()))
+    #[test]
+    fn percent_encodes_segments_and_parameters() {
+        assert_eq!(api_path(&["containers", "web.1", "json"], &[]), "/containers/web.1/json");
+        assert_eq!(
+            api_path(&["containers", "a/../b?c"], &[("t", "5"), ("signal", "a&b")]),
+            "/containers/a%2F..%2Fb%3Fc?t=5&signal=a%26b"
+        );
     }
 }

@@ -1,8 +1,8 @@
-//! Errors from control API calls. Callers match on the variant and format their own user-facing message.
+//! Errors from control API calls.
 
 use std::io;
 
-use swarm_api::{InfoResponse, LocalState, NodeRole};
+use swarm_api::{ErrorReason, InfoResponse, LocalState, NodeRole};
 use tonic::{Code, Status};
 
 /// Error returned by a failed call.
@@ -12,10 +12,10 @@ pub enum CallError {
     #[error("{}", .0.message())]
     Rejected(Status),
     /// The node cannot serve cluster requests, and retrying will not help. The node information contains the reason.
-    #[error("this node is not an active manager")]
+    #[error("{}", not_manager_message(.0))]
     NotManager(Box<InfoResponse>),
     /// The cluster has no leader, or the leader did not respond in time.
-    #[error("the cluster has no leader: {}", .0.message())]
+    #[error("{}", no_leader_message(.0))]
     NoLeader(Status),
     /// The daemon is not responding on its socket.
     #[error("the connection to the daemon was lost")]
@@ -33,6 +33,48 @@ impl CallError {
             Some(info) if !can_serve(&info) => Self::NotManager(Box::new(info)),
             Some(_) if is_transient(&status) => Self::NoLeader(status),
             Some(_) => Self::Rejected(status),
+        }
+    }
+}
+
+/// Formats the reason for the missing leader in parentheses, or returns an empty string.
+pub fn format_cause(status: &Status) -> String {
+    let cause = match ErrorReason::from_status(status) {
+        ErrorReason::NoLeader => ErrorReason::cause(status),
+        _ => status.message().to_owned(),
+    };
+    if cause.is_empty() { cause } else { format!(" ({cause})") }
+}
+
+fn no_leader_message(status: &Status) -> String {
+    let cause = format_cause(status);
+    format!(
+        "the cluster has no leader{cause}: a majority of managers must be running and able to \
+         reach each other; run 'swarmctl info' to list them"
+    )
+}
+
+/// Returns the reason that this node cannot serve cluster requests.
+fn not_manager_message(info: &InfoResponse) -> String {
+    let cause = match info.error.as_str() {
+        "" => String::new(),
+        error => format!(": {error}"),
+    };
+    match info.state() {
+        LocalState::Inactive => {
+            "this node is not part of a cluster: create one with 'swarmctl init' or join one \
+             with 'swarmctl join --token TOKEN ADDR'"
+                .into()
+        }
+        LocalState::Joining => format!("this node is still joining the cluster{cause}"),
+        LocalState::Locked => info.error.clone(),
+        LocalState::InCluster if info.role() == NodeRole::Worker => format!(
+            "this node is a worker: run this command on a manager, or promote this node from a \
+             manager with 'swarmctl node promote {}'",
+            info.hostname
+        ),
+        LocalState::Error | LocalState::InCluster => {
+            format!("this node cannot participate in the cluster{cause}")
         }
     }
 }
@@ -84,6 +126,28 @@ mod tests {
         for status in [Status::internal("x"), Status::unknown("x"), Status::aborted("x")] {
             assert!(!is_transient(&status), "{status:?}");
         }
+    }
+
+    #[test]
+    fn non_manager_error_includes_hint() {
+        let mut info = InfoResponse { hostname: "w1".into(), ..InfoResponse::default() };
+        assert!(not_manager_message(&info).contains("swarmctl init"));
+        info.state = LocalState::InCluster.into();
+        assert!(not_manager_message(&info).contains("node promote w1"));
+    }
+
+    #[test]
+    fn no_leader_message_includes_cause() {
+        let no_leader = |cause: &str| {
+            ErrorReason::NoLeader.status(Code::Unavailable, format!("none: {cause}"), cause)
+        };
+        let message = no_leader_message(&no_leader("m2 is unreachable"));
+        assert!(
+            message.starts_with("the cluster has no leader (m2 is unreachable): "),
+            "{message}"
+        );
+        let message = no_leader_message(&no_leader(""));
+        assert!(message.starts_with("the cluster has no leader: "), "{message}");
     }
 
     #[test]

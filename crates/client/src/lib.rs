@@ -1,7 +1,7 @@
 //! Client library for `swarmd`, over its Unix socket or a caller-supplied connection to a remote daemon.
 //!
 //! [`Client`] has one accessor per gRPC service. Control API requests use [`Client::call`], which retries across leader
-//! changes with a single request ID. Failures are reported as [`CallError`], and the caller formats them for the user.
+//! changes with a single request ID. Failures are reported as [`CallError`].
 #![forbid(unsafe_code)]
 
 mod call;
@@ -35,7 +35,7 @@ use tower::util::BoxCloneSyncService;
 use tower::{Service, ServiceExt};
 
 pub use call::{Control, RequestIdInterceptor};
-pub use error::{CallError, is_transient};
+pub use error::{CallError, format_cause, is_transient};
 
 /// Maximum response size in bytes, large enough for lists of tens of thousands of tasks.
 const MAX_MESSAGE_SIZE: usize = 256 << 20;

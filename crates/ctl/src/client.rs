@@ -7,9 +7,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Error, Result, anyhow};
-use swarm_api::{ErrorReason, InfoRequest, InfoResponse, LocalState, NodeRole};
+use swarm_api::{InfoRequest, InfoResponse};
 pub(crate) use swarm_client::call;
-use swarm_client::{CallError, Control, is_transient};
+use swarm_client::{CallError, Control, format_cause, is_transient};
 use tokio::net::UnixStream;
 use tonic::{Response, Status};
 
@@ -130,8 +130,7 @@ impl Client {
     fn convert_error(&self, error: CallError) -> Error {
         match error {
             CallError::Rejected(status) => DaemonError::from(status).into(),
-            CallError::NotManager(info) => anyhow!(not_manager_message(&info)),
-            CallError::NoLeader(status) => no_leader_error(&status),
+            CallError::NotManager(_) | CallError::NoLeader(_) => error.into(),
             CallError::ConnectionLost => {
                 anyhow!("lost connection to swarmd at {}: is the daemon still running?", self.host)
             }
@@ -152,48 +151,6 @@ fn report_retry(error: &CallError) {
         }
         _ => "waiting for swarmd to respond".to_owned(),
     });
-}
-
-/// Formats the reason for the missing leader in parentheses, or returns an empty string.
-fn format_cause(status: &Status) -> String {
-    let cause = match ErrorReason::from_status(status) {
-        ErrorReason::NoLeader => ErrorReason::cause(status),
-        _ => status.message().to_owned(),
-    };
-    if cause.is_empty() { cause } else { format!(" ({cause})") }
-}
-
-fn no_leader_error(status: &Status) -> Error {
-    let cause = format_cause(status);
-    anyhow!(
-        "the cluster has no leader{cause}: a majority of managers must be running and able to \
-         reach each other; run 'swarmctl info' to list them"
-    )
-}
-
-/// Returns the reason that this node cannot serve cluster requests.
-fn not_manager_message(info: &InfoResponse) -> String {
-    let cause = match info.error.as_str() {
-        "" => String::new(),
-        error => format!(": {error}"),
-    };
-    match info.state() {
-        LocalState::Inactive => {
-            "this node is not part of a cluster: create one with 'swarmctl init' or join one \
-             with 'swarmctl join --token TOKEN ADDR'"
-                .into()
-        }
-        LocalState::Joining => format!("this node is still joining the cluster{cause}"),
-        LocalState::Locked => info.error.clone(),
-        LocalState::InCluster if info.role() == NodeRole::Worker => format!(
-            "this node is a worker: run this command on a manager, or promote this node from a \
-             manager with 'swarmctl node promote {}'",
-            info.hostname
-        ),
-        LocalState::Error | LocalState::InCluster => {
-            format!("this node cannot participate in the cluster{cause}")
-        }
-    }
 }
 
 /// Returns whether the call failed because no daemon is listening on the socket.
@@ -225,31 +182,7 @@ pub fn into_local_response<T>(result: Result<Response<T>, Status>) -> Result<T> 
 
 #[cfg(test)]
 mod tests {
-    use tonic::Code;
-
     use super::*;
-
-    #[test]
-    fn non_manager_error_includes_hint() {
-        let mut info = InfoResponse { hostname: "w1".into(), ..InfoResponse::default() };
-        assert!(not_manager_message(&info).contains("swarmctl init"));
-        info.state = LocalState::InCluster.into();
-        assert!(not_manager_message(&info).contains("node promote w1"));
-    }
-
-    #[test]
-    fn no_leader_error_includes_cause() {
-        let no_leader = |cause: &str| {
-            ErrorReason::NoLeader.status(Code::Unavailable, format!("none: {cause}"), cause)
-        };
-        let message = no_leader_error(&no_leader("m2 is unreachable")).to_string();
-        assert!(
-            message.starts_with("the cluster has no leader (m2 is unreachable): "),
-            "{message}"
-        );
-        let message = no_leader_error(&no_leader("")).to_string();
-        assert!(message.starts_with("the cluster has no leader: "), "{message}");
-    }
 
     #[tokio::test]
     async fn reports_missing_daemon() {

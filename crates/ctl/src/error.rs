@@ -8,6 +8,8 @@ use std::process::ExitCode;
 
 use anyhow::{Error, Result};
 use clap::error::{ContextKind, ContextValue};
+use hyper::StatusCode;
+use swarm_client::engine::EngineError;
 use tonic::Code;
 
 /// Exit code after SIGINT, following shell convention.
@@ -72,6 +74,11 @@ pub fn terminated() -> Error {
 /// Returns whether the daemon reported that the object does not exist.
 pub fn is_not_found(error: &Error) -> bool {
     error.downcast_ref::<DaemonError>().is_some_and(|error| error.code == Code::NotFound)
+}
+
+/// Returns whether an engine rejected a request with this status.
+pub fn has_status(error: &Error, status: StatusCode) -> bool {
+    error.downcast_ref::<EngineError>().is_some_and(|error| error.status() == Some(status))
 }
 
 /// Returns whether the daemon reported that the object is in use, for example by a service.

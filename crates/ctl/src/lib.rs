@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 mod age;
+mod archive;
 mod cli;
 mod client;
 mod commands;
@@ -12,11 +13,12 @@ mod completion;
 mod connection;
 mod dry_run;
 mod endpoint;
-mod engine;
 pub mod error;
+mod fan_out;
 mod filter;
 mod input;
 mod inspect;
+mod json_progress;
 mod labels;
 mod listing;
 mod output;

@@ -4,9 +4,9 @@ mod hints;
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Json, Response};
-use serde_json::json;
 use swarm_api::{InfoResponse, LocalState, NodeRole, sanitize};
 use swarm_client::CallError;
+use swarm_docker_types::response::ErrorResponse;
 use swarm_engine::EngineError;
 use swarm_image::ImageError;
 use swarm_reference::ImageRefError;
@@ -210,10 +210,8 @@ fn not_manager_message(info: &InfoResponse) -> String {
 
 impl IntoResponse for Error {
     fn into_response(self) -> Response {
-        let mut body = json!({ "message": sanitize::error_message(&self) });
-        if let Some(code) = self.exit_code {
-            body["exitCode"] = json!(code);
-        }
+        let body =
+            ErrorResponse { message: sanitize::error_message(&self), exit_code: self.exit_code };
         (self.status, Json(body)).into_response()
     }
 }

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant, SystemTime};
 
 use axum::http::StatusCode;
 use parking_lot::Mutex;
-use serde_json::{Value, json};
 use swarm_api::detach_keys::DetachKeys;
 use swarm_api::time::unix_nanos;
+use swarm_docker_types::exec::{ExecInspect, ProcessConfig};
 use swarm_engine::{Command, SessionTerminal, TerminalSize};
 
 use crate::error::{Error, Result};
@@ -169,7 +169,7 @@ impl Exec {
 
     /// Returns the response for `GET /exec/{id}/json`. The shim does not report the PID, so it is always 0, which Docker
     /// uses when there is no process.
-    pub fn inspect(&self) -> Value {
+    pub fn inspect(&self) -> ExecInspect {
         let ExecConfig { container, command, has_terminal, stdin, stdout, stderr, .. } =
             &self.config;
         let (entrypoint, arguments) =
@@ -179,30 +179,32 @@ impl Exec {
             State::Running(_) => (true, None),
             State::Exited(code, _) => (false, Some(code)),
         };
-        json!({
-            "ID": self.id,
-            "Running": is_running,
-            "ExitCode": code,
-            "ProcessConfig": {
-                "tty": has_terminal,
-                "entrypoint": entrypoint,
-                "arguments": arguments,
-                "privileged": command.privileged,
-                "user": command.user.as_deref().unwrap_or_default(),
+        ExecInspect {
+            id: self.id.clone(),
+            running: is_running,
+            exit_code: code,
+            process_config: ProcessConfig {
+                tty: *has_terminal,
+                entrypoint: entrypoint.to_owned(),
+                arguments: arguments.to_vec(),
+                privileged: command.privileged,
+                user: command.user.clone().unwrap_or_default(),
             },
-            "OpenStdin": stdin,
-            "OpenStderr": stderr,
-            "OpenStdout": stdout,
-            "CanRemove": code.is_some(),
-            "ContainerID": container,
-            "DetachKeys": self.config.detach_keys,
-            "Pid": 0,
-        })
+            open_stdin: *stdin,
+            open_stderr: *stderr,
+            open_stdout: *stdout,
+            can_remove: code.is_some(),
+            container_id: container.clone(),
+            detach_keys: self.config.detach_keys.clone(),
+            pid: 0,
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
 
     #[test]
@@ -212,14 +214,14 @@ mod tests {
         let command = Command { args, ..Command::default() };
         let id = execs.create(ExecConfig { command, ..ExecConfig::default() }, None).unwrap();
         let exec = execs.get(&id).unwrap();
-        assert_eq!(exec.inspect()["ExitCode"], Value::Null);
+        assert_eq!(json!(exec.inspect())["ExitCode"], Value::Null);
         exec.mark_running().unwrap();
-        assert_eq!(exec.inspect()["Running"], true);
+        assert_eq!(json!(exec.inspect())["Running"], true);
         assert_eq!(exec.mark_running().unwrap_err().status, StatusCode::CONFLICT);
         assert!(exec.resize(TerminalSize::default()).is_err());
         exec.mark_exited(3);
         assert!(exec.mark_running().unwrap_err().message.ends_with("has already run"));
-        let actual = execs.get(&id).unwrap().inspect();
+        let actual = json!(execs.get(&id).unwrap().inspect());
         assert_eq!((&actual["ExitCode"], &actual["Running"]), (&json!(3), &json!(false)));
         assert_eq!(actual["ProcessConfig"]["arguments"], json!(["-l"]));
         assert_eq!(execs.get("x").unwrap_err().status, StatusCode::NOT_FOUND);

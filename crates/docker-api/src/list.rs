@@ -34,6 +34,14 @@ pub fn write_json(buffer: &mut Vec<u8>, value: &impl Serialize) {
     debug_assert!(result.is_ok(), "{result:?}");
 }
 
+/// Serializes `value` as one line of a stream. `terminator` ends the line.
+pub fn json_line(value: &impl Serialize, terminator: &str) -> Bytes {
+    let mut line = Vec::new();
+    write_json(&mut line, value);
+    line.extend_from_slice(terminator.as_bytes());
+    line.into()
+}
+
 fn serialize_chunks<T>(
     items: Vec<T>,
     mut write_item: impl FnMut(T, &mut Vec<u8>),

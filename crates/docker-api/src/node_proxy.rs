@@ -12,9 +12,9 @@ use axum::response::Response;
 use hyper::upgrade::{OnUpgrade, on};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
-use serde_json::Value;
 use swarm_api::FindTaskContainerRequest;
-use swarm_client::engine::EngineError;
+use swarm_client::engine::TunnelError;
+use swarm_docker_types::response::IdResponse;
 use tokio::io::copy_bidirectional;
 
 use crate::api::Api;
@@ -85,8 +85,8 @@ impl NodeProxy {
         request.headers_mut().entry(HOST).or_insert(HeaderValue::from_static("node"));
         let mut response = match api.client().send_engine_request(Some(node), request).await {
             Ok(response) => response,
-            Err(EngineError::Connect(status)) => return Err(api.convert_status(status).await),
-            Err(error @ EngineError::ConnectionLost(_)) => {
+            Err(TunnelError::Connect(status)) => return Err(api.convert_status(status).await),
+            Err(error @ TunnelError::ConnectionLost(_)) => {
                 return Err(Error::new(StatusCode::BAD_GATEWAY, error.to_string()));
             }
         };
@@ -108,13 +108,12 @@ impl NodeProxy {
         let bad_gateway =
             |error: axum::Error| Error::new(StatusCode::BAD_GATEWAY, error.to_string());
         let body = to_bytes(body, MAX_EXEC_RESPONSE_SIZE).await.map_err(bad_gateway)?;
-        let json: Value = serde_json::from_slice(&body).unwrap_or_default();
-        if let Some(id) = json["Id"].as_str() {
+        if let Ok(IdResponse { id }) = serde_json::from_slice(&body) {
             let mut execs = self.exec_nodes.lock();
             if execs.len() >= MAX_TRACKED_EXECS {
                 execs.pop_front();
             }
-            execs.push_back((id.to_owned(), node.to_owned()));
+            execs.push_back((id, node.to_owned()));
         }
         Ok(Response::from_parts(head, Body::from(body)))
     }

@@ -8,7 +8,9 @@
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use serde_json::{Value, json};
+use serde_json::json;
+use swarm_docker_types::container::ContainerInspect;
+use swarm_docker_types::image::ImageInspect;
 use swarm_engine::{ContainerState, Owner};
 
 use crate::api::Api;
@@ -47,41 +49,31 @@ impl Api {
 }
 
 /// Redacts the inspect response of a standalone container.
-pub fn container_inspect(inspect: &mut Value) {
-    redact_config(inspect);
-    for (pointer, empty) in [
-        ("/Path", json!("")),
-        ("/Args", json!([])),
-        // The error and health log may contain the command or its output.
-        ("/State/Error", json!("")),
-        ("/State/Health/Log", json!([])),
-        // Mounts and log options are stored as sent by the client, so keys that hold credentials may have any
-        // capitalization. Remove them entirely. The top-level `Mounts` has no options and is not redacted.
-        ("/HostConfig/Mounts", json!([])),
-        ("/HostConfig/LogConfig/Config", json!({})),
-    ] {
-        replace_if_present(inspect, pointer, empty);
+pub fn container_inspect(inspect: &mut ContainerInspect) {
+    let ContainerInspect { config, state, .. } = inspect;
+    (config.env, config.cmd, config.entrypoint) = (Vec::new(), None, None);
+    config.healthcheck.iter_mut().for_each(|check| check.test.clear());
+    // The error and health log may contain the command or its output.
+    state.error.clear();
+    state.health.iter_mut().for_each(|health| health.log.clear());
+    inspect.path.clear();
+    inspect.args.clear();
+    // Mounts and log options are stored as sent by the client, so keys that hold credentials may have any
+    // capitalization. Remove them entirely. The top-level `Mounts` has no options and is not redacted.
+    for (pointer, empty) in [("/Mounts", json!([])), ("/LogConfig/Config", json!({}))] {
+        if let Some(value) = inspect.host_config.pointer_mut(pointer) {
+            *value = empty;
+        }
     }
 }
 
 /// Redacts the inspect response of an image, which may have been committed from a standalone container.
-pub fn image_inspect(inspect: &mut Value) {
-    redact_config(inspect);
-    replace_if_present(inspect, "/ContainerConfig", json!({}));
-}
-
-/// Removes the environment and all command lines from `Config`.
-fn redact_config(inspect: &mut Value) {
-    replace_if_present(inspect, "/Config/Env", json!([]));
-    for key in ["Cmd", "Entrypoint", "OnBuild", "Healthcheck/Test"] {
-        replace_if_present(inspect, &format!("/Config/{key}"), Value::Null);
-    }
-}
-
-fn replace_if_present(document: &mut Value, pointer: &str, replacement: Value) {
-    if let Some(value) = document.pointer_mut(pointer) {
-        *value = replacement;
-    }
+pub fn image_inspect(inspect: &mut ImageInspect) {
+    let config = &mut inspect.config;
+    config.env = Some(Vec::new());
+    (config.cmd, config.entrypoint, config.on_build) = (None, None, None);
+    config.healthcheck.iter_mut().for_each(|check| check.test.clear());
+    inspect.container_config = json!({});
 }
 
 /// Drops the events of build containers, and removes the command line from `exec` events.

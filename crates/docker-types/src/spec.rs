@@ -12,7 +12,7 @@ use swarm_api::{
 
 use crate::{ObjectBuilder, duration_nanos, map_to_json, to_json_array};
 
-pub use container::userns_mode;
+pub use container::{mount_json, userns_mode};
 
 /// Converts a service spec.
 pub fn service(spec: &ServiceSpec) -> Value {

@@ -20,6 +20,11 @@ pub fn rfc3339_or_zero(time: Option<&Timestamp>) -> String {
     if text.is_empty() { "0001-01-01T00:00:00Z".to_owned() } else { text }
 }
 
+/// Converts an optional duration to nanoseconds. Docker uses 0 for an unset duration.
+pub fn nanos_or_zero(duration: Option<Duration>) -> u64 {
+    duration.map_or(0, |duration| u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX))
+}
+
 /// Parses an RFC 3339 timestamp.
 pub fn parse(text: &str) -> Option<Timestamp> {
     let time: jiff::Timestamp = text.parse().ok()?;

@@ -3,20 +3,17 @@
 use axum::extract::ws::{CloseFrame, Message, WebSocket};
 use bytes::Bytes;
 use futures::{SinkExt, StreamExt};
-use http_body_util::{BodyExt, Full};
-use hyper::header::{CONNECTION, CONTENT_TYPE, HOST, UPGRADE};
 use hyper::upgrade::Upgraded;
-use hyper::{Method, Request, Response, StatusCode, body::Incoming};
 use hyper_util::rt::TokioIo;
-use serde_json::{Value, json};
 use swarm_client::Client;
-use swarm_client::engine::EngineError;
+use swarm_client::engine::{Engine, EngineError};
+use swarm_docker_types::exec::CreateRequest;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, split};
 
 /// Size of the output buffer in bytes.
 const BUFFER_SIZE: usize = 16 << 10;
 /// Maximum number of terminal rows or columns.
-const MAX_DIMENSION: u64 = 1000;
+const MAX_DIMENSION: u16 = 1000;
 /// Runs `bash` if the container provides it, and `sh` otherwise.
 const SHELL_COMMAND: &str = "command -v bash >/dev/null 2>&1 && exec bash; exec sh";
 /// Maximum length of a close frame's reason in bytes (RFC 6455, section 5.5).
@@ -31,7 +28,7 @@ pub struct ContainerRef {
 
 /// Runs a shell in the container until the shell exits or the browser disconnects.
 pub async fn serve(mut socket: WebSocket, client: Client, container: ContainerRef) {
-    let exec_client = ExecClient { client, node_id: container.node_id };
+    let exec_client = ExecClient { engine: Engine::new(&client, Some(&container.node_id)) };
     let reason = match exec_client.start_shell(&container.container_id).await {
         Ok((exec_id, stream)) => {
             exec_client.relay(&mut socket, &exec_id, stream).await;
@@ -50,18 +47,9 @@ pub async fn close(mut socket: WebSocket, mut reason: String) {
     let _ = socket.send(Message::Close(Some(frame))).await;
 }
 
-#[derive(Debug, thiserror::Error)]
-enum TerminalError {
-    #[error("{0}")]
-    Rejected(String),
-    #[error("lost connection to the container")]
-    ConnectionLost,
-}
-
 /// Client for the exec endpoints of one node's Docker Engine API.
 struct ExecClient {
-    client: Client,
-    node_id: String,
+    engine: Engine,
 }
 
 impl ExecClient {
@@ -69,24 +57,19 @@ impl ExecClient {
     async fn start_shell(
         &self,
         container_id: &str,
-    ) -> Result<(String, TokioIo<Upgraded>), TerminalError> {
-        let config = json!({
-            "Cmd": ["/bin/sh", "-c", SHELL_COMMAND],
-            "Env": ["TERM=xterm-256color"],
-            "Tty": true,
-            "AttachStdin": true,
-            "AttachStdout": true,
-            "AttachStderr": true,
-        });
-        let path = format!("/containers/{container_id}/exec");
-        let created = read_json(self.send(Method::POST, &path, &config, false).await?).await?;
-        let exec_id = created["Id"].as_str().unwrap_or_default().to_owned();
-        let start_options = json!({ "Detach": false, "Tty": true, "StartFirst": true });
-        let path = format!("/exec/{exec_id}/start");
-        let mut response = self.send(Method::POST, &path, &start_options, true).await?;
-        let stream =
-            hyper::upgrade::on(&mut response).await.map_err(|_| TerminalError::ConnectionLost)?;
-        Ok((exec_id, TokioIo::new(stream)))
+    ) -> Result<(String, TokioIo<Upgraded>), EngineError> {
+        let request = CreateRequest {
+            cmd: ["/bin/sh", "-c", SHELL_COMMAND].map(String::from).into(),
+            env: vec!["TERM=xterm-256color".into()],
+            tty: true,
+            attach_stdin: true,
+            attach_stdout: true,
+            attach_stderr: true,
+            ..CreateRequest::default()
+        };
+        let exec_id = self.engine.create_exec(container_id, &request).await?;
+        let stream = self.engine.start_exec(&exec_id, true).await?;
+        Ok((exec_id, stream))
     }
 
     /// Copies input and output concurrently, so that heavy shell output cannot block keystrokes.
@@ -127,67 +110,21 @@ impl ExecClient {
 
     /// Resizes the terminal. `size` has the format `COLUMNS ROWS`. Errors are ignored because the terminal remains usable.
     async fn resize(&self, exec_id: &str, size: &str) {
-        let mut numbers = size.split(' ').map(|field| field.parse::<u64>().unwrap_or(0));
+        let mut numbers = size.split(' ').map(|field| field.parse::<u16>().unwrap_or(0));
         let (Some(width @ 1..=MAX_DIMENSION), Some(height @ 1..=MAX_DIMENSION)) =
             (numbers.next(), numbers.next())
         else {
             return;
         };
-        let path = format!("/exec/{exec_id}/resize?h={height}&w={width}");
-        let _ = self.send(Method::POST, &path, &Value::Null, false).await;
+        let _ = self.engine.resize("exec", exec_id, [height, width]).await;
     }
 
     /// Returns a message that describes the shell's exit status.
     async fn exit_message(&self, exec_id: &str) -> String {
-        let path = format!("/exec/{exec_id}/json");
-        let inspect = match self.send(Method::GET, &path, &Value::Null, false).await {
-            Ok(response) => read_json(response).await.unwrap_or_default(),
-            Err(error) => return error.to_string(),
-        };
-        match inspect["ExitCode"].as_i64() {
-            Some(code) => format!("shell exited with code {code}"),
-            None => "lost connection to the container".to_owned(),
+        match self.engine.inspect_exec(exec_id).await.map(|exec| exec.exit_code) {
+            Ok(Some(code)) => format!("shell exited with code {code}"),
+            Ok(None) => "lost connection to the container".to_owned(),
+            Err(error) => error.to_string(),
         }
     }
-
-    /// Sends an Engine API request. If `upgrade` is set, requests an upgrade to a raw stream.
-    async fn send(
-        &self,
-        method: Method,
-        path: &str,
-        body: &Value,
-        upgrade: bool,
-    ) -> Result<Response<Incoming>, TerminalError> {
-        let text = if body.is_null() { String::new() } else { body.to_string() };
-        let mut request = Request::builder().method(method).uri(path).header(HOST, "node");
-        request = request.header(CONTENT_TYPE, "application/json");
-        if upgrade {
-            request = request.header(CONNECTION, "Upgrade").header(UPGRADE, "tcp");
-        }
-        let request =
-            request.body(Full::<Bytes>::from(text)).map_err(|_| TerminalError::ConnectionLost)?;
-        let response = match self.client.send_engine_request(Some(&self.node_id), request).await {
-            Ok(response) => response,
-            Err(EngineError::Connect(status)) => {
-                return Err(TerminalError::Rejected(
-                    self.client.classify_error(status).await.to_string(),
-                ));
-            }
-            Err(EngineError::ConnectionLost(_)) => return Err(TerminalError::ConnectionLost),
-        };
-        let status = response.status();
-        if status.is_success() || status == StatusCode::SWITCHING_PROTOCOLS {
-            return Ok(response);
-        }
-        let error = read_json(response).await.unwrap_or_default();
-        let message = error["message"]
-            .as_str()
-            .unwrap_or("request rejected by the engine without an error message");
-        Err(TerminalError::Rejected(message.to_owned()))
-    }
-}
-
-async fn read_json(response: Response<Incoming>) -> Result<Value, TerminalError> {
-    let body = response.into_body().collect().await.map_err(|_| TerminalError::ConnectionLost)?;
-    Ok(serde_json::from_slice(&body.to_bytes()).unwrap_or_default())
 }

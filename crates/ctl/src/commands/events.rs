@@ -2,19 +2,15 @@
 
 use std::time::SystemTime;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use clap::Args;
-use futures::{StreamExt, TryStreamExt};
-use http_body_util::BodyExt;
-use hyper::Method;
-use serde_json::Value;
+use futures::TryStreamExt;
+use swarm_client::engine::Engine;
+use swarm_docker_types::event::EventMessage;
 use swarm_docker_types::time::rfc3339;
-use tokio_util::codec::{FramedRead, LinesCodec};
-use tokio_util::io::StreamReader;
 
 use crate::age::to_docker_timestamp;
 use crate::client::Client;
-use crate::engine::{Engine, api_path};
 use crate::filter::{Filter, FilterKeys, FilterSet};
 use crate::output;
 use crate::template::{DataKind, Template};
@@ -50,9 +46,6 @@ const FILTERS: FilterKeys = FilterKeys(&[
     ),
     ("volume", &[]),
 ]);
-/// Maximum size of an event in bytes. An event includes all labels of its object, so this must exceed the managers'
-/// limit on the size of labels.
-const MAX_EVENT_SIZE: usize = 8 << 20;
 
 /// Options for `events`.
 #[derive(Args, Debug)]
@@ -97,18 +90,13 @@ impl EventsFlags {
         let until = to_docker_timestamp(self.until.as_deref(), now)?;
         let query = [("filters", &*filters), ("since", &since), ("until", &until)];
         let engine = Engine::new(client, self.node.as_deref());
-        let response = engine.request(Method::GET, api_path(&["events"], &query)).await?;
-        let body = response.into_body().into_data_stream().map_err(std::io::Error::other);
-        let lines = LinesCodec::new_with_max_length(MAX_EVENT_SIZE);
-        let mut lines = FramedRead::new(StreamReader::new(body), lines);
-        while let Some(line) = lines.next().await {
-            let line = line.context("lost connection to the node")?;
-            let event: Value = serde_json::from_str(&line).context("invalid JSON in event")?;
+        let mut events = engine.events(&query).await?;
+        while let Some(event) = events.try_next().await? {
             match &format {
                 EventFormat::Plain => output::line(format_event(&event))?,
-                EventFormat::Json => output::unescaped_line(event)?,
+                EventFormat::Json => output::unescaped_line(event.into_json())?,
                 EventFormat::Template(template) => {
-                    output::unescaped_line(template.render(&event)?)?
+                    output::unescaped_line(template.render(&event.into_json())?)?
                 }
             }
         }
@@ -117,15 +105,12 @@ impl EventsFlags {
 }
 
 /// Formats an event as `2026-01-02T15:04:05Z container start 3f2a (image=web:1, name=web)`.
-fn format_event(event: &Value) -> String {
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let time = event["timeNano"].as_i64().map(swarm_api::time::from_nanos);
-    let (kind, action) = (text(&event["Type"]), text(&event["Action"]));
-    let attributes = event["Actor"]["Attributes"].as_object().into_iter().flatten();
+fn format_event(event: &EventMessage) -> String {
+    let EventMessage { kind, action, actor, .. } = event;
+    let time = rfc3339(Some(&swarm_api::time::from_nanos(event.time_nano)));
     let attributes: Vec<String> =
-        attributes.map(|(key, value)| format!("{key}={}", text(value))).collect();
-    let line =
-        format!("{} {kind} {action} {}", rfc3339(time.as_ref()), text(&event["Actor"]["ID"]));
+        actor.attributes.iter().map(|(key, value)| format!("{key}={value}")).collect();
+    let line = format!("{time} {kind} {action} {}", actor.id);
     if attributes.is_empty() { line } else { format!("{line} ({})", attributes.join(", ")) }
 }
 
@@ -141,7 +126,7 @@ mod tests {
             "Type": "container", "Action": "die", "timeNano": 1_000_000_000,
             "Actor": {"ID": "c1", "Attributes": {"name": "web", "exitCode": "1"}},
         });
-        let line = format_event(&event);
+        let line = format_event(&serde_json::from_value(event.clone()).unwrap());
         assert!(line.starts_with("1970-01-01T00:00:01"), "{line}");
         assert!(line.ends_with(" container die c1 (exitCode=1, name=web)"), "{line}");
         let template =

@@ -1,4 +1,4 @@
-//! `swarmctl image`: manages images on the connected node or another node, through the Docker API ([`crate::engine`]).
+//! `swarmctl image`: manages images on the connected node or another node, through the Docker API.
 
 mod build;
 mod history;
@@ -16,9 +16,9 @@ mod transfer;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
+use swarm_client::engine::Engine;
 
 use crate::client::Client;
-use crate::engine::Engine;
 
 pub use build::BuildFlags;
 pub use load::load;

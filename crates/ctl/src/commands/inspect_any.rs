@@ -5,10 +5,11 @@ use clap::Args;
 use clap::builder::PossibleValuesParser;
 use hyper::StatusCode;
 use serde_json::Value;
+use swarm_client::engine::{Engine, EngineError, api_path};
 
 use crate::client::Client;
 use crate::commands::container::NodeFlag;
-use crate::engine::{ApiError, Engine, api_path, has_status};
+use crate::error::has_status;
 use crate::inspect::{FormatFlags, print};
 
 /// Object types in lookup order, with their Engine API collection paths.
@@ -68,7 +69,7 @@ impl InspectFlags {
             } else {
                 &segments[..2]
             };
-            match engine.get(api_path(segments, &[])).await {
+            match engine.get(api_path(segments, &[])).await.map_err(Into::into) {
                 Err(error) if is_absent(&error) => {}
                 result => return result,
             }
@@ -77,11 +78,11 @@ impl InspectFlags {
         if matches_type(CONTAINER) {
             match NodeFlag::default().find_container(client, name).await {
                 Err(error) if is_absent(&error) => {}
-                container => return Ok(container?.inspect),
+                container => return Ok(container?.inspect.into_json()),
             }
         }
         let kind = self.kind.as_deref().unwrap_or("object");
-        Err(ApiError::not_found(format!("no such {kind}: {name}")).into())
+        Err(EngineError::not_found(format!("no such {kind}: {name}")).into())
     }
 }
 

@@ -6,10 +6,10 @@ mod prune;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
+use swarm_client::engine::Engine;
 
 use crate::client::Client;
 use crate::commands::events::EventsFlags;
-use crate::engine::Engine;
 
 /// The `--node` option.
 #[derive(Args, Debug, Default, Clone)]

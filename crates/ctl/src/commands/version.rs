@@ -6,9 +6,10 @@ use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
 use swarm_api::constraint::normalize_arch;
+use swarm_client::engine::{Document, Engine};
+use swarm_docker_types::system::Version;
 
 use crate::client::Client;
-use crate::engine::{Engine, api_path};
 use crate::inspect::FormatFlags;
 use crate::output;
 use crate::target::DaemonTarget;
@@ -33,34 +34,30 @@ impl VersionFlags {
             }
             return Ok(());
         };
-        let server = match server_version(target).await {
-            Ok(server) => server,
-            Err(error) => {
-                output::diagnostic(format_args!("failed to get daemon version: {error:#}"));
-                Value::Null
-            }
-        };
-        Ok(output::write_bytes(format.render(&version_json(server))?.as_bytes())?)
+        let server = server_version(target).await.inspect_err(|error| {
+            output::diagnostic(format_args!("failed to get daemon version: {error:#}"));
+        });
+        Ok(output::write_bytes(format.render(&version_json(server.ok()))?.as_bytes())?)
     }
 }
 
 /// Fetches the daemon version in Docker Engine API format.
-async fn server_version(target: &DaemonTarget) -> Result<Value> {
+async fn server_version(target: &DaemonTarget) -> Result<Document<Version>> {
     let client = Client::connect(target).await?;
-    Engine::new(&client, None).get(api_path(&["version"], &[])).await
+    Ok(Engine::new(&client, None).version().await?)
 }
 
-fn version_json(server: Value) -> Value {
+fn version_json(server: Option<Document<Version>>) -> Value {
     json!({
         "Client": {
             "Platform": { "Name": "swarmctl" },
             "Version": VERSION,
             // The client always uses the daemon's API version.
-            "ApiVersion": server["ApiVersion"].as_str().unwrap_or_default(),
+            "ApiVersion": server.as_ref().map_or("", |server| &server.api_version),
             "Os": OS,
             "Arch": normalize_arch(ARCH),
         },
-        "Server": server,
+        "Server": server.map(Document::into_json),
     })
 }
 
@@ -76,11 +73,11 @@ mod tests {
         let template = Template::parse(source, DataKind::Object).unwrap();
         let server = json!({"Version": "28", "ApiVersion": "1.51", "Os": "linux"});
         assert_eq!(
-            template.render(&version_json(server)).unwrap(),
+            template.render(&version_json(serde_json::from_value(server).unwrap())).unwrap(),
             format!("{VERSION} 1.51 28 linux")
         );
         let template =
             Template::parse("{{if .Server}}a{{else}}none{{end}}", DataKind::Object).unwrap();
-        assert_eq!(template.render(&version_json(Value::Null)).unwrap(), "none");
+        assert_eq!(template.render(&version_json(None)).unwrap(), "none");
     }
 }

@@ -11,13 +11,14 @@ use swarm_api::{
     ListConfigsRequest, ListNetworksRequest, ListNodesRequest, ListSecretsRequest,
     ListServicesRequest, ListTasksRequest, TASK_LABEL,
 };
+use swarm_client::engine::{Engine, api_path};
 use swarm_compose::NAMESPACE_LABEL;
+use swarm_docker_types::container::ContainerSummary;
 use tokio::time::timeout;
 
 use crate::client::{Client, call};
 use crate::commands::cluster::get_cluster;
 use crate::commands::context::store::{ContextStore, DEFAULT_CONTEXT};
-use crate::engine::{Engine, api_path};
 use crate::natural_sort::natural_cmp;
 use crate::target::DaemonTarget;
 
@@ -107,10 +108,17 @@ async fn fetch_names(kind: Kind, client: &Client) -> Result<Vec<String>> {
             let active = tasks.iter().filter(|task| !task.is_terminal());
             active.map(|task| task.slot_name()).collect()
         }
-        Kind::Container => list_from_engine(client, "containers", container_names).await?,
-        Kind::Image => list_from_engine(client, "images", image_names).await?,
+        Kind::Container => {
+            let containers = Engine::new(client, None).list_containers(&[("all", "1")]).await?;
+            containers.iter().map(container_name).collect()
+        }
+        Kind::Image => {
+            let images = Engine::new(client, None).list_images("").await?;
+            images.into_iter().flat_map(|image| image.repo_tags).collect()
+        }
         Kind::Volume => {
-            let response = Engine::new(client, None).get(api_path(&["volumes"], &[])).await?;
+            let response: Value =
+                Engine::new(client, None).get(api_path(&["volumes"], &[])).await?;
             strings(
                 response["Volumes"].as_array().into_iter().flatten().map(|volume| &volume["Name"]),
             )
@@ -126,30 +134,11 @@ fn stack_name(service: &swarm_api::Service) -> Option<String> {
     service.labels()?.get(NAMESPACE_LABEL).cloned()
 }
 
-async fn list_from_engine(
-    client: &Client,
-    kind: &str,
-    extract_names: fn(&Value) -> Vec<String>,
-) -> Result<Vec<String>> {
-    let response =
-        Engine::new(client, None).get(api_path(&[kind, "json"], &[("all", "1")])).await?;
-    Ok(response.as_array().into_iter().flatten().flat_map(extract_names).collect())
-}
-
-fn image_names(image: &Value) -> Vec<String> {
-    strings(image["RepoTags"].as_array().into_iter().flatten())
-}
-
-/// Returns a container's names. Task containers use the task name without the ID, such as `web.1`.
-fn container_names(container: &Value) -> Vec<String> {
-    let is_task = !container["Labels"][TASK_LABEL].is_null();
-    let names = strings(container["Names"].as_array().into_iter().flatten());
-    let short_name = |name: String| {
-        let name = name.trim_start_matches('/');
-        let task = name.rsplit_once('.').filter(|_| is_task).map(|(task, _)| task);
-        task.unwrap_or(name).to_owned()
-    };
-    names.into_iter().map(short_name).collect()
+/// Returns a container's name. Task containers use the task name without the ID, such as `web.1`.
+fn container_name(container: &ContainerSummary) -> String {
+    let name = container.name();
+    let task = name.rsplit_once('.').filter(|_| container.labels.contains_key(TASK_LABEL));
+    task.map_or(name, |(task, _)| task).to_owned()
 }
 
 fn strings<'v>(values: impl Iterator<Item = &'v Value>) -> Vec<String> {
@@ -164,9 +153,11 @@ mod tests {
 
     #[test]
     fn strips_task_id_from_container_name() {
-        let container = |labels: Value| json!({"Names": ["/web.1.abc"], "Labels": labels});
-        assert_eq!(container_names(&container(json!({}))), ["web.1.abc"]);
-        assert_eq!(container_names(&container(json!({TASK_LABEL: "abc"}))), ["web.1"]);
+        let container = |labels| {
+            serde_json::from_value(json!({"Names": ["/web.1.abc"], "Labels": labels})).unwrap()
+        };
+        assert_eq!(container_name(&container(json!({}))), "web.1.abc");
+        assert_eq!(container_name(&container(json!({TASK_LABEL: "abc"}))), "web.1");
     }
 
     #[test]

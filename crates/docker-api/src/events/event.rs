@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
-use serde_json::{Value, json};
 use swarm_api::time::unix_nanos;
-use swarm_docker_types::ObjectBuilder;
+use swarm_docker_types::event::{Actor, EventMessage};
 use swarm_engine::ContainerState;
 
 /// Scope of an event.
@@ -81,26 +80,29 @@ impl Event {
 
     /// Converts the event to Docker's JSON format. Container and image events also include the legacy `status`, `id` and
     /// `from` fields for older clients.
-    pub fn to_json(&self) -> Value {
-        let mut object = ObjectBuilder::default();
-        if matches!(self.kind, "container" | "image") {
-            object = object.set("status", self.action.as_str()).set("id", self.id.as_str());
-            object = object
-                .set_non_empty("from", self.attributes.get("image").map_or("", String::as_str));
+    pub fn to_message(&self) -> EventMessage {
+        let legacy = |text: &str| match self.kind {
+            "container" | "image" => text.to_owned(),
+            _ => String::new(),
+        };
+        EventMessage {
+            status: legacy(&self.action),
+            id: legacy(&self.id),
+            from: legacy(self.attributes.get("image").map_or("", String::as_str)),
+            kind: self.kind.to_owned(),
+            action: self.action.clone(),
+            actor: Actor { id: self.id.clone(), attributes: self.attributes.clone() },
+            scope: self.scope.as_str().to_owned(),
+            time: self.time_nano.div_euclid(1_000_000_000),
+            time_nano: self.time_nano,
         }
-        object
-            .set("Type", self.kind)
-            .set("Action", self.action.as_str())
-            .set("Actor", json!({ "ID": self.id, "Attributes": self.attributes }))
-            .set("scope", self.scope.as_str())
-            .set("time", self.time_nano.div_euclid(1_000_000_000))
-            .set("timeNano", self.time_nano)
-            .build()
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -116,8 +118,8 @@ mod tests {
             }},
             "scope": "local", "time": 1, "timeNano": 1_500_000_000,
         });
-        assert_eq!(event.to_json(), expected);
-        let service = Event::new("service", "create", "s1", Scope::Swarm, 0).to_json();
+        assert_eq!(json!(event.to_message()), expected);
+        let service = json!(Event::new("service", "create", "s1", Scope::Swarm, 0).to_message());
         assert!(service.get("status").is_none() && service["scope"] == "swarm");
     }
 }

@@ -3,8 +3,8 @@
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Json;
-use serde_json::{Value, json};
 use swarm_api::{CheckRegistryAuthRequest, RegistryAuth};
+use swarm_docker_types::auth::AuthResponse;
 use tonic::Code;
 
 use crate::api::Api;
@@ -13,7 +13,10 @@ use crate::fields::Fields;
 use crate::registry_auth::registry_name;
 
 /// `POST /auth`
-pub async fn check_credentials(State(api): State<Api>, mut body: Fields) -> Result<Json<Value>> {
+pub async fn check_credentials(
+    State(api): State<Api>,
+    mut body: Fields,
+) -> Result<Json<AuthResponse>> {
     let auth = RegistryAuth {
         registry: registry_name(&body.string("serveraddress")?).to_owned(),
         username: body.string("username")?,
@@ -27,5 +30,5 @@ pub async fn check_credentials(State(api): State<Api>, mut body: Fields) -> Resu
         Code::PermissionDenied => Error::new(StatusCode::UNAUTHORIZED, status.message()),
         _ => status.into(),
     })?;
-    Ok(Json(json!({ "Status": "Login Succeeded", "IdentityToken": "" })))
+    Ok(Json(AuthResponse { status: "Login Succeeded".into(), ..AuthResponse::default() }))
 }

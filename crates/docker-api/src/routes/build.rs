@@ -8,10 +8,11 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use axum::extract::{Request, State};
 use axum::response::{Json, Response};
-use serde_json::{Value, json};
 use swarm_builder::{
     BuildError, Builder, BuiltImage, CacheRecord, Context, dockerfile_display_name,
 };
+use swarm_docker_types::progress::{Aux, ProgressMessage};
+use swarm_docker_types::system::{BuildCacheRecord, BuildPruneReport};
 use swarm_docker_types::time::rfc3339;
 use swarm_dockerfile::excerpt;
 use tokio::sync::mpsc;
@@ -62,7 +63,7 @@ pub async fn build(State(api): State<Api>, query: Query, request: Request) -> Re
             while let Some(event) = event_rx.recv().await {
                 let text = formatter.format(event.kind);
                 if !is_quiet && !text.is_empty() {
-                    progress.send(json!({ "stream": text })).await;
+                    progress.send(ProgressMessage::stream(text)).await;
                 }
             }
         };
@@ -74,7 +75,7 @@ pub async fn build(State(api): State<Api>, query: Query, request: Request) -> Re
                     error.lines().filter(|_| error.exit_code().is_some() || is_step_error(&error))
                 {
                     let name = dockerfile_display_name(&dockerfile_name);
-                    progress.send(json!({ "stream": excerpt(&dockerfile, name, span) })).await;
+                    progress.send(ProgressMessage::stream(excerpt(&dockerfile, name, span))).await;
                 }
                 return report_failure(&progress, error).await;
             }
@@ -92,14 +93,15 @@ fn is_step_error(error: &BuildError) -> bool {
 /// Reports a successful build. Clients parse these messages to find the image ID.
 async fn report_success(api: &Api, progress: &ProgressWriter, image: BuiltImage, is_quiet: bool) {
     if is_quiet {
-        return progress.send(json!({ "stream": format!("{}\n", image.id) })).await;
+        return progress.send(ProgressMessage::stream(format!("{}\n", image.id))).await;
     }
-    progress.send(json!({ "aux": { "ID": image.id } })).await;
+    let aux = Some(Aux { id: image.id.clone(), ..Aux::default() });
+    progress.send(ProgressMessage { aux, ..ProgressMessage::default() }).await;
     let text = format!("Successfully built {}\n", short_id(&image.id));
-    progress.send(json!({ "stream": text })).await;
+    progress.send(ProgressMessage::stream(text)).await;
     for name in image.names {
         emit_event(api, "tag", &image.id, strip_tag(&name));
-        progress.send(json!({ "stream": format!("Successfully tagged {name}\n") })).await;
+        progress.send(ProgressMessage::stream(format!("Successfully tagged {name}\n"))).await;
     }
 }
 
@@ -107,8 +109,7 @@ async fn report_failure(progress: &ProgressWriter, error: BuildError) -> Result<
     let Some(code) = error.exit_code() else { return Err(to_api_error(error)) };
     // Clients match the capitalized message.
     let message = error.cause().to_string().replacen("the", "The", 1);
-    let detail = json!({ "code": code, "message": message });
-    let line = json!({ "errorDetail": detail, "error": message });
+    let line = ProgressMessage::error(message, Some(code));
     progress.send_failure(axum::http::StatusCode::INTERNAL_SERVER_ERROR, line).await;
     Ok(())
 }
@@ -130,7 +131,7 @@ pub fn to_api_error(error: BuildError) -> Error {
 }
 
 /// Prunes build cache entries that were not used recently or are not referenced by an image.
-pub async fn prune(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
+pub async fn prune(State(api): State<Api>, query: Query) -> Result<Json<BuildPruneReport>> {
     let filters = query.filters(&["id", "until"])?;
     let until = filters.until()?;
     let builder: &Builder = api.builder();
@@ -161,29 +162,27 @@ pub async fn prune(State(api): State<Api>, query: Query) -> Result<Json<Value>> 
         }
     }
     .map_err(to_api_error)?;
-    Ok(Json(json!({ "CachesDeleted": removed, "SpaceReclaimed": freed })))
+    Ok(Json(BuildPruneReport { caches_deleted: removed, space_reclaimed: freed }))
 }
 
 /// Returns the build cache usage for `/system/df`.
-pub async fn cache_usage(api: &Api) -> Result<Value> {
+pub async fn cache_usage(api: &Api) -> Result<Vec<BuildCacheRecord>> {
     let format_time = |seconds: u64| {
         let time = UNIX_EPOCH + Duration::from_secs(seconds);
         rfc3339(Some(&swarm_api::time::timestamp(time)))
     };
-    let to_json = |usage: CacheRecord| {
-        json!({
-            "ID": usage.id,
-            "Type": if usage.is_cache_mount { "exec.cachemount" } else { "regular" },
-            // The description contains the step's command line and build arguments.
-            "Description": if api.is_restricted() { "" } else { usage.description.as_str() },
-            "InUse": false,
-            "Shared": usage.is_shared,
-            "Size": usage.size,
-            "CreatedAt": format_time(usage.created),
-            "LastUsedAt": format_time(usage.last_used),
-            "UsageCount": usage.usage_count,
-        })
+    let convert = |usage: CacheRecord| BuildCacheRecord {
+        id: usage.id,
+        kind: if usage.is_cache_mount { "exec.cachemount" } else { "regular" }.to_owned(),
+        // The description contains the step's command line and build arguments.
+        description: if api.is_restricted() { String::new() } else { usage.description },
+        in_use: false,
+        shared: usage.is_shared,
+        size: usage.size,
+        created_at: format_time(usage.created),
+        last_used_at: format_time(usage.last_used),
+        usage_count: usage.usage_count,
     };
     let entries = api.builder().cache_records().await.map_err(to_api_error)?;
-    Ok(entries.into_iter().map(to_json).collect())
+    Ok(entries.into_iter().map(convert).collect())
 }

@@ -3,7 +3,7 @@
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Json;
-use serde_json::{Value, json};
+use swarm_docker_types::response::IdResponse;
 use swarm_image::{Empty, ImageConfig, NewImage, Origin};
 use swarm_standalone::host_config::ContainerSettings;
 
@@ -20,7 +20,7 @@ pub async fn commit(
     State(api): State<Api>,
     query: Query,
     body: Fields,
-) -> Result<(StatusCode, Json<Value>)> {
+) -> Result<(StatusCode, Json<IdResponse>)> {
     let container = containers::find(&api, query.get("container"))?;
     let mut config = parse_config(body)?;
     config.apply_changes(&query.get_all("changes"))?;
@@ -48,7 +48,7 @@ pub async fn commit(
         "commit",
         &[("comment", event_comment), ("imageID", &image.id)],
     );
-    Ok((StatusCode::CREATED, Json(json!({ "Id": image.id }))))
+    Ok((StatusCode::CREATED, Json(IdResponse { id: image.id })))
 }
 
 /// Parses the request body, which overrides the container's configuration in the new image.

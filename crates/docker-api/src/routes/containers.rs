@@ -24,8 +24,8 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{Json, Response};
 use futures::{StreamExt, future};
-use serde_json::{Value, json};
 use swarm_api::time::{to_nanos, unix_nanos};
+use swarm_docker_types::container::{ContainerInspect, ContainerSummary, MountPoint};
 use swarm_docker_types::time::{parse, rfc3339};
 use swarm_engine::{ContainerState, EngineError, LogLine, LogOptions, LogStream, Phase};
 
@@ -41,7 +41,6 @@ use crate::version::Version;
 
 pub use create::resolve_network;
 pub use endpoint::mac_from_ip;
-use inspect::Summary;
 pub use lifecycle::terminal_size;
 use network_settings::NetworkState;
 use port_filter::PortFilter;
@@ -76,12 +75,12 @@ const FILTER_VALUES: &[(&str, &[&str])] = &[
 ];
 
 /// Returns summaries of all containers on this node, including their sizes.
-pub async fn list_with_sizes(api: &Api) -> Vec<Value> {
+pub async fn list_with_sizes(api: &Api) -> Vec<ContainerSummary> {
     let containers = api.visible_containers();
     let net_state = NetworkState::collect(api, &containers).await;
     let sizes = Sizes::measure(api, &containers).await;
     let now = unix_nanos(SystemTime::now());
-    let summarize = |c| json!(Summary::new(api, c, &net_state, sizes.get(c), now));
+    let summarize = |c| inspect::summary(api, c, &net_state, sizes.get(c), now);
     containers.iter().map(summarize).collect()
 }
 
@@ -142,7 +141,7 @@ pub async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
     let sizes = Sizes::measure(&api, measured).await;
     Ok(list::response(containers, move |container, buffer| {
         let size = sizes.get(&container);
-        list::write_json(buffer, &Summary::new(&api, &container, &net_state, size, now));
+        list::write_json(buffer, &inspect::summary(&api, &container, &net_state, size, now));
     }))
 }
 
@@ -198,6 +197,7 @@ fn matches_filters(
             || name.len() >= 12 && id.starts_with(name.trim_start_matches("sha256:"))
     };
     let mounts = LazyCell::new(|| inspect::mounts(container));
+    let is_mount = |mount: &MountPoint, text: &str| mount.name == text || mount.destination == text;
     let networks = LazyCell::new(|| net_state.network_names(container));
     filters.values("label").iter().all(matches_label)
         && match_any("id", &|id| container.id.starts_with(id))
@@ -212,7 +212,7 @@ fn matches_filters(
         // Linux supports only the default isolation.
         && match_any("isolation", &|filter| filter.eq_ignore_ascii_case("default"))
         && match_any("network", &|network| networks.iter().any(|name| name == network))
-        && match_any("volume", &|filter| mounts.iter().any(|mount| mount.matches(filter)))
+        && match_any("volume", &|filter| mounts.iter().any(|mount| is_mount(mount, filter)))
 }
 
 /// `GET /containers/{id}/json`
@@ -220,7 +220,7 @@ pub async fn inspect(
     State(api): State<Api>,
     Path(id): Path<String>,
     query: Query,
-) -> Result<Json<Value>> {
+) -> Result<Json<ContainerInspect>> {
     let container = find(&api, &id)?;
     let image = api.engine().images().get(&container.image_id).await.ok();
     let containers = std::slice::from_ref(&container);
@@ -230,7 +230,10 @@ pub async fn inspect(
     if !api.can_see_details(&container) {
         redact::container_inspect(&mut response);
     }
-    Ok(Json(sizes.add_to_response(&container, response)))
+    if let Some(size) = sizes.get(&container) {
+        (response.size_rw, response.size_root_fs) = (Some(size.writable_layer), Some(size.total()));
+    }
+    Ok(Json(response))
 }
 
 /// `GET /containers/{id}/logs`

@@ -3,8 +3,8 @@
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Json;
-use serde_json::{Value, json};
-use swarm_api::{Platform, ResolveImageRequest};
+use swarm_api::ResolveImageRequest;
+use swarm_docker_types::image::{Descriptor, DistributionInspect, Platform};
 
 use crate::api::Api;
 use crate::error::Result;
@@ -16,14 +16,14 @@ pub async fn inspect(
     State(api): State<Api>,
     Path(reference): Path<String>,
     headers: HeaderMap,
-) -> Result<Json<Value>> {
+) -> Result<Json<DistributionInspect>> {
     let auth = registry_auth::for_image(&headers, &reference)?;
     let request = ResolveImageRequest { reference, auth, local_only: false };
     let resolved = api.client().images().resolve_image(request).await?.into_inner();
-    let digest = resolved.pinned.split_once('@').map_or("", |(_, digest)| digest);
-    let platform = |p: &Platform| json!({"architecture": p.architecture, "os": p.os});
-    Ok(Json(json!({
-        "Descriptor": {"mediaType": resolved.media_type, "digest": digest, "size": resolved.size},
-        "Platforms": resolved.platforms.iter().map(platform).collect::<Vec<_>>(),
-    })))
+    let digest = resolved.pinned.split_once('@').map_or("", |(_, digest)| digest).to_owned();
+    let platforms = resolved.platforms.into_iter();
+    Ok(Json(DistributionInspect {
+        descriptor: Descriptor { media_type: resolved.media_type, digest, size: resolved.size },
+        platforms: platforms.map(|p| Platform { architecture: p.architecture, os: p.os }).collect(),
+    }))
 }

@@ -4,7 +4,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
@@ -16,6 +15,7 @@ use tokio::sync::broadcast::error::RecvError;
 use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::events::Event;
+use crate::list::json_line;
 use crate::query::{Filters, Query};
 use crate::redact;
 
@@ -67,8 +67,7 @@ pub async fn events(State(api): State<Api>, query: Query) -> Result<Response> {
             until.is_none_or(|until| event.time_nano <= until) && matches_filters(event, &filters),
         )
     };
-    let lines =
-        events.filter(should_send).map(|event| Bytes::from(format!("{}\n", event.to_json())));
+    let lines = events.filter(should_send).map(|event| json_line(&event.to_message(), "\n"));
     Ok(([(CONTENT_TYPE, "application/json")], api.stream_body(lines)).into_response())
 }
 

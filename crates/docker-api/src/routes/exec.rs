@@ -6,8 +6,10 @@ use axum::Extension;
 use axum::extract::{FromRequest, Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Json, Response};
-use serde_json::{Value, json};
+use serde_json::Value;
 use swarm_api::detach_keys::DetachKeys;
+use swarm_docker_types::exec::ExecInspect;
+use swarm_docker_types::response::IdResponse;
 use swarm_engine::{Command, Phase, TerminalSize};
 
 use crate::api::Api;
@@ -27,7 +29,7 @@ pub async fn create(
     State(api): State<Api>,
     Path(id): Path<String>,
     mut body: Fields,
-) -> Result<(StatusCode, Json<Value>)> {
+) -> Result<(StatusCode, Json<IdResponse>)> {
     let container = find(&api, &id)?;
     if container.phase != Phase::Running {
         let message = format!("container {} is not running", container.id);
@@ -69,7 +71,7 @@ pub async fn create(
         parsed_detach_keys,
     };
     let id = api.execs().create(config, Some(emitter))?;
-    Ok((StatusCode::CREATED, Json(json!({ "Id": id }))))
+    Ok((StatusCode::CREATED, Json(IdResponse { id })))
 }
 
 /// Parses a `[height, width]` array.
@@ -113,6 +115,6 @@ pub async fn resize(State(api): State<Api>, Path(id): Path<String>, query: Query
 }
 
 /// `GET /exec/{id}/json`
-pub async fn inspect(State(api): State<Api>, Path(id): Path<String>) -> Result<Json<Value>> {
+pub async fn inspect(State(api): State<Api>, Path(id): Path<String>) -> Result<Json<ExecInspect>> {
     Ok(Json(api.execs().get(&id)?.inspect()))
 }

@@ -25,7 +25,7 @@ use crate::route::Path;
 use crate::routes::events::strip_tag;
 use crate::{redact, registry_auth};
 
-pub use inspect::healthcheck_json;
+pub use inspect::healthcheck;
 pub use list::summary;
 
 /// `POST /images/create`: pulls an image from a registry or imports it from the request body.

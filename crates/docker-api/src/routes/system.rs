@@ -6,9 +6,10 @@ pub mod info;
 use axum::extract::State;
 use axum::http::{HeaderName, header};
 use axum::response::{IntoResponse, Json, Response};
-use serde_json::{Value, json};
 use swarm_api::constraint::normalize_arch;
 use swarm_api::{InfoRequest, InfoResponse, LocalState, NodeRole};
+use swarm_docker_types::Empty;
+use swarm_docker_types::system::{Component, PlatformName, Version};
 
 use crate::api::Api;
 use crate::error::{Error, Result};
@@ -37,45 +38,41 @@ pub async fn ping(State(api): State<Api>) -> Response {
 }
 
 /// `GET /version`
-pub async fn version(State(api): State<Api>) -> Json<Value> {
+pub async fn version(State(api): State<Api>) -> Json<Version> {
     let system = api.system_info();
-    let (engine_version, arch) =
-        (server_version(&system.version), normalize_arch(std::env::consts::ARCH));
-    Json(json!({
-        "Platform": { "Name": "swarmd" },
-        "Components": [
-            {
-                "Name": "Engine",
-                "Version": engine_version,
-                "Details": {
-                    "ApiVersion": MAX_VERSION.to_string(),
-                    "Arch": arch,
-                    "BuildTime": "",
-                    "Experimental": "false",
-                    "GitCommit": "",
-                    "GoVersion": "",
-                    "KernelVersion": system.kernel,
-                    "MinAPIVersion": MIN_VERSION.to_string(),
-                    "Os": "linux",
-                },
-            },
-            { "Name": "swarmd", "Version": system.version, "Details": {} },
-        ],
-        "Version": engine_version,
-        "ApiVersion": MAX_VERSION.to_string(),
-        "MinAPIVersion": MIN_VERSION.to_string(),
-        "GitCommit": "",
-        "GoVersion": "",
-        "Os": "linux",
-        "Arch": arch,
-        "KernelVersion": system.kernel,
-    }))
+    let mut version = Version {
+        platform: PlatformName { name: "swarmd".into() },
+        version: server_version(&system.version),
+        api_version: MAX_VERSION.to_string(),
+        min_api_version: MIN_VERSION.to_string(),
+        os: "linux".into(),
+        arch: normalize_arch(std::env::consts::ARCH).into(),
+        kernel_version: system.kernel.clone(),
+        ..Version::default()
+    };
+    let details = [
+        ("ApiVersion", version.api_version.as_str()),
+        ("Arch", &version.arch),
+        ("BuildTime", ""),
+        ("Experimental", "false"),
+        ("GitCommit", ""),
+        ("GoVersion", ""),
+        ("KernelVersion", &version.kernel_version),
+        ("MinAPIVersion", &version.min_api_version),
+        ("Os", &version.os),
+    ];
+    let details = details.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+    version.components = vec![
+        Component { name: "Engine".into(), version: version.version.clone(), details },
+        Component { name: "swarmd".into(), version: system.version.clone(), details: [].into() },
+    ];
+    Json(version)
 }
 
 /// Returns an empty list, because network, volume and log drivers are built in.
-pub async fn plugins(query: Query) -> Result<Json<Value>> {
+pub async fn plugins(query: Query) -> Result<Json<[Empty; 0]>> {
     query.filters(&["capability", "enabled"])?.validate(&[("enabled", BOOL_VALUES)])?;
-    Ok(Json(json!([])))
+    Ok(Json([]))
 }
 
 /// `GET /plugins/{name}/json`

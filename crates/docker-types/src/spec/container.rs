@@ -147,7 +147,8 @@ fn healthcheck(h: &HealthConfig) -> Value {
         .build()
 }
 
-fn mount_json(m: &Mount) -> Value {
+/// Converts a mount of a service or standalone container.
+pub fn mount_json(m: &Mount) -> Value {
     let kind = match m.r#type() {
         mount::Type::Volume => "volume",
         mount::Type::Bind => "bind",

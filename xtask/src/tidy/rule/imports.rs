@@ -9,7 +9,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("swarm-reference", &[]),
     ("swarm-api", &["swarm-reference"]),
     ("swarm-budget", &[]),
-    ("swarm-client", &["swarm-api"]),
+    ("swarm-client", &["swarm-api", "swarm-docker-types"]),
     ("swarm-disk", &[]),
     ("swarm-image", &["swarm-disk", "swarm-reference"]),
     ("swarm-engine", &["swarm-disk", "swarm-image"]),

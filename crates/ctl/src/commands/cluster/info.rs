@@ -11,10 +11,11 @@ use swarm_api::{
     Cluster, ClusterSpec, DockerSocket, GetClusterRequest, InfoResponse, LocalState, NodeRole,
     Userns, docker_socket, userns,
 };
+use swarm_client::engine::{Document, Engine};
+use swarm_docker_types::system::info::Info;
 use tokio::time::timeout;
 
 use crate::client::{Client, call};
-use crate::engine::{Engine, api_path};
 use crate::inspect::FormatFlags;
 use crate::output;
 
@@ -40,7 +41,7 @@ impl InfoFlags {
             async { if info.control_available { try_get_cluster(client).await } else { None } };
         let (cluster, engine) = join(fetch_cluster, engine_info(client)).await;
         match format {
-            None => output::line(format_info(&info, cluster.as_ref(), &engine))?,
+            None => output::line(format_info(&info, cluster.as_ref(), engine.as_deref()))?,
             Some(format) => {
                 let fields = to_json(&info, cluster.as_ref(), engine);
                 output::write_bytes(format.render(&fields.into())?.as_bytes())?;
@@ -55,13 +56,9 @@ async fn try_get_cluster(client: &Client) -> Option<Cluster> {
     call!(client, get_cluster, GetClusterRequest {}).ok()?.cluster
 }
 
-/// Fetches the Docker API's `/info`. Returns an empty map on error, so that the remaining information is still printed.
-async fn engine_info(client: &Client) -> Map<String, Value> {
-    let engine = Engine::new(client, None);
-    match timeout(ENGINE_TIMEOUT, engine.get(api_path(&["info"], &[]))).await {
-        Ok(Ok(Value::Object(fields))) => fields,
-        _ => Map::new(),
-    }
+/// Fetches the Docker API's `/info`. Returns `None` on error, so that the remaining information is still printed.
+async fn engine_info(client: &Client) -> Option<Document<Info>> {
+    timeout(ENGINE_TIMEOUT, Engine::new(client, None).info()).await.ok()?.ok()
 }
 
 /// Returns the default address pools with their subnet prefix lengths.
@@ -100,7 +97,7 @@ fn default_docker_socket(cluster: &Cluster) -> &'static str {
 fn to_json(
     info: &InfoResponse,
     cluster: Option<&Cluster>,
-    engine: Map<String, Value>,
+    engine: Option<Document<Info>>,
 ) -> Map<String, Value> {
     let pool = |(base, size): &(String, u32)| json!({"Base": base, "Size": size});
     let mut fields = Map::new();
@@ -108,7 +105,9 @@ fn to_json(
         "Swarm".into(),
         json!({"LocalNodeState": local_state_name(info), "NodeID": info.node_id}),
     );
-    fields.extend(engine);
+    if let Some(Value::Object(engine)) = engine.map(Document::into_json) {
+        fields.extend(engine);
+    }
     let extra = json!({
         "Name": info.hostname,
         "ServerVersion": info.version,
@@ -129,29 +128,19 @@ fn to_json(
 }
 
 /// Formats host information and the container and image counts.
-fn host_lines(engine: &Map<String, Value>) -> Vec<String> {
-    let number = |key: &str| engine.get(key).and_then(Value::as_u64);
-    let text = |key: &str| engine.get(key).and_then(Value::as_str).map(str::to_owned);
-    let running = number("ContainersRunning").unwrap_or_default();
-    let containers = number("Containers").map(|total| format!("{total} ({running} running)"));
-    let lines = [
-        ("Containers", containers),
-        ("Images", number("Images").map(|images| images.to_string())),
-        ("Kernel Version", text("KernelVersion")),
-        ("Operating System", text("OperatingSystem")),
-        ("Architecture", text("Architecture")),
-        ("CPUs", number("NCPU").map(|cpus| cpus.to_string())),
-        ("Total Memory", number("MemTotal").map(format_binary)),
-    ];
-    let lines = lines.into_iter().filter_map(|(name, value)| Some((name, value?)));
-    lines.map(|(name, value)| format!("{name}: {value}")).collect()
+fn host_lines(engine: &Info) -> Vec<String> {
+    vec![
+        format!("Containers: {} ({} running)", engine.containers, engine.containers_running),
+        format!("Images: {}", engine.images),
+        format!("Kernel Version: {}", engine.kernel_version),
+        format!("Operating System: {}", engine.operating_system),
+        format!("Architecture: {}", engine.architecture),
+        format!("CPUs: {}", engine.cpus),
+        format!("Total Memory: {}", format_binary(engine.mem_total.unsigned_abs())),
+    ]
 }
 
-fn format_info(
-    info: &InfoResponse,
-    cluster: Option<&Cluster>,
-    engine: &Map<String, Value>,
-) -> String {
+fn format_info(info: &InfoResponse, cluster: Option<&Cluster>, engine: Option<&Info>) -> String {
     let mut lines = vec![
         format!("Name: {}", info.hostname),
         format!("Version: {}", info.version),
@@ -181,7 +170,7 @@ fn format_info(
         lines.push(" Manager Addresses:".into());
         lines.extend(info.managers.iter().map(|manager| format!("  {manager}")));
     }
-    lines.extend(host_lines(engine));
+    lines.extend(engine.into_iter().flat_map(host_lines));
     lines.join("\n")
 }
 
@@ -192,7 +181,7 @@ mod tests {
     #[test]
     fn inactive_node_omits_cluster_fields() {
         let info = InfoResponse { hostname: "h".into(), version: "1".into(), ..Default::default() };
-        assert_eq!(format_info(&info, None, &Map::new()), "Name: h\nVersion: 1\nSwarm: inactive");
+        assert_eq!(format_info(&info, None, None), "Name: h\nVersion: 1\nSwarm: inactive");
     }
 
     #[test]
@@ -202,18 +191,18 @@ mod tests {
             error: "no route".into(),
             ..Default::default()
         };
-        assert!(format_info(&info, None, &Map::new()).contains("Error: no route"));
+        assert!(format_info(&info, None, None).contains("Error: no route"));
     }
 
     #[test]
     fn includes_docker_fields_without_engine_info() {
         let info = InfoResponse { node_id: "n1".into(), ..Default::default() };
-        let fallback = to_json(&info, None, Map::new());
+        let fallback = to_json(&info, None, None);
         assert_eq!(fallback["Swarm"]["LocalNodeState"], "inactive");
         let engine = json!({"NCPU": 4, "MemTotal": 1 << 30, "Swarm": {"NodeID": "n1", "Nodes": 3}});
-        let Value::Object(engine) = engine else { unreachable!("value should be an object") };
-        assert_eq!(host_lines(&engine), ["CPUs: 4", "Total Memory: 1GiB"]);
-        let fields = to_json(&info, None, engine);
+        let engine: Document<Info> = serde_json::from_value(engine).unwrap();
+        assert_eq!(host_lines(&engine)[5..], ["CPUs: 4", "Total Memory: 1GiB"]);
+        let fields = to_json(&info, None, Some(engine));
         assert_eq!((&fields["NCPU"], &fields["Swarm"]["Nodes"]), (&json!(4), &json!(3)));
         assert_eq!(fields["NodeID"], "n1");
     }

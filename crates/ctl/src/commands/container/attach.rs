@@ -4,13 +4,13 @@ use std::future::pending;
 
 use anyhow::{Result, bail};
 use clap::Args;
-use serde_json::Value;
 use swarm_api::detach_keys::DetachKeys;
+use swarm_client::engine::PendingWait;
 
 use super::resolve::{NodeFlag, ResolvedContainer};
 use super::signals::SignalHandlers;
 use super::streams::{RemoteTty, StreamEnd, StreamOptions};
-use super::wait::ExitWaiter;
+use super::wait::exit_code;
 use crate::client::Client;
 use crate::error::SilentExit;
 
@@ -43,9 +43,9 @@ impl AttachFlags {
         }
         let session = AttachSession {
             detach_keys: self.detach_keys,
-            attach_stdin: !self.no_stdin && container.inspect["Config"]["OpenStdin"] == true,
+            attach_stdin: !self.no_stdin && container.inspect.config.open_stdin,
             signals: self.sig_proxy.then(SignalHandlers::install).transpose()?,
-            exit_waiter: ExitWaiter::start(&container.engine, &container.id, "not-running").await?,
+            exit_waiter: container.engine.wait_container(&container.id, "not-running").await?,
         };
         session.attach(&container, async { Ok(()) }).await
     }
@@ -59,7 +59,7 @@ pub struct AttachSession {
     /// Received signals to forward.
     pub signals: Option<SignalHandlers>,
     /// Pending wait request that yields the exit code.
-    pub exit_waiter: ExitWaiter,
+    pub exit_waiter: PendingWait,
 }
 
 impl AttachSession {
@@ -87,7 +87,7 @@ impl AttachSession {
             ("detachKeys", self.detach_keys.as_str()),
         ];
         let connection =
-            container.engine.upgrade(container.api_path("attach", &query), &Value::Null).await?;
+            container.engine.upgrade(container.api_path("attach", &query), &()).await?;
         start_container.await?;
         let signal_proxy =
             signals.map(|signals| signals.forward_to(&container.engine, &container.id));
@@ -105,7 +105,7 @@ impl AttachSession {
         if outcome == StreamEnd::Detached {
             return Ok(());
         }
-        match self.exit_waiter.exit_code().await? {
+        match exit_code(self.exit_waiter).await? {
             0 => Ok(()),
             code => Err(SilentExit(u8::try_from(code).unwrap_or(u8::MAX)).into()),
         }

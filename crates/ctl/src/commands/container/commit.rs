@@ -2,11 +2,11 @@
 
 use anyhow::Result;
 use clap::Args;
-use serde_json::json;
+use swarm_client::engine::api_path;
+use swarm_docker_types::response::IdResponse;
 
 use super::resolve::NodeFlag;
 use crate::client::Client;
-use crate::engine::api_path;
 use crate::output;
 
 /// Options for `commit`.
@@ -48,7 +48,7 @@ impl CommitFlags {
             ("pause", if self.no_pause { "0" } else { "1" }),
         ];
         query.extend(self.change.iter().map(|change| ("changes", change.as_str())));
-        let response = container.engine.post(api_path(&["commit"], &query), &json!({})).await?;
-        Ok(output::line(response["Id"].as_str().unwrap_or_default())?)
+        let image: IdResponse = container.engine.post(api_path(&["commit"], &query), &()).await?;
+        Ok(output::line(image.id)?)
     }
 }

@@ -15,9 +15,10 @@ use clap::Args;
 use futures::{StreamExt, TryStreamExt};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use hyper::header::{CONTENT_TYPE, HOST};
+use hyper::header::CONTENT_TYPE;
 use hyper::{Method, Request, Response, StatusCode};
-use serde::Deserialize;
+use swarm_client::engine::{Body, stream_body};
+use swarm_docker_types::container::PathStat;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -25,7 +26,6 @@ use self::archive::{ChannelReader, ChannelWriter};
 use self::target::{CopyTarget, Location, base_name};
 use super::resolve::{NodeFlag, ResolvedContainer};
 use crate::client::Client;
-use crate::engine::{Body, has_status, stream_body};
 use crate::output;
 
 /// Path argument that selects stdin or stdout.
@@ -106,15 +106,6 @@ fn resolve_symlink(path: &str) -> Result<Cow<'_, str>> {
     }
     let resolved = fs::canonicalize(path).with_context(|| path.to_owned())?;
     Ok(resolved.to_string_lossy().into_owned().into())
-}
-
-/// Path metadata reported by the engine.
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct PathStat {
-    mode: u32,
-    #[serde(default)]
-    link_target: String,
 }
 
 /// Access to a container's filesystem through the archive endpoints of the Docker API.
@@ -211,12 +202,12 @@ impl ContainerFs {
         let url = self.container.api_path("archive", &[("path", path)]);
         let response = match self.container.engine.request(Method::HEAD, url).await {
             Ok(response) => response,
-            Err(error) if has_status(&error, StatusCode::NOT_FOUND) => return Ok(None),
+            Err(error) if error.is_not_found() => return Ok(None),
             // A HEAD response has no body, so the engine's error message is unavailable.
-            Err(error) if has_status(&error, StatusCode::BAD_REQUEST) => {
+            Err(error) if error.status() == Some(StatusCode::BAD_REQUEST) => {
                 bail!("{}:{path} is not a directory", self.container.name())
             }
-            Err(error) => return Err(error),
+            Err(error) => return Err(error.into()),
         };
         let header = response
             .headers()
@@ -230,10 +221,10 @@ impl ContainerFs {
     async fn download_archive(&self, path: &str, name: &str) -> Result<Response<Incoming>> {
         let url = self.container.api_path("archive", &[("path", path), ("name", name)]);
         match self.container.engine.request(Method::GET, url).await {
-            Err(error) if has_status(&error, StatusCode::NOT_FOUND) => {
+            Err(error) if error.is_not_found() => {
                 bail!("{}:{path}: no such file or directory", self.container.name())
             }
-            response => response,
+            response => Ok(response?),
         }
     }
 
@@ -242,9 +233,9 @@ impl ContainerFs {
         let copy_uid_gid = if self.keep_owners { "1" } else { "0" };
         let path =
             self.container.api_path("archive", &[("path", dir), ("copyUIDGID", copy_uid_gid)]);
-        let request = Request::put(path).header(HOST, "node");
-        let request = request.header(CONTENT_TYPE, "application/x-tar").body(archive)?;
-        self.container.engine.send(request).await.map(drop)
+        let request = Request::put(path).header(CONTENT_TYPE, "application/x-tar").body(archive)?;
+        self.container.engine.send(request).await?;
+        Ok(())
     }
 }
 

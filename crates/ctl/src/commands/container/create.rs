@@ -2,9 +2,10 @@
 
 use anyhow::{Context, Result, bail};
 use clap::{ArgAction, Args, ValueEnum};
-use hyper::StatusCode;
-use serde_json::{Value, json};
 use swarm_api::detach_keys::DetachKeys;
+use swarm_client::engine::Engine;
+use swarm_docker_types::container::{CreateRequest, RestartPolicy};
+use swarm_docker_types::non_empty;
 
 use super::flags::limits::LimitFlags;
 use super::flags::network::NetworkFlags;
@@ -16,8 +17,7 @@ use super::signals::interruptible;
 use super::streams::StreamOptions;
 use crate::client::Client;
 use crate::commands::image;
-use crate::engine::json_progress::ProgressOutput;
-use crate::engine::{Engine, api_path, has_status};
+use crate::json_progress::ProgressOutput;
 use crate::output;
 
 /// Image pull policy.
@@ -116,18 +116,14 @@ impl CreateFlags {
         if image_name.starts_with('-') {
             bail!("unknown flag: {image_name} (see 'swarmctl run --help')");
         }
-        let config = self.to_config(will_attach)?;
+        let request = self.to_request(will_attach)?;
         let query = [("name", self.name.as_str()), ("platform", self.platform.as_str())];
         let query: Vec<_> = query.into_iter().filter(|(_, value)| !value.is_empty()).collect();
-        let create_path = api_path(&["containers", "create"], &query);
         if self.pull == PullPolicy::Always {
             self.pull(&engine, image_name).await?;
         }
-        let response = match engine.post(create_path.clone(), &config).await {
-            Err(error)
-                if self.pull == PullPolicy::Missing
-                    && has_status(&error, StatusCode::NOT_FOUND) =>
-            {
+        let response = match engine.create_container(&query, &request).await {
+            Err(error) if self.pull == PullPolicy::Missing && error.is_not_found() => {
                 // As for services, try other nodes first: a locally built image exists only on the node that built it.
                 let is_copied = self.platform.is_empty()
                     && match image::find_image_source(client, image_name).await {
@@ -140,15 +136,14 @@ impl CreateFlags {
                     output::diagnostic(format_args!("{error}; pulling from registry"));
                     self.pull(&engine, image_name).await?;
                 }
-                engine.post(create_path, &config).await?
+                engine.create_container(&query, &request).await?
             }
             response => response?,
         };
-        for warning in response["Warnings"].as_array().into_iter().flatten() {
-            output::diagnostic(format_args!("WARNING: {}", warning.as_str().unwrap_or_default()));
+        for warning in response.warnings {
+            output::diagnostic(format_args!("WARNING: {warning}"));
         }
-        let id = response["Id"].as_str().context("engine response contains no container ID")?;
-        Ok(id.to_owned())
+        Ok(response.id)
     }
 
     async fn pull(&self, engine: &Engine, image: &str) -> Result<()> {
@@ -158,37 +153,35 @@ impl CreateFlags {
     }
 
     /// Builds the body of the container create request.
-    fn to_config(&self, will_attach: bool) -> Result<Value> {
+    fn to_request(&self, will_attach: bool) -> Result<CreateRequest> {
         let (image, command) = self.command.split_first().context("an image is required")?;
-        let (mut config, mut host_config) = (json!({}), json!({}));
-        config["Image"] = json!(image);
-        if !command.is_empty() {
-            config["Cmd"] = json!(command);
-        }
-        host_config["AutoRemove"] = json!(self.rm);
-        host_config["RestartPolicy"] = parse_restart_policy(&self.restart)?;
-        self.process.apply(will_attach, &mut config, &mut host_config)?;
-        self.network.apply(&mut config, &mut host_config)?;
-        self.storage.apply(&mut host_config)?;
-        self.limits.apply(&mut host_config)?;
-        self.security.apply(&mut host_config)?;
-        config["HostConfig"] = host_config;
-        Ok(config)
+        let mut request = CreateRequest::default();
+        request.config.image.clone_from(image);
+        request.config.cmd = non_empty(command.to_vec());
+        request.host_config.auto_remove = self.rm;
+        request.host_config.restart_policy = parse_restart_policy(&self.restart)?;
+        self.process.apply(will_attach, &mut request)?;
+        self.network.apply(&mut request)?;
+        self.storage.apply(&mut request.host_config)?;
+        self.limits.apply(&mut request.host_config)?;
+        self.security.apply(&mut request.host_config)?;
+        Ok(request)
     }
 }
 
 /// Parses a restart policy such as `on-failure:3` into its Docker API form. Fails if the retry count is not an integer.
-pub fn parse_restart_policy(text: &str) -> Result<Value> {
+pub fn parse_restart_policy(text: &str) -> Result<RestartPolicy> {
     let (name, max_retries) = text.split_once(':').unwrap_or((text, "0"));
     let max_retries: u32 = max_retries.parse().ok().with_context(|| {
         format!("invalid restart policy \"{text}\": maximum retry count must be an integer")
     })?;
-    Ok(json!({ "Name": name, "MaximumRetryCount": max_retries }))
+    Ok(RestartPolicy { name: name.to_owned(), maximum_retry_count: max_retries })
 }
 
 #[cfg(test)]
 mod tests {
     use clap::Parser;
+    use serde_json::{Value, json};
 
     use super::*;
 
@@ -200,7 +193,7 @@ mod tests {
 
     fn parse_config(line: &str) -> Value {
         let args = std::iter::once("create").chain(line.split(' '));
-        TestCli::try_parse_from(args).unwrap().flags.create.to_config(true).unwrap()
+        json!(TestCli::try_parse_from(args).unwrap().flags.create.to_request(true).unwrap())
     }
 
     #[test]
@@ -225,16 +218,18 @@ mod tests {
     }
 
     #[test]
-    fn omits_unspecified_fields() {
+    fn leaves_unspecified_fields_at_zero_values() {
         let request = parse_config("alpine");
-        assert_eq!(request.get("Cmd"), None);
-        let host = request["HostConfig"].as_object().unwrap();
-        assert_eq!(host.keys().collect::<Vec<_>>(), ["AutoRemove", "RestartPolicy"]);
+        assert!(request["Cmd"].is_null() && request["Entrypoint"].is_null());
+        let mut expected = json!(CreateRequest::default().host_config);
+        expected["RestartPolicy"]["Name"] = json!("no");
+        assert_eq!(request["HostConfig"], expected);
+        assert_eq!(request["NetworkingConfig"]["EndpointsConfig"], json!({}));
     }
 
     #[test]
     fn parses_restart_policy_retry_count() {
-        assert_eq!(parse_restart_policy("on-failure:3").unwrap()["MaximumRetryCount"], 3);
+        assert_eq!(parse_restart_policy("on-failure:3").unwrap().maximum_retry_count, 3);
         assert!(parse_restart_policy("on-failure:x").is_err());
     }
 }

@@ -25,11 +25,9 @@ impl DiffFlags {
     /// Lists the changed paths.
     pub async fn run(self, client: &Client) -> Result<()> {
         let container = self.node.find_container(client, &self.container).await?;
-        let changes = container.engine.get(container.api_path("changes", &[])).await?;
-        for change in changes.as_array().into_iter().flatten() {
-            let kind = change["Kind"].as_u64().and_then(|kind| usize::try_from(kind).ok());
-            let kind = kind.and_then(|kind| CHANGE_MARKERS.get(kind)).unwrap_or(&"?");
-            let path = escape_single_line(change["Path"].as_str().unwrap_or_default());
+        for change in container.engine.container_changes(&container.id).await? {
+            let kind = CHANGE_MARKERS.get(usize::from(change.kind)).unwrap_or(&"?");
+            let path = escape_single_line(&change.path);
             output::line(format_args!("{kind} {path}"))?;
         }
         Ok(())

@@ -2,14 +2,14 @@
 
 use anyhow::{Result, bail};
 use clap::Args;
-use serde_json::{Value, json};
 use swarm_api::detach_keys::DetachKeys;
+use swarm_client::engine::EngineError;
+use swarm_docker_types::exec::CreateRequest;
 
 use super::resolve::{NodeFlag, ResolvedContainer};
 use super::streams::{RemoteTty, StreamEnd, StreamOptions, console_size};
 use crate::client::Client;
 use crate::commands::service::{parse_env, read_env_file};
-use crate::engine::{ApiError, api_path};
 use crate::error::SilentExit;
 use crate::output;
 
@@ -67,16 +67,12 @@ impl ExecFlags {
         if !container.is_running() {
             bail!("container {} is not running", container.name());
         }
-        let response =
-            container.engine.post(container.api_path("exec", &[]), &self.to_config()?).await?;
-        let id = response["Id"].as_str().unwrap_or_default();
-        let start_path = api_path(&["exec", id, "start"], &[]);
-        let options = json!({ "Detach": self.detach, "Tty": self.tty, "StartFirst": true });
+        let id = &container.engine.create_exec(&container.id, &self.to_request()?).await?;
         if self.detach {
-            return container.engine.post(start_path, &options).await.map(drop);
+            return Ok(container.engine.start_exec_detached(id).await?);
         }
         let connection =
-            container.engine.upgrade(start_path, &options).await.map_err(report_start_failure)?;
+            container.engine.start_exec(id, self.tty).await.map_err(report_start_failure)?;
         let terminal = RemoteTty::for_exec(&container.engine, id);
         match streams.relay(connection, terminal).await? {
             StreamEnd::Detached => Ok(()),
@@ -84,44 +80,38 @@ impl ExecFlags {
         }
     }
 
-    fn to_config(&self) -> Result<Value> {
+    fn to_request(&self) -> Result<CreateRequest> {
         let mut env = Vec::new();
         for file in &self.env_file {
             env.extend(read_env_file(file)?);
         }
         env.extend(parse_env(&self.env, |name| std::env::var(name).ok())?);
-        Ok(json!({
-            "Cmd": self.command,
-            "Env": env,
-            "WorkingDir": self.workdir,
-            "User": self.user,
-            "Privileged": self.privileged,
-            "Tty": self.tty,
-            "ConsoleSize": console_size(),
-            "AttachStdin": self.interactive,
-            "AttachStdout": !self.detach,
-            "AttachStderr": !self.detach,
-            "DetachKeys": self.detach_keys,
-        }))
+        Ok(CreateRequest {
+            cmd: self.command.clone(),
+            env,
+            working_dir: self.workdir.clone(),
+            user: self.user.clone(),
+            privileged: self.privileged,
+            tty: self.tty,
+            console_size: Some(console_size()),
+            attach_stdin: self.interactive,
+            attach_stdout: !self.detach,
+            attach_stderr: !self.detach,
+            detach_keys: self.detach_keys.clone(),
+        })
     }
 }
 
 /// Reports a failure to start the command and converts it to a shell-style exit code.
-fn report_start_failure(error: anyhow::Error) -> anyhow::Error {
-    let api_error = error.downcast_ref::<ApiError>();
-    let Some((api_error, code)) =
-        api_error.and_then(|error| error.exit_code.map(|code| (error, code)))
-    else {
-        return error;
-    };
-    output::diagnostic(format_args!("error: {api_error}"));
+fn report_start_failure(error: EngineError) -> anyhow::Error {
+    let Some(code) = error.exit_code() else { return error.into() };
+    output::diagnostic(format_args!("error: {error}"));
     SilentExit(code).into()
 }
 
 /// Propagates the exit code of the exec instance.
 async fn propagate_exit_code(container: &ResolvedContainer, id: &str) -> Result<()> {
-    let inspect = container.engine.get(api_path(&["exec", id, "json"], &[])).await?;
-    match inspect["ExitCode"].as_i64() {
+    match container.engine.inspect_exec(id).await?.exit_code {
         Some(0) => Ok(()),
         Some(code) => Err(SilentExit(u8::try_from(code).unwrap_or(u8::MAX)).into()),
         None => bail!("lost connection to the command, which is still running"),

@@ -25,7 +25,7 @@ impl InspectFlags {
         let (mut containers, mut errors) = (Vec::new(), Vec::new());
         for name in &self.containers {
             match self.node.find_container(client, name).await {
-                Ok(container) => containers.push(container.inspect),
+                Ok(container) => containers.push(container.inspect.into_json()),
                 Err(error) => errors.push(error),
             }
         }

@@ -3,7 +3,6 @@
 use anyhow::Result;
 use clap::Args;
 use futures::{StreamExt, stream};
-use serde_json::Value;
 
 use super::resolve::NodeFlag;
 use crate::client::Client;
@@ -35,14 +34,16 @@ impl ContainersFlags {
         let calls = self.containers.iter().map(|name| async move {
             let request = async {
                 let container = node.find_container(client, name).await?;
-                container.engine.post(container.api_path(action, parameters), &Value::Null).await
+                anyhow::Ok(
+                    container.engine.container_action(&container.id, action, parameters).await?,
+                )
             };
             (name, request.await)
         });
         let (mut results, mut errors) = (stream::iter(calls).buffered(MAX_CONCURRENCY), Vec::new());
         while let Some((name, result)) = results.next().await {
             match result {
-                Ok(_) => output::line(name)?,
+                Ok(()) => output::line(name)?,
                 Err(error) => errors.push(error),
             }
         }

@@ -7,14 +7,15 @@ use clap::Args;
 use futures::TryStreamExt;
 use http_body_util::BodyExt;
 use hyper::{Method, StatusCode};
+use swarm_api::NodeRole;
 use tokio_util::io::StreamReader;
 
-use super::resolve::NodeFlag;
+use super::resolve::{NodeFlag, ResolvedContainer};
 use super::streams::{copy_multiplexed, copy_raw};
 use crate::age::to_docker_timestamp;
 use crate::client::Client;
 use crate::commands::service::LogsFlags;
-use crate::engine::has_status;
+use crate::error::has_status;
 
 /// Options for `logs`.
 #[derive(Args, Debug)]
@@ -36,7 +37,7 @@ impl ContainerLogsFlags {
     pub async fn run(mut self, client: &Client) -> Result<()> {
         let common = &self.common;
         let container = match self.node.find_container(client, &common.reference).await {
-            Ok(container) if !container.is_task() => container,
+            Ok(container) if self.uses_engine(client, &container).await? => container,
             Err(error) if has_status(&error, StatusCode::NOT_FOUND) => return Err(error),
             // The reference is a task or a service.
             _ if self.until.is_some() => bail!("--until is not supported for services and tasks"),
@@ -69,5 +70,15 @@ impl ContainerLogsFlags {
             false => copy_multiplexed(&mut reader).await?,
         }
         Ok(())
+    }
+
+    /// Returns whether the container's log is read from its engine instead of through the managers. A worker cannot
+    /// query the managers for logs, but it has the logs of its own tasks.
+    async fn uses_engine(&self, client: &Client, container: &ResolvedContainer) -> Result<bool> {
+        if !container.is_task() {
+            return Ok(true);
+        }
+        let names_one_task = container.task_id(&self.common.reference).is_some();
+        Ok(names_one_task && client.info().await?.role() != NodeRole::Manager)
     }
 }

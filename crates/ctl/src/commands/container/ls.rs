@@ -7,11 +7,13 @@ use anyhow::Result;
 use clap::Args;
 use prost_types::Timestamp;
 use serde_json::{Value, json};
+use swarm_api::size::format_decimal;
+use swarm_docker_types::container::{ContainerSummary, MountPoint, Port};
 use swarm_docker_types::time::{human_duration, rfc3339};
 
 use super::resolve::NodeFlag;
 use crate::client::Client;
-use crate::engine::{api_path, get_from_all_nodes};
+use crate::fan_out::query_all_nodes;
 use crate::filter::{BOOL_VALUES, Filter, FilterKeys, FilterSet};
 use crate::labels;
 use crate::listing::{Column, ListFlags, Listing};
@@ -128,26 +130,24 @@ pub struct LsFlags {
 impl LsFlags {
     /// Lists the containers on one node or on all nodes.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let path = self.request_path(&self.resolve_filters(client).await?);
+        let filters = self.resolve_filters(client).await?.to_string();
+        let limit = self.limit().map(|max| max.to_string()).unwrap_or_default();
+        let bool_param = |flag| if flag { "1" } else { "0" };
+        let (all, size) = (bool_param(self.all), bool_param(self.size));
+        let query = [("all", all), ("size", size), ("limit", &limit), ("filters", &filters)];
         let responses = if self.nodes {
-            get_from_all_nodes(client, &path).await?
+            query_all_nodes(client, async |engine| engine.list_containers(&query).await).await?
         } else {
             let name = self.node.node.clone().unwrap_or_default();
-            vec![(name, self.node.engine(client).get(path).await?)]
+            vec![(name, self.node.engine(client).list_containers(&query).await?)]
         };
-        let mut entries: Vec<(&Value, &str)> = responses
+        let mut entries: Vec<(&ContainerSummary, &String)> = responses
             .iter()
-            .flat_map(|(host, containers)| {
-                containers
-                    .as_array()
-                    .into_iter()
-                    .flatten()
-                    .map(move |container| (container, host.as_str()))
-            })
+            .flat_map(|(host, containers)| containers.iter().map(move |entry| (entry, host)))
             .collect();
         if let Some(max) = self.limit().filter(|_| self.nodes) {
             // Each node applied the limit separately, so apply it again to the merged list.
-            entries.sort_by_key(|(container, _)| Reverse(container["Created"].as_u64()));
+            entries.sort_by_key(|(container, _)| Reverse(container.created));
             entries.truncate(max);
         }
         let rows = entries
@@ -178,62 +178,44 @@ impl LsFlags {
             for reference in references.into_iter().flatten() {
                 let name = reference.as_str().unwrap_or_default();
                 let container = self.node.find_container(client, name).await?;
-                *reference = container.inspect["Created"].clone();
+                *reference = container.inspect.created.as_str().into();
             }
         }
         Ok(filters)
     }
-
-    fn request_path(&self, filters: &Value) -> String {
-        let filters = filters.to_string();
-        let limit = self.limit().map(|max| max.to_string());
-        let bool_param = |flag| if flag { "1" } else { "0" };
-        let mut query = vec![("all", bool_param(self.all)), ("size", bool_param(self.size))];
-        if let Some(limit) = &limit {
-            query.push(("limit", limit));
-        }
-        if filters != "{}" {
-            query.push(("filters", &filters));
-        }
-        api_path(&["containers", "json"], &query)
-    }
 }
 
 /// Converts an entry of the API's container list to a table row. `no_trunc` disables truncation of IDs and commands.
-pub fn container_row(container: &Value, host: &str, no_trunc: bool) -> Value {
-    let text = |key: &str| container[key].as_str().unwrap_or_default();
+pub fn container_row(container: &ContainerSummary, host: &str, no_trunc: bool) -> Value {
     let truncate = |text: &str, max: usize| -> String {
         match text.char_indices().nth(max - 1) {
             Some((end, _)) if text.chars().count() > max => format!("{}…", &text[..end]),
             _ => text.to_owned(),
         }
     };
-    let command =
-        if no_trunc { text("Command").into() } else { truncate(text("Command"), MAX_COMMAND_LEN) };
-    let names = container["Names"].as_array().into_iter().flatten();
-    let names: Vec<&str> =
-        names.filter_map(Value::as_str).map(|name| name.trim_start_matches('/')).collect();
-    let created = container["Created"].as_u64().unwrap_or(0);
+    let ContainerSummary { id, image, command, created, .. } = container;
+    let command = if no_trunc { command.clone() } else { truncate(command, MAX_COMMAND_LEN) };
+    let networks: Vec<&str> =
+        container.network_settings.networks.keys().map(String::as_str).collect();
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    let age = now.saturating_sub(Duration::from_secs(created));
-    let id = text("Id");
-    let size = |key: &str| swarm_api::size::format_decimal(container[key].as_u64().unwrap_or(0));
+    let age = now.saturating_sub(Duration::from_secs(*created));
+    let [size, total_size] = [container.size_rw, container.size_root_fs].map(format_decimal);
     json!({
-        "ID": if no_trunc { id } else { &id[..id.len().min(SHORT_ID_LEN)] },
-        "Image": if no_trunc { text("Image") } else { without_digest(text("Image")) },
+        "ID": if no_trunc { id.as_str() } else { &id[..id.len().min(SHORT_ID_LEN)] },
+        "Image": if no_trunc { image.as_str() } else { without_digest(image) },
         "Command": format!("\"{command}\""),
         "CreatedAt": rfc3339(Some(&Timestamp { seconds: created.cast_signed(), nanos: 0 })),
         "RunningFor": format!("{} ago", human_duration(age)),
-        "Status": text("Status"),
-        "State": text("State"),
-        "Ports": format_ports(&container["Ports"]),
-        "Names": names.join(","),
-        "Labels": labels::join_json(&container["Labels"]),
-        "_Labels": container["Labels"],
+        "Status": container.status,
+        "State": container.state,
+        "Ports": format_ports(&container.ports),
+        "Names": container.name(),
+        "Labels": labels::join(Some(&container.labels)),
+        "_Labels": container.labels,
         "Node": host,
-        "Networks": join_keys(&container["NetworkSettings"]["Networks"]),
-        "Mounts": format_mounts(&container["Mounts"]),
-        "Size": format!("{} (virtual {})", size("SizeRw"), size("SizeRootFs")),
+        "Networks": networks.join(","),
+        "Mounts": format_mounts(&container.mounts),
+        "Size": format!("{size} (virtual {total_size})"),
     })
 }
 
@@ -242,33 +224,20 @@ fn without_digest(image: &str) -> &str {
     image.split_once('@').map_or(image, |(name, _)| name)
 }
 
-fn join_keys(object: &Value) -> String {
-    let keys = object.as_object().into_iter().flatten().map(|(key, _)| key.as_str());
-    keys.collect::<Vec<_>>().join(",")
-}
-
 /// Formats mounts as a list of volume names and bind source paths.
-fn format_mounts(format_mounts: &Value) -> String {
-    let name =
-        |mount: &Value| mount["Name"].as_str().or(mount["Source"].as_str()).map(str::to_owned);
-    let names: Vec<String> =
-        format_mounts.as_array().into_iter().flatten().filter_map(name).collect();
-    names.join(",")
+fn format_mounts(mounts: &[MountPoint]) -> String {
+    let names = mounts.iter().map(|m| if m.name.is_empty() { &*m.source } else { &*m.name });
+    names.collect::<Vec<_>>().join(",")
 }
 
 /// Formats ports as `0.0.0.0:8080->80/tcp, 443/tcp`.
-fn format_ports(format_ports: &Value) -> String {
-    let format_port = |port: &Value| {
-        let (target, kind) = (&port["PrivatePort"], port["Type"].as_str().unwrap_or("tcp"));
-        match (port["PublicPort"].as_u64(), port["IP"].as_str().unwrap_or("0.0.0.0")) {
-            (None, _) => format!("{target}/{kind}"),
-            (Some(published), ip) if ip.contains(':') => {
-                format!("[{ip}]:{published}->{target}/{kind}")
-            }
-            (Some(published), ip) => format!("{ip}:{published}->{target}/{kind}"),
-        }
+fn format_ports(ports: &[Port]) -> String {
+    let format_port = |Port { ip, private_port, public_port, protocol }: &Port| match public_port {
+        None => format!("{private_port}/{protocol}"),
+        Some(public) if ip.contains(':') => format!("[{ip}]:{public}->{private_port}/{protocol}"),
+        Some(public) => format!("{ip}:{public}->{private_port}/{protocol}"),
     };
-    format_ports.as_array().into_iter().flatten().map(format_port).collect::<Vec<_>>().join(", ")
+    ports.iter().map(format_port).collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]
@@ -282,6 +251,7 @@ mod tests {
             {"PrivatePort": 80, "Type": "tcp", "PublicPort": 8080, "IP": "::"},
             {"PrivatePort": 53, "Type": "udp"},
         ]);
+        let input: Vec<Port> = serde_json::from_value(input).unwrap();
         assert_eq!(format_ports(&input), "0.0.0.0:8080->80/tcp, [::]:8080->80/tcp, 53/udp");
     }
 }

@@ -2,6 +2,7 @@
 
 use anyhow::{Result, bail};
 use clap::Args;
+use swarm_docker_types::container::PortBinding;
 
 use super::resolve::NodeFlag;
 use crate::client::Client;
@@ -24,23 +25,20 @@ impl PortFlags {
     /// Lists the port mappings.
     pub async fn run(self, client: &Client) -> Result<()> {
         let container = self.node.find_container(client, &self.container).await?;
-        let ports = container.inspect["NetworkSettings"]["Ports"].as_object().cloned();
         let requested = self
             .port
             .as_ref()
             .map(|port| if port.contains('/') { port.clone() } else { format!("{port}/tcp") });
         let mut count = 0;
-        for (target, bindings) in ports.unwrap_or_default() {
-            if requested.as_ref().is_some_and(|requested| *requested != target) {
+        for (target, bindings) in &container.inspect.network_settings.ports {
+            if requested.as_ref().is_some_and(|requested| requested != target) {
                 continue;
             }
-            for binding in bindings.as_array().into_iter().flatten() {
-                let text = |key: &str| binding[key].as_str().unwrap_or_default();
-                let ip = text("HostIp");
+            for PortBinding { host_ip: ip, host_port } in bindings.iter().flatten() {
                 let ip = if ip.contains(':') { format!("[{ip}]") } else { ip.to_owned() };
                 let prefix =
                     if requested.is_some() { String::new() } else { format!("{target} -> ") };
-                output::line(format_args!("{prefix}{ip}:{}", text("HostPort")))?;
+                output::line(format_args!("{prefix}{ip}:{host_port}"))?;
                 count += 1;
             }
         }

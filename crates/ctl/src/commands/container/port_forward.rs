@@ -11,7 +11,6 @@ use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
-use serde_json::Value;
 use swarm_api::{ListTasksRequest, Service, Task, TaskState};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
@@ -182,7 +181,7 @@ impl Forwarder {
 
 async fn connect_to_port(container: &ResolvedContainer, port: u16) -> Result<TokioIo<Upgraded>> {
     let path = container.api_path("port-forward", &[("port", &port.to_string())]);
-    container.engine.upgrade(path, &Value::Null).await
+    Ok(container.engine.upgrade(path, &()).await?)
 }
 
 #[cfg(test)]

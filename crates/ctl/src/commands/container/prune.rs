@@ -2,12 +2,10 @@
 
 use anyhow::Result;
 use clap::Args;
-use serde_json::Value;
 use swarm_api::size::format_decimal;
 
 use super::resolve::NodeFlag;
 use crate::client::Client;
-use crate::engine::api_path;
 use crate::filter::{self, Filter, FilterSet};
 use crate::input;
 use crate::output;
@@ -34,12 +32,9 @@ impl PruneFlags {
             return Ok(());
         }
         let filters = FilterSet::from(self.filter.as_slice()).to_json().to_string();
-        let path = api_path(&["containers", "prune"], &[("filters", &filters)]);
-        let response = self.node.engine(client).post(path, &Value::Null).await?;
-        for id in response["ContainersDeleted"].as_array().into_iter().flatten() {
-            output::line(id.as_str().unwrap_or_default())?;
-        }
-        let reclaimed = response["SpaceReclaimed"].as_u64().unwrap_or(0);
+        let report = self.node.engine(client).prune_containers(&filters).await?;
+        report.containers_deleted.iter().flatten().try_for_each(output::line)?;
+        let reclaimed = report.space_reclaimed;
         Ok(output::line(format_args!("Total reclaimed space: {}", format_decimal(reclaimed)))?)
     }
 }

@@ -2,7 +2,6 @@
 
 use anyhow::Result;
 use clap::Args;
-use serde_json::Value;
 
 use super::resolve::NodeFlag;
 use crate::client::Client;
@@ -24,7 +23,7 @@ impl RenameFlags {
     /// Sends the rename request.
     pub async fn run(self, client: &Client) -> Result<()> {
         let container = self.node.find_container(client, &self.container).await?;
-        let path = container.api_path("rename", &[("name", &self.name)]);
-        container.engine.post(path, &Value::Null).await.map(drop)
+        let query = [("name", self.name.as_str())];
+        Ok(container.engine.container_action(&container.id, "rename", &query).await?)
     }
 }

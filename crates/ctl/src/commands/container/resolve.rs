@@ -6,14 +6,15 @@ use anyhow::{Result, bail};
 use clap::Args;
 use futures::{StreamExt, stream};
 use hyper::StatusCode;
-use serde_json::Value;
 use swarm_api::{FindTaskContainerRequest, ListNodesRequest, LocalState, TASK_LABEL};
 use swarm_client::CallError;
+use swarm_client::engine::{Document, Engine, EngineError, api_path};
+use swarm_docker_types::container::{ContainerInspect, ContainerSummary};
 use tokio::time::timeout;
 use tonic::Code;
 
 use crate::client::{Client, call};
-use crate::engine::{ApiError, Engine, api_path, has_status};
+use crate::error::has_status;
 
 /// Maximum number of nodes queried concurrently.
 const MAX_CONCURRENCY: usize = 32;
@@ -33,7 +34,7 @@ pub struct ResolvedContainer {
     pub engine: Engine,
     pub id: String,
     /// Container inspect response.
-    pub inspect: Value,
+    pub inspect: Document<ContainerInspect>,
 }
 
 impl ResolvedContainer {
@@ -44,29 +45,29 @@ impl ResolvedContainer {
 
     /// Returns the name without Docker's leading slash.
     pub fn name(&self) -> &str {
-        self.inspect["Name"].as_str().unwrap_or_default().trim_start_matches('/')
+        self.inspect.name.trim_start_matches('/')
     }
 
     /// Returns whether the container has a TTY.
     pub fn has_tty(&self) -> bool {
-        self.inspect["Config"]["Tty"] == true
+        self.inspect.config.tty
     }
 
     /// Returns the container's task ID, unless `reference` names the entire service.
     pub fn task_id(&self, reference: &str) -> Option<String> {
         // Task containers are named `SERVICE.SLOT_OR_NODE.TASK_ID`.
         let service = self.name().rsplitn(3, '.').last();
-        let task = self.inspect["Config"]["Labels"][TASK_LABEL].as_str();
-        task.filter(|_| service != Some(reference)).map(str::to_owned)
+        let task = self.inspect.config.labels.get(TASK_LABEL);
+        task.filter(|_| service != Some(reference)).cloned()
     }
 
     /// Returns whether the container belongs to a service task.
     pub fn is_task(&self) -> bool {
-        !self.inspect["Config"]["Labels"][TASK_LABEL].is_null()
+        self.inspect.config.labels.contains_key(TASK_LABEL)
     }
 
     pub fn is_running(&self) -> bool {
-        self.inspect["State"]["Running"] == true
+        self.inspect.state.running
     }
 }
 
@@ -93,8 +94,8 @@ impl NodeFlag {
 }
 
 async fn inspect_container(engine: Engine, reference: &str) -> Result<ResolvedContainer> {
-    let inspect = engine.get(api_path(&["containers", reference, "json"], &[])).await?;
-    let id = inspect["Id"].as_str().unwrap_or_default().to_owned();
+    let inspect = engine.inspect_container(reference).await?;
+    let id = inspect.id.clone();
     Ok(ResolvedContainer { engine, id, inspect })
 }
 
@@ -119,13 +120,13 @@ async fn search_cluster(
         return match daemon.classify_error(status.clone()).await {
             // A node outside a cluster has no other nodes to search.
             CallError::NotManager(info) if info.state() == LocalState::Inactive => {
-                Err(ApiError::not_found(not_found.to_string()).into())
+                Err(EngineError::not_found(not_found.to_string()).into())
             }
             CallError::NotManager(_) => match find_local_task(client, reference).await? {
                 Some(id) => inspect_container(Engine::new(client, None), &id).await,
                 None => {
                     let cause = client.status_to_error(status).await;
-                    Err(ApiError::not_found(format!("{not_found} on this node, and {cause}"))
+                    Err(EngineError::not_found(format!("{not_found} on this node, and {cause}"))
                         .into())
                 }
             },
@@ -137,17 +138,16 @@ async fn search_cluster(
 
 /// Returns the ID of the running local container for a task name (`web.1`) or task ID.
 async fn find_local_task(client: &Client, reference: &str) -> Result<Option<String>> {
-    let path = api_path(&["containers", "json"], &[("filters", r#"{"is-task":["true"]}"#)]);
-    let containers = Engine::new(client, None).get(path).await?;
-    let is_match = |container: &&Value| {
-        let name = container["Names"][0].as_str().unwrap_or_default().trim_start_matches('/');
-        let rest = name.strip_prefix(reference);
+    let query = [("filters", r#"{"is-task":["true"]}"#)];
+    let containers = Engine::new(client, None).list_containers(&query).await?;
+    let is_match = |container: &ContainerSummary| {
+        let rest = container.name().strip_prefix(reference);
         rest.is_some_and(|rest| rest.starts_with('.') && rest.len() > 1)
-            || container["Labels"][TASK_LABEL] == reference
+            || container.labels.get(TASK_LABEL).is_some_and(|id| id == reference)
     };
-    let mut matches = containers.as_array().into_iter().flatten().filter(is_match);
+    let mut matches = containers.into_iter().filter(is_match);
     match (matches.next(), matches.next()) {
-        (Some(container), None) => Ok(container["Id"].as_str().map(str::to_owned)),
+        (Some(container), None) => Ok(Some(container.id)),
         (Some(_), Some(_)) => {
             bail!("multiple tasks of {reference} are running on this node: specify a task")
         }
@@ -178,7 +178,7 @@ async fn search_all_nodes(client: &Client, reference: &str) -> Result<ResolvedCo
         0 => {
             let message = format!("no such container, task or service: {reference}");
             if unreachable.is_empty() {
-                return Err(ApiError::not_found(message).into());
+                return Err(EngineError::not_found(message).into());
             }
             // Do not report "not found": the container may exist on an unreachable node.
             bail!("{message} (unreachable nodes: {})", unreachable.join(", "))

@@ -2,12 +2,11 @@
 
 use anyhow::Result;
 use clap::Args;
-use hyper::{Method, StatusCode};
+use hyper::StatusCode;
 
 use super::resolve::NodeFlag;
 use crate::client::Client;
-use crate::engine::{api_path, has_status};
-use crate::error::join_errors;
+use crate::error::{has_status, join_errors};
 use crate::output;
 
 /// Options for `rm`.
@@ -35,13 +34,10 @@ impl RmFlags {
         for name in &self.containers {
             let remove = async {
                 let container = self.node.find_container(client, name).await?;
-                container
-                    .engine
-                    .request(Method::DELETE, api_path(&["containers", &container.id], &query))
-                    .await
+                anyhow::Ok(container.engine.remove_container(&container.id, &query).await?)
             };
             match remove.await {
-                Ok(_) => output::line(name)?,
+                Ok(()) => output::line(name)?,
                 Err(error) if self.force && has_status(&error, StatusCode::NOT_FOUND) => {}
                 Err(error) => errors.push(error),
             }

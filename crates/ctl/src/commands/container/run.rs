@@ -1,20 +1,18 @@
 //! `swarmctl run`: creates and starts a container and attaches to it.
 
+use std::fs::{self, File};
 use std::io::Write;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use clap::Args;
-use hyper::Method;
-use serde_json::Value;
+use swarm_client::engine::EngineError;
 
 use super::attach::AttachSession;
 use super::create::CreateFlags;
 use super::resolve::ResolvedContainer;
 use super::signals::SignalHandlers;
-use super::wait::ExitWaiter;
 use crate::client::Client;
-use crate::engine::{ApiError, api_path};
 use crate::error::{EXIT_RUN_FAILED, SilentExit};
 use crate::output;
 
@@ -49,13 +47,9 @@ impl RunFlags {
                 self.create.stream_options(&self.detach_keys)?.validate()?;
                 signals = self.sig_proxy.then(SignalHandlers::install).transpose()?;
             }
-            let id_file = self.cidfile.as_deref().map(create_cidfile).transpose()?;
-            let id = self.create.create(client, !self.detach).await?;
-            if let Some(mut file) = id_file {
-                file.write_all(id.as_bytes()).context("--cidfile")?;
-            }
+            let id = self.create_container(client).await?;
             let engine = self.create.node.engine(client);
-            let inspect = engine.get(api_path(&["containers", &id, "json"], &[])).await?;
+            let inspect = engine.inspect_container(&id).await?;
             Ok::<_, anyhow::Error>(ResolvedContainer { engine, id, inspect })
         };
         let container = create.await.map_err(report_start_failure)?;
@@ -68,29 +62,35 @@ impl RunFlags {
             detach_keys: self.detach_keys,
             attach_stdin: self.create.is_interactive(),
             signals,
-            exit_waiter: ExitWaiter::start(&container.engine, &container.id, condition).await?,
+            exit_waiter: container.engine.wait_container(&container.id, condition).await?,
         };
         session.attach(&container, start_container(&container)).await
     }
-}
 
-fn create_cidfile(path: &std::path::Path) -> Result<std::fs::File> {
-    let result = std::fs::File::create_new(path);
-    result.with_context(|| format!("--cidfile {}", path.display()))
+    /// Creates the container and writes its ID to the `--cidfile`. The file is removed if no container was created.
+    async fn create_container(&self, client: &Client) -> Result<String> {
+        let create = self.create.create(client, !self.detach);
+        let Some(path) = &self.cidfile else { return create.await };
+        let context = || format!("--cidfile {}", path.display());
+        let mut file = File::create_new(path).with_context(context)?;
+        let id = create.await.inspect_err(|_| {
+            // The error from the create request is more useful than a cleanup error.
+            let _ = fs::remove_file(path);
+        })?;
+        file.write_all(id.as_bytes()).with_context(context)?;
+        Ok(id)
+    }
 }
 
 /// Starts the container. Removes it on failure, so that a retry can reuse the name.
 async fn start_container(container: &ResolvedContainer) -> Result<()> {
-    let Err(error) = container.engine.post(container.api_path("start", &[]), &Value::Null).await
-    else {
-        return Ok(());
-    };
-    if error.downcast_ref::<ApiError>().is_some() {
-        let delete_path = api_path(&["containers", &container.id], &[("v", "1")]);
+    let ResolvedContainer { engine, id, .. } = container;
+    let Err(error) = engine.container_action(id, "start", &[]).await else { return Ok(()) };
+    if error.status().is_some() {
         // Ignore errors: with `--rm`, the engine has already removed the container.
-        let _ = container.engine.request(Method::DELETE, delete_path).await;
+        let _ = engine.remove_container(id, &[("v", "1")]).await;
     }
-    Err(report_start_failure(error))
+    Err(report_start_failure(error.into()))
 }
 
 /// Reports a failure to run the container and converts it to a shell-style exit code.
@@ -99,6 +99,6 @@ fn report_start_failure(error: anyhow::Error) -> anyhow::Error {
         return error;
     }
     output::diagnostic(format_args!("error: {error:#}"));
-    let code = error.downcast_ref::<ApiError>().and_then(|api_error| api_error.exit_code);
+    let code = error.downcast_ref::<EngineError>().and_then(EngineError::exit_code);
     SilentExit(code.unwrap_or(EXIT_RUN_FAILED)).into()
 }

@@ -4,12 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::{Error, Result, anyhow};
-use serde_json::Value;
+use swarm_client::engine::Engine;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::engine::{Engine, api_path};
 use crate::error::interrupted;
 
 type SignalKindFn = fn() -> SignalKind;
@@ -44,7 +43,7 @@ impl SignalHandlers {
         let interrupts = Arc::new(AtomicUsize::new(0));
         for (name, mut handler) in self.0 {
             let (engine, interrupts, abort) = (engine.clone(), interrupts.clone(), abort.clone());
-            let path = api_path(&["containers", container, "kill"], &[("signal", name)]);
+            let id = container.to_owned();
             tasks.spawn(async move {
                 while handler.recv().await.is_some() {
                     if TERMINATION_SIGNALS.contains(&name)
@@ -53,7 +52,7 @@ impl SignalHandlers {
                         abort.cancel();
                     }
                     // Ignore errors: the container may have exited already.
-                    let _ = engine.post(path.clone(), &Value::Null).await;
+                    let _ = engine.container_action(&id, "kill", &[("signal", name)]).await;
                 }
             });
         }

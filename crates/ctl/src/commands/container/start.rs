@@ -2,13 +2,11 @@
 
 use anyhow::{Result, bail};
 use clap::Args;
-use serde_json::Value;
 
 use super::attach::AttachSession;
 use super::lifecycle::ContainersFlags;
 use super::resolve::NodeFlag;
 use super::signals::SignalHandlers;
-use super::wait::ExitWaiter;
 use crate::client::Client;
 
 /// Options for `start`.
@@ -46,11 +44,11 @@ impl StartFlags {
         }
         let session = AttachSession {
             detach_keys: self.detach_keys,
-            attach_stdin: self.interactive && container.inspect["Config"]["OpenStdin"] == true,
+            attach_stdin: self.interactive && container.inspect.config.open_stdin,
             signals: Some(SignalHandlers::install()?),
-            exit_waiter: ExitWaiter::start(&container.engine, &container.id, "next-exit").await?,
+            exit_waiter: container.engine.wait_container(&container.id, "next-exit").await?,
         };
-        let start = container.engine.post(container.api_path("start", &[]), &Value::Null);
-        session.attach(&container, async { start.await.map(drop) }).await
+        let start = container.engine.container_action(&container.id, "start", &[]);
+        session.attach(&container, async { Ok(start.await?) }).await
     }
 }

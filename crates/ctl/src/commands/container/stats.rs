@@ -8,11 +8,11 @@ use clap::Args;
 use futures::{StreamExt, stream};
 use serde_json::{Value, json};
 use swarm_api::size::{format_binary, format_decimal};
+use swarm_docker_types::container::stats::{CpuStats, Stats};
 use tokio::time::sleep;
 
 use super::resolve::NodeFlag;
 use crate::client::Client;
-use crate::engine::api_path;
 use crate::listing::{Column, ListFlags, Listing};
 use crate::output;
 
@@ -36,7 +36,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[J";
 
 /// Stats responses by container ID.
-type Samples = BTreeMap<String, Value>;
+type Samples = BTreeMap<String, Stats>;
 
 /// Options for `stats`.
 #[derive(Args, Debug)]
@@ -71,8 +71,9 @@ impl StatsFlags {
         loop {
             sleep(SAMPLE_INTERVAL).await;
             let current = self.collect_samples(client).await?;
-            let row = |(id, sample): (&String, &Value)| {
-                self.row(id, sample, previous.get(id).unwrap_or(&Value::Null))
+            let row = |(id, sample): (&String, &Stats)| {
+                let baseline = previous.get(id).map(|stats| stats.cpu_stats.clone());
+                self.row(id, sample, &baseline.unwrap_or_default())
             };
             let listing = Listing {
                 columns: COLUMNS,
@@ -92,63 +93,46 @@ impl StatsFlags {
         if self.containers.is_empty() {
             let engine = self.node.engine(client);
             let all = if self.all { "1" } else { "0" };
-            let containers = engine.get(api_path(&["containers", "json"], &[("all", all)])).await?;
-            let ids = containers
-                .as_array()
-                .into_iter()
-                .flatten()
-                .filter_map(|container| container["Id"].as_str());
-            targets.extend(ids.map(|id| (engine.clone(), id.to_owned())));
+            let containers = engine.list_containers(&[("all", all)]).await?;
+            targets.extend(containers.into_iter().map(|container| (engine.clone(), container.id)));
         }
         for name in &self.containers {
             let container = self.node.find_container(client, name).await?;
             targets.push((container.engine, container.id));
         }
         let requests = targets.into_iter().map(|(engine, id)| async move {
-            let query = [("stream", "0"), ("one-shot", "1")];
             // Skip containers that have been removed since they were listed.
-            let sample = engine.get(api_path(&["containers", &id, "stats"], &query)).await.ok()?;
+            let sample = engine.container_stats(&id).await.ok()?;
             Some((id, sample))
         });
         let samples = stream::iter(requests).buffer_unordered(MAX_CONCURRENCY);
         Ok(samples.filter_map(std::future::ready).collect().await)
     }
 
-    fn row(&self, id: &str, current: &Value, previous: &Value) -> Value {
-        let name = current["name"].as_str().unwrap_or_default().trim_start_matches('/');
-        let memory = &current["memory_stats"];
-        let (used, limit) = (u64_or_zero(&memory["usage"]), u64_or_zero(&memory["limit"]));
-        let cache = u64_or_zero(&memory["stats"]["inactive_file"]);
-        let used =
-            used.saturating_sub(cache.max(u64_or_zero(&memory["stats"]["total_inactive_file"])));
-        let networks =
-            current["networks"].as_object().into_iter().flat_map(|networks| networks.values());
-        let (received, sent) = networks.fold((0, 0), |(received, sent), network| {
-            (received + u64_or_zero(&network["rx_bytes"]), sent + u64_or_zero(&network["tx_bytes"]))
-        });
-        let io_entries = current["blkio_stats"]["io_service_bytes_recursive"].as_array();
+    fn row(&self, id: &str, current: &Stats, baseline: &CpuStats) -> Value {
+        let name = current.name.trim_start_matches('/');
+        let memory = &current.memory_stats;
+        let cache = ["inactive_file", "total_inactive_file"].map(|key| memory.stats.get(key));
+        let cache = cache.into_iter().flatten().copied().max().unwrap_or(0);
+        let (used, limit) = (memory.usage.saturating_sub(cache), memory.limit);
+        let received = current.networks.values().map(|network| network.rx_bytes).sum();
+        let sent = current.networks.values().map(|network| network.tx_bytes).sum();
         let format_io_bytes = |op: &str| {
-            let entries = io_entries.into_iter().flatten();
-            let entries = entries
-                .filter(|entry| entry["op"].as_str().is_some_and(|o| o.eq_ignore_ascii_case(op)));
-            format_decimal(entries.map(|entry| u64_or_zero(&entry["value"])).sum())
+            let entries = current.blkio_stats.io_service_bytes_recursive.iter().flatten();
+            format_decimal(entries.filter(|entry| entry.op == op).map(|entry| entry.value).sum())
         };
         json!({
             "ID": if self.no_trunc { id } else { &id[..id.len().min(SHORT_ID_LEN)] },
             "Container": id,
             "Name": name,
-            "CPUPerc": format!("{:.2}%", cpu_percent(current, previous)),
+            "CPUPerc": format!("{:.2}%", cpu_percent(&current.cpu_stats, baseline)),
             "MemUsage": format!("{} / {}", format_binary(used), format_binary(limit)),
             "MemPerc": format!("{:.2}%", percent(used, limit)),
             "NetIO": format!("{} / {}", format_decimal(received), format_decimal(sent)),
             "BlockIO": format!("{} / {}", format_io_bytes("read"), format_io_bytes("write")),
-            "PIDs": u64_or_zero(&current["pids_stats"]["current"]),
+            "PIDs": current.pids_stats.current,
         })
     }
-}
-
-fn u64_or_zero(value: &Value) -> u64 {
-    value.as_u64().unwrap_or(0)
 }
 
 fn percent(part: u64, total: u64) -> f64 {
@@ -156,14 +140,10 @@ fn percent(part: u64, total: u64) -> f64 {
 }
 
 /// Returns the CPU usage between two samples in percent of one CPU, so two busy CPUs yield 200.
-fn cpu_percent(current: &Value, previous: &Value) -> f64 {
-    let delta = |key: fn(&Value) -> &Value| {
-        u64_or_zero(key(&current["cpu_stats"]))
-            .saturating_sub(u64_or_zero(key(&previous["cpu_stats"])))
-    };
-    let used = delta(|cpu| &cpu["cpu_usage"]["total_usage"]);
-    let system = delta(|cpu| &cpu["system_cpu_usage"]);
-    percent(used, system) * u64_or_zero(&current["cpu_stats"]["online_cpus"]) as f64
+fn cpu_percent(current: &CpuStats, previous: &CpuStats) -> f64 {
+    let used = current.cpu_usage.total_usage.saturating_sub(previous.cpu_usage.total_usage);
+    let system = current.system_cpu_usage.saturating_sub(previous.system_cpu_usage);
+    percent(used, system) * current.online_cpus as f64
 }
 
 #[cfg(test)]
@@ -173,9 +153,10 @@ mod tests {
     #[test]
     fn cpu_percent_scales_with_cpu_count() {
         let sample = |used: u64, system: u64| {
-            json!({"cpu_stats": {
+            serde_json::from_value(json!({
                 "cpu_usage": {"total_usage": used}, "system_cpu_usage": system, "online_cpus": 4,
-            }})
+            }))
+            .unwrap()
         };
         assert_eq!(cpu_percent(&sample(30, 140), &sample(10, 100)), 200.0);
         assert_eq!(cpu_percent(&sample(30, 140), &sample(30, 140)), 0.0);

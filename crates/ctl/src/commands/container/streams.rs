@@ -7,8 +7,8 @@ use std::io::IsTerminal;
 use anyhow::{Result, bail};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
-use serde_json::Value;
 use swarm_api::detach_keys::DetachKeys;
+use swarm_client::engine::Engine;
 use tokio::io::{
     AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, WriteHalf, split, stderr, stdin, stdout,
 };
@@ -17,7 +17,6 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use self::raw_mode::RawMode;
-use crate::engine::{Engine, api_path};
 use crate::error::terminated as terminated_by_signal;
 
 /// Size of the copy buffer in bytes.
@@ -178,11 +177,8 @@ impl RemoteTty {
     async fn sync_size(self) {
         let Ok(mut sigwinch) = signal(SignalKind::window_change()) else { return };
         loop {
-            let [height, width] = console_size().map(|side| side.to_string());
-            let size = [("h", height.as_str()), ("w", width.as_str())];
             // Ignore errors: the process may have exited already.
-            let path = api_path(&[self.collection, &self.id, "resize"], &size);
-            let _ = self.engine.post(path, &Value::Null).await;
+            let _ = self.engine.resize(self.collection, &self.id, console_size()).await;
             if sigwinch.recv().await.is_none() {
                 return;
             }

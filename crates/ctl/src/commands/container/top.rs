@@ -2,7 +2,6 @@
 
 use anyhow::{Result, bail};
 use clap::Args;
-use serde_json::Value;
 use swarm_api::sanitize::escape_single_line;
 
 use super::resolve::NodeFlag;
@@ -34,15 +33,12 @@ impl TopFlags {
         };
         let container = self.node.find_container(client, container).await?;
         let options = self.options.join(" ");
-        let response =
-            container.engine.get(container.api_path("top", &[("ps_args", &options)])).await?;
-        let format_row = |cells: &Value| {
-            let cells = cells.as_array().into_iter().flatten().filter_map(Value::as_str);
-            cells.map(|cell| escape_single_line(cell).into_owned()).collect::<Vec<_>>().join("\t")
+        let list = container.engine.container_processes(&container.id, &options).await?;
+        let format_row = |cells: &Vec<String>| {
+            cells.iter().map(|cell| escape_single_line(cell)).collect::<Vec<_>>().join("\t")
         };
-        let processes = response["Processes"].as_array().into_iter().flatten();
         let lines: Vec<String> =
-            std::iter::once(&response["Titles"]).chain(processes).map(format_row).collect();
+            std::iter::once(&list.titles).chain(&list.processes).map(format_row).collect();
         Ok(output::write_bytes(align(&lines).as_bytes())?)
     }
 }

@@ -2,10 +2,10 @@
 
 use anyhow::{Result, bail};
 use clap::Args;
-use serde_json::{Value, json};
+use swarm_docker_types::container::UpdateRequest;
 
 use super::create::parse_restart_policy;
-use super::flags::limits::LimitFlags;
+use super::flags::limits::ResourceFlags;
 use super::resolve::NodeFlag;
 use crate::client::Client;
 use crate::error::join_errors;
@@ -18,7 +18,7 @@ pub struct UpdateFlags {
     #[arg(long, value_name = "POLICY")]
     restart: Option<String>,
     #[command(flatten)]
-    limits: LimitFlags,
+    limits: ResourceFlags,
     #[command(flatten)]
     node: NodeFlag,
     /// Containers to update
@@ -29,14 +29,11 @@ pub struct UpdateFlags {
 impl UpdateFlags {
     /// Applies the changes and prints each updated container's name.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let mut changes = json!({});
-        self.limits.apply(&mut changes)?;
-        if let Some(policy) = &self.restart {
-            changes["RestartPolicy"] = parse_restart_policy(policy)?;
-        }
-        if changes.as_object().is_none_or(serde_json::Map::is_empty) {
+        if self.restart.is_none() && self.limits == ResourceFlags::default() {
             bail!("you must provide one or more flags when using this command");
         }
+        let restart_policy = self.restart.as_deref().map(parse_restart_policy).transpose()?;
+        let changes = UpdateRequest { resources: self.limits.to_resources(), restart_policy };
         let mut errors = Vec::new();
         for name in &self.containers {
             match self.update(client, name, &changes).await {
@@ -47,8 +44,11 @@ impl UpdateFlags {
         join_errors(errors)
     }
 
-    async fn update(&self, client: &Client, name: &str, changes: &Value) -> Result<()> {
+    async fn update(&self, client: &Client, name: &str, changes: &UpdateRequest) -> Result<()> {
         let container = self.node.find_container(client, name).await?;
-        container.engine.post(container.api_path("update", &[]), changes).await.map(drop)
+        for warning in container.engine.update_container(&container.id, changes).await?.warnings {
+            output::diagnostic(format_args!("WARNING: {warning}"));
+        }
+        Ok(())
     }
 }

@@ -1,13 +1,11 @@
 //! `swarmctl wait`, and the wait request that other commands use to obtain exit codes.
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 use clap::Args;
-use hyper::body::Incoming;
-use hyper::{Method, Response};
+use swarm_client::engine::PendingWait;
 
 use super::resolve::NodeFlag;
 use crate::client::Client;
-use crate::engine::{Engine, api_path, read_json};
 use crate::error::join_errors;
 use crate::output;
 
@@ -28,9 +26,7 @@ impl WaitFlags {
         for name in &self.containers {
             let code = async {
                 let container = self.node.find_container(client, name).await?;
-                ExitWaiter::start(&container.engine, &container.id, "not-running")
-                    .await?
-                    .exit_code()
+                exit_code(container.engine.wait_container(&container.id, "not-running").await?)
                     .await
             };
             match code.await {
@@ -42,23 +38,11 @@ impl WaitFlags {
     }
 }
 
-/// Wait request that the engine has accepted.
-pub struct ExitWaiter(Response<Incoming>);
-
-impl ExitWaiter {
-    /// Sends the wait request. `condition` is `not-running`, `next-exit` or `removed`.
-    pub async fn start(engine: &Engine, id: &str, condition: &str) -> Result<Self> {
-        let path = api_path(&["containers", id, "wait"], &[("condition", condition)]);
-        engine.request(Method::POST, path).await.map(Self)
-    }
-
-    /// Waits for the condition and returns the container's exit code.
-    pub async fn exit_code(self) -> Result<i64> {
-        let response = read_json(self.0).await?;
-        if let Some(message) = response["Error"]["Message"].as_str().filter(|text| !text.is_empty())
-        {
-            bail!("{message}");
-        }
-        response["StatusCode"].as_i64().context("engine response contains no exit code")
+/// Waits for the condition of `wait` and returns the container's exit code.
+pub async fn exit_code(wait: PendingWait) -> Result<i32> {
+    let response = wait.finish().await?;
+    match response.error {
+        Some(error) if !error.message.is_empty() => bail!("{}", error.message),
+        _ => Ok(response.status_code),
     }
 }

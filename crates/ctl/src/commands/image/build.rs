@@ -12,8 +12,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE;
 use clap::Args;
 use hyper::Request;
-use hyper::header::{CONTENT_TYPE, HOST};
-use serde_json::{Value, json};
+use hyper::header::CONTENT_TYPE;
+use swarm_client::engine::{Engine, api_path, empty_body, stream_body};
+use swarm_docker_types::auth::AuthConfig;
+use swarm_docker_types::progress::Aux;
 use swarm_dockerfile::Dockerfile;
 use swarm_reference::ImageRef;
 use tokio::sync::mpsc;
@@ -23,8 +25,7 @@ use self::context::BuildContext;
 use super::NodeFlag;
 use super::transfer::push;
 use crate::client::Client;
-use crate::engine::json_progress::{ProgressOutput, display_progress};
-use crate::engine::{Engine, api_path, empty_body, stream_body};
+use crate::json_progress::{ProgressOutput, display_progress};
 use crate::registry_auth::RegistryRef;
 use crate::{input, output, registry_auth};
 
@@ -167,7 +168,7 @@ impl BuildFlags {
             tags,
         )?)?;
         let request =
-            request.header("X-Registry-Config", registry_config_header(&context.dockerfile).await);
+            request.header("X-Registry-Config", registry_config_header(&context.dockerfile).await?);
         let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
         let pack_task = tokio::task::spawn_blocking(move || context.pack(sender));
         let response = engine.send(request.body(stream_body(ReceiverStream::new(receiver)))?).await;
@@ -198,11 +199,12 @@ impl BuildFlags {
     /// Returns a builder for the build request, with the secrets in the `X-Build-Secrets` header.
     fn request_builder(&self, path: String) -> Result<hyper::http::request::Builder> {
         let secrets = secrets::read_secrets(&self.secret)?;
-        let request = Request::post(path).header(HOST, "node");
-        let request = request.header(CONTENT_TYPE, "application/x-tar");
+        let request = Request::post(path).header(CONTENT_TYPE, "application/x-tar");
         Ok(match secrets.is_empty() {
             true => request,
-            false => request.header("X-Build-Secrets", URL_SAFE.encode(json!(secrets).to_string())),
+            false => {
+                request.header("X-Build-Secrets", URL_SAFE.encode(serde_json::to_vec(&secrets)?))
+            }
         })
     }
 
@@ -215,9 +217,9 @@ impl BuildFlags {
         tags: &[String],
     ) -> Result<String> {
         let build_args =
-            json!(parse_pairs(&self.build_arg, |name| std::env::var(name).ok())).to_string();
-        let labels = json!(parse_pairs(&self.label, |_| Some(String::new()))).to_string();
-        let cache_from = json!(self.cache_from).to_string();
+            serde_json::to_string(&parse_pairs(&self.build_arg, |name| std::env::var(name).ok()))?;
+        let labels = serde_json::to_string(&parse_pairs(&self.label, |_| Some(String::new())))?;
+        let cache_from = serde_json::to_string(&self.cache_from)?;
         let bool_param = |is_set: bool| if is_set { "1" } else { "" };
         let mut query = vec![
             ("dockerfile", dockerfile),
@@ -250,8 +252,8 @@ fn remote_url(dir: &Path) -> Option<&str> {
 }
 
 /// Returns the ID of the built image from the `aux` messages.
-fn image_id(messages: &[Value]) -> String {
-    messages.iter().rev().find_map(|message| message["ID"].as_str()).unwrap_or_default().to_owned()
+fn image_id(messages: &[Aux]) -> String {
+    messages.last().map(|message| message.id.clone()).unwrap_or_default()
 }
 
 /// Reads a Dockerfile from stdin.
@@ -278,7 +280,7 @@ fn parse_pairs(
 }
 
 /// Encodes the user's credentials for the base images' registries as an `X-Registry-Config` value.
-async fn registry_config_header(dockerfile: &str) -> String {
+async fn registry_config_header(dockerfile: &str) -> Result<String> {
     let mut auths = BTreeMap::new();
     // Ignore parse errors; the node reports them.
     let stages = Dockerfile::parse(dockerfile).map(|file| file.stages).unwrap_or_default();
@@ -291,15 +293,10 @@ async fn registry_config_header(dockerfile: &str) -> String {
             continue;
         }
         if let Some(auth) = registry_auth::try_auth_for(&stage.base).await {
-            let credentials = json!({
-                "username": auth.username,
-                "password": auth.password,
-                "identitytoken": auth.identity_token,
-            });
-            auths.insert(image.registry, credentials);
+            auths.insert(image.registry, AuthConfig::from(auth));
         }
     }
-    URL_SAFE.encode(json!(auths).to_string())
+    Ok(URL_SAFE.encode(serde_json::to_vec(&auths)?))
 }
 
 #[cfg(test)]

@@ -7,12 +7,12 @@ use clap::Args;
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 use swarm_api::size::format_decimal;
+use swarm_docker_types::image::HistoryEntry;
 use swarm_docker_types::time::rfc3339;
 
 use super::NodeFlag;
 use crate::age::format_ago;
 use crate::client::Client;
-use crate::engine::api_path;
 use crate::listing::{Column, ListFlags, Listing};
 
 const COLUMNS: &[Column] = &[
@@ -43,34 +43,31 @@ pub struct HistoryFlags {
 impl HistoryFlags {
     /// Lists the image history, newest first.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let path = api_path(&["images", &self.image, "history"], &[]);
-        let steps = self.node.engine(client).get(path).await?;
+        let steps = self.node.engine(client).image_history(&self.image).await?;
         let now = SystemTime::now();
-        let steps = steps.as_array().into_iter().flatten();
-        let rows = steps.map(|step| row(step, self.no_trunc, now)).collect();
+        let rows = steps.iter().map(|step| row(step, self.no_trunc, now)).collect();
         Listing { columns: COLUMNS, rows, quiet_field: "ID" }.print(&self.list)
     }
 }
 
-fn row(step: &Value, no_trunc: bool, now: SystemTime) -> Value {
-    let text = |key: &str| step[key].as_str().unwrap_or_default();
-    let command = text("CreatedBy");
+fn row(step: &HistoryEntry, no_trunc: bool, now: SystemTime) -> Value {
+    let command = step.created_by.as_str();
     let truncated_command = match command.char_indices().nth(MAX_COMMAND_LEN - 1) {
         Some((end, _)) if command.chars().count() > MAX_COMMAND_LEN => {
             format!("{}…", &command[..end])
         }
         _ => command.to_owned(),
     };
-    let id = text("Id");
-    let seconds = step["Created"].as_i64().filter(|seconds| *seconds > 0);
+    let id = step.id.as_str();
+    let seconds = Some(step.created).filter(|seconds| *seconds > 0);
     let created = seconds.map(|seconds| Timestamp { seconds, nanos: 0 });
     json!({
         "ID": if no_trunc { id } else { swarm_api::id::short(id.trim_start_matches("sha256:")) },
         "CreatedSince": created.as_ref().map_or("N/A".into(), |at| format_ago(Some(at), now)),
         "CreatedAt": rfc3339(created.as_ref()),
         "CreatedBy": if no_trunc { command } else { &truncated_command },
-        "Size": format_decimal(step["Size"].as_u64().unwrap_or(0)),
-        "Comment": text("Comment"),
+        "Size": format_decimal(step.size),
+        "Comment": step.comment,
     })
 }
 
@@ -81,6 +78,7 @@ mod tests {
     #[test]
     fn truncates_long_commands_unless_no_trunc() {
         let step = json!({"Id": "<missing>", "CreatedBy": "é".repeat(50), "Size": 1500});
+        let step = serde_json::from_value(step).unwrap();
         let truncated = row(&step, false, SystemTime::UNIX_EPOCH);
         assert_eq!(truncated["CreatedBy"], format!("{}…", "é".repeat(44)));
         assert_eq!((&truncated["ID"], &truncated["Size"]), (&json!("<missing>"), &json!("1.5kB")));

@@ -5,14 +5,14 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 use clap::Args;
 use hyper::Request;
-use hyper::header::{CONTENT_TYPE, HOST};
+use hyper::header::CONTENT_TYPE;
+use swarm_client::engine::api_path;
 use swarm_reference::ImageRef;
 
 use super::NodeFlag;
+use crate::archive::upload_body;
 use crate::client::Client;
-use crate::engine::api_path;
-use crate::engine::archive::upload_body;
-use crate::engine::json_progress::{ProgressOutput, display_progress};
+use crate::json_progress::{ProgressOutput, display_progress};
 
 /// Options for `image import`.
 #[derive(Args, Debug)]
@@ -49,8 +49,8 @@ impl ImportFlags {
             ("platform", &self.platform),
         ];
         query.extend(self.change.iter().map(|change| ("changes", change.as_str())));
-        let request = Request::post(api_path(&["images", "create"], &query)).header(HOST, "node");
-        let request = request.header(CONTENT_TYPE, "application/x-tar");
+        let request = Request::post(api_path(&["images", "create"], &query))
+            .header(CONTENT_TYPE, "application/x-tar");
         let (body, read_result) =
             upload_body((self.file.as_os_str() != "-").then_some(&self.file))?;
         let response = self.node.engine(client).send(request.body(body)?).await;

@@ -5,7 +5,6 @@ use clap::Args;
 
 use super::NodeFlag;
 use crate::client::Client;
-use crate::engine::api_path;
 use crate::inspect::{FormatFlags, print};
 
 /// Options for `image inspect`.
@@ -26,9 +25,9 @@ impl InspectFlags {
         let engine = self.node.engine(client);
         let (mut images, mut errors) = (Vec::new(), Vec::new());
         for image in &self.images {
-            match engine.get(api_path(&["images", image, "json"], &[])).await {
-                Ok(image) => images.push(image),
-                Err(error) => errors.push(error),
+            match engine.inspect_image(image).await {
+                Ok(image) => images.push(image.into_json()),
+                Err(error) => errors.push(error.into()),
             }
         }
         print(&images, errors, &self.format)

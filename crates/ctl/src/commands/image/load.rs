@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use clap::Args;
 use hyper::Request;
-use hyper::header::{CONTENT_TYPE, HOST};
+use hyper::header::CONTENT_TYPE;
+use swarm_client::engine::{Engine, api_path};
 
 use super::NodeFlag;
+use crate::archive::upload_body;
 use crate::client::Client;
-use crate::engine::archive::upload_body;
-use crate::engine::json_progress::{ProgressOutput, display_progress};
-use crate::engine::{Engine, api_path};
+use crate::json_progress::{ProgressOutput, display_progress};
 
 /// Options for `image load`.
 #[derive(Args, Debug)]
@@ -37,8 +37,8 @@ impl LoadFlags {
 /// Reads an image archive (file or stdin) and uploads it to a node.
 pub async fn load(engine: &Engine, file: Option<&Path>, progress: ProgressOutput) -> Result<()> {
     let quiet = if progress == ProgressOutput::Quiet { "1" } else { "0" };
-    let request = Request::post(api_path(&["images", "load"], &[("quiet", quiet)]));
-    let request = request.header(HOST, "node").header(CONTENT_TYPE, "application/x-tar");
+    let request = Request::post(api_path(&["images", "load"], &[("quiet", quiet)]))
+        .header(CONTENT_TYPE, "application/x-tar");
     let (body, read_result) = upload_body(file)?;
     let response = engine.send(request.body(body)?).await;
     // Report a read error first, because it also causes the request to fail.

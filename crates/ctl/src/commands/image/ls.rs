@@ -7,12 +7,13 @@ use clap::Args;
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 use swarm_api::size::format_decimal;
+use swarm_docker_types::image::ImageSummary;
 use swarm_docker_types::time::rfc3339;
 
 use super::NodeFlag;
 use crate::age::format_ago;
 use crate::client::Client;
-use crate::engine::{api_path, get_from_all_nodes};
+use crate::fan_out::query_all_nodes;
 use crate::filter::{BOOL_VALUES, Filter, FilterKeys, FilterSet};
 use crate::listing::{Column, ListFlags, Listing};
 
@@ -77,16 +78,15 @@ impl LsFlags {
             }
             filters["reference"] = json!([repository]);
         }
-        let path = api_path(&["images", "json"], &[("filters", &filters.to_string())]);
+        let filters = filters.to_string();
         let responses = if self.nodes {
-            get_from_all_nodes(client, &path).await?
+            query_all_nodes(client, async |engine| engine.list_images(&filters).await).await?
         } else {
-            vec![(String::new(), self.node.engine(client).get(path).await?)]
+            vec![(String::new(), self.node.engine(client).list_images(&filters).await?)]
         };
         let mut rows = Vec::new();
-        for (host, images) in responses {
-            let mut images = images.as_array().cloned().unwrap_or_default();
-            images.sort_by_key(|image| -image["Created"].as_i64().unwrap_or(0));
+        for (host, mut images) in responses {
+            images.sort_by_key(|image| -image.created);
             let now = SystemTime::now();
             rows.extend(
                 images.iter().flat_map(|image| image_rows(image, &host, now, self.no_trunc)),
@@ -103,17 +103,14 @@ impl LsFlags {
 }
 
 /// Converts an entry of the API's image list to one row per tag. `no_trunc` disables ID truncation.
-pub fn image_rows(image: &Value, host: &str, now: SystemTime, no_trunc: bool) -> Vec<Value> {
-    let strings = |key: &str| -> Vec<&str> {
-        image[key].as_array().into_iter().flatten().filter_map(Value::as_str).collect()
-    };
-    let digests = strings("RepoDigests");
+pub fn image_rows(image: &ImageSummary, host: &str, now: SystemTime, no_trunc: bool) -> Vec<Value> {
+    let digests = &image.repo_digests;
     let find_digest = |repository: &str| {
         let mut pairs = digests.iter().filter_map(|name| name.split_once('@'));
         pairs.find(|(name, _)| *name == repository).map_or(NONE_PLACEHOLDER, |(_, digest)| digest)
     };
-    let id = image["Id"].as_str().unwrap_or_default();
-    let created = Timestamp { seconds: image["Created"].as_i64().unwrap_or(0), nanos: 0 };
+    let id = image.id.as_str();
+    let created = Timestamp { seconds: image.created, nanos: 0 };
     let short_id = swarm_api::id::short(id.trim_start_matches("sha256:"));
     let row = |repository: &str, tag: &str, digest: &str| {
         json!({
@@ -123,11 +120,11 @@ pub fn image_rows(image: &Value, host: &str, now: SystemTime, no_trunc: bool) ->
             "ID": if no_trunc { id } else { short_id },
             "CreatedSince": format_ago(Some(&created), now),
             "CreatedAt": rfc3339(Some(&created)),
-            "Size": format_decimal(image["Size"].as_u64().unwrap_or(0)),
+            "Size": format_decimal(image.size),
             "Node": host,
         })
     };
-    let names = strings("RepoTags");
+    let names = &image.repo_tags;
     if names.is_empty() {
         let (repository, digest) = digests
             .first()
@@ -135,7 +132,7 @@ pub fn image_rows(image: &Value, host: &str, now: SystemTime, no_trunc: bool) ->
             .unwrap_or((NONE_PLACEHOLDER, NONE_PLACEHOLDER));
         return vec![row(repository, NONE_PLACEHOLDER, digest)];
     }
-    let row_for_name = |name: &&str| match name.rsplit_once(':') {
+    let row_for_name = |name: &String| match name.rsplit_once(':') {
         // A colon before a slash separates the registry's port, not a tag.
         Some((repository, tag)) if !tag.contains('/') => {
             row(repository, tag, find_digest(repository))
@@ -156,7 +153,8 @@ mod tests {
             "RepoTags": ["web:1", "host:5000/web"],
             "RepoDigests": ["web@sha256:ab"],
         });
-        let rows = image_rows(&image, "", SystemTime::UNIX_EPOCH, false);
+        let rows =
+            image_rows(&serde_json::from_value(image).unwrap(), "", SystemTime::UNIX_EPOCH, false);
         assert_eq!((&rows[0]["Repository"], &rows[0]["Tag"]), (&json!("web"), &json!("1")));
         assert_eq!(
             (&rows[0]["Digest"], &rows[1]["Digest"]),
@@ -165,7 +163,12 @@ mod tests {
         assert_eq!(rows[1]["Repository"], "host:5000/web");
         assert_eq!(rows[0]["ID"], "0123456789ab");
         let dangling = json!({"Id": "sha256:01"});
-        let dangling = image_rows(&dangling, "", SystemTime::UNIX_EPOCH, false);
+        let dangling = image_rows(
+            &serde_json::from_value(dangling).unwrap(),
+            "",
+            SystemTime::UNIX_EPOCH,
+            false,
+        );
         assert_eq!(
             (&dangling[0]["Repository"], &dangling[0]["Tag"]),
             (&json!(NONE_PLACEHOLDER), &json!(NONE_PLACEHOLDER))

@@ -2,12 +2,12 @@
 
 use anyhow::Result;
 use clap::Args;
-use serde_json::{Value, json};
+use serde_json::json;
 use swarm_api::size::format_decimal;
+use swarm_client::engine::Engine;
 
 use super::{NodeFlag, rm};
 use crate::client::Client;
-use crate::engine::{Engine, api_path};
 use crate::filter::{Filter, FilterSet};
 use crate::{filter, input, output};
 
@@ -48,8 +48,7 @@ impl PruneFlags {
 pub async fn prune(engine: &Engine, all: bool, filters: &FilterSet) -> Result<u64> {
     let mut filters = filters.to_json();
     filters["dangling"] = json!([if all { "false" } else { "true" }]);
-    let path = api_path(&["images", "prune"], &[("filters", &filters.to_string())]);
-    let response = engine.post(path, &Value::Null).await?;
-    rm::print_removed(&response["ImagesDeleted"])?;
-    Ok(response["SpaceReclaimed"].as_u64().unwrap_or(0))
+    let report = engine.prune_images(&filters.to_string()).await?;
+    rm::print_removed(&report.images_deleted.unwrap_or_default())?;
+    Ok(report.space_reclaimed)
 }

@@ -7,7 +7,7 @@ use swarm_reference::ImageRef;
 use super::NodeFlag;
 use super::transfer::push;
 use crate::client::Client;
-use crate::engine::json_progress::ProgressOutput;
+use crate::json_progress::ProgressOutput;
 use crate::output;
 
 /// Options for `image push`.

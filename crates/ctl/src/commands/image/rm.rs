@@ -2,13 +2,12 @@
 
 use anyhow::Result;
 use clap::Args;
-use hyper::{Method, StatusCode};
-use serde_json::Value;
+use hyper::StatusCode;
+use swarm_docker_types::image::Removal;
 
 use super::NodeFlag;
 use crate::client::Client;
-use crate::engine::{api_path, has_status, read_json};
-use crate::error::join_errors;
+use crate::error::{has_status, join_errors};
 use crate::output;
 
 /// Options for `image rm`.
@@ -28,14 +27,11 @@ impl RmFlags {
     /// Removes the images from the node.
     pub async fn run(self, client: &Client) -> Result<()> {
         let engine = self.node.engine(client);
-        let force = if self.force { "1" } else { "0" };
         let mut errors = Vec::new();
         for image in &self.images {
-            let path = api_path(&["images", image], &[("force", force)]);
-            let request = async { read_json(engine.request(Method::DELETE, path).await?).await };
-            match request.await {
+            match engine.remove_image(image, self.force).await {
                 Ok(removed) => print_removed(&removed)?,
-                Err(error) => errors.push(error),
+                Err(error) => errors.push(error.into()),
             }
         }
         if self.force && errors.iter().all(|error| has_status(error, StatusCode::NOT_FOUND)) {
@@ -48,12 +44,11 @@ impl RmFlags {
 }
 
 /// Prints the untagged and deleted images from a removal response.
-pub fn print_removed(removed: &Value) -> Result<()> {
-    for entry in removed.as_array().into_iter().flatten() {
-        for action in ["Untagged", "Deleted"] {
-            if let Some(name) = entry[action].as_str() {
-                output::line(format_args!("{action}: {name}"))?;
-            }
+pub fn print_removed(removed: &[Removal]) -> Result<()> {
+    for entry in removed {
+        match entry {
+            Removal::Untagged(name) => output::line(format_args!("Untagged: {name}"))?,
+            Removal::Deleted(id) => output::line(format_args!("Deleted: {id}"))?,
         }
     }
     Ok(())

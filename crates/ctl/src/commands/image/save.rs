@@ -5,10 +5,11 @@ use std::path::PathBuf;
 use anyhow::Result;
 use clap::Args;
 use hyper::Method;
+use swarm_client::engine::api_path;
 
 use super::NodeFlag;
+use crate::archive;
 use crate::client::Client;
-use crate::engine::{api_path, archive};
 
 /// Options for `image save`.
 #[derive(Args, Debug)]

@@ -2,12 +2,11 @@
 
 use anyhow::Result;
 use clap::Args;
-use serde_json::Value;
+use swarm_client::engine::Engine;
 use swarm_reference::ImageRef;
 
 use super::NodeFlag;
 use crate::client::Client;
-use crate::engine::{Engine, api_path};
 
 /// Options for `image tag`.
 #[derive(Args, Debug)]
@@ -32,6 +31,5 @@ impl TagFlags {
 /// Tags an image on a node as `target`.
 pub async fn tag(engine: &Engine, image: &str, target: &str) -> Result<()> {
     ImageRef::parse(target)?;
-    let path = api_path(&["images", image, "tag"], &[("repo", target)]);
-    engine.post(path, &Value::Null).await.map(drop)
+    Ok(engine.tag_image(image, target).await?)
 }

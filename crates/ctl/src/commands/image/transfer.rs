@@ -7,16 +7,16 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE;
 use futures::{StreamExt, TryStreamExt, stream};
 use http_body_util::BodyExt;
-use hyper::header::{CONTENT_TYPE, HOST};
-use hyper::{Method, Request, StatusCode};
-use serde_json::json;
+use hyper::header::CONTENT_TYPE;
+use hyper::{Method, Request};
 use swarm_api::{ListNodesRequest, NodeRole, RegistryAuth};
+use swarm_client::engine::{Body, Engine, api_path, empty_body, stream_body};
+use swarm_docker_types::auth::AuthConfig;
 use swarm_reference::ImageRef;
 use tokio::time::timeout;
 
 use crate::client::{Client, call};
-use crate::engine::json_progress::{ProgressOutput, display_progress};
-use crate::engine::{Engine, api_path, empty_body, has_status, stream_body};
+use crate::json_progress::{ProgressOutput, display_progress};
 use crate::registry_auth;
 
 /// Maximum number of nodes queried concurrently for an image.
@@ -45,35 +45,29 @@ pub async fn pull_with_auth(
     progress: ProgressOutput,
 ) -> Result<()> {
     let path = api_path(&["images", "create"], &[("fromImage", reference), ("platform", platform)]);
-    let response = engine.send(request_with_auth(path, auth).body(empty_body())?).await?;
+    let response = engine.send(request_with_auth(path, auth)?).await?;
     display_progress(response, progress).await.map(drop)
 }
 
 /// Pushes an image from a node, using the user's stored registry credentials.
 pub async fn push(engine: &Engine, name: &str, progress: ProgressOutput) -> Result<()> {
     let auth = registry_auth::try_auth_for(name).await;
-    let request =
-        request_with_auth(api_path(&["images", name, "push"], &[]), auth).body(empty_body())?;
+    let request = request_with_auth(api_path(&["images", name, "push"], &[]), auth)?;
     display_progress(engine.send(request).await?, progress).await.map(drop)
 }
 
 /// Builds a POST request with the `X-Registry-Auth` header that Docker clients send.
-fn request_with_auth(path: String, auth: Option<RegistryAuth>) -> hyper::http::request::Builder {
-    let auth = auth.unwrap_or_default();
-    let credentials = json!({
-        "username": auth.username,
-        "password": auth.password,
-        "identitytoken": auth.identity_token,
-    });
-    let credentials = URL_SAFE.encode(credentials.to_string());
-    Request::post(path).header(HOST, "node").header("X-Registry-Auth", credentials)
+fn request_with_auth(path: String, auth: Option<RegistryAuth>) -> Result<Request<Body>> {
+    let credentials = serde_json::to_vec(&AuthConfig::from(auth.unwrap_or_default()))?;
+    let request = Request::post(path).header("X-Registry-Auth", URL_SAFE.encode(credentials));
+    Ok(request.body(empty_body())?)
 }
 
 /// Returns an engine that has the image: the connected node's, or else a manager's. Workers are not queried, because a worker
 /// could return any image under this name.
 pub async fn find_image_source(client: &Client, image: &str) -> Option<Engine> {
     let probe = |engine: Engine| async move {
-        let result = engine.get(api_path(&["images", image, "json"], &[])).await;
+        let result = engine.inspect_image(image).await;
         result.ok().map(|_| engine)
     };
     if let Some(local) = probe(Engine::new(client, None)).await {
@@ -102,12 +96,12 @@ pub async fn copy_image(from: &Engine, to: &Engine, image: &str, with_tags: bool
     let archive =
         match from.request(Method::GET, api_path(&["images", "get"], &[("names", image)])).await {
             Ok(archive) => archive.into_body().into_data_stream(),
-            Err(error) if has_status(&error, StatusCode::NOT_FOUND) => return Ok(false),
-            Err(error) => return Err(error),
+            Err(error) if error.is_not_found() => return Ok(false),
+            Err(error) => return Err(error.into()),
         };
     let query = [("quiet", "1"), ("untagged", if with_tags { "0" } else { "1" })];
-    let request = Request::post(api_path(&["images", "load"], &query)).header(HOST, "node");
-    let request = request.header(CONTENT_TYPE, "application/x-tar");
+    let request = Request::post(api_path(&["images", "load"], &query))
+        .header(CONTENT_TYPE, "application/x-tar");
     let body = stream_body(archive.map_err(std::io::Error::other));
     display_progress(to.send(request.body(body)?).await?, ProgressOutput::Quiet).await?;
     Ok(true)

@@ -2,14 +2,13 @@
 
 use anyhow::Result;
 use clap::Args;
-use hyper::{Method, StatusCode};
 use swarm_api::{CreateManifestListRequest, ManifestListEntry};
+use swarm_client::engine::Engine;
 use swarm_reference::ImageRef;
 
 use crate::client::{Client, into_local_response};
 use crate::commands::image;
-use crate::engine::json_progress::ProgressOutput;
-use crate::engine::{Engine, api_path, has_status};
+use crate::json_progress::ProgressOutput;
 use crate::output;
 
 /// Options for `manifest create`.
@@ -31,8 +30,8 @@ impl CreateFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         let engine = Engine::new(client, None);
         for image in &self.images {
-            match engine.request(Method::GET, api_path(&["images", image, "json"], &[])).await {
-                Err(error) if has_status(&error, StatusCode::NOT_FOUND) => {
+            match engine.inspect_image(image).await {
+                Err(error) if error.is_not_found() => {
                     image::pull(&engine, image, "", ProgressOutput::Stderr).await?;
                 }
                 result => drop(result?),

@@ -2,13 +2,12 @@
 
 use anyhow::Result;
 use clap::Args;
-use hyper::Method;
+use swarm_client::engine::Engine;
 use swarm_reference::ImageRef;
 
 use crate::client::Client;
 use crate::commands::image;
-use crate::engine::json_progress::ProgressOutput;
-use crate::engine::{Engine, api_path};
+use crate::json_progress::ProgressOutput;
 
 /// Options for `manifest push`.
 #[derive(Args, Debug)]
@@ -29,7 +28,7 @@ impl PushFlags {
         let name = ImageRef::parse(&self.list)?.to_string();
         image::push(&engine, &name, ProgressOutput::Stdout).await?;
         if self.purge {
-            engine.request(Method::DELETE, api_path(&["images", &self.list], &[])).await?;
+            engine.remove_image(&self.list, false).await?;
         }
         Ok(())
     }

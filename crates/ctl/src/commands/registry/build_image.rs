@@ -4,11 +4,11 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
+use swarm_client::engine::Engine;
 
 use crate::client::Client;
 use crate::commands::{image, service};
-use crate::engine::Engine;
-use crate::engine::json_progress::ProgressOutput;
+use crate::json_progress::ProgressOutput;
 use crate::output;
 use crate::registry_auth::run_blocking;
 

@@ -3,13 +3,13 @@
 
 use anyhow::{Context, Result};
 use swarm_api::ServiceSpec;
+use swarm_client::engine::Engine;
 use swarm_compose::{IMAGE_LABEL, Stack, StackBuild};
 
 use crate::client::Client;
 use crate::commands::image::{BuildFlags, push};
 use crate::commands::service::image::{image_mut, resolve_local};
-use crate::engine::Engine;
-use crate::engine::json_progress::ProgressOutput;
+use crate::json_progress::ProgressOutput;
 use crate::output;
 use crate::registry_auth::RegistryRef;
 

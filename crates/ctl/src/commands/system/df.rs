@@ -6,10 +6,11 @@ use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
 use swarm_api::size::format_decimal;
+use swarm_docker_types::image::ImageSummary;
+use swarm_docker_types::system::DiskUsage;
 
 use super::NodeFlag;
 use crate::client::Client;
-use crate::engine::api_path;
 use crate::listing::{Column, Listing, TableFlags};
 
 const COLUMNS: &[Column] = &[
@@ -37,7 +38,7 @@ pub struct DfFlags {
 impl DfFlags {
     /// Prints disk usage by object type, or by object with `--verbose`.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let usage = self.node.engine(client).get(api_path(&["system", "df"], &[])).await?;
+        let usage = self.node.engine(client).disk_usage().await?;
         if self.verbose {
             return verbose::print(&usage, &self.table);
         }
@@ -57,13 +58,13 @@ struct UsageSummary {
 
 impl UsageSummary {
     /// Sums the sizes of `objects` and counts the active objects.
-    fn new(
-        objects: &Value,
-        size: impl Fn(&Value) -> u64,
-        is_used: impl Fn(&Value) -> bool,
+    fn new<T>(
+        objects: Option<&[T]>,
+        size: impl Fn(&T) -> u64,
+        is_used: impl Fn(&T) -> bool,
     ) -> Self {
         let mut summary = Self::default();
-        for object in objects.as_array().into_iter().flatten() {
+        for object in objects.unwrap_or_default() {
             let (size, is_used) = (size(object), is_used(object));
             summary.total_count += 1;
             summary.active_count += usize::from(is_used);
@@ -86,33 +87,37 @@ impl UsageSummary {
     }
 }
 
-fn rows(usage: &Value) -> Vec<Value> {
-    // Unknown sizes are reported as negative.
-    let u64_or_zero = |value: &Value| value.as_u64().unwrap_or(0);
-    let unique_size = |image: &Value| {
-        u64_or_zero(&image["Size"]).saturating_sub(u64_or_zero(&image["SharedSize"]))
-    };
-    let mut images = UsageSummary::new(&usage["Images"], unique_size, |image| {
-        u64_or_zero(&image["Containers"]) > 0
-    });
+/// Returns the size of the layers that only `image` uses.
+fn unique_size(image: &ImageSummary) -> u64 {
+    image.size.saturating_sub(known_or_zero(image.shared_size))
+}
+
+/// Returns a size or count, or 0 if it is unknown (negative).
+fn known_or_zero(value: i64) -> u64 {
+    u64::try_from(value).unwrap_or(0)
+}
+
+fn rows(usage: &DiskUsage) -> Vec<Value> {
+    let mut images =
+        UsageSummary::new(usage.images.as_deref(), unique_size, |image| image.containers > 0);
     // Shared layers are counted once and are freed only with the last image that uses them.
     let in_use = images.size_bytes - images.reclaimable_bytes;
-    images.size_bytes = u64_or_zero(&usage["LayersSize"]);
+    images.size_bytes = usage.layers_size;
     images.reclaimable_bytes = images.size_bytes.saturating_sub(in_use);
     let containers = UsageSummary::new(
-        &usage["Containers"],
-        |container| u64_or_zero(&container["SizeRw"]),
-        |container| container["State"].as_str().is_some_and(|state| ACTIVE_STATES.contains(&state)),
+        usage.containers.as_deref(),
+        |container| container.size_rw,
+        |container| ACTIVE_STATES.contains(&container.state.as_str()),
     );
     let volumes = UsageSummary::new(
-        &usage["Volumes"],
-        |volume| u64_or_zero(&volume["UsageData"]["Size"]),
-        |volume| u64_or_zero(&volume["UsageData"]["RefCount"]) > 0,
+        usage.volumes.as_deref(),
+        |volume| known_or_zero(volume.usage_data.size),
+        |volume| volume.usage_data.ref_count > 0,
     );
     let cache = UsageSummary::new(
-        &usage["BuildCache"],
-        |record| u64_or_zero(&record["Size"]),
-        |record| record["InUse"] == true,
+        usage.build_cache.as_deref(),
+        |record| record.size,
+        |record| record.in_use,
     );
     vec![
         images.row("Images"),
@@ -138,7 +143,7 @@ mod tests {
             "Volumes": [{"UsageData": {"Size": -1, "RefCount": 1}}],
             "BuildCache": [],
         });
-        let rows = rows(&usage);
+        let rows = rows(&serde_json::from_value(usage).unwrap());
         let format_row = |index: usize| {
             let text = |key: &str| rows[index][key].to_string().replace('"', "");
             ["TotalCount", "Active", "Size", "Reclaimable"].map(text).join(" ")

@@ -2,13 +2,13 @@
 
 use anyhow::Result;
 use clap::Args;
-use serde_json::{Value, json};
+use serde_json::Value;
 use swarm_api::size::format_decimal;
+use swarm_client::engine::{Engine, api_path};
 
 use super::NodeFlag;
 use crate::client::Client;
 use crate::commands::image;
-use crate::engine::{Engine, api_path};
 use crate::filter::{Filter, FilterSet};
 use crate::{filter, input, output};
 
@@ -50,8 +50,7 @@ impl PruneFlags {
             reclaimed += prune_objects(&engine, "volumes", "VolumesDeleted", &filter).await?;
         }
         reclaimed += image::prune(&engine, self.all, &filters).await?;
-        let cache = engine.post(api_path(&["build", "prune"], &[]), &json!({})).await?;
-        reclaimed += cache["SpaceReclaimed"].as_u64().unwrap_or(0);
+        reclaimed += engine.prune_build_cache().await?.space_reclaimed;
         Ok(output::line(format_args!("Total reclaimed space: {}", format_decimal(reclaimed)))?)
     }
 
@@ -72,7 +71,7 @@ async fn prune_objects(
     deleted_key: &str,
     filters: &str,
 ) -> Result<u64> {
-    let response =
+    let response: Value =
         engine.post(api_path(&[kind, "prune"], &[("filters", filters)]), &Value::Null).await?;
     for name in response[deleted_key].as_array().into_iter().flatten().filter_map(Value::as_str) {
         output::line(format_args!("Deleted {}: {name}", kind.trim_end_matches('s')))?;

@@ -2,10 +2,10 @@
 
 use anyhow::Result;
 use clap::Args;
+use swarm_client::engine::api_path;
 
 use super::NodeFlag;
 use crate::client::Client;
-use crate::engine::api_path;
 use crate::inspect::{FormatFlags, print};
 
 /// Options for `volume inspect`.
@@ -28,7 +28,7 @@ impl InspectFlags {
         for volume in &self.volumes {
             match engine.get(api_path(&["volumes", volume], &[])).await {
                 Ok(volume) => volumes.push(volume),
-                Err(error) => errors.push(error),
+                Err(error) => errors.push(error.into()),
             }
         }
         print(&volumes, errors, &self.format)

@@ -3,10 +3,10 @@
 use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
+use swarm_client::engine::api_path;
 
 use super::NodeFlag;
 use crate::client::Client;
-use crate::engine::api_path;
 use crate::filter::{BOOL_VALUES, Filter, FilterKeys, FilterSet};
 use crate::labels;
 use crate::listing::{Column, ListFlags, Listing};
@@ -33,7 +33,7 @@ impl LsFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         let filters = FilterSet::from(self.filter.as_slice()).to_json().to_string();
         let path = api_path(&["volumes"], &[("filters", &filters)]);
-        let response = self.node.engine(client).get(path).await?;
+        let response: Value = self.node.engine(client).get(path).await?;
         let mut volumes: Vec<&Value> =
             response["Volumes"].as_array().into_iter().flatten().collect();
         let name = |volume: &Value| volume["Name"].as_str().unwrap_or_default().to_owned();

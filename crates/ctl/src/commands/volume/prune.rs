@@ -4,10 +4,10 @@ use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
 use swarm_api::size::format_decimal;
+use swarm_client::engine::api_path;
 
 use super::NodeFlag;
 use crate::client::Client;
-use crate::engine::api_path;
 use crate::filter::{Filter, FilterKeys, FilterSet};
 use crate::{input, output};
 
@@ -42,7 +42,7 @@ impl PruneFlags {
             filters["all"] = json!(["true"]);
         }
         let path = api_path(&["volumes", "prune"], &[("filters", &filters.to_string())]);
-        let response = self.node.engine(client).post(path, &Value::Null).await?;
+        let response: Value = self.node.engine(client).post(path, &Value::Null).await?;
         for name in response["VolumesDeleted"].as_array().into_iter().flatten() {
             output::line(name.as_str().unwrap_or_default())?;
         }

@@ -1,11 +1,9 @@
 //! Formats build events as text.
 
 use swarm_builder::EventKind;
+use swarm_docker_types::progress::color_stderr;
 use swarm_engine::LogStream;
 
-/// Stderr output is colored red. Clients identify stderr by these escape sequences.
-const RED: &str = "\x1b[91m";
-const RESET: &str = "\x1b[0m";
 /// Maximum length of a UTF-8 character in bytes.
 const MAX_UTF8_LEN: usize = 4;
 /// Length of a truncated ID.
@@ -36,7 +34,7 @@ impl OutputFormatter {
             EventKind::Output(stream, bytes) => {
                 let is_stderr = stream == LogStream::Stderr;
                 match self.decode(usize::from(is_stderr), &bytes) {
-                    text if is_stderr && !text.is_empty() => format!("{RED}{text}{RESET}"),
+                    text if is_stderr && !text.is_empty() => color_stderr(&text),
                     text => text,
                 }
             }

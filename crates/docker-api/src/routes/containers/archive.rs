@@ -9,8 +9,8 @@ use axum::http::{HeaderName, StatusCode};
 use axum::response::{IntoResponse, Json, Response};
 use base64::Engine as _;
 use futures::{StreamExt, stream};
-use serde_json::{Value, json};
 use swarm_api::time::from_nanos;
+use swarm_docker_types::container::{FilesystemChange, PathStat};
 use swarm_docker_types::time::rfc3339;
 use swarm_engine::wire::{EXIT_NOT_FOUND, EXIT_READ_ONLY};
 use swarm_engine::{FileAction, FileInfo, LogStream, Session, SessionEvent};
@@ -18,6 +18,7 @@ use swarm_engine::{FileAction, FileInfo, LogStream, Session, SessionEvent};
 use super::find;
 use crate::api::Api;
 use crate::error::{Error, Result};
+use crate::list::json_line;
 use crate::query::Query;
 use crate::route::Path;
 
@@ -77,14 +78,14 @@ fn encode_stat(info: &FileInfo) -> String {
     let kind = GO_FILE_TYPE_BITS.iter().find(|(bits, _)| info.mode & 0o170_000 == *bits);
     let mode = info.mode & 0o777 | kind.map_or(0, |(_, bits)| *bits);
     let modified = rfc3339(Some(&from_nanos(info.modified.saturating_mul(1_000_000_000))));
-    let stat = json!({
-        "name": info.name,
-        "size": info.size,
-        "mode": mode,
-        "mtime": modified,
-        "linkTarget": info.link,
-    });
-    base64::engine::general_purpose::STANDARD.encode(stat.to_string())
+    let stat = PathStat {
+        name: info.name.clone(),
+        size: info.size,
+        mode,
+        mtime: modified,
+        link_target: info.link.clone(),
+    };
+    base64::engine::general_purpose::STANDARD.encode(json_line(&stat, ""))
 }
 
 /// `HEAD /containers/{id}/archive`
@@ -190,12 +191,16 @@ pub async fn put_archive(
 }
 
 /// `GET /containers/{id}/changes`
-pub async fn changes(State(api): State<Api>, Path(id): Path<String>) -> Result<Json<Value>> {
+pub async fn changes(
+    State(api): State<Api>,
+    Path(id): Path<String>,
+) -> Result<Json<Vec<FilesystemChange>>> {
     let container = find(&api, &id)?;
     api.ensure_can_see_details(&container)?;
     let changes = api.engine().changes(&container.id).await?;
-    let entries = changes
-        .iter()
-        .map(|change| json!({"Path": change.path.to_string_lossy(), "Kind": change.kind as u8}));
+    let entries = changes.iter().map(|change| FilesystemChange {
+        path: change.path.to_string_lossy().into_owned(),
+        kind: change.kind as u8,
+    });
     Ok(Json(entries.collect()))
 }

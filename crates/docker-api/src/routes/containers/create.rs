@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Json;
-use serde_json::{Value, json};
 use swarm_api::GetNetworkRequest;
 use swarm_api::object::Stored;
 use swarm_client::call;
+use swarm_docker_types::container::CreateResponse;
 use swarm_engine::plan::PlanMount;
 use swarm_engine::{EngineError, Mount, MountKind};
 use swarm_image::{ImageError, Platform};
@@ -29,7 +29,7 @@ pub async fn create(
     audit: AuditHandle,
     query: Query,
     body: Fields,
-) -> Result<(StatusCode, Json<Value>)> {
+) -> Result<(StatusCode, Json<CreateResponse>)> {
     let mut request = container_spec::parse(query.get("name"), body)?;
     for dir in std::mem::take(&mut request.missing_bind_sources) {
         create_bind_source(dir).await?;
@@ -57,7 +57,7 @@ pub async fn create(
         error => error.into(),
     })?;
     audit.set_object(format!("container {}", container.name));
-    Ok((StatusCode::CREATED, Json(json!({ "Id": container.id, "Warnings": warnings }))))
+    Ok((StatusCode::CREATED, Json(CreateResponse { id: container.id, warnings })))
 }
 
 /// Fails with 404 if the local image does not match the requested platform, so that the client pulls the correct image.

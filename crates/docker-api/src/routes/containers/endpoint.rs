@@ -1,10 +1,10 @@
-//! `EndpointSettings`: a container's attachment to a network. Serialized without an intermediate JSON value, because
-//! container lists can be long.
+//! Builds the `EndpointSettings` of a container's attachment to a network.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{Ipv4Addr, Ipv6Addr};
 
-use serde::ser::{Serialize, Serializer};
+use swarm_docker_types::container::{EndpointIpamConfig, EndpointSettings};
+use swarm_docker_types::non_empty;
 use swarm_standalone::host_config::Endpoint as EndpointConfig;
 use swarm_standalone::network::Ipv6Subnet;
 
@@ -12,99 +12,66 @@ use swarm_standalone::network::Ipv6Subnet;
 #[derive(Debug, Default)]
 pub struct Networks(pub Vec<(String, Endpoint)>);
 
-impl Serialize for Networks {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_map(self.0.iter().map(|(name, endpoint)| (name, endpoint)))
+impl Networks {
+    pub fn into_settings(self) -> BTreeMap<String, EndpointSettings> {
+        self.0.into_iter().map(|(name, endpoint)| (name, endpoint.0)).collect()
     }
 }
 
-/// Static addresses of an endpoint.
-#[derive(Debug, Clone, Default, PartialEq, serde::Serialize)]
-struct IpamConfig {
-    #[serde(rename = "IPv4Address", skip_serializing_if = "Option::is_none")]
-    address: Option<Ipv4Addr>,
-    #[serde(rename = "IPv6Address", skip_serializing_if = "Option::is_none")]
-    address6: Option<Ipv6Addr>,
-    #[serde(rename = "LinkLocalIPs", skip_serializing_if = "Vec::is_empty")]
-    link_local: Vec<IpAddr>,
-}
-
-/// Docker's `EndpointSettings` object.
-#[derive(Debug, Clone, Default, serde::Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct Endpoint {
-    #[serde(rename = "IPAMConfig")]
-    ipam_config: Option<IpamConfig>,
-    links: Option<Vec<String>>,
-    aliases: Option<Vec<String>>,
-    mac_address: String,
-    driver_opts: Option<BTreeMap<String, String>>,
-    gw_priority: u8,
-    #[serde(rename = "NetworkID")]
-    network: String,
-    #[serde(rename = "EndpointID")]
-    id: String,
-    gateway: String,
-    #[serde(rename = "IPAddress")]
-    address: String,
-    #[serde(rename = "IPPrefixLen")]
-    prefix: u8,
-    #[serde(rename = "IPv6Gateway")]
-    gateway6: String,
-    #[serde(rename = "GlobalIPv6Address")]
-    address6: String,
-    #[serde(rename = "GlobalIPv6PrefixLen")]
-    prefix6: u8,
-    #[serde(rename = "DNSNames")]
-    dns_names: Option<Vec<String>>,
-}
+/// Builder for [`EndpointSettings`].
+#[derive(Debug, Clone, Default)]
+pub struct Endpoint(EndpointSettings);
 
 impl Endpoint {
     /// Creates an endpoint. Endpoints have no separate ID, so the container ID is used.
     pub fn new(network: &str, container: &str) -> Self {
-        Self { network: network.to_owned(), id: container.to_owned(), ..Self::default() }
+        let (network_id, endpoint_id) = (network.to_owned(), container.to_owned());
+        Self(EndpointSettings { network_id, endpoint_id, ..EndpointSettings::default() })
     }
 
     pub fn network_id(&self) -> &str {
-        &self.network
+        &self.0.network_id
     }
 
     /// Sets the current IPv4 address and prefix length, and derives the MAC address. Without an address, the endpoint is
     /// inactive and its ID is cleared.
     pub fn with_ipv4(mut self, address: Option<Ipv4Addr>, prefix: Option<u8>) -> Self {
-        self.prefix = prefix.unwrap_or(0);
+        self.0.ip_prefix_len = prefix.unwrap_or(0);
         match address {
             Some(address) => {
-                self.address = address.to_string();
-                self.mac_address = mac_from_ip(address);
+                self.0.ip_address = address.to_string();
+                self.0.mac_address = mac_from_ip(address);
             }
-            None => self.id = String::new(),
+            None => self.0.endpoint_id = String::new(),
         }
         self
     }
 
     pub fn with_gateway(mut self, gateway: Option<Ipv4Addr>) -> Self {
-        self.gateway = gateway.map(|gateway| gateway.to_string()).unwrap_or_default();
+        self.0.gateway = gateway.map(|gateway| gateway.to_string()).unwrap_or_default();
         self
     }
 
     /// Sets the static IPv4 address.
     pub fn with_static_ip(mut self, address: Option<Ipv4Addr>) -> Self {
-        self.ipam_config = address.map(|_| IpamConfig { address, ..IpamConfig::default() });
+        self.0.ipam_config = address.map(|address| EndpointIpamConfig {
+            ipv4_address: address.to_string(),
+            ..EndpointIpamConfig::default()
+        });
         self
     }
 
     /// Applies the user-specified endpoint configuration.
     pub fn with_config(mut self, config: &EndpointConfig) -> Self {
-        let ipam = IpamConfig {
-            address: config.static_ipv4,
-            address6: config.static_ipv6,
-            link_local: config.link_local.clone(),
+        let ipam = EndpointIpamConfig {
+            ipv4_address: config.static_ipv4.map(|ip| ip.to_string()).unwrap_or_default(),
+            ipv6_address: config.static_ipv6.map(|ip| ip.to_string()).unwrap_or_default(),
+            link_local_ips: config.link_local.iter().map(ToString::to_string).collect(),
         };
-        self.ipam_config = Some(ipam).filter(|ipam| *ipam != IpamConfig::default());
-        self.driver_opts = Some(config.options.clone()).filter(|options| !options.is_empty());
+        self.0.ipam_config = Some(ipam).filter(|ipam| *ipam != EndpointIpamConfig::default());
+        self.0.driver_opts = non_empty(config.options.clone());
         if let Some(mac) = config.mac {
-            self.mac_address = mac.map(|byte| format!("{byte:02x}")).join(":");
+            self.0.mac_address = mac.map(|byte| format!("{byte:02x}")).join(":");
         }
         self.with_links(&config.links)
     }
@@ -112,9 +79,9 @@ impl Endpoint {
     /// Sets the current IPv6 address, prefix length and gateway.
     pub fn with_ipv6(mut self, address: Option<Ipv6Addr>, subnet: Option<Ipv6Subnet>) -> Self {
         if let (Some(address), Some(Ipv6Subnet { subnet, gateway })) = (address, subnet) {
-            self.address6 = address.to_string();
-            self.prefix6 = subnet.prefix_len();
-            self.gateway6 = gateway.to_string();
+            self.0.global_ipv6_address = address.to_string();
+            self.0.global_ipv6_prefix_len = subnet.prefix_len();
+            self.0.ipv6_gateway = gateway.to_string();
         }
         self
     }
@@ -122,14 +89,14 @@ impl Endpoint {
     fn with_links(mut self, links: &[(String, String)]) -> Self {
         let formatted =
             links.iter().map(|(other, name)| format!("{other}:{name}")).collect::<Vec<_>>();
-        self.links = Some(formatted).filter(|links| !links.is_empty());
+        self.0.links = non_empty(formatted);
         self
     }
 
     /// Sets the configured aliases and the full list of DNS names.
     pub fn with_names(mut self, aliases: &[String], dns_names: &[String]) -> Self {
-        let non_empty = |names: &[String]| Some(names.to_vec()).filter(|names| !names.is_empty());
-        (self.aliases, self.dns_names) = (non_empty(aliases), non_empty(dns_names));
+        self.0.aliases = non_empty(aliases.to_vec());
+        self.0.dns_names = non_empty(dns_names.to_vec());
         self
     }
 }
@@ -151,7 +118,7 @@ mod tests {
         let address = Some(Ipv4Addr::new(172, 17, 0, 2));
         let endpoint =
             Endpoint::new("n", "c").with_ipv4(address, Some(16)).with_names(&[], &["a".into()]);
-        let value = json!(Networks(vec![("bridge".into(), endpoint)]));
+        let value = json!(Networks(vec![("bridge".into(), endpoint)]).into_settings());
         let value = &value["bridge"];
         assert_eq!(value.as_object().unwrap().len(), 15);
         assert_eq!(

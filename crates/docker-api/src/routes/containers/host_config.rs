@@ -1,128 +1,109 @@
 //! `HostConfig` in inspect responses. Docker always includes nearly all of its keys.
 
-use serde_json::{Value, json};
-use swarm_docker_types::ObjectBuilder;
-use swarm_engine::{ContainerSpec, ContainerState, Owner, Seccomp, Ulimit, profile};
+use serde_json::{Map, Value};
+use swarm_docker_types::container::{self as docker, HostConfig, LogConfig, Resources, Ulimit};
+use swarm_docker_types::non_empty;
+use swarm_engine::{ContainerSpec, ContainerState, Owner, Seccomp, profile};
 use swarm_standalone::host_config::ContainerSettings;
 use swarm_standalone::restart::RestartPolicy;
 
 use super::network_settings::default_network_mode;
 
 /// Keys that Docker omits unless they are set.
-const OPTIONAL_KEYS: &[&str] = &["Mounts", "Tmpfs"];
+const OPTIONAL_KEYS: [&str; 2] = ["Mounts", "Tmpfs"];
 
-/// Keys that default to `null`.
-const DEFAULT_NULL_KEYS: &[&str] = &[
-    "Binds",
-    "BlkioDeviceReadBps",
-    "BlkioDeviceReadIOps",
-    "BlkioDeviceWriteBps",
-    "BlkioDeviceWriteIOps",
-    "BlkioWeightDevice",
-    "DeviceCgroupRules",
-    "DeviceRequests",
-    "Devices",
-    "Dns",
-    "DnsOptions",
-    "DnsSearch",
-    "Links",
-    "OomKillDisable",
-    "VolumesFrom",
-];
-/// Keys that default to an empty string.
-const DEFAULT_EMPTY_KEYS: &[&str] =
-    &["Cgroup", "ContainerIDFile", "CpusetMems", "Isolation", "PidMode", "UTSMode", "VolumeDriver"];
-/// Keys that default to 0.
-const DEFAULT_ZERO_KEYS: &[&str] = &[
-    "BlkioWeight",
-    "CpuCount",
-    "CpuPercent",
-    "CpuPeriod",
-    "CpuQuota",
-    "CpuRealtimePeriod",
-    "CpuRealtimeRuntime",
-    "IOMaximumBandwidth",
-    "IOMaximumIOps",
+/// Keys other than the resource limits that report the effective value instead of the requested value.
+const EFFECTIVE_KEYS: &[&str] = &[
+    "CgroupParent",
+    "LogConfig",
+    "MaskedPaths",
+    "NetworkMode",
+    "ReadonlyPaths",
+    "RestartPolicy",
+    "ShmSize",
+    "Ulimits",
 ];
 
-/// Returns the container's `HostConfig`.
+/// Returns the container's `HostConfig`, with the values of the create request as the client sent them.
 pub fn host_config(container: &ContainerState) -> Value {
-    let spec = container.spec();
-    let builder = DEFAULT_NULL_KEYS
-        .iter()
-        .fold(ObjectBuilder::default(), |builder, key| builder.set(key, Value::Null));
-    let builder = DEFAULT_EMPTY_KEYS.iter().fold(builder, |builder, key| builder.set(key, ""));
-    let builder = DEFAULT_ZERO_KEYS.iter().fold(builder, |builder, key| builder.set(key, 0));
-    let log_options = json!({
-        "max-size": spec.log.max_size.to_string(),
-        "max-file": spec.log.max_files.to_string(),
-    });
-    let hosts: Vec<String> =
-        spec.hosts.iter().map(|(address, name)| format!("{name}:{address}")).collect();
     let settings = ContainerSettings::from_container(container);
-    let builder = builder
-        .set("AutoRemove", settings.auto_remove)
-        .set("CapAdd", list_or_null(&spec.cap_add))
-        .set("CapDrop", list_or_null(&spec.cap_drop))
-        .set("CgroupnsMode", "private")
-        .set("ConsoleSize", vec![0, 0])
-        .set("ExtraHosts", list_or_null(&hosts))
-        .set("GroupAdd", list_or_null(&spec.groups))
-        .set("Init", spec.init)
-        .set("IpcMode", "private")
-        .set("LogConfig", json!({"Type": "json-file", "Config": log_options}))
-        .set("OomScoreAdj", spec.oom_score_adj.unwrap_or(0))
-        .set("PortBindings", json!({}))
-        .set("Privileged", spec.privileged)
-        .set("PublishAllPorts", false)
-        .set("ReadonlyRootfs", spec.read_only)
-        .set("Runtime", "swarmd-shim")
-        .set("SecurityOpt", list_or_null(&security_options(spec)))
-        .set_non_empty("Sysctls", json!(spec.sysctls))
-        .set("UsernsMode", if spec.users.is_some() { "private" } else { "host" });
-    let builder = merge_requested(builder, &settings.request["HostConfig"]);
-    let is_standalone = container.owner() == Owner::User;
-    let builder = if is_standalone {
-        builder.set("LogConfig", log_config(&settings.request["HostConfig"]))
-    } else {
-        builder
-    };
-    let unless_unconfined =
-        |list: &[&str]| Some(json!(list)).filter(|_| !container.plan().system_paths);
-    with_resources(builder, container)
-        .set("MaskedPaths", unless_unconfined(profile::MASKED_PATHS))
-        .set("ReadonlyPaths", unless_unconfined(profile::READONLY_PATHS))
-        .set("MemorySwappiness", spec.resources.swappiness)
-        // Report the effective size, because the request contains 0 if the client selected the default.
-        .set("ShmSize", container.plan().shm_size)
-        .set("NetworkMode", network_mode(container))
-        .set("RestartPolicy", restart_policy(container, settings.restart))
-        .build()
-}
-
-/// Overrides the values in `builder` with the values from the create request.
-fn merge_requested(builder: ObjectBuilder, requested: &Value) -> ObjectBuilder {
-    let defaults = builder.build();
-    let Value::Object(defaults) = defaults else { return ObjectBuilder::default() };
+    let effective = effective_config(container, &settings);
+    let (mut config, limits) = (to_object(&effective), to_object(&effective.resources));
+    let echoed_keys = config.keys().map(String::as_str).chain(OPTIONAL_KEYS);
+    let echoed_keys =
+        echoed_keys.filter(|key| !EFFECTIVE_KEYS.contains(key) && !limits.contains_key(*key));
     let lookup = |key: &str| {
-        let requested =
-            requested.as_object()?.iter().find(|(name, _)| name.eq_ignore_ascii_case(key))?.1;
-        (!requested.is_null() && *requested != "").then(|| requested.clone())
+        let mut requested = settings.request["HostConfig"].as_object()?.iter();
+        let (_, value) = requested.find(|(name, _)| name.eq_ignore_ascii_case(key))?;
+        (!value.is_null() && *value != "").then(|| (key.to_owned(), value.clone()))
     };
-    let builder = defaults.into_iter().fold(ObjectBuilder::default(), |builder, (key, value)| {
-        let merged = lookup(&key).unwrap_or(value);
-        builder.set(&key, merged)
-    });
-    OPTIONAL_KEYS.iter().fold(builder, |builder, key| builder.set_some(key, lookup(key)))
+    let echoed: Vec<_> = echoed_keys.filter_map(lookup).collect();
+    config.extend(echoed);
+    config.into()
 }
 
-/// Returns the requested log configuration of a standalone container. The driver defaults to `json-file`.
-fn log_config(requested: &Value) -> Value {
-    let requested = &requested["LogConfig"];
-    let driver =
-        requested["Type"].as_str().filter(|driver| !driver.is_empty()).unwrap_or("json-file");
-    let options = requested["Config"].as_object().cloned().unwrap_or_default();
-    json!({"Type": driver, "Config": options})
+fn to_object(value: &impl serde::Serialize) -> Map<String, Value> {
+    match serde_json::to_value(value) {
+        Ok(Value::Object(fields)) => fields,
+        _ => Map::new(),
+    }
+}
+
+/// Returns the configuration that the container runs with.
+fn effective_config(container: &ContainerState, settings: &ContainerSettings) -> HostConfig {
+    let (spec, plan) = (container.spec(), container.plan());
+    let hosts = spec.hosts.iter().map(|(address, name)| format!("{name}:{address}"));
+    let unless_unconfined = |paths: &[&str]| {
+        (!plan.system_paths).then(|| paths.iter().map(ToString::to_string).collect())
+    };
+    // The engine represents an unlimited value as `u64::MAX`, which converts to Docker's -1.
+    let ulimits = spec.ulimits.iter().map(|limit| Ulimit {
+        name: limit.name.clone(),
+        soft: limit.soft.cast_signed(),
+        hard: limit.hard.cast_signed(),
+    });
+    HostConfig {
+        resources: resources(&spec.resources),
+        auto_remove: settings.auto_remove,
+        cap_add: non_empty(spec.cap_add.clone()),
+        cap_drop: non_empty(spec.cap_drop.clone()),
+        cgroup_parent: plan.cgroup.rsplit_once('/').map_or("", |(parent, _)| parent).to_owned(),
+        cgroupns_mode: "private".into(),
+        extra_hosts: non_empty::<Vec<_>>(hosts.collect()),
+        group_add: non_empty(spec.groups.clone()),
+        init: spec.init,
+        ipc_mode: "private".into(),
+        log_config: log_config(container, settings),
+        masked_paths: unless_unconfined(profile::MASKED_PATHS),
+        network_mode: network_mode(container),
+        oom_score_adj: spec.oom_score_adj.map_or(0, i64::from),
+        privileged: spec.privileged,
+        readonly_paths: unless_unconfined(profile::READONLY_PATHS),
+        readonly_rootfs: spec.read_only,
+        restart_policy: restart_policy(container, settings.restart),
+        runtime: "swarmd-shim".into(),
+        security_opt: non_empty(security_options(spec)),
+        shm_size: plan.shm_size.cast_signed(),
+        sysctls: spec.sysctls.clone(),
+        ulimits: ulimits.collect(),
+        userns_mode: if spec.users.is_some() { "private" } else { "host" }.into(),
+        ..HostConfig::default()
+    }
+}
+
+/// Returns the log limits of a task, or the requested log configuration of a standalone container.
+fn log_config(container: &ContainerState, settings: &ContainerSettings) -> LogConfig {
+    let requested = &settings.request["HostConfig"]["LogConfig"];
+    let driver = requested["Type"].as_str().filter(|driver| !driver.is_empty());
+    let config = if container.owner() == Owner::User {
+        let options = requested["Config"].as_object().into_iter().flatten();
+        options.map(|(key, value)| (key.clone(), value.as_str().unwrap_or("").into())).collect()
+    } else {
+        let log = container.spec().log;
+        let (size, files) = (log.max_size.to_string(), log.max_files.to_string());
+        [("max-size".into(), size), ("max-file".into(), files)].into()
+    };
+    LogConfig { driver: driver.unwrap_or("json-file").to_owned(), config }
 }
 
 /// Returns the value of `HostConfig.NetworkMode`.
@@ -134,7 +115,7 @@ pub fn network_mode(container: &ContainerState) -> String {
     }
 }
 
-fn restart_policy(container: &ContainerState, policy: RestartPolicy) -> Value {
+fn restart_policy(container: &ContainerState, policy: RestartPolicy) -> docker::RestartPolicy {
     let (name, max_retries) = match policy {
         RestartPolicy::Never if container.owner() == Owner::Task => ("", 0),
         RestartPolicy::Never => ("no", 0),
@@ -142,38 +123,28 @@ fn restart_policy(container: &ContainerState, policy: RestartPolicy) -> Value {
         RestartPolicy::Always => ("always", 0),
         RestartPolicy::UnlessStopped => ("unless-stopped", 0),
     };
-    json!({"Name": name, "MaximumRetryCount": max_retries})
+    docker::RestartPolicy { name: name.to_owned(), maximum_retry_count: max_retries }
 }
 
-/// Adds the container's current resource limits to `builder`.
-fn with_resources(builder: ObjectBuilder, container: &ContainerState) -> ObjectBuilder {
-    let limits = &container.spec().resources;
-    let ulimit = |u: &Ulimit| json!({"Name": u.name, "Soft": u.soft, "Hard": u.hard});
-    let ulimits: Vec<Value> = container.spec().ulimits.iter().map(ulimit).collect();
-    let default_swap = |memory| i64::try_from(memory).unwrap_or(i64::MAX).saturating_mul(2);
-    let swap = limits.memory_swap.or(limits.memory.map(default_swap)).unwrap_or(0);
-    let cgroup_parent = container.plan().cgroup.rsplit_once('/').map_or("", |(parent, _)| parent);
-    builder
-        .set("CgroupParent", cgroup_parent)
-        .set("CpuShares", limits.cpu_shares.unwrap_or(0))
-        .set("CpusetCpus", limits.cpuset_cpus.as_deref().unwrap_or_default())
-        .set("Memory", limits.memory.unwrap_or(0))
-        .set("MemoryReservation", limits.memory_reservation.unwrap_or(0))
-        .set("MemorySwap", swap)
-        .set("NanoCpus", limits.nano_cpus.unwrap_or(0))
-        .set("CpuQuota", limits.cpu_quota.unwrap_or(0))
-        .set("CpuPeriod", limits.cpu_period.unwrap_or(0))
-        .set("CpuRealtimePeriod", limits.cpu_rt_period.unwrap_or(0))
-        .set("CpuRealtimeRuntime", limits.cpu_rt_runtime.unwrap_or(0))
-        .set("CpusetMems", limits.cpuset_mems.as_deref().unwrap_or_default())
-        .set("BlkioWeight", limits.blkio_weight.unwrap_or(0))
-        .set("PidsLimit", limits.pids)
-        .set("Ulimits", ulimits)
-}
-
-/// Returns `null` for an empty list, like Go's encoding of a nil slice.
-pub fn list_or_null(list: &[String]) -> Value {
-    if list.is_empty() { Value::Null } else { json!(list) }
+/// Converts the container's current resource limits.
+fn resources(limits: &swarm_engine::Resources) -> Resources {
+    let signed = |value: Option<u64>| value.map_or(0, u64::cast_signed);
+    Resources {
+        blkio_weight: limits.blkio_weight.unwrap_or(0),
+        cpu_period: signed(limits.cpu_period),
+        cpu_quota: limits.cpu_quota.unwrap_or(0),
+        cpu_realtime_period: signed(limits.cpu_rt_period),
+        cpu_realtime_runtime: limits.cpu_rt_runtime.unwrap_or(0),
+        cpu_shares: signed(limits.cpu_shares),
+        cpuset_cpus: limits.cpuset_cpus.clone().unwrap_or_default(),
+        cpuset_mems: limits.cpuset_mems.clone().unwrap_or_default(),
+        memory: signed(limits.memory),
+        memory_reservation: signed(limits.memory_reservation),
+        memory_swap: limits.memory_swap.unwrap_or(signed(limits.memory).saturating_mul(2)),
+        memory_swappiness: limits.swappiness.map(u64::cast_signed),
+        nano_cpus: signed(limits.nano_cpus),
+        pids_limit: limits.pids,
+    }
 }
 
 fn security_options(spec: &ContainerSpec) -> Vec<String> {

@@ -5,8 +5,9 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Json;
-use serde_json::{Value, json};
 use swarm_api::time::unix_nanos;
+use swarm_docker_types::container::{PruneReport, UpdateResponse};
+use swarm_docker_types::non_empty;
 use swarm_engine::{ContainerState, Phase, RemoveVolumes, TerminalSize, parse_signal};
 use swarm_standalone::ContainersError;
 
@@ -146,7 +147,7 @@ pub async fn update(
     State(api): State<Api>,
     Path(id): Path<String>,
     mut body: Fields,
-) -> Result<Json<Value>> {
+) -> Result<Json<UpdateResponse>> {
     let container = find(&api, &id)?;
     let policy = body.optional_object("RestartPolicy")?;
     let has_name = |policy: &Fields| policy.peek("Name").is_some_and(|name| name != "");
@@ -156,7 +157,7 @@ pub async fn update(
     let warnings = limits::validate_for_host(&api, &mut limits)?;
     let has_changed = serde_json::to_value(&limits).ok() != serde_json::to_value(&current).ok();
     api.containers().update(&container.id, has_changed.then_some(limits), policy).await?;
-    Ok(Json(json!({ "Warnings": warnings })))
+    Ok(Json(UpdateResponse { warnings }))
 }
 
 /// `POST /containers/{id}/resize`
@@ -211,7 +212,7 @@ pub async fn prune(
     State(api): State<Api>,
     audit: AuditHandle,
     query: Query,
-) -> Result<Json<Value>> {
+) -> Result<Json<PruneReport>> {
     let filters = query.filters(&["label", "label!", "until"])?;
     let until = filters.until()?.unwrap_or_else(|| unix_nanos(std::time::SystemTime::now()));
     let should_prune =
@@ -225,8 +226,7 @@ pub async fn prune(
     let ids: std::collections::HashSet<&String> = removed.iter().collect();
     let names = containers.iter().filter(|c| ids.contains(&c.id)).map(|c| c.name.clone());
     audit.set_objects("container", &names.collect::<Vec<_>>());
-    let removed = Some(removed).filter(|removed| !removed.is_empty());
-    Ok(Json(json!({ "ContainersDeleted": removed, "SpaceReclaimed": reclaimed })))
+    Ok(Json(PruneReport { containers_deleted: non_empty(removed), space_reclaimed: reclaimed }))
 }
 
 fn matches_prune_filters(container: &ContainerState, filters: &Filters, until: i64) -> bool {

@@ -1,13 +1,12 @@
 //! Container networks and ports. Task containers use the local agent's state, and standalone containers use their stored
 //! settings.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use serde_json::{Value, json};
 use swarm_api::{Network, PortConfig, TASK_LABEL, Task, port};
-use swarm_docker_types::ObjectBuilder;
+use swarm_docker_types::container::{self as docker, Port};
 use swarm_engine::{ContainerState, NetworkMode, Owner, Phase};
 use swarm_standalone::cluster::ClusterNetwork;
 use swarm_standalone::host_config::{ContainerSettings, Endpoint as EndpointConfig, HostPort};
@@ -160,7 +159,7 @@ impl NetworkState {
     }
 
     /// Returns the ports exposed by the container or its image.
-    fn exposed_ports(&self, container: &ContainerState) -> Vec<String> {
+    pub fn exposed_ports(&self, container: &ContainerState) -> Vec<String> {
         let mut ports =
             self.image_exposed_ports.get(&container.image_id).cloned().unwrap_or_default();
         if container.owner() == Owner::User {
@@ -175,9 +174,9 @@ impl NetworkState {
     }
 
     /// Returns `Ports` for a list entry, including unpublished ports. Empty unless the container is running.
-    pub fn summary_ports_json(&self, container: &ContainerState) -> Value {
+    pub fn summary_ports(&self, container: &ContainerState) -> Vec<Port> {
         if container.phase != Phase::Running {
-            return json!([]);
+            return Vec::new();
         }
         let bindings = self.port_bindings(container);
         let bound_names: HashSet<String> = bindings.iter().map(PortBinding::port_key).collect();
@@ -185,43 +184,34 @@ impl NetworkState {
         let exposed = self.exposed_ports(container).into_iter().filter(is_unpublished);
         let exposed = exposed.filter_map(|name| {
             let (port, protocol) = name.split_once('/')?;
-            Some(json!({"PrivatePort": port.parse::<u16>().ok()?, "Type": protocol}))
+            let private_port = port.parse::<u16>().ok()?.into();
+            Some(Port { private_port, protocol: protocol.to_owned(), ..Port::default() })
         });
-        let to_json = |port: &PortBinding| {
-            json!({
-                "IP": port.host_ip,
-                "PrivatePort": port.target,
-                "PublicPort": port.published,
-                "Type": port.protocol,
-            })
-        };
-        bindings.iter().map(to_json).chain(exposed).collect()
+        let published = bindings.into_iter().map(|port| Port {
+            ip: port.host_ip,
+            private_port: port.target,
+            public_port: Some(port.published),
+            protocol: port.protocol.to_owned(),
+        });
+        published.chain(exposed).collect()
     }
 
     /// Returns `NetworkSettings.Ports`, including exposed ports that are not published.
-    pub fn inspect_ports_json(&self, container: &ContainerState) -> Value {
-        let is_standalone = container.owner() == Owner::User;
-        if is_standalone && container.phase != Phase::Running {
-            return json!({});
+    pub fn inspect_ports(
+        &self,
+        container: &ContainerState,
+    ) -> BTreeMap<String, Option<Vec<docker::PortBinding>>> {
+        let mut ports = BTreeMap::<_, Option<Vec<_>>>::new();
+        if container.owner() == Owner::User && container.phase != Phase::Running {
+            return ports;
         }
-        let exposed = self.exposed_ports(container);
-        let mut map = exposed
-            .iter()
-            .fold(ObjectBuilder::default(), |builder, port| builder.set(port, Value::Null))
-            .build();
+        ports.extend(self.exposed_ports(container).into_iter().map(|name| (name, None)));
         for port in self.port_bindings(container) {
-            let binding = json!({"HostIp": port.host_ip, "HostPort": port.published.to_string()});
-            match &mut map[port.port_key()] {
-                Value::Array(bindings) => bindings.push(binding),
-                entry => *entry = json!([binding]),
-            }
+            let bindings = ports.entry(port.port_key()).or_default().get_or_insert_default();
+            let host_port = port.published.to_string();
+            bindings.push(docker::PortBinding { host_ip: port.host_ip, host_port });
         }
-        map
-    }
-
-    /// Returns the value of `Config.ExposedPorts`.
-    pub fn exposed_ports_json(&self, container: &ContainerState) -> Value {
-        self.exposed_ports(container).into_iter().map(|name| (name, json!({}))).collect()
+        ports
     }
 
     /// Returns whether a bound host port matches `published` or a container port matches `exposed`.

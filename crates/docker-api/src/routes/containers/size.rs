@@ -2,7 +2,6 @@
 
 use std::collections::HashMap;
 
-use serde_json::Value;
 use swarm_engine::ContainerState;
 
 use crate::api::Api;
@@ -44,14 +43,5 @@ impl Sizes {
     /// Returns the container's size, if it was measured.
     pub fn get(&self, container: &ContainerState) -> Option<&Size> {
         self.0.get(&container.id)
-    }
-
-    /// Adds the container's size to an inspect response, if it was measured.
-    pub fn add_to_response(&self, container: &ContainerState, mut response: Value) -> Value {
-        if let Some(size) = self.get(container) {
-            response["SizeRw"] = size.writable_layer.into();
-            response["SizeRootFs"] = size.total().into();
-        }
-        response
     }
 }

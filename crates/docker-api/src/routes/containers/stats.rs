@@ -4,15 +4,18 @@ use std::convert::Infallible;
 use std::process::Output;
 use std::time::{Duration, SystemTime};
 
-use axum::body::{Body, Bytes};
+use axum::body::Body;
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Json, Response};
 use futures::stream;
-use serde_json::{Value, json};
 use swarm_api::time::timestamp;
-use swarm_docker_types::ObjectBuilder;
-use swarm_docker_types::time::rfc3339_or_zero;
+use swarm_docker_types::container::ProcessList;
+use swarm_docker_types::container::stats::{
+    BlkioEntry, BlkioStats, CpuStats, CpuUsage, MemoryStats, NetworkStats, PidsStats, Stats,
+};
+use swarm_docker_types::non_empty;
+use swarm_docker_types::time::{nanos_or_zero, rfc3339_or_zero};
 use swarm_engine::cgroup::usage::{DiskUsage, Usage};
 use swarm_engine::{ContainerState, Phase, Traffic};
 use tokio::process::Command;
@@ -21,6 +24,7 @@ use tokio::time::{sleep, timeout};
 use super::find;
 use crate::api::Api;
 use crate::error::{Error, Result};
+use crate::list::json_line;
 use crate::query::Query;
 use crate::route::Path;
 
@@ -47,7 +51,7 @@ pub async fn stats(
         let baseline =
             if query.flag("one-shot") { baseline } else { take_baseline(&api, &container).await? };
         let current = Sample::take(&api, &container).await?;
-        return Ok(Json(current.to_json(&container, &baseline)).into_response());
+        return Ok(Json(current.to_stats(&container, &baseline)).into_response());
     }
     let samples =
         stream::unfold((api, container, baseline), |(api, container, previous)| async move {
@@ -57,7 +61,7 @@ pub async fn stats(
             // The container may have been removed since the last sample.
             let container = find(&api, &container.id).ok()?;
             let current = Sample::take(&api, &container).await.ok()?;
-            let line = Bytes::from(format!("{}\n", current.to_json(&container, &previous)));
+            let line = json_line(&current.to_stats(&container, &previous), "\n");
             Some((Ok::<_, Infallible>(line), (api, container, current)))
         });
     Ok(([(CONTENT_TYPE, "application/json")], Body::from_stream(samples)).into_response())
@@ -98,54 +102,43 @@ impl Sample {
         Ok(Self { taken_at: Some(SystemTime::now()), usage, traffic, host_cpu_nanos, host_memory })
     }
 
-    fn to_json(&self, container: &ContainerState, previous: &Self) -> Value {
+    fn to_stats(&self, container: &ContainerState, previous: &Self) -> Stats {
         let time = |instant: Option<SystemTime>| rfc3339_or_zero(instant.map(timestamp).as_ref());
         let usage = &self.usage;
         let limit = container.spec().resources.memory.or(usage.memory_limit).or(self.host_memory);
-        let memory = ObjectBuilder::default()
-            .set_non_empty("usage", usage.memory)
-            .set_non_empty("stats", json!(usage.memory_stats))
-            .set_non_empty("limit", limit);
-        let pids = ObjectBuilder::default()
-            .set_non_empty("current", usage.pids)
-            .set_non_empty("limit", usage.pids_limit);
         let networks =
             self.traffic.iter().map(|(name, traffic)| (name.clone(), network_stats(traffic)));
-        ObjectBuilder::default()
-            .set("id", container.id.as_str())
-            .set("name", format!("/{}", container.name))
-            .set("read", time(self.taken_at))
-            .set("preread", time(previous.taken_at))
-            .set("num_procs", 0)
-            .set("storage_stats", json!({}))
-            .set("pids_stats", pids.build())
-            .set("blkio_stats", blkio_stats(&usage.disks))
-            .set("cpu_stats", self.cpu_stats())
-            .set("precpu_stats", previous.cpu_stats())
-            .set("memory_stats", memory.build())
-            .set_non_empty("networks", Value::Object(networks.collect()))
-            .build()
+        Stats {
+            id: container.id.clone(),
+            name: format!("/{}", container.name),
+            read: time(self.taken_at),
+            preread: time(previous.taken_at),
+            pids_stats: PidsStats { current: usage.pids, limit: usage.pids_limit.unwrap_or(0) },
+            blkio_stats: blkio_stats(&usage.disks),
+            cpu_stats: self.cpu_stats(),
+            precpu_stats: previous.cpu_stats(),
+            memory_stats: MemoryStats {
+                usage: usage.memory,
+                stats: usage.memory_stats.clone(),
+                limit: limit.unwrap_or(0),
+            },
+            networks: networks.collect(),
+            ..Stats::default()
+        }
     }
 
-    fn cpu_stats(&self) -> Value {
-        let nanos = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
+    fn cpu_stats(&self) -> CpuStats {
         let cpus = std::thread::available_parallelism().map_or(1, |cpus| cpus.get());
-        ObjectBuilder::default()
-            .set(
-                "cpu_usage",
-                json!({
-                    "total_usage": nanos(self.usage.cpu),
-                    "usage_in_kernelmode": nanos(self.usage.cpu_system),
-                    "usage_in_usermode": nanos(self.usage.cpu_user),
-                }),
-            )
-            .set_non_empty("system_cpu_usage", self.host_cpu_nanos)
-            .set_non_empty("online_cpus", if self.taken_at.is_some() { cpus } else { 0 })
-            .set(
-                "throttling_data",
-                json!({"periods": 0, "throttled_periods": 0, "throttled_time": 0}),
-            )
-            .build()
+        CpuStats {
+            cpu_usage: CpuUsage {
+                total_usage: nanos_or_zero(Some(self.usage.cpu)),
+                usage_in_kernelmode: nanos_or_zero(Some(self.usage.cpu_system)),
+                usage_in_usermode: nanos_or_zero(Some(self.usage.cpu_user)),
+            },
+            system_cpu_usage: self.host_cpu_nanos,
+            online_cpus: if self.taken_at.is_some() { cpus } else { 0 },
+            ..CpuStats::default()
+        }
     }
 }
 
@@ -163,38 +156,31 @@ fn parse_host_memory(meminfo: &str) -> Option<u64> {
     Some(line.trim().strip_suffix(" kB")?.parse::<u64>().ok()? << 10)
 }
 
-fn network_stats(traffic: &Traffic) -> Value {
+fn network_stats(traffic: &Traffic) -> NetworkStats {
     let (received, sent) = (&traffic.received, &traffic.sent);
-    json!({
-        "rx_bytes": received.bytes,
-        "rx_packets": received.packets,
-        "rx_errors": received.errors,
-        "rx_dropped": received.dropped,
-        "tx_bytes": sent.bytes,
-        "tx_packets": sent.packets,
-        "tx_errors": sent.errors,
-        "tx_dropped": sent.dropped,
-    })
+    NetworkStats {
+        rx_bytes: received.bytes,
+        rx_packets: received.packets,
+        rx_errors: received.errors,
+        rx_dropped: received.dropped,
+        tx_bytes: sent.bytes,
+        tx_packets: sent.packets,
+        tx_errors: sent.errors,
+        tx_dropped: sent.dropped,
+    }
 }
 
-fn blkio_stats(disks: &[DiskUsage]) -> Value {
-    let entry = |disk: &DiskUsage, op: &str, value: u64| {
-        let (major, minor) = (disk.major, disk.minor);
-        json!({"major": major, "minor": minor, "op": op, "value": value})
+fn blkio_stats(disks: &[DiskUsage]) -> BlkioStats {
+    let entry = |disk: &DiskUsage, op: &str, value: u64| BlkioEntry {
+        major: disk.major,
+        minor: disk.minor,
+        op: op.to_owned(),
+        value,
     };
     let entries =
         |disk| [entry(disk, "read", disk.read_bytes), entry(disk, "write", disk.written_bytes)];
-    let bytes: Vec<Value> = disks.iter().flat_map(entries).collect();
-    json!({
-        "io_service_bytes_recursive": Some(bytes).filter(|bytes| !bytes.is_empty()),
-        "io_serviced_recursive": null,
-        "io_queue_recursive": null,
-        "io_service_time_recursive": null,
-        "io_wait_time_recursive": null,
-        "io_merged_recursive": null,
-        "io_time_recursive": null,
-        "sectors_recursive": null,
-    })
+    let bytes: Vec<BlkioEntry> = disks.iter().flat_map(entries).collect();
+    BlkioStats { io_service_bytes_recursive: non_empty(bytes), ..BlkioStats::default() }
 }
 
 /// `GET /containers/{id}/top`: lists the container's processes using the host's `ps`.
@@ -202,7 +188,7 @@ pub async fn top(
     State(api): State<Api>,
     Path(id): Path<String>,
     query: Query,
-) -> Result<Json<Value>> {
+) -> Result<Json<ProcessList>> {
     let container = find(&api, &id)?;
     api.ensure_can_see_details(&container)?;
     if container.phase != Phase::Running {
@@ -250,10 +236,10 @@ async fn run_ps(args: &str, pids: Option<&str>) -> Result<Output, String> {
 }
 
 /// Parses `ps` output into titles and the rows for `pids`. The last column may contain spaces.
-fn parse_ps_output(text: &str, pids: &[i32]) -> Option<Value> {
+fn parse_ps_output(text: &str, pids: &[i32]) -> Option<ProcessList> {
     let mut lines = text.lines();
-    let titles: Vec<&str> = lines.next()?.split_whitespace().collect();
-    let pid_column = titles.iter().position(|title| *title == "PID")?;
+    let titles: Vec<String> = lines.next()?.split_whitespace().map(str::to_owned).collect();
+    let pid_column = titles.iter().position(|title| title == "PID")?;
     let parse_row = |line: &str| {
         let fields: Vec<&str> = line.split_whitespace().collect();
         let in_container = pids.contains(&fields.get(pid_column)?.parse().ok()?);
@@ -262,21 +248,23 @@ fn parse_ps_output(text: &str, pids: &[i32]) -> Option<Value> {
         let row = columns.iter().map(|field| (*field).to_owned()).chain(last);
         in_container.then(|| row.collect::<Vec<String>>())
     };
-    let rows: Vec<_> = lines.filter_map(parse_row).collect();
-    Some(json!({"Titles": titles, "Processes": rows}))
+    let processes = lines.filter_map(parse_row).collect();
+    Some(ProcessList { titles, processes })
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
     fn top_lists_only_container_processes() {
         let ps = "UID  PID CMD\nroot 1 init\nroot 20 sh -c x\nroot 201 sleep 1\n";
-        let table = parse_ps_output(ps, &[20]).unwrap();
+        let table = json!(parse_ps_output(ps, &[20]).unwrap());
         assert_eq!(table["Titles"], json!(["UID", "PID", "CMD"]));
         assert_eq!(table["Processes"], json!([["root", "20", "sh -c x"]]));
-        assert_eq!(parse_ps_output("A B\n1 2\n", &[1]), None);
+        assert!(parse_ps_output("A B\n1 2\n", &[1]).is_none());
     }
 
     #[test]

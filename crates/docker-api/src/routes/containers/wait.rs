@@ -1,16 +1,16 @@
 //! `POST /containers/{id}/wait`: waits for a container to exit and returns its exit code.
 
-use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use futures::stream;
-use serde_json::json;
+use swarm_docker_types::container::{WaitError, WaitResponse};
 use swarm_engine::WaitCondition;
 
 use super::find;
 use crate::api::Api;
 use crate::error::{Error, Result};
+use crate::list::json_line;
 use crate::query::Query;
 use crate::route::Path;
 
@@ -30,8 +30,8 @@ pub async fn wait(
     let exit = api.engine().wait_for(&find(&api, &id)?.id, condition)?;
     let body = stream::once(async move {
         let status = exit.await;
-        let error = status.error.map(|message| json!({ "Message": message }));
-        Bytes::from(format!("{}\n", json!({ "StatusCode": status.code, "Error": error })))
+        let error = status.error.map(|message| WaitError { message });
+        json_line(&WaitResponse { status_code: status.code, error }, "\n")
     });
     Ok(([(CONTENT_TYPE, "application/json")], api.stream_body(body)).into_response())
 }

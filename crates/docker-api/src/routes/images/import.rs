@@ -2,7 +2,7 @@
 
 use axum::body::Body;
 use axum::response::Response;
-use serde_json::json;
+use swarm_docker_types::progress::ProgressMessage;
 use swarm_image::{NewImage, Origin};
 
 use super::{emit_event, join_reference, json_progress, now_rfc3339, platform_param, upload};
@@ -23,7 +23,7 @@ pub async fn import(api: &Api, query: &Query, body: Body) -> Result<Response> {
             async |archive| Ok::<_, Error>(images.import_stream(archive, new_image?).await?);
         let image = upload::receive(body, |_| (), import).await?;
         emit_event(&owned_api, "import", &image.id, &image.id);
-        progress.send(json!({ "status": image.id })).await;
+        progress.send(ProgressMessage::status(image.id)).await;
         Ok(())
     })
     .await

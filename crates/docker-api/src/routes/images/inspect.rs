@@ -1,106 +1,98 @@
 //! Image inspect and history responses.
 
-use serde_json::{Value, json};
-use swarm_docker_types::ObjectBuilder;
+use serde_json::{Map, Value};
+use swarm_docker_types::container::{self, GraphDriver};
+use swarm_docker_types::image::{HistoryEntry, ImageConfig, ImageInspect, Metadata, RootFs};
+use swarm_docker_types::time::{nanos_or_zero, rfc3339_or_zero};
+use swarm_docker_types::{key_set, non_empty};
 use swarm_engine::Healthcheck;
 use swarm_image::{History, Image, Origin};
 
 use super::list::created_seconds;
 
 /// Builds the inspect response for an image.
-pub fn inspect_response(image: &Image, origin: Origin) -> Value {
-    let config = &image.config;
-    let list = |list: &[String]| if list.is_empty() { Value::Null } else { json!(list) };
-    let healthcheck_value = config
-        .healthcheck
-        .as_ref()
-        .map(|healthcheck_value| healthcheck_json(&Healthcheck::from(healthcheck_value)));
-    let config_json = ObjectBuilder::default()
-        .set("User", config.user.as_str())
-        .set_non_empty("ExposedPorts", json!(config.exposed_ports))
-        .set("Env", list(&config.env))
-        .set("Cmd", list(&config.cmd))
-        .set_some("Healthcheck", healthcheck_value)
-        .set("Volumes", Some(json!(config.volumes)).filter(|_| !config.volumes.is_empty()))
-        .set("WorkingDir", config.working_dir.as_str())
-        .set("Entrypoint", list(&config.entrypoint))
-        .set("OnBuild", list(&config.on_build))
-        .set("Labels", Some(json!(config.labels)).filter(|_| !config.labels.is_empty()))
-        .set_non_empty("StopSignal", config.stop_signal.as_str())
-        .set_non_empty("Shell", config.shell.clone())
-        .build();
-    let layers: Vec<&str> = image.layers.iter().map(|layer| layer.diff_id.as_str()).collect();
-    ObjectBuilder::default()
-        .set("Id", image.id.as_str())
-        .set("RepoTags", image.repo_tags.clone())
-        .set("RepoDigests", image.repo_digests.clone())
-        .set("Parent", origin.parent)
-        .set("Comment", origin.comment)
-        .set("Created", image.created.as_deref().unwrap_or("0001-01-01T00:00:00Z"))
-        .set_non_empty("Container", origin.container)
-        // Docker now omits this field, but docker-compose v1 needs it to recreate a container.
-        .set(
-            "ContainerConfig",
-            Some(origin.container_config)
-                .filter(|config| !config.is_null())
-                .unwrap_or_else(|| json!({})),
-        )
-        .set("DockerVersion", "")
-        .set("Author", origin.author)
-        .set("Config", config_json)
-        .set("Architecture", image.platform.architecture.as_str())
-        .set_non_empty("Variant", image.platform.variant.as_deref())
-        .set("Os", image.platform.os.as_str())
-        .set("Size", image.size)
-        .set("GraphDriver", json!({"Name": "overlay2", "Data": {}}))
-        .set("RootFS", json!({"Type": "layers", "Layers": layers}))
-        .set("Metadata", json!({"LastTagTime": "0001-01-01T00:00:00Z"}))
-        .build()
+pub fn inspect_response(image: &Image, origin: Origin) -> ImageInspect {
+    let stored = image.config.clone();
+    let config = ImageConfig {
+        user: stored.user,
+        exposed_ports: key_set(stored.exposed_ports.into_keys()),
+        env: non_empty(stored.env),
+        cmd: non_empty(stored.cmd),
+        healthcheck: stored.healthcheck.map(|check| healthcheck(&Healthcheck::from(&check))),
+        volumes: non_empty(key_set(stored.volumes.into_keys())),
+        working_dir: stored.working_dir,
+        entrypoint: non_empty(stored.entrypoint),
+        on_build: non_empty(stored.on_build),
+        labels: non_empty(stored.labels),
+        stop_signal: stored.stop_signal,
+        shell: stored.shell,
+    };
+    let layers = image.layers.iter().map(|layer| layer.diff_id.clone()).collect();
+    ImageInspect {
+        id: image.id.clone(),
+        repo_tags: image.repo_tags.clone(),
+        repo_digests: image.repo_digests.clone(),
+        parent: origin.parent,
+        comment: origin.comment,
+        created: image.created.clone().unwrap_or_else(|| rfc3339_or_zero(None)),
+        container: origin.container,
+        container_config: match origin.container_config {
+            Value::Null => Map::new().into(),
+            config => config,
+        },
+        docker_version: String::new(),
+        author: origin.author,
+        config,
+        architecture: image.platform.architecture.clone(),
+        variant: image.platform.variant.clone().unwrap_or_default(),
+        os: image.platform.os.clone(),
+        size: image.size,
+        graph_driver: GraphDriver { name: "overlay2".into(), ..GraphDriver::default() },
+        root_fs: RootFs { kind: "layers".into(), layers },
+        metadata: Metadata { last_tag_time: rfc3339_or_zero(None) },
+    }
 }
 
-/// Serializes the health check of a container or image.
-pub fn healthcheck_json(check: &Healthcheck) -> Value {
-    let nanos = |time: Option<std::time::Duration>| {
-        time.map(|time| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX))
-    };
-    ObjectBuilder::default()
-        .set_non_empty("Test", check.test.clone())
-        .set_non_empty("Interval", nanos(check.interval))
-        .set_non_empty("Timeout", nanos(check.timeout))
-        .set_non_empty("StartPeriod", nanos(check.start_period))
-        .set_non_empty("StartInterval", nanos(check.start_interval))
-        .set_non_empty("Retries", check.retries)
-        .build()
+/// Converts the health check of a container or image.
+pub fn healthcheck(check: &Healthcheck) -> container::Healthcheck {
+    container::Healthcheck {
+        test: check.test.clone(),
+        interval: nanos_or_zero(check.interval),
+        timeout: nanos_or_zero(check.timeout),
+        start_period: nanos_or_zero(check.start_period),
+        start_interval: nanos_or_zero(check.start_interval),
+        retries: check.retries.unwrap_or(0),
+    }
 }
 
 /// Returns the image's build history, newest first.
-pub fn history(image: &Image) -> Value {
+pub fn history(image: &Image) -> Vec<HistoryEntry> {
     let mut layers = image.layers.iter();
-    let mut entries: Vec<Value> = Vec::new();
+    let mut entries = Vec::new();
     // An imported image has no history, so report one entry per layer.
     let placeholders = vec![History::default(); image.layers.len()];
     let steps = if image.history.is_empty() { &placeholders } else { &image.history };
     for step in steps {
         let size = if step.empty_layer { 0 } else { layers.next().map_or(0, |layer| layer.size) };
-        entries.push(json!({
-            "Id": "<missing>",
-            "Created": created_seconds(step.created.as_deref()),
-            "CreatedBy": step.created_by,
-            "Tags": null,
-            "Size": size,
-            "Comment": step.comment,
-        }));
+        entries.push(HistoryEntry {
+            id: "<missing>".into(),
+            created: created_seconds(step.created.as_deref()),
+            created_by: step.created_by.clone(),
+            tags: None,
+            size,
+            comment: step.comment.clone(),
+        });
     }
     entries.reverse();
     if let Some(newest) = entries.first_mut() {
-        newest["Id"] = json!(image.id);
-        newest["Tags"] = json!(image.repo_tags);
+        (newest.id, newest.tags) = (image.id.clone(), Some(image.repo_tags.clone()));
     }
-    entries.into()
+    entries
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
     use swarm_image::{ImageConfig, Layer, Platform};
 
     use super::*;
@@ -131,10 +123,13 @@ mod tests {
             layers: vec![layer(1), layer(2)],
             history: vec![step("ADD", false), step("ENV", true), step("RUN", false)],
         };
-        let entries = history(&image);
+        let entries = json!(history(&image));
         let sizes = entries.as_array().unwrap().iter().map(|step| step["Size"].as_u64().unwrap());
         assert_eq!(sizes.collect::<Vec<_>>(), [2, 0, 1]);
         assert_eq!((&entries[0]["Id"], &entries[2]["Created"]), (&json!("sha256:c"), &json!(60)));
-        assert_eq!(inspect_response(&image, Origin::default())["Config"]["Env"], Value::Null);
+        assert_eq!(
+            json!(inspect_response(&image, Origin::default()))["Config"]["Env"],
+            Value::Null
+        );
     }
 }

@@ -12,14 +12,15 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use futures::{StreamExt, stream};
 use parking_lot::Mutex;
-use serde_json::{Value, json};
 use swarm_api::size::format_decimal;
+use swarm_docker_types::progress::{ProgressDetail, ProgressMessage};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::api::Api;
 use crate::audit::StreamStatus;
 use crate::error::{Error, Result};
+use crate::list::json_line;
 
 /// Number of lines buffered for a slow client. When the queue is full, progress updates are dropped and other lines wait.
 const QUEUE_SIZE: usize = 1024;
@@ -44,20 +45,20 @@ pub struct ProgressWriter {
 
 impl ProgressWriter {
     /// Sends the last line of a failed operation. The response status remains 200; `status` is recorded in the audit log.
-    pub async fn send_failure(&self, status: StatusCode, line: Value) {
+    pub async fn send_failure(&self, status: StatusCode, line: ProgressMessage) {
         self.audit_status.set(status);
         self.send(line).await;
     }
 
     /// Sends a line, waiting for queue capacity so that the line is never dropped.
-    pub async fn send(&self, line: Value) {
+    pub async fn send(&self, line: ProgressMessage) {
         // Fails only if the client has disconnected, which also aborts the operation.
         let _ = self.sender.send(Message::Line(encode_line(&line))).await;
     }
 
     /// Reports the status of `id` without blocking.
     pub fn report_status(&self, id: &str, status: &str) {
-        self.try_send(&json!({ "status": status, "progressDetail": {}, "id": id }));
+        self.try_send(id, status, ProgressDetail::default(), String::new());
     }
 
     /// Reports the progress of `id`, with rate limiting. A `total` of 0 means unknown.
@@ -69,23 +70,23 @@ impl ProgressWriter {
         }
         last_update.insert(id.to_owned(), now);
         drop(last_update);
-        let detail = match total {
-            0 => json!({ "current": current }),
-            total => json!({ "current": current, "total": total }),
-        };
-        let bar = format_bar(current, total);
-        self.try_send(
-            &json!({ "status": status, "progressDetail": detail, "progress": bar, "id": id }),
-        );
+        let detail = ProgressDetail { current: Some(current), total };
+        self.try_send(id, status, detail, format_bar(current, total));
     }
 
-    fn try_send(&self, line: &Value) {
-        let _ = self.sender.try_send(Message::Line(encode_line(line)));
+    fn try_send(&self, id: &str, status: &str, detail: ProgressDetail, bar: String) {
+        let line = ProgressMessage {
+            id: id.to_owned(),
+            progress_detail: Some(detail),
+            progress: bar,
+            ..ProgressMessage::status(status.to_owned())
+        };
+        let _ = self.sender.try_send(Message::Line(encode_line(&line)));
     }
 }
 
-fn encode_line(line: &Value) -> Bytes {
-    format!("{line}\r\n").into()
+fn encode_line(line: &ProgressMessage) -> Bytes {
+    json_line(line, "\r\n")
 }
 
 /// Formats a progress bar, such as `[=====>     ]  1.5MB/3MB`.
@@ -96,11 +97,6 @@ fn format_bar(current: u64, total: u64) -> String {
     let filled = (current.min(total).saturating_mul(BAR_WIDTH) / total) as usize;
     let (filled, padding) = ("=".repeat(filled), " ".repeat(BAR_WIDTH as usize - filled));
     format!("[{filled}>{padding}]  {}/{}", format_decimal(current), format_decimal(total))
-}
-
-/// Returns the JSON line for an error.
-pub fn error_line(error: &Error) -> Value {
-    json!({ "errorDetail": { "message": error.message }, "error": error.message })
 }
 
 /// Runs `operation` and streams its progress as the response. The operation is aborted when the response is dropped, for
@@ -133,7 +129,7 @@ where
     });
     let lines = stream::iter(first).chain(rest).map(|message| match message {
         Message::Line(line) => line,
-        Message::Failed(error) => encode_line(&error_line(&error)),
+        Message::Failed(error) => encode_line(&ProgressMessage::error(error.message, None)),
     });
     Ok(([(CONTENT_TYPE, "application/json")], status_extension, api.stream_body(lines))
         .into_response())

@@ -2,8 +2,8 @@
 
 use axum::extract::State;
 use axum::response::Json;
-use serde_json::{Value, json};
 use swarm_api::time::to_nanos;
+use swarm_docker_types::{image, non_empty};
 use swarm_dockerfile::Glob;
 use swarm_image::ImageSummary;
 
@@ -14,7 +14,7 @@ use crate::routes::events::strip_tag;
 
 const FILTERS: &[&str] = &["before", "dangling", "label", "reference", "since", "until"];
 
-pub async fn list(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
+pub async fn list(State(api): State<Api>, query: Query) -> Result<Json<Vec<image::ImageSummary>>> {
     let filters = query.filters(FILTERS)?;
     filters.validate(&[("dangling", BOOL_VALUES)])?;
     let until = filters.until()?;
@@ -78,18 +78,18 @@ pub fn created_seconds(created: Option<&str>) -> i64 {
 }
 
 /// Returns the image's entry in list and disk usage responses.
-pub fn summary(image: &ImageSummary) -> Value {
-    json!({
-        "Id": image.id,
-        "ParentId": "",
-        "RepoTags": image.repo_tags,
-        "RepoDigests": image.repo_digests,
-        "Created": created_seconds(image.created.as_deref()),
-        "Size": image.size,
-        "SharedSize": -1,
-        "Containers": -1,
-        "Labels": Some(&image.labels).filter(|labels| !labels.is_empty()),
-    })
+pub fn summary(stored: &ImageSummary) -> image::ImageSummary {
+    image::ImageSummary {
+        id: stored.id.clone(),
+        parent_id: String::new(),
+        repo_tags: stored.repo_tags.clone(),
+        repo_digests: stored.repo_digests.clone(),
+        created: created_seconds(stored.created.as_deref()),
+        size: stored.size,
+        shared_size: -1,
+        containers: -1,
+        labels: non_empty(stored.labels.clone()),
+    }
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use axum::extract::{Request, State};
 use axum::response::Response;
-use serde_json::json;
+use swarm_docker_types::progress::ProgressMessage;
 use swarm_image::LoadedImage;
 
 use super::json_progress::{self, ProgressWriter};
@@ -42,7 +42,9 @@ pub async fn load(
                 report_loaded(&progress, loaded).await;
             }
             Err(error) => {
-                progress.send_failure(error.status, json_progress::error_line(&error)).await
+                progress
+                    .send_failure(error.status, ProgressMessage::error(error.message, None))
+                    .await
             }
         }
         Ok(())
@@ -57,6 +59,6 @@ async fn report_loaded(progress: &ProgressWriter, loaded: Vec<LoadedImage>) {
             Some(name) => format!("Loaded image: {name}\n"),
             None => format!("Loaded image ID: {}\n", image.id),
         };
-        progress.send(json!({ "stream": text })).await;
+        progress.send(ProgressMessage::stream(text)).await;
     }
 }

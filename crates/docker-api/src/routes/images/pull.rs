@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use axum::http::HeaderMap;
 use axum::response::Response;
 use parking_lot::Mutex;
-use serde_json::json;
+use swarm_docker_types::progress::ProgressMessage;
 use swarm_image::{Image, PullOptions, PullProgress, PullStep};
 use swarm_reference::ImageRef;
 
@@ -42,12 +42,12 @@ pub async fn pull(api: &Api, query: &Query, headers: &HeaderMap) -> Result<Respo
         let reference = &reporter.reference;
         emit_event(&owned_api, "pull", &reference.tagged_name(), &reference.familiar_name());
         if let Some(digest) = pulled_digest(&image, previous.as_ref(), &reporter.reference) {
-            progress.send(json!({ "status": format!("Digest: {digest}") })).await;
+            progress.send(ProgressMessage::status(format!("Digest: {digest}"))).await;
         }
         let is_new = previous.is_none_or(|previous| previous.id != image.id);
         let outcome = if is_new { "Downloaded newer image" } else { "Image is up to date" };
         let text = format!("Status: {outcome} for {}", reporter.reference.familiar());
-        progress.send(json!({ "status": text })).await;
+        progress.send(ProgressMessage::status(text)).await;
         Ok(())
     })
     .await

@@ -2,7 +2,7 @@
 
 use axum::http::HeaderMap;
 use axum::response::Response;
-use serde_json::json;
+use swarm_docker_types::progress::{Aux, ProgressDetail, ProgressMessage};
 use swarm_image::{PushProgress, PushStep};
 use swarm_reference::ImageRef;
 
@@ -30,7 +30,7 @@ pub async fn push(api: &Api, name: &str, query: &Query, headers: &HeaderMap) -> 
     json_progress::respond(api, |lines| async move {
         let repository = format!("{}/{}", reference.registry, reference.repository);
         let text = format!("The push refers to repository [{repository}]");
-        lines.send(json!({ "status": text })).await;
+        lines.send(ProgressMessage::status(text)).await;
         for name in names {
             let progress = lines.clone();
             let pushed = images
@@ -40,9 +40,10 @@ pub async fn push(api: &Api, name: &str, query: &Query, headers: &HeaderMap) -> 
             let (digest, size) = (pushed.digest, pushed.size);
             let tag = name.rsplit_once(':').map_or("", |(_, tag)| tag);
             let text = format!("{tag}: digest: {digest} size: {size}");
-            lines.send(json!({ "status": text })).await;
-            let aux = json!({ "Tag": tag, "Digest": digest, "Size": size });
-            lines.send(json!({ "progressDetail": {}, "aux": aux })).await;
+            lines.send(ProgressMessage::status(text)).await;
+            let aux = Some(Aux { tag: tag.to_owned(), digest, size, ..Aux::default() });
+            let progress_detail = Some(ProgressDetail::default());
+            lines.send(ProgressMessage { aux, progress_detail, ..Default::default() }).await;
         }
         Ok(())
     })

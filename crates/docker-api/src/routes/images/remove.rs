@@ -5,8 +5,9 @@ use std::time::SystemTime;
 
 use axum::extract::State;
 use axum::response::Json;
-use serde_json::{Value, json};
 use swarm_api::time::unix_nanos;
+use swarm_docker_types::image::{PruneReport, Removal};
+use swarm_docker_types::non_empty;
 use swarm_image::{ImageError, ImageSummary, Removed};
 
 use super::list::created_nanos;
@@ -22,10 +23,10 @@ fn used_images(api: &Api) -> HashSet<String> {
     api.engine().list().into_iter().map(|container| container.image_id).collect()
 }
 
-fn to_json(removed: &Removed) -> Value {
+fn to_removal(removed: &Removed) -> Removal {
     match removed {
-        Removed::Untagged(name) => json!({ "Untagged": name }),
-        Removed::Deleted(id) => json!({ "Deleted": id }),
+        Removed::Untagged(name) => Removal::Untagged(name.clone()),
+        Removed::Deleted(id) => Removal::Deleted(id.clone()),
     }
 }
 
@@ -44,12 +45,12 @@ pub async fn remove(
     State(api): State<Api>,
     Path(name): Path<String>,
     query: Query,
-) -> Result<Json<Value>> {
+) -> Result<Json<Vec<Removal>>> {
     let id = find(&api, &name).await?.id;
     let removed = api.engine().images().remove(&name, query.flag("force"), used_images(&api)).await;
     let removed = removed.map_err(|error| map_not_found(&name, error))?;
     emit_removal_events(&api, &id, &removed);
-    Ok(Json(removed.iter().map(to_json).collect()))
+    Ok(Json(removed.iter().map(to_removal).collect()))
 }
 
 /// Removes dangling images or, with `dangling=false`, all unused images.
@@ -57,7 +58,7 @@ pub async fn prune(
     State(api): State<Api>,
     audit: AuditHandle,
     query: Query,
-) -> Result<Json<Value>> {
+) -> Result<Json<PruneReport>> {
     let filters = query.filters(&["dangling", "label", "label!", "until"])?;
     filters.validate(&[("dangling", BOOL_VALUES)])?;
     let until = filters.until()?.unwrap_or_else(|| unix_nanos(SystemTime::now()));
@@ -77,7 +78,7 @@ pub async fn prune(
         match api.engine().images().remove(&image.digest, true, used).await {
             Ok(entries) => {
                 emit_removal_events(&api, &image.id, &entries);
-                removed.extend(entries.iter().map(to_json));
+                removed.extend(entries.iter().map(to_removal));
                 names.push(image.repo_tags.first().unwrap_or(&image.id).clone());
             }
             // Removed concurrently.
@@ -87,8 +88,7 @@ pub async fn prune(
     }
     audit.set_objects("image", &names);
     let reclaimed = size_before.saturating_sub(total_layer_size(&api).await?);
-    let removed = Some(removed).filter(|removed| !removed.is_empty());
-    Ok(Json(json!({ "ImagesDeleted": removed, "SpaceReclaimed": reclaimed })))
+    Ok(Json(PruneReport { images_deleted: non_empty(removed), space_reclaimed: reclaimed }))
 }
 
 /// Returns the total size of all layers in bytes.

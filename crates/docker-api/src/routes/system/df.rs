@@ -4,7 +4,8 @@ use std::collections::HashMap;
 
 use axum::extract::State;
 use axum::response::Json;
-use serde_json::{Value, json};
+use swarm_docker_types::image::ImageSummary;
+use swarm_docker_types::system::{DiskUsage, VolumeUsage, VolumeUsageData};
 
 use crate::api::Api;
 use crate::error::{Error, Result};
@@ -14,39 +15,32 @@ use crate::routes::{build, containers, images, volumes};
 /// Valid values of the `type` parameter.
 const TYPES: &[&str] = &["build-cache", "container", "image", "volume"];
 
-pub async fn df(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
+pub async fn df(State(api): State<Api>, query: Query) -> Result<Json<DiskUsage>> {
     let requested = query.get_all("type");
     if let Some(unknown) = requested.iter().find(|kind| !TYPES.contains(kind)) {
         let allowed = TYPES.join(", ");
         return Err(Error::invalid(format!("invalid type '{unknown}': expected one of {allowed}")));
     }
     let is_requested = |kind: &str| requested.is_empty() || requested.contains(&kind);
-    let (mut layers_size, mut images, mut containers, mut volumes) =
-        (0, Value::Null, Value::Null, Value::Null);
+    let mut usage = DiskUsage::default();
     if is_requested("image") {
-        (layers_size, images) = image_usage(&api).await?;
+        let (layers_size, images) = image_usage(&api).await?;
+        (usage.layers_size, usage.images) = (layers_size, Some(images));
     }
     if is_requested("container") {
-        containers = containers::list_with_sizes(&api).await.into();
+        usage.containers = Some(containers::list_with_sizes(&api).await);
     }
     if is_requested("volume") {
-        volumes = volume_usage(&api).await?;
+        usage.volumes = Some(volume_usage(&api).await?);
     }
-    let build_cache = match is_requested("build-cache") {
-        true => build::cache_usage(&api).await?,
-        false => Value::Null,
-    };
-    Ok(Json(json!({
-        "LayersSize": layers_size,
-        "Images": images,
-        "Containers": containers,
-        "Volumes": volumes,
-        "BuildCache": build_cache,
-    })))
+    if is_requested("build-cache") {
+        usage.build_cache = Some(build::cache_usage(&api).await?);
+    }
+    Ok(Json(usage))
 }
 
 /// Returns the total size of all layers and the list of images with their shared sizes.
-async fn image_usage(api: &Api) -> Result<(u64, Value)> {
+async fn image_usage(api: &Api) -> Result<(u64, Vec<ImageSummary>)> {
     let containers = api.engine().list();
     let mut stored = Vec::new();
     for summary in api.engine().images().list().await? {
@@ -59,10 +53,11 @@ async fn image_usage(api: &Api) -> Result<(u64, Value)> {
     let entries = stored.iter().map(|(summary, image)| {
         let ref_count =
             containers.iter().filter(|container| container.image_id == summary.id).count();
-        let mut entry = images::summary(summary);
-        entry["Containers"] = ref_count.into();
-        entry["SharedSize"] = shared_size(&image.layers, &layers).into();
-        entry
+        ImageSummary {
+            containers: i64::try_from(ref_count).unwrap_or(i64::MAX),
+            shared_size: shared_size(&image.layers, &layers).cast_signed(),
+            ..images::summary(summary)
+        }
     });
     Ok((layers.values().map(|layer| layer.size).sum(), entries.collect()))
 }
@@ -91,17 +86,22 @@ fn shared_size(image: &[swarm_image::Layer], layers: &HashMap<&str, LayerUsage>)
     usages.filter(|layer| layer.ref_count > 1).map(|layer| layer.size).sum()
 }
 
-async fn volume_usage(api: &Api) -> Result<Value> {
+async fn volume_usage(api: &Api) -> Result<Vec<VolumeUsage>> {
     let mut entries = Vec::new();
     for volume in volumes::list_volumes(api).await? {
         let ref_count = api.engine().volumes().containers_using(&volume.name).len();
         // Docker reports an unknown size as -1.
-        let size = api.engine().volumes().size(&volume.name).await.map_or(json!(-1), Value::from);
-        let mut entry = swarm_docker_types::volume::volume(&volume);
-        entry["UsageData"] = json!({ "Size": size, "RefCount": ref_count });
-        entries.push(entry);
+        let size = api.engine().volumes().size(&volume.name).await.map_or(-1, u64::cast_signed);
+        let mut fields =
+            swarm_docker_types::volume::volume(&volume).as_object().cloned().unwrap_or_default();
+        fields.remove("Name");
+        entries.push(VolumeUsage {
+            name: volume.name,
+            usage_data: VolumeUsageData { size, ref_count },
+            volume: fields,
+        });
     }
-    Ok(entries.into())
+    Ok(entries)
 }
 
 #[cfg(test)]

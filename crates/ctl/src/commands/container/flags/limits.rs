@@ -2,15 +2,13 @@
 
 use anyhow::{Result, bail};
 use clap::Args;
-use serde_json::{Value, json};
 use swarm_api::resource::parse_cpus;
 use swarm_api::size::{SizeError, parse_ram};
+use swarm_docker_types::container::{HostConfig, Resources, Ulimit};
 
-use super::{array_or_null, set_non_null};
-
-/// Resource limits. CPUs are in nano-CPUs and memory is in bytes.
-#[derive(Args, Debug)]
-pub struct LimitFlags {
+/// Resource limits that can be updated. CPUs are in nano-CPUs and memory is in bytes.
+#[derive(Args, Debug, Default, PartialEq)]
+pub struct ResourceFlags {
     /// Number of CPUs
     #[arg(long, value_name = "CPUS", value_parser = parse_cpus)]
     cpus: Option<i64>,
@@ -47,6 +45,13 @@ pub struct LimitFlags {
     /// Block I/O relative weight (10 to 1000)
     #[arg(long, value_name = "N")]
     blkio_weight: Option<u16>,
+}
+
+/// Resource limits of a new container.
+#[derive(Args, Debug)]
+pub struct LimitFlags {
+    #[command(flatten)]
+    resources: ResourceFlags,
     /// Size of /dev/shm
     #[arg(long, value_name = "SIZE", value_parser = parse_ram)]
     shm_size: Option<i64>,
@@ -62,43 +67,47 @@ fn parse_swap(text: &str) -> Result<i64, SizeError> {
     if text == "-1" { Ok(-1) } else { parse_ram(text) }
 }
 
+impl ResourceFlags {
+    /// Converts the flags. Unspecified limits are zero.
+    pub fn to_resources(&self) -> Resources {
+        Resources {
+            nano_cpus: self.cpus.unwrap_or(0),
+            cpu_shares: self.cpu_shares.unwrap_or(0),
+            cpu_period: self.cpu_period.unwrap_or(0),
+            cpu_quota: self.cpu_quota.unwrap_or(0),
+            cpuset_cpus: self.cpuset_cpus.clone().unwrap_or_default(),
+            cpuset_mems: self.cpuset_mems.clone().unwrap_or_default(),
+            memory: self.memory.unwrap_or(0),
+            memory_reservation: self.memory_reservation.unwrap_or(0),
+            memory_swap: self.memory_swap.unwrap_or(0),
+            memory_swappiness: self.memory_swappiness,
+            pids_limit: self.pids_limit,
+            blkio_weight: self.blkio_weight.unwrap_or(0),
+            ..Resources::default()
+        }
+    }
+}
+
 impl LimitFlags {
-    /// Sets the limits in the `HostConfig` object. Fails if a ulimit is invalid.
-    pub fn apply(&self, host_config: &mut Value) -> Result<()> {
-        let ulimits =
-            self.ulimit.iter().map(|text| parse_ulimit(text)).collect::<Result<Vec<_>>>()?;
-        set_non_null(
-            host_config,
-            [
-                ("NanoCpus", json!(self.cpus)),
-                ("CpuShares", json!(self.cpu_shares)),
-                ("CpuPeriod", json!(self.cpu_period)),
-                ("CpuQuota", json!(self.cpu_quota)),
-                ("CpusetCpus", json!(self.cpuset_cpus)),
-                ("CpusetMems", json!(self.cpuset_mems)),
-                ("Memory", json!(self.memory)),
-                ("MemoryReservation", json!(self.memory_reservation)),
-                ("MemorySwap", json!(self.memory_swap)),
-                ("MemorySwappiness", json!(self.memory_swappiness)),
-                ("PidsLimit", json!(self.pids_limit)),
-                ("BlkioWeight", json!(self.blkio_weight)),
-                ("ShmSize", json!(self.shm_size)),
-                ("Ulimits", array_or_null(&ulimits)),
-                ("OomScoreAdj", json!(self.oom_score_adj)),
-            ],
-        );
+    /// Sets the limits in `host_config`. Fails if a ulimit is invalid.
+    pub fn apply(&self, host_config: &mut HostConfig) -> Result<()> {
+        host_config.resources = self.resources.to_resources();
+        host_config.shm_size = self.shm_size.unwrap_or(0);
+        host_config.ulimits =
+            self.ulimit.iter().map(|text| parse_ulimit(text)).collect::<Result<_>>()?;
+        host_config.oom_score_adj = self.oom_score_adj.unwrap_or(0);
         Ok(())
     }
 }
 
-fn parse_ulimit(text: &str) -> Result<Value> {
+fn parse_ulimit(text: &str) -> Result<Ulimit> {
     let parsed = text.split_once('=').and_then(|(name, limits)| {
         let (soft, hard) = limits.split_once(':').unwrap_or((limits, limits));
         Some((name, soft.parse::<i64>().ok()?, hard.parse::<i64>().ok()?))
     });
     match parsed {
         Some((name, soft, hard)) if !name.is_empty() => {
-            Ok(json!({ "Name": name, "Soft": soft, "Hard": hard }))
+            Ok(Ulimit { name: name.to_owned(), soft, hard })
         }
         _ => bail!("invalid ulimit \"{text}\": expected NAME=SOFT[:HARD]"),
     }

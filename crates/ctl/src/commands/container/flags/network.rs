@@ -1,13 +1,11 @@
 //! Network, DNS and port flags.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use serde_json::{Value, json};
-
-use super::{array_or_null, set_non_null};
+use swarm_docker_types::container::{CreateRequest, EndpointSettings, PortBinding};
+use swarm_docker_types::{Empty, key_set, non_empty};
 
 /// Supported port protocols.
 const PROTOCOLS: [&str; 3] = ["tcp", "udp", "sctp"];
@@ -63,106 +61,79 @@ pub struct NetworkFlags {
 }
 
 impl NetworkFlags {
-    /// Adds the flags to the container config and the `HostConfig` object. Fails if a port or network is invalid.
-    pub fn apply(&self, config: &mut Value, host_config: &mut Value) -> Result<()> {
-        let mut exposed = BTreeMap::new();
-        let mut bindings: BTreeMap<String, Vec<Value>> = BTreeMap::new();
+    /// Adds the flags to the request. Fails if a port or network is invalid.
+    pub fn apply(&self, request: &mut CreateRequest) -> Result<()> {
+        let CreateRequest { config, host_config, networking_config } = request;
         for text in &self.publish {
             for (target, binding) in parse_publish(text)? {
-                exposed.insert(target.clone(), json!({}));
-                bindings.entry(target).or_default().push(binding);
+                config.exposed_ports.insert(target.clone(), Empty {});
+                host_config.port_bindings.entry(target).or_default().push(binding);
             }
         }
         for text in &self.expose {
-            exposed.extend(
-                parse_container_ports(text, text)?.into_iter().map(|target| (target, json!({}))),
-            );
+            config.exposed_ports.extend(key_set(parse_container_ports(text, text)?));
         }
         let endpoints = self.network_endpoints()?;
-        let first_network = endpoints.first().map(|(name, _)| name.clone());
-        let endpoints: BTreeMap<String, Value> =
-            endpoints.into_iter().filter(|(_, endpoint)| !endpoint.is_null()).collect();
-        let networking_config = json!({ "EndpointsConfig": endpoints });
-        let null_if = |is_empty: bool, value: Value| if is_empty { Value::Null } else { value };
-        set_non_null(
-            host_config,
-            [
-                ("NetworkMode", json!(first_network)),
-                ("PortBindings", null_if(bindings.is_empty(), json!(bindings))),
-                ("PublishAllPorts", null_if(!self.publish_all, json!(true))),
-                ("Links", array_or_null(&self.link)),
-                ("ExtraHosts", array_or_null(&self.add_host)),
-                ("Dns", array_or_null(&self.dns)),
-                ("DnsOptions", array_or_null(&self.dns_option)),
-                ("DnsSearch", array_or_null(&self.dns_search)),
-            ],
-        );
-        set_non_null(
-            config,
-            [
-                ("Hostname", json!(self.hostname)),
-                ("Domainname", json!(self.domainname)),
-                ("ExposedPorts", null_if(exposed.is_empty(), json!(exposed))),
-                ("NetworkingConfig", null_if(endpoints.is_empty(), networking_config)),
-            ],
-        );
+        host_config.network_mode =
+            endpoints.first().map(|(name, _)| name.clone()).unwrap_or_default();
+        // The network mode fully describes a single network without settings.
+        if !matches!(&endpoints[..], [(_, only)] if *only == EndpointSettings::default()) {
+            networking_config.endpoints_config = endpoints.into_iter().collect();
+        }
+        host_config.publish_all_ports = self.publish_all;
+        host_config.links = non_empty(self.link.clone());
+        host_config.extra_hosts = non_empty(self.add_host.clone());
+        host_config.dns = non_empty::<Vec<_>>(self.dns.iter().map(IpAddr::to_string).collect());
+        host_config.dns_options = non_empty(self.dns_option.clone());
+        host_config.dns_search = non_empty(self.dns_search.clone());
+        config.hostname = self.hostname.clone().unwrap_or_default();
+        config.domainname = self.domainname.clone().unwrap_or_default();
         Ok(())
     }
 
-    /// Returns the networks in order with their endpoint settings, which are null for the defaults.
-    fn network_endpoints(&self) -> Result<Vec<(String, Value)>> {
-        let mut endpoints = Vec::new();
-        for text in &self.network {
-            endpoints.push(if text.contains('=') {
-                parse_network(text)?
-            } else {
-                (text.clone(), json!({}))
-            });
-        }
+    /// Returns the networks in order with their endpoint settings.
+    fn network_endpoints(&self) -> Result<Vec<(String, EndpointSettings)>> {
+        let mut endpoints =
+            self.network.iter().map(|text| parse_network(text)).collect::<Result<Vec<_>>>()?;
         let has_settings = !self.network_alias.is_empty()
             || self.ip.is_some()
             || self.ip6.is_some()
             || self.mac_address.is_some();
         if endpoints.is_empty() && has_settings {
-            endpoints.push(("default".to_owned(), json!({})));
+            endpoints.push(("default".to_owned(), EndpointSettings::default()));
         }
-        if let Some((_, first)) = endpoints.first_mut() {
-            let mut addresses = json!({});
-            set_non_null(
-                &mut addresses,
-                [("IPv4Address", json!(self.ip)), ("IPv6Address", json!(self.ip6))],
-            );
-            let has_addresses = self.ip.is_some() || self.ip6.is_some();
-            set_non_null(
-                first,
-                [
-                    ("Aliases", array_or_null(&self.network_alias)),
-                    ("IPAMConfig", if has_addresses { addresses } else { Value::Null }),
-                    ("MacAddress", json!(self.mac_address)),
-                ],
-            );
+        let Some((_, first)) = endpoints.first_mut() else { return Ok(endpoints) };
+        if !self.network_alias.is_empty() {
+            first.aliases = Some(self.network_alias.clone());
         }
-        if let [(_, only)] = &mut endpoints[..]
-            && *only == json!({})
-        {
-            *only = Value::Null;
+        if let Some(ip) = &self.ip {
+            first.ipam_config.get_or_insert_default().ipv4_address.clone_from(ip);
+        }
+        if let Some(ip) = &self.ip6 {
+            first.ipam_config.get_or_insert_default().ipv6_address.clone_from(ip);
+        }
+        if let Some(mac) = &self.mac_address {
+            first.mac_address.clone_from(mac);
         }
         Ok(endpoints)
     }
 }
 
-/// Parses the long `--network` format: `name=…,alias=…,ip=…`.
-fn parse_network(text: &str) -> Result<(String, Value)> {
-    let (mut name, mut aliases) = (String::new(), Vec::new());
-    let (mut endpoint, mut addresses) = (json!({}), json!({}));
+/// Parses a `--network` value: a name, or the long format `name=…,alias=…,ip=…`.
+fn parse_network(text: &str) -> Result<(String, EndpointSettings)> {
+    let (mut name, mut endpoint) = (String::new(), EndpointSettings::default());
+    if !text.contains('=') {
+        return Ok((text.to_owned(), endpoint));
+    }
     for field in text.split(',') {
         let (key, value) = field.split_once('=').unwrap_or((field, ""));
+        let value = value.to_owned();
         match key.trim() {
-            "name" => value.clone_into(&mut name),
-            "alias" => aliases.push(value),
-            "ip" => addresses["IPv4Address"] = json!(value),
-            "ip6" => addresses["IPv6Address"] = json!(value),
-            "mac-address" => endpoint["MacAddress"] = json!(value),
+            "name" => name = value,
+            "alias" => endpoint.aliases.get_or_insert_default().push(value),
+            "ip" => endpoint.ipam_config.get_or_insert_default().ipv4_address = value,
+            "ip6" => endpoint.ipam_config.get_or_insert_default().ipv6_address = value,
+            "mac-address" => endpoint.mac_address = value,
             _ => bail!(
                 "invalid field \"{key}\" in --network {text}: expected name, alias, ip, ip6 or \
                  mac-address"
@@ -172,19 +143,11 @@ fn parse_network(text: &str) -> Result<(String, Value)> {
     if name.is_empty() {
         bail!("invalid --network {text}: a network name is required");
     }
-    let has_addresses = addresses != json!({});
-    set_non_null(
-        &mut endpoint,
-        [
-            ("Aliases", array_or_null(&aliases)),
-            ("IPAMConfig", if has_addresses { addresses } else { Value::Null }),
-        ],
-    );
     Ok((name, endpoint))
 }
 
 /// Parses a `--publish` value into container ports and their host bindings.
-fn parse_publish(text: &str) -> Result<Vec<(String, Value)>> {
+fn parse_publish(text: &str) -> Result<Vec<(String, PortBinding)>> {
     let (ports, protocol) = text.rsplit_once('/').unwrap_or((text, "tcp"));
     let (host_part, target) = ports.rsplit_once(':').unwrap_or(("", ports));
     let (address, published) = host_part.rsplit_once(':').unwrap_or(("", host_part));
@@ -192,7 +155,8 @@ fn parse_publish(text: &str) -> Result<Vec<(String, Value)>> {
     let targets = parse_container_ports(text, &format!("{target}/{protocol}"))?;
     let (first, last) =
         if published.is_empty() { (0, 0) } else { parse_port_range(text, published)? };
-    let binding = |port: &str| json!({ "HostIp": address, "HostPort": port });
+    let binding =
+        |port: &str| PortBinding { host_ip: address.to_owned(), host_port: port.to_owned() };
     if first == 0 || targets.len() == 1 {
         return Ok(targets.into_iter().map(|target| (target, binding(published))).collect());
     }
@@ -236,9 +200,8 @@ mod tests {
     fn parses_docker_publish_syntax() {
         let parse = |text: &str| {
             let bindings = parse_publish(text).unwrap();
-            let describe = |(target, port): (String, Value)| {
-                let (address, port) = (port["HostIp"].as_str(), port["HostPort"].as_str());
-                format!("{}:{}>{target}", address.unwrap(), port.unwrap())
+            let describe = |(target, port): (String, PortBinding)| {
+                format!("{}:{}>{target}", port.host_ip, port.host_port)
             };
             bindings.into_iter().map(describe).collect::<Vec<_>>().join(" ")
         };

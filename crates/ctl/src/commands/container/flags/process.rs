@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use clap::Args;
-use serde_json::{Value, json};
+use swarm_docker_types::container::{ContainerConfig, CreateRequest, Healthcheck, LogConfig};
+use swarm_docker_types::non_empty;
+use swarm_docker_types::time::nanos_or_zero;
 
 use super::super::streams::console_size;
-use super::{array_or_null, parse_pairs, set_non_null};
+use super::parse_pairs;
 use crate::commands::service::{parse_env, read_env_file};
 use crate::labels;
 
@@ -87,76 +89,58 @@ struct HealthFlags {
 
 impl ProcessFlags {
     /// Adds the flags to the request. `will_attach` indicates that a client will attach before the container starts.
-    pub fn apply(
-        &self,
-        will_attach: bool,
-        config: &mut Value,
-        host_config: &mut Value,
-    ) -> Result<()> {
+    pub fn apply(&self, will_attach: bool, request: &mut CreateRequest) -> Result<()> {
         let mut env = Vec::new();
         for file in &self.env_file {
             env.extend(read_env_file(file)?);
         }
         env.extend(parse_env(&self.env, |name| std::env::var(name).ok())?);
-        let labels = labels::parse(&self.label)?;
-        let log_options = parse_pairs("--log-opt", &self.log_opt)?;
-        let has_log_config = self.log_driver.is_some() || !log_options.is_null();
-        let log_driver = self.log_driver.as_deref().unwrap_or_default();
-        let log_config = || json!({ "Type": log_driver, "Config": log_options });
-        set_non_null(
-            host_config,
-            [
-                ("Init", if self.init { json!(true) } else { Value::Null }),
-                ("GroupAdd", array_or_null(&self.group_add)),
-                ("LogConfig", if has_log_config { log_config() } else { Value::Null }),
-                ("ConsoleSize", if self.tty { json!(console_size()) } else { Value::Null }),
-            ],
-        );
-        set_non_null(
-            config,
-            [
-                ("Env", array_or_null(&env)),
-                ("Entrypoint", json!(self.entrypoint.as_ref().map(|command| [command]))),
-                ("WorkingDir", json!(self.workdir)),
-                ("User", json!(self.user)),
-                ("Tty", json!(self.tty)),
-                ("OpenStdin", json!(self.interactive)),
-                ("StdinOnce", json!(self.interactive && will_attach)),
-                ("AttachStdin", json!(self.interactive && will_attach)),
-                ("AttachStdout", json!(will_attach)),
-                ("AttachStderr", json!(will_attach)),
-                ("Labels", if labels.is_empty() { Value::Null } else { json!(labels) }),
-                ("StopSignal", json!(self.stop_signal)),
-                ("StopTimeout", json!(self.stop_timeout)),
-                ("Healthcheck", self.health.to_config()?),
-            ],
-        );
+        let CreateRequest { config, host_config, .. } = request;
+        host_config.init = self.init;
+        host_config.group_add = non_empty(self.group_add.clone());
+        host_config.log_config = LogConfig {
+            driver: self.log_driver.clone().unwrap_or_default(),
+            config: parse_pairs("--log-opt", &self.log_opt)?,
+        };
+        if self.tty {
+            host_config.console_size = console_size();
+        }
+        *config = ContainerConfig {
+            env,
+            entrypoint: self.entrypoint.clone().map(|command| vec![command]),
+            working_dir: self.workdir.clone().unwrap_or_default(),
+            user: self.user.clone().unwrap_or_default(),
+            tty: self.tty,
+            open_stdin: self.interactive,
+            stdin_once: self.interactive && will_attach,
+            attach_stdin: self.interactive && will_attach,
+            attach_stdout: will_attach,
+            attach_stderr: will_attach,
+            labels: labels::parse(&self.label)?,
+            stop_signal: self.stop_signal.clone().unwrap_or_default(),
+            stop_timeout: self.stop_timeout,
+            healthcheck: self.health.to_healthcheck()?,
+            ..std::mem::take(config)
+        };
         Ok(())
     }
 }
 
 impl HealthFlags {
-    fn to_config(&self) -> Result<Value> {
-        let nanos = |time: Option<Duration>| {
-            time.map(|time| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX))
+    fn to_healthcheck(&self) -> Result<Option<Healthcheck>> {
+        let command = self.health_cmd.clone();
+        let check = Healthcheck {
+            test: command.map_or_else(Vec::new, |command| vec!["CMD-SHELL".into(), command]),
+            interval: nanos_or_zero(self.health_interval),
+            timeout: nanos_or_zero(self.health_timeout),
+            start_period: nanos_or_zero(self.health_start_period),
+            start_interval: nanos_or_zero(self.health_start_interval),
+            retries: self.health_retries.unwrap_or(0),
         };
-        let mut check = json!({});
-        set_non_null(
-            &mut check,
-            [
-                ("Test", json!(self.health_cmd.as_ref().map(|command| ["CMD-SHELL", command]))),
-                ("Interval", json!(nanos(self.health_interval))),
-                ("Timeout", json!(nanos(self.health_timeout))),
-                ("StartPeriod", json!(nanos(self.health_start_period))),
-                ("StartInterval", json!(nanos(self.health_start_interval))),
-                ("Retries", json!(self.health_retries)),
-            ],
-        );
-        match (self.no_healthcheck, check.as_object().is_none_or(serde_json::Map::is_empty)) {
-            (true, true) => Ok(json!({ "Test": ["NONE"] })),
+        match (self.no_healthcheck, check == Healthcheck::default()) {
+            (true, true) => Ok(Some(Healthcheck { test: vec!["NONE".into()], ..check })),
             (true, false) => bail!("--no-healthcheck conflicts with --health-* options"),
-            (false, true) => Ok(Value::Null),
-            (false, false) => Ok(check),
+            (false, is_empty) => Ok((!is_empty).then_some(check)),
         }
     }
 }

@@ -2,9 +2,10 @@
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use serde_json::{Value, json};
+use swarm_docker_types::container::{DeviceMapping, DeviceRequest, HostConfig};
+use swarm_docker_types::non_empty;
 
-use super::{array_or_null, parse_pairs, set_non_null};
+use super::parse_pairs;
 use crate::input;
 
 #[derive(Args, Debug)]
@@ -53,41 +54,43 @@ pub struct SecurityFlags {
 impl SecurityFlags {
     /// Adds the flags to the `HostConfig` object. Fails if `--gpus` or `--sysctl` is invalid, or if a seccomp profile
     /// cannot be read.
-    pub fn apply(&self, host_config: &mut Value) -> Result<()> {
-        let (cdi_names, device_paths): (Vec<_>, Vec<_>) =
-            self.device.iter().partition(|device| !device.starts_with('/') && device.contains('='));
+    pub fn apply(&self, host_config: &mut HostConfig) -> Result<()> {
+        let (cdi_names, device_paths): (Vec<_>, Vec<_>) = self
+            .device
+            .iter()
+            .cloned()
+            .partition(|device| !device.starts_with('/') && device.contains('='));
         let mut device_requests = Vec::new();
         if !cdi_names.is_empty() {
-            device_requests.push(json!({ "Driver": "cdi", "DeviceIDs": cdi_names }));
+            device_requests.push(DeviceRequest {
+                driver: "cdi".into(),
+                device_ids: Some(cdi_names),
+                ..DeviceRequest::default()
+            });
         }
         device_requests.extend(self.gpus.as_deref().map(parse_gpus).transpose()?);
-        let devices: Vec<Value> = device_paths.into_iter().map(|path| parse_device(path)).collect();
+        let devices: Vec<_> = device_paths.iter().map(|path| parse_device(path)).collect();
         let options = self.security_opt.iter().map(|option| parse_security_opt(option));
         let options = options.collect::<Result<Vec<_>>>()?;
-        set_non_null(
-            host_config,
-            [
-                ("Privileged", if self.privileged { json!(true) } else { Value::Null }),
-                ("CapAdd", array_or_null(&self.cap_add)),
-                ("CapDrop", array_or_null(&self.cap_drop)),
-                ("SecurityOpt", array_or_null(&options)),
-                ("Devices", array_or_null(&devices)),
-                ("DeviceCgroupRules", array_or_null(&self.device_cgroup_rule)),
-                ("DeviceRequests", array_or_null(&device_requests)),
-                ("Sysctls", parse_pairs("--sysctl", &self.sysctl)?),
-                ("PidMode", json!(self.pid)),
-                ("IpcMode", json!(self.ipc)),
-                ("UTSMode", json!(self.uts)),
-                ("UsernsMode", json!(self.userns)),
-                ("CgroupnsMode", json!(self.cgroupns)),
-            ],
-        );
+        host_config.privileged = self.privileged;
+        host_config.cap_add = non_empty(self.cap_add.clone());
+        host_config.cap_drop = non_empty(self.cap_drop.clone());
+        host_config.security_opt = non_empty(options);
+        host_config.devices = non_empty(devices);
+        host_config.device_cgroup_rules = non_empty(self.device_cgroup_rule.clone());
+        host_config.device_requests = non_empty::<Vec<_>>(device_requests);
+        host_config.sysctls = parse_pairs("--sysctl", &self.sysctl)?;
+        host_config.pid_mode = self.pid.clone().unwrap_or_default();
+        host_config.ipc_mode = self.ipc.clone().unwrap_or_default();
+        host_config.uts_mode = self.uts.clone().unwrap_or_default();
+        host_config.userns_mode = self.userns.clone().unwrap_or_default();
+        host_config.cgroupns_mode = self.cgroupns.clone().unwrap_or_default();
         Ok(())
     }
 }
 
 /// Parses a device mapping: `PATH[:PATH][:rwm]`.
-fn parse_device(text: &str) -> Value {
+fn parse_device(text: &str) -> DeviceMapping {
     let parts: Vec<&str> = text.split(':').collect();
     let (source, target, permissions) = match parts[..] {
         [source, target, permissions] => (source, target, permissions),
@@ -95,7 +98,11 @@ fn parse_device(text: &str) -> Value {
         [source, permissions] => (source, source, permissions),
         _ => (text, text, "rwm"),
     };
-    json!({ "PathOnHost": source, "PathInContainer": target, "CgroupPermissions": permissions })
+    DeviceMapping {
+        path_on_host: source.to_owned(),
+        path_in_container: target.to_owned(),
+        cgroup_permissions: permissions.to_owned(),
+    }
 }
 
 /// Replaces the file name in a `seccomp=FILE` option with the file's contents, because the file may not exist on the
@@ -110,13 +117,16 @@ fn parse_security_opt(option: &str) -> Result<String> {
     }
 }
 
-fn parse_gpus(text: &str) -> Result<Value> {
+fn parse_gpus(text: &str) -> Result<DeviceRequest> {
     let text = text.trim_matches('"');
-    let mut request = json!({ "Driver": "", "Capabilities": [["gpu"]] });
+    let capabilities = Some(vec![vec!["gpu".to_owned()]]);
+    let mut request = DeviceRequest { capabilities, ..DeviceRequest::default() };
     match (text, text.parse::<u32>(), text.strip_prefix("device=")) {
-        ("all", ..) => request["Count"] = json!(-1),
-        (_, Ok(count), _) => request["Count"] = json!(count),
-        (_, _, Some(names)) => request["DeviceIDs"] = json!(names.split(',').collect::<Vec<_>>()),
+        ("all", ..) => request.count = -1,
+        (_, Ok(count), _) => request.count = count.into(),
+        (_, _, Some(names)) => {
+            request.device_ids = Some(names.split(',').map(String::from).collect())
+        }
         _ => bail!("invalid --gpus \"{text}\": expected all, a number, or device=NAME"),
     }
     Ok(request)
@@ -130,9 +140,7 @@ mod tests {
     fn parses_device_target_and_permissions() {
         let parse = |text: &str| {
             let device = parse_device(text);
-            ["PathOnHost", "PathInContainer", "CgroupPermissions"]
-                .map(|key| device[key].as_str().unwrap().to_owned())
-                .join(" ")
+            [device.path_on_host, device.path_in_container, device.cgroup_permissions].join(" ")
         };
         assert_eq!(parse("/dev/fuse"), "/dev/fuse /dev/fuse rwm");
         assert_eq!(parse("/dev/fuse:r"), "/dev/fuse /dev/fuse r");
@@ -142,9 +150,9 @@ mod tests {
 
     #[test]
     fn parses_gpu_count_and_device_ids() {
-        assert_eq!(parse_gpus("all").unwrap()["Count"], -1);
-        assert_eq!(parse_gpus("2").unwrap()["Count"], 2);
-        assert_eq!(parse_gpus("\"device=0,1\"").unwrap()["DeviceIDs"], json!(["0", "1"]));
+        assert_eq!(parse_gpus("all").unwrap().count, -1);
+        assert_eq!(parse_gpus("2").unwrap().count, 2);
+        assert_eq!(parse_gpus("\"device=0,1\"").unwrap().device_ids.unwrap(), ["0", "1"]);
         assert!(parse_gpus("many").is_err());
     }
 }

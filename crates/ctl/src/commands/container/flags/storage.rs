@@ -2,11 +2,9 @@
 
 use anyhow::{Context, Result};
 use clap::Args;
-use serde_json::{Value, json};
-use swarm_api::{ContainerSpec, Mount, TaskSpec};
-use swarm_docker_types::spec;
-
-use super::{array_or_null, set_non_null};
+use swarm_api::Mount;
+use swarm_docker_types::container::HostConfig;
+use swarm_docker_types::{non_empty, spec};
 
 #[derive(Args, Debug)]
 pub struct StorageFlags {
@@ -32,38 +30,22 @@ pub struct StorageFlags {
 
 impl StorageFlags {
     /// Adds the flags to the `HostConfig` object. Fails if a relative mount source cannot be resolved.
-    pub fn apply(&self, host_config: &mut Value) -> Result<()> {
+    pub fn apply(&self, host_config: &mut HostConfig) -> Result<()> {
         let binds =
             self.volume.iter().map(|volume| absolute_source(volume)).collect::<Result<Vec<_>>>()?;
-        let mut tmpfs = json!({});
+        host_config.binds = non_empty(binds);
+        for mount in &self.mount {
+            let mount = Mount { source: absolute_source(&mount.source)?, ..mount.clone() };
+            host_config.mounts.push(spec::mount_json(&mount));
+        }
         for text in &self.tmpfs {
             let (target, options) = text.split_once(':').unwrap_or((text, ""));
-            tmpfs[target] = json!(options);
+            host_config.tmpfs.insert(target.to_owned(), options.to_owned());
         }
-        set_non_null(
-            host_config,
-            [
-                ("Binds", array_or_null(&binds)),
-                ("Mounts", if self.mount.is_empty() { Value::Null } else { self.mounts_json()? }),
-                ("Tmpfs", if self.tmpfs.is_empty() { Value::Null } else { tmpfs }),
-                ("VolumesFrom", array_or_null(&self.volumes_from)),
-                ("VolumeDriver", json!(self.volume_driver)),
-                ("ReadonlyRootfs", if self.read_only { json!(true) } else { Value::Null }),
-            ],
-        );
+        host_config.volumes_from = non_empty(self.volumes_from.clone());
+        host_config.volume_driver = self.volume_driver.clone().unwrap_or_default();
+        host_config.readonly_rootfs = self.read_only;
         Ok(())
-    }
-
-    /// Encodes the mounts for the Docker API. Containers and services use the same format, so this reuses the encoder
-    /// for task specs.
-    fn mounts_json(&self) -> Result<Value> {
-        let mut mounts = self.mount.clone();
-        for mount in &mut mounts {
-            mount.source = absolute_source(&mount.source)?;
-        }
-        let container = ContainerSpec { mounts, ..ContainerSpec::default() };
-        let task = TaskSpec { container: Some(container), ..TaskSpec::default() };
-        Ok(spec::task(&task)["ContainerSpec"]["Mounts"].take())
     }
 }
 

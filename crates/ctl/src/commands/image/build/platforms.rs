@@ -2,15 +2,15 @@
 //! requires an emulator for `RUN` instructions. The images are then combined into a manifest list.
 
 use anyhow::{Result, bail};
-use serde::Deserialize;
 use swarm_api::constraint::normalize_arch;
 use swarm_api::{CreateManifestListRequest, ListNodesRequest, ManifestListEntry, Node, NodeRole};
+use swarm_client::engine::Engine;
+use swarm_docker_types::image::ImageInspect;
 
 use super::BuildFlags;
 use crate::client::{Client, call, into_local_response};
 use crate::commands::image::{copy_image, tag};
-use crate::engine::json_progress::ProgressOutput;
-use crate::engine::{Engine, api_path};
+use crate::json_progress::ProgressOutput;
 use crate::output;
 
 /// Builds an image for each platform and returns the digest of the index.
@@ -47,8 +47,8 @@ pub async fn build(
             if !copy_image(&engine, &local_engine, &image, false).await? {
                 bail!("the image for {platform} was removed before it could be fetched");
             }
-            let inspect = local_engine.get(api_path(&["images", &image, "json"], &[])).await?;
-            check_platform(&serde_json::from_value(inspect)?, platform, node.hostname())?;
+            let inspect = local_engine.inspect_image(&image).await?;
+            check_platform(&inspect, platform, node.hostname())?;
         }
         images.push(ManifestListEntry { image, ..ManifestListEntry::default() });
     }
@@ -60,16 +60,8 @@ pub async fn build(
     Ok(response.digest)
 }
 
-/// The platform in the response to `image inspect`.
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct ImagePlatform {
-    os: String,
-    architecture: String,
-}
-
 /// Rejects an image that does not match the requested platform, because it would replace another platform's image in the index.
-fn check_platform(image: &ImagePlatform, platform: &str, node: &str) -> Result<()> {
+fn check_platform(image: &ImageInspect, platform: &str, node: &str) -> Result<()> {
     if !platform_matches(platform, &image.os, &image.architecture) {
         let actual = format!("{}/{}", image.os, image.architecture);
         bail!("node {node} returned an image for {actual:?} instead of {platform}");
@@ -107,7 +99,8 @@ mod tests {
 
     #[test]
     fn rejects_image_for_wrong_platform() {
-        let image = ImagePlatform { os: "linux".into(), architecture: "arm64".into() };
+        let image =
+            ImageInspect { os: "linux".into(), architecture: "arm64".into(), ..Default::default() };
         assert!(check_platform(&image, "linux/arm64/v8", "w1").is_ok());
         assert!(check_platform(&image, "linux/aarch64", "w1").is_ok());
         assert!(check_platform(&image, "linux/amd64", "w1").is_err());

@@ -6,8 +6,12 @@ use anyhow::Result;
 use serde_json::{Map, Value, json};
 use swarm_api::id::short;
 use swarm_api::size::format_decimal;
+use swarm_docker_types::container::ContainerSummary;
+use swarm_docker_types::image::ImageSummary;
+use swarm_docker_types::system::{BuildCacheRecord, DiskUsage, VolumeUsage};
 use swarm_docker_types::time::parse;
 
+use super::{known_or_zero, unique_size};
 use crate::age::format_ago;
 use crate::commands::container::ls::container_row;
 use crate::commands::image::ls::image_rows;
@@ -46,7 +50,7 @@ const BUILD_CACHE_COLUMNS: &[Column] = &[
 ];
 
 /// Prints a table for each object type, or a single document if a format is requested.
-pub fn print(usage: &Value, flags: &TableFlags) -> Result<()> {
+pub fn print(usage: &DiskUsage, flags: &TableFlags) -> Result<()> {
     let sections = sections(usage, SystemTime::now());
     if flags.is_default_table() {
         let tables = sections.iter().map(|(_, heading, listing)| {
@@ -68,27 +72,22 @@ pub fn print(usage: &Value, flags: &TableFlags) -> Result<()> {
 }
 
 /// Returns the key, heading and listing of each object type.
-fn sections(usage: &Value, now: SystemTime) -> [(&'static str, String, Listing); 4] {
-    let rows = |kind: &str, row: &dyn Fn(&Value) -> Value| -> Vec<Value> {
-        usage[kind].as_array().into_iter().flatten().map(row).collect()
-    };
-    let images = rows("Images", &|entry| image_usage_row(entry, now));
-    let cache_rows = rows("BuildCache", &|entry| build_cache_row(entry, now));
-    let records = usage["BuildCache"].as_array().into_iter().flatten();
-    let cache_size = format_decimal(records.map(|record| u64_or_zero(&record["Size"])).sum());
+fn sections(usage: &DiskUsage, now: SystemTime) -> [(&'static str, String, Listing); 4] {
+    let images = usage.images.iter().flatten().map(|image| image_usage_row(image, now)).collect();
+    let containers = usage.containers.iter().flatten().map(container_usage_row).collect();
+    let volumes = usage.volumes.iter().flatten().map(volume_usage_row).collect();
+    let records = usage.build_cache.iter().flatten();
+    let cache_rows = records.clone().map(|record| build_cache_row(record, now)).collect();
+    let cache_size = format_decimal(records.map(|record| record.size).sum());
     let to_listing = |columns, rows| Listing { columns, rows, quiet_field: "ID" };
     [
         ("Images", "Images space usage:".to_owned(), to_listing(IMAGE_COLUMNS, images)),
         (
             "Containers",
             "Containers space usage:".to_owned(),
-            to_listing(CONTAINER_COLUMNS, rows("Containers", &container_usage_row)),
+            to_listing(CONTAINER_COLUMNS, containers),
         ),
-        (
-            "Volumes",
-            "Local Volumes space usage:".to_owned(),
-            to_listing(VOLUME_COLUMNS, rows("Volumes", &volume_usage_row)),
-        ),
+        ("Volumes", "Local Volumes space usage:".to_owned(), to_listing(VOLUME_COLUMNS, volumes)),
         (
             "BuildCache",
             format!("Build cache usage: {cache_size}"),
@@ -97,49 +96,43 @@ fn sections(usage: &Value, now: SystemTime) -> [(&'static str, String, Listing);
     ]
 }
 
-/// Returns a size or count, or 0 if it is unknown (negative).
-fn u64_or_zero(value: &Value) -> u64 {
-    value.as_u64().unwrap_or(0)
-}
-
 /// Returns the row for the first tag of an image.
-fn image_usage_row(image: &Value, now: SystemTime) -> Value {
+fn image_usage_row(image: &ImageSummary, now: SystemTime) -> Value {
     let mut row = image_rows(image, "", now, false).into_iter().next().unwrap_or_default();
-    let shared = u64_or_zero(&image["SharedSize"]);
-    row["SharedSize"] = format_decimal(shared).into();
-    row["UniqueSize"] = format_decimal(u64_or_zero(&image["Size"]).saturating_sub(shared)).into();
-    row["Containers"] = u64_or_zero(&image["Containers"]).into();
+    row["SharedSize"] = format_decimal(known_or_zero(image.shared_size)).into();
+    row["UniqueSize"] = format_decimal(unique_size(image)).into();
+    row["Containers"] = known_or_zero(image.containers).into();
     row
 }
 
-fn container_usage_row(container: &Value) -> Value {
+fn container_usage_row(container: &ContainerSummary) -> Value {
     let mut row = container_row(container, "", false);
-    let mounts = container["Mounts"].as_array().into_iter().flatten();
-    row["LocalVolumes"] = mounts.filter(|mount| mount["Type"] == "volume").count().into();
-    row["Size"] = format_decimal(u64_or_zero(&container["SizeRw"])).into();
+    row["LocalVolumes"] =
+        container.mounts.iter().filter(|mount| mount.kind == "volume").count().into();
+    row["Size"] = format_decimal(container.size_rw).into();
     row
 }
 
-fn volume_usage_row(volume: &Value) -> Value {
-    let usage_data = &volume["UsageData"];
+fn volume_usage_row(volume: &VolumeUsage) -> Value {
+    let size = u64::try_from(volume.usage_data.size);
     json!({
-        "Name": volume["Name"],
-        "Links": u64_or_zero(&usage_data["RefCount"]),
-        "Size": usage_data["Size"].as_u64().map_or_else(|| "N/A".to_owned(), format_decimal),
+        "Name": volume.name,
+        "Links": volume.usage_data.ref_count,
+        "Size": size.map_or_else(|_| "N/A".to_owned(), format_decimal),
     })
 }
 
-fn build_cache_row(record: &Value, now: SystemTime) -> Value {
-    let since = |key: &str| format_ago(record[key].as_str().and_then(parse).as_ref(), now);
+fn build_cache_row(record: &BuildCacheRecord, now: SystemTime) -> Value {
+    let since = |time: &str| format_ago(parse(time).as_ref(), now);
     json!({
-        "ID": short(record["ID"].as_str().unwrap_or_default()),
-        "CacheType": record["Type"],
-        "Description": record["Description"],
-        "Size": format_decimal(u64_or_zero(&record["Size"])),
-        "CreatedSince": since("CreatedAt"),
-        "LastUsedSince": since("LastUsedAt"),
-        "UsageCount": record["UsageCount"],
-        "Shared": record["Shared"],
+        "ID": short(&record.id),
+        "CacheType": record.kind,
+        "Description": record.description,
+        "Size": format_decimal(record.size),
+        "CreatedSince": since(&record.created_at),
+        "LastUsedSince": since(&record.last_used_at),
+        "UsageCount": record.usage_count,
+        "Shared": record.shared,
     })
 }
 
@@ -161,7 +154,7 @@ mod tests {
             "Volumes": [{"Name": "data", "UsageData": {"Size": -1, "RefCount": 1}}],
             "BuildCache": [{"ID": "cd", "Size": 7}, {"ID": "ef", "Size": 8}],
         });
-        let sections = sections(&usage, SystemTime::UNIX_EPOCH);
+        let sections = sections(&serde_json::from_value(usage).unwrap(), SystemTime::UNIX_EPOCH);
         let format_section = |index: usize, keys: &[&str]| {
             let (_, heading, listing) = &sections[index];
             let cells = keys.iter().map(|key| listing.rows[0][*key].to_string().replace('"', ""));

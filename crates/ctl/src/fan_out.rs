@@ -2,30 +2,33 @@
 
 use anyhow::Result;
 use futures::{StreamExt, stream};
-use serde_json::Value;
 use swarm_api::ListNodesRequest;
+use swarm_client::engine::{Engine, EngineError};
 
-use super::Engine;
 use crate::client::{Client, call};
 use crate::output;
 
 /// Maximum number of nodes queried concurrently.
 const MAX_CONCURRENCY: usize = 32;
 
-/// Sends a GET request to every ready node and returns the responses with their hostnames. Failures are printed as
+/// Runs `request` on every ready node and returns the responses with their hostnames. Failures are printed as
 /// warnings, unless all nodes fail.
-pub async fn get_from_all_nodes(client: &Client, path: &str) -> Result<Vec<(String, Value)>> {
+pub async fn query_all_nodes<T>(
+    client: &Client,
+    request: impl AsyncFn(&Engine) -> Result<T, EngineError>,
+) -> Result<Vec<(String, T)>> {
     let nodes = call!(client, list_nodes, ListNodesRequest::default())?.nodes;
+    let request = &request;
     let requests = nodes.iter().filter(|node| node.is_ready()).map(|node| async move {
         let engine = Engine::new(client, Some(&node.id));
-        (node.hostname().to_owned(), engine.get(path.to_owned()).await)
+        (node.hostname().to_owned(), request(&engine).await)
     });
     let mut results = stream::iter(requests).buffered(MAX_CONCURRENCY);
     let (mut responses, mut errors) = (Vec::new(), Vec::new());
     while let Some((host, result)) = results.next().await {
         match result {
             Ok(response) => responses.push((host, response)),
-            Err(error) => errors.push(error.context(host)),
+            Err(error) => errors.push(anyhow::Error::from(error).context(host)),
         }
     }
     if responses.is_empty() && !errors.is_empty() {

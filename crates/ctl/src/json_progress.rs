@@ -4,15 +4,11 @@ use std::io::{self, IsTerminal, Write};
 
 use anyhow::{Result, bail};
 use futures::TryStreamExt;
-use http_body_util::BodyExt;
 use hyper::Response;
 use hyper::body::Incoming;
-use serde_json::Value;
 use swarm_api::sanitize::{escape_control, escape_single_line};
-use tokio::io::AsyncBufReadExt;
-use tokio_util::io::StreamReader;
-
-use super::connection_lost;
+use swarm_client::engine::read_json_lines;
+use swarm_docker_types::progress::{Aux, ProgressMessage, strip_stderr_color};
 
 /// Destination of progress output.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -48,20 +44,16 @@ impl ProgressOutput {
 pub async fn display_progress(
     response: Response<Incoming>,
     output: ProgressOutput,
-) -> Result<Vec<Value>> {
-    let body = response.into_body().into_data_stream().map_err(io::Error::other);
-    let mut lines = StreamReader::new(body).lines();
+) -> Result<Vec<Aux>> {
+    let mut messages = read_json_lines::<ProgressMessage>(response);
     let mut renderer = Renderer { terminal_size: output.terminal_size(), ..Renderer::default() };
     let mut aux_messages = Vec::new();
-    while let Some(line) = lines.next_line().await.map_err(connection_lost)? {
-        let line: Value = serde_json::from_str(&line).unwrap_or_default();
-        if let Some(error) = line["error"].as_str() {
+    while let Some(message) = messages.try_next().await? {
+        if let Some(error) = message.error {
             bail!("{}", error.trim_end());
         }
-        output.write(&renderer.render_message(&line))?;
-        if !line["aux"].is_null() {
-            aux_messages.push(line["aux"].clone());
-        }
+        output.write(&renderer.render_message(&message))?;
+        aux_messages.extend(message.aux);
     }
     Ok(aux_messages)
 }
@@ -77,15 +69,13 @@ struct Renderer {
 
 impl Renderer {
     /// Returns the output for one progress message.
-    fn render_message(&mut self, message: &Value) -> String {
-        let text = |key: &str| message[key].as_str().unwrap_or_default();
-        if let Some(stream) = message["stream"].as_str() {
+    fn render_message(&mut self, message: &ProgressMessage) -> String {
+        if let Some(stream) = &message.stream {
             self.layers.clear();
             // The daemon colors a build step's stderr red. Escaping would print those codes as text.
-            let uncolored = stream.strip_prefix("\x1b[91m").and_then(|s| s.strip_suffix("\x1b[0m"));
-            return escape_control(uncolored.unwrap_or(stream)).into_owned();
+            return escape_control(strip_stderr_color(stream)).into_owned();
         }
-        let (id, status, progress) = (text("id"), text("status"), text("progress"));
+        let ProgressMessage { id, status, progress, .. } = message;
         if status.is_empty() || (self.terminal_size.is_none() && !progress.is_empty()) {
             return String::new();
         }
@@ -132,13 +122,14 @@ impl Renderer {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 
     fn render(terminal_size: Option<(usize, usize)>, messages: &[Value]) -> String {
         let mut renderer = Renderer { terminal_size, ..Renderer::default() };
-        messages.iter().map(|message| renderer.render_message(message)).collect()
+        let decode = |message: &Value| serde_json::from_value(message.clone()).unwrap();
+        messages.iter().map(|message| renderer.render_message(&decode(message))).collect()
     }
 
     #[test]

@@ -9,11 +9,11 @@ use futures::StreamExt;
 use http_body_util::BodyExt;
 use hyper::Response;
 use hyper::body::Incoming;
+use swarm_client::engine::{Body, stream_body};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::{Body, stream_body};
 use crate::error::interrupted;
 
 /// Upload chunk size in bytes.

@@ -1,0 +1,155 @@
+//! Container requests and responses.
+
+mod config;
+mod host_config;
+mod inspect;
+mod network_settings;
+pub mod stats;
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+pub use config::{ContainerConfig, Healthcheck};
+pub use host_config::{
+    DeviceMapping, DeviceRequest, HostConfig, LogConfig, Resources, RestartPolicy, Ulimit,
+};
+pub use inspect::{ContainerInspect, GraphDriver, Health, HealthcheckResult, MountPoint, State};
+pub use network_settings::{
+    EndpointIpamConfig, EndpointSettings, NetworkSettings, Port, PortBinding,
+    SummaryNetworkSettings,
+};
+
+/// Request body of `POST /containers/create`.
+#[derive(Debug, Clone, Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct CreateRequest {
+    #[serde(flatten)]
+    pub config: ContainerConfig,
+    pub host_config: HostConfig,
+    pub networking_config: NetworkingConfig,
+}
+
+/// Networks that a new container is connected to.
+#[derive(Debug, Clone, Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct NetworkingConfig {
+    /// Endpoints by network name or ID.
+    pub endpoints_config: BTreeMap<String, EndpointSettings>,
+}
+
+/// Response of `POST /containers/create`.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct CreateResponse {
+    pub id: String,
+    pub warnings: Vec<String>,
+}
+
+/// Request body of `POST /containers/{id}/update`. Zero values leave a setting unchanged.
+#[derive(Debug, Clone, Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct UpdateRequest {
+    #[serde(flatten)]
+    pub resources: Resources,
+    pub restart_policy: Option<RestartPolicy>,
+}
+
+/// Response of `POST /containers/{id}/update`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct UpdateResponse {
+    pub warnings: Vec<String>,
+}
+
+/// Entry of `GET /containers/json`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ContainerSummary {
+    pub id: String,
+    /// Names, each with a leading slash.
+    pub names: Vec<String>,
+    pub image: String,
+    #[serde(rename = "ImageID")]
+    pub image_id: String,
+    pub command: String,
+    /// Creation time in seconds since the Unix epoch.
+    pub created: u64,
+    pub ports: Vec<Port>,
+    #[serde(skip_serializing_if = "crate::is_zero")]
+    pub size_rw: u64,
+    #[serde(skip_serializing_if = "crate::is_zero")]
+    pub size_root_fs: u64,
+    pub labels: BTreeMap<String, String>,
+    pub state: String,
+    pub status: String,
+    pub host_config: SummaryHostConfig,
+    pub network_settings: SummaryNetworkSettings,
+    pub mounts: Vec<MountPoint>,
+}
+
+impl ContainerSummary {
+    /// Returns the container's name without the leading slash.
+    pub fn name(&self) -> &str {
+        self.names.first().map_or("", |name| name.trim_start_matches('/'))
+    }
+}
+
+/// Subset of [`HostConfig`] in a [`ContainerSummary`].
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct SummaryHostConfig {
+    pub network_mode: String,
+}
+
+/// Response of `POST /containers/{id}/wait`.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct WaitResponse {
+    pub status_code: i32,
+    pub error: Option<WaitError>,
+}
+
+/// Error that prevented a container from running to completion.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct WaitError {
+    pub message: String,
+}
+
+/// Response of `GET /containers/{id}/top`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ProcessList {
+    pub titles: Vec<String>,
+    pub processes: Vec<Vec<String>>,
+}
+
+/// Entry of `GET /containers/{id}/changes`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct FilesystemChange {
+    pub path: String,
+    /// 0 for a modified path, 1 for an added path and 2 for a deleted path.
+    pub kind: u8,
+}
+
+/// File metadata in the `X-Docker-Container-Path-Stat` header.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct PathStat {
+    pub name: String,
+    pub size: u64,
+    /// File type and permissions as a Go `FileMode`.
+    pub mode: u32,
+    pub mtime: String,
+    pub link_target: String,
+}
+
+/// Response of `POST /containers/prune`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct PruneReport {
+    pub containers_deleted: Option<Vec<String>>,
+    pub space_reclaimed: u64,
+}

@@ -1,0 +1,38 @@
+//! Messages of `GET /events`.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+/// Event on a container, service or other object.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct EventMessage {
+    /// Legacy copy of `action`, for container and image events.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub status: String,
+    /// Legacy copy of the actor's ID, for container and image events.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub id: String,
+    /// Legacy copy of the `image` attribute.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub from: String,
+    #[serde(rename = "Type")]
+    pub kind: String,
+    #[serde(rename = "Action")]
+    pub action: String,
+    #[serde(rename = "Actor")]
+    pub actor: Actor,
+    pub scope: String,
+    pub time: i64,
+    pub time_nano: i64,
+}
+
+/// Object that an event refers to.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Actor {
+    #[serde(rename = "ID")]
+    pub id: String,
+    pub attributes: BTreeMap<String, String>,
+}
