@@ -48,8 +48,9 @@ fetch_packages() {
         ls "$fetch_into/${package}"_*.deb >/dev/null 2>&1 || missing="$missing $package"
     done
     [ -z "$missing" ] && return 0
+    # The first attempt is expected to fail if the package lists are missing or stale.
     # shellcheck disable=SC2086
-    download_into "$fetch_into" $missing && return 0
+    download_into "$fetch_into" $missing 2>/dev/null && return 0
     apt-get -q -q update >&2 || true
     # shellcheck disable=SC2086
     download_into "$fetch_into" $missing && return 0

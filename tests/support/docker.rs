@@ -23,8 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 impl Cluster {
     /// Returns the host path of a node's Docker API socket.
     pub fn docker_socket(&self, node: &str) -> PathBuf {
-        let control_socket = self.lab().socket_url(node).expect("node should exist in the lab");
-        Path::new(control_socket.trim_start_matches("unix://")).with_file_name("docker.sock")
+        self.lab().docker_socket_path(node).expect("node should exist in the lab")
     }
 }
 

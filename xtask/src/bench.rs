@@ -52,7 +52,7 @@ const USAGE: &str =
 
 /// Builds the release binaries and returns this project as a system under test.
 fn prepare_swarmd() -> Result<Swarmd> {
-    setup::run()?;
+    setup::run(setup::Purpose::Bench)?;
     workspace::build_release()?;
     Swarmd::new(&workspace::metadata()?.target_dir)
 }

@@ -21,7 +21,7 @@ pub fn run(args: &[String]) -> Result<()> {
             _ => bail!("unknown option {name}\n\n{USAGE}"),
         }
     }
-    setup::run()?;
+    setup::run(setup::Purpose::Test)?;
     workspace::build_release()?;
     let mut command = cargo();
     command.env("SWARM_BIN_DIR", workspace::metadata()?.target_dir.join("release"));

@@ -14,6 +14,7 @@ use std::time::Instant;
 
 use anyhow::{Result, bail};
 
+use crate::compiler::Compiler;
 use crate::lab::Lab;
 use crate::process;
 use crate::{setup, workspace};
@@ -32,12 +33,12 @@ pub fn run(areas: &[String]) -> Result<()> {
     if !setup::is_root()? {
         bail!("docker-py must be run as root to start a daemon in a new namespace");
     }
-    setup::run()?;
+    setup::run(setup::Purpose::Test)?;
     let dir = workspace::metadata()?.target_dir.join("docker-py");
     let suite = Suite::prepare(&dir)?;
     let bin_dir = match std::env::var_os(BIN_DIR_VAR) {
         Some(bin_dir) => PathBuf::from(bin_dir),
-        None => workspace::build_debug()?,
+        None => Compiler::Rustc.build("--bins")?,
     };
     let daemon = Daemon::start(Lab::new(&bin_dir, LAB_NAME))?;
     images::create(&daemon.0, HOST)?;

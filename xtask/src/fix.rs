@@ -8,7 +8,7 @@ use crate::{fuzz, setup, tidy};
 
 /// Applies all automatic fixes. Does not run tests.
 pub fn run() -> Result<()> {
-    setup::run()?;
+    setup::run(setup::Purpose::Build)?;
     let clippy_args = ["--workspace", "--all-targets", "--fix", "--allow-dirty", "--allow-staged"];
     process::run(cargo().arg("clippy").args(clippy_args))?;
     process::run(cargo().args(["fmt", "--all"]))?;

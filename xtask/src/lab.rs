@@ -40,8 +40,8 @@ impl Lab {
     /// Returns the `SWARM_HOST` value for a node's daemon.
     fn daemon_url(&self, node: &str) -> Result<String> {
         let export = process::capture(&mut self.command(&["env", node]))?;
-        let host = export.trim().strip_prefix("export SWARM_HOST=");
-        host.map(str::to_owned)
+        let host = export.lines().find_map(|line| line.strip_prefix("export SWARM_HOST="));
+        host.map(|host| host.trim_matches('\'').to_owned())
             .with_context(|| format!("unexpected output from swarmctl lab env {node}: {export}"))
     }
 

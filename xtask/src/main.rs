@@ -4,6 +4,7 @@
 
 mod bench;
 mod chaos;
+mod compiler;
 mod conformance;
 mod crash;
 mod docker_py;
@@ -96,11 +97,7 @@ fn run(args: &[String]) -> Result<()> {
         bail!("{command} takes no arguments, but got {arg}\n\n{USAGE}");
     }
     match command.as_str() {
-        "setup" => {
-            setup::run()?;
-            setup::install_cargo_deny()?;
-            setup::clients::fetch()
-        }
+        "setup" => setup::all(),
         "quickstart" => quickstart::run(),
         "test" => test::run(rest),
         "verify" => verify::run(),

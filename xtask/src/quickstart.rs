@@ -26,7 +26,7 @@ pub fn run() -> Result<()> {
     if !setup::is_root()? {
         bail!("quickstart must be run as root to create network namespaces and mounts");
     }
-    setup::run()?;
+    setup::run(setup::Purpose::Lab)?;
     let target = workspace::metadata()?.target_dir;
     let bin_dir = workspace::build_debug()?;
     let name = std::env::var("SWARM_LAB").unwrap_or_else(|_| DEFAULT_LAB.into());
@@ -84,7 +84,7 @@ fn print_next_steps(bin_dir: &Path, lab: &str, url: &str) {
         "
 Next steps:
   export PATH=\"{}:$PATH\"{export}
-  eval \"$(swarmctl lab env m1)\"         # connect to m1 (or m2, m3)
+  eval \"$(swarmctl lab env m1)\"         # connect swarmctl and docker to m1
   curl {url}       # repeat to reach another task
   swarmctl service scale demo_web=5
   swarmctl service logs demo_web

@@ -4,17 +4,20 @@
 //! - [`apt`]: the package manager.
 //! - [`policy`]: prevents packages from starting services.
 //! - [`python`]: Python virtual environments.
-//! - [`clients`]: optional third-party clients for tests.
+//! - [`clients`]: third-party clients for tests.
+//! - [`cargo_tools`]: Cargo subcommands.
 
 pub mod apt;
+pub mod cargo_tools;
 pub mod clients;
 mod policy;
 pub mod python;
 
 use anyhow::{Context, Result, bail};
 
+use self::Probe::{Binary, File, Library};
+use self::Purpose::{Bench, Build, Lab, Test};
 use crate::process;
-use crate::workspace::cargo;
 
 /// A way to check whether a requirement is present. The package database is not used, because software may have been
 /// installed without apt.
@@ -26,53 +29,81 @@ enum Probe {
     File(&'static str),
 }
 
+/// The activity that needs a package. Each purpose includes the ones before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Purpose {
+    Build,
+    Lab,
+    Test,
+    Bench,
+}
+
 /// A required system package.
 #[derive(Debug, Clone, Copy)]
 struct Requirement {
+    purpose: Purpose,
     package: &'static str,
     probe: Probe,
     reason: &'static str,
 }
 
-const fn require(package: &'static str, probe: Probe, reason: &'static str) -> Requirement {
-    Requirement { package, probe, reason }
+const fn require(
+    purpose: Purpose,
+    package: &'static str,
+    probe: Probe,
+    reason: &'static str,
+) -> Requirement {
+    Requirement { purpose, package, probe, reason }
 }
 
 /// All required packages. `protoc` and CMake are not needed: a Rust crate compiles the Protobuf files, and aws-lc builds
 /// without CMake.
 const REQUIREMENTS: &[Requirement] = &[
-    require("gcc", Probe::Binary("cc"), "build: linker, and C compiler for aws-lc and zstd"),
-    require("libc6-dev", Probe::File("/usr/include/stdlib.h"), "build: C library headers"),
-    require("pkg-config", Probe::Binary("pkg-config"), "build: finds libseccomp"),
-    require("libseccomp-dev", Probe::Library("libseccomp"), "build: seccomp filters"),
-    require("git", Probe::Binary("git"), "tidy: lists repository files"),
-    require("iproute2", Probe::Binary("ip"), "lab: links and namespaces"),
-    require("nftables", Probe::Binary("nft"), "lab: network partitions; tests: rule inspection"),
-    require("util-linux", Probe::Binary("nsenter"), "lab: enters namespaces"),
-    require("procps", Probe::Binary("ps"), "tests: process inspection"),
-    require("busybox-static", Probe::File("/bin/busybox"), "demo and tests: minimal image"),
-    require("wireguard-go", Probe::Binary("wireguard-go"), "bench: encryption baseline"),
-    require(
-        "postgresql",
-        Probe::File("/usr/lib/postgresql"),
-        "tests: containerized database server",
-    ),
-    require("docker-registry", Probe::Binary("docker-registry"), "tests: image registry"),
-    require("openssh-server", Probe::File("/usr/sbin/sshd"), "tests: SSH transport"),
-    require("iptables", Probe::File("/usr/sbin/iptables-legacy"), "tests: legacy firewall rules"),
-    require("tmux", Probe::Binary("tmux"), "tests: terminal screen capture"),
-    require("zsh", Probe::Binary("zsh"), "tests: shell completion"),
-    require("fish", Probe::Binary("fish"), "tests: shell completion"),
-    require("chromium", Probe::Binary("chromium"), "tests: web UI"),
-    require("skopeo", Probe::Binary("skopeo"), "tests: third-party registry client"),
-    require("umoci", Probe::Binary("umoci"), "tests: OCI layout modification"),
-    require("buildah", Probe::Binary("buildah"), "tests: third-party image builder"),
+    require(Build, "gcc", Binary("cc"), "linker, and C compiler for aws-lc and zstd"),
+    require(Build, "libc6-dev", File("/usr/include/stdlib.h"), "C library headers"),
+    require(Build, "pkg-config", Binary("pkg-config"), "finds libseccomp"),
+    require(Build, "libseccomp-dev", Library("libseccomp"), "seccomp filters"),
+    require(Lab, "iproute2", Binary("ip"), "links and namespaces"),
+    require(Lab, "nftables", Binary("nft"), "network partitions"),
+    require(Lab, "util-linux", Binary("nsenter"), "enters namespaces"),
+    require(Test, "git", Binary("git"), "Git build contexts"),
+    require(Test, "procps", Binary("ps"), "process inspection"),
+    require(Test, "iptables", Binary("iptables-legacy"), "third-party firewall rules"),
+    require(Test, "busybox-static", File("/bin/busybox"), "minimal image"),
+    require(Test, "postgresql", File("/usr/lib/postgresql"), "containerized database server"),
+    require(Test, "docker-registry", Binary("docker-registry"), "image registry"),
+    require(Test, "openssh-server", File("/usr/sbin/sshd"), "SSH transport"),
+    require(Test, "tmux", Binary("tmux"), "terminal screen capture"),
+    require(Test, "zsh", Binary("zsh"), "shell completion"),
+    require(Test, "fish", Binary("fish"), "shell completion"),
+    require(Test, "chromium", Binary("chromium"), "web UI"),
+    require(Test, "skopeo", Binary("skopeo"), "third-party registry client"),
+    require(Test, "umoci", Binary("umoci"), "OCI layout modification"),
+    require(Test, "buildah", Binary("buildah"), "third-party image builder"),
+    require(Bench, "wireguard-go", Binary("wireguard-go"), "encryption baseline"),
 ];
 
-/// Installs missing packages and prints the purpose of each.
-pub fn run() -> Result<()> {
+fn requirements(purpose: Purpose) -> impl Iterator<Item = &'static Requirement> {
+    REQUIREMENTS.iter().filter(move |requirement| requirement.purpose <= purpose)
+}
+
+/// Installs everything that `cargo xtask verify` needs.
+pub fn all() -> Result<()> {
+    for_tests()?;
+    cargo_tools::DENY.install()
+}
+
+/// Installs the packages, the third-party clients and the runner that the tests need.
+pub fn for_tests() -> Result<()> {
+    run(Test)?;
+    clients::fetch()?;
+    cargo_tools::NEXTEST.install()
+}
+
+/// Installs the missing packages for a purpose and prints the reason for each.
+pub fn run(purpose: Purpose) -> Result<()> {
     let missing: Vec<&Requirement> =
-        REQUIREMENTS.iter().filter(|requirement| !is_present(requirement.probe)).collect();
+        requirements(purpose).filter(|requirement| !is_present(requirement.probe)).collect();
     if missing.is_empty() {
         return Ok(());
     }
@@ -90,18 +121,6 @@ pub fn run() -> Result<()> {
         bail!("installed {}, but the expected files are still missing", still_missing.join(", "));
     }
     Ok(())
-}
-
-/// Pinned `cargo-deny` version that builds with the project's toolchain.
-const CARGO_DENY: &str = "cargo-deny@0.22.2";
-
-/// Installs `cargo-deny` if it is missing. A debug build compiles three times faster and still runs in seconds.
-pub fn install_cargo_deny() -> Result<()> {
-    if process::succeeds(cargo().args(["deny", "--version"])) {
-        return Ok(());
-    }
-    let args = ["install", "--quiet", "--locked", "--debug", CARGO_DENY];
-    process::run(cargo().args(args)).context("failed to install cargo-deny")
 }
 
 /// Installs packages without starting their services.
@@ -138,6 +157,14 @@ fn is_present(probe: Probe) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn lab_needs_no_test_packages() {
+        let packages = |purpose| requirements(purpose).map(|r| r.package).collect::<Vec<_>>();
+        assert!(packages(Lab).contains(&"gcc") && packages(Lab).contains(&"iproute2"));
+        assert!(!packages(Lab).contains(&"chromium"));
+        assert!(packages(Test).contains(&"chromium"));
+    }
 
     #[test]
     fn probes_without_package_manager() {

@@ -4,7 +4,9 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 
+use crate::compiler::Compiler;
 use crate::process;
+use crate::setup::cargo_tools::DENY;
 use crate::workspace::cargo;
 use crate::{fuzz, setup, test, tidy, vm};
 
@@ -15,27 +17,24 @@ pub fn run() -> Result<()> {
             .context("run cargo xtask fix to format the code")?;
     }
     tidy::run()?;
-    setup::run()?;
-    let clippy_args = ["--locked", "--workspace", "--all-targets", "--", "--deny", "warnings"];
-    process::run(cargo().arg("clippy").args(clippy_args))?;
+    let bin_dir = test::build(Compiler::Clippy, || setup::all().and_then(|()| vm::install()))?;
     check_dependencies()?;
-    test::run(&[])?;
-    vm::smoke_test()
+    test::run_built(Compiler::Clippy, &bin_dir, &[])?;
+    vm::smoke_test(Compiler::Clippy)
 }
 
 /// Checks dependency licenses, sources and security advisories.
 fn check_dependencies() -> Result<()> {
-    setup::install_cargo_deny()?;
-    process::run(cargo().args(["deny", "check", "licenses", "bans", "sources"]))?;
+    process::run(DENY.command().args(["check", "licenses", "bans", "sources"]))?;
     // The advisory database is a Git repository, so it is not available through a registry mirror.
-    if !process::succeeds(cargo().args(["deny", "fetch", "db"])) && !has_advisories() {
+    if !process::succeeds(DENY.command().args(["fetch", "db"])) && !has_advisories() {
         println!(
             "skipped: dependency advisories, because the database is not cached and could not \
              be fetched (cargo deny fetch db)"
         );
         return Ok(());
     }
-    process::run(cargo().args(["deny", "--offline", "check", "advisories"]))
+    process::run(DENY.command().args(["--offline", "check", "advisories"]))
 }
 
 /// Returns whether `cargo-deny` has a cached advisory database.

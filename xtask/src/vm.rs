@@ -16,6 +16,7 @@ use std::process::Command;
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
 
+use crate::compiler::Compiler;
 use crate::process;
 use crate::workspace::cargo;
 use crate::{setup, workspace};
@@ -32,16 +33,30 @@ pub fn run(names: &[String]) -> Result<()> {
     if std::env::consts::ARCH != ARCHITECTURE {
         bail!("the test VM is supported only on {ARCHITECTURE}");
     }
-    run_suites(&select_suites(names)?)
+    let suites = select_suites(names)?;
+    setup::run(setup::Purpose::Build)?;
+    install()?;
+    run_suites(Compiler::Rustc, &suites)
 }
 
-/// Runs the smoke test, or reports it as skipped on an unsupported architecture.
-pub fn smoke_test() -> Result<()> {
+/// Installs the emulator and downloads the kernel, on an architecture that supports the VM.
+pub fn install() -> Result<()> {
+    if std::env::consts::ARCH != ARCHITECTURE {
+        return Ok(());
+    }
+    if !process::is_installed(machine::EMULATOR) {
+        setup::install(&[machine::EMULATOR_PACKAGE])?;
+    }
+    kernel::fetch(&workspace::metadata()?.target_dir.join("vm")).map(drop)
+}
+
+/// Runs the smoke test after [`install`], or reports it as skipped on an unsupported architecture.
+pub fn smoke_test(compiler: Compiler) -> Result<()> {
     if std::env::consts::ARCH != ARCHITECTURE {
         println!("skipped: the VM smoke test is supported only on {ARCHITECTURE}");
         return Ok(());
     }
-    run_suites(&[SMOKE_SUITE])
+    run_suites(compiler, &[SMOKE_SUITE])
 }
 
 fn select_suites(names: &[String]) -> Result<Vec<&str>> {
@@ -56,13 +71,9 @@ fn select_suites(names: &[String]) -> Result<Vec<&str>> {
     Ok(names)
 }
 
-fn run_suites(suites: &[&str]) -> Result<()> {
-    setup::run()?;
-    if !process::is_installed(machine::EMULATOR) {
-        setup::install(&[machine::EMULATOR_PACKAGE])?;
-    }
-    let bin_dir = workspace::build_debug()?;
-    let engine_tests = build_engine_tests()?;
+fn run_suites(compiler: Compiler, suites: &[&str]) -> Result<()> {
+    let bin_dir = compiler.build("--bins")?;
+    let engine_tests = build_engine_tests(compiler)?;
     let metadata = workspace::metadata()?;
     let directory = metadata.target_dir.join("vm");
     let kernel = kernel::fetch(&directory)?;
@@ -74,10 +85,11 @@ fn run_suites(suites: &[&str]) -> Result<()> {
 }
 
 /// Builds the engine's test binary and returns its path.
-fn build_engine_tests() -> Result<String> {
+fn build_engine_tests(compiler: Compiler) -> Result<String> {
     // `--workspace` selects the same features as `cargo xtask test`, which avoids recompilation.
     let args = ["test", "--locked", "--workspace", "--test", "engine", "--no-run"];
-    let output = process::capture(cargo().args(args).args(["--message-format", "json"]))?;
+    let mut command = compiler.configure(cargo());
+    let output = process::capture(command.args(args).args(["--message-format", "json"]))?;
     let messages = output.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
     let artifacts = messages.filter(|message| message["target"]["name"] == "engine");
     let mut paths = artifacts.filter_map(|m| m["executable"].as_str().map(str::to_owned));

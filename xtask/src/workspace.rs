@@ -35,12 +35,11 @@ pub fn cargo() -> Command {
     command
 }
 
-/// Builds all binaries in debug mode, as the tests use them, and returns their directory. This is about four times
-/// faster than a release build.
+/// Builds the default workspace members in debug mode, without test-only features, and returns the directory of the
+/// binaries. This is about four times faster than a release build.
 pub fn build_debug() -> Result<PathBuf> {
-    // Build the whole workspace. Building fewer packages would enable different features, so the tests would have to
-    // rebuild all libraries.
-    process::run(cargo().args(["build", "--locked", "--workspace", "--bins"]))?;
+    // Recording incremental state slows down a first build.
+    process::run(cargo().args(["build", "--locked"]).env("CARGO_INCREMENTAL", "0"))?;
     Ok(metadata()?.target_dir.join("debug"))
 }
 

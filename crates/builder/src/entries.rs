@@ -230,9 +230,17 @@ impl LayerEntries {
         for (path, entry) in &self.entries {
             key.add(path.as_os_str().as_bytes());
             let (uid, gid) = entry.owner;
-            key.add(format!("{:o} {uid} {gid}", entry.mode));
+            // The type keeps entries with the same bytes apart, such as a heredoc and a symlink.
+            let kind = match entry.content {
+                Content::Dir => "dir",
+                Content::Text(_) => "text",
+                Content::Symlink(_) => "symlink",
+                Content::Special(_) => "special",
+                Content::File(_) => "file",
+            };
+            key.add(format!("{kind} {:o} {uid} {gid}", entry.mode));
             match &entry.content {
-                Content::Dir => key.add("dir"),
+                Content::Dir => {}
                 Content::Text(text) => key.add(text),
                 Content::Symlink(target) => key.add(target.as_os_str().as_bytes()),
                 Content::Special(node) => key.add(format!("device {}", node.meta.rdev())),

@@ -1,13 +1,11 @@
 //! Go templates for `--format`, compatible with the Docker CLI. The `gotmpl` crate parses and executes templates; this
 //! module adds data conversion, Docker's functions and Docker's handling of omitted fields.
 //!
-//! - [`blocks`]: checks that blocks are balanced.
 //! - [`rewrite`]: routes every field access through [`field`].
 //! - [`field`]: field lookup.
 //! - [`functions`]: Docker's template functions.
 //! - [`value`]: conversion between JSON and template values.
 
-mod blocks;
 mod field;
 mod functions;
 mod rewrite;
@@ -20,6 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use anyhow::{Error, Result, anyhow};
 use gotmpl::{TemplateError, Value};
 use serde_json::Value as Json;
+use swarm_api::template::blocks;
 
 /// Template name used in error messages.
 const TEMPLATE_NAME: &str = "--format";
@@ -52,7 +51,7 @@ impl Template {
     /// Parses `source`, expanding the escape sequences `\t` and `\n`.
     pub fn parse(source: &str, kind: DataKind) -> Result<Self> {
         let source = unescape(source);
-        blocks::check_balanced(&source)
+        blocks::check(&source)
             .map_err(|message| anyhow!("template: {TEMPLATE_NAME}:{message}"))?;
         let call_count = Arc::new(AtomicU64::new(0));
         let mut parsed = functions::register(

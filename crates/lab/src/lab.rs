@@ -114,6 +114,11 @@ impl Lab {
         Ok(format!("unix://{}", self.socket_path(host)?.display()))
     }
 
+    /// Returns the path to a host's Engine API socket, as accessible from the machine.
+    pub fn docker_socket_path(&self, host: &str) -> Result<PathBuf, LabError> {
+        Ok(self.layout.docker_socket_path(&self.record.host(host)?.name))
+    }
+
     /// Returns the path to a host's daemon log.
     pub fn log_path(&self, host: &str) -> Result<PathBuf, LabError> {
         Ok(self.layout.log_path(&self.record.host(host)?.name))

@@ -12,6 +12,8 @@ pub(crate) const HOST_RUN_DIR: &str = "/run/swarmd";
 
 /// File name of the control socket.
 pub(crate) const SOCKET_FILE: &str = "swarmd.sock";
+/// File name of the Engine API socket, which `swarmd` creates next to the control socket.
+const DOCKER_SOCKET_FILE: &str = "docker.sock";
 
 /// Namespace types of a host, named as in `nsenter`. The names match `/proc/PID/ns` except for `mount`.
 pub(crate) const NAMESPACES: [&str; 3] = ["net", "mount", "uts"];
@@ -105,6 +107,11 @@ impl Layout {
     /// Returns the control socket path outside the host.
     pub(crate) fn socket_path(&self, host: &str) -> PathBuf {
         self.run_dir(host).join(SOCKET_FILE)
+    }
+
+    /// Returns the Engine API socket path outside the host.
+    pub(crate) fn docker_socket_path(&self, host: &str) -> PathBuf {
+        self.run_dir(host).join(DOCKER_SOCKET_FILE)
     }
 
     /// Returns the log file for the daemon's stdout and stderr.

@@ -12,7 +12,7 @@ use crate::{process, setup};
 /// Runs an example from the end-to-end test package against the release binaries, and prints the report. The example
 /// creates its own labs. Requires root.
 pub fn run_lab_example(example: &str, mut report: Report) -> Result<()> {
-    setup::run()?;
+    setup::run(setup::Purpose::Bench)?;
     workspace::build_release()?;
     let bin_dir = workspace::metadata()?.target_dir.join("release");
     measure("swarm-tests", example, &mut report, |command| {

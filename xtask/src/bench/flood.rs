@@ -18,7 +18,7 @@ pub fn run(args: &[String]) -> Result<()> {
         let example = ["run", "--locked", "--package", "swarm-tests", "--example", "flood", "--"];
         return process::run(cargo().args(example).args(args));
     }
-    setup::run()?;
+    setup::run(setup::Purpose::Bench)?;
     workspace::build_release()?;
     let (bin_dir, mut report) =
         (workspace::metadata()?.target_dir.join("release"), Report::default());

@@ -16,7 +16,7 @@ const DEFAULT_UPDATES: usize = 100;
 pub fn run(updates: Option<&String>) -> Result<()> {
     let updates =
         updates.map_or(Ok(DEFAULT_UPDATES), |n| n.parse()).context("invalid number of updates")?;
-    setup::run()?;
+    setup::run(setup::Purpose::Bench)?;
     workspace::build_release()?;
     let target = workspace::metadata()?.target_dir;
     let (bin_dir, images) = (target.join("release"), target.join("demo"));

@@ -18,7 +18,7 @@ pub fn run(args: &[String]) -> Result<()> {
         [number] => number.parse().with_context(|| format!("invalid size in MiB: {number}"))?,
         _ => bail!("usage: cargo xtask bench transfer [MIB]"),
     };
-    setup::run()?;
+    setup::run(setup::Purpose::Bench)?;
     workspace::build_release()?;
     let mut command = cargo();
     command.env("SWARM_BIN_DIR", workspace::metadata()?.target_dir.join("release"));

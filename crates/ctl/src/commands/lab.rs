@@ -23,7 +23,7 @@ pub enum LabCommand {
     /// List lab hosts
     #[command(alias = "list")]
     Ls(ls::LsFlags),
-    /// Print the shell command that connects swarmctl to a host
+    /// Print the shell commands that connect swarmctl and docker to a host
     Env(env::EnvFlags),
     /// Run a command on a host
     Exec(exec::ExecFlags),

@@ -17,10 +17,17 @@ pub struct EnvFlags {
 }
 
 impl EnvFlags {
-    /// Prints an `export` command for the shell to evaluate.
+    /// Prints `export` commands for the shell to evaluate.
     pub async fn run(self) -> Result<()> {
         let node = self.node;
-        let host = self.lab.with_lab(move |lab| Ok(lab.socket_url(&node)?)).await?;
-        Ok(output::line(format_args!("export SWARM_HOST={host}"))?)
+        let sockets = self.lab.with_lab(move |lab| {
+            let (control, docker) = (lab.socket_path(&node)?, lab.docker_socket_path(&node)?);
+            Ok([("SWARM_HOST", control), ("DOCKER_HOST", docker)])
+        });
+        for (variable, socket) in sockets.await? {
+            let url = format!("unix://{}", socket.display());
+            output::line(format_args!("export {variable}={}", shlex::try_quote(&url)?))?;
+        }
+        Ok(())
     }
 }

@@ -112,7 +112,11 @@ impl CreateFlags {
             Ok(service_id) => service_id,
             Err(error) => {
                 // Clean up so that leftover objects do not block the next attempt.
-                rm::remove(client).await?;
+                if let Err(cleanup) = rm::remove(client).await {
+                    output::warning(format_args!(
+                        "failed to clean up: {cleanup:#}; run 'swarmctl registry rm'"
+                    ));
+                }
                 return Err(error);
             }
         };
