@@ -49,4 +49,4 @@ pub use error::BuildError;
 pub use events::{Event, EventKind, Position};
 pub use request::{Context, NamedContext, Request, dockerfile_display_name};
 pub use result::{BuildResult, BuiltImage, PlatformTree};
-pub use usage::CacheRecord;
+pub use usage::{CacheRecord, PrunePolicy};

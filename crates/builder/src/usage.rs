@@ -32,6 +32,41 @@ pub struct CacheRecord {
     pub usage_count: u64,
 }
 
+/// Selects the records that a prune removes. The default selects all records that no image shares.
+#[derive(Debug, Clone, Default)]
+pub struct PrunePolicy {
+    /// Whether to include records that an image shares.
+    pub include_shared: bool,
+    /// Keeps the records that were used after this time, in seconds since the Unix epoch.
+    pub until: Option<u64>,
+    /// Restricts the prune to the records with one of these ID prefixes, unless empty.
+    pub id_prefixes: Vec<String>,
+    /// Stops when the unshared records total at most this many bytes. The least recently used are removed first.
+    pub keep_bytes: Option<u64>,
+}
+
+impl PrunePolicy {
+    /// Returns whether a record passes the filters.
+    pub fn matches(&self, record: &CacheRecord) -> bool {
+        let has_prefix = |prefix: &String| record.id.starts_with(prefix);
+        (self.include_shared || !record.is_shared)
+            && self.until.is_none_or(|until| record.last_used <= until)
+            && (self.id_prefixes.is_empty() || self.id_prefixes.iter().any(has_prefix))
+    }
+
+    fn select(&self, mut records: Vec<CacheRecord>) -> Vec<CacheRecord> {
+        let unshared_size = |record: &CacheRecord| if record.is_shared { 0 } else { record.size };
+        let mut total: u64 = records.iter().map(unshared_size).sum();
+        records.sort_by_key(|record| record.last_used);
+        records.retain(|record| {
+            let is_removed = self.matches(record) && self.keep_bytes.is_none_or(|max| total > max);
+            total -= if is_removed { unshared_size(record) } else { 0 };
+            is_removed
+        });
+        records
+    }
+}
+
 impl Builder {
     /// Lists all build cache records.
     pub async fn cache_records(&self) -> Result<Vec<CacheRecord>> {
@@ -59,17 +94,11 @@ impl Builder {
         Ok(records)
     }
 
-    /// Removes the records that match `filter`. Returns their IDs and the number of bytes freed.
-    pub async fn prune_cache(
-        &self,
-        filter: impl Fn(&CacheRecord) -> bool,
-    ) -> Result<(Vec<String>, u64)> {
-        let (cache_mounts, steps): (Vec<CacheRecord>, Vec<CacheRecord>) = self
-            .cache_records()
-            .await?
-            .into_iter()
-            .filter(filter)
-            .partition(|usage| usage.is_cache_mount);
+    /// Removes the records that `policy` selects. Returns their IDs and the number of bytes freed.
+    pub async fn prune_cache(&self, policy: &PrunePolicy) -> Result<(Vec<String>, u64)> {
+        let selected = policy.select(self.cache_records().await?);
+        let (cache_mounts, steps): (Vec<_>, Vec<_>) =
+            selected.into_iter().partition(|usage| usage.is_cache_mount);
         let keys: BTreeSet<String> = steps.into_iter().map(|usage| usage.id).collect();
         let images = self.inner.engine.images();
         let (mut ids, mut freed) = images.prune_steps(move |step| keys.contains(&step.key)).await?;
@@ -89,22 +118,17 @@ impl Builder {
     }
 
     /// Removes the least recently used records until the unshared records total at most `max_size` bytes.
-    pub async fn trim_cache(&self, max_size: u64) -> Result<(Vec<String>, u64)> {
-        let total: u64 =
-            self.inner.engine.images().cached_steps().iter().map(CachedStep::size).sum();
-        if total <= max_size {
-            return Ok((Vec::new(), 0));
+    pub(crate) async fn trim_cache(&self, max_size: u64) -> Result<()> {
+        // Listing the records reads every image, so first check an upper bound of their size.
+        let dir = self.inner.cache_mount_dir.clone();
+        let cache_mounts = run_blocking(move || list_cache_mounts(&dir)).await?;
+        let steps = self.inner.engine.images().cached_steps();
+        let sizes = steps.iter().map(CachedStep::size).chain(cache_mounts.iter().map(|m| m.size));
+        if sizes.sum::<u64>() > max_size {
+            let policy = PrunePolicy { keep_bytes: Some(max_size), ..PrunePolicy::default() };
+            self.prune_cache(&policy).await?;
         }
-        let mut records = self.cache_records().await?;
-        records.retain(|usage| !usage.is_shared);
-        records.sort_by_key(|usage| std::cmp::Reverse(usage.last_used));
-        let mut sum = 0;
-        let excess = records.into_iter().filter(|usage| {
-            sum += usage.size;
-            sum > max_size
-        });
-        let excess: BTreeSet<String> = excess.map(|usage| usage.id).collect();
-        self.prune_cache(|usage| excess.contains(&usage.id)).await
+        Ok(())
     }
 }
 
@@ -137,4 +161,34 @@ fn list_cache_mounts(caches: &Path) -> Result<Vec<CacheRecord>> {
         });
     }
     Ok(records)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn selected(policy: &PrunePolicy) -> Vec<String> {
+        let record = |(id, last_used): (&str, u64)| CacheRecord {
+            id: id.to_owned(),
+            is_cache_mount: id == "mount",
+            description: String::new(),
+            size: 10,
+            is_shared: id == "shared",
+            created: 0,
+            last_used,
+            usage_count: 1,
+        };
+        let records = [("new", 4), ("shared", 1), ("old", 2), ("mount", 3)].map(record);
+        policy.select(records.into()).into_iter().map(|record| record.id).collect()
+    }
+
+    #[test]
+    fn size_limit_removes_least_recently_used_records_that_match_the_filters() {
+        let keep = |bytes| PrunePolicy { keep_bytes: Some(bytes), ..PrunePolicy::default() };
+        assert_eq!(selected(&PrunePolicy::default()), ["old", "mount", "new"]);
+        assert!(selected(&keep(30)).is_empty());
+        assert_eq!(selected(&keep(10)), ["old", "mount"]);
+        assert_eq!(selected(&PrunePolicy { until: Some(2), ..keep(10) }), ["old"]);
+        assert_eq!(selected(&PrunePolicy { id_prefixes: vec!["n".into()], ..keep(10) }), ["new"]);
+    }
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use axum::extract::{Request, State};
 use axum::response::{Json, Response};
 use swarm_builder::{
-    BuildError, Builder, BuiltImage, CacheRecord, Context, dockerfile_display_name,
+    BuildError, Builder, BuiltImage, CacheRecord, Context, PrunePolicy, dockerfile_display_name,
 };
 use swarm_docker_types::progress::{Aux, ProgressMessage};
 use swarm_docker_types::system::{BuildCacheRecord, BuildPruneReport};
@@ -140,28 +140,18 @@ pub async fn prune(State(api): State<Api>, query: Query) -> Result<Json<BuildPru
         .iter()
         .map(|name| query.get(name))
         .find(|text| !["", "0"].contains(text));
-    let (removed, freed) = match keep_storage {
-        Some(text) => {
-            let invalid = |_| {
-                Error::invalid(format!("invalid keep-storage '{text}': expected a number of bytes"))
-            };
-            builder.trim_cache(text.parse().map_err(invalid)?).await
-        }
-        None => {
-            let is_all = query.flag("all");
-            let ids = filters.values("id").to_vec();
-            let nanos = |seconds: u64| {
-                i64::try_from(seconds).unwrap_or(i64::MAX).saturating_mul(1_000_000_000)
-            };
-            let should_prune = |usage: &CacheRecord| {
-                (is_all || !usage.is_shared)
-                    && until.is_none_or(|until| nanos(usage.last_used) < until)
-                    && (ids.is_empty() || ids.iter().any(|id| usage.id.starts_with(id)))
-            };
-            builder.prune_cache(should_prune).await
-        }
-    }
-    .map_err(to_api_error)?;
+    let parse = |text: &str| {
+        text.parse().map_err(|_| {
+            Error::invalid(format!("invalid keep-storage '{text}': expected a number of bytes"))
+        })
+    };
+    let policy = PrunePolicy {
+        include_shared: query.flag("all"),
+        until: until.map(|nanos| u64::try_from(nanos / 1_000_000_000).unwrap_or(0)),
+        id_prefixes: filters.values("id").to_vec(),
+        keep_bytes: keep_storage.map(parse).transpose()?,
+    };
+    let (removed, freed) = builder.prune_cache(&policy).await.map_err(to_api_error)?;
     Ok(Json(BuildPruneReport { caches_deleted: removed, space_reclaimed: freed }))
 }
 
