@@ -113,7 +113,7 @@ impl CreateFlags {
             Err(error) => {
                 // Clean up so that leftover objects do not block the next attempt.
                 if let Err(cleanup) = rm::remove(client).await {
-                    output::warning(format_args!(
+                    output::diagnostic(format_args!(
                         "failed to clean up: {cleanup:#}; run 'swarmctl registry rm'"
                     ));
                 }
