@@ -2,12 +2,13 @@
 //! `{{index .Service.Labels "k"}}`, `{{if eq .Node.Hostname "a"}}…{{end}}`. Managers validate templates when a service
 //! is created, and the agent expands them for each task.
 //!
-//! This module implements a subset of Go's `text/template`: lookups, string literals, conditions and comparisons. A
+//! Services may use a subset of Go's `text/template`: lookups, string literals, conditions and comparisons. A
 //! placeholder intended for another application is escaped as a string literal: `{{"{{ .Extension }}"}}`.
 //!
 //! Templates are untrusted input that the daemon evaluates. The parser limits their size, and all templates of a task
 //! share the budget of one [`Expander`].
 
+pub mod blocks;
 mod eval;
 mod parse;
 mod syntax;
@@ -83,9 +84,9 @@ pub enum TemplateError {
         hint = escaped(.0)
     )]
     Unsupported(String),
-    /// `{{if}}` and `{{end}}` are unbalanced or nested too deeply.
-    #[error("{0}")]
-    Unbalanced(&'static str),
+    /// `{{if}}` and `{{end}}` are unbalanced.
+    #[error("line {0}")]
+    Unbalanced(#[from] blocks::BlockError),
     /// The service does not reference the secret or config.
     #[error("the service has no {0}")]
     NotFound(String),
@@ -96,11 +97,11 @@ pub enum TemplateError {
     #[error("the templates of the task exceed their limit of {0} bytes of substituted values")]
     OverBudget(usize),
     /// The template exceeds a limit of the parser.
-    #[error("the template is too complex: {scope} can have at most {max} tokens")]
+    #[error("the template is too complex: {scope} can have at most {max} bytes")]
     TooComplex {
         /// The construct that exceeds the limit.
         scope: &'static str,
-        /// Maximum number of tokens.
+        /// Maximum size in bytes, excluding string literals.
         max: usize,
     },
 }
@@ -228,6 +229,7 @@ mod tests {
             ("{{if or .Node.ID (ne .Task.Slot \"1\" )}}x{{end}}", "x"),
             ("{{if .Service.Labels.none}}x{{end}}.", "."),
             ("{{or .Node.ID \"none\"}}", "none"),
+            ("{{\"\\x41\\u00e9\"}}", "Aé"),
             ("{{.Task.Slot | eq \"10\"}}", "true"),
             ("no } {placeholders}} {", "no } {placeholders}} {"),
         ] {
@@ -250,11 +252,11 @@ mod tests {
             ("{{range .Items}}x{{end}}", "{{range .Items}} is not supported"),
             ("{{$x := 1}}", "is not supported"),
             ("{{}}", "unknown placeholder {{}}"),
-            ("{{(.Task.Slot}}", "unknown placeholder"),
+            ("é{{.Task.ID}}\né {{(.Task.Slot}}", "unknown placeholder {{(.Task.Slot}}"),
             ("{{.Task.ID", "is not closed: write {{\"{{\"}}"),
             ("{{\"a}}", "is not closed"),
-            ("{{if .Task.ID}}x", "no {{end}}"),
-            ("x{{end}}", "no {{if}}"),
+            ("{{if .Task.ID}}x", "line 1: missing {{end}} for {{if}}"),
+            ("x{{end}}", "line 1: unexpected {{end}}"),
         ] {
             let error = check_value(template).unwrap_err().to_string();
             assert!(error.contains(expected), "{template}: {error}");
@@ -262,6 +264,16 @@ mod tests {
         let deep = format!("{}{}{}", "{{if not ", "(".repeat(100_000), "}}");
         assert!(check_value(&deep).is_err());
         assert!(check_value(&"{{if .Task.ID}}".repeat(100_000)).is_err());
+    }
+
+    #[test]
+    fn deepest_accepted_template_fits_on_the_stack() {
+        let call = format!("{}.Node.ID{}", "not (".repeat(31), ")".repeat(31));
+        let (chain, ends) = ("{{else if .Node.ID}}".repeat(128), "{{end}}".repeat(61));
+        let nested = "{{if .Task.Slot}}".repeat(60);
+        let template =
+            format!("{nested}{{{{if .Node.ID}}}}{chain}{{{{else}}}}{{{{{call}}}}}{ends}");
+        assert_eq!(expand(&template, &context()).as_deref(), Ok("true"));
     }
 
     #[test]

@@ -51,8 +51,7 @@ impl Template {
     /// Parses `source`, expanding the escape sequences `\t` and `\n`.
     pub fn parse(source: &str, kind: DataKind) -> Result<Self> {
         let source = unescape(source);
-        blocks::check(&source)
-            .map_err(|message| anyhow!("template: {TEMPLATE_NAME}:{message}"))?;
+        blocks::check(&source).map_err(|message| anyhow!("template: {TEMPLATE_NAME}:{message}"))?;
         let call_count = Arc::new(AtomicU64::new(0));
         let mut parsed = functions::register(
             gotmpl::Template::new(TEMPLATE_NAME).max_range_iters(MAX_ITERATIONS),

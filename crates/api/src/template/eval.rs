@@ -1,5 +1,6 @@
 //! Evaluates a parsed template. Values are printed as Go's templates print them.
 //!
+//! `gotmpl`'s executor is not used, because it has no budget and makes copies of secrets that are not zeroized.
 //! Values are borrowed from the template, the context or the lookup function. Every step, and every byte that is copied or
 //! compared, is charged to the budget before the work is done. Literal text is free: the size of the template bounds it.
 
@@ -46,26 +47,13 @@ impl<'a, 'v: 'a> Evaluation<'a, 'v> {
             match segment {
                 Segment::Text(text) => out.push_str(text),
                 Segment::Value(value) => out.push_str(&self.to_text(self.evaluate(value)?)?),
-                Segment::Conditional(branches) => {
-                    self.render(self.select_branch(branches)?, out)?
+                Segment::Conditional { condition, then, otherwise } => {
+                    let is_true = self.evaluate(condition)?.is_true();
+                    self.render(if is_true { then } else { otherwise }, out)?;
                 }
             }
         }
         Ok(())
-    }
-
-    /// Returns the first branch with a true condition.
-    fn select_branch(
-        &self,
-        branches: &'a [(Option<Expression>, Vec<Segment>)],
-    ) -> Result<&'a [Segment], TemplateError> {
-        for (condition, segments) in branches {
-            match condition {
-                Some(condition) if !self.evaluate(condition)?.is_true() => {}
-                _ => return Ok(segments),
-            }
-        }
-        Ok(&[])
     }
 
     /// Converts a value to a string and charges its length to the budget.

@@ -13,8 +13,7 @@ pub struct Template {
 pub enum Segment {
     Text(String),
     Value(Expression),
-    /// A conditional. The first branch with a true condition is rendered.
-    Conditional(Vec<(Option<Expression>, Vec<Segment>)>),
+    Conditional { condition: Expression, then: Vec<Segment>, otherwise: Vec<Segment> },
 }
 
 /// An expression inside a placeholder.
@@ -35,7 +34,7 @@ impl Template {
     pub fn mask_placeholders(&self) -> String {
         let mask = |segment: &Segment| match segment {
             Segment::Text(text) | Segment::Value(Expression::Text(text)) => text.clone(),
-            Segment::Value(_) | Segment::Conditional(_) => "x".to_owned(),
+            Segment::Value(_) | Segment::Conditional { .. } => "x".to_owned(),
         };
         self.segments.iter().map(mask).collect()
     }

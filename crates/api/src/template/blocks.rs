@@ -1,0 +1,146 @@
+//! Checks that must precede the `gotmpl` parser, which accepts unclosed blocks, ignores an extra `end`, and recurses once
+//! for each `else if` without a limit. Used for service templates and for `--format`.
+
+/// Maximum number of `else if` and `else with` actions in a template.
+const MAX_CHAINED_BRANCHES: usize = 128;
+
+/// An error in the block structure of a template. Lines start at 1.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum BlockError {
+    /// An `else` or `end` has no block.
+    #[error("{line}: unexpected {{{{{keyword}}}}}")]
+    Unexpected {
+        /// Line of the action.
+        line: usize,
+        /// First word of the action.
+        keyword: String,
+    },
+    /// A block is not closed.
+    #[error("{line}: missing {{{{end}}}} for {{{{{keyword}}}}}")]
+    MissingEnd {
+        /// Line of the action that opens the block.
+        line: usize,
+        /// First word of that action.
+        keyword: String,
+    },
+    /// The template has too many chained branches.
+    #[error("1: a template can have at most {MAX_CHAINED_BRANCHES} {{{{else if}}}} actions")]
+    TooManyBranches,
+}
+
+/// The text between a pair of double braces.
+pub(super) struct Action<'a> {
+    /// Offset of the opening braces in the source.
+    pub offset: usize,
+    /// The text, without trim markers and surrounding whitespace.
+    pub text: &'a str,
+    /// Number of bytes outside string literals and comments.
+    pub code_len: usize,
+    pub is_closed: bool,
+}
+
+impl Action<'_> {
+    pub fn keyword(&self) -> &str {
+        self.text.split(|c: char| !c.is_ascii_lowercase()).next().unwrap_or_default()
+    }
+}
+
+/// Reports the first block error that Go would reject.
+pub fn check(source: &str) -> Result<(), BlockError> {
+    // String literals are not skipped, so that the limit holds even if `gotmpl` delimits them differently.
+    let is_chained = |text: &&str| {
+        let rest = text.trim_start_matches('-').trim_start().strip_prefix("else");
+        rest.is_some_and(|rest| !rest.trim_start().starts_with(['}', '-']))
+    };
+    if source.split("{{").skip(1).filter(is_chained).count() > MAX_CHAINED_BRANCHES {
+        return Err(BlockError::TooManyBranches);
+    }
+    let line = |action: &Action<'_>| 1 + source[..action.offset].matches('\n').count();
+    let mut open_blocks = Vec::new();
+    for action in actions(source) {
+        let innermost = open_blocks.last().map(Action::keyword);
+        match (action.keyword(), innermost) {
+            ("if" | "range" | "with" | "define" | "block", _) => open_blocks.push(action),
+            ("end", Some(_)) => drop(open_blocks.pop()),
+            ("else", Some("if" | "range" | "with")) => {}
+            (keyword @ ("end" | "else"), _) => {
+                return Err(BlockError::Unexpected {
+                    line: line(&action),
+                    keyword: keyword.into(),
+                });
+            }
+            _ => {}
+        }
+    }
+    open_blocks.pop().map_or(Ok(()), |action| {
+        Err(BlockError::MissingEnd { line: line(&action), keyword: action.keyword().into() })
+    })
+}
+
+/// Returns the actions of a template in order.
+pub(super) fn actions(source: &str) -> impl Iterator<Item = Action<'_>> {
+    let mut position = 0;
+    std::iter::from_fn(move || {
+        let offset = position + source[position..].find("{{")?;
+        let rest = &source[offset + 2..];
+        let (length, code_len) = measure(rest);
+        position = offset + 2 + length;
+        let text = &rest[..length];
+        let is_space = char::is_whitespace;
+        let text = text.strip_prefix('-').filter(|t| t.starts_with(is_space)).unwrap_or(text);
+        let text = text.strip_suffix('-').filter(|t| t.ends_with(is_space)).unwrap_or(text);
+        Some(Action { offset, text: text.trim(), code_len, is_closed: length < rest.len() })
+    })
+}
+
+/// Returns the length in bytes of an action up to its closing braces, and the part of it outside strings and comments.
+fn measure(action: &str) -> (usize, usize) {
+    let start = match action.trim_start_matches(['-', ' ']).starts_with("/*") {
+        true => action.find("*/").map_or(action.len(), |end| end + 2),
+        false => 0,
+    };
+    let (mut quote, mut is_escaped, mut code_len) = (None, false, 0);
+    for (offset, ch) in action[start..].char_indices() {
+        code_len += usize::from(quote.is_none());
+        match quote {
+            Some(_) if is_escaped => is_escaped = false,
+            Some(delimiter) if ch == '\\' && delimiter != '`' => is_escaped = true,
+            Some(delimiter) if ch == delimiter => quote = None,
+            Some(_) => {}
+            None if matches!(ch, '"' | '\'' | '`') => quote = Some(ch),
+            None if action[start + offset..].starts_with("}}") => {
+                return (start + offset, code_len);
+            }
+            None => {}
+        }
+    }
+    (action.len(), code_len)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn detects_unbalanced_blocks() {
+        for valid in [
+            "{{if .A}}x{{else if .B}}y{{else}}z{{end}}",
+            "{{- range .A -}}{{\"{{end}}\"}}{{`}}`}}{{end}}",
+            "{{/* {{end}} */}}{{define \"x\"}}{{end}}",
+            "}} {{.A",
+        ] {
+            assert_eq!(check(valid), Ok(()), "{valid}");
+        }
+        let error = |source| check(source).unwrap_err().to_string();
+        assert_eq!(error("a\n{{end}}"), "2: unexpected {{end}}");
+        assert_eq!(error("{{range .A}}"), "1: missing {{end}} for {{range}}");
+        assert!(check("{{define \"x\"}}{{else}}{{end}}").is_err());
+    }
+
+    #[test]
+    fn limits_chained_branches() {
+        let chain = |count| format!("{{{{if 0}}}}{}{{{{end}}}}", "{{- else if 0}}".repeat(count));
+        assert_eq!(check(&chain(MAX_CHAINED_BRANCHES)), Ok(()));
+        assert_eq!(check(&chain(MAX_CHAINED_BRANCHES + 1)), Err(BlockError::TooManyBranches));
+    }
+}
