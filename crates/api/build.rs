@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 use prost::Message;
 use prost_types::{DescriptorProto, FileDescriptorSet};
 
-const PROTO_FILES: [&str; 14] = [
+const PROTO_FILES: [&str; 15] = [
     "types.proto",
     "specs.proto",
     "objects.proto",
+    "stack.proto",
     "control.proto",
     "dispatcher.proto",
     "ca.proto",

@@ -70,6 +70,7 @@ mod service_discovery;
 mod singleton;
 mod ssh;
 mod stack;
+mod stack_atomicity;
 mod stack_logs;
 mod teardown;
 mod testcontainers;

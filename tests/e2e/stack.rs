@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use support::docker::DockerCli;
 use support::{Cluster, Outcome, eventually};
 use tempfile::TempDir;
 
@@ -149,6 +150,56 @@ fn redeploy_updates_only_changed_services() {
         store,
         "an unchanged service should keep its tasks"
     );
+}
+
+#[test]
+fn history_and_rollback_work_together_with_docker_cli() {
+    let cluster = Cluster::with_busybox(1, 0);
+    let files = StackDir::new();
+    let ctl = |line: &str| cluster.shell("m1", &format!("swarmctl stack {line} shop"));
+    let docker = |line: &str| {
+        let mut command = DockerCli::for_node(&cluster, "m1").shell_command(line);
+        Outcome::run(command.current_dir(files.0.path())).ok()
+    };
+    let write = |mode: &str, network: &str| {
+        let service = format!(
+            "{{image: busybox, command: sleep 1000, stop_signal: KILL, secrets: [token], \
+             environment: [MODE={mode}], deploy: {{update_config: {{monitor: 10ms}}}}}}"
+        );
+        let rest =
+            format!("secrets: {{token: {{file: ./token}}}}\nnetworks: {{default: {network}}}");
+        files.write(
+            "compose.yaml",
+            &format!("version: '3.9'\nservices: {{web: {service}}}\n{rest}"),
+        );
+    };
+    write("old", "{}");
+    docker("docker stack deploy -c compose.yaml shop");
+    assert_eq!(cluster.shell("m1", "swarmctl stack ls -q").ok(), "shop");
+
+    write("new", "{internal: true}");
+    let error = files.deploy(&cluster, "").failure();
+    assert!(error.contains("networks.default") && error.contains("change internal"), "{error}");
+    write("new", "{}");
+    files.write("token", "rotated");
+    let plan = files.deploy(&cluster, "--dry-run").ok();
+    assert!(plan.contains("+ secret shop_token-2\n~ service shop_web\n"), "{plan}");
+    assert!(plan.contains("env.MODE: old -> new") && !plan.contains("rotated"), "{plan}");
+    files.deploy(&cluster, "-q").ok();
+    assert!(ctl("diff").ok().contains("env.MODE: old -> new"));
+    ctl("rollback -q").ok();
+    let web = cluster.wait_container("shop_web", "m1");
+    assert_eq!(web.run("cat /run/secrets/token").ok(), "open-sesame");
+    let history = ctl("history --format '{{.Revision}} {{.Action}}/{{.Author}}'").ok();
+    assert_eq!(history, "3 rollback to 1/root@m1\n2 deploy/root@m1\n1 adopt/");
+
+    write("docker", "{}");
+    files.write("token", "open-sesame");
+    docker("docker stack deploy -c compose.yaml shop");
+    assert_eq!(ctl("inspect --format '{{.Revision}} {{.Modified}}'").ok(), "3 true");
+    docker("docker stack rm shop");
+    assert!(ctl("history").failure().contains("stack shop not found"));
+    assert_eq!(cluster.shell("m1", "swarmctl stack ls -q").ok(), "");
 }
 
 #[test]

@@ -164,6 +164,9 @@ fn deploy_requires_page_key_and_blocks_local_data() {
     let format = "{{.Spec.TaskTemplate.ContainerSpec.Env}}";
     let env = cluster.ctl("m1", &["service", "inspect", "-f", format, "shop_web"]).ok();
     assert_eq!(env, "[B= LEAK]");
+    let key = format!("X-Swarm-Page: {}", ui.page_key);
+    let (_, revisions) = ui.request("GET", "/panel/revisions/shop", &[&key], "").unwrap();
+    assert!(revisions.contains("<td>root@m1</td><td>deploy</td>"), "{revisions}");
     assert!(
         !ui.get("/service/shop_web").contains("LEAK"),
         "the cookie alone should not expose the spec"

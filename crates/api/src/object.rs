@@ -5,11 +5,12 @@ mod client;
 mod network;
 mod node;
 mod service;
+mod stack;
 mod task;
 
 use crate::generated::{
     Annotations, AuditBatch, Cluster, Config, Kind, Meta, Network, Node, Object, Secret, Service,
-    Task, object,
+    Stack, StackManifest, Task, object,
 };
 
 /// Container label that holds the task ID. Matches Docker.
@@ -124,6 +125,10 @@ impl_stored!(
 impl_stored!(Secret, Secret, "secret", Secret, |s| s.spec.as_ref()?.annotations.as_ref());
 impl_stored!(Config, Config, "config", Config, |c| c.spec.as_ref()?.annotations.as_ref());
 impl_stored!(AuditBatch, AuditBatch, "audit batch", AuditBatch, |_| None);
+impl_stored!(Stack, Stack, "stack", Stack, |s| s.annotations.as_ref());
+impl_stored!(StackManifest, StackManifest, "stack manifest", StackManifest, |m| m
+    .annotations
+    .as_ref());
 impl_stored!(Cluster, Cluster, "cluster", Cluster, |c| c.spec.as_ref()?.annotations.as_ref());
 
 #[cfg(test)]

@@ -36,7 +36,7 @@ pub fn messages() -> Vec<DescriptorProto> {
     swarm_files.flat_map(|f| f.message_type).collect()
 }
 
-fn file_descriptors() -> FileDescriptorSet {
+pub(crate) fn file_descriptors() -> FileDescriptorSet {
     // The build script generates the descriptors, so decoding cannot fail.
     FileDescriptorSet::decode(DESCRIPTORS).unwrap_or_default()
 }

@@ -3,7 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::generated::Annotations;
+use prost::Message;
+
+use crate::generated::{Annotations, ObjectChange, StackSpec};
+use crate::limits::MAX_STACK_BYTES;
 
 /// Label that holds the stack name.
 pub const NAMESPACE_LABEL: &str = "com.docker.stack.namespace";
@@ -28,6 +31,37 @@ pub fn is_system(labels: Option<&BTreeMap<String, String>>) -> bool {
 pub fn strip_prefix<'a>(name: &'a str, stack: &str) -> Option<&'a str> {
     let (head, tail) = name.split_at_checked(stack.len())?;
     tail.strip_prefix('_').filter(|_| !stack.is_empty() && head.eq_ignore_ascii_case(stack))
+}
+
+/// Error for a stack that exceeds [`MAX_STACK_BYTES`].
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "stack {name}: its specs, secrets, configs and Compose files total {bytes} bytes, which \
+     exceeds the limit of {MAX_STACK_BYTES}: create large secrets and configs separately and \
+     declare them as external"
+)]
+pub struct StackTooLarge {
+    name: String,
+    bytes: usize,
+}
+
+impl StackSpec {
+    /// Rejects a stack that does not fit in one transaction.
+    pub fn check_size(&self) -> Result<(), StackTooLarge> {
+        match self.encoded_len() {
+            bytes if bytes > MAX_STACK_BYTES => {
+                Err(StackTooLarge { name: self.name.clone(), bytes })
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl ObjectChange {
+    /// Returns the human-readable name of the object's kind, such as `service`.
+    pub fn noun(&self) -> String {
+        self.kind().as_str_name().trim_start_matches("KIND_").to_lowercase()
+    }
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@
 mod call;
 pub mod engine;
 mod error;
+pub mod stack;
 
 use std::convert::Infallible;
 use std::io;

@@ -64,7 +64,7 @@ pub fn convert(root: &Node, stack: &str, context: &LoadContext, report: &mut Rep
         configs.iter().filter(|c| !c.external).map(|c| (&*c.key, &*c.name)).collect(),
     );
     let (name, warnings) = (stack.to_owned(), Vec::new());
-    Stack { name, networks, secrets, configs, services, positions, warnings }
+    Stack { name, networks, secrets, configs, services, positions, warnings, sources: Vec::new() }
 }
 
 /// Reports objects in a section that would be created with the same name. `names` contains pairs of key and cluster name.

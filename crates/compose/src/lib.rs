@@ -1,8 +1,8 @@
 //! Converts YAML files in the Compose specification format to the specs of a stack.
 //!
 //! This is the only crate that handles YAML. Apart from reading the files that a Compose file references (secrets,
-//! configs, env files), it performs no I/O and does not contact the cluster: `swarmctl stack` creates the returned
-//! objects. Every key in the specification is either supported or rejected with its name, file and line; see the table
+//! configs, env files), it performs no I/O and does not contact the cluster: the caller sends the result to the
+//! managers. Every key in the specification is either supported or rejected with its name, file and line; see the table
 //! in `docs/compose.md`.
 //!
 //! ```text
@@ -34,6 +34,8 @@ pub mod interpolate;
 pub mod volume;
 
 use std::collections::BTreeMap;
+
+use swarm_api::ComposeFile;
 
 pub use convert::{effective_capabilities, scoped_name};
 pub use diagnostic::{ComposeErrors, Diagnostic, Position};
@@ -76,13 +78,13 @@ fn load_with_context(
     if let Err(error) = swarm_api::name::validate_service(stack) {
         return Err(global_error(format!("invalid stack name: {error}")).into());
     }
-    let root = read_merged(sources, context, true, &mut report)?;
+    let (root, sources) = read_merged(sources, context, true, &mut report)?;
     let converted = convert::convert(&root, stack, context, &mut report);
     if converted.services.is_empty() && report.errors.is_empty() {
         report.errors.push(global_error("compose file does not define any services".into()));
     }
     let (stack, warnings) = report.finish(converted)?;
-    Ok(Stack { warnings, ..stack })
+    Ok(Stack { warnings, sources, ..stack })
 }
 
 /// Output of `stack config`.
@@ -110,7 +112,7 @@ pub fn render(
 ) -> Result<Rendered, ComposeErrors> {
     let mut report = Report::default();
     let context = LoadContext::new(sources, env, &mut report)?;
-    let mut root = read_merged(sources, &context, interpolate, &mut report)?;
+    let (mut root, _) = read_merged(sources, &context, interpolate, &mut report)?;
     resolve_paths::warn_dotenv_only(&root, &context, env, &mut report);
     resolve_paths::resolve(&mut root, &context, interpolate);
     let (mut root, warnings) = report.finish(root)?;
@@ -120,24 +122,25 @@ pub fn render(
     Ok(Rendered { text: render::render(&root), warnings })
 }
 
-/// Parses, normalizes and merges all sources into one tree. Fails early if a file cannot be read; other errors are
-/// recorded in `report`.
+/// Parses, normalizes and merges all sources into one tree, which is returned with the text of each source. Fails early if a
+/// file cannot be read; other errors are recorded in `report`.
 fn read_merged(
     sources: &[Source],
     context: &LoadContext,
     interpolate: bool,
     report: &mut Report,
-) -> Result<Node, ComposeErrors> {
-    let mut roots = Vec::new();
+) -> Result<(Node, Vec<ComposeFile>), ComposeErrors> {
+    let (mut roots, mut files) = (Vec::new(), Vec::new());
     let mut read_errors = Vec::new();
     let mut is_fully_interpolated = true;
     for source in sources {
         match parse_source(source) {
-            Ok(mut root) => {
+            Ok((mut root, file)) => {
                 is_fully_interpolated &= !interpolate
                     || variables::interpolate_tree(&mut root, "", &context.env, report);
                 check::check(&root, report);
                 roots.push(root);
+                files.push(file);
             }
             Err(diagnostic) => read_errors.push(diagnostic),
         }
@@ -160,15 +163,16 @@ fn read_merged(
     let mut root =
         merged.ok_or_else(|| global_error("no compose file specified: use -c".into()))?;
     merge::remove_resets(&mut root);
-    Ok(root)
+    Ok((root, files))
 }
 
-fn parse_source(source: &Source) -> Result<Node, Diagnostic> {
+fn parse_source(source: &Source) -> Result<(Node, ComposeFile), Diagnostic> {
     let (file, text) = files::read_source(source)?;
     let root = yaml::parse(&file, &text)?;
+    let file = ComposeFile { name: file.to_string(), text };
     match root.value {
-        Value::Map(_) => Ok(root),
-        Value::Null => Ok(Node { value: Value::Map(Vec::new()), ..root }),
+        Value::Map(_) => Ok((root, file)),
+        Value::Null => Ok((Node { value: Value::Map(Vec::new()), ..root }, file)),
         _ => Err(view::error_at(
             &root,
             "",

@@ -1,11 +1,14 @@
-//! The specs of a stack loaded from Compose files. Objects must be created in this order: networks, secrets, configs, services.
+//! The specs of a stack loaded from Compose files.
 //!
 //! Specs reference objects by name (`shop_back`); the managers resolve names to IDs.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use swarm_api::{ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec};
+use swarm_api::{
+    ComposeFile, ConfigDeclaration, ConfigSpec, NetworkDeclaration, NetworkSpec, SecretDeclaration,
+    SecretSpec, ServiceDeclaration, ServiceSpec, StackSpec,
+};
 
 use crate::diagnostic::{Diagnostic, Position};
 
@@ -40,12 +43,49 @@ pub struct Stack {
     pub positions: BTreeMap<String, Position>,
     /// Warnings, one line each.
     pub warnings: Vec<String>,
+    /// The Compose files before interpolation.
+    pub sources: Vec<ComposeFile>,
 }
 
 impl Stack {
     /// Creates a diagnostic for the object at `path`, such as `services.web`, including its position if available.
     pub fn diagnostic(&self, path: String, message: String) -> Diagnostic {
         Diagnostic { position: self.positions.get(&path).cloned(), path, message }
+    }
+
+    /// Returns the spec to send to the managers. Its services are in the order of `self.services`.
+    pub fn to_spec(&self) -> StackSpec {
+        macro_rules! declarations {
+            ($section:ident, $declaration:ident) => {
+                self.$section.iter().map(|object| $declaration {
+                    spec: Some(object.spec.clone()),
+                    external: object.external,
+                    location: self.location(stringify!($section), &object.key),
+                })
+            };
+        }
+        let services = self.services.iter().map(|service| ServiceDeclaration {
+            spec: Some(service.spec.clone()),
+            registry_auth: None,
+            location: self.location("services", &service.key),
+        });
+        StackSpec {
+            name: self.name.clone(),
+            services: services.collect(),
+            networks: declarations!(networks, NetworkDeclaration).collect(),
+            secrets: declarations!(secrets, SecretDeclaration).collect(),
+            configs: declarations!(configs, ConfigDeclaration).collect(),
+            sources: self.sources.clone(),
+        }
+    }
+
+    /// Returns the position and path of an object, such as `compose.yaml:3:3: services.web`.
+    fn location(&self, section: &str, key: &str) -> String {
+        let path = format!("{section}.{key}");
+        match self.positions.get(&path) {
+            Some(position) => format!("{position}: {path}"),
+            None => path,
+        }
     }
 }
 

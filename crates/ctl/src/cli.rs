@@ -178,6 +178,7 @@ pub async fn run(cli: Cli) -> Result<()> {
     match cli.command {
         Command::Lab(command) => command.run().await,
         Command::Stack(StackCommand::Config(flags)) => flags.run().await,
+        Command::Stack(StackCommand::Convert(flags)) => flags.run().await,
         Command::Logout(flags) => flags.run().await,
         Command::Version(flags) => flags.run(target).await,
         Command::Completion(flags) => flags.run(Cli::command()),

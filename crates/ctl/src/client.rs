@@ -127,7 +127,8 @@ impl Client {
         self.convert_error(self.daemon.classify_error(status).await)
     }
 
-    fn convert_error(&self, error: CallError) -> Error {
+    /// Converts the error of an SDK operation to a user-facing error.
+    pub fn convert_error(&self, error: CallError) -> Error {
         match error {
             CallError::Rejected(status) => DaemonError::from(status).into(),
             CallError::NotManager(_) | CallError::NoLeader(_) => error.into(),

@@ -1,7 +1,5 @@
 //! Simulates changes on the managers and prints their effect on tasks, for `--dry-run` and `what-if`.
 
-use std::collections::BTreeSet;
-
 use anyhow::Result;
 pub use swarm_api::simulate_change_request::Change;
 use swarm_api::{SimulateChangeRequest, SimulateChangeResponse, SimulatedChanges, SimulatedSlot};
@@ -10,7 +8,7 @@ use crate::client::{Client, call};
 use crate::natural_sort::natural_cmp;
 use crate::{output, table};
 
-/// Combines changes into one batch, preserving their order.
+/// Combines service changes into one batch, preserving their order.
 pub fn batch(changes: impl IntoIterator<Item = Change>) -> Change {
     let wrap = |change| SimulateChangeRequest { change: Some(change), validate_only: false };
     Change::Batch(SimulatedChanges { changes: changes.into_iter().map(wrap).collect() })
@@ -23,19 +21,8 @@ pub async fn simulate_and_print(client: &Client, change: Change) -> Result<()> {
     Ok(output::multiline(&format_result(response))?)
 }
 
-/// Fails if the managers would reject the change. Does not apply it.
-pub async fn validate_change(client: &Client, change: Change) -> Result<()> {
-    let request = SimulateChangeRequest { change: Some(change), validate_only: true };
-    call!(client, simulate_change, request).map(drop)
-}
-
-/// Returns the IDs of services that the updates in `changes` would not modify.
-pub async fn unchanged_services(client: &Client, changes: Change) -> Result<BTreeSet<String>> {
-    let request = SimulateChangeRequest { change: Some(changes), validate_only: true };
-    Ok(call!(client, simulate_change, request)?.unchanged_services.into_iter().collect())
-}
-
-fn format_result(mut response: SimulateChangeResponse) -> String {
+/// Formats the affected tasks and a summary.
+pub fn format_result(mut response: SimulateChangeResponse) -> String {
     response.slots.sort_by(|a, b| natural_cmp(&a.name, &b.name));
     let mut text = String::new();
     if !response.slots.is_empty() {

@@ -81,11 +81,6 @@ pub fn has_status(error: &Error, status: StatusCode) -> bool {
     error.downcast_ref::<EngineError>().is_some_and(|error| error.status() == Some(status))
 }
 
-/// Returns whether the daemon reported that the object is in use, for example by a service.
-pub fn is_in_use(error: &Error) -> bool {
-    error.downcast_ref::<DaemonError>().is_some_and(|error| error.code == Code::FailedPrecondition)
-}
-
 /// Returns whether an update failed because the object was modified concurrently.
 pub fn is_version_conflict(error: &Error) -> bool {
     error.downcast_ref::<DaemonError>().is_some_and(|error| error.code == Code::Aborted)

@@ -19,6 +19,7 @@ use eviction::Eviction;
 mod call;
 mod eviction;
 
+pub(crate) use call::CallerName;
 pub use call::PendingEvent;
 
 /// Queue capacity. Further events are dropped and counted.

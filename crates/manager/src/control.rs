@@ -35,6 +35,7 @@ mod secret;
 mod secret_config;
 mod service;
 pub(crate) mod snapshot;
+mod stack;
 mod stack_quota;
 mod task;
 #[cfg(test)]
@@ -91,6 +92,13 @@ control! {
     list_stack_quotas(ListStackQuotasRequest) -> ListStackQuotasResponse = stack_quota::list;
     set_stack_quota(SetStackQuotaRequest) -> SetStackQuotaResponse = stack_quota::set;
     remove_stack_quota(RemoveStackQuotaRequest) -> RemoveStackQuotaResponse = stack_quota::remove;
+
+    apply_stack(ApplyStackRequest) -> ApplyStackResponse = stack::apply;
+    rollback_stack(RollbackStackRequest) -> RollbackStackResponse = stack::roll_back;
+    remove_stack(RemoveStackRequest) -> RemoveStackResponse = stack::remove;
+    list_stacks(ListStacksRequest) -> ListStacksResponse = stack::list;
+    get_stack(GetStackRequest) -> GetStackResponse = stack::get;
+    diff_stack(DiffStackRequest) -> DiffStackResponse = stack::compare;
 
     list_nodes(ListNodesRequest) -> ListNodesResponse = node::list;
     get_node(GetNodeRequest) -> GetNodeResponse = node::get;

@@ -58,6 +58,22 @@ impl ApiError {
         Self::Unavailable("the swarm is initializing: try again".into())
     }
 
+    /// Prefixes the message of an error about the request with `location`, unless that is empty.
+    #[must_use]
+    pub fn at(mut self, location: &str) -> Self {
+        if let Self::Invalid(message)
+        | Self::NotFound(message)
+        | Self::AlreadyExists(message)
+        | Self::Conflict(message)
+        | Self::Unsupported(message)
+        | Self::Denied(message) = &mut self
+            && !location.is_empty()
+        {
+            *message = format!("{location}: {message}");
+        }
+        self
+    }
+
     /// Returns the error for a missing leader with no known cause.
     pub fn no_leader() -> Self {
         Self::NoLeader(NO_QUORUM_HINT.into())

@@ -8,6 +8,7 @@
 //! - [`cache`]: cluster state shared by all pages; [`cluster`]: queries on that state.
 //! - [`view`]: page content; [`live`]: incremental updates.
 //! - [`page`]: page layout; [`panel`]: separately loaded fragments; [`plot`]: charts.
+//! - [`revisions`]: the revision history of a stack.
 //! - [`action`], [`logs`], [`terminal`]: operations on services, nodes and containers.
 #![forbid(unsafe_code)]
 
@@ -21,6 +22,7 @@ mod logs;
 mod page;
 mod panel;
 mod plot;
+mod revisions;
 mod server;
 mod session;
 mod terminal;

@@ -43,7 +43,7 @@ use crate::session::{MAX_PERMITS_PER_USER, Permits, Sessions, User};
 use crate::terminal::{self, ContainerRef};
 use crate::view::View;
 use crate::view::format::fill_times;
-use crate::{logs, panel};
+use crate::{logs, panel, revisions};
 
 /// Idle timeout for a connection. Browsers reconnect for their next request.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -147,6 +147,7 @@ impl Server {
             .route("/service/{name}", get(view_page))
             .route("/node/{id}", get(view_page))
             .route("/task/{id}", get(view_page))
+            .route("/stack/{name}", get(stack_page))
             .route("/usage", get(usage_page))
             .route("/deploy", get(deploy_page).post(deploy_stack))
             .route("/live", get(live_events))
@@ -157,6 +158,7 @@ impl Server {
             .route("/panel/audit", get(panel_audit))
             .route("/panel/usage", get(panel_usage))
             .route("/panel/versions/{name}", get(panel_versions))
+            .route("/panel/revisions/{name}", get(panel_revisions))
             .route("/panel/settings/{name}", get(panel_settings))
             .route("/login", get(login::with_token).post(login::with_signature))
             .route("/login/challenge", get(login::challenge))
@@ -214,6 +216,18 @@ async fn usage_page(
 ) -> Response {
     let layout = Layout { title: "Usage", path: "/usage", ..Layout::default() };
     server.render_page(layout, &user, &headers, &page::usage_page())
+}
+
+async fn stack_page(
+    State(server): State<Server>,
+    Extension(user): Extension<User>,
+    Path(name): Path<String>,
+    headers: HeaderMap,
+) -> Result<Response, HttpError> {
+    // The name becomes part of the URL that the page loads.
+    swarm_api::name::validate_service(&name).map_err(|_| HttpError::not_found())?;
+    let layout = Layout { title: &name, path: "/services", ..Layout::default() };
+    Ok(server.render_page(layout, &user, &headers, &revisions::page(&name)))
 }
 
 async fn deploy_page(
@@ -369,6 +383,13 @@ async fn panel_versions(
     Path(name): Path<String>,
 ) -> Result<Html<String>, HttpError> {
     Ok(fragment_response(panel::versions(&user.connection.client(), name).await?))
+}
+
+async fn panel_revisions(
+    Extension(user): Extension<User>,
+    Path(name): Path<String>,
+) -> Result<Html<String>, HttpError> {
+    Ok(fragment_response(revisions::panel(&user.connection.client(), name).await?))
 }
 
 async fn panel_settings(

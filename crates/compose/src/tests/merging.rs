@@ -12,7 +12,7 @@ fn merge_service(base: &str, overriding: &str) -> Node {
         ))
     });
     let mut report = Report::default();
-    let root = read_merged(&sources, &context, true, &mut report).unwrap();
+    let (root, _) = read_merged(&sources, &context, true, &mut report).unwrap();
     assert!(report.errors.is_empty(), "{:?}", report.errors);
     root.get("services").unwrap().get("web").unwrap().clone()
 }

@@ -166,6 +166,7 @@ fn rendered_output_deploys_identically_from_any_directory() {
     for stack in [&mut deployed, &mut reloaded] {
         stack.warnings.clear();
         stack.positions.clear();
+        stack.sources.clear();
     }
     assert_eq!(deployed, reloaded, "{rendered}");
     let container = deployed.services[0].spec.task.clone().unwrap().container.unwrap();

@@ -41,6 +41,7 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
         ],
     ),
     ("stack ps", &["swarmctl stack ps shop"]),
+    ("stack rollback", &["swarmctl stack rollback shop", "swarmctl stack rollback --to 3 shop"]),
     ("stack rm", &["swarmctl stack rm shop"]),
     ("network create", &["swarmctl network create --driver overlay --attachable backend"]),
     ("secret create", &["swarmctl secret create db_password ./password.txt"]),

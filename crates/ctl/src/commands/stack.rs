@@ -1,26 +1,28 @@
 //! `swarmctl stack`: manages stacks. A stack is the set of services, networks, secrets and configs with its namespace label.
 
 mod build;
+pub(super) mod change;
 mod config;
+mod convert;
 mod deploy;
-mod gc;
+mod diff;
+mod history;
+pub(super) mod images;
+mod inspect;
 mod logs;
 mod ls;
-mod plan;
 mod ps;
 mod quota;
-mod requests;
 mod rm;
-mod rotate;
+mod rollback;
 mod services;
-mod validate;
-mod versions;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, anyhow, bail};
 use clap::Subcommand;
+use clap::builder::RangedU64ValueParser;
 use swarm_api::object::Stored;
 use swarm_api::{Filters, ListServicesRequest, Service};
 use swarm_compose::{NAMESPACE_LABEL, Source};
@@ -35,9 +37,18 @@ use crate::input;
 pub enum StackCommand {
     /// Output the final Compose file, after merging and interpolation
     Config(config::ConfigFlags),
+    /// Convert an untrusted Compose file to an encoded stack spec
+    #[command(hide = true)]
+    Convert(convert::ConvertFlags),
     /// Create or update a stack from Compose files
     #[command(alias = "up")]
     Deploy(deploy::DeployFlags),
+    /// Show the fields that differ between two revisions of a stack
+    Diff(diff::DiffFlags),
+    /// List a stack's revisions
+    History(history::HistoryFlags),
+    /// Show the objects and Compose files of stacks
+    Inspect(inspect::InspectFlags),
     /// Show logs from all of a stack's services
     Logs(logs::LogsFlags),
     /// List stacks
@@ -51,6 +62,8 @@ pub enum StackCommand {
     /// Remove stacks
     #[command(aliases = ["remove", "down"])]
     Rm(rm::RmFlags),
+    /// Restore an earlier revision of a stack, including its configs and secrets
+    Rollback(rollback::RollbackFlags),
     /// List a stack's services
     Services(services::ServicesFlags),
 }
@@ -60,12 +73,17 @@ impl StackCommand {
     pub async fn run(self, client: &Client) -> Result<()> {
         match self {
             Self::Config(flags) => flags.run().await,
+            Self::Convert(flags) => flags.run().await,
             Self::Deploy(flags) => flags.run(client).await,
+            Self::Diff(flags) => flags.run(client).await,
+            Self::History(flags) => flags.run(client).await,
+            Self::Inspect(flags) => flags.run(client).await,
             Self::Logs(flags) => flags.run(client).await,
             Self::Ls(flags) => flags.run(client).await,
             Self::Ps(flags) => flags.run(client).await,
             Self::Quota(command) => command.run(client).await,
             Self::Rm(flags) => flags.run(client).await,
+            Self::Rollback(flags) => flags.run(client).await,
             Self::Services(flags) => flags.run(client).await,
         }
     }
@@ -77,6 +95,11 @@ fn validate_name(stack: &str) -> Result<()> {
         bail!("invalid stack name: \"{stack}\"");
     }
     Ok(())
+}
+
+/// Returns the parser for revision numbers, which start at 1.
+fn revision_parser() -> RangedU64ValueParser {
+    RangedU64ValueParser::new().range(1..)
 }
 
 /// Returns a filter that matches the objects of `stack`.

@@ -19,7 +19,7 @@ use tokio::net::TcpListener;
 use tokio::process::Command;
 use tokio::time::sleep;
 
-use self::deploy::SubprocessDeployer;
+use self::deploy::StackDeployer;
 use crate::client::{Client, call};
 use crate::connection::{self, Endpoints};
 use crate::endpoint::Endpoint;
@@ -58,8 +58,7 @@ impl UiFlags {
         let port = listener.local_addr()?.port();
         let allowed_hosts =
             [LISTEN_ADDR, "localhost"].map(|host| format!("{host}:{port}")).to_vec();
-        let deploy: Arc<dyn Deployer> =
-            Arc::new(SubprocessDeployer { target_args: target.to_args() });
+        let deploy: Arc<dyn Deployer> = Arc::new(StackDeployer { target: target.clone() });
         let server = Server::new(ServerConfig {
             connection: daemon.clone(),
             allowed_hosts,

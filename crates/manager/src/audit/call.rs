@@ -13,6 +13,10 @@ use super::{ForwardedBy, Recorder};
 /// User name of a caller without a certificate.
 const ANONYMOUS: &str = "anonymous";
 
+/// Request extension with the user name under which the call is audited.
+#[derive(Clone)]
+pub struct CallerName(pub String);
+
 /// Audit event for a call in progress. Recorded exactly once, on drop. The outcome is unknown unless [`Self::finish`] or
 /// [`Self::fail`] is called.
 pub struct PendingEvent {
@@ -62,6 +66,7 @@ impl Recorder {
         let object = ObjectName::default();
         let extensions = request.extensions_mut();
         extensions.insert(object.clone());
+        extensions.insert(CallerName(origin.user.clone()));
         let is_anonymous = matches!(extensions.get(), None | Some(Caller::Anonymous));
         let remote = extensions.get::<TcpConnectInfo>().and_then(|info| info.remote_addr);
         let event = AuditEvent {

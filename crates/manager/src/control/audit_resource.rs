@@ -37,6 +37,10 @@ audited_resources! { view;
     SetRegistryRequest(_request) => "registry".into();
     SetStackQuotaRequest(request) => stack_quota::display_name(&request.stack);
     RemoveStackQuotaRequest(request) => stack_quota::display_name(&request.stack);
+    ApplyStackRequest(request) =>
+        describe_new::<Stack>(request.spec.as_ref().map(|spec| spec.name.as_str()));
+    RollbackStackRequest(request) => format!("stack {}", request.stack);
+    RemoveStackRequest(request) => format!("stack {}", request.stack);
     UpdateNodeRequest(request) => describe_node(view, &request.node_id);
     RemoveNodeRequest(request) => describe_node(view, &request.node);
     CreateServiceRequest(request) =>

@@ -3,6 +3,7 @@
 mod base_version;
 mod disk_space;
 mod object_size;
+pub(super) mod stack_history;
 
 use std::collections::BTreeMap;
 
@@ -14,6 +15,7 @@ use tonic::{Request, Status};
 pub use base_version::Updatable;
 
 use super::operator;
+use crate::audit::CallerName;
 use crate::clock::Clock;
 use crate::error::ApiError;
 use crate::identity::authorize::calling_client;
@@ -32,12 +34,14 @@ pub(crate) struct ControlContext {
     replica_read: Option<ReplicaRead>,
     /// The calling API client, if any.
     pub(super) client: Option<ApiClient>,
+    /// Name of the caller in the audit log. Empty if the request is not audited.
+    pub(super) user: String,
 }
 
 impl ControlContext {
     pub(crate) fn new(store: Store, managers: Managers, clock: Clock) -> Self {
         let (idempotency_key, replica_read, client) = (String::new(), None, None);
-        Self { store, managers, clock, idempotency_key, replica_read, client }
+        Self { store, managers, clock, idempotency_key, replica_read, client, user: String::new() }
     }
 
     /// Creates the context for one request to the RPC `rpc_name`, using the client's request ID.
@@ -61,7 +65,9 @@ impl ControlContext {
         };
         let (store, managers, clock) =
             (self.store.clone(), self.managers.clone(), self.clock.clone());
-        Ok(Self { store, managers, clock, idempotency_key, replica_read, client })
+        let user = request.extensions().get::<CallerName>().map(|name| name.0.clone());
+        let user = user.unwrap_or_default();
+        Ok(Self { store, managers, clock, idempotency_key, replica_read, client, user })
     }
 
     /// Returns a context backed by an isolated copy of `view`. The same validation applies, but writes do not affect the
@@ -75,6 +81,7 @@ impl ControlContext {
             idempotency_key: String::new(),
             replica_read: None,
             client: self.client.clone(),
+            user: self.user.clone(),
         }
     }
 
@@ -101,6 +108,7 @@ impl ControlContext {
     ) -> Result<R, ApiError> {
         let checked = |tx: &mut Transaction| {
             let output = callback(tx)?;
+            stack_history::remove_orphaned(tx)?;
             self.check_writes(tx).map(|()| output)
         };
         self.store.transact(self.clock.now_nanos(), checked).await
@@ -121,6 +129,7 @@ impl ControlContext {
     ) -> Result<Option<R>, ApiError> {
         let checked = |tx: &mut Transaction| {
             let output = callback(tx)?;
+            stack_history::remove_orphaned(tx)?;
             self.check_writes(tx).map(|()| output)
         };
         let commit =

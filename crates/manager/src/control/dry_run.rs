@@ -79,9 +79,9 @@ pub async fn simulate(
     let before = context.view().await?;
     let simulated = context.for_simulation(&before);
     let applied = apply(&simulated, require_change(request.change)?).await?;
-    let ApplyResult { affected, unchanged_services } = applied;
+    let ApplyResult { affected, stack } = applied;
     if request.validate_only {
-        return Ok(SimulateChangeResponse { unchanged_services, ..Default::default() });
+        return Ok(SimulateChangeResponse { stack, ..Default::default() });
     }
     if let Affected::Node(id) = &affected
         && !has_quorum_without(&before, id)
@@ -109,7 +109,7 @@ pub async fn simulate(
         response.slots.extend(ids.iter().filter_map(|id| no_tasks_slot(&before, &after, id, now)));
     }
     response.incomplete = !converged;
-    response.unchanged_services = unchanged_services;
+    response.stack = stack;
     Ok(response)
 }
 

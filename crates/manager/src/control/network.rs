@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use swarm_api::feature_gate::PENDING_DELETE;
 use swarm_api::object::Stored;
 use swarm_api::*;
-use swarm_raft_store::View;
+use swarm_raft_store::{Transaction, View};
 
 use super::context::ControlContext;
 use super::{filter, in_use};
@@ -16,7 +16,7 @@ use crate::error::ApiError;
 use crate::feature_gate::is_supported;
 use crate::reconcile;
 
-pub use ipam::find_overlap;
+pub use ipam::{find_overlap, warnings};
 
 /// Docker's driver option key for the MTU.
 const DOCKER_MTU_OPTION: &str = "com.docker.network.driver.mtu";
@@ -32,15 +32,16 @@ pub async fn create(
     let spec = validate_spec(spec)?;
     let id = context.nth_new_id(0);
     let network = Network { id: id.clone(), spec: Some(spec), ..Network::default() };
-    context
-        .write_idempotent(|tx| {
-            check_conflicts(tx.view(), &network)?;
-            Ok(tx.create(network.clone())?)
-        })
-        .await?;
+    context.write_idempotent(|tx| create_one(tx, network.clone())).await?;
     let network: Network = context.read_back(&id)?;
     let warnings = ipam::warnings(&context.store.view(), &network);
     Ok(CreateNetworkResponse { network: Some(network), warnings })
+}
+
+/// Stores a network whose spec has passed [`validate_spec`].
+pub fn create_one(tx: &mut Transaction, network: Network) -> Result<(), ApiError> {
+    check_conflicts(tx.view(), &network)?;
+    Ok(tx.create(network)?)
 }
 
 /// Updates labels and expands subnets. Other fields are immutable because running tasks depend on them.
@@ -55,24 +56,9 @@ pub async fn update(
     let new_spec = validate_spec(request.spec.clone().ok_or_else(missing)?)?;
     let network: Network = context
         .update_object(&request.network_id, |tx| {
-            let mut network = tx.view().resolve::<Network>(&request.network_id)?.clone();
-            let id = network.id.clone();
-            let spec = network.spec.clone().unwrap_or_default();
-            let immutable_fields = |spec: &NetworkSpec| {
-                let annotations = spec.annotations.clone().unwrap_or_default();
-                let annotations = Annotations { labels: Default::default(), ..annotations };
-                NetworkSpec { annotations: Some(annotations), ipam: vec![], ..spec.clone() }
-            };
-            if immutable_fields(&spec) != immutable_fields(&new_spec) {
-                let name = network.name();
-                return Err(ApiError::Invalid(format!(
-                    "network {name}: only label updates and subnet expansion are allowed"
-                )));
-            }
-            ipam::check_not_shrinking(&network, &new_spec)?;
-            network.spec = Some(new_spec.clone());
-            ipam::check_ingress_overlap(tx.view(), &network)?;
-            ipam::check_attached_overlap(tx.view(), &network)?;
+            let stored = tx.view().resolve::<Network>(&request.network_id)?.clone();
+            let id = stored.id.clone();
+            let mut network = apply_spec(tx.view(), stored, new_spec.clone())?;
             context.set_expected_version(tx.view(), &mut network, request.version);
             tx.update(network)?;
             Ok(id)
@@ -80,6 +66,32 @@ pub async fn update(
         .await?;
     let warnings = ipam::warnings(&context.store.view(), &network);
     Ok(UpdateNetworkResponse { network: Some(network), warnings })
+}
+
+/// Returns `network` with a new, validated spec. The error names the immutable fields that differ.
+pub fn apply_spec(
+    view: &View,
+    mut network: Network,
+    spec: NetworkSpec,
+) -> Result<Network, ApiError> {
+    let [current, requested] =
+        [network.spec.clone().unwrap_or_default(), spec.clone()].map(|mut spec| {
+            spec.annotations.get_or_insert_default().labels.clear();
+            NetworkSpec { ipam: Vec::new(), ..spec }
+        });
+    if current != requested {
+        let fields = spec_diff::diff(&current, &requested).into_iter().map(|field| field.path);
+        return Err(ApiError::Invalid(format!(
+            "network {}: only label updates and subnet expansion are allowed; cannot change {}",
+            network.name(),
+            fields.collect::<Vec<_>>().join(" and ")
+        )));
+    }
+    ipam::check_not_shrinking(&network, &spec)?;
+    network.spec = Some(spec);
+    ipam::check_ingress_overlap(view, &network)?;
+    ipam::check_attached_overlap(view, &network)?;
+    Ok(network)
 }
 
 /// Returns address usage for networks and pools.
@@ -130,21 +142,21 @@ pub async fn remove(
         let message = format!("{reference} is a pre-defined network and cannot be removed");
         return Err(ApiError::Conflict(message));
     }
-    context
-        .write_idempotent(|tx| {
-            let network = tx.view().resolve::<Network>(&reference)?.clone();
-            check_not_in_use(tx.view(), &network)?;
-            // Skip deferred deletion in two cases. An ingress network must be deleted before it can be replaced, because
-            // only one may exist. Older managers do not support deferred deletion and would reject a new network with
-            // the same name.
-            if network.is_ingress() || !is_supported(tx.view(), &PENDING_DELETE) {
-                Ok(tx.remove::<Network>(&network.id)?)
-            } else {
-                Ok(tx.update(Network { pending_delete: true, ..network })?)
-            }
-        })
-        .await?;
+    context.write_idempotent(|tx| remove_one(tx, &reference)).await?;
     Ok(RemoveNetworkResponse {})
+}
+
+/// Removes a network within a transaction, unless it is in use.
+pub fn remove_one(tx: &mut Transaction, reference: &str) -> Result<(), ApiError> {
+    let network = tx.view().resolve::<Network>(reference)?.clone();
+    check_not_in_use(tx.view(), &network)?;
+    // Skip deferred deletion in two cases. An ingress network must be deleted before it can be replaced, because only one
+    // may exist. Older managers do not support deferred deletion and would reject a new network with the same name.
+    if network.is_ingress() || !is_supported(tx.view(), &PENDING_DELETE) {
+        Ok(tx.remove::<Network>(&network.id)?)
+    } else {
+        Ok(tx.update(Network { pending_delete: true, ..network })?)
+    }
 }
 
 fn check_not_in_use(view: &View, network: &Network) -> Result<(), ApiError> {
@@ -186,7 +198,7 @@ fn check_not_in_use(view: &View, network: &Network) -> Result<(), ApiError> {
 }
 
 /// Applies defaults to a spec and validates it.
-fn validate_spec(mut spec: NetworkSpec) -> Result<NetworkSpec, ApiError> {
+pub fn validate_spec(mut spec: NetworkSpec) -> Result<NetworkSpec, ApiError> {
     let name = spec.annotations.as_ref().map_or("", |a| &a.name).to_owned();
     name::validate_network(&name).map_err(|e| ApiError::Invalid(e.to_string()))?;
     if name::is_predefined_network(&name) {
@@ -253,11 +265,15 @@ fn check_mtu(name: &str, spec: &NetworkSpec, value: &str) -> Result<(), ApiError
     }
 }
 
+/// Returns the MTU in the driver options of a validated spec.
+pub fn configured_mtu(spec: &NetworkSpec) -> Option<u32> {
+    spec.driver_opts.get("mtu").or_else(|| spec.driver_opts.get(DOCKER_MTU_OPTION))?.parse().ok()
+}
+
 /// Rejects an MTU that no node's underlay can carry. The check is skipped if any node has not reported its MTU.
 fn check_underlay_mtu(view: &View, new: &Network) -> Result<(), ApiError> {
     let spec = new.spec.clone().unwrap_or_default();
-    let mtu = spec.driver_opts.get("mtu").or_else(|| spec.driver_opts.get(DOCKER_MTU_OPTION));
-    let Some(mtu) = mtu.and_then(|value| value.parse::<u32>().ok()) else { return Ok(()) };
+    let Some(mtu) = configured_mtu(&spec) else { return Ok(()) };
     let (encapsulation, overhead) = spec.encapsulation();
     let underlay_mtus =
         view.all::<Node>().map(|n| n.description.as_ref().map_or(0, |d| d.data_path_mtu));

@@ -40,6 +40,14 @@ pub fn check_readable<T: Stored>(client: Option<&ApiClient>, object: &T) -> Resu
     restricted_client(client).map_or(Ok(()), |client| check_access(client, object))
 }
 
+/// Denies a request on a stack that `client` may not change, even if the request would write nothing.
+pub fn check_stack(client: Option<&ApiClient>, stack: &str) -> Result<(), ApiError> {
+    match client.filter(|client| !client.may_change(stack)) {
+        Some(client) => Err(out_of_scope(client, &format!("stack {stack} is out of scope"))),
+        None => Ok(()),
+    }
+}
+
 /// Returns the client unless it is an admin.
 pub fn restricted_client(client: Option<&ApiClient>) -> Option<&ApiClient> {
     client.filter(|client| client.role() != ClientRole::Admin)
@@ -108,6 +116,12 @@ impl<'a> OperatorAuthorizer<'a> {
             self.check_object(before, after, |c| {
                 grant::restricted_config_setting(c.spec.as_ref()?)
             })?;
+        }
+        for (before, after) in tx.changes::<Stack>() {
+            before
+                .into_iter()
+                .chain(after)
+                .try_for_each(|stack| check_access(self.client, stack))?;
         }
         for (before, after) in tx.changes::<Task>() {
             after.map_or(Ok(()), |after| self.check_task(before, after))?;

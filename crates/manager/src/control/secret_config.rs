@@ -3,7 +3,7 @@
 
 use swarm_api::feature_gate::TEMPLATE_DRIVER;
 use swarm_api::{Annotations, Config, Secret, ServiceSpec, Version, limits, name, template};
-use swarm_raft_store::View;
+use swarm_raft_store::{Transaction, View};
 
 use super::context::{ControlContext, Updatable};
 use super::{in_use, operator};
@@ -87,18 +87,20 @@ pub async fn create<T: SecretOrConfig>(
     let id = context.nth_new_id(0);
     let new = build(id.clone());
     validate(&new)?;
-    context
-        .write_idempotent(|tx| {
-            if !new.template_driver().is_empty() {
-                require_support(tx.view(), std::iter::once(&TEMPLATE_DRIVER))?;
-            }
-            Ok(tx.create(new.clone())?)
-        })
-        .await?;
+    context.write_idempotent(|tx| create_one(tx, new.clone())).await?;
     context.read_back(&id)
 }
 
-fn validate<T: SecretOrConfig>(new: &T) -> Result<(), ApiError> {
+/// Stores an object that has passed [`validate`].
+pub fn create_one<T: SecretOrConfig>(tx: &mut Transaction, new: T) -> Result<(), ApiError> {
+    if !new.template_driver().is_empty() {
+        require_support(tx.view(), std::iter::once(&TEMPLATE_DRIVER))?;
+    }
+    Ok(tx.create(new)?)
+}
+
+/// Validates the name and data of a new object.
+pub fn validate<T: SecretOrConfig>(new: &T) -> Result<(), ApiError> {
     let missing = || ApiError::Invalid(format!("{} name must be provided", T::NOUN));
     let (annotations, data) = new.annotations_and_data().ok_or_else(missing)?;
     name::validate_secret_or_config(&annotations.name)
@@ -140,14 +142,7 @@ pub async fn update<T: SecretOrConfig>(
             let stored = tx.view().resolve::<T>(id)?;
             // Comparing the data would let an unauthorized caller guess its content.
             operator::check_readable(context.client.as_ref(), stored)?;
-            let mut new = stored.with_labels_from(&desired).map_err(|differences| {
-                ApiError::Invalid(format!(
-                    "{} {}: only updates to labels are allowed; cannot change {}",
-                    T::NOUN,
-                    stored.name(),
-                    differences.join(" and ")
-                ))
-            })?;
+            let mut new = relabel(stored, &desired)?;
             context.set_expected_version(tx.view(), &mut new, version);
             let id = new.id().to_owned();
             tx.update(new)?;
@@ -156,23 +151,40 @@ pub async fn update<T: SecretOrConfig>(
         .await
 }
 
+/// Returns `stored` with the labels of `desired`. Fails if any other field differs.
+pub fn relabel<T: SecretOrConfig>(stored: &T, desired: &T) -> Result<T, ApiError> {
+    stored.with_labels_from(desired).map_err(|differences| {
+        ApiError::Invalid(format!(
+            "{} {}: only updates to labels are allowed; cannot change {}",
+            T::NOUN,
+            stored.name(),
+            differences.join(" and ")
+        ))
+    })
+}
+
 /// Removes the object unless a service uses it.
 pub async fn remove<T: SecretOrConfig>(
     context: &ControlContext,
     reference: &str,
 ) -> Result<(), ApiError> {
-    let removed = context.write_idempotent(|tx| {
-        let stored = tx.view().resolve::<T>(reference)?;
-        let (id, name) = (stored.id().to_owned(), stored.name().to_owned());
-        let service_names = T::services_using(tx.view(), &id);
-        if !service_names.is_empty() {
-            return Err(ApiError::Conflict(format!(
-                "{} '{name}' is in use by the following service(s): {}",
-                T::NOUN,
-                service_names.join(", ")
-            )));
-        }
-        Ok(tx.remove::<T>(&id)?)
-    });
-    removed.await.map(|_| ())
+    context.write_idempotent(|tx| remove_one::<T>(tx, reference)).await.map(drop)
+}
+
+/// Like [`remove`], within a transaction.
+pub fn remove_one<T: SecretOrConfig>(
+    tx: &mut Transaction,
+    reference: &str,
+) -> Result<(), ApiError> {
+    let stored = tx.view().resolve::<T>(reference)?;
+    let (id, name) = (stored.id().to_owned(), stored.name().to_owned());
+    let service_names = T::services_using(tx.view(), &id);
+    if !service_names.is_empty() {
+        return Err(ApiError::Conflict(format!(
+            "{} '{name}' is in use by the following service(s): {}",
+            T::NOUN,
+            service_names.join(", ")
+        )));
+    }
+    Ok(tx.remove::<T>(&id)?)
 }

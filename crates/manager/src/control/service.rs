@@ -17,11 +17,12 @@ use crate::reconcile;
 use crate::reconcile::{job, revision};
 
 pub(super) mod batch;
+pub(super) mod declarative;
 mod image_access;
-mod ports;
+pub(super) mod ports;
 mod resolve;
 mod validate;
-mod warnings;
+pub(super) mod warnings;
 
 pub async fn create(
     context: &ControlContext,
@@ -246,21 +247,6 @@ impl ServiceUpdate {
     }
 }
 
-/// Returns the IDs of services that already match their updates.
-pub fn unchanged_ids(
-    context: &ControlContext,
-    view: &View,
-    updates: &[UpdateServiceRequest],
-) -> Result<Vec<String>, ApiError> {
-    let mut unchanged = Vec::new();
-    for request in updates {
-        if ServiceUpdate::from_request(request.clone())?.is_noop(context, view)? {
-            unchanged.push(request.service_id.clone());
-        }
-    }
-    Ok(unchanged)
-}
-
 /// Rejects host access if the cluster forbids it.
 fn check_host_access(view: &View, service: &Service) -> Result<(), ApiError> {
     let task = service.spec.as_ref().and_then(|spec| spec.task.as_ref());
@@ -296,7 +282,8 @@ pub async fn remove(
     Ok(RemoveServiceResponse {})
 }
 
-fn remove_one(tx: &mut Transaction, reference: &str) -> Result<(), ApiError> {
+/// Removes a service within a transaction.
+pub(super) fn remove_one(tx: &mut Transaction, reference: &str) -> Result<(), ApiError> {
     let id = tx.view().resolve::<Service>(reference)?.id.clone();
     Ok(tx.remove::<Service>(&id)?)
 }

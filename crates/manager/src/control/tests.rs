@@ -1,6 +1,7 @@
 use std::time::{Duration, SystemTime};
 
 use swarm_api::object::Stored;
+use swarm_api::stack;
 use swarm_raft_store::{StoreError, Transaction};
 
 use super::*;
@@ -19,6 +20,7 @@ mod operators;
 mod placement;
 mod requests;
 mod services;
+mod stacks;
 
 /// Returns a context for a swarm with a cluster object and an ingress network.
 async fn test_context() -> ControlContext {

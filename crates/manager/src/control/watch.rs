@@ -116,15 +116,17 @@ fn to_store_selector(requested: WatchSelector) -> Selector {
     Selector { kind, id, service_id, node_id, ..Selector::default() }
 }
 
-/// Converts a change to an event. Returns `None` for audit batches hidden from the client, and for networks already
-/// reported as removed.
+/// Converts a change to an event. Returns `None` for audit batches and stack manifests, which only admins may watch, and
+/// for networks already reported as removed.
 fn to_watch_event(
     change: &Change,
     include_previous: bool,
     client: Option<&ApiClient>,
 ) -> Option<WatchEvent> {
     let is_admin = client.is_none_or(|client| client.role() == ClientRole::Admin);
-    if !is_admin && change.object::<AuditBatch>().is_some() {
+    let is_admin_only =
+        change.object::<AuditBatch>().is_some() || change.object::<StackManifest>().is_some();
+    if !is_admin && is_admin_only {
         return None;
     }
     let is_removed = |network: &Network| network.pending_delete;

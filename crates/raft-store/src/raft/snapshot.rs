@@ -22,6 +22,7 @@ use super::{LogId, SnapshotMeta};
 use crate::disk::platform::{Platform, with_path};
 use crate::disk::seal::{RecordError, Sealer};
 use crate::tables::object;
+use crate::tables::object::KIND_COUNT;
 use crate::tables::state::State;
 use swarm_api::{Kind, Object};
 
@@ -38,7 +39,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// For other errors, the delay grows with each attempt up to this multiple of [`RETRY_DELAY`].
 const MAX_BACKOFF_FACTOR: u32 = 60;
 
-const KINDS: [Kind; 8] = [
+const KINDS: [Kind; KIND_COUNT - 1] = [
     Kind::Node,
     Kind::Service,
     Kind::Task,
@@ -47,6 +48,8 @@ const KINDS: [Kind; 8] = [
     Kind::Config,
     Kind::Cluster,
     Kind::AuditBatch,
+    Kind::Stack,
+    Kind::StackManifest,
 ];
 
 /// Returns the number of items in a snapshot of `state`.

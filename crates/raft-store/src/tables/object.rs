@@ -2,17 +2,18 @@
 
 use swarm_api::object::Stored;
 use swarm_api::{
-    AuditBatch, Cluster, Config, Kind, Meta, Network, Node, Object, Secret, Service, Task,
+    AuditBatch, Cluster, Config, Kind, Meta, Network, Node, Object, Secret, Service, Stack,
+    StackManifest, Task,
 };
 
 /// Number of kinds including `Unknown`, used to size arrays indexed by kind.
-pub(crate) const KIND_COUNT: usize = 9;
+pub(crate) const KIND_COUNT: usize = 11;
 
 // Check tasks first, because they are the most common objects.
 macro_rules! dispatch {
     ($value:expr, $default:expr, $inner:ident => $body:expr) => {
         dispatch!($value, $default, $inner => $body,
-            Task, Node, Service, Network, Secret, Config, Cluster, AuditBatch)
+            Task, Node, Service, Network, Secret, Config, Cluster, AuditBatch, Stack, StackManifest)
     };
     ($value:expr, $default:expr, $inner:ident => $body:expr, $($type:ident),*) => {
         $(if let Some($inner) = $type::from_object($value) { $body } else)* { $default }
@@ -58,7 +59,7 @@ pub(crate) fn set_meta(object: &mut Object, meta: Meta) {
             })*
         };
     }
-    set!(Task, Node, Service, Network, Secret, Config, Cluster, AuditBatch);
+    set!(Task, Node, Service, Network, Secret, Config, Cluster, AuditBatch, Stack, StackManifest);
 }
 
 /// Returns the human-readable name of a kind.
@@ -73,5 +74,7 @@ pub(crate) fn kind_name(kind: Kind) -> &'static str {
         Kind::Config => Config::NOUN,
         Kind::Cluster => Cluster::NOUN,
         Kind::AuditBatch => AuditBatch::NOUN,
+        Kind::Stack => Stack::NOUN,
+        Kind::StackManifest => StackManifest::NOUN,
     }
 }

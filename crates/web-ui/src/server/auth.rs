@@ -102,7 +102,9 @@ fn key_from_query(query: Option<&str>) -> Option<&str> {
 /// Returns whether the session cookie is sufficient to `GET` a path. Browsers send no page key when they navigate, so
 /// these pages show the cluster state, but no specs, logs or audit events.
 fn allows_cookie_only(path: &str) -> bool {
-    View::from_path(path).is_some() || ["/usage", "/deploy", "/live"].contains(&path)
+    View::from_path(path).is_some()
+        || path.starts_with("/stack/")
+        || ["/usage", "/deploy", "/live"].contains(&path)
 }
 
 /// Returns the value of a cookie.

@@ -74,6 +74,8 @@ async fn cookie_without_page_key_grants_read_only_access() {
     let upgrade = "Connection: Upgrade\r\nUpgrade: websocket\r\n";
     for (method, path, extra, is_denied) in [
         ("GET", "/deploy", "", false),
+        ("GET", "/stack/shop", "", false),
+        ("GET", "/panel/revisions/shop", "", true),
         ("GET", "/panel/audit", "", true),
         ("GET", "/panel/settings/web", "", true),
         ("GET", "/log?service=web", "", true),

@@ -38,7 +38,8 @@ pub fn render(cluster: &ClusterState) -> PageContent {
         let table = html! {
             section.stack #(id) {
                 h2 {
-                    @if name.is_empty() { "No stack" } @else { (name) }
+                    @if name.is_empty() { "No stack" }
+                    @else { a href={ "/stack/" (name) } { (name) } }
                     " " small { (pluralize(services.len(), "service")) }
                     @if let Some(quota) = cluster.quotas.get(name) {
                         " " small { (quota_usage(quota)) }

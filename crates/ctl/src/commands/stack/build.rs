@@ -2,7 +2,7 @@
 //! otherwise other nodes fetch them from this node.
 
 use anyhow::{Context, Result};
-use swarm_api::ServiceSpec;
+use swarm_api::ServiceDeclaration;
 use swarm_client::engine::Engine;
 use swarm_compose::{IMAGE_LABEL, Stack, StackBuild};
 
@@ -13,17 +13,18 @@ use crate::json_progress::ProgressOutput;
 use crate::output;
 use crate::registry_auth::RegistryRef;
 
-/// Builds each service that has a `build` section and pins the result in `specs`, which must be in the order of
+/// Builds each service that has a `build` section and pins the result in `declarations`, which must be in the order of
 /// `stack.services`.
 pub async fn build_images(
     client: &Client,
     stack: &Stack,
-    specs: &mut [ServiceSpec],
+    declarations: &mut [ServiceDeclaration],
     quiet: bool,
 ) -> Result<()> {
     let output_mode = if quiet { ProgressOutput::Quiet } else { ProgressOutput::Stdout };
-    for (service, spec) in stack.services.iter().zip(specs) {
+    for (service, declaration) in stack.services.iter().zip(declarations) {
         let Some(build) = &service.build else { continue };
+        let spec = declaration.spec.get_or_insert_default();
         let image = image_mut(spec).clone();
         let push_ref =
             RegistryRef::in_cluster_registry(client, &image).await?.map(|push_ref| push_ref.0);

@@ -4,20 +4,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anyhow::{Error, Result, bail};
+use anyhow::{Error, Result, anyhow, bail};
 use clap::Args;
-use swarm_api::object::Stored;
-use swarm_api::{
-    ListConfigsRequest, ListNetworksRequest, ListNodesRequest, ListSecretsRequest,
-    ListTasksRequest, RemoveConfigRequest, RemoveNetworkRequest, RemoveSecretRequest,
-    RemoveServiceRequest, Task, time,
-};
+use swarm_api::{ListNodesRequest, ListTasksRequest, RemoveStackRequest, Task, time};
 use tokio::time::{Instant, sleep};
 
-use super::{list_stack_services, stack_filter, stack_name, validate_name};
+use super::change::format_action;
+use super::{list_stack_services, validate_name};
 use crate::client::{Client, call};
 use crate::error::{is_not_found, join_errors};
-use crate::natural_sort::natural_cmp;
 use crate::output;
 use crate::task_list::hostnames;
 
@@ -59,23 +54,20 @@ impl RmFlags {
     }
 
     async fn remove_stack(&self, client: &Client, stack: &str) -> Result<()> {
-        let mut errors = Vec::new();
-        let mut services = list_stack_services(client, stack).await?;
-        services.sort_by(|a, b| natural_cmp(a.spec_name(), b.spec_name()));
-        for service in &services {
-            output::line(format_args!("Removing service {}", service.spec_name()))?;
-            let request = RemoveServiceRequest { service: service.id.clone() };
-            collect_error(&mut errors, call!(client, remove_service, request));
-        }
-        let any_removed =
-            remove_resources(client, stack, &mut errors).await? || !services.is_empty();
-        if !any_removed && errors.is_empty() {
-            output::diagnostic(format_args!("Nothing found in stack: {stack}"));
-        }
-        if !errors.is_empty() {
-            errors
-                .insert(0, anyhow::anyhow!("failed to remove some resources from stack: {stack}"));
-            return join_errors(errors);
+        let services = list_stack_services(client, stack).await?;
+        let request = RemoveStackRequest { stack: stack.to_owned() };
+        let response = match call!(client, remove_stack, request) {
+            Err(error) if is_not_found(&error) => {
+                output::diagnostic(format_args!("Nothing found in stack: {stack}"));
+                return Ok(());
+            }
+            response => response?,
+        };
+        response.changes.iter().try_for_each(|change| output::line(format_action(change)))?;
+        if !response.errors.is_empty() {
+            let summary = anyhow!("failed to remove some resources from stack: {stack}");
+            let errors = response.errors.into_iter().map(Error::msg);
+            return join_errors(std::iter::once(summary).chain(errors).collect());
         }
         let ids: Vec<String> = services.into_iter().map(|s| s.id).collect();
         if ids.is_empty() || self.detach.unwrap_or(false) {
@@ -151,44 +143,6 @@ async fn node_names(client: &Client, tasks: &[Task]) -> Result<String> {
     let ids: BTreeSet<&String> = tasks.iter().map(|task| &task.node_id).collect();
     let labels = ids.into_iter().map(|id| names.get(id).unwrap_or(id).as_str());
     Ok(labels.collect::<Vec<_>>().join(", "))
-}
-
-/// Removes the stack's secrets, configs and networks. Returns whether any existed.
-async fn remove_resources(client: &Client, stack: &str, errors: &mut Vec<Error>) -> Result<bool> {
-    let mut any_removed = false;
-    let request = ListSecretsRequest { filters: stack_filter(stack) };
-    let secrets = call!(client, list_secrets, request)?.secrets;
-    for secret in secrets.iter().filter(|s| stack_name(*s) == Some(stack)) {
-        output::line(format_args!("Removing secret {}", secret.name()))?;
-        let request = RemoveSecretRequest { secret: secret.id.clone() };
-        collect_error(errors, call!(client, remove_secret, request));
-        any_removed = true;
-    }
-    let request = ListConfigsRequest { filters: stack_filter(stack) };
-    let configs = call!(client, list_configs, request)?.configs;
-    for config in configs.iter().filter(|c| stack_name(*c) == Some(stack)) {
-        output::line(format_args!("Removing config {}", config.name()))?;
-        let request = RemoveConfigRequest { config: config.id.clone() };
-        collect_error(errors, call!(client, remove_config, request));
-        any_removed = true;
-    }
-    let request = ListNetworksRequest { filters: stack_filter(stack) };
-    let networks = call!(client, list_networks, request)?.networks;
-    for network in networks.iter().filter(|n| stack_name(*n) == Some(stack)) {
-        output::line(format_args!("Removing network {}", network.name()))?;
-        let request = RemoveNetworkRequest { network: network.id.clone() };
-        collect_error(errors, call!(client, remove_network, request));
-        any_removed = true;
-    }
-    Ok(any_removed)
-}
-
-/// Collects the error of `result`, ignoring "not found".
-fn collect_error<T>(errors: &mut Vec<Error>, result: Result<T>) {
-    match result {
-        Err(error) if !is_not_found(&error) => errors.push(error),
-        _ => {}
-    }
 }
 
 #[cfg(test)]

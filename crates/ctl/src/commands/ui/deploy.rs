@@ -1,80 +1,79 @@
-//! Deploys a Compose file from the web UI by running `swarmctl stack deploy --isolated`.
+//! Deploys a Compose file from the web UI.
 //!
-//! The file is untrusted. The loader denies it local files and variables; the subprocess also has a minimal environment and
-//! resource limits, because a small file can expand to a very large stack.
+//! The file is untrusted. The loader denies it local files and variables, and runs in a subprocess with an empty environment
+//! and resource limits, because a small file can expand to a very large stack. The subprocess does not contact the cluster.
 
 use std::os::unix::process::ExitStatusExt;
-use std::process::{Output, Stdio};
+use std::process::Stdio;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
+use prost::Message;
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
+use swarm_api::{ApplyStackRequest, StackSpec};
+use swarm_client::stack::StackChange;
 use swarm_web_ui::{DeployFuture, Deployer, Deployment};
 use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
 
-/// Environment variables required to locate and connect to the cluster.
-const INHERITED_ENV: [&str; 10] = [
-    "DOCKER_CERT_PATH",
-    "DOCKER_HOST",
-    "HOME",
-    "PATH",
-    "SSH_AUTH_SOCK",
-    "SWARM_CERT_PATH",
-    "SWARM_CONFIG",
-    "SWARM_CONTEXT",
-    "SWARM_HOST",
-    "XDG_CONFIG_HOME",
-];
-/// Environment variables that Docker credential helpers require to resolve private images.
-const REGISTRY_ENV: [&str; 3] = ["DBUS_SESSION_BUS_ADDRESS", "DOCKER_CONFIG", "XDG_RUNTIME_DIR"];
+use crate::client::Client;
+use crate::commands::stack::change::submit;
+use crate::commands::stack::images::{ResolveImage, pin_images};
+use crate::target::DaemonTarget;
+
 /// Memory limit of the subprocess.
 const MAX_MEMORY_BYTES: u64 = 1 << 30;
 /// CPU time limit of the subprocess.
 const MAX_CPU_SECONDS: u64 = 60;
 
-/// Deploys stacks in a subprocess.
-pub struct SubprocessDeployer {
-    /// The arguments that select the cluster.
-    pub target_args: Vec<String>,
+/// Deploys stacks with the permissions and registry credentials of the local user.
+pub struct StackDeployer {
+    /// The cluster to deploy to.
+    pub target: DaemonTarget,
 }
 
-impl Deployer for SubprocessDeployer {
+impl Deployer for StackDeployer {
     fn deploy(&self, deployment: Deployment) -> DeployFuture {
-        let target_args = self.target_args.clone();
-        Box::pin(async move {
-            let output =
-                run_deploy(target_args, &deployment).await.map_err(|error| format!("{error:#}"))?;
-            let text =
-                String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-            match output.status.signal() {
-                None if output.status.success() => Ok(text),
-                None => Err(text),
-                Some(signal) => Err(format!(
-                    "{text}the deployment was terminated by signal {signal}; its limits are {} MiB \
-                     of memory and {MAX_CPU_SECONDS} s of CPU time",
-                    MAX_MEMORY_BYTES >> 20
-                )),
-            }
-        })
+        let target = self.target.clone();
+        Box::pin(async move { deploy(&target, &deployment).await.map_err(|e| format!("{e:#}")) })
     }
 }
 
-async fn run_deploy(target_args: Vec<String>, deployment: &Deployment) -> Result<Output> {
+/// Returns a description of the changes, followed by warnings. The UI displays the progress separately.
+async fn deploy(target: &DaemonTarget, deployment: &Deployment) -> Result<String> {
+    let (mut spec, mut warnings) = convert(deployment).await?;
+    let client = Client::connect(target).await?;
+    for image in pin_images(&client, &mut spec, ResolveImage::Always).await? {
+        warnings += &format!("warning: image {image} could not be pinned to a digest\n");
+    }
+    let request = ApplyStackRequest { spec: Some(spec), prune: deployment.prune };
+    let (text, result) =
+        submit(&client, StackChange::Deploy(request), deployment.is_dry_run()).await?;
+    warnings.extend(result.warnings.iter().map(|warning| format!("warning: {warning}\n")));
+    Ok(text + &warnings)
+}
+
+/// Converts the Compose file in a subprocess. Returns the spec and the warnings.
+async fn convert(deployment: &Deployment) -> Result<(StackSpec, String)> {
     let mut command = Command::new(std::env::current_exe()?);
-    let inherited = INHERITED_ENV.into_iter().chain(REGISTRY_ENV);
-    command.env_clear().envs(inherited.filter_map(|name| Some((name, std::env::var_os(name)?))));
-    command.args(target_args).args(["stack", "deploy", "--isolated", "--compose-file=-"]);
-    // Detach, because the UI displays the progress separately.
-    command.arg(if deployment.is_dry_run() { "--dry-run" } else { "--detach=true" });
-    command.args(deployment.prune.then_some("--prune")).args(["--", &deployment.stack]);
+    command.env_clear().args(["stack", "convert", "--", &deployment.stack]);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
-    let mut child = command.spawn().context("failed to run swarmctl stack deploy")?;
+    let mut child = command.spawn().context("failed to start the Compose file conversion")?;
     // The child blocks on stdin, so the limits apply before it parses any input.
-    set_limits(&child).context("failed to set resource limits for swarmctl stack deploy")?;
+    set_limits(&child).context("failed to set resource limits for the Compose file conversion")?;
     if let Some(mut input) = child.stdin.take() {
         input.write_all(deployment.file.as_bytes()).await?;
     }
-    Ok(child.wait_with_output().await?)
+    let output = child.wait_with_output().await?;
+    let diagnostics = String::from_utf8_lossy(&output.stderr).into_owned();
+    match output.status.signal() {
+        None if output.status.success() => Ok((StackSpec::decode(&*output.stdout)?, diagnostics)),
+        None => bail!(diagnostics),
+        Some(signal) => bail!(
+            "{diagnostics}the Compose file conversion was terminated by signal {signal}; its \
+             limits are {} MiB of memory and {MAX_CPU_SECONDS} s of CPU time",
+            MAX_MEMORY_BYTES >> 20
+        ),
+    }
 }
 
 fn set_limits(child: &Child) -> Result<()> {

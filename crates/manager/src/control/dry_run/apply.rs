@@ -2,9 +2,10 @@
 
 use swarm_api::simulate_change_request::Change;
 use swarm_api::*;
+use swarm_raft_store::View;
 
 use crate::control::context::ControlContext;
-use crate::control::{config, network, secret, service};
+use crate::control::{service, stack};
 use crate::error::ApiError;
 
 /// Services or node affected by a change.
@@ -16,13 +17,13 @@ pub enum Affected {
 /// Result of applying a change.
 pub struct ApplyResult {
     pub affected: Affected,
-    /// For a batch, the IDs of services that already match the requested spec.
-    pub unchanged_services: Vec<String>,
+    /// Set for a stack deployment or rollback.
+    pub stack: Option<StackResult>,
 }
 
 impl From<Affected> for ApplyResult {
     fn from(affected: Affected) -> Self {
-        Self { affected, unchanged_services: Vec::new() }
+        Self { affected, stack: None }
     }
 }
 
@@ -33,6 +34,7 @@ pub fn require_change(change: Option<Change>) -> Result<Change, ApiError> {
 
 /// Applies `change` to the simulated cluster in `context`.
 pub async fn apply(context: &ControlContext, change: Change) -> Result<ApplyResult, ApiError> {
+    let before = context.store.view();
     match change {
         Change::Batch(batch) => {
             let changes = batch.changes.into_iter().map(|request| require_change(request.change));
@@ -51,58 +53,46 @@ pub async fn apply(context: &ControlContext, change: Change) -> Result<ApplyResu
             });
             Ok(Affected::Node(id.await?).into())
         }
-        change => {
-            let service = apply_one(context, change).await?;
-            Ok(Affected::Services(service.into_iter().collect()).into())
+        Change::ApplyStack(request) => {
+            Ok(stack_result(context, &before, stack::apply(context, request).await?.result))
+        }
+        Change::RollbackStack(request) => {
+            Ok(stack_result(context, &before, stack::roll_back(context, request).await?.result))
+        }
+        Change::CreateService(_) | Change::UpdateService(_) => {
+            apply_batch(context, vec![change]).await
         }
     }
 }
 
-/// Applies network, secret and config changes first, then all service changes in one batch.
+/// Applies service changes in one transaction.
 async fn apply_batch(
     context: &ControlContext,
     changes: Vec<Change>,
 ) -> Result<ApplyResult, ApiError> {
-    service::batch::check_count(context.client.as_ref(), changes.len())?;
     let mut batch = BatchUpdateServicesRequest::default();
     for change in changes {
         match change {
             Change::CreateService(request) => batch.creations.push(request),
             Change::UpdateService(request) => batch.updates.push(request),
-            Change::RemoveService(request) => batch.removals.push(request),
-            other => drop(apply_one(context, other).await?),
+            _ => {
+                return Err(ApiError::Invalid(
+                    "a batch can only create and update services".into(),
+                ));
+            }
         }
     }
-    let view = context.store.view();
-    let removed_ids =
-        batch.removals.iter().map(|r| Ok(view.resolve::<Service>(&r.service)?.id.clone()));
-    let mut ids = removed_ids.collect::<Result<Vec<_>, ApiError>>()?;
-    let unchanged_services = service::unchanged_ids(context, &view, &batch.updates)?;
     let changed = service::batch_update(context, batch).await?.services;
-    ids.extend(changed.into_iter().map(|service| service.id));
-    Ok(ApplyResult { affected: Affected::Services(ids), unchanged_services })
+    Ok(Affected::Services(changed.into_iter().map(|service| service.id).collect()).into())
 }
 
-/// Applies a single change and returns the ID of the affected service, if any.
-async fn apply_one(context: &ControlContext, change: Change) -> Result<Option<String>, ApiError> {
-    let service = match change {
-        Change::CreateService(request) => service::create(context, request).await?.service,
-        Change::UpdateService(request) => service::update(context, request).await?.service,
-        Change::RemoveService(request) => {
-            let service = context.store.view().resolve::<Service>(&request.service)?.clone();
-            service::remove(context, request).await?;
-            Some(service)
-        }
-        Change::CreateNetwork(request) => network::create(context, request).await.map(|_| None)?,
-        Change::CreateSecret(request) => secret::create(context, request).await.map(|_| None)?,
-        Change::UpdateSecret(request) => secret::update(context, request).await.map(|_| None)?,
-        Change::CreateConfig(request) => config::create(context, request).await.map(|_| None)?,
-        Change::UpdateConfig(request) => config::update(context, request).await.map(|_| None)?,
-        Change::NodeDown(_) | Change::Batch(_) => {
-            return Err(ApiError::Invalid(
-                "a node failure cannot be simulated together with other changes".into(),
-            ));
-        }
-    };
-    Ok(service.map(|service| service.id))
+fn stack_result(
+    context: &ControlContext,
+    before: &View,
+    stack: Option<StackResult>,
+) -> ApplyResult {
+    let after = context.store.view();
+    let changed = after.changes_since::<Service>(before).filter_map(|(old, new)| old.or(new));
+    let affected = Affected::Services(changed.map(|service| service.id.clone()).collect());
+    ApplyResult { affected, stack }
 }

@@ -16,6 +16,16 @@ pub fn stack_name<T: Stored>(object: &T) -> &str {
     stack.map_or("", String::as_str)
 }
 
+/// Returns the objects of kind `T` that belong to `stack`.
+pub fn members<'v, T: Stored>(view: &'v View, stack: &str) -> impl Iterator<Item = &'v T> {
+    view.all::<T>().filter(move |object| stack_name(*object) == stack)
+}
+
+/// Returns whether any service, network, secret or config belongs to `stack`.
+pub fn has_members(view: &View, stack: &str) -> bool {
+    StackMember::all(view).any(|member| member.stack == stack)
+}
+
 /// Returns the stacks that are assigned to operators.
 pub fn assigned_stacks(cluster: Option<&Cluster>) -> BTreeSet<&str> {
     let clients = cluster.into_iter().flat_map(|cluster| &cluster.api_clients);

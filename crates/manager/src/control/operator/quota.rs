@@ -83,6 +83,7 @@ impl<'a> Quotas<'a> {
         self.add_usage(&mut totals, self.view.all::<Network>());
         self.add_usage(&mut totals, self.view.all::<Secret>());
         self.add_usage(&mut totals, self.view.all::<Config>());
+        self.add_usage(&mut totals, self.view.all::<StackManifest>());
         totals
     }
 
@@ -106,6 +107,7 @@ pub fn check(tx: &Transaction) -> Result<(), ApiError> {
     quotas.add_changes::<Network>(tx, &mut changed_usage);
     quotas.add_changes::<Secret>(tx, &mut changed_usage);
     quotas.add_changes::<Config>(tx, &mut changed_usage);
+    quotas.add_changes::<StackManifest>(tx, &mut changed_usage);
     // Replacing tasks can increase the number of tasks that are still stopping.
     let replaces_tasks = tx.changes::<Service>().any(|(before, after)| {
         before.zip(after).is_some_and(|(before, after)| before.spec_version != after.spec_version)

@@ -68,6 +68,15 @@ impl QuotaUsage for Config {
     }
 }
 
+/// A revision counts toward the size limit, but not as an object.
+impl QuotaUsage for StackManifest {
+    fn usage(&self, _: &View) -> Usage {
+        let mut usage = Usage::from_spec(Some(self));
+        usage.amounts.objects = None;
+        usage
+    }
+}
+
 impl QuotaUsage for Network {
     fn usage(&self, _: &View) -> Usage {
         if self.pending_delete { Usage::default() } else { Usage::from_spec(self.spec.as_ref()) }

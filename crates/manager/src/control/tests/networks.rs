@@ -223,7 +223,8 @@ async fn subnets_can_expand_but_not_shrink() {
     }
     let error =
         update_network(&context, "front", |s| s.internal = true).await.unwrap_err().to_string();
-    assert_eq!(error, "network front: only label updates and subnet expansion are allowed");
+    let expected = "only label updates and subnet expansion are allowed; cannot change internal";
+    assert_eq!(error, format!("network front: {expected}"));
     let labeled = update_network(&context, "front", |s| {
         s.annotations.as_mut().unwrap().labels.insert("a".into(), "b".into());
     });

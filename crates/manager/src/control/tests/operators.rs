@@ -9,7 +9,7 @@ use super::services::{spec, spec_with_port, update_request};
 use super::*;
 
 /// Returns contexts for root and for an operator with the given stacks.
-async fn root_and_operator(stacks: &[&str]) -> (ControlContext, ControlContext) {
+pub async fn root_and_operator(stacks: &[&str]) -> (ControlContext, ControlContext) {
     let root = test_context().await;
     let client = ApiClient {
         name: "ci".into(),

@@ -135,19 +135,12 @@ async fn dry_run_node_failure_reports_rescheduling() {
 }
 
 #[tokio::test]
-async fn dry_run_batch_is_ordered_and_atomic() {
+async fn dry_run_batch_is_atomic() {
     use simulate_change_request::Change;
     let context = context_with_nodes(&[("n1", 100 << 20)]).await;
     let wrapped = |change| SimulateChangeRequest { change: Some(change), validate_only: false };
-    let network = NetworkSpec { annotations: annotations("front"), ..NetworkSpec::default() };
-    let network = CreateNetworkRequest { spec: Some(network) };
-    let mut web = spec("web");
-    let target = "front".to_owned();
-    web.task.as_mut().unwrap().networks =
-        vec![NetworkAttachmentConfig { target, ..Default::default() }];
-    let web = CreateServiceRequest { spec: Some(web), ..Default::default() };
-    let mut changes =
-        vec![wrapped(Change::CreateNetwork(network)), wrapped(Change::CreateService(web))];
+    let web = CreateServiceRequest { spec: Some(spec("web")), ..Default::default() };
+    let mut changes = vec![wrapped(Change::CreateService(web))];
     let response =
         simulate(&context, Change::Batch(SimulatedChanges { changes: changes.clone() })).await;
     assert_eq!(placements(&response), [("web.1", "", "n1-host")]);
@@ -160,7 +153,7 @@ async fn dry_run_batch_is_ordered_and_atomic() {
     let request = SimulateChangeRequest { change, validate_only: true };
     let error = dry_run::simulate(&context, request).await.unwrap_err().to_string();
     assert!(error.starts_with("service job: invalid schedule \"61 * * * *\""), "{error}");
-    assert!(context.store.view().by_name::<Network>("front").is_none());
+    assert!(context.store.view().by_name::<Service>("web").is_none());
 }
 
 #[tokio::test]

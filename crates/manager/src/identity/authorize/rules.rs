@@ -67,12 +67,12 @@ const RULES: &[Rule] = &[
 const READ_METHODS: &str = "\
     GetCluster ListNodes GetNode ListServices GetService ListTasks GetTask ExplainPlacement \
     ListNetworks GetNetwork GetAddressUsage ListSecrets GetSecret ListConfigs GetConfig \
-    ListStackQuotas";
+    ListStackQuotas ListStacks GetStack DiffStack";
 /// RPCs that also require object-level authorization; see `control::operator`.
 const DEPLOY_METHODS: &str = "\
     CreateService UpdateService RemoveService BatchUpdateServices ConnectTask DisconnectTask \
     CreateNetwork UpdateNetwork RemoveNetwork CreateSecret UpdateSecret \
-    RemoveSecret CreateConfig UpdateConfig RemoveConfig";
+    RemoveSecret CreateConfig UpdateConfig RemoveConfig ApplyStack RollbackStack RemoveStack";
 const ADMIN_METHODS: &str = "\
     UpdateCluster GetUnlockKey GetRecoveryKey RotateRootCa CreateApiClient RemoveApiClient \
     GetRegistry SetRegistry UpdateNode RemoveNode Rebalance SetStackQuota RemoveStackQuota";

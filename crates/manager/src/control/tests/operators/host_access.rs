@@ -42,9 +42,12 @@ async fn operator_services_use_private_user_namespace() {
 async fn redeploying_unchanged_spec_is_noop() {
     let (_, ci) = root_and_operator(&["shop"]).await;
     let spec = stack_service("shop_web", "shop");
-    let stored = create_service(&ci, spec.clone()).await.unwrap();
-    let unchanged = service::unchanged_ids(&ci, &ci.store.view(), &[update_request(&stored, spec)]);
-    assert_eq!(unchanged.unwrap(), [stored.id]);
+    create_service(&ci, spec.clone()).await.unwrap();
+    let services = vec![ServiceDeclaration { spec: Some(spec), ..Default::default() }];
+    let spec = Some(StackSpec { name: "shop".into(), services, ..Default::default() });
+    let response =
+        crate::control::stack::apply(&ci, ApplyStackRequest { spec, prune: false }).await;
+    assert_eq!(response.unwrap().result.unwrap().services[0].action, None);
 }
 
 #[tokio::test]

@@ -1,0 +1,90 @@
+//! Submits a deployment or rollback, and formats its result.
+
+use anyhow::Result;
+use clap::Args;
+use swarm_api::{AppliedService, ChangeAction, Kind, ObjectChange, StackResult};
+use swarm_client::stack::StackChange;
+
+use super::diff::format_changes;
+use crate::client::Client;
+use crate::commands::service::print_warnings;
+use crate::progress::{self, TimeoutFlag, WaitTarget};
+use crate::{dry_run, output};
+
+/// Options shared by `stack deploy` and `stack rollback`.
+#[derive(Args, Debug)]
+pub struct ChangeFlags {
+    /// Show the changed fields, task placement and scheduling errors without applying any changes
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Return without waiting for the tasks to converge
+    #[arg(short, long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(value_name = "true|false")]
+    detach: Option<bool>,
+    #[command(flatten)]
+    timeout: TimeoutFlag,
+    /// Suppress progress output
+    #[arg(short, long)]
+    pub quiet: bool,
+}
+
+impl ChangeFlags {
+    /// Submits the change and waits for the services to converge.
+    pub async fn run(self, client: &Client, change: StackChange) -> Result<()> {
+        let (text, result) = submit(client, change, self.dry_run).await?;
+        output::multiline(&text)?;
+        print_warnings(&result.warnings);
+        if self.dry_run || self.detach.unwrap_or(false) || result.services.is_empty() {
+            return Ok(());
+        }
+        let to_target = |service: &AppliedService| match service.action {
+            Some(_) => WaitTarget::converge(&service.id, &service.name),
+            None => WaitTarget::already_running(&service.id, &service.name),
+        };
+        let targets = result.services.iter().map(to_target).collect();
+        progress::wait(client, targets, self.timeout.to_wait_options(self.quiet)).await
+    }
+}
+
+/// Commits or simulates the change. Returns its description and its result.
+pub async fn submit(
+    client: &Client,
+    change: StackChange,
+    is_dry_run: bool,
+) -> Result<(String, StackResult)> {
+    if is_dry_run {
+        let mut response = change.simulate(client).await.map_err(|e| client.convert_error(e))?;
+        let result = response.stack.take().unwrap_or_default();
+        let text = format_changes(&result.changes) + "\n" + &dry_run::format_result(response);
+        return Ok((text, result));
+    }
+    let result = change.commit(client).await.map_err(|error| client.convert_error(error))?;
+    Ok((format_result(&result), result))
+}
+
+/// Formats a committed change in the style of `docker stack deploy`.
+pub fn format_action(change: &ObjectChange) -> String {
+    let verb = match change.action() {
+        ChangeAction::Created => "Creating",
+        ChangeAction::Updated => "Updating",
+        ChangeAction::Removed => "Removing",
+    };
+    format!("{verb} {} {}", change.noun(), change.name)
+}
+
+fn format_result(result: &StackResult) -> String {
+    let is_undeclared = |change: &&ObjectChange| {
+        change.kind() != Kind::Service || change.action() == ChangeAction::Removed
+    };
+    let services = result.services.iter().map(|service| {
+        let AppliedService { id, name, action } = service;
+        match action.map(|_| service.action()) {
+            None => format!("Service {name} is unchanged"),
+            Some(ChangeAction::Created) => format!("Creating service {name}"),
+            Some(_) => format!("Updating service {name} (id: {id})"),
+        }
+    });
+    let lines = result.changes.iter().filter(is_undeclared).map(format_action).chain(services);
+    let revision = format!("The stack is at revision {}", result.revision);
+    lines.chain([revision]).map(|line| line + "\n").collect()
+}

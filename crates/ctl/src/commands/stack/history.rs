@@ -1,0 +1,59 @@
+//! `swarmctl stack history`: lists the revisions available to `stack rollback --to`.
+
+use std::time::SystemTime;
+
+use anyhow::Result;
+use clap::Args;
+use serde_json::json;
+use swarm_api::{GetStackRequest, StackRevision};
+
+use crate::age::format_ago;
+use crate::client::{Client, call};
+use crate::listing::{Column, ListFlags, Listing};
+use crate::output;
+
+const COLUMNS: &[Column] = &[
+    ("REVISION", "Revision"),
+    ("CREATED", "Created"),
+    ("AUTHOR", "Author"),
+    ("ACTION", "Action"),
+    ("CHANGED", "Changed"),
+];
+
+/// Options for `stack history`.
+#[derive(Args, Debug)]
+pub struct HistoryFlags {
+    #[command(flatten)]
+    list: ListFlags,
+    /// Stack name
+    #[arg(value_name = "STACK")]
+    stack: String,
+}
+
+impl HistoryFlags {
+    /// Lists the revisions of the stack, newest first.
+    pub async fn run(self, client: &Client) -> Result<()> {
+        let request = GetStackRequest { stack: self.stack.clone(), revision: 0 };
+        let (stack, now) = (call!(client, get_stack, request)?, SystemTime::now());
+        let to_row = |revision: &StackRevision| {
+            json!({
+                "Revision": revision.number,
+                "Created": format_ago(revision.created_at.as_ref(), now),
+                "Author": revision.author,
+                "Action": revision.action,
+                "Changed": revision.changed,
+            })
+        };
+        let rows = stack.revisions.iter().rev().map(to_row).collect();
+        Listing { columns: COLUMNS, rows, quiet_field: "Revision" }.print(&self.list)?;
+        if let Some(latest) = stack.revisions.last().filter(|_| stack.modified) {
+            output::diagnostic(format_args!(
+                "The stack was modified after revision {number}: see 'swarmctl stack diff --from \
+                 {number} {}'",
+                self.stack,
+                number = latest.number
+            ));
+        }
+        Ok(())
+    }
+}

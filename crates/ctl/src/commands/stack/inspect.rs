@@ -1,0 +1,85 @@
+//! `swarmctl stack inspect`.
+
+use anyhow::Result;
+use clap::Args;
+use serde::Serialize;
+use swarm_api::{ComposeFile, GetStackRequest, GetStackResponse};
+use swarm_docker_types::time::rfc3339;
+
+use super::revision_parser;
+use crate::client::{Client, call};
+use crate::inspect::{self, FormatFlags};
+
+/// Options for `stack inspect`.
+#[derive(Args, Debug)]
+pub struct InspectFlags {
+    /// Revision to show, as listed by 'stack history' (default: the current state)
+    #[arg(long, value_name = "REVISION", value_parser = revision_parser())]
+    revision: Option<u64>,
+    #[command(flatten)]
+    format: FormatFlags,
+    /// Stack names
+    #[arg(value_name = "STACK", required = true)]
+    stacks: Vec<String>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct StackDetails {
+    name: String,
+    revision: u64,
+    author: String,
+    created_at: String,
+    action: String,
+    /// Whether the current objects differ from the latest revision.
+    modified: bool,
+    services: Vec<String>,
+    networks: Vec<String>,
+    secrets: Vec<String>,
+    configs: Vec<String>,
+    sources: Vec<SourceDetails>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct SourceDetails {
+    name: String,
+    text: String,
+}
+
+impl InspectFlags {
+    /// Prints the objects and Compose files of each stack.
+    pub async fn run(self, client: &Client) -> Result<()> {
+        let (mut objects, mut errors) = (Vec::new(), Vec::new());
+        for name in self.stacks {
+            let request =
+                GetStackRequest { stack: name.clone(), revision: self.revision.unwrap_or(0) };
+            match call!(client, get_stack, request) {
+                Ok(stack) => {
+                    objects.push(serde_json::to_value(details(name, stack, self.revision))?)
+                }
+                Err(error) => errors.push(error),
+            }
+        }
+        inspect::print(&objects, errors, &self.format)
+    }
+}
+
+fn details(name: String, stack: GetStackResponse, number: Option<u64>) -> StackDetails {
+    let revision = stack.revisions.into_iter().rfind(|r| number.is_none_or(|n| n == r.number));
+    let revision = revision.unwrap_or_default();
+    let to_source = |ComposeFile { name, text }| SourceDetails { name, text };
+    StackDetails {
+        name,
+        revision: revision.number,
+        author: revision.author,
+        created_at: rfc3339(revision.created_at.as_ref()),
+        action: revision.action,
+        modified: stack.modified,
+        services: stack.services,
+        networks: stack.networks,
+        secrets: stack.secrets,
+        configs: stack.configs,
+        sources: stack.sources.into_iter().map(to_source).collect(),
+    }
+}

@@ -1,0 +1,31 @@
+//! `swarmctl stack rollback`.
+
+use anyhow::Result;
+use clap::Args;
+use swarm_api::RollbackStackRequest;
+use swarm_client::stack::StackChange;
+
+use super::change::ChangeFlags;
+use super::revision_parser;
+use crate::client::Client;
+
+/// Options for `stack rollback`.
+#[derive(Args, Debug)]
+pub struct RollbackFlags {
+    /// Revision to restore, as listed by 'stack history' (default: the previous revision)
+    #[arg(long, value_name = "REVISION", value_parser = revision_parser())]
+    to: Option<u64>,
+    #[command(flatten)]
+    change: ChangeFlags,
+    /// Stack name
+    #[arg(value_name = "STACK")]
+    stack: String,
+}
+
+impl RollbackFlags {
+    /// Restores the revision and waits for the services to converge.
+    pub async fn run(self, client: &Client) -> Result<()> {
+        let request = RollbackStackRequest { stack: self.stack, revision: self.to.unwrap_or(0) };
+        self.change.run(client, StackChange::Rollback(request)).await
+    }
+}

@@ -1,0 +1,42 @@
+//! Removes the revisions of a stack together with its last object. Docker clients remove a stack one object at a time, so
+//! this applies to every transaction.
+
+use std::collections::BTreeSet;
+
+use swarm_api::object::Stored;
+use swarm_api::{Config, Network, Secret, Service, Stack, StackManifest};
+use swarm_raft_store::Transaction;
+
+use crate::control::operator::ownership::{has_members, stack_name};
+use crate::error::ApiError;
+
+/// Removes the revisions of each stack that the transaction has left without objects.
+pub fn remove_orphaned(tx: &mut Transaction) -> Result<(), ApiError> {
+    let stacks = reduced_stacks::<Service>(tx).chain(reduced_stacks::<Network>(tx));
+    let stacks: BTreeSet<String> =
+        stacks.chain(reduced_stacks::<Secret>(tx)).chain(reduced_stacks::<Config>(tx)).collect();
+    for stack in stacks {
+        if tx.view().by_name::<Stack>(&stack).is_some() && !has_members(tx.view(), &stack) {
+            remove(tx, &stack)?;
+        }
+    }
+    Ok(())
+}
+
+/// Removes the revisions of `stack`, if it has any.
+pub fn remove(tx: &mut Transaction, stack: &str) -> Result<(), ApiError> {
+    let Some(stored) = tx.view().by_name::<Stack>(stack).cloned() else { return Ok(()) };
+    for revision in &stored.revisions {
+        tx.remove::<StackManifest>(&revision.manifest_id)?;
+    }
+    Ok(tx.remove::<Stack>(&stored.id)?)
+}
+
+/// Returns the stack of each object that the transaction removed from its stack.
+fn reduced_stacks<T: Stored>(tx: &Transaction) -> impl Iterator<Item = String> {
+    tx.changes::<T>().filter_map(|(before, after)| {
+        let stack = stack_name(before?);
+        let remains = after.is_some_and(|o| !o.is_pending_delete() && stack_name(o) == stack);
+        (!remains).then(|| stack.to_owned())
+    })
+}

@@ -1,0 +1,91 @@
+//! Creates or updates services by name, for stack deployments and rollbacks.
+
+use swarm_api::object::Stored;
+use swarm_api::service_spec::Mode;
+use swarm_api::*;
+use swarm_raft_store::Transaction;
+
+use super::batch::BatchLimiter;
+use super::{ServiceUpdate, create_one, new_service};
+use crate::control::context::ControlContext;
+use crate::control::operator::restricted_client;
+use crate::error::ApiError;
+
+/// Applies defaults to the spec of a declared service and runs the validation that does not require the store.
+pub fn validate(Service { id, spec, registry_auth, .. }: Service) -> Result<Service, ApiError> {
+    new_service(id, CreateServiceRequest { spec, registry_auth })
+}
+
+/// Writes the services of one transaction. The caller checks port conflicts after the last write.
+pub struct ServiceApplier<'a> {
+    context: &'a ControlContext,
+    limiter: BatchLimiter,
+    now: i64,
+}
+
+impl<'a> ServiceApplier<'a> {
+    pub fn new(context: &'a ControlContext) -> Self {
+        let limiter = BatchLimiter::new(context.client.as_ref());
+        Self { context, limiter, now: context.clock.now_nanos() }
+    }
+
+    /// Updates the service that has the name of `desired`, or creates it with the ID of `desired`.
+    pub fn apply(
+        &mut self,
+        tx: &mut Transaction,
+        desired: Service,
+    ) -> Result<AppliedService, ApiError> {
+        let name = desired.name().to_owned();
+        let Service { id, spec, registry_auth, image_access, dns_scope, .. } = desired;
+        let (id, action) = match tx.view().by_name::<Service>(&name) {
+            None => {
+                let new = Service { id: id.clone(), spec, registry_auth, ..Service::default() };
+                create_one(self.context, tx, new, self.now)?;
+                (id, Some(ChangeAction::Created))
+            }
+            Some(stored) => {
+                let id = stored.id.clone();
+                let registry_auth =
+                    registry_auth.filter(|a| stored.registry_auth.as_ref() != Some(a));
+                let request = UpdateServiceRequest {
+                    service_id: id.clone(),
+                    registry_auth,
+                    ..UpdateServiceRequest::default()
+                };
+                let spec = spec.map(|spec| with_runtime_state(spec, stored));
+                let update = ServiceUpdate { request, spec };
+                let is_noop = update.is_noop(self.context, tx.view())?;
+                if !is_noop || update.request.registry_auth.is_some() {
+                    update.execute(self.context, tx, self.now)?;
+                }
+                (id, (!is_noop).then_some(ChangeAction::Updated))
+            }
+        };
+        self.limiter.add(tx.view(), &id)?;
+        // An admin who restores a spec that an operator wrote must not lift the operator's restrictions.
+        let restores_restrictions = action.is_some()
+            && restricted_client(self.context.client.as_ref()).is_none()
+            && (dns_scope.is_some() || !image_access.is_empty());
+        if restores_restrictions {
+            let mut service = tx.view().resolve::<Service>(&id)?.clone();
+            service.image_access.extend(image_access);
+            service.dns_scope = dns_scope.or(service.dns_scope);
+            tx.update(service)?;
+        }
+        Ok(AppliedService { id, name, action: action.map(Into::into) })
+    }
+}
+
+/// Copies the force-update counter of `stored`, so that its tasks are not replaced needlessly. If the service is
+/// autoscaled, also copies its replica count, clamped to the new range.
+fn with_runtime_state(mut spec: ServiceSpec, stored: &Service) -> ServiceSpec {
+    if let (Some(task), Some(stored)) = (&mut spec.task, stored.task_spec()) {
+        task.force_update = stored.force_update;
+    }
+    if let (Some(rule), Some(Mode::Replicated(mode)), Some(replicas)) =
+        (&spec.autoscale, &mut spec.mode, stored.replicas())
+    {
+        mode.replicas = replicas.min(rule.max).max(rule.min);
+    }
+    spec
+}

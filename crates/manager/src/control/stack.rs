@@ -1,0 +1,25 @@
+//! Stack handlers. The members of a stack are the objects with its namespace label, and the `Stack` object holds its
+//! revisions. A deployment, rollback or removal is one transaction that uses the same code as the handlers of each kind.
+//!
+//! ```text
+//! declaration ─▶ network, rotate, service ─▶ manifest ─▶ revision ─▶ gc
+//!  validated      write the objects           capture     record      remove unused versions
+//! ```
+
+mod apply;
+mod declaration;
+mod diff;
+mod file;
+mod gc;
+mod manifest;
+mod network;
+mod query;
+mod remove;
+mod revision;
+mod rotate;
+mod versions;
+mod writer;
+
+pub use apply::{apply, roll_back};
+pub use query::{compare, get, list};
+pub use remove::remove;

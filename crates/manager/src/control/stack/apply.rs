@@ -1,0 +1,193 @@
+//! Deploys and rolls back stacks. Both plan against the view of their transaction, so concurrent requests are serialized.
+
+use std::collections::BTreeSet;
+
+use swarm_api::object::Stored;
+use swarm_api::*;
+use swarm_raft_store::{StoreError, View};
+
+use super::declaration::{Declared, DeclaredStack};
+use super::revision::{self, Origin};
+use super::rotate::{self, VersionNames};
+use super::writer::{MANIFEST_ID_INDEX, StackWriter};
+use super::{diff, network, query};
+use crate::control::context::ControlContext;
+use crate::control::operator;
+use crate::control::operator::ownership::{members, stack_name};
+use crate::control::service::{self, declarative::ServiceApplier};
+use crate::error::ApiError;
+
+pub async fn apply(
+    context: &ControlContext,
+    request: ApplyStackRequest,
+) -> Result<ApplyStackResponse, ApiError> {
+    let spec = request.spec.unwrap_or_default();
+    operator::check_stack(context.client.as_ref(), &spec.name)?;
+    let stack = DeclaredStack::new(context.client.as_ref(), spec)?;
+    let result = commit(context, &stack.name, |writer| deploy(writer, &stack, request.prune));
+    Ok(ApplyStackResponse { result: Some(result.await?) })
+}
+
+pub async fn roll_back(
+    context: &ControlContext,
+    request: RollbackStackRequest,
+) -> Result<RollbackStackResponse, ApiError> {
+    operator::check_stack(context.client.as_ref(), &request.stack)?;
+    let result = commit(context, &request.stack, |writer| restore(writer, request.revision));
+    Ok(RollbackStackResponse { result: Some(result.await?) })
+}
+
+/// Runs `write` and records a revision in one transaction.
+async fn commit(
+    context: &ControlContext,
+    stack: &str,
+    write: impl Fn(&mut StackWriter<'_>) -> Result<Origin, ApiError> + Sync,
+) -> Result<StackResult, ApiError> {
+    let committed = context.write_idempotent(|tx| {
+        let before = tx.view().clone();
+        let mut writer = StackWriter::new(context, tx, stack);
+        let origin = write(&mut writer)?;
+        let revision = revision::record(&mut writer, &before, origin)?;
+        let StackWriter { services, warnings, .. } = writer;
+        let result = StackResult { revision, changes: Vec::new(), services, warnings };
+        Ok((result, before, tx.view().clone()))
+    });
+    match committed.await {
+        Ok(Some((mut result, before, after))) => {
+            result.changes = diff::between_views(context.client.as_ref(), stack, &before, &after);
+            let written = result.services.iter().filter(|service| service.action.is_some());
+            let written = written.filter_map(|service| after.get::<Service>(&service.id));
+            result.warnings.extend(written.flat_map(|s| service::warnings::for_service(&after, s)));
+            Ok(result)
+        }
+        Ok(None) => Ok(earlier_result(context, stack)),
+        Err(ApiError::Store(error @ StoreError::TooLarge { .. })) => {
+            Err(ApiError::Invalid(format!(
+                "stack {stack}: {error}; it contains the revision, new secrets and configs, and \
+                 the changed services with their histories: change fewer services at once"
+            )))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+fn deploy(
+    writer: &mut StackWriter<'_>,
+    stack: &DeclaredStack,
+    prune: bool,
+) -> Result<Origin, ApiError> {
+    stack.check_names(writer.tx.view())?;
+    for declared in stack.networks.iter().filter(|declared| !declared.external) {
+        network::apply(writer, declared.object.spec.clone().unwrap_or_default())
+            .map_err(|error| error.at(&declared.location))?;
+    }
+    let secrets = rotate::apply(writer, &stack.secrets)?;
+    let configs = rotate::apply(writer, &stack.configs)?;
+    let services = stack.services.iter().map(|Declared { object, location, .. }| {
+        (with_versions(object.clone(), &secrets, &configs), location.as_str())
+    });
+    write_services(writer, services.collect(), prune)?;
+    let client = writer.context.client.as_ref();
+    Ok(Origin {
+        action: "deploy".into(),
+        sources: stack.sources.clone(),
+        source_client_id: client.map(|client| client.id.clone()).unwrap_or_default(),
+    })
+}
+
+/// Restores revision `number`, or the previous revision if it is 0.
+fn restore(writer: &mut StackWriter<'_>, number: u64) -> Result<Origin, ApiError> {
+    let (view, stack) = (writer.tx.view().clone(), writer.stack);
+    query::require_stack(&view, stack)?;
+    let number = if number == 0 { revision::previous_number(&view, stack) } else { number };
+    let manifest = revision::find(&view, stack, number)?;
+    let mut existing = manifest.services.iter().filter_map(|s| view.by_name::<Service>(s.name()));
+    if let Some(foreign) = existing.find(|service| stack_name(*service) != stack) {
+        let name = foreign.name();
+        return Err(ApiError::Conflict(format!(
+            "service {name} no longer belongs to stack {stack}"
+        )));
+    }
+    manifest.networks.iter().try_for_each(|spec| network::restore(writer, spec.clone()))?;
+    rotate::restore(writer, &manifest.secrets)?;
+    rotate::restore(writer, &manifest.configs)?;
+    write_services(writer, manifest.services.iter().map(|s| (s.clone(), "")).collect(), true)?;
+    Ok(Origin {
+        action: format!("rollback to {number}"),
+        sources: manifest.sources.clone(),
+        source_client_id: manifest.source_client_id.clone(),
+    })
+}
+
+/// Replaces the declared names in a service's secret and config references with the names of the selected versions.
+fn with_versions(mut service: Service, secrets: &VersionNames, configs: &VersionNames) -> Service {
+    let rename = |name: &mut String, versions: &VersionNames| {
+        if let Some(version) = versions.get(name) {
+            name.clone_from(version);
+        }
+    };
+    if let Some(container) = service.spec.as_mut().and_then(|s| s.task.as_mut()?.container.as_mut())
+    {
+        container.secrets.iter_mut().for_each(|secret| rename(&mut secret.secret_name, secrets));
+        container.configs.iter_mut().for_each(|config| rename(&mut config.config_name, configs));
+    }
+    service
+}
+
+/// Creates or updates `services`, each with its source position. If `prune` is set, removes the stack's other services.
+fn write_services(
+    writer: &mut StackWriter<'_>,
+    services: Vec<(Service, &str)>,
+    prune: bool,
+) -> Result<(), ApiError> {
+    let before = writer.tx.view().clone();
+    let names: BTreeSet<&str> = services.iter().map(|(service, _)| service.name()).collect();
+    for service in members::<Service>(&before, writer.stack) {
+        if prune && !names.contains(service.name()) {
+            writer.tx.remove::<Service>(&service.id)?;
+        }
+    }
+    let mut applier = ServiceApplier::new(writer.context);
+    let mut locations = Vec::new();
+    for (service, location) in services {
+        let service = Service { id: writer.new_id(), ..service };
+        writer.services.push(applier.apply(writer.tx, service).map_err(|e| e.at(location))?);
+        locations.push(location);
+    }
+    // Ports are checked last, so that two services can swap them.
+    let mut applied = writer.services.iter().zip(locations).filter(|(s, _)| s.action.is_some());
+    applied.try_for_each(|(service, location)| {
+        service::ports::check_conflicts(&before, writer.tx.view(), &service.id)
+            .map_err(|error| error.at(location))
+    })
+}
+
+/// Rebuilds the response to a request that an earlier attempt has committed.
+fn earlier_result(context: &ControlContext, stack: &str) -> StackResult {
+    let view = context.store.view();
+    let stored = view.by_name::<Stack>(stack).cloned().unwrap_or_default();
+    let manifest_id = context.nth_new_id(MANIFEST_ID_INDEX);
+    let recorded = stored.revisions.iter().find(|revision| revision.manifest_id == manifest_id);
+    let changes = recorded.map(|r| revision_changes(context, &view, stack, r.number));
+    let changes = changes.unwrap_or_default();
+    let to_applied = |service: &Service| {
+        let change = changes.iter().find(|c| c.kind() == Kind::Service && c.name == service.name());
+        let (id, name) = (service.id.clone(), service.name().to_owned());
+        AppliedService { id, name, action: change.map(|change| change.action) }
+    };
+    let services = members(&view, stack).map(to_applied).collect();
+    let revision = recorded.map_or(stored.latest_revision(), |revision| revision.number);
+    StackResult { revision, changes, services, warnings: Vec::new() }
+}
+
+/// Returns the differences between revision `number` and its predecessor.
+fn revision_changes(
+    context: &ControlContext,
+    view: &View,
+    stack: &str,
+    number: u64,
+) -> Vec<ObjectChange> {
+    let empty = StackManifest::default();
+    let manifests = [number - 1, number].map(|n| revision::find(view, stack, n).unwrap_or(&empty));
+    diff::between_manifests(context.client.as_ref(), stack, manifests)
+}

@@ -1,0 +1,159 @@
+//! Validation of a stack spec before any object is written.
+
+use std::collections::BTreeSet;
+
+use swarm_api::object::Stored;
+use swarm_api::stack::NAMESPACE_LABEL;
+use swarm_api::*;
+use swarm_raft_store::View;
+
+use crate::control::operator::ownership::stack_name;
+use crate::control::{network, secret_config, service};
+use crate::error::ApiError;
+
+/// An object as declared in a stack spec. It has no ID.
+pub struct Declared<T> {
+    pub object: T,
+    /// Whether the object must already exist and is not part of the stack.
+    pub external: bool,
+    /// Source position that prefixes errors.
+    pub location: String,
+}
+
+/// A stack spec with defaults applied that has passed all validation that does not require the store.
+pub struct DeclaredStack {
+    pub name: String,
+    pub services: Vec<Declared<Service>>,
+    pub networks: Vec<Declared<Network>>,
+    pub secrets: Vec<Declared<Secret>>,
+    pub configs: Vec<Declared<Config>>,
+    pub sources: Vec<ComposeFile>,
+}
+
+impl DeclaredStack {
+    /// Validates `spec` and adds the namespace label to its objects.
+    pub fn new(client: Option<&ApiClient>, spec: StackSpec) -> Result<Self, ApiError> {
+        name::validate_service(&spec.name)
+            .map_err(|error| ApiError::Invalid(format!("stack: {error}")))?;
+        spec.check_size().map_err(|error| ApiError::Invalid(error.to_string()))?;
+        let StackSpec { name, services, networks, secrets, configs, sources } = spec;
+        if services.is_empty() {
+            return Err(ApiError::Invalid(format!("stack {name} does not declare any services")));
+        }
+        let count = services.len() + networks.len() + secrets.len() + configs.len();
+        service::batch::check_count(client, count)?;
+        macro_rules! declared {
+            ($declarations:ident, $type:ident) => {
+                $declarations.into_iter().map(|declaration| {
+                    let mut spec = declaration.spec.unwrap_or_default();
+                    add_label(&mut spec.annotations, &name);
+                    let object = $type { spec: Some(spec), ..$type::default() };
+                    Declared {
+                        object,
+                        external: declaration.external,
+                        location: declaration.location,
+                    }
+                })
+            };
+        }
+        let services =
+            services.into_iter().map(|ServiceDeclaration { spec, registry_auth, location }| {
+                let mut spec = spec.unwrap_or_default();
+                add_label(&mut spec.annotations, &name);
+                let object = Service { spec: Some(spec), registry_auth, ..Service::default() };
+                Declared { object, external: false, location }
+            });
+        Ok(Self {
+            services: validate_all(services, service::declarative::validate)?,
+            networks: validate_all(declared!(networks, Network), |network| {
+                let spec = network::validate_spec(network.spec.unwrap_or_default())?;
+                Ok(Network { spec: Some(spec), ..Network::default() })
+            })?,
+            secrets: validate_all(declared!(secrets, Secret), validate_file)?,
+            configs: validate_all(declared!(configs, Config), validate_file)?,
+            name,
+            sources,
+        })
+    }
+
+    /// Rejects missing external objects and names that belong to another stack. The error lists all of them.
+    pub fn check_names(&self, view: &View) -> Result<(), ApiError> {
+        let stack = &self.name;
+        let mut errors = Vec::new();
+        collect_errors(&mut errors, view, &self.networks, |current| {
+            // Reusing the network would expose this stack's services to the stack that created it.
+            let owner = Some(stack_name(current)).filter(|o| !o.is_empty() && o != stack)?;
+            Some(format!(
+                "network {} exists and belongs to stack {owner}: remove it, or declare it as \
+                 external to share it",
+                current.name()
+            ))
+        });
+        collect_errors(&mut errors, view, &self.secrets, |_| None);
+        collect_errors(&mut errors, view, &self.configs, |_| None);
+        collect_errors(&mut errors, view, &self.services, |current| {
+            (stack_name(current) != stack).then(|| {
+                format!(
+                    "service {} already exists and does not belong to stack {stack}: remove it or \
+                     use a different stack name",
+                    current.name()
+                )
+            })
+        });
+        if errors.is_empty() { Ok(()) } else { Err(ApiError::Conflict(errors.join("\n"))) }
+    }
+}
+
+fn add_label(annotations: &mut Option<Annotations>, stack: &str) {
+    annotations.get_or_insert_default().labels.insert(NAMESPACE_LABEL.into(), stack.into());
+}
+
+fn validate_file<T: secret_config::SecretOrConfig>(file: T) -> Result<T, ApiError> {
+    secret_config::validate(&file).map(|()| file)
+}
+
+/// Applies `validate` to every object that is not external, and rejects duplicate names.
+fn validate_all<T: Stored>(
+    declarations: impl Iterator<Item = Declared<T>>,
+    validate: impl Fn(T) -> Result<T, ApiError>,
+) -> Result<Vec<Declared<T>>, ApiError> {
+    let mut names = BTreeSet::new();
+    let validate_one = |declared: Declared<T>| {
+        if declared.external {
+            return Ok(declared);
+        }
+        let Declared { object, external, location } = declared;
+        if !names.insert(object.name().to_owned()) {
+            let message = format!("{} {} is declared twice", T::NOUN, object.name());
+            return Err(ApiError::Invalid(message).at(&location));
+        }
+        let object = validate(object).map_err(|error| error.at(&location))?;
+        Ok(Declared { object, external, location })
+    };
+    declarations.map(validate_one).collect()
+}
+
+/// Adds an error for each missing external object, and for each existing object for which `conflict` returns a message.
+fn collect_errors<T: Stored>(
+    errors: &mut Vec<String>,
+    view: &View,
+    declarations: &[Declared<T>],
+    conflict: impl Fn(&T) -> Option<String>,
+) {
+    for Declared { object, external, location } in declarations {
+        let (noun, name) = (T::NOUN, object.name());
+        let is_network = T::KIND == Kind::Network;
+        let message = match (view.by_name::<T>(name), external) {
+            (Some(current), false) => conflict(current),
+            (None, true) if !(is_network && name::is_predefined_network(name)) => {
+                let file = if is_network { "" } else { " FILE" };
+                Some(format!(
+                    "{noun} \"{name}\" is declared as external, but could not be found: create it \
+                     with 'swarmctl {noun} create {name}{file}' before the stack is deployed"
+                ))
+            }
+            _ => None,
+        };
+        errors.extend(message.map(|message| ApiError::Conflict(message).at(location).to_string()));
+    }
+}

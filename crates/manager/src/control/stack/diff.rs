@@ -1,0 +1,121 @@
+//! Field-level differences between two states of a stack, redacted for the caller.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use swarm_api::object::Stored;
+use swarm_api::spec_diff::{self, ENV_PREFIX, Spec};
+use swarm_api::volume_credentials::{REDACTED, redact_service};
+use swarm_api::*;
+use swarm_raft_store::View;
+
+use super::file::StackFile;
+use super::manifest::declared_state;
+use crate::control::operator::restricted_client;
+
+/// Compares two manifests of `stack`. Volume credentials are visible only to admins, and the values of environment
+/// variables only to clients that may change the stack.
+pub fn between_manifests(
+    client: Option<&ApiClient>,
+    stack: &str,
+    manifests: [&StackManifest; 2],
+) -> Vec<ObjectChange> {
+    let Some(client) = restricted_client(client) else { return compare(manifests, fields) };
+    let mut changes = compare(manifests, |before, after| {
+        let [before, after] = [before, after].map(|spec| {
+            let mut service = Service { spec: Some(spec.clone()), ..Service::default() };
+            redact_service(&mut service);
+            service.spec.unwrap_or_default()
+        });
+        fields(&before, &after)
+    });
+    if !client.may_change(stack) {
+        let fields = changes.iter_mut().flat_map(|change| &mut change.fields);
+        for field in fields.filter(|field| field.path.starts_with(ENV_PREFIX)) {
+            field.before.iter_mut().chain(&mut field.after).for_each(|v| REDACTED.clone_into(v));
+        }
+    }
+    changes
+}
+
+/// Compares the objects before and after a transaction on `stack`.
+pub fn between_views(
+    client: Option<&ApiClient>,
+    stack: &str,
+    before: &View,
+    after: &View,
+) -> Vec<ObjectChange> {
+    let (mut old, mut new) = (StackManifest::default(), StackManifest::default());
+    for (was, is) in after.changes_since::<Service>(before) {
+        old.services.extend(was.map(|service| declared_state(before, service)));
+        new.services.extend(is.map(|service| declared_state(after, service)));
+    }
+    for (was, is) in after.changes_since::<Network>(before) {
+        old.networks.extend(was.and_then(|network| network.spec.clone()));
+        new.networks.extend(is.and_then(|network| network.spec.clone()));
+    }
+    for (was, is) in after.changes_since::<Secret>(before) {
+        old.secrets.extend(was.map(Secret::without_data));
+        new.secrets.extend(is.map(Secret::without_data));
+    }
+    for (was, is) in after.changes_since::<Config>(before) {
+        old.configs.extend(was.map(Config::without_data));
+        new.configs.extend(is.map(Config::without_data));
+    }
+    between_manifests(client, stack, [&old, &new])
+}
+
+/// Returns the names of the objects that differ.
+pub fn changed_names(manifests: [&StackManifest; 2]) -> Vec<String> {
+    compare(manifests, |_, _| Vec::new()).into_iter().map(|change| change.name).collect()
+}
+
+fn compare(
+    manifests: [&StackManifest; 2],
+    service_fields: impl Fn(&ServiceSpec, &ServiceSpec) -> Vec<FieldChange>,
+) -> Vec<ObjectChange> {
+    macro_rules! specs {
+        ($objects:ident) => {
+            manifests.map(|manifest| {
+                manifest
+                    .$objects
+                    .iter()
+                    .filter_map(|o| Some((o.name(), o.spec.as_ref()?)))
+                    .collect()
+            })
+        };
+    }
+    let networks = manifests.map(|manifest| {
+        let specs = manifest.networks.iter();
+        specs.filter_map(|spec| Some((spec.annotations.as_ref()?.name.as_str(), spec))).collect()
+    });
+    let mut changes = compare_kind(Kind::Network, networks, fields);
+    changes.extend(compare_kind(Kind::Secret, specs!(secrets), fields));
+    changes.extend(compare_kind(Kind::Config, specs!(configs), fields));
+    changes.extend(compare_kind(Kind::Service, specs!(services), service_fields));
+    changes
+}
+
+fn compare_kind<S: PartialEq>(
+    kind: Kind,
+    [before, after]: [BTreeMap<&str, &S>; 2],
+    fields: impl Fn(&S, &S) -> Vec<FieldChange>,
+) -> Vec<ObjectChange> {
+    let names: BTreeSet<&str> = before.keys().chain(after.keys()).copied().collect();
+    let to_change = |name: &str| {
+        let (action, fields) = match (before.get(name), after.get(name)) {
+            (old, new) if old == new => return None,
+            (Some(old), Some(new)) => (ChangeAction::Updated, fields(old, new)),
+            (Some(_), None) => (ChangeAction::Removed, Vec::new()),
+            (None, _) => (ChangeAction::Created, Vec::new()),
+        };
+        Some(ObjectChange { kind: kind.into(), name: name.into(), action: action.into(), fields })
+    };
+    names.into_iter().filter_map(to_change).collect()
+}
+
+/// Returns the changed fields, except for the IDs in references, which also have a name.
+fn fields<S: Spec>(before: &S, after: &S) -> Vec<FieldChange> {
+    let mut fields = spec_diff::diff(before, after);
+    fields.retain(|f| !f.path.ends_with("].secret_id") && !f.path.ends_with("].config_id"));
+    fields
+}

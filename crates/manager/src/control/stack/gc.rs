@@ -1,0 +1,61 @@
+//! Garbage-collects the versions of a stack's secrets and configs that can no longer be used. Runs with every deployment
+//! and rollback, so a version that a stopping task still uses is removed by the next one.
+
+use std::collections::BTreeSet;
+
+use swarm_api::object::Stored;
+use swarm_api::{Config, ContainerSpec, Secret, Service, ServiceSpec, StackManifest, Task};
+use swarm_raft_store::View;
+
+use super::writer::StackWriter;
+use crate::control::operator::check_readable;
+use crate::control::operator::ownership::{members, stack_name};
+use crate::error::ApiError;
+
+/// Removes the managed secrets and configs that no revision, service, service rollback target or active task references.
+pub fn remove_unused(writer: &mut StackWriter<'_>) -> Result<(), ApiError> {
+    let (view, stack) = (writer.tx.view().clone(), writer.stack);
+    writer.managed_files.retain(|id| {
+        let owner = view.get::<Secret>(id).map(stack_name);
+        owner.or_else(|| view.get::<Config>(id).map(stack_name)) == Some(stack)
+    });
+    let mut unused = writer.managed_files.clone();
+    for id in references(&view, stack) {
+        // The first references are usually enough, which avoids a scan of all services and tasks.
+        if unused.is_empty() {
+            break;
+        }
+        unused.remove(id);
+    }
+    remove_all::<Secret>(writer, &view, &unused)?;
+    remove_all::<Config>(writer, &view, &unused)
+}
+
+fn remove_all<T: Stored>(
+    writer: &mut StackWriter<'_>,
+    view: &View,
+    ids: &BTreeSet<String>,
+) -> Result<(), ApiError> {
+    for file in ids.iter().filter_map(|id| view.get::<T>(id)) {
+        if check_readable(writer.context.client.as_ref(), file).is_ok() {
+            writer.tx.remove::<T>(file.id())?;
+            writer.managed_files.remove(file.id());
+        }
+    }
+    Ok(())
+}
+
+/// Returns the IDs of all secrets and configs that are in use, starting with those of the stack's revisions.
+fn references<'a>(view: &'a View, stack: &'a str) -> impl Iterator<Item = &'a str> {
+    let manifests = || members::<StackManifest>(view, stack);
+    let services = manifests().flat_map(|m| &m.services).chain(view.all::<Service>());
+    let specs = services.flat_map(|service| {
+        let history = service.history.iter().filter_map(|revision| revision.spec.as_ref());
+        service.spec.iter().chain(&service.previous_spec).chain(history)
+    });
+    let tasks = view.all::<Task>().filter(|task| !task.is_terminal()).filter_map(Task::container);
+    let containers = specs.filter_map(ServiceSpec::container).chain(tasks);
+    manifests()
+        .flat_map(StackManifest::file_ids)
+        .chain(containers.flat_map(ContainerSpec::file_ids))
+}

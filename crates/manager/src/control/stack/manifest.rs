@@ -1,0 +1,77 @@
+//! Captures the state of a stack's objects as a manifest. Revisions, rollbacks and diffs all use this one representation.
+
+use std::collections::BTreeSet;
+
+use swarm_api::object::Stored;
+use swarm_api::service_spec::Mode;
+use swarm_api::*;
+use swarm_raft_store::View;
+
+use super::file::StackFile;
+use crate::control::operator::ownership::{members, stack_name};
+
+/// Returns the stack's services and the members that they use, plus the secrets and configs in `declared_files`.
+pub fn capture<'a>(
+    view: &'a View,
+    stack: &'a str,
+    declared_files: impl Iterator<Item = &'a str>,
+) -> StackManifest {
+    let mut services: Vec<&Service> = members(view, stack).collect();
+    services.sort_by_key(|service| service.name());
+    let containers = services.iter().copied().filter_map(|s| s.spec.as_ref()?.container());
+    let files: BTreeSet<&str> =
+        containers.flat_map(ContainerSpec::file_ids).chain(declared_files).collect();
+    let attachments = services.iter().flat_map(|service| service.networks());
+    let networks: BTreeSet<&str> = attachments.map(|a| a.target.as_str()).collect();
+    StackManifest {
+        services: services.iter().map(|service| declared_state(view, service)).collect(),
+        networks: select::<Network>(view, stack, &networks)
+            .filter_map(|n| n.spec.clone())
+            .collect(),
+        secrets: select(view, stack, &files).map(Secret::without_data).collect(),
+        configs: select(view, stack, &files).map(Config::without_data).collect(),
+        ..StackManifest::default()
+    }
+}
+
+/// Returns the members of `stack` that have one of `ids`, sorted by name.
+fn select<'a, T: Stored>(
+    view: &'a View,
+    stack: &str,
+    ids: &BTreeSet<&str>,
+) -> std::vec::IntoIter<&'a T> {
+    let objects = ids.iter().filter_map(|id| view.get::<T>(id));
+    let mut objects: Vec<&T> = objects.filter(|object| stack_name(*object) == stack).collect();
+    objects.sort_by_key(|object| object.name());
+    objects.into_iter()
+}
+
+/// Returns the part of a service that a revision restores. Restarts and autoscaling do not affect it.
+pub fn declared_state(view: &View, service: &Service) -> Service {
+    let mut spec = service.spec.clone().unwrap_or_default();
+    if let (Some(rule), Some(Mode::Replicated(mode))) = (&spec.autoscale, &mut spec.mode) {
+        mode.replicas = rule.min;
+    }
+    if let Some(task) = &mut spec.task {
+        task.force_update = 0;
+        for attachment in &mut task.networks {
+            if let Some(network) = view.get_including_deleted::<Network>(&attachment.target) {
+                network.spec_name().clone_into(&mut attachment.target);
+            }
+        }
+    }
+    let image = spec.container().and_then(|c| service.image_access.get_key_value(&c.image));
+    Service {
+        image_access: image.map(|(image, access)| (image.clone(), *access)).into_iter().collect(),
+        dns_scope: service.dns_scope.clone(),
+        spec: Some(spec),
+        ..Service::default()
+    }
+}
+
+/// Returns whether both manifests describe the same specs.
+pub fn has_same_specs(left: &StackManifest, right: &StackManifest) -> bool {
+    left.services.iter().map(|s| &s.spec).eq(right.services.iter().map(|s| &s.spec))
+        && (&left.networks, &left.secrets, &left.configs)
+            == (&right.networks, &right.secrets, &right.configs)
+}

@@ -1,0 +1,95 @@
+//! Read-only stack handlers. They also cover stacks that exist only as labels.
+
+use std::collections::BTreeMap;
+
+use swarm_api::object::Stored;
+use swarm_api::*;
+use swarm_raft_store::View;
+
+use super::{diff, manifest, revision};
+use crate::control::context::ControlContext;
+use crate::control::operator::ownership::{has_members, stack_name};
+use crate::control::operator::restricted_client;
+use crate::error::ApiError;
+
+/// Lists the stacks that have services or revisions.
+pub async fn list(
+    context: &ControlContext,
+    _: ListStacksRequest,
+) -> Result<ListStacksResponse, ApiError> {
+    let view = context.view().await?;
+    let mut stacks = BTreeMap::<&str, StackSummary>::new();
+    for name in view.all::<Service>().map(stack_name).filter(|name| !name.is_empty()) {
+        stacks.entry(name).or_default().services += 1;
+    }
+    for stack in view.all::<Stack>() {
+        stacks.entry(stack.name()).or_default().revision = stack.latest_revision();
+    }
+    let stacks =
+        stacks.into_iter().map(|(name, stack)| StackSummary { name: name.into(), ..stack });
+    Ok(ListStacksResponse { stacks: stacks.collect() })
+}
+
+pub async fn get(
+    context: &ControlContext,
+    request: GetStackRequest,
+) -> Result<GetStackResponse, ApiError> {
+    let (view, stack) = (context.view().await?, request.stack.as_str());
+    require_stack(&view, stack)?;
+    let stored = view.by_name::<Stack>(stack);
+    let latest = stored.and_then(|stored| revision::latest_manifest(&view, stored));
+    let current = current_manifest(&view, stack);
+    let (objects, recorded) = match request.revision {
+        0 => (&current, latest),
+        number => revision::find(&view, stack, number).map(|found| (found, Some(found)))?,
+    };
+    let client = restricted_client(context.client.as_ref());
+    let readable = recorded.filter(|m| client.is_none_or(|c| c.id == m.source_client_id));
+    let networks = objects.networks.iter().filter_map(|spec| spec.annotations.as_ref());
+    Ok(GetStackResponse {
+        revisions: stored.map(|stored| stored.revisions.clone()).unwrap_or_default(),
+        modified: latest.is_some_and(|latest| !manifest::has_same_specs(latest, &current)),
+        services: names(&objects.services),
+        networks: networks.map(|annotations| annotations.name.clone()).collect(),
+        secrets: names(&objects.secrets),
+        configs: names(&objects.configs),
+        sources: readable.map(|manifest| manifest.sources.clone()).unwrap_or_default(),
+    })
+}
+
+pub async fn compare(
+    context: &ControlContext,
+    request: DiffStackRequest,
+) -> Result<DiffStackResponse, ApiError> {
+    let (view, stack) = (context.view().await?, request.stack.as_str());
+    require_stack(&view, stack)?;
+    let from = match request.from {
+        0 => revision::previous_number(&view, stack).max(1),
+        number => number,
+    };
+    let to = match request.to {
+        0 => &current_manifest(&view, stack),
+        number => revision::find(&view, stack, number)?,
+    };
+    let manifests = [revision::find(&view, stack, from)?, to];
+    let changes = diff::between_manifests(context.client.as_ref(), stack, manifests);
+    Ok(DiffStackResponse { changes })
+}
+
+/// Fails if no object belongs to `stack`.
+pub fn require_stack(view: &View, stack: &str) -> Result<(), ApiError> {
+    if !stack.is_empty() && has_members(view, stack) {
+        return Ok(());
+    }
+    Err(ApiError::NotFound(format!("stack {stack} not found")))
+}
+
+/// Captures the current objects, which include the secrets and configs that the latest revision declares.
+fn current_manifest(view: &View, stack: &str) -> StackManifest {
+    let latest = view.by_name::<Stack>(stack).and_then(|s| revision::latest_manifest(view, s));
+    manifest::capture(view, stack, latest.into_iter().flat_map(StackManifest::file_ids))
+}
+
+fn names<T: Stored>(objects: &[T]) -> Vec<String> {
+    objects.iter().map(|object| object.name().to_owned()).collect()
+}

@@ -1,0 +1,56 @@
+//! Removes a stack in one transaction. Tasks retain their networks, secrets and configs until they have stopped.
+
+use swarm_api::natural_sort::natural_cmp;
+use swarm_api::object::Stored;
+use swarm_api::*;
+use swarm_raft_store::Transaction;
+
+use super::query;
+use crate::control::context::{ControlContext, stack_history};
+use crate::control::operator::ownership::members;
+use crate::control::{network, operator, secret_config, service};
+use crate::error::ApiError;
+
+/// Removes the stack's objects and revisions. As in Docker, an object that is in use outside the stack is retained.
+pub async fn remove(
+    context: &ControlContext,
+    request: RemoveStackRequest,
+) -> Result<RemoveStackResponse, ApiError> {
+    let stack = request.stack.as_str();
+    operator::check_stack(context.client.as_ref(), stack)?;
+    let committed = context.write_idempotent(|tx| {
+        query::require_stack(tx.view(), stack)?;
+        let mut response = RemoveStackResponse::default();
+        remove_members::<Service>(tx, stack, &mut response, service::remove_one)?;
+        remove_members::<Secret>(tx, stack, &mut response, secret_config::remove_one::<Secret>)?;
+        remove_members::<Config>(tx, stack, &mut response, secret_config::remove_one::<Config>)?;
+        remove_members::<Network>(tx, stack, &mut response, network::remove_one)?;
+        stack_history::remove(tx, stack)?;
+        Ok(response)
+    });
+    Ok(committed.await?.unwrap_or_default())
+}
+
+fn remove_members<T: Stored>(
+    tx: &mut Transaction,
+    stack: &str,
+    response: &mut RemoveStackResponse,
+    remove_one: fn(&mut Transaction, &str) -> Result<(), ApiError>,
+) -> Result<(), ApiError> {
+    let view = tx.view().clone();
+    let mut objects: Vec<&T> = members(&view, stack).collect();
+    objects.sort_by(|a, b| natural_cmp(a.name(), b.name()));
+    for object in objects {
+        match remove_one(tx, object.id()) {
+            Ok(()) => response.changes.push(ObjectChange {
+                kind: T::KIND.into(),
+                name: object.name().to_owned(),
+                action: ChangeAction::Removed.into(),
+                fields: Vec::new(),
+            }),
+            Err(ApiError::Conflict(message)) => response.errors.push(message),
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}

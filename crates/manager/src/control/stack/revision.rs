@@ -1,0 +1,128 @@
+//! Records and looks up the revisions of a stack.
+
+use swarm_api::stack::NAMESPACE_LABEL;
+use swarm_api::*;
+use swarm_raft_store::View;
+
+use super::writer::{MANIFEST_ID_INDEX, StackWriter};
+use super::{diff, gc, manifest};
+use crate::error::ApiError;
+
+/// Maximum number of retained revisions, including the latest.
+const MAX_REVISIONS: usize = 10;
+/// Maximum length of `StackRevision::changed`, in bytes.
+const MAX_CHANGED_BYTES: usize = 200;
+
+/// Cause and Compose files of a new revision.
+pub struct Origin {
+    pub action: String,
+    pub sources: Vec<ComposeFile>,
+    pub source_client_id: String,
+}
+
+/// Records the stack's state as a revision unless it equals the latest, and garbage-collects the objects of evicted
+/// revisions. `before` is the state at the start of the transaction. Returns the latest revision number.
+pub fn record(
+    writer: &mut StackWriter<'_>,
+    before: &View,
+    origin: Origin,
+) -> Result<u64, ApiError> {
+    let stored = before.by_name::<Stack>(writer.stack);
+    let declared = writer.declared_files.iter().map(String::as_str);
+    let current = manifest::capture(writer.tx.view(), writer.stack, declared);
+    let mut stack = stored.cloned().unwrap_or_else(|| Stack {
+        id: writer.new_id(),
+        annotations: annotations(writer.stack, writer.stack),
+        ..Stack::default()
+    });
+    if stored.is_none() {
+        // Record the state of a stack that existed only as labels, so that its first deployment can be rolled back.
+        let mut adopted = manifest::capture(before, writer.stack, std::iter::empty());
+        if !adopted.services.is_empty() && !manifest::has_same_specs(&adopted, &current) {
+            adopted.id = writer.new_id();
+            push(writer, &mut stack, adopted, "adopt".into(), String::new())?;
+        }
+    }
+    let latest = latest_manifest(writer.tx.view(), &stack);
+    if latest.is_none_or(|latest| !manifest::has_same_specs(latest, &current)) {
+        let Origin { action, sources, source_client_id } = origin;
+        let (id, author) =
+            (writer.context.nth_new_id(MANIFEST_ID_INDEX), writer.context.user.clone());
+        let current = StackManifest { id, sources, source_client_id, ..current };
+        push(writer, &mut stack, current, action, author)?;
+    }
+    gc::remove_unused(writer)?;
+    stack.managed_files = writer.managed_files.iter().cloned().collect();
+    let number = stack.latest_revision();
+    match stored {
+        None => writer.tx.create(stack)?,
+        Some(stored) if *stored != stack => writer.tx.update(stack)?,
+        Some(_) => {}
+    }
+    Ok(number)
+}
+
+/// Appends a revision and evicts the oldest.
+fn push(
+    writer: &mut StackWriter<'_>,
+    stack: &mut Stack,
+    manifest: StackManifest,
+    action: String,
+    author: String,
+) -> Result<(), ApiError> {
+    let previous = latest_manifest(writer.tx.view(), stack);
+    let changed = previous.map(|previous| diff::changed_names([previous, &manifest]));
+    let mut changed = changed.unwrap_or_default().join(", ");
+    sanitize::truncate_middle(&mut changed, MAX_CHANGED_BYTES);
+    let number = stack.latest_revision() + 1;
+    let created_at = Some(time::from_nanos(writer.context.clock.now_nanos()));
+    let manifest_id = manifest.id.clone();
+    stack.revisions.push(StackRevision {
+        number,
+        author,
+        created_at,
+        action,
+        changed,
+        manifest_id,
+    });
+    writer.tx.create(StackManifest { annotations: annotations("", writer.stack), ..manifest })?;
+    let excess = stack.revisions.len().saturating_sub(MAX_REVISIONS);
+    for evicted in stack.revisions.drain(..excess) {
+        writer.tx.remove::<StackManifest>(&evicted.manifest_id)?;
+    }
+    Ok(())
+}
+
+fn annotations(name: &str, stack: &str) -> Option<Annotations> {
+    let labels = [(NAMESPACE_LABEL.to_owned(), stack.to_owned())].into();
+    Some(Annotations { name: name.to_owned(), labels })
+}
+
+/// Returns the manifest of the latest revision.
+pub fn latest_manifest<'v>(view: &'v View, stack: &Stack) -> Option<&'v StackManifest> {
+    view.get(&stack.revisions.last()?.manifest_id)
+}
+
+/// Returns the manifest of revision `number`. The error lists the available revisions.
+pub fn find<'v>(view: &'v View, stack: &str, number: u64) -> Result<&'v StackManifest, ApiError> {
+    let revisions = view.by_name::<Stack>(stack).map_or(&[][..], |stack| &stack.revisions);
+    let revision = revisions.iter().find(|revision| revision.number == number);
+    revision.and_then(|revision| view.get(&revision.manifest_id)).ok_or_else(|| {
+        let numbers: Vec<String> = revisions.iter().map(|r| r.number.to_string()).collect();
+        ApiError::NotFound(match (number, numbers.is_empty()) {
+            (_, true) => format!(
+                "stack {stack} has no revisions: 'swarmctl stack deploy' records the first one"
+            ),
+            (0, _) => format!("stack {stack} has no previous revision"),
+            _ => format!(
+                "stack {stack} has no revision {number}; available revisions: {}",
+                numbers.join(", ")
+            ),
+        })
+    })
+}
+
+/// Returns the number of the revision before the latest, or 0 if there is none.
+pub fn previous_number(view: &View, stack: &str) -> u64 {
+    view.by_name::<Stack>(stack).map_or(0, Stack::latest_revision).saturating_sub(1)
+}

@@ -1,0 +1,89 @@
+//! Rotates secrets and configs. Stored data is immutable, so new data is stored as a new version (`NAME-2`, `NAME-3`, ...).
+//! Services switch to it through a regular update, which can be rolled back.
+
+use std::collections::BTreeMap;
+
+use super::declaration::Declared;
+use super::file::StackFile;
+use super::versions::{DeclaredNames, version_name};
+use super::writer::StackWriter;
+use crate::control::operator::check_readable;
+use crate::control::operator::ownership::members;
+use crate::control::secret_config;
+use crate::error::ApiError;
+
+/// Names of the selected versions, keyed by declared name.
+pub type VersionNames = BTreeMap<String, String>;
+
+/// Selects the version that has the declared data for each object, and creates the versions that do not exist.
+pub fn apply<T: StackFile>(
+    writer: &mut StackWriter<'_>,
+    declarations: &[Declared<T>],
+) -> Result<VersionNames, ApiError> {
+    let view = writer.tx.view().clone();
+    let client = writer.context.client.as_ref();
+    let declared = DeclaredNames::new(declarations.iter().map(|d| d.object.name()));
+    let in_stack: Vec<&T> = members(&view, writer.stack).collect();
+    let mut selected = VersionNames::new();
+    for Declared { object, external, location } in declarations {
+        let base = object.name();
+        let first = view.by_name::<T>(base);
+        if *external {
+            if let Some(stored) = first {
+                writer.managed_files.remove(stored.id());
+            }
+            continue;
+        }
+        let versions =
+            in_stack.iter().copied().filter(|file| declared.is_version(base, file.name()));
+        writer.managed_files.extend(versions.clone().map(|file| file.id().to_owned()));
+        // As in Docker, an object with the declared name joins the stack. Comparing the data of an object that the caller
+        // may not use would let the caller guess it.
+        let readable = versions.chain(first).filter(|file| check_readable(client, *file).is_ok());
+        let matching = readable.filter(|file| file.has_same_content(object));
+        let (id, name) = match matching.max_by_key(|file| file.created_index()) {
+            Some(stored) => {
+                set_labels(writer, stored, object)?;
+                (stored.id().to_owned(), stored.name().to_owned())
+            }
+            None => {
+                let is_used = |name: &str| writer.tx.view().by_name::<T>(name).is_some();
+                let name = version_name(base, declared.next_unused(base, is_used));
+                let id = writer.new_id();
+                secret_config::create_one(writer.tx, object.with_identity(&id, &name))
+                    .map_err(|error| error.at(location))?;
+                (id, name)
+            }
+        };
+        writer.managed_files.insert(id.clone());
+        writer.declared_files.insert(id);
+        selected.insert(base.to_owned(), name);
+    }
+    Ok(selected)
+}
+
+/// Restores the labels of the versions that an earlier revision used. Fails if a version has been removed.
+pub fn restore<T: StackFile>(writer: &mut StackWriter<'_>, files: &[T]) -> Result<(), ApiError> {
+    let view = writer.tx.view().clone();
+    for file in files {
+        let stored = view.get::<T>(file.id()).ok_or_else(|| {
+            let (noun, name) = (T::NOUN, file.name());
+            ApiError::Conflict(format!("{noun} {name} was removed: deploy the stack again instead"))
+        })?;
+        set_labels(writer, stored, file)?;
+        writer.declared_files.insert(file.id().to_owned());
+    }
+    Ok(())
+}
+
+fn set_labels<T: StackFile>(
+    writer: &mut StackWriter<'_>,
+    stored: &T,
+    desired: &T,
+) -> Result<(), ApiError> {
+    if stored.labels() == desired.labels() {
+        return Ok(());
+    }
+    let desired = desired.without_data().with_identity(stored.id(), stored.name());
+    Ok(writer.tx.update(secret_config::relabel(stored, &desired)?)?)
+}

@@ -1,0 +1,49 @@
+//! State that the steps of one deployment or rollback share.
+
+use std::collections::BTreeSet;
+
+use swarm_api::{AppliedService, Stack};
+use swarm_raft_store::Transaction;
+
+use crate::control::context::ControlContext;
+
+/// Index of the new revision's manifest among the IDs of a request. A retry finds its revision by this ID.
+pub const MANIFEST_ID_INDEX: usize = 0;
+
+/// A transaction on one stack.
+pub struct StackWriter<'a> {
+    pub context: &'a ControlContext,
+    pub tx: &'a mut Transaction,
+    /// Stack name.
+    pub stack: &'a str,
+    /// IDs of the secrets and configs that the new revision declares.
+    pub declared_files: BTreeSet<String>,
+    /// New value of `Stack::managed_files`.
+    pub managed_files: BTreeSet<String>,
+    pub services: Vec<AppliedService>,
+    pub warnings: Vec<String>,
+    last_id_index: usize,
+}
+
+impl<'a> StackWriter<'a> {
+    pub fn new(context: &'a ControlContext, tx: &'a mut Transaction, stack: &'a str) -> Self {
+        let stored = tx.view().by_name::<Stack>(stack);
+        let managed_files = stored.into_iter().flat_map(|s| &s.managed_files).cloned().collect();
+        Self {
+            context,
+            tx,
+            stack,
+            declared_files: BTreeSet::new(),
+            managed_files,
+            services: Vec::new(),
+            warnings: Vec::new(),
+            last_id_index: MANIFEST_ID_INDEX,
+        }
+    }
+
+    /// Returns the ID for a new object.
+    pub fn new_id(&mut self) -> String {
+        self.last_id_index += 1;
+        self.context.nth_new_id(self.last_id_index)
+    }
+}
