@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use support::docker::Docker;
 use support::{Cluster, Container, eventually, get};
 
 fn fetch_page(from: &Container, host: &str) -> Result<String, String> {
@@ -120,4 +121,53 @@ fn hosts_file_contains_container_hostname() {
         let addresses = container.addresses();
         assert!(address.is_some_and(|address| addresses.iter().any(|a| a == address)), "{hosts}");
     }
+}
+
+#[test]
+fn tasks_and_standalone_containers_share_default_bridge() {
+    let cluster = Cluster::with_busybox(1, 0);
+    let shell = |line: &str| cluster.shell("m1", line);
+    let api = Docker::new(&cluster.docker_socket("m1"));
+    let inspect = |path: &str| api.get(path).unwrap().body;
+    let bridge_address = |container: &str| {
+        let details = inspect(&format!("/containers/{container}/json"));
+        details["NetworkSettings"]["Networks"]["bridge"]["IPAddress"].as_str().unwrap().to_owned()
+    };
+    cluster.create_idle("joined", "--network bridge");
+    cluster.create_idle("plain", "--replicas 2");
+    shell("swarmctl run -d --name box busybox sleep 1000").ok();
+    cluster.wait_running("m1", "joined", 1);
+    cluster.wait_running("m1", "plain", 2);
+    let (joined, plain) =
+        (cluster.wait_container("joined", "m1"), cluster.service_containers("plain"));
+    let standalone = bridge_address("box");
+    let ping = |address: &str| format!("ping -c 1 -W 1 {address}");
+    joined.run(&ping(&standalone)).ok();
+    shell(&format!("swarmctl exec box {}", ping(&joined.address()))).ok();
+    // Tasks without networks reach the host, but no other container.
+    plain[0].run(&ping(&cluster.address("m1"))).ok();
+    for address in [standalone.clone(), joined.address(), plain[1].address()] {
+        assert_eq!(plain[0].run(&ping(&address)).code, Some(1), "{address}");
+    }
+    assert_eq!(shell(&format!("swarmctl exec box {}", ping(&plain[0].address()))).code, Some(1));
+    let dns_server = cluster.find_pid("m1", "swarmd-dns").unwrap();
+    // A new daemon retains the addresses and does not allocate them again.
+    cluster.lab().kill("m1").unwrap();
+    cluster.lab().start("m1").unwrap();
+    cluster.wait_running("m1", "joined", 1);
+    shell("swarmctl run -d --name later busybox sleep 1000").ok();
+    let mut expected = BTreeSet::from([standalone, bridge_address("later")]);
+    for task in plain.iter().chain([&joined]) {
+        assert_eq!(bridge_address(&task.task), task.address());
+        expected.insert(task.address());
+    }
+    let network = inspect("/networks/bridge");
+    let members = network["Containers"].as_object().unwrap().values();
+    let listed = members.map(|member| member["IPv4Address"].as_str().unwrap().replace("/16", ""));
+    assert_eq!(listed.collect::<BTreeSet<_>>(), expected);
+    assert_eq!(expected.len(), 5, "addresses should be unique");
+    // Standalone containers keep the shared network and DNS server when the node leaves the cluster.
+    shell("swarmctl leave --force").ok();
+    shell(&format!("swarmctl exec box {}", ping(&bridge_address("later")))).ok();
+    assert_eq!(cluster.find_pid("m1", "swarmd-dns"), Ok(dns_server));
 }

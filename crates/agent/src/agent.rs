@@ -7,11 +7,10 @@ use std::time::Duration;
 
 use swarm_api::DiskPressure;
 use swarm_ca::Credentials;
-use swarm_dns::host_config::HostResolvConf;
-use swarm_dns::supervisor::{DnsProcessConfig, Supervisor};
 use swarm_engine::spec::{Owner, RemoveVolumes};
 use swarm_engine::{ContainerState, Engine, EngineError};
 use swarm_overlay_net::NodeNet;
+use swarm_sandbox::Sandboxes;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -25,7 +24,6 @@ use crate::images::fetch::Fetcher;
 use crate::local_state::LocalState;
 use crate::logs;
 use crate::networks::assignment_cache::AssignmentCache;
-use crate::networks::default_bridge::{DEFAULT_BRIDGE_SUBNETS, DefaultBridgeAddresses};
 use crate::networks::drain::DrainWaiter;
 use crate::networks::{Networks, NetworksConfig};
 use crate::session::{self, SessionConfig};
@@ -50,10 +48,8 @@ pub struct AgentConfig {
     pub state_dir: PathBuf,
     /// Current manager addresses.
     pub managers: watch::Receiver<Vec<String>>,
-    /// Path to the host's resolv.conf(5), used for names outside the cluster.
-    pub resolv_conf: PathBuf,
-    /// Configuration of the DNS server process for containers.
-    pub dns: DnsProcessConfig,
+    /// The node's sandboxes, which are shared with standalone containers.
+    pub sandboxes: Sandboxes,
     /// Disk pressure of the node.
     pub disk_pressure: watch::Receiver<DiskPressure>,
     /// Standalone containers attached to cluster networks.
@@ -108,7 +104,7 @@ impl Agent {
         let fetcher = new_fetcher(&config, &assignments, &session);
         let path_monitor = PathMonitor::new(config.net.clone(), assignments.clone());
         // Restore networks first, because tasks need DNS and routes.
-        let (networks, cache) = restore_networks(&config, cancel.child_token()).await?;
+        let (networks, cache) = restore_networks(&config, cancel.child_token()).await;
         let queue = StatusQueue::new(store.clone());
         let doctor = new_doctor(&config, &networks, &path_monitor, &assignments, &session, &queue);
         let executor = Arc::new(NodeExecutor::new(NodeContext {
@@ -250,30 +246,19 @@ fn new_doctor(
 async fn restore_networks(
     config: &AgentConfig,
     cancel: CancellationToken,
-) -> Result<(Networks, AssignmentCache), AgentError> {
-    let dir = config.state_dir.join("addresses");
-    let routes = config.net.host_routes().await.unwrap_or_else(|error| {
-        tracing::warn!(%error, "failed to list host routes");
-        Vec::new()
-    });
-    let bridge_addresses = DefaultBridgeAddresses::open(&dir, &DEFAULT_BRIDGE_SUBNETS, &routes)
-        .map_err(state_error(&dir))?;
-    let resolver =
-        Supervisor::open(config.dns.clone()).await.map_err(state_error(&config.dns.dir))?;
+) -> (Networks, AssignmentCache) {
     let networks = Networks::new(NetworksConfig {
         net: config.net.clone(),
         node_id: config.credentials.identity().node_id.clone(),
-        bridge_addresses,
         attachments: config.attachments.attachment_set(),
-        host_resolv_conf: HostResolvConf::open(config.resolv_conf.clone()).await,
-        resolver,
+        sandboxes: config.sandboxes.clone(),
         cancel,
     });
     let cache = AssignmentCache::new(&config.state_dir.join("networks"));
     if let Some(assignments) = cache.read() {
         networks.restore(&assignments).await;
     }
-    Ok((networks, cache))
+    (networks, cache)
 }
 
 /// Removes all task containers when the node leaves its cluster. The agent must be stopped first. Returns the errors for

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use swarm_api::{ContainerAttachment, NetworkAssignment};
-use swarm_dns::supervisor::Supervisor;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -105,10 +104,8 @@ impl AgentHandle {
 }
 
 impl Attachments {
-    /// Restores the attachments left by the previous daemon. `resolver` is their DNS server and is required unless the
-    /// list is empty.
-    pub fn restore(&self, attachments: Vec<ContainerAttachment>, resolver: Option<Supervisor>) {
-        self.shared.attachment_set.set_resolver(resolver);
+    /// Restores the attachments left by the previous daemon.
+    pub fn restore(&self, attachments: Vec<ContainerAttachment>) {
         self.shared.attachment_set.entries.send_replace(Some(attachments));
         self.shared.sync_needed.notify_one();
     }
@@ -118,9 +115,7 @@ impl Attachments {
     pub async fn attach(
         &self,
         attachment: ContainerAttachment,
-        resolver: Supervisor,
     ) -> Result<Allocation, AttachmentError> {
-        self.shared.attachment_set.set_resolver(Some(resolver));
         let agent = self.shared.agent.borrow().clone().ok_or(AttachmentError::NoCluster)?;
         let last_error = Mutex::new(AttachmentError::Timeout);
         let result = timeout(ATTACH_TIMEOUT, self.allocate(&agent, &attachment, &last_error)).await;
@@ -284,15 +279,6 @@ impl Attachments {
             .wait_ready(&id, parsed)
             .await
             .map_err(|error| rejected(error.to_string()))?;
-        let mut dns_ready = self.shared.attachment_set.dns_ready_networks.subscribe();
-        if timeout(ATTACH_TIMEOUT, dns_ready.wait_for(|dns_ready| dns_ready.contains(&id)))
-            .await
-            .is_err()
-        {
-            return Err(rejected(format!(
-                "DNS records for network {id} are not available on this node"
-            )));
-        }
         let network = agent
             .assignments
             .borrow()

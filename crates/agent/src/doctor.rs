@@ -154,7 +154,7 @@ impl Doctor {
             clock: Some(timestamp(SystemTime::now())),
             findings: findings.problems,
             checks: findings.check_counts.into_iter().collect(),
-            repairs: self.networks.repairs().counts().into_iter().collect(),
+            repairs: self.networks.sandboxes().repair_counts().into_iter().collect(),
             network_digests: assignments
                 .networks
                 .keys()

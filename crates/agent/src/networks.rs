@@ -1,17 +1,15 @@
 //! Reconciles the node's networks with its assignments. One loop applies network tables, DNS records and published ports
-//! when the assignments change. A second loop periodically repairs external changes to the kernel state. This module
-//! also creates the tasks' network namespaces (sandboxes).
+//! when the assignments change, and another monitors the host. This module also connects the tasks' sandboxes to their
+//! networks.
 
 pub(crate) mod assignment_cache;
-mod attachments;
 pub mod connections;
-pub(crate) mod default_bridge;
 pub(crate) mod dns;
 pub mod drain;
 pub(crate) mod host_network;
 pub mod plan;
 mod refcount;
-pub(crate) mod repair;
+mod repair;
 mod tunnel_keys;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -22,28 +20,24 @@ use std::time::Duration;
 use ipnet::Ipv4Net;
 use parking_lot::Mutex;
 use swarm_api::{DnsConfig, Driver, NetworkAssignment, TunnelKey};
-use swarm_dns::host_config::HostResolvConf;
-use swarm_dns::resolv_conf::ResolvConf;
-use swarm_dns::supervisor::Supervisor;
 use swarm_overlay_net::{
     Attachment, HostPort, MacvlanNetwork, NODE_LOCAL_PREFIX, NetError, NetworkTable, NodeNet,
     Sandbox,
 };
+use swarm_sandbox::network::default_network_id;
+use swarm_sandbox::{AddressRequest, PortRange, SandboxConfig, SandboxError, Sandboxes};
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use self::dns::DnsSettings;
 pub use self::host_network::HostNetwork;
 use crate::assignment::Assignments;
 use crate::attachment_set::AttachmentSet;
 use crate::networks::assignment_cache::AssignmentCache;
-use crate::networks::default_bridge::{DEFAULT_BRIDGE_ID, DefaultBridgeAddresses};
 use crate::networks::drain::AppliedVersion;
 use crate::networks::refcount::NetworkRefs;
-use crate::networks::repair::log::RepairCounters;
 
-/// Interval between comparisons of the kernel state with the applied configuration.
+/// Interval at which the assignments are applied again, which retries failed updates.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Most recently applied state, used to apply only the differences.
@@ -51,8 +45,6 @@ const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
 struct LastApplied {
     dns_records: HashMap<String, dns::zone::NetworkRecords>,
     tables: HashMap<String, NetworkTable>,
-    /// Networks with records in the attached containers' DNS server.
-    attachment_zones: BTreeSet<String>,
 }
 
 /// Manages this node's networks. Clones share the same state.
@@ -64,7 +56,7 @@ pub struct Networks {
 struct Shared {
     net: NodeNet,
     node_id: String,
-    resolver: Supervisor,
+    sandboxes: Sandboxes,
     ref_counts: NetworkRefs,
     /// Version of the assignments that was last applied.
     applied: watch::Sender<AppliedVersion>,
@@ -75,19 +67,10 @@ struct Shared {
     macvlans: Mutex<BTreeMap<String, MacvlanNetwork>>,
     internal_network_ids: Mutex<BTreeSet<String>>,
     ingress_network_id: Mutex<Option<String>>,
-    /// Addresses of tasks on the default bridge.
-    bridge_addresses: DefaultBridgeAddresses,
     attachments: AttachmentSet,
-    repairs: RepairCounters,
     /// Signals that the assignments must be applied again.
     reapply: Notify,
     cancel: CancellationToken,
-    /// Host resolver configuration, used for names outside the cluster.
-    host_resolv_conf: HostResolvConf,
-    /// Host resolver configuration currently applied to the tasks' resolvers.
-    applied_resolv_conf: Mutex<ResolvConf>,
-    /// DNS settings by task ID.
-    dns_settings: Mutex<HashMap<String, DnsSettings>>,
 }
 
 /// Configuration of a task's network namespace.
@@ -97,9 +80,8 @@ pub struct SandboxSpec {
     pub attachments: Vec<(String, Ipv4Addr)>,
     /// Whether the sandbox belongs to the container's private user namespace.
     pub private_userns: bool,
-    /// Whether the task also needs an address on the default bridge, because none of its networks provides external
-    /// connectivity.
-    pub needs_default_bridge: bool,
+    /// The kind of address that the task needs on the `bridge` network, if any.
+    pub bridge_address: Option<AddressRequest>,
     /// Host ports forwarded to the task.
     pub host_ports: Vec<HostPort>,
     /// Ports that use the PROXY protocol, as pairs of target port and published address.
@@ -115,10 +97,8 @@ pub struct SandboxSpec {
 pub(crate) struct NetworksConfig {
     pub net: NodeNet,
     pub node_id: String,
-    pub bridge_addresses: DefaultBridgeAddresses,
     pub attachments: AttachmentSet,
-    pub host_resolv_conf: HostResolvConf,
-    pub resolver: Supervisor,
+    pub sandboxes: Sandboxes,
     pub cancel: CancellationToken,
 }
 
@@ -129,27 +109,17 @@ pub enum NetworksError {
     NotReady { network: String, reason: String },
     #[error(transparent)]
     Net(#[from] NetError),
-    #[error("failed to configure DNS for the task: {0}")]
-    Dns(#[source] std::io::Error),
-    #[error("no available address in the node's local network {0}")]
-    AddressesExhausted(Ipv4Net),
+    #[error(transparent)]
+    Sandbox(#[from] SandboxError),
 }
 
 impl Networks {
     pub(crate) fn new(config: NetworksConfig) -> Self {
-        let NetworksConfig {
-            net,
-            node_id,
-            bridge_addresses,
-            attachments,
-            host_resolv_conf,
-            resolver,
-            cancel,
-        } = config;
+        let NetworksConfig { net, node_id, attachments, sandboxes, cancel } = config;
         let shared = Shared {
             net,
             node_id,
-            resolver,
+            sandboxes,
             ref_counts: NetworkRefs::default(),
             applied: watch::Sender::default(),
             tunnel_keys: watch::Sender::default(),
@@ -157,26 +127,25 @@ impl Networks {
             macvlans: Mutex::default(),
             internal_network_ids: Mutex::default(),
             ingress_network_id: Mutex::default(),
-            bridge_addresses,
             attachments,
-            repairs: RepairCounters::default(),
             reapply: Notify::new(),
             cancel,
-            applied_resolv_conf: Mutex::new(host_resolv_conf.current()),
-            host_resolv_conf,
-            dns_settings: Mutex::default(),
         };
         Self { shared: Arc::new(shared) }
     }
 
-    /// Returns the host resolver configuration.
-    pub fn host_resolv_conf(&self) -> &HostResolvConf {
-        &self.shared.host_resolv_conf
+    /// Returns the node's sandboxes, which are shared with standalone containers.
+    pub fn sandboxes(&self) -> &Sandboxes {
+        &self.shared.sandboxes
     }
 
-    /// Returns the number of DNS queries from tasks, or `None` if the DNS server does not respond.
-    pub async fn dns_query_count(&self) -> Option<u64> {
-        self.shared.resolver.query_count().await.ok()
+    /// Waits until a network and its DNS records are set up on this node and the network contains `address`.
+    pub(crate) async fn wait_ready(
+        &self,
+        id: &str,
+        address: Ipv4Addr,
+    ) -> Result<(), NetworksError> {
+        self.shared.ref_counts.wait_ready(&[(id.to_owned(), address)]).await
     }
 
     /// Subscribes to the version of the assignments applied to the kernel and the resolvers.
@@ -194,7 +163,7 @@ impl Networks {
         self.apply(cached, &mut LastApplied::default()).await;
     }
 
-    /// Applies assignment changes and repairs the kernel state until canceled. The networks are left in place on exit.
+    /// Applies assignment changes and monitors the host until canceled. The networks are left in place on exit.
     pub async fn run(
         self,
         assignments: watch::Receiver<Option<Arc<Assignments>>>,
@@ -206,7 +175,7 @@ impl Networks {
             self.apply_loop(assignments, cache).await;
             shutdown.cancel();
         };
-        tokio::join!(apply, self.repair_loop(&shutdown), self.watch_host(watched, &shutdown));
+        tokio::join!(apply, self.watch_host(watched, &shutdown));
     }
 
     async fn apply_loop(
@@ -282,20 +251,18 @@ impl Networks {
     /// Removes networks that are no longer assigned. Must run before new networks are applied, because they may reuse a VNI.
     async fn remove_stale(&self, assignments: &Assignments, last_applied: &mut LastApplied) {
         let mut existing = self.shared.net.network_ids().await;
-        existing.extend(self.shared.resolver.networks().await);
+        existing.extend(self.sandboxes().dns().networks().await);
         existing.retain(|id| !id.starts_with(NODE_LOCAL_PREFIX));
         for id in existing {
-            let is_needed = id == DEFAULT_BRIDGE_ID
-                || assignments.networks.contains_key(&id)
-                || self.shared.attachments.uses_network(&id);
+            let is_needed =
+                assignments.networks.contains_key(&id) || self.shared.attachments.uses_network(&id);
             if is_needed || !self.shared.ref_counts.try_mark_removed(&id) {
                 continue;
             }
             last_applied.dns_records.remove(&id);
             last_applied.tables.remove(&id);
-            self.remove_attachment_zone(&id, last_applied).await;
             self.shared.macvlans.lock().remove(&id);
-            if let Err(error) = self.shared.resolver.remove_zone(&id).await {
+            if let Err(error) = self.sandboxes().dns().remove_zone(&id).await {
                 tracing::warn!(network = %id, %error, "failed to remove DNS records of network");
             }
             if let Err(error) = self.shared.net.remove_network(&id).await {
@@ -335,9 +302,7 @@ impl Networks {
         }
     }
 
-    /// Creates a task's network namespace, restores it after a restart, or updates its attachments. If no attachment
-    /// provides external connectivity, the task also receives an address on the default bridge, like a standalone
-    /// container.
+    /// Creates a task's network namespace, restores it after a restart, or updates its attachments.
     pub async fn ensure_sandbox(
         &self,
         task_id: &str,
@@ -346,27 +311,22 @@ impl Networks {
         let ids: BTreeSet<String> = spec.attachments.iter().map(|(id, _)| id.clone()).collect();
         // Networks being detached remain referenced until the detach completes.
         self.shared.ref_counts.acquire(task_id, &ids);
-        let needs_default_bridge = if spec.resumed {
-            self.shared.bridge_addresses.contains(task_id)
-        } else {
+        if !spec.resumed {
             self.shared.ref_counts.wait_ready(&spec.attachments).await?;
-            spec.needs_default_bridge
-        };
+        }
         let existing = self.shared.net.network_ids().await;
         let (non_macvlans, macvlans): (Vec<_>, Vec<_>) =
             spec.attachments.iter().partition(|(id, _)| existing.contains(id));
         let mut attachments: Vec<Attachment> =
-            non_macvlans.into_iter().map(|(id, address)| attachment(id, *address)).collect();
-        if needs_default_bridge {
-            attachments.push(self.default_bridge_attachment(task_id).await?);
+            non_macvlans.into_iter().map(|(id, address)| Attachment::new(id, *address)).collect();
+        if let Some(request) = spec.bridge_address {
+            let bridge = self.sandboxes().default_network().await?;
+            let address = self.sandboxes().allocate_address(&bridge.id, task_id, request).await?;
+            attachments.push(Attachment::new(bridge.data_plane_id(), address));
         }
-        let dns_settings = DnsSettings::from_spec(&spec, needs_default_bridge);
-        let net = &self.shared.net;
-        let sandbox = if spec.private_userns {
-            net.create_userns_sandbox(task_id, attachments, spec.host_ports).await?
-        } else {
-            net.create_sandbox(task_id, attachments, spec.host_ports).await?
-        };
+        let ports = spec.host_ports.iter().copied().map(PortRange::from).collect();
+        let config = SandboxConfig { attachments, ports, private_userns: spec.private_userns };
+        let sandbox = self.sandboxes().ensure(task_id, config).await?;
         // A restored sandbox is already attached, and the managers may not have sent these networks yet.
         if !spec.resumed {
             self.attach_macvlans(task_id, &macvlans).await?;
@@ -374,7 +334,7 @@ impl Networks {
         if self.shared.ref_counts.replace(task_id, ids) {
             self.shared.reapply.notify_one();
         }
-        self.serve_dns(task_id, dns_settings).await?;
+        self.sandboxes().serve_dns(task_id, self.resolver_config(&spec)).await?;
         self.start_proxy_relays(task_id, &spec.attachments, &spec.proxy_protocol_ports).await?;
         Ok(sandbox)
     }
@@ -407,51 +367,13 @@ impl Networks {
     }
 
     /// Returns the task's address on the default bridge, if any.
-    pub async fn default_bridge_address(&self, task_id: &str) -> Option<IpAddr> {
-        let (addresses, id) = (self.shared.bridge_addresses.clone(), task_id.to_owned());
-        let lookup =
-            move || addresses.contains(&id).then(|| addresses.get_or_allocate(&id)).flatten();
-        tokio::task::spawn_blocking(lookup).await.ok().flatten().map(IpAddr::V4)
-    }
-
-    async fn default_bridge_attachment(&self, task_id: &str) -> Result<Attachment, NetworksError> {
-        let addresses = &self.shared.bridge_addresses;
-        let subnet = addresses.subnet();
-        let gateway =
-            plan::first_address(subnet).ok_or(NetworksError::AddressesExhausted(subnet))?;
-        let (addresses, id) = (addresses.clone(), task_id.to_owned());
-        let assigned = tokio::task::spawn_blocking(move || addresses.get_or_allocate(&id)).await;
-        let address = assigned.ok().flatten().ok_or(NetworksError::AddressesExhausted(subnet))?;
-        let table = NetworkTable {
-            id: DEFAULT_BRIDGE_ID.into(),
-            name: DEFAULT_BRIDGE_ID.into(),
-            vni: 0,
-            subnet,
-            extra_subnets: Vec::new(),
-            ipv6: None,
-            gateway,
-            node_address: gateway,
-            mtu: None,
-            internal: false,
-            host_reachable: false,
-            ingress: false,
-            encrypted: false,
-            peers: Vec::new(),
-            endpoints: Vec::new(),
-            vips: Vec::new(),
-        };
-        self.shared.net.apply(table).await?;
-        Ok(attachment(DEFAULT_BRIDGE_ID, address))
+    pub fn default_bridge_address(&self, task_id: &str) -> Option<IpAddr> {
+        self.sandboxes().address(&default_network_id(), task_id).map(IpAddr::V4)
     }
 
     /// Removes a task's network namespace if it exists.
     pub async fn remove_sandbox(&self, task_id: &str) -> Result<(), NetworksError> {
-        self.shared.dns_settings.lock().remove(task_id);
-        self.shared.resolver.remove_task(task_id).await.map_err(NetworksError::Dns)?;
-        self.shared.net.delete_sandbox(task_id).await?;
-        let (addresses, id) = (self.shared.bridge_addresses.clone(), task_id.to_owned());
-        // The closure cannot panic, and a failure would only leak an address on the default bridge.
-        let _ = tokio::task::spawn_blocking(move || addresses.release(&id)).await;
+        self.sandboxes().remove(task_id).await?;
         self.shared.ref_counts.release(task_id);
         self.shared.reapply.notify_one();
         Ok(())
@@ -470,8 +392,4 @@ async fn write_cache(cache: &Arc<Mutex<AssignmentCache>>, assignments: &Arc<Assi
     let write = move || cache.lock().write(&assignments);
     // `write` does not panic and logs its own I/O errors.
     let _ = tokio::task::spawn_blocking(write).await;
-}
-
-fn attachment(network_id: &str, address: Ipv4Addr) -> Attachment {
-    Attachment::new(network_id, address)
 }

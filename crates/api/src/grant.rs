@@ -177,8 +177,9 @@ fn task_grants(task: &TaskSpec) -> Vec<Grant> {
     let mut grants = Vec::new();
     // The managers check the network's owner, and scope the aliases to the stack.
     for NetworkAttachmentConfig { target, aliases: _, driver_opts: _ } in networks {
-        if target == "host" {
-            grants.push(Grant::HostAccess("the host network".into()));
+        // The `bridge` network contains the node's standalone containers, which belong to admins.
+        if matches!(target.as_str(), "host" | "bridge") {
+            grants.push(Grant::HostAccess(format!("the {target} network")));
         }
     }
     grants.extend(container.iter().flat_map(container::grants));

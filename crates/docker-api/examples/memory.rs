@@ -11,8 +11,9 @@ use swarm_client::Client;
 use swarm_docker_api::{Access, Api, ApiServer, NodeAssignments, SystemInfo, UnixSocketListener};
 use swarm_engine::{Engine, EngineConfig};
 use swarm_image::RegistryAccess;
+use swarm_sandbox::{DnsProcessConfig, Sandboxes, SandboxesConfig};
 use swarm_standalone::cluster::NoCluster;
-use swarm_standalone::{Containers, ContainersConfig, DnsProcessConfig};
+use swarm_standalone::{Containers, ContainersConfig};
 use tokio::net::{UnixListener, UnixStream};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -53,18 +54,20 @@ async fn main() {
 }
 
 async fn open_containers(dir: &Path, engine: &Engine, cancel: &CancellationToken) -> Containers {
-    let config = ContainersConfig {
-        engine: engine.clone(),
+    let config = SandboxesConfig {
         open_net: Box::new(|| {
             Box::pin(async { Err("networking is not available in this benchmark".to_owned()) })
         }),
-        dns: DnsProcessConfig { command: Vec::new(), dir: dir.join("dns") },
-        cluster: Box::new(NoCluster),
+        dns: DnsProcessConfig { command: Vec::new(), dir: dir.to_owned() },
         networks_dir: dir.join("networks"),
         resolv_conf: dir.join("resolv.conf"),
-        cancel: cancel.clone(),
     };
-    Containers::open(config).await.expect("failed to open container manager")
+    Containers::new(ContainersConfig {
+        engine: engine.clone(),
+        sandboxes: Sandboxes::open(config).await.expect("failed to open sandboxes"),
+        cluster: Box::new(NoCluster),
+        cancel: cancel.clone(),
+    })
 }
 
 async fn open_engine(dir: &Path) -> Engine {

@@ -10,6 +10,7 @@ use swarm_docker_types::response::ErrorResponse;
 use swarm_engine::EngineError;
 use swarm_image::ImageError;
 use swarm_reference::ImageRefError;
+use swarm_sandbox::SandboxError;
 use swarm_standalone::ContainersError;
 use tonic::{Code, Status};
 
@@ -109,19 +110,12 @@ impl From<EngineError> for Error {
 impl From<ContainersError> for Error {
     fn from(error: ContainersError) -> Self {
         use ContainersError::{
-            AttachRejected, DialFailed, Dns, Engine, Invalid, InvalidState, ManagedByTask,
-            ManagerUnavailable, Net, NetUnavailable, NetworkExists, NetworkInUse, NetworkNotFound,
-            NetworkStore, PortInUse, PredefinedNetwork,
+            AttachRejected, DialFailed, Engine, Invalid, InvalidState, ManagedByTask,
+            ManagerUnavailable, Sandbox,
         };
         let status = match error {
             Engine(error) => return error.into(),
-            // Scripts match on this message.
-            PortInUse { port, holder } => {
-                let message = format!(
-                    "Bind for 0.0.0.0:{port} failed: port is already allocated (by {holder})"
-                );
-                return Self::new(StatusCode::INTERNAL_SERVER_ERROR, message);
-            }
+            Sandbox(error) => return error.into(),
             // Capitalize the message to match Docker.
             AttachRejected { .. } | ManagerUnavailable { .. } => {
                 let status = match error {
@@ -132,9 +126,32 @@ impl From<ContainersError> for Error {
             }
             Invalid(_) => StatusCode::BAD_REQUEST,
             DialFailed { .. } => StatusCode::BAD_GATEWAY,
+            ManagedByTask(_) | InvalidState(_) => StatusCode::CONFLICT,
+        };
+        Self::new(status, error.to_string())
+    }
+}
+
+impl From<SandboxError> for Error {
+    fn from(error: SandboxError) -> Self {
+        use SandboxError::{
+            AddressInUse, AddressesExhausted, Dns, Invalid, Net, NetUnavailable, NetworkExists,
+            NetworkInUse, NetworkNotFound, NetworkStore, PortInUse, PredefinedNetwork,
+        };
+        let status = match error {
+            // Scripts match on this message.
+            PortInUse { port, holder } => {
+                let message = format!(
+                    "Bind for 0.0.0.0:{port} failed: port is already allocated (by {holder})"
+                );
+                return Self::new(StatusCode::INTERNAL_SERVER_ERROR, message);
+            }
+            // Capitalize the message to match Docker.
+            AddressInUse => return Self::new(StatusCode::BAD_REQUEST, "Address already in use"),
+            Invalid(_) | AddressesExhausted(_) => StatusCode::BAD_REQUEST,
             NetworkNotFound(_) => StatusCode::NOT_FOUND,
             NetworkInUse { .. } | PredefinedNetwork(_) => StatusCode::FORBIDDEN,
-            NetworkExists(_) | ManagedByTask(_) | InvalidState(_) => StatusCode::CONFLICT,
+            NetworkExists(_) => StatusCode::CONFLICT,
             Dns(_) | Net(_) | NetUnavailable(_) | NetworkStore(_) => {
                 StatusCode::INTERNAL_SERVER_ERROR
             }

@@ -48,6 +48,7 @@ mod routes;
 mod server;
 mod service_cache;
 mod service_spec;
+mod task_endpoint;
 mod user;
 mod version;
 

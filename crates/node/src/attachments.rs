@@ -5,7 +5,6 @@ use std::net::Ipv4Addr;
 use futures::future::BoxFuture;
 use swarm_agent::attachments::{Allocation, AttachmentError, Attachments};
 use swarm_api::{ContainerAttachment as ProtoAttachment, NetworkAssignment};
-use swarm_dns::supervisor::Supervisor;
 use swarm_standalone::Containers;
 use swarm_standalone::cluster::{AttachError, ClusterAttachment, ClusterNetwork, ClusterNetworks};
 use tonic::Code;
@@ -17,12 +16,11 @@ impl ClusterNetworks for ClusterAttachments {
     fn attach(
         &self,
         attachment: ClusterAttachment,
-        dns: Supervisor,
     ) -> BoxFuture<'static, Result<(ClusterNetwork, Ipv4Addr), AttachError>> {
         let attachments = self.0.clone();
         Box::pin(async move {
             let allocation =
-                attachments.attach(to_proto(attachment), dns).await.map_err(to_attach_error)?;
+                attachments.attach(to_proto(attachment)).await.map_err(to_attach_error)?;
             let invalid =
                 || AttachError::Rejected(format!("invalid address {}", allocation.address));
             to_cluster_network(&allocation).ok_or_else(invalid)
@@ -41,8 +39,8 @@ impl ClusterNetworks for ClusterAttachments {
         self.0.is_member()
     }
 
-    fn resume_attachments(&self, attachments: Vec<ClusterAttachment>, dns: Option<Supervisor>) {
-        self.0.restore(attachments.into_iter().map(to_proto).collect(), dns);
+    fn resume_attachments(&self, attachments: Vec<ClusterAttachment>) {
+        self.0.restore(attachments.into_iter().map(to_proto).collect());
     }
 }
 

@@ -4,17 +4,16 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use futures::future::BoxFuture;
 use swarm_agent::images::service::FetcherSource;
 use swarm_agent::{ImageService, VolumeService};
 use swarm_api::images_server::ImagesServer;
 use swarm_api::node_control_server::NodeControlServer;
 use swarm_api::node_engine_server::NodeEngineServer;
 use swarm_api::volumes_server::VolumesServer;
-use swarm_budget::{Budgets, Pool};
+use swarm_budget::Budgets;
 use swarm_engine::{ContainerState, Phase};
-use swarm_overlay_net::NodeNet;
 use swarm_standalone::{Containers, ContainersConfig};
+use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
@@ -22,11 +21,10 @@ use crate::args::Args;
 use crate::attachments::{ClusterAttachments, handle_revocations};
 use crate::docker::{DockerApi, spawn_certificate_renewer};
 use crate::engine_service::EngineService;
-use crate::host::{Host, STANDALONE_DNS_DIR};
+use crate::host::Host;
 use crate::image_gc;
 use crate::membership::Membership;
 use crate::metrics;
-use crate::network;
 use crate::node_service::NodeService;
 use crate::server::router::Router;
 use crate::server::{bind_local, serve_local, socket_path};
@@ -43,14 +41,18 @@ pub async fn run(args: Args, budgets: Budgets, cancel: CancellationToken) -> Res
     let listener = bind_local(&socket_file)
         .await
         .with_context(|| format!("failed to bind {}", socket_file.display()))?;
+    let repairs = spawn_network_repairs(&host);
     let membership = Arc::new(Membership::resume(host.clone()).await?);
     let routes = local_routes(&host, &membership);
     let router = Router::new(routes, &LOCAL_SERVICES, host.manager_routes.clone());
     let router = router.with_metrics(host.rpc_metrics.clone()).with_audit(host.audit.clone());
     tokio::spawn(cancel.clone().run_until_cancelled_owned(host.audit.clone().run()));
-    let containers = open_standalone_containers(&host)
-        .await
-        .context("failed to restore standalone containers")?;
+    let containers = Containers::new(ContainersConfig {
+        engine: host.engine.clone(),
+        sandboxes: host.network.sandboxes.clone(),
+        cluster: Box::new(ClusterAttachments(host.attachments.clone())),
+        cancel: cancel.clone(),
+    });
     containers.resume().await;
     let revocations = handle_revocations(host.attachments.clone(), containers.clone());
     tokio::spawn(cancel.clone().run_until_cancelled_owned(revocations));
@@ -83,6 +85,7 @@ pub async fn run(args: Args, budgets: Budgets, cancel: CancellationToken) -> Res
     serving.await.context("local socket server failed")?;
     docker.shut_down(has_containers).await?;
     containers.wait_for_tasks().await;
+    repairs.await.context("network repair failed")?;
     let _ = std::fs::remove_file(&socket_file);
     match reason {
         Some(reason) => Err(anyhow::anyhow!(reason)),
@@ -90,27 +93,15 @@ pub async fn run(args: Args, budgets: Budgets, cancel: CancellationToken) -> Res
     }
 }
 
-/// Restores the standalone containers.
-async fn open_standalone_containers(host: &Arc<Host>) -> Result<Containers> {
-    let net_host = host.clone();
-    let open_data_plane = move || -> BoxFuture<'static, Result<NodeNet, String>> {
-        let host = net_host.clone();
-        // The agent shares this data plane, so its background tasks must run on the cluster runtime instead of an API runtime.
-        let runtime = host.budgets.runtime(Pool::Cluster).clone();
-        let opening =
-            async move { network::open_for_host(&host).await.map_err(|e| format!("{e:#}")) };
-        Box::pin(async move { runtime.spawn(opening).await.map_err(|e| e.to_string())? })
-    };
-    let config = ContainersConfig {
-        engine: host.engine.clone(),
-        open_net: Box::new(open_data_plane),
-        dns: network::dns_config(host, STANDALONE_DNS_DIR)?,
-        cluster: Box::new(ClusterAttachments(host.attachments.clone())),
-        networks_dir: host.args.state_dir.join("networks"),
-        resolv_conf: "/etc/resolv.conf".into(),
-        cancel: host.cancel.clone(),
-    };
-    Ok(Containers::open(config).await?)
+/// Repairs the node's networks until the daemon stops. A panic is fatal for the daemon.
+fn spawn_network_repairs(host: &Host) -> JoinHandle<()> {
+    let repairs = tokio::spawn(host.network.sandboxes.clone().run_repairs(host.cancel.clone()));
+    let fatal = host.fatal_error.clone();
+    tokio::spawn(async move {
+        if let Err(error) = repairs.await {
+            fatal.send_replace(Some(format!("network repair failed: {error}")));
+        }
+    })
 }
 
 fn local_routes(host: &Host, membership: &Arc<Membership>) -> Routes {

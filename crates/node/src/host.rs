@@ -10,17 +10,17 @@ use swarm_agent::LocalState;
 use swarm_agent::attachments::Attachments;
 use swarm_agent::session_state::SessionState;
 use swarm_api::{DiskPressure, GenericResource, resource};
-use swarm_budget::Budgets;
+use swarm_budget::{Budgets, Pool};
 use swarm_ca::ApiTls;
 use swarm_engine::{Engine, EngineConfig};
-use swarm_overlay_net::NodeNet;
-use tokio::sync::{OnceCell, watch};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::args::Args;
 use crate::audit::NodeAudit;
 use crate::disk;
 use crate::engine_service::HandlerCell;
+use crate::network::NodeNetwork;
 use crate::recover::lock_state_dir;
 use crate::registry;
 use crate::server::router::ManagerRoutes;
@@ -30,11 +30,8 @@ use crate::traces::Traces;
 
 /// Name of the shim binary, located next to the daemon binary.
 const SHIM_BINARY: &str = "swarmd-shim";
-/// Runtime subdirectories of the two DNS servers. The server for tasks stops when the node leaves the cluster.
-pub const TASK_DNS_DIR: &str = "dns";
-pub const STANDALONE_DNS_DIR: &str = "dns-standalone";
 /// Private runtime subdirectories for containers, task Docker API sockets, DNS and networks.
-const PRIVATE_DIRS: [&str; 5] = ["containers", "docker", TASK_DNS_DIR, STANDALONE_DNS_DIR, "net"];
+const PRIVATE_DIRS: [&str; 4] = ["containers", "docker", "dns", "net"];
 /// Error for manager requests while the node is not in a cluster.
 pub const NO_CLUSTER: &str = "This node is not a swarm manager. Use \"swarmctl init\" or \
      \"swarmctl join\" to connect this node to swarm and try again.";
@@ -57,8 +54,8 @@ pub struct Host {
     pub fatal_error: watch::Sender<Option<String>>,
     /// Attachments of standalone containers to cluster networks.
     pub attachments: Attachments,
-    /// Data plane, initialized on first use by the `network` module.
-    pub net: OnceCell<NodeNet>,
+    /// Data plane and sandboxes, shared by tasks and standalone containers.
+    pub network: NodeNetwork,
     /// Docker API handler, set once the server has started.
     pub docker_handler: HandlerCell,
     /// Disk pressure of the node.
@@ -106,6 +103,8 @@ impl Host {
         let lock = tokio::task::spawn_blocking(move || lock_state_dir(&dir)).await??;
         let engine = Engine::open(config).await.context("failed to open the container engine")?;
         let state_dir = StateDir::new(&args.state_dir);
+        let runtime = budgets.runtime(Pool::Cluster).clone();
+        let network = NodeNetwork::open(&args, &state_dir, runtime).await?;
         // The Raft store may be on a separate disk.
         let disks = vec![args.state_dir.clone(), state_dir.raft_dir()];
         Ok(Self {
@@ -119,7 +118,7 @@ impl Host {
             local_state: watch::Sender::default(),
             fatal_error: watch::Sender::new(None),
             attachments: Attachments::default(),
-            net: OnceCell::new(),
+            network,
             docker_handler: HandlerCell::default(),
             api_tls: watch::Sender::new(None),
             traces: Traces::open(&args)?,

@@ -95,7 +95,7 @@ async fn network_metrics(member: &Member) -> NetworkMetrics {
     let (agent, net) = (member.agent(), member.net());
     let network_count =
         agent.assignments().borrow().as_ref().map_or(0, |assignments| assignments.networks.len());
-    let dns_queries = agent.networks().dns_query_count().await;
+    let dns_queries = agent.networks().sandboxes().dns().query_count().await.ok();
     let status = net.tunnel_status().await.ok().flatten().unwrap_or_default();
     let open_tunnels = status.peers.values().filter(|peer| peer.keys.is_some()).count();
     NetworkMetrics {

@@ -6,13 +6,16 @@
 use std::ffi::OsString;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use swarm_dns::supervisor::DnsProcessConfig;
 use swarm_overlay_net::{NetConfig, NetError, NodeNet, VXLAN_PORT};
+use swarm_sandbox::{DnsProcessConfig, NetOpener, Sandboxes, SandboxesConfig};
+use tokio::runtime::Handle;
+use tokio::sync::OnceCell;
 
-use crate::args::LogFormat;
-use crate::host::Host;
+use crate::args::{Args, LogFormat};
+use crate::state::StateDir;
 use crate::state::settings::Settings;
 
 /// Name of the WireGuard binary, located next to the daemon binary.
@@ -22,24 +25,91 @@ const DNS_BINARY: &str = "swarmd-dns";
 /// Underlay address used outside a cluster. It is unreachable from other nodes.
 const STANDALONE_UNDERLAY: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
-/// Opens the data plane for a cluster member and applies the data path address from `settings`.
-pub async fn open_for_member(host: &Host, settings: &Settings) -> Result<NodeNet> {
-    let address = settings.data_path_addr.parse().context("invalid data path address")?;
-    let net = open(host, address, settings.data_path_port).await?;
-    net.set_data_path(address, settings.data_path_port)
-        .await
-        .context("failed to set data path address")?;
-    Ok(net)
+/// The data plane and the sandboxes of this node.
+pub struct NodeNetwork {
+    data_plane: Arc<DataPlane>,
+    pub sandboxes: Sandboxes,
 }
 
-/// Opens the data plane with the stored settings, if any. A locked manager is still a member, and its tasks keep running.
-pub async fn open_for_host(host: &Host) -> Result<NodeNet> {
-    match host.state_dir.settings().context("failed to read node settings")? {
-        Some(settings) => {
-            let address = settings.data_path_addr.parse().context("invalid data path address")?;
-            open(host, address, settings.data_path_port).await
+impl NodeNetwork {
+    /// Loads the local networks. The data plane's background tasks will run on `runtime`.
+    pub async fn open(args: &Args, state_dir: &StateDir, runtime: Handle) -> Result<Self> {
+        let wireguard =
+            args.helper_path(args.wireguard_path.as_ref(), WIREGUARD_BINARY, "--wireguard-path")?;
+        let dns = args.helper_path(args.dns_path.as_ref(), DNS_BINARY, "--dns-path")?;
+        let data_plane = Arc::new(DataPlane {
+            net: OnceCell::new(),
+            run_dir: args.run_dir.join("net"),
+            tunnel_command: helper_command(args, wireguard),
+            state_dir: state_dir.clone(),
+        });
+        let shared = data_plane.clone();
+        let open_net: NetOpener = Box::new(move || {
+            let data_plane = shared.clone();
+            let opening =
+                runtime.spawn(async move { data_plane.open_with_stored_settings().await });
+            Box::pin(async move {
+                opening
+                    .await
+                    .map_err(|error| error.to_string())?
+                    .map_err(|error| format!("{error:#}"))
+            })
+        });
+        let config = SandboxesConfig {
+            open_net,
+            dns: DnsProcessConfig {
+                command: helper_command(args, dns),
+                dir: args.run_dir.join("dns"),
+            },
+            networks_dir: args.state_dir.join("networks"),
+            resolv_conf: "/etc/resolv.conf".into(),
+        };
+        Ok(Self { data_plane, sandboxes: Sandboxes::open(config).await? })
+    }
+
+    /// Opens the data plane for a cluster member and applies the data path address from `settings`.
+    pub async fn open_for_member(&self, settings: &Settings) -> Result<NodeNet> {
+        let address = settings.data_path_addr.parse().context("invalid data path address")?;
+        self.data_plane.open(address, settings.data_path_port).await?;
+        let net = self.sandboxes.net().await?;
+        net.set_data_path(address, settings.data_path_port)
+            .await
+            .context("failed to set data path address")?;
+        Ok(net.clone())
+    }
+}
+
+/// The lazily opened data plane.
+struct DataPlane {
+    net: OnceCell<NodeNet>,
+    run_dir: PathBuf,
+    tunnel_command: Vec<OsString>,
+    state_dir: StateDir,
+}
+
+impl DataPlane {
+    /// Opens the data plane with the stored settings, if any. A locked manager is still a member, and its tasks keep running.
+    async fn open_with_stored_settings(&self) -> Result<NodeNet> {
+        match self.state_dir.settings().context("failed to read node settings")? {
+            Some(settings) => {
+                let address =
+                    settings.data_path_addr.parse().context("invalid data path address")?;
+                self.open(address, settings.data_path_port).await
+            }
+            None => self.open(STANDALONE_UNDERLAY, VXLAN_PORT).await,
         }
-        None => open(host, STANDALONE_UNDERLAY, VXLAN_PORT).await,
+    }
+
+    async fn open(&self, data_path_address: IpAddr, vxlan_port: u16) -> Result<NodeNet> {
+        let config = NetConfig {
+            run_dir: self.run_dir.clone(),
+            data_path_address,
+            vxlan_port,
+            tunnel_command: self.tunnel_command.clone(),
+            host_netns: None,
+        };
+        let net = self.net.get_or_try_init(|| NodeNet::open(config)).await;
+        net.cloned().context("failed to initialize node networking")
     }
 }
 
@@ -48,37 +118,11 @@ pub async fn reset_data_path(net: &NodeNet) -> Result<(), NetError> {
     net.set_data_path(STANDALONE_UNDERLAY, VXLAN_PORT).await
 }
 
-async fn open(host: &Host, data_path_address: IpAddr, vxlan_port: u16) -> Result<NodeNet> {
-    let init = host.net.get_or_try_init(async || {
-        let tunnel = host.args.helper_path(
-            host.args.wireguard_path.as_ref(),
-            WIREGUARD_BINARY,
-            "--wireguard-path",
-        )?;
-        let config = NetConfig {
-            run_dir: host.args.run_dir.join("net"),
-            data_path_address,
-            vxlan_port,
-            tunnel_command: helper_command(host, tunnel),
-            host_netns: None,
-        };
-        NodeNet::open(config).await.context("failed to initialize node networking")
-    });
-    init.await.cloned()
-}
-
-/// Returns the process configuration of the DNS server for tasks or for standalone containers. `dir` is the server's
-/// subdirectory in the run directory.
-pub fn dns_config(host: &Host, dir: &str) -> Result<DnsProcessConfig> {
-    let path = host.args.helper_path(host.args.dns_path.as_ref(), DNS_BINARY, "--dns-path")?;
-    Ok(DnsProcessConfig { command: helper_command(host, path), dir: host.args.run_dir.join(dir) })
-}
-
 /// Builds the command line for a helper process with the daemon's log level and format.
-fn helper_command(host: &Host, binary: PathBuf) -> Vec<OsString> {
-    let log_format = match host.args.log_format {
+fn helper_command(args: &Args, binary: PathBuf) -> Vec<OsString> {
+    let log_format = match args.log_format {
         LogFormat::Text => "text",
         LogFormat::Json => "json",
     };
-    vec![binary.into(), host.args.log_level.clone().into(), log_format.into()]
+    vec![binary.into(), args.log_level.clone().into(), log_format.into()]
 }

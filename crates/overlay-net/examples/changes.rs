@@ -161,6 +161,7 @@ fn table() -> NetworkTable {
         mtu: None,
         internal: false,
         host_reachable: false,
+        isolated_range: None,
         ingress: false,
         encrypted: false,
         peers: vec![Peer {

@@ -56,6 +56,8 @@ pub struct NetworkTable {
     pub internal: bool,
     /// Whether the host has routes to the container addresses. The subnets must not overlap other host routes.
     pub host_reachable: bool,
+    /// IPv4 addresses of containers that may exchange packets only with the host and external networks.
+    pub isolated_range: Option<Ipv4Net>,
     /// Whether this is the ingress network, which carries published ports. At most one exists. Attached containers use
     /// it as their default route, so that replies return through the entry node.
     pub ingress: bool,

@@ -58,6 +58,7 @@ pub(crate) fn sample_table() -> NetworkTable {
         mtu: None,
         internal: false,
         host_reachable: false,
+        isolated_range: None,
         ingress: false,
         encrypted: false,
         peers: vec![Peer {

@@ -1,6 +1,7 @@
 //! Attaches containers to cluster networks and detaches them.
 
 use swarm_engine::{ContainerState, Phase};
+use swarm_sandbox::SandboxError;
 
 use crate::cluster::{AttachError, ClusterAttachment};
 use crate::containers::Containers;
@@ -39,10 +40,9 @@ impl Containers {
             address: endpoint.static_ipv4,
             ..to_attachment(container, endpoint)
         };
-        let dns = self.resolver().await?.clone();
-        let result = self.inner.cluster.attach(attachment, dns).await;
+        let result = self.inner.cluster.attach(attachment).await;
         let (network, address) = result.map_err(|error| match error {
-            AttachError::NotFound => ContainersError::NetworkNotFound(requested),
+            AttachError::NotFound => SandboxError::NetworkNotFound(requested).into(),
             AttachError::Unavailable(reason) => {
                 ContainersError::ManagerUnavailable { network: requested, reason }
             }
@@ -57,7 +57,7 @@ impl Containers {
     }
 
     /// Reports the attachments of running containers to the cluster.
-    pub(crate) async fn resume_attachments(&self) -> Result<()> {
+    pub(crate) fn resume_attachments(&self) {
         let mut attachments = Vec::new();
         for container in
             self.list_standalone().iter().filter(|container| container.phase == Phase::Running)
@@ -73,9 +73,7 @@ impl Containers {
                 attachments.extend(attached);
             }
         }
-        let dns = if attachments.is_empty() { None } else { Some(self.resolver().await?.clone()) };
-        self.inner.cluster.resume_attachments(attachments, dns);
-        Ok(())
+        self.inner.cluster.resume_attachments(attachments);
     }
 
     /// Detaches a running container from a cluster network after the cluster revoked its attachment. The container

@@ -8,7 +8,6 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use futures::future::BoxFuture;
 use ipnet::{Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
-use swarm_dns::supervisor::Supervisor;
 use swarm_overlay_net::Ipv6Subnet;
 
 /// Snapshot of a cluster network, taken when the container attached to it.
@@ -56,12 +55,10 @@ pub enum AttachError {
 
 /// Cluster network operations for standalone containers.
 pub trait ClusterNetworks: Send + Sync {
-    /// Allocates an address for a container in a network. The network is set up when the future completes. `dns` is the
-    /// container's DNS server.
+    /// Allocates an address for a container in a network. The network is set up when the future completes.
     fn attach(
         &self,
         attachment: ClusterAttachment,
-        dns: Supervisor,
     ) -> BoxFuture<'static, Result<(ClusterNetwork, Ipv4Addr), AttachError>>;
     /// Releases the container's attachment to the network with the specified ID, or to all networks.
     fn detach(&self, container: &str, network: Option<&str>);
@@ -70,7 +67,7 @@ pub trait ClusterNetworks: Send + Sync {
     /// Returns whether the node is currently in a cluster.
     fn is_cluster_member(&self) -> bool;
     /// Reports the existing attachments at daemon startup.
-    fn resume_attachments(&self, attachments: Vec<ClusterAttachment>, dns: Option<Supervisor>);
+    fn resume_attachments(&self, attachments: Vec<ClusterAttachment>);
 }
 
 /// Implementation for hosts that never join a cluster.
@@ -81,7 +78,6 @@ impl ClusterNetworks for NoCluster {
     fn attach(
         &self,
         _: ClusterAttachment,
-        _: Supervisor,
     ) -> BoxFuture<'static, Result<(ClusterNetwork, Ipv4Addr), AttachError>> {
         Box::pin(async { Err(AttachError::NotFound) })
     }
@@ -94,5 +90,5 @@ impl ClusterNetworks for NoCluster {
         false
     }
 
-    fn resume_attachments(&self, _: Vec<ClusterAttachment>, _: Option<Supervisor>) {}
+    fn resume_attachments(&self, _: Vec<ClusterAttachment>) {}
 }

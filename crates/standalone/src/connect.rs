@@ -6,7 +6,7 @@ use swarm_engine::{ContainerState, Phase};
 use crate::containers::Containers;
 use crate::error::{ContainersError, Result};
 use crate::host_config::{ContainerSettings, Endpoint, NetworkMode};
-use crate::start::data_plane_attachments;
+use crate::start::sandbox_config;
 
 impl Containers {
     /// Connects a container to a network.
@@ -43,7 +43,7 @@ impl Containers {
         settings.endpoints.append(&mut added_settings.endpoints);
         let result = self.apply_endpoints(&container, settings, false).await;
         if result.is_err() {
-            self.release_address(&network, &container.id);
+            self.sandboxes().release_address(&network, &Self::sandbox_id(&container.id));
             if let Some(network) = cluster_network {
                 self.inner.cluster.detach(&container.id, Some(&network.id));
             }
@@ -58,12 +58,6 @@ impl Containers {
 
     fn network_name(&self, network: &str) -> String {
         self.network(network).map_or_else(|_| network.to_owned(), |network| network.name)
-    }
-
-    fn release_address(&self, network: &str, container: &str) {
-        if let Some(allocated) = self.inner.allocated_addresses.lock().get_mut(network) {
-            allocated.retain(|_, owner| owner != container);
-        }
     }
 
     /// Disconnects a container from a network.
@@ -86,7 +80,7 @@ impl Containers {
             self.inner.cluster.detach(&container.id, Some(&network.id));
             return Ok(());
         }
-        self.release_address(&network, &container.id);
+        self.sandboxes().release_address(&network, &Self::sandbox_id(&container.id));
         let removed = ContainerSettings {
             endpoints: vec![Endpoint { network, ..Endpoint::default() }],
             ..ContainerSettings::default()
@@ -103,16 +97,13 @@ impl Containers {
         is_disconnect: bool,
     ) -> Result<()> {
         if container.phase == Phase::Running {
-            let net = self.net().await?;
-            for network in self.local_networks(&settings).values() {
-                net.apply(network.table()).await?;
-            }
-            self.assign_addresses(&container.id, &mut settings)?;
+            let net = self.sandboxes().net().await?;
+            self.assign_addresses(&container.id, &mut settings).await?;
             let sandbox = Self::sandbox_id(&container.id);
             if is_disconnect {
                 net.unpublish_ports(&sandbox).await?;
             }
-            net.create_sandbox(&sandbox, data_plane_attachments(&settings), Vec::new()).await?;
+            self.sandboxes().ensure(&sandbox, sandbox_config(&settings, Vec::new())).await?;
             if !self.has_external_access(&settings) {
                 settings.bound_ports.clear();
             } else if is_disconnect {

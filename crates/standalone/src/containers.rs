@@ -1,21 +1,17 @@
 //! Shared state and core operations for standalone containers.
 
 use std::collections::{BTreeMap, HashMap};
-use std::net::Ipv4Addr;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use swarm_dns::host_config::HostResolvConf;
-use swarm_dns::supervisor::{DnsProcessConfig, Supervisor};
 use swarm_engine::{
     Container, ContainerSpec, ContainerState, Engine, EngineError, Owner, Phase, Resources, Rootfs,
     SecretEnv, SecretFile,
 };
-use swarm_overlay_net::{NODE_LOCAL_PREFIX, NodeNet};
-use tokio::sync::OnceCell;
+use swarm_overlay_net::NODE_LOCAL_PREFIX;
+use swarm_sandbox::network::{Network, NetworkOptions};
+use swarm_sandbox::{SandboxError, Sandboxes};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -23,26 +19,16 @@ use crate::cluster::ClusterNetworks;
 use crate::error::{ContainersError, Result};
 use crate::host_config::{ContainerSettings, Endpoint, NetworkMode};
 use crate::name_generator;
-use crate::network::{DEFAULT_NETWORK_NAME, Network, NetworkOptions, NetworkStore};
 use crate::restart::RestartPolicy;
 
 /// Maximum number of attempts to generate an unused container name.
 const MAX_NAME_ATTEMPTS: u32 = 1000;
 
-/// Callback that returns the node's data plane, opening it if necessary. The error is a user-facing message.
-pub type NetOpener = Box<dyn Fn() -> BoxFuture<'static, Result<NodeNet, String>> + Send + Sync>;
-
 /// Dependencies and configuration for [`Containers`].
 pub struct ContainersConfig {
     pub engine: Engine,
-    pub open_net: NetOpener,
-    /// Configuration of the DNS server process for standalone containers.
-    pub dns: DnsProcessConfig,
+    pub sandboxes: Sandboxes,
     pub cluster: Box<dyn ClusterNetworks>,
-    /// Directory for network records.
-    pub networks_dir: PathBuf,
-    /// Path to the host's resolv.conf(5).
-    pub resolv_conf: PathBuf,
     /// Stops background tasks. Containers keep running.
     pub cancel: CancellationToken,
 }
@@ -55,20 +41,11 @@ pub struct Containers {
 
 pub(crate) struct Inner {
     pub engine: Engine,
-    open_net: NetOpener,
-    dns_config: DnsProcessConfig,
-    pub host_resolv_conf: HostResolvConf,
+    sandboxes: Sandboxes,
     pub cluster: Box<dyn ClusterNetworks>,
-    pub networks: NetworkStore,
-    /// DNS server, started when the first container joins a network.
-    resolver: OnceCell<Supervisor>,
     entries: Mutex<HashMap<String, Arc<ContainerEntry>>>,
-    /// Allocated addresses: maps network ID and address to container ID.
-    pub allocated_addresses: Mutex<HashMap<String, BTreeMap<Ipv4Addr, String>>>,
     /// Serializes DNS record updates.
     pub dns_lock: tokio::sync::Mutex<()>,
-    /// Serializes network creation and removal.
-    network_lock: tokio::sync::Mutex<()>,
     pub cancel: CancellationToken,
     pub background_tasks: TaskTracker,
 }
@@ -96,28 +73,18 @@ pub(crate) struct RuntimeState {
 }
 
 impl Containers {
-    /// Loads the existing containers and networks. Running containers keep running; call [`Containers::resume`] to
-    /// supervise them.
-    pub async fn open(config: ContainersConfig) -> Result<Self> {
-        let dir = config.networks_dir;
-        let networks = tokio::task::spawn_blocking(move || NetworkStore::open(dir)).await;
-        let networks = networks.map_err(std::io::Error::other).and_then(|result| result);
+    /// Creates the manager. Call [`Containers::resume`] to supervise the existing containers.
+    pub fn new(config: ContainersConfig) -> Self {
         let inner = Inner {
             engine: config.engine,
-            open_net: config.open_net,
-            dns_config: config.dns,
+            sandboxes: config.sandboxes,
             cluster: config.cluster,
-            host_resolv_conf: HostResolvConf::open(config.resolv_conf).await,
-            networks: networks.map_err(ContainersError::NetworkStore)?,
-            resolver: OnceCell::new(),
             entries: Mutex::default(),
-            allocated_addresses: Mutex::default(),
             dns_lock: tokio::sync::Mutex::default(),
-            network_lock: tokio::sync::Mutex::default(),
             cancel: config.cancel,
             background_tasks: TaskTracker::new(),
         };
-        Ok(Self { inner: Arc::new(inner) })
+        Self { inner: Arc::new(inner) }
     }
 
     /// Creates a container from a local image. Generates a name if none is specified.
@@ -271,77 +238,40 @@ impl Containers {
         Ok(settings)
     }
 
-    /// Returns the node's data plane.
-    pub(crate) async fn net(&self) -> Result<NodeNet> {
-        (self.inner.open_net)().await.map_err(ContainersError::NetUnavailable)
-    }
-
-    /// Returns the DNS server, starting it if necessary.
-    pub(crate) async fn resolver(&self) -> Result<&Supervisor> {
-        let open = || Supervisor::open(self.inner.dns_config.clone());
-        self.inner.resolver.get_or_try_init(open).await.map_err(ContainersError::Dns)
+    /// Returns the node's sandboxes, which are shared with tasks.
+    pub fn sandboxes(&self) -> &Sandboxes {
+        &self.inner.sandboxes
     }
 
     /// Returns the local networks, oldest first.
     pub fn networks(&self) -> Vec<Network> {
-        self.inner.networks.list()
+        self.sandboxes().networks()
     }
 
     /// Returns the local network with the specified name, ID or ID prefix.
     pub fn network(&self, reference: &str) -> Result<Network> {
-        self.inner.networks.find(reference)
+        Ok(self.sandboxes().network(reference)?)
     }
 
-    /// Creates a local network. Fails if the name is empty or already in use, or if the address configuration is invalid.
+    /// Creates a local network.
     pub async fn create_network(&self, options: NetworkOptions) -> Result<Network> {
-        if options.name.trim().is_empty() {
-            return Err(ContainersError::Invalid("network name is required".to_owned()));
-        }
-        let routes = self.net().await?.host_routes().await?;
-        let _guard = self.inner.network_lock.lock().await;
-        self.inner.networks.create(options, &routes).await
+        Ok(self.sandboxes().create_network(options).await?)
     }
 
     /// Returns the default network, creating it on first use.
     pub async fn default_network(&self) -> Result<Network> {
-        match self.network(DEFAULT_NETWORK_NAME) {
-            Err(ContainersError::NetworkNotFound(_)) => {
-                let options = NetworkOptions {
-                    name: DEFAULT_NETWORK_NAME.to_owned(),
-                    ..NetworkOptions::default()
-                };
-                match self.create_network(options).await {
-                    // The network was created concurrently.
-                    Err(ContainersError::NetworkExists(_)) => self.network(DEFAULT_NETWORK_NAME),
-                    result => result,
-                }
-            }
-            result => result,
-        }
+        Ok(self.sandboxes().default_network().await?)
     }
 
-    /// Removes a network. Fails if it is the default network or has active endpoints.
+    /// Removes a local network. If it has active endpoints, the error lists the container names.
     pub async fn remove_network(&self, reference: &str) -> Result<Network> {
-        let _guard = self.inner.network_lock.lock().await;
         let network = self.network(reference)?;
-        if network.is_default() {
-            return Err(ContainersError::PredefinedNetwork(network.name));
+        let mut result = self.sandboxes().remove_network(&network.id).await;
+        if let Err(SandboxError::NetworkInUse { containers, .. }) = &mut result {
+            let members = self.allocated_endpoints(&network).into_iter();
+            *containers = members.map(|(member, _)| member.name).collect::<Vec<_>>().join(", ");
         }
-        let attached = self.attached_containers(&network.id);
-        if !attached.is_empty() {
-            let containers: Vec<String> =
-                attached.into_iter().map(|(container, _)| container.name).collect();
-            let (network, containers) = (network.name, containers.join(", "));
-            return Err(ContainersError::NetworkInUse { network, containers });
-        }
-        self.inner.networks.remove(&network.id).await?;
-        self.inner.allocated_addresses.lock().remove(&network.id);
-        let id = network.data_plane_id();
-        self.net().await?.remove_network(&id).await?;
-        if let Some(resolver) = self.inner.resolver.get() {
-            resolver.remove_zone(&id).await.map_err(ContainersError::Dns)?;
-        }
-        Ok(network)
+        Ok(result?)
     }
 
     /// Returns the containers that are currently attached to a network, with their endpoints.

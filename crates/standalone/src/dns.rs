@@ -3,15 +3,16 @@
 
 use std::net::Ipv4Addr;
 
-use swarm_dns::protocol::WorkerSpec;
-use swarm_dns::{Scope, Zone, ZoneChange};
+use swarm_dns::{Zone, ZoneChange};
 use swarm_engine::ContainerState;
+use swarm_overlay_net::NODE_LOCAL_PREFIX;
+use swarm_sandbox::network::Network;
+use swarm_sandbox::{ResolverConfig, SandboxError};
 
 use crate::containers::Containers;
-use crate::error::{ContainersError, Result};
+use crate::error::Result;
 use crate::host_config::{ContainerSettings, Endpoint};
 use crate::links::link_records;
-use crate::network::Network;
 use crate::start::data_plane_attachments;
 
 /// Length of the short container ID, which is also a DNS name.
@@ -26,32 +27,29 @@ impl Containers {
         for network in self.local_networks(settings).values() {
             let (id, zone) =
                 (network.data_plane_id(), build_zone(network, &self.allocated_endpoints(network)));
-            let result = self.resolver().await?.set_zone(&id, zone).await;
-            result.map_err(ContainersError::Dns)?;
+            let result = self.sandboxes().dns().set_zone(&id, zone).await;
+            result.map_err(SandboxError::Dns)?;
         }
         Ok(())
     }
 
-    /// Returns the containers that have an address in `network`, with their endpoints.
-    fn allocated_endpoints(&self, network: &Network) -> Vec<(ContainerState, Endpoint)> {
-        let allocated =
-            self.inner.allocated_addresses.lock().get(&network.id).cloned().unwrap_or_default();
-        let member = |(address, id): (Ipv4Addr, String)| {
-            let container = self.get_standalone(&id).ok()?;
+    /// Returns the standalone containers that have an address in `network`, with their endpoints.
+    pub(crate) fn allocated_endpoints(&self, network: &Network) -> Vec<(ContainerState, Endpoint)> {
+        let member = |(sandbox_id, address): (String, Ipv4Addr)| {
+            let container =
+                self.get_standalone(sandbox_id.strip_prefix(NODE_LOCAL_PREFIX)?).ok()?;
             let mut endpoints = ContainerSettings::from_container(&container).endpoints.into_iter();
             // The endpoint may reference the network by name.
             let existing = endpoints.find(|e| e.network == network.id || e.network == network.name);
             let endpoint = Endpoint { address: Some(address), ..existing.unwrap_or_default() };
             Some((container, endpoint))
         };
-        allocated.into_iter().filter_map(member).collect()
+        self.sandboxes().addresses(&network.id).into_iter().filter_map(member).collect()
     }
 
     /// Serves DNS on 127.0.0.11 in the container's network namespace.
     pub(crate) async fn serve_dns(&self, id: &str, settings: &ContainerSettings) -> Result<()> {
-        self.inner.host_resolv_conf.refresh().await;
-        let host_conf = self.inner.host_resolv_conf.current();
-        let scope = Scope {
+        let config = ResolverConfig {
             networks: data_plane_attachments(settings)
                 .into_iter()
                 .map(|attachment| attachment.network_id)
@@ -59,20 +57,10 @@ impl Containers {
             // The resolver limits some records to one stack. Using the container ID as the stack makes link records
             // visible only to this container.
             stack: id.to_owned(),
-            ndots: host_conf.for_container(&settings.dns).ndots(),
-            upstreams: host_conf.for_host_network(&settings.dns).upstreams(),
+            overrides: settings.dns.clone(),
             internal: !self.has_external_access(settings),
         };
-        let (sandbox, worker) = (Self::sandbox_id(id), WorkerSpec::Resolver(scope));
-        let resolver = self.resolver().await?;
-        let has_sockets = resolver.start_worker(&sandbox, worker.clone()).await;
-        if !has_sockets.map_err(ContainersError::Dns)? {
-            let (udp, tcp) = self.net().await?.open_resolver_sockets(&sandbox).await?;
-            let sockets = [udp.into(), tcp.into()];
-            let result = resolver.set_sockets(&sandbox, &worker, sockets).await;
-            result.map_err(ContainersError::Dns)?;
-        }
-        Ok(())
+        Ok(self.sandboxes().serve_dns(&Self::sandbox_id(id), config).await?)
     }
 }
 
@@ -82,7 +70,7 @@ fn build_zone(network: &Network, members: &[(ContainerState, Endpoint)]) -> Zone
     zone.insert_subnet(network.subnet.into());
     let resolvable = if network.is_default() { &[] } else { members };
     for (container, endpoint) in resolvable {
-        let addresses = network.addresses(endpoint);
+        let addresses = endpoint.addresses(network);
         let short_id = container.id.get(..SHORT_ID_LEN).unwrap_or_default().to_owned();
         for name in [container.name.clone(), short_id].iter().chain(&endpoint.aliases) {
             addresses.iter().for_each(|address| zone.insert(name, *address));

@@ -1,23 +1,16 @@
-//! Errors for standalone containers and local networks, grouped by how the caller can handle them.
+//! Errors for standalone containers, grouped by how the caller can handle them.
 
 use swarm_engine::EngineError;
 use swarm_overlay_net::NetError;
+use swarm_sandbox::SandboxError;
 
-/// Error returned by operations on standalone containers and local networks.
+/// Error returned by operations on standalone containers.
 #[derive(Debug, thiserror::Error)]
 pub enum ContainersError {
     #[error(transparent)]
     Engine(#[from] EngineError),
     #[error(transparent)]
-    Net(#[from] NetError),
-    /// The host port is used by another container, a service or a host process.
-    #[error("host port {port} is already in use by {holder}")]
-    PortInUse { port: u16, holder: String },
-    /// The node's data plane could not be opened.
-    #[error("node networking is unavailable: {0}")]
-    NetUnavailable(String),
-    #[error("failed to configure container DNS: {0}")]
-    Dns(#[source] std::io::Error),
+    Sandbox(#[from] SandboxError),
     /// The container belongs to a task and must be managed through its service.
     #[error("container {0} is managed by a swarm task: update its service instead")]
     ManagedByTask(String),
@@ -30,25 +23,21 @@ pub enum ContainersError {
     /// The request is invalid.
     #[error("{0}")]
     Invalid(String),
-    #[error("network {0} not found")]
-    NetworkNotFound(String),
     /// The cluster rejected the network attachment.
     #[error("could not attach to network {network}: {reason}")]
     AttachRejected { network: String, reason: String },
     /// No manager is reachable to allocate an address.
     #[error("could not attach to network {network}: {reason}")]
     ManagerUnavailable { network: String, reason: String },
-    #[error("network with name {0} already exists")]
-    NetworkExists(String),
-    #[error("network {network} has active endpoints: {containers}")]
-    NetworkInUse { network: String, containers: String },
-    #[error("{0} is a pre-defined network and cannot be removed")]
-    PredefinedNetwork(String),
-    #[error("failed to write network records: {0}")]
-    NetworkStore(#[source] std::io::Error),
 }
 
 pub type Result<T, E = ContainersError> = std::result::Result<T, E>;
+
+impl From<NetError> for ContainersError {
+    fn from(error: NetError) -> Self {
+        Self::Sandbox(error.into())
+    }
+}
 
 impl ContainersError {
     /// Returns the shell-style exit code if the error is a failure to execute the command.

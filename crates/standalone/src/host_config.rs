@@ -8,6 +8,8 @@ use serde_json::Value;
 use swarm_dns::resolv_conf::DnsOverrides;
 use swarm_engine::ContainerState;
 pub use swarm_overlay_net::{HostPort, Protocol};
+pub use swarm_sandbox::PortRange;
+use swarm_sandbox::network::Network;
 
 use crate::cluster::ClusterNetwork;
 use crate::restart::RestartPolicy;
@@ -98,16 +100,6 @@ pub struct Endpoint {
     pub cluster: Option<ClusterNetwork>,
 }
 
-/// Mapping from one port in a host port range to a container port.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PortRange {
-    pub host_ip: Option<IpAddr>,
-    /// First and last host port. 0 means any port.
-    pub published: (u16, u16),
-    pub target: u16,
-    pub protocol: Protocol,
-}
-
 /// Parses a container port such as `80/tcp`.
 pub fn parse_container_port(text: &str) -> Option<(u16, Protocol)> {
     let (number, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
@@ -142,6 +134,18 @@ impl ContainerSettings {
 }
 
 impl Endpoint {
+    /// Returns the IPv6 address of a running container: its static address, or the address derived from its IPv4 address.
+    pub fn ipv6_address(&self, network: &Network) -> Option<Ipv6Addr> {
+        let derived = network.ipv6()?.derive_address(self.address?);
+        Some(self.static_ipv6.unwrap_or(derived))
+    }
+
+    /// Returns the IPv4 and IPv6 addresses of a running container.
+    pub fn addresses(&self, network: &Network) -> Vec<IpAddr> {
+        let ipv6 = self.ipv6_address(network).map(IpAddr::V6);
+        self.address.map(IpAddr::V4).into_iter().chain(ipv6).collect()
+    }
+
     /// Returns whether the endpoint is on `network`: the ID of a local network, or the name or ID of a cluster network.
     pub fn matches_network(&self, network: &str) -> bool {
         self.network == network

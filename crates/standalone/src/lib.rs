@@ -1,17 +1,17 @@
 //! Standalone containers: containers that are not managed by a task, such as containers created with `docker run`.
 //!
-//! The engine runs these containers and records their [`swarm_engine::Owner`]. This crate adds networking, DNS and exit
-//! handling. The agent never manages standalone containers, and this crate never manages task containers. Standalone
-//! containers do not require a cluster and keep running when the node leaves one.
+//! The engine runs these containers and records their [`swarm_engine::Owner`]. This crate adds exit handling, links and
+//! DNS records, and sets up networking with [`swarm_sandbox`].
+//!
+//! The agent never manages standalone containers, and this crate never manages task containers. Standalone containers do
+//! not require a cluster and keep running when the node leaves one.
 //!
 //! - [`host_config`]: per-container settings; [`restart`]: restart policies.
-//! - [`network`]: node-local networks.
 //! - [`cluster`]: the interface to the cluster; `attachments`: attachment to cluster networks.
 //! - `start`, `stop`, `remove`: the container lifecycle.
 //! - `links`: legacy container links.
 //! - `connect`: connecting and disconnecting networks; `dns`: DNS records.
 //! - `dial`: TCP connections to ports inside a container.
-//! - `repair`: periodic repair of network state after external changes.
 //! - `supervise`: exit handling, including exits that occurred while the daemon was down.
 #![forbid(unsafe_code)]
 
@@ -25,14 +25,11 @@ mod error;
 pub mod host_config;
 mod links;
 mod name_generator;
-pub mod network;
 mod remove;
-mod repair;
 pub mod restart;
 mod start;
 mod stop;
 mod supervise;
 
-pub use containers::{Containers, ContainersConfig, NetOpener};
+pub use containers::{Containers, ContainersConfig};
 pub use error::ContainersError;
-pub use swarm_dns::supervisor::DnsProcessConfig;

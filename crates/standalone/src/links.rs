@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use swarm_dns::ZoneChange;
 use swarm_engine::{ContainerState, Phase};
+use swarm_sandbox::network::Network;
 use tokio::time::{Instant, timeout_at};
 
 use crate::containers::Containers;
@@ -14,7 +15,6 @@ use crate::error::{ContainersError, Result};
 use crate::host_config::{
     ContainerSettings, Endpoint, NetworkMode, PortRange, Protocol, parse_container_port,
 };
-use crate::network::Network;
 
 /// Environment variables of a linked container that are not exported.
 const EXCLUDED_ENV: [&str; 2] = ["HOME", "PATH"];
@@ -160,7 +160,7 @@ pub(crate) fn link_records(
             member.name == *target || member.id.starts_with(target.as_str())
         };
         let (_, target_endpoint) = members.iter().find(is_target)?;
-        Some((swarm_dns::normalize_name(alias), Some(network.addresses(target_endpoint))))
+        Some((swarm_dns::normalize_name(alias), Some(target_endpoint.addresses(network))))
     };
     ZoneChange { names: links.filter_map(link_record).collect(), ..ZoneChange::default() }
 }

@@ -114,17 +114,8 @@ impl Containers {
         container: &ContainerState,
         settings: &ContainerSettings,
     ) -> Result<()> {
-        let sandbox = Self::sandbox_id(&container.id);
-        self.net().await?.delete_sandbox(&sandbox).await?;
-        // Delete the sandbox before releasing the addresses, so that traffic for their next owner cannot reach this container.
-        for allocated in self.inner.allocated_addresses.lock().values_mut() {
-            allocated.retain(|_, owner| *owner != container.id);
-        }
+        self.sandboxes().remove(&Self::sandbox_id(&container.id)).await?;
         self.inner.cluster.detach(&container.id, None);
-        if settings.endpoints.is_empty() {
-            return Ok(());
-        }
-        self.resolver().await?.remove_task(&sandbox).await.map_err(ContainersError::Dns)?;
         self.update_dns_records(settings).await
     }
 

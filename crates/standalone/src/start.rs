@@ -9,14 +9,15 @@ use swarm_engine::{
     ContainerState, NetworkMode as EngineNetwork, Phase, SecretEnv, SecretFile, Sharing,
     StartOptions,
 };
-use swarm_overlay_net::{Attachment, HostPort, NetError};
+use swarm_overlay_net::Attachment;
+use swarm_sandbox::network::Network;
+use swarm_sandbox::{AddressRequest, SandboxConfig};
 use tokio::sync::oneshot;
 
 use crate::containers::Containers;
 use crate::error::{ContainersError, Result};
 use crate::host_config::{ContainerSettings, Endpoint, NetworkMode, PortRange, StartFailure};
 use crate::links::LinkTarget;
-use crate::network::Network;
 
 /// Placeholder for the host's address in extra hosts entries.
 const HOST_GATEWAY: &str = "host-gateway";
@@ -107,7 +108,7 @@ impl Containers {
             }
         }
         let network = self.reserve_network(container, settings).await?;
-        self.inner.host_resolv_conf.refresh().await;
+        self.sandboxes().host_resolv_conf().refresh().await;
         let pid = match &settings.pid {
             None => container.spec().pid.clone(),
             Some(other) => Sharing::Other(self.namespace_path(other, "pid")?),
@@ -164,11 +165,7 @@ impl Containers {
     ) -> Result<EngineNetwork> {
         match &settings.network {
             NetworkMode::Private => {
-                let net = self.net().await?;
-                for network in self.local_networks(settings).values() {
-                    net.apply(network.table()).await?;
-                }
-                self.assign_addresses(&container.id, settings)?;
+                self.assign_addresses(&container.id, settings).await?;
                 self.attach_cluster_networks(container, settings).await?;
             }
             // A private namespace provides at least a loopback interface.
@@ -176,7 +173,8 @@ impl Containers {
             NetworkMode::Host => return Ok(EngineNetwork::Host),
             NetworkMode::Container(other) => return self.shared_network(other),
         }
-        let netns_path = self.net().await?.sandbox_path(&Self::sandbox_id(&container.id));
+        let netns_path =
+            self.sandboxes().net().await?.sandbox_path(&Self::sandbox_id(&container.id));
         Ok(EngineNetwork::Namespace(netns_path))
     }
 
@@ -186,80 +184,35 @@ impl Containers {
         container: &ContainerState,
         settings: &mut ContainerSettings,
     ) -> Result<()> {
-        let (net, sandbox) = match settings.network {
-            NetworkMode::Private | NetworkMode::None => {
-                (self.net().await?, Self::sandbox_id(&container.id))
+        let sandbox_id = Self::sandbox_id(&container.id);
+        match settings.network {
+            NetworkMode::Private => {}
+            NetworkMode::None => {
+                self.sandboxes().ensure(&sandbox_id, SandboxConfig::default()).await?;
+                return Ok(());
             }
             NetworkMode::Host | NetworkMode::Container(_) => return Ok(()),
-        };
-        if settings.network == NetworkMode::None {
-            net.create_sandbox(&sandbox, Vec::new(), Vec::new()).await?;
-            return Ok(());
         }
-        let ports = self.ports_to_publish(container, settings).await;
-        let mut candidate_ports = ports.iter().map(|port| port.published.0).collect::<Vec<_>>();
-        let created_sandbox = loop {
-            let host_ports = ports.iter().zip(&candidate_ports).map(|(port, published)| HostPort {
-                host_ip: port.host_ip,
-                published: *published,
-                target: port.target,
-                protocol: port.protocol,
-            });
-            let result = net
-                .create_sandbox(&sandbox, data_plane_attachments(settings), host_ports.collect())
-                .await;
-            let Err(NetError::PortInUse { port, holder, .. }) = &result else { break result? };
-            // Try the next port in the range.
-            let ranges = ports.iter().zip(&mut candidate_ports);
-            let range = ranges
-                .into_iter()
-                .find(|(range, candidate)| *candidate == port && **candidate < range.published.1);
-            match range {
-                Some((_, candidate)) => *candidate += 1,
-                None => {
-                    return Err(ContainersError::PortInUse { port: *port, holder: holder.clone() });
-                }
-            }
-        };
-        settings.bound_ports = created_sandbox.host_ports;
+        let config = sandbox_config(settings, self.ports_to_publish(container, settings).await);
+        settings.bound_ports = self.sandboxes().ensure(&sandbox_id, config).await?.host_ports;
         self.update_dns_records(settings).await?;
         self.serve_dns(&container.id, settings).await
     }
 
     /// Allocates an address in each of the container's local networks. The addresses remain allocated until released.
-    pub(crate) fn assign_addresses(
+    pub(crate) async fn assign_addresses(
         &self,
         id: &str,
         settings: &mut ContainerSettings,
     ) -> Result<()> {
-        self.validate_addresses(settings)?;
-        let networks = self.local_networks(settings);
-        for endpoint in &settings.endpoints {
-            networks
-                .get(&endpoint.network)
-                .map_or(Ok(()), |n| self.validate_static_ipv6(id, n, endpoint))?;
-        }
-        let mut addresses = self.inner.allocated_addresses.lock();
+        let (networks, sandbox_id) = (self.local_networks(settings), Self::sandbox_id(id));
         for endpoint in &mut settings.endpoints {
             let Some(network) = networks.get(&endpoint.network) else { continue };
-            let allocated = addresses.entry(network.id.clone()).or_default();
-            let is_taken =
-                |address: Ipv4Addr| allocated.get(&address).is_some_and(|owner_id| owner_id != id);
-            let current = endpoint
-                .address
-                .filter(|address| allocated.get(address).is_some_and(|owner| owner == id));
-            endpoint.address = match endpoint.static_ipv4.or(current) {
-                Some(address) if is_taken(address) => {
-                    return Err(ContainersError::Invalid("Address already in use".to_owned()));
-                }
-                Some(address) => Some(address),
-                None => network.first_free_address(is_taken),
-            };
-            let Some(address) = endpoint.address else {
-                let message = format!("no available IPv4 addresses in network {}", network.name);
-                return Err(ContainersError::Invalid(message));
-            };
-            allocated.insert(address, id.to_owned());
+            self.validate_static_ipv6(id, network, endpoint)?;
+            let address = endpoint.address.or(endpoint.static_ipv4);
+            let request = address.map_or(AddressRequest::Dynamic, AddressRequest::Static);
+            endpoint.address =
+                Some(self.sandboxes().allocate_address(&network.id, &sandbox_id, request).await?);
         }
         Ok(())
     }
@@ -288,7 +241,7 @@ impl Containers {
         }
         let mut peers =
             self.attached_containers(&network.id).into_iter().filter(|(other, _)| other.id != id);
-        match peers.find(|(_, peer)| network.ipv6_address(peer) == Some(address)) {
+        match peers.find(|(_, peer)| peer.ipv6_address(network) == Some(address)) {
             Some((other, _)) => invalid(format!("address {address} is in use by {}", other.name)),
             None => Ok(()),
         }
@@ -372,13 +325,13 @@ impl Containers {
         let mut cluster = settings.endpoints.iter().filter_map(|e| e.cluster.as_ref());
         let cluster = || cluster.find(|network| !network.is_internal).map(|n| n.id.clone());
         match local.or_else(cluster) {
-            Some(network) => Ok(self.net().await?.host_address(&network).await?.into()),
+            Some(network) => Ok(self.sandboxes().net().await?.host_address(&network).await?.into()),
             None => Ok(Ipv4Addr::LOCALHOST.into()),
         }
     }
 
     fn resolv_conf(&self, settings: &ContainerSettings, network: &EngineNetwork) -> Option<String> {
-        let host = self.inner.host_resolv_conf.current();
+        let host = self.sandboxes().host_resolv_conf().current();
         match network {
             EngineNetwork::Namespace(_) if settings.network != NetworkMode::None => {
                 Some(host.for_container(&settings.dns).to_string())
@@ -387,6 +340,11 @@ impl Containers {
             _ => Some(host.for_host_network(&settings.dns).to_string()),
         }
     }
+}
+
+/// Returns the configuration of a container's sandbox.
+pub(crate) fn sandbox_config(settings: &ContainerSettings, ports: Vec<PortRange>) -> SandboxConfig {
+    SandboxConfig { attachments: data_plane_attachments(settings), ports, private_userns: false }
 }
 
 /// Converts the container's endpoints to data plane attachments.

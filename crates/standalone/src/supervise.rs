@@ -11,9 +11,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::containers::Containers;
 use crate::error::{ContainersError, Result};
-use crate::host_config::{ContainerSettings, NetworkMode};
+use crate::host_config::{ContainerSettings, NetworkMode, PortRange};
 use crate::restart::next_restart_delay;
-use crate::start::data_plane_attachments;
+use crate::start::sandbox_config;
 
 /// Delay before retrying a start that failed because no manager could allocate an address.
 const MANAGER_RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -32,9 +32,7 @@ impl Containers {
                 tracing::warn!(container = %name, %error, "failed to restore container");
             }
         }
-        if let Err(error) = self.resume_attachments().await {
-            tracing::warn!(%error, "failed to restore cluster network attachments");
-        }
+        self.resume_attachments();
         let (containers, cancel) = (self.clone(), self.inner.cancel.clone());
         let task = async move {
             loop {
@@ -53,15 +51,11 @@ impl Containers {
             }
         };
         self.inner.background_tasks.spawn(cancel.run_until_cancelled_owned(task));
-        let (containers, cancel) = (self.clone(), self.inner.cancel.clone());
-        let task = async move { containers.run_repair_loop().await };
-        self.inner.background_tasks.spawn(cancel.run_until_cancelled_owned(task));
     }
 
-    /// Deletes the sandboxes of stopped containers that a killed daemon left behind. Their addresses and ports are
-    /// already available for reuse.
+    /// Deletes the sandboxes of stopped containers that a killed daemon left behind.
     async fn remove_stale_sandboxes(&self) -> Result<()> {
-        if self.inner.networks.list().is_empty() && !self.inner.cluster.is_cluster_member() {
+        if self.networks().is_empty() && !self.inner.cluster.is_cluster_member() {
             return Ok(());
         }
         let running = self
@@ -69,11 +63,9 @@ impl Containers {
             .into_iter()
             .filter(|container| container.phase == Phase::Running);
         let used_sandboxes: BTreeSet<String> = running.map(|c| Self::sandbox_id(&c.id)).collect();
-        let net = self.net().await?;
-        for sandbox in net.sandbox_ids().await {
+        for sandbox in self.sandboxes().net().await?.sandbox_ids().await {
             if sandbox.starts_with(NODE_LOCAL_PREFIX) && !used_sandboxes.contains(&sandbox) {
-                net.delete_sandbox(&sandbox).await?;
-                self.resolver().await?.remove_task(&sandbox).await.map_err(ContainersError::Dns)?;
+                self.sandboxes().remove(&sandbox).await?;
             }
         }
         Ok(())
@@ -86,28 +78,22 @@ impl Containers {
             return Ok(());
         }
         let settings = ContainerSettings::from_container(container);
-        if settings.is_build_step {
-            return self.remove(&container.id, true, RemoveVolumes::Anonymous).await;
-        }
-        match container.phase {
-            Phase::Running => {
-                self.entry(&container.id).state.lock().started_at = Some(Instant::now());
-                return self.restore_network(container, &settings).await;
+        let id = &container.id;
+        match resume_action(&container.phase, &settings) {
+            ResumeAction::Restore => {
+                self.entry(id).state.lock().started_at = Some(Instant::now());
+                self.restore_network(container, settings).await?;
             }
-            // The previous daemon exited while starting the container.
-            Phase::Created if settings.started => {
-                self.inner.engine.stop(&container.id, None, Some(Duration::ZERO)).await?;
-                self.spawn_exit_handler(container.id.clone());
+            ResumeAction::HandleExit => {
+                if container.phase == Phase::Created {
+                    self.inner.engine.stop(id, None, Some(Duration::ZERO)).await?;
+                }
+                self.spawn_exit_handler(id.clone());
             }
-            Phase::Exited(_) if settings.started => self.spawn_exit_handler(container.id.clone()),
-            // The client disconnected before starting the container.
-            Phase::Created | Phase::Exited(_) if settings.auto_remove => {
-                self.remove_exited_locked(&container.id).await;
-            }
-            Phase::Exited(_) if settings.restart.starts_with_daemon(settings.was_stopped) => {
-                self.schedule_restart(container.id.clone(), Duration::ZERO, false);
-            }
-            Phase::Created | Phase::Exited(_) => {}
+            ResumeAction::ForceRemove => self.remove(id, true, RemoveVolumes::Anonymous).await?,
+            ResumeAction::Remove => self.remove_exited_locked(id).await,
+            ResumeAction::Start => self.schedule_restart(id.clone(), Duration::ZERO, false),
+            ResumeAction::Keep => {}
         }
         Ok(())
     }
@@ -116,31 +102,17 @@ impl Containers {
     async fn restore_network(
         &self,
         container: &ContainerState,
-        settings: &ContainerSettings,
+        mut settings: ContainerSettings,
     ) -> Result<()> {
         if settings.network != NetworkMode::Private {
             return Ok(());
         }
-        for endpoint in settings.endpoints.iter().filter(|endpoint| endpoint.cluster.is_none()) {
-            if let Some(address) = endpoint.address {
-                let mut addresses = self.inner.allocated_addresses.lock();
-                let allocated = addresses.entry(endpoint.network.clone()).or_default();
-                allocated.insert(address, container.id.clone());
-            }
-        }
-        let net = self.net().await?;
-        for network in self.local_networks(settings).values() {
-            net.apply(network.table()).await?;
-        }
-        let sandbox = Self::sandbox_id(&container.id);
-        net.create_sandbox(
-            &sandbox,
-            data_plane_attachments(settings),
-            settings.bound_ports.clone(),
-        )
-        .await?;
-        self.update_dns_records(settings).await?;
-        self.serve_dns(&container.id, settings).await
+        self.assign_addresses(&container.id, &mut settings).await?;
+        let ports = settings.bound_ports.iter().copied().map(PortRange::from).collect();
+        let config = sandbox_config(&settings, ports);
+        self.sandboxes().ensure(&Self::sandbox_id(&container.id), config).await?;
+        self.update_dns_records(&settings).await?;
+        self.serve_dns(&container.id, &settings).await
     }
 
     fn spawn_exit_handler(&self, id: String) {
@@ -219,9 +191,69 @@ impl Containers {
     }
 }
 
+/// Action for an existing container when the daemon starts.
+#[derive(Debug, PartialEq, Eq)]
+enum ResumeAction {
+    Restore,
+    HandleExit,
+    ForceRemove,
+    Remove,
+    Start,
+    Keep,
+}
+
+fn resume_action(phase: &Phase, settings: &ContainerSettings) -> ResumeAction {
+    match phase {
+        _ if settings.is_build_step => ResumeAction::ForceRemove,
+        Phase::Running => ResumeAction::Restore,
+        // The previous daemon exited while starting the container, or before handling its exit.
+        _ if settings.started => ResumeAction::HandleExit,
+        // The client disconnected before starting the container.
+        _ if settings.auto_remove => ResumeAction::Remove,
+        Phase::Exited(_) if settings.restart.starts_with_daemon(settings.was_stopped) => {
+            ResumeAction::Start
+        }
+        Phase::Created | Phase::Exited(_) => ResumeAction::Keep,
+    }
+}
+
 /// Returns whether a standalone container has exited and its exit has not been handled yet.
 fn has_unhandled_exit(container: &ContainerState) -> bool {
     container.owner() == Owner::User
         && matches!(container.phase, Phase::Exited(_))
         && ContainerSettings::from_container(container).started
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_engine::ExitStatus;
+
+    use super::ResumeAction::{ForceRemove, HandleExit, Keep, Remove, Restore, Start};
+    use super::*;
+    use crate::restart::RestartPolicy::{Always, UnlessStopped};
+
+    #[test]
+    fn resume_action_depends_on_phase_and_settings() {
+        let phases = [Phase::Created, Phase::Running, Phase::Exited(ExitStatus::default())];
+        let default = ContainerSettings::default;
+        let stopped = |restart| ContainerSettings { restart, was_stopped: true, ..default() };
+        for (settings, expected) in [
+            (default(), [Keep, Restore, Keep]),
+            (stopped(Always), [Keep, Restore, Start]),
+            (stopped(UnlessStopped), [Keep, Restore, Keep]),
+            (ContainerSettings { restart: UnlessStopped, ..default() }, [Keep, Restore, Start]),
+            (ContainerSettings { auto_remove: true, ..default() }, [Remove, Restore, Remove]),
+            (
+                ContainerSettings { started: true, auto_remove: true, ..default() },
+                [HandleExit, Restore, HandleExit],
+            ),
+            (
+                ContainerSettings { started: true, is_build_step: true, ..default() },
+                [ForceRemove, ForceRemove, ForceRemove],
+            ),
+        ] {
+            let actions = phases.each_ref().map(|phase| resume_action(phase, &settings));
+            assert_eq!(actions, expected, "{settings:?}");
+        }
+    }
 }

@@ -19,6 +19,7 @@ use swarm_api::subnet::{is_catch_all, subnets_overlap};
 use swarm_api::{Driver, NetworkAssignment, NetworkSpec, PortConfig, Protocol};
 use swarm_overlay_net::netlink::sock_diag;
 use swarm_overlay_net::{HostPort, TunnelStatus};
+use swarm_sandbox::network::DEFAULT_NETWORK_NAME;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -26,7 +27,6 @@ use tokio_util::sync::CancellationToken;
 use self::firewall::Traffic;
 use super::{Networks, REPAIR_INTERVAL};
 use crate::assignment::Assignments;
-use crate::networks::default_bridge::DEFAULT_BRIDGE_ID;
 use crate::networks::plan;
 
 /// Ratio of the check interval to the duration of the last check. Checks can be expensive on hosts with many routes and sockets.
@@ -216,19 +216,14 @@ impl Networks {
         conflicts.extend(self.nat_conflicts(assignments).await);
         conflicts
             .extend(container_conflicts(assignments, &self.shared.net.standalone_ports().await));
-        let default_bridge = self.shared.bridge_addresses.clone();
-        let inspect = move || (default_bridge.has_allocations(), sock_diag::listening_tcp());
-        let Ok((default_bridge_in_use, listening)) = tokio::task::spawn_blocking(inspect).await
-        else {
+        if let Ok(bridge) = self.sandboxes().network(DEFAULT_NETWORK_NAME)
+            && !self.sandboxes().addresses(&bridge.id).is_empty()
+        {
+            conflicts.extend(overlapping_routes(&bridge.name, bridge.subnet, &routes));
+        }
+        let Ok(listening) = tokio::task::spawn_blocking(sock_diag::listening_tcp).await else {
             return conflicts;
         };
-        if default_bridge_in_use {
-            conflicts.extend(overlapping_routes(
-                DEFAULT_BRIDGE_ID,
-                self.shared.bridge_addresses.subnet(),
-                &routes,
-            ));
-        }
         match listening {
             Ok(listening) => {
                 let listen_addrs: Vec<SocketAddr> =

@@ -69,6 +69,7 @@ pub fn network_table(
         mtu: configured_mtu(network)?,
         internal: spec.is_some_and(|s| s.internal),
         host_reachable: false,
+        isolated_range: None,
         ingress: is_ingress,
         encrypted: spec.is_none_or(NetworkSpec::is_encrypted),
         endpoints: remote_endpoints(assignments, &endpoints, local_id, &peers),
@@ -296,11 +297,6 @@ fn parse_field<T: std::str::FromStr>(
         field,
         value: value.to_owned(),
     })
-}
-
-/// Returns the first host address of a subnet, which node-local networks use as the gateway.
-pub fn first_address(subnet: Ipv4Net) -> Option<Ipv4Addr> {
-    subnet.hosts().next()
 }
 
 #[cfg(test)]

@@ -23,6 +23,8 @@ use swarm_engine::spec::RemoveVolumes;
 use swarm_engine::{ContainerState, Engine, EngineError, HealthState, Owner, Phase};
 use swarm_image::ImageError;
 use swarm_overlay_net::{HostPort, NetError, Sandbox};
+use swarm_sandbox::network::DEFAULT_NETWORK_NAME;
+use swarm_sandbox::{AddressRequest, SandboxError};
 use tokio::sync::watch;
 
 use crate::assignment::Assignments;
@@ -340,7 +342,7 @@ impl ContainerController {
         let spec = SandboxSpec {
             attachments: self.attachments()?,
             private_userns,
-            needs_default_bridge: self.needs_default_bridge(),
+            bridge_address: self.bridge_address(),
             // Do not publish the ports before the container starts, because the previous task may still hold them.
             host_ports: if self.is_running() { self.requested_host_ports() } else { Vec::new() },
             proxy_protocol_ports: self.proxy_protocol_ports(),
@@ -350,7 +352,7 @@ impl ContainerController {
         };
         let sandbox = self.node.networks.ensure_sandbox(&self.task.id, spec).await;
         let sandbox = sandbox.map_err(|error| match error {
-            NetworksError::Net(NetError::UserNamespace(_)) => {
+            NetworksError::Sandbox(SandboxError::Net(NetError::UserNamespace(_))) => {
                 CreateError::UserNamespace(error.to_string())
             }
             other => fatal(other).into(),
@@ -393,10 +395,14 @@ impl ContainerController {
             .collect()
     }
 
-    /// Returns whether the task needs the default bridge, because it has no other network or requests `bridge`.
-    fn needs_default_bridge(&self) -> bool {
+    /// Returns the kind of address that the task needs on the `bridge` network. A task without networks uses the bridge
+    /// only for external connectivity, so it is isolated from the other containers.
+    fn bridge_address(&self) -> Option<AddressRequest> {
+        if self.network_targets().any(|target| target == DEFAULT_NETWORK_NAME) {
+            return Some(AddressRequest::Dynamic);
+        }
         (self.first_network_target() != "none" && self.networks().iter().all(|n| n.dynamic))
-            || self.network_targets().any(|target| target == "bridge")
+            .then_some(AddressRequest::Isolated)
     }
 
     /// Returns the target port and published address of each PROXY protocol port. The node that accepted the connection

@@ -53,3 +53,13 @@ fn weakened_confinement_requires_private_userns() {
         }
     }
 }
+
+#[test]
+fn host_and_bridge_networks_require_admin() {
+    for (target, is_allowed) in [("host", false), ("bridge", false), ("none", true), ("app", true)]
+    {
+        let network = NetworkAttachmentConfig { target: target.into(), ..Default::default() };
+        let task = TaskSpec { networks: vec![network], ..TaskSpec::default() };
+        assert_eq!(first_host_access(&task).is_none(), is_allowed, "{target}");
+    }
+}

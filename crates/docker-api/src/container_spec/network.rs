@@ -56,7 +56,7 @@ pub(super) fn parse(
     }
     let is_default = DEFAULT_BRIDGE_MODES.contains(&mode.as_str());
     let primary =
-        if is_default { swarm_standalone::network::DEFAULT_NETWORK_NAME.to_owned() } else { mode };
+        if is_default { swarm_sandbox::network::DEFAULT_NETWORK_NAME.to_owned() } else { mode };
     let is_primary = |(name, _): &(String, Endpoint)| {
         *name == primary || (is_default && DEFAULT_BRIDGE_MODES.contains(&name.as_str()))
     };

@@ -2,10 +2,9 @@
 //! standalone containers and local networks are retained.
 
 use anyhow::Result;
-use swarm_dns::supervisor::stop_server;
 use swarm_overlay_net::{NODE_LOCAL_PREFIX, NodeNet};
 
-use crate::host::{Host, TASK_DNS_DIR};
+use crate::host::Host;
 use crate::network;
 
 /// Cleans up after the membership has stopped. Continues after a failed step and returns an error that lists all failures.
@@ -17,11 +16,9 @@ pub async fn clean_up(host: &Host, net: &NodeNet) -> Result<()> {
         failures.push(format!("{context}: {error}"));
     };
     let is_cluster_owned = |id: &String| !id.starts_with(NODE_LOCAL_PREFIX);
-    if let Err(error) = stop_server(&host.args.run_dir.join(TASK_DNS_DIR)).await {
-        record_failure("failed to stop the DNS server", &error);
-    }
+    let sandboxes = &host.network.sandboxes;
     for sandbox in net.sandbox_ids().await.into_iter().filter(is_cluster_owned) {
-        if let Err(error) = net.delete_sandbox(&sandbox).await {
+        if let Err(error) = sandboxes.remove(&sandbox).await {
             record_failure("failed to remove a sandbox", &error);
         }
     }
@@ -32,6 +29,14 @@ pub async fn clean_up(host: &Host, net: &NodeNet) -> Result<()> {
         if let Err(error) = net.remove_network(&network).await {
             record_failure("failed to remove a network", &error);
         }
+    }
+    for network in sandboxes.dns().networks().await.into_iter().filter(is_cluster_owned) {
+        if let Err(error) = sandboxes.dns().remove_zone(&network).await {
+            record_failure("failed to remove the DNS records of a network", &error);
+        }
+    }
+    if let Err(error) = sandboxes.release_unused().await {
+        record_failure("failed to release the default network and the DNS server", &error);
     }
     if let Err(error) = net.delete_keys().await {
         record_failure("failed to delete the keys of encrypted networks", &error);

@@ -12,7 +12,6 @@ use tonic::{Code, Status};
 
 use crate::membership::cleanup::clean_up;
 use crate::membership::{LOCKED_MESSAGE, LockedState, Member, Membership};
-use crate::network;
 
 /// Timeout for the leader to remove this node from the voters, after which the node leaves regardless. Long enough to
 /// cover an election.
@@ -58,7 +57,7 @@ impl Membership {
             return Err(Status::failed_precondition(message));
         }
         let failed = |e: anyhow::Error| Status::internal(format!("{e:#}"));
-        let net = network::open_for_member(&self.host, &locked.settings).await.map_err(failed)?;
+        let net = self.host.network.open_for_member(&locked.settings).await.map_err(failed)?;
         let result = clean_up(&self.host, &net).await;
         self.clear_lock();
         result.map_err(failed)?;

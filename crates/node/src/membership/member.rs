@@ -29,13 +29,12 @@ use crate::address::interface_addrs;
 use crate::address::node::refresh_settings;
 use crate::docker;
 use crate::engine_service::EngineService;
-use crate::host::{Host, NO_CLUSTER, STOPPING, TASK_DNS_DIR};
+use crate::host::{Host, NO_CLUSTER, STOPPING};
 use crate::membership::announce::AnnounceService;
 use crate::membership::certificate::CertificateRenewer;
 use crate::membership::cleanup::clean_up;
 use crate::membership::key_store::NodeKeyStore;
 use crate::membership::managers::KnownManagers;
-use crate::network;
 use crate::server::cluster_port::ClusterPort;
 use crate::server::router::Router;
 use crate::state::settings::{RequestedAddresses, Settings};
@@ -124,7 +123,7 @@ impl Member {
         listener: TcpListener,
     ) -> Result<Self> {
         let credentials = Credentials::new(identity);
-        let net = network::open_for_member(host, &settings).await?;
+        let net = host.network.open_for_member(&settings).await?;
         let node_info = NodeInfo::new(
             host.args.hostname.clone(),
             settings.data_path_addr.clone(),
@@ -144,8 +143,7 @@ impl Member {
             node_info,
             state_dir: host.state_dir.agent_dir(),
             managers: managers.watch_addresses(),
-            resolv_conf: "/etc/resolv.conf".into(),
-            dns: network::dns_config(host, TASK_DNS_DIR)?,
+            sandboxes: host.network.sandboxes.clone(),
             disk_pressure: host.disk_pressure.clone(),
             attachments: host.attachments.clone(),
             docker_sockets: docker::task_sockets(&host.args),

@@ -169,10 +169,13 @@ impl NodeMetrics {
                 "Number of cluster networks that the node is attached to.",
             )
             .with_optional_value(stats.map(|networks| networks.network_count as f64)),
-            Metric::counter("swarm_dns_queries_total", "Total number of DNS queries from tasks.")
-                .with_optional_value(
-                    stats.and_then(|networks| networks.dns_queries).map(|count| count as f64),
-                ),
+            Metric::counter(
+                "swarm_dns_queries_total",
+                "Total number of DNS queries from containers.",
+            )
+            .with_optional_value(
+                stats.and_then(|networks| networks.dns_queries).map(|count| count as f64),
+            ),
             Metric::gauge("swarm_tunnels", "Number of WireGuard tunnels to other nodes by state.")
                 .with_labels(["state"], tunnels),
             Metric::counter(

@@ -140,6 +140,7 @@ pub fn table(network: u8, host_index: u8, remote: &[u8]) -> NetworkTable {
         mtu: None,
         internal: false,
         host_reachable: false,
+        isolated_range: None,
         ingress: false,
         encrypted: false,
         peers: vec![Peer {

@@ -33,6 +33,7 @@ pub(crate) fn ruleset(
         node_address: record.node_address,
         uplink,
         ingress_link: record.ingress.then(|| naming::vxlan(record.vni)),
+        isolated_range: table.isolated_range,
         gateway_dnat: (record.id.starts_with(NODE_LOCAL_PREFIX) && !record.internal)
             .then(|| (record.gateway, uplink::host_end(record.slot))),
     };

@@ -8,6 +8,15 @@ use crate::record::BoundPort;
 use crate::table::{Attachment, require_ipv4};
 
 impl NodeNet {
+    /// Returns the attachments of all sandboxes, each paired with its sandbox ID.
+    pub async fn attachments(&self) -> Vec<(String, Attachment)> {
+        let state = self.inner.state.lock().await;
+        let attachments = state.sandboxes.iter().flat_map(|(id, sandbox)| {
+            sandbox.record.attachments().map(move |attachment| (id.clone(), attachment.clone()))
+        });
+        attachments.collect()
+    }
+
     /// Detaches a sandbox from the networks that are not in `desired` and records the new attachments. The new links are
     /// created later, when the sandbox is built.
     pub(super) async fn update_attachments(

@@ -36,6 +36,8 @@ const PREROUTING: Hook =
     Hook { kind: "nat", hook_number: libc::NF_INET_PRE_ROUTING, priority: libc::NF_IP_PRI_NAT_DST };
 const CLAMP_HOOK: Hook =
     Hook { kind: "filter", hook_number: libc::NF_INET_FORWARD, priority: libc::NF_IP_PRI_MANGLE };
+const FORWARD: Hook =
+    Hook { kind: "filter", hook_number: libc::NF_INET_FORWARD, priority: libc::NF_IP_PRI_FILTER };
 const POSTROUTING: Hook = Hook {
     kind: "nat",
     hook_number: libc::NF_INET_POST_ROUTING,
@@ -68,6 +70,8 @@ pub(crate) struct BaseConfig {
     pub ingress_link: Option<String>,
     /// Gateway address and the host address that it is translated to. Node-local networks only.
     pub gateway_dnat: Option<(Ipv4Addr, Ipv4Addr)>,
+    /// Addresses that may exchange packets only through the uplink.
+    pub isolated_range: Option<Ipv4Net>,
 }
 
 /// A destination that clients connect to.
@@ -136,6 +140,7 @@ impl Default for BaseConfig {
             uplink: None,
             ingress_link: None,
             gateway_dnat: None,
+            isolated_range: None,
         }
     }
 }
@@ -143,6 +148,9 @@ impl Default for BaseConfig {
 impl BaseConfig {
     fn add_chains(&self, batch: &mut Batch) {
         add_mss_clamp_chain(batch);
+        if let Some(range) = self.isolated_range {
+            add_isolation_chain(batch, range);
+        }
         batch.add_chain("prerouting", Some(PREROUTING));
         batch.add_chain("postrouting", Some(POSTROUTING));
         let from_host = || Rule::new().iifname(UPLINK_PEER);
@@ -240,6 +248,15 @@ fn timeout_name(seconds: u32) -> String {
 fn add_mss_clamp_chain(batch: &mut Batch) {
     batch.add_chain("clamp", Some(CLAMP_HOOK));
     batch.add_rule("clamp", &Rule::new().clamp_mss());
+}
+
+/// Rejects packets between containers if either address is in `range`. Reverse path filtering on the container links
+/// prevents source address spoofing.
+fn add_isolation_chain(batch: &mut Batch, range: Ipv4Net) {
+    batch.add_chain("isolate", Some(FORWARD));
+    let between_containers = || Rule::new().iifname_is_not(UPLINK_PEER).oifname_is_not(UPLINK_PEER);
+    batch.add_rule("isolate", &between_containers().saddr_in_subnet(range).reject());
+    batch.add_rule("isolate", &between_containers().daddr_in_subnet(range).reject());
 }
 
 type Services = BTreeMap<Frontend, Backends>;

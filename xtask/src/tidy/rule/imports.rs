@@ -25,8 +25,9 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("swarm-compose", &["swarm-api", "swarm-reference"]),
     ("swarm-docker-types", &["swarm-api", "swarm-reference"]),
     ("swarm-dockerfile", &[]),
-    ("swarm-standalone", &["swarm-engine", "swarm-overlay-net", "swarm-dns", "swarm-disk"]),
     ("swarm-builder", BUILDER_DEPS),
+    ("swarm-sandbox", &["swarm-overlay-net", "swarm-dns", "swarm-disk"]),
+    ("swarm-standalone", &["swarm-engine", "swarm-overlay-net", "swarm-dns", "swarm-sandbox"]),
     ("swarm-docker-api", DOCKER_API_DEPS),
     ("swarm-web-ui", &["swarm-api", "swarm-budget", "swarm-client", "swarm-docker-types"]),
     ("swarm-manager", MANAGER_DEPS),
@@ -58,6 +59,7 @@ const DOCKER_API_DEPS: &[&str] = &[
     "swarm-budget",
     "swarm-builder",
     "swarm-client",
+    "swarm-sandbox",
     "swarm-standalone",
     "swarm-docker-types",
     "swarm-dockerfile",
@@ -96,6 +98,7 @@ const AGENT_DEPS: &[&str] = &[
     "swarm-overlay-net",
     "swarm-dns",
     "swarm-disk",
+    "swarm-sandbox",
 ];
 
 /// Crates that parse untrusted input.
@@ -126,6 +129,7 @@ const NODE_DEPS: &[&str] = &[
     "swarm-scheduler",
     "swarm-manager",
     "swarm-agent",
+    "swarm-sandbox",
     "swarm-standalone",
     "swarm-engine",
     "swarm-overlay-net",

@@ -34,6 +34,7 @@ const ASYNC_PACKAGES: &[&str] = &[
     "swarm-budget",
     "swarm-builder",
     "swarm-ca",
+    "swarm-sandbox",
     "swarm-standalone",
     "swarm-ctl",
     "swarm-dns",

@@ -57,7 +57,7 @@ impl ContainerController {
         let (network, base_uid) = self.prepare_network(private_userns).await?;
         let assignments = self.node.assignments.borrow().clone().unwrap_or_default();
         let context = self.node.node_info.template_context(&self.task, &self.node.node_id);
-        let host_resolv_conf = self.node.networks.host_resolv_conf();
+        let host_resolv_conf = self.node.networks.sandboxes().host_resolv_conf();
         host_resolv_conf.refresh().await;
         let mut spec =
             spec::container_spec(&self.task, &assignments, &context, &host_resolv_conf.current())
@@ -69,7 +69,7 @@ impl ContainerController {
             .map_err(fatal)?;
         let node_address = &self.node.node_info.data_path_addr;
         spec.hosts = spec::parse_hosts(self.container_spec()?, node_address).map_err(fatal)?;
-        spec.address = self.hostname_address(&network).await;
+        spec.address = self.hostname_address(&network);
         (spec.network, spec.users) = (network, base_uid);
         // Spawn a task so that cancellation cannot interrupt the creation.
         let creating = self.create_lock.clone().lock_owned().await;
@@ -95,13 +95,11 @@ impl ContainerController {
     }
 
     /// Returns the address for the container's hostname in its hosts file. Many applications resolve their hostname at startup.
-    async fn hostname_address(&self, network: &NetworkMode) -> Option<IpAddr> {
+    fn hostname_address(&self, network: &NetworkMode) -> Option<IpAddr> {
         let first = self.networks().first().and_then(|n| n.address.parse().ok());
         match network {
             _ if first.is_some() => first,
-            NetworkMode::Namespace(_) => {
-                self.node.networks.default_bridge_address(&self.task.id).await
-            }
+            NetworkMode::Namespace(_) => self.node.networks.default_bridge_address(&self.task.id),
             NetworkMode::Host => self.node.node_info.data_path_addr.parse().ok(),
             NetworkMode::None => None,
         }

@@ -93,7 +93,7 @@ async fn create_bind_source(source: PathBuf) -> Result<()> {
 /// Resolves `reference` to the ID of a local network or the name of a swarm-scoped network. An unknown reference is
 /// returned unchanged and resolved when the container starts.
 pub async fn resolve_network(api: &Api, reference: String) -> Result<String> {
-    if reference == swarm_standalone::network::DEFAULT_NETWORK_NAME {
+    if reference == swarm_sandbox::network::DEFAULT_NETWORK_NAME {
         return Ok(api.containers().default_network().await?.id);
     }
     if let Ok(network) = api.containers().network(&reference) {

@@ -5,8 +5,8 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 
 use swarm_docker_types::container::{EndpointIpamConfig, EndpointSettings};
 use swarm_docker_types::non_empty;
+use swarm_sandbox::network::Ipv6Subnet;
 use swarm_standalone::host_config::Endpoint as EndpointConfig;
-use swarm_standalone::network::Ipv6Subnet;
 
 /// Endpoints keyed by network name.
 #[derive(Debug, Default)]

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use swarm_api::{Network, PortConfig, TASK_LABEL, Task, port};
 use swarm_docker_types::container::{self as docker, Port};
 use swarm_engine::{ContainerState, NetworkMode, Owner, Phase};
+use swarm_sandbox::network::{Network as LocalNetwork, default_network_id};
 use swarm_standalone::cluster::ClusterNetwork;
 use swarm_standalone::host_config::{ContainerSettings, Endpoint as EndpointConfig, HostPort};
-use swarm_standalone::network::Network as LocalNetwork;
 
 use super::endpoint::{Endpoint, Networks};
 use super::port_filter::PortFilter;
@@ -28,6 +28,8 @@ pub struct NetworkState {
     swarm_networks: HashMap<String, Network>,
     /// Node-local networks.
     local_networks: HashMap<String, LocalNetwork>,
+    /// Endpoints of tasks on the `bridge` network, keyed by container ID.
+    task_endpoints: HashMap<String, EndpointConfig>,
     /// Exposed ports, such as `80/tcp`, keyed by image ID.
     image_exposed_ports: HashMap<String, Vec<String>>,
     /// IDs of containers with a pending restart.
@@ -58,7 +60,11 @@ impl NetworkState {
         let local_networks = api.containers().networks().into_iter();
         let is_restarting = |c: &&ContainerState| api.containers().is_restarting(c);
         let restarting = containers.iter().filter(is_restarting).map(|c| c.id.clone()).collect();
+        let bridge_id = default_network_id();
+        let task_endpoint =
+            |c: &ContainerState| Some((c.id.clone(), api.task_endpoint(c, &bridge_id)?));
         Self {
+            task_endpoints: containers.iter().filter_map(task_endpoint).collect(),
             tasks: tasks.into_iter().map(|task| (task.id.clone(), task)).collect(),
             swarm_networks: networks.into_iter().map(|n| (n.id.clone(), n)).collect(),
             local_networks: local_networks.map(|n| (n.id.clone(), n)).collect(),
@@ -109,7 +115,11 @@ impl NetworkState {
                 .with_names(&attachment.aliases, &attachment.aliases);
             Some((network.spec_name().to_owned(), endpoint))
         });
-        Networks(endpoints.collect())
+        let bridge = self.task_endpoints.get(&container.id).and_then(|config| {
+            let network = self.local_networks.get(&config.network)?;
+            Some((network.name.clone(), local_endpoint(network, container, config, &[])))
+        });
+        Networks(endpoints.chain(bridge).collect())
     }
 
     /// Returns the networks of a standalone container.
@@ -130,14 +140,7 @@ impl NetworkState {
                 return (config.network.clone(), Endpoint::default().with_config(config));
             };
             let names = if network.is_default() { Vec::new() } else { names };
-            let gateway = config.address.map(|_| network.gateway);
-            let endpoint = Endpoint::new(&network.id, &container.id)
-                .with_ipv4(config.address, config.address.map(|_| network.subnet.prefix_len()))
-                .with_ipv6(network.ipv6_address(config), network.ipv6())
-                .with_gateway(gateway)
-                .with_config(config)
-                .with_names(&config.aliases, &names);
-            (network.name.clone(), endpoint)
+            (network.name.clone(), local_endpoint(network, container, config, &names))
         });
         Networks(endpoints.collect())
     }
@@ -234,6 +237,21 @@ impl PortBinding {
     fn port_key(&self) -> String {
         format!("{}/{}", self.target, self.protocol)
     }
+}
+
+/// Returns the endpoint of a container in a node-local network.
+fn local_endpoint(
+    network: &LocalNetwork,
+    container: &ContainerState,
+    config: &EndpointConfig,
+    names: &[String],
+) -> Endpoint {
+    Endpoint::new(&network.id, &container.id)
+        .with_ipv4(config.address, config.address.map(|_| network.subnet.prefix_len()))
+        .with_ipv6(config.ipv6_address(network), network.ipv6())
+        .with_gateway(config.address.map(|_| network.gateway))
+        .with_config(config)
+        .with_names(&config.aliases, names)
 }
 
 /// Returns the endpoint of a standalone container in a swarm-scoped network.

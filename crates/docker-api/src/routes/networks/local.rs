@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 use swarm_api::object::Stored;
 use swarm_api::time::from_nanos;
 use swarm_api::{Annotations, IpamConfig, Meta, Network, NetworkSpec};
-use swarm_standalone::network::Network as LocalNetwork;
+use swarm_sandbox::network::Network as LocalNetwork;
 
 use super::predefined;
 use crate::api::Api;
@@ -59,11 +59,11 @@ fn to_api_network(local: &LocalNetwork) -> Network {
     }
 }
 
-/// Returns the network's `Containers` entries for the attached standalone containers, keyed by ID.
+/// Returns the network's `Containers` entries for standalone containers and for tasks on a local network, keyed by ID.
 pub fn standalone_containers(api: &Api, network: &Network) -> Map<String, Value> {
     let (subnets, subnet6) = (network.subnets(), network.ipv6_subnet());
     let mut members = Map::new();
-    for (container, endpoint) in api.containers().attached_containers(&network.id) {
+    for (container, endpoint) in api.network_members(&network.id) {
         let Some(address) = endpoint.address.filter(|_| api.can_see(&container)) else { continue };
         let subnet = subnets.iter().find(|subnet| subnet.contains(&address));
         let prefix_len = subnet.map_or(32, |subnet| subnet.prefix_len());

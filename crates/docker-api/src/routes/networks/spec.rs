@@ -9,7 +9,7 @@ use ipnet::Ipv6Net;
 use serde_json::json;
 use swarm_api::name::is_predefined_network;
 use swarm_api::{IpamConfig, NetworkSpec};
-use swarm_standalone::network::NetworkOptions as LocalConfig;
+use swarm_sandbox::network::NetworkOptions as LocalConfig;
 
 use crate::error::{Error, Result};
 use crate::fields::Fields;

@@ -103,6 +103,7 @@ impl TestCluster {
             mtu: None,
             internal: false,
             host_reachable: false,
+            isolated_range: None,
             ingress: false,
             encrypted: false,
             peers: peers

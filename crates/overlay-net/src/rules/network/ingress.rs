@@ -8,8 +8,8 @@
 
 use std::net::Ipv4Addr;
 
-use super::NetworkRules;
 use super::delta::SetDelta;
+use super::{FORWARD, NetworkRules};
 use crate::map_diff::differences;
 use crate::naming::UPLINK_PEER;
 use crate::netfilter::batch::{Batch, CT_ZONE, ETHER_ADDR, Element, ElementData, Hook, IPV4_ADDR};
@@ -33,8 +33,6 @@ const MARK_HOOK: Hook = Hook {
     hook_number: libc::NF_INET_PRE_ROUTING,
     priority: libc::NF_IP_PRI_MANGLE,
 };
-const FORWARD: Hook =
-    Hook { kind: "filter", hook_number: libc::NF_INET_FORWARD, priority: libc::NF_IP_PRI_FILTER };
 /// Runs last, because the mark is meaningless in other namespaces.
 const UNMARK_HOOK: Hook = Hook {
     kind: "filter",

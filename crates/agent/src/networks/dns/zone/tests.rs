@@ -248,3 +248,26 @@ fn attached_container_cannot_hijack_names() {
         assert_eq!(zone.attached_claim("attacker.example.com").is_some(), node == "attacker");
     }
 }
+
+#[test]
+fn service_names_take_precedence_over_attachment_names() {
+    let (mut assignments, network) = fixture();
+    let backend = Backend {
+        task_name: "db".into(),
+        address: "10.0.1.9".into(),
+        names: vec!["db".into(), "web".into(), "c0ffeec0ffee".into()],
+        ready: true,
+        ..Backend::default()
+    };
+    let (id, network_id) = (format!("n2/{}", network.id), network.id.clone());
+    let backends = vec![backend];
+    let endpoint = EndpointAssignment { network_id, backends, ..Default::default() };
+    assignments.endpoints.insert(id, endpoint.into());
+    let (_, zone) = NetworkRecords::new(&assignments, &Arc::new(network), "n1");
+    let address = "10.0.1.9".parse().unwrap();
+    for name in ["db", "c0ffeec0ffee"] {
+        assert_eq!(zone.attached_claim(name).unwrap().addresses, [address], "{name}");
+    }
+    assert!(!zone.addresses("web").unwrap().contains(&address));
+    assert_eq!(zone.reverse_lookup(address), Some("db"));
+}

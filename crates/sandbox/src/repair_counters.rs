@@ -1,7 +1,6 @@
 //! Logs and counts the network repairs since the daemon started.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use parking_lot::Mutex;
 use swarm_overlay_net::{Repair, summarize_changes};
@@ -9,9 +8,9 @@ use swarm_overlay_net::{Repair, summarize_changes};
 /// Counter key for repairs of container resolvers.
 const RESOLVER: &str = "resolver";
 
-/// Repair counters by kind. Clones share the counters.
-#[derive(Debug, Clone, Default)]
-pub struct RepairCounters(Arc<Mutex<BTreeMap<&'static str, u64>>>);
+/// Repair counters by kind.
+#[derive(Debug, Default)]
+pub(crate) struct RepairCounters(Mutex<BTreeMap<&'static str, u64>>);
 
 impl RepairCounters {
     /// Logs and counts a network repair.

@@ -1,13 +1,17 @@
 //! Subnet and gateway selection for node-local networks.
 
+use std::fmt::Display;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 use ipnet::{Ipv4Net, Ipv6Net};
 
-use crate::error::{ContainersError, Result};
+use crate::error::{Result, SandboxError};
 
 /// Minimum prefix length of a route that is checked for overlap. VPNs split the default route into two /1 routes.
 const MIN_ROUTE_PREFIX_LEN: u8 = 2;
+
+/// Subnet of the default network if no default pool is available. Reserved for benchmarks (RFC 2544) and rarely in use.
+pub const FALLBACK_SUBNET: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(198, 18, 0, 0), 16);
 
 /// Returns Docker's default address pools: 172.17.0.0/16 to 172.31.0.0/16, followed by the /20 subnets of 192.168.0.0/16.
 fn default_pools() -> impl Iterator<Item = Ipv4Net> {
@@ -31,21 +35,39 @@ pub fn choose_subnet(
         let message = "all predefined address pools have been fully subnetted: specify a subnet";
         return default_pools()
             .find(is_free)
-            .ok_or_else(|| ContainersError::Invalid(message.to_owned()));
+            .ok_or_else(|| SandboxError::Invalid(message.to_owned()));
     };
     if let Some(other) = taken.iter().find(|other| overlaps(&subnet, other)) {
-        let message = format!(
-            "Pool overlaps with other one on this address space: {subnet} overlaps {other} of \
-             another network"
-        );
-        return Err(ContainersError::Invalid(message));
+        return Err(overlap_error(subnet, other));
     }
     if subnet.prefix_len() > 30 {
         let message =
             format!("subnet {subnet} is too small: expected a prefix length of at most 30");
-        return Err(ContainersError::Invalid(message));
+        return Err(SandboxError::Invalid(message));
     }
     Ok(subnet)
+}
+
+/// Validates and returns the requested IPv6 subnet. Without one, generates a subnet if IPv6 is enabled.
+pub fn choose_subnet6(
+    requested: Option<Ipv6Net>,
+    has_ipv6: bool,
+    taken: &[Ipv6Net],
+) -> Result<Option<Ipv6Net>> {
+    let Some(subnet) = requested.map(|subnet| subnet.trunc()) else {
+        return Ok(has_ipv6.then(|| unique_local_subnet(rand::random())));
+    };
+    match taken.iter().find(|other| subnet.contains(*other) || other.contains(&subnet)) {
+        Some(other) => Err(overlap_error(subnet, other)),
+        None => Ok(Some(subnet)),
+    }
+}
+
+fn overlap_error(subnet: impl Display, other: impl Display) -> SandboxError {
+    SandboxError::Invalid(format!(
+        "Pool overlaps with other one on this address space: {subnet} overlaps {other} of \
+         another network"
+    ))
 }
 
 fn overlaps(a: &Ipv4Net, b: &Ipv4Net) -> bool {
@@ -58,7 +80,7 @@ pub fn overlaps_route(subnet: &Ipv4Net, routes: &[Ipv4Net]) -> bool {
 }
 
 /// Builds a unique local IPv6 subnet (RFC 4193) from random `bits`.
-pub fn unique_local_subnet(bits: u64) -> Ipv6Net {
+fn unique_local_subnet(bits: u64) -> Ipv6Net {
     let prefix = 0xfd00_0000_0000_0000 | (bits & 0x00ff_ffff_ffff_0000);
     Ipv6Net::new_assert(Ipv6Addr::from_bits(u128::from(prefix) << 64), 64)
 }
@@ -68,11 +90,11 @@ pub fn choose_gateway(subnet: Ipv4Net, requested: Option<Ipv4Addr>) -> Result<Ip
     let gateway = requested.or_else(|| subnet.hosts().next()).unwrap_or(subnet.network());
     if !subnet.contains(&gateway) {
         let message = format!("no matching subnet for gateway {gateway}");
-        return Err(ContainersError::Invalid(message));
+        return Err(SandboxError::Invalid(message));
     }
     if gateway == subnet.network() || gateway == subnet.broadcast() {
         let message = format!("invalid gateway {gateway}: not a host address in subnet {subnet}");
-        return Err(ContainersError::Invalid(message));
+        return Err(SandboxError::Invalid(message));
     }
     Ok(gateway)
 }
@@ -83,7 +105,7 @@ pub fn validate_ranges(
     range: Option<Ipv4Net>,
     reserved: &[Ipv4Addr],
 ) -> Result<()> {
-    let invalid = |message| Err(ContainersError::Invalid(message));
+    let invalid = |message| Err(SandboxError::Invalid(message));
     if let Some(range) = range.filter(|range| !subnet.contains(range)) {
         return invalid(format!("invalid ip-range {range}: not within subnet {subnet}"));
     }
