@@ -239,18 +239,18 @@ fn networks_are_listed_and_pruned() {
         let line = format!("network ls {filter} --format '{{{{.Name}}}}'");
         ctl(&cluster, &line).lines().map(str::to_owned).collect::<Vec<_>>()
     };
-    assert!(names("-f type=builtin").contains(&"ingress".to_owned()));
-    assert_eq!(names("-f type=custom"), ["one", "three", "two"]);
+    assert_eq!(names("-f type=builtin"), ["bridge", "host", "none"]);
+    assert_eq!(names("-f type=custom"), ["ingress", "one", "three", "two"]);
     assert_eq!(names("-f dangling=true"), ["one", "two"]);
     assert_eq!(names("-f label=a=b -f name=th"), ["three"]);
     let output = ctl(&cluster, "network prune -f --filter label=a");
     assert_eq!(output, "Deleted Networks:\none");
     assert_eq!(ctl(&cluster, "network prune -f"), "Deleted Networks:\ntwo");
-    assert_eq!(names("-f type=custom"), ["three"]);
+    assert_eq!(names("-f type=custom"), ["ingress", "three"]);
     let error = cluster.shell("m1", "swarmctl network create --opt mtu=9000 wide").failure();
     assert!(error.contains("mtu 9000 is out of range") && error.contains("1390"), "{error}");
     let error = cluster.shell("m1", "swarmctl network create bridge").failure();
-    assert!(error.contains("not permitted on predefined bridge network"), "{error}");
+    assert!(error.contains("network with name bridge already exists"), "{error}");
 }
 
 #[test]

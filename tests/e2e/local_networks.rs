@@ -14,7 +14,7 @@ fn fetch_page(from: &Container, host: &str) -> Result<String, String> {
 #[test]
 fn bridge_network_scopes_dns_and_ports_to_node() {
     let cluster = Cluster::with_busybox(1, 1);
-    cluster.shell("m1", "swarmctl network create -d bridge lan").ok();
+    cluster.shell("m1", "swarmctl network create -d bridge --scope swarm lan").ok();
     let publish = "--publish mode=host,published=8085,target=80";
     cluster.create_web("web", &format!("--network lan --mode global {publish}"));
     cluster.create_idle("client", "--network lan --mode global");

@@ -8,7 +8,7 @@
 //! - [`images`]: image transfer from other nodes and registries.
 //! - [`doctor`]: network diagnostics.
 //! - [`usage`]: resource usage of the node and its tasks.
-//! - `logs`, `peer_service`, `volume_service`: requests from managers, other nodes and local users.
+//! - `logs`, `peer_service`: requests from managers and other nodes.
 #![forbid(unsafe_code)]
 
 mod agent;
@@ -26,7 +26,6 @@ pub mod session;
 pub mod session_state;
 pub mod tasks;
 pub mod usage;
-mod volume_service;
 
 pub use self::images::service::ImageService;
 pub use agent::{Agent, AgentConfig, AgentError, remove_containers};
@@ -35,4 +34,3 @@ pub use local_state::LocalState;
 pub use peer_service::PeerService;
 pub use tasks::container::DockerSockets;
 pub use tasks::status_queue::StatusChange;
-pub use volume_service::VolumeService;

@@ -6,8 +6,10 @@ mod container;
 mod error;
 mod image;
 mod json;
+mod network;
 mod system;
 mod tunnel;
+mod volume;
 
 use std::io;
 

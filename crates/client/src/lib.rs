@@ -25,7 +25,6 @@ use swarm_api::logs_client::LogsClient;
 use swarm_api::node_control_client::NodeControlClient;
 use swarm_api::snapshots_client::SnapshotsClient;
 use swarm_api::usage_client::UsageClient;
-use swarm_api::volumes_client::VolumesClient;
 use swarm_api::watch_client::WatchClient;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
@@ -150,11 +149,6 @@ impl Client {
     /// Returns a client for the node's images.
     pub fn images(&self) -> ImagesClient<Transport> {
         ImagesClient::new(self.transport.clone()).max_decoding_message_size(MAX_MESSAGE_SIZE)
-    }
-
-    /// Returns a client for the node's volumes.
-    pub fn volumes(&self) -> VolumesClient<Transport> {
-        VolumesClient::new(self.transport.clone())
     }
 
     /// Returns a client for network diagnostics.

@@ -7,7 +7,6 @@ use std::ffi::OsStr;
 use clap::builder::{PossibleValue, TypedValueParser};
 use clap::error::ErrorKind;
 use clap::{Arg, Command};
-use regex::Regex;
 use swarm_api::Filters;
 
 /// Filter key with its allowed values. An empty list allows any value.
@@ -86,6 +85,12 @@ impl From<&[Filter]> for FilterSet {
 }
 
 impl FilterSet {
+    /// Adds a filter.
+    pub fn with(mut self, key: &str, value: &str) -> Self {
+        self.0.entry(key.to_owned()).or_default().push(value.to_owned());
+        self
+    }
+
     /// Returns the values of `key`.
     pub fn values(&self, key: &str) -> &[String] {
         self.0.get(key).map_or(&[], Vec::as_slice)
@@ -95,12 +100,6 @@ impl FilterSet {
     pub fn allows(&self, key: &str, test: impl Fn(&str) -> bool) -> bool {
         let values = self.values(key);
         values.is_empty() || values.iter().any(|v| test(v))
-    }
-
-    /// Like [`Self::allows`], but compares `text` to each value literally and as an unanchored regular expression.
-    pub fn matches_pattern(&self, key: &str, text: &str) -> bool {
-        let is_match = |pattern: &str| Regex::new(pattern).is_ok_and(|regex| regex.is_match(text));
-        self.allows(key, |value| value == text || is_match(value))
     }
 
     /// Returns whether `labels` satisfies every `k` and `k=v` value of `key`.
@@ -166,17 +165,6 @@ pub mod tests {
         assert!(filter_set(&["label=a", "label=a=1"]).labels_match("label", Some(&labels)));
         assert!(!filter_set(&["label=a", "label=b"]).labels_match("label", Some(&labels)));
         assert!(!filter_set(&["label=a=2"]).labels_match("label", Some(&labels)));
-    }
-
-    #[test]
-    fn names_match_as_patterns() {
-        assert!(filter_set(&["name=^we.$", "name=x"]).matches_pattern("name", "web"));
-        assert!(
-            filter_set(&["name=e"]).matches_pattern("name", "web")
-                && !filter_set(&["name=^e"]).matches_pattern("name", "web")
-        );
-        // An invalid regular expression still matches literally.
-        assert!(filter_set(&["name=a(b"]).matches_pattern("name", "a(b"));
     }
 
     #[test]

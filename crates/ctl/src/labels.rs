@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Result, bail};
-use serde_json::Value;
 
 /// Parses `key=value` pairs. A bare key has an empty value, and the last duplicate takes precedence.
 pub fn parse(flags: &[String]) -> Result<BTreeMap<String, String>> {
@@ -23,13 +22,6 @@ pub fn join(labels: Option<&BTreeMap<String, String>>) -> String {
     let pairs: Vec<String> =
         labels.into_iter().flatten().map(|(key, value)| format!("{key}={value}")).collect();
     pairs.join(",")
-}
-
-/// Like [`join`], for labels in a JSON object.
-pub fn join_json(labels: &Value) -> String {
-    let pairs = labels.as_object().into_iter().flatten();
-    let pairs = pairs.map(|(key, value)| format!("{key}={}", value.as_str().unwrap_or_default()));
-    pairs.collect::<Vec<_>>().join(",")
 }
 
 #[cfg(test)]

@@ -151,7 +151,7 @@ impl Api {
         Ok(self.client.call(method, attempt).await?)
     }
 
-    /// Returns the client for the daemon's other gRPC services (node, images, volumes, logs, watch). Convert its errors
+    /// Returns the client for the daemon's other gRPC services (node, images, logs, watch). Convert its errors
     /// with [`Api::convert_status`].
     pub fn client(&self) -> &Client {
         &self.client

@@ -1,59 +1,145 @@
-//! Network JSON.
+//! Requests and responses of the `/networks` endpoints.
 
 mod members;
+mod paths;
+mod requests;
 
-use std::net::Ipv4Addr;
+use std::collections::BTreeMap;
 
-use ipnet::Ipv4Net;
-use serde_json::{Map, Value, json};
-use swarm_api::{Network, Task, subnet};
+use serde::{Deserialize, Serialize};
+use swarm_api::Network;
 
-pub use members::{Members, peers, verbose};
+pub use members::{Members, NetworkEndpoint, NetworkService, NetworkTask, Peer, containers, peers};
+pub use paths::{Mtu, NetworkPath, PathProbe, Tunnel};
+pub use requests::{
+    ConnectOptions, NetworkConnect, NetworkCreate, NetworkCreated, NetworkDisconnect,
+    NetworksPruned,
+};
 
 use crate::time::rfc3339_or_zero;
-use crate::{ObjectBuilder, map_to_json};
 
 /// Driver option that Docker uses to report an overlay network's VXLAN IDs.
 const VXLAN_IDS_OPTION: &str = "com.docker.network.driver.overlay.vxlanid_list";
 
-/// Converts a network to the `network inspect` format.
-pub fn network(network: &Network) -> Value {
-    let spec = network.spec.clone().unwrap_or_default();
-    let annotations = spec.annotations.unwrap_or_default();
-    let created = network.meta.as_ref().and_then(|m| m.created_at.as_ref());
-    let is_local = network.scope() == "local";
-    // These node-local drivers do not allocate addresses.
-    let has_no_ipam = matches!(spec.driver.as_str(), "host" | "null");
-    let subnets = if has_no_ipam { Value::Null } else { ipam(network) };
-    let mut options = spec.driver_opts;
-    if network.vni != 0 {
-        options.insert(VXLAN_IDS_OPTION.into(), network.vni.to_string());
+/// A network, as listed and inspected.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct NetworkInspect {
+    pub name: String,
+    pub id: String,
+    /// Creation time in RFC 3339 format.
+    pub created: String,
+    pub scope: String,
+    pub driver: String,
+    #[serde(rename = "EnableIPv4")]
+    pub enable_ipv4: bool,
+    #[serde(rename = "EnableIPv6")]
+    pub enable_ipv6: bool,
+    #[serde(rename = "IPAM")]
+    pub ipam: Ipam,
+    pub internal: bool,
+    pub attachable: bool,
+    pub ingress: bool,
+    pub config_from: ConfigReference,
+    pub config_only: bool,
+    /// The node's attached containers, keyed by ID. Lists do not include them.
+    pub containers: Option<BTreeMap<String, NetworkEndpoint>>,
+    pub encrypted: bool,
+    #[serde(rename = "VNI", skip_serializing_if = "Option::is_none")]
+    pub vni: Option<u32>,
+    pub options: Option<BTreeMap<String, String>>,
+    pub labels: BTreeMap<String, String>,
+    /// Attached nodes. Set only by managers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub peers: Option<Vec<Peer>>,
+    /// Set only in the verbose response for an overlay network.
+    #[serde(rename = "MTU", skip_serializing_if = "Option::is_none")]
+    pub mtu: Option<Mtu>,
+    /// Set only in the verbose response for an overlay network.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub paths: Option<Vec<NetworkPath>>,
+    /// Attached services, keyed by name. Set only in the verbose response.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub services: Option<BTreeMap<String, NetworkService>>,
+}
+
+/// Reference to the network that provides the configuration. Always empty, because config-only networks are not supported.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ConfigReference {
+    pub network: String,
+}
+
+/// IP address management settings of a network.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Ipam {
+    pub driver: String,
+    pub options: Option<BTreeMap<String, String>>,
+    /// Null if the network driver does not allocate addresses.
+    pub config: Option<Vec<IpamConfig>>,
+}
+
+/// A subnet of a network.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct IpamConfig {
+    pub subnet: String,
+    #[serde(rename = "IPRange", skip_serializing_if = "String::is_empty")]
+    pub ip_range: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub gateway: String,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub auxiliary_addresses: BTreeMap<String, String>,
+}
+
+impl From<&Network> for NetworkInspect {
+    fn from(network: &Network) -> Self {
+        let spec = network.spec.clone().unwrap_or_default();
+        let annotations = spec.annotations.unwrap_or_default();
+        let has_ipam = !matches!(spec.driver.as_str(), "host" | "null");
+        let config = has_ipam.then(|| ipam_configs(network));
+        let vni = (network.vni != 0).then_some(network.vni);
+        let mut options = spec.driver_opts;
+        options.extend(vni.map(|vni| (VXLAN_IDS_OPTION.to_owned(), vni.to_string())));
+        Self {
+            name: annotations.name,
+            id: network.id.clone(),
+            created: rfc3339_or_zero(network.meta.as_ref().and_then(|m| m.created_at.as_ref())),
+            scope: network.scope().to_owned(),
+            driver: spec.driver,
+            enable_ipv4: true,
+            enable_ipv6: spec.ipv6,
+            ipam: Ipam { driver: "default".to_owned(), options: None, config },
+            internal: spec.internal,
+            attachable: spec.attachable,
+            ingress: spec.ingress,
+            containers: (network.scope() == "local").then(BTreeMap::new),
+            encrypted: network.is_encrypted(),
+            vni,
+            options: Some(options),
+            labels: annotations.labels,
+            ..Self::default()
+        }
     }
-    ObjectBuilder::default()
-        .set("Name", annotations.name)
-        .set("Id", network.id.as_str())
-        .set("Created", rfc3339_or_zero(created))
-        .set("Scope", network.scope())
-        .set("Driver", spec.driver)
-        .set("EnableIPv4", true)
-        .set("EnableIPv6", spec.ipv6)
-        .set("IPAM", json!({"Driver": "default", "Options": null, "Config": subnets}))
-        .set("Internal", spec.internal)
-        .set("Attachable", spec.attachable)
-        .set("Ingress", spec.ingress)
-        .set("ConfigFrom", json!({"Network": ""}))
-        .set("ConfigOnly", false)
-        // The Docker API server fills in this field for swarm-scoped networks; see `containers`.
-        .set("Containers", if is_local { json!({}) } else { Value::Null })
-        .set("Encrypted", network.is_encrypted())
-        .set_non_empty("VNI", network.vni)
-        .set("Options", map_to_json(&options))
-        .set("Labels", map_to_json(&annotations.labels))
-        .build()
+}
+
+impl NetworkInspect {
+    /// Creates the response of `network inspect --verbose`, which includes the attached nodes and services.
+    pub fn verbose(network: &Network, members: &Members<'_>) -> Self {
+        let is_overlay = network.driver() == swarm_api::Driver::Overlay;
+        Self {
+            peers: Some(peers(network, members.nodes)),
+            mtu: is_overlay.then(|| paths::mtu(network, members.nodes)),
+            paths: is_overlay.then(|| paths::paths(network, members)),
+            services: Some(members::services(network, members)),
+            ..network.into()
+        }
+    }
 }
 
 /// Returns the IPAM config for each allocated subnet, including the requested options.
-fn ipam(network: &Network) -> Value {
+fn ipam_configs(network: &Network) -> Vec<IpamConfig> {
     let requested = network.spec.as_ref().map_or(&[][..], |s| &s.ipam);
     let mut subnets = vec![(network.subnet.as_str(), network.gateway.as_str())];
     subnets.extend(network.extra_subnets.iter().map(|subnet| (subnet.as_str(), "")));
@@ -61,65 +147,20 @@ fn ipam(network: &Network) -> Value {
     let configs = subnets.into_iter().filter(|(subnet, _)| !subnet.is_empty());
     let configs = configs.map(|(subnet, gateway)| {
         let config = requested.iter().find(|c| c.subnet == subnet).cloned().unwrap_or_default();
-        ObjectBuilder::default()
-            .set("Subnet", subnet)
-            .set_non_empty("IPRange", config.ip_range)
-            .set_non_empty("Gateway", gateway)
-            .set_non_empty("AuxiliaryAddresses", map_to_json(&config.reserved))
-            .build()
+        IpamConfig {
+            subnet: subnet.to_owned(),
+            ip_range: config.ip_range,
+            gateway: gateway.to_owned(),
+            auxiliary_addresses: config.reserved,
+        }
     });
-    configs.collect::<Vec<_>>().into()
-}
-
-/// Returns the containers of `tasks` that are attached to the network, keyed by container ID.
-pub fn containers(network: &Network, tasks: &[Task]) -> Value {
-    let subnets = network.subnets();
-    let mut endpoints = Map::new();
-    for task in tasks.iter().filter(|task| !task.is_terminal()) {
-        let id = container_id(task);
-        let attachment = task.networks.iter().find(|a| a.network_id == network.id);
-        let Some(attachment) = attachment.filter(|_| !id.is_empty()) else { continue };
-        let address = attachment.address.as_str();
-        let endpoint = json!({
-            "Name": task.full_name(),
-            "EndpointID": id,
-            "MacAddress": "",
-            "IPv4Address": ipv4_with_prefix(&subnets, address),
-            "IPv6Address": ipv6_with_prefix(network, address),
-        });
-        endpoints.insert(id.to_owned(), endpoint);
-    }
-    endpoints.into()
-}
-
-/// Returns the task's container ID. Also used as the endpoint ID, because endpoints have no separate ID.
-fn container_id(task: &Task) -> &str {
-    let container = task.status.as_ref().and_then(|status| status.container.as_ref());
-    container.map_or("", |container| &container.container_id)
-}
-
-/// Returns `address` in CIDR notation, or an empty string if no subnet contains it.
-fn ipv4_with_prefix(subnets: &[Ipv4Net], address: &str) -> String {
-    let parsed = address.parse::<Ipv4Addr>().ok();
-    let subnet = parsed.and_then(|ip| subnets.iter().find(|subnet| subnet.contains(&ip)));
-    subnet.map_or_else(String::new, |subnet| format!("{address}/{}", subnet.prefix_len()))
-}
-
-fn ipv6_with_prefix(network: &Network, address: &str) -> String {
-    let ipv6 = ipv6_address(network, address);
-    network.ipv6_subnet().map_or_else(String::new, |net| format!("{ipv6}/{}", net.prefix_len()))
-}
-
-/// Returns the IPv6 address that corresponds to an IPv4 address, or an empty string if there is none.
-fn ipv6_address(network: &Network, address: &str) -> String {
-    let pair = network.ipv6_subnet().zip(address.parse().ok());
-    pair.map_or_else(String::new, |(net, address)| subnet::derive_ipv6(net, address).to_string())
+    configs.collect()
 }
 
 #[cfg(test)]
 mod tests {
     use swarm_api::{
-        ContainerStatus, NetworkAttachment, Node, NodeAttachment, NodeDescription, Service,
+        ContainerStatus, NetworkAttachment, Node, NodeAttachment, NodeDescription, Service, Task,
         TaskStatus, VirtualIp,
     };
 
@@ -146,7 +187,7 @@ mod tests {
         let vip = VirtualIp { network_id: "n1".into(), address: "10.0.1.254".into() };
         service.endpoint.get_or_insert_default().virtual_ips.push(vip);
         let unattached = Node { id: "b".into(), ..Node::default() };
-        let actual = verbose(
+        let actual = NetworkInspect::verbose(
             &net,
             &Members {
                 nodes: &[node, unattached],
@@ -155,6 +196,8 @@ mod tests {
                 diagnoses: &[],
             },
         );
+        let (typed, actual) = (actual.clone(), serde_json::to_value(actual).unwrap());
+        assert_eq!(serde_json::from_value::<NetworkInspect>(actual.clone()).unwrap(), typed);
         assert_eq!(actual["Peers"].as_array().unwrap().len(), 1);
         assert_eq!(actual["Peers"][0]["Address6"], "fd00::a00:109");
         assert_eq!(
@@ -189,6 +232,7 @@ mod tests {
             ..Task::default()
         };
         let actual = containers(&net, &[task("c1", "n1"), task("c2", "n2"), task("", "n1")]);
+        let actual = serde_json::to_value(actual).unwrap();
         assert_eq!(actual.as_object().unwrap().len(), 1);
         assert_eq!(actual["c1"]["IPv4Address"], "10.9.0.7/16");
         assert_eq!(actual["c1"]["IPv6Address"], "");

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::container::ContainerSummary;
 use crate::image::ImageSummary;
+use crate::volume::Volume;
 
 /// Response of `GET /version`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -49,27 +50,8 @@ pub struct DiskUsage {
     pub layers_size: u64,
     pub images: Option<Vec<ImageSummary>>,
     pub containers: Option<Vec<ContainerSummary>>,
-    pub volumes: Option<Vec<VolumeUsage>>,
+    pub volumes: Option<Vec<Volume>>,
     pub build_cache: Option<Vec<BuildCacheRecord>>,
-}
-
-/// Volume with its disk usage.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct VolumeUsage {
-    pub name: String,
-    pub usage_data: VolumeUsageData,
-    #[serde(flatten)]
-    pub volume: serde_json::Map<String, serde_json::Value>,
-}
-
-/// Size and number of users of a volume.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct VolumeUsageData {
-    /// Size in bytes, or -1 if unknown.
-    pub size: i64,
-    pub ref_count: usize,
 }
 
 /// Cached build step or cache mount.

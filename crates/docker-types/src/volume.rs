@@ -1,34 +1,65 @@
-//! Volume JSON.
+//! Requests and responses of the `/volumes` endpoints.
 
 use std::collections::BTreeMap;
 
-use serde_json::Value;
-use swarm_api::Volume;
-
-use crate::time::rfc3339_or_zero;
-use crate::{ObjectBuilder, map_to_json};
-
-/// Converts a map, or returns null if it is empty, matching Docker's volume output.
-fn map_or_null(values: &BTreeMap<String, String>) -> Value {
-    if values.is_empty() { Value::Null } else { map_to_json(values) }
-}
+use serde::{Deserialize, Serialize};
 
 /// Label that Docker uses to mark anonymous volumes.
 pub const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
 
-/// Converts a volume to the `volume inspect` format.
-pub fn volume(volume: &Volume) -> Value {
-    let mut labels = volume.labels.clone();
-    if volume.anonymous {
-        labels.insert(ANONYMOUS_LABEL.into(), String::new());
-    }
-    ObjectBuilder::default()
-        .set("CreatedAt", rfc3339_or_zero(volume.created_at.as_ref()))
-        .set("Driver", volume.driver.as_str())
-        .set("Labels", map_or_null(&labels))
-        .set("Mountpoint", volume.mountpoint.as_str())
-        .set("Name", volume.name.as_str())
-        .set("Options", map_or_null(&volume.options))
-        .set("Scope", "local")
-        .build()
+/// A volume, as listed and inspected.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Volume {
+    /// Creation time in RFC 3339 format.
+    pub created_at: String,
+    pub driver: String,
+    /// Null if the volume has no labels.
+    pub labels: Option<BTreeMap<String, String>>,
+    pub mountpoint: String,
+    pub name: String,
+    /// Null if the volume has no driver options.
+    pub options: Option<BTreeMap<String, String>>,
+    pub scope: String,
+    /// Set only by `/system/df`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub usage_data: Option<VolumeUsage>,
+}
+
+/// Disk usage of a volume.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct VolumeUsage {
+    /// Size in bytes, or -1 if unknown.
+    pub size: i64,
+    /// Number of containers that use the volume.
+    pub ref_count: usize,
+}
+
+/// Response of `GET /volumes`.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct VolumeList {
+    pub volumes: Vec<Volume>,
+    pub warnings: Option<Vec<String>>,
+}
+
+/// Request of `POST /volumes/create`.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct VolumeCreate {
+    /// Empty for an anonymous volume.
+    pub name: String,
+    pub driver: String,
+    pub driver_opts: BTreeMap<String, String>,
+    pub labels: BTreeMap<String, String>,
+}
+
+/// Response of `POST /volumes/prune`.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct VolumesPruned {
+    pub volumes_deleted: Vec<String>,
+    /// Reclaimed space in bytes.
+    pub space_reclaimed: u64,
 }

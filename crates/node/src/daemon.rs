@@ -4,12 +4,11 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
+use swarm_agent::ImageService;
 use swarm_agent::images::service::FetcherSource;
-use swarm_agent::{ImageService, VolumeService};
 use swarm_api::images_server::ImagesServer;
 use swarm_api::node_control_server::NodeControlServer;
 use swarm_api::node_engine_server::NodeEngineServer;
-use swarm_api::volumes_server::VolumesServer;
 use swarm_budget::Budgets;
 use swarm_engine::{ContainerState, Phase};
 use swarm_standalone::{Containers, ContainersConfig};
@@ -31,8 +30,8 @@ use crate::server::{bind_local, serve_local, socket_path};
 use crate::ui;
 
 /// Services on the local socket that do not require a manager.
-const LOCAL_SERVICES: [&str; 4] =
-    ["/swarm.v1.NodeControl/", "/swarm.v1.NodeEngine/", "/swarm.v1.Images/", "/swarm.v1.Volumes/"];
+const LOCAL_SERVICES: [&str; 3] =
+    ["/swarm.v1.NodeControl/", "/swarm.v1.NodeEngine/", "/swarm.v1.Images/"];
 
 /// Runs the daemon until it is canceled or a fatal error occurs.
 pub async fn run(args: Args, budgets: Budgets, cancel: CancellationToken) -> Result<()> {
@@ -115,11 +114,7 @@ fn local_routes(host: &Host, membership: &Arc<Membership>) -> Routes {
     routes
         .add_service(NodeControlServer::new(NodeService::new(membership.clone())))
         .add_service(NodeEngineServer::new(engine))
-        .add_service(ImagesServer::new(images))
-        .add_service(VolumesServer::new(VolumeService::new(
-            host.engine.clone(),
-            host.session.subscribe(),
-        )));
+        .add_service(ImagesServer::new(images));
     routes.routes()
 }
 

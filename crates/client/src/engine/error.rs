@@ -7,7 +7,7 @@ use crate::CallError;
 /// Error returned by a failed Engine API request.
 #[derive(Debug, thiserror::Error)]
 pub enum EngineError {
-    /// The connection to the node could not be established.
+    /// The connection to the node could not be established, or the request requires a manager.
     #[error(transparent)]
     Connect(#[from] CallError),
     /// The connection was closed before the response was complete.

@@ -1,13 +1,14 @@
-//! `swarmctl network`: manages networks.
+//! `swarmctl network`: manages swarm-scoped and node-local networks.
+//!
+//! The commands that Docker also has use the Engine API, which combines both scopes. The others apply only to swarm-scoped
+//! networks and use gRPC.
 
 mod connect;
 mod create;
 mod df;
 mod disconnect;
-mod in_use;
 mod inspect;
 mod ls;
-mod predefined;
 mod prune;
 mod rm;
 mod rotate_keys;
@@ -18,6 +19,7 @@ use anyhow::Result;
 use clap::Subcommand;
 
 use crate::client::Client;
+use crate::commands::system::NodeFlag;
 
 /// Subcommands of `network`.
 #[derive(Subcommand, Debug)]
@@ -42,9 +44,9 @@ pub enum NetworkCommand {
     Rm(rm::RmFlags),
     /// Remove all unused networks
     Prune(prune::PruneFlags),
-    /// Connect a running task to a network until the task exits
+    /// Connect a container or a running task to a network
     Connect(connect::ConnectFlags),
-    /// Disconnect a task from a network
+    /// Disconnect a container or task from a network
     Disconnect(disconnect::DisconnectFlags),
 }
 

@@ -1,4 +1,4 @@
-//! `swarmctl volume`: manages the volumes of the connected node.
+//! `swarmctl volume`: manages the volumes of a node.
 
 mod create;
 mod inspect;

@@ -84,7 +84,9 @@ fn value_kinds(value_name: &str) -> &'static [Kind] {
     match value_name {
         "CLIENT" => &[Kind::Client],
         "CONFIG" => &[Kind::Config],
-        "CONTAINER" | "CONTAINER[:NAME]" | "CONTAINER[:ro]" => &[Kind::Container, Kind::Task],
+        "CONTAINER" | "CONTAINER|TASK" | "CONTAINER[:NAME]" | "CONTAINER[:ro]" => {
+            &[Kind::Container, Kind::Task]
+        }
         "CONTEXT" => &[Kind::Context],
         "IMAGE" | "IMAGE [COMMAND] [ARG]" | "NAME[:TAG]" | "REPOSITORY[:TAG]" | "SOURCE[:TAG]" => {
             &[Kind::Image]

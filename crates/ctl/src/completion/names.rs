@@ -4,14 +4,12 @@ use std::time::Duration;
 
 use anyhow::Result;
 use futures::future::join_all;
-use serde_json::Value;
-use swarm_api::name::PREDEFINED_NETWORKS;
 use swarm_api::object::Stored;
 use swarm_api::{
-    ListConfigsRequest, ListNetworksRequest, ListNodesRequest, ListSecretsRequest,
-    ListServicesRequest, ListTasksRequest, TASK_LABEL,
+    ListConfigsRequest, ListNodesRequest, ListSecretsRequest, ListServicesRequest,
+    ListTasksRequest, TASK_LABEL,
 };
-use swarm_client::engine::{Engine, api_path};
+use swarm_client::engine::Engine;
 use swarm_compose::NAMESPACE_LABEL;
 use swarm_docker_types::container::ContainerSummary;
 use tokio::time::timeout;
@@ -85,11 +83,8 @@ async fn fetch_names(kind: Kind, client: &Client) -> Result<Vec<String>> {
             object_names(&call!(client, list_secrets, ListSecretsRequest::default())?.secrets)
         }
         Kind::Network => {
-            let networks = call!(client, list_networks, ListNetworksRequest::default())?.networks;
-            object_names(&networks)
-                .into_iter()
-                .chain(PREDEFINED_NETWORKS.map(str::to_owned))
-                .collect()
+            let networks = Engine::new(client, None).list_networks("").await?;
+            networks.into_iter().map(|network| network.name).collect()
         }
         Kind::Node => {
             let nodes = call!(client, list_nodes, ListNodesRequest::default())?.nodes;
@@ -117,11 +112,8 @@ async fn fetch_names(kind: Kind, client: &Client) -> Result<Vec<String>> {
             images.into_iter().flat_map(|image| image.repo_tags).collect()
         }
         Kind::Volume => {
-            let response: Value =
-                Engine::new(client, None).get(api_path(&["volumes"], &[])).await?;
-            strings(
-                response["Volumes"].as_array().into_iter().flatten().map(|volume| &volume["Name"]),
-            )
+            let volumes = Engine::new(client, None).list_volumes("").await?;
+            volumes.into_iter().map(|volume| volume.name).collect()
         }
     })
 }
@@ -139,10 +131,6 @@ fn container_name(container: &ContainerSummary) -> String {
     let name = container.name();
     let task = name.rsplit_once('.').filter(|_| container.labels.contains_key(TASK_LABEL));
     task.map_or(name, |(task, _)| task).to_owned()
-}
-
-fn strings<'v>(values: impl Iterator<Item = &'v Value>) -> Vec<String> {
-    values.filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
 #[cfg(test)]

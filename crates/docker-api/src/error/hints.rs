@@ -3,7 +3,7 @@
 //! Managers and nodes suggest `swarmctl` commands, because they do not know which client sent the request.
 
 /// `swarmctl` commands and their Docker equivalents. Commands that Docker does not have are not listed.
-const EQUIVALENTS: [(&str, &str); 8] = [
+const EQUIVALENTS: [(&str, &str); 7] = [
     ("swarmctl info", "docker info"),
     ("swarmctl init", "docker swarm init"),
     ("swarmctl join", "docker swarm join"),
@@ -11,7 +11,6 @@ const EQUIVALENTS: [(&str, &str); 8] = [
     ("swarmctl unlock", "docker swarm unlock"),
     ("swarmctl node ", "docker node "),
     ("swarmctl service update", "docker service update"),
-    ("swarmctl network disconnect", "docker network disconnect"),
 ];
 
 /// Replaces the `swarmctl` commands in `message` with their Docker equivalents.

@@ -6,21 +6,23 @@ mod predefined;
 mod spec;
 
 use std::collections::HashSet;
+use std::sync::Arc;
 
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Json;
-use serde_json::{Value, json};
 use swarm_api::name::is_predefined_network;
 use swarm_api::object::Stored;
 use swarm_api::time::to_nanos;
 use swarm_api::{
     CreateNetworkRequest, DiagnoseNetworksRequest, GetNetworkRequest, InfoRequest,
     ListNetworksRequest, ListNodesRequest, ListServicesRequest, ListTasksRequest, Network, Node,
-    RemoveNetworkRequest, Task,
+    RemoveNetworkRequest,
 };
 use swarm_client::{CallError, call};
-use swarm_docker_types::network::{Members, containers, network as to_json, peers, verbose};
+use swarm_docker_types::network::{
+    Members, NetworkCreated, NetworkInspect, NetworksPruned, containers, peers,
+};
 use tonic::Code;
 
 use crate::api::Api;
@@ -31,42 +33,48 @@ use crate::fields::Fields;
 use crate::query::{BOOL_VALUES, Filters, Query, is_true};
 use crate::route::Path;
 
-use self::spec::NetworkCreate;
+use self::spec::ScopedSpec;
 
-/// Lists the swarm-scoped networks. On a non-manager node, lists only the networks that the node is attached to.
-async fn cluster_networks(api: &Api) -> Result<Vec<Network>> {
+/// Lists the swarm-scoped networks. Returns `None` if this node is not a manager.
+async fn cluster_networks(api: &Api) -> Result<Option<Vec<Network>>> {
     match call!(api.client(), list_networks, ListNetworksRequest::default()) {
-        Ok(response) => Ok(response.networks),
-        Err(CallError::NotManager(_)) => Ok((api.system_info().assignments)().networks),
+        Ok(response) => {
+            Ok(Some(response.networks.into_iter().filter(|n| !n.is_pending_delete()).collect()))
+        }
+        Err(CallError::NotManager(_)) => Ok(None),
         Err(error) => Err(error.into()),
     }
 }
 
+/// Lists the swarm-scoped networks that are in use on this node.
+fn assigned_networks(api: &Api) -> Vec<Network> {
+    let networks = (api.system_info().assignments)().networks;
+    networks.into_iter().filter(|network| !network.is_pending_delete()).collect()
+}
+
 /// `GET /networks`
-pub async fn list(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
+pub async fn list(State(api): State<Api>, query: Query) -> Result<Json<Vec<NetworkInspect>>> {
     let allowed = ["dangling", "driver", "id", "label", "name", "scope", "type"];
     let filters = query.filters(&allowed)?;
     filters.validate(&[("type", &["custom", "builtin"]), ("dangling", BOOL_VALUES)])?;
-    let mut networks = cluster_networks(&api).await?;
-    if !filters.values("dangling").is_empty() && !networks.is_empty() {
-        let used_ids = used_networks(&api).await?;
-        let is_dangling =
-            |network: &Network| !network.is_ingress() && !used_ids.contains(&network.id);
-        networks
-            .retain(|n| filters.match_any("dangling", |value| is_true(value) == is_dangling(n)));
-    }
-    networks.retain(|network| !network.is_pending_delete());
-    // Predefined networks are never dangling.
-    let is_dangling = |local: &Network| {
-        !is_predefined(local) && api.containers().attached_containers(&local.id).is_empty()
+    let cluster_networks = cluster_networks(&api).await?;
+    let used_ids = match cluster_networks {
+        Some(_) if !filters.values("dangling").is_empty() => Some(used_networks(&api).await?),
+        _ => None,
     };
-    let local_networks = local::all(&api).into_iter();
-    networks.extend(
-        local_networks
-            .filter(|n| filters.match_any("dangling", |value| is_true(value) == is_dangling(n))),
-    );
+    let is_dangling = |network: &Network| match network.scope() {
+        _ if is_predefined(network) || network.is_ingress() => false,
+        "local" => api.containers().attached_containers(&network.id).is_empty(),
+        // A worker lists only networks that are in use.
+        _ => used_ids.as_ref().is_some_and(|ids| !ids.contains(&network.id)),
+    };
+    let mut networks = cluster_networks.unwrap_or_else(|| assigned_networks(&api));
+    networks.extend(local::all(&api));
     let matches = compile_filters(&filters)?;
-    Ok(Json(networks.iter().filter(|network| matches(network)).map(to_json).collect()))
+    networks.retain(|n| {
+        matches(n) && filters.match_any("dangling", |value| is_true(value) == is_dangling(n))
+    });
+    Ok(Json(networks.iter().map(NetworkInspect::from).collect()))
 }
 
 fn is_predefined(network: &Network) -> bool {
@@ -87,37 +95,46 @@ fn compile_filters(filters: &Filters) -> Result<impl Fn(&Network) -> bool> {
     })
 }
 
-/// Returns the IDs of the networks that services or non-terminal tasks use.
+/// Returns the IDs of the swarm-scoped networks that services, non-terminal tasks or standalone containers use.
 async fn used_networks(api: &Api) -> Result<HashSet<String>> {
     let services = call!(api, list_services, ListServicesRequest::default())?.services;
     let tasks = call!(api, list_tasks, ListTasksRequest::default())?.tasks;
+    let nodes = call!(api, list_nodes, ListNodesRequest::default())?.nodes;
     let targets = services.iter().flat_map(|s| s.networks()).map(|network| network.target.clone());
     let tasks = tasks.into_iter().filter(|task| !task.is_terminal());
-    Ok(targets.chain(tasks.flat_map(|t| t.networks).map(|a| a.network_id)).collect())
+    let containers = nodes.into_iter().flat_map(|n| n.container_attachments).map(|a| a.network_id);
+    Ok(targets
+        .chain(tasks.flat_map(|t| t.networks).map(|a| a.network_id))
+        .chain(containers)
+        .collect())
 }
 
-/// Looks up a network by name or ID. Local networks take precedence over swarm-scoped networks.
+/// Looks up a network. In order of precedence, `reference` is the name or ID of a local network, a reference to a
+/// swarm-scoped network, or an ID prefix of a local network. A name such as `db` is also a valid ID prefix.
 async fn find(api: &Api, reference: &str, scope: &str) -> Result<Network> {
-    let not_found = || Error::not_found(format!("network {reference} not found"));
-    if matches!(scope, "" | "local")
-        && let Some(network) = local::find(api, reference)
-    {
-        return Ok(network);
-    }
-    if !matches!(scope, "" | "swarm") {
-        return Err(not_found());
-    }
+    let local = local::find(api, reference).filter(|_| matches!(scope, "" | "local"));
+    let is_exact = local.as_ref().is_some_and(|n| n.name() == reference || n.id == reference);
+    let found = if is_exact || !matches!(scope, "" | "swarm") {
+        local
+    } else {
+        match find_swarm_scoped(api, reference).await {
+            Err(_) if local.is_some() => local,
+            result => result?.or(local),
+        }
+    };
+    found.ok_or_else(|| Error::not_found(format!("network {reference} not found")))
+}
+
+async fn find_swarm_scoped(api: &Api, reference: &str) -> Result<Option<Network>> {
     let request = GetNetworkRequest { network: reference.to_owned() };
     match call!(api.client(), get_network, request) {
-        Ok(response) => response.network.ok_or_else(not_found),
+        Ok(response) => Ok(response.network),
         Err(CallError::NotManager(_)) => {
             let assigned = (api.system_info().assignments)().networks.into_iter();
-            let matches = |network: &Network| {
-                network.name() == reference || network.id.starts_with(reference)
-            };
-            assigned.filter(matches).max_by_key(|n| n.name() == reference).ok_or_else(not_found)
+            let matches = |n: &Network| n.name() == reference || n.id.starts_with(reference);
+            Ok(assigned.filter(matches).max_by_key(|n| n.name() == reference))
         }
-        Err(CallError::Rejected(status)) if status.code() == Code::NotFound => Err(not_found()),
+        Err(CallError::Rejected(status)) if status.code() == Code::NotFound => Ok(None),
         Err(error) => Err(error.into()),
     }
 }
@@ -127,52 +144,48 @@ pub async fn inspect(
     State(api): State<Api>,
     Path(reference): Path<String>,
     query: Query,
-) -> Result<Json<Value>> {
+) -> Result<Json<NetworkInspect>> {
     let scope = query.get("scope");
     if scope == "swarm" && is_predefined_network(&reference) {
         return Ok(Json(predefined::swarm_scoped(&reference)));
     }
     let network = find(&api, &reference, scope).await?;
-    if network.scope() == "local" {
-        let mut details = to_json(&network);
-        details["Containers"] = local::standalone_containers(&api, &network).into();
-        return Ok(Json(details));
-    }
+    let mut details = match network.scope() {
+        "local" => NetworkInspect::from(&network),
+        _ => inspect_swarm_scoped(&api, &network, query.flag("verbose")).await?,
+    };
+    details.containers.get_or_insert_default().extend(local::standalone_containers(&api, &network));
+    Ok(Json(details))
+}
+
+/// Returns a swarm-scoped network with the task containers on this node. Only a manager can add its other members.
+async fn inspect_swarm_scoped(
+    api: &Api,
+    network: &Network,
+    verbose: bool,
+) -> Result<NetworkInspect> {
     let nodes = match call!(api.client(), list_nodes, ListNodesRequest::default()) {
         Ok(response) => response.nodes,
         Err(CallError::NotManager(_)) => {
             let tasks = (api.system_info().assignments)().tasks;
-            let tasks: Vec<Task> = tasks.iter().map(|task| Task::clone(task)).collect();
-            let mut details = to_json(&network);
-            details["Containers"] = attached_containers(&api, &network, &tasks);
-            return Ok(Json(details));
+            let containers = Some(containers(network, tasks.iter().map(Arc::as_ref)));
+            return Ok(NetworkInspect { containers, ..network.into() });
         }
         Err(error) => return Err(error.into()),
     };
-    let mut details = if query.flag("verbose") {
-        inspect_verbose(&api, &network, &nodes).await?
+    let details = if verbose {
+        inspect_verbose(api, network, &nodes).await?
     } else {
-        to_json(&network)
+        NetworkInspect { peers: Some(peers(network, &nodes)), ..network.into() }
     };
-    details["Peers"] = peers(&network, &nodes);
     let info = api.client().node().info(InfoRequest {}).await?.into_inner();
     let request = ListTasksRequest { node_ids: vec![info.node_id], ..ListTasksRequest::default() };
-    details["Containers"] =
-        attached_containers(&api, &network, &call!(api, list_tasks, request)?.tasks);
-    Ok(Json(details))
-}
-
-/// Returns the containers on this node that are attached to a swarm-scoped network. `tasks` are the node's tasks.
-fn attached_containers(api: &Api, network: &Network, tasks: &[Task]) -> Value {
-    let mut entries = containers(network, tasks);
-    if let Some(entries) = entries.as_object_mut() {
-        entries.extend(local::standalone_containers(api, network));
-    }
-    entries
+    let tasks = call!(api, list_tasks, request)?.tasks;
+    Ok(NetworkInspect { containers: Some(containers(network, &tasks)), ..details })
 }
 
 /// Builds the verbose response, which covers the network's members on all nodes.
-async fn inspect_verbose(api: &Api, network: &Network, nodes: &[Node]) -> Result<Value> {
+async fn inspect_verbose(api: &Api, network: &Network, nodes: &[Node]) -> Result<NetworkInspect> {
     let services = call!(api, list_services, ListServicesRequest::default())?.services;
     let tasks = call!(api, list_tasks, ListTasksRequest::default())?.tasks;
     let diagnoses = if network.vni == 0 {
@@ -184,31 +197,49 @@ async fn inspect_verbose(api: &Api, network: &Network, nodes: &[Node]) -> Result
         response?.into_inner().diagnoses
     };
     let members = Members { nodes, services: &services, tasks: &tasks, diagnoses: &diagnoses };
-    Ok(verbose(network, &members))
+    Ok(NetworkInspect::verbose(network, &members))
 }
 
-/// `POST /networks/create`
+/// Creates a network. As in Docker, its name must differ from all networks that this node lists, in either scope.
 pub async fn create(
     State(api): State<Api>,
     audit: AuditHandle,
     body: Fields,
-) -> Result<(StatusCode, Json<Value>)> {
-    let spec = match spec::parse(body)? {
-        NetworkCreate::Swarm(spec) => spec,
-        NetworkCreate::Local(config) => {
+) -> Result<(StatusCode, Json<NetworkCreated>)> {
+    let created = match spec::parse(body)? {
+        ScopedSpec::Swarm(spec) => {
+            let name = spec.annotations.as_ref().map_or("", |annotations| &annotations.name);
+            audit.set_object(format!("network {name}"));
+            ensure_name_is_unused(name, &local::all(&api))?;
+            audit.delegate_to_grpc();
+            let request = CreateNetworkRequest { spec: Some(spec) };
+            let response = call!(api, create_network, request)?;
+            let id = response.network.unwrap_or_default().id;
+            NetworkCreated { id, warning: response.warnings.join("; ") }
+        }
+        ScopedSpec::Local(config) => {
             audit.set_object(format!("network {}", config.name));
             api.deny_operator("managing a node-local network")?;
-            let created = api.containers().create_network(config).await?;
-            emit_event(&api, "create", &created.id, &created.name);
-            return Ok((StatusCode::CREATED, Json(json!({"Id": created.id, "Warning": ""}))));
+            // Local networks must remain usable while the cluster is unavailable.
+            let existing = cluster_networks(&api).await.ok().flatten();
+            ensure_name_is_unused(
+                &config.name,
+                &existing.unwrap_or_else(|| assigned_networks(&api)),
+            )?;
+            let network = api.containers().create_network(config).await?;
+            emit_event(&api, "create", &network.id, &network.name);
+            NetworkCreated { id: network.id, warning: String::new() }
         }
     };
-    audit.delegate_to_grpc();
-    let request = CreateNetworkRequest { spec: Some(spec) };
-    let created = call!(api, create_network, request)?;
-    let id = created.network.unwrap_or_default().id;
-    let body = json!({"Id": id, "Warning": created.warnings.join("; ")});
-    Ok((StatusCode::CREATED, Json(body)))
+    Ok((StatusCode::CREATED, Json(created)))
+}
+
+fn ensure_name_is_unused(name: &str, networks: &[Network]) -> Result<()> {
+    if networks.iter().any(|network| network.name() == name) {
+        let message = format!("network with name {name} already exists");
+        return Err(Error::new(StatusCode::CONFLICT, message));
+    }
+    Ok(())
 }
 
 /// `DELETE /networks/{id}`
@@ -257,19 +288,17 @@ pub async fn disconnect(
     connect::disconnect(&api, &audit, &reference, network, body).await
 }
 
-/// Removes unused networks. The managers determine whether a swarm-scoped network is in use, and reject its removal if so.
+/// Removes the unused networks that the caller may remove. Only a manager removes swarm-scoped networks.
 pub async fn prune(
     State(api): State<Api>,
     audit: AuditHandle,
     query: Query,
-) -> Result<Json<Value>> {
+) -> Result<Json<NetworksPruned>> {
     let filters = query.filters(&["label", "label!", "until"])?;
     let until = filters.until()?;
+    let is_selected = |n: &Network| may_remove(&api, n) && should_prune(n, &filters, until);
     let mut removed = Vec::new();
-    let prunable = local::all(&api)
-        .into_iter()
-        .filter(|n| !is_predefined(n) && should_prune(n, &filters, until));
-    for network in prunable {
+    for network in local::all(&api).into_iter().filter(is_selected) {
         // Fails if a container is attached or the network was removed concurrently.
         if let Ok(deleted) = api.containers().remove_network(&network.id).await {
             emit_event(&api, "destroy", &deleted.id, &deleted.name);
@@ -278,16 +307,25 @@ pub async fn prune(
     }
     // Audit only the local networks. The managers record the removal of each swarm-scoped network.
     audit.set_objects("network", &removed);
-    for network in cluster_networks(&api).await?.iter().filter(|n| should_prune(n, &filters, until))
-    {
+    for network in cluster_networks(&api).await?.into_iter().flatten().filter(is_selected) {
         let request = RemoveNetworkRequest { network: network.id.clone() };
         match call!(api.client(), remove_network, request) {
             Ok(_) => removed.push(network.name().to_owned()),
+            // The managers determine whether the network is in use.
             Err(CallError::Rejected(status)) if is_in_use_or_missing(status.code()) => {}
             Err(error) => return Err(error.into()),
         }
     }
-    Ok(Json(json!({ "NetworksDeleted": removed })))
+    Ok(Json(NetworksPruned { networks_deleted: removed }))
+}
+
+/// Returns whether the caller may remove the network. Operators may remove only swarm-scoped networks of their stacks.
+fn may_remove(api: &Api, network: &Network) -> bool {
+    let annotations = network.spec.as_ref().and_then(|spec| spec.annotations.as_ref());
+    api.user().is_none_or(|user| {
+        user.is_admin()
+            || (network.scope() == "swarm" && user.client.may_change_object(annotations))
+    })
 }
 
 /// Emits an event for a local network.
@@ -304,7 +342,7 @@ fn is_in_use_or_missing(code: Code) -> bool {
 fn should_prune(network: &Network, filters: &Filters, until: Option<i64>) -> bool {
     let created_at = network.meta().and_then(|meta| meta.created_at.as_ref()).map(to_nanos);
     !network.is_ingress()
-        && !network.is_pending_delete()
+        && !is_predefined(network)
         && until.is_none_or(|until| created_at.is_some_and(|created_at| created_at < until))
         && filters.match_prune_labels(network.labels())
 }

@@ -124,20 +124,20 @@ pub static ROUTES: &[Route] = routes! {
     DELETE "/networks/*" => networks::remove,
         Operator(Managers), Audited("remove_network", Path("network")), Local;
     POST "/networks/prune" => networks::prune,
-        Admin, Audited("prune_networks", Path("network")), Local;
+        Operator(Managers), Audited("prune_networks", Path("network")), Local;
     POST "/networks/*/connect" => networks::connect,
-        Admin, Audited("connect_container", Path("network")), Local;
+        Operator(Managers), Audited("connect_container", Path("network")), Local;
     POST "/networks/*/disconnect" => networks::disconnect,
-        Admin, Audited("disconnect_container", Path("network")), Local;
+        Operator(Managers), Audited("disconnect_container", Path("network")), Local;
 
     GET "/volumes" => volumes::list, Viewer, ReadOnly, Local;
     GET "/volumes/*" => volumes::inspect, Viewer, ReadOnly, Local;
     POST "/volumes/create" => volumes::create,
-        Admin, Delegated("create_volume", Path("volume")), Local;
+        Admin, Audited("create_volume", Path("volume")), Local;
     POST "/volumes/prune" => volumes::prune,
-        Admin, Delegated("remove_volume", Path("volume")), Local;
+        Admin, Audited("prune_volumes", Path("volume")), Local;
     DELETE "/volumes/*" => volumes::remove,
-        Admin, Delegated("remove_volume", Path("volume")), Local;
+        Admin, Audited("remove_volume", Path("volume")), Local;
 
     // The response contains the join tokens.
     GET "/swarm" => swarm::inspect, Admin, ReadOnly, Local;

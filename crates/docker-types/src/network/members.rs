@@ -1,14 +1,12 @@
-//! Cluster-wide view of a network: attached nodes, services and tasks, and the probe results for paths between nodes.
+//! Members of a network: the attached nodes, services, tasks and containers.
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 
-use serde_json::{Map, Value, json};
+use ipnet::Ipv4Net;
+use serde::{Deserialize, Serialize};
 use swarm_api::object::Stored;
-use swarm_api::{Driver, Network, NetworkDiagnosis, Node, PortConfig, Service, Task, TunnelState};
-
-use super::{container_id, ipv6_address};
-use crate::time::rfc3339;
-use crate::{ObjectBuilder, to_json_array};
+use swarm_api::{Network, NetworkDiagnosis, Node, PortConfig, Service, Task, subnet};
 
 /// Cluster objects that may be attached to a network.
 pub struct Members<'a> {
@@ -22,164 +20,184 @@ pub struct Members<'a> {
     pub diagnoses: &'a [NetworkDiagnosis],
 }
 
-/// Converts a network to the `network inspect --verbose` format, which includes attached nodes and services.
-pub fn verbose(network: &Network, members: &Members<'_>) -> Value {
-    let mut object = super::network(network);
-    if let Value::Object(fields) = &mut object {
-        fields.insert("Peers".into(), peers(network, members.nodes));
-        if network.driver() == Driver::Overlay {
-            fields.insert("MTU".into(), mtu(network, members.nodes));
-            fields.insert("Paths".into(), paths(network, members));
+/// A container attached to a network. Addresses are in CIDR notation.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct NetworkEndpoint {
+    pub name: String,
+    #[serde(rename = "EndpointID")]
+    pub endpoint_id: String,
+    pub mac_address: String,
+    #[serde(rename = "IPv4Address")]
+    pub ipv4_address: String,
+    #[serde(rename = "IPv6Address")]
+    pub ipv6_address: String,
+}
+
+/// A node attached to a network.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Peer {
+    pub name: String,
+    #[serde(rename = "ID")]
+    pub id: String,
+    /// Data path address.
+    #[serde(rename = "IP")]
+    pub ip: String,
+    /// The node's IPv4 address on the network.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub address: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub address6: String,
+    /// Underlay MTU, if the node has reported it.
+    #[serde(rename = "MTU", skip_serializing_if = "Option::is_none")]
+    pub mtu: Option<u32>,
+}
+
+/// A service attached to a network.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct NetworkService {
+    #[serde(rename = "VIP")]
+    pub vip: String,
+    #[serde(rename = "VIP6", skip_serializing_if = "String::is_empty")]
+    pub vip6: String,
+    pub ports: Vec<String>,
+    /// Docker's index in the kernel load balancer. Always 0, because there is no equivalent.
+    #[serde(rename = "LocalLBIndex")]
+    pub local_lb_index: u32,
+    pub tasks: Vec<NetworkTask>,
+}
+
+/// A task attached to a network.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct NetworkTask {
+    pub name: String,
+    #[serde(rename = "EndpointID")]
+    pub endpoint_id: String,
+    #[serde(rename = "EndpointIP")]
+    pub endpoint_ip: String,
+    #[serde(rename = "EndpointIP6", skip_serializing_if = "String::is_empty")]
+    pub endpoint_ip6: String,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub aliases: Vec<String>,
+    pub node: String,
+    pub state: String,
+    pub info: BTreeMap<String, String>,
+}
+
+impl NetworkEndpoint {
+    /// Creates the endpoint of a container with `address`, without a MAC address. The container ID is also the endpoint ID.
+    pub fn new(network: &Network, name: String, container_id: &str, address: &str) -> Self {
+        Self {
+            name,
+            endpoint_id: container_id.to_owned(),
+            mac_address: String::new(),
+            ipv4_address: ipv4_with_prefix(&network.subnets(), address),
+            ipv6_address: ipv6_with_prefix(network, address),
         }
-        fields.insert("Services".into(), services(network, members));
     }
-    object
+}
+
+/// Returns the containers of `tasks` that are attached to the network, keyed by container ID.
+pub fn containers<'a>(
+    network: &Network,
+    tasks: impl IntoIterator<Item = &'a Task>,
+) -> BTreeMap<String, NetworkEndpoint> {
+    let endpoint = |task: &Task| {
+        let id = Some(container_id(task)).filter(|id| !id.is_empty() && !task.is_terminal())?;
+        let attachment = task.networks.iter().find(|a| a.network_id == network.id)?;
+        let endpoint = NetworkEndpoint::new(network, task.full_name(), id, &attachment.address);
+        Some((id.to_owned(), endpoint))
+    };
+    tasks.into_iter().filter_map(endpoint).collect()
 }
 
 /// Returns the nodes attached to the network.
-pub fn peers(network: &Network, nodes: &[Node]) -> Value {
-    let mut peers = Vec::new();
-    for node in nodes {
-        let attachment = node.attachments.iter().find(|a| a.network_id == network.id);
-        let Some(attachment) = attachment else { continue };
+pub fn peers(network: &Network, nodes: &[Node]) -> Vec<Peer> {
+    let peer = |node: &Node| {
+        let attachment = node.attachments.iter().find(|a| a.network_id == network.id)?;
         let description = node.description.clone().unwrap_or_default();
-        peers.push(
-            ObjectBuilder::default()
-                .set("Name", node.hostname())
-                .set("ID", node.id.as_str())
-                .set("IP", description.data_path_addr)
-                .set_non_empty("Address", attachment.address.as_str())
-                .set_non_empty("Address6", ipv6_address(network, &attachment.address))
-                .set_non_empty("MTU", description.data_path_mtu)
-                .build(),
-        );
-    }
-    peers.into()
-}
-
-/// Returns the probe results for the paths between nodes.
-fn paths(network: &Network, members: &Members<'_>) -> Value {
-    let hostname = |id: &str| {
-        let node = members.nodes.iter().find(|n| n.id == id);
-        node.map_or_else(|| id.to_owned(), |n| n.hostname().to_owned())
+        Some(Peer {
+            name: node.hostname().to_owned(),
+            id: node.id.clone(),
+            ip: description.data_path_addr,
+            address: attachment.address.clone(),
+            address6: ipv6_address(network, &attachment.address),
+            mtu: Some(description.data_path_mtu).filter(|mtu| *mtu > 0),
+        })
     };
-    let mut entries = Vec::new();
-    for diagnosis in members.diagnoses.iter().filter(|e| e.network_id == network.id) {
-        let from = ObjectBuilder::default().set("From", hostname(&diagnosis.node_id));
-        let Some(probe_result) = &diagnosis.probe_result else {
-            entries.push(from.set("Error", diagnosis.error.as_str()).build());
-            continue;
-        };
-        for path in &probe_result.paths {
-            let is_reachable = path.rtt.is_some();
-            let mut builder = ObjectBuilder::default()
-                .set("From", hostname(&diagnosis.node_id))
-                .set("To", hostname(&path.node_id))
-                .set("ProbedAt", rfc3339(probe_result.probed_at.as_ref()))
-                .set("Reachable", is_reachable)
-                .set("PlaintextDetected", probe_result.plaintext_packets > 0)
-                .set("SpoofedFrameAccepted", path.accepts_spoofed)
-                .set("PathMTU", path.path_mtu);
-            if let Some(tunnel) = &path.tunnel {
-                builder = builder.set("Tunnel", self::tunnel(tunnel));
-            }
-            entries.push(builder.build());
-        }
-    }
-    entries.into()
+    nodes.iter().filter_map(peer).collect()
 }
 
-fn tunnel(tunnel: &TunnelState) -> Value {
-    let handshake_age = tunnel.since_handshake.as_ref();
-    ObjectBuilder::default()
-        .set("Endpoint", tunnel.endpoint.as_str())
-        .set("SecondsSinceHandshake", handshake_age.map(|age| age.seconds))
-        .set("BytesSent", tunnel.sent_bytes)
-        .set("BytesReceived", tunnel.received_bytes)
-        .build()
-}
-
-/// Returns the container MTU derived from the underlay MTUs of the attached nodes. Routes with a smaller MTU than their
-/// interface are not considered, because only the node has that information.
-fn mtu(network: &Network, nodes: &[Node]) -> Value {
-    let requested = network.spec.as_ref().map(|s| &s.driver_opts);
-    let requested =
-        requested.and_then(|o| o.get("mtu").or_else(|| o.get("com.docker.network.driver.mtu")));
-    let is_attached = |node: &&Node| node.attachments.iter().any(|a| a.network_id == network.id);
-    let underlay_mtus = nodes.iter().filter(is_attached).filter_map(|node| {
-        let mtu = node.description.as_ref()?.data_path_mtu;
-        (mtu > 0).then(|| (mtu, node.hostname()))
-    });
-    let builder =
-        ObjectBuilder::default().set_non_empty("Requested", requested.map_or("", String::as_str));
-    let Some((underlay, host)) = underlay_mtus.min() else { return builder.build() };
-    let (encapsulation, overhead) = network.spec.clone().unwrap_or_default().encapsulation();
-    let max_mtu = underlay.saturating_sub(overhead);
-    let container_mtu = requested.and_then(|text| text.parse().ok()).unwrap_or(max_mtu);
-    builder
-        .set("Underlay", underlay)
-        .set("LimitingNode", host)
-        .set("Overhead", overhead)
-        .set("Container", container_mtu)
-        .set(
-            "Calculation",
-            format!(
-                "underlay {underlay} ({host}) - {encapsulation} {overhead} = {max_mtu} -> overlay \
-                 {container_mtu}"
-            ),
-        )
-        .build()
-}
-
-fn services(network: &Network, members: &Members<'_>) -> Value {
-    let mut entries = Map::new();
+/// Returns the services attached to the network, keyed by name.
+pub fn services(network: &Network, members: &Members<'_>) -> BTreeMap<String, NetworkService> {
     let nodes_by_id: BTreeMap<&str, &Node> =
         members.nodes.iter().map(|n| (n.id.as_str(), n)).collect();
-    for service in members.services {
+    let entry = |service: &Service| {
         let endpoint = service.endpoint.clone().unwrap_or_default();
         let vip = endpoint.virtual_ips.iter().find(|v| v.network_id == network.id);
         let vip = vip.map_or("", |v| v.address.as_str());
-        let is_active_task = |task: &&Task| task.service_id == service.id && !task.is_terminal();
-        let tasks: Vec<Value> = members
-            .tasks
-            .iter()
-            .filter(is_active_task)
-            .filter_map(|task| {
-                task_entry(network, task, nodes_by_id.get(task.node_id.as_str()).copied())
-            })
+        let tasks = members.tasks.iter().filter(|t| t.service_id == service.id && !t.is_terminal());
+        let tasks: Vec<NetworkTask> = tasks
+            .filter_map(|t| task_entry(network, t, nodes_by_id.get(t.node_id.as_str()).copied()))
             .collect();
         if vip.is_empty() && tasks.is_empty() {
-            continue;
+            return None;
         }
         let ports = if network.is_ingress() { &endpoint.ports[..] } else { &[] };
-        let fields = ObjectBuilder::default()
-            .set("VIP", vip)
-            .set_non_empty("VIP6", ipv6_address(network, vip))
-            .set("Ports", to_json_array(ports, format_port))
-            // Docker's index in the kernel load balancer. There is no equivalent here.
-            .set("LocalLBIndex", 0)
-            .set("Tasks", tasks)
-            .build();
-        entries.insert(service.name().to_owned(), fields);
-    }
-    entries.into()
+        let entry = NetworkService {
+            vip: vip.to_owned(),
+            vip6: ipv6_address(network, vip),
+            ports: ports.iter().map(format_port).collect(),
+            local_lb_index: 0,
+            tasks,
+        };
+        Some((service.name().to_owned(), entry))
+    };
+    members.services.iter().filter_map(entry).collect()
 }
 
-fn format_port(format_port: &PortConfig) -> Value {
-    format!("Target: {}, Publish: {}", format_port.target, format_port.published).into()
+fn format_port(port: &PortConfig) -> String {
+    format!("Target: {}, Publish: {}", port.target, port.published)
 }
 
-fn task_entry(network: &Network, task: &Task, node: Option<&Node>) -> Option<Value> {
+fn task_entry(network: &Network, task: &Task, node: Option<&Node>) -> Option<NetworkTask> {
     let attachment = task.networks.iter().find(|a| a.network_id == network.id)?;
     let address = node.and_then(|n| n.description.as_ref()).map_or("", |d| &d.data_path_addr);
-    let object = ObjectBuilder::default()
-        .set("Name", task.full_name())
-        .set("EndpointID", container_id(task))
-        .set("EndpointIP", attachment.address.as_str())
-        .set_non_empty("EndpointIP6", ipv6_address(network, &attachment.address))
-        .set_non_empty("Aliases", attachment.aliases.clone())
-        .set("Node", node.map_or("", Node::hostname))
-        .set("State", task.state().as_str_name().to_lowercase())
-        .set("Info", json!({"Host IP": address}));
-    Some(object.build())
+    Some(NetworkTask {
+        name: task.full_name(),
+        endpoint_id: container_id(task).to_owned(),
+        endpoint_ip: attachment.address.clone(),
+        endpoint_ip6: ipv6_address(network, &attachment.address),
+        aliases: attachment.aliases.clone(),
+        node: node.map_or("", Node::hostname).to_owned(),
+        state: task.state().as_str_name().to_lowercase(),
+        info: [("Host IP".to_owned(), address.to_owned())].into(),
+    })
+}
+
+/// Returns the task's container ID. Also used as the endpoint ID, because endpoints have no separate ID.
+fn container_id(task: &Task) -> &str {
+    let container = task.status.as_ref().and_then(|status| status.container.as_ref());
+    container.map_or("", |container| &container.container_id)
+}
+
+/// Returns `address` in CIDR notation, or an empty string if no subnet contains it.
+fn ipv4_with_prefix(subnets: &[Ipv4Net], address: &str) -> String {
+    let parsed = address.parse::<Ipv4Addr>().ok();
+    let subnet = parsed.and_then(|ip| subnets.iter().find(|subnet| subnet.contains(&ip)));
+    subnet.map_or_else(String::new, |subnet| format!("{address}/{}", subnet.prefix_len()))
+}
+
+fn ipv6_with_prefix(network: &Network, address: &str) -> String {
+    let ipv6 = ipv6_address(network, address);
+    network.ipv6_subnet().map_or_else(String::new, |net| format!("{ipv6}/{}", net.prefix_len()))
+}
+
+/// Returns the IPv6 address that corresponds to an IPv4 address, or an empty string if there is none.
+fn ipv6_address(network: &Network, address: &str) -> String {
+    let pair = network.ipv6_subnet().zip(address.parse().ok());
+    pair.map_or_else(String::new, |(net, address)| subnet::derive_ipv6(net, address).to_string())
 }

@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     fn begin(recorder: &Recorder, caller: Caller) -> (PendingEvent, ObjectName) {
-        let request = http::Request::post("/swarm.v1.Volumes/RemoveVolume").extension(caller);
+        let request = http::Request::post("/swarm.v1.Control/RemoveSecret").extension(caller);
         let mut request = request.body(()).unwrap();
         let event = recorder.begin(&mut request, AuditEvent::default(), 0);
         (event, request.extensions_mut().remove().unwrap())
@@ -126,14 +126,14 @@ mod tests {
     fn records_each_call_exactly_once() {
         let recorder = Recorder::default();
         let (event, object) = begin(&recorder, Caller::Local);
-        object.set("volume v".into());
+        object.set("secret s".into());
         event.finish(&http::Response::new(()));
         begin(&recorder, Caller::Local).0.finish(&Status::not_found("").into_http::<()>());
         drop(begin(&recorder, Caller::Local));
         drop(begin(&recorder, Caller::Anonymous));
         let events = recorder.take_batch().0;
-        assert!(events.iter().all(|event| event.action == "remove_volume" && event.count == 0));
+        assert!(events.iter().all(|event| event.action == "remove_secret" && event.count == 0));
         let events: Vec<_> = events.iter().map(|e| (&*e.object, &*e.outcome)).collect();
-        assert_eq!(events, [("volume v", "done"), ("", "NotFound"), ("", "unknown")]);
+        assert_eq!(events, [("secret s", "done"), ("", "NotFound"), ("", "unknown")]);
     }
 }

@@ -192,8 +192,8 @@ fn check_not_in_use(view: &View, network: &Network) -> Result<(), ApiError> {
     let Some(task) = in_use::connected_tasks(view, &network.id).next() else { return Ok(()) };
     let (name, slot) = (network.name(), task.slot_name());
     Err(ApiError::Conflict(format!(
-        "network {name} is in use by task {slot}: disconnect it with 'swarmctl network \
-         disconnect {name} {slot}'"
+        "network {name} is in use by task {slot}: disconnect it with 'network disconnect \
+         {name} {slot}'"
     )))
 }
 

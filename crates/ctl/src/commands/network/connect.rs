@@ -1,72 +1,55 @@
 //! `swarmctl network connect`.
 
-use std::time::Duration;
-
-use anyhow::{Context, Result, bail};
+use anyhow::Result;
 use clap::Args;
-use swarm_api::{ConnectTaskRequest, GetTaskRequest, Task};
-use tokio::time::{Instant, sleep};
+use swarm_api::TASK_LABEL;
+use swarm_client::engine::Engine;
+use swarm_docker_types::network::{ConnectOptions, NetworkConnect};
 
-use crate::client::{Client, call};
-
-/// Timeout for the node to apply the change. This takes milliseconds unless network setup fails.
-const APPLY_TIMEOUT: Duration = Duration::from_secs(40);
-/// Interval between task status checks.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+use crate::client::Client;
+use crate::commands::container::NodeFlag;
 
 /// Options for `network connect`.
 #[derive(Args, Debug)]
 pub struct ConnectFlags {
-    /// Additional DNS name for the task on this network
+    /// Additional DNS name on this network (repeatable)
     #[arg(long = "alias", value_name = "NAME")]
     aliases: Vec<String>,
-    /// Name or ID of an attachable network
-    #[arg(value_name = "NETWORK")]
-    network: String,
-    /// Name (e.g., web.1) or ID of the task, as listed by 'service ps'
-    #[arg(value_name = "TASK")]
-    task: String,
+    #[command(flatten)]
+    endpoint: EndpointArgs,
 }
 
-impl ConnectFlags {
-    /// Connects the task and waits until the network is usable.
-    pub async fn run(self, client: &Client) -> Result<()> {
-        let Self { aliases, network, task } = self;
-        let response = call!(client, connect_task, ConnectTaskRequest { network, task, aliases })?;
-        let task = response.task.context("task no longer exists")?;
-        let id = response.network_id;
-        let is_connected =
-            |task: &Task| task.status.as_ref().is_some_and(|s| s.connected_networks.contains(&id));
-        wait_for_task(client, &task, is_connected).await
+/// Arguments that identify a container's endpoint on a network.
+#[derive(Args, Debug)]
+pub struct EndpointArgs {
+    #[command(flatten)]
+    node: NodeFlag,
+    /// Network name or ID
+    #[arg(value_name = "NETWORK")]
+    pub network: String,
+    /// Container or task (e.g., web.1)
+    #[arg(value_name = "CONTAINER|TASK")]
+    container: String,
+}
+
+impl EndpointArgs {
+    /// Returns the engine that can modify the container's networks, and the ID of the container or its task. The networks
+    /// of a task are cluster state, so the connected manager modifies them.
+    pub async fn resolve(&self, client: &Client) -> Result<(Engine, String)> {
+        let container = self.node.find_container(client, &self.container).await?;
+        Ok(match container.inspect.config.labels.get(TASK_LABEL) {
+            Some(task_id) => (Engine::new(client, None), task_id.clone()),
+            None => (container.engine, container.id),
+        })
     }
 }
 
-/// Polls the task until `is_done` returns `true`. Fails if the task terminates or the timeout expires.
-pub async fn wait_for_task(
-    client: &Client,
-    task: &Task,
-    is_done: impl Fn(&Task) -> bool,
-) -> Result<()> {
-    let deadline = Instant::now() + APPLY_TIMEOUT;
-    loop {
-        let response = call!(client, get_task, GetTaskRequest { task: task.id.clone() })?;
-        let current =
-            response.task.with_context(|| format!("task {} no longer exists", task.slot_name()))?;
-        if is_done(&current) {
-            return Ok(());
-        }
-        let status = current.status.clone().unwrap_or_default();
-        if current.is_terminal() {
-            bail!("task {} has terminated: {}", current.slot_name(), status.message);
-        }
-        if Instant::now() > deadline {
-            bail!(
-                "task {}: the node did not apply the change within {APPLY_TIMEOUT:?} and is \
-                 still retrying: {}",
-                current.slot_name(),
-                status.message
-            );
-        }
-        sleep(POLL_INTERVAL).await;
+impl ConnectFlags {
+    /// Connects the container. The daemon responds when the network is usable.
+    pub async fn run(self, client: &Client) -> Result<()> {
+        let (engine, container) = self.endpoint.resolve(client).await?;
+        let endpoint_config = ConnectOptions { aliases: self.aliases };
+        let request = NetworkConnect { container, endpoint_config };
+        Ok(engine.connect_network(&self.endpoint.network, &request).await?)
     }
 }

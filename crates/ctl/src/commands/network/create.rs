@@ -3,13 +3,15 @@
 use anyhow::{Result, anyhow, bail};
 use clap::Args;
 use ipnet::IpNet;
-use swarm_api::{Annotations, CreateNetworkRequest, IpamConfig, NetworkSpec};
+use swarm_docker_types::network::{Ipam, IpamConfig, NetworkCreate};
 
-use crate::client::{Client, call};
+use super::NodeFlag;
+use crate::client::Client;
 use crate::error::reject_unsupported;
 use crate::{labels, output};
 
 const OVERLAY: &str = "overlay";
+const MACVLAN: &str = "macvlan";
 /// Error text for Docker's per-node network configuration flags.
 const CONFIG_UNSUPPORTED: &str = "not required: each node creates bridge and macvlan networks from \
                                   the 'network create' options, and addresses are unique across \
@@ -18,7 +20,7 @@ const CONFIG_UNSUPPORTED: &str = "not required: each node creates bridge and mac
 /// Options for `network create`.
 #[derive(Args, Debug, Default)]
 pub struct CreateFlags {
-    /// Network driver: "overlay" (spans all nodes), "bridge" (local to each node) or "macvlan" (uses the host interface from
+    /// Network driver: "overlay" (spans all nodes), "bridge" (local to a node) or "macvlan" (uses the host interface from
     /// --opt parent=LINK)
     #[arg(short, long, default_value = OVERLAY)]
     driver: String,
@@ -31,7 +33,7 @@ pub struct CreateFlags {
     /// Isolate the network from external traffic
     #[arg(long)]
     internal: bool,
-    /// Allow attaching running tasks with 'network connect'
+    /// Allow standalone containers and 'network connect' on a swarm-scoped network
     #[arg(long)]
     attachable: bool,
     /// Create the routing-mesh network for published ports
@@ -53,8 +55,11 @@ pub struct CreateFlags {
     /// Reserve an auxiliary address in a subnet (repeatable)
     #[arg(long, value_name = "NAME=IP")]
     aux_address: Vec<String>,
-    #[arg(long, hide = true)]
+    /// Network scope: "local" (one node; default for bridge) or "swarm" (usable by services; default for other drivers)
+    #[arg(long, value_parser = ["local", "swarm"], hide_possible_values = true)]
     scope: Option<String>,
+    #[command(flatten)]
+    node: NodeFlag,
     #[arg(long, hide = true, num_args = 0..=1, default_missing_value = "true")]
     #[arg(require_equals = true)]
     ipv4: Option<bool>,
@@ -85,32 +90,25 @@ impl CreateFlags {
             "--ipam-driver",
             self.ipam_driver.as_deref().is_some_and(|d| d != "default"),
         )?;
-        reject_unsupported("--ipam-opt", !self.ipam_opt.is_empty())?;
-        if let Some(scope) = self.scope.as_ref().filter(|scope| *scope != "swarm") {
-            bail!(
-                "--scope {scope} is not supported: networks must have swarm scope, because \
-                 services can run on any node"
-            );
-        }
-        Ok(())
+        reject_unsupported("--ipam-opt", !self.ipam_opt.is_empty())
     }
 
-    /// Builds the network spec from the flags.
-    fn to_spec(&self) -> Result<NetworkSpec> {
+    /// Builds the request from the flags.
+    fn to_request(&self) -> Result<NetworkCreate> {
         self.validate()?;
-        swarm_api::name::validate_network(&self.name)?;
-        Ok(NetworkSpec {
-            annotations: Some(Annotations {
-                name: self.name.clone(),
-                labels: labels::parse(&self.label)?,
-            }),
+        // Docker's default for macvlan is local scope, which the daemon does not support.
+        let default_scope = if self.driver == MACVLAN { "swarm" } else { "" };
+        Ok(NetworkCreate {
+            name: self.name.clone(),
             driver: self.driver.clone(),
-            driver_opts: labels::parse(&self.opt)?,
+            scope: self.scope.as_deref().unwrap_or(default_scope).to_owned(),
+            enable_ipv6: self.ipv6.unwrap_or(false),
+            ipam: Ipam { config: Some(self.ipam_configs()?), ..Ipam::default() },
             internal: self.internal,
             attachable: self.attachable,
             ingress: self.ingress,
-            ipv6: self.ipv6.unwrap_or(false),
-            ipam: self.ipam_configs()?,
+            options: labels::parse(&self.opt)?,
+            labels: labels::parse(&self.label)?,
         })
     }
 
@@ -137,20 +135,18 @@ impl CreateFlags {
         }
         for (name, address) in labels::parse(&self.aux_address)? {
             let config = find_subnet(&mut subnets, "aux-address", &address, parse_net(&address))?;
-            config.reserved.insert(name, address);
+            config.auxiliary_addresses.insert(name, address);
         }
         Ok(subnets.into_iter().map(|(_, config)| config).collect())
     }
 
     /// Creates the network and prints its ID.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let request = CreateNetworkRequest { spec: Some(self.to_spec()?) };
-        let response = call!(client, create_network, request)?;
-        response
-            .warnings
-            .iter()
-            .for_each(|text| output::diagnostic(format_args!("warning: {text}")));
-        Ok(output::line(response.network.unwrap_or_default().id)?)
+        let created = self.node.engine(client).create_network(&self.to_request()?).await?;
+        if !created.warning.is_empty() {
+            output::diagnostic(format_args!("warning: {}", created.warning));
+        }
+        Ok(output::line(created.id)?)
     }
 }
 
@@ -193,15 +189,17 @@ mod tests {
     }
 
     #[test]
-    fn converts_flags_to_spec() {
-        let spec = flags(|f| {
+    fn converts_flags_to_request() {
+        let request = flags(|f| {
             f.subnet = vec!["10.1.0.0/24".into()];
             f.gateway = vec!["10.1.0.1".into()];
             f.opt = vec!["encrypted=false".into()];
         });
-        let spec = spec.to_spec().unwrap();
-        assert_eq!(spec.ipam[0].gateway, "10.1.0.1");
-        assert_eq!(spec.driver_opts["encrypted"], "false");
+        let request = request.to_request().unwrap();
+        assert_eq!(request.ipam.config.unwrap()[0].gateway, "10.1.0.1");
+        assert_eq!(request.options["encrypted"], "false");
+        let scope = |driver: &str| flags(|f| f.driver = driver.into()).to_request().unwrap().scope;
+        assert_eq!([scope("bridge"), scope(MACVLAN)], ["", "swarm"]);
     }
 
     #[test]
@@ -216,7 +214,7 @@ mod tests {
         let gateways: Vec<&str> = ipam.iter().map(|c| c.gateway.as_str()).collect();
         assert_eq!(gateways, ["10.1.0.9", "fd00:1::9", ""]);
         assert_eq!(ipam[2].ip_range, "10.2.0.128/25");
-        assert_eq!(ipam[0].reserved["router"], "10.1.0.2");
+        assert_eq!(ipam[0].auxiliary_addresses["router"], "10.1.0.2");
         let unmatched = flags(|f| {
             f.subnet = vec!["10.1.0.0/24".into()];
             f.gateway = vec!["10.9.0.1".into()];
@@ -236,10 +234,9 @@ mod tests {
         let cases = [
             (flags(|f| f.config_only = true), "--config-only"),
             (flags(|f| f.gateway = vec!["1.1.1.1".into()]), "every ip-range or gateway"),
-            (flags(|f| f.scope = Some("local".into())), "--scope"),
         ];
         for (flags, expected) in cases {
-            let error = flags.to_spec().unwrap_err().to_string();
+            let error = flags.to_request().unwrap_err().to_string();
             assert!(error.starts_with(expected), "{error}");
         }
     }

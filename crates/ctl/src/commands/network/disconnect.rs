@@ -1,38 +1,36 @@
 //! `swarmctl network disconnect`.
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use clap::Args;
-use swarm_api::{DisconnectTaskRequest, Task};
+use hyper::StatusCode;
+use swarm_docker_types::network::NetworkDisconnect;
 
-use super::connect::wait_for_task;
-use crate::client::{Client, call};
-use crate::error::is_not_found;
+use super::connect::EndpointArgs;
+use crate::client::Client;
+use crate::error::has_status;
 
 /// Options for `network disconnect`.
 #[derive(Args, Debug)]
 pub struct DisconnectFlags {
-    /// Do not fail if the task does not exist or is not connected
+    /// Do not fail if the container does not exist or the task is not connected
     #[arg(short, long)]
     force: bool,
-    /// Network name or ID
-    #[arg(value_name = "NETWORK")]
-    network: String,
-    /// Name (e.g., web.1) or ID of the task
-    #[arg(value_name = "TASK")]
-    task: String,
+    #[command(flatten)]
+    endpoint: EndpointArgs,
 }
 
 impl DisconnectFlags {
-    /// Disconnects the task and waits until it has left the network.
+    /// Disconnects the container. The daemon responds when it has left the network.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let request = DisconnectTaskRequest { network: self.network, task: self.task };
-        let response = match call!(client, disconnect_task, request) {
-            Err(error) if self.force && is_not_found(&error) => return Ok(()),
-            response => response?,
-        };
-        let task = response.task.context("task no longer exists")?;
-        let is_connected =
-            |task: &Task| task.networks.iter().any(|a| a.network_id == response.network_id);
-        wait_for_task(client, &task, |task| task.is_terminal() || !is_connected(task)).await
+        match self.disconnect(client).await {
+            Err(error) if self.force && has_status(&error, StatusCode::NOT_FOUND) => Ok(()),
+            result => result,
+        }
+    }
+
+    async fn disconnect(&self, client: &Client) -> Result<()> {
+        let (engine, container) = self.endpoint.resolve(client).await?;
+        let request = NetworkDisconnect { container };
+        Ok(engine.disconnect_network(&self.endpoint.network, &request).await?)
     }
 }

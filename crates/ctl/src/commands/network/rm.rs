@@ -2,11 +2,16 @@
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::{GetNetworkRequest, RemoveNetworkRequest};
+use hyper::StatusCode;
+use swarm_client::engine::Engine;
 
-use crate::client::{Client, call};
-use crate::error::{is_not_found, join_errors};
+use super::NodeFlag;
+use crate::client::Client;
+use crate::error::{has_status, join_errors};
 use crate::{input, output};
+
+const INGRESS_WARNING: &str = "WARNING! Removing the ingress network unpublishes all service \
+                               ports; make sure that no node requires it";
 
 /// Options for `network rm`.
 #[derive(Args, Debug)]
@@ -14,6 +19,8 @@ pub struct RmFlags {
     /// Do not prompt before removing the ingress network, and ignore missing networks
     #[arg(short, long)]
     force: bool,
+    #[command(flatten)]
+    node: NodeFlag,
     /// Networks to remove
     #[arg(value_name = "NETWORK", required = true)]
     networks: Vec<String>,
@@ -22,29 +29,25 @@ pub struct RmFlags {
 impl RmFlags {
     /// Removes the networks.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let mut errors = Vec::new();
-        for network in self.networks {
-            if !self.force && is_ingress(client, &network).await {
-                let warning = "WARNING! Removing the ingress network unpublishes all service \
-                               ports; make sure that no node requires it";
-                if !input::confirm(warning).await? {
-                    continue;
+        let (engine, mut errors) = (self.node.engine(client), Vec::new());
+        for network in &self.networks {
+            match self.remove(&engine, network).await {
+                Err(error) if !(self.force && has_status(&error, StatusCode::NOT_FOUND)) => {
+                    errors.push(error);
                 }
-            }
-            match call!(client, remove_network, RemoveNetworkRequest { network: network.clone() }) {
-                Ok(_) => output::line(network)?,
-                Err(error) if self.force && is_not_found(&error) => {}
-                Err(error) => errors.push(error),
+                _ => {}
             }
         }
         join_errors(errors)
     }
-}
 
-/// Returns whether `network` is the ingress network. Lookup errors are left for the removal to report.
-async fn is_ingress(client: &Client, network: &str) -> bool {
-    let request = GetNetworkRequest { network: network.to_owned() };
-    let response = call!(client, get_network, request);
-    let spec = response.ok().and_then(|response| response.network).and_then(|network| network.spec);
-    spec.is_some_and(|spec| spec.ingress)
+    async fn remove(&self, engine: &Engine, reference: &str) -> Result<()> {
+        let needs_confirmation =
+            !self.force && engine.inspect_network(reference, false).await?.ingress;
+        if needs_confirmation && !input::confirm(INGRESS_WARNING).await? {
+            return Ok(());
+        }
+        engine.remove_network(reference).await?;
+        Ok(output::line(reference)?)
+    }
 }

@@ -41,7 +41,7 @@ pub struct VerifyFlags {
 impl VerifyFlags {
     /// Prints the probe results and returns all violations as an error.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let response = diagnose_networks(client, self.networks, true).await?;
+        let response = diagnose_networks(client, self.networks).await?;
         let names = NameLookup::fetch(client).await?;
         let (mut rows, mut errors) = (Vec::new(), Vec::new());
         for diagnosis in &response.diagnoses {
@@ -61,13 +61,12 @@ impl VerifyFlags {
     }
 }
 
-/// Returns each node's probe results for the networks: new results if `refresh` is set, or else the most recent.
-pub async fn diagnose_networks(
+/// Probes the networks and returns each node's results.
+async fn diagnose_networks(
     client: &Client,
     networks: Vec<String>,
-    refresh: bool,
 ) -> Result<DiagnoseNetworksResponse> {
-    let request = DiagnoseNetworksRequest { networks, refresh };
+    let request = DiagnoseNetworksRequest { networks, refresh: true };
     match client.diagnostics().diagnose_networks(request).await {
         Err(status) => Err(client.status_to_error(status).await),
         response => into_local_response(response),

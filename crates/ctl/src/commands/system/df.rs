@@ -111,8 +111,8 @@ fn rows(usage: &DiskUsage) -> Vec<Value> {
     );
     let volumes = UsageSummary::new(
         usage.volumes.as_deref(),
-        |volume| known_or_zero(volume.usage_data.size),
-        |volume| volume.usage_data.ref_count > 0,
+        |volume| known_or_zero(volume.usage_data.unwrap_or_default().size),
+        |volume| volume.usage_data.unwrap_or_default().ref_count > 0,
     );
     let cache = UsageSummary::new(
         usage.build_cache.as_deref(),

@@ -2,9 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
-use serde_json::Value;
 use swarm_api::size::format_decimal;
-use swarm_client::engine::{Engine, api_path};
 
 use super::NodeFlag;
 use crate::client::Client;
@@ -43,11 +41,14 @@ impl PruneFlags {
         }
         let engine = self.node.engine(client);
         let filter = filters.to_json().to_string();
-        let mut reclaimed =
-            prune_objects(&engine, "containers", "ContainersDeleted", &filter).await?;
-        prune_objects(&engine, "networks", "NetworksDeleted", &filter).await?;
+        let containers = engine.prune_containers(&filter).await?;
+        print_deleted("container", &containers.containers_deleted.unwrap_or_default())?;
+        let mut reclaimed = containers.space_reclaimed;
+        print_deleted("network", &engine.prune_networks(&filter).await?.networks_deleted)?;
         if self.volumes {
-            reclaimed += prune_objects(&engine, "volumes", "VolumesDeleted", &filter).await?;
+            let volumes = engine.prune_volumes(&filter).await?;
+            print_deleted("volume", &volumes.volumes_deleted)?;
+            reclaimed += volumes.space_reclaimed;
         }
         reclaimed += image::prune(&engine, self.all, &filters).await?;
         reclaimed += engine.prune_build_cache().await?.space_reclaimed;
@@ -64,17 +65,6 @@ impl PruneFlags {
     }
 }
 
-/// Prunes one object type and prints the deleted names. Returns the reclaimed space in bytes.
-async fn prune_objects(
-    engine: &Engine,
-    kind: &str,
-    deleted_key: &str,
-    filters: &str,
-) -> Result<u64> {
-    let response: Value =
-        engine.post(api_path(&[kind, "prune"], &[("filters", filters)]), &Value::Null).await?;
-    for name in response[deleted_key].as_array().into_iter().flatten().filter_map(Value::as_str) {
-        output::line(format_args!("Deleted {}: {name}", kind.trim_end_matches('s')))?;
-    }
-    Ok(response["SpaceReclaimed"].as_u64().unwrap_or(0))
+fn print_deleted(kind: &str, names: &[String]) -> Result<()> {
+    Ok(names.iter().try_for_each(|name| output::line(format_args!("Deleted {kind}: {name}")))?)
 }

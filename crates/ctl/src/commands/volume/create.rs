@@ -2,9 +2,10 @@
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::{CreateVolumeRequest, mount};
+use swarm_docker_types::volume::VolumeCreate;
 
-use crate::client::{Client, into_local_response};
+use super::NodeFlag;
+use crate::client::Client;
 use crate::{labels, output};
 
 /// Options for `volume create`.
@@ -18,6 +19,8 @@ pub struct CreateFlags {
     /// Set a driver-specific option: "type", "o" or "device" (e.g., type=nfs; repeatable)
     #[arg(short, long, value_name = "KEY=VALUE")]
     opt: Vec<String>,
+    #[command(flatten)]
+    node: NodeFlag,
     /// Volume name (default: randomly generated)
     #[arg(value_name = "VOLUME")]
     name: Option<String>,
@@ -26,17 +29,13 @@ pub struct CreateFlags {
 impl CreateFlags {
     /// Creates the volume and prints its name.
     pub async fn run(self, client: &Client) -> Result<()> {
-        mount::check_volume_driver(&self.driver)?;
-        let options = labels::parse(&self.opt)?;
-        mount::check_volume_options(&options)?;
-        let name = self.name.unwrap_or_else(swarm_api::id::random_id);
-        swarm_api::name::validate_volume(&name)?;
-        let request = CreateVolumeRequest {
-            name: name.clone(),
+        let request = VolumeCreate {
+            name: self.name.unwrap_or_default(),
+            driver: self.driver,
+            driver_opts: labels::parse(&self.opt)?,
             labels: labels::parse(&self.label)?,
-            options,
         };
-        into_local_response(client.volumes().create_volume(request).await)?;
-        Ok(output::line(name)?)
+        let volume = self.node.engine(client).create_volume(&request).await?;
+        Ok(output::line(volume.name)?)
     }
 }

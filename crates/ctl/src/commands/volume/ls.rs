@@ -3,7 +3,7 @@
 use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
-use swarm_client::engine::api_path;
+use swarm_docker_types::volume::Volume;
 
 use super::NodeFlag;
 use crate::client::Client;
@@ -32,24 +32,20 @@ impl LsFlags {
     /// Lists the node's volumes.
     pub async fn run(self, client: &Client) -> Result<()> {
         let filters = FilterSet::from(self.filter.as_slice()).to_json().to_string();
-        let path = api_path(&["volumes"], &[("filters", &filters)]);
-        let response: Value = self.node.engine(client).get(path).await?;
-        let mut volumes: Vec<&Value> =
-            response["Volumes"].as_array().into_iter().flatten().collect();
-        let name = |volume: &Value| volume["Name"].as_str().unwrap_or_default().to_owned();
-        volumes.sort_by(|a, b| natural_cmp(&name(a), &name(b)));
-        let rows = volumes.into_iter().map(row).collect();
+        let mut volumes = self.node.engine(client).list_volumes(&filters).await?;
+        volumes.sort_by(|a, b| natural_cmp(&a.name, &b.name));
+        let rows = volumes.iter().map(row).collect();
         Listing { columns: COLUMNS, rows, quiet_field: "Name" }.print(&self.list)
     }
 }
 
-fn row(volume: &Value) -> Value {
+fn row(volume: &Volume) -> Value {
     json!({
-        "Driver": volume["Driver"],
-        "Name": volume["Name"],
-        "Labels": labels::join_json(&volume["Labels"]),
-        "_Labels": volume["Labels"],
-        "Mountpoint": volume["Mountpoint"],
-        "Scope": volume["Scope"],
+        "Driver": volume.driver,
+        "Name": volume.name,
+        "Labels": labels::join(volume.labels.as_ref()),
+        "_Labels": volume.labels,
+        "Mountpoint": volume.mountpoint,
+        "Scope": volume.scope,
     })
 }

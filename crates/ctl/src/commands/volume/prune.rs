@@ -2,9 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
-use serde_json::{Value, json};
 use swarm_api::size::format_decimal;
-use swarm_client::engine::api_path;
 
 use super::NodeFlag;
 use crate::client::Client;
@@ -37,16 +35,10 @@ impl PruneFlags {
         if !self.force && !input::confirm(&prompt).await? {
             return Ok(());
         }
-        let mut filters = FilterSet::from(self.filter.as_slice()).to_json();
-        if self.all {
-            filters["all"] = json!(["true"]);
-        }
-        let path = api_path(&["volumes", "prune"], &[("filters", &filters.to_string())]);
-        let response: Value = self.node.engine(client).post(path, &Value::Null).await?;
-        for name in response["VolumesDeleted"].as_array().into_iter().flatten() {
-            output::line(name.as_str().unwrap_or_default())?;
-        }
-        let reclaimed = response["SpaceReclaimed"].as_u64().unwrap_or(0);
-        Ok(output::line(format_args!("Total reclaimed space: {}", format_decimal(reclaimed)))?)
+        let filters = FilterSet::from(self.filter.as_slice()).with("all", &self.all.to_string());
+        let pruned = self.node.engine(client).prune_volumes(&filters.to_json().to_string()).await?;
+        pruned.volumes_deleted.iter().try_for_each(output::line)?;
+        let reclaimed = format_decimal(pruned.space_reclaimed);
+        Ok(output::line(format_args!("Total reclaimed space: {reclaimed}"))?)
     }
 }

@@ -2,9 +2,9 @@
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::RemoveVolumeRequest;
 
-use crate::client::{Client, into_local_response};
+use super::NodeFlag;
+use crate::client::Client;
 use crate::error::join_errors;
 use crate::output;
 
@@ -14,6 +14,8 @@ pub struct RmFlags {
     /// Do not fail if a volume does not exist
     #[arg(short, long)]
     force: bool,
+    #[command(flatten)]
+    node: NodeFlag,
     /// Volume names
     #[arg(value_name = "VOLUME", required = true)]
     volumes: Vec<String>,
@@ -22,12 +24,11 @@ pub struct RmFlags {
 impl RmFlags {
     /// Removes each volume.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let mut errors = Vec::new();
-        for name in self.volumes {
-            let request = RemoveVolumeRequest { name: name.clone(), force: self.force };
-            match into_local_response(client.volumes().remove_volume(request).await) {
-                Ok(_) => output::line(name)?,
-                Err(error) => errors.push(error),
+        let (engine, mut errors) = (self.node.engine(client), Vec::new());
+        for name in &self.volumes {
+            match engine.remove_volume(name, self.force).await {
+                Ok(()) => output::line(name)?,
+                Err(error) => errors.push(error.into()),
             }
         }
         join_errors(errors)

@@ -40,6 +40,7 @@ pub async fn connect(
     audit.set_object(audit_object(api, &container, reference, &network));
     let mut config = body.object("EndpointConfig")?;
     if let Some(container_id) = standalone_container_id(api, &container)? {
+        api.deny_operator("managing a standalone container")?;
         let id_and_name = network_id_and_name(reference, &network);
         let network = resolve_network(api, reference, network)?;
         let endpoint = Endpoint { network, ..parse_endpoint(config)? };
@@ -77,6 +78,7 @@ pub async fn disconnect(
     let container = body.string("Container")?;
     audit.set_object(audit_object(api, &container, reference, &network));
     if let Some(container_id) = standalone_container_id(api, &container)? {
+        api.deny_operator("managing a standalone container")?;
         let id_and_name = network_id_and_name(reference, &network);
         let network = resolve_network(api, reference, network)?;
         api.containers().disconnect(&container_id, &network).await?;

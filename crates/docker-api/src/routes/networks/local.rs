@@ -1,11 +1,11 @@
 //! Node-local networks, both user-defined and predefined.
 
-use std::net::IpAddr;
+use std::collections::BTreeMap;
 
-use serde_json::{Map, Value, json};
 use swarm_api::object::Stored;
 use swarm_api::time::from_nanos;
 use swarm_api::{Annotations, IpamConfig, Meta, Network, NetworkSpec};
+use swarm_docker_types::network::NetworkEndpoint;
 use swarm_sandbox::network::Network as LocalNetwork;
 
 use super::predefined;
@@ -60,24 +60,14 @@ fn to_api_network(local: &LocalNetwork) -> Network {
 }
 
 /// Returns the network's `Containers` entries for standalone containers and for tasks on a local network, keyed by ID.
-pub fn standalone_containers(api: &Api, network: &Network) -> Map<String, Value> {
-    let (subnets, subnet6) = (network.subnets(), network.ipv6_subnet());
-    let mut members = Map::new();
+pub fn standalone_containers(api: &Api, network: &Network) -> BTreeMap<String, NetworkEndpoint> {
+    let mut members = BTreeMap::new();
     for (container, endpoint) in api.network_members(&network.id) {
         let Some(address) = endpoint.address.filter(|_| api.can_see(&container)) else { continue };
-        let subnet = subnets.iter().find(|subnet| subnet.contains(&address));
-        let prefix_len = subnet.map_or(32, |subnet| subnet.prefix_len());
-        let address6 = subnet6.map(|subnet| {
-            let address = swarm_api::subnet::derive_ipv6(subnet, address);
-            format!("{}/{}", IpAddr::V6(address), subnet.prefix_len())
-        });
-        let member = json!({
-            "Name": container.name,
-            "EndpointID": container.id,
-            "MacAddress": mac_from_ip(address),
-            "IPv4Address": format!("{address}/{prefix_len}"),
-            "IPv6Address": address6.unwrap_or_default(),
-        });
+        let member = NetworkEndpoint {
+            mac_address: mac_from_ip(address),
+            ..NetworkEndpoint::new(network, container.name, &container.id, &address.to_string())
+        };
         members.insert(container.id, member);
     }
     members

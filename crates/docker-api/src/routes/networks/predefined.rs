@@ -1,10 +1,9 @@
 //! The predefined networks of every node: `bridge`, `host` and `none`. They are not in the cluster store. Docker
 //! presents them in both local scope and, for service creation, swarm scope.
 
-use serde_json::{Value, json};
 use swarm_api::name::{PREDEFINED_NETWORKS, is_predefined_network};
 use swarm_api::{Annotations, Network, NetworkSpec};
-use swarm_docker_types::network::network as to_json;
+use swarm_docker_types::network::{Ipam, NetworkInspect};
 
 /// Returns all predefined networks in local scope.
 pub fn all() -> Vec<Network> {
@@ -19,15 +18,16 @@ pub fn find(reference: &str) -> Option<Network> {
 }
 
 /// Returns the swarm-scoped representation, which services refer to.
-pub fn swarm_scoped(name: &str) -> Value {
-    let mut network = to_json(&new_network(name));
-    network["Id"] = name.into();
-    network["Scope"] = "swarm".into();
-    network["IPAM"] = json!({"Driver": "", "Options": null, "Config": []});
-    network["Containers"] = Value::Null;
-    network["Options"] = Value::Null;
-    network["Labels"] = json!({"com.docker.swarm.predefined": "true"});
-    network
+pub fn swarm_scoped(name: &str) -> NetworkInspect {
+    NetworkInspect {
+        id: name.to_owned(),
+        scope: "swarm".to_owned(),
+        ipam: Ipam { config: Some(Vec::new()), ..Ipam::default() },
+        containers: None,
+        options: None,
+        labels: [("com.docker.swarm.predefined".to_owned(), "true".to_owned())].into(),
+        ..NetworkInspect::from(&new_network(name))
+    }
 }
 
 fn new_network(name: &str) -> Network {
@@ -59,7 +59,7 @@ mod tests {
         assert_eq!(find(&host.id), Some(host.clone()));
         assert_eq!(find(&host.id[..12]), Some(host));
         assert!(find("").is_none() && find("hos").is_none());
-        assert_eq!(to_json(&find("none").unwrap())["Driver"], "null");
-        assert_eq!(swarm_scoped("host")["Id"], "host");
+        assert_eq!(NetworkInspect::from(&find("none").unwrap()).driver, "null");
+        assert_eq!(swarm_scoped("host").id, "host");
     }
 }

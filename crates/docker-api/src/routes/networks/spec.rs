@@ -16,14 +16,14 @@ use crate::fields::Fields;
 
 /// A network create request, by scope.
 #[derive(Debug)]
-pub enum NetworkCreate {
+pub enum ScopedSpec {
     Swarm(NetworkSpec),
     /// A node-local network for standalone containers.
     Local(LocalConfig),
 }
 
 /// Parses the body of `/networks/create`.
-pub fn parse(mut body: Fields) -> Result<NetworkCreate> {
+pub fn parse(mut body: Fields) -> Result<ScopedSpec> {
     let annotations = body.annotations()?;
     let forbidden = |message: String| Err(Error::new(StatusCode::FORBIDDEN, message));
     if is_predefined_network(&annotations.name) {
@@ -65,11 +65,7 @@ pub fn parse(mut body: Fields) -> Result<NetworkCreate> {
         ipv6: body.flag("EnableIPv6")?,
         ipam: parse_ipam(body.object("IPAM")?)?,
     };
-    if is_local {
-        local_config(spec).map(NetworkCreate::Local)
-    } else {
-        Ok(NetworkCreate::Swarm(spec))
-    }
+    if is_local { local_config(spec).map(ScopedSpec::Local) } else { Ok(ScopedSpec::Swarm(spec)) }
 }
 
 /// Converts a spec to the options of a node-local network.
@@ -164,8 +160,8 @@ mod tests {
 
     fn parse(json: &str) -> Result<NetworkSpec> {
         match super::parse(Fields::parse(json.as_bytes()).unwrap())? {
-            NetworkCreate::Swarm(spec) => Ok(spec),
-            NetworkCreate::Local(local) => panic!("{local:?}"),
+            ScopedSpec::Swarm(spec) => Ok(spec),
+            ScopedSpec::Local(local) => panic!("{local:?}"),
         }
     }
 
@@ -187,8 +183,8 @@ mod tests {
         let body = r#"{"Name":"net","Labels":{"a":"b"},"IPAM":{"Config":[{"Subnet":"192.0.2.0/24",
                        "Gateway":"192.0.2.9"},{"Subnet":"fd00::/64"}]}}"#;
         let local = match super::parse(Fields::parse(body.as_bytes()).unwrap()).unwrap() {
-            NetworkCreate::Local(local) => local,
-            NetworkCreate::Swarm(spec) => panic!("{spec:?}"),
+            ScopedSpec::Local(local) => local,
+            ScopedSpec::Swarm(spec) => panic!("{spec:?}"),
         };
         assert_eq!(local.subnet.unwrap().to_string(), "192.0.2.0/24");
         assert_eq!(local.gateway.unwrap().to_string(), "192.0.2.9");

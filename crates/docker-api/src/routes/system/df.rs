@@ -5,7 +5,8 @@ use std::collections::HashMap;
 use axum::extract::State;
 use axum::response::Json;
 use swarm_docker_types::image::ImageSummary;
-use swarm_docker_types::system::{DiskUsage, VolumeUsage, VolumeUsageData};
+use swarm_docker_types::system::DiskUsage;
+use swarm_docker_types::volume::{Volume, VolumeUsage};
 
 use crate::api::Api;
 use crate::error::{Error, Result};
@@ -86,22 +87,14 @@ fn shared_size(image: &[swarm_image::Layer], layers: &HashMap<&str, LayerUsage>)
     usages.filter(|layer| layer.ref_count > 1).map(|layer| layer.size).sum()
 }
 
-async fn volume_usage(api: &Api) -> Result<Vec<VolumeUsage>> {
-    let mut entries = Vec::new();
-    for volume in volumes::list_volumes(api).await? {
-        let ref_count = api.engine().volumes().containers_using(&volume.name).len();
-        // Docker reports an unknown size as -1.
-        let size = api.engine().volumes().size(&volume.name).await.map_or(-1, u64::cast_signed);
-        let mut fields =
-            swarm_docker_types::volume::volume(&volume).as_object().cloned().unwrap_or_default();
-        fields.remove("Name");
-        entries.push(VolumeUsage {
-            name: volume.name,
-            usage_data: VolumeUsageData { size, ref_count },
-            volume: fields,
-        });
+async fn volume_usage(api: &Api) -> Result<Vec<Volume>> {
+    let (store, mut volumes) = (api.engine().volumes(), volumes::list_volumes(api).await?);
+    for volume in &mut volumes {
+        let size = store.size(&volume.name).await.ok().and_then(|size| size.try_into().ok());
+        let ref_count = store.containers_using(&volume.name).len();
+        volume.usage_data = Some(VolumeUsage { size: size.unwrap_or(-1), ref_count });
     }
-    Ok(entries)
+    Ok(volumes)
 }
 
 #[cfg(test)]

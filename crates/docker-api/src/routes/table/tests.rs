@@ -44,6 +44,7 @@ fn only_listed_routes_are_open_to_operators() {
         "GET /distribution/**/json",
         "POST /auth /networks/create /services/create /secrets/create /configs/create",
         "POST /services/*/update /secrets/*/update /configs/*/update",
+        "POST /networks/prune /networks/*/connect /networks/*/disconnect",
         "DELETE /networks/* /services/* /secrets/* /configs/*",
     ];
     let lifecycle =

@@ -60,8 +60,6 @@ const RULES: &[Rule] = &[
     ("NodeControl", "Leave", LocalRoot, AuditedBeforeCall),
     ("Images", "CheckRegistryAuth ResolveImage GetManifest", Operators, ReadOnly),
     ("Images", "CreateManifestList", Admins, Audited),
-    ("Volumes", "ListVolumes", Viewers, ReadOnly),
-    ("Volumes", "CreateVolume RemoveVolume", Admins, Audited),
 ];
 
 const READ_METHODS: &str = "\

@@ -91,7 +91,7 @@ fn every_rpc_has_rule_and_mutations_are_audited() {
     const READ_VERBS: &str = "Get List Find Fetch Explain Simulate Probe Diagnose Watch \
         Subscribe Info Check Resolve";
     let calls = swarm_api::rpc::methods();
-    assert!(calls.iter().any(|rpc| rpc.path == "/swarm.v1.Volumes/RemoveVolume"));
+    assert!(calls.iter().any(|rpc| rpc.path == "/swarm.v1.Images/CreateManifestList"));
     for swarm_api::rpc::RpcMethod { path, .. } in calls {
         let rule = required_role(&path).zip(effect(&path));
         let (required, effect) = rule.unwrap_or_else(|| panic!("{path} has no rule"));

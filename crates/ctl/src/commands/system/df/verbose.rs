@@ -8,8 +8,9 @@ use swarm_api::id::short;
 use swarm_api::size::format_decimal;
 use swarm_docker_types::container::ContainerSummary;
 use swarm_docker_types::image::ImageSummary;
-use swarm_docker_types::system::{BuildCacheRecord, DiskUsage, VolumeUsage};
+use swarm_docker_types::system::{BuildCacheRecord, DiskUsage};
 use swarm_docker_types::time::parse;
+use swarm_docker_types::volume::Volume;
 
 use super::{known_or_zero, unique_size};
 use crate::age::format_ago;
@@ -113,11 +114,12 @@ fn container_usage_row(container: &ContainerSummary) -> Value {
     row
 }
 
-fn volume_usage_row(volume: &VolumeUsage) -> Value {
-    let size = u64::try_from(volume.usage_data.size);
+fn volume_usage_row(volume: &Volume) -> Value {
+    let usage = volume.usage_data.unwrap_or_default();
+    let size = u64::try_from(usage.size);
     json!({
         "Name": volume.name,
-        "Links": volume.usage_data.ref_count,
+        "Links": usage.ref_count,
         "Size": size.map_or_else(|_| "N/A".to_owned(), format_decimal),
     })
 }

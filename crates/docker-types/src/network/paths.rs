@@ -1,0 +1,136 @@
+//! Paths between the nodes of an overlay network: the MTU and the probe results. These are extensions of Docker's API.
+
+use serde::{Deserialize, Serialize};
+use swarm_api::{Network, Node, TunnelState};
+
+use super::members::Members;
+use crate::time::rfc3339;
+
+/// MTU of an overlay network. The calculated fields are unset until an attached node has reported its MTU.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Mtu {
+    /// Value of the `mtu` driver option.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub requested: Option<String>,
+    /// Smallest underlay MTU of the attached nodes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub underlay: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub limiting_node: Option<String>,
+    /// Encapsulation overhead in bytes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub overhead: Option<u32>,
+    /// MTU of the container interfaces.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub container: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub calculation: Option<String>,
+}
+
+/// Probe result for the path from one node to another, or the error of a node that could not probe.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct NetworkPath {
+    pub from: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+    #[serde(flatten)]
+    pub probe: Option<PathProbe>,
+}
+
+/// Result of a probe.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct PathProbe {
+    pub to: String,
+    pub probed_at: String,
+    pub reachable: bool,
+    pub plaintext_detected: bool,
+    pub spoofed_frame_accepted: bool,
+    #[serde(rename = "PathMTU")]
+    pub path_mtu: u32,
+    /// Set only for encrypted networks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tunnel: Option<Tunnel>,
+}
+
+/// State of the WireGuard tunnel to a node.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Tunnel {
+    pub endpoint: String,
+    pub seconds_since_handshake: Option<i64>,
+    pub bytes_sent: u64,
+    pub bytes_received: u64,
+}
+
+impl From<&TunnelState> for Tunnel {
+    fn from(tunnel: &TunnelState) -> Self {
+        Self {
+            endpoint: tunnel.endpoint.clone(),
+            seconds_since_handshake: tunnel.since_handshake.map(|age| age.seconds),
+            bytes_sent: tunnel.sent_bytes,
+            bytes_received: tunnel.received_bytes,
+        }
+    }
+}
+
+/// Returns the probe results for the paths between nodes.
+pub fn paths(network: &Network, members: &Members<'_>) -> Vec<NetworkPath> {
+    let hostname = |id: &str| {
+        let node = members.nodes.iter().find(|n| n.id == id);
+        node.map_or_else(|| id.to_owned(), |n| n.hostname().to_owned())
+    };
+    let mut entries = Vec::new();
+    for diagnosis in members.diagnoses.iter().filter(|e| e.network_id == network.id) {
+        let from = hostname(&diagnosis.node_id);
+        let Some(result) = &diagnosis.probe_result else {
+            entries.push(NetworkPath { from, error: Some(diagnosis.error.clone()), probe: None });
+            continue;
+        };
+        for path in &result.paths {
+            let probe = PathProbe {
+                to: hostname(&path.node_id),
+                probed_at: rfc3339(result.probed_at.as_ref()),
+                reachable: path.rtt.is_some(),
+                plaintext_detected: result.plaintext_packets > 0,
+                spoofed_frame_accepted: path.accepts_spoofed,
+                path_mtu: path.path_mtu,
+                tunnel: path.tunnel.as_ref().map(Tunnel::from),
+            };
+            entries.push(NetworkPath { from: from.clone(), error: None, probe: Some(probe) });
+        }
+    }
+    entries
+}
+
+/// Returns the container MTU derived from the underlay MTUs of the attached nodes. Routes with a smaller MTU than their
+/// interface are not considered, because only the node has that information.
+pub fn mtu(network: &Network, nodes: &[Node]) -> Mtu {
+    let spec = network.spec.clone().unwrap_or_default();
+    let option = |key: &str| spec.driver_opts.get(key).cloned();
+    let requested = option("mtu").or_else(|| option("com.docker.network.driver.mtu"));
+    let is_attached = |node: &&Node| node.attachments.iter().any(|a| a.network_id == network.id);
+    let underlay_mtus = nodes.iter().filter(is_attached).filter_map(|node| {
+        let mtu = node.description.as_ref()?.data_path_mtu;
+        (mtu > 0).then(|| (mtu, node.hostname()))
+    });
+    let Some((underlay, host)) = underlay_mtus.min() else {
+        return Mtu { requested, ..Mtu::default() };
+    };
+    let (encapsulation, overhead) = spec.encapsulation();
+    let max_mtu = underlay.saturating_sub(overhead);
+    let container = requested.as_ref().and_then(|text| text.parse().ok()).unwrap_or(max_mtu);
+    Mtu {
+        requested,
+        underlay: Some(underlay),
+        limiting_node: Some(host.to_owned()),
+        overhead: Some(overhead),
+        container: Some(container),
+        calculation: Some(format!(
+            "underlay {underlay} ({host}) - {encapsulation} {overhead} = {max_mtu} -> overlay \
+             {container}"
+        )),
+    }
+}
