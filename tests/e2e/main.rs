@@ -53,6 +53,7 @@ mod monitoring;
 mod network;
 mod network_connect;
 mod package;
+mod parity;
 mod placement;
 mod platforms;
 mod port_forward;
