@@ -2,6 +2,7 @@
 
 use anyhow::{Error, Result};
 use clap::Args;
+use serde::Serialize;
 use serde_json::Value;
 
 use crate::error::join_errors;
@@ -74,11 +75,11 @@ pub struct PrettyFlags {
 
 impl PrettyFlags {
     /// Prints the objects in the selected format, then fails if `errors` is not empty.
-    pub fn print<T>(
+    pub fn print<T, J: Serialize>(
         &self,
         objects: &[T],
         errors: Vec<Error>,
-        to_json: impl Fn(&T) -> Value,
+        to_json: impl Fn(&T) -> J,
         to_pretty: impl Fn(&T) -> String,
     ) -> Result<()> {
         if self.pretty {
@@ -86,7 +87,8 @@ impl PrettyFlags {
             output::multiline(&sections.join("\n"))?;
             return join_errors(errors);
         }
-        let objects: Vec<Value> = objects.iter().map(to_json).collect();
+        let objects: Vec<Value> =
+            objects.iter().map(to_json).map(serde_json::to_value).collect::<Result<_, _>>()?;
         print(&objects, errors, &self.format)
     }
 }

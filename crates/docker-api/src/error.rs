@@ -7,6 +7,7 @@ use axum::response::{IntoResponse, Json, Response};
 use swarm_api::{InfoResponse, LocalState, NodeRole, sanitize};
 use swarm_client::CallError;
 use swarm_docker_types::response::ErrorResponse;
+use swarm_docker_types::wire::decode::DecodeError;
 use swarm_engine::EngineError;
 use swarm_image::ImageError;
 use swarm_reference::ImageRefError;
@@ -79,6 +80,15 @@ impl From<Status> for Error {
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
         Self::new(code, hints::with_docker_commands(status.message()))
+    }
+}
+
+impl From<DecodeError> for Error {
+    fn from(error: DecodeError) -> Self {
+        match error {
+            DecodeError::Unsupported(feature) => Self::unsupported(&feature),
+            error => Self::invalid(error.to_string()),
+        }
     }
 }
 

@@ -1,20 +1,20 @@
-//! Field-by-field parser for JSON request bodies, compatible with Docker's decoding: keys are case-insensitive, null is
-//! equivalent to absent, and unknown keys are ignored. Fields that Docker implements but this daemon does not are
-//! rejected explicitly.
+//! JSON request bodies, which handlers [`decode`] as a whole or field by field.
 
 mod decoded_size;
-mod spec;
 
 use std::collections::BTreeMap;
-use std::fmt::Display;
 use std::time::Duration;
 
 use axum::body::Bytes;
 use axum::extract::{FromRequest, Request};
 use axum::http::StatusCode;
-use num_traits::Bounded;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
+use swarm_api::Annotations;
 use swarm_budget::Reservation;
+use swarm_docker_types::wire::Mirror;
+use swarm_docker_types::wire::decode::decode;
+use swarm_docker_types::wire::value::Unsupported;
 use tokio::time::timeout;
 
 use crate::error::{Error, Result};
@@ -60,14 +60,29 @@ impl Fields {
     }
 
     fn new(json_path: String, value: Value) -> Result<Self> {
-        match value {
-            Value::Null => Ok(Fields { json_path, ..Self::default() }),
-            Value::Object(map) => {
-                let values = map.into_iter().map(|(key, value)| (key.to_ascii_lowercase(), value));
-                Ok(Fields { json_path, values: values.collect(), _memory: None })
-            }
-            other => Err(type_mismatch(&json_path, "an object", &other)),
-        }
+        let map: BTreeMap<String, Value> = match value {
+            Value::Object(map) => map.into_iter().collect(),
+            other => decode(other).map_err(|error| error.within(&json_path))?,
+        };
+        let values = map.into_iter().map(|(key, value)| (key.to_ascii_lowercase(), value));
+        Ok(Fields { json_path, values: values.collect(), _memory: None })
+    }
+
+    /// Decodes the whole object.
+    pub fn decode<T: DeserializeOwned>(self) -> Result<T> {
+        let object = Value::Object(self.values.into_iter().collect());
+        Ok(decode(object).map_err(|error| error.within(&self.json_path))?)
+    }
+
+    /// Decodes the whole object as a `T` and converts it to the cluster API's type.
+    pub fn convert<T: DeserializeOwned + Mirror>(self) -> Result<T::Api> {
+        Ok(self.decode::<T>()?.into_api()?)
+    }
+
+    /// Removes and decodes the value of `key`. Returns the default value if it is absent or null.
+    fn read<T: DeserializeOwned + Default>(&mut self, key: &str) -> Result<T> {
+        let value = decode::<Option<T>>(self.take(key));
+        Ok(value.map_err(|error| error.within(&self.field_path(key)))?.unwrap_or_default())
     }
 
     /// Removes and returns the value of `key`, or null if absent.
@@ -92,76 +107,22 @@ impl Fields {
 
     /// Reads a string. Defaults to empty.
     pub fn string(&mut self, key: &str) -> Result<String> {
-        match self.take(key) {
-            Value::Null => Ok(String::new()),
-            Value::String(text) => Ok(text),
-            other => Err(type_mismatch(&self.field_path(key), "a string", &other)),
-        }
+        self.read(key)
     }
 
     /// Reads a boolean. Defaults to `false`.
     pub fn flag(&mut self, key: &str) -> Result<bool> {
-        match self.take(key) {
-            Value::Null => Ok(false),
-            Value::Bool(flag) => Ok(flag),
-            other => Err(type_mismatch(&self.field_path(key), "true or false", &other)),
-        }
+        self.read(key)
     }
 
     /// Reads an optional integer. Fails if it is out of range for `T`.
-    pub fn number<T>(&mut self, key: &str) -> Result<Option<T>>
-    where
-        T: TryFrom<i128> + Bounded + Display,
-    {
-        let value = self.take(key);
-        let number = match &value {
-            Value::Null => return Ok(None),
-            Value::Number(n) => n.as_i64().map(i128::from).or_else(|| n.as_u64().map(i128::from)),
-            _ => None,
-        };
-        match number.and_then(|number| T::try_from(number).ok()) {
-            Some(number) => Ok(Some(number)),
-            None => {
-                let (min, max) = (T::min_value(), T::max_value());
-                let expected = format!("an integer from {min} to {max}");
-                Err(match value {
-                    Value::Number(number) => {
-                        invalid_value(&self.field_path(key), &expected, &number)
-                    }
-                    value => type_mismatch(&self.field_path(key), &expected, &value),
-                })
-            }
-        }
-    }
-
-    /// Reads a floating-point number. Defaults to 0.
-    pub fn float(&mut self, key: &str) -> Result<f64> {
-        match self.take(key) {
-            Value::Null => Ok(0.0),
-            Value::Number(number) => Ok(number.as_f64().unwrap_or_default()),
-            other => Err(type_mismatch(&self.field_path(key), "a number", &other)),
-        }
+    pub fn number<T: DeserializeOwned>(&mut self, key: &str) -> Result<Option<T>> {
+        self.read(key)
     }
 
     /// Reads an optional non-negative duration in nanoseconds.
     pub fn duration(&mut self, key: &str) -> Result<Option<Duration>> {
         Ok(self.number(key)?.map(Duration::from_nanos))
-    }
-
-    /// Reads a string and maps it to one of `choices`, ignoring case. Defaults to the first choice.
-    pub fn one_of<T: Copy>(&mut self, key: &str, choices: &[(&str, T)]) -> Result<T> {
-        let text = self.string(key)?;
-        let is_match = |(name, _): &&(&str, T)| text.eq_ignore_ascii_case(name);
-        let choice =
-            choices.iter().find(is_match).or_else(|| choices.first().filter(|_| text.is_empty()));
-        choice.map(|(_, value)| *value).ok_or_else(|| {
-            let choices: Vec<&str> = choices.iter().map(|(name, _)| *name).collect();
-            Error::invalid(format!(
-                "invalid {} \"{text}\": expected {}",
-                self.field_path(key),
-                choices.join(" or ")
-            ))
-        })
     }
 
     /// Reads an optional object.
@@ -177,18 +138,14 @@ impl Fields {
     /// Reads an array of objects.
     pub fn objects(&mut self, key: &str) -> Result<Vec<Fields>> {
         let path = self.field_path(key);
-        let items = into_array(&path, self.take(key))?.into_iter().enumerate();
+        let items = self.read::<Vec<Value>>(key)?.into_iter().enumerate();
         items.map(|(index, item)| Fields::new(format!("{path}[{index}]"), item)).collect()
     }
 
     /// Reads a map in which each value is an object or an array of objects.
     pub fn named_objects(&mut self, key: &str) -> Result<Vec<(String, Vec<Fields>)>> {
         let path = self.field_path(key);
-        let map = match self.take(key) {
-            Value::Null => return Ok(Vec::new()),
-            Value::Object(map) => map,
-            other => return Err(type_mismatch(&path, "a map of objects", &other)),
-        };
+        let map: BTreeMap<String, Value> = self.read(key)?;
         let entry = |(name, value): (String, Value)| {
             let path = format!("{path}.{name}");
             let values = match value {
@@ -204,80 +161,28 @@ impl Fields {
 
     /// Reads an array of strings. A single string is treated as a one-element array, as in Docker's `Cmd`.
     pub fn strings(&mut self, key: &str) -> Result<Vec<String>> {
-        into_strings(&self.field_path(key), self.take(key))
+        self.read(key)
     }
 
     /// Reads an array of string arrays.
     pub fn string_lists(&mut self, key: &str) -> Result<Vec<Vec<String>>> {
-        let path = self.field_path(key);
-        into_array(&path, self.take(key))?
-            .into_iter()
-            .map(|item| into_strings(&path, item))
-            .collect()
+        self.read(key)
     }
 
     /// Reads a string map, such as labels.
     pub fn string_map(&mut self, key: &str) -> Result<BTreeMap<String, String>> {
-        let path = self.field_path(key);
-        let entry = |(key, value)| match value {
-            Value::String(text) => Ok((key, text)),
-            Value::Null => Ok((key, String::new())),
-            other => Err(type_mismatch(&path, "a map of strings", &other)),
-        };
-        match self.take(key) {
-            Value::Null => Ok(BTreeMap::new()),
-            Value::Object(map) => map.into_iter().map(entry).collect(),
-            other => Err(type_mismatch(&path, "a map of strings", &other)),
-        }
+        self.read(key)
+    }
+
+    /// Reads the name and labels.
+    pub fn annotations(&mut self) -> Result<Annotations> {
+        Ok(Annotations { name: self.string("Name")?, labels: self.string_map("Labels")? })
     }
 
     /// Returns an unsupported error if `key` is set to a non-empty value.
     pub fn reject_if_set(&mut self, key: &str) -> Result<()> {
-        let is_empty = match self.take(key) {
-            Value::Null | Value::Bool(false) => true,
-            Value::Number(number) => number.as_f64() == Some(0.0),
-            Value::String(text) => text.is_empty(),
-            Value::Array(items) => items.is_empty(),
-            Value::Object(fields) => fields.is_empty(),
-            Value::Bool(true) => false,
-        };
-        if is_empty { Ok(()) } else { Err(Error::unsupported(&self.field_path(key))) }
+        self.read(key).map(|Unsupported| ())
     }
-}
-
-/// Returns the elements of an array. Null is treated as empty, and a string as a single element.
-fn into_array(path: &str, value: Value) -> Result<Vec<Value>> {
-    match value {
-        Value::Null => Ok(Vec::new()),
-        Value::Array(items) => Ok(items),
-        text @ Value::String(_) => Ok(vec![text]),
-        other => Err(type_mismatch(path, "a list", &other)),
-    }
-}
-
-fn into_strings(path: &str, value: Value) -> Result<Vec<String>> {
-    let text = |item| match item {
-        Value::String(text) => Ok(text),
-        other => Err(type_mismatch(path, "a list of strings", &other)),
-    };
-    into_array(path, value)?.into_iter().map(text).collect()
-}
-
-fn type_mismatch(path: &str, expected: &str, value: &Value) -> Error {
-    let actual = match value {
-        Value::Null => "null",
-        Value::Bool(_) => "a boolean",
-        Value::Number(_) => "a number",
-        Value::String(_) => "a string",
-        Value::Array(_) => "a list",
-        Value::Object(_) => "an object",
-    };
-    let path = if path.is_empty() { "the request body" } else { path };
-    invalid_value(path, expected, &actual)
-}
-
-fn invalid_value(path: &str, expected: &str, actual: &dyn Display) -> Error {
-    Error::invalid(format!("invalid JSON: {path} must be {expected}, not {actual}"))
 }
 
 #[cfg(test)]
@@ -313,15 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn one_of_validates_and_defaults_to_first_choice() {
-        let choices = [("vip", 1), ("dnsrr", 2)];
-        let mut spec = fields(json!({"Mode": "DNSRR", "Other": "x"}));
-        assert_eq!(
-            (spec.one_of("Mode", &choices).unwrap(), spec.one_of("None", &choices).unwrap()),
-            (2, 1)
-        );
-        let message = spec.one_of("Other", &choices).unwrap_err().message;
-        assert_eq!(message, "invalid Other \"x\": expected vip or dnsrr");
+    fn rejects_negative_duration() {
         assert!(fields(json!({"Delay": -1})).duration("Delay").is_err());
     }
 

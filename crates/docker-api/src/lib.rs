@@ -18,7 +18,7 @@
 //! - [`execs`]: exec instances.
 //! - [`hijack`]: hijacked connections that carry container streams.
 //! - [`query`], [`fields`]: Docker-compatible query string and JSON body parsing.
-//! - [`service_spec`], [`container_spec`], [`registry_auth`]: parsers for the main request types.
+//! - [`container_spec`], [`registry_auth`]: parsers for container specs and registry credentials.
 //! - [`list`], [`logs`]: streaming responses.
 //! - [`service_cache`]: cache of serialized services.
 //! - [`error`]: error responses.
@@ -47,7 +47,6 @@ mod route;
 mod routes;
 mod server;
 mod service_cache;
-mod service_spec;
 mod task_endpoint;
 mod user;
 mod version;

@@ -4,10 +4,59 @@
 use std::collections::HashMap;
 
 use ipnet::Ipv4Net;
-use serde_json::{Value, json};
-use swarm_api::{Network, NetworkAttachment, VirtualIp};
+use swarm_api::{self as api, Network};
 
-use crate::{ObjectBuilder, map_to_json, object_header};
+use crate::header::{DriverName, Header};
+use crate::wire::{StringMap, objects};
+
+objects! {
+    /// The virtual IP of a service on one network.
+    pub struct VirtualIp {
+        network_id: String as "NetworkID",
+        addr: String,
+    }
+
+    /// The attachment of a task to a network.
+    pub struct NetworkAttachment {
+        network: EmbeddedNetwork,
+        aliases: Vec<String> [omitempty],
+        addresses: Vec<String> [omitempty],
+    }
+
+    /// A network in a task attachment, which differs from the format of the network list.
+    pub struct EmbeddedNetwork {
+        #[serde(flatten)]
+        header: Header,
+        spec: NetworkSpec,
+        driver_state: DriverName,
+        ipam_options: IpamOptions as "IPAMOptions",
+    }
+
+    /// The settings of an [`EmbeddedNetwork`].
+    pub struct NetworkSpec {
+        name: String,
+        labels: StringMap,
+        driver_configuration: DriverName,
+        ipv6_enabled: bool as "IPv6Enabled" [omitempty],
+        internal: bool [omitempty],
+        attachable: bool [omitempty],
+        ingress: bool [omitempty],
+        ipam_options: IpamOptions as "IPAMOptions",
+        scope: String,
+    }
+
+    /// The address management of an [`EmbeddedNetwork`].
+    pub struct IpamOptions {
+        driver: DriverName,
+        configs: Option<Vec<IpamConfig>> [omitempty],
+    }
+
+    /// A subnet of an [`EmbeddedNetwork`].
+    pub struct IpamConfig {
+        subnet: String,
+        gateway: String [omitempty],
+    }
+}
 
 /// Index of networks by ID, with precomputed JSON.
 #[derive(Debug, Default)]
@@ -16,7 +65,7 @@ pub struct Networks(HashMap<String, NetworkEntry>);
 #[derive(Debug)]
 struct NetworkEntry {
     subnets: Vec<Ipv4Net>,
-    json: Value,
+    json: EmbeddedNetwork,
 }
 
 impl Networks {
@@ -31,20 +80,22 @@ impl Networks {
     }
 
     /// Converts a service's virtual IP. Returns `None` if the network is unknown, for example because it was just removed.
-    pub(crate) fn virtual_ip(&self, ip: &VirtualIp) -> Option<Value> {
+    pub(crate) fn virtual_ip(&self, ip: &api::VirtualIp) -> Option<VirtualIp> {
         let address = self.0.get(&ip.network_id)?.to_cidr(&ip.address)?;
-        Some(json!({"NetworkID": ip.network_id, "Addr": address}))
+        Some(VirtualIp { network_id: ip.network_id.clone(), addr: address })
     }
 
     /// Converts a task's network attachment.
-    pub(crate) fn attachment(&self, attachment: &NetworkAttachment) -> Option<Value> {
+    pub(crate) fn attachment(
+        &self,
+        attachment: &api::NetworkAttachment,
+    ) -> Option<NetworkAttachment> {
         let entry = self.0.get(&attachment.network_id)?;
-        let addresses: Vec<String> = entry.to_cidr(&attachment.address).into_iter().collect();
-        let object = ObjectBuilder::default()
-            .set("Network", entry.json.clone())
-            .set_non_empty("Aliases", attachment.aliases.clone())
-            .set_non_empty("Addresses", addresses);
-        Some(object.build())
+        Some(NetworkAttachment {
+            network: entry.json.clone(),
+            aliases: attachment.aliases.clone(),
+            addresses: entry.to_cidr(&attachment.address).into_iter().collect(),
+        })
     }
 }
 
@@ -57,39 +108,36 @@ impl NetworkEntry {
     }
 }
 
-/// Converts a network to the format used in task attachments, which differs from the network list format.
-fn embedded_network(network: &Network) -> Value {
+fn embedded_network(network: &Network) -> EmbeddedNetwork {
     let spec = network.spec.clone().unwrap_or_default();
-    let annotations = spec.annotations.unwrap_or_default();
-    let driver = spec.driver.as_str();
-    let spec = ObjectBuilder::default()
-        .set("Name", annotations.name)
-        .set("Labels", map_to_json(&annotations.labels))
-        .set("DriverConfiguration", ObjectBuilder::default().set_non_empty("Name", driver).build())
-        .set_non_empty("IPv6Enabled", spec.ipv6)
-        .set_non_empty("Internal", spec.internal)
-        .set_non_empty("Attachable", spec.attachable)
-        .set_non_empty("Ingress", spec.ingress)
-        .set("IPAMOptions", json!({"Driver": {"Name": "default"}}))
-        .set("Scope", "swarm")
-        .build();
-    let subnet = |(index, subnet): (usize, Ipv4Net)| {
-        let gateway = if index == 0 { network.gateway.as_str() } else { "" };
-        ObjectBuilder::default()
-            .set("Subnet", subnet.to_string())
-            .set_non_empty("Gateway", gateway)
-            .build()
+    let api::Annotations { name, labels } = spec.annotations.unwrap_or_default();
+    let ipam = |configs| IpamOptions { driver: DriverName { name: "default".into() }, configs };
+    let subnet = |(index, subnet): (usize, Ipv4Net)| IpamConfig {
+        subnet: subnet.to_string(),
+        gateway: if index == 0 { network.gateway.clone() } else { String::new() },
     };
-    let subnets: Vec<Value> = network.subnets().into_iter().enumerate().map(subnet).collect();
-    object_header(&network.id, network.meta.as_ref())
-        .set("Spec", spec)
-        .set("DriverState", json!({"Name": driver}))
-        .set("IPAMOptions", json!({"Driver": {"Name": "default"}, "Configs": subnets}))
-        .build()
+    EmbeddedNetwork {
+        header: Header::new(&network.id, network.meta.as_ref()),
+        spec: NetworkSpec {
+            name,
+            labels,
+            driver_configuration: DriverName { name: spec.driver.clone() },
+            ipv6_enabled: spec.ipv6,
+            internal: spec.internal,
+            attachable: spec.attachable,
+            ingress: spec.ingress,
+            ipam_options: ipam(None),
+            scope: "swarm".into(),
+        },
+        driver_state: DriverName { name: spec.driver },
+        ipam_options: ipam(Some(network.subnets().into_iter().enumerate().map(subnet).collect())),
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -103,18 +151,20 @@ mod tests {
         };
         let networks = Networks::new(&[network]);
         let ip = |network_id: &str, address: &str| {
-            networks
-                .virtual_ip(&VirtualIp { network_id: network_id.into(), address: address.into() })
+            networks.virtual_ip(&api::VirtualIp {
+                network_id: network_id.into(),
+                address: address.into(),
+            })
         };
-        assert_eq!(ip("n1", "10.0.1.7").unwrap()["Addr"], "10.0.1.7/24");
-        assert_eq!(ip("n1", "10.9.1.7").unwrap()["Addr"], "10.9.1.7/16");
+        assert_eq!(ip("n1", "10.0.1.7").unwrap().addr, "10.0.1.7/24");
+        assert_eq!(ip("n1", "10.9.1.7").unwrap().addr, "10.9.1.7/16");
         assert_eq!((ip("n2", "10.0.1.7"), ip("n1", "")), (None, None));
-        let attachment = NetworkAttachment {
+        let attachment = api::NetworkAttachment {
             network_id: "n1".into(),
             address: "10.0.1.8".into(),
-            ..NetworkAttachment::default()
+            ..Default::default()
         };
-        let actual = networks.attachment(&attachment).unwrap();
+        let actual = json!(networks.attachment(&attachment).unwrap());
         assert_eq!(actual["Addresses"], json!(["10.0.1.8/24"]));
         assert_eq!(actual["Network"]["IPAMOptions"]["Configs"][1]["Subnet"], "10.9.0.0/16");
     }

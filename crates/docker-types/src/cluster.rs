@@ -1,87 +1,105 @@
-//! Cluster JSON for `GET /swarm` and the cluster section of `GET /info`.
+//! JSON of the `/swarm` endpoints and of the cluster section of `GET /info`.
 
-use serde_json::{Value, json};
-use swarm_api::{Cluster, ClusterSpec, defaults};
+pub mod spec;
 
-use crate::tls::RootCas;
-use crate::{ObjectBuilder, duration_nanos, map_to_json, object_header};
+use swarm_api::{self as api, NodeAvailability};
 
-/// Docker's default election timeout, in ticks. This daemon's Raft implementation does not use ticks, so it always
-/// reports this value and rejects any other.
-pub const ELECTION_TICK: u64 = 10;
-/// Docker's default heartbeat tick. See [`ELECTION_TICK`].
-pub const HEARTBEAT_TICK: u64 = 1;
+use self::spec::ClusterSpec;
+use crate::header::Header;
+use crate::tls::{RootCas, TlsInfo};
+use crate::wire::name::Name;
+use crate::wire::value::Sensitive;
+use crate::wire::{Mirror, objects};
 
-/// Converts a cluster without its join tokens, so the result is safe for any client.
-pub fn info(cluster: &Cluster) -> Value {
-    cluster_info(cluster).build()
+objects! {
+    /// A cluster without its join tokens, which is safe for any client.
+    pub struct ClusterInfo {
+        #[serde(flatten)]
+        header: Header,
+        spec: ClusterSpec,
+        tls_info: TlsInfo as "TLSInfo",
+        root_rotation_in_progress: bool,
+        default_addr_pool: Vec<String>,
+        subnet_size: u32,
+        data_path_port: u32,
+    }
+
+    /// The response to `GET /swarm`.
+    pub struct Swarm {
+        #[serde(flatten)]
+        info: ClusterInfo,
+        join_tokens: JoinTokens,
+    }
+
+    /// The tokens with which nodes join the cluster.
+    pub struct JoinTokens mirrors api::JoinTokens {
+        worker: Sensitive,
+        manager: Sensitive,
+    }
+
+    /// The body of `POST /swarm/init`.
+    pub struct InitRequest mirrors api::InitRequest {
+        listen_addr: String,
+        advertise_addr: String,
+        data_path_addr: String,
+        data_path_port: u32,
+        default_addr_pool: Vec<String>,
+        subnet_size: u32,
+        availability: Name<NodeAvailability>,
+        force_new_cluster: bool,
+    } + {
+        spec: ClusterSpec,
+        auto_lock_managers: bool,
+    }
+
+    /// The body of `POST /swarm/join`.
+    pub struct JoinRequest mirrors api::JoinRequest {
+        listen_addr: String,
+        advertise_addr: String,
+        data_path_addr: String,
+        remote_addrs: Vec<String>,
+        token: Sensitive as "JoinToken",
+        availability: Name<NodeAvailability>,
+    }
+
+    /// The body of `POST /swarm/unlock` and the response to `GET /swarm/unlockkey`.
+    pub struct UnlockKey {
+        unlock_key: Sensitive,
+    }
+}
+
+/// Converts a cluster without its join tokens.
+pub fn info(cluster: &api::Cluster) -> ClusterInfo {
+    let root = cluster.root_ca.as_ref();
+    ClusterInfo {
+        header: Header::new(&cluster.id, cluster.meta.as_ref()),
+        spec: ClusterSpec::new(&cluster.spec.clone().unwrap_or_default()),
+        tls_info: RootCas::new(root).cluster_tls_info(),
+        root_rotation_in_progress: root.is_some_and(|root| root.rotation.is_some()),
+        default_addr_pool: cluster.default_addr_pool.clone(),
+        subnet_size: cluster.subnet_size,
+        data_path_port: cluster.data_path_port,
+    }
 }
 
 /// Converts a cluster, including its join tokens.
-pub fn swarm(cluster: &Cluster) -> Value {
-    let tokens = cluster.root_ca.as_ref().and_then(|root| root.join_tokens.clone());
-    let tokens = tokens.unwrap_or_default();
-    cluster_info(cluster)
-        .set("JoinTokens", json!({"Worker": tokens.worker, "Manager": tokens.manager}))
-        .build()
-}
-
-fn cluster_info(cluster: &Cluster) -> ObjectBuilder {
-    let root = cluster.root_ca.as_ref();
-    object_header(&cluster.id, cluster.meta.as_ref())
-        .set("Spec", spec(&cluster.spec.clone().unwrap_or_default()))
-        .set("TLSInfo", RootCas::new(root).cluster_tls_info())
-        .set("RootRotationInProgress", root.is_some_and(|root| root.rotation.is_some()))
-        .set("DefaultAddrPool", cluster.default_addr_pool.clone())
-        .set("SubnetSize", cluster.subnet_size)
-        .set("DataPathPort", cluster.data_path_port)
-}
-
-fn spec(spec: &ClusterSpec) -> Value {
-    let annotations = spec.annotations.clone().unwrap_or_default();
-    let log_entries = match spec.log_entries_for_slow_followers {
-        0 => defaults::LOG_ENTRIES_FOR_SLOW_FOLLOWERS,
-        log_entries => log_entries,
-    };
-    let raft = ObjectBuilder::default()
-        .set_non_empty("SnapshotInterval", spec.snapshot_interval)
-        .set("KeepOldSnapshots", 0)
-        .set("LogEntriesForSlowFollowers", log_entries)
-        .set("ElectionTick", ELECTION_TICK)
-        .set("HeartbeatTick", HEARTBEAT_TICK)
-        .build();
-    let ca = ObjectBuilder::default()
-        .set_non_empty("NodeCertExpiry", duration_nanos(spec.node_cert_expiry.as_ref()))
-        .set_non_empty("ForceRotate", spec.force_rotate)
-        .build();
-    let heartbeat = duration_nanos(spec.heartbeat_period.as_ref());
-    ObjectBuilder::default()
-        .set("Name", annotations.name)
-        .set("Labels", map_to_json(&annotations.labels))
-        .set("Orchestration", json!({"TaskHistoryRetentionLimit": spec.task_history_limit}))
-        .set("Raft", raft)
-        .set(
-            "Dispatcher",
-            ObjectBuilder::default().set_non_empty("HeartbeatPeriod", heartbeat).build(),
-        )
-        .set("CAConfig", ca)
-        .set("TaskDefaults", json!({}))
-        .set("EncryptionConfig", json!({"AutoLockManagers": spec.autolock}))
-        .build()
+pub fn swarm(cluster: &api::Cluster) -> Swarm {
+    let tokens = cluster.root_ca.as_ref().and_then(|root| root.join_tokens.as_ref());
+    Swarm { info: info(cluster), join_tokens: tokens.map(JoinTokens::from_api).unwrap_or_default() }
 }
 
 #[cfg(test)]
 mod tests {
-    use swarm_api::{JoinTokens, RootCa};
+    use serde_json::json;
 
     use super::*;
 
     #[test]
     fn info_omits_join_tokens() {
-        let tokens = JoinTokens { worker: "SWMTKN-w".into(), manager: "SWMTKN-m".into() };
-        let root = RootCa { join_tokens: Some(tokens), ..RootCa::default() };
-        let cluster = Cluster { root_ca: Some(root), ..Cluster::default() };
-        assert_eq!(swarm(&cluster)["JoinTokens"]["Worker"], "SWMTKN-w");
-        assert!(!info(&cluster).to_string().contains("SWMTKN"));
+        let tokens = api::JoinTokens { worker: "SWMTKN-w".into(), manager: "SWMTKN-m".into() };
+        let root = api::RootCa { join_tokens: Some(tokens), ..Default::default() };
+        let cluster = api::Cluster { root_ca: Some(root), ..Default::default() };
+        assert_eq!(json!(swarm(&cluster))["JoinTokens"]["Worker"], "SWMTKN-w");
+        assert!(!json!(info(&cluster)).to_string().contains("SWMTKN"));
     }
 }

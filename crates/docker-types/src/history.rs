@@ -1,10 +1,11 @@
 //! Service version history, including the fields changed by each version.
 
 use prost_types::Timestamp;
-use serde_json::Value;
+use serde_json::{Value, json};
 use swarm_api::{Service, ServiceSpec};
 
 use crate::spec;
+use crate::wire::Mirror;
 
 /// A current or previous service spec.
 #[derive(Debug)]
@@ -40,7 +41,8 @@ pub fn versions(service: &Service) -> Vec<Version<'_>> {
 
 fn changed_fields(before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
     let mut names = Vec::new();
-    collect_changed_keys(&spec::service(before), &spec::service(after), &mut names);
+    let [before, after] = [before, after].map(|api| json!(spec::ServiceSpec::from_api(api)));
+    collect_changed_keys(&before, &after, &mut names);
     // Changing these fields does not create a new version.
     names.retain(|name| !matches!(name.as_str(), "Replicas" | "ForceUpdate"));
     names

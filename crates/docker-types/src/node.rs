@@ -1,118 +1,177 @@
 //! Node JSON.
 
-use serde_json::{Value, json};
-use swarm_api::{
-    ManagerStatus, Node, NodeAvailability, NodeDescription, NodeRole, NodeState, Reachability,
-};
+use swarm_api::{self as api, NodeAvailability, NodeRole, NodeState, Reachability};
 
-use crate::tls::RootCas;
-use crate::{ObjectBuilder, map_to_json, object_header, to_json_array};
+use crate::header::Header;
+use crate::spec::task::GenericResources;
+use crate::tls::{RootCas, TlsInfo};
+use crate::wire::decode::{DecodeError, Result};
+use crate::wire::name::{Name, names};
+use crate::wire::value::OrEmpty;
+use crate::wire::{Mirror, StringMap, objects};
 
-/// Returns `active`, `pause` or `drain`.
-pub fn availability(availability: NodeAvailability) -> &'static str {
-    match availability {
-        NodeAvailability::Active => "active",
-        NodeAvailability::Pause => "pause",
-        NodeAvailability::Drain => "drain",
+names! {
+    NodeAvailability as availability { Active => "active", Pause => "pause", Drain => "drain" }
+    NodeRole as role { Worker => "worker", Manager => "manager" }
+    NodeState as state {
+        NodeUnknown => "unknown",
+        NodeDown => "down",
+        NodeReady => "ready",
+        NodeDisconnected => "disconnected",
+    }
+    Reachability as reachability {
+        Unknown => "unknown", Unreachable => "unreachable", Reachable => "reachable",
     }
 }
 
-/// Returns `unknown`, `down`, `ready` or `disconnected`.
-pub fn state(state: NodeState) -> &'static str {
-    match state {
-        NodeState::NodeUnknown => "unknown",
-        NodeState::NodeDown => "down",
-        NodeState::NodeReady => "ready",
-        NodeState::NodeDisconnected => "disconnected",
+objects! {
+    /// A node, as returned by `node inspect` and the node list.
+    pub struct Node {
+        #[serde(flatten)]
+        header: Header,
+        spec: NodeSpec,
+        description: OrEmpty<NodeDescription>,
+        status: NodeStatus,
+        manager_status: Option<ManagerStatus> [omitempty],
+    }
+
+    /// The desired state of a node.
+    pub struct NodeSpec {
+        name: String [omitempty],
+        labels: StringMap,
+        role: Option<Name<NodeRole>>,
+        availability: Option<Name<NodeAvailability>>,
+    }
+
+    /// The properties that a node reports.
+    pub struct NodeDescription {
+        hostname: String,
+        platform: Platform,
+        resources: Resources,
+        engine: Engine,
+        tls_info: TlsInfo as "TLSInfo",
+    }
+
+    /// The platform of a node.
+    pub struct Platform {
+        architecture: String,
+        os: String as "OS",
+    }
+
+    /// The capacity of a node.
+    pub struct Resources {
+        nano_cpus: i64 as "NanoCPUs",
+        memory_bytes: i64,
+        generic_resources: GenericResources [omitempty],
+    }
+
+    /// The container engine of a node.
+    pub struct Engine mirrors api::EngineDescription {
+        version: String as "EngineVersion",
+        labels: StringMap [omitempty],
+        plugins: Vec<Plugin> [omitempty],
+    }
+
+    /// A driver that an engine provides.
+    pub struct Plugin mirrors api::Plugin {
+        kind: String as "Type",
+        name: String,
+    }
+
+    /// The observed state of a node.
+    pub struct NodeStatus {
+        state: Name<NodeState>,
+        message: String [omitempty],
+        addr: String,
+        hostname_conflict: bool [omitempty],
+    }
+
+    /// The Raft status of a manager.
+    pub struct ManagerStatus {
+        leader: bool [omitempty],
+        reachability: Name<Reachability>,
+        addr: String,
     }
 }
 
-/// Returns `worker` or `manager`.
-pub fn role(role: NodeRole) -> &'static str {
-    match role {
-        NodeRole::Worker => "worker",
-        NodeRole::Manager => "manager",
+impl Mirror for NodeSpec {
+    type Api = api::NodeSpec;
+
+    fn from_api(spec: &api::NodeSpec) -> Self {
+        let api::Annotations { name, labels } = spec.annotations.clone().unwrap_or_default();
+        let (role, availability) = (Name(spec.desired_role()), Name(spec.availability()));
+        Self { name, labels, role: Some(role), availability: Some(availability) }
+    }
+
+    fn into_api(self) -> Result<api::NodeSpec> {
+        // Require both keys: their defaults would demote a manager or reactivate a drained node.
+        let missing = |key| DecodeError::Invalid(format!("invalid node spec: {key} is required"));
+        Ok(api::NodeSpec {
+            annotations: Some(api::Annotations { name: self.name, labels: self.labels }),
+            desired_role: self.role.ok_or_else(|| missing("Role"))?.into_api()?,
+            availability: self.availability.ok_or_else(|| missing("Availability"))?.into_api()?,
+        })
     }
 }
 
-/// Returns `unknown`, `unreachable` or `reachable`.
-pub fn reachability(reachability: Reachability) -> &'static str {
-    match reachability {
-        Reachability::Unknown => "unknown",
-        Reachability::Unreachable => "unreachable",
-        Reachability::Reachable => "reachable",
-    }
-}
-
-/// Converts a node to the `node inspect` format.
-pub fn node(node: &Node) -> Value {
+/// Converts a node, without its `TLSInfo`.
+pub fn node(node: &api::Node) -> Node {
     node_with_roots(node, &RootCas::default())
 }
 
 /// Like [`node`], but also populates `TLSInfo` from the node's reported certificate and the cluster's root CAs.
-pub fn node_with_roots(node: &Node, roots: &RootCas) -> Value {
-    let spec = node.spec.clone().unwrap_or_default();
-    let annotations = spec.annotations.clone().unwrap_or_default();
-    let spec = ObjectBuilder::default()
-        .set_non_empty("Name", annotations.name)
-        .set("Labels", map_to_json(&annotations.labels))
-        .set("Role", role(spec.desired_role()))
-        .set("Availability", availability(spec.availability()))
-        .build();
+pub fn node_with_roots(node: &api::Node, roots: &RootCas) -> Node {
     let status = node.status.clone().unwrap_or_default();
-    let status = ObjectBuilder::default()
-        .set("State", state(status.state()))
-        .set_non_empty("Message", status.message)
-        .set("Addr", status.addr)
-        .set_non_empty("HostnameConflict", status.hostname_conflict)
-        .build();
-    object_header(&node.id, node.meta.as_ref())
-        .set("Spec", spec)
-        .set("Description", description(node.description.as_ref(), roots))
-        .set("Status", status)
-        .set_non_empty("ManagerStatus", node.manager_status.as_ref().map(manager_status))
-        .build()
+    Node {
+        header: Header::new(&node.id, node.meta.as_ref()),
+        spec: NodeSpec::from_api(&node.spec.clone().unwrap_or_default()),
+        description: OrEmpty { object: node.description.clone().map(|d| description(d, roots)) },
+        status: NodeStatus {
+            state: Name(status.state()),
+            message: status.message,
+            addr: status.addr,
+            hostname_conflict: status.hostname_conflict,
+        },
+        manager_status: node.manager_status.as_ref().map(|status| ManagerStatus {
+            leader: status.leader,
+            reachability: Name(status.reachability()),
+            addr: status.addr.clone(),
+        }),
+    }
 }
 
-fn manager_status(status: &ManagerStatus) -> Value {
-    ObjectBuilder::default()
-        .set_non_empty("Leader", status.leader)
-        .set("Reachability", reachability(status.reachability()))
-        .set("Addr", status.addr.as_str())
-        .build()
+fn description(description: api::NodeDescription, roots: &RootCas) -> NodeDescription {
+    let api::Platform { architecture, os } = description.platform.unwrap_or_default();
+    let resources = description.resources.unwrap_or_default();
+    NodeDescription {
+        hostname: description.hostname,
+        platform: Platform { architecture, os },
+        resources: Resources {
+            nano_cpus: resources.nano_cpus,
+            memory_bytes: resources.memory_bytes,
+            generic_resources: Mirror::from_api(&resources.generic),
+        },
+        engine: Engine::from_api(&description.engine.unwrap_or_default()),
+        tls_info: description.tls.map(|tls| roots.node_tls_info(&tls)).unwrap_or_default(),
+    }
 }
 
-fn description(description: Option<&NodeDescription>, roots: &RootCas) -> Value {
-    let Some(description) = description else { return json!({}) };
-    let platform = description.platform.clone().unwrap_or_default();
-    let resources = description.resources.clone().unwrap_or_default();
-    let engine = description.engine.clone().unwrap_or_default();
-    let tls = description.tls.as_ref().map_or_else(|| json!({}), |tls| roots.node_tls_info(tls));
-    ObjectBuilder::default()
-        .set("Hostname", description.hostname.as_str())
-        .set("Platform", json!({"Architecture": platform.architecture, "OS": platform.os}))
-        .set(
-            "Resources",
-            ObjectBuilder::default()
-                .set("NanoCPUs", resources.nano_cpus)
-                .set("MemoryBytes", resources.memory_bytes)
-                .set_non_empty(
-                    "GenericResources",
-                    crate::spec::generic_resources(&resources.generic),
-                )
-                .build(),
-        )
-        .set(
-            "Engine",
-            ObjectBuilder::default()
-                .set("EngineVersion", engine.version)
-                .set_non_empty("Labels", map_to_json(&engine.labels))
-                .set_non_empty(
-                    "Plugins",
-                    to_json_array(&engine.plugins, |p| json!({"Type": p.kind, "Name": p.name})),
-                )
-                .build(),
-        )
-        .set("TLSInfo", tls)
-        .build()
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::wire::decode::decode;
+
+    #[test]
+    fn rejects_spec_without_role() {
+        let parse = |json| decode::<NodeSpec>(json)?.into_api();
+        let spec = parse(json!({"Role": "manager", "Availability": "drain"})).unwrap();
+        assert_eq!(spec.desired_role(), NodeRole::Manager);
+        assert_eq!(spec.availability(), NodeAvailability::Drain);
+        let error = parse(json!({"Availability": "active"})).unwrap_err();
+        assert_eq!(error.to_string(), "invalid node spec: Role is required");
+        let error = parse(json!({"Role": "king", "Availability": "active"})).unwrap_err();
+        assert_eq!(error.to_string(), "invalid Role \"king\": expected worker or manager");
+    }
 }

@@ -1,18 +1,80 @@
-//! Secret JSON. The secret data is never included.
+//! Secret JSON. Responses never include the secret data.
 
-use serde_json::Value;
-use swarm_api::Secret;
+use swarm_api as api;
 
-use crate::{ObjectBuilder, map_to_json, object_header, templating};
+use crate::config::Templating;
+use crate::header::Header;
+use crate::wire::decode::Result;
+use crate::wire::value::{Base64, Unsupported};
+use crate::wire::{Mirror, StringMap, objects};
 
-/// Converts a secret to the `secret inspect` format.
-pub fn secret(secret: &Secret) -> Value {
-    let spec = secret.spec.clone().unwrap_or_default();
-    let annotations = spec.annotations.unwrap_or_default();
-    let spec = ObjectBuilder::default()
-        .set("Name", annotations.name)
-        .set("Labels", map_to_json(&annotations.labels))
-        .set_non_empty("Templating", templating(&spec.template_driver))
-        .build();
-    object_header(&secret.id, secret.meta.as_ref()).set("Spec", spec).build()
+objects! {
+    /// A secret, as returned by `secret inspect` and the secret list.
+    pub struct Secret {
+        #[serde(flatten)]
+        header: Header,
+        spec: SecretSpec,
+    }
+
+    /// The name and content of a secret.
+    pub struct SecretSpec {
+        name: String,
+        labels: StringMap,
+        data: Base64 [omitempty],
+        driver: Unsupported [omitempty],
+        templating: Templating [omitempty],
+    }
+}
+
+impl Mirror for SecretSpec {
+    type Api = api::SecretSpec;
+
+    fn from_api(spec: &api::SecretSpec) -> Self {
+        let api::Annotations { name, labels } = spec.annotations.clone().unwrap_or_default();
+        let templating = Templating { name: spec.template_driver.clone(), options: Unsupported };
+        Self { name, labels, templating, ..Self::default() }
+    }
+
+    fn into_api(self) -> Result<api::SecretSpec> {
+        Ok(api::SecretSpec {
+            annotations: Some(api::Annotations { name: self.name, labels: self.labels }),
+            data: self.data.0,
+            template_driver: self.templating.name,
+        })
+    }
+}
+
+/// Converts a secret.
+pub fn secret(secret: &api::Secret) -> Secret {
+    let spec = secret.spec.as_ref().map(SecretSpec::from_api).unwrap_or_default();
+    Secret { header: Header::new(&secret.id, secret.meta.as_ref()), spec }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::wire::decode::decode;
+
+    fn parse(json: serde_json::Value) -> Result<api::SecretSpec> {
+        decode::<SecretSpec>(json)?.into_api()
+    }
+
+    #[test]
+    fn data_is_decoded_but_never_returned() {
+        let spec = parse(json!({"name": "key", "data": "aGk="})).unwrap();
+        assert_eq!(spec.data, b"hi");
+        assert_eq!(json!(SecretSpec::from_api(&spec)), json!({"Name": "key", "Labels": {}}));
+    }
+
+    #[test]
+    fn errors_name_the_field_without_its_data() {
+        let error = |json| parse(json).unwrap_err().to_string();
+        let expected = "invalid JSON: Data must be valid base64, not other text";
+        assert_eq!(error(json!({"Data": "hi!"})), expected);
+        let templating = json!({"Templating": {"Name": "golang", "Options": {"a": "b"}}});
+        assert_eq!(error(templating), "Templating.Options is not supported");
+        assert_eq!(error(json!({"Driver": {"Name": "vault"}})), "Driver is not supported");
+    }
 }

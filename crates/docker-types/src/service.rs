@@ -1,106 +1,163 @@
 //! Service JSON.
 
-use serde_json::{Value, json};
-use swarm_api::{
-    Endpoint, JobRun, JobStatus, RunState, ScaleEvent, Service, ServiceCounts, UpdateState,
-    UpdateStatus,
-};
+use swarm_api::{self as api, RunState, UpdateState};
 
-use crate::attachment::Networks;
+use crate::attachment::{Networks, VirtualIp};
+use crate::header::{Header, Version};
+use crate::spec::ServiceSpec;
+use crate::spec::endpoint::{EndpointSpec, PortConfig};
 use crate::time::{rfc3339, rfc3339_or_zero};
-use crate::{ObjectBuilder, object_header, spec, to_json_array};
+use crate::wire::name::{Name, names};
+use crate::wire::value::OrEmpty;
+use crate::wire::{Mirror, objects};
 
-/// Returns Docker's name for an update state, or an empty string if there is no update.
-pub fn update_state(state: UpdateState) -> &'static str {
-    match state {
-        UpdateState::UpdateNone => "",
-        UpdateState::Updating => "updating",
-        UpdateState::UpdatePaused => "paused",
-        UpdateState::UpdateCompleted => "completed",
-        UpdateState::RollbackStarted => "rollback_started",
-        UpdateState::RollbackPaused => "rollback_paused",
-        UpdateState::RollbackCompleted => "rollback_completed",
+names! {
+    UpdateState as update_state {
+        UpdateNone => "",
+        Updating => "updating",
+        UpdatePaused => "paused",
+        UpdateCompleted => "completed",
+        RollbackStarted => "rollback_started",
+        RollbackPaused => "rollback_paused",
+        RollbackCompleted => "rollback_completed",
+    }
+    RunState as run_state {
+        Active => "active", Complete => "complete", Failed => "failed", Replaced => "replaced",
     }
 }
 
-/// Converts a service to the format used by `service inspect` and the service list.
-pub fn service(service: &Service, networks: &Networks) -> Value {
-    let endpoint = service.endpoint.as_ref().map(|e| endpoint(e, networks));
-    object_header(&service.id, service.meta.as_ref())
-        .set("Spec", service.spec.as_ref().map(spec::service).unwrap_or_default())
-        .set_some("PreviousSpec", service.previous_spec.as_ref().map(spec::service))
-        .set("Endpoint", endpoint.unwrap_or_else(|| json!({"Spec": {}})))
-        .set_some("UpdateStatus", service.update_status.as_ref().map(update_status))
-        .set_some("JobStatus", service.job_status.as_ref().map(job_status))
-        .set_non_empty("ScaleEvents", to_json_array(&service.scale_events, scale_event))
-        .build()
+objects! {
+    /// A service, as returned by `service inspect` and the service list.
+    pub struct Service {
+        #[serde(flatten)]
+        header: Header,
+        spec: Option<ServiceSpec>,
+        previous_spec: Option<ServiceSpec> [omitempty],
+        endpoint: Endpoint,
+        update_status: Option<UpdateStatus> [omitempty],
+        job_status: Option<JobStatus> [omitempty],
+        scale_events: Vec<ScaleEvent> [omitempty],
+    }
+
+    /// The task counts of a service, which the service list includes on request.
+    pub struct ServiceStatus {
+        running_tasks: u64,
+        desired_tasks: u64,
+        completed_tasks: u64,
+    }
+
+    /// The allocated ports and virtual IPs of a service.
+    pub struct Endpoint {
+        spec: OrEmpty<EndpointSpec>,
+        ports: Vec<PortConfig> [omitempty],
+        virtual_ips: Vec<VirtualIp> as "VirtualIPs" [omitempty],
+    }
+
+    /// The progress of an update or rollback.
+    pub struct UpdateStatus {
+        state: Name<UpdateState> [omitempty],
+        started_at: String [omitempty],
+        completed_at: String [omitempty],
+        message: String [omitempty],
+    }
+
+    /// The runs of a job. `JobIteration` and `LastExecution` are Docker fields; the others are extensions.
+    pub struct JobStatus {
+        job_iteration: Version,
+        last_execution: String,
+        next_execution: String [omitempty],
+        runs: Vec<JobRun> [omitempty],
+    }
+
+    /// One run of a job.
+    pub struct JobRun {
+        iteration: u64,
+        state: Name<RunState>,
+        started_at: String [omitempty],
+        finished_at: String [omitempty],
+        message: String [omitempty],
+        skipped: u64 [omitempty],
+    }
+
+    /// A change of the replica count by the autoscaler.
+    pub struct ScaleEvent {
+        timestamp: String,
+        from: u64,
+        to: u64,
+        reason: String,
+    }
+
+    /// The response to the creation or update of a service.
+    pub struct ServiceResponse {
+        /// Set only for a new service.
+        id: String as "ID" [omitempty],
+        warnings: Option<Vec<String>>,
+    }
 }
 
-/// Returns the `ServiceStatus` object, which is included in the service list on request.
-pub fn status(counts: &ServiceCounts) -> Value {
-    json!({
-        "RunningTasks": counts.running,
-        "DesiredTasks": counts.desired,
-        "CompletedTasks": counts.completed,
-    })
+impl ServiceResponse {
+    /// Creates a response. An empty list of warnings is encoded as `null`, like a nil slice in Go.
+    pub fn new(id: String, warnings: Vec<String>) -> Self {
+        Self { id, warnings: Some(warnings).filter(|warnings| !warnings.is_empty()) }
+    }
 }
 
-fn scale_event(event: &ScaleEvent) -> Value {
-    json!({
-        "Timestamp": rfc3339(event.timestamp.as_ref()),
-        "From": event.from,
-        "To": event.to,
-        "Reason": event.reason,
-    })
+/// Converts a service. `networks` supplies the prefix lengths of its virtual IPs.
+pub fn service(service: &api::Service, networks: &Networks) -> Service {
+    let endpoint = |endpoint: &api::Endpoint| Endpoint {
+        spec: OrEmpty { object: Mirror::from_api(&endpoint.spec) },
+        ports: Mirror::from_api(&endpoint.ports),
+        virtual_ips: endpoint.virtual_ips.iter().filter_map(|ip| networks.virtual_ip(ip)).collect(),
+    };
+    let scale_event = |event: &api::ScaleEvent| ScaleEvent {
+        timestamp: rfc3339(event.timestamp.as_ref()),
+        from: event.from,
+        to: event.to,
+        reason: event.reason.clone(),
+    };
+    Service {
+        header: Header::new(&service.id, service.meta.as_ref()),
+        spec: Mirror::from_api(&service.spec),
+        previous_spec: Mirror::from_api(&service.previous_spec),
+        endpoint: service.endpoint.as_ref().map(endpoint).unwrap_or_default(),
+        update_status: service.update_status.as_ref().map(update_status),
+        job_status: service.job_status.as_ref().map(job_status),
+        scale_events: service.scale_events.iter().map(scale_event).collect(),
+    }
 }
 
-/// Converts a job status. `JobIteration` and `LastExecution` are Docker fields; the others are extensions.
-fn job_status(status: &JobStatus) -> Value {
+/// Converts the task counts of a service.
+pub fn status(counts: &api::ServiceCounts) -> ServiceStatus {
+    ServiceStatus {
+        running_tasks: counts.running,
+        desired_tasks: counts.desired,
+        completed_tasks: counts.completed,
+    }
+}
+
+fn job_status(status: &api::JobStatus) -> JobStatus {
+    let run = |run: &api::JobRun| JobRun {
+        iteration: run.iteration,
+        state: Name(run.state()),
+        started_at: rfc3339(run.started_at.as_ref()),
+        finished_at: rfc3339(run.finished_at.as_ref()),
+        message: run.message.clone(),
+        skipped: run.skipped,
+    };
     let latest = status.runs.last();
-    ObjectBuilder::default()
-        .set("JobIteration", json!({"Index": latest.map_or(0, |run| run.iteration)}))
-        .set("LastExecution", rfc3339_or_zero(latest.and_then(|run| run.started_at.as_ref())))
-        .set_non_empty("NextExecution", rfc3339(status.next_run_at.as_ref()))
-        .set_non_empty("Runs", to_json_array(&status.runs, job_run))
-        .build()
-}
-
-fn job_run(job_run: &JobRun) -> Value {
-    ObjectBuilder::default()
-        .set("Iteration", job_run.iteration)
-        .set("State", run_state(job_run.state()))
-        .set_non_empty("StartedAt", rfc3339(job_run.started_at.as_ref()))
-        .set_non_empty("FinishedAt", rfc3339(job_run.finished_at.as_ref()))
-        .set_non_empty("Message", job_run.message.as_str())
-        .set_non_empty("Skipped", job_run.skipped)
-        .build()
-}
-
-/// Returns `active`, `complete`, `failed` or `replaced`.
-pub fn run_state(state: RunState) -> &'static str {
-    match state {
-        RunState::Active => "active",
-        RunState::Complete => "complete",
-        RunState::Failed => "failed",
-        RunState::Replaced => "replaced",
+    JobStatus {
+        job_iteration: Version { index: latest.map_or(0, |run| run.iteration) },
+        last_execution: rfc3339_or_zero(latest.and_then(|run| run.started_at.as_ref())),
+        next_execution: rfc3339(status.next_run_at.as_ref()),
+        runs: status.runs.iter().map(run).collect(),
     }
 }
 
-fn endpoint(endpoint: &Endpoint, networks: &Networks) -> Value {
-    let addresses = endpoint.virtual_ips.iter().filter_map(|ip| networks.virtual_ip(ip));
-    let spec = endpoint.spec.as_ref().map(spec::endpoint);
-    ObjectBuilder::default()
-        .set("Spec", spec.unwrap_or_else(|| json!({})))
-        .set_non_empty("Ports", to_json_array(&endpoint.ports, spec::port))
-        .set_non_empty("VirtualIPs", addresses.collect::<Vec<_>>())
-        .build()
-}
-
-fn update_status(status: &UpdateStatus) -> Value {
-    ObjectBuilder::default()
-        .set_non_empty("State", update_state(status.state()))
-        .set_non_empty("StartedAt", rfc3339(status.started_at.as_ref()))
-        .set_non_empty("CompletedAt", rfc3339(status.completed_at.as_ref()))
-        .set_non_empty("Message", status.message.as_str())
-        .build()
+fn update_status(status: &api::UpdateStatus) -> UpdateStatus {
+    UpdateStatus {
+        state: Name(status.state()),
+        started_at: rfc3339(status.started_at.as_ref()),
+        completed_at: rfc3339(status.completed_at.as_ref()),
+        message: status.message.clone(),
+    }
 }

@@ -1,101 +1,109 @@
 //! Task JSON.
 
-use serde_json::{Value, json};
-use swarm_api::{Task, TaskState, TaskStatus};
+use swarm_api::{self as api, TaskState};
 
-use crate::attachment::Networks;
+use crate::attachment::{NetworkAttachment, Networks};
+use crate::header::{Header, Version};
+use crate::spec::endpoint::PortConfig;
+use crate::spec::task::{GenericResources, TaskSpec};
 use crate::time::rfc3339_or_zero;
-use crate::{ObjectBuilder, object_header, spec, to_json_array};
+use crate::wire::name::{Name, Named, names};
+use crate::wire::value::Unsupported;
+use crate::wire::{Mirror, StringMap, objects};
 
-/// Converts a task to the format used by `inspect` and the task list.
-pub fn task(task: &Task, networks: &Networks) -> Value {
-    let attachments = task.networks.iter().filter_map(|a| networks.attachment(a));
+names! {
+    TaskState as state {
+        New => "new", Pending => "pending", Assigned => "assigned", Accepted => "accepted",
+        Preparing => "preparing", Ready => "ready", Starting => "starting", Running => "running",
+        Complete => "complete", Shutdown => "shutdown", Failed => "failed", Rejected => "rejected",
+        Remove => "remove", Orphaned => "orphaned",
+    }
+}
+
+objects! {
+    /// A task, as returned by `inspect` and the task list.
+    pub struct Task {
+        #[serde(flatten)]
+        header: Header,
+        labels: StringMap,
+        spec: Option<TaskSpec>,
+        service_id: String as "ServiceID" [omitempty],
+        slot: u64 [omitempty],
+        node_id: String as "NodeID" [omitempty],
+        status: TaskStatus,
+        desired_state: Name<TaskState>,
+        networks_attachments: Vec<NetworkAttachment> [omitempty],
+        generic_resources: GenericResources [omitempty],
+        job_iteration: Option<Version> [omitempty],
+        volumes: Unsupported,
+    }
+
+    /// The observed state of a task.
+    pub struct TaskStatus {
+        timestamp: String,
+        state: Name<TaskState>,
+        message: String [omitempty],
+        err: String [omitempty],
+        container_status: Option<ContainerStatus> [omitempty],
+        port_status: PortStatus,
+    }
+
+    /// The container of a task.
+    pub struct ContainerStatus {
+        container_id: String as "ContainerID",
+        pid: i64 as "PID",
+        exit_code: i32,
+    }
+
+    /// The ports that a task publishes in host mode.
+    pub struct PortStatus {
+        ports: Vec<PortConfig> [omitempty],
+    }
+}
+
+/// Converts a task. `networks` supplies the networks that it is attached to.
+pub fn task(task: &api::Task, networks: &Networks) -> Task {
+    let is_job = task.job_iteration > 0;
     let spec = task.spec.as_deref().map(|spec| {
         let mut spec = spec.clone();
-        spec.omit_defaults(task.job_iteration > 0);
-        spec::task(&spec)
+        spec.omit_defaults(is_job);
+        TaskSpec::from_api(&spec)
     });
-    let job_iteration = (task.job_iteration > 0).then(|| json!({"Index": task.job_iteration}));
-    object_header(&task.id, task.meta.as_ref())
-        .set("Labels", json!({}))
-        .set("Spec", spec.unwrap_or_default())
-        .set_non_empty("ServiceID", task.service_id.as_str())
-        .set_non_empty("Slot", task.slot)
-        .set_non_empty("NodeID", task.node_id.as_str())
-        .set("Status", status(task.status.as_ref()))
-        .set("DesiredState", state(task.desired_state()))
-        .set_non_empty("NetworksAttachments", attachments.collect::<Vec<_>>())
-        .set_non_empty(
-            "GenericResources",
-            spec::generic_resources(&task.assigned_generic_resources),
-        )
-        .set_some("JobIteration", job_iteration)
-        .set("Volumes", Value::Null)
-        .build()
+    Task {
+        header: Header::new(&task.id, task.meta.as_ref()),
+        labels: StringMap::new(),
+        spec,
+        service_id: task.service_id.clone(),
+        slot: task.slot,
+        node_id: task.node_id.clone(),
+        status: status(task.status.clone().unwrap_or_default()),
+        desired_state: Name(task.desired_state()),
+        networks_attachments: task.networks.iter().filter_map(|a| networks.attachment(a)).collect(),
+        generic_resources: Mirror::from_api(&task.assigned_generic_resources),
+        job_iteration: is_job.then_some(Version { index: task.job_iteration }),
+        volumes: Unsupported,
+    }
 }
 
-fn status(status: Option<&TaskStatus>) -> Value {
-    let status = status.cloned().unwrap_or_default();
-    let container = status.container.as_ref().map(|container| {
-        json!({
-            "ContainerID": container.container_id,
-            "PID": container.pid,
-            "ExitCode": container.exit_code,
-        })
-    });
-    let ports = ObjectBuilder::default()
-        .set_non_empty("Ports", to_json_array(&status.host_ports, spec::port));
-    ObjectBuilder::default()
-        .set("Timestamp", rfc3339_or_zero(status.timestamp.as_ref()))
-        .set("State", state(status.state()))
-        .set_non_empty("Message", status.message.as_str())
-        .set_non_empty("Err", status.err.as_str())
-        .set_some("ContainerStatus", container)
-        .set("PortStatus", ports.build())
-        .build()
-}
-
-/// Returns the lowercase name of a task state.
-pub fn state(state: TaskState) -> &'static str {
-    match state {
-        TaskState::New => "new",
-        TaskState::Pending => "pending",
-        TaskState::Assigned => "assigned",
-        TaskState::Accepted => "accepted",
-        TaskState::Preparing => "preparing",
-        TaskState::Ready => "ready",
-        TaskState::Starting => "starting",
-        TaskState::Running => "running",
-        TaskState::Complete => "complete",
-        TaskState::Shutdown => "shutdown",
-        TaskState::Failed => "failed",
-        TaskState::Rejected => "rejected",
-        TaskState::Remove => "remove",
-        TaskState::Orphaned => "orphaned",
+fn status(status: api::TaskStatus) -> TaskStatus {
+    TaskStatus {
+        timestamp: rfc3339_or_zero(status.timestamp.as_ref()),
+        state: Name(status.state()),
+        message: status.message,
+        err: status.err,
+        container_status: status.container.map(|container| ContainerStatus {
+            container_id: container.container_id,
+            pid: container.pid,
+            exit_code: container.exit_code,
+        }),
+        port_status: PortStatus { ports: Mirror::from_api(&status.host_ports) },
     }
 }
 
 /// Parses a task state from its lowercase name.
 pub fn parse_state(name: &str) -> Option<TaskState> {
-    ALL_STATES.into_iter().find(|s| state(*s) == name)
+    TaskState::ALL.iter().copied().find(|state| state.name() == name)
 }
-
-const ALL_STATES: [TaskState; 14] = [
-    TaskState::New,
-    TaskState::Pending,
-    TaskState::Assigned,
-    TaskState::Accepted,
-    TaskState::Preparing,
-    TaskState::Ready,
-    TaskState::Starting,
-    TaskState::Running,
-    TaskState::Complete,
-    TaskState::Shutdown,
-    TaskState::Failed,
-    TaskState::Rejected,
-    TaskState::Remove,
-    TaskState::Orphaned,
-];
 
 #[cfg(test)]
 mod tests {
@@ -103,8 +111,8 @@ mod tests {
 
     #[test]
     fn state_names_round_trip() {
-        for expected in ALL_STATES {
-            assert_eq!(parse_state(state(expected)), Some(expected));
+        for expected in TaskState::ALL {
+            assert_eq!(parse_state(state(*expected)), Some(*expected));
         }
     }
 }

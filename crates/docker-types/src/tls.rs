@@ -1,10 +1,19 @@
 //! Docker's `TLSInfo`: the trusted root CAs and the certificate issuer of a cluster or node. During root CA rotation,
 //! Docker clients compare the two to report progress.
 
-use serde_json::Value;
 use swarm_api::{NodeTlsInfo, RootCa};
 
-use crate::{ObjectBuilder, base64};
+use crate::wire::objects;
+use crate::wire::value::Base64;
+
+objects! {
+    /// The trusted root CAs and the issuer of a cluster or node.
+    pub struct TlsInfo {
+        trust_root: String [omitempty],
+        cert_issuer_subject: Base64 [omitempty],
+        cert_issuer_public_key: Base64 [omitempty],
+    }
+}
 
 /// Root CAs of a cluster: the current root and, during a rotation, the next one.
 #[derive(Debug, Default)]
@@ -14,8 +23,8 @@ pub struct RootCas(Vec<RootCert>);
 struct RootCert {
     digest: String,
     certificate_pem: String,
-    subject: String,
-    public_key: String,
+    subject: Base64,
+    public_key: Base64,
 }
 
 impl RootCas {
@@ -30,13 +39,13 @@ impl RootCas {
 
     /// Returns the cluster's `TLSInfo`. The newest root issues certificates, while the current root remains trusted
     /// until all nodes have rotated.
-    pub(crate) fn cluster_tls_info(&self) -> Value {
+    pub(crate) fn cluster_tls_info(&self) -> TlsInfo {
         let trusted_pem = self.0.first().map_or("", |root| &root.certificate_pem);
         tls_info(trusted_pem, self.0.last())
     }
 
     /// Returns a node's `TLSInfo`. Nodes identify roots by digest.
-    pub(crate) fn node_tls_info(&self, tls: &NodeTlsInfo) -> Value {
+    pub(crate) fn node_tls_info(&self, tls: &NodeTlsInfo) -> TlsInfo {
         let find = |digest: &String| self.0.iter().find(|root| root.digest == *digest);
         let trusted = tls.trust_roots.iter().filter_map(find);
         let trusted: String = trusted.map(|root| root.certificate_pem.as_str()).collect();
@@ -51,18 +60,18 @@ impl RootCert {
         Some(Self {
             digest: digest.to_owned(),
             certificate_pem: certificate.to_owned(),
-            subject: base64(parsed.subject().as_raw()),
-            public_key: base64(parsed.public_key().raw),
+            subject: Base64(parsed.subject().as_raw().to_vec()),
+            public_key: Base64(parsed.public_key().raw.to_vec()),
         })
     }
 }
 
-fn tls_info(trusted_pem: &str, issuer: Option<&RootCert>) -> Value {
-    ObjectBuilder::default()
-        .set_non_empty("TrustRoot", trusted_pem)
-        .set_non_empty("CertIssuerSubject", issuer.map(|root| root.subject.as_str()))
-        .set_non_empty("CertIssuerPublicKey", issuer.map(|root| root.public_key.as_str()))
-        .build()
+fn tls_info(trusted_pem: &str, issuer: Option<&RootCert>) -> TlsInfo {
+    TlsInfo {
+        trust_root: trusted_pem.to_owned(),
+        cert_issuer_subject: issuer.map(|root| root.subject.clone()).unwrap_or_default(),
+        cert_issuer_public_key: issuer.map(|root| root.public_key.clone()).unwrap_or_default(),
+    }
 }
 
 #[cfg(test)]
@@ -101,17 +110,17 @@ mod tests {
         let during = RootCas::new(Some(&rotating));
         let (stale, updated) = (node(&["old"], "old"), node(&["new"], "new"));
         let cluster_info = during.cluster_tls_info();
-        assert_eq!(cluster_info["TrustRoot"], OLD_ROOT_PEM);
+        assert_eq!(cluster_info.trust_root, OLD_ROOT_PEM);
         assert_eq!(
-            cluster_info["CertIssuerPublicKey"],
-            during.node_tls_info(&updated)["CertIssuerPublicKey"]
+            cluster_info.cert_issuer_public_key,
+            during.node_tls_info(&updated).cert_issuer_public_key
         );
         assert_ne!(
-            cluster_info["CertIssuerSubject"],
-            during.node_tls_info(&stale)["CertIssuerSubject"]
+            cluster_info.cert_issuer_subject,
+            during.node_tls_info(&stale).cert_issuer_subject
         );
         assert_eq!(
-            during.node_tls_info(&node(&["old", "new"], ""))["TrustRoot"],
+            during.node_tls_info(&node(&["old", "new"], "")).trust_root,
             format!("{OLD_ROOT_PEM}{NEW_ROOT_PEM}")
         );
         let after = RootCas::new(Some(&rotated));

@@ -9,9 +9,9 @@ use swarm_api::{
     UsageSample, UsageSeries, time,
 };
 use swarm_client::{CallError, Client, call};
-use swarm_docker_types::attachment::Networks;
 use swarm_docker_types::display::without_digest;
 use swarm_docker_types::history::versions as service_versions;
+use swarm_docker_types::wire::Mirror;
 
 use crate::cache::{ClusterCache, is_unsupported_or_denied};
 use crate::cluster::ClusterState;
@@ -94,16 +94,11 @@ pub async fn versions(client: &Client, name: String) -> Result<Markup, CallError
 
 /// Renders the service spec in the format of `service inspect`. The spec is requested as the user, so the managers
 /// redact it for the user's role.
-pub async fn settings(
-    client: &Client,
-    cache: &ClusterCache,
-    name: String,
-) -> Result<Markup, CallError> {
+pub async fn settings(client: &Client, name: String) -> Result<Markup, CallError> {
     let request = GetServiceRequest { service: name };
     let service = call!(client, get_service, request)?.service.unwrap_or_default();
-    let networks: Vec<_> = cache.read().networks.values().cloned().collect();
-    let inspect = swarm_docker_types::service::service(&service, &Networks::new(&networks));
-    let spec = serde_json::to_string_pretty(&inspect["Spec"]).unwrap_or_default();
+    let spec = service.spec.as_ref().map(swarm_docker_types::spec::ServiceSpec::from_api);
+    let spec = serde_json::to_string_pretty(&spec).unwrap_or_default();
     Ok(html! { pre tabindex="0" aria-label="Settings" { (spec) } })
 }
 

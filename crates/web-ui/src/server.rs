@@ -393,13 +393,10 @@ async fn panel_revisions(
 }
 
 async fn panel_settings(
-    State(server): State<Server>,
     Extension(user): Extension<User>,
     Path(name): Path<String>,
 ) -> Result<Html<String>, HttpError> {
-    Ok(fragment_response(
-        panel::settings(&user.connection.client(), server.0.live_views.cache(), name).await?,
-    ))
+    Ok(fragment_response(panel::settings(&user.connection.client(), name).await?))
 }
 
 async fn serve_asset(Path(name): Path<String>) -> Result<Response, HttpError> {

@@ -5,7 +5,9 @@ use axum::http::{HeaderMap, HeaderValue};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE;
 use libfuzzer_sys::fuzz_target;
-use swarm_docker_types::spec;
+use serde_json::json;
+use swarm_docker_types::spec::ServiceSpec;
+use swarm_docker_types::wire::Mirror;
 
 /// Includes only these modules, because the full API crate has many dependencies.
 #[path = "../../../crates/docker-api/src"]
@@ -16,22 +18,21 @@ mod api {
     pub mod fields;
     pub mod query;
     pub mod registry_auth;
-    pub mod service_spec;
 }
 
 // The included modules refer to each other by these paths.
-use api::{container_spec, error, fields, query, registry_auth, service_spec};
+use api::{container_spec, error, fields, query, registry_auth};
 use fields::Fields;
 use query::Filters;
 
 fuzz_target!(|body: &[u8]| {
     let parse_body = || Fields::parse(body);
-    if let Ok(parsed) = parse_body().and_then(service_spec::parse) {
+    if let Ok(parsed) = parse_body().and_then(Fields::convert::<ServiceSpec>) {
         // Clients send inspected specs back in updates, so specs must round-trip.
-        let json = spec::service(&parsed).to_string();
-        let reparsed = Fields::parse(json.as_bytes()).and_then(service_spec::parse);
+        let json = json!(ServiceSpec::from_api(&parsed)).to_string();
+        let reparsed = Fields::parse(json.as_bytes()).and_then(Fields::convert::<ServiceSpec>);
         let reparsed = reparsed.expect("serialized spec should parse");
-        assert_eq!(spec::service(&reparsed).to_string(), json);
+        assert_eq!(json!(ServiceSpec::from_api(&reparsed)).to_string(), json);
     }
     let _ = parse_body().and_then(|body| container_spec::parse("name", body));
     let text = std::str::from_utf8(body).unwrap_or_default();

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 use swarm_api::mount::Type;
+use swarm_docker_types::spec;
 use swarm_engine::{ContainerSpec, Mount, MountKind, Propagation};
 
 use crate::error::{Error, Result};
 use crate::fields::Fields;
-use crate::service_spec::mount;
 
 /// Parses all mounts into `spec`. Returns the `VolumesFrom` containers, each with a read-only flag.
 pub(super) fn parse(
@@ -131,7 +131,7 @@ fn parse_propagation(name: &str) -> Option<Propagation> {
 }
 
 fn parse_mount(fields: Fields) -> Result<Mount> {
-    let mount = mount::parse(fields)?;
+    let mount = fields.convert::<spec::mount::Mount>()?;
     if !mount.target.starts_with('/') {
         let message = "invalid mount config: mount path must be absolute";
         return Err(Error::invalid(message));

@@ -3,13 +3,13 @@
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Json;
-use serde_json::{Value, json};
 use swarm_api::{
-    ConfigSpec, CreateConfigRequest, GetConfigRequest, ListConfigsRequest, RemoveConfigRequest,
+    CreateConfigRequest, GetConfigRequest, ListConfigsRequest, RemoveConfigRequest,
     UpdateConfigRequest,
 };
 use swarm_client::call;
-use swarm_docker_types::config::config as to_json;
+use swarm_docker_types::config::{Config, ConfigSpec, config as to_json};
+use swarm_docker_types::header::Created;
 
 use crate::api::Api;
 use crate::error::Result;
@@ -18,7 +18,7 @@ use crate::query::Query;
 use crate::route::Path;
 
 /// `GET /configs`
-pub async fn list(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
+pub async fn list(State(api): State<Api>, query: Query) -> Result<Json<Vec<Config>>> {
     let filters = query.filters(&["id", "label", "name", "names"])?;
     let list_filters = swarm_api::Filters {
         names: filters.values("names").to_vec(),
@@ -28,23 +28,15 @@ pub async fn list(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
     Ok(Json(response.configs.iter().map(to_json).collect()))
 }
 
-fn parse_spec(mut body: Fields) -> Result<ConfigSpec> {
-    Ok(ConfigSpec {
-        annotations: Some(body.annotations()?),
-        data: body.base64_bytes("Data")?,
-        template_driver: body.template_driver()?,
-    })
-}
-
 /// `POST /configs/create`
-pub async fn create(State(api): State<Api>, body: Fields) -> Result<(StatusCode, Json<Value>)> {
-    let request = CreateConfigRequest { spec: Some(parse_spec(body)?) };
+pub async fn create(State(api): State<Api>, body: Fields) -> Result<(StatusCode, Json<Created>)> {
+    let request = CreateConfigRequest { spec: Some(body.convert::<ConfigSpec>()?) };
     let config = call!(api, create_config, request)?.config.unwrap_or_default();
-    Ok((StatusCode::CREATED, Json(json!({ "ID": config.id }))))
+    Ok((StatusCode::CREATED, Json(Created { id: config.id })))
 }
 
 /// `GET /configs/{id}`
-pub async fn inspect(State(api): State<Api>, Path(config): Path<String>) -> Result<Json<Value>> {
+pub async fn inspect(State(api): State<Api>, Path(config): Path<String>) -> Result<Json<Config>> {
     let response = call!(api, get_config, GetConfigRequest { config })?;
     Ok(Json(to_json(&response.config.unwrap_or_default())))
 }
@@ -57,7 +49,8 @@ pub async fn update(
     body: Fields,
 ) -> Result<()> {
     let version = Some(query.object_version("config")?);
-    let request = UpdateConfigRequest { config_id, version, spec: Some(parse_spec(body)?) };
+    let request =
+        UpdateConfigRequest { config_id, version, spec: Some(body.convert::<ConfigSpec>()?) };
     call!(api, update_config, request)?;
     Ok(())
 }

@@ -3,14 +3,13 @@
 use axum::extract::State;
 use axum::response::Json;
 use futures::future::try_join;
-use serde_json::Value;
 use swarm_api::object::Stored;
 use swarm_api::{
-    Filters as ListFilters, GetClusterRequest, GetNodeRequest, ListNodesRequest, Node,
-    NodeAvailability, NodeRole, NodeSpec, RemoveNodeRequest, UpdateNodeRequest,
+    Filters as ListFilters, GetClusterRequest, GetNodeRequest, ListNodesRequest, Node, NodeRole,
+    RemoveNodeRequest, UpdateNodeRequest,
 };
 use swarm_client::call;
-use swarm_docker_types::node::node_with_roots;
+use swarm_docker_types::node::{self as json, NodeSpec, node_with_roots};
 use swarm_docker_types::tls::RootCas;
 
 use crate::api::Api;
@@ -19,13 +18,6 @@ use crate::fields::Fields;
 use crate::query::{Filters, Query};
 use crate::route::Path;
 
-const ROLES: &[(&str, NodeRole)] = &[("worker", NodeRole::Worker), ("manager", NodeRole::Manager)];
-const AVAILABILITIES: &[(&str, NodeAvailability)] = &[
-    ("active", NodeAvailability::Active),
-    ("pause", NodeAvailability::Pause),
-    ("drain", NodeAvailability::Drain),
-];
-
 /// Fetches the cluster's root CAs. Clients compare them with each node's trust root.
 async fn fetch_root_cas(api: &Api) -> Result<RootCas> {
     let cluster = call!(api, get_cluster, GetClusterRequest {})?.cluster.unwrap_or_default();
@@ -33,7 +25,7 @@ async fn fetch_root_cas(api: &Api) -> Result<RootCas> {
 }
 
 /// `GET /nodes`
-pub async fn list(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
+pub async fn list(State(api): State<Api>, query: Query) -> Result<Json<Vec<json::Node>>> {
     let filters = query.filters(&["id", "label", "membership", "name", "node.label", "role"])?;
     let request = list_request(&filters)?;
     let (response, roots) =
@@ -44,8 +36,10 @@ pub async fn list(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
 
 fn list_request(filters: &Filters) -> Result<ListNodesRequest> {
     let parse_role = |name: &String| {
-        let entry = ROLES.iter().find(|(value, _)| value == name);
-        entry.map(|(_, role)| i32::from(*role)).ok_or_else(|| {
+        let entry = [NodeRole::Worker, NodeRole::Manager]
+            .into_iter()
+            .find(|role| json::role(*role) == name);
+        entry.map(i32::from).ok_or_else(|| {
             Error::invalid(format!("invalid role filter '{name}': expected worker or manager"))
         })
     };
@@ -64,25 +58,11 @@ fn matches_filters(node: &Node, filters: &Filters) -> bool {
 }
 
 /// `GET /nodes/{id}`
-pub async fn inspect(State(api): State<Api>, Path(node): Path<String>) -> Result<Json<Value>> {
+pub async fn inspect(State(api): State<Api>, Path(node): Path<String>) -> Result<Json<json::Node>> {
     let request = GetNodeRequest { node };
     let (response, roots) =
         try_join(async { call!(api, get_node, request) }, fetch_root_cas(&api)).await?;
     Ok(Json(node_with_roots(&response.node.unwrap_or_default(), &roots)))
-}
-
-fn parse_spec(mut body: Fields) -> Result<NodeSpec> {
-    // Require both keys: their defaults would demote a manager or reactivate a drained node.
-    for key in ["Role", "Availability"] {
-        if !body.has(key) {
-            return Err(Error::invalid(format!("invalid node spec: {key} is required")));
-        }
-    }
-    Ok(NodeSpec {
-        desired_role: body.one_of("Role", ROLES)?.into(),
-        availability: body.one_of("Availability", AVAILABILITIES)?.into(),
-        annotations: Some(body.annotations()?),
-    })
 }
 
 /// `POST /nodes/{id}/update`
@@ -93,7 +73,8 @@ pub async fn update(
     body: Fields,
 ) -> Result<()> {
     let version = Some(query.object_version("node")?);
-    call!(api, update_node, UpdateNodeRequest { node_id, version, spec: Some(parse_spec(body)?) })?;
+    let spec = Some(body.convert::<NodeSpec>()?);
+    call!(api, update_node, UpdateNodeRequest { node_id, version, spec })?;
     Ok(())
 }
 
@@ -106,7 +87,7 @@ pub async fn remove(State(api): State<Api>, Path(node): Path<String>, query: Que
 #[cfg(test)]
 mod tests {
     use serde_json::json;
-    use swarm_api::{Annotations, EngineDescription, NodeDescription};
+    use swarm_api::{Annotations, EngineDescription, NodeDescription, NodeSpec};
 
     use super::*;
 
@@ -132,16 +113,5 @@ mod tests {
             let filters = query.filters(&["label", "membership", "node.label"]).unwrap();
             assert_eq!(matches_filters(&node, &filters), expected, "{text}");
         }
-    }
-
-    #[test]
-    fn rejects_spec_without_role() {
-        let parse = |json: &str| parse_spec(Fields::parse(json.as_bytes()).unwrap());
-        let spec =
-            parse(r#"{"Role":"manager","Availability":"drain","Labels":{"a":"b"}}"#).unwrap();
-        assert_eq!(spec.desired_role(), NodeRole::Manager);
-        assert_eq!(spec.availability(), NodeAvailability::Drain);
-        assert!(parse(r#"{"Availability":"active"}"#).unwrap_err().message.contains("Role"));
-        assert!(parse(r#"{"Role":"king","Availability":"active"}"#).is_err());
     }
 }

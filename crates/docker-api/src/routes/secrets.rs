@@ -3,13 +3,13 @@
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Json;
-use serde_json::{Value, json};
 use swarm_api::{
-    CreateSecretRequest, GetSecretRequest, ListSecretsRequest, RemoveSecretRequest, SecretSpec,
+    CreateSecretRequest, GetSecretRequest, ListSecretsRequest, RemoveSecretRequest,
     UpdateSecretRequest,
 };
 use swarm_client::call;
-use swarm_docker_types::secret::secret as to_json;
+use swarm_docker_types::header::Created;
+use swarm_docker_types::secret::{Secret, SecretSpec, secret as to_json};
 
 use crate::api::Api;
 use crate::error::Result;
@@ -18,7 +18,7 @@ use crate::query::Query;
 use crate::route::Path;
 
 /// `GET /secrets`
-pub async fn list(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
+pub async fn list(State(api): State<Api>, query: Query) -> Result<Json<Vec<Secret>>> {
     let filters = query.filters(&["id", "label", "name", "names"])?;
     let list_filters = swarm_api::Filters {
         names: filters.values("names").to_vec(),
@@ -28,25 +28,15 @@ pub async fn list(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
     Ok(Json(response.secrets.iter().map(to_json).collect()))
 }
 
-fn parse_spec(mut body: Fields) -> Result<SecretSpec> {
-    // External secret drivers are not supported.
-    body.reject_if_set("Driver")?;
-    Ok(SecretSpec {
-        annotations: Some(body.annotations()?),
-        data: body.base64_bytes("Data")?,
-        template_driver: body.template_driver()?,
-    })
-}
-
 /// `POST /secrets/create`
-pub async fn create(State(api): State<Api>, body: Fields) -> Result<(StatusCode, Json<Value>)> {
-    let request = CreateSecretRequest { spec: Some(parse_spec(body)?) };
+pub async fn create(State(api): State<Api>, body: Fields) -> Result<(StatusCode, Json<Created>)> {
+    let request = CreateSecretRequest { spec: Some(body.convert::<SecretSpec>()?) };
     let secret = call!(api, create_secret, request)?.secret.unwrap_or_default();
-    Ok((StatusCode::CREATED, Json(json!({ "ID": secret.id }))))
+    Ok((StatusCode::CREATED, Json(Created { id: secret.id })))
 }
 
 /// `GET /secrets/{id}`
-pub async fn inspect(State(api): State<Api>, Path(secret): Path<String>) -> Result<Json<Value>> {
+pub async fn inspect(State(api): State<Api>, Path(secret): Path<String>) -> Result<Json<Secret>> {
     let response = call!(api, get_secret, GetSecretRequest { secret })?;
     Ok(Json(to_json(&response.secret.unwrap_or_default())))
 }
@@ -59,7 +49,8 @@ pub async fn update(
     body: Fields,
 ) -> Result<()> {
     let version = Some(query.object_version("secret")?);
-    let request = UpdateSecretRequest { secret_id, version, spec: Some(parse_spec(body)?) };
+    let request =
+        UpdateSecretRequest { secret_id, version, spec: Some(body.convert::<SecretSpec>()?) };
     call!(api, update_secret, request)?;
     Ok(())
 }

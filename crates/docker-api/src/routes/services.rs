@@ -8,7 +8,6 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Json, Response};
 use futures::future::try_join;
-use serde_json::{Value, json};
 use swarm_api::volume_credentials::redact_service;
 use swarm_api::{
     CreateServiceRequest, Filters, GetServiceRequest, ListNetworksRequest, ListServicesRequest,
@@ -16,7 +15,9 @@ use swarm_api::{
 };
 use swarm_client::call;
 use swarm_docker_types::attachment::Networks;
-use swarm_docker_types::service::{service as to_json, status};
+use swarm_docker_types::service::{self as json, ServiceResponse, service as to_json, status};
+use swarm_docker_types::spec;
+use swarm_docker_types::wire::Mirror;
 
 use crate::api::Api;
 use crate::error::{Error, Result};
@@ -24,9 +25,9 @@ use crate::fields::Fields;
 use crate::list;
 use crate::logs::{self, LogQuery};
 use crate::query::Query;
+use crate::registry_auth;
 use crate::route::Path;
 use crate::version::Version;
-use crate::{registry_auth, service_spec};
 
 /// Maximum number of services to request by ID. If more have changed, all services are requested, because the managers
 /// scan every service for each ID.
@@ -43,7 +44,7 @@ pub async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
     let filters = query.filters(&["id", "label", "mode", "name", "runtime"])?;
     let runtimes = filters.values("runtime");
     if !runtimes.is_empty() && !runtimes.iter().any(|runtime| runtime == "container") {
-        return Ok(Json(json!([])).into_response());
+        return Ok(Json([(); 0]).into_response());
     }
     let request = ListServicesRequest {
         filters: Some(filters.to_object_filters()),
@@ -91,7 +92,9 @@ async fn fetch_and_cache(
     let networks = fetch_networks(api).await?;
     let serialize = |mut service: Service| {
         omit_spec_defaults(&mut service);
-        let json: Arc<str> = to_json(&service, &networks).to_string().into();
+        let mut buffer = Vec::new();
+        list::write_json(&mut buffer, &to_json(&service, &networks));
+        let json: Arc<str> = String::from_utf8_lossy(&buffer).into();
         api.service_cache().insert(&service, &json);
         (service.id, json)
     };
@@ -131,7 +134,7 @@ pub async fn inspect(
     State(api): State<Api>,
     Path(id): Path<String>,
     query: Query,
-) -> Result<Json<Value>> {
+) -> Result<Json<json::Service>> {
     let (mut service, networks) = try_join(find(&api, &id), fetch_networks(&api)).await?;
     if !query.flag("insertDefaults") {
         omit_spec_defaults(&mut service);
@@ -146,20 +149,15 @@ fn image(spec: &ServiceSpec) -> &str {
 
 /// `POST /services/create`
 pub async fn create(State(api): State<Api>, headers: HeaderMap, body: Fields) -> Result<Response> {
-    let spec = service_spec::parse(body)?;
+    let spec = body.convert::<spec::ServiceSpec>()?;
     let request = CreateServiceRequest {
         registry_auth: registry_auth::for_image(&headers, image(&spec))?,
         spec: Some(spec),
     };
     let response = call!(api, create_service, request)?;
     let id = response.service.unwrap_or_default().id;
-    let body = json!({"ID": id, "Warnings": none_if_empty(response.warnings)});
+    let body = ServiceResponse::new(id, response.warnings);
     Ok((StatusCode::CREATED, Json(body)).into_response())
-}
-
-/// Returns `None` for an empty list, because Go encodes a nil slice as `null`.
-fn none_if_empty(warnings: Vec<String>) -> Option<Vec<String>> {
-    Some(warnings).filter(|warnings| !warnings.is_empty())
 }
 
 /// `POST /services/{id}/update`
@@ -169,7 +167,7 @@ pub async fn update(
     query: Query,
     headers: HeaderMap,
     body: Fields,
-) -> Result<Json<Value>> {
+) -> Result<Json<ServiceResponse>> {
     let version = Some(query.object_version("service")?);
     // Credentials are stored per service, not per spec version, so `spec` and `previous-spec` have the same effect.
     let auth_source = query.get("registryAuthFrom");
@@ -196,13 +194,14 @@ pub async fn update(
         ..UpdateServiceRequest::default()
     };
     if !rollback {
-        let mut spec = service_spec::parse(body)?;
-        service_spec::preserve_extensions(&mut spec, &stored.spec.unwrap_or_default());
+        let mut spec: spec::ServiceSpec = body.decode()?;
+        spec.inherit_extensions(Mirror::from_api(&stored.spec.unwrap_or_default()));
+        let spec = spec.into_api()?;
         request.registry_auth = registry_auth::for_image(&headers, image(&spec))?;
         request.spec = Some(spec);
     }
     let response = call!(api, update_service, request)?;
-    Ok(Json(json!({"Warnings": none_if_empty(response.warnings)})))
+    Ok(Json(ServiceResponse::new(String::new(), response.warnings)))
 }
 
 /// `DELETE /services/{id}`

@@ -1,34 +1,26 @@
 //! `/swarm`: cluster membership of this node (init, join, leave) and cluster settings.
 
-mod settings;
-
 use std::time::Duration;
 
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Json;
-use serde_json::{Value, json};
 use swarm_api::{
-    Cluster, GetClusterRequest, GetNodeRequest, GetUnlockKeyRequest, InfoRequest, InitRequest,
-    JoinRequest, LeaveRequest, LocalState, NodeAvailability, RotateRootCaRequest, UnlockRequest,
-    UpdateClusterRequest,
+    Cluster, GetClusterRequest, GetNodeRequest, GetUnlockKeyRequest, InfoRequest, LeaveRequest,
+    LocalState, RotateRootCaRequest, UnlockRequest, UpdateClusterRequest,
 };
 use swarm_client::call;
-use swarm_docker_types::cluster::swarm as to_json;
+use swarm_docker_types::cluster::spec::ClusterSpec;
+use swarm_docker_types::cluster::{InitRequest, JoinRequest, Swarm, UnlockKey, swarm as to_json};
+use swarm_docker_types::wire::Mirror;
+use swarm_docker_types::wire::value::Sensitive;
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
-use self::settings::SettingsUpdate;
 use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::fields::Fields;
 use crate::query::Query;
-
-const AVAILABILITIES: &[(&str, NodeAvailability)] = &[
-    ("active", NodeAvailability::Active),
-    ("pause", NodeAvailability::Pause),
-    ("drain", NodeAvailability::Drain),
-];
 
 /// Maximum wait for the node to become ready. Registration usually takes under a second, and clients should not block
 /// longer on a busy machine.
@@ -45,7 +37,7 @@ async fn fetch_cluster(api: &Api) -> Result<Cluster> {
 }
 
 /// `GET /swarm`
-pub async fn inspect(State(api): State<Api>) -> Result<Json<Value>> {
+pub async fn inspect(State(api): State<Api>) -> Result<Json<Swarm>> {
     Ok(Json(to_json(&fetch_cluster(&api).await?)))
 }
 
@@ -68,21 +60,14 @@ fn to_api_error(status: Status) -> Error {
 }
 
 /// `POST /swarm/init`
-pub async fn init(State(api): State<Api>, mut body: Fields) -> Result<Json<Value>> {
-    let mut changes = SettingsUpdate::parse(body.object("Spec")?)?;
-    if body.flag("AutoLockManagers")? {
-        changes.enable_autolock();
+pub async fn init(State(api): State<Api>, body: Fields) -> Result<Json<String>> {
+    let mut request: InitRequest = body.decode()?;
+    let mut changes = std::mem::take(&mut request.spec);
+    changes.validate()?;
+    if request.auto_lock_managers {
+        changes.encryption_config.auto_lock_managers = Some(true);
     }
-    let request = InitRequest {
-        listen_addr: body.string("ListenAddr")?,
-        advertise_addr: body.string("AdvertiseAddr")?,
-        data_path_addr: body.string("DataPathAddr")?,
-        data_path_port: body.number("DataPathPort")?.unwrap_or_default(),
-        default_addr_pool: body.strings("DefaultAddrPool")?,
-        subnet_size: body.number("SubnetSize")?.unwrap_or_default(),
-        availability: body.one_of("Availability", AVAILABILITIES)?.into(),
-        force_new_cluster: body.flag("ForceNewCluster")?,
-    };
+    let request = request.into_api()?;
     if !request.force_new_cluster && local_state(&api).await? != LocalState::Inactive {
         return Err(unavailable(ALREADY_IN_SWARM_MESSAGE));
     }
@@ -90,7 +75,7 @@ pub async fn init(State(api): State<Api>, mut body: Fields) -> Result<Json<Value
     let response = api.client().node().init(request).await.map_err(to_api_error)?.into_inner();
     // This call waits until the new manager is serving requests.
     let cluster = fetch_cluster(&api).await?;
-    if let Err(error) = apply_initial_settings(&api, cluster, &changes).await {
+    if let Err(error) = apply_initial_settings(&api, cluster, changes).await {
         if is_new_swarm {
             // Undo the initialization, so that a failed request does not leave a swarm behind.
             let result = api.client().node().leave(LeaveRequest { force: true }).await;
@@ -99,7 +84,7 @@ pub async fn init(State(api): State<Api>, mut body: Fields) -> Result<Json<Value
         return Err(error);
     }
     wait_until_ready(&api, &response.node_id).await?;
-    Ok(Json(response.node_id.into()))
+    Ok(Json(response.node_id))
 }
 
 /// Waits for the first node to become ready, as Docker does. A timeout is not an error, because the swarm already exists.
@@ -116,19 +101,15 @@ async fn wait_until_ready(api: &Api, node: &str) -> Result<()> {
 }
 
 /// Applies the requested settings to a new cluster.
-async fn apply_initial_settings(
-    api: &Api,
-    cluster: Cluster,
-    changes: &SettingsUpdate,
-) -> Result<()> {
-    if changes.signing_ca.is_set() {
+async fn apply_initial_settings(api: &Api, cluster: Cluster, changes: ClusterSpec) -> Result<()> {
+    if changes.has_signing_ca() {
         return Err(Error::unsupported(
             "initializing a swarm with a custom root CA (SigningCACert)",
         ));
     }
     let current = cluster.spec.unwrap_or_default();
     let mut spec = current.clone();
-    changes.apply(&mut spec);
+    changes.apply(&mut spec)?;
     if spec == current {
         return Ok(());
     }
@@ -139,15 +120,8 @@ async fn apply_initial_settings(
 }
 
 /// `POST /swarm/join`
-pub async fn join(State(api): State<Api>, mut body: Fields) -> Result<()> {
-    let request = JoinRequest {
-        listen_addr: body.string("ListenAddr")?,
-        advertise_addr: body.string("AdvertiseAddr")?,
-        data_path_addr: body.string("DataPathAddr")?,
-        remote_addrs: body.strings("RemoteAddrs")?,
-        token: body.string("JoinToken")?,
-        availability: body.one_of("Availability", AVAILABILITIES)?.into(),
-    };
+pub async fn join(State(api): State<Api>, body: Fields) -> Result<()> {
+    let request = body.convert::<JoinRequest>()?;
     if local_state(&api).await? != LocalState::Inactive {
         return Err(unavailable(ALREADY_IN_SWARM_MESSAGE));
     }
@@ -168,18 +142,19 @@ pub async fn leave(State(api): State<Api>, query: Query) -> Result<()> {
 /// `POST /swarm/update`
 pub async fn update(State(api): State<Api>, query: Query, body: Fields) -> Result<()> {
     let mut version = query.object_version("swarm")?;
-    let changes = SettingsUpdate::parse(body)?;
+    let changes: ClusterSpec = body.decode()?;
+    changes.validate()?;
     let mut spec = fetch_cluster(&api).await?.spec.unwrap_or_default();
     if changes.requests_ca_rotation(&spec) {
         let request = RotateRootCaRequest {
             version: Some(version),
-            certificate_pem: changes.signing_ca.certificate_pem.clone(),
-            key_pem: changes.signing_ca.key_pem.clone(),
+            certificate_pem: changes.ca_config.signing_cert.clone(),
+            key_pem: changes.ca_config.signing_key.0.clone(),
         };
         let rotated = call!(api, rotate_root_ca, request)?.cluster.unwrap_or_default();
         version = rotated.meta.and_then(|meta| meta.version).unwrap_or(version);
     }
-    changes.apply(&mut spec);
+    changes.apply(&mut spec)?;
     let request = UpdateClusterRequest {
         version: Some(version),
         spec: Some(spec),
@@ -193,14 +168,14 @@ pub async fn update(State(api): State<Api>, query: Query, body: Fields) -> Resul
 }
 
 /// `GET /swarm/unlockkey`
-pub async fn get_unlock_key(State(api): State<Api>) -> Result<Json<Value>> {
+pub async fn get_unlock_key(State(api): State<Api>) -> Result<Json<UnlockKey>> {
     let key = call!(api, get_unlock_key, GetUnlockKeyRequest {})?.unlock_key;
-    Ok(Json(json!({ "UnlockKey": key })))
+    Ok(Json(UnlockKey { unlock_key: Sensitive(key) }))
 }
 
 /// `POST /swarm/unlock`
-pub async fn unlock(State(api): State<Api>, mut body: Fields) -> Result<()> {
-    let key = body.string("UnlockKey")?;
+pub async fn unlock(State(api): State<Api>, body: Fields) -> Result<()> {
+    let key = body.decode::<UnlockKey>()?.unlock_key.0;
     match local_state(&api).await? {
         LocalState::Locked => {}
         LocalState::Inactive => return Err(unavailable(NOT_IN_SWARM_MESSAGE)),

@@ -4,11 +4,10 @@ use axum::Extension;
 use axum::extract::State;
 use axum::response::{IntoResponse, Json, Response};
 use futures::future::try_join;
-use serde_json::{Value, json};
 use swarm_api::volume_credentials::redact_task;
 use swarm_api::{GetTaskRequest, ListTasksRequest, LogSelector, Task};
 use swarm_client::call;
-use swarm_docker_types::task::{parse_state, task as to_json};
+use swarm_docker_types::task::{self as json, parse_state, task as to_json};
 
 use crate::api::Api;
 use crate::error::{Error, Result};
@@ -27,7 +26,7 @@ pub async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
     let filters = query.filters(FILTERS)?;
     let runtimes = filters.values("runtime");
     if !runtimes.is_empty() && !runtimes.iter().any(|runtime| runtime == "container") {
-        return Ok(Json(json!([])).into_response());
+        return Ok(Json([(); 0]).into_response());
     }
     let request = list_request(&filters)?;
     let tasks = async { call!(api, list_tasks, request) };
@@ -67,7 +66,7 @@ async fn find(api: &Api, reference: &str) -> Result<Task> {
 }
 
 /// `GET /tasks/{id}`
-pub async fn inspect(State(api): State<Api>, Path(id): Path<String>) -> Result<Json<Value>> {
+pub async fn inspect(State(api): State<Api>, Path(id): Path<String>) -> Result<Json<json::Task>> {
     let (task, networks) = try_join(find(&api, &id), fetch_networks(&api)).await?;
     Ok(Json(to_json(&task, &networks)))
 }

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use serde_json::Value;
 
 use super::network_settings::PortBinding;
+use crate::spec::mount::Mount;
 
 /// `HostConfig` of a create request or an inspect response. As in Docker, zero values select the defaults.
 #[derive(Debug, Clone, Default, Serialize)]
@@ -41,7 +41,7 @@ pub struct HostConfig {
     pub masked_paths: Option<Vec<String>>,
     /// Mounts in the format of a service spec.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub mounts: Vec<Value>,
+    pub mounts: Vec<Mount>,
     pub network_mode: String,
     pub oom_score_adj: i64,
     pub pid_mode: String,

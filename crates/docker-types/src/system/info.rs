@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+
+use crate::cluster::ClusterInfo;
+use crate::spec::task::GenericResources;
 
 /// Information about a host, its engine and its cluster membership.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -36,7 +38,7 @@ pub struct Info {
     pub cpus: i64,
     pub mem_total: i64,
     /// Generic resources in the format of a node description.
-    pub generic_resources: Value,
+    pub generic_resources: Option<GenericResources>,
     pub docker_root_dir: String,
     pub labels: Vec<String>,
     pub driver: String,
@@ -141,7 +143,7 @@ pub struct SwarmInfo {
     pub managers: Option<usize>,
     /// Cluster object without its join tokens.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub cluster: Option<Value>,
+    pub cluster: Option<ClusterInfo>,
 }
 
 /// Address of a manager.

@@ -5,17 +5,15 @@ use std::time::{Duration, SystemTime};
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Json;
-use serde_json::Value;
 use swarm_api::time::timestamp;
-use swarm_api::{
-    GetClusterRequest, InfoResponse, ListNodesRequest, NodeDescription, NodeRole, Resources,
-};
+use swarm_api::{GetClusterRequest, InfoResponse, ListNodesRequest, NodeDescription, NodeRole};
 use swarm_client::call;
+use swarm_docker_types::non_empty;
 use swarm_docker_types::system::info::{
     IndexConfig, Info, Peer, Plugins, RegistryConfig, Runtime, SwarmInfo,
 };
 use swarm_docker_types::time::rfc3339;
-use swarm_docker_types::{non_empty, spec};
+use swarm_docker_types::wire::Mirror;
 use swarm_engine::{Phase, cgroup};
 
 use super::{fetch_membership, is_manager, local_state_name};
@@ -66,7 +64,7 @@ fn host_info(system: &SystemInfo) -> Info {
         os_version,
         cpus: resources.nano_cpus / 1_000_000_000,
         mem_total: resources.memory_bytes,
-        generic_resources: generic_resources(&resources),
+        generic_resources: non_empty(resources.generic).as_ref().map(Mirror::from_api),
         docker_root_dir: system.state_dir.to_string_lossy().into_owned(),
         labels: engine_labels(&description),
         open_files: std::fs::read_dir("/proc/self/fd").map_or(0, Iterator::count),
@@ -103,13 +101,6 @@ fn static_info() -> Info {
         security_options: vec!["name=seccomp,profile=builtin".into()],
         cdi_spec_dirs: swarm_engine::cdi::SPEC_DIRS.map(String::from).into(),
         ..Info::default()
-    }
-}
-
-fn generic_resources(resources: &Resources) -> Value {
-    match resources.generic.as_slice() {
-        [] => Value::Null,
-        generic => spec::generic_resources(generic),
     }
 }
 

@@ -4,7 +4,8 @@ use anyhow::{Context, Result};
 use clap::Args;
 use swarm_api::Mount;
 use swarm_docker_types::container::HostConfig;
-use swarm_docker_types::{non_empty, spec};
+use swarm_docker_types::non_empty;
+use swarm_docker_types::wire::Mirror;
 
 #[derive(Args, Debug)]
 pub struct StorageFlags {
@@ -36,7 +37,7 @@ impl StorageFlags {
         host_config.binds = non_empty(binds);
         for mount in &self.mount {
             let mount = Mount { source: absolute_source(&mount.source)?, ..mount.clone() };
-            host_config.mounts.push(spec::mount_json(&mount));
+            host_config.mounts.push(Mirror::from_api(&mount));
         }
         for text in &self.tmpfs {
             let (target, options) = text.split_once(':').unwrap_or((text, ""));

@@ -3,6 +3,7 @@
 use clap::Parser;
 use serde_json::{Value, json};
 use swarm_api::ServiceSpec;
+use swarm_docker_types::wire::Mirror;
 
 use crate::commands::service::create::CreateFlags;
 use crate::commands::service::update::UpdateFlags;
@@ -27,12 +28,12 @@ fn try_create(line: &str) -> Result<ServiceSpec, String> {
 
 /// Returns the spec for a `service create` command line as JSON.
 fn create(line: &str) -> Value {
-    swarm_docker_types::spec::service(&try_create(line).unwrap())
+    json!(swarm_docker_types::spec::ServiceSpec::from_api(&try_create(line).unwrap()))
 }
 
 /// Returns the spec for `create_args` as JSON, after applying the update in `line`.
 fn update(create_args: &str, line: &str) -> Value {
-    swarm_docker_types::spec::service(&try_update(create_args, line).unwrap())
+    json!(swarm_docker_types::spec::ServiceSpec::from_api(&try_update(create_args, line).unwrap()))
 }
 
 fn try_update(create_args: &str, line: &str) -> Result<ServiceSpec, String> {

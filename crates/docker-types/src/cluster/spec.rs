@@ -1,0 +1,222 @@
+//! Cluster settings JSON. The Docker CLI sends the full spec, while other clients send only the changed fields, so omitted
+//! or zero values are left unchanged.
+
+use swarm_api::{self as api, defaults};
+
+use crate::wire::decode::{DecodeError, Result};
+use crate::wire::value::{Nanos, Sensitive, Unsupported, ZeroIsUnset};
+use crate::wire::{Mirror, StringMap, objects};
+
+/// Docker's default election timeout, in ticks. This daemon's Raft implementation does not use ticks, so it always
+/// reports this value and rejects any other.
+const ELECTION_TICK: u64 = 10;
+/// Docker's default heartbeat tick. See [`ELECTION_TICK`].
+const HEARTBEAT_TICK: u64 = 1;
+
+objects! {
+    /// The settings of a cluster, or changes to them.
+    pub struct ClusterSpec {
+        name: String,
+        labels: Option<StringMap>,
+        orchestration: Orchestration,
+        raft: Raft,
+        dispatcher: Dispatcher,
+        ca_config: CaConfig as "CAConfig",
+        task_defaults: TaskDefaults,
+        encryption_config: EncryptionConfig,
+    }
+
+    /// The orchestrator settings.
+    pub struct Orchestration {
+        task_history_retention_limit: Option<i64>,
+    }
+
+    /// The Raft settings.
+    pub struct Raft {
+        snapshot_interval: u64 [omitempty],
+        keep_old_snapshots: u64,
+        log_entries_for_slow_followers: u64,
+        election_tick: u64,
+        heartbeat_tick: u64,
+    }
+
+    /// The dispatcher settings.
+    pub struct Dispatcher {
+        heartbeat_period: ZeroIsUnset<Nanos> [omitempty],
+    }
+
+    /// The certificate authority settings.
+    pub struct CaConfig {
+        node_cert_expiry: ZeroIsUnset<Nanos> [omitempty],
+        force_rotate: Option<u64> [omitempty],
+        /// PEM certificate of a new root CA. If it and the key are empty, the managers generate them.
+        signing_cert: String as "SigningCACert" [omitempty],
+        signing_key: Sensitive as "SigningCAKey" [omitempty],
+        external_cas: Unsupported as "ExternalCAs" [omitempty],
+    }
+
+    /// The defaults for new tasks.
+    pub struct TaskDefaults {
+        log_driver: Unsupported [omitempty],
+    }
+
+    /// The settings for encryption at rest.
+    pub struct EncryptionConfig {
+        auto_lock_managers: Option<bool>,
+    }
+}
+
+impl ClusterSpec {
+    /// Converts the settings that Docker has.
+    pub fn new(spec: &api::ClusterSpec) -> Self {
+        let api::Annotations { name, labels } = spec.annotations.clone().unwrap_or_default();
+        let task_history_retention_limit = Some(spec.task_history_limit);
+        Self {
+            name,
+            labels: Some(labels),
+            orchestration: Orchestration { task_history_retention_limit },
+            raft: Raft {
+                snapshot_interval: spec.snapshot_interval,
+                keep_old_snapshots: 0,
+                log_entries_for_slow_followers: non_zero(spec.log_entries_for_slow_followers)
+                    .unwrap_or(defaults::LOG_ENTRIES_FOR_SLOW_FOLLOWERS),
+                election_tick: ELECTION_TICK,
+                heartbeat_tick: HEARTBEAT_TICK,
+            },
+            dispatcher: Dispatcher { heartbeat_period: Mirror::from_api(&spec.heartbeat_period) },
+            ca_config: CaConfig {
+                node_cert_expiry: Mirror::from_api(&spec.node_cert_expiry),
+                force_rotate: non_zero(spec.force_rotate),
+                ..CaConfig::default()
+            },
+            task_defaults: TaskDefaults::default(),
+            encryption_config: EncryptionConfig { auto_lock_managers: Some(spec.autolock) },
+        }
+    }
+
+    /// Rejects Raft settings that this daemon does not support.
+    pub fn validate(&self) -> Result<()> {
+        for (key, value, supported) in [
+            ("KeepOldSnapshots", self.raft.keep_old_snapshots, 0),
+            ("ElectionTick", self.raft.election_tick, ELECTION_TICK),
+            ("HeartbeatTick", self.raft.heartbeat_tick, HEARTBEAT_TICK),
+        ] {
+            if value != 0 && value != supported {
+                return Err(DecodeError::Unsupported(format!("Raft.{key} other than {supported}")));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether the certificate or key of a root CA is provided.
+    pub fn has_signing_ca(&self) -> bool {
+        !self.ca_config.signing_cert.is_empty() || !self.ca_config.signing_key.0.is_empty()
+    }
+
+    /// Returns whether the client requested a root CA rotation, by providing a CA or changing `ForceRotate`.
+    pub fn requests_ca_rotation(&self, spec: &api::ClusterSpec) -> bool {
+        let force_rotate = self.ca_config.force_rotate;
+        self.has_signing_ca() || force_rotate.is_some_and(|count| count != spec.force_rotate)
+    }
+
+    /// Applies the changes to `spec`.
+    pub fn apply(self, spec: &mut api::ClusterSpec) -> Result<()> {
+        let Self { raft, ca_config, .. } = self;
+        let annotations = spec.annotations.get_or_insert_default();
+        set(&mut annotations.name, Some(self.name).filter(|name| !name.is_empty()));
+        set(&mut annotations.labels, self.labels);
+        set(&mut spec.task_history_limit, self.orchestration.task_history_retention_limit);
+        set(&mut spec.snapshot_interval, non_zero(raft.snapshot_interval));
+        set(
+            &mut spec.log_entries_for_slow_followers,
+            non_zero(raft.log_entries_for_slow_followers),
+        );
+        set(&mut spec.autolock, self.encryption_config.auto_lock_managers);
+        set(&mut spec.force_rotate, ca_config.force_rotate);
+        set(&mut spec.heartbeat_period, self.dispatcher.heartbeat_period.into_api()?.map(Some));
+        set(&mut spec.node_cert_expiry, ca_config.node_cert_expiry.into_api()?.map(Some));
+        Ok(())
+    }
+}
+
+fn set<T>(setting: &mut T, change: Option<T>) {
+    if let Some(value) = change {
+        *setting = value;
+    }
+}
+
+fn non_zero(value: u64) -> Option<u64> {
+    (value != 0).then_some(value)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use serde_json::json;
+    use swarm_api::time::to_proto;
+    use swarm_api::{Annotations, Cluster, ClusterSpec};
+
+    use crate::wire::decode::{DecodeError, Result, decode};
+
+    fn parse(json: &serde_json::Value) -> Result<super::ClusterSpec> {
+        let spec: super::ClusterSpec = decode(json.clone())?;
+        spec.validate().map(|()| spec)
+    }
+
+    #[test]
+    fn round_trip_leaves_spec_unchanged() {
+        let spec = ClusterSpec {
+            annotations: Some(Annotations { name: "default".into(), ..Annotations::default() }),
+            task_history_limit: 5,
+            heartbeat_period: Some(to_proto(Duration::from_secs(1))),
+            node_cert_expiry: Some(to_proto(Duration::from_secs(7200))),
+            snapshot_interval: 10_000,
+            log_entries_for_slow_followers: 500,
+            autolock: true,
+            force_rotate: 3,
+            target_manager_count: 3,
+            ..ClusterSpec::default()
+        };
+        let cluster = Cluster { spec: Some(spec.clone()), ..Cluster::default() };
+        let response = json!(crate::cluster::swarm(&cluster));
+        let changes = parse(&response["Spec"]).unwrap();
+        let mut after = spec.clone();
+        assert!(!changes.requests_ca_rotation(&spec));
+        changes.apply(&mut after).unwrap();
+        assert_eq!(after, spec);
+    }
+
+    #[test]
+    fn omitted_settings_are_preserved() {
+        let mut spec = ClusterSpec { autolock: true, task_history_limit: 5, ..Default::default() };
+        let changes = parse(&json!({"Raft": {"SnapshotInterval": 5000}})).unwrap();
+        changes.apply(&mut spec).unwrap();
+        assert!(spec.autolock);
+        assert_eq!((spec.task_history_limit, spec.snapshot_interval), (5, 5000));
+        parse(&json!({"EncryptionConfig": {"AutoLockManagers": false}}))
+            .unwrap()
+            .apply(&mut spec)
+            .unwrap();
+        assert!(!spec.autolock);
+    }
+
+    #[test]
+    fn force_rotate_increment_rotates_root_ca() {
+        let spec = ClusterSpec { force_rotate: 1, ..ClusterSpec::default() };
+        let changes = |count: u64| parse(&json!({"CAConfig": {"ForceRotate": count}})).unwrap();
+        assert!(changes(2).requests_ca_rotation(&spec) && !changes(1).requests_ca_rotation(&spec));
+    }
+
+    #[test]
+    fn unsupported_setting_error_names_field() {
+        for (spec, name) in [
+            (json!({"Raft": {"KeepOldSnapshots": 2}}), "Raft.KeepOldSnapshots other than 0"),
+            (json!({"Raft": {"ElectionTick": 3}}), "Raft.ElectionTick other than 10"),
+            (json!({"CAConfig": {"ExternalCAs": [{"URL": "x"}]}}), "CAConfig.ExternalCAs"),
+            (json!({"TaskDefaults": {"LogDriver": {"Name": "x"}}}), "TaskDefaults.LogDriver"),
+        ] {
+            assert_eq!(parse(&spec), Err(DecodeError::Unsupported(name.into())));
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! Preserves the [extension fields](crate::wire::value::Extension) of a service when a client omits them in an update.
+
+use super::ServiceSpec;
+use super::container::ContainerSpec;
+use super::endpoint::{EndpointSpec, PortConfig};
+
+impl ServiceSpec {
+    /// Fills in the absent extension fields with the values from `stored`.
+    pub fn inherit_extensions(&mut self, stored: Self) {
+        self.schedule.inherit(stored.schedule);
+        self.autoscale.inherit(stored.autoscale);
+        self.depends_on.inherit(stored.depends_on);
+        self.priority.inherit(stored.priority);
+        if let (Some(task), Some(stored)) = (&mut self.task_template, stored.task_template) {
+            task.singleton.inherit(stored.singleton);
+            if let (Some(container), Some(stored)) = (&mut task.container, stored.container) {
+                inherit_container(container, stored);
+            }
+        }
+        if let (Some(endpoint), Some(stored)) = (&mut self.endpoint_spec, stored.endpoint_spec) {
+            inherit_endpoint(endpoint, stored);
+        }
+    }
+}
+
+fn inherit_container(container: &mut ContainerSpec, stored: ContainerSpec) {
+    container.userns.inherit(stored.userns);
+    container.docker_socket.inherit(stored.docker_socket);
+    container.host_access.inherit(stored.host_access);
+    // Clients send the AppArmor mode back, but drop the profile name.
+    if let Some(stored) = stored.privileges.and_then(|privileges| privileges.apparmor)
+        && let Some(apparmor) = container.privileges.as_mut().and_then(|p| p.apparmor.as_mut())
+        && apparmor.mode == stored.mode
+    {
+        apparmor.profile.inherit(stored.profile);
+    }
+}
+
+fn inherit_endpoint(endpoint: &mut EndpointSpec, mut stored: EndpointSpec) {
+    if endpoint.mode == stored.mode {
+        endpoint.lb_policy.inherit(stored.lb_policy);
+        endpoint.idle_timeout.inherit(stored.idle_timeout);
+    }
+    let key = |port: &PortConfig| {
+        let is_host_mode = port.publish_mode.eq_ignore_ascii_case("host");
+        (port.protocol, port.target_port, port.published_port, is_host_mode)
+    };
+    // Ports may differ only in their host IP, so match each stored port at most once, starting with explicit host IPs.
+    let mut ports: Vec<&mut PortConfig> = endpoint.ports.iter_mut().collect();
+    ports.sort_by_key(|port| port.host_ip.0.is_none());
+    for port in ports {
+        let is_same = |stored: &PortConfig| {
+            let stored_ip = stored.host_ip.0.as_deref().unwrap_or_default();
+            key(stored) == key(port) && port.host_ip.0.as_deref().is_none_or(|ip| ip == stored_ip)
+        };
+        if let Some(index) = stored.ports.iter().position(is_same) {
+            let stored = stored.ports.remove(index);
+            port.host_ip.inherit(stored.host_ip);
+            port.proxy.inherit(stored.proxy);
+        }
+    }
+}

@@ -1,0 +1,151 @@
+use serde_json::{Value, json};
+
+use super::*;
+use crate::wire::decode::decode;
+
+fn parse_spec(spec: &Value) -> Result<api::ServiceSpec> {
+    decode::<ServiceSpec>(spec.clone())?.into_api()
+}
+
+fn to_json(spec: &api::ServiceSpec) -> Value {
+    json!(ServiceSpec::from_api(spec))
+}
+
+/// Returns the result of updating the `stored` spec with `request`.
+fn update(stored: &Value, request: &Value) -> Value {
+    let mut spec: ServiceSpec = decode(request.clone()).unwrap();
+    spec.inherit_extensions(ServiceSpec::from_api(&parse_spec(stored).unwrap()));
+    to_json(&spec.into_api().unwrap())
+}
+
+fn set(spec: &mut Value, pointer: &str, value: Value) {
+    let (parent, key) = pointer.rsplit_once('/').unwrap();
+    spec.pointer_mut(parent).unwrap()[key] = value;
+}
+
+/// Returns the location of each extension field, an example value and the zero value.
+fn extension_fields() -> Vec<(&'static str, Value, Value)> {
+    let schedule = json!({"Cron": "0 1 * * *", "Concurrency": "replace", "History": 3});
+    vec![
+        ("/Schedule", schedule, json!({})),
+        ("/Autoscale", json!({"Min": 1, "Max": 3, "CPUPercent": 70, "Cooldown": 0}), json!({})),
+        ("/DependsOn", json!([{"Service": "db", "Condition": "service_healthy"}]), json!([])),
+        ("/Priority", json!(5), json!(0)),
+        ("/EndpointSpec/LBPolicy", json!("source-hash"), json!("round-robin")),
+        ("/EndpointSpec/IdleTimeout", json!(5_000_000_000_u64), json!(0)),
+        ("/EndpointSpec/Ports/0/HostIP", json!("10.0.0.1"), json!("")),
+        ("/EndpointSpec/Ports/0/Proxy", json!("v2"), json!("")),
+        ("/TaskTemplate/Singleton", json!(true), json!(false)),
+        ("/TaskTemplate/ContainerSpec/UsernsMode", json!("private"), json!("")),
+        ("/TaskTemplate/ContainerSpec/DockerSocket", json!("full"), json!("")),
+        ("/TaskTemplate/ContainerSpec/HostAccess", json!({"HostPID": true}), json!({})),
+        ("/TaskTemplate/ContainerSpec/Privileges/AppArmor/Profile", json!("web"), json!("")),
+    ]
+}
+
+/// Returns the spec that `docker service create` sends with nearly every flag set.
+fn full_spec() -> Value {
+    serde_json::from_str(include_str!("full.json")).unwrap()
+}
+
+#[test]
+fn full_spec_round_trips() {
+    assert_eq!(to_json(&parse_spec(&full_spec()).unwrap()), full_spec());
+}
+
+#[test]
+fn minimal_spec_uses_docker_defaults() {
+    let task = json!({"ContainerSpec": {"Image": "web", "Command": "run"}});
+    let spec = parse_spec(&json!({"taskTemplate": task, "mode": {"replicatedJob": {}}})).unwrap();
+    assert!(swarm_api::name::validate_service(spec.name()).is_ok());
+    assert_eq!(spec.container().unwrap().command, ["run"]);
+    let job = api::ReplicatedJobMode { max_concurrent: 1, total_completions: 1 };
+    assert_eq!(spec.mode, Some(Mode::ReplicatedJob(job)));
+}
+
+#[test]
+fn legacy_networks_field_round_trips() {
+    let mut old = full_spec();
+    old["Networks"] = old["TaskTemplate"]["Networks"].take();
+    old["TaskTemplate"].as_object_mut().unwrap().remove("Networks");
+    let parsed = parse_spec(&old).unwrap();
+    assert_eq!(parsed.networks()[0].target, "yiy4");
+    assert_eq!(to_json(&parsed), old);
+}
+
+#[test]
+fn unsupported_field_error_contains_full_path() {
+    for (pointer, value) in [
+        ("/TaskTemplate/PluginSpec", json!({"Name": "x"})),
+        ("/TaskTemplate/Resources/SwapBytes", json!(5)),
+        ("/TaskTemplate/ContainerSpec/Mounts/0/VolumeOptions/Subpath", json!("x")),
+        ("/TaskTemplate/ContainerSpec/Mounts/1/BindOptions/CreateMountpoint", json!(true)),
+        ("/TaskTemplate/ContainerSpec/Privileges/CredentialSpec", json!({"File": "x"})),
+        ("/TaskTemplate/ContainerSpec/Privileges/SELinuxContext/Type", json!("x")),
+        ("/TaskTemplate/ContainerSpec/Configs/0/Runtime", json!({})),
+    ] {
+        let mut spec = full_spec();
+        set(&mut spec, pointer, value);
+        let error = parse_spec(&spec).unwrap_err();
+        let name = pointer[1..].replace("/0", "[0]").replace("/1", "[1]").replace('/', ".");
+        assert_eq!(error, DecodeError::Unsupported(name));
+    }
+    let two_modes = json!({"Replicated": {}, "Global": {}});
+    let mut spec = full_spec();
+    spec["Mode"] = two_modes;
+    assert_eq!(parse_spec(&spec).unwrap_err().to_string(), "must specify only one service mode");
+}
+
+#[test]
+fn update_preserves_absent_extension_fields_and_clears_zero_ones() {
+    for (pointer, value, zero) in extension_fields() {
+        let (mut stored, mut null, mut cleared) = (full_spec(), full_spec(), full_spec());
+        set(&mut stored, pointer, value);
+        set(&mut null, pointer, Value::Null);
+        set(&mut cleared, pointer, zero);
+        assert_eq!(update(&full_spec(), &stored), stored, "{pointer}");
+        assert_eq!(update(&stored, &full_spec()), stored, "{pointer}");
+        assert_eq!(update(&stored, &null), stored, "{pointer}");
+        assert_eq!(update(&stored, &cleared), full_spec(), "{pointer}");
+    }
+}
+
+#[test]
+fn port_inherits_host_ip_only_from_same_port() {
+    let with_ports = |ports: &[(u32, Option<&str>)]| {
+        let port = |(published, ip): &(u32, _)| json!({"PublishedPort": published, "HostIP": ip});
+        let mut spec = full_spec();
+        spec["EndpointSpec"]["Ports"] = ports.iter().map(port).collect();
+        to_json(&parse_spec(&spec).unwrap())
+    };
+    let (first, second) = (Some("10.0.0.1"), Some("10.0.0.2"));
+    let stored = with_ports(&[(80, first), (80, second)]);
+    assert_eq!(update(&stored, &with_ports(&[(80, None), (80, None)])), stored);
+    assert_eq!(
+        update(&stored, &with_ports(&[(81, None), (80, None), (80, first)])),
+        with_ports(&[(81, None), (80, second), (80, first)])
+    );
+}
+
+#[test]
+fn invalid_value_error_contains_full_path() {
+    for (pointer, value, expected) in [
+        ("/Labels/l1", json!(1), "invalid JSON: Labels.l1 must be a string, not a number"),
+        ("/Mode", json!([]), "invalid JSON: Mode must be an object, not a list"),
+        (
+            "/EndpointSpec/Ports/1/TargetPort",
+            json!(-1),
+            "invalid JSON: EndpointSpec.Ports[1].TargetPort must be an integer from 0 to \
+             4294967295, not -1",
+        ),
+        (
+            "/EndpointSpec/Mode",
+            json!("x"),
+            "invalid EndpointSpec.Mode \"x\": expected vip or dnsrr",
+        ),
+    ] {
+        let mut spec = full_spec();
+        set(&mut spec, pointer, value);
+        assert_eq!(parse_spec(&spec).unwrap_err().to_string(), expected);
+    }
+}
