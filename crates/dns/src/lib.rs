@@ -13,7 +13,7 @@
 //! - [`cache`]: TTL-based cache of upstream responses (no I/O).
 //! - [`resolver`]: per-container UDP and TCP listeners.
 //! - [`process`]: the server process, which runs all resolvers and PROXY protocol relays (`swarm-proxy`) on a node.
-//! - [`protocol`], [`client`]: control protocol and client used by the agent.
+//! - [`protocol`]: control protocol between the daemon and the server.
 //! - [`supervisor`]: process supervision in the daemon.
 //! - [`resolv_conf`], [`host_config`]: resolver configuration for containers and the host.
 //! - [`stub`]: stub resolver that queries the server like a containerized application.
@@ -21,7 +21,6 @@
 
 pub mod cache;
 pub mod catalog;
-pub mod client;
 pub mod forward;
 pub mod handler;
 pub mod host_config;

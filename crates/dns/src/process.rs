@@ -17,13 +17,14 @@ use std::thread;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use parking_lot::Mutex;
 use swarm_proxy::serve_relay;
+use swarm_supervisor::BinaryId;
 use tokio::runtime::{Builder, Handle};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::cache::Cache;
 use crate::catalog::Catalog;
-use crate::protocol::{BinaryId, Request, Response, Status, WorkerSpec};
+use crate::protocol::{Request, Response, Status, WorkerSpec};
 use crate::resolver::{query_count, serve};
 use crate::zone::{Zone, ZoneChange};
 
@@ -85,7 +86,7 @@ pub fn run(path: &Path) -> io::Result<()> {
         stop_token: CancellationToken::new(),
         abort_token: CancellationToken::new(),
     });
-    let listener = swarm_supervisor::listen(path)?;
+    let listener = swarm_supervisor::ipc::listen(path)?;
     let server = process.clone();
     thread::Builder::new().name("listen".to_owned()).spawn(move || {
         listen::listen(&listener, &server);

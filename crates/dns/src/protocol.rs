@@ -3,15 +3,14 @@
 //! During an upgrade, the new daemon migrates containers from the old server process using [`Request::Status`],
 //! [`Request::Sockets`], [`Request::StopWorker`] and [`Request::Stop`]. These requests and their responses must remain
 //! backward compatible: fields may only be added, and must have a default.
+//!
+//! The server closes all control connections when a container's sockets fail. The agent then reconnects and requests the status.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
-use std::os::unix::fs::MetadataExt;
-use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use swarm_proxy::Relay;
+use swarm_supervisor::{BinaryId, Protocol};
 
 use crate::resolver::Scope;
 use crate::zone::{Zone, ZoneChange};
@@ -35,6 +34,16 @@ pub enum Request {
     StopWorker { task: String, now: bool },
     /// Stops the server. Waits for in-flight queries and connections unless `now` is set.
     Stop { now: bool },
+}
+
+impl Protocol for Request {
+    type Response = Response;
+    const BINARY: &'static str = "swarmd-dns";
+    const STOP: Self = Self::Stop { now: true };
+
+    fn error(response: &Response) -> Option<&str> {
+        response.error.as_deref()
+    }
 }
 
 /// Response to a [`Request`].
@@ -68,22 +77,4 @@ pub enum WorkerSpec {
     Resolver(Scope),
     /// Proxy for a published port. The file descriptors are a TCP listener and the container's network namespace.
     Relay(Relay),
-}
-
-/// Identity of an executable file, used to detect upgrades.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct BinaryId {
-    device: u64,
-    inode: u64,
-    modified: (i64, i64),
-}
-
-impl BinaryId {
-    /// Returns the identity of the file currently at `path`.
-    pub fn from_path(path: &Path) -> io::Result<Self> {
-        let metadata = fs::metadata(path)?;
-        let modified = (metadata.mtime(), metadata.mtime_nsec());
-        Ok(Self { device: metadata.dev(), inode: metadata.ino(), modified })
-    }
 }

@@ -27,8 +27,8 @@ use swarm_overlay_net::kernel::netns::NetNs;
 use swarm_overlay_net::netlink::link::{Links, Veth};
 use swarm_overlay_net::{Mesh, MeshPeer, TunnelSecret};
 use swarm_wireguard::cipher;
-use swarm_wireguard::client::Client;
 use swarm_wireguard::key::PrivateKey;
+use swarm_wireguard::protocol::SOCKET_NAME;
 
 use crate::bed::{BenchResult, Testbed, address, create_container, table, underlay};
 
@@ -238,11 +238,11 @@ async fn start_tunnels(testbed: &Testbed) -> BenchResult<()> {
     }
     for (host, peer) in testbed.hosts.iter().zip(peers.into_iter().rev()) {
         host.net.set_mesh(&mesh(vec![peer])).await?;
-        let dir = host.run_dir.join("net/tunnel");
+        let socket = host.run_dir.join("net/tunnel").join(SOCKET_NAME);
         let serve = move || {
-            let process_dir = dir.clone();
-            thread::spawn(move || swarm_wireguard::process::run(&process_dir));
-            while Client::connect(&dir).is_err() {
+            let process_socket = socket.clone();
+            thread::spawn(move || swarm_wireguard::process::run(&process_socket));
+            while std::os::unix::net::UnixStream::connect(&socket).is_err() {
                 thread::yield_now();
             }
         };

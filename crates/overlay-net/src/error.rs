@@ -59,6 +59,12 @@ pub enum NetError {
     },
 }
 
+impl From<tokio::task::JoinError> for NetError {
+    fn from(error: tokio::task::JoinError) -> Self {
+        Self::kernel("run blocking task", error)
+    }
+}
+
 impl NetError {
     pub(crate) fn kernel(operation: impl Into<String>, source: impl Into<io::Error>) -> Self {
         Self::Kernel { operation: operation.into(), source: source.into() }

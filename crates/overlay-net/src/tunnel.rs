@@ -1,24 +1,26 @@
 //! Supervises `swarmd-wireguard` and configures it with the peers and this node's encrypted networks. Either process can
 //! outlive the other, so the tunnel's state is reconciled every time a network is applied.
 
-mod connection;
 mod plan;
 mod process;
 
+use std::ffi::OsString;
+use std::io;
 use std::net::Ipv4Addr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
+use swarm_supervisor::{Instance, Supervisor};
 use swarm_wireguard::key::KEY_LEN;
 pub use swarm_wireguard::keyring::NodeKey as TunnelKey;
 use swarm_wireguard::keyring::{Epochs, Keyring, KeyringEntry, Secret};
-use swarm_wireguard::protocol::Status;
+use swarm_wireguard::protocol::{SOCKET_NAME, Status};
 use tokio::sync::Notify;
 
-pub(crate) use self::connection::Launcher;
 use self::process::Process;
-use crate::error::{Context, NetError, Result};
+use crate::error::{NetError, Result};
 use crate::kernel::netns::NetNs;
 use crate::record::RecordStore;
 use crate::table::NetworkTable;
@@ -48,6 +50,17 @@ pub fn encrypted_port(vxlan_port: u16) -> u16 {
     vxlan_port.saturating_add(1)
 }
 
+/// Launch configuration of the tunnel process.
+#[derive(Debug)]
+pub(crate) struct Launcher {
+    /// Binary and arguments.
+    pub command: Vec<OsString>,
+    /// Directory that contains the control socket.
+    pub dir: PathBuf,
+    /// Network namespace to run the process in.
+    pub host_ns: NetNs,
+}
+
 /// Manages this node's encrypted networks.
 #[derive(Debug)]
 pub(crate) struct Tunnel {
@@ -68,8 +81,16 @@ impl Tunnel {
     /// Creates the tunnel supervisor. `keyring` and `restored_vnis` are the keys and encrypted network VNIs left by a
     /// previous daemon.
     pub fn new(launcher: Launcher, keyring: Keyring, restored_vnis: Vec<u32>) -> Self {
-        let exited = launcher.exited.clone();
-        let process = Arc::new(Mutex::new(Process::new(launcher, restored_vnis)));
+        let Launcher { command, dir, host_ns } = launcher;
+        let exited = Arc::new(Notify::new());
+        let notify = exited.clone();
+        let supervisor = Supervisor::new(command)
+            .with_spawn(move |mut command| {
+                host_ns.run_blocking(move || command.spawn()).map_err(io::Error::other)?
+            })
+            .on_exit(move || notify.notify_one());
+        let instance = Instance::new(supervisor, dir.join(SOCKET_NAME));
+        let process = Arc::new(Mutex::new(Process::new(instance, restored_vnis)));
         Self { keyring: tokio::sync::Mutex::new(keyring), process, exited }
     }
 
@@ -122,7 +143,7 @@ impl Tunnel {
         self.with_process(Process::reconcile).await
     }
 
-    /// Waits until the process exits for any reason.
+    /// Waits until the process exits unexpectedly.
     pub async fn wait_exit(&self) {
         self.exited.notified().await;
     }
@@ -132,9 +153,6 @@ impl Tunnel {
         work: impl FnOnce(&mut Process) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let process = self.process.clone();
-        let result = tokio::task::spawn_blocking(move || work(&mut process.lock())).await;
-        result
-            .map_err(std::io::Error::other)
-            .context(|| "communicate with swarmd-wireguard".to_owned())?
+        tokio::task::spawn_blocking(move || work(&mut process.lock())).await?
     }
 }

@@ -1,140 +1,24 @@
-//! IPC between the daemon and the helper processes that keep running across daemon restarts: `swarmd-wireguard`,
-//! `swarmd-dns` and `swarmd-sockets`. JSON messages, optionally with file descriptors, are sent over a root-only Unix
-//! socket. All calls are blocking.
+//! Supervision of the helper processes that keep running across daemon restarts: `swarmd-dns`, `swarmd-wireguard` and
+//! `swarmd-sockets` (ADR 51). All calls are blocking, so that a helper process needs no async runtime.
+//!
+//! - [`ipc`]: JSON messages with file descriptors on a root-only Unix socket.
+//! - [`Client`]: a control connection for a helper's [`Protocol`].
+//! - [`Supervisor`]: adopts or starts processes, reports their exit and delays restarts.
+//! - [`Instance`]: a single process that is reconnected or restarted on demand.
+//! - [`BinaryId`]: upgrade detection.
+//! - [`socket_keeper`]: the `swarmd-sockets` helper.
 //!
 //! Container shims use a different protocol, because their connections also carry raw container output.
 #![forbid(unsafe_code)]
 
-use std::io::{self, IoSlice, IoSliceMut, Read, Write};
-use std::mem::MaybeUninit;
-use std::os::fd::{BorrowedFd, OwnedFd};
-use std::os::unix::fs::PermissionsExt;
-use std::os::unix::net::{UnixListener, UnixStream};
-use std::path::Path;
-use std::time::Duration;
+mod binary_id;
+mod client;
+mod instance;
+pub mod ipc;
+pub mod socket_keeper;
+mod supervisor;
 
-use rustix::net::{
-    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
-    SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
-};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
-use zeroize::Zeroizing;
-
-/// Maximum message size in bytes, enough for one million endpoints.
-const MAX_MESSAGE_SIZE: u32 = 64 << 20;
-/// Maximum number of file descriptors per message.
-pub const MAX_FDS: usize = 2;
-
-/// Connects to the socket at `path` and sets `timeout` as the read and write timeout.
-pub fn connect(path: &Path, timeout: Duration) -> io::Result<UnixStream> {
-    let stream = UnixStream::connect(path)?;
-    stream.set_read_timeout(Some(timeout))?;
-    stream.set_write_timeout(Some(timeout))?;
-    Ok(stream)
-}
-
-/// Binds a root-only socket at `path`, replacing any socket left by a previous process.
-pub fn listen(path: &Path) -> io::Result<UnixListener> {
-    match std::fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    let listener = UnixListener::bind(path)?;
-    std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o600))?;
-    Ok(listener)
-}
-
-/// Blocks until the peer closes the connection or exits.
-pub fn wait_closed(stream: &mut UnixStream) {
-    // This cannot fail for an open socket.
-    let _ = stream.set_read_timeout(None);
-    let mut byte = [0];
-    while let Err(error) = stream.read_exact(&mut byte) {
-        if error.kind() != io::ErrorKind::Interrupted {
-            return;
-        }
-    }
-}
-
-/// Sends a message with up to [`MAX_FDS`] file descriptors.
-pub fn send_message(
-    stream: &mut UnixStream,
-    message: &impl Serialize,
-    fds: &[BorrowedFd<'_>],
-) -> io::Result<()> {
-    let body = Zeroizing::new(serde_json::to_vec(message)?);
-    let length = u32::try_from(body.len()).ok().filter(|length| *length <= MAX_MESSAGE_SIZE);
-    let length = length.ok_or(io::ErrorKind::FileTooLarge)?.to_be_bytes();
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MAX_FDS))];
-    let mut control = SendAncillaryBuffer::new(&mut space);
-    if !fds.is_empty() && !control.push(SendAncillaryMessage::ScmRights(fds)) {
-        return Err(io::ErrorKind::InvalidInput.into());
-    }
-    let sent = sendmsg(&*stream, &[IoSlice::new(&length)], &mut control, SendFlags::NOSIGNAL)?;
-    stream.write_all(&length[sent..])?;
-    stream.write_all(&body)
-}
-
-/// Receives a message and its file descriptors.
-pub fn receive_message<T: DeserializeOwned>(
-    stream: &mut UnixStream,
-) -> io::Result<(T, Vec<OwnedFd>)> {
-    let mut length = [0; 4];
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MAX_FDS))];
-    let mut control = RecvAncillaryBuffer::new(&mut space);
-    let buffers = &mut [IoSliceMut::new(&mut length)];
-    let received = recvmsg(&*stream, buffers, &mut control, RecvFlags::CMSG_CLOEXEC)?.bytes;
-    if received == 0 {
-        return Err(io::ErrorKind::UnexpectedEof.into());
-    }
-    let mut fds = Vec::new();
-    for message in control.drain() {
-        if let RecvAncillaryMessage::ScmRights(rights) = message {
-            fds.extend(rights);
-        }
-    }
-    stream.read_exact(&mut length[received..])?;
-    let length = u32::from_be_bytes(length);
-    if length > MAX_MESSAGE_SIZE {
-        return Err(io::ErrorKind::FileTooLarge.into());
-    }
-    let mut body = Zeroizing::new(vec![0; length as usize]);
-    stream.read_exact(&mut body)?;
-    Ok((serde_json::from_slice(&body)?, fds))
-}
-
-#[cfg(test)]
-mod tests {
-    use std::os::fd::AsFd;
-
-    use super::*;
-
-    #[test]
-    fn receives_message_and_fds_then_eof() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("a.sock");
-        let listener = listen(&path).unwrap();
-        // Binding again replaces the stale socket.
-        drop(listener);
-        let listener = listen(&path).unwrap();
-        let mut client = connect(&path, Duration::from_secs(20)).unwrap();
-        let (mut server, _) = listener.accept().unwrap();
-        let (mut reader, writer) = std::io::pipe().unwrap();
-        send_message(&mut client, &"hello", &[reader.as_fd(), writer.as_fd()]).unwrap();
-        let (message, fds) = receive_message::<String>(&mut server).unwrap();
-        assert_eq!((message.as_str(), fds.len()), ("hello", 2));
-        drop(writer);
-        std::fs::File::from(fds[1].try_clone().unwrap()).write_all(b"x").unwrap();
-        drop(fds);
-        let mut text = String::new();
-        reader.read_to_string(&mut text).unwrap();
-        assert_eq!(text, "x");
-        drop(client);
-        wait_closed(&mut server);
-        assert_eq!(
-            receive_message::<String>(&mut server).unwrap_err().kind(),
-            io::ErrorKind::UnexpectedEof
-        );
-    }
-}
+pub use binary_id::BinaryId;
+pub use client::{Client, Protocol, is_disconnected};
+pub use instance::Instance;
+pub use supervisor::Supervisor;

@@ -3,7 +3,6 @@
 //! instead of a VXLAN device, and `swarmd-wireguard` reads and writes the frames of that device.
 //!
 //! - [`protocol`]: control requests and responses.
-//! - [`client`]: the daemon's connection to the process.
 //! - [`process`]: threads that forward packets between TAP devices and the UDP socket.
 //! - [`frame`]: frame segmentation, coalescing and encapsulation.
 //! - [`mesh`]: WireGuard tunnels to the other nodes.
@@ -14,7 +13,6 @@
 #![forbid(unsafe_code)]
 
 pub mod cipher;
-pub mod client;
 mod counters;
 pub mod frame;
 pub mod key;

@@ -70,22 +70,23 @@ pub(crate) struct Config {
     pub networks: HashMap<u32, Arc<Network>>,
 }
 
-/// Serves daemon requests on the control socket in `dir`. Blocks until a stop request is received.
-pub fn run(dir: &Path) -> Result<(), ProcessError> {
+/// Serves daemon requests on the control socket at `socket`. Blocks until a stop request is received.
+pub fn run(socket: &Path) -> Result<(), ProcessError> {
+    let dir = socket.parent().unwrap_or(socket);
     let system_error = |operation: &str| {
         let operation = format!("{operation} {}", dir.display());
         move |source| ProcessError::System { operation, source }
     };
     std::fs::create_dir_all(dir).map_err(system_error("create"))?;
     let _lock = acquire_lock_file(dir)?;
-    let listener = listen::listen(dir).map_err(system_error("listen in"))?;
+    let listener = listen::listen(socket).map_err(system_error("listen in"))?;
     let process = Process::new().map_err(system_error("initialize workers for"))?;
     let process = Arc::new(process);
     Workers::start(&process).map_err(system_error("start workers for"))?;
     let timer_process = process.clone();
     spawn_thread("timers", move || timers::run(&timer_process))
         .map_err(system_error("start timers for"))?;
-    listen::serve(dir, listener, &process).map_err(system_error("listen in"))?;
+    listen::serve(socket, listener, &process).map_err(system_error("listen in"))?;
     Ok(())
 }
 

@@ -7,9 +7,12 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use fnv::FnvHasher;
 use serde::{Deserialize, Serialize};
+use swarm_supervisor::Protocol;
 
 use crate::key::{PrivateKey, PublicKey, SharedKey};
 
+/// File name of the control socket.
+pub const SOCKET_NAME: &str = "control.sock";
 /// Protocol version. The daemon replaces a process that reports a different version.
 pub const VERSION: u32 = 2;
 
@@ -28,6 +31,16 @@ pub enum Request {
     Tap { vni: u32, device: u32 },
     /// Stops the process.
     Stop,
+}
+
+impl Protocol for Request {
+    type Response = Status;
+    const BINARY: &'static str = "swarmd-wireguard";
+    const STOP: Self = Self::Stop;
+
+    fn error(status: &Status) -> Option<&str> {
+        status.error.as_deref()
+    }
 }
 
 /// Process status, returned in response to every request.

@@ -32,10 +32,10 @@ fn serve_connection(mut stream: UnixStream, process: &Arc<Process>, stream_clone
     let id = process.add_connection(stream_clone);
     let mut serve = || -> io::Result<()> {
         loop {
-            let (request, fds) = swarm_supervisor::receive_message::<Request>(&mut stream)?;
+            let (request, fds) = swarm_supervisor::ipc::receive_message::<Request>(&mut stream)?;
             let (response, fds) = process.handle_request(request, fds);
             let fds: Vec<BorrowedFd<'_>> = fds.iter().map(AsFd::as_fd).collect();
-            swarm_supervisor::send_message(&mut stream, &response, &fds)?;
+            swarm_supervisor::ipc::send_message(&mut stream, &response, &fds)?;
         }
     };
     // The daemon closes the connection on exit; this is not an error.

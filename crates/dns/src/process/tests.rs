@@ -7,15 +7,16 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use swarm_supervisor::Client;
+
 use super::*;
-use crate::client::Client;
 use crate::resolver::Scope;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 const ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 2);
 
 struct TestServer {
-    client: Client,
+    client: Client<Request>,
     thread: JoinHandle<io::Result<()>>,
     path: PathBuf,
 }

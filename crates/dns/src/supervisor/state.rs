@@ -6,14 +6,15 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::path::Path;
+use std::path::PathBuf;
 use std::sync::Arc;
 
+use swarm_supervisor::{BinaryId, Supervisor};
 use tokio::sync::Notify;
 
 use super::DnsProcessConfig;
 use super::process::{Process, Sockets, VersionedZone, find_processes};
-use crate::protocol::{BinaryId, WorkerSpec};
+use crate::protocol::WorkerSpec;
 use crate::{Zone, ZoneChange};
 
 /// Separator between the task ID and the port in a relay name.
@@ -30,8 +31,9 @@ pub struct HealthCheck {
 
 /// Desired zones and workers, and the server processes that serve them.
 pub(super) struct SupervisorState {
-    config: DnsProcessConfig,
-    process_exited: Arc<Notify>,
+    supervisor: Supervisor,
+    /// Directory that contains the control sockets.
+    dir: PathBuf,
     /// Identity of the current server binary. A server running this binary replaces servers that run any other.
     binary_id: BinaryId,
     processes: Vec<Process>,
@@ -56,9 +58,9 @@ struct Worker {
 impl SupervisorState {
     /// Restores the workers from any servers that are already running.
     pub fn open(config: DnsProcessConfig, process_exited: Arc<Notify>) -> io::Result<Self> {
-        let binary_id =
-            config.command.first().map(|binary_id| BinaryId::from_path(Path::new(binary_id)));
-        let mut processes = find_processes(&config.dir, &process_exited)?;
+        let DnsProcessConfig { command, dir } = config;
+        let supervisor = Supervisor::new(command).on_exit(move || process_exited.notify_one());
+        let mut processes = find_processes(&dir, &supervisor)?;
         let mut workers = HashMap::new();
         for process in &mut processes {
             for (id, spec) in process.workers.clone() {
@@ -67,9 +69,9 @@ impl SupervisorState {
             }
         }
         Ok(Self {
-            config,
-            process_exited,
-            binary_id: binary_id.transpose()?.unwrap_or_default(),
+            binary_id: supervisor.binary_id()?,
+            supervisor,
+            dir,
             processes,
             zones: HashMap::new(),
             workers,
@@ -167,7 +169,7 @@ impl SupervisorState {
     /// are marked as lost.
     fn rediscover(&mut self) -> io::Result<()> {
         let previous = std::mem::take(&mut self.processes);
-        self.processes = find_processes(&self.config.dir, &self.process_exited)?;
+        self.processes = find_processes(&self.dir, &self.supervisor)?;
         for old_process in &previous {
             let Some(new_process) = self
                 .processes
@@ -220,7 +222,7 @@ impl SupervisorState {
             self.has_run = true;
             return Ok(index);
         }
-        let process = Process::start(&self.config, &self.process_exited)?;
+        let process = Process::start(&self.dir, &mut self.supervisor)?;
         // The binary may have been replaced since the daemon started.
         self.binary_id = process.binary_id;
         self.restarted |= std::mem::replace(&mut self.has_run, true);

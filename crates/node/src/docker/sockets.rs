@@ -1,5 +1,5 @@
 //! Docker API sockets: one for host users, two for tasks, and any specified on the command line. The sockets outlive the
-//! daemon; see [`swarm_socket_keeper`].
+//! daemon; see [`swarm_supervisor::socket_keeper`].
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -7,15 +7,16 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixListener as StdListener;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Stdio;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use nix::unistd::{Group, chown};
 use swarm_agent::DockerSockets;
 use swarm_docker_api::{Access, UnixSocketListener};
-use swarm_socket_keeper::client::Client;
+use swarm_supervisor::socket_keeper::protocol::Request;
+use swarm_supervisor::{Client, Instance, Protocol, Supervisor};
 use tokio::net::UnixListener;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -28,15 +29,16 @@ use crate::server::bind_local;
 /// Group that may use the Docker API, if it exists on the host.
 const DOCKER_GROUP: &str = "docker";
 /// Name of the socket keeper binary, located next to the daemon binary.
-const KEEPER_BINARY: &str = "swarmd-sockets";
+const KEEPER_BINARY: &str = Request::BINARY;
 /// Name of the socket keeper's control socket in the task socket directory.
 const CONTROL_SOCKET: &str = "control";
-/// Timeout for the socket keeper to start listening.
-const START_TIMEOUT: Duration = Duration::from_secs(5);
-/// Polling interval while the socket keeper starts.
-const START_POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// Delay before restarting the socket keeper after an unexpected exit.
-const RESTART_DELAY: Duration = Duration::from_secs(5);
+/// Timeout for the socket keeper to start and receive the sockets.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
+/// Delay before retrying a failed handover.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+
+/// Connection to the socket keeper.
+type KeeperClient = Client<Request>;
 
 /// Specification of a socket to serve.
 struct SocketSpec {
@@ -108,23 +110,17 @@ impl Sockets {
             "--sockets-path",
         )?;
         let (cancel, handed_over) = (host.cancel.clone(), CancellationToken::new());
-        let control_path = control_socket.clone();
-        let keeper = KeeperSupervisor {
-            binary,
-            control_socket: control_path,
-            fds,
-            cancel,
-            handed_over: handed_over.clone(),
-        };
+        let keeper = keeper_instance(binary, control_socket.clone());
+        let handover = Handover { keeper, fds, cancel, handed_over: handed_over.clone() };
         thread::Builder::new()
             .name("sockets".to_owned())
-            .spawn(move || keeper.run(previous_keeper))?;
+            .spawn(move || handover.run(previous_keeper))?;
         Ok((Self { control_socket, paths, handed_over }, listeners))
     }
 
     /// Waits until the socket keeper holds the sockets, in case the daemon is stopped during startup.
     pub async fn wait_handed_over(&self) {
-        if timeout(START_TIMEOUT, self.handed_over.cancelled()).await.is_err() {
+        if timeout(HANDOVER_TIMEOUT, self.handed_over.cancelled()).await.is_err() {
             tracing::warn!(
                 "timed out handing over the sockets to {KEEPER_BINARY}; tasks may lose access \
                  to the Docker API"
@@ -135,7 +131,7 @@ impl Sockets {
     /// Stops the socket keeper and removes the sockets.
     pub async fn remove(self) {
         let work = move || {
-            let result = Client::connect(&self.control_socket).and_then(Client::shutdown);
+            let result = KeeperClient::connect(&self.control_socket).and_then(Client::stop);
             if let Err(error) = result {
                 tracing::warn!(%error, "failed to stop {KEEPER_BINARY}");
             }
@@ -155,8 +151,8 @@ impl Sockets {
 fn take_over(
     control_socket: &Path,
     specs: Vec<SocketSpec>,
-) -> (Option<Client>, Vec<(SocketSpec, Option<StdListener>)>) {
-    let mut previous_keeper = Client::connect(control_socket).ok();
+) -> (Option<KeeperClient>, Vec<(SocketSpec, Option<StdListener>)>) {
+    let mut previous_keeper = KeeperClient::connect(control_socket).ok();
     let inherited = specs.into_iter().map(|spec| {
         // A socket that cannot be retrieved is recreated.
         let inherited =
@@ -196,61 +192,50 @@ fn set_permissions(spec: &SocketSpec) -> Result<()> {
     apply().with_context(|| format!("failed to set permissions of {}", path.display()))
 }
 
-/// Supervises the socket keeper, the process that holds duplicates of the sockets so that they stay open across daemon restarts.
-struct KeeperSupervisor {
-    binary: PathBuf,
-    control_socket: PathBuf,
+fn keeper_instance(binary: PathBuf, control_socket: PathBuf) -> Instance<Request> {
+    // Do not inherit stdio, so that readers of the daemon's output do not wait for this process.
+    let supervisor = Supervisor::new(vec![binary.into()]).with_spawn(|mut command| {
+        command.current_dir("/").stdout(Stdio::null()).stderr(Stdio::null()).spawn()
+    });
+    Instance::new(supervisor, control_socket)
+}
+
+/// Provides the socket keeper with duplicates of the sockets, so that they stay open across daemon restarts.
+struct Handover {
+    keeper: Instance<Request>,
     fds: Vec<(PathBuf, OwnedFd)>,
     cancel: CancellationToken,
     /// Canceled once the process holds the sockets or fails to start.
     handed_over: CancellationToken,
 }
 
-impl KeeperSupervisor {
+impl Handover {
     /// Stops the previous daemon's socket keeper, which may be an older version, and runs a new one. Blocks until the
     /// daemon stops.
-    fn run(self, previous_keeper: Option<Client>) {
-        if let Some(Err(error)) = previous_keeper.map(Client::shutdown) {
+    fn run(mut self, previous_keeper: Option<KeeperClient>) {
+        if let Some(Err(error)) = previous_keeper.map(Client::stop) {
             tracing::warn!(%error, "failed to stop the previous {KEEPER_BINARY}");
         }
         loop {
-            let result = self.run_process();
-            self.handed_over.cancel();
-            match result {
-                // Stopped by this daemon.
-                Ok(()) if self.cancel.is_cancelled() => return,
-                Ok(()) => tracing::warn!("{KEEPER_BINARY} exited; restarting"),
-                Err(error) => tracing::warn!(
+            if let Err(error) = self.store_and_wait() {
+                self.handed_over.cancel();
+                tracing::warn!(
                     %error,
-                    "failed to start {KEEPER_BINARY}; tasks will lose access to the Docker API \
-                     at the next restart"
-                ),
+                    "failed to hand over the sockets to {KEEPER_BINARY}; tasks will lose access \
+                     to the Docker API at the next restart"
+                );
+                thread::sleep(RETRY_DELAY);
             }
-            thread::sleep(RESTART_DELAY);
             if self.cancel.is_cancelled() {
                 return;
             }
+            tracing::warn!("restarting {KEEPER_BINARY}");
         }
-    }
-
-    /// Starts the process and waits for it to exit.
-    fn run_process(&self) -> io::Result<()> {
-        let mut command = Command::new(&self.binary);
-        // Do not inherit stdio, so that readers of the daemon's output do not wait for this process.
-        command.arg(&self.control_socket).current_dir("/");
-        let mut process =
-            command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
-        let result = self.hand_over(&mut process);
-        if result.is_err() {
-            process.kill()?;
-        }
-        process.wait()?;
-        result
     }
 
     /// Sends the sockets to the socket keeper, then blocks until it closes the control connection.
-    fn hand_over(&self, process: &mut Child) -> io::Result<()> {
-        let mut client = connect_to_keeper(&self.control_socket, process)?;
+    fn store_and_wait(&mut self) -> io::Result<()> {
+        let client = self.keeper.client()?;
         for (path, listener) in &self.fds {
             match client.store(path, listener) {
                 // The socket file was removed, so it can no longer accept connections.
@@ -261,21 +246,5 @@ impl KeeperSupervisor {
         self.handed_over.cancel();
         client.wait_closed();
         Ok(())
-    }
-}
-
-/// Connects to the process once it is listening.
-fn connect_to_keeper(control_socket: &Path, process: &mut Child) -> io::Result<Client> {
-    let start = Instant::now();
-    loop {
-        match Client::connect(control_socket) {
-            Ok(client) => return Ok(client),
-            Err(error) if start.elapsed() > START_TIMEOUT => return Err(error),
-            Err(_) => {}
-        }
-        if let Some(status) = process.try_wait()? {
-            return Err(io::Error::other(format!("process exited with {status}")));
-        }
-        thread::sleep(START_POLL_INTERVAL);
     }
 }

@@ -47,12 +47,8 @@ impl NodeNet {
         };
         let encrypted = state.networks.values().filter(|n| n.record.encrypted);
         let restored_vnis = encrypted.map(|n| n.record.vni).collect();
-        let launcher = Launcher {
-            command: config.tunnel_command,
-            dir: records.tunnel_dir(),
-            host_ns,
-            exited: Arc::default(),
-        };
+        let launcher =
+            Launcher { command: config.tunnel_command, dir: records.tunnel_dir(), host_ns };
         let tunnel = Tunnel::new(launcher, records.load_keyring().await?, restored_vnis);
         let underlay_cache = Underlay::open(&links, underlay).await?;
         let endpoint = LocalEndpoint { address: underlay, vxlan_port: config.vxlan_port };

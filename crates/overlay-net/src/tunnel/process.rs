@@ -1,12 +1,12 @@
 //! Reconciles `swarmd-wireguard` with the desired state by comparing digests and sending the differences. All calls block.
 
 use std::collections::BTreeMap;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::time::{Duration, Instant};
 
+use swarm_supervisor::Instance;
 use swarm_wireguard::protocol::{self, Request, Status, VERSION, digest};
 
-use super::connection::{Connection, Launcher};
 use crate::error::{Context, Result};
 use crate::kernel::netns::NetNs;
 use crate::kernel::tap;
@@ -19,7 +19,7 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The tunnel process and its desired state.
 #[derive(Debug)]
 pub(crate) struct Process {
-    connection: Connection,
+    instance: Instance<Request>,
     started_at: Instant,
     /// Desired mesh and its digest, or `None` until a manager has sent the peers.
     mesh: Option<(u64, protocol::Mesh)>,
@@ -37,10 +37,9 @@ struct Network {
 
 impl Process {
     /// Creates the reconciler. `restored_vnis` identifies the networks left by a previous daemon.
-    pub fn new(launcher: Launcher, restored_vnis: Vec<u32>) -> Self {
+    pub fn new(instance: Instance<Request>, restored_vnis: Vec<u32>) -> Self {
         let networks = restored_vnis.into_iter().map(|vni| (vni, None)).collect();
-        let connection = Connection::new(launcher);
-        Self { connection, started_at: Instant::now(), mesh: None, networks }
+        Self { instance, started_at: Instant::now(), mesh: None, networks }
     }
 
     pub fn set_mesh(&mut self, mesh: protocol::Mesh) -> Result<()> {
@@ -62,19 +61,19 @@ impl Process {
     /// Reconciles the process and returns its status. If there are no networks, stops the process and returns `None`.
     pub fn reconcile(&mut self) -> Result<Option<Status>> {
         if self.networks.is_empty() {
-            return self.connection.stop().map(|()| None);
+            return stop(&mut self.instance).map(|()| None);
         }
-        let was_open = self.connection.is_open();
+        let was_open = self.instance.is_connected();
         let result = match self.send_differences() {
             // The process has exited since the last request. Retrying starts a new one.
-            Err(_) if was_open && !self.connection.is_open() => self.send_differences(),
+            Err(_) if was_open && !self.instance.is_connected() => self.send_differences(),
             result => result,
         };
         result.map(Some)
     }
 
     fn send_differences(&mut self) -> Result<Status> {
-        let mut status = self.connection.request(&Request::Status, None)?;
+        let mut status = request(&mut self.instance, &Request::Status, None)?;
         if status.version != VERSION {
             let all_applied = self.networks.values().all(Option::is_some);
             if self.mesh.is_none() || (!all_applied && self.started_at.elapsed() < HANDOVER_TIMEOUT)
@@ -86,20 +85,21 @@ impl Process {
                 new = VERSION,
                 "replacing swarmd-wireguard with a different version"
             );
-            self.connection.stop()?;
-            status = self.connection.request(&Request::Status, None)?;
+            stop(&mut self.instance)?;
+            status = request(&mut self.instance, &Request::Status, None)?;
         }
         if let Some((digest, mesh)) = &self.mesh
             && status.mesh != *digest
         {
-            status = self.connection.request(&Request::Mesh(mesh.clone()), None)?;
+            status = request(&mut self.instance, &Request::Mesh(mesh.clone()), None)?;
         }
         let current = status.networks.clone();
         for (vni, network) in &self.networks {
             let Some(network) = network else { continue };
             let current = current.get(vni).cloned().unwrap_or_default();
             if current.digest != network.digest {
-                status = self.connection.request(&Request::Network(network.table.clone()), None)?;
+                status =
+                    request(&mut self.instance, &Request::Network(network.table.clone()), None)?;
             }
             let (vni, (device, ns)) = (*vni, &network.device);
             if current.device != *device {
@@ -107,15 +107,29 @@ impl Process {
                 let operation = format!("open link {name}");
                 let file =
                     ns.run_blocking(move || tap::open_or_create(&name))?.context(|| operation)?;
-                let request = Request::Tap { vni, device: *device };
-                status = self.connection.request(&request, Some(file.as_fd()))?;
+                let attach = Request::Tap { vni, device: *device };
+                status = request(&mut self.instance, &attach, Some(file.as_fd()))?;
             }
         }
         for vni in current.keys().filter(|vni| !self.networks.contains_key(vni)) {
-            status = self.connection.request(&Request::RemoveNetwork { vni: *vni }, None)?;
+            status = request(&mut self.instance, &Request::RemoveNetwork { vni: *vni }, None)?;
         }
         Ok(status)
     }
+}
+
+/// Sends a request, starting the process if necessary. Fails if the process rejects the request or exits before responding.
+fn request(
+    instance: &mut Instance<Request>,
+    request: &Request,
+    file: Option<BorrowedFd<'_>>,
+) -> Result<Status> {
+    let response = instance.client().and_then(|client| client.call(request, file.as_slice()));
+    Ok(response.context(|| "configure encrypted networks".to_owned())?.0)
+}
+
+fn stop(instance: &mut Instance<Request>) -> Result<()> {
+    instance.stop().context(|| "stop encrypted networking".to_owned())
 }
 
 #[cfg(test)]
@@ -127,11 +141,13 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicBool, Ordering};
 
+    use swarm_supervisor::Supervisor;
+
     use super::*;
 
     /// Starts a fake process of an older version. The returned flag is set when it receives a stop request.
     fn spawn_old_version(dir: &Path) -> Arc<AtomicBool> {
-        let path = dir.join("control.sock");
+        let path = dir.join(protocol::SOCKET_NAME);
         let listener = UnixListener::bind(&path).unwrap();
         let stopped = Arc::<AtomicBool>::default();
         let stop_flag = stopped.clone();
@@ -167,13 +183,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let stopped = spawn_old_version(dir.path());
         let host = NetNs::current().unwrap();
-        let launcher = Launcher {
-            command: vec![],
-            dir: dir.path().to_owned(),
-            host_ns: host.clone(),
-            exited: Arc::default(),
-        };
-        let mut process = Process::new(launcher, vec![1, 2]);
+        let instance =
+            Instance::new(Supervisor::new(vec![]), dir.path().join(protocol::SOCKET_NAME));
+        let mut process = Process::new(instance, vec![1, 2]);
         let (address, keys, peers) = (Ipv4Addr::LOCALHOST, vec![], vec![]);
         process
             .set_mesh(protocol::Mesh { port: 4790, address, vxlan_port: 4789, keys, peers })

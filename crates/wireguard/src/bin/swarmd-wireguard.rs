@@ -6,11 +6,11 @@ use std::process::ExitCode;
 
 use tracing_subscriber::EnvFilter;
 
-const USAGE: &str = "usage: swarmd-wireguard LOG_LEVEL text|json DIRECTORY (started by swarmd)";
+const USAGE: &str = "usage: swarmd-wireguard LOG_LEVEL text|json SOCKET (started by swarmd)";
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
-    let [level, format @ ("text" | "json"), dir] =
+    let [level, format @ ("text" | "json"), socket] =
         args.iter().map(String::as_str).collect::<Vec<_>>()[..]
     else {
         eprintln!("{USAGE}");
@@ -31,7 +31,7 @@ fn main() -> ExitCode {
     if let Err(error) = nix::sys::prctl::set_dumpable(false) {
         tracing::warn!(%error, "failed to disable core dumps, which may expose keys");
     }
-    match swarm_wireguard::process::run(Path::new(dir)) {
+    match swarm_wireguard::process::run(Path::new(socket)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             tracing::error!(%error, "swarmd-wireguard failed");

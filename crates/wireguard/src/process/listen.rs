@@ -7,29 +7,28 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Process, spawn_thread};
-use crate::client::socket_path;
 use crate::protocol::Request;
 
 /// Interval at which the listener polls for connections and checks for shutdown.
 const ACCEPT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Binds the control socket in `dir`, accessible only to root.
-pub(super) fn listen(dir: &Path) -> io::Result<UnixListener> {
-    let listener = swarm_supervisor::listen(&socket_path(dir))?;
+/// Binds the control socket, accessible only to root.
+pub(super) fn listen(socket: &Path) -> io::Result<UnixListener> {
+    let listener = swarm_supervisor::ipc::listen(socket)?;
     listener.set_nonblocking(true)?;
     Ok(listener)
 }
 
 /// Serves requests until the process is stopped. Recreates the socket if it is removed. Otherwise the daemon would be
-/// locked out: it could neither reach this process nor start another one in `dir`.
+/// locked out: it could neither reach this process nor start another one.
 pub(super) fn serve(
-    dir: &Path,
+    socket: &Path,
     mut listener: UnixListener,
     process: &Arc<Process>,
 ) -> io::Result<()> {
     while !process.is_stopped() {
-        if !socket_path(dir).exists()
-            && let Ok(new_listener) = listen(dir)
+        if !socket.exists()
+            && let Ok(new_listener) = listen(socket)
         {
             tracing::warn!("control socket was removed; recreated it");
             listener = new_listener;
@@ -64,9 +63,10 @@ fn serve_connection(mut stream: UnixStream, process: &Arc<Process>) {
     let mut serve_requests = || -> io::Result<()> {
         stream.set_nonblocking(false)?;
         loop {
-            let (request, mut files) = swarm_supervisor::receive_message::<Request>(&mut stream)?;
+            let (request, mut files) =
+                swarm_supervisor::ipc::receive_message::<Request>(&mut stream)?;
             let response = process.handle(request, files.pop());
-            swarm_supervisor::send_message(&mut stream, &response, &[])?;
+            swarm_supervisor::ipc::send_message(&mut stream, &response, &[])?;
             if process.is_stopped() {
                 return Ok(());
             }

@@ -153,18 +153,19 @@ fn forwards_bidirectionally_and_replaces_device() {
 #[test]
 fn recreates_removed_control_socket() {
     let dir = tempfile::tempdir().unwrap();
-    let process_dir = dir.path().to_owned();
-    let running = thread::spawn(move || run(&process_dir));
+    let socket = dir.path().join(protocol::SOCKET_NAME);
+    let process_socket = socket.clone();
+    let running = thread::spawn(move || run(&process_socket));
     let start = Instant::now();
     let connect = || loop {
-        match crate::client::Client::connect(dir.path()) {
+        match swarm_supervisor::Client::<Request>::connect(&socket) {
             Ok(client) => return client,
             Err(error) => assert!(start.elapsed() < TIMEOUT, "{error}"),
         }
         thread::yield_now();
     };
     drop(connect());
-    std::fs::remove_file(dir.path().join("control.sock")).unwrap();
-    connect().request(&Request::Stop, None).unwrap();
+    std::fs::remove_file(&socket).unwrap();
+    connect().stop().unwrap();
     running.join().unwrap().unwrap();
 }

@@ -15,8 +15,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("swarm-engine", &["swarm-disk", "swarm-image"]),
     ("swarm-supervisor", &[]),
     ("swarm-wireguard", &["swarm-supervisor"]),
-    ("swarm-socket-keeper", &["swarm-supervisor"]),
-    ("swarm-overlay-net", &["swarm-wireguard", "swarm-disk"]),
+    ("swarm-overlay-net", &["swarm-supervisor", "swarm-wireguard", "swarm-disk"]),
     ("swarm-proxy", &[]),
     ("swarm-dns", &["swarm-proxy", "swarm-supervisor"]),
     ("swarm-ca", &["swarm-api", "swarm-disk"]),
@@ -138,7 +137,7 @@ const NODE_DEPS: &[&str] = &[
     "swarm-docker-types",
     "swarm-docker-api",
     "swarm-disk",
-    "swarm-socket-keeper",
+    "swarm-supervisor",
     "swarm-web-ui",
 ];
 

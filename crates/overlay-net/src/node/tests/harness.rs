@@ -6,8 +6,8 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket};
 use std::path::Path;
 use std::time::Duration;
 
-use swarm_wireguard::client::Client;
 use swarm_wireguard::keyring::Secret;
+use swarm_wireguard::protocol::SOCKET_NAME;
 use tokio::io::AsyncWriteExt;
 
 use crate::kernel::netns::NetNs;
@@ -158,11 +158,11 @@ impl TestCluster {
             let mut peers = peers.clone();
             peers.remove(number);
             host.net.set_mesh(&Mesh { secrets: vec![secret.clone()], peers }).await.unwrap();
-            let dir = host.config.run_dir.join("net/tunnel");
+            let socket = host.config.run_dir.join("net/tunnel").join(SOCKET_NAME);
             let serve = move || {
-                let process_dir = dir.clone();
-                std::thread::spawn(move || swarm_wireguard::process::run(&process_dir).unwrap());
-                while Client::connect(&dir).is_err() {
+                let process_socket = socket.clone();
+                std::thread::spawn(move || swarm_wireguard::process::run(&process_socket).unwrap());
+                while std::os::unix::net::UnixStream::connect(&socket).is_err() {
                     std::thread::yield_now();
                 }
             };

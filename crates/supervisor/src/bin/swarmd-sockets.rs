@@ -1,5 +1,5 @@
 //! `swarmd-sockets`: holds the daemon's listening sockets across restarts. It is started by `swarmd` and outlives it.
-//! The implementation is in the library's `process` module.
+//! The implementation is in the library's `socket_keeper` module.
 #![forbid(unsafe_code)]
 
 use std::path::Path;
@@ -15,7 +15,7 @@ fn main() -> ExitCode {
     };
     // Only fails if this process is already a session leader.
     let _ = rustix::process::setsid();
-    match swarm_socket_keeper::process::run(Path::new(control_path)) {
+    match swarm_supervisor::socket_keeper::process::run(Path::new(control_path)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("swarmd-sockets exited with an error: {error}");

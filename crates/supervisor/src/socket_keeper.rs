@@ -5,10 +5,8 @@
 //! and passes it to the next daemon. Connections wait in the listen backlog during the restart.
 //!
 //! - [`protocol`]: messages between the daemon and the keeper process.
-//! - [`client`]: client used by the daemon.
 //! - [`process`]: main loop of the keeper process.
-#![forbid(unsafe_code)]
 
-pub mod client;
+mod client;
 pub mod process;
-mod protocol;
+pub mod protocol;

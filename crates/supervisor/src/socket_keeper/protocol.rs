@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use crate::client::Protocol;
+
 /// Request from the daemon.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Request {
@@ -17,6 +19,17 @@ pub enum Request {
     Store { path: PathBuf, file: FileId },
     /// Terminates the keeper because its sockets are no longer needed.
     Shutdown,
+}
+
+impl Protocol for Request {
+    type Response = Response;
+    const BINARY: &'static str = "swarmd-sockets";
+    const STOP: Self = Self::Shutdown;
+
+    /// The keeper closes the connection instead of rejecting a request.
+    fn error(_: &Response) -> Option<&str> {
+        None
+    }
 }
 
 /// Response from the keeper.

@@ -12,7 +12,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::sockopt::socket_peercred;
 use rustix::process::geteuid;
 
-use crate::protocol::{FileId, Request, Response};
+use super::protocol::{FileId, Request, Response};
 
 /// Time allowed for a daemon restart or upgrade before clients are rejected.
 const GRACE_PERIOD: Duration = Duration::from_secs(60);
@@ -66,7 +66,7 @@ pub fn run(control: &Path) -> io::Result<()> {
 }
 
 fn serve(control: &Path, grace_period: Duration) -> io::Result<()> {
-    let control_socket = swarm_supervisor::listen(control)?;
+    let control_socket = crate::ipc::listen(control)?;
     let file = FileId::from_path(control)?;
     let mut keeper = SocketKeeper {
         control_listener: control_socket,
@@ -162,7 +162,7 @@ fn handle_request(
     peer: &mut Peer,
     stored: &mut BTreeMap<PathBuf, StoredSocket>,
 ) -> io::Result<bool> {
-    let (request, mut fds) = swarm_supervisor::receive_message::<Request>(&mut peer.stream)?;
+    let (request, mut fds) = crate::ipc::receive_message::<Request>(&mut peer.stream)?;
     let mut response = Response::default();
     let mut fd: Option<BorrowedFd<'_>> = None;
     match request {
@@ -178,7 +178,7 @@ fn handle_request(
         }
     }
     peer.is_daemon = true;
-    swarm_supervisor::send_message(&mut peer.stream, &response, fd.as_slice())?;
+    crate::ipc::send_message(&mut peer.stream, &response, fd.as_slice())?;
     Ok(true)
 }
 
@@ -214,7 +214,7 @@ mod tests {
     use super::*;
     use crate::client::Client;
 
-    fn connect(control: &Path) -> Client {
+    fn connect(control: &Path) -> Client<Request> {
         let deadline = Instant::now() + Duration::from_secs(20);
         loop {
             match Client::connect(control) {
@@ -253,7 +253,7 @@ mod tests {
         std::fs::remove_file(&path).unwrap();
         let _other = UnixListener::bind(&path).unwrap();
         assert!(second.fetch(&path).unwrap().is_none());
-        second.shutdown().unwrap();
+        second.stop().unwrap();
         process.join().unwrap().unwrap();
         assert!(!control.exists());
     }
@@ -274,7 +274,7 @@ mod tests {
         let mut response = String::new();
         client.read_to_string(&mut response).unwrap();
         assert!(response.starts_with("HTTP/1.1 503 "), "{response}");
-        connect(&control).shutdown().unwrap();
+        connect(&control).stop().unwrap();
         process.join().unwrap().unwrap();
     }
 
@@ -300,7 +300,7 @@ mod tests {
             listener.accept().expect("client should still be queued for the daemon");
         accepted.write_all(b"x").unwrap();
         client.read_exact(&mut [0]).unwrap();
-        daemon.shutdown().unwrap();
+        daemon.stop().unwrap();
         process.join().unwrap().unwrap();
     }
 }

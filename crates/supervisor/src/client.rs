@@ -1,0 +1,150 @@
+//! The daemon's control connection to a helper process. Requests are sequential and may carry file descriptors.
+
+use std::io::{self, ErrorKind};
+use std::marker::PhantomData;
+use std::net::Shutdown;
+use std::os::fd::{BorrowedFd, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::io::retry_on_intr;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::ipc::{receive_message, send_message};
+
+/// Timeout for a process to start, respond or exit.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
+/// Interval between connection attempts while a process starts or exits.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+/// Control protocol of a helper process, implemented by its request type.
+pub trait Protocol: Serialize + Sized {
+    /// Response to every request.
+    type Response: DeserializeOwned;
+    /// Name of the binary, for error messages.
+    const BINARY: &'static str;
+    /// Request that makes the process exit immediately.
+    const STOP: Self;
+
+    /// Returns the error message if the process rejected the request.
+    fn error(response: &Self::Response) -> Option<&str>;
+}
+
+/// Control connection to a helper process. Dropping it does not stop the process.
+#[derive(Debug)]
+pub struct Client<P> {
+    stream: UnixStream,
+    socket_path: PathBuf,
+    is_open: bool,
+    /// Set on drop, so that the resulting hangup is not reported as an exit.
+    is_dropped: Arc<AtomicBool>,
+    protocol: PhantomData<fn(P)>,
+}
+
+impl<P: Protocol> Client<P> {
+    /// Connects to the control socket at `socket_path`.
+    pub fn connect(socket_path: &Path) -> io::Result<Self> {
+        let stream = UnixStream::connect(socket_path)?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
+        stream.set_write_timeout(Some(TIMEOUT))?;
+        let (socket_path, is_dropped) = (socket_path.to_owned(), Arc::default());
+        Ok(Self { stream, socket_path, is_open: true, is_dropped, protocol: PhantomData })
+    }
+
+    /// Returns the path of the control socket.
+    pub fn socket_path(&self) -> &Path {
+        &self.socket_path
+    }
+
+    /// Returns `false` if a request received no response or the process is known to have closed the connection.
+    pub fn is_open(&self) -> bool {
+        self.is_open
+    }
+
+    /// Sends a request and waits for the response. Returns an error if the process rejects the request.
+    pub fn call(
+        &mut self,
+        request: &P,
+        fds: &[BorrowedFd<'_>],
+    ) -> io::Result<(P::Response, Vec<OwnedFd>)> {
+        let result = send_message(&mut self.stream, request, fds)
+            .and_then(|()| receive_message::<P::Response>(&mut self.stream));
+        self.is_open &= result.is_ok();
+        let (response, fds) = result?;
+        match P::error(&response) {
+            Some(message) => Err(io::Error::other(message)),
+            None => Ok((response, fds)),
+        }
+    }
+
+    /// Stops the process and waits until it no longer accepts connections.
+    pub fn stop(mut self) -> io::Result<()> {
+        self.is_dropped.store(true, Ordering::Relaxed);
+        // The process may exit before it responds.
+        if let Err(error) = self.call(&P::STOP, &[])
+            && !is_disconnected(&error)
+        {
+            return Err(with_context(&format!("failed to stop {}", P::BINARY), &error));
+        }
+        let deadline = Instant::now() + TIMEOUT;
+        while UnixStream::connect(&self.socket_path).is_ok() {
+            if Instant::now() > deadline {
+                let message = format!("timed out waiting for {} to exit", P::BINARY);
+                return Err(io::Error::new(ErrorKind::TimedOut, message));
+            }
+            thread::sleep(POLL_INTERVAL);
+        }
+        Ok(())
+    }
+
+    /// Blocks until the process exits or closes the connection.
+    pub fn wait_closed(&mut self) {
+        wait_for_hangup(&self.stream);
+        self.is_open = false;
+    }
+
+    /// Calls `on_close` on a background thread when the process exits or closes the connection.
+    pub(crate) fn watch(&self, on_close: impl FnOnce() + Send + 'static) -> io::Result<()> {
+        let (stream, is_dropped) = (self.stream.try_clone()?, self.is_dropped.clone());
+        let watch = move || {
+            wait_for_hangup(&stream);
+            if !is_dropped.load(Ordering::Relaxed) {
+                on_close();
+            }
+        };
+        thread::Builder::new().name("helper-watch".to_owned()).spawn(watch).map(drop)
+    }
+}
+
+impl<P> Drop for Client<P> {
+    fn drop(&mut self) {
+        self.is_dropped.store(true, Ordering::Relaxed);
+        // Wakes the watch thread. Fails only if the connection is already closed.
+        let _ = self.stream.shutdown(Shutdown::Both);
+    }
+}
+
+/// Blocks until either side closes the connection. Does not consume responses.
+fn wait_for_hangup(stream: &UnixStream) {
+    // A failure is treated as a hangup, after which the daemon reconnects.
+    let _ = retry_on_intr(|| poll(&mut [PollFd::new(stream, PollFlags::RDHUP)], None));
+}
+
+/// Returns whether `error` indicates that the process is not running.
+pub fn is_disconnected(error: &io::Error) -> bool {
+    use ErrorKind::{BrokenPipe, ConnectionRefused, ConnectionReset, NotFound, UnexpectedEof};
+    matches!(
+        error.kind(),
+        ConnectionRefused | NotFound | UnexpectedEof | BrokenPipe | ConnectionReset
+    )
+}
+
+pub(crate) fn with_context(context: &str, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("{context}: {error}"))
+}
