@@ -9,6 +9,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use backon::{BackoffBuilder, ExponentialBackoff};
 use swarm_api::dispatcher_client::DispatcherClient;
 use swarm_api::time::{timestamp, to_std_or};
 use swarm_api::{
@@ -21,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
-use self::retry::{MAX_BACKOFF, MIN_BACKOFF, ManagerPicker, jitter};
+use self::retry::{BACKOFF, MAX_BACKOFF, ManagerPicker};
 use self::status_reporter::report_statuses;
 use crate::assignment::Assignments;
 use crate::networks::Networks;
@@ -68,7 +69,7 @@ pub struct SessionConfig {
 /// A node that was removed from the cluster stops its tasks, which have already been rescheduled, and keeps retrying.
 /// `info` reports the removal, and the user must run `leave` to clear the membership.
 pub async fn run(config: SessionConfig, cancel: CancellationToken) {
-    let mut backoff = MIN_BACKOFF;
+    let mut backoff = BACKOFF.build();
     let mut picker = ManagerPicker::new(rand::random::<u32>() as usize);
     let mut manager_addrs = config.managers.clone();
     loop {
@@ -89,13 +90,13 @@ pub async fn run(config: SessionConfig, cancel: CancellationToken) {
             if managers.is_empty() {
                 std::future::pending().await
             } else {
-                sleep(jitter(backoff)).await;
+                sleep(backoff.next().unwrap_or(MAX_BACKOFF)).await;
             }
         };
         tokio::select! {
             () = cancel.cancelled() => return,
-            Ok(()) = manager_addrs.changed() => backoff = MIN_BACKOFF,
-            () = delay => backoff = (backoff * 2).min(MAX_BACKOFF),
+            Ok(()) = manager_addrs.changed() => backoff = BACKOFF.build(),
+            () = delay => {}
         }
     }
 }
@@ -113,7 +114,7 @@ fn handle_removal(config: &SessionConfig, status: &Status) {
 async fn run_session(
     config: &SessionConfig,
     addr: &str,
-    backoff: &mut Duration,
+    backoff: &mut ExponentialBackoff,
 ) -> Result<Infallible, Status> {
     let channel =
         config.credentials.manager_channel(addr).map_err(|e| Status::unavailable(e.to_string()))?;
@@ -129,7 +130,7 @@ async fn run_session(
     let session_id = first.session_id.clone();
     let heartbeat_period = to_std_or(first.heartbeat_period.as_ref(), DEFAULT_HEARTBEAT_PERIOD);
     tracing::info!(manager = %addr, session = %session_id, "session opened");
-    *backoff = MIN_BACKOFF;
+    *backoff = BACKOFF.build();
     let connection = Connection { channel, session_id: session_id.clone() };
     config.state.send_replace(SessionState {
         connection: Some(connection.clone()),

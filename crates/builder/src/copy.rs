@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use swarm_dockerfile::{CopySpec, Ignore, Source};
 use swarm_image::{Node, TempDir, Tree, is_archive};
+use tokio::task::spawn_blocking;
 
 use crate::cache_key::CacheKey;
 use crate::chown;
 use crate::download::{self, is_url};
 use crate::entries::LayerEntries;
-use crate::error::{BuildError, Result, run_blocking};
+use crate::error::{BuildError, Result};
 use crate::git::Repository;
 use crate::sources::{self, SourceMatch};
 use crate::stage::Stage;
@@ -82,13 +83,13 @@ impl Stage {
         // A `--link` layer is independent of its parent layers.
         let parent_chain_id =
             if copy.link { String::new() } else { self.state.chain_id().to_owned() };
-        let (entries, key) = run_blocking(move || {
+        let (entries, key) = spawn_blocking(move || -> Result<_> {
             let entries = layer_entries(&copy, items, &target, base, now)?;
             let mut key = CacheKey::new("copy").with(parent_chain_id);
             entries.hash_into(&mut key)?;
             Ok((entries, key))
         })
-        .await?;
+        .await??;
         let kept_dirs = Arc::new(temp_dirs);
         let max_mtime = self.session.source_date_epoch;
         let write = move |output| {
@@ -107,19 +108,19 @@ impl Stage {
         unpack: bool,
         temp_dirs: &mut Vec<TempDir>,
     ) -> Result<Vec<CopySource>> {
-        let matches = run_blocking(move || sources::find(&tree, &path)).await?;
+        let matches = spawn_blocking(move || sources::find(&tree, &path)).await??;
         if !unpack {
             return Ok(vec![CopySource::Files(matches)]);
         }
         let mut items = Vec::new();
         for source in matches {
             let node = source.node.clone();
-            let archive = run_blocking(move || {
+            let archive = spawn_blocking(move || {
                 let extractable = node.meta.is_file() && node.open().is_ok_and(is_archive);
                 let context = format!("open {}", node.path.display());
                 extractable.then(|| node.open().map_err(BuildError::io(context))).transpose()
             });
-            let Some(archive) = archive.await? else {
+            let Some(archive) = archive.await?? else {
                 items.push(CopySource::Files(vec![source]));
                 continue;
             };

@@ -1,13 +1,15 @@
 //! Downloads URL sources for `ADD`.
 
-use std::fs::File;
-use std::io::Write;
+use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use aws_lc_rs::digest::{Context, SHA256};
 use swarm_image::{ImageStore, redirect_policy};
+use tokio::fs::File;
+use tokio::io::{AsyncWriteExt, BufWriter};
+use tokio::task::spawn_blocking;
 
 use crate::error::{BuildError, Result};
 
@@ -17,6 +19,8 @@ const MAX_DOWNLOAD_SIZE: u64 = 32 << 30;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Number of bytes written between disk space checks.
 const DISK_CHECK_INTERVAL: u64 = 64 << 20;
+/// Size of the write buffer. Each write of the buffer runs on the blocking thread pool.
+const WRITE_BUFFER_SIZE: usize = 1 << 20;
 /// File name used if the URL has none.
 const FALLBACK_FILE_NAME: &str = "__unnamed__";
 
@@ -49,7 +53,8 @@ pub async fn fetch(
     let path = dir.join(&name);
     let context = || format!("write {name}");
     let modified = last_modified(&response);
-    let mut file = File::create_new(&path).map_err(BuildError::io(context()))?;
+    let file = File::create_new(&path).await.map_err(BuildError::io(context()))?;
+    let mut file = BufWriter::with_capacity(WRITE_BUFFER_SIZE, file);
     let (mut digest, mut length, mut next_check) = (Context::new(&SHA256), 0, 0);
     while let Some(chunk) =
         response.chunk().await.map_err(|error| fetch_error(root_cause(&error)))?
@@ -59,21 +64,31 @@ pub async fn fetch(
             return Err(fetch_error(format!("file is larger than {MAX_DOWNLOAD_SIZE} bytes")));
         }
         if length >= next_check {
-            images.check_disk_space()?;
+            let images = images.clone();
+            spawn_blocking(move || images.check_disk_space()).await??;
             next_check = length + DISK_CHECK_INTERVAL;
         }
         digest.update(&chunk);
-        file.write_all(&chunk).map_err(BuildError::io(context()))?;
+        file.write_all(&chunk).await.map_err(BuildError::io(context()))?;
     }
     let actual = format!("sha256:{}", hex::encode(digest.finish()));
     if checksum.is_some_and(|expected| expected != actual) {
         let expected = checksum.unwrap_or_default();
         return Err(fetch_error(format!("digest mismatch: expected {expected}, got {actual}")));
     }
-    file.set_permissions(std::fs::Permissions::from_mode(0o600))
-        .and_then(|()| file.set_modified(modified))
-        .map_err(BuildError::io(context()))?;
+    finish(file, modified).await.map_err(BuildError::io(context()))?;
     Ok(name)
+}
+
+/// Writes the buffered data, then sets the mode and modification time.
+async fn finish(mut file: BufWriter<File>, modified: SystemTime) -> std::io::Result<()> {
+    file.flush().await?;
+    let file = file.into_inner().into_std().await;
+    spawn_blocking(move || {
+        file.set_permissions(Permissions::from_mode(0o600))?;
+        file.set_modified(modified)
+    })
+    .await?
 }
 
 /// Returns the last path segment of a URL.

@@ -50,6 +50,12 @@ impl From<ImageRefError> for BuildError {
     }
 }
 
+impl From<tokio::task::JoinError> for BuildError {
+    fn from(_: tokio::task::JoinError) -> Self {
+        Self::Interrupted
+    }
+}
+
 impl BuildError {
     /// Returns a function that wraps an I/O error. `context` completes the phrase "failed to …".
     pub(crate) fn io<E: Into<std::io::Error>>(
@@ -91,11 +97,4 @@ impl BuildError {
             _ => None,
         }
     }
-}
-
-/// Runs blocking I/O on the blocking thread pool.
-pub(crate) async fn run_blocking<T: Send + 'static>(
-    f: impl FnOnce() -> Result<T> + Send + 'static,
-) -> Result<T> {
-    tokio::task::spawn_blocking(f).await.unwrap_or(Err(BuildError::Interrupted))
 }

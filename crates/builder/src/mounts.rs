@@ -11,11 +11,12 @@ use swarm_engine::{Mount, MountKind, Propagation, SecretEnv, SecretFile};
 use swarm_image::{Node, TempDir, Tree};
 use tokio::sync::OwnedMutexGuard;
 use tokio::task::JoinSet;
+use tokio::task::spawn_blocking;
 
 use self::parse::{MountSpec, MountType, Sharing};
 use crate::cache_key::CacheKey;
 use crate::entries::LayerEntries;
-use crate::error::{BuildError, Result, run_blocking};
+use crate::error::{BuildError, Result};
 use crate::image_state::normalize_path;
 use crate::stage::{Stage, missing_paths};
 
@@ -77,7 +78,7 @@ impl Stage {
                 None => self.session.context.tree(),
             };
             let source = spec.source.clone();
-            let lookup = run_blocking(move || {
+            let lookup = spawn_blocking(move || -> Result<_> {
                 let context = format!("find {source}");
                 let walk =
                     tree.resolve(Path::new(&source), true).map_err(BuildError::io(context))?;
@@ -88,7 +89,7 @@ impl Stage {
                 entries_for(&node)?.hash_into(&mut content)?;
                 Ok((node, content.finish()))
             });
-            let (node, content) = lookup.await?;
+            let (node, content) = lookup.await??;
             key.add(content);
             planned.push(PlannedMount { spec, target, source: Some(node) });
         }
@@ -112,7 +113,7 @@ impl Stage {
                 let (tree, target) = (tree.clone(), target.clone());
                 mounts
                     .mount_points
-                    .extend(run_blocking(move || missing_paths(&tree, &target)).await?);
+                    .extend(spawn_blocking(move || missing_paths(&tree, &target)).await??);
             }
             match (&spec.kind, source) {
                 (MountType::Bind, Some(node)) => {
@@ -159,12 +160,12 @@ impl Stage {
         let path = dir.path().to_owned();
         let (reader, writer) = std::io::pipe().map_err(BuildError::io("copy files for a mount"))?;
         let is_dir = node.is_dir();
-        let write = run_blocking(move || {
+        let write = spawn_blocking(move || {
             let entries = entries_for(&node)?;
             entries.write(writer, None).map_err(BuildError::io("copy files for a mount"))
         });
         let (write_result, unpack_result) = tokio::join!(write, images.unpack(reader, &path, true));
-        write_result?;
+        write_result??;
         unpack_result?;
         mounts._dirs.push(dir);
         Ok(if is_dir { path } else { path.join(SINGLE_FILE_NAME) })
@@ -196,7 +197,7 @@ impl Stage {
             },
         }
         let (dir, mode, owner) = (builder.cache_mount_dir.join(name), spec.mode, spec.owner);
-        run_blocking(move || {
+        spawn_blocking(move || {
             let content = dir.join(CONTENT_DIR);
             let create = || -> std::io::Result<()> {
                 fs::create_dir_all(&dir)?;
@@ -214,7 +215,7 @@ impl Stage {
             create().map_err(BuildError::io(format!("create cache {id}")))?;
             Ok(content)
         })
-        .await
+        .await?
     }
 
     async fn add_secret(

@@ -10,10 +10,11 @@ use swarm_dockerfile::Ignore;
 use swarm_engine::{Resources, Ulimit};
 use swarm_image::{ImageStore, Platform, TempDir, Tree};
 use swarm_standalone::host_config::{ContainerSettings, NetworkMode};
+use tokio::task::spawn_blocking;
 
 use crate::download;
 use crate::entitlement::Entitlement;
-use crate::error::{BuildError, Result, run_blocking};
+use crate::error::{BuildError, Result};
 use crate::git::Repository;
 use crate::result::BuildResult;
 
@@ -107,7 +108,7 @@ impl Context {
         repository.fetch(images, dir.path(), false).await?;
         let checkout = Self::new(Arc::new(dir));
         let (tree, path) = (checkout.tree(), PathBuf::from(repository.subdir));
-        let root = run_blocking(move || {
+        let root = spawn_blocking(move || {
             let context = || format!("find {}", path.display());
             let walk = tree.resolve(&path, true).map_err(BuildError::io(context()))?;
             let dir = walk.target().filter(|node| node.is_dir());
@@ -119,7 +120,7 @@ impl Context {
             };
             dir.map(|node| node.host_path().to_owned()).ok_or_else(missing)
         });
-        Ok(Self { root: root.await?, ..checkout })
+        Ok(Self { root: root.await??, ..checkout })
     }
 
     /// Extracts a context from a tar archive, which may be compressed.
@@ -138,13 +139,13 @@ impl Context {
     /// Reads a text file. Returns `None` if it does not exist.
     pub async fn read_text(&self, path: &str) -> Result<Option<String>> {
         let (tree, path) = (self.tree(), path.to_owned());
-        run_blocking(move || read_file(&tree, Path::new(&path))).await
+        spawn_blocking(move || read_file(&tree, Path::new(&path))).await?
     }
 
     /// Reads the Dockerfile at `path`, and removes it from the context if `.dockerignore` excludes it.
     pub async fn take_dockerfile(&self, path: &str) -> Result<String> {
         let (tree, path) = (self.tree(), path.to_owned());
-        run_blocking(move || {
+        spawn_blocking(move || {
             let Some(text) = read_file(&tree, Path::new(&path))? else {
                 return Err(BuildError::NoDockerfile(path));
             };
@@ -164,7 +165,7 @@ impl Context {
             }
             Ok(text)
         })
-        .await
+        .await?
     }
 
     pub(crate) fn tree(&self) -> Tree {

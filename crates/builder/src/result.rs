@@ -8,9 +8,10 @@ use swarm_image::{
     ImageParts, ImageStore, IndexEntrySpec, LayerLease, NewImage, Origin, Platform, Tree,
 };
 use swarm_reference::ImageRef;
+use tokio::task::spawn_blocking;
 
 use crate::entries::LayerEntries;
-use crate::error::{BuildError, Result, run_blocking};
+use crate::error::{BuildError, Result};
 use crate::image_state::ImageState;
 
 /// A built image in the node's image store.
@@ -117,7 +118,7 @@ impl BuildResult {
     /// Writes the filesystems of the images as a single tar archive.
     pub async fn write_tar(results: &[Self], output: impl Write + Send + 'static) -> Result<()> {
         let trees = Self::platform_trees(results).await?;
-        run_blocking(move || {
+        spawn_blocking(move || {
             let mut entries = LayerEntries::new(Tree::default(), 0);
             for (dir, tree) in trees {
                 if let Some(root) = tree.root().map_err(BuildError::io("read the image"))? {
@@ -126,6 +127,6 @@ impl BuildResult {
             }
             entries.write(output, None).map_err(BuildError::io("write the image's files"))
         })
-        .await
+        .await?
     }
 }

@@ -8,13 +8,14 @@ use futures::future::BoxFuture;
 use swarm_dockerfile::{Base, Budget, Instruction, PlannedStage, Step, parse_trigger};
 use swarm_image::{CachedStep, Image, ImageError, Layer, Platform, PullOptions, Tree};
 use swarm_reference::ImageRef;
+use tokio::task::spawn_blocking;
 
 use crate::cache::{self, Cache, push_history};
 use crate::cache_key::CacheKey;
 use crate::chown;
 use crate::emulation::is_same_platform;
 use crate::entries::LayerEntries;
-use crate::error::{BuildError, Result, run_blocking};
+use crate::error::{BuildError, Result};
 use crate::events::{EventKind, Position, ProgressWriter};
 use crate::image_state::ImageState;
 use crate::request::{Context, NamedContext};
@@ -160,7 +161,7 @@ impl Stage {
     async fn use_context_as_base(&mut self, files: &Context, created_by: &str) -> Result<()> {
         let (tree, now, max_mtime) =
             (files.tree(), self.session.file_mtime(), self.session.source_date_epoch);
-        let (entries, key) = run_blocking(move || {
+        let (entries, key) = spawn_blocking(move || -> Result<_> {
             let mut entries = LayerEntries::new(Tree::default(), now);
             if let Some(root) = tree.root().map_err(BuildError::io("read build context"))? {
                 entries.add_dir_contents(&root, Path::new("/"))?;
@@ -169,7 +170,7 @@ impl Stage {
             entries.hash_into(&mut key)?;
             Ok((entries, key))
         })
-        .await?;
+        .await??;
         let write = move |output| entries.write(output, max_mtime);
         self.add_layer(key, created_by.to_owned(), write).await.map(drop)
     }
@@ -274,12 +275,12 @@ impl Stage {
 
     async fn has_dir(&self, path: &str) -> Result<bool> {
         let (tree, path) = (self.tree().await?, self.state.resolve_path(path));
-        run_blocking(move || {
+        spawn_blocking(move || {
             let walk = tree.resolve(&path, true);
             let context = format!("find {} in the image", path.display());
             Ok(walk.map_err(BuildError::io(context))?.target().is_some())
         })
-        .await
+        .await?
     }
 
     /// Creates a directory owned by the image's user.

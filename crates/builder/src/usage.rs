@@ -8,9 +8,10 @@ use std::time::UNIX_EPOCH;
 
 use swarm_engine::dir_size;
 use swarm_image::CachedStep;
+use tokio::task::spawn_blocking;
 
 use crate::builder::Builder;
-use crate::error::{BuildError, Result, run_blocking};
+use crate::error::{BuildError, Result};
 use crate::mounts::{CONTENT_DIR, ID_FILE};
 
 /// A build cache record.
@@ -90,7 +91,7 @@ impl Builder {
         };
         let mut records: Vec<CacheRecord> = images.cached_steps().into_iter().map(step).collect();
         let dir = self.inner.cache_mount_dir.clone();
-        records.extend(run_blocking(move || list_cache_mounts(&dir)).await?);
+        records.extend(spawn_blocking(move || list_cache_mounts(&dir)).await??);
         Ok(records)
     }
 
@@ -106,11 +107,11 @@ impl Builder {
             // Skip cache mounts that are in use.
             let Ok(lock) = self.inner.cache_lock(&id).try_lock_owned() else { continue };
             let dir = self.inner.cache_mount_dir.join(&id);
-            let removal = run_blocking(move || {
+            let removal = spawn_blocking(move || {
                 let _lock = lock;
                 swarm_disk::remove_tree(&dir).map_err(BuildError::io("remove cache mount"))
             });
-            removal.await?;
+            removal.await??;
             ids.push(id);
             freed += size;
         }
@@ -121,7 +122,7 @@ impl Builder {
     pub(crate) async fn trim_cache(&self, max_size: u64) -> Result<()> {
         // Listing the records reads every image, so first check an upper bound of their size.
         let dir = self.inner.cache_mount_dir.clone();
-        let cache_mounts = run_blocking(move || list_cache_mounts(&dir)).await?;
+        let cache_mounts = spawn_blocking(move || list_cache_mounts(&dir)).await??;
         let steps = self.inner.engine.images().cached_steps();
         let sizes = steps.iter().map(CachedStep::size).chain(cache_mounts.iter().map(|m| m.size));
         if sizes.sum::<u64>() > max_size {

@@ -9,6 +9,7 @@ mod logout;
 use anyhow::{Context, Result};
 use swarm_api::RegistryAuth;
 use swarm_reference::ImageRef;
+use tokio::task::spawn_blocking;
 
 pub use login::LoginFlags;
 pub use logout::LogoutFlags;
@@ -26,7 +27,7 @@ const DOCKER_HUB_HOSTS: [&str; 3] = ["index.docker.io", "registry-1.docker.io", 
 /// Returns the user's stored credentials for the registry of `image`.
 pub async fn auth_for(image: &str) -> Result<Option<RegistryAuth>> {
     let registry = ImageRef::parse(image)?.registry;
-    run_blocking(move || CredentialStore::open()?.get(&registry)).await
+    spawn_blocking(move || CredentialStore::open()?.get(&registry)).await?
 }
 
 /// Like [`auth_for`], but only warns if the credentials cannot be read, because the image may be public.
@@ -54,13 +55,6 @@ fn parse_host(server: &str) -> Result<String> {
     let image =
         image.with_context(|| format!("invalid registry \"{server}\": expected HOST[:PORT]"))?;
     Ok(image.registry)
-}
-
-/// Runs blocking work, such as file I/O or a subprocess, on the blocking thread pool.
-pub async fn run_blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T> + Send + 'static,
-) -> Result<T> {
-    tokio::task::spawn_blocking(work).await?
 }
 
 #[cfg(test)]

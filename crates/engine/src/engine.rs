@@ -44,6 +44,7 @@ use parking_lot::{Mutex, MutexGuard, RwLock};
 use shim_binary::ShimBinary;
 use swarm_image::{ImageStore, RegistryAccess};
 use tokio::sync::{Notify, broadcast, oneshot, watch};
+use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 
 use crate::log::{LogOptions, reader};
@@ -205,14 +206,14 @@ impl Engine {
         // Prepare the cgroups early, because this may move the daemon to another cgroup. On failure, the engine still
         // opens, and creating a container fails with the same error.
         if let Err(error) =
-            run_blocking(move || Ok(crate::cgroup::prepare_ancestors(&cgroup)?)).await
+            spawn_blocking(move || crate::cgroup::prepare_ancestors(&cgroup)).await?
         {
             tracing::warn!(%error, "failed to prepare cgroups; containers cannot be started");
         }
         let images = ImageStore::open(config.root.join("images"), config.registries.clone());
         let images = images.await.map_err(EngineError::Image)?;
         let dir = config.root.join("volumes");
-        let volumes = run_blocking(move || VolumeStore::open(dir)).await?;
+        let volumes = spawn_blocking(move || VolumeStore::open(dir)).await??;
         let inner = Inner {
             config,
             images,
@@ -303,13 +304,4 @@ impl Engine {
     fn run_dir(&self, id: &str) -> PathBuf {
         self.inner.config.run_dir.join(&id[..id.len().min(16)])
     }
-}
-
-/// Runs blocking I/O on the blocking thread pool.
-async fn run_blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, EngineError> + Send + 'static,
-) -> Result<T, EngineError> {
-    tokio::task::spawn_blocking(work).await.unwrap_or_else(|e| {
-        Err(EngineError::io("run blocking engine task")(std::io::Error::other(e)))
-    })
 }

@@ -58,6 +58,12 @@ pub enum EngineError {
     Io { context: String, source: std::io::Error },
 }
 
+impl From<tokio::task::JoinError> for EngineError {
+    fn from(error: tokio::task::JoinError) -> Self {
+        Self::io("run blocking task")(error.into())
+    }
+}
+
 impl EngineError {
     /// Returns a function that wraps an I/O error with `context`, a verb phrase that describes the operation.
     pub(crate) fn io(context: impl Into<String>) -> impl FnOnce(std::io::Error) -> Self {

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::broadcast;
+use tokio::task::spawn_blocking;
 
 use self::device::ExternalStorage;
 use crate::EngineError;
@@ -112,19 +113,19 @@ impl VolumeStore {
             )));
         }
         let (store, name) = (self.clone(), name.to_owned());
-        blocking(move || store.ensure_exists(&name, labels, options, false)).await
+        spawn_blocking(move || store.ensure_exists(&name, labels, options, false)).await?
     }
 
     /// Returns the volume named `name`, or [`EngineError::VolumeNotFound`] if it does not exist.
     pub async fn get(&self, name: &str) -> Result<Volume, EngineError> {
         let (store, name) = (self.clone(), name.to_owned());
-        blocking(move || store.load(&name)).await
+        spawn_blocking(move || store.load(&name)).await?
     }
 
     /// Returns all volumes, sorted by name.
     pub async fn list(&self) -> Result<Vec<Volume>, EngineError> {
         let store = self.clone();
-        blocking(move || {
+        spawn_blocking(move || {
             let entries = fs::read_dir(&store.root).map_err(EngineError::io("list volumes"))?;
             let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
             let mut volumes: Vec<Volume> =
@@ -132,13 +133,13 @@ impl VolumeStore {
             volumes.sort_by(|a, b| a.name.cmp(&b.name));
             Ok(volumes)
         })
-        .await
+        .await?
     }
 
     /// Removes a volume and its data. Fails if a container is using it.
     pub async fn remove(&self, name: &str) -> Result<(), EngineError> {
         let (store, name) = (self.clone(), name.to_owned());
-        blocking(move || store.remove_blocking(&name)).await
+        spawn_blocking(move || store.remove_blocking(&name)).await?
     }
 
     pub(crate) fn remove_blocking(&self, name: &str) -> Result<(), EngineError> {
@@ -175,12 +176,12 @@ impl VolumeStore {
     pub async fn size(&self, name: &str) -> Result<u64, EngineError> {
         let data_dir = self.get(name).await?.mountpoint;
         let permit = acquire_scan_permit().await;
-        blocking(move || {
+        spawn_blocking(move || {
             // The walk continues if the client disconnects, so it must own the permit.
             let _permit = permit;
             dir_size(&data_dir).map_err(EngineError::io("compute volume size"))
         })
-        .await
+        .await?
     }
 
     /// Returns the containers that use the volume.
@@ -322,8 +323,8 @@ impl VolumeStore {
         }
         let store = self.clone();
         let unmount =
-            blocking(move || unused.iter().try_for_each(|name| store.unmount_unused(name)));
-        if let Err(error) = unmount.await {
+            spawn_blocking(move || unused.iter().try_for_each(|name| store.unmount_unused(name)));
+        if let Err(error) = unmount.await.unwrap_or_else(|error| Err(error.into())) {
             tracing::warn!(container, %error, "failed to unmount unused volume");
         }
     }
@@ -371,14 +372,6 @@ pub(crate) fn check_name(name: &str) -> Result<(), EngineError> {
     let reason =
         "name must match [a-zA-Z0-9][a-zA-Z0-9_.-]* and be at most 255 characters long".to_owned();
     Err(EngineError::InvalidVolume { name: name.to_owned(), reason })
-}
-
-async fn blocking<T: Send + 'static>(
-    f: impl FnOnce() -> Result<T, EngineError> + Send + 'static,
-) -> Result<T, EngineError> {
-    tokio::task::spawn_blocking(f)
-        .await
-        .unwrap_or_else(|e| Err(EngineError::io("run volume operation")(std::io::Error::other(e))))
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use std::io::Read;
 
 use tar::EntryType;
 use tokio::io::AsyncRead;
+use tokio::task::spawn_blocking;
 use tokio_util::io::SyncIoBridge;
 
 use super::blobs::{MAX_BLOB_SIZE, StagedBlob};
@@ -64,7 +65,7 @@ impl ImageStore {
         keep_tags: bool,
     ) -> Result<Vec<LoadedImage>> {
         let inner = self.inner.clone();
-        let contents = super::run_blocking(move || ArchiveContents::read(&inner, archive)).await?;
+        let contents = spawn_blocking(move || ArchiveContents::read(&inner, archive)).await??;
         self.with_catalog_lock(move |inner| contents.load(inner, keep_tags)).await
     }
 

@@ -4,6 +4,8 @@ use std::io::{self, PipeReader, PipeWriter, Read};
 use std::sync::{Arc, Weak};
 use std::thread;
 
+use tokio::task::spawn_blocking;
+
 use super::blobs::StagedBlob;
 use super::config::{ConfigFile, History};
 use super::error::{ImageError, IoContext, Result};
@@ -43,8 +45,8 @@ impl ImageStore {
         let names = new_image.names()?;
         let (inner, parent) = (self.inner.clone(), parent.clone());
         let digest =
-            super::run_blocking(move || inner.derive(&parent, new_image, created_by, write_layer))
-                .await?;
+            spawn_blocking(move || inner.derive(&parent, new_image, created_by, write_layer))
+                .await??;
         self.with_catalog_lock(move |inner| inner.register_image(&digest, &names)).await
     }
 }

@@ -95,7 +95,7 @@ pub enum ImageError {
     /// A filesystem operation or system call failed.
     #[error("failed to {operation}: {}", swarm_disk::ErrorDisplay(source))]
     Io { operation: String, source: io::Error },
-    /// The runtime is shutting down.
+    /// The runtime is shutting down, or a blocking task panicked.
     #[error("image operation was interrupted")]
     Interrupted,
 }
@@ -103,6 +103,12 @@ pub enum ImageError {
 impl From<ImageRefError> for ImageError {
     fn from(ImageRefError { reference, reason }: ImageRefError) -> Self {
         Self::InvalidReference { reference, reason: reason.to_owned() }
+    }
+}
+
+impl From<tokio::task::JoinError> for ImageError {
+    fn from(_: tokio::task::JoinError) -> Self {
+        Self::Interrupted
     }
 }
 

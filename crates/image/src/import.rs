@@ -3,6 +3,7 @@
 use std::io::Read;
 
 use tokio::io::AsyncRead;
+use tokio::task::spawn_blocking;
 use tokio_util::io::SyncIoBridge;
 
 use super::blobs::MAX_BLOB_SIZE;
@@ -23,12 +24,12 @@ impl ImageStore {
     ) -> Result<Image> {
         let names = new_image.names()?;
         let (inner, names_copy) = (self.inner.clone(), names.clone());
-        let imported = super::run_blocking(move || {
+        let imported = spawn_blocking(move || {
             let digest = inner.import(rootfs_tar, new_image)?;
             inner.verify_complete(&digest, &names_copy)
         });
         // Unpack immediately to verify that the input is an archive.
-        self.unpack_and_tag(&imported.await?, names).await
+        self.unpack_and_tag(&imported.await??, names).await
     }
 
     /// Like [`Self::import`], but reads from an asynchronous stream.

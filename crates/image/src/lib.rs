@@ -52,6 +52,7 @@ use futures::stream::{self, StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 use swarm_reference::ImageRef;
 use tokio::io::AsyncRead;
+use tokio::task::spawn_blocking;
 use tokio_util::io::SyncIoBridge;
 
 use self::blobs::Blobs;
@@ -131,7 +132,7 @@ pub struct ImageSummary {
 impl ImageStore {
     /// Opens or creates the store in `root` and cleans up after a crash. Only one process may open a store at a time.
     pub async fn open(root: PathBuf, registries: RegistryAccess) -> Result<Self> {
-        run_blocking(move || {
+        spawn_blocking(move || {
             blobs::create_private_dir(&root)?;
             clear_dir(&root.join("tmp"))?;
             let inner = Inner {
@@ -149,7 +150,7 @@ impl ImageStore {
             inner.remove_orphans(SystemTime::now() - ORPHAN_RETENTION)?;
             Ok(Self { inner: Arc::new(inner) })
         })
-        .await
+        .await?
     }
 
     /// Lists all images, sorted by tag.
@@ -334,7 +335,7 @@ impl ImageStore {
         f: impl FnOnce(&Inner) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let inner = self.inner.clone();
-        run_blocking(move || f(&inner)).await
+        spawn_blocking(move || f(&inner)).await?
     }
 
     /// Like [`Self::with_inner`], while holding the catalog lock.
@@ -463,19 +464,6 @@ impl Inner {
         self.catalog.publish(records)?;
         self.remove_unreferenced(&orphaned)?;
         self.load_image(&stored)
-    }
-}
-
-/// Runs `f` on the blocking thread pool.
-async fn run_blocking<T: Send + 'static>(
-    f: impl FnOnce() -> Result<T> + Send + 'static,
-) -> Result<T> {
-    match tokio::task::spawn_blocking(f).await {
-        Ok(result) => result,
-        Err(error) => match error.try_into_panic() {
-            Ok(panic) => std::panic::resume_unwind(panic),
-            Err(_) => Err(ImageError::Interrupted),
-        },
     }
 }
 

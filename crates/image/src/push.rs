@@ -120,11 +120,7 @@ impl ImageStore {
         blob: Descriptor,
         progress: impl Fn(PushProgress) + Clone + Send + Sync + 'static,
     ) -> Result<()> {
-        let mut failures = 0;
-        while let Err(error) = self.try_upload_blob(registry, &blob, progress.clone()).await {
-            retry::backoff(error, &mut failures).await?;
-        }
-        Ok(())
+        retry::while_busy(|| self.try_upload_blob(registry, &blob, progress.clone())).await
     }
 
     async fn try_upload_blob(

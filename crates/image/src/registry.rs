@@ -135,13 +135,7 @@ impl Registry {
     /// Fetches the manifest or index identified by `digest`, or by the reference if `digest` is `None`. Returns the
     /// content and its digest.
     pub(super) async fn fetch_manifest(&self, digest: Option<&str>) -> Result<(Bytes, String)> {
-        let mut failures = 0;
-        loop {
-            match self.try_fetch_manifest(digest).await {
-                Err(error) => retry::backoff(error, &mut failures).await?,
-                result => return result,
-            }
-        }
+        retry::while_busy(|| self.try_fetch_manifest(digest)).await
     }
 
     async fn try_fetch_manifest(&self, digest: Option<&str>) -> Result<(Bytes, String)> {

@@ -4,6 +4,8 @@ use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
+use tokio::task::spawn_blocking;
+
 use super::error::{IoContext, Result};
 use super::{ImageStore, compression, entries, unpack};
 
@@ -50,13 +52,13 @@ impl ImageStore {
         preserve_owners: bool,
     ) -> Result<()> {
         let dir = dir.to_owned();
-        super::run_blocking(move || {
+        spawn_blocking(move || {
             let decoded =
                 compression::decompress_any(archive).context(|| "read the archive".to_owned())?;
             unpack::unpack_plain(decoded, &dir, entries::MAX_UNPACKED_SIZE, preserve_owners)
                 .map(drop)
         })
-        .await
+        .await?
     }
 }
 

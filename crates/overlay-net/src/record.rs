@@ -14,10 +14,10 @@ use serde::{Deserialize, Serialize};
 use swarm_wireguard::keyring::Keyring;
 use tokio::fs;
 use tokio::sync::Mutex;
+use tokio::task::spawn_blocking;
 use zeroize::Zeroizing;
 
 use crate::error::{Context, NetError, Result};
-use crate::netlink::message::run_blocking;
 use crate::table::{Attachment, HostPort, IngressPort, Ipv6Subnet, MacvlanNetwork, NetworkTable};
 use crate::uplink::Slot;
 
@@ -321,7 +321,7 @@ fn encode(path: &Path, value: &impl Serialize) -> Result<Zeroizing<Vec<u8>>> {
 async fn write(path: &Path, bytes: Zeroizing<Vec<u8>>) -> Result<()> {
     let file = path.to_owned();
     let result =
-        run_blocking(move || swarm_disk::write_atomic_nosync(&file, 0o600, &bytes)).await?;
+        spawn_blocking(move || swarm_disk::write_atomic_nosync(&file, 0o600, &bytes)).await?;
     result.context(|| format!("write {}", path.display()))
 }
 

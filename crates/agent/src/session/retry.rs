@@ -4,13 +4,18 @@ use std::collections::HashMap;
 use std::error::Error;
 use std::time::Duration;
 
+use backon::ExponentialBuilder;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
-/// Minimum delay before a new session is attempted.
-pub const MIN_BACKOFF: Duration = Duration::from_millis(100);
-/// Maximum delay before a new session is attempted. Kept short so that a recovered manager is found within seconds.
-pub const MAX_BACKOFF: Duration = Duration::from_secs(4);
+/// Maximum delay before a new session, excluding jitter. Kept short so that a recovered manager is found within seconds.
+pub const MAX_BACKOFF: Duration = Duration::from_secs(2);
+/// Delays between sessions. Jitter extends each by up to 100%, so that nodes do not reconnect simultaneously.
+pub const BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_millis(50))
+    .with_max_delay(MAX_BACKOFF)
+    .with_jitter()
+    .without_max_times();
 /// Penalty added to the attempt time of an unreachable manager, so that responsive managers are tried first. A relocated
 /// cluster has many stale addresses, each of which takes seconds to time out.
 const UNREACHABLE_PENALTY: Duration = Duration::from_secs(10);
@@ -42,11 +47,6 @@ impl ManagerPicker {
         let rank = if has_responded { now } else { now + UNREACHABLE_PENALTY };
         self.last_attempt_at.insert(manager.to_owned(), rank);
     }
-}
-
-/// Returns a random duration between half of `delay` and `delay`, so that nodes do not reconnect simultaneously.
-pub fn jitter(delay: Duration) -> Duration {
-    delay.mul_f64(0.5 + rand::random::<f64>() / 2.0)
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ mod up;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use swarm_lab::{Lab, Labs, ProgressEvent};
+use tokio::task::spawn_blocking;
 
 use crate::output;
 
@@ -76,15 +77,8 @@ impl NameFlag {
         self,
         f: impl FnOnce(&Lab) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        run_blocking(move || f(&Labs::default().open(&self.name)?)).await
+        spawn_blocking(move || f(&Labs::default().open(&self.name)?)).await?
     }
-}
-
-/// Runs `f` on a blocking thread, because lab operations wait for namespaces and child processes.
-async fn run_blocking<T: Send + 'static>(
-    f: impl FnOnce() -> Result<T> + Send + 'static,
-) -> Result<T> {
-    tokio::task::spawn_blocking(f).await?
 }
 
 /// Prints a progress step.

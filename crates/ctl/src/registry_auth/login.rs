@@ -5,9 +5,10 @@ use std::io::{self, IsTerminal};
 use anyhow::{Result, bail};
 use clap::Args;
 use swarm_api::{CheckRegistryAuthRequest, RegistryAuth};
+use tokio::task::spawn_blocking;
 
 use super::credentials::{CredentialStore, StorageLocation};
-use super::{parse_host, run_blocking};
+use super::parse_host;
 use crate::client::{Client, into_local_response};
 use crate::{input, output, terminal};
 
@@ -47,7 +48,7 @@ impl LoginFlags {
         let request = CheckRegistryAuthRequest { auth: Some(auth.clone()) };
         into_local_response(client.images().check_registry_auth(request).await)?;
         if let StorageLocation::File(path) =
-            run_blocking(move || CredentialStore::open()?.store(&auth)).await?
+            spawn_blocking(move || CredentialStore::open()?.store(&auth)).await??
         {
             output::diagnostic(format_args!(
                 "warning: your password is stored unencrypted in {}; configure a credential \
@@ -71,7 +72,7 @@ impl LoginFlags {
                  --password-stdin"
             );
         }
-        run_blocking(move || {
+        spawn_blocking(move || {
             let username = match self.username {
                 Some(username) => username,
                 None => terminal::prompt_line("Username: ")?,
@@ -82,6 +83,6 @@ impl LoginFlags {
             };
             Ok((username, password))
         })
-        .await
+        .await?
     }
 }

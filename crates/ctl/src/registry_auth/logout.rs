@@ -2,9 +2,10 @@
 
 use anyhow::Result;
 use clap::Args;
+use tokio::task::spawn_blocking;
 
 use super::credentials::CredentialStore;
-use super::{parse_host, run_blocking};
+use super::parse_host;
 use crate::output;
 
 /// Options for `logout`.
@@ -20,7 +21,7 @@ impl LogoutFlags {
     pub async fn run(self) -> Result<()> {
         let registry = parse_host(&self.server)?;
         let name = registry.clone();
-        let existed = run_blocking(move || CredentialStore::open()?.remove(&name)).await?;
+        let existed = spawn_blocking(move || CredentialStore::open()?.remove(&name)).await??;
         let message = if existed { "Removing login credentials for" } else { "Not logged in to" };
         Ok(output::line(format_args!("{message} {registry}"))?)
     }

@@ -13,9 +13,10 @@ use aws_lc_rs::digest::{SHA256, digest};
 use swarm_disk::Level;
 use swarm_image::{ImageConfig, ImageError};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::task::spawn_blocking;
 
 use super::events::{ContainerAction, emit};
-use super::{ContainerEntry, Engine, run_blocking};
+use super::{ContainerEntry, Engine};
 use super::{masked_paths, resolv_conf, resolve};
 use crate::plan::{
     CANCEL_MARKER, Devices, Plan, PlanMount, SeccompFilter, SetupReport, StandardStreams,
@@ -95,7 +96,7 @@ impl Engine {
         rootfs: Rootfs,
     ) -> Result<(), EngineError> {
         let (engine, id) = (self.clone(), id.to_owned());
-        let pending = run_blocking(move || engine.prepare_record(&id, spec, rootfs)).await?;
+        let pending = spawn_blocking(move || engine.prepare_record(&id, spec, rootfs)).await??;
         let pid = match pending.record.spec.owner {
             Owner::Task => {
                 let env = SecretEnv::default();
@@ -121,14 +122,14 @@ impl Engine {
         let (dir, run_dir) = (self.container_dir(id), self.run_dir(id));
         let cgroup = self.cgroup_path(id);
         let engine = self.clone();
-        let cleanup = run_blocking(move || {
+        let cleanup = spawn_blocking(move || {
             engine.remove_pending_volumes(&dir);
             for dir in [dir, run_dir] {
                 let _ = swarm_disk::remove_tree(&dir);
             }
             cgroup::remove(&cgroup).map_err(EngineError::io("remove cgroup"))
         });
-        if let Err(error) = cleanup.await {
+        if let Err(error) = cleanup.await.unwrap_or_else(|error| Err(error.into())) {
             tracing::warn!(
                 container = name, %error,
                 "failed to remove cgroup after failed container creation"
@@ -383,11 +384,11 @@ impl Engine {
         let io_error = |error| EngineError::io(context.clone())(error);
         let cgroup_path = record.plan.cgroup.clone();
         let engine = self.clone();
-        let shim = run_blocking(move || {
+        let shim = spawn_blocking(move || {
             cgroup::prepare_ancestors(&cgroup_path)?;
             engine.shim_binary()
         });
-        let shim = shim.await?;
+        let shim = shim.await??;
         let (dir, run_dir) = (self.container_dir(&record.id), self.run_dir(&record.id));
         let stderr_log = fs::File::create(dir.join("shim.log")).map_err(io_error)?;
         let log_limits = record.spec.log;

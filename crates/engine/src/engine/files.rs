@@ -5,9 +5,10 @@ use std::process::Stdio;
 use std::sync::Arc;
 
 use tokio::sync::OwnedMutexGuard;
+use tokio::task::spawn_blocking;
 
 use super::exec::Process;
-use super::{ContainerEntry, Engine, Session, SessionInput, run_blocking};
+use super::{ContainerEntry, Engine, Session, SessionInput};
 use crate::diff::{Change, changes};
 use crate::shim::FILES_SUBCOMMAND;
 use crate::wire::FileAction;
@@ -45,11 +46,11 @@ impl Engine {
             |error| EngineError::io(format!("open files of container {container}"))(error);
         let engine = self.clone();
         let cgroup_path = entry.record().plan.cgroup.clone();
-        let shim = run_blocking(move || {
+        let shim = spawn_blocking(move || {
             crate::cgroup::prepare_ancestors(&cgroup_path)?;
             engine.shim_binary()
         });
-        let shim = shim.await?;
+        let shim = shim.await??;
         let action = serde_json::to_string(action).map_err(|error| io_error(error.into()))?;
         let mut child = tokio::process::Command::new(shim.path())
             .arg0(&self.inner.config.shim_path)
@@ -82,6 +83,6 @@ impl Engine {
     pub async fn changes(&self, id: &str) -> Result<Vec<Change>, EngineError> {
         let record = self.find_entry(id)?.record();
         let compare = move || changes(&record.plan).map_err(EngineError::io("compare files"));
-        run_blocking(compare).await
+        spawn_blocking(compare).await?
     }
 }

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, mem};
 
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::client::{CallError, send_request};
 use super::create::write_files;
 use super::events::{ContainerAction, emit};
-use super::{ContainerEntry, Engine, LiveState, run_blocking};
+use super::{ContainerEntry, Engine, LiveState};
 use crate::plan::file;
 use crate::spec::{RemoveVolumes, SecretEnv, StartOptions};
 use crate::state::{Record, now_nanos};
@@ -108,12 +109,12 @@ impl Engine {
             record.apply_start_options(options);
         }
         let engine = self.clone();
-        let prepared = run_blocking(move || {
+        let prepared = spawn_blocking(move || {
             // Resolve CDI devices again, because a driver update may have changed the library paths.
             record.edits = engine.cdi_edits(&record.spec)?;
             engine.prepare_run(&record).map(|()| record)
         });
-        let record = Arc::new(prepared.await?);
+        let record = Arc::new(prepared.await??);
         // The record only has to be on disk before the command starts, so write it concurrently.
         let (write_result, spawn_result) = tokio::join!(
             self.write_record(record.clone()),
@@ -262,11 +263,7 @@ impl Engine {
         let container = entry.name();
         tracing::warn!(container, "shim failed to stop container; killing its cgroup");
         let cgroup_path = entry.record().plan.cgroup.clone();
-        let killed = run_blocking(move || {
-            cgroup::kill(&cgroup_path);
-            Ok(())
-        });
-        killed.await?;
+        spawn_blocking(move || cgroup::kill(&cgroup_path)).await?;
         let run_dir = self.run_dir(&entry.id);
         if timeout(SHIM_PROBE_TIMEOUT, send_request(&run_dir, &Request::State)).await.is_err() {
             tracing::warn!(container, "shim is not responding; killing it");
@@ -293,7 +290,7 @@ impl Engine {
         let (dir, run_dir) = (self.container_dir(&id), self.run_dir(&id));
         let record = entry.record();
         let (cgroup, name) = (record.plan.cgroup.clone(), record.name.clone());
-        run_blocking(move || {
+        spawn_blocking(move || {
             let context = |resource: &str| EngineError::io(format!("remove {resource} of {name}"));
             cgroup::remove(&cgroup).map_err(context("cgroup"))?;
             cgroup::remove(&cgroup::file_helper_cgroup(&cgroup)).map_err(context("cgroup"))?;
@@ -306,7 +303,7 @@ impl Engine {
             swarm_disk::remove_tree(&run_dir).map_err(context("run directory"))?;
             swarm_disk::remove_tree(&dir).map_err(context("directory"))
         })
-        .await?;
+        .await??;
         {
             let mut table = self.table();
             table.by_id.remove(&id);

@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use tokio::sync::broadcast;
+use tokio::task::spawn_blocking;
 
 use super::client::{Response, ShimCall, retry_transient, send_request};
 use super::events::{ContainerAction, ContainerEvent, emit};
-use super::{ContainerEntry, Engine, run_blocking};
+use super::{ContainerEntry, Engine};
 use crate::plan::file;
 use crate::shim::write_exit;
 use crate::spec::Owner;
@@ -25,14 +26,14 @@ impl Engine {
     pub(super) async fn restore(&self) -> Result<(), EngineError> {
         let root = self.inner.config.root.join("containers");
         let engine = self.clone();
-        let records = run_blocking(move || {
+        let records = spawn_blocking(move || {
             let entries = std::fs::read_dir(&root).map_err(EngineError::io("list containers"))?;
             let load_entry = |entry: std::io::Result<std::fs::DirEntry>| {
                 engine.load_record(&entry.map_err(EngineError::io("list containers"))?.path())
             };
             entries.filter_map(|entry| load_entry(entry).transpose()).collect::<Result<Vec<_>, _>>()
         });
-        for record in records.await? {
+        for record in records.await?? {
             self.restore_container(record).await;
         }
         Ok(())
@@ -218,7 +219,7 @@ async fn read_exit_status(dir: PathBuf, run_dir: PathBuf, cgroup: String) -> Exi
     {
         return status;
     }
-    let result = run_blocking(move || {
+    let result = spawn_blocking(move || {
         let rebooted = !run_dir.exists();
         cgroup::kill(&cgroup);
         cgroup::remove(&cgroup).map_err(EngineError::io(format!("remove cgroup {cgroup}")))?;
@@ -230,7 +231,8 @@ async fn read_exit_status(dir: PathBuf, run_dir: PathBuf, cgroup: String) -> Exi
         }
         Ok(status)
     });
-    result.await.unwrap_or_else(|error| unknown_exit(error.to_string()))
+    let result: Result<_, EngineError> = result.await.unwrap_or_else(|error| Err(error.into()));
+    result.unwrap_or_else(|error| unknown_exit(error.to_string()))
 }
 
 /// Returns the status for a container with an unobserved exit.

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use rustix::fs::{FallocateFlags, fallocate};
 use swarm_disk::Level;
 use tokio::sync::{Mutex, Notify};
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use crate::log::LogStream;
@@ -95,7 +96,7 @@ impl Spool {
         }
         if queue.overflow.is_none() {
             let dir = dir.to_owned();
-            let file = blocking(move || tempfile::tempfile_in(dir)).await?;
+            let file = spawn_blocking(move || tempfile::tempfile_in(dir)).await??;
             queue.overflow = Some(OverflowFile {
                 file: Arc::new(file),
                 read_offset: 0,
@@ -114,11 +115,11 @@ impl Spool {
         let (file, offset, length) =
             (overflow.file.clone(), overflow.write_offset, record.len() as u64);
         let dir = dir.to_owned();
-        blocking(move || {
+        spawn_blocking(move || {
             swarm_disk::check_space(&dir, Level::Critical).map_err(io::Error::other)?;
             file.write_all_at(&record, offset)
         })
-        .await?;
+        .await??;
         overflow.write_offset += length;
         Ok(())
     }
@@ -160,7 +161,7 @@ impl Queue {
         }
         let overflow = self.overflow.as_mut()?;
         let (file, offset) = (overflow.file.clone(), overflow.read_offset);
-        let read_chunk = blocking(move || {
+        let read_chunk = spawn_blocking(move || -> io::Result<_> {
             let mut header = [0; HEADER_LEN];
             file.read_exact_at(&mut header, offset)?;
             let length = u32::from_le_bytes([header[1], header[2], header[3], header[4]]);
@@ -169,7 +170,7 @@ impl Queue {
             let is_stderr = header[0] == LogStream::Stderr as u8;
             Ok((if is_stderr { LogStream::Stderr } else { LogStream::Stdout }, Bytes::from(bytes)))
         });
-        let chunk = read_chunk.await;
+        let chunk = read_chunk.await.unwrap_or_else(|error| Err(error.into()));
         overflow.read_offset +=
             chunk.as_ref().map_or(0, |(_, bytes)| (HEADER_LEN + bytes.len()) as u64);
         if overflow.read_offset == overflow.write_offset || chunk.is_err() {
@@ -183,17 +184,11 @@ impl Queue {
             overflow.punched_offset = overflow.read_offset;
             // If the filesystem cannot punch holes, the space is released when the file is closed.
             let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
-            let _ = blocking(move || Ok(fallocate(&*file, flags, start, length)?)).await;
+            let _ = spawn_blocking(move || fallocate(&*file, flags, start, length)).await;
         }
         // Chunks that cannot be read from disk are lost.
         chunk.ok()
     }
-}
-
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> io::Result<T> + Send + 'static,
-) -> io::Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
 }
 
 #[cfg(test)]

@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
+use tokio::task::spawn_blocking;
+
 use super::client::send_request;
 use super::create::save_record;
 use super::events::{ContainerAction, emit};
 use super::lifecycle::{call_error, invalid_state};
-use super::{ContainerEntry, Engine, run_blocking};
+use super::{ContainerEntry, Engine};
 use crate::cgroup::running;
 use crate::spec::Resources;
 use crate::state::Record;
@@ -55,7 +57,7 @@ impl Engine {
             let mut plan = entry.record().plan_with_cdi_edits();
             plan.resources.clone_from(&resources);
             let context = EngineError::io(format!("update resource limits of {}", entry.name()));
-            run_blocking(move || running::apply_limits(&plan).map_err(context)).await?;
+            spawn_blocking(move || running::apply_limits(&plan).map_err(context)).await??;
         }
         let change = |record: &mut Record| {
             record.plan.resources.clone_from(&resources);
@@ -83,7 +85,7 @@ impl Engine {
     pub(super) async fn write_record(&self, record: Arc<Record>) -> Result<(), EngineError> {
         let dir = self.container_dir(&record.id);
         let context = EngineError::io(format!("write record of {}", record.name));
-        run_blocking(move || save_record(&record, &dir).map_err(context)).await
+        spawn_blocking(move || save_record(&record, &dir).map_err(context)).await?
     }
 
     /// Pauses all processes of a running container.
@@ -124,7 +126,7 @@ impl Engine {
             (entry.record().plan.cgroup.clone(), "freeze or thaw container");
         let freeze =
             move || running::set_frozen(&cgroup_path, is_frozen).map_err(EngineError::io(context));
-        run_blocking(freeze).await?;
+        spawn_blocking(freeze).await??;
         entry.live().is_paused = is_frozen;
         Ok(())
     }

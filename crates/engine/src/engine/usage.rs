@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use std::{fs, io};
 
-use super::{Engine, run_blocking};
+use tokio::task::spawn_blocking;
+
+use super::Engine;
 use crate::cgroup::usage::{self, Usage};
 use crate::disk_usage::{acquire_scan_permit, dir_size};
 use crate::{ContainerState, EngineError, NetworkMode};
@@ -45,7 +47,7 @@ impl Engine {
     /// Returns the container's current resource usage.
     pub async fn usage(&self, id: &str) -> Result<Usage, EngineError> {
         let cgroup_path = self.find_entry(id)?.record().plan.cgroup.clone();
-        run_blocking(move || Ok(usage::usage(&cgroup_path))).await
+        Ok(spawn_blocking(move || usage::usage(&cgroup_path)).await?)
     }
 
     /// Samples the containers, in order. Designed for batches of hundreds of containers.
@@ -60,7 +62,7 @@ impl Engine {
             (plan.cgroup.clone(), container.pid.filter(|_| has_netns))
         };
         let sources: Vec<_> = containers.iter().map(cgroup_and_pid).collect();
-        run_blocking(move || {
+        spawn_blocking(move || {
             let usages = usage::basic_usage(sources.iter().map(|(cgroup, _)| cgroup.as_str()));
             let sample = |((_, pid), basics): (&(_, Option<i32>), usage::BasicUsage)| {
                 let (received_bytes, sent_bytes) =
@@ -69,25 +71,25 @@ impl Engine {
             };
             Ok(sources.iter().zip(usages).map(sample).collect())
         })
-        .await
+        .await?
     }
 
     /// Returns the disk usage of the container's writable layer in bytes, excluding volumes.
     pub async fn writable_layer_size(&self, id: &str) -> Result<u64, EngineError> {
         let upper = self.find_entry(id)?.record().plan.dir.join("upper");
         let permit = acquire_scan_permit().await;
-        run_blocking(move || {
+        spawn_blocking(move || {
             // The walk continues if the client disconnects, so it must own the permit.
             let _permit = permit;
             dir_size(&upper).map_err(EngineError::io("measure container disk usage"))
         })
-        .await
+        .await?
     }
 
     /// Returns the host PIDs of a container's processes.
     pub async fn processes(&self, id: &str) -> Result<Vec<i32>, EngineError> {
         let cgroup_path = self.find_entry(id)?.record().plan.cgroup.clone();
-        run_blocking(move || Ok(usage::processes(&cgroup_path))).await
+        Ok(spawn_blocking(move || usage::processes(&cgroup_path)).await?)
     }
 
     /// Returns the container that a host process belongs to. The result is based on the process's cgroups, which a
@@ -108,7 +110,7 @@ impl Engine {
     /// Returns the container's traffic counters by interface name. Empty if the container is not running.
     pub async fn traffic(&self, id: &str) -> Result<BTreeMap<String, Traffic>, EngineError> {
         let Some(pid) = self.find_entry(id)?.live().pid else { return Ok(BTreeMap::new()) };
-        run_blocking(move || Ok(read_traffic(pid))).await
+        Ok(spawn_blocking(move || read_traffic(pid)).await?)
     }
 }
 

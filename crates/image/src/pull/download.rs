@@ -5,21 +5,21 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use backon::{BackoffBuilder, ExponentialBuilder};
 use bytes::Bytes;
 use tokio::fs;
 use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
 
 use super::partial_file::{PartialFile, WriteLock};
 use crate::blobs::MAX_BLOB_SIZE;
 use crate::error::{ImageError, IoContext, Result};
 use crate::manifest::Descriptor;
 use crate::registry::{BlobStream, Registry, retry};
-use crate::run_blocking;
 
-/// Maximum number of consecutive attempts without progress.
-const MAX_STALLED_ATTEMPTS: u32 = 4;
-/// Initial retry delay. Doubles after each attempt without progress.
-const INITIAL_BACKOFF: Duration = Duration::from_millis(200);
+/// Delays between consecutive attempts without progress.
+const BACKOFF: ExponentialBuilder =
+    ExponentialBuilder::new().with_min_delay(Duration::from_millis(400)).with_max_times(3);
 /// Minimum number of bytes that must arrive per [`PROGRESS_WINDOW`]. Prevents a slow registry from stalling a pull indefinitely.
 const MIN_PROGRESS_BYTES: u64 = 64 * 1024;
 const PROGRESS_WINDOW: Duration = Duration::from_secs(60);
@@ -48,7 +48,7 @@ impl Download<'_> {
                 limit: MAX_BLOB_SIZE,
             });
         }
-        let mut stalled_attempts = 0;
+        let mut backoff = BACKOFF.build();
         loop {
             let initial_length = self.partial_length().await;
             match self.attempt(on_bytes).await {
@@ -62,24 +62,14 @@ impl Download<'_> {
                 }
                 Err(error) if !is_transient(&error) => return Err(error),
                 Err(error) => {
-                    let progressed =
-                        self.partial_length().await > initial_length + MIN_PROGRESS_BYTES;
-                    stalled_attempts = if progressed { 0 } else { stalled_attempts + 1 };
-                    if stalled_attempts == MAX_STALLED_ATTEMPTS {
-                        return Err(error);
+                    if self.partial_length().await > initial_length + MIN_PROGRESS_BYTES {
+                        backoff = BACKOFF.build();
                     }
-                    tracing::debug!(digest = self.blob.digest, %error, "retrying download");
-                    let retry_after = match &error {
-                        ImageError::Busy { retry_after, .. } => retry_after.unwrap_or_default(),
-                        _ => Duration::ZERO,
+                    let Some(delay) = retry::apply_retry_after(&error, backoff.next()) else {
+                        return Err(error);
                     };
-                    if retry_after > retry::MAX_RETRY_AFTER {
-                        return Err(error);
-                    }
-                    tokio::time::sleep(
-                        retry_after.max(INITIAL_BACKOFF * 2_u32.pow(stalled_attempts)),
-                    )
-                    .await;
+                    tracing::debug!(digest = self.blob.digest, %error, "retrying download");
+                    tokio::time::sleep(delay).await;
                 }
             }
         }
@@ -90,7 +80,7 @@ impl Download<'_> {
         let (path, limit, context, lock) =
             (self.partial_path.clone(), self.blob.size, self.error_context(), self.lock.clone());
         let mut partial =
-            run_blocking(move || PartialFile::open(&path, limit, context, lock)).await?;
+            spawn_blocking(move || PartialFile::open(&path, limit, context, lock)).await??;
         if partial.length < self.blob.size {
             let stream = self.registry.open_blob(self.blob, partial.length).await?;
             if !stream.resumed && partial.length > 0 {
@@ -99,7 +89,7 @@ impl Download<'_> {
             partial = self.receive(stream, partial, on_bytes).await?;
         }
         let (subject, blob, target) = (self.subject(), self.blob.clone(), self.blob_path.clone());
-        run_blocking(move || partial.finish(&subject, &blob, &target)).await
+        spawn_blocking(move || partial.finish(&subject, &blob, &target)).await?
     }
 
     /// Appends the stream to the partial file and returns the completed file. Data received before an error is retained
@@ -113,10 +103,10 @@ impl Download<'_> {
         let (sender, chunks) = mpsc::channel(QUEUE_CAPACITY);
         let length = partial.length;
         let (write_result, receive_result) = tokio::join!(
-            run_blocking(move || partial.append(chunks)),
+            spawn_blocking(move || partial.append(chunks)),
             self.forward_chunks(stream, length, sender, on_bytes)
         );
-        let partial = write_result?;
+        let partial = write_result??;
         if let Err(ImageError::LimitExceeded { .. }) = receive_result {
             fs::remove_file(&self.partial_path).await.context(|| self.error_context())?;
         }

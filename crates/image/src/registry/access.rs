@@ -13,6 +13,7 @@ use std::time::Duration;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use reqwest::redirect::Policy;
 use swarm_reference::is_valid_host;
+use tokio::task::spawn_blocking;
 
 use super::auth::is_local_redirect;
 use super::certificate::ClientIdentity;
@@ -220,7 +221,7 @@ impl RegistryAccess {
         let dirs: Vec<PathBuf> =
             self.certificate_dirs.iter().map(|dir| dir.join(registry)).collect();
         let use_node_credentials = self.use_node_credentials;
-        crate::run_blocking(move || {
+        spawn_blocking(move || {
             let (mut certificates, mut identity) = (Vec::new(), None);
             for dir in dirs {
                 for path in list_files(&dir)? {
@@ -239,7 +240,7 @@ impl RegistryAccess {
             }
             Ok((certificates, identity))
         })
-        .await
+        .await?
     }
 }
 

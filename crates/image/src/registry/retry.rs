@@ -2,31 +2,32 @@
 
 use std::time::Duration;
 
+use backon::{ExponentialBuilder, Retryable};
 use reqwest::header::{HeaderMap, RETRY_AFTER};
 
 use crate::error::{ImageError, Result};
 
-/// Maximum number of attempts per request.
-const MAX_ATTEMPTS: u32 = 4;
-/// Initial retry delay. Doubles after each attempt.
-const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
+/// Delays between the attempts of a request.
+const REQUEST_BACKOFF: ExponentialBuilder =
+    ExponentialBuilder::new().with_min_delay(Duration::from_millis(500)).with_max_times(3);
 /// Maximum `Retry-After` delay to honor. Longer delays are reported as errors because a client is waiting for the image.
-pub const MAX_RETRY_AFTER: Duration = Duration::from_secs(30);
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(30);
 
-/// Sleeps before the next attempt. Returns `error` if it is not retryable or the attempts are exhausted.
-pub async fn backoff(error: ImageError, failures: &mut u32) -> Result<()> {
-    let Some(delay) = retry_delay(&error, *failures) else { return Err(error) };
-    tracing::debug!(%error, ?delay, "registry is busy; retrying");
-    *failures += 1;
-    tokio::time::sleep(delay).await;
-    Ok(())
+/// Sends a request, and retries it while the registry is busy.
+pub async fn while_busy<T, F: Future<Output = Result<T>>>(request: impl FnMut() -> F) -> Result<T> {
+    request
+        .retry(REQUEST_BACKOFF)
+        .sleep(tokio::time::sleep)
+        .when(|error| matches!(error, ImageError::Busy { .. }))
+        .adjust(apply_retry_after)
+        .notify(|error, delay| tracing::debug!(%error, ?delay, "registry is busy; retrying"))
+        .await
 }
 
-fn retry_delay(error: &ImageError, failures: u32) -> Option<Duration> {
-    let ImageError::Busy { retry_after, .. } = error else { return None };
-    let requested = retry_after.unwrap_or_default();
-    let delay = requested.max(INITIAL_BACKOFF * 2_u32.pow(failures));
-    (failures + 1 < MAX_ATTEMPTS && requested <= MAX_RETRY_AFTER).then_some(delay)
+/// Extends a backoff delay to the one that the registry requested. Returns `None` if the request must not be retried.
+pub fn apply_retry_after(error: &ImageError, delay: Option<Duration>) -> Option<Duration> {
+    let ImageError::Busy { retry_after: Some(requested), .. } = *error else { return delay };
+    (requested <= MAX_RETRY_AFTER).then_some(delay?.max(requested))
 }
 
 /// Parses the `Retry-After` header. The HTTP date form is not supported because registries use seconds.
@@ -39,20 +40,28 @@ pub fn parse_retry_after(headers: &HeaderMap) -> Option<Duration> {
 mod tests {
     use super::*;
 
-    #[test]
-    fn busy_registry_backs_off_exponentially() {
+    /// Returns the time of each attempt of a request that always fails, in milliseconds of simulated time.
+    async fn attempt_times(error: impl Fn() -> ImageError) -> Vec<u128> {
+        let (start, mut times) = (tokio::time::Instant::now(), Vec::new());
+        let request = || {
+            times.push(start.elapsed().as_millis());
+            std::future::ready(Err::<(), _>(error()))
+        };
+        while_busy(request).await.unwrap_err();
+        times
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn busy_registry_backs_off_exponentially() {
         let busy = |seconds: Option<u64>| ImageError::Busy {
             registry: String::new(),
             reference: String::new(),
             reason: String::new(),
             retry_after: seconds.map(Duration::from_secs),
         };
-        let delays =
-            |seconds| (0..MAX_ATTEMPTS).map(|n| retry_delay(&busy(seconds), n)).collect::<Vec<_>>();
-        let millis = |n| Some(Duration::from_millis(n));
-        assert_eq!(delays(None), [millis(500), millis(1000), millis(2000), None]);
-        assert_eq!(delays(Some(1)), [millis(1000), millis(1000), millis(2000), None]);
-        assert_eq!(delays(Some(3600))[0], None);
-        assert_eq!(retry_delay(&ImageError::Interrupted, 0), None);
+        assert_eq!(attempt_times(|| busy(None)).await, [0, 500, 1500, 3500]);
+        assert_eq!(attempt_times(|| busy(Some(1))).await, [0, 1000, 2000, 4000]);
+        assert_eq!(attempt_times(|| busy(Some(3600))).await, [0]);
+        assert_eq!(attempt_times(|| ImageError::Interrupted).await, [0]);
     }
 }

@@ -10,6 +10,7 @@ use swarm_api::Cluster;
 use swarm_api::object::Stored;
 use swarm_ca::{RecoveryKey, UnlockKey};
 use swarm_raft_store::{DATA_KEY_BYTES, Replica, Store, StoreError, View};
+use tokio::task::{JoinError, spawn_blocking};
 use tokio_util::sync::CancellationToken;
 use zeroize::Zeroizing;
 
@@ -86,27 +87,23 @@ async fn sync_keys(
     encrypted_store: &Arc<dyn EncryptedStore>,
     keys: &ManagerKeys,
 ) -> Result<(), String> {
+    let task_error = |error: JoinError| format!("key storage task failed: {error}");
     let (storage, desired) = (Arc::clone(key_store), keys.clone());
-    run_blocking(move || storage.save(&desired)).await?;
+    spawn_blocking(move || storage.save(&desired)).await.map_err(task_error)??;
     let epoch = keys.data_key_epoch;
     loop {
         let storage = Arc::clone(key_store);
-        let Some(key) = run_blocking(move || storage.pending_data_key(epoch)).await? else {
+        let Some(key) =
+            spawn_blocking(move || storage.pending_data_key(epoch)).await.map_err(task_error)??
+        else {
             return Ok(());
         };
         let rotated = encrypted_store.reencrypt(&key).await;
         rotated.map_err(|error| format!("failed to re-encrypt the store: {error}"))?;
         let storage = Arc::clone(key_store);
-        run_blocking(move || storage.prune_data_keys()).await?;
+        spawn_blocking(move || storage.prune_data_keys()).await.map_err(task_error)??;
         tracing::info!(epoch, "re-encrypted store with a new data key");
     }
-}
-
-async fn run_blocking<R: Send + 'static>(
-    work: impl FnOnce() -> Result<R, String> + Send + 'static,
-) -> Result<R, String> {
-    let result = tokio::task::spawn_blocking(work).await;
-    result.map_err(|e| format!("key storage task failed: {e}"))?
 }
 
 /// Applies key changes from the cluster object until canceled.

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use backon::{BackoffBuilder, ExponentialBuilder};
 use parking_lot::Mutex;
 use rand::RngExt;
 use swarm_api::raft_membership_client::RaftMembershipClient;
@@ -16,8 +17,11 @@ use crate::raft::discovery::{AnnounceResult, AnnounceTarget, Announcer, status_c
 
 /// Timeout for a join request, which may include a snapshot transfer.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(150);
-/// Initial delay between join rounds. Doubles up to `MAX_BACKOFF`.
-const INITIAL_BACKOFF: Duration = Duration::from_millis(200);
+/// Delays between join rounds.
+const BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_millis(200))
+    .with_max_delay(MAX_BACKOFF)
+    .without_max_times();
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
 /// Maximum number of non-manager nodes queried for manager addresses per round.
 const MAX_WORKER_QUERIES: usize = 8;
@@ -94,7 +98,7 @@ impl Joiner {
     }
 
     async fn join_with_retries(&self, raft_id: u64) {
-        let mut backoff = INITIAL_BACKOFF;
+        let mut backoff = BACKOFF.build();
         while !self.is_voter(raft_id) {
             match self.try_join(raft_id).await {
                 Ok(()) => return,
@@ -107,8 +111,8 @@ impl Joiner {
                 }
             }
             tokio::select! {
-                () = tokio::time::sleep(backoff) => backoff = (backoff * 2).min(MAX_BACKOFF),
-                () = self.remotes.changed.notified() => backoff = INITIAL_BACKOFF,
+                () = tokio::time::sleep(backoff.next().unwrap_or(MAX_BACKOFF)) => {}
+                () = self.remotes.changed.notified() => backoff = BACKOFF.build(),
             }
         }
     }

@@ -4,6 +4,7 @@
 //! If the certificate expired while the node was offline, the node proves possession of its old key, and the managers
 //! check that it is still a member.
 
+use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
@@ -68,8 +69,9 @@ impl CertificateRenewer {
 
     /// Renews the certificate on schedule until dropped.
     pub async fn run(&self, managers: watch::Receiver<Vec<String>>) {
+        let schedule = RenewalSchedule::default();
         loop {
-            let renew_at = renewal_time(&self.credentials.identity(), rand::random());
+            let renew_at = schedule.renewal_time(&self.credentials.identity());
             let wait = renew_at.duration_since(SystemTime::now()).unwrap_or_default();
             let is_urgent = tokio::select! {
                 () = tokio::time::sleep(wait.min(CHECK_INTERVAL)) => false,
@@ -183,6 +185,18 @@ impl CertificateRenewer {
             let message = format!("{}; {}", cert_error.message(), status.message());
             Status::new(status.code(), message)
         })
+    }
+}
+
+/// Selects one random point in the renewal window per certificate. Selecting a new point at every check would move all
+/// renewals to the start of the window.
+#[derive(Default)]
+struct RenewalSchedule(RandomState);
+
+impl RenewalSchedule {
+    fn renewal_time(&self, identity: &Identity) -> SystemTime {
+        let hash = self.0.hash_one(&identity.certificate_pem);
+        renewal_time(identity, hash as f64 / u64::MAX as f64)
     }
 }
 

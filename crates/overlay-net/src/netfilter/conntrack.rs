@@ -7,11 +7,12 @@ use std::sync::Arc;
 
 use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP};
 use parking_lot::Mutex;
+use tokio::task::spawn_blocking;
 
 use super::uapi::*;
 use crate::error::{Context, Result};
 use crate::kernel::netns::NetNs;
-use crate::netlink::message::{Buffer, Socket, attributes, netfilter_payload, run_blocking};
+use crate::netlink::message::{Buffer, Socket, attributes, netfilter_payload};
 
 const GET_FLOWS: u16 = conntrack_message_type(IPCTNL_MSG_CT_GET);
 const DELETE_FLOW: u16 = conntrack_message_type(IPCTNL_MSG_CT_DELETE);
@@ -77,7 +78,7 @@ impl ConntrackTable {
     ) -> Result<usize> {
         let socket = Arc::clone(&self.0);
         let task = move || delete_matching(&socket.lock(), family, &is_stale);
-        run_blocking(task).await?.context(|| "delete conntrack entries".to_owned())
+        spawn_blocking(task).await?.context(|| "delete conntrack entries".to_owned())
     }
 }
 

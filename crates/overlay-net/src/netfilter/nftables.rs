@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use netlink_packet_core::NLM_F_ACK;
 use parking_lot::Mutex;
+use tokio::task::spawn_blocking;
 
 use super::batch::Batch;
 use super::blocking::{Traffic, blocking_chains};
@@ -12,7 +13,7 @@ use super::inventory::Inventory;
 use super::uapi::{NFTA_GEN_ID, nftables_message_type};
 use crate::error::{Context, Result};
 use crate::kernel::netns::NetNs;
-use crate::netlink::message::{Buffer, Socket, attributes, run_blocking};
+use crate::netlink::message::{Buffer, Socket, attributes};
 
 const GET_GENERATION: u16 = nftables_message_type(libc::NFT_MSG_GETGEN);
 
@@ -53,7 +54,7 @@ impl Nftables {
     pub async fn check_table(&mut self) -> Result<TableState> {
         let Some(committed) = &self.committed else { return Ok(TableState::Unknown) };
         let (socket, committed) = (Arc::clone(&self.socket), committed.clone());
-        let task = run_blocking(move || {
+        let task = spawn_blocking(move || {
             let socket = socket.lock();
             let current = read_generation(&socket)?;
             if current == committed.generation {
@@ -80,7 +81,7 @@ impl Nftables {
         let is_missing = |committed: &&CommitState| committed.inventory.is_none();
         let Some(committed) = self.committed.as_ref().filter(is_missing) else { return Ok(()) };
         let (socket, committed_generation) = (Arc::clone(&self.socket), committed.generation);
-        let task = run_blocking(move || {
+        let task = spawn_blocking(move || {
             let socket = socket.lock();
             let inventory = Inventory::read(&socket)?;
             io::Result::Ok((read_generation(&socket)? == committed_generation).then_some(inventory))
@@ -93,7 +94,7 @@ impl Nftables {
     /// Returns the third-party chains that block `traffic`, formatted as `ip filter FORWARD`.
     pub async fn blocking_chains(&self, traffic: Traffic) -> Result<Vec<String>> {
         let socket = Arc::clone(&self.socket);
-        let task = run_blocking(move || blocking_chains(&socket.lock(), traffic));
+        let task = spawn_blocking(move || blocking_chains(&socket.lock(), traffic));
         task.await?.context(|| "read host firewall rules".to_owned())
     }
 
@@ -101,7 +102,7 @@ impl Nftables {
     pub async fn commit(&mut self, batch: Batch, operation: impl Fn() -> String) -> Result<()> {
         self.committed = None;
         let socket = Arc::clone(&self.socket);
-        let task = run_blocking(move || {
+        let task = spawn_blocking(move || {
             let socket = socket.lock();
             let before = read_generation(&socket)?;
             batch.commit(&socket)?;

@@ -12,7 +12,7 @@ use nix::sys::socket::{
     sockopt,
 };
 
-use crate::error::{Context, NetError, Result};
+use crate::error::{Context, Result};
 use crate::kernel::netns::NetNs;
 
 // Size and field offsets of `struct nlmsghdr`.
@@ -191,14 +191,6 @@ impl Socket {
         self.receive(sequence, |body| response = netfilter_payload(body).to_vec())?;
         Ok(response)
     }
-}
-
-/// Runs `work` on the blocking thread pool.
-pub(crate) async fn run_blocking<T: Send + 'static>(
-    work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T> {
-    let joined = tokio::task::spawn_blocking(work).await;
-    joined.map_err(|error| NetError::kernel("run netfilter task", io::Error::other(error)))
 }
 
 /// Returns the attributes in a netfilter message body.

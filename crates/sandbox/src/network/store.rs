@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use ipnet::Ipv4Net;
 use parking_lot::Mutex;
+use tokio::task::{JoinError, spawn_blocking};
 
 use super::{DEFAULT_NETWORK_NAME, Network, NetworkOptions, default_network_id, subnet};
 use crate::error::{Result, SandboxError};
@@ -21,7 +22,7 @@ impl NetworkStore {
     /// Loads the records in `dir`.
     pub async fn open(dir: PathBuf) -> Result<Self> {
         let open = move || Ok(Self { by_id: Mutex::new(read_records(&dir)?), dir });
-        run_blocking(open).await.map_err(SandboxError::NetworkStore)
+        spawn_blocking(open).await.map_err(task_error)?.map_err(SandboxError::NetworkStore)
     }
 
     pub fn list(&self) -> Vec<Network> {
@@ -89,18 +90,18 @@ impl NetworkStore {
             let text = serde_json::to_vec(&record)?;
             swarm_disk::write_atomic(&path, 0o600, &text).map(drop)
         };
-        run_blocking(write).await.map_err(SandboxError::NetworkStore)?;
+        spawn_blocking(write).await.map_err(task_error)?.map_err(SandboxError::NetworkStore)?;
         self.by_id.lock().insert(network.id.clone(), network.clone());
         Ok(network)
     }
 
     pub async fn remove(&self, id: &str) -> Result<()> {
         let path = self.record_path(id);
-        let result = run_blocking(move || match fs::remove_file(path) {
+        let result = spawn_blocking(move || match fs::remove_file(path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => Ok(()),
         });
-        result.await.map_err(SandboxError::NetworkStore)?;
+        result.await.map_err(task_error)?.map_err(SandboxError::NetworkStore)?;
         self.by_id.lock().remove(id);
         Ok(())
     }
@@ -143,10 +144,8 @@ fn now_nanos() -> u64 {
     u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX)
 }
 
-async fn run_blocking<T: Send + 'static>(
-    work: impl FnOnce() -> io::Result<T> + Send + 'static,
-) -> io::Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
+fn task_error(error: JoinError) -> SandboxError {
+    SandboxError::NetworkStore(error.into())
 }
 
 #[cfg(test)]

@@ -3,8 +3,9 @@
 use anyhow::Result;
 use clap::Args;
 use swarm_lab::Labs;
+use tokio::task::spawn_blocking;
 
-use super::{NameFlag, print_step, run_blocking};
+use super::{NameFlag, print_step};
 
 /// Options for `lab down`.
 #[derive(Args, Debug)]
@@ -16,6 +17,6 @@ pub struct DownFlags {
 impl DownFlags {
     /// Removes the lab, even if it is incomplete.
     pub async fn run(self) -> Result<()> {
-        run_blocking(move || Ok(Labs::default().remove(&self.lab.name, &print_step)?)).await
+        spawn_blocking(move || Ok(Labs::default().remove(&self.lab.name, &print_step)?)).await?
     }
 }

@@ -4,8 +4,8 @@ use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
 use swarm_lab::{HostState, HostStatus, Labs, Role};
+use tokio::task::spawn_blocking;
 
-use super::run_blocking;
 use crate::listing::{Column, ListFlags, Listing};
 use crate::output;
 
@@ -32,7 +32,7 @@ impl LsFlags {
     /// Lists the hosts of all labs or of the specified lab.
     pub async fn run(self) -> Result<()> {
         let selected = self.name;
-        let rows = run_blocking(move || {
+        let rows = spawn_blocking(move || -> Result<_> {
             let labs = Labs::default();
             let names = match selected {
                 Some(name) => vec![name],
@@ -52,7 +52,7 @@ impl LsFlags {
             }
             Ok(rows)
         })
-        .await?;
+        .await??;
         Listing { columns: COLUMNS, rows, quiet_field: "Node" }.print(&self.list)
     }
 }

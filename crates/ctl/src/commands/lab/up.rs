@@ -6,9 +6,10 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use swarm_lab::{LabOptions, Labs, Role};
+use tokio::task::spawn_blocking;
 
 use super::cluster::{self, Member};
-use super::{NameFlag, print_step, run_blocking};
+use super::{NameFlag, print_step};
 use crate::output;
 
 /// Timeout for a daemon to open its socket, which can take seconds on a busy machine.
@@ -46,18 +47,18 @@ impl UpFlags {
             swarmd: daemon_path(self.swarmd.as_deref())?,
             arguments: Vec::new(),
         };
-        let lab = run_blocking(move || Ok(Labs::default().create(&options, &print_step)?)).await?;
+        let lab = spawn_blocking(move || Labs::default().create(&options, &print_step)).await??;
         let lock_lab = lab.clone();
         // Hold the lock until the command returns, so that two commands cannot form the same cluster concurrently.
-        let _lock = run_blocking(move || Ok(lock_lab.lock_cluster_setup(&print_step)?)).await?;
+        let _lock = spawn_blocking(move || lock_lab.lock_cluster_setup(&print_step)).await??;
         let wait_lab = lab.clone();
-        run_blocking(move || {
+        spawn_blocking(move || -> Result<_> {
             for host in wait_lab.hosts() {
                 wait_lab.wait_ready(&host.name, DAEMON_TIMEOUT)?;
             }
             Ok(())
         })
-        .await?;
+        .await??;
         if !self.no_cluster {
             let mut members = Vec::new();
             for host in lab.hosts() {

@@ -5,12 +5,12 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 use swarm_client::engine::Engine;
+use tokio::task::spawn_blocking;
 
 use crate::client::Client;
 use crate::commands::{image, service};
 use crate::json_progress::ProgressOutput;
 use crate::output;
-use crate::registry_auth::run_blocking;
 
 /// Image name; must match the name in `registry.sh`.
 const IMAGE: &str = "swarm/registry:debian";
@@ -29,7 +29,7 @@ pub async fn ensure_image(client: &Client) -> Result<&'static str> {
     let dir = tempfile::tempdir()?;
     let archive = dir.path().join("registry.tar");
     let (script_dir, archive_path) = (dir.path().to_owned(), archive.clone());
-    run_blocking(move || run_build_script(&script_dir, &archive_path)).await?;
+    spawn_blocking(move || run_build_script(&script_dir, &archive_path)).await??;
     image::load(&Engine::new(client, None), Some(&archive), ProgressOutput::Quiet).await?;
     Ok(IMAGE)
 }

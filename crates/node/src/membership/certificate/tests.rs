@@ -185,3 +185,18 @@ async fn updates_roots_and_renews_on_issuer_change() {
     assert_eq!(on_disk.root_pem, bundle);
     cluster.manager.shutdown().await;
 }
+
+#[test]
+fn renewal_time_is_selected_once_per_certificate() {
+    let root = Root::generate("c1", SystemTime::now()).unwrap();
+    let schedule = RenewalSchedule::default();
+    let offset_in_window = |_| {
+        let identity = identity(&root, "w1", NodeRole::Worker, Duration::ZERO);
+        let renew_at = schedule.renewal_time(&identity);
+        assert_eq!(schedule.renewal_time(&identity), renew_at);
+        assert!(renew_at <= renewal_time(&identity, 1.0));
+        renew_at.duration_since(renewal_time(&identity, 0.0)).unwrap()
+    };
+    let [first, second] = [(); 2].map(offset_in_window);
+    assert_ne!(first, second);
+}
