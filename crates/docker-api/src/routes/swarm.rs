@@ -7,7 +7,7 @@ use axum::http::StatusCode;
 use axum::response::Json;
 use swarm_api::{
     Cluster, GetClusterRequest, GetNodeRequest, GetUnlockKeyRequest, InfoRequest, LeaveRequest,
-    LocalState, RotateRootCaRequest, UnlockRequest, UpdateClusterRequest,
+    LocalState, Node, RotateRootCaRequest, UnlockRequest, UpdateClusterRequest,
 };
 use swarm_client::call;
 use swarm_docker_types::cluster::spec::ClusterSpec;
@@ -22,9 +22,9 @@ use crate::error::{Error, Result};
 use crate::fields::Fields;
 use crate::query::Query;
 
-/// Maximum wait for the node to become ready. Registration usually takes under a second, and clients should not block
-/// longer on a busy machine.
-const READY_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum wait for the node to become ready. This usually takes under a second, and clients should not block much longer
+/// on a busy machine.
+const READY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Interval for polling the node.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -92,12 +92,19 @@ async fn wait_until_ready(api: &Api, node: &str) -> Result<()> {
     let deadline = Instant::now() + READY_TIMEOUT;
     while Instant::now() < deadline {
         let response = call!(api, get_node, GetNodeRequest { node: node.to_owned() })?;
-        if response.node.is_some_and(|node| node.is_ready()) {
+        if response.node.as_ref().is_some_and(is_initialized) {
             break;
         }
         sleep(POLL_INTERVAL).await;
     }
     Ok(())
+}
+
+/// Returns whether the node is ready and has its ingress address and WireGuard key. Each is stored in a separate write,
+/// which would invalidate the node version that a client reads right after `init`.
+fn is_initialized(node: &Node) -> bool {
+    let has_key = node.description.as_ref().is_some_and(|d| !d.tunnel_keys.is_empty());
+    node.is_ready() && has_key && !node.attachments.is_empty()
 }
 
 /// Applies the requested settings to a new cluster.
