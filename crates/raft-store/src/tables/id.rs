@@ -1,17 +1,15 @@
 //! Fixed-size IDs used as table keys. A comparison takes at most four `u64` operations, and cloning a tree node is a
 //! plain memory copy.
 
-use std::cmp::Ordering;
-
 use crate::error::StoreError;
 
 /// Maximum ID length in bytes. Generated IDs have 25 characters.
 pub(crate) const MAX_ID_BYTES: usize = 31;
 
-/// Zero-padded ID followed by its length. Sorts in the same order as the string.
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
-#[repr(align(8))]
-pub(crate) struct Id([u8; MAX_ID_BYTES + 1]);
+/// Zero-padded ID followed by its length, as big-endian words. Sorts in the same order as the string. The words are
+/// separate fields because an array is several times slower to compare in unoptimized builds.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct Id(u64, u64, u64, u64);
 
 impl From<&str> for Id {
     fn from(text: &str) -> Self {
@@ -20,7 +18,9 @@ impl From<&str> for Id {
             (Some(start), Ok(length)) => {
                 start.copy_from_slice(text.as_bytes());
                 bytes[MAX_ID_BYTES] = length;
-                Self(bytes)
+                let (words, _) = bytes.as_chunks();
+                let word = |index: usize| u64::from_be_bytes(words[index]);
+                Self(word(0), word(1), word(2), word(3))
             }
             _ => Self::INVALID,
         }
@@ -29,18 +29,16 @@ impl From<&str> for Id {
 
 impl Id {
     /// Smallest possible ID.
-    pub(crate) const MIN: Self = Self([0; MAX_ID_BYTES + 1]);
+    pub(crate) const MIN: Self = Self(0, 0, 0, 0);
     /// Sentinel for strings that are too long. [`validate`] ensures that no object has this ID.
-    const INVALID: Self = Self([u8::MAX; MAX_ID_BYTES + 1]);
+    const INVALID: Self = Self(u64::MAX, u64::MAX, u64::MAX, u64::MAX);
 
     pub(crate) fn starts_with(self, prefix: Self) -> bool {
-        let length = usize::from(prefix.0[MAX_ID_BYTES]);
-        length <= MAX_ID_BYTES && self.0[..length] == prefix.0[..length]
-    }
-
-    fn as_u64s(&self) -> [u64; 4] {
-        let (chunks, _) = self.0.as_chunks();
-        std::array::from_fn(|index| chunks.get(index).copied().map_or(0, u64::from_be_bytes))
+        let words = |id: Self| [id.0, id.1, id.2, id.3].map(u64::to_be_bytes);
+        let (id, prefix) = (words(self), words(prefix));
+        let (id, prefix) = (id.as_flattened(), prefix.as_flattened());
+        let length = usize::from(prefix[MAX_ID_BYTES]);
+        length <= MAX_ID_BYTES && id[..length] == prefix[..length]
     }
 }
 
@@ -52,18 +50,6 @@ pub(crate) fn validate(kind: &'static str, id: &str) -> Result<(), StoreError> {
         length => format!("ID has {length} characters; the maximum is {MAX_ID_BYTES}"),
     };
     Err(StoreError::Invalid { kind, reason })
-}
-
-impl PartialOrd for Id {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for Id {
-    fn cmp(&self, other: &Self) -> Ordering {
-        self.as_u64s().cmp(&other.as_u64s())
-    }
 }
 
 #[cfg(test)]
