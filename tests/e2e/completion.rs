@@ -1,12 +1,15 @@
 //! Shell completion of object names.
 
-use support::{Cluster, Terminal};
+use support::{Cluster, Terminal, cases};
 
-/// Starts a cluster with a service named `warehouse`.
-fn cluster() -> Cluster {
+#[test]
+fn shells_complete_service_names() {
     let cluster = Cluster::with_busybox(1, 0);
     cluster.create_idle("warehouse", "");
-    cluster
+    cases!(
+        cluster,
+        [bash_completes_service_names, zsh_completes_service_names, fish_completes_service_names]
+    );
 }
 
 /// Starts a shell on a terminal with the packaged completion script loaded.
@@ -30,23 +33,17 @@ fn assert_completes_service_name(terminal: &mut Terminal) {
     terminal.wait_for("warehouse scaled to 2");
 }
 
-#[test]
-fn bash_completes_service_names() {
-    let cluster = cluster();
+fn bash_completes_service_names(cluster: &Cluster) {
     let setup = "source <(swarmctl completion bash)";
-    assert_completes_service_name(&mut start_shell(&cluster, "bash --norc --noprofile -i", setup));
+    assert_completes_service_name(&mut start_shell(cluster, "bash --norc --noprofile -i", setup));
 }
 
-#[test]
-fn zsh_completes_service_names() {
-    let cluster = cluster();
+fn zsh_completes_service_names(cluster: &Cluster) {
     let setup = "autoload -U compinit && compinit -u -D; source <(swarmctl completion zsh)";
-    assert_completes_service_name(&mut start_shell(&cluster, "zsh -f -i", setup));
+    assert_completes_service_name(&mut start_shell(cluster, "zsh -f -i", setup));
 }
 
-#[test]
-fn fish_completes_service_names() {
-    let cluster = cluster();
+fn fish_completes_service_names(cluster: &Cluster) {
     let fish = |line: &str| {
         let line = format!("swarmctl completion fish | source; complete -C '{line}'");
         cluster.shell("m1", &format!("fish --no-config -c \"{line}\"")).ok()

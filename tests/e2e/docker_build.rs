@@ -6,7 +6,7 @@ mod entitlements;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use support::{Cluster, Outcome, eventually, find_tool};
+use support::{Cluster, Outcome, cases, eventually, find_tool};
 use tempfile::TempDir;
 
 /// Docker CLI connected to m1, with a temporary working directory.
@@ -54,8 +54,21 @@ impl Docker {
 }
 
 #[test]
-fn onbuild_trigger_copies_from_otherwise_unused_stage() {
-    let docker = Docker::start();
+fn independent_builds_on_one_host() {
+    // The first case requires that no image has been built yet.
+    cases!(
+        Docker::start(),
+        [
+            errors_report_line_and_leave_no_containers,
+            rejects_files_that_layers_cannot_contain,
+            onbuild_trigger_copies_from_otherwise_unused_stage,
+            client_disconnect_cancels_build,
+            builds_are_reproducible_with_source_date_epoch
+        ]
+    );
+}
+
+fn onbuild_trigger_copies_from_otherwise_unused_stage(docker: &Docker) {
     let dockerfile = "FROM busybox AS files\nRUN echo made > /made\n\
         FROM busybox AS base\nONBUILD COPY --from=files /made /taken\nFROM base\n";
     docker.write_files(&[("app/Dockerfile", dockerfile)]);
@@ -164,9 +177,7 @@ fn supports_modern_dockerfile_instructions() {
     assert_eq!(docker.run(inspect).ok(), "SIGINT 5m0s 2 1");
 }
 
-#[test]
-fn rejects_files_that_layers_cannot_contain() {
-    let docker = Docker::start();
+fn rejects_files_that_layers_cannot_contain(docker: &Docker) {
     for (command, reason) in [
         ("touch /.wh.bin", "/.wh.bin: file names starting with .wh. are not allowed"),
         // A fully sparse file.
@@ -181,9 +192,7 @@ fn rejects_files_that_layers_cannot_contain() {
     }
 }
 
-#[test]
-fn errors_report_line_and_leave_no_containers() {
-    let docker = Docker::start();
+fn errors_report_line_and_leave_no_containers(docker: &Docker) {
     for (dockerfile, reason) in [
         ("FROM busybox\n\nRUN echo before && \\\n  exit 3\n", "returned a non-zero code: 3"),
         ("FROM busybox\n\nRUN echo before && \\\n  exit 3\n", "   3 | >>> RUN echo before"),
@@ -204,9 +213,7 @@ fn errors_report_line_and_leave_no_containers() {
     assert_eq!(docker.run("docker ps -aq; docker images -q app").ok(), "");
 }
 
-#[test]
-fn client_disconnect_cancels_build() {
-    let docker = Docker::start();
+fn client_disconnect_cancels_build(docker: &Docker) {
     docker.write_files(&[("app/Dockerfile", "FROM busybox\nRUN echo started; sleep 1000\n")]);
     // Bypass the shell function; otherwise `kill` would only hit the CLI's parent subshell.
     let line = "\"$program\" build app > output 2>&1 & until grep -qx started output; do sleep \
@@ -218,9 +225,7 @@ fn client_disconnect_cancels_build() {
     });
 }
 
-#[test]
-fn builds_are_reproducible_with_source_date_epoch() {
-    let docker = Docker::start();
+fn builds_are_reproducible_with_source_date_epoch(docker: &Docker) {
     let dockerfile = "FROM busybox\nWORKDIR /made\nCOPY . .\nRUN date > /dev/null; echo x > y\n";
     docker.write_files(&[("app/Dockerfile", dockerfile), ("app/file", "text")]);
     let flags = "--no-cache --build-arg SOURCE_DATE_EPOCH=1700000000";

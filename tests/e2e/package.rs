@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use support::{Cluster, Outcome, binary, eventually};
+use support::{Cluster, Outcome, binary, cases, eventually};
 use tempfile::TempDir;
 
 /// Temporary directory that dpkg uses as the filesystem root.
@@ -45,13 +45,22 @@ fn copy_stripped(dir: &Path) {
 }
 
 #[test]
-fn package_upgrade_and_removal_keep_containers_running() {
+fn packages_can_be_installed() {
     let staging = TempDir::with_prefix_in("swarm-package-", "/var/tmp")
         .expect("failed to create temp directory");
     copy_stripped(staging.path());
     let mut package = Command::new(binary("xtask"));
-    package.args(["package", "--version", "1.2.3", "--bin-dir"]).arg(staging.path());
+    package
+        .args(["package", "--version", "1.2.3", "--compression", "1", "--bin-dir"])
+        .arg(staging.path());
     Outcome::run(package.arg("--output").arg(staging.path().join("out"))).ok();
+    cases!(
+        staging,
+        [archive_installs_under_custom_prefix, package_upgrade_and_removal_keep_containers_running]
+    );
+}
+
+fn package_upgrade_and_removal_keep_containers_running(staging: &TempDir) {
     let files = std::fs::read_dir(staging.path().join("out"))
         .expect("failed to read output directory")
         .flatten();
@@ -86,14 +95,7 @@ fn package_upgrade_and_removal_keep_containers_running() {
     assert_eq!(cluster.shim_pids(), shims, "the container should keep running");
 }
 
-#[test]
-fn archive_installs_under_custom_prefix() {
-    let staging = TempDir::with_prefix_in("swarm-package-", "/var/tmp")
-        .expect("failed to create temp directory");
-    copy_stripped(staging.path());
-    let mut package = Command::new(binary("xtask"));
-    package.args(["package", "--version", "1.2.3", "--bin-dir"]).arg(staging.path());
-    Outcome::run(package.arg("--output").arg(staging.path().join("out"))).ok();
+fn archive_installs_under_custom_prefix(staging: &TempDir) {
     let script = "tar -xzf out/swarm-1.2.3-$(uname -m).tar.gz \
          && DESTDIR=$PWD/host PREFIX=/opt/swarm swarm-1.2.3-*/install.sh \
          && host/opt/swarm/bin/swarmctl --version && cat host/etc/systemd/system/swarmd.service";

@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 #![allow(clippy::expect_used, clippy::unwrap_used, reason = "test helpers panic on failure")]
 
+mod cases;
 mod cluster;
 mod command;
 mod container;
@@ -21,6 +22,7 @@ mod terminal;
 mod traffic;
 mod wait;
 
+pub use cases::run_cases;
 pub use cluster::Cluster;
 pub use command::{Outcome, binary, workspace};
 pub use container::Container;

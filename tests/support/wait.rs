@@ -4,8 +4,12 @@ use std::fmt::Debug;
 use std::thread::park_timeout;
 use std::time::{Duration, Instant};
 
-/// Interval between checks of a condition.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Bounds of the interval between checks of a condition. Most checks start a process, so the interval grows with the time
+/// waited, which keeps a waiting test from taking CPU time from the others.
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(400);
+/// Divisor of the time waited that gives the interval.
+const POLL_DIVISOR: u32 = 4;
 /// Default timeout, long enough for a busy machine.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -27,7 +31,10 @@ pub fn eventually_within<T: Debug>(
             Err(last) if start.elapsed() > timeout => {
                 panic!("{description}: timed out after {timeout:?}; last result: {last}")
             }
-            Err(_) => park_timeout(POLL_INTERVAL),
+            Err(_) => {
+                let interval = start.elapsed() / POLL_DIVISOR;
+                park_timeout(interval.clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL));
+            }
         }
     }
 }

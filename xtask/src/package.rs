@@ -17,6 +17,8 @@ use tree::InstallTree;
 
 /// Default package version.
 const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// Default gzip level. Level 9 is several times slower for little gain.
+const COMPRESSION_LEVEL: u8 = 6;
 
 /// Command-line options.
 #[derive(Debug, PartialEq)]
@@ -26,6 +28,8 @@ struct Options {
     /// Output directory (default: `target/package`).
     output: Option<PathBuf>,
     version: String,
+    /// The gzip level, from 1 to 9.
+    compression: u8,
 }
 
 /// Builds all packages and prints their paths.
@@ -44,16 +48,13 @@ pub fn run(args: &[String]) -> Result<()> {
     let tree = InstallTree::create(&bin_dir, &output, &name)?;
     let mut artifacts = Vec::new();
     if process::is_installed("dpkg-deb") {
-        artifacts.push(debian::build(&tree, &output, &options.version)?);
+        artifacts.push(debian::build(&tree, &output, &options.version, options.compression)?);
     } else {
         println!("dpkg-deb is not installed; skipping the Debian package");
     }
-    artifacts.push(archive_and_remove(&output, &name, &format!("{name}.tar.gz"))?);
-    artifacts.push(archive_and_remove(
-        &output,
-        &tree::symbols_dir_name(&name),
-        &format!("{name}-debug.tar.gz"),
-    )?);
+    for dir in [name.clone(), tree::symbols_dir_name(&name)] {
+        artifacts.push(archive_and_remove(&output, &dir, options.compression)?);
+    }
     for path in artifacts {
         let size = std::fs::metadata(&path)?.len() as f64 / 1e6;
         println!("{size:8.1} MB  {}", path.display());
@@ -62,7 +63,12 @@ pub fn run(args: &[String]) -> Result<()> {
 }
 
 fn parse(args: &[String]) -> Result<Options> {
-    let mut options = Options { bin_dir: None, output: None, version: VERSION.into() };
+    let mut options = Options {
+        bin_dir: None,
+        output: None,
+        version: VERSION.into(),
+        compression: COMPRESSION_LEVEL,
+    };
     let mut args = args.iter();
     while let Some(flag) = args.next() {
         let mut value = || args.next().with_context(|| format!("{flag} requires a value"));
@@ -70,16 +76,22 @@ fn parse(args: &[String]) -> Result<Options> {
             "--bin-dir" => options.bin_dir = Some(value()?.into()),
             "--output" => options.output = Some(value()?.into()),
             "--version" => options.version = value()?.clone(),
-            _ => bail!("expected --bin-dir, --output or --version, but got {flag}"),
+            "--compression" => {
+                let level = value()?.parse().ok().filter(|level| (1..=9).contains(level));
+                options.compression = level.context("--compression must be a level from 1 to 9")?;
+            }
+            _ => bail!("expected --bin-dir, --compression, --output or --version, but got {flag}"),
         }
     }
     Ok(options)
 }
 
 /// Archives a subdirectory of `output` and removes it.
-fn archive_and_remove(output: &Path, dir: &str, name: &str) -> Result<PathBuf> {
+fn archive_and_remove(output: &Path, dir: &str, compression: u8) -> Result<PathBuf> {
+    let name = format!("{dir}.tar.gz");
     let mut tar = Command::new("tar");
-    tar.args(["--create", "--gzip", "--owner=0", "--group=0", "--sort=name", "--file", name]);
+    tar.args(["--create", "--owner=0", "--group=0", "--sort=name", "--file", &name]);
+    tar.arg(format!("--use-compress-program=gzip -{compression}"));
     process::capture(tar.arg(dir).current_dir(output))?;
     std::fs::remove_dir_all(output.join(dir))?;
     Ok(output.join(name))
@@ -95,6 +107,8 @@ mod tests {
         let options = parse(&args("--bin-dir here --version 2.0")).unwrap();
         assert_eq!((options.bin_dir, options.version), (Some("here".into()), "2.0".into()));
         assert!(parse(&args("--version")).is_err());
+        assert_eq!(parse(&args("--compression 1")).unwrap().compression, 1);
+        assert!(parse(&args("--compression 10")).is_err());
         assert!(parse(&args("--fast")).unwrap_err().to_string().contains("got --fast"));
     }
 }

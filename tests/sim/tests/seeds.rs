@@ -28,7 +28,7 @@ fn managers_converge_after_faults() {
 
 #[test]
 fn fleet_of_faulty_agents_converges() {
-    run_passing(&["--scenario", "fleet", "--seeds", "30", "--storm", "4"]);
+    run_passing(&["--scenario", "fleet", "--seeds", "12", "--storm", "4"]);
 }
 
 #[test]

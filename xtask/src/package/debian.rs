@@ -14,7 +14,7 @@ use crate::{process, workspace};
 const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
 
 /// Builds the package from a copy of `tree`.
-pub fn build(tree: &InstallTree, output: &Path, version: &str) -> Result<PathBuf> {
+pub fn build(tree: &InstallTree, output: &Path, version: &str, compression: u8) -> Result<PathBuf> {
     let root = output.join("debian");
     if root.exists() {
         fs::remove_dir_all(&root)?;
@@ -37,9 +37,10 @@ pub fn build(tree: &InstallTree, output: &Path, version: &str) -> Result<PathBuf
         fs::set_permissions(&to, fs::Permissions::from_mode(0o755))?;
     }
     let package = output.join(format!("swarmd_{version}_{architecture}.deb"));
-    // Every dpkg supports gzip. Its default level of 9 is several times slower for little gain.
+    // Every dpkg supports gzip.
     let mut dpkg = Command::new("dpkg-deb");
-    dpkg.args(["--build", "--root-owner-group", "-Zgzip", "-z6"]).args([&root, &package]);
+    dpkg.args(["--build", "--root-owner-group", "-Zgzip", &format!("-z{compression}")]);
+    dpkg.args([&root, &package]);
     process::capture(&mut dpkg)?;
     fs::remove_dir_all(&root)?;
     Ok(package)
