@@ -41,6 +41,7 @@ pub mod resource;
 pub mod rpc;
 pub mod sanitize;
 pub mod size;
+pub mod slot;
 pub mod spec_diff;
 pub mod stack;
 pub mod subnet;

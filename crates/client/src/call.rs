@@ -18,7 +18,7 @@ use crate::{Client, Transport};
 /// of quorum.
 pub(crate) const RETRY_TIMEOUT: Duration = Duration::from_secs(12);
 /// Delay before the retry callback is invoked.
-const RETRY_CALLBACK_DELAY: Duration = Duration::from_secs(3);
+pub(crate) const RETRY_CALLBACK_DELAY: Duration = Duration::from_secs(3);
 /// Retry timeout for a write with an unknown outcome. Elections can fail several times on a busy host.
 const INDETERMINATE_TIMEOUT: Duration = Duration::from_secs(40);
 /// Delay between attempts: much shorter than an election and much longer than a round trip.

@@ -1,13 +1,28 @@
-//! Client library for `swarmd`, over its Unix socket or a caller-supplied connection to a remote daemon.
+//! The SDK for `swarmd`, shared by the CLI, the terminal UI, the web UI and the Docker API server.
 //!
 //! [`Client`] has one accessor per gRPC service. Control API requests use [`Client::call`], which retries across leader
 //! changes with a single request ID. Failures are reported as [`CallError`].
+//!
+//! - [`config`], [`endpoint`], [`dial`]: contexts, daemon addresses, and connections over a Unix socket, TLS or SSH.
+//! - [`watch`], [`cache`]: the resumable change stream, and the cache of cluster objects that is built on it.
+//! - [`operation`]: updates that are retried on conflict, such as scale, restart, roll back and drain.
+//! - [`rollout`]: waiting for services to converge.
+//! - [`stack`]: stack deployment.
+//! - [`engine`]: the Docker Engine API of any node.
 #![forbid(unsafe_code)]
 
+pub mod cache;
 mod call;
+pub mod config;
+mod connection;
+pub mod dial;
+pub mod endpoint;
 pub mod engine;
 mod error;
+pub mod operation;
+pub mod rollout;
 pub mod stack;
+pub mod watch;
 
 use std::convert::Infallible;
 use std::io;
@@ -35,6 +50,7 @@ use tower::util::BoxCloneSyncService;
 use tower::{Service, ServiceExt};
 
 pub use call::{Control, RequestIdInterceptor};
+pub use connection::{ConnectFn, Connection};
 pub use error::{CallError, format_cause, is_transient};
 
 /// Maximum response size in bytes, large enough for lists of tens of thousands of tasks.

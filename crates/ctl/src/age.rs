@@ -1,18 +1,10 @@
 //! Formatting and parsing of relative (`5 minutes ago`) and RFC 3339 times.
 
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use anyhow::{Context, Result};
 use prost_types::Timestamp;
-use swarm_docker_types::time::human_duration;
-
-/// Formats `time` relative to `now`, such as `5 minutes ago`. Returns an empty string for `None`.
-pub fn format_ago(time: Option<&Timestamp>, now: SystemTime) -> String {
-    let Some(time) = time else { return String::new() };
-    let elapsed = swarm_api::time::unix_nanos(now).saturating_sub(swarm_api::time::to_nanos(time));
-    let elapsed = Duration::from_nanos(u64::try_from(elapsed).unwrap_or(0));
-    format!("{} ago", human_duration(elapsed))
-}
+pub use swarm_docker_types::display::format_ago;
 
 /// Parses an RFC 3339 timestamp, a Unix timestamp in seconds, or a duration before `now`.
 pub fn parse_since(text: &str, now: SystemTime) -> Result<Timestamp> {
@@ -42,6 +34,8 @@ pub fn to_docker_timestamp(text: Option<&str>, now: SystemTime) -> Result<String
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]

@@ -9,12 +9,11 @@ use std::time::Duration;
 use anyhow::{Context, Error, Result, anyhow};
 use swarm_api::{InfoRequest, InfoResponse};
 pub(crate) use swarm_client::call;
-use swarm_client::{CallError, Control, format_cause, is_transient};
+use swarm_client::endpoint::Endpoint;
+use swarm_client::{CallError, Connection, Control, format_cause, is_transient};
 use tokio::net::UnixStream;
 use tonic::{Response, Status};
 
-use crate::connection;
-use crate::endpoint::Endpoint;
 use crate::error::DaemonError;
 use crate::output;
 use crate::target::DaemonTarget;
@@ -62,29 +61,21 @@ async fn probe_socket(path: &Path, host: &str) -> Result<()> {
 impl Client {
     /// Connects to the daemon selected by `target`. Fails if no daemon is reachable.
     pub async fn connect(target: &DaemonTarget) -> Result<Self> {
-        Self::connect_from(target, 0).await
-    }
-
-    /// Connects to the first reachable endpoint, starting at index `first_endpoint`.
-    async fn connect_from(target: &DaemonTarget, first_endpoint: usize) -> Result<Self> {
-        let mut resolved = target.resolve()?;
-        let count = resolved.endpoints.len().max(1);
-        resolved.endpoints.rotate_left(first_endpoint % count);
+        let resolved = target.resolve()?;
         let host = resolved.describe();
         let daemon = match resolved.endpoints.as_slice() {
             [Endpoint::Unix(path)] => {
                 probe_socket(path, &host).await?;
                 swarm_client::Client::new(path.clone())
             }
-            _ => connection::open(resolved).await?,
+            _ => resolved.open().await.context("failed to connect to the cluster")?,
         };
         Ok(Client { daemon, target: target.clone(), host })
     }
 
-    /// Opens a new connection to the same cluster. Each `attempt` starts at a different endpoint, because a reachable
-    /// daemon may be partitioned from the rest.
-    pub async fn reconnect(&self, attempt: usize) -> Result<Self> {
-        Self::connect_from(&self.target, attempt).await
+    /// Returns a connection that fails over to the other endpoints of the cluster, for long-running commands.
+    pub fn to_connection(&self) -> Result<Connection> {
+        Ok(self.target.resolve()?.into_connection(self.daemon.clone()))
     }
 
     /// Returns the daemon selection from the command line.
@@ -127,8 +118,12 @@ impl Client {
         self.convert_error(self.daemon.classify_error(status).await)
     }
 
-    /// Converts the error of an SDK operation to a user-facing error.
-    pub fn convert_error(&self, error: CallError) -> Error {
+    /// Converts the error of an SDK operation to a user-facing error. Errors other than failed calls are returned unchanged.
+    pub fn convert_error(&self, error: impl Into<Error>) -> Error {
+        let error = match error.into().downcast::<CallError>() {
+            Ok(error) => error,
+            Err(other) => return other,
+        };
         match error {
             CallError::Rejected(status) => DaemonError::from(status).into(),
             CallError::NotManager(_) | CallError::NoLeader(_) => error.into(),

@@ -6,6 +6,7 @@ pub mod cluster;
 pub mod config;
 pub mod container;
 pub mod context;
+pub mod dashboard;
 pub mod events;
 pub mod image;
 pub mod inspect_any;

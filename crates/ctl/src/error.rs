@@ -81,11 +81,6 @@ pub fn has_status(error: &Error, status: StatusCode) -> bool {
     error.downcast_ref::<EngineError>().is_some_and(|error| error.status() == Some(status))
 }
 
-/// Returns whether an update failed because the object was modified concurrently.
-pub fn is_version_conflict(error: &Error) -> bool {
-    error.downcast_ref::<DaemonError>().is_some_and(|error| error.code == Code::Aborted)
-}
-
 /// Fails if an unsupported Docker flag is set.
 pub fn reject_unsupported(flag: &str, is_set: bool) -> Result<()> {
     if is_set { Err(anyhow::anyhow!("{flag} is not supported yet")) } else { Ok(()) }
@@ -224,14 +219,5 @@ mod tests {
             assert!(!actual.contains("'leave'") && !actual.contains("tip"), "{actual}");
         }
         assert!(message(&["nod", "ls"]).contains("'node'"), "{}", message(&["nod", "ls"]));
-    }
-
-    #[test]
-    fn detects_stale_version_by_code() {
-        let error = |code| Error::from(DaemonError { code, message: "changed".into() });
-        assert!(
-            is_version_conflict(&error(Code::Aborted))
-                && !is_version_conflict(&error(Code::Unknown))
-        );
     }
 }

@@ -18,7 +18,7 @@ use swarm_docker_types::display::host_ports;
 use swarm_docker_types::spec::userns_mode;
 use swarm_docker_types::task::{parse_state, state};
 
-pub use swarm_docker_types::display::{capitalize, status_reason, waiting_reason, without_digest};
+pub use swarm_docker_types::display::{capitalize, waiting_reason, without_digest};
 
 /// Maximum width of the `ERROR` column in characters.
 const ERROR_WIDTH: usize = 30;
@@ -252,11 +252,11 @@ mod tests {
     fn non_running_task_shows_reason() {
         let message = "no suitable node (insufficient resources on 2 nodes)";
         let pending = task("a", 1, 0, TaskState::Pending, message);
-        assert_eq!(status_reason(&pending), message);
+        assert_eq!(pending.status_reason(), message);
         assert_eq!(format_error_cell(message, true), format!("\"{message}\""));
         assert_eq!(format_error_cell(message, false), "\"no suitable node (insufficien…\"");
-        assert_eq!(status_reason(&task("b", 1, 0, TaskState::Running, "started")), "");
-        assert_eq!(status_reason(&task("c", 1, 0, TaskState::Starting, "starting")), "");
+        assert_eq!(task("b", 1, 0, TaskState::Running, "started").status_reason(), "");
+        assert_eq!(task("c", 1, 0, TaskState::Starting, "starting").status_reason(), "");
     }
 
     #[test]

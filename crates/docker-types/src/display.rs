@@ -2,10 +2,11 @@
 
 use std::time::{Duration, SystemTime};
 
-use swarm_api::{PortConfig, PublishMode, Service, Task, TaskState};
+use prost_types::Timestamp;
+use swarm_api::{Node, PortConfig, PublishMode, Reachability, Service, Task, TaskState};
 use swarm_reference::ImageRef;
 
-use crate::task::state;
+use crate::node::reachability;
 use crate::time::human_duration;
 
 /// Returns the image reference in its familiar `name:tag` form, without the digest.
@@ -16,51 +17,40 @@ pub fn without_digest(image: &str) -> String {
     }
 }
 
-/// Returns the reason a task is not running. Empty if the task is running or exited normally.
-pub fn status_reason(task: &Task) -> &str {
-    let Some(status) = &task.status else { return "" };
-    if !status.err.is_empty() {
-        return &status.err;
+/// Like [`Task::pending_reason`], but describes a restart delay relative to `now`.
+pub fn waiting_reason(task: &Task, now: SystemTime) -> String {
+    let is_held = task.desired_state() == TaskState::Ready && task.state() < TaskState::Running;
+    if !is_held || !task.status_reason().is_empty() {
+        return task.pending_reason();
     }
-    match status.state() {
-        TaskState::Pending | TaskState::Failed | TaskState::Rejected | TaskState::Orphaned => {
-            &status.message
-        }
-        // In other states, the message only repeats the state.
-        _ => "",
+    let start_at = task.start_after.as_ref().map_or(0, swarm_api::time::to_nanos);
+    let remaining = start_at.saturating_sub(swarm_api::time::unix_nanos(now));
+    let Ok(remaining @ 1..) = u64::try_from(remaining) else {
+        return "waiting for the previous task to stop".to_owned();
+    };
+    let delay = human_duration(Duration::from_nanos(remaining)).to_lowercase();
+    match task.consecutive_failures {
+        0 | 1 => format!("starts in {delay}"),
+        count => format!("starts in {delay}, after {count} consecutive failures"),
     }
 }
 
-/// Like [`status_reason`], but also explains an eviction, or the delay for a task that has not started yet.
-pub fn waiting_reason(task: &Task, now: SystemTime) -> String {
-    if !task.eviction_reason.is_empty() && task.desired_state() >= TaskState::Shutdown {
-        return task.eviction_reason.clone();
+/// Formats `time` relative to `now`, such as `5 minutes ago`. Returns an empty string for `None`.
+pub fn format_ago(time: Option<&Timestamp>, now: SystemTime) -> String {
+    let Some(time) = time else { return String::new() };
+    let elapsed = swarm_api::time::unix_nanos(now).saturating_sub(swarm_api::time::to_nanos(time));
+    let elapsed = Duration::from_nanos(u64::try_from(elapsed).unwrap_or(0));
+    format!("{} ago", human_duration(elapsed))
+}
+
+/// Returns the manager status of a node, such as `Leader`. Empty for workers.
+pub fn manager_status(node: &Node) -> String {
+    match &node.manager_status {
+        None => String::new(),
+        Some(m) if m.leader => "Leader".into(),
+        Some(m) if m.reachability() == Reachability::Unknown => "Unknown".into(),
+        Some(m) => capitalize(reachability(m.reachability())),
     }
-    let reason = status_reason(task);
-    if !reason.is_empty() || task.is_terminal() || task.state() == TaskState::Running {
-        return reason.to_owned();
-    }
-    if task.desired_state() == TaskState::Ready {
-        let start_at = task.start_after.as_ref().map_or(0, swarm_api::time::to_nanos);
-        let remaining = start_at.saturating_sub(swarm_api::time::unix_nanos(now));
-        let failures = match task.consecutive_failures {
-            0 | 1 => String::new(),
-            n => format!(", after {n} consecutive failures"),
-        };
-        return match u64::try_from(remaining) {
-            Ok(remaining @ 1..) => {
-                format!(
-                    "starts in {}{failures}",
-                    human_duration(Duration::from_nanos(remaining)).to_lowercase()
-                )
-            }
-            _ => "waiting for the previous task to stop".to_owned(),
-        };
-    }
-    // Omit the message if it only repeats the state.
-    let message = task.status.as_ref().map_or("", |s| s.message.as_str());
-    let is_starting = matches!(task.state(), TaskState::Preparing | TaskState::Starting);
-    if is_starting && message != state(task.state()) { message.to_owned() } else { String::new() }
 }
 
 /// Converts the first character to uppercase.
@@ -124,7 +114,6 @@ fn format_range(first: &PortConfig, length: u32) -> String {
 
 #[cfg(test)]
 mod tests {
-    use prost_types::Timestamp;
     use swarm_api::TaskStatus;
 
     use super::*;

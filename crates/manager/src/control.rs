@@ -37,6 +37,7 @@ mod service;
 pub(crate) mod snapshot;
 mod stack;
 mod stack_quota;
+mod status;
 mod task;
 #[cfg(test)]
 mod tests;

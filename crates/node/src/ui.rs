@@ -13,7 +13,7 @@ use swarm_api::{ApiClient, time};
 use swarm_budget::{Budgets, Tier, address_key};
 use swarm_ca::{ApiTls, Caller, ClientInfo, verify_signature};
 use swarm_client::Client;
-use swarm_web_ui::{Authenticator, BusyFlag, Connection, Proof, Server, ServerConfig, User};
+use swarm_web_ui::{Authenticator, BusyFlag, Proof, Server, ServerConfig, User};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -57,7 +57,7 @@ pub async fn serve(host: &Host, router: Router) -> Result<()> {
     // The server spawns its page rendering tasks on the current runtime, so enter the runtime for browsers.
     let runtime_guard = host.budgets.runtime(Tier::Browser.pool()).enter();
     let server = Server::new(ServerConfig {
-        connection: Connection::new(Arc::new(move || local_client.clone())),
+        connection: local_client.into(),
         allowed_hosts: Vec::new(),
         deployer: None,
         authenticator: Some(Arc::new(authenticator)),
@@ -141,7 +141,7 @@ impl Authenticator for ClientAuthenticator {
             request
         });
         let service = Client::in_process(service);
-        let connection = Connection::new(Arc::new(move || service.clone()));
+        let connection = service.into();
         Ok(User::new(client.name, connection)
             .with_revocation(move || find_client(&session.borrow(), &digest).is_none()))
     }

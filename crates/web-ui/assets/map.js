@@ -17,7 +17,7 @@ function applyFilter() {
   for (const line of findAll(".events p")) line.hidden = !matchesFilter(line.textContent);
 }
 
-filter.value = new URLSearchParams(location.search).get("q") ?? "";
+filter.value ||= new URLSearchParams(location.search).get("q") ?? "";
 filter.addEventListener("input", () => {
   const search = filter.value ? `?${new URLSearchParams({ q: filter.value })}` : "";
   history.replaceState(null, "", location.pathname + search);

@@ -32,8 +32,9 @@ macro_rules! asset {
 }
 
 /// All files served under `/assets/`.
-pub static ASSETS: [Asset; 11] = [
+pub static ASSETS: [Asset; 12] = [
     asset!("page.css", STYLE_CONTENT_TYPE),
+    asset!("replay.js", SCRIPT_CONTENT_TYPE),
     asset!("page.js", SCRIPT_CONTENT_TYPE),
     asset!("map.js", SCRIPT_CONTENT_TYPE),
     asset!("logs.js", SCRIPT_CONTENT_TYPE),

@@ -4,7 +4,7 @@
 //! gRPC services as `swarmctl`, on behalf of the logged-in user, so the managers enforce authorization.
 //!
 //! - [`server`]: HTTP server, authentication and routes.
-//! - [`session`]: user sessions; [`connection`]: a user's connection to the managers.
+//! - [`session`]: user sessions.
 //! - [`cache`]: cluster state shared by all pages; [`cluster`]: queries on that state.
 //! - [`view`]: page content; [`live`]: incremental updates.
 //! - [`page`]: page layout; [`panel`]: separately loaded fragments; [`plot`]: charts.
@@ -16,7 +16,6 @@ mod action;
 mod asset;
 mod cache;
 mod cluster;
-mod connection;
 mod live;
 mod logs;
 mod page;
@@ -28,7 +27,6 @@ mod session;
 mod terminal;
 mod view;
 
-pub use connection::{ConnectFn, Connection};
 pub use server::challenge::{Authenticator, Proof};
 pub use server::deploy::{DeployFuture, Deployer, Deployment};
 pub use server::{BusyFlag, Server, ServerConfig};

@@ -14,11 +14,12 @@ use futures::{Stream, StreamExt, stream};
 use parking_lot::Mutex;
 use serde::Serialize;
 use swarm_api::id::random_id;
+use swarm_client::cache::SyncStatus;
 use tokio::sync::{broadcast, watch};
 use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::BroadcastStream;
 
-use crate::cache::{ClusterCache, Subscriber, SyncStatus};
+use crate::cache::{ClusterCache, Subscriber};
 use crate::view::{PageContent, View};
 
 /// Number of changes retained per view for reconnecting clients, enough for several seconds.
@@ -61,11 +62,11 @@ struct ViewChannel {
 }
 
 #[derive(Serialize)]
-struct Heartbeat<'a> {
+struct Heartbeat {
     /// Milliseconds since the cache was last confirmed as current, or `None` if it never was.
     age: Option<u128>,
     /// Reason why the cache is stale, or empty if it is current.
-    error: &'a str,
+    error: String,
 }
 
 impl LiveViews {
@@ -204,7 +205,8 @@ async fn send_heartbeats(inner: Weak<Inner>, mut sync_status: watch::Receiver<Sy
 
 fn heartbeat_event(sync_status: &SyncStatus) -> Bytes {
     let age = sync_status.confirmed_at.map(|at| at.elapsed().as_millis());
-    sse_event("heartbeat", None, &Heartbeat { age, error: &sync_status.error })
+    let error = sync_status.error.as_ref().map(ToString::to_string).unwrap_or_default();
+    sse_event("heartbeat", None, &Heartbeat { age, error })
 }
 
 /// Returns the event that instructs a page to reload its content.

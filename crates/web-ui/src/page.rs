@@ -53,6 +53,7 @@ impl Layout<'_> {
                     @for style in ["page.css"].iter().chain(self.styles) {
                         link rel="stylesheet" href=(asset::url(style));
                     }
+                    script src=(asset::url("replay.js")) {}
                     @for script in ["page.js"].iter().chain(self.scripts) {
                         script src=(asset::url(script)) defer {}
                     }
@@ -259,6 +260,7 @@ fn minimal_page(title: &str, content: &Markup) -> String {
                 title { (title) }
                 link rel="icon" href=(asset::url("icon.svg"));
                 link rel="stylesheet" href=(asset::url("page.css"));
+                script src=(asset::url("replay.js")) {}
             }
             body.message-page { main { h1 { (title) } (content) } }
         }

@@ -28,6 +28,7 @@ use hyper_util::service::TowerToHyperService;
 use serde::Deserialize;
 use swarm_api::LogSelector;
 use swarm_api::id::random_id;
+use swarm_client::Connection;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use self::challenge::{Authenticator, Challenges};
@@ -36,7 +37,6 @@ use self::error::HttpError;
 use crate::action::{ServiceAction, set_availability};
 use crate::asset::ASSETS;
 use crate::cache::ClusterCache;
-use crate::connection::Connection;
 use crate::live::LiveViews;
 use crate::page::{self, Layout};
 use crate::session::{MAX_PERMITS_PER_USER, Permits, Sessions, User};

@@ -11,9 +11,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use swarm_api::id::random_id;
+use swarm_client::Connection;
 use tokio::time::{Instant, sleep};
-
-use crate::connection::Connection;
 
 /// Lifetime of an unused login token.
 const TOKEN_LIFETIME: Duration = Duration::from_secs(120);

@@ -79,8 +79,13 @@ def test_live_views(page, address):
     page.get_by_label("Number of tasks").fill("2")
     page.get_by_role("button", name="Scale", exact=True).click()
     expect(page.locator("#overview")).to_contain_text("2/2")
-    page.locator("#tasks tbody tr", has_text="Running").get_by_role("link").first.click()
+    # Hold back the terminal's script until after the click, which must not be lost.
+    held_requests = []
+    page.route("**/assets/terminal.js*", lambda route: held_requests.append(route))
+    with page.expect_request("**/assets/terminal.js*"):
+        page.locator("#tasks tbody tr", has_text="Running").get_by_role("link").first.click()
     page.get_by_role("button", name="Open shell").click()
+    held_requests.pop().continue_()
     screen = page.locator(".screen .xterm-rows")
     expect(screen).to_be_visible()
     page.keyboard.type("echo $((6 * 7))\n")

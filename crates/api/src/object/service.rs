@@ -2,8 +2,8 @@
 
 use crate::generated::service_spec::Mode;
 use crate::generated::{
-    ContainerSpec, JobRun, NetworkAttachmentConfig, PortConfig, ReplicatedMode, Schedule, Service,
-    ServiceSpec, TaskSpec, UpdateConfig, UpdateState,
+    ContainerSpec, JobRun, NetworkAttachmentConfig, PortConfig, ReplicatedMode, RestartPolicy,
+    Schedule, Service, ServiceSpec, Task, TaskSpec, UpdateConfig, UpdateState,
 };
 use crate::object::{Stored, annotation_name};
 use crate::port;
@@ -37,6 +37,23 @@ impl ServiceSpec {
     /// Returns whether the service is a global service or global job, with one task per eligible node.
     pub fn is_global(&self) -> bool {
         matches!(self.mode, Some(Mode::Global(_) | Mode::GlobalJob(_)))
+    }
+
+    /// Sets the replica count. Returns `false` if the service mode has no replica count. If a job allowed all of its tasks
+    /// to run concurrently, its concurrency limit is set to the new count as well.
+    #[must_use]
+    pub fn set_replicas(&mut self, replicas: u64) -> bool {
+        match &mut self.mode {
+            Some(Mode::Replicated(mode)) => mode.replicas = replicas,
+            Some(Mode::ReplicatedJob(mode)) => {
+                if mode.max_concurrent >= mode.total_completions {
+                    mode.max_concurrent = replicas;
+                }
+                mode.total_completions = replicas;
+            }
+            _ => return false,
+        }
+        true
     }
 
     /// Returns the container spec.
@@ -133,6 +150,19 @@ impl Service {
     /// Returns the most recent run of a job. For a job without a schedule, this is the current run.
     pub fn latest_run(&self) -> Option<&JobRun> {
         self.job_status.as_ref()?.runs.last()
+    }
+
+    /// Returns whether `task` has the current spec version or, for a job, belongs to the latest run.
+    pub fn is_current_task(&self, task: &Task) -> bool {
+        match self.latest_run() {
+            Some(run) => run.iteration == task.job_iteration,
+            None => self.spec_version == task.spec_version,
+        }
+    }
+
+    /// Returns the restart policy of the tasks.
+    pub fn restart_policy(&self) -> RestartPolicy {
+        self.task_spec().and_then(|task| task.restart).unwrap_or_default()
     }
 
     /// Returns the state of the last update or rollback.

@@ -30,6 +30,67 @@ impl Task {
         self.state() == TaskState::Complete && self.desired_state() == TaskState::Complete
     }
 
+    /// Returns whether the task terminated abnormally.
+    pub fn has_failed(&self) -> bool {
+        matches!(self.state(), TaskState::Failed | TaskState::Rejected | TaskState::Orphaned)
+    }
+
+    /// Returns whether the task is waiting for its restart delay.
+    pub fn is_delayed(&self) -> bool {
+        self.desired_state() == TaskState::Ready
+            && self.start_after.is_some()
+            && !self.is_terminal()
+    }
+
+    /// Returns the reported reason why the task is not running. Empty if the task is running or exited normally.
+    pub fn status_reason(&self) -> &str {
+        match &self.status {
+            Some(status) if !status.err.is_empty() => &status.err,
+            Some(status) if self.has_failed() || self.state() == TaskState::Pending => {
+                &status.message
+            }
+            // In other states, the message only repeats the state.
+            _ => "",
+        }
+    }
+
+    /// Like [`Self::status_reason`], but also explains an eviction, or why the task has not started yet. The text does not
+    /// depend on the current time.
+    pub fn pending_reason(&self) -> String {
+        if !self.eviction_reason.is_empty() && !self.should_run() {
+            return self.eviction_reason.clone();
+        }
+        let reason = self.status_reason();
+        if !reason.is_empty() || self.state() >= TaskState::Running {
+            return reason.to_owned();
+        }
+        if self.desired_state() == TaskState::Ready {
+            return match self.consecutive_failures {
+                1 if self.is_delayed() => "failed once".to_owned(),
+                count @ 2.. if self.is_delayed() => format!("failed {count} times in a row"),
+                _ => "waiting for the previous task to stop".to_owned(),
+            };
+        }
+        let message = self.status.as_ref().map_or("", |status| status.message.as_str());
+        let is_starting = matches!(self.state(), TaskState::Preparing | TaskState::Starting);
+        let repeats_state = message.eq_ignore_ascii_case(self.state().as_str_name());
+        if is_starting && !repeats_state { message.to_owned() } else { String::new() }
+    }
+
+    /// Formats the state and error of a failed task, such as `failed: non-zero exit (1)`.
+    pub fn failure_reason(&self) -> String {
+        let state = self.state().as_str_name().to_lowercase();
+        match self.status_reason() {
+            "" => state,
+            reason => format!("{state}: {reason}"),
+        }
+    }
+
+    /// Formats the name and failure reason of a failed task.
+    pub fn describe_failure(&self) -> String {
+        format!("{}: {}", self.slot_name(), self.failure_reason())
+    }
+
     /// Returns the container spec.
     pub fn container(&self) -> Option<&ContainerSpec> {
         self.spec.as_ref()?.container.as_ref()

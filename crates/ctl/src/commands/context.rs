@@ -2,13 +2,11 @@
 
 mod create;
 mod export;
-pub mod format;
 mod import;
 mod inspect;
 mod ls;
 mod rm;
 mod show;
-pub mod store;
 mod switch;
 
 use anyhow::Result;

@@ -11,12 +11,9 @@ mod update;
 
 use anyhow::{Context, Result};
 use clap::Subcommand;
-use swarm_api::{GetNodeRequest, Node, NodeSpec, UpdateNodeRequest};
+use swarm_api::{GetNodeRequest, Node, NodeSpec};
 
 use crate::client::{Client, call};
-use crate::retry::Retry;
-
-pub use ls::manager_status;
 
 /// Subcommands of `node`.
 #[derive(Subcommand, Debug)]
@@ -59,33 +56,22 @@ impl NodeCommand {
 
 /// Fetches a node by name or ID. `self` refers to the connected node.
 async fn find(client: &Client, reference: &str) -> Result<Node> {
-    let node = match reference {
-        "self" => client.info().await?.node_id,
-        other => other.to_owned(),
-    };
+    let node = resolve_self(client, reference).await?;
     let response = call!(client, get_node, GetNodeRequest { node })?;
     response.node.with_context(|| format!("node {reference} not found"))
 }
 
 /// Applies `modify` to a node's spec, retrying if the node is updated concurrently.
-pub async fn update_spec(
+async fn update_spec(
     client: &Client,
     reference: &str,
     modify: impl Fn(&mut NodeSpec) -> Result<()>,
 ) -> Result<Node> {
-    let mut retry = Retry::new();
-    loop {
-        let node = find(client, reference).await?;
-        let mut spec = node.spec.clone().unwrap_or_default();
-        modify(&mut spec)?;
-        let request = UpdateNodeRequest {
-            node_id: node.id.clone(),
-            version: node.meta.as_ref().and_then(|m| m.version),
-            spec: Some(spec),
-        };
-        match call!(client, update_node, request) {
-            Ok(response) => return Ok(response.node.unwrap_or(node)),
-            Err(error) => retry.backoff(error, format_args!("node {reference}")).await?,
-        }
-    }
+    let node = resolve_self(client, reference).await?;
+    client.update_node(&node, modify).await.map_err(|error| client.convert_error(error))
+}
+
+/// Replaces the reference `self` with the ID of the connected node.
+async fn resolve_self(client: &Client, reference: &str) -> Result<String> {
+    Ok(if reference == "self" { client.info().await?.node_id } else { reference.to_owned() })
 }

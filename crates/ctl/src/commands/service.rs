@@ -9,21 +9,19 @@ pub mod logs;
 mod ls;
 mod ps;
 mod rm;
-pub mod rollback;
+mod rollback;
 mod scale;
 mod stats;
 mod update;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 use clap::{Parser, Subcommand};
-use swarm_api::{GetServiceRequest, RegistryAuth, Service, ServiceSpec, UpdateServiceRequest};
+use swarm_api::{Service, ServiceSpec};
 
-use crate::client::{Client, call};
+use crate::client::Client;
 use crate::output;
-use crate::retry::Retry;
 
 pub use flags::lists::{parse_env, read_env_file};
-pub use flags::set_replicas;
 pub use logs::LogsFlags;
 pub use ls::{FILTERS, print as list};
 
@@ -88,69 +86,12 @@ pub fn spec_from_args(args: &[&str]) -> Result<ServiceSpec> {
 
 /// Looks up a service by name or ID.
 pub async fn find(client: &Client, reference: &str) -> Result<Service> {
-    let response = call!(client, get_service, GetServiceRequest { service: reference.to_owned() })?;
-    response.service.with_context(|| format!("service {reference} not found"))
+    client.get_service(reference).await.map_err(|error| client.convert_error(error))
 }
 
 /// Returns whether the service is a job with a cron schedule. Commands do not wait for such jobs.
 pub fn is_cron_job(service: &Service) -> bool {
     service.spec.as_ref().is_some_and(|spec| spec.schedule.is_some())
-}
-
-/// Result of a service update.
-pub struct UpdateResult {
-    /// The updated service.
-    pub service: Service,
-    /// Warnings returned by the manager.
-    pub warnings: Vec<String>,
-}
-
-/// Applies `change` to the service spec, retrying on version conflicts.
-pub async fn edit(
-    client: &Client,
-    reference: &str,
-    change: impl Fn(&mut ServiceSpec) -> Result<()>,
-) -> Result<UpdateResult> {
-    edit_with_auth(client, reference, None, change).await
-}
-
-/// Like [`edit`], but also sends registry credentials for image pulls. `None` keeps the stored credentials.
-pub async fn edit_with_auth(
-    client: &Client,
-    reference: &str,
-    registry_auth: Option<RegistryAuth>,
-    change: impl Fn(&mut ServiceSpec) -> Result<()>,
-) -> Result<UpdateResult> {
-    let mut retry = Retry::new();
-    loop {
-        let (service, mut request) = prepare_update(client, reference, &change).await?;
-        request.registry_auth.clone_from(&registry_auth);
-        match call!(client, update_service, request) {
-            Ok(response) => {
-                let service = response.service.unwrap_or(service);
-                return Ok(UpdateResult { service, warnings: response.warnings });
-            }
-            Err(error) => retry.backoff(error, format_args!("service {reference}")).await?,
-        }
-    }
-}
-
-/// Fetches the service and builds the update request that applies `change`.
-async fn prepare_update(
-    client: &Client,
-    reference: &str,
-    change: impl Fn(&mut ServiceSpec) -> Result<()>,
-) -> Result<(Service, UpdateServiceRequest)> {
-    let service = find(client, reference).await?;
-    let mut spec = service.spec.clone().unwrap_or_default();
-    change(&mut spec)?;
-    let request = UpdateServiceRequest {
-        service_id: service.id.clone(),
-        version: service.meta.as_ref().and_then(|m| m.version),
-        spec: Some(spec),
-        ..UpdateServiceRequest::default()
-    };
-    Ok((service, request))
 }
 
 /// Prints manager warnings to stderr.

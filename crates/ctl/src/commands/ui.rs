@@ -13,7 +13,9 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::Args;
 use swarm_api::GetClusterRequest;
-use swarm_web_ui::{BusyFlag, Connection, Deployer, Server, ServerConfig, User};
+use swarm_client::dial::Endpoints;
+use swarm_client::endpoint::Endpoint;
+use swarm_web_ui::{BusyFlag, Deployer, Server, ServerConfig, User};
 use tempfile::NamedTempFile;
 use tokio::net::TcpListener;
 use tokio::process::Command;
@@ -21,8 +23,6 @@ use tokio::time::sleep;
 
 use self::deploy::StackDeployer;
 use crate::client::{Client, call};
-use crate::connection::{self, Endpoints};
-use crate::endpoint::Endpoint;
 use crate::output;
 use crate::target::DaemonTarget;
 
@@ -49,9 +49,7 @@ impl UiFlags {
         // Report connection errors on the terminal instead of in the browser.
         let client = Client::connect(target).await?;
         call!(client, get_cluster, GetClusterRequest {})?;
-        let endpoints = Arc::new(target.resolve()?);
-        let name = user_name(&endpoints);
-        let daemon = Connection::new(Arc::new(move || connection::open_lazy(endpoints.clone())));
+        let (name, daemon) = (user_name(&target.resolve()?), client.to_connection()?);
         let listener = TcpListener::bind((LISTEN_ADDR, self.port)).await;
         let listener =
             listener.with_context(|| format!("failed to listen on port {}", self.port))?;

@@ -9,6 +9,7 @@ use swarm_api::{
     ListConfigsRequest, ListNodesRequest, ListSecretsRequest, ListServicesRequest,
     ListTasksRequest, TASK_LABEL,
 };
+use swarm_client::config::store::{ContextStore, DEFAULT_CONTEXT};
 use swarm_client::engine::Engine;
 use swarm_compose::NAMESPACE_LABEL;
 use swarm_docker_types::container::ContainerSummary;
@@ -16,7 +17,6 @@ use tokio::time::timeout;
 
 use crate::client::{Client, call};
 use crate::commands::cluster::get_cluster;
-use crate::commands::context::store::{ContextStore, DEFAULT_CONTEXT};
 use crate::natural_sort::natural_cmp;
 use crate::target::DaemonTarget;
 

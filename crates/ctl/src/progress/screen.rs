@@ -7,10 +7,10 @@ use std::time::Duration;
 use anyhow::Result;
 use swarm_api::TaskState;
 use swarm_api::sanitize::{escape_control, escape_single_line};
-
-use super::state::{Progress, Slot, Status};
-use crate::output;
+use swarm_client::rollout::{Progress, Slot, Status};
 use swarm_docker_types::task::state;
+
+use crate::output;
 
 /// Maximum number of slots displayed with individual progress bars.
 const MAX_BARS: usize = 20;

@@ -6,11 +6,12 @@ use swarm_api::object::Stored;
 use swarm_api::time::{to_nanos, unix_nanos};
 use swarm_api::{
     ChangeAction, Config, Kind, Meta, Network, Node, NodeSpec, NodeStatus, Secret, Service,
-    WatchEvent, WatchRequest, WatchSelector, replica_read,
+    WatchEvent, WatchRequest,
 };
 use swarm_client::Client;
+use swarm_client::watch::{Watch, select_all};
 use swarm_docker_types as json;
-use tonic::{Code, Request};
+use tonic::Code;
 
 use super::{Event, EventBus, Scope};
 
@@ -21,37 +22,33 @@ const INITIAL_VERSION: u64 = 1;
 
 /// Emits events for cluster changes while this node is a manager.
 pub async fn forward_events(client: &Client, events: &EventBus) {
-    let mut last_version = INITIAL_VERSION;
+    let (client, mut watch) = (client.clone().with_replica_reads(), new_watch());
     loop {
-        if let Err(code) = watch(client, events, &mut last_version).await
-            && code == Code::FailedPrecondition
-        {
-            // The node is not in a cluster and may join a different one.
-            last_version = INITIAL_VERSION;
+        match watch.next(&client).await {
+            Ok(message) => {
+                let now = unix_nanos(SystemTime::now());
+                let converted = message.events.iter().filter_map(|event| convert(event, now));
+                converted.for_each(|event| events.emit(event));
+            }
+            Err(status) => {
+                if status.code() == Code::FailedPrecondition {
+                    // The node is not in a cluster and may join a different one.
+                    watch = new_watch();
+                }
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
         }
-        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
-/// Emits events from a single watch stream until it ends. Updates `last_version` so that the next watch can resume.
-async fn watch(client: &Client, events: &EventBus, last_version: &mut u64) -> Result<(), Code> {
+fn new_watch() -> Watch {
     let kinds = [Kind::Node, Kind::Service, Kind::Network, Kind::Secret, Kind::Config];
-    let selector = |kind: Kind| WatchSelector { kind: kind.into(), ..WatchSelector::default() };
-    let selectors = kinds.map(selector).to_vec();
-    let mut request = Request::new(WatchRequest {
-        selectors,
-        resume_from: *last_version,
+    Watch::new(WatchRequest {
+        selectors: kinds.map(select_all).into(),
+        resume_from: INITIAL_VERSION,
         include_previous: true,
-    });
-    replica_read::allow(&mut request);
-    let response = client.watch().watch(request).await.map_err(|status| status.code())?;
-    let mut messages = response.into_inner();
-    while let Some(message) = messages.message().await.map_err(|status| status.code())? {
-        *last_version = message.version;
-        let now = unix_nanos(SystemTime::now());
-        message.events.iter().filter_map(|event| convert(event, now)).for_each(|e| events.emit(e));
-    }
-    Ok(())
+        include_status: false,
+    })
 }
 
 /// Converts a watch event. `now` is used as the time of removals, which carry no timestamp.

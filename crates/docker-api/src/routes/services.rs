@@ -51,6 +51,7 @@ pub async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
         modes: filters.values("mode").to_vec(),
         omit_history: true,
         versions_only: true,
+        include_status: false,
     };
     let response = call!(api, list_services, request.clone())?;
     let cache = api.service_cache();

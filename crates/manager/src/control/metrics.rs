@@ -10,7 +10,7 @@ use swarm_api::{
 use swarm_raft_store::{ReplicaMetrics, View};
 
 use super::operator::quota;
-use super::service::task_counts;
+use super::status::task_counts;
 
 /// Maximum number of services with individual metrics, selected by name. Bounds label cardinality.
 const MAX_SERVICES: usize = 2_000;

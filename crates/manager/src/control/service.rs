@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use swarm_api::object::Stored;
-use swarm_api::service_spec::Mode;
 use swarm_api::time::from_nanos;
 use swarm_api::*;
 use swarm_raft_store::{Transaction, View};
@@ -11,9 +10,9 @@ use swarm_raft_store::{Transaction, View};
 use super::context::{ControlContext, stored_cluster};
 use super::operator::dns_scope;
 use super::operator::update::enforce_private_userns;
+use super::status::{service_status, task_counts};
 use super::{filter, redact};
 use crate::error::ApiError;
-use crate::reconcile;
 use crate::reconcile::{job, revision};
 
 pub(super) mod batch;
@@ -142,7 +141,10 @@ pub async fn list(
     };
     let services: Vec<&Service> = view.all::<Service>().filter(is_match).collect();
     let counts = services.iter().map(|s| (s.id.clone(), task_counts(&view, s))).collect();
-    Ok(ListServicesResponse { services: services.iter().map(to_response).collect(), counts })
+    let with_status = services.iter().filter(|_| request.include_status);
+    let statuses = with_status.map(|s| (s.id.clone(), service_status(&view, s))).collect();
+    let services = services.iter().map(to_response).collect();
+    Ok(ListServicesResponse { services, counts, statuses })
 }
 
 /// Copies a service without its credentials and its history, which accounts for most of its size.
@@ -363,11 +365,13 @@ fn roll_back(
     }
     let to =
         if revision_number > 0 { format!(" to version {revision_number}") } else { String::new() };
+    let message = format!("manually requested rollback{to}");
     service.update_status = Some(UpdateStatus {
         state: UpdateState::RollbackStarted.into(),
         started_at: Some(from_nanos(now)),
         completed_at: None,
-        message: format!("manually requested rollback{to}"),
+        reason: message.clone(),
+        message,
         started_index: tx.view().version(),
     });
     Ok(service)
@@ -376,50 +380,4 @@ fn roll_back(
 /// Returns the parts of a spec that require replacing tasks when changed.
 fn task_defining_fields(spec: &ServiceSpec) -> Option<(&TaskSpec, Option<&EndpointSpec>)> {
     Some((spec.task.as_ref()?, spec.endpoint.as_ref()))
-}
-
-/// Counts a service's tasks. A task is running if its desired and actual states are running and its node is not down.
-/// Only tasks of a job's latest run count as completed.
-pub(super) fn task_counts(view: &View, service: &Service) -> ServiceCounts {
-    let iteration = service.latest_run().map_or(0, |run| run.iteration);
-    let mut counts = ServiceCounts::default();
-    for task in view.tasks_by_service(&service.id) {
-        let is_desired = task.should_run();
-        match task.state() {
-            TaskState::Running if is_desired && is_node_up(view, &task.node_id) => {
-                counts.running += 1
-            }
-            TaskState::Complete if task.job_iteration == iteration => counts.completed += 1,
-            _ => {}
-        }
-        if is_desired && !task.is_terminal() {
-            counts.desired += 1;
-        }
-    }
-    match service.mode() {
-        Mode::Replicated(mode) => counts.desired = mode.replicas,
-        Mode::ReplicatedJob(mode) => {
-            counts.desired = mode.max_concurrent;
-            counts.total_completions = mode.total_completions;
-        }
-        Mode::GlobalJob(_) => counts.total_completions = counts.desired + counts.completed,
-        Mode::Global(_) => counts.desired = global_node_count(view, service),
-    }
-    counts
-}
-
-/// Counts the nodes of a global service: eligible nodes, plus ineligible nodes that still run one of its tasks.
-fn global_node_count(view: &View, service: &Service) -> u64 {
-    let Some(spec) = service.task_spec() else { return 0 };
-    let is_live = |t: &&Task| t.should_run() && !t.is_terminal();
-    let tasks = view.tasks_by_service(&service.id).filter(is_live);
-    let occupied: BTreeSet<&str> = tasks.map(|t| t.node_id.as_str()).collect();
-    let nodes = view.all::<Node>();
-    nodes
-        .filter(|n| occupied.contains(n.id.as_str()) || reconcile::should_have_task(n, spec))
-        .count() as u64
-}
-
-fn is_node_up(view: &View, node_id: &str) -> bool {
-    view.get::<Node>(node_id).is_none_or(|node| !node.is_down())
 }

@@ -78,8 +78,5 @@ fn resolve_ids<T: Stored>(view: &View, references: &[String]) -> Result<Vec<Stri
 
 fn is_up_to_date(view: &View, task: &Task) -> bool {
     let service = view.get::<Service>(&task.service_id);
-    service.is_some_and(|s| match s.latest_run() {
-        Some(run) => run.iteration == task.job_iteration,
-        None => s.spec_version == task.spec_version,
-    })
+    service.is_some_and(|service| service.is_current_task(task))
 }

@@ -3,13 +3,15 @@
 //! No per-client backlog is stored: a client that falls behind must resync.
 
 use std::pin::Pin;
+use std::time::Duration;
 
 use futures::{Stream, StreamExt};
 use swarm_api::*;
 use swarm_raft_store::{Action, Change, Lagged, Selector, Store, Subscription};
+use tokio::time::{Instant, timeout_at};
 use tonic::{Request, Response, Status};
 
-use crate::control::{filter, redact};
+use crate::control::{filter, redact, status};
 use crate::error::ApiError;
 use crate::identity::authorize::calling_client;
 use crate::raft::managers::Managers;
@@ -19,6 +21,8 @@ use crate::raft::replica_read::ReplicaRead;
 const MAX_SELECTORS: usize = 8192;
 /// Memory charged to the caller for each selector, in bytes. A decoded selector is much larger than an encoded one.
 const SELECTOR_BYTES: usize = 256;
+/// Minimum interval between messages with service statuses. Bounds the cost of a service whose tasks change frequently.
+const STATUS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Implementation of the watch gRPC service.
 pub struct WatchService {
@@ -60,6 +64,8 @@ impl watch_server::Watch for WatchService {
 struct Watcher {
     subscription: Subscription,
     include_previous: bool,
+    /// Earliest time of the next message. `None` if the client did not request statuses.
+    next_status_at: Option<Instant>,
     /// The watching API client, if any.
     client: Option<ApiClient>,
     initial: Option<WatchMessage>,
@@ -79,11 +85,12 @@ fn watch(
         },
     };
     let version = subscription.version();
-    let initial = Some(WatchMessage { version, resync, events: Vec::new() });
+    let initial = Some(WatchMessage { version, resync, ..WatchMessage::default() });
     let selectors = request.selectors.into_iter().map(to_store_selector).collect();
     let subscription = subscription.with_selectors(selectors);
     let include_previous = request.include_previous;
-    let watcher = Watcher { subscription, include_previous, client, initial };
+    let next_status_at = request.include_status.then(Instant::now);
+    let watcher = Watcher { subscription, include_previous, next_status_at, client, initial };
     futures::stream::unfold(watcher, |mut watcher| async move {
         let message = watcher.next().await;
         Some((Ok(message), watcher))
@@ -95,18 +102,36 @@ impl Watcher {
         if let Some(initial) = self.initial.take() {
             return initial;
         }
-        match self.subscription.next().await {
-            Ok(commit) => {
-                let to_event =
-                    |change| to_watch_event(change, self.include_previous, self.client.as_ref());
-                let events = commit.changes.iter().filter_map(to_event).collect();
-                WatchMessage { events, version: commit.version, resync: false }
+        self.next_changes().await.unwrap_or_else(|Lagged| {
+            let version = self.subscription.resync().version();
+            WatchMessage { version, resync: true, ..WatchMessage::default() }
+        })
+    }
+
+    async fn next_changes(&mut self) -> Result<WatchMessage, Lagged> {
+        let mut commits = vec![self.subscription.next().await?];
+        let mut message = WatchMessage::default();
+        if let Some(deadline) = self.next_status_at {
+            while Instant::now() < deadline
+                && let Ok(commit) = timeout_at(deadline, self.subscription.next()).await
+            {
+                commits.push(commit?);
             }
-            Err(Lagged) => {
-                let version = self.subscription.resync().version();
-                WatchMessage { version, resync: true, events: Vec::new() }
+            // After the last commit, the subscription's view matches the events exactly.
+            while let Some(commit) = self.subscription.try_next()? {
+                commits.push(commit);
             }
+            let changes = commits.iter().flat_map(|commit| &commit.changes);
+            message.statuses = status::affected_statuses(self.subscription.view(), changes);
+            self.next_status_at = Some(Instant::now() + STATUS_INTERVAL);
         }
+        let to_event = |change| to_watch_event(change, self.include_previous, self.client.as_ref());
+        let events = commits.iter().flat_map(|commit| &commit.changes).filter_map(to_event);
+        Ok(WatchMessage {
+            events: events.collect(),
+            version: self.subscription.version(),
+            ..message
+        })
     }
 }
 
@@ -153,7 +178,7 @@ mod tests {
 
     fn request(kind: Kind, resume_from: u64) -> WatchRequest {
         let selectors = vec![WatchSelector { kind: kind.into(), ..WatchSelector::default() }];
-        WatchRequest { selectors, resume_from, include_previous: true }
+        WatchRequest { selectors, resume_from, include_previous: true, include_status: false }
     }
 
     #[tokio::test]
@@ -178,6 +203,29 @@ mod tests {
         assert_eq!(received.id, "s1");
         assert!(received.spec.as_ref().unwrap().data.is_empty());
     }
+
+    #[tokio::test(start_paused = true)]
+    async fn batches_changes_with_status_of_affected_services() {
+        let store = Store::standalone();
+        for id in ["idle", "web"] {
+            let service = Service { id: id.into(), ..Service::default() };
+            store.transact::<_, StoreError>(0, |tx| tx.create(service.clone())).await.unwrap();
+        }
+        let request = WatchRequest { include_status: true, ..request(Kind::Task, 0) };
+        let mut messages = Box::pin(watch(&store, request, None));
+        messages.next().await;
+        let status = Some(TaskStatus { state: TaskState::Running.into(), ..Default::default() });
+        for slot in 1..=3 {
+            let (id, service_id) = (format!("t{slot}"), "web".into());
+            let task = Task { id, service_id, slot, status: status.clone(), ..Task::default() };
+            store.transact::<_, StoreError>(0, |tx| tx.create(task.clone())).await.unwrap();
+        }
+        let message = messages.next().await.unwrap().unwrap();
+        assert_eq!((message.events.len(), message.version), (3, store.view().version()));
+        assert_eq!(message.statuses.keys().collect::<Vec<_>>(), ["web"]);
+        assert_eq!(message.statuses["web"].counts.unwrap().running, 3);
+    }
+
     #[tokio::test]
     async fn resumes_from_version_or_requests_resync() {
         let store = Store::standalone();

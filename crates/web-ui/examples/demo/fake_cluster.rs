@@ -1,5 +1,6 @@
 //! A simulated cluster with nodes, stacks and tasks, including some failing tasks.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -59,6 +60,31 @@ fn annotations(name: &str, stack: &str) -> Option<Annotations> {
 }
 
 impl State {
+    /// Returns simplified service statuses, by service ID.
+    pub fn statuses(&self) -> BTreeMap<String, ServiceStatus> {
+        let status = |service: &Service| {
+            let tasks = self.tasks.iter().filter(|t| t.service_id == service.id && t.should_run());
+            let (running, waiting): (Vec<_>, Vec<_>) =
+                tasks.partition(|task| task.state() == TaskState::Running);
+            let running = running.len() as u64;
+            let desired = service.replicas().unwrap_or(running);
+            let to_error =
+                |t: &Task| TaskError { message: t.pending_reason(), retry_at: t.start_after };
+            let error = waiting.into_iter().map(to_error).find(|error| !error.message.is_empty());
+            ServiceStatus {
+                counts: Some(ServiceCounts { running, desired, ..ServiceCounts::default() }),
+                degraded: running < desired,
+                errors: error.into_iter().collect(),
+                rollout: Some(RolloutStatus {
+                    done: running,
+                    total: desired,
+                    ..Default::default()
+                }),
+            }
+        };
+        self.services.iter().map(|service| (service.id.clone(), status(service))).collect()
+    }
+
     fn next_meta(&mut self, age_secs: u64) -> Option<Meta> {
         self.version += 1;
         let version = Some(Version { index: self.version });
@@ -300,8 +326,9 @@ impl FakeCluster {
             previous: None,
         };
         let events = objects.into_iter().map(event).collect();
+        let statuses = self.state().statuses();
         // Fails if there are no subscribers.
-        let _ = self.changes.send(WatchMessage { events, ..WatchMessage::default() });
+        let _ = self.changes.send(WatchMessage { events, statuses, ..WatchMessage::default() });
     }
 
     /// Streams subsequent changes after an initial empty message.

@@ -46,6 +46,7 @@ fn handle(cluster: &FakeCluster, path: &str, body: &[u8]) -> Response<Body> {
         "Control/ListTasks" => unary(ListTasksResponse { tasks: state.tasks.clone() }),
         "Control/ListServices" => unary(ListServicesResponse {
             services: state.services.clone(),
+            statuses: state.statuses(),
             ..ListServicesResponse::default()
         }),
         "Control/GetService" => {

@@ -8,8 +8,8 @@ mod fake_daemon;
 use std::sync::Arc;
 use std::time::Duration;
 
-use swarm_client::Client;
-use swarm_web_ui::{BusyFlag, Connection, Deployer, Deployment, Server, ServerConfig, User};
+use swarm_client::{Client, Connection};
+use swarm_web_ui::{BusyFlag, Deployer, Deployment, Server, ServerConfig, User};
 use tokio::net::TcpListener;
 
 use fake_cluster::FakeCluster;

@@ -9,7 +9,6 @@ use swarm_docker_types::task::state;
 use super::PageContent;
 use super::format::time_element;
 use crate::cluster::ClusterState;
-use crate::cluster::service_status::pending_reason;
 use crate::cluster::task_style::TaskStyle;
 
 /// Maximum number of events to display.
@@ -48,7 +47,7 @@ pub fn render(cluster: &ClusterState) -> PageContent {
 
 fn task_event(cluster: &ClusterState, task: &Task) -> Option<Event> {
     let timestamp = task.status.as_ref()?.timestamp?;
-    let (reason, node) = (pending_reason(task), cluster.hostname(&task.node_id));
+    let (reason, node) = (task.pending_reason(), cluster.hostname(&task.node_id));
     let text = html! {
         a href={ "/task/" (task.id) } { (cluster.task_name(task)) }
         @if task.slot != 0 && !node.is_empty() { " on " (node) }

@@ -55,7 +55,7 @@ fn format_age(seconds: i64) -> String {
 pub fn render_block(cluster: &ClusterState, task: &Task, label: &str, body: Markup) -> Markup {
     let style = TaskStyle::for_task(task, cluster.nodes.get(&task.node_id)).as_str();
     let name = cluster.task_name(task);
-    let reason = crate::cluster::service_status::pending_reason(task);
+    let reason = task.pending_reason();
     let image = task.container().map_or("", |container| &container.image);
     let since = task.status.as_ref().and_then(|status| status.timestamp);
     html! {

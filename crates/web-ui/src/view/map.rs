@@ -11,7 +11,7 @@ use swarm_docker_types::node::availability;
 use super::PageContent;
 use super::format::{percent, pluralize, render_block, time_element};
 use crate::cluster::ClusterState;
-use crate::cluster::service_status::ServiceStatus;
+use crate::cluster::service_summary::ServiceSummary;
 use crate::cluster::task_style::{TaskStyle, is_on_map};
 
 /// Limits of the detailed layout, which shows each task's name and image: (maximum tasks per node, maximum nodes).
@@ -186,8 +186,8 @@ fn problems(cluster: &ClusterState) -> Markup {
     services.sort_by(|a, b| natural_cmp(a.spec_name(), b.spec_name()));
     let rows = services.into_iter().filter_map(|service| {
         let tasks = tasks_by_service.get(service.id.as_str()).map_or(&[][..], Vec::as_slice);
-        let status = ServiceStatus::new(cluster, service, tasks);
-        let is_healthy = status.is_converged() && !service.is_updating();
+        let status = ServiceSummary::new(cluster, service, tasks);
+        let is_healthy = !status.is_degraded && !service.is_updating();
         (!is_healthy).then(|| problem_row(&status))
     });
     let (mut rows, converging): (Vec<_>, Vec<_>) = rows.partition(|(is_blocked, _)| *is_blocked);
@@ -207,8 +207,8 @@ fn problems(cluster: &ClusterState) -> Markup {
 }
 
 /// Returns whether the service is blocked (as opposed to converging), together with its list item.
-fn problem_row(status: &ServiceStatus<'_>) -> (bool, Markup) {
-    let (name, counts, errors) = (status.service.spec_name(), &status.counts, status.errors());
+fn problem_row(status: &ServiceSummary<'_>) -> (bool, Markup) {
+    let (name, counts, errors) = (status.service.spec_name(), &status.counts, status.errors);
     let is_blocked = !errors.is_empty() || status.service.is_update_paused();
     let line = html! {
         li.converging[!is_blocked] {

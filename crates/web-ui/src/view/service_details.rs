@@ -2,6 +2,7 @@
 
 use maud::{Markup, html};
 use swarm_api::Service;
+use swarm_api::service_spec::Mode;
 use swarm_docker_types::display::{ports, without_digest};
 
 use super::PageContent;
@@ -9,7 +10,7 @@ use super::format::time_element;
 use super::services::{placement_summary, replica_count, status_badges};
 use super::task_details::{Column, task_table};
 use crate::cluster::ClusterState;
-use crate::cluster::service_status::ServiceStatus;
+use crate::cluster::service_summary::ServiceSummary;
 
 /// Renders the page for the service with the given name.
 pub fn render(cluster: &ClusterState, name: &str) -> PageContent {
@@ -23,7 +24,7 @@ pub fn render(cluster: &ClusterState, name: &str) -> PageContent {
     };
     let tasks_by_service = cluster.tasks_by_service();
     let tasks = tasks_by_service.get(service.id.as_str()).map_or(&[][..], Vec::as_slice);
-    let status = ServiceStatus::new(cluster, service, tasks);
+    let status = ServiceSummary::new(cluster, service, tasks);
     let overview = html! {
         div.overview #overview {
             p.status-line {
@@ -55,13 +56,21 @@ fn render_properties(service: &Service) -> Markup {
     }
 }
 
+/// Returns the number of tasks that scaling changes, or `None` if the service cannot be scaled.
+fn scalable_count(service: &Service) -> Option<u64> {
+    match service.mode() {
+        Mode::ReplicatedJob(mode) => Some(mode.total_completions),
+        _ => service.replicas(),
+    }
+}
+
 /// Renders action buttons, which prompt for confirmation. The managers enforce authorization.
 fn action_buttons(service: &Service) -> Markup {
     let name = service.spec_name();
     let has_previous_spec = service.previous_spec.is_some();
     html! {
         div.actions data-target=(name) {
-            @if let Some(replicas) = service.replicas() {
+            @if let Some(replicas) = scalable_count(service) {
                 button type="button" data-action="scale" data-value=(replicas) { "Scale…" }
             }
             button type="button" data-action="restart" { "Restart…" }

@@ -11,7 +11,7 @@ use swarm_docker_types::display::{mode, ports, without_digest};
 use super::PageContent;
 use super::format::{pluralize, render_block, time_element};
 use crate::cluster::ClusterState;
-use crate::cluster::service_status::ServiceStatus;
+use crate::cluster::service_summary::ServiceSummary;
 use crate::cluster::task_style::is_on_map;
 
 /// Maximum number of task blocks per service. Larger services show only the task count.
@@ -32,7 +32,7 @@ pub fn render(cluster: &ClusterState) -> PageContent {
         let id = format!("stack-{name}");
         let rows = services.iter().map(|service| {
             let tasks = tasks_by_service.get(service.id.as_str()).map_or(&[][..], Vec::as_slice);
-            service_row(cluster, &ServiceStatus::new(cluster, service, tasks))
+            service_row(cluster, &ServiceSummary::new(cluster, service, tasks))
         });
         let rows: Vec<Markup> = rows.collect();
         let table = html! {
@@ -66,7 +66,7 @@ fn quota_usage(quota: &StackQuotaStatus) -> String {
     format!("(quota: {})", usage.join(", "))
 }
 
-fn service_row(cluster: &ClusterState, status: &ServiceStatus<'_>) -> Markup {
+fn service_row(cluster: &ClusterState, status: &ServiceSummary<'_>) -> Markup {
     let service = status.service;
     let (name, stack) = (service.spec_name(), crate::cluster::stack_name(service));
     let short_name =
@@ -86,18 +86,18 @@ fn service_row(cluster: &ClusterState, status: &ServiceStatus<'_>) -> Markup {
 }
 
 /// Renders running/desired replicas, or completed/total tasks for a job.
-pub fn replica_count(status: &ServiceStatus<'_>) -> Markup {
+pub fn replica_count(status: &ServiceSummary<'_>) -> Markup {
     let counts = &status.counts;
     html! {
         @if status.service.is_job() {
             (counts.completed) "/" (counts.total_completions) " completed"
         } @else {
-            span.danger[!status.is_converged()] { (counts.running) "/" (counts.desired) }
+            span.danger[status.is_degraded] { (counts.running) "/" (counts.desired) }
         }
     }
 }
 
-fn task_blocks(cluster: &ClusterState, status: &ServiceStatus<'_>) -> Markup {
+fn task_blocks(cluster: &ClusterState, status: &ServiceSummary<'_>) -> Markup {
     let mut visible: Vec<_> = status.tasks.iter().filter(|task| is_on_map(task)).collect();
     visible.sort_by_key(|task| (task.slot, &task.node_id));
     let exceeds_limit = visible.len() > MAX_BLOCKS;
@@ -109,12 +109,12 @@ fn task_blocks(cluster: &ClusterState, status: &ServiceStatus<'_>) -> Markup {
 }
 
 /// Renders a service's update state, scale-to-zero marker and task errors.
-pub fn status_badges(status: &ServiceStatus<'_>) -> Markup {
+pub fn status_badges(status: &ServiceSummary<'_>) -> Markup {
     let is_scaled_to_zero = status.service.mode() == Mode::Replicated(Default::default());
     html! {
         @if let Some(update) = status.update_summary() { " " span.warning { (update) } }
         @if is_scaled_to_zero { " " span.muted { "scaled to 0" } }
-        @for error in status.errors() {
+        @for error in status.errors {
             " " span.reason { (error.message) }
             @if let Some(at) = error.retry_at {
                 span.muted { ", retry " (time_element(Some(&at))) }
@@ -124,7 +124,7 @@ pub fn status_badges(status: &ServiceStatus<'_>) -> Markup {
 }
 
 /// Describes the service mode and the number of nodes that run its tasks.
-pub fn placement_summary(cluster: &ClusterState, status: &ServiceStatus<'_>) -> String {
+pub fn placement_summary(cluster: &ClusterState, status: &ServiceSummary<'_>) -> String {
     let visible = status.tasks.iter().filter(|task| is_on_map(task));
     let nodes: BTreeSet<&str> = visible.map(|task| task.node_id.as_str()).collect();
     let node_count = nodes.into_iter().filter(|id| cluster.nodes.contains_key(*id)).count();

@@ -12,7 +12,6 @@ use swarm_docker_types::task::state;
 use super::PageContent;
 use super::format::time_element;
 use crate::cluster::ClusterState;
-use crate::cluster::service_status::{is_delayed, pending_reason};
 use crate::cluster::task_style::TaskStyle;
 
 /// Maximum number of previous tasks in a table.
@@ -61,13 +60,15 @@ impl Column {
 /// Renders a task's state and, if the task is not running, the reason.
 fn task_state(cluster: &ClusterState, task: &Task) -> Markup {
     let style = TaskStyle::for_task(task, cluster.nodes.get(&task.node_id));
-    let reason = pending_reason(task);
+    let reason = task.pending_reason();
     html! {
         i.task.(style.as_str()) {} " "
         @if style == TaskStyle::Unknown { "Unknown: node is down" }
         @else { (capitalize(state(task.state()))) }
         @if !reason.is_empty() { " " span.reason { (reason) } }
-        @if is_delayed(task) { span.muted { ", retry " (time_element(task.start_after.as_ref())) } }
+        @if task.is_delayed() {
+            span.muted { ", retry " (time_element(task.start_after.as_ref())) }
+        }
     }
 }
 

@@ -1,6 +1,9 @@
 use std::collections::BTreeMap;
 
-use swarm_api::{Annotations, Service, ServiceSpec, Task, TaskState, TaskStatus};
+use swarm_api::{
+    Annotations, Service, ServiceSpec, ServiceStatus, Task, TaskError, TaskState, TaskStatus,
+};
+use swarm_client::cache::Cache;
 
 use super::*;
 
@@ -26,11 +29,15 @@ fn cluster() -> ClusterState {
         desired_state: TaskState::Running.into(),
         ..Task::default()
     };
-    ClusterState {
+    let errors = vec![TaskError { message: XSS_PAYLOAD.into(), retry_at: None }];
+    let status = ServiceStatus { degraded: true, errors, ..ServiceStatus::default() };
+    let objects = Cache {
+        statuses: BTreeMap::from([("s".into(), status)]),
         services: BTreeMap::from([("s".into(), service)]),
         tasks: BTreeMap::from([("t".into(), task)]),
-        ..ClusterState::default()
-    }
+        ..Cache::default()
+    };
+    ClusterState { objects, ..ClusterState::default() }
 }
 
 fn all_views() -> [View; 6] {

@@ -9,7 +9,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("swarm-reference", &[]),
     ("swarm-api", &["swarm-reference"]),
     ("swarm-budget", &[]),
-    ("swarm-client", &["swarm-api", "swarm-docker-types"]),
+    ("swarm-client", &["swarm-api", "swarm-ca", "swarm-docker-types"]),
     ("swarm-disk", &[]),
     ("swarm-image", &["swarm-disk", "swarm-reference"]),
     ("swarm-engine", &["swarm-disk", "swarm-image"]),
@@ -28,6 +28,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("swarm-sandbox", &["swarm-overlay-net", "swarm-dns", "swarm-disk"]),
     ("swarm-standalone", &["swarm-engine", "swarm-overlay-net", "swarm-dns", "swarm-sandbox"]),
     ("swarm-docker-api", DOCKER_API_DEPS),
+    ("swarm-tui", &["swarm-api", "swarm-client", "swarm-docker-types"]),
     ("swarm-web-ui", &["swarm-api", "swarm-budget", "swarm-client", "swarm-docker-types"]),
     ("swarm-manager", MANAGER_DEPS),
     ("swarm-agent", AGENT_DEPS),
@@ -74,6 +75,7 @@ const CTL_DEPS: &[&str] = &[
     "swarm-docker-types",
     "swarm-dockerfile",
     "swarm-lab",
+    "swarm-tui",
     "swarm-web-ui",
 ];
 

@@ -18,6 +18,7 @@ const RESTRICTED: &[(&str, &[&str])] = &[
     ("reqwest", &["swarm-image", "swarm-builder"]),
     ("hickory-*", &["swarm-dns", "swarm-fuzz"]),
     ("rcgen", &["swarm-ca", "swarm-tests"]),
+    ("ratatui", &["swarm-tui"]),
     ("clap", &["swarm-ctl", "swarm-node"]),
     ("anyhow", &["swarm-ctl", "swarm-node", "swarm-tests", "swarm-fuzz", "xtask"]),
     ("axum", &["swarm-docker-api", "swarm-fuzz", "swarm-web-ui"]),
@@ -51,6 +52,7 @@ const ASYNC_PACKAGES: &[&str] = &[
     "swarm-raft-store",
     "swarm-sim",
     "swarm-tests",
+    "swarm-tui",
     "swarm-web-ui",
 ];
 

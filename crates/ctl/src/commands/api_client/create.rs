@@ -8,13 +8,13 @@ use clap::Args;
 use swarm_api::time::to_proto;
 use swarm_api::{CreateApiClientRequest, ListNodesRequest, Node, NodeRole, RemoveApiClientRequest};
 use swarm_ca::new_csr;
+use swarm_client::config::context::{Context, TlsFiles};
+use swarm_client::config::private_file::{StagingDir, write_private_file};
+use swarm_client::endpoint::{DEFAULT_PORT, Endpoint};
 
 use super::Role;
 use crate::client::{Client, call};
-use crate::commands::context::format::{Context, TlsFiles};
-use crate::endpoint::{DEFAULT_PORT, Endpoint};
 use crate::output;
-use crate::private_file::{StagingDir, write_private_file};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 

@@ -31,7 +31,12 @@ impl DoctorFlags {
         let info = client.info().await?;
         let mut report = into_local_response(client.node().diagnose(DiagnoseRequest {}).await)?;
         let services = if info.control_available {
-            call!(client, list_services, ListServicesRequest::default()).ok()
+            let request = ListServicesRequest {
+                omit_history: true,
+                include_status: true,
+                ..Default::default()
+            };
+            call!(client, list_services, request).ok()
         } else {
             None
         };
@@ -62,14 +67,15 @@ impl DoctorFlags {
 /// Returns findings for services with too few running tasks and jobs with a failed last run.
 fn degraded_service_findings(response: &ListServicesResponse) -> Vec<Finding> {
     let finding = |service: &swarm_api::Service| {
-        let counts = response.counts.get(&service.id)?;
+        let status = response.statuses.get(&service.id)?;
+        let counts = status.counts?;
         let name = service.spec_name();
         let problem = match &service.job_status {
             Some(status) => {
                 let last = status.runs.last().filter(|run| run.state() == RunState::Failed)?;
                 format!("last run failed: {}", last.message)
             }
-            None if counts.running >= counts.desired => return None,
+            None if !status.degraded => return None,
             None => format!("{} of {} tasks running", counts.running, counts.desired),
         };
         Some(Finding {
@@ -169,7 +175,7 @@ fn to_json(report: &DiagnoseResponse) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use swarm_api::{Service, ServiceCounts};
+    use swarm_api::{Service, ServiceCounts, ServiceStatus};
 
     use super::*;
 
@@ -217,11 +223,14 @@ mod tests {
     fn reports_service_with_missing_tasks() {
         let service = Service { id: "s".into(), ..Service::default() };
         let counts = ServiceCounts { running: 1, desired: 3, ..ServiceCounts::default() };
-        let response = |counts| ListServicesResponse {
+        let status =
+            |degraded| ServiceStatus { counts: Some(counts), degraded, ..Default::default() };
+        let response = |degraded| ListServicesResponse {
             services: vec![service.clone()],
-            counts: [("s".into(), counts)].into(),
+            statuses: [("s".into(), status(degraded))].into(),
+            ..ListServicesResponse::default()
         };
-        assert_eq!(degraded_service_findings(&response(counts))[0].problem, "1 of 3 tasks running");
-        assert!(degraded_service_findings(&response(ServiceCounts::default())).is_empty());
+        assert_eq!(degraded_service_findings(&response(true))[0].problem, "1 of 3 tasks running");
+        assert!(degraded_service_findings(&response(false)).is_empty());
     }
 }

@@ -6,8 +6,9 @@ use swarm_api::sanitize::escape_single_line;
 
 use super::resolve::NodeFlag;
 use crate::client::Client;
+use crate::commands::dashboard;
+use crate::output;
 use crate::table::align;
-use crate::{output, top};
 
 /// Options for `top`.
 #[derive(Args, Debug)]
@@ -29,7 +30,7 @@ impl TopFlags {
             if let Some(node) = &self.node.node {
                 bail!("--node requires a container: 'swarmctl top --node {node} CONTAINER'");
             }
-            return top::run(client).await;
+            return dashboard::run(client).await;
         };
         let container = self.node.find_container(client, container).await?;
         let options = self.options.join(" ");

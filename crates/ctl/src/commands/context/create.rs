@@ -2,10 +2,10 @@
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
+use swarm_client::config::context::{Context, TlsFiles};
+use swarm_client::config::store::ContextStore;
+use swarm_client::endpoint::Endpoint;
 
-use super::format::{Context, TlsFiles};
-use super::store::ContextStore;
-use crate::endpoint::Endpoint;
 use crate::{input, output};
 
 /// Options for `context create`.

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
 use clap::Args;
+use swarm_client::config::private_file::write_private_file;
+use swarm_client::config::store::ContextStore;
 
-use super::store::ContextStore;
 use crate::output;
-use crate::private_file::write_private_file;
 
 /// Options for `context export`.
 #[derive(Args, Debug)]

@@ -2,9 +2,9 @@
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
+use swarm_client::config::context::Context;
+use swarm_client::config::store::ContextStore;
 
-use super::format::Context;
-use super::store::ContextStore;
 use crate::{input, output};
 
 /// Options for `context import`.

@@ -3,9 +3,9 @@
 use anyhow::Result;
 use clap::Args;
 use serde_json::json;
+use swarm_client::config::context::{CA_FILE, CERT_FILE, KEY_FILE};
+use swarm_client::config::store::ContextStore;
 
-use super::format::{CA_FILE, CERT_FILE, KEY_FILE};
-use super::store::ContextStore;
 use crate::inspect::{self, FormatFlags};
 
 /// Options for `context inspect`.
@@ -27,7 +27,7 @@ impl InspectFlags {
         for name in names {
             match store.get(&name) {
                 Ok(context) => {
-                    let mut object = context.to_meta();
+                    let mut object = serde_json::to_value(context.to_meta())?;
                     let has_files = context.tls_files.is_some();
                     object["TLSMaterial"] = if has_files {
                         json!({ "docker": [CA_FILE, CERT_FILE, KEY_FILE] })
@@ -36,7 +36,7 @@ impl InspectFlags {
                     };
                     objects.push(object);
                 }
-                Err(error) => errors.push(error),
+                Err(error) => errors.push(error.into()),
             }
         }
         inspect::print(&objects, errors, &self.format)

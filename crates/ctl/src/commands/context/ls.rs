@@ -3,9 +3,9 @@
 use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
+use swarm_client::config::context::Context;
+use swarm_client::config::store::{ContextStore, DEFAULT_CONTEXT};
 
-use super::format::Context;
-use super::store::{ContextStore, DEFAULT_CONTEXT};
 use crate::listing::{Column, ListFlags, Listing};
 use crate::natural_sort::natural_cmp;
 

@@ -2,8 +2,8 @@
 
 use anyhow::{Result, anyhow};
 use clap::Args;
+use swarm_client::config::store::{ContextStore, DEFAULT_CONTEXT};
 
-use super::store::{ContextStore, DEFAULT_CONTEXT};
 use crate::error::join_errors;
 use crate::output;
 
@@ -41,5 +41,5 @@ fn remove(store: &ContextStore, name: &str, force: bool) -> Result<()> {
         }
         store.set_current(DEFAULT_CONTEXT)?;
     }
-    store.remove(name)
+    Ok(store.remove(name)?)
 }

@@ -2,8 +2,8 @@
 
 use anyhow::Result;
 use clap::Args;
+use swarm_client::config::store::ContextStore;
 
-use super::store::ContextStore;
 use crate::output;
 
 /// Options for `context show`.

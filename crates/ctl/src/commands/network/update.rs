@@ -3,10 +3,9 @@
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use ipnet::{IpNet, Ipv4Net};
-use swarm_api::{GetNetworkRequest, IpamConfig, Network, NetworkSpec, UpdateNetworkRequest};
+use swarm_api::{IpamConfig, Network, NetworkSpec};
 
-use crate::client::{Client, call};
-use crate::retry::Retry;
+use crate::client::Client;
 use crate::{labels, output};
 
 /// Options for `network update`.
@@ -68,26 +67,10 @@ impl UpdateFlags {
                  update --help')"
             );
         }
-        let mut retry = Retry::new();
-        let response = loop {
-            let request = GetNetworkRequest { network: self.network.clone() };
-            let network = call!(client, get_network, request)?.network.unwrap_or_default();
-            let request = UpdateNetworkRequest {
-                network_id: network.id.clone(),
-                version: network.meta.as_ref().and_then(|m| m.version),
-                spec: Some(self.updated_spec(&network)?),
-            };
-            match call!(client, update_network, request) {
-                Ok(response) => break response,
-                Err(error) => {
-                    retry.backoff(error, format_args!("network {}", self.network)).await?
-                }
-            }
-        };
-        response
-            .warnings
-            .iter()
-            .for_each(|text| output::diagnostic(format_args!("warning: {text}")));
+        let update = client.update_network(&self.network, |network| self.updated_spec(network));
+        for warning in update.await.map_err(|error| client.convert_error(error))? {
+            output::diagnostic(format_args!("warning: {warning}"));
+        }
         Ok(output::line(self.network)?)
     }
 }

@@ -11,7 +11,6 @@ use super::find;
 use crate::client::{Client, call};
 use crate::error::interrupted;
 use crate::output;
-use crate::task_list::status_reason;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// Time without progress after which a blocked drain is reported as an error.
@@ -92,7 +91,7 @@ impl DrainStatus {
     /// Builds the status for the `remaining` tasks. `service_tasks` contains every task of their services.
     fn new(remaining: &[Task], service_tasks: &[Task]) -> DrainStatus {
         let is_pending = |t: &&Task| t.should_run() && t.state() < TaskState::Running;
-        let blocker = |t: &Task| match (status_reason(t), t.consecutive_failures) {
+        let blocker = |t: &Task| match (t.status_reason(), t.consecutive_failures) {
             ("", 0) => None,
             ("", n) => Some(format!("{} failed {n} consecutive times", t.slot_name())),
             (message, _) => Some(format!("{} is waiting: {message}", t.slot_name())),

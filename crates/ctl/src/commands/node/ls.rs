@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
-use swarm_api::{ListNodesRequest, Node, Reachability};
+use swarm_api::{ListNodesRequest, Node};
 
 use crate::client::{Client, call};
 use crate::commands::cluster::get_cluster;
@@ -14,7 +14,8 @@ use crate::labels;
 use crate::listing::{Column, ListFlags, Listing};
 use crate::natural_sort::natural_cmp;
 use crate::task_list::capitalize;
-use swarm_docker_types::node::{availability, reachability, role, state};
+use swarm_docker_types::display::manager_status;
+use swarm_docker_types::node::{availability, role, state};
 
 const COLUMNS: &[Column] = &[
     ("ID", "_ID"),
@@ -70,16 +71,6 @@ fn matches_filters(node: &Node, filters: &FilterSet) -> bool {
         && filters.allows("membership", |membership| membership == "accepted")
         && filters.labels_match("label", engine_labels)
         && filters.labels_match("node.label", node_labels)
-}
-
-/// Returns the value of the `MANAGER STATUS` column, which is empty for workers.
-pub fn manager_status(node: &Node) -> String {
-    match &node.manager_status {
-        None => String::new(),
-        Some(m) if m.leader => "Leader".into(),
-        Some(m) if m.reachability() == Reachability::Unknown => "Unknown".into(),
-        Some(m) => capitalize(reachability(m.reachability())),
-    }
 }
 
 /// Formats a clock skew, e.g. `+3m2s` if the node is ahead of the leader. Returns an empty string for less than one second.

@@ -174,7 +174,7 @@ impl SharedFlags {
 
     fn apply_mode(&self, spec: &mut ServiceSpec) -> Result<()> {
         if let Some(replicas) = self.replicas
-            && !set_replicas(spec, replicas)
+            && !spec.set_replicas(replicas)
         {
             bail!("replicas can only be used with replicated or replicated-job mode");
         }
@@ -186,22 +186,6 @@ impl SharedFlags {
         task_mut(spec).placement.get_or_insert_default().max_replicas = max_per_node;
         Ok(())
     }
-}
-
-/// Sets the replica count. Returns `false` if the service mode has no replica count. If a job allowed all of its tasks
-/// to run concurrently, its concurrency limit is set to the new count as well.
-pub fn set_replicas(spec: &mut ServiceSpec, replicas: u64) -> bool {
-    match &mut spec.mode {
-        Some(service_spec::Mode::Replicated(mode)) => mode.replicas = replicas,
-        Some(service_spec::Mode::ReplicatedJob(mode)) => {
-            if mode.max_concurrent >= mode.total_completions {
-                mode.max_concurrent = replicas;
-            }
-            mode.total_completions = replicas;
-        }
-        _ => return false,
-    }
-    true
 }
 
 /// Parses the value of `--lb-policy`.

@@ -1,15 +1,14 @@
 //! `swarmctl service rollback`.
 
-use anyhow::{Result, bail};
+use anyhow::Result;
 use clap::Args;
-use swarm_api::{Service, UpdateServiceRequest};
+use swarm_client::operation::{ServiceUpdate, rollback_request};
 
-use super::{UpdateResult, find, is_cron_job, print_warnings};
-use crate::client::{Client, call};
+use super::{find, is_cron_job, print_warnings};
+use crate::client::Client;
 use crate::dry_run::{self, Change};
 use crate::output;
 use crate::progress::{self, TimeoutFlag, WaitOptions, WaitTarget};
-use crate::retry::Retry;
 
 /// Options for `service rollback`.
 #[derive(Args, Debug)]
@@ -55,7 +54,9 @@ pub async fn roll_back(
     detached: bool,
     options: WaitOptions,
 ) -> Result<()> {
-    let UpdateResult { service, warnings } = start_rollback(client, reference, to_version).await?;
+    let result = client.roll_back_service(reference, to_version).await;
+    let ServiceUpdate { service, warnings } =
+        result.map_err(|error| client.convert_error(error))?;
     print_warnings(&warnings);
     output::line(reference)?;
     if detached || is_cron_job(&service) {
@@ -63,48 +64,4 @@ pub async fn roll_back(
     }
     let target = WaitTarget::roll_back(&service.id, service.spec_name());
     progress::wait(client, vec![target], options).await
-}
-
-/// Starts a rollback, retrying on version conflicts.
-pub async fn start_rollback(
-    client: &Client,
-    reference: &str,
-    to_version: u64,
-) -> Result<UpdateResult> {
-    let mut service = find(client, reference).await?;
-    let mut retry = Retry::new();
-    loop {
-        match call!(client, update_service, rollback_request(&service, to_version)?) {
-            Ok(response) => {
-                let service = response.service.unwrap_or(service);
-                return Ok(UpdateResult { service, warnings: response.warnings });
-            }
-            Err(error) => retry.backoff(error, format_args!("service {reference}")).await?,
-        }
-        let current = find(client, reference).await?;
-        // If the conflict was caused by a spec change, fail instead of silently reverting that change. Any other
-        // conflict only reflects update progress, so retrying is safe.
-        if current.spec != service.spec {
-            bail!(
-                "service {reference} was modified concurrently: check 'swarmctl service history \
-                 {reference}' and try again"
-            );
-        }
-        service = current;
-    }
-}
-
-/// Builds the request to roll back to `to_version`, or to the previous spec if `to_version` is 0.
-pub fn rollback_request(service: &Service, to_version: u64) -> Result<UpdateServiceRequest> {
-    if to_version == 0 && service.previous_spec.is_none() {
-        bail!("service {} does not have a previous spec", service.spec_name());
-    }
-    Ok(UpdateServiceRequest {
-        service_id: service.id.clone(),
-        version: service.meta.as_ref().and_then(|m| m.version),
-        spec: None,
-        rollback: to_version == 0,
-        rollback_to: to_version,
-        registry_auth: None,
-    })
 }

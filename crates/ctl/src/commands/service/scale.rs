@@ -1,11 +1,10 @@
 //! `swarmctl service scale`.
 
-use anyhow::{Result, bail};
+use anyhow::Result;
 use clap::Args;
-use swarm_api::{Service, ServiceSpec};
+use swarm_client::operation::{ServiceUpdate, scale, update_request};
 
-use super::flags::set_replicas;
-use super::{edit, is_cron_job, prepare_update, print_warnings};
+use super::{find, is_cron_job, print_warnings};
 use crate::client::Client;
 use crate::dry_run::{self, Change};
 use crate::error::join_errors;
@@ -43,23 +42,23 @@ impl ScaleFlags {
         if self.dry_run {
             let mut changes = Vec::new();
             for (reference, replicas) in &self.services {
-                let (_, request) =
-                    prepare_update(client, reference, |spec| apply_replicas(spec, *replicas))
-                        .await?;
+                let service = find(client, reference).await?;
+                let request = update_request(&service, |spec| scale(spec, *replicas))?;
                 changes.push(Change::UpdateService(request));
             }
             return dry_run::simulate_and_print(client, dry_run::batch(changes)).await;
         }
         let (mut targets, mut errors) = (Vec::new(), Vec::new());
         for (reference, replicas) in &self.services {
-            match scale(client, reference, *replicas).await {
-                Ok(service) => {
+            match client.scale_service(reference, *replicas).await {
+                Ok(ServiceUpdate { service, warnings }) => {
+                    print_warnings(&warnings);
                     output::line(format_args!("{reference} scaled to {replicas}"))?;
                     if !is_cron_job(&service) {
                         targets.push(WaitTarget::converge(&service.id, service.spec_name()));
                     }
                 }
-                Err(error) => errors.push(error.context(reference.clone())),
+                Err(error) => errors.push(client.convert_error(error).context(reference.clone())),
             }
         }
         if !self.detach.unwrap_or(false)
@@ -74,20 +73,6 @@ impl ScaleFlags {
             1 => errors.pop().map_or(Ok(()), Err),
             _ => join_errors(errors),
         }
-    }
-}
-
-async fn scale(client: &Client, reference: &str, replicas: u64) -> Result<Service> {
-    let result = edit(client, reference, |spec| apply_replicas(spec, replicas)).await?;
-    print_warnings(&result.warnings);
-    Ok(result.service)
-}
-
-fn apply_replicas(spec: &mut ServiceSpec, replicas: u64) -> Result<()> {
-    if set_replicas(spec, replicas) {
-        Ok(())
-    } else {
-        bail!("scale can only be used with replicated or replicated-job mode")
     }
 }
 

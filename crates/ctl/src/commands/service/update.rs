@@ -7,13 +7,12 @@ use swarm_api::{
     ContainerSpec, DnsConfig, GetNetworkRequest, Mount, Placement, RegistryAuth, ServiceSpec,
     TaskSpec,
 };
+use swarm_client::operation::{ServiceUpdate, rollback_request, update_request};
 
 use super::create::check_unique_targets;
 use super::flags::{SharedFlags, container_mut, lists, task_mut};
 use super::image::{self, image_mut};
-use super::{
-    UpdateResult, edit_with_auth, find, is_cron_job, prepare_update, print_warnings, rollback,
-};
+use super::{find, is_cron_job, print_warnings, rollback};
 use crate::client::{Client, call};
 use crate::dry_run::{self, Change};
 use crate::progress::{self, WaitTarget};
@@ -304,7 +303,7 @@ impl UpdateFlags {
                 bail!("other flags may not be combined with --rollback");
             }
             if self.shared.dry_run {
-                let request = rollback::rollback_request(&find(client, &self.service).await?, 0)?;
+                let request = rollback_request(&find(client, &self.service).await?, 0)?;
                 return dry_run::simulate_and_print(client, Change::UpdateService(request)).await;
             }
             let detached = self.shared.is_detached();
@@ -335,14 +334,15 @@ impl UpdateFlags {
             }
         };
         if self.shared.dry_run {
-            let (_, request) = prepare_update(client, &self.service, change).await?;
+            let request = update_request(&find(client, &self.service).await?, change)?;
             dry_run::simulate_and_print(client, Change::UpdateService(request)).await?;
             warn_if_unpinned();
             return Ok(());
         }
         let auth = self.registry_auth(client).await?;
-        let UpdateResult { service, warnings } =
-            edit_with_auth(client, &self.service, auth, change).await?;
+        let result = client.update_service(&self.service, auth, change).await;
+        let ServiceUpdate { service, warnings } =
+            result.map_err(|error| client.convert_error(error))?;
         warn_if_unpinned();
         print_warnings(&warnings);
         output::line(&self.service)?;

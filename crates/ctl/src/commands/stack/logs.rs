@@ -1,13 +1,14 @@
 //! `swarmctl stack logs`: prints the merged logs of all services in a stack.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::Instant;
 
 use anyhow::{Result, bail};
 use clap::Args;
-use swarm_api::{Kind, LogSelector, Service, WatchRequest, WatchSelector};
+use swarm_api::{LogSelector, Service, stack};
+use swarm_client::Connection;
+use swarm_client::cache::{Cache, Selection, Subscription};
 use tokio::sync::mpsc;
-use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{list_stack_services, validate_name};
@@ -17,8 +18,6 @@ use crate::output;
 
 /// Capacity of the channel for newly created services, which are consumed promptly.
 const CHANNEL_CAPACITY: usize = 16;
-/// Delay before reopening the service watch.
-const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Options for `stack logs`.
 #[derive(Args, Debug)]
@@ -49,8 +48,8 @@ impl LogsFlags {
         }
         let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
         let watcher = ServiceWatcher { stack: self.stack, seen_ids, include_tty: self.read.raw };
-        let watch_task =
-            self.read.follow.then(|| tokio::spawn(watcher.run(client.clone(), sender)));
+        let connection = Connection::from(swarm_client::Client::clone(client));
+        let watch_task = self.read.follow.then(|| tokio::spawn(watcher.run(connection, sender)));
         let _watch_guard = watch_task.map(AbortOnDropHandle::new);
         let service_ids = services.into_iter().map(|service| service.id).collect();
         let selector = LogSelector { service_ids, ..LogSelector::default() };
@@ -81,28 +80,23 @@ struct ServiceWatcher {
 
 impl ServiceWatcher {
     /// Sends the ID of each new service until the receiver is dropped.
-    async fn run(mut self, client: Client, sender: mpsc::Sender<String>) {
-        let selectors = vec![WatchSelector { kind: Kind::Service.into(), ..Default::default() }];
-        let request = WatchRequest { selectors, ..WatchRequest::default() };
+    async fn run(mut self, connection: Connection, sender: mpsc::Sender<String>) {
+        let mut updates = Subscription::start(connection, Selection::Services);
+        let mut cache = Cache::default();
         loop {
-            if let Ok(changes) = client.watch().watch(request.clone()).await {
-                let mut changes = changes.into_inner();
-                // The first message arrives immediately and marks the start of the watch.
-                while let Ok(Some(_)) = changes.message().await {
-                    for service in
-                        list_stack_services(&client, &self.stack).await.unwrap_or_default()
-                    {
-                        let is_new = self.seen_ids.insert(service.id.clone());
-                        if is_new
-                            && should_read_logs(&service, self.include_tty)
-                            && sender.send(service.id).await.is_err()
-                        {
-                            return;
-                        }
-                    }
+            if !cache.apply(updates.next().await, Instant::now()) {
+                continue;
+            }
+            for service in cache.services.values() {
+                let annotations = service.spec.as_ref().and_then(|spec| spec.annotations.as_ref());
+                if stack::namespace(annotations) == self.stack
+                    && self.seen_ids.insert(service.id.clone())
+                    && should_read_logs(service, self.include_tty)
+                    && sender.send(service.id.clone()).await.is_err()
+                {
+                    return;
                 }
             }
-            sleep(RETRY_DELAY).await;
         }
     }
 }

@@ -8,25 +8,21 @@ use crate::reconcile::slot::exclusivity_reason;
 
 /// Marks the update as started.
 pub fn mark_started(pass: &mut Pass<'_>, service: &Service) {
-    let message = progress_message(pass, service, None);
-    set_status(pass, service.clone(), UpdateState::Updating, &message);
+    let mut service = service.clone();
+    service.update_status = Some(next_status(pass, &service, UpdateState::Updating));
+    set_progress_message(pass, &service, None);
 }
 
 /// Updates the status message with the reason the update is waiting, if any.
 pub fn set_progress_message(pass: &mut Pass<'_>, service: &Service, wait_reason: Option<&str>) {
-    let message = progress_message(pass, service, wait_reason);
+    let suffix = wait_reason
+        .map_or_else(|| stop_first_suffix(pass, service), |reason| format!(": {reason}"));
     let mut service = service.clone();
     let Some(status) = service.update_status.as_mut() else { return };
     if status.state() == UpdateState::Updating {
-        status.message = message;
+        status.message = format!("update in progress{suffix}");
+        status.reason = if suffix.is_empty() { String::new() } else { status.message.clone() };
         pass.put_service(service);
-    }
-}
-
-fn progress_message(pass: &Pass<'_>, service: &Service, wait_reason: Option<&str>) -> String {
-    match wait_reason {
-        Some(reason) => format!("update in progress: {reason}"),
-        None => format!("update in progress{}", stop_first_suffix(pass, service)),
     }
 }
 
@@ -45,18 +41,29 @@ pub fn stop_first_suffix(pass: &Pass<'_>, service: &Service) -> String {
     reason.map_or_else(String::new, |reason| format!(" (stop-first: {reason})"))
 }
 
-/// Sets the service's update status. The start time is reset only when an update or rollback starts.
+/// Sets the service's update state and message.
 pub fn set_status(pass: &mut Pass<'_>, mut service: Service, state: UpdateState, message: &str) {
+    let status = next_status(pass, &service, state);
+    let reason = match state {
+        UpdateState::UpdateCompleted => String::new(),
+        UpdateState::RollbackCompleted => status.reason,
+        _ => message.to_owned(),
+    };
+    service.update_status = Some(UpdateStatus { message: message.to_owned(), reason, ..status });
+    pass.put_service(service);
+}
+
+/// Returns the update status after a transition to `state`. The start time is reset only when an update or rollback starts.
+fn next_status(pass: &Pass<'_>, service: &Service, state: UpdateState) -> UpdateStatus {
     let now = Some(from_nanos(pass.now));
     let is_start = matches!(state, UpdateState::Updating | UpdateState::RollbackStarted);
     let done = matches!(state, UpdateState::UpdateCompleted | UpdateState::RollbackCompleted);
-    let previous = service.update_status.take().unwrap_or_default();
-    service.update_status = Some(UpdateStatus {
+    let previous = service.update_status.clone().unwrap_or_default();
+    UpdateStatus {
         state: state.into(),
         started_at: if is_start { now } else { previous.started_at },
         completed_at: if done { now } else { None },
-        message: message.to_owned(),
         started_index: if is_start { pass.view.version() } else { previous.started_index },
-    });
-    pass.put_service(service);
+        ..previous
+    }
 }

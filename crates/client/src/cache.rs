@@ -1,0 +1,156 @@
+//! Client-side cache of cluster objects and service statuses.
+//!
+//! A [`Subscription`] lists and watches the objects, and produces [`Update`]s. A [`Cache`] applies them and performs no I/O.
+
+mod subscription;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use swarm_api::object::Stored;
+use swarm_api::{
+    ChangeAction, Network, Node, Object, Service, ServiceStatus, Task, WatchEvent, WatchMessage,
+};
+
+pub use subscription::{Selection, Subscription, SyncError};
+
+/// Cluster objects by ID.
+#[derive(Debug, Default)]
+pub struct Cache {
+    /// Name of the cluster.
+    pub name: String,
+    pub nodes: BTreeMap<String, Node>,
+    pub services: BTreeMap<String, Service>,
+    /// Statuses computed by the managers, by service ID.
+    pub statuses: BTreeMap<String, ServiceStatus>,
+    pub tasks: BTreeMap<String, Task>,
+    pub networks: BTreeMap<String, Network>,
+    pub sync: SyncStatus,
+}
+
+/// Freshness of a cache.
+#[derive(Debug, Clone, Default)]
+pub struct SyncStatus {
+    /// Time at which the leader last confirmed the cache as current. `None` before the first snapshot.
+    pub confirmed_at: Option<Instant>,
+    /// Error since the last confirmation, if any.
+    pub error: Option<SyncError>,
+}
+
+/// An update from the managers.
+#[derive(Debug)]
+pub enum Update {
+    /// All selected objects, which replace the content of the cache.
+    Snapshot(Box<Cache>),
+    /// Changes since the previous update.
+    Changed(WatchMessage),
+    /// The leader responded, so the cache is current. Contains the managers, with the leadership and reachability that watch
+    /// events omit.
+    Confirmed(Vec<Node>),
+    /// The connection failed and is being replaced.
+    Disconnected(SyncError),
+}
+
+impl Cache {
+    /// Applies an update received at `now`. Returns whether any object may have changed.
+    pub fn apply(&mut self, update: Update, now: Instant) -> bool {
+        self.apply_with(update, now, |_, _| {})
+    }
+
+    /// Like [`Self::apply`], but calls `observe` for each event while the cache still contains the previous object.
+    pub fn apply_with(
+        &mut self,
+        update: Update,
+        now: Instant,
+        mut observe: impl FnMut(&Self, &WatchEvent),
+    ) -> bool {
+        let confirmed = SyncStatus { confirmed_at: Some(now), error: None };
+        match update {
+            Update::Snapshot(snapshot) => {
+                *self = Self { sync: confirmed, ..*snapshot };
+                true
+            }
+            Update::Changed(message) => {
+                for event in &message.events {
+                    let Some(object) = event.object.as_ref().filter(|o| !self.is_outdated(o))
+                    else {
+                        continue;
+                    };
+                    observe(self, event);
+                    self.store(object, event.action() == ChangeAction::Removed);
+                }
+                self.statuses.extend(message.statuses);
+                true
+            }
+            Update::Confirmed(managers) => {
+                self.sync = confirmed;
+                self.update_managers(managers)
+            }
+            Update::Disconnected(error) => {
+                self.sync.error = Some(error);
+                false
+            }
+        }
+    }
+
+    /// Returns whether the cache has a newer version of the object. A snapshot can be newer than the events that follow it.
+    fn is_outdated(&self, object: &Object) -> bool {
+        has_newer(&self.nodes, object)
+            || has_newer(&self.services, object)
+            || has_newer(&self.tasks, object)
+            || has_newer(&self.networks, object)
+    }
+
+    fn store(&mut self, object: &Object, is_removed: bool) {
+        store(&mut self.tasks, object, is_removed);
+        store(&mut self.networks, object, is_removed);
+        if let Some(service) = store(&mut self.services, object, is_removed).filter(|_| is_removed)
+        {
+            self.statuses.remove(&service.id);
+        }
+        // Leadership and reachability are not stored, so watch events omit them.
+        if let Some(previous) = store(&mut self.nodes, object, is_removed)
+            && let Some(node) = self.nodes.get_mut(&previous.id)
+            && let (Some(status), Some(known)) = (&mut node.manager_status, previous.manager_status)
+        {
+            (status.leader, status.reachability) = (known.leader, known.reachability);
+        }
+    }
+
+    fn update_managers(&mut self, managers: Vec<Node>) -> bool {
+        let mut has_changed = false;
+        for manager in managers {
+            let Some(node) = self.nodes.get_mut(&manager.id) else { continue };
+            has_changed |= node.manager_status != manager.manager_status;
+            node.manager_status = manager.manager_status;
+        }
+        has_changed
+    }
+}
+
+fn has_newer<T: Stored>(objects: &BTreeMap<String, T>, object: &Object) -> bool {
+    T::from_object(object).is_some_and(|object| {
+        objects.get(object.id()).is_some_and(|cached| cached.version() > object.version())
+    })
+}
+
+/// Inserts or removes `object` if it has type `T`, and returns the previous value.
+fn store<T: Stored>(
+    objects: &mut BTreeMap<String, T>,
+    object: &Object,
+    is_removed: bool,
+) -> Option<T> {
+    let object = T::from_object(object)?;
+    if is_removed {
+        objects.remove(object.id())
+    } else {
+        objects.insert(object.id().to_owned(), object.clone())
+    }
+}
+
+/// Indexes objects by ID.
+pub fn index_by_id<T: Stored>(objects: impl IntoIterator<Item = T>) -> BTreeMap<String, T> {
+    objects.into_iter().map(|object| (object.id().to_owned(), object)).collect()
+}

@@ -1,0 +1,230 @@
+//! Lists and watches cluster objects through any reachable manager.
+//!
+//! An idle stream cannot be distinguished from one to a partitioned manager, so the leader is queried every second. After any
+//! failure, the connection is replaced and the watch resumes. The objects are listed again only if events were missed.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use swarm_api::object::Stored;
+use swarm_api::{
+    Filters, GetClusterRequest, Kind, ListNetworksRequest, ListNodesRequest, ListServicesRequest,
+    ListTasksRequest, NodeRole, WatchMessage, WatchRequest, WatchSelector,
+};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
+use tonic::Status;
+
+use super::{Cache, Update, index_by_id};
+use crate::watch::{Watch, select_all};
+use crate::{CallError, Client, Connection, call};
+
+/// Number of updates buffered for a slow consumer, after which the watch stream is not read.
+const QUEUE_CAPACITY: usize = 64;
+/// Delay between a failure and the next attempt.
+const RECONNECT_DELAY: Duration = Duration::from_millis(500);
+/// Delay between leader checks.
+const LEADER_CHECK_DELAY: Duration = Duration::from_millis(800);
+/// Initial timeout for a leader check, after which another manager is tried.
+const MIN_CHECK_TIMEOUT: Duration = Duration::from_millis(1500);
+/// Limit up to which the timeout grows to twice the duration of the last check, so that a slow link remains usable.
+const MAX_CHECK_TIMEOUT: Duration = Duration::from_secs(12);
+
+/// Error that interrupts the synchronization of a cache.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum SyncError {
+    /// A request failed, or the stream was closed.
+    #[error(transparent)]
+    Call(#[from] CallError),
+    /// A request timed out.
+    #[error("no manager is responding")]
+    Timeout,
+}
+
+impl From<SyncError> for CallError {
+    fn from(error: SyncError) -> Self {
+        match error {
+            SyncError::Call(error) => error,
+            SyncError::Timeout => Self::NoLeader(Status::deadline_exceeded(error.to_string())),
+        }
+    }
+}
+
+/// The objects to cache.
+#[derive(Debug, Clone)]
+pub enum Selection {
+    /// All nodes, networks, services and tasks, and the service statuses.
+    Cluster,
+    /// All services, without tasks or statuses.
+    Services,
+    /// The services with these IDs, with their tasks and statuses.
+    Rollouts(Vec<String>),
+}
+
+impl Selection {
+    fn watch_request(&self) -> WatchRequest {
+        let selectors = match self {
+            Self::Cluster => {
+                [Kind::Node, Kind::Network, Kind::Service, Kind::Task].map(select_all).into()
+            }
+            Self::Services => vec![select_all(Kind::Service)],
+            Self::Rollouts(ids) => {
+                let of_service = |id: &String| {
+                    [Kind::Service, Kind::Task]
+                        .map(|kind| WatchSelector { service_id: id.clone(), ..select_all(kind) })
+                };
+                // Node changes alter the desired task count of a global service.
+                ids.iter().flat_map(of_service).chain([select_all(Kind::Node)]).collect()
+            }
+        };
+        WatchRequest { selectors, include_status: self.has_tasks(), ..WatchRequest::default() }
+    }
+
+    fn has_tasks(&self) -> bool {
+        !matches!(self, Self::Services)
+    }
+
+    /// Lists the objects. Services are listed first, so that the tasks are at least as recent as the statuses.
+    async fn list(&self, client: &Client) -> Result<Cache, CallError> {
+        let ids = if let Self::Rollouts(ids) = self { ids.clone() } else { Vec::new() };
+        let request = ListServicesRequest {
+            filters: Some(Filters { ids: ids.clone(), ..Filters::default() }),
+            omit_history: true,
+            include_status: self.has_tasks(),
+            ..ListServicesRequest::default()
+        };
+        let response = call!(client, list_services, request)?;
+        let (services, statuses) = (index_by_id(response.services), response.statuses);
+        let mut cache = Cache { services, statuses, ..Cache::default() };
+        if self.has_tasks() {
+            let request = ListTasksRequest { service_ids: ids, ..ListTasksRequest::default() };
+            cache.tasks = index_by_id(call!(client, list_tasks, request)?.tasks);
+        }
+        if matches!(self, Self::Cluster) {
+            cache.nodes =
+                index_by_id(call!(client, list_nodes, ListNodesRequest::default())?.nodes);
+            let networks = call!(client, list_networks, ListNetworksRequest::default())?.networks;
+            cache.networks = index_by_id(networks);
+            let cluster = call!(client, get_cluster, GetClusterRequest {})?.cluster;
+            cache.name = cluster.unwrap_or_default().name().to_owned();
+        }
+        Ok(cache)
+    }
+}
+
+/// A stream of updates for a [`Cache`]. Dropping it stops the watch.
+#[derive(Debug)]
+pub struct Subscription {
+    updates: mpsc::Receiver<Update>,
+    _task: AbortOnDropHandle<()>,
+}
+
+impl Subscription {
+    /// Starts to list and watch the selected objects.
+    pub fn start(connection: Connection, selection: Selection) -> Self {
+        let (sender, updates) = mpsc::channel(QUEUE_CAPACITY);
+        let watch = Watch::new(selection.watch_request());
+        let reflector = Reflector { selection, watch, needs_list: true, sender };
+        Self { updates, _task: AbortOnDropHandle::new(tokio::spawn(reflector.run(connection))) }
+    }
+
+    /// Returns the next update. Cancel safe.
+    pub async fn next(&mut self) -> Update {
+        // The channel closes only if the task panicked.
+        match self.updates.recv().await {
+            Some(update) => update,
+            None => {
+                sleep(RECONNECT_DELAY).await;
+                Update::Disconnected(CallError::ConnectionLost.into())
+            }
+        }
+    }
+}
+
+/// The task of a [`Subscription`].
+struct Reflector {
+    selection: Selection,
+    watch: Watch,
+    /// Whether the consumer needs a snapshot before further events.
+    needs_list: bool,
+    sender: mpsc::Sender<Update>,
+}
+
+impl Reflector {
+    async fn run(mut self, connection: Connection) {
+        let mut check_timeout = MIN_CHECK_TIMEOUT;
+        loop {
+            let Err(error) = self.sync(&connection.client(), &mut check_timeout).await;
+            self.watch.close();
+            send(&self.sender, Update::Disconnected(error)).await;
+            sleep(RECONNECT_DELAY).await;
+            connection.reconnect();
+        }
+    }
+
+    /// Sends updates until a request fails.
+    async fn sync(
+        &mut self,
+        client: &Client,
+        check_timeout: &mut Duration,
+    ) -> Result<Infallible, SyncError> {
+        // Open the watch before listing, so that no change is missed.
+        self.needs_list |= next_message(&mut self.watch, client).await?.resync;
+        let sender = self.sender.clone();
+        loop {
+            if self.needs_list {
+                let snapshot = self.selection.list(client).await?;
+                send(&sender, Update::Snapshot(Box::new(snapshot))).await;
+                self.needs_list = false;
+            }
+            tokio::select! {
+                result = self.forward_until_resync(client) => result?,
+                result = monitor_leader(client, &sender, check_timeout) => return result,
+            }
+        }
+    }
+
+    /// Cancel safe: a message is read only when there is capacity to forward it.
+    async fn forward_until_resync(&mut self, client: &Client) -> Result<(), SyncError> {
+        while !self.needs_list {
+            let permit = self.sender.reserve().await.map_err(|_| CallError::ConnectionLost)?;
+            match next_message(&mut self.watch, client).await? {
+                message if message.resync => self.needs_list = true,
+                message => permit.send(Update::Changed(message)),
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn next_message(watch: &mut Watch, client: &Client) -> Result<WatchMessage, SyncError> {
+    let status = match watch.next(client).await {
+        Ok(message) => return Ok(message),
+        Err(status) => status,
+    };
+    let error = timeout(MIN_CHECK_TIMEOUT, client.classify_error(status)).await;
+    Err(error.map_or(SyncError::Timeout, SyncError::Call))
+}
+
+/// Confirms periodically that the leader responds, until a check fails.
+async fn monitor_leader(
+    client: &Client,
+    sender: &mpsc::Sender<Update>,
+    check_timeout: &mut Duration,
+) -> Result<Infallible, SyncError> {
+    loop {
+        let request = ListNodesRequest { roles: vec![NodeRole::Manager.into()], filters: None };
+        let started_at = Instant::now();
+        let check = timeout(*check_timeout, async { call!(client, list_nodes, request) }).await;
+        *check_timeout = (started_at.elapsed() * 2).clamp(MIN_CHECK_TIMEOUT, MAX_CHECK_TIMEOUT);
+        let response = check.map_err(|_| SyncError::Timeout)??;
+        send(sender, Update::Confirmed(response.nodes)).await;
+        sleep(LEADER_CHECK_DELAY).await;
+    }
+}
+
+async fn send(sender: &mpsc::Sender<Update>, update: Update) {
+    // Fails only if the subscription was dropped, which also aborts this task.
+    let _ = sender.send(update).await;
+}

@@ -1,0 +1,211 @@
+//! Docker-compatible context format: `meta.json` and TLS files, in a directory or tar archive. Contexts can be exchanged
+//! with `docker context import` and `export`.
+
+use std::io::{self, Cursor, Read};
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+use tar::{Archive, Builder, Header};
+
+use super::error::{ConfigError, Result};
+
+/// Name of the context metadata file.
+pub const META_FILE: &str = "meta.json";
+/// Name of the root CA certificate file.
+pub const CA_FILE: &str = "ca.pem";
+/// Name of the client certificate file.
+pub const CERT_FILE: &str = "cert.pem";
+/// Name of the client key file.
+pub const KEY_FILE: &str = "key.pem";
+/// Archive directory for the TLS files, named after Docker's endpoint.
+const TLS_DIR: &str = "tls/docker";
+/// Maximum size of an archive entry in bytes. A certificate chain is only a few kilobytes.
+const MAX_FILE_SIZE: u64 = 1 << 20;
+
+/// PEM-encoded client credentials.
+#[derive(Clone, PartialEq, Eq)]
+pub struct TlsFiles {
+    /// Root CA certificates for verifying nodes.
+    pub ca: String,
+    pub certificate: String,
+    pub key: String,
+}
+
+/// Named set of cluster endpoints and credentials.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Context {
+    pub name: String,
+    pub description: String,
+    /// Equivalent daemon endpoints, such as `tcp://m1:2376`.
+    pub hosts: Vec<String>,
+    pub tls_files: Option<TlsFiles>,
+}
+
+/// Content of `meta.json`.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Meta {
+    name: String,
+    metadata: Option<Metadata>,
+    endpoints: MetaEndpoints,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Metadata {
+    description: String,
+}
+
+/// Docker supports only one host per context, so the full list is stored under an additional endpoint, which Docker ignores.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct MetaEndpoints {
+    swarm: SwarmEndpoint,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    docker: Option<DockerEndpoint>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct SwarmEndpoint {
+    hosts: Vec<String>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct DockerEndpoint {
+    host: Option<String>,
+    #[serde(rename = "SkipTLSVerify")]
+    skip_tls_verify: bool,
+}
+
+impl Meta {
+    pub(super) fn to_json(&self) -> Result<String> {
+        serde_json::to_string(self).map_err(|error| ConfigError::invalid(META_FILE, error))
+    }
+}
+
+impl TlsFiles {
+    /// Reads the files from a directory, using Docker's file names.
+    pub fn read(dir: &Path) -> Result<Self> {
+        let read_file = |name: &str| {
+            let path = dir.join(name);
+            std::fs::read_to_string(&path).map_err(ConfigError::io("read", &path))
+        };
+        Ok(Self {
+            ca: read_file(CA_FILE)?,
+            certificate: read_file(CERT_FILE)?,
+            key: read_file(KEY_FILE)?,
+        })
+    }
+
+    /// Returns the name and content of each file.
+    pub fn entries(&self) -> [(&'static str, &str); 3] {
+        [(CA_FILE, &self.ca), (CERT_FILE, &self.certificate), (KEY_FILE, &self.key)]
+    }
+}
+
+impl Context {
+    /// Returns the content of `meta.json`.
+    pub fn to_meta(&self) -> Meta {
+        let host = self.hosts.iter().find(|host| !host.starts_with("unix:")).cloned();
+        let docker = host.is_some().then_some(DockerEndpoint { host, skip_tls_verify: false });
+        Meta {
+            name: self.name.clone(),
+            metadata: Some(Metadata { description: self.description.clone() }),
+            endpoints: MetaEndpoints { swarm: SwarmEndpoint { hosts: self.hosts.clone() }, docker },
+        }
+    }
+
+    /// Creates a context from metadata written by [`Self::to_meta`] or by Docker.
+    pub(super) fn from_meta(name: &str, meta: Meta, tls_files: Option<TlsFiles>) -> Self {
+        let mut hosts = meta.endpoints.swarm.hosts;
+        if hosts.is_empty() {
+            hosts.extend(meta.endpoints.docker.and_then(|docker| docker.host));
+        }
+        let description = meta.metadata.unwrap_or_default().description;
+        Self { name: name.to_owned(), description, hosts, tls_files }
+    }
+
+    /// Serializes the context as a tar archive.
+    pub fn to_archive(&self) -> Result<Vec<u8>> {
+        let mut archive = Builder::new(Vec::new());
+        let meta = self.to_meta().to_json()?;
+        let files = self.tls_files.iter().flat_map(TlsFiles::entries);
+        let files = files.map(|(name, text)| (format!("{TLS_DIR}/{name}"), text));
+        for (name, text) in [(META_FILE.to_owned(), meta.as_str())].into_iter().chain(files) {
+            let mut header = Header::new_gnu();
+            header.set_size(text.len() as u64);
+            header.set_mode(0o600);
+            archive.append_data(&mut header, name, text.as_bytes()).map_err(invalid_archive)?;
+        }
+        archive.into_inner().map_err(invalid_archive)
+    }
+
+    /// Parses a context archive and names the context `name`.
+    pub fn from_archive(name: &str, data: &[u8]) -> Result<Self> {
+        Self::read_archive(name, data).map_err(invalid_archive)
+    }
+
+    fn read_archive(name: &str, data: &[u8]) -> io::Result<Self> {
+        let (mut meta, mut contents) = (None, [const { String::new() }; 3]);
+        for entry in Archive::new(Cursor::new(data)).entries()? {
+            let entry = entry?;
+            let path = entry.path()?.into_owned();
+            let mut text = String::new();
+            if !entry.header().entry_type().is_file() {
+                continue;
+            }
+            entry.take(MAX_FILE_SIZE).read_to_string(&mut text)?;
+            let file = path.strip_prefix(TLS_DIR).ok().and_then(Path::to_str);
+            match [CA_FILE, CERT_FILE, KEY_FILE].iter().position(|name| file == Some(name)) {
+                Some(index) => contents[index] = text,
+                None if path == Path::new(META_FILE) => meta = Some(serde_json::from_str(&text)?),
+                None => {}
+            }
+        }
+        let meta = meta.ok_or_else(|| io::Error::other(format!("missing {META_FILE}")))?;
+        let [ca, certificate, key] = contents;
+        let has_files = !key.is_empty();
+        Ok(Self::from_meta(name, meta, has_files.then_some(TlsFiles { ca, certificate, key })))
+    }
+}
+
+fn invalid_archive(error: io::Error) -> ConfigError {
+    ConfigError::invalid("invalid context archive", error)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn archive_round_trips() {
+        let text = str::to_owned;
+        let files = TlsFiles { ca: text("root"), certificate: text("cert"), key: text("key") };
+        let hosts = vec![text("tcp://m1:2376"), text("tcp://m2:2376")];
+        let context = Context {
+            name: text("prod"),
+            description: text("production"),
+            hosts,
+            tls_files: Some(files),
+        };
+        let actual = Context::from_archive("prod", &context.to_archive().unwrap()).unwrap();
+        assert!(actual == context);
+        let meta = context.to_meta().to_json().unwrap();
+        assert!(
+            meta.contains(r#""docker":{"Host":"tcp://m1:2376","SkipTLSVerify":false}"#),
+            "{meta}"
+        );
+        for invalid in [&b""[..], b"text", &[0; 2048]] {
+            assert!(Context::from_archive("x", invalid).is_err());
+        }
+    }
+
+    #[test]
+    fn reads_docker_context_with_single_host() {
+        let meta = r#"{"Name": "a", "Endpoints": {"docker": {"Host": "ssh://root@m1"}}}"#;
+        let meta = serde_json::from_str(meta).unwrap();
+        assert_eq!(Context::from_meta("b", meta, None).hosts, ["ssh://root@m1"]);
+    }
+}

@@ -1,0 +1,171 @@
+//! Connections to remote daemons, over TLS with a client certificate or through the user's `ssh`. With multiple
+//! endpoints, the first to respond is used.
+
+use std::io;
+use std::path::Path;
+use std::process::Stdio;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use parking_lot::Mutex;
+use swarm_ca::ClientCredentials;
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, BufReader, join};
+use tokio::process::Command;
+use tokio::time::timeout;
+
+use crate::endpoint::Endpoint;
+use crate::{Client, Connection};
+
+/// Delay before the next endpoint is tried in parallel.
+const ATTEMPT_DELAY: Duration = Duration::from_millis(300);
+/// Timeout for a TLS connection.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for an SSH connection, which may include a password prompt.
+const SSH_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Exit code of `ssh` if the connection or login fails.
+const EXIT_SSH_FAILED: i32 = 255;
+/// Exit code of a shell if the command is not found.
+const EXIT_NOT_FOUND: i32 = 127;
+
+/// Bidirectional byte stream to a daemon.
+trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Transport for T {}
+
+/// Daemon endpoints of one cluster, with the credentials to connect to them.
+pub struct Endpoints {
+    pub endpoints: Vec<Endpoint>,
+    /// TLS client credentials.
+    pub tls_files: Option<ClientCredentials>,
+}
+
+impl Endpoints {
+    /// Connects to the first endpoint that responds, and fails if none does. The client reconnects on demand to any
+    /// available endpoint.
+    pub async fn open(self) -> io::Result<Client> {
+        let stream = self.connect(0).await?;
+        Ok(Arc::new(self).client(0, Some(stream)))
+    }
+
+    /// Returns a connection that starts with `client`. Each reconnect prefers the next endpoint, because a reachable daemon
+    /// may be partitioned from the rest of the cluster.
+    pub fn into_connection(self, client: Client) -> Connection {
+        let (endpoints, next) = (Arc::new(self), AtomicUsize::new(1));
+        let connect = move || endpoints.clone().client(next.fetch_add(1, Ordering::Relaxed), None);
+        Connection::starting_with(client, Arc::new(connect))
+    }
+
+    /// Builds a client that uses `stream`, if any, for its first connection, and otherwise prefers the endpoint at `first`.
+    fn client(self: Arc<Self>, first: usize, stream: Option<Box<dyn Transport>>) -> Client {
+        let stream = Mutex::new(stream);
+        Client::with_connector(move || {
+            let (endpoints, stream) = (self.clone(), stream.lock().take());
+            async move {
+                match stream {
+                    Some(stream) => Ok(stream),
+                    None => endpoints.connect(first).await,
+                }
+            }
+        })
+    }
+
+    /// Formats the endpoints for use in messages.
+    pub fn describe(&self) -> String {
+        let urls: Vec<String> = self.endpoints.iter().map(Endpoint::to_string).collect();
+        urls.join(" or ")
+    }
+
+    /// Tries the endpoints in order from index `first`, starting the next attempt after `ATTEMPT_DELAY` or a failure, and
+    /// returns the first established connection.
+    async fn connect(&self, first: usize) -> io::Result<Box<dyn Transport>> {
+        let (skipped, preferred) = self.endpoints.split_at(first % self.endpoints.len().max(1));
+        let (mut remaining, mut errors) = (preferred.iter().chain(skipped), Vec::new());
+        let mut attempts = FuturesUnordered::new();
+        loop {
+            let next = remaining.next();
+            attempts.extend(next.map(|endpoint| self.connect_to(endpoint)));
+            if attempts.is_empty() {
+                return Err(io::Error::other(errors.join("; ")));
+            }
+            let delay = if next.is_some() { ATTEMPT_DELAY } else { Duration::MAX };
+            match timeout(delay, attempts.next()).await {
+                Ok(Some(Ok(stream))) => return Ok(stream),
+                // Every daemon in the cluster would deny access too.
+                Ok(Some(Err(error))) if error.kind() == io::ErrorKind::PermissionDenied => {
+                    return Err(error);
+                }
+                Ok(Some(Err(error))) => errors.push(error.to_string()),
+                Ok(None) | Err(_) => {}
+            }
+        }
+    }
+
+    async fn connect_to(&self, endpoint: &Endpoint) -> io::Result<Box<dyn Transport>> {
+        let timed_out = |_| {
+            io::Error::new(io::ErrorKind::TimedOut, format!("connection to {endpoint} timed out"))
+        };
+        match endpoint {
+            Endpoint::Unix(path) => Ok(Box::new(tokio::net::UnixStream::connect(path).await?)),
+            Endpoint::Tcp { host, port } => {
+                let message = "tcp:// requires client certificates: import a context or set \
+                     SWARM_CERT_PATH to the certificate directory";
+                let files = self.tls_files.as_ref().ok_or_else(|| io::Error::other(message))?;
+                let result = timeout(CONNECT_TIMEOUT, files.connect(host, *port))
+                    .await
+                    .map_err(timed_out)?;
+                let add_context =
+                    |e: io::Error| io::Error::new(e.kind(), format!("{endpoint}: {e}"));
+                Ok(Box::new(result.map_err(add_context)?))
+            }
+            Endpoint::Ssh { login, port, socket } => {
+                timeout(SSH_TIMEOUT, connect_ssh(login, *port, socket)).await.map_err(timed_out)?
+            }
+        }
+    }
+}
+
+/// Runs `swarmctl system dial-stdio` on the remote host to proxy the connection to its daemon.
+async fn connect_ssh(
+    login: &str,
+    port: Option<u16>,
+    socket: &Path,
+) -> io::Result<Box<dyn Transport>> {
+    let host = format!("unix://{}", socket.display());
+    let host = shlex::try_quote(&host).map_err(io::Error::other)?;
+    let mut ssh = Command::new("ssh");
+    ssh.args(["-T", "-o", "ConnectTimeout=30"]);
+    if let Some(port) = port {
+        ssh.args(["-p", &port.to_string()]);
+    }
+    ssh.args(["--", login, &format!("swarmctl --host {host} system dial-stdio")]);
+    let result = ssh.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+    let mut ssh =
+        result.map_err(|e| io::Error::new(e.kind(), format!("failed to run ssh: {e}")))?;
+    let (Some(input), Some(output)) = (ssh.stdin.take(), ssh.stdout.take()) else {
+        return Err(io::Error::other("failed to open stdin and stdout of ssh"));
+    };
+    let mut output = BufReader::new(output);
+    // The daemon sends data first, so EOF indicates a failure.
+    if output.fill_buf().await?.is_empty() {
+        // Details have already been printed to stderr by ssh or the remote host.
+        return Err(io::Error::other(match ssh.wait().await?.code() {
+            Some(EXIT_SSH_FAILED) => format!("ssh login to {login} failed"),
+            Some(EXIT_NOT_FOUND) => {
+                format!(
+                    "swarmctl not found on {login}: it must be on the PATH of non-interactive \
+                     SSH sessions"
+                )
+            }
+            _ => format!(
+                "{login} has no permission to use {}, or swarmd is not running",
+                socket.display()
+            ),
+        }));
+    }
+    // ssh exits when its stdin is closed.
+    tokio::spawn(async move { ssh.wait().await });
+    Ok(Box::new(join(output, input)))
+}

@@ -1,0 +1,123 @@
+//! Daemon addresses: `unix:///PATH`, `tcp://HOST[:PORT]` or `ssh://[USER@]HOST[:PORT][/PATH]`.
+
+use std::fmt::{Display, Formatter};
+use std::path::PathBuf;
+use std::str::FromStr;
+
+/// Default path of the daemon socket.
+pub const DEFAULT_SOCKET: &str = "/run/swarmd/swarmd.sock";
+/// Default TLS port for remote clients, matching Docker.
+pub const DEFAULT_PORT: u16 = 2376;
+
+/// Address of a daemon.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Endpoint {
+    /// Local Unix socket.
+    Unix(PathBuf),
+    /// TLS port of a node. Requires client certificates.
+    Tcp { host: String, port: u16 },
+    /// Unix socket on a remote host, reached through SSH.
+    Ssh { login: String, port: Option<u16>, socket: PathBuf },
+}
+
+/// Error for a malformed daemon address.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "invalid host \"{0}\": expected unix:///PATH, tcp://HOST[:PORT] or \
+     ssh://[USER@]HOST[:PORT][/PATH]"
+)]
+pub struct InvalidEndpoint(String);
+
+impl FromStr for Endpoint {
+    type Err = InvalidEndpoint;
+
+    fn from_str(text: &str) -> Result<Self, InvalidEndpoint> {
+        let parse = || match text.split_once("://")? {
+            ("unix", path) => path.starts_with('/').then(|| Self::Unix(path.into())),
+            ("tcp", authority) => {
+                let (host, port) = split_host_port(authority.trim_end_matches('/'))?;
+                Some(Self::Tcp { host: host.to_owned(), port: port.unwrap_or(DEFAULT_PORT) })
+            }
+            ("ssh", authority) => {
+                let (authority, path) = authority.split_once('/').unwrap_or((authority, ""));
+                let socket =
+                    if path.is_empty() { DEFAULT_SOCKET.into() } else { format!("/{path}").into() };
+                let (login, port) = split_host_port(authority)?;
+                // Prevent option injection into the `ssh` command line.
+                let is_option = login.starts_with('-') || login.contains("@-");
+                (!is_option).then(|| Self::Ssh { login: login.to_owned(), port, socket })
+            }
+            _ => None,
+        };
+        parse().ok_or_else(|| InvalidEndpoint(text.to_owned()))
+    }
+}
+
+/// Splits `HOST`, `HOST:PORT` or `[IPV6]:PORT` into host and port, removing the brackets.
+fn split_host_port(text: &str) -> Option<(&str, Option<u16>)> {
+    let (host, port) = match text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+        Some((host, "")) => (host, None),
+        Some((host, rest)) => (host, Some(rest.strip_prefix(':')?)),
+        None => match text.split_once(':') {
+            Some((host, port)) => (host, Some(port)),
+            None => (text, None),
+        },
+    };
+    let port = port.map(str::parse).transpose().ok()?;
+    let is_valid = |c: char| !c.is_whitespace() && !c.is_control() && !"/[]".contains(c);
+    (!host.is_empty() && host.chars().all(is_valid)).then_some((host, port))
+}
+
+impl Display for Endpoint {
+    fn fmt(&self, f: &mut Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Unix(path) => write!(f, "unix://{}", path.display()),
+            Self::Tcp { host, port } if host.contains(':') => write!(f, "tcp://[{host}]:{port}"),
+            Self::Tcp { host, port } => write!(f, "tcp://{host}:{port}"),
+            Self::Ssh { login, port, socket } => {
+                write!(f, "ssh://{login}")?;
+                if let Some(port) = port {
+                    write!(f, ":{port}")?;
+                }
+                if socket.as_os_str() == DEFAULT_SOCKET {
+                    Ok(())
+                } else {
+                    write!(f, "{}", socket.display())
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_docker_style_hosts() {
+        for (text, expected) in [
+            ("unix:///run/x.sock", "unix:///run/x.sock"),
+            ("tcp://m1", "tcp://m1:2376"),
+            ("tcp://10.0.0.1:99/", "tcp://10.0.0.1:99"),
+            ("tcp://[::1]:99", "tcp://[::1]:99"),
+            ("ssh://root@m1", "ssh://root@m1"),
+            ("ssh://m1:22/run/x.sock", "ssh://m1:22/run/x.sock"),
+        ] {
+            assert_eq!(text.parse::<Endpoint>().unwrap().to_string(), expected);
+        }
+        for text in [
+            "",
+            "/run/x.sock",
+            "unix://run/x",
+            "http://x",
+            "tcp://",
+            "tcp://m1:x",
+            "ssh://-oProxyCommand=x",
+            "ssh://a@-b",
+            "ssh://a b",
+        ] {
+            let error = text.parse::<Endpoint>().unwrap_err().to_string();
+            assert!(error.starts_with("invalid host"), "{text}");
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! The services to wait for, and their progress.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use swarm_api::TaskState;
+
+/// A service to wait for.
+#[derive(Clone, Debug, PartialEq)]
+pub struct WaitTarget {
+    pub service_id: String,
+    /// Service name, for use in messages.
+    pub name: String,
+    /// Whether the user requested a rollback.
+    pub(super) rolling_back: bool,
+    /// Whether the tasks must remain running for the monitor period.
+    pub(super) verify_stability: bool,
+}
+
+impl WaitTarget {
+    /// Creates a target that must converge and remain stable.
+    pub fn converge(service_id: &str, name: &str) -> Self {
+        let (service_id, name) = (service_id.to_owned(), name.to_owned());
+        WaitTarget { service_id, name, rolling_back: false, verify_stability: true }
+    }
+
+    /// Creates a target for an unchanged service, which only needs its tasks to be running. Stability is not verified.
+    pub fn already_running(service_id: &str, name: &str) -> Self {
+        WaitTarget { verify_stability: false, ..Self::converge(service_id, name) }
+    }
+
+    /// Creates a target for a user-requested rollback.
+    pub fn roll_back(service_id: &str, name: &str) -> Self {
+        WaitTarget { rolling_back: true, ..Self::converge(service_id, name) }
+    }
+}
+
+/// Convergence status of a service.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub enum Status {
+    /// Some tasks are not running yet.
+    #[default]
+    InProgress,
+    /// All tasks are running and are being monitored for stability.
+    Stabilizing {
+        /// Remaining monitor time.
+        remaining: Duration,
+        /// Total monitor time.
+        total: Duration,
+    },
+    /// The service has converged.
+    Done,
+    /// The service will not converge without intervention.
+    Failed(String),
+}
+
+impl Status {
+    /// Returns whether the wait is complete.
+    pub fn is_final(&self) -> bool {
+        matches!(self, Status::Done | Status::Failed(_))
+    }
+}
+
+/// A task slot: numbered for a replicated service, per node for a global service.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Slot {
+    /// Slot number or node ID.
+    pub label: String,
+    /// State of the current task.
+    pub state: TaskState,
+    /// Reason why the task is not running.
+    pub reason: String,
+}
+
+/// Progress of a service at one point in time.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Progress {
+    /// Number of converged tasks and number of desired tasks.
+    pub done_and_desired: (u64, u64),
+    /// Whether the service is being rolled back.
+    pub rolling_back: bool,
+    /// Whether the service is a job, which requires its tasks to complete.
+    pub is_job: bool,
+    /// Status of each slot.
+    pub slots: Vec<Slot>,
+    /// Messages about events since the previous observation.
+    pub messages: Vec<String>,
+    /// Convergence status.
+    pub status: Status,
+}
+
+impl Progress {
+    /// Formats the distinct reasons of non-running slots as a single-line suffix.
+    pub fn reasons_suffix(&self) -> String {
+        let reasons: BTreeSet<&str> = self
+            .slots
+            .iter()
+            .map(|s| s.reason.as_str())
+            .filter(|reason| !reason.is_empty())
+            .collect();
+        if reasons.is_empty() {
+            String::new()
+        } else {
+            format!(": {}", reasons.into_iter().collect::<Vec<_>>().join("; "))
+        }
+    }
+}

@@ -1,0 +1,212 @@
+//! Follows the rollout status of one service over time. Performs no I/O.
+//!
+//! The manager reports whether a rollout has converged or failed. The tracker adds the conditions that depend on the start of
+//! the wait: tasks must remain running for the monitor period, and must not fail repeatedly.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use swarm_api::rollout_status::State;
+use swarm_api::slot::{self, Slots};
+use swarm_api::{RestartCondition, RolloutStatus, Service, Task, TaskState, UpdateState, defaults};
+
+use super::progress::{Progress, Slot, Status, WaitTarget};
+
+/// Number of failures in one slot after which the wait fails.
+const MAX_SLOT_FAILURES: usize = 3;
+/// Extra time to wait after the monitor period during an update. The manager monitors the tasks for the same period and
+/// may report its result slightly later.
+const MONITOR_GRACE: Duration = Duration::from_secs(2);
+/// Time allowed for the manager to create the tasks of a global service.
+const GLOBAL_TASKS_DELAY: Duration = Duration::from_secs(2);
+
+/// Service state reported by the manager at one point in time.
+pub struct Observation<'a> {
+    pub service: &'a Service,
+    pub rollout: &'a RolloutStatus,
+    /// Tasks with the current spec version.
+    pub tasks: &'a [&'a Task],
+    /// Time elapsed since the start of the wait.
+    pub elapsed: Duration,
+}
+
+/// State carried between observations of a service.
+#[derive(Debug, Default)]
+pub struct Tracker {
+    rollback_requested: bool,
+    verify_stability: bool,
+    /// IDs of the tasks that existed at the start of the wait. Their failures alone do not fail the wait, because the
+    /// cause may have been fixed since.
+    initial_task_ids: Option<BTreeSet<String>>,
+    /// Elapsed time of the wait at which all tasks were first seen running. Reset if a task stops.
+    stable_since: Option<Duration>,
+    rolling_back: bool,
+    /// Failures already reported. Identical failures of a slot are reported once.
+    reported_failures: BTreeSet<String>,
+    /// Most recent reason for which the update was waiting.
+    last_reason: String,
+}
+
+impl Tracker {
+    /// Creates the initial state for `target`.
+    pub fn new(target: &WaitTarget) -> Self {
+        Self {
+            rollback_requested: target.rolling_back,
+            rolling_back: target.rolling_back,
+            verify_stability: target.verify_stability,
+            ..Self::default()
+        }
+    }
+
+    /// Updates the state with an observation and returns the current progress.
+    pub fn advance(&mut self, observation: &Observation<'_>) -> Progress {
+        let Observation { service, rollout, tasks, .. } = *observation;
+        self.initial_task_ids.get_or_insert_with(|| tasks.iter().map(|t| t.id.clone()).collect());
+        let slots = slot::group(tasks.iter().copied());
+        let failures = tasks.iter().filter(|task| task.has_failed()).map(|t| t.describe_failure());
+        let mut messages: Vec<String> =
+            failures.filter(|text| self.reported_failures.insert(text.clone())).collect();
+        let status = self
+            .check_rollout(service, rollout, &mut messages)
+            .or_else(|| self.check_crash_loops(service, &slots))
+            .unwrap_or_else(|| self.check_stability(observation, &mut messages));
+        Progress {
+            done_and_desired: (rollout.done, rollout.total),
+            rolling_back: self.rolling_back && !service.is_job(),
+            is_job: service.is_job(),
+            slots: slots.iter().filter_map(|(key, tasks)| slot_status(*key, tasks)).collect(),
+            messages,
+            status,
+        }
+    }
+
+    /// Returns the final status if the manager reports that the rollout has finished.
+    fn check_rollout(
+        &mut self,
+        service: &Service,
+        rollout: &RolloutStatus,
+        messages: &mut Vec<String>,
+    ) -> Option<Status> {
+        let reason = &rollout.reason;
+        match rollout.state() {
+            State::Progressing => {
+                if !reason.is_empty() && *reason != self.last_reason {
+                    messages.push(reason.clone());
+                }
+                self.last_reason.clone_from(reason);
+                None
+            }
+            State::Converged => {
+                // The manager has already monitored the tasks of a completed update.
+                let is_monitored = service.update_state() == UpdateState::UpdateCompleted;
+                (is_monitored || service.is_job()).then_some(Status::Done)
+            }
+            State::RollingBack => {
+                if !std::mem::replace(&mut self.rolling_back, true) {
+                    messages.push(format!("rolling back service: {reason}"));
+                }
+                None
+            }
+            State::RolledBack if self.rollback_requested => {
+                (rollout.done >= rollout.total).then_some(Status::Done)
+            }
+            State::RolledBack => Some(self.update_failed("service rolled back", reason)),
+            State::Paused if service.update_state() == UpdateState::RollbackPaused => {
+                Some(self.update_failed("service rollback paused", reason))
+            }
+            State::Paused => Some(self.update_failed("service update paused", reason)),
+            State::Failed => Some(Status::Failed(reason.clone())),
+        }
+    }
+
+    /// Builds the status of a failed update, including the reported task failures.
+    fn update_failed(&self, summary: &str, reason: &str) -> Status {
+        let failures: String =
+            self.reported_failures.iter().map(|text| format!("; {text}")).collect();
+        Status::Failed(format!("{summary}: {reason}{failures}"))
+    }
+
+    fn check_crash_loops(&self, service: &Service, slots: &Slots<'_>) -> Option<Status> {
+        let always_restarts =
+            !service.is_job() && service.restart_policy().condition() == RestartCondition::Any;
+        slots.values().find_map(|tasks| self.check_crash_loop(tasks, always_restarts))
+    }
+
+    /// Returns a failure if the tasks of a slot repeatedly fail, or exit under the `any` restart condition, and the most
+    /// recent one was created during the wait.
+    fn check_crash_loop(&self, tasks: &[&Task], always_restarts: bool) -> Option<Status> {
+        let has_exited =
+            |t: &Task| t.has_failed() || (always_restarts && t.state() == TaskState::Complete);
+        let exited: Vec<_> = tasks.iter().filter(|t| has_exited(t)).collect();
+        let (newest, count) = (exited.first()?, exited.len());
+        let is_initial = self.initial_task_ids.as_ref().is_some_and(|ids| ids.contains(&newest.id));
+        let is_running = tasks.first().is_some_and(|task| task.state() == TaskState::Running);
+        if is_running || is_initial || count < MAX_SLOT_FAILURES {
+            return None;
+        }
+        Some(Status::Failed(if newest.has_failed() {
+            format!("{} ({count} times; still retrying)", newest.describe_failure())
+        } else {
+            format!(
+                "{}: process exited successfully {count} times and is restarted each time: if \
+                 it is expected to exit, set the restart condition to on-failure or run it as a \
+                 job",
+                newest.slot_name()
+            )
+        }))
+    }
+
+    /// Verifies that all tasks remain running for the service's monitor period.
+    fn check_stability(
+        &mut self,
+        observation: &Observation<'_>,
+        messages: &mut Vec<String>,
+    ) -> Status {
+        let Observation { service, rollout, elapsed, .. } = *observation;
+        if rollout.done < rollout.total || service.is_job() {
+            if self.stable_since.take().is_some() {
+                messages.push("Detected task failure".into());
+            }
+            return Status::InProgress;
+        }
+        let total = match rollout.total {
+            _ if !self.verify_stability => Duration::ZERO,
+            0 if service.is_global() => GLOBAL_TASKS_DELAY,
+            0 => Duration::ZERO,
+            _ => monitor_period(service, self.rolling_back),
+        };
+        let stable_for = elapsed.saturating_sub(*self.stable_since.get_or_insert(elapsed));
+        let has_grace = service.is_updating() && !total.is_zero();
+        if stable_for >= if has_grace { total + MONITOR_GRACE } else { total } {
+            Status::Done
+        } else {
+            Status::Stabilizing { remaining: total.saturating_sub(stable_for), total }
+        }
+    }
+}
+
+fn monitor_period(service: &Service, rolling_back: bool) -> Duration {
+    let spec = service.spec.as_ref();
+    let config =
+        spec.and_then(|s| if rolling_back { s.rollback.as_ref() } else { s.update.as_ref() });
+    swarm_api::time::to_std_or(config.and_then(|c| c.monitor.as_ref()), defaults::UPDATE_MONITOR)
+}
+
+/// Describes a slot, unless its task is being stopped by a scale-down.
+fn slot_status((number, node): (u64, &str), tasks: &[&Task]) -> Option<Slot> {
+    let (task, previous) = tasks.split_first()?;
+    if !task.should_run() && !task.is_terminal() {
+        return None;
+    }
+    let label =
+        if number == 0 { swarm_api::id::short(node).to_owned() } else { number.to_string() };
+    // Fall back to the failure of the previous task, which explains the restart.
+    let reason = match (task.status_reason(), previous.iter().find(|task| task.has_failed())) {
+        ("", Some(failed)) if task.state() < TaskState::Running => failed.failure_reason(),
+        (reason, _) => reason.to_owned(),
+    };
+    Some(Slot { label, state: task.state(), reason })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,204 @@
+//! Tracker tests with simulated manager responses.
+
+use swarm_api::{
+    Annotations, Meta, ReplicatedJobMode, RestartPolicy, ServiceSpec, TaskSpec, TaskStatus,
+    UpdateConfig, UpdateStatus, service_spec,
+};
+
+use super::*;
+
+/// A tracker and the service that it observes.
+struct Fixture {
+    tracker: Tracker,
+    service: Service,
+    /// Time of the next observation, in seconds since the start of the wait.
+    now: u64,
+}
+
+impl Fixture {
+    fn new(target: fn(&str, &str) -> WaitTarget) -> Self {
+        let service = Service { spec: Some(ServiceSpec::default()), ..Service::default() };
+        Self { tracker: Tracker::new(&target("id", "web")), service, now: 0 }
+    }
+
+    fn converging() -> Self {
+        Self::new(WaitTarget::converge)
+    }
+
+    fn with_update(mut self, state: UpdateState) -> Self {
+        self.service.update_status =
+            Some(UpdateStatus { state: state.into(), ..Default::default() });
+        self
+    }
+
+    fn spec(&mut self) -> &mut ServiceSpec {
+        self.service.spec.as_mut().unwrap()
+    }
+
+    fn at(&mut self, seconds: u64) -> &mut Self {
+        self.now = seconds;
+        self
+    }
+
+    /// Observes a rollout of one slot, of which `done` are complete.
+    fn observe(&mut self, state: State, done: u64, tasks: &[Task]) -> Progress {
+        let reason =
+            if matches!(state, State::Progressing | State::Converged) { "" } else { "why" };
+        let rollout = &RolloutStatus { state: state.into(), done, total: 1, reason: reason.into() };
+        let (tasks, elapsed) = (&tasks.iter().collect::<Vec<_>>(), Duration::from_secs(self.now));
+        self.tracker.advance(&Observation { service: &self.service, rollout, tasks, elapsed })
+    }
+
+    fn converged(&mut self) -> Status {
+        self.observe(State::Converged, 1, &[running(1)]).status
+    }
+
+    fn progressing(&mut self, tasks: &[Task]) -> Progress {
+        self.observe(State::Progressing, 0, tasks)
+    }
+}
+
+fn task(slot: u64, created_index: u64, state: TaskState, desired: TaskState) -> Task {
+    Task {
+        id: format!("{slot}-{created_index}"),
+        slot,
+        service_annotations: Some(Annotations { name: "web".into(), ..Default::default() }),
+        meta: Some(Meta { created_index, ..Meta::default() }),
+        status: Some(TaskStatus { state: state.into(), ..TaskStatus::default() }),
+        desired_state: desired.into(),
+        ..Task::default()
+    }
+}
+
+fn running(slot: u64) -> Task {
+    task(slot, 1, TaskState::Running, TaskState::Running)
+}
+
+fn failed(created_index: u64) -> Task {
+    let mut task = task(1, created_index, TaskState::Failed, TaskState::Shutdown);
+    task.status.as_mut().unwrap().err = "exit 1".into();
+    task
+}
+
+#[test]
+fn converges_after_monitor_period() {
+    let mut wait = Fixture::converging();
+    let progress = wait.progressing(&[]);
+    assert_eq!((progress.done_and_desired, progress.status), ((0, 1), Status::InProgress));
+    let period = Duration::from_secs(5);
+    assert_eq!(wait.at(1).converged(), Status::Stabilizing { remaining: period, total: period });
+    assert_eq!(wait.at(6).converged(), Status::Done);
+}
+
+#[test]
+fn failure_restarts_verification_and_is_reported_once() {
+    let mut wait = Fixture::converging();
+    wait.converged();
+    let after = [failed(1), task(1, 2, TaskState::Ready, TaskState::Ready)];
+    let progress = wait.at(1).progressing(&after);
+    assert_eq!(progress.messages, ["web.1: failed: exit 1", "Detected task failure"]);
+    assert_eq!(progress.status, Status::InProgress);
+    assert_eq!(progress.slots[0].reason, "failed: exit 1");
+    assert!(wait.at(2).progressing(&after).messages.is_empty());
+    assert!(matches!(wait.at(6).converged(), Status::Stabilizing { .. }));
+}
+
+#[test]
+fn pending_task_shows_reason() {
+    let mut pending = task(1, 1, TaskState::Pending, TaskState::Running);
+    pending.status.as_mut().unwrap().message = "no suitable node".into();
+    let progress = Fixture::converging().progressing(&[pending]);
+    assert_eq!(progress.reasons_suffix(), ": no suitable node");
+}
+
+#[test]
+fn unsuccessful_rollout_fails_with_reason_and_task_failures() {
+    for (update, state, summary) in [
+        (UpdateState::UpdatePaused, State::Paused, "service update paused"),
+        (UpdateState::RollbackPaused, State::Paused, "service rollback paused"),
+        (UpdateState::RollbackCompleted, State::RolledBack, "service rolled back"),
+    ] {
+        let progress = Fixture::converging().with_update(update).observe(state, 0, &[failed(1)]);
+        assert_eq!(
+            progress.status,
+            Status::Failed(format!("{summary}: why; web.1: failed: exit 1"))
+        );
+    }
+    let progress = Fixture::converging().observe(State::Failed, 0, &[failed(1)]);
+    assert_eq!(progress.status, Status::Failed("why".into()));
+}
+
+#[test]
+fn requested_rollback_succeeds_when_all_tasks_run() {
+    let mut wait = Fixture::new(WaitTarget::roll_back);
+    assert_eq!(wait.observe(State::RolledBack, 0, &[]).status, Status::InProgress);
+    let progress = wait.observe(State::RolledBack, 1, &[running(1)]);
+    assert_eq!((progress.rolling_back, progress.status), (true, Status::Done));
+}
+
+#[test]
+fn allows_grace_period_while_manager_monitors() {
+    let mut wait = Fixture::converging().with_update(UpdateState::Updating);
+    let mut status_at = |now| wait.at(now).observe(State::Progressing, 1, &[running(1)]).status;
+    status_at(0);
+    assert!(matches!(status_at(6), Status::Stabilizing { .. }));
+    assert_eq!(status_at(7), Status::Done);
+}
+
+#[test]
+fn skips_verification_if_unnecessary() {
+    let mut updated = Fixture::converging().with_update(UpdateState::UpdateCompleted);
+    assert_eq!(updated.progressing(&[]).status, Status::InProgress);
+    assert_eq!(updated.converged(), Status::Done);
+    assert_eq!(Fixture::new(WaitTarget::already_running).converged(), Status::Done);
+    let mut unmonitored = Fixture::converging();
+    let monitor = Some(swarm_api::time::to_proto(Duration::ZERO));
+    unmonitored.spec().update = Some(UpdateConfig { monitor, ..UpdateConfig::default() });
+    assert_eq!(unmonitored.converged(), Status::Done);
+}
+
+#[test]
+fn job_is_done_only_when_manager_completes_run() {
+    let mut wait = Fixture::new(WaitTarget::already_running);
+    wait.spec().mode = Some(service_spec::Mode::ReplicatedJob(ReplicatedJobMode::default()));
+    assert_eq!(wait.observe(State::Progressing, 1, &[]).status, Status::InProgress);
+    assert_eq!(wait.converged(), Status::Done);
+}
+
+#[test]
+fn fails_on_crash_loop_but_not_on_earlier_failures() {
+    let tasks = [failed(1), failed(2), failed(3), failed(4)];
+    let mut wait = Fixture::converging();
+    wait.progressing(&[]);
+    assert_eq!(wait.progressing(&tasks[..2]).status, Status::InProgress);
+    assert!(matches!(wait.progressing(&tasks[..3]).status, Status::Failed(_)));
+    let mut wait = Fixture::converging();
+    assert_eq!(wait.progressing(&tasks[..3]).status, Status::InProgress);
+    // If the cause persists, one more failure aborts the wait.
+    assert!(matches!(wait.progressing(&tasks).status, Status::Failed(_)));
+}
+
+#[test]
+fn repeated_successful_exits_fail_with_hint() {
+    let tasks = [1, 2, 3].map(|index| task(1, index, TaskState::Complete, TaskState::Shutdown));
+    let status_for = |condition: RestartCondition| {
+        let mut wait = Fixture::converging();
+        let restart = Some(RestartPolicy { condition: condition.into(), ..Default::default() });
+        wait.spec().task = Some(TaskSpec { restart, ..TaskSpec::default() });
+        wait.progressing(&[]);
+        wait.progressing(&tasks).status
+    };
+    let Status::Failed(text) = status_for(RestartCondition::Any) else {
+        panic!("wait should have failed")
+    };
+    assert!(text.starts_with("web.1: process exited successfully 3 times"), "{text}");
+    assert_eq!(status_for(RestartCondition::OnFailure), Status::InProgress);
+}
+
+#[test]
+fn hides_slots_removed_by_scale_down() {
+    for desired in [TaskState::Shutdown, TaskState::Remove] {
+        let tasks = [running(1), task(2, 1, TaskState::Running, desired)];
+        assert_eq!(Fixture::converging().observe(State::Converged, 1, &tasks).slots.len(), 1);
+    }
+}

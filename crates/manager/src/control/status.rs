@@ -1,0 +1,133 @@
+//! Service status: task counts, the reasons why tasks are not running, and the state of the rollout.
+//!
+//! A status is a pure function of a store view. It is computed for the clients that request it and is never replicated.
+
+mod rollout;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use swarm_api::service_spec::Mode;
+use swarm_api::{Node, Service, ServiceCounts, ServiceStatus, Task, TaskError, TaskState, slot};
+use swarm_raft_store::{Action, Change, View};
+
+use crate::reconcile;
+
+/// Maximum number of distinct task errors in a status.
+const MAX_ERRORS: usize = 8;
+
+/// Computes the status of a service. The cost is proportional to its number of tasks.
+pub(super) fn service_status(view: &View, service: &Service) -> ServiceStatus {
+    let counts = task_counts(view, service);
+    ServiceStatus {
+        counts: Some(counts),
+        degraded: !service.is_job() && counts.running < counts.desired,
+        errors: task_errors(view, service),
+        rollout: Some(rollout::status(view, service, counts)),
+    }
+}
+
+/// Computes the statuses of the services that `changes` affect, by service ID. `view` must include the changes.
+pub(super) fn affected_statuses<'a>(
+    view: &'a View,
+    changes: impl Iterator<Item = &'a Change>,
+) -> BTreeMap<String, ServiceStatus> {
+    let (mut ids, mut has_node_change) = (BTreeSet::new(), false);
+    for change in changes {
+        ids.extend(change.object::<Service>().map(|service| &service.id));
+        ids.extend(change.object::<Task>().map(|task| &task.service_id));
+        if let Some(node) = change.object::<Node>().filter(|_| affects_counts(change)) {
+            ids.extend(view.tasks_by_node(&node.id).map(|task| &task.service_id));
+            has_node_change = true;
+        }
+    }
+    if has_node_change {
+        ids.extend(view.all::<Service>().filter(|s| s.is_global()).map(|service| &service.id));
+    }
+    let services = ids.into_iter().filter_map(|id| view.get::<Service>(id));
+    services.map(|service| (service.id.clone(), service_status(view, service))).collect()
+}
+
+/// Returns whether a node change can alter the number of running or desired tasks of a service.
+fn affects_counts(change: &Change) -> bool {
+    let (Action::Updated, Some(old), Some(new)) =
+        (change.action, change.old::<Node>(), change.object::<Node>())
+    else {
+        return true;
+    };
+    (old.state(), old.role, &old.spec, &old.description)
+        != (new.state(), new.role, &new.spec, &new.description)
+}
+
+/// Returns the distinct reasons why the tasks of a service are not running.
+fn task_errors(view: &View, service: &Service) -> Vec<TaskError> {
+    let slots = slot::group(view.tasks_by_service(&service.id));
+    let mut seen = BTreeSet::new();
+    let errors = slots.values().filter_map(|tasks| slot_error(tasks));
+    errors.filter(|error| seen.insert(error.message.clone())).take(MAX_ERRORS).collect()
+}
+
+/// Returns the reason why the current task of a slot is not running, or `None` if it is running or starting normally.
+fn slot_error(tasks: &[&Task]) -> Option<TaskError> {
+    let (task, previous) = tasks.split_first()?;
+    if !task.should_run() || matches!(task.state(), TaskState::Running | TaskState::Complete) {
+        return None;
+    }
+    let last_failure = previous.iter().find(|task| task.has_failed()).map(|t| t.status_reason());
+    let message = match (last_failure, task.consecutive_failures) {
+        (None, _) | (_, 0) => task.pending_reason(),
+        (Some(""), 1) => "failed once".to_owned(),
+        (Some(""), count) => format!("failed {count} times"),
+        (Some(reason), 1) => reason.to_owned(),
+        (Some(reason), count) => format!("{reason} ({count} times)"),
+    };
+    let retry_at = task.start_after.filter(|_| task.is_delayed());
+    (!message.is_empty()).then_some(TaskError { message, retry_at })
+}
+
+/// Counts a service's tasks. A task is running if its desired and actual states are running and its node is not down.
+/// Only tasks of a job's latest run count as completed.
+pub(super) fn task_counts(view: &View, service: &Service) -> ServiceCounts {
+    let iteration = service.latest_run().map_or(0, |run| run.iteration);
+    let mut counts = ServiceCounts::default();
+    for task in view.tasks_by_service(&service.id) {
+        let is_desired = task.should_run();
+        match task.state() {
+            TaskState::Running if is_desired && is_node_up(view, &task.node_id) => {
+                counts.running += 1
+            }
+            TaskState::Complete if task.job_iteration == iteration => counts.completed += 1,
+            _ => {}
+        }
+        if is_desired && !task.is_terminal() {
+            counts.desired += 1;
+        }
+    }
+    match service.mode() {
+        Mode::Replicated(mode) => counts.desired = mode.replicas,
+        Mode::ReplicatedJob(mode) => {
+            counts.desired = mode.max_concurrent;
+            counts.total_completions = mode.total_completions;
+        }
+        Mode::GlobalJob(_) => counts.total_completions = counts.desired + counts.completed,
+        Mode::Global(_) => counts.desired = global_node_count(view, service),
+    }
+    counts
+}
+
+/// Counts the nodes of a global service: eligible nodes, plus ineligible nodes that still run one of its tasks.
+fn global_node_count(view: &View, service: &Service) -> u64 {
+    let Some(spec) = service.task_spec() else { return 0 };
+    let is_live = |t: &&Task| t.should_run() && !t.is_terminal();
+    let tasks = view.tasks_by_service(&service.id).filter(is_live);
+    let occupied: BTreeSet<&str> = tasks.map(|t| t.node_id.as_str()).collect();
+    let nodes = view.all::<Node>();
+    nodes
+        .filter(|n| occupied.contains(n.id.as_str()) || reconcile::should_have_task(n, spec))
+        .count() as u64
+}
+
+fn is_node_up(view: &View, node_id: &str) -> bool {
+    view.get::<Node>(node_id).is_none_or(|node| !node.is_down())
+}

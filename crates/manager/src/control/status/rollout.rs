@@ -1,0 +1,72 @@
+//! Rollout status: the progress of a service toward its current spec, or of a job toward the end of its latest run.
+
+use swarm_api::rollout_status::State;
+use swarm_api::{
+    JobRun, RestartCondition, RestartPolicy, RolloutStatus, RunState, Service, ServiceCounts, Task,
+    TaskState, UpdateState, slot,
+};
+use swarm_raft_store::View;
+
+/// Computes the rollout status of a service with the given task counts.
+pub(super) fn status(view: &View, service: &Service, counts: ServiceCounts) -> RolloutStatus {
+    if service.is_job() {
+        let (state, reason) = job_state(service.latest_run());
+        let (done, total) = (counts.completed, counts.total_completions);
+        return RolloutStatus { state: state.into(), done, total, reason };
+    }
+    let tasks = view.tasks_by_service(&service.id).filter(|task| service.is_current_task(task));
+    let (slots, restart) = (slot::group(tasks), service.restart_policy());
+    let done = slots.values().filter(|tasks| is_slot_done(tasks, &restart)).count() as u64;
+    let (done, total) = (done.min(counts.desired), counts.desired);
+    let reason = service.update_status.as_ref().map(|s| s.reason.clone()).unwrap_or_default();
+    let failure = || slots.values().find_map(|tasks| permanent_failure(tasks, &restart));
+    let (state, reason) = match service.update_state() {
+        // During an update, the failure action of the service determines the outcome of a task failure.
+        UpdateState::Updating => (State::Progressing, reason),
+        UpdateState::RollbackStarted => (State::RollingBack, reason),
+        UpdateState::UpdatePaused | UpdateState::RollbackPaused => (State::Paused, reason),
+        _ if done < total
+            && let Some(failure) = failure() =>
+        {
+            (State::Failed, failure)
+        }
+        UpdateState::RollbackCompleted => (State::RolledBack, reason),
+        _ if done < total => (State::Progressing, reason),
+        _ => (State::Converged, reason),
+    };
+    RolloutStatus { state: state.into(), done, total, reason }
+}
+
+/// Returns the state and reason for the latest run of a job. A job without runs has no pending work.
+fn job_state(run: Option<&JobRun>) -> (State, String) {
+    let Some(run) = run else { return (State::Converged, String::new()) };
+    match run.state() {
+        RunState::Active => (State::Progressing, String::new()),
+        RunState::Complete => (State::Converged, String::new()),
+        RunState::Failed => (State::Failed, format!("job failed: {}", run.message)),
+        RunState::Replaced => (State::Failed, format!("job terminated early: {}", run.message)),
+    }
+}
+
+/// Returns whether the slot's current task is running, or has completed and will not be restarted.
+fn is_slot_done(tasks: &[&Task], restart: &RestartPolicy) -> bool {
+    tasks.first().is_some_and(|task| match task.state() {
+        TaskState::Running => task.desired_state() == TaskState::Running,
+        TaskState::Complete => restart.condition() != RestartCondition::Any,
+        _ => false,
+    })
+}
+
+/// Describes the failure of a slot if the restart policy allows no further task in it.
+fn permanent_failure(tasks: &[&Task], restart: &RestartPolicy) -> Option<String> {
+    let last = tasks.first().filter(|last| last.has_failed())?;
+    if !tasks.iter().all(|task| task.is_terminal()) {
+        return None;
+    }
+    if restart.condition() == RestartCondition::None {
+        return Some(format!("{} (restart condition is none)", last.describe_failure()));
+    }
+    let attempts = restart.max_attempts;
+    (attempts > 0 && tasks.len() as u64 > attempts)
+        .then(|| format!("{} (not restarted after {attempts} attempts)", last.describe_failure()))
+}

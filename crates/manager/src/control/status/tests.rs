@@ -1,0 +1,154 @@
+//! Status tests on a store without Raft.
+
+use swarm_api::rollout_status::State;
+use swarm_api::*;
+use swarm_raft_store::{Store, StoreError};
+
+use super::{affected_statuses, service_status};
+
+fn service(mode: service_spec::Mode, restart: RestartPolicy) -> Service {
+    let spec = ServiceSpec {
+        annotations: Some(Annotations { name: "web".into(), ..Annotations::default() }),
+        mode: Some(mode),
+        task: Some(TaskSpec { restart: Some(restart), ..TaskSpec::default() }),
+        ..ServiceSpec::default()
+    };
+    Service { id: "s".into(), spec: Some(spec), ..Service::default() }
+}
+
+fn replicated(condition: RestartCondition, max_attempts: u64) -> Service {
+    let restart = RestartPolicy { condition: condition.into(), max_attempts, ..Default::default() };
+    service(service_spec::Mode::Replicated(ReplicatedMode { replicas: 1 }), restart)
+}
+
+fn task(slot: u64, state: TaskState, desired: TaskState) -> Task {
+    let err = if state == TaskState::Failed { "exit 1" } else { "" };
+    Task {
+        id: id::random_id(),
+        service_id: "s".into(),
+        slot,
+        node_id: "n".into(),
+        service_annotations: Some(Annotations { name: "web".into(), ..Annotations::default() }),
+        status: Some(TaskStatus { state: state.into(), err: err.into(), ..TaskStatus::default() }),
+        desired_state: desired.into(),
+        ..Task::default()
+    }
+}
+
+fn running() -> Task {
+    task(1, TaskState::Running, TaskState::Running)
+}
+
+fn failed() -> Task {
+    task(1, TaskState::Failed, TaskState::Shutdown)
+}
+
+/// Returns a store with the service and its tasks, which are created in order.
+async fn store_with(service: &Service, tasks: &[Task]) -> Store {
+    let store = Store::standalone();
+    store.transact::<_, StoreError>(0, |tx| tx.create(service.clone())).await.unwrap();
+    for task in tasks {
+        store.transact::<_, StoreError>(0, |tx| tx.create(task.clone())).await.unwrap();
+    }
+    store
+}
+
+async fn status(service: &Service, tasks: &[Task]) -> ServiceStatus {
+    service_status(&store_with(service, tasks).await.view(), service)
+}
+
+async fn rollout(service: &Service, tasks: &[Task]) -> (State, String) {
+    let rollout = status(service, tasks).await.rollout.unwrap();
+    (rollout.state(), rollout.reason)
+}
+
+#[tokio::test]
+async fn only_current_running_tasks_complete_rollout() {
+    let service = replicated(RestartCondition::Any, 0);
+    assert_eq!(rollout(&service, &[running()]).await.0, State::Converged);
+    for task in [
+        Task { spec_version: 7, ..running() },
+        task(1, TaskState::Running, TaskState::Remove),
+        task(1, TaskState::Complete, TaskState::Running),
+    ] {
+        assert_eq!(rollout(&service, &[task]).await.0, State::Progressing);
+    }
+}
+
+#[tokio::test]
+async fn rollout_follows_update_state_even_if_task_failed() {
+    for (update, task, expected) in [
+        (UpdateState::Updating, failed(), State::Progressing),
+        (UpdateState::Updating, running(), State::Progressing),
+        (UpdateState::UpdatePaused, failed(), State::Paused),
+        (UpdateState::RollbackStarted, failed(), State::RollingBack),
+        (UpdateState::RollbackPaused, failed(), State::Paused),
+        (UpdateState::RollbackCompleted, running(), State::RolledBack),
+        (UpdateState::UpdateCompleted, running(), State::Converged),
+    ] {
+        let status =
+            UpdateStatus { state: update.into(), reason: "why".into(), ..Default::default() };
+        let service =
+            Service { update_status: Some(status), ..replicated(RestartCondition::None, 0) };
+        assert_eq!(rollout(&service, &[task]).await, (expected, "why".into()), "{update:?}");
+    }
+}
+
+#[tokio::test]
+async fn rollout_fails_when_restart_policy_allows_no_retry() {
+    let one_shot = replicated(RestartCondition::None, 0);
+    let completed = task(1, TaskState::Complete, TaskState::Running);
+    assert_eq!(rollout(&one_shot, &[completed]).await.0, State::Converged);
+    let reason = "web.1: failed: exit 1 (restart condition is none)";
+    assert_eq!(rollout(&one_shot, &[failed()]).await, (State::Failed, reason.into()));
+    let limited = replicated(RestartCondition::Any, 1);
+    assert_eq!(rollout(&limited, &[failed()]).await.0, State::Progressing);
+    assert_eq!(rollout(&limited, &[failed(), failed()]).await.0, State::Failed);
+}
+
+#[tokio::test]
+async fn job_follows_run_state_and_is_never_degraded() {
+    let mode = ReplicatedJobMode { max_concurrent: 2, total_completions: 2 };
+    let mut job = service(service_spec::Mode::ReplicatedJob(mode), RestartPolicy::default());
+    let tasks = [1, 2].map(|slot| task(slot, TaskState::Complete, TaskState::Complete));
+    for (run, expected) in [
+        (RunState::Active, State::Progressing),
+        (RunState::Failed, State::Failed),
+        (RunState::Complete, State::Converged),
+    ] {
+        let runs = vec![JobRun { state: run.into(), ..JobRun::default() }];
+        job.job_status = Some(JobStatus { runs, ..JobStatus::default() });
+        let status = status(&job, &tasks).await;
+        let counts = ServiceCounts { running: 0, desired: 2, completed: 2, total_completions: 2 };
+        assert_eq!((status.counts, status.degraded), (Some(counts), false));
+        assert_eq!(status.rollout.unwrap().state(), expected);
+    }
+}
+
+#[tokio::test]
+async fn failing_slot_reports_last_error_and_retry_time() {
+    let retry_at = Some(time::from_nanos(90));
+    let next = task(1, TaskState::Ready, TaskState::Ready);
+    let next = Task { consecutive_failures: 3, start_after: retry_at, ..next };
+    let status = status(&replicated(RestartCondition::Any, 0), &[failed(), next]).await;
+    assert!(status.degraded);
+    assert_eq!(status.errors, [TaskError { message: "exit 1 (3 times)".into(), retry_at }]);
+}
+
+#[tokio::test]
+async fn node_change_affects_services_only_if_counts_can_change() {
+    let store = store_with(&replicated(RestartCondition::Any, 0), &[running()]).await;
+    let node = Node { id: "n".into(), ..Node::default() };
+    store.transact::<_, StoreError>(0, |tx| tx.create(node.clone())).await.unwrap();
+    let mut commits = store.subscribe();
+    let mut statuses_after = async |status: NodeStatus| {
+        let node = Node { status: Some(status), ..store.view().get::<Node>("n").unwrap().clone() };
+        store.transact::<_, StoreError>(0, |tx| tx.update(node.clone())).await.unwrap();
+        let commit = commits.next().await.unwrap();
+        affected_statuses(&store.view(), commit.changes.iter())
+    };
+    let moved = NodeStatus { addr: "10.0.0.2".into(), ..NodeStatus::default() };
+    assert!(statuses_after(moved).await.is_empty());
+    let down = NodeStatus { state: NodeState::NodeDown.into(), ..NodeStatus::default() };
+    assert!(statuses_after(down).await["s"].degraded);
+}

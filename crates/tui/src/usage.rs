@@ -1,0 +1,57 @@
+//! Resource usage of nodes, services and tasks, which is polled because it is not part of the watched state.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::{Stream, stream};
+use swarm_api::{GetUsageRequest, GetUsageResponse, UsageSample, UsageSeries};
+use swarm_client::Connection;
+use tokio::time::{sleep, timeout};
+
+/// Interval between usage requests, and their timeout. Nodes sample usage every few seconds.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Latest usage samples by object ID.
+#[derive(Debug, Default)]
+pub struct Usage {
+    pub nodes: BTreeMap<String, UsageSample>,
+    pub services: BTreeMap<String, UsageSample>,
+    pub tasks: BTreeMap<String, UsageSample>,
+}
+
+impl From<GetUsageResponse> for Usage {
+    fn from(response: GetUsageResponse) -> Self {
+        let latest = |mut series: UsageSeries| Some((series.id, series.samples.pop()?));
+        let [nodes, services, tasks] = [response.nodes, response.services, response.tasks]
+            .map(|series| series.into_iter().filter_map(latest).collect());
+        Self { nodes, services, tasks }
+    }
+}
+
+/// Polls the usage. A failed request yields no samples, and polling continues.
+pub fn poll(connection: Connection) -> impl Stream<Item = Usage> {
+    stream::unfold(Duration::ZERO, move |delay| {
+        let connection = connection.clone();
+        async move {
+            sleep(delay).await;
+            let request = GetUsageRequest { window: None, include_tasks: true };
+            let response =
+                timeout(POLL_INTERVAL, connection.client().usage().get_usage(request)).await;
+            let usage = response.ok().and_then(Result::ok).map(|usage| usage.into_inner().into());
+            Some((usage.unwrap_or_default(), POLL_INTERVAL))
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keeps_only_latest_usage_sample() {
+        let sample = |nano_cpus| UsageSample { nano_cpus, ..UsageSample::default() };
+        let series = UsageSeries { id: "m1".into(), samples: vec![sample(1), sample(2)] };
+        let response = GetUsageResponse { nodes: vec![series], ..GetUsageResponse::default() };
+        assert_eq!(Usage::from(response).nodes["m1"].nano_cpus, 2);
+    }
+}

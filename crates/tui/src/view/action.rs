@@ -1,0 +1,111 @@
+//! Actions on the selected object.
+
+use crossterm::event::KeyCode;
+use swarm_api::{Service, Task, TaskState};
+
+use super::{Prompt, View};
+use crate::operation::{Operation, OperationKind};
+use crate::pane::{Pane, TaskScope};
+use crate::state::State;
+
+/// Number of log lines to show per task initially.
+const LOG_TAIL: &str = "100";
+
+/// A side effect requested by a key press.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Action {
+    Quit,
+    /// Runs `swarmctl` with these arguments on the terminal until it exits.
+    RunSubcommand(Vec<String>),
+    Execute(Operation),
+}
+
+impl View {
+    /// Handles a key press for the object `id` in the focused pane.
+    pub(super) fn handle_row_key(
+        &mut self,
+        key: KeyCode,
+        id: &str,
+        state: &State,
+    ) -> Option<Action> {
+        match self.focused_pane {
+            Pane::Nodes => {
+                let name = state.cache.nodes.get(id)?.hostname();
+                match key {
+                    KeyCode::Enter => self.show_tasks(TaskScope::Node(id.to_owned())),
+                    KeyCode::Char('d') => self.request_confirmation(OperationKind::Drain, id, name),
+                    KeyCode::Char('a') => {
+                        self.request_confirmation(OperationKind::Activate, id, name)
+                    }
+                    _ => {}
+                }
+                None
+            }
+            Pane::Services => self.handle_service_key(key, state.cache.services.get(id)?),
+            Pane::Tasks => {
+                let task = state.cache.tasks.get(id)?;
+                match key {
+                    KeyCode::Enter | KeyCode::Char('l') => {
+                        let has_tty = task.container().is_some_and(|container| container.tty);
+                        Some(follow_logs_action(id, has_tty))
+                    }
+                    KeyCode::Char('x') => self.open_shell(task),
+                    _ => None,
+                }
+            }
+            Pane::Events => None,
+        }
+    }
+
+    fn handle_service_key(&mut self, key: KeyCode, service: &Service) -> Option<Action> {
+        let (id, name) = (service.id.as_str(), service.spec_name());
+        match key {
+            KeyCode::Enter => self.show_tasks(TaskScope::Service(id.to_owned())),
+            KeyCode::Char('l') => {
+                let container = service.spec.as_ref().and_then(|spec| spec.container());
+                return Some(follow_logs_action(
+                    id,
+                    container.is_some_and(|container| container.tty),
+                ));
+            }
+            KeyCode::Char('s') if service.is_global() => {
+                self.set_status(Err(format!("cannot scale global service {name}")));
+            }
+            KeyCode::Char('s') => {
+                let (id, name) = (id.to_owned(), name.to_owned());
+                self.prompt = Prompt::Replicas { id, name, input: String::new() };
+            }
+            KeyCode::Char('r') => self.request_confirmation(OperationKind::Restart, id, name),
+            KeyCode::Char('b') => self.request_confirmation(OperationKind::RollBack, id, name),
+            _ => {}
+        }
+        None
+    }
+
+    fn open_shell(&mut self, task: &Task) -> Option<Action> {
+        if task.state() == TaskState::Running {
+            return Some(Action::RunSubcommand(
+                ["exec", "-it", &task.id, "sh"].map(str::to_owned).to_vec(),
+            ));
+        }
+        self.set_status(Err(format!("{} is not running", task.slot_name())));
+        None
+    }
+
+    fn show_tasks(&mut self, scope: TaskScope) {
+        self.task_filter.scope = scope;
+        self.focused_pane = Pane::Tasks;
+    }
+
+    fn request_confirmation(&mut self, kind: OperationKind, id: &str, name: &str) {
+        let (id, name) = (id.to_owned(), name.to_owned());
+        self.prompt = Prompt::Confirm(Operation { kind, id, name });
+    }
+}
+
+/// Returns the action that follows service or task logs.
+fn follow_logs_action(id: &str, has_tty: bool) -> Action {
+    let raw = has_tty.then_some("--raw");
+    let args = ["service", "logs", "--follow", "--tail", LOG_TAIL].into_iter().chain(raw);
+    Action::RunSubcommand(args.chain([id]).map(str::to_owned).collect())
+}
