@@ -2,7 +2,7 @@
 
 use super::Step::{self, Change, Exit, Query, Shell};
 
-const REPLICAS: &str = "docker service inspect -f '{{.Spec.Mode.Replicated.Replicas}}' s";
+const REPLICAS: &str = "docker service inspect -f '{{.Spec.Mode.Replicated.Replicas}}' svc_1";
 const STACK_NAMES: &str = "docker stack ls --format '{{.Name}}'";
 const SWARM_STATE: &str = "docker info -f '{{.Swarm.LocalNodeState}} {{.Swarm.ControlAvailable}}'";
 
@@ -11,20 +11,20 @@ pub const MANAGER_ONLY: [&[Step]; 5] = [SERVICES, STACKS, SECRETS_AND_CONFIGS, N
 
 #[rustfmt::skip]
 const SERVICES: &[Step] = &[
-    Change("service create -d --name s --replicas 0 --network app busybox true", REPLICAS, "0"),
-    Exit("service create -d --name s busybox true", 1),
+    Change("service create -d --name svc_1 --replicas 0 --network app busybox true", REPLICAS, "0"),
+    Exit("service create -d --name svc_1 busybox true", 1),
     Query("service ls --format '{{.ID}} {{.Name}} {{.Mode}} {{.Replicas}}'"),
     Query("service inspect -f '{{.ID}} {{.Version.Index}}' web"),
     Query("service ps --no-trunc --format '{{.ID}} {{.Name}} {{.Node}} {{.DesiredState}}' web"),
     Query("service logs --raw web"),
-    Change("service update -d --constraint-add node.hostname==none --label-add a=b s",
-        "docker service inspect -f '{{.Spec.Labels.a}}' s", "b"),
-    Change("service scale -d s=2", REPLICAS, "2"),
-    Shell("docker service update -d --replicas 3 --env-add A=b s"),
-    Change("service rollback -d s",
-        "docker service inspect -f '{{len .Spec.TaskTemplate.ContainerSpec.Env}}' s", "0"),
-    Change("service rm s", "docker service ls --format '{{.Name}}'", "web"),
-    Exit("service rm s", 1),
+    Change("service update -d --constraint-add node.hostname==none --label-add a=b svc_1",
+        "docker service inspect -f '{{.Spec.Labels.a}}' svc_1", "b"),
+    Change("service scale -d svc_1=2", REPLICAS, "2"),
+    Shell("docker service update -d --replicas 3 --env-add A=b svc_1"),
+    Change("service rollback -d svc_1",
+        "docker service inspect -f '{{len .Spec.TaskTemplate.ContainerSpec.Env}}' svc_1", "0"),
+    Change("service rm svc_1", "docker service ls --format '{{.Name}}'", "web"),
+    Exit("service rm svc_1", 1),
 ];
 
 #[rustfmt::skip]
@@ -52,10 +52,11 @@ const SECRETS_AND_CONFIGS: &[Step] = &[
 
 #[rustfmt::skip]
 const NETWORKS: &[Step] = &[
-    Change("network create -d overlay net", "docker inspect -f '{{.Scope}}' net", "swarm"),
+    // This name is also a prefix of the ID of the local network `bridge`.
+    Change("network create -d overlay 62", "docker network inspect -f '{{.Scope}}' 62", "swarm"),
     Change("network create -d bridge --scope swarm lan",
         "docker inspect -f '{{.Driver}} {{.Scope}}' lan", "bridge swarm"),
-    Shell("swarmctl network rm net && docker network rm lan"),
+    Shell("swarmctl network rm 62 && docker network rm lan"),
 ];
 
 #[rustfmt::skip]
