@@ -10,6 +10,7 @@ use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::client::Client;
+use crate::client::target::DaemonTarget;
 use crate::commands::api_client::ApiClientCommand;
 use crate::commands::audit::AuditFlags;
 use crate::commands::cluster::{ClusterCommand, ClusterGroupCommand};
@@ -34,7 +35,6 @@ use crate::commands::version::VersionFlags;
 use crate::commands::volume::VolumeCommand;
 use crate::completion::CompletionFlags;
 use crate::registry_auth::{LoginFlags, LogoutFlags};
-use crate::target::DaemonTarget;
 
 /// Manage clusters of nodes, services and containers
 #[derive(Parser, Debug)]

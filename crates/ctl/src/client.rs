@@ -1,6 +1,9 @@
 //! Daemon connection shared by all cluster commands. Retries calls while the cluster has no leader and converts errors
 //! to user-facing messages.
 
+pub mod fan_out;
+pub mod target;
+
 use std::io;
 use std::ops::Deref;
 use std::path::Path;
@@ -14,9 +17,9 @@ use swarm_client::{CallError, Connection, Control, format_cause, is_transient};
 use tokio::net::UnixStream;
 use tonic::{Response, Status};
 
+use crate::client::target::DaemonTarget;
 use crate::error::DaemonError;
 use crate::output;
-use crate::target::DaemonTarget;
 
 /// Maximum time that a long-running command waits for a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(60);

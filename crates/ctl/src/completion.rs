@@ -15,8 +15,8 @@ use anyhow::Result;
 use clap::{Args, Command, CommandFactory, FromArgMatches};
 use clap_complete::{CompletionCandidate, Shell};
 
+use crate::client::target::DaemonTarget;
 use crate::output;
-use crate::target::DaemonTarget;
 use request::CommandLine;
 
 /// Hidden subcommand that completion scripts invoke.

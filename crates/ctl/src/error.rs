@@ -1,5 +1,7 @@
 //! User-facing error reporting: single-line messages and exit codes.
 
+mod unsupported;
+
 use std::error::Error as _;
 use std::fmt::{Display, Formatter};
 use std::io;
@@ -107,7 +109,7 @@ fn usage_message(error: &clap::Error) -> String {
         Some(ContextValue::String(name)) => name,
         _ => return condense_to_one_line(&simplify_int_error(error)),
     };
-    if let Some(message) = crate::unsupported::message(command) {
+    if let Some(message) = unsupported::message(command) {
         return format!("error: {message}");
     }
     let suggestions = match error.get(ContextKind::SuggestedSubcommand) {

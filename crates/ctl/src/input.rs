@@ -1,5 +1,11 @@
 //! Command input: files, stdin (`-`) and confirmation prompts.
 
+pub mod archive;
+pub mod filter;
+pub mod labels;
+pub mod terminal;
+pub mod time;
+
 use std::io::{self, Read};
 
 use anyhow::{Context, Result};

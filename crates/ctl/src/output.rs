@@ -3,6 +3,12 @@
 //! Names, messages and labels originate from images, nodes and other users, so human-readable output escapes control
 //! characters that a terminal would interpret. Output in an explicitly requested format is written verbatim.
 
+pub mod format;
+pub mod json_progress;
+pub mod listing;
+pub mod table;
+pub mod template;
+
 use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
 

@@ -7,7 +7,7 @@ use libfuzzer_sys::fuzz_target;
 use serde_json::Value;
 
 /// Includes only this module, because the full CLI crate has many dependencies.
-#[path = "../../../crates/ctl/src"]
+#[path = "../../../crates/ctl/src/output"]
 #[allow(dead_code, reason = "the rest is used by the CLI crate")]
 mod ctl {
     pub mod template;
@@ -16,7 +16,7 @@ mod ctl {
 use ctl::template::{DataKind, Template};
 
 static OBJECT: LazyLock<Value> = LazyLock::new(|| {
-    let golden = include_str!("../../../crates/ctl/src/template/golden.json");
+    let golden = include_str!("../../../crates/ctl/src/output/template/golden.json");
     let mut golden: Value = serde_json::from_str(golden).expect("golden file should be valid JSON");
     golden["data"].take()
 });

@@ -6,13 +6,14 @@ use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
 use swarm_api::{AuditEvent, ListAuditEventsRequest};
+use swarm_docker_types::display::format_ago;
 use swarm_docker_types::time::rfc3339;
 use tokio::time::sleep;
 
-use crate::age::{format_ago, parse_since};
 use crate::client::Client;
-use crate::listing::{Column, Listing, TableFlags};
+use crate::input::time::parse_since;
 use crate::output;
+use crate::output::listing::{Column, Listing, TableFlags};
 
 const COLUMNS: &[Column] = &[
     ("TIME", "_Timestamp"),

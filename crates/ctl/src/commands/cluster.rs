@@ -24,7 +24,7 @@ use clap::{Subcommand, ValueEnum};
 use swarm_api::NodeAvailability;
 
 use crate::client::Client;
-use crate::target::DaemonTarget;
+use crate::client::target::DaemonTarget;
 
 pub use edit::get_cluster;
 pub use join_token::{join_command, join_token};

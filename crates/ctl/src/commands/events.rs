@@ -9,11 +9,11 @@ use swarm_client::engine::Engine;
 use swarm_docker_types::event::EventMessage;
 use swarm_docker_types::time::rfc3339;
 
-use crate::age::to_docker_timestamp;
 use crate::client::Client;
-use crate::filter::{Filter, FilterKeys, FilterSet};
+use crate::input::filter::{Filter, FilterKeys, FilterSet};
+use crate::input::time::to_docker_timestamp;
 use crate::output;
-use crate::template::{DataKind, Template};
+use crate::output::template::{DataKind, Template};
 
 const FILTERS: FilterKeys = FilterKeys(&[
     ("config", &[]),

@@ -10,7 +10,7 @@ use swarm_client::engine::{Engine, EngineError, api_path};
 use crate::client::Client;
 use crate::commands::container::NodeFlag;
 use crate::error::has_status;
-use crate::inspect::{FormatFlags, print};
+use crate::view::inspect::{FormatFlags, print};
 
 /// Object types in lookup order, with their Engine API collection paths.
 const OBJECT_TYPES: [(&str, &str); 9] = [

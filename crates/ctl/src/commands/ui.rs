@@ -22,9 +22,9 @@ use tokio::process::Command;
 use tokio::time::sleep;
 
 use self::deploy::StackDeployer;
+use crate::client::target::DaemonTarget;
 use crate::client::{Client, call};
 use crate::output;
-use crate::target::DaemonTarget;
 
 /// Loopback only, so that other machines cannot connect.
 const LISTEN_ADDR: &str = "127.0.0.1";

@@ -10,9 +10,9 @@ use swarm_client::engine::{Document, Engine};
 use swarm_docker_types::system::Version;
 
 use crate::client::Client;
-use crate::inspect::FormatFlags;
+use crate::client::target::DaemonTarget;
 use crate::output;
-use crate::target::DaemonTarget;
+use crate::view::inspect::FormatFlags;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -64,7 +64,7 @@ fn version_json(server: Option<Document<Version>>) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::template::{DataKind, Template};
+    use crate::output::template::{DataKind, Template};
 
     #[test]
     fn version_fields_match_docker_templates() {

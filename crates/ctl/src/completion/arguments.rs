@@ -7,7 +7,7 @@ use clap_complete::engine::ValueCompleter;
 use clap_complete::{ArgValueCompleter, CompletionCandidate, PathCompleter};
 
 use super::names::{self, Kind};
-use crate::target::DaemonTarget;
+use crate::client::target::DaemonTarget;
 
 /// Commands that take new names as positional arguments. Their flags still refer to existing objects.
 const CREATE_COMMANDS: [&str; 2] = ["create", "import"];

@@ -15,10 +15,10 @@ use swarm_compose::NAMESPACE_LABEL;
 use swarm_docker_types::container::ContainerSummary;
 use tokio::time::timeout;
 
+use crate::client::target::DaemonTarget;
 use crate::client::{Client, call};
 use crate::commands::cluster::get_cluster;
 use crate::natural_sort::natural_cmp;
-use crate::target::DaemonTarget;
 
 /// Timeout for fetching names, so that a slow daemon does not block the prompt.
 const FETCH_TIMEOUT: Duration = Duration::from_millis(700);

@@ -10,7 +10,8 @@ use tokio::task::spawn_blocking;
 use super::credentials::{CredentialStore, StorageLocation};
 use super::parse_host;
 use crate::client::{Client, into_local_response};
-use crate::{input, output, terminal};
+use crate::input::terminal;
+use crate::{input, output};
 
 /// Options for `login`.
 #[derive(Args)]

@@ -7,13 +7,13 @@ use clap::Args;
 use serde_json::{Value, json};
 use swarm_api::ApiClient;
 use swarm_api::time::{to_nanos, unix_nanos};
+use swarm_docker_types::display::format_ago;
 use swarm_docker_types::time::human_duration;
 
-use crate::age::format_ago;
 use crate::client::Client;
 use crate::commands::cluster::get_cluster;
-use crate::listing::{Column, ListFlags, Listing};
 use crate::natural_sort::natural_cmp;
+use crate::output::listing::{Column, ListFlags, Listing};
 
 const COLUMNS: &[Column] = &[
     ("ID", "ID"),

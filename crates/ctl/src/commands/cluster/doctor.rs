@@ -11,8 +11,8 @@ use swarm_api::{
 
 use crate::client::{Client, call, into_local_response};
 use crate::error::SilentExit;
-use crate::inspect::FormatFlags;
 use crate::output;
+use crate::view::inspect::FormatFlags;
 
 /// Exit code if problems are found.
 const EXIT_UNHEALTHY: u8 = 1;

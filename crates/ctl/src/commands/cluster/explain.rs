@@ -6,12 +6,12 @@ use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
 use swarm_api::{ExplainPlacementRequest, ExplainPlacementResponse, NodeFit, Task, TaskState};
+use swarm_docker_types::display::{capitalize, waiting_reason};
 
 use crate::client::{Client, call};
-use crate::listing::{Column, Listing, TableFlags};
 use crate::natural_sort::natural_cmp;
 use crate::output;
-use crate::task_list::{capitalize, waiting_reason};
+use crate::output::listing::{Column, Listing, TableFlags};
 use swarm_docker_types::task::state;
 
 const COLUMNS: &[Column] = &[

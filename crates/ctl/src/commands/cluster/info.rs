@@ -16,8 +16,8 @@ use swarm_docker_types::system::info::Info;
 use tokio::time::timeout;
 
 use crate::client::{Client, call};
-use crate::inspect::FormatFlags;
 use crate::output;
+use crate::view::inspect::FormatFlags;
 
 /// Prefix length of IPv6 subnets allocated from a pool.
 const IPV6_PREFIX_LEN: u32 = 64;

@@ -6,7 +6,8 @@ use swarm_api::{RebalanceRequest, RebalanceResponse};
 
 use crate::client::{Client, call};
 use crate::natural_sort::natural_cmp;
-use crate::{output, table};
+use crate::output;
+use crate::output::table;
 
 /// Options for `rebalance`.
 #[derive(Args, Debug)]

@@ -9,7 +9,7 @@ use anyhow::Result;
 use clap::Subcommand;
 
 use crate::client::Client;
-use crate::target::DaemonTarget;
+use crate::client::target::DaemonTarget;
 
 /// Subcommands of `cluster snapshot`.
 #[derive(Subcommand, Debug)]

@@ -5,7 +5,7 @@ use clap::Args;
 use swarm_api::{LocalState, UnlockRequest};
 
 use crate::client::{Client, into_local_response};
-use crate::terminal;
+use crate::input::terminal;
 
 /// Options for `unlock`. The key is read from the terminal or stdin.
 #[derive(Args, Debug)]

@@ -4,7 +4,7 @@ use anyhow::Result;
 use clap::Subcommand;
 
 use crate::client::Client;
-use crate::dry_run::{self, Change};
+use crate::view::dry_run::{self, Change};
 
 /// Events that can be simulated.
 #[derive(Subcommand, Debug)]

@@ -5,7 +5,8 @@ use clap::Args;
 use swarm_api::{Annotations, ConfigSpec, CreateConfigRequest};
 
 use crate::client::{Client, call};
-use crate::{input, labels, output};
+use crate::input::labels;
+use crate::{input, output};
 
 /// Exclusive upper limit on the size of config data in bytes.
 pub const MAX_DATA_SIZE: usize = 1000 * 1024;

@@ -6,7 +6,7 @@ use swarm_api::object::Stored;
 use swarm_api::{Config, GetConfigRequest};
 
 use crate::client::{Client, call};
-use crate::inspect::PrettyFlags;
+use crate::view::inspect::PrettyFlags;
 use swarm_docker_types::time::rfc3339;
 
 /// Options for `config inspect`.

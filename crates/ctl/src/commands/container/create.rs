@@ -17,8 +17,8 @@ use super::signals::interruptible;
 use super::streams::StreamOptions;
 use crate::client::Client;
 use crate::commands::image;
-use crate::json_progress::ProgressOutput;
 use crate::output;
+use crate::output::json_progress::ProgressOutput;
 
 /// Image pull policy.
 #[derive(ValueEnum, Clone, Copy, Debug, Default, PartialEq)]

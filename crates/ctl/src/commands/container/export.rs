@@ -7,8 +7,8 @@ use clap::Args;
 use hyper::Method;
 
 use super::resolve::NodeFlag;
-use crate::archive;
 use crate::client::Client;
+use crate::input::archive;
 
 /// Options for `export`.
 #[derive(Args, Debug)]

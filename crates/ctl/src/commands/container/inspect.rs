@@ -5,7 +5,7 @@ use clap::Args;
 
 use super::resolve::NodeFlag;
 use crate::client::Client;
-use crate::inspect::{FormatFlags, print};
+use crate::view::inspect::{FormatFlags, print};
 
 /// Options for `container inspect`.
 #[derive(Args, Debug)]

@@ -12,10 +12,10 @@ use tokio_util::io::StreamReader;
 
 use super::resolve::{NodeFlag, ResolvedContainer};
 use super::streams::{copy_multiplexed, copy_raw};
-use crate::age::to_docker_timestamp;
 use crate::client::Client;
 use crate::commands::service::LogsFlags;
 use crate::error::has_status;
+use crate::input::time::to_docker_timestamp;
 
 /// Options for `logs`.
 #[derive(Args, Debug)]

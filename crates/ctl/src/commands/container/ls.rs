@@ -13,10 +13,10 @@ use swarm_docker_types::time::{human_duration, rfc3339};
 
 use super::resolve::NodeFlag;
 use crate::client::Client;
-use crate::fan_out::query_all_nodes;
-use crate::filter::{BOOL_VALUES, Filter, FilterKeys, FilterSet};
-use crate::labels;
-use crate::listing::{Column, ListFlags, Listing};
+use crate::client::fan_out::query_all_nodes;
+use crate::input::filter::{BOOL_VALUES, Filter, FilterKeys, FilterSet};
+use crate::input::labels;
+use crate::output::listing::{Column, ListFlags, Listing};
 
 const ID_COLUMN: Column = ("CONTAINER ID", "ID");
 const IMAGE_COLUMN: Column = ("IMAGE", "Image");

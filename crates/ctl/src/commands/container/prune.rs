@@ -6,9 +6,8 @@ use swarm_api::size::format_decimal;
 
 use super::resolve::NodeFlag;
 use crate::client::Client;
-use crate::filter::{self, Filter, FilterSet};
-use crate::input;
-use crate::output;
+use crate::input::filter::{self, Filter, FilterSet};
+use crate::{input, output};
 
 const PRUNE_WARNING: &str = "This will remove all stopped containers on the node";
 

@@ -13,8 +13,8 @@ use tokio::time::sleep;
 
 use super::resolve::NodeFlag;
 use crate::client::Client;
-use crate::listing::{Column, ListFlags, Listing};
 use crate::output;
+use crate::output::listing::{Column, ListFlags, Listing};
 
 const COLUMNS: &[Column] = &[
     ("CONTAINER ID", "ID"),

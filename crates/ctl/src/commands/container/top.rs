@@ -8,7 +8,7 @@ use super::resolve::NodeFlag;
 use crate::client::Client;
 use crate::commands::dashboard;
 use crate::output;
-use crate::table::align;
+use crate::output::table::align;
 
 /// Options for `top`.
 #[derive(Args, Debug)]

@@ -6,7 +6,7 @@ use serde_json::json;
 use swarm_client::config::context::{CA_FILE, CERT_FILE, KEY_FILE};
 use swarm_client::config::store::ContextStore;
 
-use crate::inspect::{self, FormatFlags};
+use crate::view::inspect::{self, FormatFlags};
 
 /// Options for `context inspect`.
 #[derive(Args, Debug)]

@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 use swarm_client::config::context::Context;
 use swarm_client::config::store::{ContextStore, DEFAULT_CONTEXT};
 
-use crate::listing::{Column, ListFlags, Listing};
 use crate::natural_sort::natural_cmp;
+use crate::output::listing::{Column, ListFlags, Listing};
 
 const COLUMNS: &[Column] =
     &[("NAME", "_Name"), ("DESCRIPTION", "Description"), ("ENDPOINT", "DockerEndpoint")];

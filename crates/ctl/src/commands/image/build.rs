@@ -25,7 +25,7 @@ use self::context::BuildContext;
 use super::NodeFlag;
 use super::transfer::push;
 use crate::client::Client;
-use crate::json_progress::{ProgressOutput, display_progress};
+use crate::output::json_progress::{ProgressOutput, display_progress};
 use crate::registry_auth::RegistryRef;
 use crate::{input, output, registry_auth};
 

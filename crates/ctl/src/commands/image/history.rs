@@ -7,13 +7,13 @@ use clap::Args;
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 use swarm_api::size::format_decimal;
+use swarm_docker_types::display::format_ago;
 use swarm_docker_types::image::HistoryEntry;
 use swarm_docker_types::time::rfc3339;
 
 use super::NodeFlag;
-use crate::age::format_ago;
 use crate::client::Client;
-use crate::listing::{Column, ListFlags, Listing};
+use crate::output::listing::{Column, ListFlags, Listing};
 
 const COLUMNS: &[Column] = &[
     ("IMAGE", "ID"),

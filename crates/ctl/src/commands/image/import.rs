@@ -10,9 +10,9 @@ use swarm_client::engine::api_path;
 use swarm_reference::ImageRef;
 
 use super::NodeFlag;
-use crate::archive::upload_body;
 use crate::client::Client;
-use crate::json_progress::{ProgressOutput, display_progress};
+use crate::input::archive::upload_body;
+use crate::output::json_progress::{ProgressOutput, display_progress};
 
 /// Options for `image import`.
 #[derive(Args, Debug)]

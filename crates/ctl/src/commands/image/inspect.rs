@@ -5,7 +5,7 @@ use clap::Args;
 
 use super::NodeFlag;
 use crate::client::Client;
-use crate::inspect::{FormatFlags, print};
+use crate::view::inspect::{FormatFlags, print};
 
 /// Options for `image inspect`.
 #[derive(Args, Debug)]

@@ -9,9 +9,9 @@ use hyper::header::CONTENT_TYPE;
 use swarm_client::engine::{Engine, api_path};
 
 use super::NodeFlag;
-use crate::archive::upload_body;
 use crate::client::Client;
-use crate::json_progress::{ProgressOutput, display_progress};
+use crate::input::archive::upload_body;
+use crate::output::json_progress::{ProgressOutput, display_progress};
 
 /// Options for `image load`.
 #[derive(Args, Debug)]

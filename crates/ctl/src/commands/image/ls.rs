@@ -7,15 +7,15 @@ use clap::Args;
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 use swarm_api::size::format_decimal;
+use swarm_docker_types::display::format_ago;
 use swarm_docker_types::image::ImageSummary;
 use swarm_docker_types::time::rfc3339;
 
 use super::NodeFlag;
-use crate::age::format_ago;
 use crate::client::Client;
-use crate::fan_out::query_all_nodes;
-use crate::filter::{BOOL_VALUES, Filter, FilterKeys, FilterSet};
-use crate::listing::{Column, ListFlags, Listing};
+use crate::client::fan_out::query_all_nodes;
+use crate::input::filter::{BOOL_VALUES, Filter, FilterKeys, FilterSet};
+use crate::output::listing::{Column, ListFlags, Listing};
 
 const REPOSITORY: Column = ("REPOSITORY", "Repository");
 const TAG: Column = ("TAG", "Tag");

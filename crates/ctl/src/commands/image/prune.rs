@@ -8,8 +8,9 @@ use swarm_client::engine::Engine;
 
 use super::{NodeFlag, rm};
 use crate::client::Client;
-use crate::filter::{Filter, FilterSet};
-use crate::{filter, input, output};
+use crate::input::filter;
+use crate::input::filter::{Filter, FilterSet};
+use crate::{input, output};
 
 const DANGLING_WARNING: &str = "This will remove all dangling images on the node";
 const UNUSED_WARNING: &str =

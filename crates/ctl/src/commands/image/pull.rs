@@ -8,7 +8,7 @@ use swarm_reference::ImageRef;
 use super::NodeFlag;
 use super::transfer::pull_with_auth;
 use crate::client::Client;
-use crate::json_progress::ProgressOutput;
+use crate::output::json_progress::ProgressOutput;
 use crate::{output, registry_auth};
 
 /// Options for `image pull`.

@@ -7,8 +7,8 @@ use swarm_reference::ImageRef;
 use super::NodeFlag;
 use super::transfer::push;
 use crate::client::Client;
-use crate::json_progress::ProgressOutput;
 use crate::output;
+use crate::output::json_progress::ProgressOutput;
 
 /// Options for `image push`.
 #[derive(Args, Debug)]

@@ -8,8 +8,8 @@ use hyper::Method;
 use swarm_client::engine::api_path;
 
 use super::NodeFlag;
-use crate::archive;
 use crate::client::Client;
+use crate::input::archive;
 
 /// Options for `image save`.
 #[derive(Args, Debug)]

@@ -16,7 +16,7 @@ use swarm_reference::ImageRef;
 use tokio::time::timeout;
 
 use crate::client::{Client, call};
-use crate::json_progress::{ProgressOutput, display_progress};
+use crate::output::json_progress::{ProgressOutput, display_progress};
 use crate::registry_auth;
 
 /// Maximum number of nodes queried concurrently for an image.

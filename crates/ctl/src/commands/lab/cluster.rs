@@ -11,10 +11,10 @@ use swarm_api::{
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Code;
 
+use crate::client::target::DaemonTarget;
 use crate::client::{Client, call, into_local_response};
 use crate::commands::cluster::{Role, get_cluster, join_token};
 use crate::output;
-use crate::target::DaemonTarget;
 
 /// Timeout for a join, which takes one or two round trips plus a snapshot transfer for a manager.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);

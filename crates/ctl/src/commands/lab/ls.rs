@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 use swarm_lab::{HostState, HostStatus, Labs, Role};
 use tokio::task::spawn_blocking;
 
-use crate::listing::{Column, ListFlags, Listing};
 use crate::output;
+use crate::output::listing::{Column, ListFlags, Listing};
 
 const COLUMNS: &[Column] = &[
     ("LAB", "Lab"),

@@ -8,8 +8,8 @@ use swarm_reference::ImageRef;
 
 use crate::client::{Client, into_local_response};
 use crate::commands::image;
-use crate::json_progress::ProgressOutput;
 use crate::output;
+use crate::output::json_progress::ProgressOutput;
 
 /// Options for `manifest create`.
 #[derive(Args, Debug)]

@@ -6,8 +6,8 @@ use serde_json::Value;
 use swarm_api::GetManifestRequest;
 
 use crate::client::{Client, into_local_response};
-use crate::inspect::{FormatFlags, InspectFormat};
-use crate::output_format::OutputFormat;
+use crate::output::format::OutputFormat;
+use crate::view::inspect::{FormatFlags, InspectFormat};
 use crate::{output, registry_auth};
 
 /// Options for `manifest inspect`.

@@ -7,7 +7,7 @@ use swarm_reference::ImageRef;
 
 use crate::client::Client;
 use crate::commands::image;
-use crate::json_progress::ProgressOutput;
+use crate::output::json_progress::ProgressOutput;
 
 /// Options for `manifest push`.
 #[derive(Args, Debug)]

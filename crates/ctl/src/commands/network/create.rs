@@ -8,7 +8,8 @@ use swarm_docker_types::network::{Ipam, IpamConfig, NetworkCreate};
 use super::NodeFlag;
 use crate::client::Client;
 use crate::error::reject_unsupported;
-use crate::{labels, output};
+use crate::input::labels;
+use crate::output;
 
 const OVERLAY: &str = "overlay";
 const MACVLAN: &str = "macvlan";

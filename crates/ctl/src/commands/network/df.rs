@@ -6,8 +6,9 @@ use serde_json::{Value, json};
 use swarm_api::{GetAddressUsageRequest, GetAddressUsageResponse, NetworkUsage, PoolUsage};
 
 use crate::client::{Client, call};
-use crate::listing::{Column, Listing, TableFlags};
-use crate::{output, table};
+use crate::output;
+use crate::output::listing::{Column, Listing, TableFlags};
+use crate::output::table;
 
 const COLUMNS: &[Column] = &[
     ("NETWORK", "Name"),

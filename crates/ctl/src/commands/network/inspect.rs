@@ -5,7 +5,7 @@ use clap::Args;
 
 use super::NodeFlag;
 use crate::client::Client;
-use crate::inspect::{self, FormatFlags};
+use crate::view::inspect::{self, FormatFlags};
 
 /// Options for `network inspect`.
 #[derive(Args, Debug)]

@@ -7,10 +7,10 @@ use swarm_docker_types::network::NetworkInspect;
 
 use super::NodeFlag;
 use crate::client::Client;
-use crate::filter::{BOOL_VALUES, Filter, FilterKeys, FilterSet};
-use crate::labels;
-use crate::listing::{Column, ListFlags, Listing};
+use crate::input::filter::{BOOL_VALUES, Filter, FilterKeys, FilterSet};
+use crate::input::labels;
 use crate::natural_sort::natural_cmp;
+use crate::output::listing::{Column, ListFlags, Listing};
 
 const COLUMNS: &[Column] =
     &[("NETWORK ID", "ID"), ("NAME", "Name"), ("DRIVER", "Driver"), ("SCOPE", "Scope")];

@@ -5,9 +5,10 @@ use clap::Args;
 
 use super::NodeFlag;
 use crate::client::Client;
-use crate::filter::{Filter, FilterSet};
+use crate::input::filter;
+use crate::input::filter::{Filter, FilterSet};
 use crate::natural_sort::natural_cmp;
-use crate::{filter, input, output};
+use crate::{input, output};
 
 const WARNING: &str = "This will remove all networks that no service or container uses";
 

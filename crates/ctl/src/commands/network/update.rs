@@ -6,7 +6,8 @@ use ipnet::{IpNet, Ipv4Net};
 use swarm_api::{IpamConfig, Network, NetworkSpec};
 
 use crate::client::Client;
-use crate::{labels, output};
+use crate::input::labels;
+use crate::output;
 
 /// Options for `network update`.
 #[derive(Args, Debug, Default)]

@@ -15,8 +15,8 @@ use swarm_api::{
 
 use crate::client::{Client, call, into_local_response};
 use crate::error::join_errors;
-use crate::listing::{Column, Listing, TableFlags};
 use crate::output::diagnostic;
+use crate::output::listing::{Column, Listing, TableFlags};
 
 const COLUMNS: &[Column] = &[
     ("NETWORK", "Network"),

@@ -3,11 +3,11 @@
 use anyhow::Result;
 use clap::Args;
 use swarm_api::Node;
+use swarm_docker_types::display::capitalize;
 
 use super::find;
 use crate::client::Client;
-use crate::inspect::PrettyFlags;
-use crate::task_list::capitalize;
+use crate::view::inspect::PrettyFlags;
 use swarm_docker_types::node::{availability, reachability, role, state};
 
 /// Options for `node inspect`.

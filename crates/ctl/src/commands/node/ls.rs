@@ -6,15 +6,14 @@ use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
 use swarm_api::{ListNodesRequest, Node};
+use swarm_docker_types::display::{capitalize, manager_status};
 
 use crate::client::{Client, call};
 use crate::commands::cluster::get_cluster;
-use crate::filter::{Filter, FilterKeys, FilterSet};
-use crate::labels;
-use crate::listing::{Column, ListFlags, Listing};
+use crate::input::filter::{Filter, FilterKeys, FilterSet};
+use crate::input::labels;
 use crate::natural_sort::natural_cmp;
-use crate::task_list::capitalize;
-use swarm_docker_types::display::manager_status;
+use crate::output::listing::{Column, ListFlags, Listing};
 use swarm_docker_types::node::{availability, role, state};
 
 const COLUMNS: &[Column] = &[
@@ -160,7 +159,7 @@ mod tests {
         let node = Node { description: Some(description), ..Node::default() };
         assert_eq!(row(&node, "", "new")["TLSStatus"], "Ready");
         assert_eq!(row(&node, "", "newer")["TLSStatus"], "Needs Rotation");
-        let filter = |text: &str| crate::filter::tests::filter_set(&[text]);
+        let filter = |text: &str| crate::input::filter::tests::filter_set(&[text]);
         assert!(matches_filters(&node, &filter("membership=accepted")));
         assert!(!matches_filters(&node, &filter("membership=pending")));
     }

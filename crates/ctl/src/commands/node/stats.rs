@@ -9,9 +9,9 @@ use swarm_api::ListNodesRequest;
 
 use super::find;
 use crate::client::{Client, call};
-use crate::listing::{Column, Listing};
 use crate::natural_sort::natural_cmp;
-use crate::usage::UsageFlags;
+use crate::output::listing::{Column, Listing};
+use crate::view::usage::UsageFlags;
 
 const COLUMNS: &[Column] = &[
     ("HOSTNAME", "Hostname"),

@@ -9,7 +9,8 @@ use swarm_api::{NodeAvailability, NodeRole, NodeSpec};
 use super::{drain, update_spec};
 use crate::client::Client;
 use crate::commands::cluster::{Availability, Role};
-use crate::{labels, output};
+use crate::input::labels;
+use crate::output;
 
 /// Options for `node update`.
 #[derive(Args, Debug, Default)]

@@ -9,8 +9,8 @@ use tokio::task::spawn_blocking;
 
 use crate::client::Client;
 use crate::commands::{image, service};
-use crate::json_progress::ProgressOutput;
 use crate::output;
+use crate::output::json_progress::ProgressOutput;
 
 /// Image name; must match the name in `registry.sh`.
 const IMAGE: &str = "swarm/registry:debian";

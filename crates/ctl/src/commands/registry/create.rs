@@ -13,6 +13,7 @@ use swarm_api::{
     SetRegistryRequest, id, name,
 };
 use swarm_ca::registry_certificate;
+use swarm_client::rollout::WaitTarget;
 use tokio::time::{Instant, sleep};
 
 use super::build_image::ensure_image;
@@ -21,8 +22,8 @@ use crate::client::{Client, call, into_local_response};
 use crate::commands::service;
 use crate::commands::service::image;
 use crate::output;
-use crate::progress::{self, TimeoutFlag, WaitTarget};
 use crate::registry_auth::cluster::{OWNER_LABEL, REGISTRY_SERVICE};
+use crate::view::progress::{self, TimeoutFlag};
 
 /// Directory in which the registry container stores images.
 const STORAGE_PATH: &str = "/var/lib/registry";

@@ -5,8 +5,8 @@ use clap::Args;
 use serde_json::json;
 
 use crate::client::Client;
-use crate::inspect::{self, FormatFlags};
 use crate::registry_auth::cluster::{REGISTRY_SERVICE, cluster_registry};
+use crate::view::inspect::{self, FormatFlags};
 
 /// Options for `registry inspect`.
 #[derive(Args, Debug)]

@@ -7,7 +7,7 @@ use swarm_api::{GetRegistryRequest, GetServiceRequest};
 
 use crate::client::{Client, call};
 use crate::error::is_not_found;
-use crate::listing::{Column, ListFlags, Listing};
+use crate::output::listing::{Column, ListFlags, Listing};
 use crate::registry_auth::cluster::REGISTRY_SERVICE;
 
 const COLUMNS: &[Column] =

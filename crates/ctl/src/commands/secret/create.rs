@@ -6,7 +6,8 @@ use swarm_api::{Annotations, CreateSecretRequest, SecretSpec};
 
 use crate::client::{Client, call};
 use crate::error::reject_unsupported;
-use crate::{input, labels, output};
+use crate::input::labels;
+use crate::{input, output};
 
 /// Exclusive upper limit on the data size, in bytes.
 pub const MAX_DATA_SIZE: usize = 500 * 1024;

@@ -7,13 +7,13 @@ use clap::Args;
 use serde_json::{Value, json};
 use swarm_api::object::Stored;
 use swarm_api::{ListSecretsRequest, Secret};
+use swarm_docker_types::display::format_ago;
 
-use crate::age::format_ago;
 use crate::client::{Client, call};
-use crate::filter::{Filter, FilterKeys, FilterSet};
-use crate::labels;
-use crate::listing::{Column, ListFlags, Listing};
+use crate::input::filter::{Filter, FilterKeys, FilterSet};
+use crate::input::labels;
 use crate::natural_sort::natural_cmp;
+use crate::output::listing::{Column, ListFlags, Listing};
 
 const COLUMNS: &[Column] = &[
     ("ID", "ID"),

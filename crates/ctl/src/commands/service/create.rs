@@ -7,13 +7,15 @@ use swarm_api::{
     Annotations, ContainerSpec, CreateServiceRequest, DnsConfig, GlobalJobMode, GlobalMode, Mount,
     Placement, ReplicatedJobMode, ReplicatedMode, ServiceSpec, TaskSpec, service_spec,
 };
+use swarm_client::rollout::WaitTarget;
 
 use super::flags::{SharedFlags, lists};
 use super::{image, is_cron_job, print_warnings};
 use crate::client::{Client, call};
-use crate::dry_run::{self, Change};
-use crate::progress::{self, WaitTarget};
-use crate::{labels, output, registry_auth};
+use crate::input::labels;
+use crate::view::dry_run::{self, Change};
+use crate::view::progress;
+use crate::{output, registry_auth};
 
 #[derive(ValueEnum, Clone, Copy, Debug, Default, PartialEq)]
 enum Mode {

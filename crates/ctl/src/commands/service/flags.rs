@@ -19,8 +19,8 @@ use swarm_api::{
     service_spec,
 };
 
-use crate::labels;
-use crate::progress::{TimeoutFlag, WaitOptions};
+use crate::input::labels;
+use crate::view::progress::{TimeoutFlag, WaitOptions};
 
 /// Value of `--endpoint-mode`.
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq)]

@@ -6,12 +6,11 @@ use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
 use swarm_api::Service;
+use swarm_docker_types::display::{format_ago, without_digest};
 
 use super::find;
-use crate::age::format_ago;
 use crate::client::Client;
-use crate::listing::{Column, ListFlags, Listing};
-use crate::task_list::without_digest;
+use crate::output::listing::{Column, ListFlags, Listing};
 use swarm_docker_types::history::{Version, versions};
 
 const COLUMNS: &[Column] =

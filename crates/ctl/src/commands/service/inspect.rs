@@ -18,7 +18,7 @@ use swarm_docker_types::time::rfc3339;
 use super::find;
 use crate::client::{Client, call};
 use crate::error::is_not_found;
-use crate::inspect::PrettyFlags;
+use crate::view::inspect::PrettyFlags;
 
 /// Options for `service inspect`.
 #[derive(Args, Debug)]

@@ -14,9 +14,9 @@ use clap::Args;
 use swarm_api::{GetTaskRequest, LogOptions, LogSelector, Service, TaskSpec};
 
 use super::find;
-use crate::age::parse_since;
 use crate::client::{Client, call};
 use crate::error::is_not_found;
+use crate::input::time::parse_since;
 
 pub use reader::{LogSource, print_logs};
 

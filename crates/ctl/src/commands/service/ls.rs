@@ -5,14 +5,13 @@ use clap::Args;
 use serde_json::{Value, json};
 use swarm_api::object::Stored;
 use swarm_api::{ListServicesRequest, Service, ServiceCounts, ServiceSpec};
-use swarm_docker_types::display::{mode, ports};
+use swarm_docker_types::display::{mode, ports, without_digest};
 
 use crate::client::{Client, call};
-use crate::filter::{Filter, FilterKeys, FilterSet};
-use crate::labels;
-use crate::listing::{Column, ListFlags, Listing};
+use crate::input::filter::{Filter, FilterKeys, FilterSet};
+use crate::input::labels;
 use crate::natural_sort::natural_cmp;
-use crate::task_list::without_digest;
+use crate::output::listing::{Column, ListFlags, Listing};
 
 const COLUMNS: &[Column] = &[
     ("ID", "ID"),

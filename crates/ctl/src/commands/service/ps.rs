@@ -7,7 +7,7 @@ use swarm_api::ListTasksRequest;
 use super::find;
 use crate::client::Client;
 use crate::error::{is_not_found, join_errors};
-use crate::task_list::{self, TaskFlags};
+use crate::view::task_list::{self, TaskFlags};
 
 /// Options for `service ps`.
 #[derive(Args, Debug)]

@@ -3,12 +3,13 @@
 use anyhow::Result;
 use clap::Args;
 use swarm_client::operation::{ServiceUpdate, rollback_request};
+use swarm_client::rollout::WaitTarget;
 
 use super::{find, is_cron_job, print_warnings};
 use crate::client::Client;
-use crate::dry_run::{self, Change};
 use crate::output;
-use crate::progress::{self, TimeoutFlag, WaitOptions, WaitTarget};
+use crate::view::dry_run::{self, Change};
+use crate::view::progress::{self, TimeoutFlag, WaitOptions};
 
 /// Options for `service rollback`.
 #[derive(Args, Debug)]

@@ -3,13 +3,14 @@
 use anyhow::Result;
 use clap::Args;
 use swarm_client::operation::{ServiceUpdate, scale, update_request};
+use swarm_client::rollout::WaitTarget;
 
 use super::{find, is_cron_job, print_warnings};
 use crate::client::Client;
-use crate::dry_run::{self, Change};
 use crate::error::join_errors;
 use crate::output;
-use crate::progress::{self, TimeoutFlag, WaitTarget};
+use crate::view::dry_run::{self, Change};
+use crate::view::progress::{self, TimeoutFlag};
 
 /// Options for `service scale`.
 #[derive(Args, Debug)]

@@ -10,9 +10,9 @@ use swarm_api::ListServicesRequest;
 use super::find;
 use super::ls::format_replicas;
 use crate::client::{Client, call};
-use crate::listing::{Column, Listing};
 use crate::natural_sort::natural_cmp;
-use crate::usage::UsageFlags;
+use crate::output::listing::{Column, Listing};
+use crate::view::usage::UsageFlags;
 
 const COLUMNS: &[Column] = &[
     ("NAME", "Name"),

@@ -8,14 +8,15 @@ use swarm_api::{
     TaskSpec,
 };
 use swarm_client::operation::{ServiceUpdate, rollback_request, update_request};
+use swarm_client::rollout::WaitTarget;
 
 use super::create::check_unique_targets;
 use super::flags::{SharedFlags, container_mut, lists, task_mut};
 use super::image::{self, image_mut};
 use super::{find, is_cron_job, print_warnings, rollback};
 use crate::client::{Client, call};
-use crate::dry_run::{self, Change};
-use crate::progress::{self, WaitTarget};
+use crate::view::dry_run::{self, Change};
+use crate::view::progress;
 use crate::{output, registry_auth};
 
 /// Options for `service update`. All `--X-add` and `--X-rm` options are repeatable.
@@ -415,8 +416,10 @@ mod tests {
         let socket = TempFile(std::env::temp_dir().join(swarm_api::id::random_id()));
         // This listener never responds.
         let _listener = tokio::net::UnixListener::bind(&socket.0).unwrap();
-        let target =
-            crate::target::DaemonTarget::from_host(&format!("unix://{}", socket.0.display()));
+        let target = crate::client::target::DaemonTarget::from_host(&format!(
+            "unix://{}",
+            socket.0.display()
+        ));
         let client = Client::connect(&target).await.unwrap();
         for name in ["host", "bridge", "none"] {
             let lookup =

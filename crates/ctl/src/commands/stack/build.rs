@@ -9,8 +9,8 @@ use swarm_compose::{IMAGE_LABEL, Stack, StackBuild};
 use crate::client::Client;
 use crate::commands::image::{BuildFlags, push};
 use crate::commands::service::image::{image_mut, resolve_local};
-use crate::json_progress::ProgressOutput;
 use crate::output;
+use crate::output::json_progress::ProgressOutput;
 use crate::registry_auth::RegistryRef;
 
 /// Builds each service that has a `build` section and pins the result in `declarations`, which must be in the order of

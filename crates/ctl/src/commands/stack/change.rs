@@ -3,13 +3,15 @@
 use anyhow::Result;
 use clap::Args;
 use swarm_api::{AppliedService, ChangeAction, Kind, ObjectChange, StackResult};
+use swarm_client::rollout::WaitTarget;
 use swarm_client::stack::StackChange;
 
 use super::diff::format_changes;
 use crate::client::Client;
 use crate::commands::service::print_warnings;
-use crate::progress::{self, TimeoutFlag, WaitTarget};
-use crate::{dry_run, output};
+use crate::output;
+use crate::view::dry_run;
+use crate::view::progress::{self, TimeoutFlag};
 
 /// Options shared by `stack deploy` and `stack rollback`.
 #[derive(Args, Debug)]

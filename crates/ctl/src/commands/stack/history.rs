@@ -6,11 +6,11 @@ use anyhow::Result;
 use clap::Args;
 use serde_json::json;
 use swarm_api::{GetStackRequest, StackRevision};
+use swarm_docker_types::display::format_ago;
 
-use crate::age::format_ago;
 use crate::client::{Client, call};
-use crate::listing::{Column, ListFlags, Listing};
 use crate::output;
+use crate::output::listing::{Column, ListFlags, Listing};
 
 const COLUMNS: &[Column] = &[
     ("REVISION", "Revision"),

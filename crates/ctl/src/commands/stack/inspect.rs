@@ -8,7 +8,7 @@ use swarm_docker_types::time::rfc3339;
 
 use super::revision_parser;
 use crate::client::{Client, call};
-use crate::inspect::{self, FormatFlags};
+use crate::view::inspect::{self, FormatFlags};
 
 /// Options for `stack inspect`.
 #[derive(Args, Debug)]

@@ -6,8 +6,8 @@ use serde_json::json;
 use swarm_api::{ListStacksRequest, StackSummary};
 
 use crate::client::{Client, call};
-use crate::listing::{Column, ListFlags, Listing};
 use crate::natural_sort::natural_cmp;
+use crate::output::listing::{Column, ListFlags, Listing};
 
 const COLUMNS: &[Column] = &[("NAME", "Name"), ("SERVICES", "Services")];
 

@@ -6,7 +6,7 @@ use swarm_api::ListTasksRequest;
 
 use super::{list_stack_services, validate_name};
 use crate::client::Client;
-use crate::task_list::{self, TaskFlags};
+use crate::view::task_list::{self, TaskFlags};
 
 /// Options for `stack ps`.
 #[derive(Args, Debug)]

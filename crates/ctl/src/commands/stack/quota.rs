@@ -11,8 +11,8 @@ use swarm_api::{
 
 use super::validate_name;
 use crate::client::{Client, call};
-use crate::listing::{Column, ListFlags, Listing};
 use crate::output;
+use crate::output::listing::{Column, ListFlags, Listing};
 
 const COLUMNS: &[Column] = &[
     ("STACK", "Stack"),

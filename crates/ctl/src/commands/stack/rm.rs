@@ -14,7 +14,7 @@ use super::{list_stack_services, validate_name};
 use crate::client::{Client, call};
 use crate::error::{is_not_found, join_errors};
 use crate::output;
-use crate::task_list::hostnames;
+use crate::view::task_list::hostnames;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Delay before progress is printed if stdout is not a terminal.

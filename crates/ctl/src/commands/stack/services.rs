@@ -6,9 +6,9 @@ use clap::Args;
 use super::{list_stack_services, stack_name, validate_name};
 use crate::client::Client;
 use crate::commands::service;
-use crate::filter::Filter;
-use crate::listing::ListFlags;
+use crate::input::filter::Filter;
 use crate::output;
+use crate::output::listing::ListFlags;
 
 /// Options for `stack services`.
 #[derive(Args, Debug)]

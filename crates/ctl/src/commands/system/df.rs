@@ -11,7 +11,7 @@ use swarm_docker_types::system::DiskUsage;
 
 use super::NodeFlag;
 use crate::client::Client;
-use crate::listing::{Column, Listing, TableFlags};
+use crate::output::listing::{Column, Listing, TableFlags};
 
 const COLUMNS: &[Column] = &[
     ("TYPE", "Type"),

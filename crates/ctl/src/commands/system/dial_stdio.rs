@@ -5,7 +5,7 @@ use clap::Args;
 use tokio::io::{AsyncWriteExt, copy, stdin, stdout};
 use tokio::net::UnixStream;
 
-use crate::target::DaemonTarget;
+use crate::client::target::DaemonTarget;
 
 /// Options for `system dial-stdio` (none).
 #[derive(Args, Debug)]

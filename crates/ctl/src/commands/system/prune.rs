@@ -7,8 +7,9 @@ use swarm_api::size::format_decimal;
 use super::NodeFlag;
 use crate::client::Client;
 use crate::commands::image;
-use crate::filter::{Filter, FilterSet};
-use crate::{filter, input, output};
+use crate::input::filter;
+use crate::input::filter::{Filter, FilterSet};
+use crate::{input, output};
 
 /// Options for `system prune`.
 #[derive(Args, Debug)]

@@ -16,9 +16,9 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
 
 use crate::client::Client;
+use crate::client::target::DaemonTarget;
 use crate::commands::stack::change::submit;
 use crate::commands::stack::images::{ResolveImage, pin_images};
-use crate::target::DaemonTarget;
 
 /// Memory limit of the subprocess.
 const MAX_MEMORY_BYTES: u64 = 1 << 30;

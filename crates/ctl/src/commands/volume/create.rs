@@ -6,7 +6,8 @@ use swarm_docker_types::volume::VolumeCreate;
 
 use super::NodeFlag;
 use crate::client::Client;
-use crate::{labels, output};
+use crate::input::labels;
+use crate::output;
 
 /// Options for `volume create`.
 #[derive(Args, Debug)]

@@ -6,7 +6,7 @@ use swarm_client::engine::api_path;
 
 use super::NodeFlag;
 use crate::client::Client;
-use crate::inspect::{FormatFlags, print};
+use crate::view::inspect::{FormatFlags, print};
 
 /// Options for `volume inspect`.
 #[derive(Args, Debug)]

@@ -7,10 +7,10 @@ use swarm_docker_types::volume::Volume;
 
 use super::NodeFlag;
 use crate::client::Client;
-use crate::filter::{BOOL_VALUES, Filter, FilterKeys, FilterSet};
-use crate::labels;
-use crate::listing::{Column, ListFlags, Listing};
+use crate::input::filter::{BOOL_VALUES, Filter, FilterKeys, FilterSet};
+use crate::input::labels;
 use crate::natural_sort::natural_cmp;
+use crate::output::listing::{Column, ListFlags, Listing};
 
 const COLUMNS: &[Column] = &[("DRIVER", "Driver"), ("VOLUME NAME", "Name")];
 const FILTERS: FilterKeys =

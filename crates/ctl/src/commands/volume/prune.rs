@@ -6,7 +6,7 @@ use swarm_api::size::format_decimal;
 
 use super::NodeFlag;
 use crate::client::Client;
-use crate::filter::{Filter, FilterKeys, FilterSet};
+use crate::input::filter::{Filter, FilterKeys, FilterSet};
 use crate::{input, output};
 
 const FILTERS: FilterKeys = FilterKeys(&[("label", &[]), ("label!", &[])]);

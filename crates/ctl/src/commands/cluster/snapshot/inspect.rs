@@ -8,8 +8,8 @@ use clap::Args;
 use serde_json::Value;
 
 use crate::commands::cluster::recover::{daemon_output, exec_daemon};
-use crate::inspect::FormatFlags;
 use crate::output;
+use crate::view::inspect::FormatFlags;
 
 /// Options for `cluster snapshot inspect`.
 #[derive(Args, Debug)]

@@ -6,10 +6,10 @@ use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
 use swarm_api::{ListSnapshotsRequest, SnapshotFile};
+use swarm_docker_types::display::format_ago;
 
-use crate::age::format_ago;
 use crate::client::{Client, into_local_response};
-use crate::listing::{Column, ListFlags, Listing};
+use crate::output::listing::{Column, ListFlags, Listing};
 use swarm_docker_types::time::rfc3339;
 
 const COLUMNS: &[Column] =

@@ -11,7 +11,7 @@ use swarm_docker_types::time::nanos_or_zero;
 use super::super::streams::console_size;
 use super::parse_pairs;
 use crate::commands::service::{parse_env, read_env_file};
-use crate::labels;
+use crate::input::labels;
 
 #[derive(Args, Debug)]
 pub struct ProcessFlags {

@@ -10,8 +10,8 @@ use swarm_docker_types::image::ImageInspect;
 use super::BuildFlags;
 use crate::client::{Client, call, into_local_response};
 use crate::commands::image::{copy_image, tag};
-use crate::json_progress::ProgressOutput;
 use crate::output;
+use crate::output::json_progress::ProgressOutput;
 
 /// Builds an image for each platform and returns the digest of the index.
 pub async fn build(

@@ -79,7 +79,7 @@ pub fn update_map(
     removed: &[String],
 ) -> Result<()> {
     map.retain(|key, _| !removed.contains(key));
-    map.extend(crate::labels::parse(added)?);
+    map.extend(crate::input::labels::parse(added)?);
     Ok(())
 }
 

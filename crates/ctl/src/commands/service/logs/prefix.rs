@@ -10,7 +10,7 @@ use swarm_api::{
 use super::ReadFlags;
 use crate::client::{Client, call};
 use crate::error::is_not_found;
-use crate::task_list::hostnames;
+use crate::view::task_list::hostnames;
 
 /// Cache of task and node names for log prefixes.
 #[derive(Default)]

@@ -7,17 +7,17 @@ use serde_json::{Map, Value, json};
 use swarm_api::id::short;
 use swarm_api::size::format_decimal;
 use swarm_docker_types::container::ContainerSummary;
+use swarm_docker_types::display::format_ago;
 use swarm_docker_types::image::ImageSummary;
 use swarm_docker_types::system::{BuildCacheRecord, DiskUsage};
 use swarm_docker_types::time::parse;
 use swarm_docker_types::volume::Volume;
 
 use super::{known_or_zero, unique_size};
-use crate::age::format_ago;
 use crate::commands::container::ls::container_row;
 use crate::commands::image::ls::image_rows;
-use crate::listing::{Column, ListFlags, Listing, TableFlags};
 use crate::output;
+use crate::output::listing::{Column, ListFlags, Listing, TableFlags};
 
 const IMAGE_COLUMNS: &[Column] = &[
     ("REPOSITORY", "Repository"),

@@ -9,9 +9,9 @@ use swarm_api::size::{format_binary, format_decimal};
 use swarm_api::time::{to_nanos, to_proto, unix_nanos};
 use swarm_api::{GetUsageRequest, GetUsageResponse, UsageSample, UsageSeries};
 
-use crate::age::parse_since;
 use crate::client::Client;
-use crate::listing::ListFlags;
+use crate::input::time::parse_since;
+use crate::output::listing::ListFlags;
 
 /// Width of a sparkline in characters.
 const SPARKLINE_WIDTH: usize = 24;

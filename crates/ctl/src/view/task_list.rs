@@ -8,17 +8,16 @@ use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
 use swarm_api::{ListNodesRequest, ListTasksRequest, Node, Task};
+use swarm_docker_types::display::{
+    capitalize, format_ago, host_ports, waiting_reason, without_digest,
+};
 
-use crate::age::format_ago;
 use crate::client::{Client, call};
-use crate::filter::{Filter, FilterKeys, FilterSet};
-use crate::listing::{Column, ListFlags, Listing};
+use crate::input::filter::{Filter, FilterKeys, FilterSet};
 use crate::natural_sort::natural_cmp;
-use swarm_docker_types::display::host_ports;
+use crate::output::listing::{Column, ListFlags, Listing};
 use swarm_docker_types::spec::userns_mode;
 use swarm_docker_types::task::{parse_state, state};
-
-pub use swarm_docker_types::display::{capitalize, waiting_reason, without_digest};
 
 /// Maximum width of the `ERROR` column in characters.
 const ERROR_WIDTH: usize = 30;

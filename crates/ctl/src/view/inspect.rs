@@ -7,8 +7,8 @@ use serde_json::Value;
 
 use crate::error::join_errors;
 use crate::output;
-use crate::output_format::OutputFormat;
-use crate::template::{DataKind, Template};
+use crate::output::format::OutputFormat;
+use crate::output::template::{DataKind, Template};
 
 /// Output format options for `inspect` commands.
 #[derive(Args, Clone, Debug, Default)]

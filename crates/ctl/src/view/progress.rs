@@ -6,14 +6,12 @@ use std::time::Duration;
 
 use anyhow::{Error, Result, anyhow};
 use clap::Args;
-use swarm_client::rollout::{Deadline, Rollout, Status, WaitError, Waiter};
+use swarm_client::rollout::{Deadline, Rollout, Status, WaitError, WaitTarget, Waiter};
 
 use self::screen::{Screen, ServiceView};
 use crate::client::Client;
 use crate::error::{interrupted, join_errors};
 use crate::output;
-
-pub use swarm_client::rollout::WaitTarget;
 
 /// The `--timeout` option shared by all commands that wait for convergence.
 #[derive(Args, Clone, Copy, Debug, Default, PartialEq)]

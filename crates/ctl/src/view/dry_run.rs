@@ -6,7 +6,8 @@ use swarm_api::{SimulateChangeRequest, SimulateChangeResponse, SimulatedChanges,
 
 use crate::client::{Client, call};
 use crate::natural_sort::natural_cmp;
-use crate::{output, table};
+use crate::output;
+use crate::output::table;
 
 /// Combines service changes into one batch, preserving their order.
 pub fn batch(changes: impl IntoIterator<Item = Change>) -> Change {

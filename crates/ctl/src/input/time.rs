@@ -1,10 +1,9 @@
-//! Formatting and parsing of relative (`5 minutes ago`) and RFC 3339 times.
+//! Parsing of relative (`10m`), Unix and RFC 3339 times.
 
 use std::time::SystemTime;
 
 use anyhow::{Context, Result};
 use prost_types::Timestamp;
-pub use swarm_docker_types::display::format_ago;
 
 /// Parses an RFC 3339 timestamp, a Unix timestamp in seconds, or a duration before `now`.
 pub fn parse_since(text: &str, now: SystemTime) -> Result<Timestamp> {

@@ -6,9 +6,9 @@ use serde_json::{Map, Value};
 use swarm_api::sanitize::escape_single_line;
 
 use crate::output;
-use crate::output_format::OutputFormat;
-use crate::table::align;
-use crate::template::{DataKind, Template};
+use crate::output::format::OutputFormat;
+use crate::output::table::align;
+use crate::output::template::{DataKind, Template};
 
 /// Output options for lists of objects with IDs.
 #[derive(Args, Clone, Debug, Default)]

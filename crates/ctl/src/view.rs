@@ -1,0 +1,7 @@
+//! Output that several commands share and that depends on cluster objects, such as task tables and rollout progress.
+
+pub mod dry_run;
+pub mod inspect;
+pub mod progress;
+pub mod task_list;
+pub mod usage;
