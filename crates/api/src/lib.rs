@@ -19,6 +19,7 @@ pub mod docker_socket;
 pub mod driver;
 pub mod duration;
 pub mod feature_gate;
+pub mod filter;
 pub mod grant;
 pub mod host_access;
 pub mod hosts;

@@ -4,6 +4,7 @@ mod hints;
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Json, Response};
+use swarm_api::filter::FilterError;
 use swarm_api::{InfoResponse, LocalState, NodeRole, sanitize};
 use swarm_client::CallError;
 use swarm_docker_types::response::ErrorResponse;
@@ -80,6 +81,12 @@ impl From<Status> for Error {
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
         Self::new(code, hints::with_docker_commands(status.message()))
+    }
+}
+
+impl From<FilterError> for Error {
+    fn from(error: FilterError) -> Self {
+        Self::invalid(error.to_string())
     }
 }
 

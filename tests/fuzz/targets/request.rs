@@ -6,6 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE;
 use libfuzzer_sys::fuzz_target;
 use serde_json::json;
+use swarm_api::filter::FilterSet;
 use swarm_docker_types::spec::ServiceSpec;
 use swarm_docker_types::wire::Mirror;
 
@@ -23,7 +24,6 @@ mod api {
 // The included modules refer to each other by these paths.
 use api::{container_spec, error, fields, query, registry_auth};
 use fields::Fields;
-use query::Filters;
 
 fuzz_target!(|body: &[u8]| {
     let parse_body = || Fields::parse(body);
@@ -36,7 +36,7 @@ fuzz_target!(|body: &[u8]| {
     }
     let _ = parse_body().and_then(|body| container_spec::parse("name", body));
     let text = std::str::from_utf8(body).unwrap_or_default();
-    if let Ok(filters) = Filters::parse(text) {
+    if let Ok(filters) = FilterSet::from_json(text, &["id", "label", "label!", "name", "until"]) {
         let _ = (
             filters.until(),
             filters.to_object_filters(),

@@ -5,12 +5,13 @@ use std::time::SystemTime;
 use anyhow::Result;
 use clap::Args;
 use futures::TryStreamExt;
+use swarm_api::filter::{Filter, FilterSet};
 use swarm_client::engine::Engine;
 use swarm_docker_types::event::EventMessage;
 use swarm_docker_types::time::rfc3339;
 
 use crate::client::Client;
-use crate::input::filter::{Filter, FilterKeys, FilterSet};
+use crate::input::filter::FilterKeys;
 use crate::input::time::to_docker_timestamp;
 use crate::output;
 use crate::output::template::{DataKind, Template};

@@ -7,13 +7,14 @@ use std::time::SystemTime;
 use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
+use swarm_api::filter::{Filter, FilterSet};
 use swarm_api::{ListNodesRequest, ListTasksRequest, Node, Task};
 use swarm_docker_types::display::{
     capitalize, format_ago, host_ports, waiting_reason, without_digest,
 };
 
 use crate::client::{Client, call};
-use crate::input::filter::{Filter, FilterKeys, FilterSet};
+use crate::input::filter::FilterKeys;
 use crate::natural_sort::natural_cmp;
 use crate::output::listing::{Column, ListFlags, Listing};
 use swarm_docker_types::spec::userns_mode;
@@ -123,15 +124,15 @@ impl TaskTable<'_> {
     fn matches_filters(&self, task: &Task, filters: &FilterSet) -> bool {
         let labels = task.service_annotations.as_ref().map(|a| &a.labels);
         let host = self.hostnames.get(&task.node_id).map_or("", String::as_str);
-        filters.allows("id", |id| task.id.starts_with(id))
-            && filters.allows("name", |n| self.name(task).starts_with(n))
-            && filters.allows("desired-state", |s| parse_state(s) == Some(task.desired_state()))
-            && filters.allows("node", |n| {
+        filters.match_any("id", |id| task.id.starts_with(id))
+            && filters.match_any("name", |n| self.name(task).starts_with(n))
+            && filters.match_any("desired-state", |s| parse_state(s) == Some(task.desired_state()))
+            && filters.match_any("node", |n| {
                 n == host
                     || task.node_id.starts_with(n)
                     || n == "self" && task.node_id == self.local_node_id
             })
-            && filters.labels_match("label", labels)
+            && filters.match_labels("label", labels)
     }
 
     /// Builds the rows, sorted by name and then newest first. Older tasks of a slot are indented as history.

@@ -24,6 +24,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{Json, Response};
 use futures::{StreamExt, future};
+use swarm_api::filter::{BOOL_VALUES, FilterSet, Patterns, is_true};
 use swarm_api::time::{to_nanos, unix_nanos};
 use swarm_docker_types::container::{ContainerInspect, ContainerSummary, MountPoint};
 use swarm_docker_types::time::{parse, rfc3339};
@@ -33,7 +34,7 @@ use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::list;
 use crate::logs::{LogFormat, LogQuery};
-use crate::query::{BOOL_VALUES, Filters, Patterns, Query, is_true};
+use crate::query::Query;
 use crate::redact;
 use crate::route::Path;
 use crate::routes::events::strip_tag;
@@ -153,7 +154,7 @@ struct TimeFilter {
 }
 
 impl TimeFilter {
-    fn from_filters(api: &Api, filters: &Filters) -> Result<Self> {
+    fn from_filters(api: &Api, filters: &FilterSet) -> Result<Self> {
         let created_at = |key| match filters.values(key) {
             [] => Ok(None),
             [reference, ..] => match parse(reference) {
@@ -173,7 +174,7 @@ impl TimeFilter {
 /// Returns whether the container matches the filters. Partial names and IDs match, as in Docker.
 fn matches_filters(
     container: &ContainerState,
-    filters: &Filters,
+    filters: &FilterSet,
     name_patterns: &Patterns<'_>,
     net_state: &NetworkState,
 ) -> bool {

@@ -8,6 +8,7 @@ use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use futures::{Stream, StreamExt, future, stream};
+use swarm_api::filter::FilterSet;
 use swarm_api::time::unix_nanos;
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
@@ -16,7 +17,7 @@ use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::events::Event;
 use crate::list::json_line;
-use crate::query::{Filters, Query};
+use crate::query::Query;
 use crate::redact;
 
 /// Event filters that Docker supports. Most are object types and match the object's ID or name.
@@ -95,7 +96,7 @@ fn wait_until(until: Option<i64>) -> Pin<Box<dyn Future<Output = ()> + Send>> {
 }
 
 /// Returns whether the event matches all filters. Multiple values for a filter are ORed, except for labels.
-fn matches_filters(event: &Event, filters: &Filters) -> bool {
+fn matches_filters(event: &Event, filters: &FilterSet) -> bool {
     let match_any = |key: &str, matches: &dyn Fn(&str) -> bool| {
         let values = filters.values(key);
         values.is_empty() || values.iter().any(|value| matches(value))
@@ -149,7 +150,9 @@ mod tests {
             .with("name", "web.1")
             .with("image", "hub:5000/busybox:1.36")
             .with("tier", "front");
-        let matches = |filters: &str| matches_filters(&event, &Filters::parse(filters).unwrap());
+        let matches = |filters: &str| {
+            matches_filters(&event, &FilterSet::from_json(filters, FILTERS).unwrap())
+        };
         for matching in [
             "{}",
             r#"{"type":["image","container"],"scope":["local"]}"#,

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Json;
+use swarm_api::filter::{BOOL_VALUES, FilterSet, is_true};
 use swarm_api::name::is_predefined_network;
 use swarm_api::object::Stored;
 use swarm_api::time::to_nanos;
@@ -30,7 +31,7 @@ use crate::audit::AuditHandle;
 use crate::error::{Error, Result};
 use crate::events::Event;
 use crate::fields::Fields;
-use crate::query::{BOOL_VALUES, Filters, Query, is_true};
+use crate::query::Query;
 use crate::route::Path;
 
 use self::spec::ScopedSpec;
@@ -82,7 +83,7 @@ fn is_predefined(network: &Network) -> bool {
 }
 
 /// Compiles the filters into a predicate.
-fn compile_filters(filters: &Filters) -> Result<impl Fn(&Network) -> bool> {
+fn compile_filters(filters: &FilterSet) -> Result<impl Fn(&Network) -> bool> {
     let (ids, names) = (filters.patterns("id")?, filters.patterns("name")?);
     Ok(move |network: &Network| {
         let driver = network.spec.as_ref().map_or("", |spec| &spec.driver);
@@ -339,7 +340,7 @@ fn is_in_use_or_missing(code: Code) -> bool {
     matches!(code, Code::FailedPrecondition | Code::NotFound)
 }
 
-fn should_prune(network: &Network, filters: &Filters, until: Option<i64>) -> bool {
+fn should_prune(network: &Network, filters: &FilterSet, until: Option<i64>) -> bool {
     let created_at = network.meta().and_then(|meta| meta.created_at.as_ref()).map(to_nanos);
     !network.is_ingress()
         && !is_predefined(network)
@@ -361,7 +362,7 @@ mod tests {
         Network { id: "abc123".into(), spec: Some(spec), ..Network::default() }
     }
 
-    fn filters(json: &str) -> Filters {
+    fn filters(json: &str) -> FilterSet {
         let allowed = ["driver", "id", "label", "label!", "name", "scope", "type"];
         Query::from_pairs(&[("filters", json)]).filters(&allowed).unwrap()
     }

@@ -3,6 +3,7 @@
 use axum::extract::State;
 use axum::response::Json;
 use futures::future::try_join;
+use swarm_api::filter::FilterSet;
 use swarm_api::object::Stored;
 use swarm_api::{
     Filters as ListFilters, GetClusterRequest, GetNodeRequest, ListNodesRequest, Node, NodeRole,
@@ -15,7 +16,7 @@ use swarm_docker_types::tls::RootCas;
 use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::fields::Fields;
-use crate::query::{Filters, Query};
+use crate::query::Query;
 use crate::route::Path;
 
 /// Fetches the cluster's root CAs. Clients compare them with each node's trust root.
@@ -34,7 +35,7 @@ pub async fn list(State(api): State<Api>, query: Query) -> Result<Json<Vec<json:
     Ok(Json(nodes.map(|node| node_with_roots(node, &roots)).collect()))
 }
 
-fn list_request(filters: &Filters) -> Result<ListNodesRequest> {
+fn list_request(filters: &FilterSet) -> Result<ListNodesRequest> {
     let parse_role = |name: &String| {
         let entry = [NodeRole::Worker, NodeRole::Manager]
             .into_iter()
@@ -50,7 +51,7 @@ fn list_request(filters: &Filters) -> Result<ListNodesRequest> {
 
 /// Applies the filters that the managers do not evaluate. `label` matches engine labels and `node.label` matches node
 /// labels. All listed nodes have the membership `accepted`.
-fn matches_filters(node: &Node, filters: &Filters) -> bool {
+fn matches_filters(node: &Node, filters: &FilterSet) -> bool {
     let engine = node.description.as_ref().and_then(|description| description.engine.as_ref());
     filters.match_any("membership", |value| value == "accepted")
         && filters.match_labels("label", engine.map(|engine| &engine.labels))

@@ -7,13 +7,14 @@ use axum::extract::State;
 use axum::http::{HeaderName, header};
 use axum::response::{IntoResponse, Json, Response};
 use swarm_api::constraint::normalize_arch;
+use swarm_api::filter::BOOL_VALUES;
 use swarm_api::{InfoRequest, InfoResponse, LocalState, NodeRole};
 use swarm_docker_types::Empty;
 use swarm_docker_types::system::{Component, PlatformName, Version};
 
 use crate::api::Api;
 use crate::error::{Error, Result};
-use crate::query::{BOOL_VALUES, Query};
+use crate::query::Query;
 use crate::route::Path;
 use crate::version::{MAX_VERSION, MIN_VERSION, server_version};
 

@@ -4,6 +4,7 @@ use axum::Extension;
 use axum::extract::State;
 use axum::response::{IntoResponse, Json, Response};
 use futures::future::try_join;
+use swarm_api::filter::FilterSet;
 use swarm_api::volume_credentials::redact_task;
 use swarm_api::{GetTaskRequest, ListTasksRequest, LogSelector, Task};
 use swarm_client::call;
@@ -13,7 +14,7 @@ use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::list;
 use crate::logs::{self, LogQuery};
-use crate::query::{Filters, Query};
+use crate::query::Query;
 use crate::route::Path;
 use crate::routes::services::fetch_networks;
 use crate::version::Version;
@@ -39,7 +40,7 @@ pub async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
     }))
 }
 
-fn list_request(filters: &Filters) -> Result<ListTasksRequest> {
+fn list_request(filters: &FilterSet) -> Result<ListTasksRequest> {
     let state = |name: &String| {
         let state = parse_state(&name.to_ascii_lowercase());
         let state = state.ok_or_else(|| {

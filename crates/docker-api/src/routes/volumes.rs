@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Json;
+use swarm_api::filter::{BOOL_VALUES, FilterSet, is_true};
 use swarm_api::time::from_nanos;
 use swarm_api::{mount, name, volume_credentials};
 use swarm_docker_types::time::rfc3339;
@@ -17,7 +18,7 @@ use crate::api::Api;
 use crate::audit::AuditHandle;
 use crate::error::{Error, Result};
 use crate::fields::Fields;
-use crate::query::{BOOL_VALUES, Filters, Query, is_true};
+use crate::query::Query;
 use crate::route::Path;
 
 /// Name of the only volume driver.
@@ -159,7 +160,7 @@ pub async fn prune(
     Ok(Json(pruned))
 }
 
-fn should_prune(volume: &Volume, filters: &Filters) -> bool {
+fn should_prune(volume: &Volume, filters: &FilterSet) -> bool {
     let labels = volume.labels.as_ref();
     let is_anonymous = labels.is_some_and(|labels| labels.contains_key(ANONYMOUS_LABEL));
     let include_named = filters.values("all").iter().any(|value| is_true(value));

@@ -21,7 +21,7 @@ pub async fn list(
     context: &ControlContext,
     request: ListConfigsRequest,
 ) -> Result<ListConfigsResponse, ApiError> {
-    let filter = filter::Filter::new(request.filters.as_ref())?;
+    let filter = filter::compile(request.filters.as_ref())?;
     let view = context.view().await?;
     let is_match = |s: &&Config| filter.matches(*s, &[s.name()]);
     let configs = view.all::<Config>().filter(is_match).cloned().collect();

@@ -1,10 +1,7 @@
-//! List filters. A filter is compiled once per request, so matching an object costs a binary search rather than a scan of all
-//! values.
-
-use std::collections::{BTreeMap, BTreeSet};
+//! Limits on the filters and other lists in a request.
 
 use swarm_api::Filters;
-use swarm_api::object::Stored;
+use swarm_api::filter::ObjectFilter;
 
 use crate::error::ApiError;
 
@@ -19,135 +16,23 @@ pub fn check_count(field: &str, count: usize, max: usize) -> Result<(), ApiError
     Err(ApiError::Invalid(format!("the request has {count} {field}, at most {max} are allowed")))
 }
 
-/// A compiled filter. Every key must match; multiple IDs or names are alternatives, and all labels must match.
-#[derive(Default)]
-pub struct Filter<'a> {
-    ids: Prefixes<'a>,
-    names: BTreeSet<&'a str>,
-    name_prefixes: Prefixes<'a>,
-    labels: Vec<(&'a String, &'a String)>,
-}
-
-impl<'a> Filter<'a> {
-    /// Compiles `filters`. Fails if they have more than [`MAX_VALUES`] values.
-    pub fn new(filters: Option<&'a Filters>) -> Result<Self, ApiError> {
-        let Some(Filters { ids, names, name_prefixes, labels }) = filters else {
-            return Ok(Self::default());
-        };
-        let count = ids.len() + names.len() + name_prefixes.len() + labels.len();
-        check_count("filter values", count, MAX_VALUES)?;
-        Ok(Self {
-            ids: Prefixes::new(ids),
-            names: names.iter().map(String::as_str).collect(),
-            name_prefixes: Prefixes::new(name_prefixes),
-            labels: labels.iter().collect(),
-        })
-    }
-
-    /// Returns whether the filter matches every object.
-    pub fn is_empty(&self) -> bool {
-        let has_no_prefix = self.ids.0.is_empty() && self.name_prefixes.0.is_empty();
-        has_no_prefix && self.names.is_empty() && self.labels.is_empty()
-    }
-
-    /// Returns whether `object` with the given names matches.
-    pub fn matches<T: Stored>(&self, object: &T, names: &[&str]) -> bool {
-        self.matches_fields(object.id(), names, object.labels())
-    }
-
-    /// Returns whether an object with the given ID, names and labels matches.
-    pub fn matches_fields(
-        &self,
-        id: &str,
-        names: &[&str],
-        labels: Option<&BTreeMap<String, String>>,
-    ) -> bool {
-        self.ids.matches_or_empty(id)
-            && (self.names.is_empty() || names.iter().any(|name| self.names.contains(name)))
-            && names.iter().any(|name| self.name_prefixes.matches_or_empty(name))
-            && self.labels.iter().all(|(key, value)| has_label(labels, key, value))
-    }
-}
-
-/// Sorted prefixes, none of which starts with another. A string can therefore match only the last prefix that sorts at
-/// or before it, which a binary search finds.
-#[derive(Default)]
-struct Prefixes<'a>(Vec<&'a str>);
-
-impl<'a> Prefixes<'a> {
-    fn new(values: &'a [String]) -> Self {
-        let mut sorted: Vec<&str> = values.iter().map(String::as_str).collect();
-        sorted.sort_unstable();
-        sorted.dedup_by(|later, earlier| later.starts_with(*earlier));
-        Self(sorted)
-    }
-
-    /// Returns whether there are no prefixes, or `value` starts with one.
-    fn matches_or_empty(&self, value: &str) -> bool {
-        let before = &self.0[..self.0.partition_point(|prefix| *prefix <= value)];
-        self.0.is_empty() || before.last().is_some_and(|prefix| value.starts_with(prefix))
-    }
-}
-
-/// Returns whether the label matches. An empty value only requires the key to exist.
-fn has_label(labels: Option<&BTreeMap<String, String>>, key: &str, value: &str) -> bool {
-    let actual = labels.and_then(|labels| labels.get(key));
-    actual.is_some_and(|v| value.is_empty() || v == value)
+/// Compiles `filters`. Fails if they have more than [`MAX_VALUES`] values.
+pub fn compile(filters: Option<&Filters>) -> Result<ObjectFilter<'_>, ApiError> {
+    let Some(filters) = filters else { return Ok(ObjectFilter::default()) };
+    let Filters { ids, names, name_prefixes, labels } = filters;
+    let count = ids.len() + names.len() + name_prefixes.len() + labels.len();
+    check_count("filter values", count, MAX_VALUES)?;
+    Ok(ObjectFilter::new(filters))
 }
 
 #[cfg(test)]
 mod tests {
-    use swarm_api::{Annotations, Secret, SecretSpec};
-
     use super::*;
-
-    fn secret() -> Secret {
-        let labels = [("tier".to_owned(), "db".to_owned())].into();
-        let annotations = Some(Annotations { name: "password".into(), labels });
-        let spec = Some(SecretSpec { annotations, data: Vec::new(), ..Default::default() });
-        Secret { id: "abc".into(), spec, ..Secret::default() }
-    }
-
-    fn is_match(filters: Filters) -> bool {
-        Filter::new(Some(&filters)).unwrap().matches(&secret(), &["password"])
-    }
-
-    proptest::proptest! {
-        #[test]
-        fn prefix_search_matches_linear_scan(
-            prefixes in proptest::collection::vec("[ab]{0,3}", 1..6),
-            input in "[ab]{0,4}",
-        ) {
-            let expected = prefixes.iter().any(|prefix| input.starts_with(prefix));
-            proptest::prop_assert_eq!(Prefixes::new(&prefixes).matches_or_empty(&input), expected);
-        }
-    }
 
     #[test]
     fn too_many_values_are_rejected() {
         let filters = Filters { ids: vec![String::new(); MAX_VALUES + 1], ..Filters::default() };
-        let error = Filter::new(Some(&filters)).err().unwrap().to_string();
+        let error = compile(Some(&filters)).err().unwrap().to_string();
         assert_eq!(error, "the request has 4097 filter values, at most 4096 are allowed");
-    }
-
-    #[test]
-    fn all_keys_must_match_and_values_of_one_key_are_alternatives() {
-        let ids = vec!["x".to_owned(), "ab".to_owned()];
-        assert!(is_match(Filters { ids: ids.clone(), ..Filters::default() }));
-        assert!(!is_match(Filters { ids, names: vec!["other".into()], ..Filters::default() }));
-        assert!(is_match(Filters { name_prefixes: vec!["pass".into()], ..Filters::default() }));
-        assert!(!is_match(Filters { names: vec!["pass".into()], ..Filters::default() }));
-    }
-
-    #[test]
-    fn empty_label_value_matches_key() {
-        let labels = |k: &str, v: &str| Filters {
-            labels: [(k.to_owned(), v.to_owned())].into(),
-            ..Filters::default()
-        };
-        assert!(is_match(labels("tier", "")));
-        assert!(is_match(labels("tier", "db")));
-        assert!(!is_match(labels("tier", "web")));
-        assert!(!is_match(labels("zone", "")));
     }
 }

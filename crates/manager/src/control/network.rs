@@ -117,7 +117,7 @@ pub async fn list(
     context: &ControlContext,
     request: ListNetworksRequest,
 ) -> Result<ListNetworksResponse, ApiError> {
-    let filter = filter::Filter::new(request.filters.as_ref())?;
+    let filter = filter::compile(request.filters.as_ref())?;
     let view = context.view().await?;
     let is_match = |n: &&Network| filter.matches(*n, &[n.name()]);
     Ok(ListNetworksResponse { networks: view.all::<Network>().filter(is_match).cloned().collect() })

@@ -25,7 +25,7 @@ pub async fn list(
     context: &ControlContext,
     request: ListNodesRequest,
 ) -> Result<ListNodesResponse, ApiError> {
-    let filter = filter::Filter::new(request.filters.as_ref())?;
+    let filter = filter::compile(request.filters.as_ref())?;
     let roles: BTreeSet<i32> = request.roles.iter().copied().collect();
     let view = context.view().await?;
     let statuses = context.manager_statuses();

@@ -21,7 +21,7 @@ pub async fn list(
     context: &ControlContext,
     request: ListSecretsRequest,
 ) -> Result<ListSecretsResponse, ApiError> {
-    let filter = filter::Filter::new(request.filters.as_ref())?;
+    let filter = filter::compile(request.filters.as_ref())?;
     let view = context.view().await?;
     let is_match = |s: &&Secret| filter.matches(*s, &[s.name()]);
     let secrets = view.all::<Secret>().filter(is_match).cloned().map(redact::secret).collect();

@@ -127,7 +127,7 @@ pub async fn list(
     context: &ControlContext,
     request: ListServicesRequest,
 ) -> Result<ListServicesResponse, ApiError> {
-    let filter = filter::Filter::new(request.filters.as_ref())?;
+    let filter = filter::compile(request.filters.as_ref())?;
     let modes: BTreeSet<&str> = request.modes.iter().map(String::as_str).collect();
     let view = context.view().await?;
     let is_match = |service: &&Service| {

@@ -5,6 +5,7 @@ pub mod find;
 
 use std::collections::BTreeSet;
 
+use swarm_api::filter::ObjectFilter;
 use swarm_api::object::Stored;
 use swarm_api::*;
 use swarm_raft_store::View;
@@ -17,7 +18,7 @@ pub async fn list(
     context: &ControlContext,
     request: ListTasksRequest,
 ) -> Result<ListTasksResponse, ApiError> {
-    let filter = filter::Filter::new(request.filters.as_ref())?;
+    let filter = filter::compile(request.filters.as_ref())?;
     let states: BTreeSet<i32> = request.desired_states.iter().copied().collect();
     let view = context.view().await?;
     let services: BTreeSet<String> =
@@ -42,7 +43,7 @@ pub async fn list(
 }
 
 /// Returns whether the task matches `filter`. Tasks inherit their service's labels.
-fn matches_filter(filter: &filter::Filter<'_>, task: &Task) -> bool {
+fn matches_filter(filter: &ObjectFilter<'_>, task: &Task) -> bool {
     if filter.is_empty() {
         return true;
     }

@@ -5,12 +5,13 @@ use std::time::SystemTime;
 use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
+use swarm_api::filter::{Filter, FilterSet};
 use swarm_api::object::Stored;
 use swarm_api::{Config, ListConfigsRequest};
 use swarm_docker_types::display::format_ago;
 
 use crate::client::{Client, call};
-use crate::input::filter::{Filter, FilterKeys, FilterSet};
+use crate::input::filter::FilterKeys;
 use crate::input::labels;
 use crate::natural_sort::natural_cmp;
 use crate::output::listing::{Column, ListFlags, Listing};
@@ -34,9 +35,9 @@ impl LsFlags {
     /// Lists configs.
     pub async fn run(self, client: &Client) -> Result<()> {
         let filters = FilterSet::from(self.filter.as_slice());
-        let request = ListConfigsRequest { filters: filters.to_proto() };
+        let request = ListConfigsRequest { filters: Some(filters.to_object_filters()) };
         let mut configs = call!(client, list_configs, request)?.configs;
-        configs.retain(|config| filters.labels_match("label", config.labels()));
+        configs.retain(|config| filters.match_labels("label", config.labels()));
         configs.sort_by(|a, b| natural_cmp(a.name(), b.name()));
         let now = SystemTime::now();
         let rows = configs.iter().map(|config| row(config, now)).collect();

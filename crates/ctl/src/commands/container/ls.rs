@@ -7,6 +7,7 @@ use anyhow::Result;
 use clap::Args;
 use prost_types::Timestamp;
 use serde_json::{Value, json};
+use swarm_api::filter::{BOOL_VALUES, Filter, FilterSet};
 use swarm_api::size::format_decimal;
 use swarm_docker_types::container::{ContainerSummary, MountPoint, Port};
 use swarm_docker_types::time::{human_duration, rfc3339};
@@ -14,7 +15,7 @@ use swarm_docker_types::time::{human_duration, rfc3339};
 use super::resolve::NodeFlag;
 use crate::client::Client;
 use crate::client::fan_out::query_all_nodes;
-use crate::input::filter::{BOOL_VALUES, Filter, FilterKeys, FilterSet};
+use crate::input::filter::FilterKeys;
 use crate::input::labels;
 use crate::output::listing::{Column, ListFlags, Listing};
 

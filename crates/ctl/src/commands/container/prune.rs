@@ -2,11 +2,12 @@
 
 use anyhow::Result;
 use clap::Args;
+use swarm_api::filter::{Filter, FilterSet};
 use swarm_api::size::format_decimal;
 
 use super::resolve::NodeFlag;
 use crate::client::Client;
-use crate::input::filter::{self, Filter, FilterSet};
+use crate::input::filter;
 use crate::{input, output};
 
 const PRUNE_WARNING: &str = "This will remove all stopped containers on the node";

@@ -6,6 +6,7 @@ use anyhow::{Result, bail};
 use clap::Args;
 use prost_types::Timestamp;
 use serde_json::{Value, json};
+use swarm_api::filter::{BOOL_VALUES, Filter, FilterSet};
 use swarm_api::size::format_decimal;
 use swarm_docker_types::display::format_ago;
 use swarm_docker_types::image::ImageSummary;
@@ -14,7 +15,7 @@ use swarm_docker_types::time::rfc3339;
 use super::NodeFlag;
 use crate::client::Client;
 use crate::client::fan_out::query_all_nodes;
-use crate::input::filter::{BOOL_VALUES, Filter, FilterKeys, FilterSet};
+use crate::input::filter::FilterKeys;
 use crate::output::listing::{Column, ListFlags, Listing};
 
 const REPOSITORY: Column = ("REPOSITORY", "Repository");
@@ -71,14 +72,14 @@ pub struct LsFlags {
 impl LsFlags {
     /// Lists images by node, newest first.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let mut filters = FilterSet::from(self.filter.as_slice()).to_json();
+        let mut filters = FilterSet::from(self.filter.as_slice());
         if let Some(repository) = &self.repository {
-            if !filters["reference"].is_null() {
+            if !filters.values("reference").is_empty() {
                 bail!("cannot specify both a repository ({repository}) and --filter reference");
             }
-            filters["reference"] = json!([repository]);
+            filters = filters.with("reference", repository);
         }
-        let filters = filters.to_string();
+        let filters = filters.to_json().to_string();
         let responses = if self.nodes {
             query_all_nodes(client, async |engine| engine.list_images(&filters).await).await?
         } else {

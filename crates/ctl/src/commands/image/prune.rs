@@ -2,14 +2,13 @@
 
 use anyhow::Result;
 use clap::Args;
-use serde_json::json;
+use swarm_api::filter::{Filter, FilterSet};
 use swarm_api::size::format_decimal;
 use swarm_client::engine::Engine;
 
 use super::{NodeFlag, rm};
 use crate::client::Client;
 use crate::input::filter;
-use crate::input::filter::{Filter, FilterSet};
 use crate::{input, output};
 
 const DANGLING_WARNING: &str = "This will remove all dangling images on the node";
@@ -47,8 +46,7 @@ impl PruneFlags {
 
 /// Removes dangling images, or all unused images if `all` is set, and prints them. Returns the reclaimed space in bytes.
 pub async fn prune(engine: &Engine, all: bool, filters: &FilterSet) -> Result<u64> {
-    let mut filters = filters.to_json();
-    filters["dangling"] = json!([if all { "false" } else { "true" }]);
+    let filters = filters.clone().with("dangling", &(!all).to_string()).to_json();
     let report = engine.prune_images(&filters.to_string()).await?;
     rm::print_removed(&report.images_deleted.unwrap_or_default())?;
     Ok(report.space_reclaimed)

@@ -2,11 +2,11 @@
 
 use anyhow::Result;
 use clap::Args;
+use swarm_api::filter::{Filter, FilterSet};
 
 use super::NodeFlag;
 use crate::client::Client;
 use crate::input::filter;
-use crate::input::filter::{Filter, FilterSet};
 use crate::natural_sort::natural_cmp;
 use crate::{input, output};
 

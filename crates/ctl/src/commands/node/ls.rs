@@ -5,12 +5,13 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
+use swarm_api::filter::{Filter, FilterSet};
 use swarm_api::{ListNodesRequest, Node};
 use swarm_docker_types::display::{capitalize, manager_status};
 
 use crate::client::{Client, call};
 use crate::commands::cluster::get_cluster;
-use crate::input::filter::{Filter, FilterKeys, FilterSet};
+use crate::input::filter::FilterKeys;
 use crate::input::labels;
 use crate::natural_sort::natural_cmp;
 use crate::output::listing::{Column, ListFlags, Listing};
@@ -63,13 +64,13 @@ fn matches_filters(node: &Node, filters: &FilterSet) -> bool {
     let node_labels = node.spec.as_ref().and_then(|s| s.annotations.as_ref()).map(|a| &a.labels);
     let engine_labels =
         node.description.as_ref().and_then(|d| d.engine.as_ref()).map(|e| &e.labels);
-    filters.allows("id", |id| node.id.starts_with(id))
-        && filters.allows("name", |name| node.hostname().starts_with(name))
-        && filters.allows("role", |r| r == role(node.role()))
+    filters.match_any("id", |id| node.id.starts_with(id))
+        && filters.match_any("name", |name| node.hostname().starts_with(name))
+        && filters.match_any("role", |r| r == role(node.role()))
         // Nodes are accepted automatically when they join.
-        && filters.allows("membership", |membership| membership == "accepted")
-        && filters.labels_match("label", engine_labels)
-        && filters.labels_match("node.label", node_labels)
+        && filters.match_any("membership", |membership| membership == "accepted")
+        && filters.match_labels("label", engine_labels)
+        && filters.match_labels("node.label", node_labels)
 }
 
 /// Formats a clock skew, e.g. `+3m2s` if the node is ahead of the leader. Returns an empty string for less than one second.
@@ -159,9 +160,9 @@ mod tests {
         let node = Node { description: Some(description), ..Node::default() };
         assert_eq!(row(&node, "", "new")["TLSStatus"], "Ready");
         assert_eq!(row(&node, "", "newer")["TLSStatus"], "Needs Rotation");
-        let filter = |text: &str| crate::input::filter::tests::filter_set(&[text]);
-        assert!(matches_filters(&node, &filter("membership=accepted")));
-        assert!(!matches_filters(&node, &filter("membership=pending")));
+        let filter = |value| FilterSet::default().with("membership", value);
+        assert!(matches_filters(&node, &filter("accepted")));
+        assert!(!matches_filters(&node, &filter("pending")));
     }
 
     #[test]

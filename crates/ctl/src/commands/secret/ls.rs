@@ -5,12 +5,13 @@ use std::time::SystemTime;
 use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
+use swarm_api::filter::{Filter, FilterSet};
 use swarm_api::object::Stored;
 use swarm_api::{ListSecretsRequest, Secret};
 use swarm_docker_types::display::format_ago;
 
 use crate::client::{Client, call};
-use crate::input::filter::{Filter, FilterKeys, FilterSet};
+use crate::input::filter::FilterKeys;
 use crate::input::labels;
 use crate::natural_sort::natural_cmp;
 use crate::output::listing::{Column, ListFlags, Listing};
@@ -39,9 +40,9 @@ impl LsFlags {
     /// Lists the secrets that match the filters.
     pub async fn run(self, client: &Client) -> Result<()> {
         let filters = FilterSet::from(self.filter.as_slice());
-        let request = ListSecretsRequest { filters: filters.to_proto() };
+        let request = ListSecretsRequest { filters: Some(filters.to_object_filters()) };
         let mut secrets = call!(client, list_secrets, request)?.secrets;
-        secrets.retain(|secret| filters.labels_match("label", secret.labels()));
+        secrets.retain(|secret| filters.match_labels("label", secret.labels()));
         secrets.sort_by(|a, b| natural_cmp(a.name(), b.name()));
         let now = SystemTime::now();
         let rows = secrets.iter().map(|secret| row(secret, now)).collect();

@@ -3,12 +3,13 @@
 use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
+use swarm_api::filter::{Filter, FilterSet};
 use swarm_api::object::Stored;
 use swarm_api::{ListServicesRequest, Service, ServiceCounts, ServiceSpec};
 use swarm_docker_types::display::{mode, ports, without_digest};
 
 use crate::client::{Client, call};
-use crate::input::filter::{Filter, FilterKeys, FilterSet};
+use crate::input::filter::FilterKeys;
 use crate::input::labels;
 use crate::natural_sort::natural_cmp;
 use crate::output::listing::{Column, ListFlags, Listing};
@@ -57,7 +58,7 @@ pub async fn print(
 ) -> Result<usize> {
     let filters = FilterSet::from(filter);
     let request = ListServicesRequest {
-        filters: filters.to_proto(),
+        filters: Some(filters.to_object_filters()),
         omit_history: true,
         ..ListServicesRequest::default()
     };
@@ -65,10 +66,10 @@ pub async fn print(
     let mut services = response.services;
     services.retain(|s| {
         predicate(s)
-            && filters.allows("mode", |mode_name| mode_name == s.mode_name())
+            && filters.match_any("mode", |mode_name| mode_name == s.mode_name())
             // Plugin services are not supported.
-            && filters.allows("runtime", |runtime| runtime == "container")
-            && filters.labels_match("label", s.labels())
+            && filters.match_any("runtime", |runtime| runtime == "container")
+            && filters.match_labels("label", s.labels())
     });
     services.sort_by(|a, b| natural_cmp(a.spec_name(), b.spec_name()));
     let to_row = |s: &Service| row(s, response.counts.get(&s.id));

@@ -2,11 +2,11 @@
 
 use anyhow::Result;
 use clap::Args;
+use swarm_api::filter::Filter;
 
 use super::{list_stack_services, stack_name, validate_name};
 use crate::client::Client;
 use crate::commands::service;
-use crate::input::filter::Filter;
 use crate::output;
 use crate::output::listing::ListFlags;
 

@@ -2,13 +2,13 @@
 
 use anyhow::Result;
 use clap::Args;
+use swarm_api::filter::{Filter, FilterSet};
 use swarm_api::size::format_decimal;
 
 use super::NodeFlag;
 use crate::client::Client;
 use crate::commands::image;
 use crate::input::filter;
-use crate::input::filter::{Filter, FilterSet};
 use crate::{input, output};
 
 /// Options for `system prune`.

@@ -3,11 +3,12 @@
 use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
+use swarm_api::filter::{BOOL_VALUES, Filter, FilterSet};
 use swarm_docker_types::volume::Volume;
 
 use super::NodeFlag;
 use crate::client::Client;
-use crate::input::filter::{BOOL_VALUES, Filter, FilterKeys, FilterSet};
+use crate::input::filter::FilterKeys;
 use crate::input::labels;
 use crate::natural_sort::natural_cmp;
 use crate::output::listing::{Column, ListFlags, Listing};

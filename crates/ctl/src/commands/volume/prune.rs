@@ -2,11 +2,12 @@
 
 use anyhow::Result;
 use clap::Args;
+use swarm_api::filter::{Filter, FilterSet};
 use swarm_api::size::format_decimal;
 
 use super::NodeFlag;
 use crate::client::Client;
-use crate::input::filter::{Filter, FilterKeys, FilterSet};
+use crate::input::filter::FilterKeys;
 use crate::{input, output};
 
 const FILTERS: FilterKeys = FilterKeys(&[("label", &[]), ("label!", &[])]);

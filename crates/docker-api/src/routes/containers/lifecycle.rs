@@ -5,6 +5,7 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Json;
+use swarm_api::filter::FilterSet;
 use swarm_api::time::unix_nanos;
 use swarm_docker_types::container::{PruneReport, UpdateResponse};
 use swarm_docker_types::non_empty;
@@ -17,7 +18,7 @@ use crate::audit::AuditHandle;
 use crate::container_spec::{parse_resources, parse_restart_policy, validate_name};
 use crate::error::{Error, Result};
 use crate::fields::Fields;
-use crate::query::{Filters, Query};
+use crate::query::Query;
 use crate::route::Path;
 
 /// `POST /containers/{id}/start`: returns 304 if the container is already running.
@@ -229,7 +230,7 @@ pub async fn prune(
     Ok(Json(PruneReport { containers_deleted: non_empty(removed), space_reclaimed: reclaimed }))
 }
 
-fn matches_prune_filters(container: &ContainerState, filters: &Filters, until: i64) -> bool {
+fn matches_prune_filters(container: &ContainerState, filters: &FilterSet, until: i64) -> bool {
     i64::try_from(container.created_at).is_ok_and(|created| created < until)
         && filters.match_prune_labels(Some(container.labels()))
 }

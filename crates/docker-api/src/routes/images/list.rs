@@ -2,6 +2,7 @@
 
 use axum::extract::State;
 use axum::response::Json;
+use swarm_api::filter::{BOOL_VALUES, FilterSet, is_true};
 use swarm_api::time::to_nanos;
 use swarm_docker_types::{image, non_empty};
 use swarm_dockerfile::Glob;
@@ -9,7 +10,7 @@ use swarm_image::ImageSummary;
 
 use crate::api::Api;
 use crate::error::Result;
-use crate::query::{BOOL_VALUES, Filters, Query, is_true};
+use crate::query::Query;
 use crate::routes::events::strip_tag;
 
 const FILTERS: &[&str] = &["before", "dangling", "label", "reference", "since", "until"];
@@ -58,7 +59,7 @@ fn matches_reference(name: &str, references: &[(&str, Option<Glob>)]) -> bool {
     })
 }
 
-fn matches_filters(image: &ImageSummary, filters: &Filters) -> bool {
+fn matches_filters(image: &ImageSummary, filters: &FilterSet) -> bool {
     let matches_label = |filter: &String| match filter.split_once('=') {
         Some((key, value)) => image.labels.get(key).is_some_and(|actual| actual == value),
         None => image.labels.contains_key(filter),

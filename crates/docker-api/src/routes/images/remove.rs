@@ -5,6 +5,7 @@ use std::time::SystemTime;
 
 use axum::extract::State;
 use axum::response::Json;
+use swarm_api::filter::{BOOL_VALUES, is_true};
 use swarm_api::time::unix_nanos;
 use swarm_docker_types::image::{PruneReport, Removal};
 use swarm_docker_types::non_empty;
@@ -15,7 +16,7 @@ use super::{emit_event, find, map_not_found};
 use crate::api::Api;
 use crate::audit::AuditHandle;
 use crate::error::Result;
-use crate::query::{BOOL_VALUES, Query, is_true};
+use crate::query::Query;
 use crate::route::Path;
 
 /// Returns the IDs of the images that containers use.

@@ -2,8 +2,7 @@
 
 use regex::bytes::{Regex, RegexBuilder};
 
-use super::Filters;
-use crate::error::{Error, Result};
+use super::{FilterError, FilterSet, Result};
 
 /// Maximum number of expensive values (regular expressions, globs and port ranges) per filter.
 const MAX_PATTERNS: usize = 64;
@@ -38,8 +37,8 @@ impl Patterns<'_> {
     }
 }
 
-impl Filters {
-    /// Compiles the values of `key` as regular expressions. Fails with 400 if they exceed the limits.
+impl FilterSet {
+    /// Compiles the values of `key` as regular expressions. Fails if they exceed the limits.
     pub fn patterns(&self, key: &str) -> Result<Patterns<'_>> {
         let values = self.values(key).iter().map(String::as_str);
         let (expressions, literals): (Vec<_>, _) =
@@ -49,7 +48,7 @@ impl Filters {
         Ok(Patterns { literals, expressions: compiled.collect::<Result<_>>()? })
     }
 
-    /// Returns the uncompiled values of `key`, for filters that use another pattern syntax. Fails with 400 if they
+    /// Returns the uncompiled values of `key`, for filters that use another pattern syntax. Fails if they
     /// exceed the limits.
     pub fn checked_patterns(&self, key: &str) -> Result<&[String]> {
         check_limits(key, self.values(key))?;
@@ -66,7 +65,7 @@ fn check_limits(key: &str, patterns: &[impl AsRef<str>]) -> Result<()> {
     } else {
         return Ok(());
     };
-    Err(Error::invalid(format!("invalid filter '{key}': {reason}")))
+    Err(FilterError(format!("invalid filter '{key}': {reason}")))
 }
 
 /// Compiles `pattern` with Unicode disabled, because case-folding a Unicode class takes milliseconds before any size
@@ -82,7 +81,7 @@ fn compile(key: &str, pattern: &str) -> Result<Option<Regex>> {
             compiled => return Ok(compiled.ok()),
         }
     };
-    Err(Error::invalid(format!("invalid filter '{key}={pattern}': {reason}")))
+    Err(FilterError(format!("invalid filter '{key}={pattern}': {reason}")))
 }
 
 /// Returns whether the pattern contains `\p`, `\P` or a flag group that re-enables Unicode.
@@ -103,7 +102,7 @@ mod tests {
     use super::*;
 
     fn matches(values: &[&str], text: &str) -> Result<bool> {
-        let filters = Filters::parse(&json!({"name": values}).to_string())?;
+        let filters = FilterSet::from_json(&json!({"name": values}).to_string(), &["name"])?;
         Ok(filters.patterns("name")?.matches(text))
     }
 
@@ -130,7 +129,7 @@ mod tests {
             (&[long.as_str()], "513 bytes"),
         ] {
             let error = matches(values, "web").unwrap_err();
-            assert!(error.status == 400 && error.message.contains(expected), "{error}");
+            assert!(error.0.contains(expected), "{error}");
         }
     }
 }
