@@ -1,5 +1,5 @@
-//! The filters of the managers' list requests. A filter is compiled once per request, so matching an object costs a binary search rather than a scan of all
-//! values.
+//! The filters of the managers' list requests. A filter is compiled once per request, so matching an object costs a
+//! binary search rather than a scan of all values.
 
 use std::collections::{BTreeMap, BTreeSet};
 
