@@ -10,7 +10,6 @@ use axum::extract::{FromRequest, Request};
 use axum::http::StatusCode;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use swarm_api::Annotations;
 use swarm_budget::Reservation;
 use swarm_docker_types::wire::Mirror;
 use swarm_docker_types::wire::decode::decode;
@@ -172,11 +171,6 @@ impl Fields {
     /// Reads a string map, such as labels.
     pub fn string_map(&mut self, key: &str) -> Result<BTreeMap<String, String>> {
         self.read(key)
-    }
-
-    /// Reads the name and labels.
-    pub fn annotations(&mut self) -> Result<Annotations> {
-        Ok(Annotations { name: self.string("Name")?, labels: self.string_map("Labels")? })
     }
 
     /// Returns an unsupported error if `key` is set to a non-empty value.

@@ -51,6 +51,37 @@ fn stack_on_shared_network_cannot_hijack_dns_names() {
 }
 
 #[test]
+fn operator_prunes_and_connects_only_within_its_stack() {
+    let remote = cluster_with_operator(0);
+    let cluster = &remote.cluster;
+    let admin = |line: &str| cluster.shell("m1", &format!("swarmctl {line}")).ok();
+    for network in ["shop_used", "shop_unused"] {
+        remote
+            .ctl("ops", &format!("network create --attachable --label {STACK_LABEL} {network}"))
+            .ok();
+    }
+    admin("network create shared");
+    admin(&format!("network create -d bridge --label {STACK_LABEL} shop_local"));
+    admin("create --name standalone busybox true");
+    cluster.create_idle("shop_web", &format!("--label {STACK_LABEL}"));
+    cluster.create_idle("other", "");
+    cluster.wait_running("m1", "shop_web", 1);
+    cluster.wait_running("m1", "other", 1);
+
+    remote.ctl("ops", "network connect shop_used shop_web.1").ok();
+    for line in [
+        "network connect shop_used other.1",
+        "network connect shop_used standalone",
+        "network disconnect bridge standalone",
+        "network rm shop_local",
+    ] {
+        let error = remote.ctl("ops", line).failure();
+        assert!(error.contains("client ops"), "{line}: {error}");
+    }
+    assert_eq!(remote.ctl("ops", "network prune -f").ok(), "Deleted Networks:\nshop_unused");
+}
+
+#[test]
 fn host_access_blocks_exec_and_label_updates() {
     let remote = cluster_with_operator(1);
     let cluster = &remote.cluster;

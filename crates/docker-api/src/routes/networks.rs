@@ -1,12 +1,11 @@
 //! `/networks`: swarm-scoped and node-local networks. As in Docker, a non-manager node shows only the networks on that node.
 
 mod connect;
+mod inspect;
 mod local;
+mod lookup;
 mod predefined;
 mod spec;
-
-use std::collections::HashSet;
-use std::sync::Arc;
 
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -15,15 +14,9 @@ use swarm_api::filter::{BOOL_VALUES, FilterSet, is_true};
 use swarm_api::name::is_predefined_network;
 use swarm_api::object::Stored;
 use swarm_api::time::to_nanos;
-use swarm_api::{
-    CreateNetworkRequest, DiagnoseNetworksRequest, GetNetworkRequest, InfoRequest,
-    ListNetworksRequest, ListNodesRequest, ListServicesRequest, ListTasksRequest, Network, Node,
-    RemoveNetworkRequest,
-};
+use swarm_api::{CreateNetworkRequest, Network, RemoveNetworkRequest};
 use swarm_client::{CallError, call};
-use swarm_docker_types::network::{
-    Members, NetworkCreated, NetworkInspect, NetworksPruned, containers, peers,
-};
+use swarm_docker_types::network::{NetworkCreated, NetworkInspect, NetworksPruned};
 use tonic::Code;
 
 use crate::api::Api;
@@ -34,24 +27,9 @@ use crate::fields::Fields;
 use crate::query::Query;
 use crate::route::Path;
 
+pub use self::inspect::inspect;
+use self::lookup::{assigned_networks, cluster_networks, find, used_networks};
 use self::spec::ScopedSpec;
-
-/// Lists the swarm-scoped networks. Returns `None` if this node is not a manager.
-async fn cluster_networks(api: &Api) -> Result<Option<Vec<Network>>> {
-    match call!(api.client(), list_networks, ListNetworksRequest::default()) {
-        Ok(response) => {
-            Ok(Some(response.networks.into_iter().filter(|n| !n.is_pending_delete()).collect()))
-        }
-        Err(CallError::NotManager(_)) => Ok(None),
-        Err(error) => Err(error.into()),
-    }
-}
-
-/// Lists the swarm-scoped networks that are in use on this node.
-fn assigned_networks(api: &Api) -> Vec<Network> {
-    let networks = (api.system_info().assignments)().networks;
-    networks.into_iter().filter(|network| !network.is_pending_delete()).collect()
-}
 
 /// `GET /networks`
 pub async fn list(State(api): State<Api>, query: Query) -> Result<Json<Vec<NetworkInspect>>> {
@@ -96,118 +74,13 @@ fn compile_filters(filters: &FilterSet) -> Result<impl Fn(&Network) -> bool> {
     })
 }
 
-/// Returns the IDs of the swarm-scoped networks that services, non-terminal tasks or standalone containers use.
-async fn used_networks(api: &Api) -> Result<HashSet<String>> {
-    let services = call!(api, list_services, ListServicesRequest::default())?.services;
-    let tasks = call!(api, list_tasks, ListTasksRequest::default())?.tasks;
-    let nodes = call!(api, list_nodes, ListNodesRequest::default())?.nodes;
-    let targets = services.iter().flat_map(|s| s.networks()).map(|network| network.target.clone());
-    let tasks = tasks.into_iter().filter(|task| !task.is_terminal());
-    let containers = nodes.into_iter().flat_map(|n| n.container_attachments).map(|a| a.network_id);
-    Ok(targets
-        .chain(tasks.flat_map(|t| t.networks).map(|a| a.network_id))
-        .chain(containers)
-        .collect())
-}
-
-/// Looks up a network. In order of precedence, `reference` is the name or ID of a local network, a reference to a
-/// swarm-scoped network, or an ID prefix of a local network. A name such as `db` is also a valid ID prefix.
-async fn find(api: &Api, reference: &str, scope: &str) -> Result<Network> {
-    let local = local::find(api, reference).filter(|_| matches!(scope, "" | "local"));
-    let is_exact = local.as_ref().is_some_and(|n| n.name() == reference || n.id == reference);
-    let found = if is_exact || !matches!(scope, "" | "swarm") {
-        local
-    } else {
-        match find_swarm_scoped(api, reference).await {
-            Err(_) if local.is_some() => local,
-            result => result?.or(local),
-        }
-    };
-    found.ok_or_else(|| Error::not_found(format!("network {reference} not found")))
-}
-
-async fn find_swarm_scoped(api: &Api, reference: &str) -> Result<Option<Network>> {
-    let request = GetNetworkRequest { network: reference.to_owned() };
-    match call!(api.client(), get_network, request) {
-        Ok(response) => Ok(response.network),
-        Err(CallError::NotManager(_)) => {
-            let assigned = (api.system_info().assignments)().networks.into_iter();
-            let matches = |n: &Network| n.name() == reference || n.id.starts_with(reference);
-            Ok(assigned.filter(matches).max_by_key(|n| n.name() == reference))
-        }
-        Err(CallError::Rejected(status)) if status.code() == Code::NotFound => Ok(None),
-        Err(error) => Err(error.into()),
-    }
-}
-
-/// `GET /networks/{id}`
-pub async fn inspect(
-    State(api): State<Api>,
-    Path(reference): Path<String>,
-    query: Query,
-) -> Result<Json<NetworkInspect>> {
-    let scope = query.get("scope");
-    if scope == "swarm" && is_predefined_network(&reference) {
-        return Ok(Json(predefined::swarm_scoped(&reference)));
-    }
-    let network = find(&api, &reference, scope).await?;
-    let mut details = match network.scope() {
-        "local" => NetworkInspect::from(&network),
-        _ => inspect_swarm_scoped(&api, &network, query.flag("verbose")).await?,
-    };
-    details.containers.get_or_insert_default().extend(local::standalone_containers(&api, &network));
-    Ok(Json(details))
-}
-
-/// Returns a swarm-scoped network with the task containers on this node. Only a manager can add its other members.
-async fn inspect_swarm_scoped(
-    api: &Api,
-    network: &Network,
-    verbose: bool,
-) -> Result<NetworkInspect> {
-    let nodes = match call!(api.client(), list_nodes, ListNodesRequest::default()) {
-        Ok(response) => response.nodes,
-        Err(CallError::NotManager(_)) => {
-            let tasks = (api.system_info().assignments)().tasks;
-            let containers = Some(containers(network, tasks.iter().map(Arc::as_ref)));
-            return Ok(NetworkInspect { containers, ..network.into() });
-        }
-        Err(error) => return Err(error.into()),
-    };
-    let details = if verbose {
-        inspect_verbose(api, network, &nodes).await?
-    } else {
-        NetworkInspect { peers: Some(peers(network, &nodes)), ..network.into() }
-    };
-    let info = api.client().node().info(InfoRequest {}).await?.into_inner();
-    let request = ListTasksRequest { node_ids: vec![info.node_id], ..ListTasksRequest::default() };
-    let tasks = call!(api, list_tasks, request)?.tasks;
-    Ok(NetworkInspect { containers: Some(containers(network, &tasks)), ..details })
-}
-
-/// Builds the verbose response, which covers the network's members on all nodes.
-async fn inspect_verbose(api: &Api, network: &Network, nodes: &[Node]) -> Result<NetworkInspect> {
-    let services = call!(api, list_services, ListServicesRequest::default())?.services;
-    let tasks = call!(api, list_tasks, ListTasksRequest::default())?.tasks;
-    let diagnoses = if network.vni == 0 {
-        Vec::new()
-    } else {
-        let request =
-            DiagnoseNetworksRequest { networks: vec![network.id.clone()], refresh: false };
-        let response = api.client().diagnostics().diagnose_networks(request).await;
-        response?.into_inner().diagnoses
-    };
-    let members = Members { nodes, services: &services, tasks: &tasks, diagnoses: &diagnoses };
-    Ok(NetworkInspect::verbose(network, &members))
-}
-
 /// Creates a network. As in Docker, its name must differ from all networks that this node lists, in either scope.
 pub async fn create(
     State(api): State<Api>,
     audit: AuditHandle,
     body: Fields,
 ) -> Result<(StatusCode, Json<NetworkCreated>)> {
-    let created = match spec::parse(body)? {
+    let created = match spec::parse(body.decode()?)? {
         ScopedSpec::Swarm(spec) => {
             let name = spec.annotations.as_ref().map_or("", |annotations| &annotations.name);
             audit.set_object(format!("network {name}"));
@@ -223,10 +96,8 @@ pub async fn create(
             api.deny_operator("managing a node-local network")?;
             // Local networks must remain usable while the cluster is unavailable.
             let existing = cluster_networks(&api).await.ok().flatten();
-            ensure_name_is_unused(
-                &config.name,
-                &existing.unwrap_or_else(|| assigned_networks(&api)),
-            )?;
+            let existing = existing.unwrap_or_else(|| assigned_networks(&api));
+            ensure_name_is_unused(&config.name, &existing)?;
             let network = api.containers().create_network(config).await?;
             emit_event(&api, "create", &network.id, &network.name);
             NetworkCreated { id: network.id, warning: String::new() }

@@ -81,12 +81,7 @@ pub async fn inspect(State(api): State<Api>, Path(name): Path<String>) -> Result
 
 fn parse_request(mut body: Fields) -> Result<VolumeCreate> {
     body.reject_if_set("ClusterVolumeSpec")?;
-    let mut request = VolumeCreate {
-        name: body.string("Name")?,
-        driver: body.string("Driver")?,
-        driver_opts: body.string_map("DriverOpts")?,
-        labels: body.string_map("Labels")?,
-    };
+    let mut request: VolumeCreate = body.decode()?;
     if request.name.is_empty() {
         request.name = anonymous_name();
         request.labels.insert(ANONYMOUS_LABEL.into(), String::new());

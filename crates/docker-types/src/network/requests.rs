@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::Ipam;
+use super::{ConfigReference, Ipam};
 
 /// Request of `POST /networks/create`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -14,6 +14,9 @@ pub struct NetworkCreate {
     pub driver: String,
     /// `local`, `swarm`, or empty for the driver's default scope.
     pub scope: String,
+    /// Enabled if unset.
+    #[serde(rename = "EnableIPv4")]
+    pub enable_ipv4: Option<bool>,
     #[serde(rename = "EnableIPv6")]
     pub enable_ipv6: bool,
     #[serde(rename = "IPAM")]
@@ -21,6 +24,8 @@ pub struct NetworkCreate {
     pub internal: bool,
     pub attachable: bool,
     pub ingress: bool,
+    pub config_only: bool,
+    pub config_from: ConfigReference,
     pub options: BTreeMap<String, String>,
     pub labels: BTreeMap<String, String>,
 }

@@ -110,6 +110,7 @@ impl CreateFlags {
             ingress: self.ingress,
             options: labels::parse(&self.opt)?,
             labels: labels::parse(&self.label)?,
+            ..NetworkCreate::default()
         })
     }
 

@@ -8,11 +8,11 @@ use axum::http::StatusCode;
 use ipnet::Ipv6Net;
 use serde_json::json;
 use swarm_api::name::is_predefined_network;
-use swarm_api::{IpamConfig, NetworkSpec};
+use swarm_api::{Annotations, IpamConfig, NetworkSpec};
+use swarm_docker_types::network::{self, Ipam, NetworkCreate};
 use swarm_sandbox::network::NetworkOptions as LocalConfig;
 
 use crate::error::{Error, Result};
-use crate::fields::Fields;
 
 /// A network create request, by scope.
 #[derive(Debug)]
@@ -22,19 +22,16 @@ pub enum ScopedSpec {
     Local(LocalConfig),
 }
 
-/// Parses the body of `/networks/create`.
-pub fn parse(mut body: Fields) -> Result<ScopedSpec> {
-    let annotations = body.annotations()?;
+/// Validates a request and determines its scope.
+pub fn parse(request: NetworkCreate) -> Result<ScopedSpec> {
+    let annotations = Annotations { name: request.name, labels: request.labels };
     let forbidden = |message: String| Err(Error::new(StatusCode::FORBIDDEN, message));
     if is_predefined_network(&annotations.name) {
         let message = format!("network with name {} already exists", annotations.name);
         return Err(Error::new(StatusCode::CONFLICT, message));
     }
-    let driver = match body.string("Driver")? {
-        driver if driver.is_empty() => "bridge".to_owned(),
-        driver => driver,
-    };
-    let scope = body.string("Scope")?;
+    let driver = if request.driver.is_empty() { "bridge".to_owned() } else { request.driver };
+    let scope = request.scope;
     match (driver.as_str(), scope.as_str()) {
         ("overlay", "" | "swarm") | ("bridge" | "macvlan", "swarm") => {}
         ("overlay", _) => {
@@ -49,21 +46,19 @@ pub fn parse(mut body: Fields) -> Result<ScopedSpec> {
         }
         _ => return Err(Error::not_found(format!("plugin \"{driver}\" not found"))),
     }
-    if body.has("EnableIPv4") && !body.flag("EnableIPv4")? {
-        return Err(Error::unsupported("EnableIPv4: false"));
-    }
-    body.reject_if_set("ConfigOnly")?;
-    body.object("ConfigFrom")?.reject_if_set("Network")?;
+    reject_unsupported("EnableIPv4: false", request.enable_ipv4 == Some(false))?;
+    reject_unsupported("ConfigOnly", request.config_only)?;
+    reject_unsupported("ConfigFrom.Network", !request.config_from.network.is_empty())?;
     let is_local = scope != "swarm" && driver == "bridge";
     let spec = NetworkSpec {
         annotations: Some(annotations),
         driver,
-        driver_opts: body.string_map("Options")?,
-        internal: body.flag("Internal")?,
-        attachable: body.flag("Attachable")?,
-        ingress: body.flag("Ingress")?,
-        ipv6: body.flag("EnableIPv6")?,
-        ipam: parse_ipam(body.object("IPAM")?)?,
+        driver_opts: request.options,
+        internal: request.internal,
+        attachable: request.attachable,
+        ingress: request.ingress,
+        ipv6: request.enable_ipv6,
+        ipam: parse_ipam(request.ipam)?,
     };
     if is_local { local_config(spec).map(ScopedSpec::Local) } else { Ok(ScopedSpec::Swarm(spec)) }
 }
@@ -137,21 +132,21 @@ fn parse_address<T: FromStr>(text: &str, field: &str) -> Result<Option<T>> {
     text.parse().map(Some).map_err(invalid)
 }
 
-fn parse_ipam(mut ipam: Fields) -> Result<Vec<IpamConfig>> {
-    let driver = ipam.string("Driver")?;
-    if !matches!(driver.as_str(), "" | "default") {
-        return Err(Error::unsupported(&format!("IPAM.Driver {driver}")));
-    }
-    ipam.reject_if_set("Options")?;
-    let config = |mut config: Fields| {
-        Ok(IpamConfig {
-            subnet: config.string("Subnet")?,
-            ip_range: config.string("IPRange")?,
-            gateway: config.string("Gateway")?,
-            reserved: config.string_map("AuxiliaryAddresses")?,
-        })
+fn parse_ipam(ipam: Ipam) -> Result<Vec<IpamConfig>> {
+    let is_default_driver = matches!(ipam.driver.as_str(), "" | "default");
+    reject_unsupported(&format!("IPAM.Driver {}", ipam.driver), !is_default_driver)?;
+    reject_unsupported("IPAM.Options", ipam.options.is_some_and(|options| !options.is_empty()))?;
+    let convert = |config: network::IpamConfig| IpamConfig {
+        subnet: config.subnet,
+        ip_range: config.ip_range,
+        gateway: config.gateway,
+        reserved: config.auxiliary_addresses,
     };
-    ipam.objects("Config")?.into_iter().map(config).collect()
+    Ok(ipam.config.into_iter().flatten().map(convert).collect())
+}
+
+fn reject_unsupported(feature: &str, is_used: bool) -> Result<()> {
+    if is_used { Err(Error::unsupported(feature)) } else { Ok(()) }
 }
 
 #[cfg(test)]
@@ -159,7 +154,7 @@ mod tests {
     use super::*;
 
     fn parse(json: &str) -> Result<NetworkSpec> {
-        match super::parse(Fields::parse(json.as_bytes()).unwrap())? {
+        match super::parse(serde_json::from_str(json).unwrap())? {
             ScopedSpec::Swarm(spec) => Ok(spec),
             ScopedSpec::Local(local) => panic!("{local:?}"),
         }
@@ -182,7 +177,7 @@ mod tests {
     fn bridge_network_is_node_local() {
         let body = r#"{"Name":"net","Labels":{"a":"b"},"IPAM":{"Config":[{"Subnet":"192.0.2.0/24",
                        "Gateway":"192.0.2.9"},{"Subnet":"fd00::/64"}]}}"#;
-        let local = match super::parse(Fields::parse(body.as_bytes()).unwrap()).unwrap() {
+        let local = match super::parse(serde_json::from_str(body).unwrap()).unwrap() {
             ScopedSpec::Local(local) => local,
             ScopedSpec::Swarm(spec) => panic!("{spec:?}"),
         };
