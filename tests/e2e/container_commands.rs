@@ -52,7 +52,12 @@ fn runs_and_manages_container_on_remote_node() {
     assert!(missing.contains("no such container, task or service: chest"), "{missing}");
     run("rm -f chest").ok();
 
-    assert_eq!(run("run --rm --name last busybox echo again").ok(), "again");
+    // A failed run must not leave a container ID file that blocks the next run.
+    let cidfile = copy.path().join("cid");
+    let run_last = format!("run --rm --name last --pull never --cidfile {}", cidfile.display());
+    assert!(run(&format!("{run_last} nosuch")).failure().contains("No such image"));
+    assert_eq!(run(&format!("{run_last} busybox echo again")).ok(), "again");
+    assert_eq!(std::fs::read_to_string(cidfile).expect("failed to read ID file").len(), 64);
     assert!(run("inspect -f {{.Os}} busybox").ok().contains("linux"));
     assert!(run("inspect nosuch").failure().contains("no such object: nosuch"));
 

@@ -125,6 +125,11 @@ fn exec_forwards_streams_exit_code_and_user() {
     assert_eq!(cluster.ctl("w1", &["exec", "s.2", "echo", "here"]).ok(), "here");
     let unknown = cluster.ctl("w1", &["exec", "t.1", "true"]);
     assert!(unknown.stderr.contains("this node is a worker"), "{unknown:#?}");
+    sh(&[], "echo logged > /proc/1/fd/1").ok();
+    eventually("the worker prints the log of its task", || {
+        let output = cluster.ctl("w1", &["logs", "s.1"]).ok();
+        if output == "logged" { Ok(()) } else { Err(output) }
+    });
 
     // The command receives a hangup when its client disconnects.
     let mut sleeping = cluster.ctl_command("m1", &["exec", "s.1", "sleep", "999"]);

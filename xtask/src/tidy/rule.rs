@@ -18,6 +18,7 @@ mod size;
 mod sleeps;
 mod third_party;
 mod threat_model;
+mod typed_json;
 mod unsafety;
 mod vocabulary;
 
@@ -41,6 +42,7 @@ const SOURCE_RULES: &[SourceRule] = &[
     purity::check,
     size::check,
     sleeps::check,
+    typed_json::check,
     unsafety::check,
 ];
 
