@@ -17,6 +17,14 @@ fn cluster() -> Cluster {
     cluster
 }
 
+/// Waits until `swarmctl logs s.1` on `node` prints `expected`.
+fn wait_for_log(cluster: &Cluster, node: &str, expected: &str) {
+    eventually("the task's log is printed", || {
+        let output = cluster.ctl(node, &["logs", "s.1"]).ok();
+        if output == expected { Ok(()) } else { Err(output) }
+    });
+}
+
 /// Runs a command with `input` as its standard input.
 fn run_with_input(command: &mut Command, input: &str) -> Outcome {
     let line = format!("{command:?}");
@@ -126,10 +134,7 @@ fn exec_forwards_streams_exit_code_and_user() {
     let unknown = cluster.ctl("w1", &["exec", "t.1", "true"]);
     assert!(unknown.stderr.contains("this node is a worker"), "{unknown:#?}");
     sh(&[], "echo logged > /proc/1/fd/1").ok();
-    eventually("the worker prints the log of its task", || {
-        let output = cluster.ctl("w1", &["logs", "s.1"]).ok();
-        if output == "logged" { Ok(()) } else { Err(output) }
-    });
+    wait_for_log(&cluster, "w1", "logged");
 
     // The command receives a hangup when its client disconnects.
     let mut sleeping = cluster.ctl_command("m1", &["exec", "s.1", "sleep", "999"]);

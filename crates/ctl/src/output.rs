@@ -6,6 +6,7 @@
 pub mod format;
 pub mod json_progress;
 pub mod listing;
+pub mod record;
 pub mod table;
 pub mod template;
 

@@ -10,6 +10,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::wire::objects;
+
 pub use config::{ContainerConfig, Healthcheck};
 pub use host_config::{
     DeviceMapping, DeviceRequest, HostConfig, LogConfig, Resources, RestartPolicy, Ulimit,
@@ -55,37 +57,32 @@ pub struct UpdateRequest {
     pub restart_policy: Option<RestartPolicy>,
 }
 
-/// Response of `POST /containers/{id}/update`.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct UpdateResponse {
-    pub warnings: Vec<String>,
-}
+objects! {
+    /// Response of `POST /containers/{id}/update`.
+    pub struct UpdateResponse {
+        warnings: Vec<String>,
+    }
 
-/// Entry of `GET /containers/json`.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct ContainerSummary {
-    pub id: String,
-    /// Names, each with a leading slash.
-    pub names: Vec<String>,
-    pub image: String,
-    #[serde(rename = "ImageID")]
-    pub image_id: String,
-    pub command: String,
-    /// Creation time in seconds since the Unix epoch.
-    pub created: u64,
-    pub ports: Vec<Port>,
-    #[serde(skip_serializing_if = "crate::is_zero")]
-    pub size_rw: u64,
-    #[serde(skip_serializing_if = "crate::is_zero")]
-    pub size_root_fs: u64,
-    pub labels: BTreeMap<String, String>,
-    pub state: String,
-    pub status: String,
-    pub host_config: SummaryHostConfig,
-    pub network_settings: SummaryNetworkSettings,
-    pub mounts: Vec<MountPoint>,
+    /// Entry of `GET /containers/json`.
+    pub struct ContainerSummary {
+        id: String,
+        /// Names, each with a leading slash.
+        names: Vec<String>,
+        image: String,
+        image_id: String as "ImageID",
+        command: String,
+        /// Creation time in seconds since the Unix epoch.
+        created: u64,
+        ports: Vec<Port>,
+        size_rw: u64 [omitempty],
+        size_root_fs: u64 [omitempty],
+        labels: BTreeMap<String, String>,
+        state: String,
+        status: String,
+        host_config: SummaryHostConfig,
+        network_settings: SummaryNetworkSettings,
+        mounts: Vec<MountPoint>,
+    }
 }
 
 impl ContainerSummary {
@@ -95,11 +92,11 @@ impl ContainerSummary {
     }
 }
 
-/// Subset of [`HostConfig`] in a [`ContainerSummary`].
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct SummaryHostConfig {
-    pub network_mode: String,
+objects! {
+    /// Subset of [`HostConfig`] in a [`ContainerSummary`].
+    pub struct SummaryHostConfig {
+        network_mode: String,
+    }
 }
 
 /// Response of `POST /containers/{id}/wait`.
@@ -110,28 +107,24 @@ pub struct WaitResponse {
     pub error: Option<WaitError>,
 }
 
-/// Error that prevented a container from running to completion.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct WaitError {
-    pub message: String,
-}
+objects! {
+    /// Error that prevented a container from running to completion.
+    pub struct WaitError {
+        message: String,
+    }
 
-/// Response of `GET /containers/{id}/top`.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct ProcessList {
-    pub titles: Vec<String>,
-    pub processes: Vec<Vec<String>>,
-}
+    /// Response of `GET /containers/{id}/top`.
+    pub struct ProcessList {
+        titles: Vec<String>,
+        processes: Vec<Vec<String>>,
+    }
 
-/// Entry of `GET /containers/{id}/changes`.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct FilesystemChange {
-    pub path: String,
-    /// 0 for a modified path, 1 for an added path and 2 for a deleted path.
-    pub kind: u8,
+    /// Entry of `GET /containers/{id}/changes`.
+    pub struct FilesystemChange {
+        path: String,
+        /// 0 for a modified path, 1 for an added path and 2 for a deleted path.
+        kind: u8,
+    }
 }
 
 /// File metadata in the `X-Docker-Container-Path-Stat` header.
@@ -146,10 +139,10 @@ pub struct PathStat {
     pub link_target: String,
 }
 
-/// Response of `POST /containers/prune`.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct PruneReport {
-    pub containers_deleted: Option<Vec<String>>,
-    pub space_reclaimed: u64,
+objects! {
+    /// Response of `POST /containers/prune`.
+    pub struct PruneReport {
+        containers_deleted: Option<Vec<String>>,
+        space_reclaimed: u64,
+    }
 }

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::wire::objects;
+
 /// Event on a container, service or other object.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -28,11 +30,10 @@ pub struct EventMessage {
     pub time_nano: i64,
 }
 
-/// Object that an event refers to.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct Actor {
-    #[serde(rename = "ID")]
-    pub id: String,
-    pub attributes: BTreeMap<String, String>,
+objects! {
+    /// Object that an event refers to.
+    pub struct Actor {
+        id: String as "ID",
+        attributes: BTreeMap<String, String>,
+    }
 }

@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::wire::objects;
+
 /// Request body of `POST /containers/{id}/exec`.
 #[derive(Debug, Clone, Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -30,28 +32,26 @@ pub struct StartRequest {
     pub start_first: bool,
 }
 
-/// Response of `GET /exec/{id}/json`.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct ExecInspect {
-    #[serde(rename = "ID")]
-    pub id: String,
-    pub running: bool,
-    /// `None` until the command has exited.
-    pub exit_code: Option<i32>,
-    pub process_config: ProcessConfig,
-    pub open_stdin: bool,
-    pub open_stderr: bool,
-    pub open_stdout: bool,
-    pub can_remove: bool,
-    #[serde(rename = "ContainerID")]
-    pub container_id: String,
-    pub detach_keys: String,
-    pub pid: i32,
+objects! {
+    /// Response of `GET /exec/{id}/json`.
+    pub struct ExecInspect {
+        id: String as "ID",
+        running: bool,
+        /// `None` until the command has exited.
+        exit_code: Option<i32>,
+        process_config: ProcessConfig,
+        open_stdin: bool,
+        open_stderr: bool,
+        open_stdout: bool,
+        can_remove: bool,
+        container_id: String as "ContainerID",
+        detach_keys: String,
+        pid: i32,
+    }
 }
 
 /// Command of an exec instance.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ProcessConfig {
     pub tty: bool,

@@ -7,107 +7,90 @@ use serde_json::Value;
 
 use crate::Empty;
 use crate::container::{GraphDriver, Healthcheck};
+use crate::wire::objects;
 
-/// Entry of `GET /images/json`.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct ImageSummary {
-    pub id: String,
-    pub parent_id: String,
-    pub repo_tags: Vec<String>,
-    pub repo_digests: Vec<String>,
-    /// Creation time in seconds since the Unix epoch.
-    pub created: i64,
-    pub size: u64,
-    /// Size of the layers that other images also use, or -1 if it was not calculated.
-    pub shared_size: i64,
-    /// Number of containers that use the image, or -1 if it was not calculated.
-    pub containers: i64,
-    pub labels: Option<BTreeMap<String, String>>,
-}
+objects! {
+    /// Entry of `GET /images/json`.
+    pub struct ImageSummary {
+        id: String,
+        parent_id: String,
+        repo_tags: Vec<String>,
+        repo_digests: Vec<String>,
+        /// Creation time in seconds since the Unix epoch.
+        created: i64,
+        size: u64,
+        /// Size of the layers that other images also use, or -1 if it was not calculated.
+        shared_size: i64,
+        /// Number of containers that use the image, or -1 if it was not calculated.
+        containers: i64,
+        labels: Option<BTreeMap<String, String>>,
+    }
 
-/// Response of `GET /images/{name}/json`.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct ImageInspect {
-    pub id: String,
-    pub repo_tags: Vec<String>,
-    pub repo_digests: Vec<String>,
-    pub parent: String,
-    pub comment: String,
-    pub created: String,
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub container: String,
-    /// Configuration of the source container, as recorded in the image. Docker now omits this field, but
-    /// docker-compose v1 needs it to recreate a container.
-    pub container_config: Value,
-    pub docker_version: String,
-    pub author: String,
-    pub config: ImageConfig,
-    pub architecture: String,
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub variant: String,
-    pub os: String,
-    pub size: u64,
-    pub graph_driver: GraphDriver,
-    #[serde(rename = "RootFS")]
-    pub root_fs: RootFs,
-    pub metadata: Metadata,
-}
+    /// Response of `GET /images/{name}/json`.
+    pub struct ImageInspect {
+        id: String,
+        repo_tags: Vec<String>,
+        repo_digests: Vec<String>,
+        parent: String,
+        comment: String,
+        created: String,
+        container: String [omitempty],
+        /// Configuration of the source container, as recorded in the image. Docker now omits this field, but
+        /// docker-compose v1 needs it to recreate a container.
+        container_config: Value,
+        docker_version: String,
+        author: String,
+        config: ImageConfig,
+        architecture: String,
+        variant: String [omitempty],
+        os: String,
+        size: u64,
+        graph_driver: GraphDriver,
+        root_fs: RootFs as "RootFS",
+        metadata: Metadata,
+    }
 
-/// Default container configuration of an image.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct ImageConfig {
-    pub user: String,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub exposed_ports: BTreeMap<String, Empty>,
-    pub env: Option<Vec<String>>,
-    pub cmd: Option<Vec<String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub healthcheck: Option<Healthcheck>,
-    pub volumes: Option<BTreeMap<String, Empty>>,
-    pub working_dir: String,
-    pub entrypoint: Option<Vec<String>>,
-    pub on_build: Option<Vec<String>>,
-    pub labels: Option<BTreeMap<String, String>>,
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub stop_signal: String,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub shell: Vec<String>,
-}
+    /// Default container configuration of an image.
+    pub struct ImageConfig {
+        user: String,
+        exposed_ports: BTreeMap<String, Empty> [omitempty],
+        env: Option<Vec<String>>,
+        cmd: Option<Vec<String>>,
+        healthcheck: Option<Healthcheck> [omitempty],
+        volumes: Option<BTreeMap<String, Empty>>,
+        working_dir: String,
+        entrypoint: Option<Vec<String>>,
+        on_build: Option<Vec<String>>,
+        labels: Option<BTreeMap<String, String>>,
+        stop_signal: String [omitempty],
+        shell: Vec<String> [omitempty],
+    }
 
-/// Diff IDs of an image's layers.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct RootFs {
-    #[serde(rename = "Type")]
-    pub kind: String,
-    pub layers: Vec<String>,
-}
+    /// Diff IDs of an image's layers.
+    pub struct RootFs {
+        kind: String as "Type",
+        layers: Vec<String>,
+    }
 
-/// Node-local metadata of an image.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct Metadata {
-    pub last_tag_time: String,
-}
+    /// Node-local metadata of an image.
+    pub struct Metadata {
+        last_tag_time: String,
+    }
 
-/// Entry of `GET /images/{name}/history`.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct HistoryEntry {
-    pub id: String,
-    /// Creation time in seconds since the Unix epoch.
-    pub created: i64,
-    pub created_by: String,
-    pub tags: Option<Vec<String>>,
-    pub size: u64,
-    pub comment: String,
+    /// Entry of `GET /images/{name}/history`.
+    pub struct HistoryEntry {
+        id: String,
+        /// Creation time in seconds since the Unix epoch.
+        created: i64,
+        created_by: String,
+        tags: Option<Vec<String>>,
+        size: u64,
+        comment: String,
+    }
 }
 
 /// Entry of `DELETE /images/{name}`.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Removal {
     /// Name that was removed from an image.
     Untagged(String),
@@ -115,12 +98,12 @@ pub enum Removal {
     Deleted(String),
 }
 
-/// Response of `POST /images/prune`.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct PruneReport {
-    pub images_deleted: Option<Vec<Removal>>,
-    pub space_reclaimed: u64,
+objects! {
+    /// Response of `POST /images/prune`.
+    pub struct PruneReport {
+        images_deleted: Option<Vec<Removal>>,
+        space_reclaimed: u64,
+    }
 }
 
 /// Response of `GET /distribution/{name}/json`.

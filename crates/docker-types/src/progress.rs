@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::wire::objects;
+
 /// Escape sequences around a build step's stderr output. Clients identify stderr by them.
 const STDERR_COLOR: &str = "\x1b[91m";
 const RESET_COLOR: &str = "\x1b[0m";
@@ -52,18 +54,14 @@ pub struct ErrorDetail {
     pub message: String,
 }
 
-/// Machine-readable result: the ID of a built image, or the tag, digest and manifest size of a pushed image.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct Aux {
-    #[serde(rename = "ID", skip_serializing_if = "String::is_empty")]
-    pub id: String,
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub tag: String,
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub digest: String,
-    #[serde(skip_serializing_if = "crate::is_zero")]
-    pub size: u64,
+objects! {
+    /// Machine-readable result: the ID of a built image, or the tag, digest and manifest size of a pushed image.
+    pub struct Aux {
+        id: String as "ID" [omitempty],
+        tag: String [omitempty],
+        digest: String [omitempty],
+        size: u64 [omitempty],
+    }
 }
 
 impl ProgressMessage {

@@ -4,7 +4,6 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::Result;
 use clap::Args;
-use serde_json::{Value, json};
 use swarm_api::{AuditEvent, ListAuditEventsRequest};
 use swarm_docker_types::display::format_ago;
 use swarm_docker_types::time::rfc3339;
@@ -14,6 +13,7 @@ use crate::client::Client;
 use crate::input::time::parse_since;
 use crate::output;
 use crate::output::listing::{Column, Listing, TableFlags};
+use crate::output::record::Record;
 
 const COLUMNS: &[Column] = &[
     ("TIME", "_Timestamp"),
@@ -81,17 +81,16 @@ impl AuditFlags {
     }
 }
 
-fn row(event: &AuditEvent, now: SystemTime) -> Value {
+fn row(event: &AuditEvent, now: SystemTime) -> Record {
     let count = event.count.max(1);
-    json!({
-        "Timestamp": rfc3339(event.timestamp.as_ref()),
-        "_Timestamp": format_ago(event.timestamp.as_ref(), now),
-        "User": event.user,
-        "From": event.source_addr,
-        "Action": event.action,
-        "Object": event.object,
-        "Node": event.node,
-        "Outcome": event.outcome,
-        "Count": count,
-    })
+    Record::new()
+        .set("Timestamp", rfc3339(event.timestamp.as_ref()))
+        .set("_Timestamp", format_ago(event.timestamp.as_ref(), now))
+        .set("User", &event.user)
+        .set("From", &event.source_addr)
+        .set("Action", &event.action)
+        .set("Object", &event.object)
+        .set("Node", &event.node)
+        .set("Outcome", &event.outcome)
+        .set("Count", count)
 }

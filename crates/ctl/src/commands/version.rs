@@ -4,7 +4,6 @@ use std::env::consts::{ARCH, OS};
 
 use anyhow::Result;
 use clap::Args;
-use serde_json::{Value, json};
 use swarm_api::constraint::normalize_arch;
 use swarm_client::engine::{Document, Engine};
 use swarm_docker_types::system::Version;
@@ -12,6 +11,7 @@ use swarm_docker_types::system::Version;
 use crate::client::Client;
 use crate::client::target::DaemonTarget;
 use crate::output;
+use crate::output::record::Record;
 use crate::view::inspect::FormatFlags;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -47,22 +47,25 @@ async fn server_version(target: &DaemonTarget) -> Result<Document<Version>> {
     Ok(Engine::new(&client, None).version().await?)
 }
 
-fn version_json(server: Option<Document<Version>>) -> Value {
-    json!({
-        "Client": {
-            "Platform": { "Name": "swarmctl" },
-            "Version": VERSION,
-            // The client always uses the daemon's API version.
-            "ApiVersion": server.as_ref().map_or("", |server| &server.api_version),
-            "Os": OS,
-            "Arch": normalize_arch(ARCH),
-        },
-        "Server": server.map(Document::into_json),
-    })
+fn version_json(server: Option<Document<Version>>) -> Record {
+    Record::new()
+        .set(
+            "Client",
+            Record::new()
+                .set("Platform", Record::new().set("Name", "swarmctl"))
+                .set("Version", VERSION)
+                // The client always uses the daemon's API version.
+                .set("ApiVersion", server.as_ref().map_or("", |server| &server.api_version))
+                .set("Os", OS)
+                .set("Arch", normalize_arch(ARCH)),
+        )
+        .set("Server", server.map(Document::into_json))
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::output::template::{DataKind, Template};
 

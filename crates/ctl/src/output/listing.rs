@@ -7,6 +7,7 @@ use swarm_api::sanitize::escape_single_line;
 
 use crate::output;
 use crate::output::format::OutputFormat;
+use crate::output::record::Record;
 use crate::output::table::align;
 use crate::output::template::{DataKind, Template};
 
@@ -52,8 +53,7 @@ pub type Column = (&'static str, &'static str);
 pub struct Listing {
     /// Columns of the default table.
     pub columns: &'static [Column],
-    /// One JSON object per row.
-    pub rows: Vec<Value>,
+    pub rows: Vec<Record>,
     /// Field printed by `--quiet`.
     pub quiet_field: &'static str,
 }
@@ -87,7 +87,7 @@ impl Listing {
 
     /// Returns the rows without table-only fields.
     pub fn public_rows(&self) -> Vec<Value> {
-        self.rows.iter().map(without_table_fields).collect()
+        self.rows.iter().map(|row| without_table_fields(row)).collect()
     }
 
     fn quiet_values(&self) -> impl Iterator<Item = Value> {
@@ -107,7 +107,7 @@ impl Listing {
         let join_cells = |cells: Vec<String>| cells.join("\t");
         let heading = self.columns.iter().map(|(heading, _)| (*heading).to_owned());
         let mut lines = vec![join_cells(heading.collect())];
-        for row in self.rows.iter().map(escape_cells) {
+        for row in self.rows.iter().map(|row| escape_cells(row)) {
             lines.push(join_cells(
                 self.columns.iter().map(|(_, field)| cell_text(&row[field])).collect(),
             ));
@@ -173,7 +173,10 @@ mod tests {
     fn listing() -> Listing {
         Listing {
             columns: &[("ID", "_ID"), ("NAME", "Name")],
-            rows: vec![json!({"ID": "a1", "_ID": "a1 *", "Name": "web", "Labels": "x=y"})],
+            rows: vec![
+                Record::new()
+                    .merge(json!({"ID": "a1", "_ID": "a1 *", "Name": "web", "Labels": "x=y"})),
+            ],
             quiet_field: "ID",
         }
     }
@@ -194,7 +197,7 @@ mod tests {
     #[test]
     fn escapes_control_characters_only_in_tables() {
         let mut listing = listing();
-        listing.rows[0]["Name"] = json!("\x1b[2Jweb\tx\ny");
+        listing.rows[0] = listing.rows[0].clone().set("Name", "\x1b[2Jweb\tx\ny");
         let show = |format: Option<&str>| listing.render(&flags(false, format, None)).unwrap();
         assert_eq!(show(None), "ID        NAME\na1 *      \\u{1b}[2Jweb\\tx\\ny\n");
         assert!(show(Some("table {{.Name}}")).ends_with("\n\\u{1b}[2Jweb\\tx\\ny\n"));

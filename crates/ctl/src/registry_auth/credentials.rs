@@ -10,7 +10,8 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, bail};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::{Map, Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 use swarm_api::RegistryAuth;
 
 use super::{DOCKER_HUB, parse_host};
@@ -26,6 +27,29 @@ const HELPER_NOT_FOUND: &str = "credentials not found in native keychain";
 pub struct CredentialStore {
     path: PathBuf,
     config: Map<String, Value>,
+}
+
+/// Entry of `auths` in `config.json`.
+#[derive(Default, Serialize, Deserialize)]
+struct AuthEntry {
+    /// Base64-encoded `USER:PASSWORD`, which takes precedence over the separate fields.
+    auth: Option<String>,
+    #[serde(skip_serializing)]
+    username: Option<String>,
+    #[serde(skip_serializing)]
+    password: Option<String>,
+    #[serde(rename = "identitytoken", skip_serializing)]
+    identity_token: Option<String>,
+}
+
+/// Credentials in the credential helper protocol.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct HelperCredentials {
+    #[serde(rename = "ServerURL")]
+    server_url: String,
+    username: String,
+    secret: String,
 }
 
 /// Storage location of saved credentials.
@@ -68,20 +92,20 @@ impl CredentialStore {
             return get_from_helper(&helper, registry);
         }
         let Some(entry) = self.auths_entry(registry) else { return Ok(None) };
-        let field = |name: &str| entry[name].as_str().unwrap_or_default().to_owned();
+        let invalid = || format!("invalid credentials for {registry} in {}", self.path.display());
+        let entry =
+            Option::<AuthEntry>::deserialize(entry).with_context(invalid)?.unwrap_or_default();
         let mut auth = RegistryAuth {
             registry: registry.to_owned(),
-            username: field("username"),
-            password: field("password"),
-            identity_token: field("identitytoken"),
+            username: entry.username.unwrap_or_default(),
+            password: entry.password.unwrap_or_default(),
+            identity_token: entry.identity_token.unwrap_or_default(),
         };
-        if let Some(encoded) = entry["auth"].as_str().filter(|encoded| !encoded.is_empty()) {
+        if let Some(encoded) = entry.auth.filter(|encoded| !encoded.is_empty()) {
             let decoded =
                 STANDARD.decode(encoded).ok().and_then(|bytes| String::from_utf8(bytes).ok());
             let pair = decoded.as_deref().and_then(|decoded| decoded.split_once(':'));
-            let (user, password) = pair.with_context(|| {
-                format!("invalid credentials for {registry} in {}", self.path.display())
-            })?;
+            let (user, password) = pair.with_context(invalid)?;
             user.clone_into(&mut auth.username);
             password.trim_end_matches('\0').clone_into(&mut auth.password);
         }
@@ -92,17 +116,19 @@ impl CredentialStore {
     /// Stores the credentials and returns their location.
     pub fn store(&mut self, auth: &RegistryAuth) -> Result<StorageLocation> {
         if let Some(helper) = self.helper_for(&auth.registry) {
-            let payload = json!({
-                "ServerURL": server_key(&auth.registry), "Username": auth.username,
-                "Secret": auth.password,
-            });
-            run_helper(&helper, "store", &payload.to_string())?;
+            let payload = HelperCredentials {
+                server_url: server_key(&auth.registry).to_owned(),
+                username: auth.username.clone(),
+                secret: auth.password.clone(),
+            };
+            run_helper(&helper, "store", &serde_json::to_string(&payload)?)?;
             return Ok(StorageLocation::Helper(helper));
         }
         let encoded = STANDARD.encode(format!("{}:{}", auth.username, auth.password));
-        let auths = self.config.entry("auths").or_insert_with(|| json!({}));
+        let auths = self.config.entry("auths").or_insert_with(|| Map::new().into());
         let auths = auths.as_object_mut().context("\"auths\" is not an object")?;
-        auths.insert(server_key(&auth.registry).to_owned(), json!({ "auth": encoded }));
+        let entry = AuthEntry { auth: Some(encoded), ..AuthEntry::default() };
+        auths.insert(server_key(&auth.registry).to_owned(), serde_json::to_value(entry)?);
         self.write()?;
         Ok(StorageLocation::File(self.path.clone()))
     }
@@ -170,10 +196,8 @@ fn server_key(registry: &str) -> &str {
 
 fn get_from_helper(helper: &str, registry: &str) -> Result<Option<RegistryAuth>> {
     let Some(response) = run_helper(helper, "get", server_key(registry))? else { return Ok(None) };
-    let response: Value = serde_json::from_str(&response)
+    let HelperCredentials { username, secret, .. } = serde_json::from_str(&response)
         .with_context(|| format!("docker-credential-{helper} returned invalid JSON"))?;
-    let field = |name: &str| response[name].as_str().unwrap_or_default().to_owned();
-    let (username, secret) = (field("Username"), field("Secret"));
     let registry = registry.to_owned();
     Ok(Some(match username.as_str() {
         TOKEN_USER => RegistryAuth { registry, identity_token: secret, ..RegistryAuth::default() },
@@ -213,6 +237,8 @@ fn run_helper(helper: &str, action: &str, input: &str) -> Result<Option<String>>
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;

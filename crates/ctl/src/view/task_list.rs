@@ -6,7 +6,6 @@ use std::time::SystemTime;
 
 use anyhow::Result;
 use clap::Args;
-use serde_json::{Value, json};
 use swarm_api::filter::{Filter, FilterSet};
 use swarm_api::{ListNodesRequest, ListTasksRequest, Node, Task};
 use swarm_docker_types::display::{
@@ -17,6 +16,7 @@ use crate::client::{Client, call};
 use crate::input::filter::FilterKeys;
 use crate::natural_sort::natural_cmp;
 use crate::output::listing::{Column, ListFlags, Listing};
+use crate::output::record::Record;
 use swarm_docker_types::spec::userns_mode;
 use swarm_docker_types::task::{parse_state, state};
 
@@ -136,7 +136,7 @@ impl TaskTable<'_> {
     }
 
     /// Builds the rows, sorted by name and then newest first. Older tasks of a slot are indented as history.
-    fn rows(&self, mut tasks: Vec<Task>) -> Vec<Value> {
+    fn rows(&self, mut tasks: Vec<Task>) -> Vec<Record> {
         tasks.sort_by(|a, b| {
             natural_cmp(&self.name(a), &self.name(b)).then_with(|| newest_first(a, b))
         });
@@ -151,26 +151,28 @@ impl TaskTable<'_> {
             .collect()
     }
 
-    fn row(&self, task: &Task, name: &str, is_newest: bool) -> Value {
+    fn row(&self, task: &Task, name: &str, is_newest: bool) -> Record {
         let no_trunc = self.flags.no_trunc;
         let image = task.container().map_or("", |c| &c.image);
         let status = task.status.clone().unwrap_or_default();
-        json!({
-            "ID": if no_trunc { &task.id } else { swarm_api::id::short(&task.id) },
-            "Name": name,
-            "_Name": if is_newest { name.to_owned() } else { format!(" \\_ {name}") },
-            "Image": if no_trunc { image.to_owned() } else { without_digest(image) },
-            "Node": self.hostname(&task.node_id),
-            "DesiredState": capitalize(state(task.desired_state())),
-            "CurrentState": format!(
-                "{} {}",
-                capitalize(state(status.state())),
-                format_ago(status.timestamp.as_ref(), self.now).to_lowercase()
-            ),
-            "Error": format_error_cell(&waiting_reason(task, self.now), no_trunc),
-            "Ports": host_ports(task),
-            "UsernsMode": status.container.as_ref().and_then(|c| userns_mode(c.userns())),
-        })
+        Record::new()
+            .set("ID", if no_trunc { &task.id } else { swarm_api::id::short(&task.id) })
+            .set("Name", name)
+            .set("_Name", if is_newest { name.to_owned() } else { format!(" \\_ {name}") })
+            .set("Image", if no_trunc { image.to_owned() } else { without_digest(image) })
+            .set("Node", self.hostname(&task.node_id))
+            .set("DesiredState", capitalize(state(task.desired_state())))
+            .set(
+                "CurrentState",
+                format!(
+                    "{} {}",
+                    capitalize(state(status.state())),
+                    format_ago(status.timestamp.as_ref(), self.now).to_lowercase()
+                ),
+            )
+            .set("Error", format_error_cell(&waiting_reason(task, self.now), no_trunc))
+            .set("Ports", host_ports(task))
+            .set("UsernsMode", status.container.as_ref().and_then(|c| userns_mode(c.userns())))
     }
 }
 

@@ -4,7 +4,6 @@ use std::time::SystemTime;
 
 use anyhow::Result;
 use clap::Args;
-use serde_json::{Value, json};
 use swarm_api::size::{format_binary, format_decimal};
 use swarm_api::time::{to_nanos, to_proto, unix_nanos};
 use swarm_api::{GetUsageRequest, GetUsageResponse, UsageSample, UsageSeries};
@@ -12,6 +11,7 @@ use swarm_api::{GetUsageRequest, GetUsageResponse, UsageSample, UsageSeries};
 use crate::client::Client;
 use crate::input::time::parse_since;
 use crate::output::listing::ListFlags;
+use crate::output::record::Record;
 
 /// Width of a sparkline in characters.
 const SPARKLINE_WIDTH: usize = 24;
@@ -81,7 +81,7 @@ fn timestamp_secs(sample: &UsageSample) -> i64 {
 
 impl Usage {
     /// Returns the table cells for the node or service `id` in `all_series`.
-    pub fn cells(&self, all_series: &[UsageSeries], id: &str) -> Value {
+    pub fn cells(&self, all_series: &[UsageSeries], id: &str) -> Record {
         let samples = all_series
             .iter()
             .find(|series| series.id == id)
@@ -92,29 +92,33 @@ impl Usage {
         let cell = |format: &dyn Fn(&UsageSample) -> String| {
             current.map_or_else(|| UNKNOWN.to_owned(), format)
         };
-        let mut cells = json!({
-            "CPUPerc": cell(&|sample| format_cpu_percent(sample.nano_cpus as f64)),
-            "MemUsage": cell(&|sample| format_binary(sample.memory_bytes)),
-            "NetIO": cell(&|sample| {
-                let [received, sent] = [sample.rx_rate, sample.tx_rate].map(format_decimal);
-                format!("{received}/s / {sent}/s")
-            }),
-            "Disk": cell(&|sample| {
-                let [used, total] = [sample.disk_bytes, sample.disk_total].map(format_decimal);
-                format!("{used} / {total}")
-            }),
-        });
-        if let Some(from) = self.start_secs {
-            let trend = |metric: fn(&UsageSample) -> u64| {
-                Trend::from_samples(samples, metric, (from, self.end_secs))
-            };
-            let (cpus, memory) = (trend(|s| s.nano_cpus), trend(|s| s.memory_bytes));
-            cells["CPUMeanMax"] = cpus.mean_and_max(format_cpu_percent).into();
-            cells["CPUTrend"] = cpus.sparkline().into();
-            cells["MemMeanMax"] = memory.mean_and_max(|bytes| format_binary(bytes as u64)).into();
-            cells["MemTrend"] = memory.sparkline().into();
-        }
+        let cells = Record::new()
+            .set("CPUPerc", cell(&|sample| format_cpu_percent(sample.nano_cpus as f64)))
+            .set("MemUsage", cell(&|sample| format_binary(sample.memory_bytes)))
+            .set(
+                "NetIO",
+                cell(&|sample| {
+                    let [received, sent] = [sample.rx_rate, sample.tx_rate].map(format_decimal);
+                    format!("{received}/s / {sent}/s")
+                }),
+            )
+            .set(
+                "Disk",
+                cell(&|sample| {
+                    let [used, total] = [sample.disk_bytes, sample.disk_total].map(format_decimal);
+                    format!("{used} / {total}")
+                }),
+            );
+        let Some(from) = self.start_secs else { return cells };
+        let trend = |metric: fn(&UsageSample) -> u64| {
+            Trend::from_samples(samples, metric, (from, self.end_secs))
+        };
+        let (cpus, memory) = (trend(|s| s.nano_cpus), trend(|s| s.memory_bytes));
         cells
+            .set("CPUMeanMax", cpus.mean_and_max(format_cpu_percent))
+            .set("CPUTrend", cpus.sparkline())
+            .set("MemMeanMax", memory.mean_and_max(|bytes| format_binary(bytes as u64)))
+            .set("MemTrend", memory.sparkline())
     }
 }
 
@@ -181,6 +185,8 @@ impl Trend {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
 
     fn sample(seconds: i64, percent: u64) -> UsageSample {
@@ -194,7 +200,7 @@ mod tests {
     }
 
     /// Returns the cells for a service with `samples` at time `until`.
-    fn cells(samples: Vec<UsageSample>, start_secs: Option<i64>, end_secs: i64) -> Value {
+    fn cells(samples: Vec<UsageSample>, start_secs: Option<i64>, end_secs: i64) -> Record {
         let all = [UsageSeries { id: "web".into(), samples }];
         Usage { data: GetUsageResponse::default(), start_secs, end_secs }.cells(&all, "web")
     }

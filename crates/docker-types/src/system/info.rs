@@ -6,151 +6,127 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::ClusterInfo;
 use crate::spec::task::GenericResources;
+use crate::wire::objects;
 
-/// Information about a host, its engine and its cluster membership.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct Info {
-    #[serde(rename = "ID")]
-    pub id: String,
-    pub name: String,
-    pub server_version: String,
-    pub system_time: String,
-    pub containers: usize,
-    pub containers_running: usize,
-    pub containers_paused: usize,
-    pub containers_stopped: usize,
-    pub images: usize,
-    #[serde(rename = "NEventsListener")]
-    pub event_listeners: usize,
-    #[serde(rename = "NGoroutines")]
-    pub async_tasks: usize,
-    #[serde(rename = "NFd")]
-    pub open_files: usize,
-    pub kernel_version: String,
-    pub operating_system: String,
-    #[serde(rename = "OSVersion")]
-    pub os_version: String,
-    #[serde(rename = "OSType")]
-    pub os_type: String,
-    pub architecture: String,
-    #[serde(rename = "NCPU")]
-    pub cpus: i64,
-    pub mem_total: i64,
-    /// Generic resources in the format of a node description.
-    pub generic_resources: Option<GenericResources>,
-    pub docker_root_dir: String,
-    pub labels: Vec<String>,
-    pub driver: String,
-    pub driver_status: Vec<[String; 2]>,
-    pub plugins: Plugins,
-    pub registry_config: RegistryConfig,
-    pub memory_limit: bool,
-    pub swap_limit: bool,
-    pub cpu_cfs_period: bool,
-    pub cpu_cfs_quota: bool,
-    #[serde(rename = "CPUShares")]
-    pub cpu_shares: bool,
-    #[serde(rename = "CPUSet")]
-    pub cpu_set: bool,
-    pub pids_limit: bool,
-    pub oom_kill_disable: bool,
-    pub cgroup_driver: String,
-    pub cgroup_version: String,
-    #[serde(rename = "IPv4Forwarding")]
-    pub ipv4_forwarding: bool,
-    pub debug: bool,
-    pub logging_driver: String,
-    pub index_server_address: String,
-    pub http_proxy: String,
-    pub https_proxy: String,
-    pub no_proxy: String,
-    pub experimental_build: bool,
-    pub runtimes: BTreeMap<String, Runtime>,
-    pub default_runtime: String,
-    pub live_restore_enabled: bool,
-    pub isolation: String,
-    pub init_binary: String,
-    pub containerd_commit: Commit,
-    pub runc_commit: Commit,
-    pub init_commit: Commit,
-    pub security_options: Vec<String>,
-    #[serde(rename = "CDISpecDirs")]
-    pub cdi_spec_dirs: Vec<String>,
-    pub warnings: Option<Vec<String>>,
-    pub swarm: SwarmInfo,
-}
+objects! {
+    /// Information about a host, its engine and its cluster membership.
+    pub struct Info {
+        id: String as "ID",
+        name: String,
+        server_version: String,
+        system_time: String,
+        containers: usize,
+        containers_running: usize,
+        containers_paused: usize,
+        containers_stopped: usize,
+        images: usize,
+        event_listeners: usize as "NEventsListener",
+        async_tasks: usize as "NGoroutines",
+        open_files: usize as "NFd",
+        kernel_version: String,
+        operating_system: String,
+        os_version: String as "OSVersion",
+        os_type: String as "OSType",
+        architecture: String,
+        cpus: i64 as "NCPU",
+        mem_total: i64,
+        /// Generic resources in the format of a node description.
+        generic_resources: Option<GenericResources>,
+        docker_root_dir: String,
+        labels: Vec<String>,
+        driver: String,
+        driver_status: Vec<[String; 2]>,
+        plugins: Plugins,
+        registry_config: RegistryConfig,
+        memory_limit: bool,
+        swap_limit: bool,
+        cpu_cfs_period: bool,
+        cpu_cfs_quota: bool,
+        cpu_shares: bool as "CPUShares",
+        cpu_set: bool as "CPUSet",
+        pids_limit: bool,
+        oom_kill_disable: bool,
+        cgroup_driver: String,
+        cgroup_version: String,
+        ipv4_forwarding: bool as "IPv4Forwarding",
+        debug: bool,
+        logging_driver: String,
+        index_server_address: String,
+        http_proxy: String,
+        https_proxy: String,
+        no_proxy: String,
+        experimental_build: bool,
+        runtimes: BTreeMap<String, Runtime>,
+        default_runtime: String,
+        live_restore_enabled: bool,
+        isolation: String,
+        init_binary: String,
+        containerd_commit: Commit,
+        runc_commit: Commit,
+        init_commit: Commit,
+        security_options: Vec<String>,
+        cdi_spec_dirs: Vec<String> as "CDISpecDirs",
+        warnings: Option<Vec<String>>,
+        swarm: SwarmInfo,
+    }
 
-/// Driver names by type.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct Plugins {
-    pub volume: Vec<String>,
-    pub network: Vec<String>,
-    pub authorization: Option<Vec<String>>,
-    pub log: Vec<String>,
-}
+    /// Driver names by type.
+    pub struct Plugins {
+        volume: Vec<String>,
+        network: Vec<String>,
+        authorization: Option<Vec<String>>,
+        log: Vec<String>,
+    }
 
-/// Registries with special settings.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct RegistryConfig {
-    pub index_configs: BTreeMap<String, IndexConfig>,
-    #[serde(rename = "InsecureRegistryCIDRs")]
-    pub insecure_registry_cidrs: Vec<String>,
-    pub mirrors: Vec<String>,
-}
+    /// Registries with special settings.
+    pub struct RegistryConfig {
+        index_configs: BTreeMap<String, IndexConfig>,
+        insecure_registry_cidrs: Vec<String> as "InsecureRegistryCIDRs",
+        mirrors: Vec<String>,
+    }
 
-/// Settings of one registry.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct IndexConfig {
-    pub name: String,
-    pub mirrors: Vec<String>,
-    pub secure: bool,
-    pub official: bool,
+    /// Settings of one registry.
+    pub struct IndexConfig {
+        name: String,
+        mirrors: Vec<String>,
+        secure: bool,
+        official: bool,
+    }
 }
 
 /// Container runtime.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Runtime {
     pub path: String,
 }
 
 /// Git commit of an external component.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Commit {
     #[serde(rename = "ID")]
     pub id: String,
 }
 
-/// Cluster membership of a node. The optional fields are set on managers that can reach the leader.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct SwarmInfo {
-    #[serde(rename = "NodeID")]
-    pub node_id: String,
-    pub node_addr: String,
-    pub local_node_state: String,
-    pub control_available: bool,
-    pub error: String,
-    pub remote_managers: Option<Vec<Peer>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub nodes: Option<usize>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub managers: Option<usize>,
-    /// Cluster object without its join tokens.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub cluster: Option<ClusterInfo>,
-}
+objects! {
+    /// Cluster membership of a node. The optional fields are set on managers that can reach the leader.
+    pub struct SwarmInfo {
+        node_id: String as "NodeID",
+        node_addr: String,
+        local_node_state: String,
+        control_available: bool,
+        error: String,
+        remote_managers: Option<Vec<Peer>>,
+        nodes: Option<usize> [omitempty],
+        managers: Option<usize> [omitempty],
+        /// Cluster object without its join tokens.
+        cluster: Option<ClusterInfo> [omitempty],
+    }
 
-/// Address of a manager.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct Peer {
-    #[serde(rename = "NodeID")]
-    pub node_id: String,
-    pub addr: String,
+    /// Address of a manager.
+    pub struct Peer {
+        node_id: String as "NodeID",
+        addr: String,
+    }
 }

@@ -4,7 +4,6 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::Result;
 use clap::Args;
-use serde_json::{Value, json};
 use swarm_api::ApiClient;
 use swarm_api::time::{to_nanos, unix_nanos};
 use swarm_docker_types::display::format_ago;
@@ -14,6 +13,7 @@ use crate::client::Client;
 use crate::commands::cluster::get_cluster;
 use crate::natural_sort::natural_cmp;
 use crate::output::listing::{Column, ListFlags, Listing};
+use crate::output::record::Record;
 
 const COLUMNS: &[Column] = &[
     ("ID", "ID"),
@@ -43,16 +43,15 @@ impl LsFlags {
     }
 }
 
-fn row(client: &ApiClient, now: SystemTime) -> Value {
-    json!({
-        "ID": client.id,
-        "Name": client.name,
-        "Role": client.role().as_str(),
-        "Stacks": client.stacks.join(","),
-        "Images": client.images.join(","),
-        "CreatedAt": format_ago(client.created_at.as_ref(), now),
-        "ExpiresAt": format_expiry(client, now),
-    })
+fn row(client: &ApiClient, now: SystemTime) -> Record {
+    Record::new()
+        .set("ID", &client.id)
+        .set("Name", &client.name)
+        .set("Role", client.role().as_str())
+        .set("Stacks", client.stacks.join(","))
+        .set("Images", client.images.join(","))
+        .set("CreatedAt", format_ago(client.created_at.as_ref(), now))
+        .set("ExpiresAt", format_expiry(client, now))
 }
 
 fn format_expiry(client: &ApiClient, now: SystemTime) -> String {
@@ -67,6 +66,7 @@ fn format_expiry(client: &ApiClient, now: SystemTime) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
     use swarm_api::time::timestamp;
 
     use super::*;

@@ -2,7 +2,6 @@
 
 use anyhow::Result;
 use clap::Args;
-use serde_json::{Value, json};
 use swarm_api::quota::Resource;
 use swarm_api::{
     DiagnoseRequest, DiagnoseResponse, Finding, ListServicesRequest, ListServicesResponse,
@@ -12,6 +11,7 @@ use swarm_api::{
 use crate::client::{Client, call, into_local_response};
 use crate::error::SilentExit;
 use crate::output;
+use crate::output::record::Record;
 use crate::view::inspect::FormatFlags;
 
 /// Exit code if problems are found.
@@ -145,32 +145,29 @@ fn format_counts<'a>(counts: impl IntoIterator<Item = (&'a String, &'a u64)>) ->
     if items.is_empty() { "none".into() } else { items.join(", ") }
 }
 
-fn to_json(report: &DiagnoseResponse) -> Value {
-    let findings = |findings: &[Finding]| -> Vec<Value> {
+fn to_json(report: &DiagnoseResponse) -> Record {
+    let findings = |findings: &[Finding]| -> Vec<Record> {
         let entry = |f: &Finding| {
-            json!({
-                "Subject": f.subject,
-                "Problem": f.problem,
-                "Remediation": f.remedy,
-            })
+            Record::new()
+                .set("Subject", &f.subject)
+                .set("Problem", &f.problem)
+                .set("Remediation", &f.remedy)
         };
         findings.iter().map(entry).collect()
     };
     let node = |node: &NodeDiagnosis| {
-        json!({
-            "ID": node.node_id,
-            "Hostname": node.hostname,
-            "Findings": findings(&node.findings),
-            "Checks": node.checks,
-            "Repairs": node.repairs,
-        })
+        Record::new()
+            .set("ID", &node.node_id)
+            .set("Hostname", &node.hostname)
+            .set("Findings", findings(&node.findings))
+            .set("Checks", &node.checks)
+            .set("Repairs", &node.repairs)
     };
-    json!({
-        "Healthy": is_healthy(report),
-        "Nodes": report.nodes.iter().map(node).collect::<Vec<_>>(),
-        "Findings": findings(&report.findings),
-        "SkippedChecks": report.skipped_checks,
-    })
+    Record::new()
+        .set("Healthy", is_healthy(report))
+        .set("Nodes", report.nodes.iter().map(node).collect::<Vec<_>>())
+        .set("Findings", findings(&report.findings))
+        .set("SkippedChecks", &report.skipped_checks)
 }
 
 #[cfg(test)]

@@ -4,7 +4,6 @@ use std::time::SystemTime;
 
 use anyhow::Result;
 use clap::Args;
-use serde_json::{Value, json};
 use swarm_api::{ExplainPlacementRequest, ExplainPlacementResponse, NodeFit, Task, TaskState};
 use swarm_docker_types::display::{capitalize, waiting_reason};
 
@@ -12,6 +11,7 @@ use crate::client::{Client, call};
 use crate::natural_sort::natural_cmp;
 use crate::output;
 use crate::output::listing::{Column, Listing, TableFlags};
+use crate::output::record::Record;
 use swarm_docker_types::task::state;
 
 const COLUMNS: &[Column] = &[
@@ -88,18 +88,17 @@ fn describe_task(task: &Task, now: SystemTime) -> String {
     }
 }
 
-fn row(node: &NodeFit, current_node: &str, is_global: bool) -> Value {
+fn row(node: &NodeFit, current_node: &str, is_global: bool) -> Record {
     let name = if node.hostname.is_empty() { &node.node_id } else { &node.hostname };
-    json!({
-        "ID": node.node_id,
-        "Node": name,
-        "_Node": if node.node_id == current_node { format!("{name} *") } else { name.clone() },
-        "Tasks": node.total_tasks,
-        "ServiceTasks": node.service_tasks,
-        "Rank": node.rank,
-        "FailedFilters": node.failed_filters,
-        "Verdict": capitalize(&verdict(node, is_global)),
-    })
+    Record::new()
+        .set("ID", &node.node_id)
+        .set("Node", name)
+        .set("_Node", if node.node_id == current_node { format!("{name} *") } else { name.clone() })
+        .set("Tasks", node.total_tasks)
+        .set("ServiceTasks", node.service_tasks)
+        .set("Rank", node.rank)
+        .set("FailedFilters", &node.failed_filters)
+        .set("Verdict", capitalize(&verdict(node, is_global)))
 }
 
 /// Describes a node's eligibility and rank. Nodes are not ranked for global services.

@@ -5,7 +5,6 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::Args;
 use futures::future::join;
-use serde_json::{Map, Value, json};
 use swarm_api::size::format_binary;
 use swarm_api::{
     Cluster, ClusterSpec, DockerSocket, GetClusterRequest, InfoResponse, LocalState, NodeRole,
@@ -17,6 +16,7 @@ use tokio::time::timeout;
 
 use crate::client::{Client, call};
 use crate::output;
+use crate::output::record::Record;
 use crate::view::inspect::FormatFlags;
 
 /// Prefix length of IPv6 subnets allocated from a pool.
@@ -44,7 +44,7 @@ impl InfoFlags {
             None => output::line(format_info(&info, cluster.as_ref(), engine.as_deref()))?,
             Some(format) => {
                 let fields = to_json(&info, cluster.as_ref(), engine);
-                output::write_bytes(format.render(&fields.into())?.as_bytes())?;
+                output::write_bytes(format.render(&fields)?.as_bytes())?;
             }
         }
         Ok(())
@@ -98,33 +98,26 @@ fn to_json(
     info: &InfoResponse,
     cluster: Option<&Cluster>,
     engine: Option<Document<Info>>,
-) -> Map<String, Value> {
-    let pool = |(base, size): &(String, u32)| json!({"Base": base, "Size": size});
-    let mut fields = Map::new();
-    fields.insert(
-        "Swarm".into(),
-        json!({"LocalNodeState": local_state_name(info), "NodeID": info.node_id}),
-    );
-    if let Some(Value::Object(engine)) = engine.map(Document::into_json) {
-        fields.extend(engine);
-    }
-    let extra = json!({
-        "Name": info.hostname,
-        "ServerVersion": info.version,
-        "State": local_state_name(info),
-        "Error": info.error,
-        "NodeID": info.node_id,
-        "ClusterID": info.cluster_id,
-        "IsManager": info.role() == NodeRole::Manager,
-        "ControlAvailable": info.control_available,
-        "NodeAddr": info.addr,
-        "Managers": info.managers,
-        "DefaultAddressPools": address_pools(cluster).iter().map(pool).collect::<Vec<_>>(),
-        "DefaultUserns": cluster.map(default_userns),
-        "DefaultDockerSocket": cluster.map(default_docker_socket),
-    });
-    fields.extend(extra.as_object().cloned().unwrap_or_default());
-    fields
+) -> Record {
+    let pool = |(base, size): &(String, u32)| Record::new().set("Base", base).set("Size", size);
+    let swarm =
+        Record::new().set("LocalNodeState", local_state_name(info)).set("NodeID", &info.node_id);
+    Record::new()
+        .set("Swarm", swarm)
+        .merge(engine.map(Document::into_json).unwrap_or_default())
+        .set("Name", &info.hostname)
+        .set("ServerVersion", &info.version)
+        .set("State", local_state_name(info))
+        .set("Error", &info.error)
+        .set("NodeID", &info.node_id)
+        .set("ClusterID", &info.cluster_id)
+        .set("IsManager", info.role() == NodeRole::Manager)
+        .set("ControlAvailable", info.control_available)
+        .set("NodeAddr", &info.addr)
+        .set("Managers", &info.managers)
+        .set("DefaultAddressPools", address_pools(cluster).iter().map(pool).collect::<Vec<_>>())
+        .set("DefaultUserns", cluster.map(default_userns))
+        .set("DefaultDockerSocket", cluster.map(default_docker_socket))
 }
 
 /// Formats host information and the container and image counts.
@@ -176,6 +169,8 @@ fn format_info(info: &InfoResponse, cluster: Option<&Cluster>, engine: Option<&I
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]

@@ -4,7 +4,6 @@ use std::time::SystemTime;
 
 use anyhow::Result;
 use clap::Args;
-use serde_json::{Value, json};
 use swarm_api::filter::{Filter, FilterSet};
 use swarm_api::object::Stored;
 use swarm_api::{Config, ListConfigsRequest};
@@ -15,6 +14,7 @@ use crate::input::filter::FilterKeys;
 use crate::input::labels;
 use crate::natural_sort::natural_cmp;
 use crate::output::listing::{Column, ListFlags, Listing};
+use crate::output::record::Record;
 
 const COLUMNS: &[Column] =
     &[("ID", "ID"), ("NAME", "Name"), ("CREATED", "CreatedAt"), ("UPDATED", "UpdatedAt")];
@@ -45,14 +45,13 @@ impl LsFlags {
     }
 }
 
-fn row(config: &Config, now: SystemTime) -> Value {
+fn row(config: &Config, now: SystemTime) -> Record {
     let meta = config.meta.unwrap_or_default();
-    json!({
-        "ID": config.id,
-        "Name": config.name(),
-        "CreatedAt": format_ago(meta.created_at.as_ref(), now),
-        "UpdatedAt": format_ago(meta.updated_at.as_ref(), now),
-        "Labels": labels::join(config.labels()),
-        "_Labels": config.labels(),
-    })
+    Record::new()
+        .set("ID", &config.id)
+        .set("Name", config.name())
+        .set("CreatedAt", format_ago(meta.created_at.as_ref(), now))
+        .set("UpdatedAt", format_ago(meta.updated_at.as_ref(), now))
+        .set("Labels", labels::join(config.labels()))
+        .set("_Labels", config.labels())
 }

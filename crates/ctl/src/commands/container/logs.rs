@@ -73,7 +73,7 @@ impl ContainerLogsFlags {
     }
 
     /// Returns whether the container's log is read from its engine instead of through the managers. A worker cannot
-    /// query the managers for logs, but it has the logs of its own tasks.
+    /// query the managers for logs, but it has the logs of the tasks that it runs.
     async fn uses_engine(&self, client: &Client, container: &ResolvedContainer) -> Result<bool> {
         if !container.is_task() {
             return Ok(true);

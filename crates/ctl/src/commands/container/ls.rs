@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use anyhow::Result;
 use clap::Args;
 use prost_types::Timestamp;
-use serde_json::{Value, json};
+use serde_json::Value;
 use swarm_api::filter::{BOOL_VALUES, Filter, FilterSet};
 use swarm_api::size::format_decimal;
 use swarm_docker_types::container::{ContainerSummary, MountPoint, Port};
@@ -18,6 +18,7 @@ use crate::client::fan_out::query_all_nodes;
 use crate::input::filter::FilterKeys;
 use crate::input::labels;
 use crate::output::listing::{Column, ListFlags, Listing};
+use crate::output::record::Record;
 
 const ID_COLUMN: Column = ("CONTAINER ID", "ID");
 const IMAGE_COLUMN: Column = ("IMAGE", "Image");
@@ -187,7 +188,7 @@ impl LsFlags {
 }
 
 /// Converts an entry of the API's container list to a table row. `no_trunc` disables truncation of IDs and commands.
-pub fn container_row(container: &ContainerSummary, host: &str, no_trunc: bool) -> Value {
+pub fn container_row(container: &ContainerSummary, host: &str, no_trunc: bool) -> Record {
     let truncate = |text: &str, max: usize| -> String {
         match text.char_indices().nth(max - 1) {
             Some((end, _)) if text.chars().count() > max => format!("{}…", &text[..end]),
@@ -201,23 +202,22 @@ pub fn container_row(container: &ContainerSummary, host: &str, no_trunc: bool) -
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let age = now.saturating_sub(Duration::from_secs(*created));
     let [size, total_size] = [container.size_rw, container.size_root_fs].map(format_decimal);
-    json!({
-        "ID": if no_trunc { id.as_str() } else { &id[..id.len().min(SHORT_ID_LEN)] },
-        "Image": if no_trunc { image.as_str() } else { without_digest(image) },
-        "Command": format!("\"{command}\""),
-        "CreatedAt": rfc3339(Some(&Timestamp { seconds: created.cast_signed(), nanos: 0 })),
-        "RunningFor": format!("{} ago", human_duration(age)),
-        "Status": container.status,
-        "State": container.state,
-        "Ports": format_ports(&container.ports),
-        "Names": container.name(),
-        "Labels": labels::join(Some(&container.labels)),
-        "_Labels": container.labels,
-        "Node": host,
-        "Networks": networks.join(","),
-        "Mounts": format_mounts(&container.mounts),
-        "Size": format!("{size} (virtual {total_size})"),
-    })
+    Record::new()
+        .set("ID", if no_trunc { id.as_str() } else { &id[..id.len().min(SHORT_ID_LEN)] })
+        .set("Image", if no_trunc { image.as_str() } else { without_digest(image) })
+        .set("Command", format!("\"{command}\""))
+        .set("CreatedAt", rfc3339(Some(&Timestamp { seconds: created.cast_signed(), nanos: 0 })))
+        .set("RunningFor", format!("{} ago", human_duration(age)))
+        .set("Status", &container.status)
+        .set("State", &container.state)
+        .set("Ports", format_ports(&container.ports))
+        .set("Names", container.name())
+        .set("Labels", labels::join(Some(&container.labels)))
+        .set("_Labels", &container.labels)
+        .set("Node", host)
+        .set("Networks", networks.join(","))
+        .set("Mounts", format_mounts(&container.mounts))
+        .set("Size", format!("{size} (virtual {total_size})"))
 }
 
 /// Strips the digest that services add to image references.
@@ -243,6 +243,8 @@ fn format_ports(ports: &[Port]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]

@@ -6,7 +6,6 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use clap::Args;
 use futures::{StreamExt, stream};
-use serde_json::{Value, json};
 use swarm_api::size::{format_binary, format_decimal};
 use swarm_docker_types::container::stats::{CpuStats, Stats};
 use tokio::time::sleep;
@@ -15,6 +14,7 @@ use super::resolve::NodeFlag;
 use crate::client::Client;
 use crate::output;
 use crate::output::listing::{Column, ListFlags, Listing};
+use crate::output::record::Record;
 
 const COLUMNS: &[Column] = &[
     ("CONTAINER ID", "ID"),
@@ -109,7 +109,7 @@ impl StatsFlags {
         Ok(samples.filter_map(std::future::ready).collect().await)
     }
 
-    fn row(&self, id: &str, current: &Stats, baseline: &CpuStats) -> Value {
+    fn row(&self, id: &str, current: &Stats, baseline: &CpuStats) -> Record {
         let name = current.name.trim_start_matches('/');
         let memory = &current.memory_stats;
         let cache = ["inactive_file", "total_inactive_file"].map(|key| memory.stats.get(key));
@@ -121,17 +121,16 @@ impl StatsFlags {
             let entries = current.blkio_stats.io_service_bytes_recursive.iter().flatten();
             format_decimal(entries.filter(|entry| entry.op == op).map(|entry| entry.value).sum())
         };
-        json!({
-            "ID": if self.no_trunc { id } else { &id[..id.len().min(SHORT_ID_LEN)] },
-            "Container": id,
-            "Name": name,
-            "CPUPerc": format!("{:.2}%", cpu_percent(&current.cpu_stats, baseline)),
-            "MemUsage": format!("{} / {}", format_binary(used), format_binary(limit)),
-            "MemPerc": format!("{:.2}%", percent(used, limit)),
-            "NetIO": format!("{} / {}", format_decimal(received), format_decimal(sent)),
-            "BlockIO": format!("{} / {}", format_io_bytes("read"), format_io_bytes("write")),
-            "PIDs": current.pids_stats.current,
-        })
+        Record::new()
+            .set("ID", if self.no_trunc { id } else { &id[..id.len().min(SHORT_ID_LEN)] })
+            .set("Container", id)
+            .set("Name", name)
+            .set("CPUPerc", format!("{:.2}%", cpu_percent(&current.cpu_stats, baseline)))
+            .set("MemUsage", format!("{} / {}", format_binary(used), format_binary(limit)))
+            .set("MemPerc", format!("{:.2}%", percent(used, limit)))
+            .set("NetIO", format!("{} / {}", format_decimal(received), format_decimal(sent)))
+            .set("BlockIO", format!("{} / {}", format_io_bytes("read"), format_io_bytes("write")))
+            .set("PIDs", current.pids_stats.current)
     }
 }
 
@@ -148,6 +147,8 @@ fn cpu_percent(current: &CpuStats, previous: &CpuStats) -> f64 {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]

@@ -2,10 +2,10 @@
 
 use anyhow::Result;
 use clap::Args;
-use serde_json::json;
 use swarm_client::config::context::{CA_FILE, CERT_FILE, KEY_FILE};
 use swarm_client::config::store::ContextStore;
 
+use crate::output::record::Record;
 use crate::view::inspect::{self, FormatFlags};
 
 /// Options for `context inspect`.
@@ -27,14 +27,12 @@ impl InspectFlags {
         for name in names {
             match store.get(&name) {
                 Ok(context) => {
-                    let mut object = serde_json::to_value(context.to_meta())?;
-                    let has_files = context.tls_files.is_some();
-                    object["TLSMaterial"] = if has_files {
-                        json!({ "docker": [CA_FILE, CERT_FILE, KEY_FILE] })
-                    } else {
-                        json!({})
-                    };
-                    objects.push(object);
+                    let mut material = Record::new();
+                    if context.tls_files.is_some() {
+                        material = material.set("docker", [CA_FILE, CERT_FILE, KEY_FILE]);
+                    }
+                    let meta = Record::new().merge(serde_json::to_value(context.to_meta())?);
+                    objects.push(meta.set("TLSMaterial", material).into());
                 }
                 Err(error) => errors.push(error.into()),
             }

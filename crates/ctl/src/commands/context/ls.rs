@@ -2,12 +2,12 @@
 
 use anyhow::Result;
 use clap::Args;
-use serde_json::{Value, json};
 use swarm_client::config::context::Context;
 use swarm_client::config::store::{ContextStore, DEFAULT_CONTEXT};
 
 use crate::natural_sort::natural_cmp;
 use crate::output::listing::{Column, ListFlags, Listing};
+use crate::output::record::Record;
 
 const COLUMNS: &[Column] =
     &[("NAME", "_Name"), ("DESCRIPTION", "Description"), ("ENDPOINT", "DockerEndpoint")];
@@ -32,14 +32,13 @@ impl LsFlags {
     }
 }
 
-fn row(context: &Context, current: &str) -> Value {
+fn row(context: &Context, current: &str) -> Record {
     let is_current = context.name == current;
     let mark = if is_current { " *" } else { "" };
-    json!({
-        "Name": context.name,
-        "_Name": format!("{}{mark}", context.name),
-        "Current": is_current,
-        "Description": context.description,
-        "DockerEndpoint": context.hosts.join(", "),
-    })
+    Record::new()
+        .set("Name", &context.name)
+        .set("_Name", format!("{}{mark}", context.name))
+        .set("Current", is_current)
+        .set("Description", &context.description)
+        .set("DockerEndpoint", context.hosts.join(", "))
 }

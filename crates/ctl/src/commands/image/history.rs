@@ -5,7 +5,6 @@ use std::time::SystemTime;
 use anyhow::Result;
 use clap::Args;
 use prost_types::Timestamp;
-use serde_json::{Value, json};
 use swarm_api::size::format_decimal;
 use swarm_docker_types::display::format_ago;
 use swarm_docker_types::image::HistoryEntry;
@@ -14,6 +13,7 @@ use swarm_docker_types::time::rfc3339;
 use super::NodeFlag;
 use crate::client::Client;
 use crate::output::listing::{Column, ListFlags, Listing};
+use crate::output::record::Record;
 
 const COLUMNS: &[Column] = &[
     ("IMAGE", "ID"),
@@ -50,7 +50,7 @@ impl HistoryFlags {
     }
 }
 
-fn row(step: &HistoryEntry, no_trunc: bool, now: SystemTime) -> Value {
+fn row(step: &HistoryEntry, no_trunc: bool, now: SystemTime) -> Record {
     let command = step.created_by.as_str();
     let truncated_command = match command.char_indices().nth(MAX_COMMAND_LEN - 1) {
         Some((end, _)) if command.chars().count() > MAX_COMMAND_LEN => {
@@ -61,18 +61,22 @@ fn row(step: &HistoryEntry, no_trunc: bool, now: SystemTime) -> Value {
     let id = step.id.as_str();
     let seconds = Some(step.created).filter(|seconds| *seconds > 0);
     let created = seconds.map(|seconds| Timestamp { seconds, nanos: 0 });
-    json!({
-        "ID": if no_trunc { id } else { swarm_api::id::short(id.trim_start_matches("sha256:")) },
-        "CreatedSince": created.as_ref().map_or("N/A".into(), |at| format_ago(Some(at), now)),
-        "CreatedAt": rfc3339(created.as_ref()),
-        "CreatedBy": if no_trunc { command } else { &truncated_command },
-        "Size": format_decimal(step.size),
-        "Comment": step.comment,
-    })
+    Record::new()
+        .set(
+            "ID",
+            if no_trunc { id } else { swarm_api::id::short(id.trim_start_matches("sha256:")) },
+        )
+        .set("CreatedSince", created.as_ref().map_or("N/A".into(), |at| format_ago(Some(at), now)))
+        .set("CreatedAt", rfc3339(created.as_ref()))
+        .set("CreatedBy", if no_trunc { command } else { &truncated_command })
+        .set("Size", format_decimal(step.size))
+        .set("Comment", &step.comment)
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]

@@ -5,7 +5,6 @@ use std::time::SystemTime;
 use anyhow::{Result, bail};
 use clap::Args;
 use prost_types::Timestamp;
-use serde_json::{Value, json};
 use swarm_api::filter::{BOOL_VALUES, Filter, FilterSet};
 use swarm_api::size::format_decimal;
 use swarm_docker_types::display::format_ago;
@@ -17,6 +16,7 @@ use crate::client::Client;
 use crate::client::fan_out::query_all_nodes;
 use crate::input::filter::FilterKeys;
 use crate::output::listing::{Column, ListFlags, Listing};
+use crate::output::record::Record;
 
 const REPOSITORY: Column = ("REPOSITORY", "Repository");
 const TAG: Column = ("TAG", "Tag");
@@ -104,7 +104,12 @@ impl LsFlags {
 }
 
 /// Converts an entry of the API's image list to one row per tag. `no_trunc` disables ID truncation.
-pub fn image_rows(image: &ImageSummary, host: &str, now: SystemTime, no_trunc: bool) -> Vec<Value> {
+pub fn image_rows(
+    image: &ImageSummary,
+    host: &str,
+    now: SystemTime,
+    no_trunc: bool,
+) -> Vec<Record> {
     let digests = &image.repo_digests;
     let find_digest = |repository: &str| {
         let mut pairs = digests.iter().filter_map(|name| name.split_once('@'));
@@ -114,16 +119,15 @@ pub fn image_rows(image: &ImageSummary, host: &str, now: SystemTime, no_trunc: b
     let created = Timestamp { seconds: image.created, nanos: 0 };
     let short_id = swarm_api::id::short(id.trim_start_matches("sha256:"));
     let row = |repository: &str, tag: &str, digest: &str| {
-        json!({
-            "Repository": repository,
-            "Tag": tag,
-            "Digest": digest,
-            "ID": if no_trunc { id } else { short_id },
-            "CreatedSince": format_ago(Some(&created), now),
-            "CreatedAt": rfc3339(Some(&created)),
-            "Size": format_decimal(image.size),
-            "Node": host,
-        })
+        Record::new()
+            .set("Repository", repository)
+            .set("Tag", tag)
+            .set("Digest", digest)
+            .set("ID", if no_trunc { id } else { short_id })
+            .set("CreatedSince", format_ago(Some(&created), now))
+            .set("CreatedAt", rfc3339(Some(&created)))
+            .set("Size", format_decimal(image.size))
+            .set("Node", host)
     };
     let names = &image.repo_tags;
     if names.is_empty() {
@@ -145,6 +149,8 @@ pub fn image_rows(image: &ImageSummary, host: &str, now: SystemTime, no_trunc: b
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]

@@ -2,12 +2,12 @@
 
 use anyhow::Result;
 use clap::Args;
-use serde_json::{Value, json};
 use swarm_lab::{HostState, HostStatus, Labs, Role};
 use tokio::task::spawn_blocking;
 
 use crate::output;
 use crate::output::listing::{Column, ListFlags, Listing};
+use crate::output::record::Record;
 
 const COLUMNS: &[Column] = &[
     ("LAB", "Lab"),
@@ -57,7 +57,7 @@ impl LsFlags {
     }
 }
 
-fn row(lab: &str, status: &HostStatus) -> Value {
+fn row(lab: &str, status: &HostStatus) -> Record {
     let state = match status.state {
         HostState::Running(pid) => format!("running (pid {pid})"),
         HostState::Stopped => "stopped".to_owned(),
@@ -67,12 +67,11 @@ fn row(lab: &str, status: &HostStatus) -> Value {
         Role::Manager => "manager",
         Role::Worker => "worker",
     };
-    json!({
-        "Lab": lab,
-        "Node": status.host.name,
-        "Role": role,
-        "Address": status.host.address.to_string(),
-        "State": state,
-        "Network": if status.is_link_down { "cut" } else { "connected" },
-    })
+    Record::new()
+        .set("Lab", lab)
+        .set("Node", &status.host.name)
+        .set("Role", role)
+        .set("Address", status.host.address.to_string())
+        .set("State", state)
+        .set("Network", if status.is_link_down { "cut" } else { "connected" })
 }

@@ -2,12 +2,12 @@
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use serde_json::{Value, json};
 use swarm_api::{GetAddressUsageRequest, GetAddressUsageResponse, NetworkUsage, PoolUsage};
 
 use crate::client::{Client, call};
 use crate::output;
 use crate::output::listing::{Column, Listing, TableFlags};
+use crate::output::record::Record;
 use crate::output::table;
 
 const COLUMNS: &[Column] = &[
@@ -64,21 +64,20 @@ impl DfFlags {
     }
 }
 
-fn row(usage: &NetworkUsage) -> Value {
-    json!({
-        "ID": usage.network_id,
-        "Name": usage.name,
-        "Subnets": usage.subnets.join(", "),
-        "Size": usage.size,
-        "Services": usage.services,
-        "Nodes": usage.nodes,
-        "Tasks": usage.tasks,
-        "Reserved": usage.reserved,
-        "Free": usage.free,
-        "AutoExpand": usage.auto_expand,
-        "AdditionalTasks": usage.additional_tasks,
-        "AdditionalNodes": usage.additional_nodes,
-    })
+fn row(usage: &NetworkUsage) -> Record {
+    Record::new()
+        .set("ID", &usage.network_id)
+        .set("Name", &usage.name)
+        .set("Subnets", usage.subnets.join(", "))
+        .set("Size", usage.size)
+        .set("Services", usage.services)
+        .set("Nodes", usage.nodes)
+        .set("Tasks", usage.tasks)
+        .set("Reserved", usage.reserved)
+        .set("Free", usage.free)
+        .set("AutoExpand", usage.auto_expand)
+        .set("AdditionalTasks", usage.additional_tasks)
+        .set("AdditionalNodes", usage.additional_nodes)
 }
 
 fn format_pools(pools: &[PoolUsage]) -> String {

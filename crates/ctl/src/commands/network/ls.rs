@@ -2,7 +2,6 @@
 
 use anyhow::Result;
 use clap::Args;
-use serde_json::{Value, json};
 use swarm_api::filter::{BOOL_VALUES, Filter, FilterSet};
 use swarm_docker_types::network::NetworkInspect;
 
@@ -12,6 +11,7 @@ use crate::input::filter::FilterKeys;
 use crate::input::labels;
 use crate::natural_sort::natural_cmp;
 use crate::output::listing::{Column, ListFlags, Listing};
+use crate::output::record::Record;
 
 const COLUMNS: &[Column] =
     &[("NETWORK ID", "ID"), ("NAME", "Name"), ("DRIVER", "Driver"), ("SCOPE", "Scope")];
@@ -52,18 +52,17 @@ impl LsFlags {
     }
 }
 
-fn row(network: &NetworkInspect, no_trunc: bool) -> Value {
+fn row(network: &NetworkInspect, no_trunc: bool) -> Record {
     let id = network.id.as_str();
-    json!({
-        "ID": if no_trunc { id } else { swarm_api::id::short(id) },
-        "Name": network.name,
-        "Driver": network.driver,
-        "Scope": network.scope,
-        "IPv4": network.enable_ipv4,
-        "IPv6": network.enable_ipv6,
-        "Internal": network.internal,
-        "Labels": labels::join(Some(&network.labels)),
-        "_Labels": network.labels,
-        "CreatedAt": network.created,
-    })
+    Record::new()
+        .set("ID", if no_trunc { id } else { swarm_api::id::short(id) })
+        .set("Name", &network.name)
+        .set("Driver", &network.driver)
+        .set("Scope", &network.scope)
+        .set("IPv4", network.enable_ipv4)
+        .set("IPv6", network.enable_ipv6)
+        .set("Internal", network.internal)
+        .set("Labels", labels::join(Some(&network.labels)))
+        .set("_Labels", &network.labels)
+        .set("CreatedAt", &network.created)
 }

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use anyhow::{Error, Result, anyhow};
 use clap::Args;
-use serde_json::{Value, json};
 use swarm_api::object::Stored;
 use swarm_api::time::to_std;
 use swarm_api::{
@@ -17,6 +16,7 @@ use crate::client::{Client, call, into_local_response};
 use crate::error::join_errors;
 use crate::output::diagnostic;
 use crate::output::listing::{Column, Listing, TableFlags};
+use crate::output::record::Record;
 
 const COLUMNS: &[Column] = &[
     ("NETWORK", "Network"),
@@ -54,7 +54,7 @@ impl VerifyFlags {
             );
         }
         // Results are ordered by node ID; sort by name for readability.
-        let sort_key = |row: &Value| ["Network", "From", "To"].map(|key| row[key].to_string());
+        let sort_key = |row: &Record| ["Network", "From", "To"].map(|key| row[key].to_string());
         rows.sort_by_cached_key(sort_key);
         Listing { columns: COLUMNS, rows, quiet_field: "Network" }.print(&self.table.into())?;
         join_errors(errors)
@@ -99,7 +99,7 @@ impl NameLookup {
 fn evaluate_diagnosis(
     diagnosis: &NetworkDiagnosis,
     names: &NameLookup,
-    rows: &mut Vec<Value>,
+    rows: &mut Vec<Record>,
     errors: &mut Vec<Error>,
 ) {
     let network = names.networks.get(&diagnosis.network_id);
@@ -121,7 +121,12 @@ fn evaluate_diagnosis(
     }
 }
 
-fn row(name: &str, (from, to): (&str, &str), probe: &NetworkProbeResult, path: &PeerPath) -> Value {
+fn row(
+    name: &str,
+    (from, to): (&str, &str),
+    probe: &NetworkProbeResult,
+    path: &PeerPath,
+) -> Record {
     let probe_status = match path.rtt.as_ref().map(to_std) {
         Some(time) => format!("arrived in {}", format_millis(time)),
         None => "lost".to_owned(),
@@ -136,15 +141,14 @@ fn row(name: &str, (from, to): (&str, &str), probe: &NetworkProbeResult, path: &
     } else {
         format!("{} of {}", path.path_mtu, probe.mtu)
     };
-    json!({
-        "Network": name,
-        "From": from,
-        "To": to,
-        "Probe": probe_status,
-        "Payload": payload,
-        "SpoofedFrame": if path.accepts_spoofed { "accepted" } else { "rejected" },
-        "PathMTU": path_mtu,
-    })
+    Record::new()
+        .set("Network", name)
+        .set("From", from)
+        .set("To", to)
+        .set("Probe", probe_status)
+        .set("Payload", payload)
+        .set("SpoofedFrame", if path.accepts_spoofed { "accepted" } else { "rejected" })
+        .set("PathMTU", path_mtu)
 }
 
 fn format_millis(time: Duration) -> String {
@@ -174,6 +178,8 @@ fn find_violations(encrypted: bool, probe: &NetworkProbeResult, path: &PeerPath)
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     fn probe_result(path: PeerPath, plaintext_packets: u64) -> (NetworkProbeResult, PeerPath) {

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::Args;
-use serde_json::{Value, json};
 use swarm_api::filter::{Filter, FilterSet};
 use swarm_api::{ListNodesRequest, Node};
 use swarm_docker_types::display::{capitalize, manager_status};
@@ -15,6 +14,7 @@ use crate::input::filter::FilterKeys;
 use crate::input::labels;
 use crate::natural_sort::natural_cmp;
 use crate::output::listing::{Column, ListFlags, Listing};
+use crate::output::record::Record;
 use swarm_docker_types::node::{availability, role, state};
 
 const COLUMNS: &[Column] = &[
@@ -94,7 +94,7 @@ fn tls_status(node: &Node, root_digest: &str) -> &'static str {
     }
 }
 
-fn row(node: &Node, self_id: &str, root_digest: &str) -> Value {
+fn row(node: &Node, self_id: &str, root_digest: &str) -> Record {
     let spec = node.spec.clone().unwrap_or_default();
     let status = node.status.clone().unwrap_or_default();
     let engine = node.description.as_ref().and_then(|d| d.engine.as_ref());
@@ -111,27 +111,27 @@ fn row(node: &Node, self_id: &str, root_digest: &str) -> Value {
         remarks => format!("{state} ({})", remarks.join(", ")),
     };
     let conflict_suffix = if status.hostname_conflict { " (taken)" } else { "" };
-    json!({
-        "ID": node.id,
-        "_ID": format!("{} {}", node.id, if is_self { "*" } else { " " }),
-        "Self": is_self,
-        "Hostname": node.hostname(),
-        "_Hostname": format!("{}{conflict_suffix}", node.hostname()),
-        "HostnameConflict": status.hostname_conflict,
-        "Status": state,
-        "_Status": annotated_state,
-        "ClockSkew": skew,
-        "DiskAvailable": disk_available,
-        "Availability": capitalize(availability(spec.availability())),
-        "ManagerStatus": manager_status(node),
-        "TLSStatus": tls_status(node, root_digest),
-        "EngineVersion": engine.map_or("", |e| e.version.as_str()),
-        "Labels": labels::join(spec.annotations.as_ref().map(|a| &a.labels)),
-    })
+    Record::new()
+        .set("ID", &node.id)
+        .set("_ID", format!("{} {}", node.id, if is_self { "*" } else { " " }))
+        .set("Self", is_self)
+        .set("Hostname", node.hostname())
+        .set("_Hostname", format!("{}{conflict_suffix}", node.hostname()))
+        .set("HostnameConflict", status.hostname_conflict)
+        .set("Status", state)
+        .set("_Status", annotated_state)
+        .set("ClockSkew", skew)
+        .set("DiskAvailable", disk_available)
+        .set("Availability", capitalize(availability(spec.availability())))
+        .set("ManagerStatus", manager_status(node))
+        .set("TLSStatus", tls_status(node, root_digest))
+        .set("EngineVersion", engine.map_or("", |e| e.version.as_str()))
+        .set("Labels", labels::join(spec.annotations.as_ref().map(|a| &a.labels)))
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
     use swarm_api::disk_pressure::Level;
     use swarm_api::{
         DiskPressure, ManagerStatus, NodeDescription, NodeState, NodeStatus, NodeTlsInfo,

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use anyhow::Result;
 use clap::Args;
-use serde_json::json;
 use swarm_api::ListNodesRequest;
 
 use super::find;
@@ -53,10 +52,8 @@ impl StatsFlags {
         nodes.sort_by(|a, b| natural_cmp(a.hostname(), b.hostname()));
         let usage = self.usage.fetch(client).await?;
         let rows = nodes.iter().map(|node| {
-            let mut row = usage.cells(&usage.data.nodes, &node.id);
-            row["ID"] = json!(node.id);
-            row["Hostname"] = json!(node.hostname());
-            row
+            let cells = usage.cells(&usage.data.nodes, &node.id);
+            cells.set("ID", &node.id).set("Hostname", node.hostname())
         });
         let columns = if self.usage.has_history() { HISTORY_COLUMNS } else { COLUMNS };
         Listing { columns, rows: rows.collect(), quiet_field: "ID" }.print(&self.usage.list)

@@ -6,7 +6,6 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use serde_json::json;
 use swarm_api::{
     Annotations, CheckRegistryAuthRequest, ClusterRegistry, CreateSecretRequest,
     CreateServiceRequest, ListNodesRequest, NodeRole, RegistryAuth, SecretSpec, ServiceSpec,
@@ -22,6 +21,7 @@ use crate::client::{Client, call, into_local_response};
 use crate::commands::service;
 use crate::commands::service::image;
 use crate::output;
+use crate::output::record::Record;
 use crate::registry_auth::cluster::{OWNER_LABEL, REGISTRY_SERVICE};
 use crate::view::progress::{self, TimeoutFlag};
 
@@ -211,22 +211,21 @@ async fn create_service(
 fn registry_config() -> String {
     let (certificate_path, htpasswd_path) =
         (format!("/run/secrets/{CERTIFICATE_SECRET}"), format!("/run/secrets/{HTPASSWD_SECRET}"));
-    json!({
-        "version": "0.1",
-        "log": { "level": "error", "accesslog": { "disabled": true } },
-        "storage": {
-            "filesystem": { "rootdirectory": STORAGE_PATH },
-            "delete": { "enabled": true },
-        },
-        "http": {
-            "addr": format!(":{DEFAULT_PORT}"),
-            // All replicas must share this secret because the requests of one upload can reach different replicas.
-            "secret": id::random_id(),
-            "tls": { "certificate": certificate_path, "key": certificate_path },
-        },
-        "auth": { "htpasswd": { "realm": REGISTRY_SERVICE, "path": htpasswd_path } },
-    })
-    .to_string()
+    let enabled = |key| Record::new().set(key, true);
+    let log = Record::new().set("level", "error").set("accesslog", enabled("disabled"));
+    let filesystem = Record::new().set("rootdirectory", STORAGE_PATH);
+    let storage = Record::new().set("filesystem", filesystem).set("delete", enabled("enabled"));
+    let tls = Record::new().set("certificate", &certificate_path).set("key", &certificate_path);
+    // All replicas must share this secret because the requests of one upload can reach different replicas.
+    let http = Record::new().set("secret", id::random_id());
+    let htpasswd = Record::new().set("realm", REGISTRY_SERVICE).set("path", htpasswd_path);
+    Record::new()
+        .set("version", "0.1")
+        .set("log", log)
+        .set("storage", storage)
+        .set("http", http.set("addr", format!(":{DEFAULT_PORT}")).set("tls", tls))
+        .set("auth", Record::new().set("htpasswd", htpasswd))
+        .to_string()
 }
 
 /// Polls the registry until it accepts `auth`. The first attempts may fail because the registry's certificate and

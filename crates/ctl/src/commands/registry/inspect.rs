@@ -2,9 +2,9 @@
 
 use anyhow::Result;
 use clap::Args;
-use serde_json::json;
 
 use crate::client::Client;
+use crate::output::record::Record;
 use crate::registry_auth::cluster::{REGISTRY_SERVICE, cluster_registry};
 use crate::view::inspect::{self, FormatFlags};
 
@@ -20,14 +20,13 @@ impl InspectFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         let registry = cluster_registry(client).await?;
         let auth = registry.auth.unwrap_or_default();
-        let details = json!({
-            "Registry": auth.registry,
-            "Hosts": registry.hosts,
-            "Service": REGISTRY_SERVICE,
-            "Username": auth.username,
-            "Password": auth.password,
-            "Certificate": registry.certificate_pem,
-        });
-        inspect::print(&[details], Vec::new(), &self.format)
+        let details = Record::new()
+            .set("Registry", &auth.registry)
+            .set("Hosts", &registry.hosts)
+            .set("Service", REGISTRY_SERVICE)
+            .set("Username", &auth.username)
+            .set("Password", &auth.password)
+            .set("Certificate", &registry.certificate_pem);
+        inspect::print(&[details.into()], Vec::new(), &self.format)
     }
 }

@@ -2,12 +2,12 @@
 
 use anyhow::Result;
 use clap::Args;
-use serde_json::json;
 use swarm_api::{GetRegistryRequest, GetServiceRequest};
 
 use crate::client::{Client, call};
 use crate::error::is_not_found;
 use crate::output::listing::{Column, ListFlags, Listing};
+use crate::output::record::Record;
 use crate::registry_auth::cluster::REGISTRY_SERVICE;
 
 const COLUMNS: &[Column] =
@@ -32,11 +32,12 @@ impl LsFlags {
                 Err(error) if is_not_found(&error) => swarm_api::ServiceCounts::default(),
                 Err(error) => return Err(error),
             };
-            rows.push(json!({
-                "Registry": registry.hosts.first(),
-                "Service": REGISTRY_SERVICE,
-                "Replicas": format!("{}/{}", counts.running, counts.desired),
-            }));
+            rows.push(
+                Record::new()
+                    .set("Registry", registry.hosts.first())
+                    .set("Service", REGISTRY_SERVICE)
+                    .set("Replicas", format!("{}/{}", counts.running, counts.desired)),
+            );
         }
         Listing { columns: COLUMNS, rows, quiet_field: "Registry" }.print(&self.list)
     }

@@ -4,7 +4,6 @@ use std::time::SystemTime;
 
 use anyhow::Result;
 use clap::Args;
-use serde_json::{Value, json};
 use swarm_api::filter::{Filter, FilterSet};
 use swarm_api::object::Stored;
 use swarm_api::{ListSecretsRequest, Secret};
@@ -15,6 +14,7 @@ use crate::input::filter::FilterKeys;
 use crate::input::labels;
 use crate::natural_sort::natural_cmp;
 use crate::output::listing::{Column, ListFlags, Listing};
+use crate::output::record::Record;
 
 const COLUMNS: &[Column] = &[
     ("ID", "ID"),
@@ -50,15 +50,14 @@ impl LsFlags {
     }
 }
 
-fn row(secret: &Secret, now: SystemTime) -> Value {
+fn row(secret: &Secret, now: SystemTime) -> Record {
     let meta = secret.meta.unwrap_or_default();
-    json!({
-        "ID": secret.id,
-        "Name": secret.name(),
-        "Driver": "",
-        "CreatedAt": format_ago(meta.created_at.as_ref(), now),
-        "UpdatedAt": format_ago(meta.updated_at.as_ref(), now),
-        "Labels": labels::join(secret.labels()),
-        "_Labels": secret.labels(),
-    })
+    Record::new()
+        .set("ID", &secret.id)
+        .set("Name", secret.name())
+        .set("Driver", "")
+        .set("CreatedAt", format_ago(meta.created_at.as_ref(), now))
+        .set("UpdatedAt", format_ago(meta.updated_at.as_ref(), now))
+        .set("Labels", labels::join(secret.labels()))
+        .set("_Labels", secret.labels())
 }

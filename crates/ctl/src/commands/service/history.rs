@@ -4,13 +4,13 @@ use std::time::SystemTime;
 
 use anyhow::Result;
 use clap::Args;
-use serde_json::{Value, json};
 use swarm_api::Service;
 use swarm_docker_types::display::{format_ago, without_digest};
 
 use super::find;
 use crate::client::Client;
 use crate::output::listing::{Column, ListFlags, Listing};
+use crate::output::record::Record;
 use swarm_docker_types::history::{Version, versions};
 
 const COLUMNS: &[Column] =
@@ -35,15 +35,14 @@ impl HistoryFlags {
     }
 }
 
-fn rows(service: &Service, now: SystemTime) -> Vec<Value> {
+fn rows(service: &Service, now: SystemTime) -> Vec<Record> {
     let to_row = |version: &Version<'_>| {
         let image = version.spec.container().map_or("", |container| &container.image);
-        json!({
-            "Version": version.number,
-            "Since": format_ago(version.active_since.as_ref(), now),
-            "Image": without_digest(image),
-            "Changed": version.changed.join(", "),
-        })
+        Record::new()
+            .set("Version", version.number)
+            .set("Since", format_ago(version.active_since.as_ref(), now))
+            .set("Image", without_digest(image))
+            .set("Changed", version.changed.join(", "))
     };
     versions(service).iter().map(to_row).collect()
 }

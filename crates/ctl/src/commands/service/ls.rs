@@ -2,7 +2,6 @@
 
 use anyhow::Result;
 use clap::Args;
-use serde_json::{Value, json};
 use swarm_api::filter::{Filter, FilterSet};
 use swarm_api::object::Stored;
 use swarm_api::{ListServicesRequest, Service, ServiceCounts, ServiceSpec};
@@ -13,6 +12,7 @@ use crate::input::filter::FilterKeys;
 use crate::input::labels;
 use crate::natural_sort::natural_cmp;
 use crate::output::listing::{Column, ListFlags, Listing};
+use crate::output::record::Record;
 
 const COLUMNS: &[Column] = &[
     ("ID", "ID"),
@@ -73,24 +73,23 @@ pub async fn print(
     });
     services.sort_by(|a, b| natural_cmp(a.spec_name(), b.spec_name()));
     let to_row = |s: &Service| row(s, response.counts.get(&s.id));
-    let rows: Vec<Value> = services.iter().map(to_row).collect();
+    let rows: Vec<Record> = services.iter().map(to_row).collect();
     let count = rows.len();
     Listing { columns: COLUMNS, rows, quiet_field: "ID" }.print(list)?;
     Ok(count)
 }
 
-fn row(service: &Service, counts: Option<&ServiceCounts>) -> Value {
+fn row(service: &Service, counts: Option<&ServiceCounts>) -> Record {
     let container = service.spec.as_ref().and_then(ServiceSpec::container);
     let image = container.map_or("", |container| &container.image);
-    json!({
-        "ID": swarm_api::id::short(&service.id),
-        "Name": service.spec_name(),
-        "Mode": mode(service),
-        "Replicas": format_replicas(service, counts),
-        "Image": without_digest(image),
-        "Ports": ports(service.endpoint.as_ref().map_or(&[], |e| &e.ports)),
-        "Labels": labels::join(service.labels()),
-    })
+    Record::new()
+        .set("ID", swarm_api::id::short(&service.id))
+        .set("Name", service.spec_name())
+        .set("Mode", mode(service))
+        .set("Replicas", format_replicas(service, counts))
+        .set("Image", without_digest(image))
+        .set("Ports", ports(service.endpoint.as_ref().map_or(&[], |e| &e.ports)))
+        .set("Labels", labels::join(service.labels()))
 }
 
 /// Formats the `REPLICAS` column as running/desired.

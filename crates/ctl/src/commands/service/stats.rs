@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use anyhow::Result;
 use clap::Args;
-use serde_json::json;
 use swarm_api::ListServicesRequest;
 
 use super::find;
@@ -56,11 +55,11 @@ impl StatsFlags {
         services.sort_by(|a, b| natural_cmp(a.spec_name(), b.spec_name()));
         let usage = self.usage.fetch(client).await?;
         let rows = services.iter().map(|service| {
-            let mut row = usage.cells(&usage.data.services, &service.id);
-            row["ID"] = json!(swarm_api::id::short(&service.id));
-            row["Name"] = json!(service.spec_name());
-            row["Replicas"] = json!(format_replicas(service, response.counts.get(&service.id)));
-            row
+            usage
+                .cells(&usage.data.services, &service.id)
+                .set("ID", swarm_api::id::short(&service.id))
+                .set("Name", service.spec_name())
+                .set("Replicas", format_replicas(service, response.counts.get(&service.id)))
         });
         let columns = if self.usage.has_history() { HISTORY_COLUMNS } else { COLUMNS };
         Listing { columns, rows: rows.collect(), quiet_field: "ID" }.print(&self.usage.list)

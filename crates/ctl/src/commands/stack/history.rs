@@ -4,13 +4,13 @@ use std::time::SystemTime;
 
 use anyhow::Result;
 use clap::Args;
-use serde_json::json;
 use swarm_api::{GetStackRequest, StackRevision};
 use swarm_docker_types::display::format_ago;
 
 use crate::client::{Client, call};
 use crate::output;
 use crate::output::listing::{Column, ListFlags, Listing};
+use crate::output::record::Record;
 
 const COLUMNS: &[Column] = &[
     ("REVISION", "Revision"),
@@ -36,13 +36,12 @@ impl HistoryFlags {
         let request = GetStackRequest { stack: self.stack.clone(), revision: 0 };
         let (stack, now) = (call!(client, get_stack, request)?, SystemTime::now());
         let to_row = |revision: &StackRevision| {
-            json!({
-                "Revision": revision.number,
-                "Created": format_ago(revision.created_at.as_ref(), now),
-                "Author": revision.author,
-                "Action": revision.action,
-                "Changed": revision.changed,
-            })
+            Record::new()
+                .set("Revision", revision.number)
+                .set("Created", format_ago(revision.created_at.as_ref(), now))
+                .set("Author", &revision.author)
+                .set("Action", &revision.action)
+                .set("Changed", &revision.changed)
         };
         let rows = stack.revisions.iter().rev().map(to_row).collect();
         Listing { columns: COLUMNS, rows, quiet_field: "Revision" }.print(&self.list)?;

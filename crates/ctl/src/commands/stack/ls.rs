@@ -2,12 +2,12 @@
 
 use anyhow::Result;
 use clap::Args;
-use serde_json::json;
 use swarm_api::{ListStacksRequest, StackSummary};
 
 use crate::client::{Client, call};
 use crate::natural_sort::natural_cmp;
 use crate::output::listing::{Column, ListFlags, Listing};
+use crate::output::record::Record;
 
 const COLUMNS: &[Column] = &[("NAME", "Name"), ("SERVICES", "Services")];
 
@@ -25,7 +25,10 @@ impl LsFlags {
         stacks.sort_by(|a, b| natural_cmp(&a.name, &b.name));
         let row = |stack| {
             let StackSummary { name, services, revision } = stack;
-            json!({"Name": name, "Services": services.to_string(), "Revision": revision})
+            Record::new()
+                .set("Name", name)
+                .set("Services", services.to_string())
+                .set("Revision", revision)
         };
         let rows = stacks.into_iter().map(row).collect();
         Listing { columns: COLUMNS, rows, quiet_field: "Name" }.print(&self.list)

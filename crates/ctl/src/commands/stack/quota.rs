@@ -2,7 +2,6 @@
 
 use anyhow::Result;
 use clap::{ArgGroup, Args, Subcommand};
-use serde_json::{Value, json};
 use swarm_api::quota::{Resource, UNLIMITED};
 use swarm_api::{
     ListStackQuotasRequest, RemoveStackQuotaRequest, SetStackQuotaRequest, StackQuota,
@@ -13,6 +12,7 @@ use super::validate_name;
 use crate::client::{Client, call};
 use crate::output;
 use crate::output::listing::{Column, ListFlags, Listing};
+use crate::output::record::Record;
 
 const COLUMNS: &[Column] = &[
     ("STACK", "Stack"),
@@ -112,16 +112,15 @@ impl QuotaTarget {
     }
 }
 
-fn row(quota: &StackQuotaStatus) -> Value {
+fn row(quota: &StackQuotaStatus) -> Record {
     let cell = |r: Resource| format!("{}/{}", r.format(quota.usage(r)), r.format(quota.limit(r)));
-    json!({
-        "Stack": if quota.stack.is_empty() { "(shared)" } else { &quota.stack },
-        "Replicas": cell(Resource::Replicas),
-        "CPUs": cell(Resource::Cpu),
-        "Memory": cell(Resource::Memory),
-        "Objects": cell(Resource::Objects),
-        "Size": cell(Resource::SpecBytes),
-    })
+    Record::new()
+        .set("Stack", if quota.stack.is_empty() { "(shared)" } else { &quota.stack })
+        .set("Replicas", cell(Resource::Replicas))
+        .set("CPUs", cell(Resource::Cpu))
+        .set("Memory", cell(Resource::Memory))
+        .set("Objects", cell(Resource::Objects))
+        .set("Size", cell(Resource::SpecBytes))
 }
 
 fn parse_limit(text: &str, parse: impl Fn(&str) -> Result<i64>) -> Result<u64> {

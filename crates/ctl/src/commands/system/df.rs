@@ -4,7 +4,6 @@ mod verbose;
 
 use anyhow::Result;
 use clap::Args;
-use serde_json::{Value, json};
 use swarm_api::size::format_decimal;
 use swarm_docker_types::image::ImageSummary;
 use swarm_docker_types::system::DiskUsage;
@@ -12,6 +11,7 @@ use swarm_docker_types::system::DiskUsage;
 use super::NodeFlag;
 use crate::client::Client;
 use crate::output::listing::{Column, Listing, TableFlags};
+use crate::output::record::Record;
 
 const COLUMNS: &[Column] = &[
     ("TYPE", "Type"),
@@ -74,16 +74,15 @@ impl UsageSummary {
         summary
     }
 
-    fn row(&self, name: &str) -> Value {
+    fn row(&self, name: &str) -> Record {
         let percentage = (self.reclaimable_bytes * 100).checked_div(self.size_bytes);
         let percentage = percentage.map_or(String::new(), |percent| format!(" ({percent}%)"));
-        json!({
-            "Type": name,
-            "TotalCount": self.total_count,
-            "Active": self.active_count,
-            "Size": format_decimal(self.size_bytes),
-            "Reclaimable": format!("{}{percentage}", format_decimal(self.reclaimable_bytes)),
-        })
+        Record::new()
+            .set("Type", name)
+            .set("TotalCount", self.total_count)
+            .set("Active", self.active_count)
+            .set("Size", format_decimal(self.size_bytes))
+            .set("Reclaimable", format!("{}{percentage}", format_decimal(self.reclaimable_bytes)))
     }
 }
 
@@ -97,7 +96,7 @@ fn known_or_zero(value: i64) -> u64 {
     u64::try_from(value).unwrap_or(0)
 }
 
-fn rows(usage: &DiskUsage) -> Vec<Value> {
+fn rows(usage: &DiskUsage) -> Vec<Record> {
     let mut images =
         UsageSummary::new(usage.images.as_deref(), unique_size, |image| image.containers > 0);
     // Shared layers are counted once and are freed only with the last image that uses them.
@@ -129,6 +128,8 @@ fn rows(usage: &DiskUsage) -> Vec<Value> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]

@@ -2,7 +2,6 @@
 
 use anyhow::Result;
 use clap::Args;
-use serde_json::{Value, json};
 use swarm_api::filter::{BOOL_VALUES, Filter, FilterSet};
 use swarm_docker_types::volume::Volume;
 
@@ -12,6 +11,7 @@ use crate::input::filter::FilterKeys;
 use crate::input::labels;
 use crate::natural_sort::natural_cmp;
 use crate::output::listing::{Column, ListFlags, Listing};
+use crate::output::record::Record;
 
 const COLUMNS: &[Column] = &[("DRIVER", "Driver"), ("VOLUME NAME", "Name")];
 const FILTERS: FilterKeys =
@@ -40,13 +40,12 @@ impl LsFlags {
     }
 }
 
-fn row(volume: &Volume) -> Value {
-    json!({
-        "Driver": volume.driver,
-        "Name": volume.name,
-        "Labels": labels::join(volume.labels.as_ref()),
-        "_Labels": volume.labels,
-        "Mountpoint": volume.mountpoint,
-        "Scope": volume.scope,
-    })
+fn row(volume: &Volume) -> Record {
+    Record::new()
+        .set("Driver", &volume.driver)
+        .set("Name", &volume.name)
+        .set("Labels", labels::join(volume.labels.as_ref()))
+        .set("_Labels", &volume.labels)
+        .set("Mountpoint", &volume.mountpoint)
+        .set("Scope", &volume.scope)
 }

@@ -4,12 +4,12 @@ use std::time::SystemTime;
 
 use anyhow::Result;
 use clap::Args;
-use serde_json::{Value, json};
 use swarm_api::{ListSnapshotsRequest, SnapshotFile};
 use swarm_docker_types::display::format_ago;
 
 use crate::client::{Client, into_local_response};
 use crate::output::listing::{Column, ListFlags, Listing};
+use crate::output::record::Record;
 use swarm_docker_types::time::rfc3339;
 
 const COLUMNS: &[Column] =
@@ -34,14 +34,13 @@ impl LsFlags {
     }
 }
 
-fn row(file: &SnapshotFile, now: SystemTime) -> Value {
-    json!({
-        "File": file.path,
-        "Index": file.index,
-        "SavedSince": format_ago(file.saved_at.as_ref(), now),
-        "SavedAt": rfc3339(file.saved_at.as_ref()),
-        "Size": swarm_api::size::format_decimal(file.size_bytes),
-    })
+fn row(file: &SnapshotFile, now: SystemTime) -> Record {
+    Record::new()
+        .set("File", &file.path)
+        .set("Index", file.index)
+        .set("SavedSince", format_ago(file.saved_at.as_ref(), now))
+        .set("SavedAt", rfc3339(file.saved_at.as_ref()))
+        .set("Size", swarm_api::size::format_decimal(file.size_bytes))
 }
 
 #[cfg(test)]

@@ -3,7 +3,6 @@
 use std::time::SystemTime;
 
 use anyhow::Result;
-use serde_json::{Map, Value, json};
 use swarm_api::id::short;
 use swarm_api::size::format_decimal;
 use swarm_docker_types::container::ContainerSummary;
@@ -18,6 +17,7 @@ use crate::commands::container::ls::container_row;
 use crate::commands::image::ls::image_rows;
 use crate::output;
 use crate::output::listing::{Column, ListFlags, Listing, TableFlags};
+use crate::output::record::Record;
 
 const IMAGE_COLUMNS: &[Column] = &[
     ("REPOSITORY", "Repository"),
@@ -61,10 +61,9 @@ pub fn print(usage: &DiskUsage, flags: &TableFlags) -> Result<()> {
         let tables = tables.collect::<Result<Vec<_>>>()?;
         return Ok(output::write_bytes(tables.join("\n").as_bytes())?);
     }
-    let document = sections
-        .iter()
-        .map(|(name, _, listing)| ((*name).to_owned(), Value::Array(listing.public_rows())));
-    let document = Value::Object(document.collect::<Map<_, _>>());
+    let document = sections.iter().fold(Record::new(), |document, (name, _, listing)| {
+        document.set(name, listing.public_rows())
+    });
     match flags.output {
         Some(format) => Ok(output::write_bytes(format.render(&document)?.as_bytes())?),
         None => Listing { columns: &[], rows: vec![document], quiet_field: "" }
@@ -74,7 +73,8 @@ pub fn print(usage: &DiskUsage, flags: &TableFlags) -> Result<()> {
 
 /// Returns the key, heading and listing of each object type.
 fn sections(usage: &DiskUsage, now: SystemTime) -> [(&'static str, String, Listing); 4] {
-    let images = usage.images.iter().flatten().map(|image| image_usage_row(image, now)).collect();
+    let images =
+        usage.images.iter().flatten().filter_map(|image| image_usage_row(image, now)).collect();
     let containers = usage.containers.iter().flatten().map(container_usage_row).collect();
     let volumes = usage.volumes.iter().flatten().map(volume_usage_row).collect();
     let records = usage.build_cache.iter().flatten();
@@ -98,48 +98,48 @@ fn sections(usage: &DiskUsage, now: SystemTime) -> [(&'static str, String, Listi
 }
 
 /// Returns the row for the first tag of an image.
-fn image_usage_row(image: &ImageSummary, now: SystemTime) -> Value {
-    let mut row = image_rows(image, "", now, false).into_iter().next().unwrap_or_default();
-    row["SharedSize"] = format_decimal(known_or_zero(image.shared_size)).into();
-    row["UniqueSize"] = format_decimal(unique_size(image)).into();
-    row["Containers"] = known_or_zero(image.containers).into();
-    row
+fn image_usage_row(image: &ImageSummary, now: SystemTime) -> Option<Record> {
+    let row = image_rows(image, "", now, false).into_iter().next()?;
+    Some(
+        row.set("SharedSize", format_decimal(known_or_zero(image.shared_size)))
+            .set("UniqueSize", format_decimal(unique_size(image)))
+            .set("Containers", known_or_zero(image.containers)),
+    )
 }
 
-fn container_usage_row(container: &ContainerSummary) -> Value {
-    let mut row = container_row(container, "", false);
-    row["LocalVolumes"] =
-        container.mounts.iter().filter(|mount| mount.kind == "volume").count().into();
-    row["Size"] = format_decimal(container.size_rw).into();
-    row
+fn container_usage_row(container: &ContainerSummary) -> Record {
+    let volumes = container.mounts.iter().filter(|mount| mount.kind == "volume");
+    container_row(container, "", false)
+        .set("LocalVolumes", volumes.count())
+        .set("Size", format_decimal(container.size_rw))
 }
 
-fn volume_usage_row(volume: &Volume) -> Value {
+fn volume_usage_row(volume: &Volume) -> Record {
     let usage = volume.usage_data.unwrap_or_default();
     let size = u64::try_from(usage.size);
-    json!({
-        "Name": volume.name,
-        "Links": usage.ref_count,
-        "Size": size.map_or_else(|_| "N/A".to_owned(), format_decimal),
-    })
+    Record::new()
+        .set("Name", &volume.name)
+        .set("Links", usage.ref_count)
+        .set("Size", size.map_or_else(|_| "N/A".to_owned(), format_decimal))
 }
 
-fn build_cache_row(record: &BuildCacheRecord, now: SystemTime) -> Value {
+fn build_cache_row(record: &BuildCacheRecord, now: SystemTime) -> Record {
     let since = |time: &str| format_ago(parse(time).as_ref(), now);
-    json!({
-        "ID": short(&record.id),
-        "CacheType": record.kind,
-        "Description": record.description,
-        "Size": format_decimal(record.size),
-        "CreatedSince": since(&record.created_at),
-        "LastUsedSince": since(&record.last_used_at),
-        "UsageCount": record.usage_count,
-        "Shared": record.shared,
-    })
+    Record::new()
+        .set("ID", short(&record.id))
+        .set("CacheType", &record.kind)
+        .set("Description", &record.description)
+        .set("Size", format_decimal(record.size))
+        .set("CreatedSince", since(&record.created_at))
+        .set("LastUsedSince", since(&record.last_used_at))
+        .set("UsageCount", record.usage_count)
+        .set("Shared", record.shared)
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
