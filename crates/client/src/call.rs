@@ -138,7 +138,7 @@ impl Client {
 
 /// Returns whether `method` modifies the cluster state.
 fn is_write(method: &str) -> bool {
-    !["get_", "list_", "explain_", "simulate_"].iter().any(|verb| method.starts_with(verb))
+    !["get_", "list_", "diff_", "explain_", "simulate_"].iter().any(|verb| method.starts_with(verb))
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ const SENSITIVE_KEYWORDS: [&str; 7] =
     ["key", "token", "password", "secret", "unlock", "data", "passphrase"];
 
 /// Fields that match [`SENSITIVE_KEYWORDS`] but are not secret: IDs, addresses, names, public certificates and container output.
-const NON_SECRET_FIELDS: [&str; 13] = [
+const NON_SECRET_FIELDS: [&str; 14] = [
     "BlobChunk.data",
     "InitRequest.data_path_addr",
     "JoinRequest.data_path_addr",
@@ -22,6 +22,7 @@ const NON_SECRET_FIELDS: [&str; 13] = [
     "SecretReference.secret_name",
     "UpdateSecretRequest.secret_id",
     "GetSecretRequest.secret",
+    "GetStackResponse.secrets",
     "TunnelKey.public_key",
 ];
 

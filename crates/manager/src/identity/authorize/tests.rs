@@ -89,7 +89,7 @@ async fn local_socket_can_operate_but_not_replicate() {
 #[test]
 fn every_rpc_has_rule_and_mutations_are_audited() {
     const READ_VERBS: &str = "Get List Find Fetch Explain Simulate Probe Diagnose Watch \
-        Subscribe Info Check Resolve";
+        Subscribe Info Check Resolve Diff";
     let calls = swarm_api::rpc::methods();
     assert!(calls.iter().any(|rpc| rpc.path == "/swarm.v1.Images/CreateManifestList"));
     for swarm_api::rpc::RpcMethod { path, .. } in calls {
