@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 
 use super::NodeFlag;
 use crate::client::Client;
@@ -18,7 +19,7 @@ pub struct InspectFlags {
     #[command(flatten)]
     node: NodeFlag,
     /// Networks to inspect
-    #[arg(value_name = "NETWORK", required = true)]
+    #[arg(value_name = "NETWORK", required = true, value_parser = NonEmptyStringValueParser::new())]
     networks: Vec<String>,
 }
 

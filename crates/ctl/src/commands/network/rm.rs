@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 use hyper::StatusCode;
 use swarm_client::engine::Engine;
 
@@ -22,7 +23,7 @@ pub struct RmFlags {
     #[command(flatten)]
     node: NodeFlag,
     /// Networks to remove
-    #[arg(value_name = "NETWORK", required = true)]
+    #[arg(value_name = "NETWORK", required = true, value_parser = NonEmptyStringValueParser::new())]
     networks: Vec<String>,
 }
 

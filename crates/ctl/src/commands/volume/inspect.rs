@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 use swarm_client::engine::api_path;
 
 use super::NodeFlag;
@@ -16,7 +17,7 @@ pub struct InspectFlags {
     #[command(flatten)]
     node: NodeFlag,
     /// Volume names
-    #[arg(value_name = "VOLUME", required = true)]
+    #[arg(value_name = "VOLUME", required = true, value_parser = NonEmptyStringValueParser::new())]
     volumes: Vec<String>,
 }
 

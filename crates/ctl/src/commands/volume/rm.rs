@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 
 use super::NodeFlag;
 use crate::client::Client;
@@ -17,7 +18,7 @@ pub struct RmFlags {
     #[command(flatten)]
     node: NodeFlag,
     /// Volume names
-    #[arg(value_name = "VOLUME", required = true)]
+    #[arg(value_name = "VOLUME", required = true, value_parser = NonEmptyStringValueParser::new())]
     volumes: Vec<String>,
 }
 
