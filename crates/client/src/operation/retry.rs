@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
@@ -10,21 +11,24 @@ use crate::CallError;
 
 /// Total retry time, sufficient for dozens of concurrent writers.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
-/// Amount by which the delay grows after each attempt.
-const BACKOFF_STEP: Duration = Duration::from_millis(10);
 /// Maximum delay, about ten times the latency of a manager write.
 const MAX_BACKOFF: Duration = Duration::from_millis(200);
+/// Delays between attempts.
+const BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_millis(5))
+    .with_max_delay(MAX_BACKOFF)
+    .without_max_times();
 
 /// Retry state for one update.
 pub struct Retry {
     started: Instant,
-    delay: Duration,
+    delays: ExponentialBackoff,
 }
 
 impl Retry {
     /// Starts the retry timer. Call this before the first attempt.
     pub fn new() -> Self {
-        Retry { started: Instant::now(), delay: Duration::ZERO }
+        Retry { started: Instant::now(), delays: BACKOFF.build() }
     }
 
     /// Sleeps before the next attempt. Fails if `error` is not a version conflict or the timeout has expired. `object`
@@ -38,8 +42,7 @@ impl Retry {
                 "failed to update {object}: too many concurrent modifications; try again"
             ))));
         }
-        sleep(self.delay).await;
-        self.delay = (self.delay + BACKOFF_STEP).min(MAX_BACKOFF);
+        sleep(self.delays.next().unwrap_or(MAX_BACKOFF)).await;
         Ok(())
     }
 }

@@ -269,7 +269,7 @@ async fn missing_image_returns_not_found() {
         let start = format!("image not found: {name}: registry 127.0.0.1:{}", registry.port);
         assert!(error.to_string().starts_with(&start), "{error}");
     }
-    for name in ["UPPER/case", "a b", ""] {
+    for name in ["team/UPPER", "a b", ""] {
         let error = pull(&images, name).await.unwrap_err();
         assert!(matches!(error, ImageError::InvalidReference { .. }), "{error}");
     }
