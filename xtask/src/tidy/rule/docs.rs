@@ -143,8 +143,8 @@ mod tests {
                       $ swarmctl join-token -q worker\n$ swarmctl node fly m1\n```\n";
         let files = [
             ("README.md", readme),
-            ("crates/ctl/src/node.rs", "enum NodeCommand { Ls(Flags) }"),
-            ("crates/ctl/src/cluster.rs", "enum ClusterCommand { JoinToken(Flags) }"),
+            ("crates/ctl/src/commands/node.rs", "enum NodeCommand { Ls(Flags) }"),
+            ("crates/ctl/src/commands/cluster.rs", "enum ClusterCommand { JoinToken(Flags) }"),
         ];
         let violations = check(&tree(&files), &[]);
         assert_eq!(super::super::fixture::lines(&violations), [5]);
