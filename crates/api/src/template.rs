@@ -312,6 +312,18 @@ mod tests {
     }
 
     #[test]
+    fn quote_in_comment_or_character_literal_does_not_hide_actions() {
+        let oversized = format!("{{{{or{}}}}}", " 1".repeat(4000));
+        for quote in ["{{\n/* \" */}}", "{{-\t/* ` */}}", "{{/*/ \" */}}", "{{'''}}"] {
+            assert_eq!(check_value(quote), Ok(()), "{quote}");
+            let result = check_value(&format!("{quote}{oversized}{quote}"));
+            assert!(matches!(result, Err(TemplateError::TooComplex { .. })), "{quote}");
+            let result = check_value(&format!("{quote}{{{{end}}}}{quote}"));
+            assert!(matches!(result, Err(TemplateError::Unbalanced(_))), "{quote}");
+        }
+    }
+
+    #[test]
     fn task_templates_share_one_budget() {
         let context = with_large_label();
         for entry in [

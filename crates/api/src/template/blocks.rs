@@ -94,23 +94,24 @@ pub(super) fn actions(source: &str) -> impl Iterator<Item = Action<'_>> {
 }
 
 /// Returns the length in bytes of an action up to its closing braces, and the part of it outside strings and comments.
+///
+/// Must delimit comments and literals exactly like the `gotmpl` lexer. Otherwise a quote could hide actions from the limits.
 fn measure(action: &str) -> (usize, usize) {
-    let start = match action.trim_start_matches(['-', ' ']).starts_with("/*") {
-        true => action.find("*/").map_or(action.len(), |end| end + 2),
-        false => 0,
-    };
+    let comment = action.strip_prefix('-').unwrap_or(action).trim_start().strip_prefix("/*");
+    let code = comment.map_or(action, |text| text.split_once("*/").map_or("", |(_, rest)| rest));
+    let start = action.len() - code.len();
     let (mut quote, mut is_escaped, mut code_len) = (None, false, 0);
-    for (offset, ch) in action[start..].char_indices() {
+    for (offset, ch) in code.char_indices() {
         code_len += usize::from(quote.is_none());
         match quote {
             Some(_) if is_escaped => is_escaped = false,
             Some(delimiter) if ch == '\\' && delimiter != '`' => is_escaped = true,
             Some(delimiter) if ch == delimiter => quote = None,
             Some(_) => {}
+            // Unlike Go, `gotmpl` accepts an unescaped quote as a character literal.
+            None if code[offset..].starts_with("''") => (quote, is_escaped) = (Some(ch), true),
             None if matches!(ch, '"' | '\'' | '`') => quote = Some(ch),
-            None if action[start + offset..].starts_with("}}") => {
-                return (start + offset, code_len);
-            }
+            None if code[offset..].starts_with("}}") => return (start + offset, code_len),
             None => {}
         }
     }
