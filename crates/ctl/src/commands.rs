@@ -7,6 +7,7 @@ pub mod config;
 pub mod container;
 pub mod context;
 pub mod dashboard;
+mod data_object;
 pub mod events;
 pub mod image;
 pub mod inspect_any;

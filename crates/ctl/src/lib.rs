@@ -4,6 +4,7 @@
 //! through [`client`], and print with [`view`] and [`output`]. All decisions are left to the managers.
 #![forbid(unsafe_code)]
 
+mod batch;
 mod cli;
 mod client;
 mod commands;

@@ -7,6 +7,7 @@ pub mod format;
 pub mod json_progress;
 pub mod listing;
 pub mod record;
+pub mod redraw;
 pub mod table;
 pub mod template;
 

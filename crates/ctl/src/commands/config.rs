@@ -9,6 +9,7 @@ use anyhow::Result;
 use clap::Subcommand;
 
 use crate::client::Client;
+use crate::commands::data_object;
 
 /// Subcommands of `config`.
 #[derive(Subcommand, Debug)]
@@ -17,7 +18,7 @@ pub enum ConfigCommand {
     Create(create::CreateFlags),
     /// List configs
     #[command(alias = "list")]
-    Ls(ls::LsFlags),
+    Ls(data_object::LsFlags),
     /// Show details of configs
     Inspect(inspect::InspectFlags),
     /// Remove configs
@@ -30,7 +31,7 @@ impl ConfigCommand {
     pub async fn run(self, client: &Client) -> Result<()> {
         match self {
             Self::Create(flags) => flags.run(client).await,
-            Self::Ls(flags) => flags.run(client).await,
+            Self::Ls(flags) => ls::run(flags, client).await,
             Self::Inspect(flags) => flags.run(client).await,
             Self::Rm(flags) => flags.run(client).await,
         }

@@ -7,6 +7,7 @@ use hyper::StatusCode;
 use serde_json::Value;
 use swarm_client::engine::{Engine, EngineError, api_path};
 
+use crate::batch;
 use crate::client::Client;
 use crate::commands::container::NodeFlag;
 use crate::error::has_status;
@@ -48,13 +49,8 @@ pub struct InspectFlags {
 impl InspectFlags {
     /// Prints low-level information on each object.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let (mut objects, mut errors) = (Vec::new(), Vec::new());
-        for name in &self.objects {
-            match self.find(client, name).await {
-                Ok(object) => objects.push(object),
-                Err(error) => errors.push(error),
-            }
-        }
+        let (objects, errors) =
+            batch::find_all(&self.objects, async |name| self.find(client, name).await).await;
         print(&objects, errors, &self.format)
     }
 

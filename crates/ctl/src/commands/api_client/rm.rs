@@ -4,9 +4,8 @@ use anyhow::Result;
 use clap::Args;
 use swarm_api::RemoveApiClientRequest;
 
+use crate::batch;
 use crate::client::{Client, call};
-use crate::error::join_errors;
-use crate::output;
 
 /// Options for `client rm`.
 #[derive(Args, Debug)]
@@ -19,14 +18,8 @@ pub struct RmFlags {
 impl RmFlags {
     /// Removes the clients.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let mut errors = Vec::new();
-        for name in self.clients {
-            match call!(client, remove_api_client, RemoveApiClientRequest { client: name.clone() })
-            {
-                Ok(_) => output::line(name)?,
-                Err(error) => errors.push(error),
-            }
-        }
-        join_errors(errors)
+        let request = |name: &str| RemoveApiClientRequest { client: name.to_owned() };
+        batch::apply(&self.clients, async |name| call!(client, remove_api_client, request(name)))
+            .await
     }
 }

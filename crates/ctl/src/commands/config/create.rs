@@ -1,15 +1,14 @@
 //! `swarmctl config create`.
 
-use anyhow::{Result, bail};
+use anyhow::Result;
 use clap::Args;
-use swarm_api::{Annotations, ConfigSpec, CreateConfigRequest};
+use swarm_api::limits::CONFIG_SIZE_LIMIT;
+use swarm_api::{Annotations, Config, ConfigSpec, CreateConfigRequest};
 
 use crate::client::{Client, call};
+use crate::commands::data_object::read_data;
 use crate::input::labels;
-use crate::{input, output};
-
-/// Exclusive upper limit on the size of config data in bytes.
-pub const MAX_DATA_SIZE: usize = 1000 * 1024;
+use crate::output;
 
 /// Options for `config create`.
 #[derive(Args, Debug)]
@@ -31,16 +30,7 @@ pub struct CreateFlags {
 impl CreateFlags {
     /// Creates the config and prints its ID.
     pub async fn run(self, client: &Client) -> Result<()> {
-        swarm_api::name::validate_secret_or_config(&self.name)?;
-        let Some(file) = &self.file else { bail!("config file is required (\"-\" for stdin)") };
-        let data = input::read(file).await?;
-        if data.is_empty() || data.len() >= MAX_DATA_SIZE {
-            bail!(
-                "config data must be larger than 0 and less than {MAX_DATA_SIZE} bytes ({} has {})",
-                self.name,
-                data.len()
-            );
-        }
+        let data = read_data::<Config>(&self.name, self.file.as_deref(), CONFIG_SIZE_LIMIT).await?;
         let annotations = Annotations { name: self.name, labels: labels::parse(&self.label)? };
         let request = CreateConfigRequest {
             spec: Some(ConfigSpec {

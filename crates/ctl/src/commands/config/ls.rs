@@ -1,57 +1,21 @@
 //! `swarmctl config ls`.
 
-use std::time::SystemTime;
-
 use anyhow::Result;
-use clap::Args;
-use swarm_api::filter::{Filter, FilterSet};
-use swarm_api::object::Stored;
-use swarm_api::{Config, ListConfigsRequest};
-use swarm_docker_types::display::format_ago;
+use swarm_api::ListConfigsRequest;
+use swarm_api::filter::FilterSet;
 
 use crate::client::{Client, call};
-use crate::input::filter::FilterKeys;
-use crate::input::labels;
-use crate::natural_sort::natural_cmp;
-use crate::output::listing::{Column, ListFlags, Listing};
-use crate::output::record::Record;
+use crate::commands::data_object::{LsFlags, rows};
+use crate::output::listing::{Column, Listing};
 
 const COLUMNS: &[Column] =
     &[("ID", "ID"), ("NAME", "Name"), ("CREATED", "CreatedAt"), ("UPDATED", "UpdatedAt")];
 
-const FILTERS: FilterKeys = FilterKeys(&[("id", &[]), ("label", &[]), ("name", &[])]);
-
-/// Options for `config ls`.
-#[derive(Args, Debug)]
-pub struct LsFlags {
-    /// Only show results that match a filter (repeatable)
-    #[arg(short, long, value_name = "KEY=VALUE", value_parser = FILTERS)]
-    filter: Vec<Filter>,
-    #[command(flatten)]
-    list: ListFlags,
-}
-
-impl LsFlags {
-    /// Lists configs.
-    pub async fn run(self, client: &Client) -> Result<()> {
-        let filters = FilterSet::from(self.filter.as_slice());
-        let request = ListConfigsRequest { filters: Some(filters.to_object_filters()) };
-        let mut configs = call!(client, list_configs, request)?.configs;
-        configs.retain(|config| filters.match_labels("label", config.labels()));
-        configs.sort_by(|a, b| natural_cmp(a.name(), b.name()));
-        let now = SystemTime::now();
-        let rows = configs.iter().map(|config| row(config, now)).collect();
-        Listing { columns: COLUMNS, rows, quiet_field: "ID" }.print(&self.list)
-    }
-}
-
-fn row(config: &Config, now: SystemTime) -> Record {
-    let meta = config.meta.unwrap_or_default();
-    Record::new()
-        .set("ID", &config.id)
-        .set("Name", config.name())
-        .set("CreatedAt", format_ago(meta.created_at.as_ref(), now))
-        .set("UpdatedAt", format_ago(meta.updated_at.as_ref(), now))
-        .set("Labels", labels::join(config.labels()))
-        .set("_Labels", config.labels())
+/// Lists the configs that match the filters.
+pub async fn run(flags: LsFlags, client: &Client) -> Result<()> {
+    let filters = FilterSet::from(flags.filter.as_slice());
+    let request = ListConfigsRequest { filters: Some(filters.to_object_filters()) };
+    let configs = call!(client, list_configs, request)?.configs;
+    let rows = rows(configs, &filters, |row| row);
+    Listing { columns: COLUMNS, rows, quiet_field: "ID" }.print(&flags.list)
 }

@@ -4,9 +4,8 @@ use anyhow::Result;
 use clap::Args;
 use swarm_api::RemoveConfigRequest;
 
+use crate::batch;
 use crate::client::{Client, call};
-use crate::error::join_errors;
-use crate::output;
 
 /// Options for `config rm`.
 #[derive(Args, Debug)]
@@ -19,13 +18,7 @@ pub struct RmFlags {
 impl RmFlags {
     /// Removes the configs.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let mut errors = Vec::new();
-        for config in self.configs {
-            match call!(client, remove_config, RemoveConfigRequest { config: config.clone() }) {
-                Ok(_) => output::line(config)?,
-                Err(error) => errors.push(error),
-            }
-        }
-        join_errors(errors)
+        let request = |name: &str| RemoveConfigRequest { config: name.to_owned() };
+        batch::apply(&self.configs, async |name| call!(client, remove_config, request(name))).await
     }
 }

@@ -4,6 +4,7 @@ use anyhow::Result;
 use clap::Args;
 
 use super::resolve::NodeFlag;
+use crate::batch;
 use crate::client::Client;
 use crate::view::inspect::{FormatFlags, print};
 
@@ -22,13 +23,10 @@ pub struct InspectFlags {
 impl InspectFlags {
     /// Prints detailed information on the containers.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let (mut containers, mut errors) = (Vec::new(), Vec::new());
-        for name in &self.containers {
-            match self.node.find_container(client, name).await {
-                Ok(container) => containers.push(container.inspect.into_json()),
-                Err(error) => errors.push(error),
-            }
-        }
+        let find = async |name: &str| {
+            Ok(self.node.find_container(client, name).await?.inspect.into_json())
+        };
+        let (containers, errors) = batch::find_all(&self.containers, find).await;
         print(&containers, errors, &self.format)
     }
 }

@@ -70,8 +70,6 @@ const CLUSTER_COLUMNS_WITH_SIZE: &[Column] = &[
     NAMES_COLUMN,
     SIZE_COLUMN,
 ];
-/// Length of truncated IDs in characters.
-const SHORT_ID_LEN: usize = 12;
 /// Maximum length of a displayed command in characters.
 const MAX_COMMAND_LEN: usize = 20;
 
@@ -203,7 +201,7 @@ pub fn container_row(container: &ContainerSummary, host: &str, no_trunc: bool) -
     let age = now.saturating_sub(Duration::from_secs(*created));
     let [size, total_size] = [container.size_rw, container.size_root_fs].map(format_decimal);
     Record::new()
-        .set("ID", if no_trunc { id.as_str() } else { &id[..id.len().min(SHORT_ID_LEN)] })
+        .set("ID", if no_trunc { id.as_str() } else { swarm_api::id::short(id) })
         .set("Image", if no_trunc { image.as_str() } else { without_digest(image) })
         .set("Command", format!("\"{command}\""))
         .set("CreatedAt", rfc3339(Some(&Timestamp { seconds: created.cast_signed(), nanos: 0 })))

@@ -26,8 +26,6 @@ const COLUMNS: &[Column] = &[
     ("BLOCK I/O", "BlockIO"),
     ("PIDS", "PIDs"),
 ];
-/// Length of truncated IDs in characters.
-const SHORT_ID_LEN: usize = 12;
 /// Maximum number of containers sampled concurrently.
 const MAX_CONCURRENCY: usize = 32;
 /// Interval between samples, over which CPU usage is calculated.
@@ -122,7 +120,7 @@ impl StatsFlags {
             format_decimal(entries.filter(|entry| entry.op == op).map(|entry| entry.value).sum())
         };
         Record::new()
-            .set("ID", if self.no_trunc { id } else { &id[..id.len().min(SHORT_ID_LEN)] })
+            .set("ID", if self.no_trunc { id } else { swarm_api::id::short(id) })
             .set("Container", id)
             .set("Name", name)
             .set("CPUPerc", format!("{:.2}%", cpu_percent(&current.cpu_stats, baseline)))

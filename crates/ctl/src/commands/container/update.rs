@@ -7,8 +7,8 @@ use swarm_docker_types::container::UpdateRequest;
 use super::create::parse_restart_policy;
 use super::flags::limits::ResourceFlags;
 use super::resolve::NodeFlag;
+use crate::batch;
 use crate::client::Client;
-use crate::error::join_errors;
 use crate::output;
 
 /// Options for `container update`.
@@ -34,14 +34,7 @@ impl UpdateFlags {
         }
         let restart_policy = self.restart.as_deref().map(parse_restart_policy).transpose()?;
         let changes = UpdateRequest { resources: self.limits.to_resources(), restart_policy };
-        let mut errors = Vec::new();
-        for name in &self.containers {
-            match self.update(client, name, &changes).await {
-                Ok(()) => output::line(name)?,
-                Err(error) => errors.push(error),
-            }
-        }
-        join_errors(errors)
+        batch::apply(&self.containers, async |name| self.update(client, name, &changes).await).await
     }
 
     async fn update(&self, client: &Client, name: &str, changes: &UpdateRequest) -> Result<()> {

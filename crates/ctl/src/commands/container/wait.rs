@@ -5,9 +5,8 @@ use clap::Args;
 use swarm_client::engine::PendingWait;
 
 use super::resolve::NodeFlag;
+use crate::batch;
 use crate::client::Client;
-use crate::error::join_errors;
-use crate::output;
 
 /// Options for `wait`.
 #[derive(Args, Debug)]
@@ -22,19 +21,11 @@ pub struct WaitFlags {
 impl WaitFlags {
     /// Waits for each container to exit and prints its exit code.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let mut errors = Vec::new();
-        for name in &self.containers {
-            let code = async {
-                let container = self.node.find_container(client, name).await?;
-                exit_code(container.engine.wait_container(&container.id, "not-running").await?)
-                    .await
-            };
-            match code.await {
-                Ok(code) => output::line(code)?,
-                Err(error) => errors.push(error),
-            }
-        }
-        join_errors(errors)
+        let wait = async |name: &str| {
+            let container = self.node.find_container(client, name).await?;
+            exit_code(container.engine.wait_container(&container.id, "not-running").await?).await
+        };
+        batch::print_each(&self.containers, wait).await
     }
 }
 

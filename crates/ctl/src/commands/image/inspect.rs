@@ -4,6 +4,7 @@ use anyhow::Result;
 use clap::Args;
 
 use super::NodeFlag;
+use crate::batch;
 use crate::client::Client;
 use crate::view::inspect::{FormatFlags, print};
 
@@ -23,13 +24,8 @@ impl InspectFlags {
     /// Prints detailed information on the images.
     pub async fn run(self, client: &Client) -> Result<()> {
         let engine = self.node.engine(client);
-        let (mut images, mut errors) = (Vec::new(), Vec::new());
-        for image in &self.images {
-            match engine.inspect_image(image).await {
-                Ok(image) => images.push(image.into_json()),
-                Err(error) => errors.push(error.into()),
-            }
-        }
+        let find = async |name: &str| Ok(engine.inspect_image(name).await?.into_json());
+        let (images, errors) = batch::find_all(&self.images, find).await;
         print(&images, errors, &self.format)
     }
 }

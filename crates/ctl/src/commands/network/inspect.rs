@@ -5,6 +5,7 @@ use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 
 use super::NodeFlag;
+use crate::batch;
 use crate::client::Client;
 use crate::view::inspect::{self, FormatFlags};
 
@@ -27,13 +28,9 @@ impl InspectFlags {
     /// Prints the networks.
     pub async fn run(self, client: &Client) -> Result<()> {
         let engine = self.node.engine(client);
-        let (mut networks, mut errors) = (Vec::new(), Vec::new());
-        for network in &self.networks {
-            match engine.inspect_network(network, self.verbose).await {
-                Ok(network) => networks.push(network.into_json()),
-                Err(error) => errors.push(error.into()),
-            }
-        }
+        let find =
+            async |name: &str| Ok(engine.inspect_network(name, self.verbose).await?.into_json());
+        let (networks, errors) = batch::find_all(&self.networks, find).await;
         inspect::print(&networks, errors, &self.format)
     }
 }

@@ -6,6 +6,7 @@ use swarm_api::Node;
 use swarm_docker_types::display::capitalize;
 
 use super::find;
+use crate::batch;
 use crate::client::Client;
 use crate::view::inspect::PrettyFlags;
 use swarm_docker_types::node::{availability, reachability, role, state};
@@ -23,13 +24,8 @@ pub struct InspectFlags {
 impl InspectFlags {
     /// Prints detailed information on each node.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let (mut nodes, mut errors) = (Vec::new(), Vec::new());
-        for reference in &self.nodes {
-            match find(client, reference).await {
-                Ok(node) => nodes.push(node),
-                Err(error) => errors.push(error),
-            }
-        }
+        let (nodes, errors) =
+            batch::find_all(&self.nodes, async |name| find(client, name).await).await;
         self.pretty.print(&nodes, errors, swarm_docker_types::node::node, format_node)
     }
 }

@@ -4,9 +4,8 @@ use anyhow::Result;
 use clap::Args;
 use swarm_api::RemoveNodeRequest;
 
+use crate::batch;
 use crate::client::{Client, call};
-use crate::error::join_errors;
-use crate::output;
 
 /// Options for `node rm`.
 #[derive(Args, Debug)]
@@ -22,14 +21,7 @@ pub struct RmFlags {
 impl RmFlags {
     /// Removes each node from the swarm.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let mut errors = Vec::new();
-        for node in self.nodes {
-            let request = RemoveNodeRequest { node: node.clone(), force: self.force };
-            match call!(client, remove_node, request) {
-                Ok(_) => output::line(node)?,
-                Err(error) => errors.push(error),
-            }
-        }
-        join_errors(errors)
+        let request = |name: &str| RemoveNodeRequest { node: name.to_owned(), force: self.force };
+        batch::apply(&self.nodes, async |name| call!(client, remove_node, request(name))).await
     }
 }

@@ -5,9 +5,8 @@ use clap::Args;
 use swarm_api::NodeRole;
 
 use super::{find, update_spec};
+use crate::batch;
 use crate::client::Client;
-use crate::error::join_errors;
-use crate::output;
 use swarm_docker_types::node::role;
 
 /// Options for `node promote`.
@@ -41,14 +40,7 @@ impl DemoteFlags {
 }
 
 async fn set_roles(client: &Client, nodes: &[String], new_role: NodeRole) -> Result<()> {
-    let mut errors = Vec::new();
-    for reference in nodes {
-        match set_role(client, reference, new_role).await {
-            Ok(message) => output::line(message)?,
-            Err(error) => errors.push(error),
-        }
-    }
-    join_errors(errors)
+    batch::print_each(nodes, async |reference| set_role(client, reference, new_role).await).await
 }
 
 async fn set_role(client: &Client, reference: &str, new_role: NodeRole) -> Result<String> {

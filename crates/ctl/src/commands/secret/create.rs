@@ -1,16 +1,15 @@
 //! `swarmctl secret create`.
 
-use anyhow::{Result, bail};
+use anyhow::Result;
 use clap::Args;
-use swarm_api::{Annotations, CreateSecretRequest, SecretSpec};
+use swarm_api::limits::SECRET_SIZE_LIMIT;
+use swarm_api::{Annotations, CreateSecretRequest, Secret, SecretSpec};
 
 use crate::client::{Client, call};
+use crate::commands::data_object::read_data;
 use crate::error::reject_unsupported;
 use crate::input::labels;
-use crate::{input, output};
-
-/// Exclusive upper limit on the data size, in bytes.
-pub const MAX_DATA_SIZE: usize = 500 * 1024;
+use crate::output;
 
 /// Options for `secret create`.
 #[derive(Args, Debug)]
@@ -35,16 +34,7 @@ impl CreateFlags {
     /// Creates the secret and prints its ID.
     pub async fn run(self, client: &Client) -> Result<()> {
         reject_unsupported("--driver", self.driver.is_some())?;
-        swarm_api::name::validate_secret_or_config(&self.name)?;
-        let Some(file) = &self.file else { bail!("secret file is required (\"-\" for stdin)") };
-        let data = input::read(file).await?;
-        if data.is_empty() || data.len() >= MAX_DATA_SIZE {
-            bail!(
-                "secret data must be larger than 0 and less than {MAX_DATA_SIZE} bytes ({} has {})",
-                self.name,
-                data.len()
-            );
-        }
+        let data = read_data::<Secret>(&self.name, self.file.as_deref(), SECRET_SIZE_LIMIT).await?;
         let annotations = Annotations { name: self.name, labels: labels::parse(&self.label)? };
         let request = CreateSecretRequest {
             spec: Some(SecretSpec {

@@ -4,9 +4,8 @@ use anyhow::Result;
 use clap::Args;
 use swarm_api::RemoveSecretRequest;
 
+use crate::batch;
 use crate::client::{Client, call};
-use crate::error::join_errors;
-use crate::output;
 
 /// Options for `secret rm`.
 #[derive(Args, Debug)]
@@ -19,13 +18,7 @@ pub struct RmFlags {
 impl RmFlags {
     /// Removes each secret.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let mut errors = Vec::new();
-        for secret in self.secrets {
-            match call!(client, remove_secret, RemoveSecretRequest { secret: secret.clone() }) {
-                Ok(_) => output::line(secret)?,
-                Err(error) => errors.push(error),
-            }
-        }
-        join_errors(errors)
+        let request = |name: &str| RemoveSecretRequest { secret: name.to_owned() };
+        batch::apply(&self.secrets, async |name| call!(client, remove_secret, request(name))).await
     }
 }

@@ -4,9 +4,8 @@ use anyhow::Result;
 use clap::Args;
 use swarm_api::RemoveServiceRequest;
 
+use crate::batch;
 use crate::client::{Client, call};
-use crate::error::join_errors;
-use crate::output;
 
 /// Options for `service rm`.
 #[derive(Args, Debug)]
@@ -19,13 +18,8 @@ pub struct RmFlags {
 impl RmFlags {
     /// Removes each service.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let mut errors = Vec::new();
-        for service in self.services {
-            match call!(client, remove_service, RemoveServiceRequest { service: service.clone() }) {
-                Ok(_) => output::line(service)?,
-                Err(error) => errors.push(error),
-            }
-        }
-        join_errors(errors)
+        let request = |name: &str| RemoveServiceRequest { service: name.to_owned() };
+        batch::apply(&self.services, async |name| call!(client, remove_service, request(name)))
+            .await
     }
 }

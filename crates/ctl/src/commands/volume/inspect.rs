@@ -6,6 +6,7 @@ use clap::builder::NonEmptyStringValueParser;
 use swarm_client::engine::api_path;
 
 use super::NodeFlag;
+use crate::batch;
 use crate::client::Client;
 use crate::view::inspect::{FormatFlags, print};
 
@@ -25,13 +26,8 @@ impl InspectFlags {
     /// Prints detailed information on each volume.
     pub async fn run(self, client: &Client) -> Result<()> {
         let engine = self.node.engine(client);
-        let (mut volumes, mut errors) = (Vec::new(), Vec::new());
-        for volume in &self.volumes {
-            match engine.get(api_path(&["volumes", volume], &[])).await {
-                Ok(volume) => volumes.push(volume),
-                Err(error) => errors.push(error.into()),
-            }
-        }
+        let find = async |name: &str| Ok(engine.get(api_path(&["volumes", name], &[])).await?);
+        let (volumes, errors) = batch::find_all(&self.volumes, find).await;
         print(&volumes, errors, &self.format)
     }
 }

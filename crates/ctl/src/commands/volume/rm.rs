@@ -5,9 +5,8 @@ use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 
 use super::NodeFlag;
+use crate::batch;
 use crate::client::Client;
-use crate::error::join_errors;
-use crate::output;
 
 /// Options for `volume rm`.
 #[derive(Args, Debug)]
@@ -25,13 +24,8 @@ pub struct RmFlags {
 impl RmFlags {
     /// Removes each volume.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let (engine, mut errors) = (self.node.engine(client), Vec::new());
-        for name in &self.volumes {
-            match engine.remove_volume(name, self.force).await {
-                Ok(()) => output::line(name)?,
-                Err(error) => errors.push(error.into()),
-            }
-        }
-        join_errors(errors)
+        let engine = self.node.engine(client);
+        batch::apply(&self.volumes, async |name| Ok(engine.remove_volume(name, self.force).await?))
+            .await
     }
 }

@@ -1,23 +1,20 @@
 //! Renders progress. Redraws on a terminal; otherwise prints a line for each change.
 
 use std::collections::BTreeMap;
-use std::io::Write;
 use std::time::Duration;
 
 use anyhow::Result;
 use swarm_api::TaskState;
-use swarm_api::sanitize::{escape_control, escape_single_line};
 use swarm_client::rollout::{Progress, Slot, Status};
 use swarm_docker_types::task::state;
 
 use crate::output;
+use crate::output::redraw::redraw;
 
 /// Maximum number of slots displayed with individual progress bars.
 const MAX_BARS: usize = 20;
 /// Width of a progress bar in characters, excluding the brackets.
 const BAR_WIDTH: usize = 50;
-/// Fallback terminal width in columns.
-const DEFAULT_WIDTH: usize = 80;
 
 /// A service to display.
 pub struct ServiceView<'a> {
@@ -65,7 +62,8 @@ impl Screen {
             _ => services.iter().map(|s| (s.name.to_owned(), summary_line(s))).collect(),
         };
         if self.is_terminal {
-            self.redraw(&messages, &lines)
+            let lines_drawn = std::mem::replace(&mut self.lines_drawn, lines.len());
+            Ok(redraw(lines_drawn, &messages, lines.iter().map(|(_, line)| line))?)
         } else {
             self.print_changed_lines(&messages, lines)
         }
@@ -83,28 +81,6 @@ impl Screen {
             }
         }
         messages
-    }
-
-    fn redraw(&mut self, messages: &[String], lines: &[(String, String)]) -> Result<()> {
-        let width = terminal_size::terminal_size().map_or(DEFAULT_WIDTH, |(w, _)| usize::from(w.0));
-        let mut text = String::new();
-        if self.lines_drawn > 0 {
-            text.push_str(&format!("\x1b[{}A", self.lines_drawn));
-        }
-        // Clear to the end of the screen because the new output may have fewer lines.
-        text.push_str("\r\x1b[J");
-        for line in messages {
-            text.push_str(&format!("{}\n", escape_control(line)));
-        }
-        for (_, line) in lines {
-            // Truncate to the terminal width because wrapped lines break the redraw.
-            text.extend(escape_single_line(line).chars().take(width.saturating_sub(1)));
-            text.push('\n');
-        }
-        self.lines_drawn = lines.len();
-        let mut out = std::io::stdout().lock();
-        out.write_all(text.as_bytes())?;
-        Ok(out.flush()?)
     }
 
     fn print_changed_lines(

@@ -6,8 +6,6 @@ use swarm_engine::LogStream;
 
 /// Maximum length of a UTF-8 character in bytes.
 const MAX_UTF8_LEN: usize = 4;
-/// Length of a truncated ID.
-const SHORT_ID_LEN: usize = 12;
 
 /// Build event formatter. Handles UTF-8 characters that are split across two events.
 #[derive(Debug, Default)]
@@ -62,8 +60,7 @@ impl OutputFormatter {
 
 /// Truncates an ID for display.
 pub fn short_id(id: &str) -> &str {
-    let hex = id.trim_start_matches("sha256:");
-    hex.get(..SHORT_ID_LEN).unwrap_or(hex)
+    swarm_api::id::short(id.trim_start_matches("sha256:"))
 }
 
 #[cfg(test)]

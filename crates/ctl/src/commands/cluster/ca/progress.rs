@@ -1,18 +1,14 @@
 //! Progress tracking and display for root CA rotation.
 
-use std::io::Write;
-
 use anyhow::Result;
-use swarm_api::sanitize::escape_single_line;
 use swarm_api::{Node, RootCa};
 
 use crate::output;
+use crate::output::redraw::redraw;
 use swarm_docker_types::node::state;
 
 /// Maximum number of nodes listed by name.
 const MAX_LISTED_NODES: usize = 5;
-/// Fallback terminal width in columns.
-const DEFAULT_WIDTH: usize = 80;
 
 /// Snapshot of the rotation's progress.
 #[derive(Debug, PartialEq)]
@@ -105,7 +101,7 @@ impl ProgressPrinter {
             return Ok(());
         }
         if self.is_terminal {
-            self.redraw(&lines)?;
+            redraw(self.last_lines.len(), &[], &lines)?;
         } else {
             for line in lines.iter().filter(|line| !self.last_lines.contains(line)) {
                 output::line(line)?;
@@ -113,23 +109,6 @@ impl ProgressPrinter {
         }
         self.last_lines = lines;
         Ok(())
-    }
-
-    fn redraw(&self, lines: &[String]) -> Result<()> {
-        let width = terminal_size::terminal_size().map_or(DEFAULT_WIDTH, |(w, _)| usize::from(w.0));
-        let mut text = String::new();
-        if !self.last_lines.is_empty() {
-            text.push_str(&format!("\x1b[{}A", self.last_lines.len()));
-        }
-        text.push_str("\r\x1b[J");
-        for line in lines {
-            // Truncate to the terminal width, because wrapped lines cannot be redrawn.
-            text.extend(escape_single_line(line).chars().take(width.saturating_sub(1)));
-            text.push('\n');
-        }
-        let mut out = std::io::stdout().lock();
-        out.write_all(text.as_bytes())?;
-        Ok(out.flush()?)
     }
 }
 
