@@ -146,12 +146,6 @@ impl Links {
         self.modify(LinkUnspec::new_with_name(name).up().build(), || format!("set {name} up")).await
     }
 
-    /// Brings a link down. The kernel keeps its addresses but deletes its routes.
-    pub async fn set_down(&self, name: &str) -> Result<()> {
-        let message = LinkUnspec::new_with_name(name).down().build();
-        self.modify(message, || format!("set {name} down")).await
-    }
-
     /// Sets the MTU of a link.
     pub(crate) async fn set_mtu(&self, name: &str, mtu: u32) -> Result<()> {
         let message = LinkUnspec::new_with_name(name).mtu(mtu).build();
