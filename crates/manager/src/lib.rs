@@ -27,6 +27,7 @@ pub mod reconcile;
 mod audit;
 pub mod backup;
 mod budget;
+mod changes;
 pub mod error;
 mod feature_gate;
 pub mod identity;

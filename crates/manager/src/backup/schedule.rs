@@ -9,14 +9,15 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use swarm_api::time::{to_std, unix_nanos};
-use swarm_api::{AutoSnapshots, SnapshotFile, time};
+use swarm_api::{AutoSnapshots, Cluster, SnapshotFile, time};
 use swarm_ca::RecoveryKey;
 use swarm_disk::Level;
 use swarm_raft_store::{ArchiveError, ArchiveMeta, Replica, View, write_archive};
 use tokio_util::sync::CancellationToken;
 
+use crate::changes::{affects, wait_for_change};
 use crate::clock::Clock;
-use crate::identity::cluster_keys::{ManagerKeys, wait_for_cluster_change};
+use crate::identity::cluster_keys::ManagerKeys;
 
 /// Default snapshot interval. With the default retention, snapshots cover two days.
 pub const DEFAULT_INTERVAL: Duration = Duration::from_secs(6 * 3600);
@@ -66,7 +67,7 @@ impl SnapshotScheduler {
             tokio::select! {
                 () = cancel.cancelled() => return Ok(()),
                 () = tokio::time::sleep(wait) => {}
-                () = wait_for_cluster_change(&mut commits) => {}
+                () = wait_for_change(&mut commits, affects::<Cluster>) => {}
             }
         }
     }

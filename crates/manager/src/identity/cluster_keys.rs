@@ -14,6 +14,8 @@ use tokio::task::{JoinError, spawn_blocking};
 use tokio_util::sync::CancellationToken;
 use zeroize::Zeroizing;
 
+use crate::changes::{affects, wait_for_change};
+
 /// Delay before retrying a failed key update.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
@@ -138,20 +140,7 @@ pub async fn run(
         tokio::select! {
             () = cancel.cancelled() => return Ok(()),
             () = retry => {}
-            () = wait_for_cluster_change(&mut commits) => {}
-        }
-    }
-}
-
-/// Waits for a commit that modifies the cluster object.
-pub(crate) async fn wait_for_cluster_change(commits: &mut swarm_raft_store::Subscription) {
-    loop {
-        let Ok(commit) = commits.next().await else {
-            commits.resync();
-            return;
-        };
-        if commit.changes.iter().any(|change| change.object::<Cluster>().is_some()) {
-            return;
+            () = wait_for_change(&mut commits, affects::<Cluster>) => {}
         }
     }
 }

@@ -10,9 +10,10 @@ use std::time::SystemTime;
 
 use swarm_api::{Cluster, JoinTokens, Node, NodeTlsInfo, RootCa, RootRotation};
 use swarm_ca::{JoinToken, Root};
-use swarm_raft_store::{Store, Subscription, View};
+use swarm_raft_store::{Change, Store, View};
 use tokio_util::sync::CancellationToken;
 
+use crate::changes::{affects, wait_for_change};
 use crate::clock::Clock;
 use crate::error::ApiError;
 
@@ -116,7 +117,7 @@ impl RotationReconciler {
             }
             tokio::select! {
                 () = cancel.cancelled() => return Ok(()),
-                () = wait_for_node_or_cluster_change(&mut commits) => {}
+                () = wait_for_change(&mut commits, affects_rotation) => {}
             }
         }
     }
@@ -142,18 +143,6 @@ impl RotationReconciler {
     }
 }
 
-/// Waits for a commit that changes a node or the cluster.
-async fn wait_for_node_or_cluster_change(commits: &mut Subscription) {
-    loop {
-        let Ok(commit) = commits.next().await else {
-            commits.resync();
-            return;
-        };
-        let is_relevant = |c: &swarm_raft_store::Change| {
-            c.object::<Node>().is_some() || c.object::<Cluster>().is_some()
-        };
-        if commit.changes.iter().any(is_relevant) {
-            return;
-        }
-    }
+fn affects_rotation(change: &Change) -> bool {
+    affects::<Node>(change) || affects::<Cluster>(change)
 }

@@ -9,9 +9,9 @@ use swarm_api::{Cluster, TunnelSecret};
 use swarm_raft_store::Store;
 use tokio_util::sync::CancellationToken;
 
+use crate::changes::{affects, wait_for_change};
 use crate::clock::Clock;
 use crate::error::ApiError;
-use crate::identity::cluster_keys::wait_for_cluster_change;
 
 /// Maximum age of the current secret.
 const ROTATION_INTERVAL: Duration = Duration::from_secs(12 * 3600);
@@ -60,7 +60,7 @@ pub async fn run(store: Store, clock: Clock, cancel: CancellationToken) -> Resul
         tokio::select! {
             () = cancel.cancelled() => return Ok(()),
             () = tokio::time::sleep(delay) => {}
-            () = wait_for_cluster_change(&mut commits) => {}
+            () = wait_for_change(&mut commits, affects::<Cluster>) => {}
         }
     }
 }
@@ -118,8 +118,8 @@ mod tests {
         let cluster = Cluster { id: "c1".into(), spec: Some(spec), ..Cluster::default() };
         let mut commits = store.subscribe();
         store.transact(0, |tx| tx.create(cluster.clone())).await.unwrap();
-        wait_for_cluster_change(&mut commits).await;
-        wait_for_cluster_change(&mut commits).await;
+        wait_for_change(&mut commits, affects::<Cluster>).await;
+        wait_for_change(&mut commits, affects::<Cluster>).await;
         let secrets = || store.view().cluster().unwrap().keys.clone().unwrap().tunnel_secrets;
         assert_eq!(secrets().len(), 1);
         assert_eq!(secrets()[0].secret.len(), SECRET_LEN);

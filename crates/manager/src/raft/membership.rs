@@ -11,6 +11,7 @@ use swarm_api::{ManagerStatus, Node, NodeRole};
 use swarm_raft_store::{Member, Store, View};
 use tokio_util::sync::CancellationToken;
 
+use crate::changes::{affects, wait_for_change};
 use crate::clock::Clock;
 use crate::error::ApiError;
 use crate::raft::managers::Managers;
@@ -47,7 +48,7 @@ impl RoleManager {
             tokio::select! {
                 () = cancel.cancelled() => return Ok(()),
                 () = tokio::time::sleep(RETRY_DELAY), if !converged => {}
-                () = wait_for_node_change(&mut commits) => {}
+                () = wait_for_change(&mut commits, affects::<Node>) => {}
             }
         }
     }
@@ -157,17 +158,4 @@ pub fn desired_workers(view: &View) -> Vec<String> {
     let is_desired_worker =
         |n: &&Node| n.spec.as_ref().is_some_and(|s| s.desired_role() == NodeRole::Worker);
     view.all::<Node>().filter(is_desired_worker).map(|n| n.id.clone()).collect()
-}
-
-/// Waits for a commit that changes a node.
-async fn wait_for_node_change(commits: &mut swarm_raft_store::Subscription) {
-    loop {
-        let Ok(commit) = commits.next().await else {
-            commits.resync();
-            return;
-        };
-        if commit.changes.iter().any(|change| change.object::<Node>().is_some()) {
-            return;
-        }
-    }
 }
