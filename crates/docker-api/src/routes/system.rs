@@ -10,6 +10,7 @@ use swarm_api::constraint::normalize_arch;
 use swarm_api::filter::BOOL_VALUES;
 use swarm_api::{InfoRequest, InfoResponse, LocalState, NodeRole};
 use swarm_docker_types::Empty;
+use swarm_docker_types::system::local_state_name;
 use swarm_docker_types::system::{Component, PlatformName, Version};
 
 use crate::api::Api;
@@ -85,17 +86,6 @@ pub async fn inspect_plugin(Path(name): Path<String>) -> Error {
 async fn fetch_membership(api: &Api) -> InfoResponse {
     let result = api.client().node().info(InfoRequest {}).await;
     result.map(tonic::Response::into_inner).unwrap_or_default()
-}
-
-/// Returns Docker's name for the local node state.
-fn local_state_name(membership: &InfoResponse) -> &'static str {
-    match membership.state() {
-        LocalState::Inactive => "inactive",
-        LocalState::Joining => "pending",
-        LocalState::InCluster => "active",
-        LocalState::Error => "error",
-        LocalState::Locked => "locked",
-    }
 }
 
 /// Returns whether this node serves the control API, regardless of whether the cluster has a leader.

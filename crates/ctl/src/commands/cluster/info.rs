@@ -12,6 +12,7 @@ use swarm_api::{
 };
 use swarm_client::engine::{Document, Engine};
 use swarm_docker_types::system::info::Info;
+use swarm_docker_types::system::local_state_name;
 use tokio::time::timeout;
 
 use crate::client::{Client, call};
@@ -67,16 +68,6 @@ fn address_pools(cluster: Option<&Cluster>) -> Vec<(String, u32)> {
     let prefix_len =
         |pool: &str| if pool.contains(':') { IPV6_PREFIX_LEN } else { cluster.subnet_size };
     cluster.default_addr_pool.iter().map(|pool| (pool.clone(), prefix_len(pool))).collect()
-}
-
-fn local_state_name(info: &InfoResponse) -> &'static str {
-    match info.state() {
-        LocalState::Inactive => "inactive",
-        LocalState::Joining => "pending",
-        LocalState::InCluster => "active",
-        LocalState::Error => "error",
-        LocalState::Locked => "locked",
-    }
 }
 
 /// Returns the default user namespace mode of containers.

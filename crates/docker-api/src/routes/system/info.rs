@@ -12,11 +12,12 @@ use swarm_docker_types::non_empty;
 use swarm_docker_types::system::info::{
     IndexConfig, Info, Peer, Plugins, RegistryConfig, Runtime, SwarmInfo,
 };
+use swarm_docker_types::system::local_state_name;
 use swarm_docker_types::time::rfc3339;
 use swarm_docker_types::wire::Mirror;
 use swarm_engine::{Phase, cgroup};
 
-use super::{fetch_membership, is_manager, local_state_name};
+use super::{fetch_membership, is_manager};
 use crate::api::{Api, SystemInfo};
 use crate::error::{Error, Result};
 use crate::version::server_version;
