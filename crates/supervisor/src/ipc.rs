@@ -7,6 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
 
+use rustix::io::retry_on_intr;
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
     SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
@@ -45,7 +46,8 @@ pub fn send_message(
     if !fds.is_empty() && !control.push(SendAncillaryMessage::ScmRights(fds)) {
         return Err(io::ErrorKind::InvalidInput.into());
     }
-    let sent = sendmsg(&*stream, &[IoSlice::new(&length)], &mut control, SendFlags::NOSIGNAL)?;
+    let buffers = [IoSlice::new(&length)];
+    let sent = retry_on_intr(|| sendmsg(&*stream, &buffers, &mut control, SendFlags::NOSIGNAL))?;
     stream.write_all(&length[sent..])?;
     stream.write_all(&body)
 }
@@ -58,7 +60,9 @@ pub fn receive_message<T: DeserializeOwned>(
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MAX_FDS))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
     let buffers = &mut [IoSliceMut::new(&mut length)];
-    let received = recvmsg(&*stream, buffers, &mut control, RecvFlags::CMSG_CLOEXEC)?.bytes;
+    // The kernel does not restart a call on a socket with a timeout after a signal such as SIGCHLD.
+    let receive = || recvmsg(&*stream, buffers, &mut control, RecvFlags::CMSG_CLOEXEC);
+    let received = retry_on_intr(receive)?.bytes;
     if received == 0 {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
