@@ -8,7 +8,7 @@ use std::sync::Arc;
 use swarm_api::{Network, PortConfig, TASK_LABEL, Task, port};
 use swarm_docker_types::container::{self as docker, Port};
 use swarm_engine::{ContainerState, NetworkMode, Owner, Phase};
-use swarm_sandbox::network::{Network as LocalNetwork, default_network_id};
+use swarm_sandbox::network::{DEFAULT_NETWORK_NAME, Network as LocalNetwork, default_network_id};
 use swarm_standalone::cluster::ClusterNetwork;
 use swarm_standalone::host_config::{ContainerSettings, Endpoint as EndpointConfig, HostPort};
 
@@ -115,9 +115,11 @@ impl NetworkState {
                 .with_names(&attachment.aliases, &attachment.aliases);
             Some((network.spec_name().to_owned(), endpoint))
         });
-        let bridge = self.task_endpoints.get(&container.id).and_then(|config| {
-            let network = self.local_networks.get(&config.network)?;
-            Some((network.name.clone(), local_endpoint(network, container, config, &[])))
+        let bridge = self.local_networks.get(&default_network_id()).filter(|_| uses_bridge(task));
+        let bridge = bridge.map(|network| {
+            // As in Docker, a stopped container lists the network without an address.
+            let config = self.task_endpoints.get(&container.id).cloned().unwrap_or_default();
+            (network.name.clone(), local_endpoint(network, container, &config, &[]))
         });
         Networks(endpoints.chain(bridge).collect())
     }
@@ -237,6 +239,13 @@ impl PortBinding {
     fn port_key(&self) -> String {
         format!("{}/{}", self.target, self.protocol)
     }
+}
+
+/// Returns whether a task requests the `bridge` network or was created without networks.
+fn uses_bridge(task: &Task) -> bool {
+    let requested = task.spec.as_ref().map_or(&[][..], |spec| &spec.networks);
+    requested.iter().any(|network| network.target == DEFAULT_NETWORK_NAME)
+        || (requested.is_empty() && task.networks.iter().all(|network| network.dynamic))
 }
 
 /// Returns the endpoint of a container in a node-local network.
