@@ -1,43 +1,100 @@
-//! Random names for unnamed services, such as `keen_lovelace_x4k2`.
+//! Generates container names of the form `adjective_scientist`, such as `quiet_faraday`, which are easier to distinguish
+//! than IDs.
 
-const ADJECTIVES: [&str; 16] = [
-    "brave", "bright", "calm", "clever", "eager", "fond", "gentle", "happy", "keen", "kind",
-    "lively", "merry", "quick", "quiet", "stoic", "warm",
+const ADJECTIVES: &[&str] = &[
+    "agile", "amber", "brisk", "calm", "careful", "cheerful", "clever", "cosy", "curious",
+    "daring", "diligent", "early", "fair", "fearless", "gentle", "glad", "golden", "graceful",
+    "handy", "honest", "humble", "jolly", "keen", "kind", "lively", "lucid", "lucky", "mellow",
+    "merry", "mindful", "neat", "nimble", "patient", "playful", "polite", "prompt", "proud",
+    "quick", "quiet", "rosy", "silent", "silver", "sincere", "sleepy", "smooth", "snug", "spry",
+    "steady", "sunny", "swift", "tender", "thrifty", "tidy", "tranquil", "upbeat", "vivid", "warm",
+    "wise", "witty", "zesty",
 ];
-const SURNAMES: [&str; 16] = [
-    "babbage", "bohr", "curie", "darwin", "euler", "faraday", "franklin", "gauss", "hopper",
-    "kepler", "lovelace", "meitner", "newton", "noether", "pasteur", "turing",
+const SCIENTISTS: &[&str] = &[
+    "abel",
+    "agnesi",
+    "ampere",
+    "anning",
+    "avogadro",
+    "babbage",
+    "banneker",
+    "bernoulli",
+    "bohr",
+    "boole",
+    "brahe",
+    "cannon",
+    "carver",
+    "cauchy",
+    "celsius",
+    "chatelet",
+    "church",
+    "curie",
+    "dalton",
+    "darwin",
+    "dirac",
+    "eratosthenes",
+    "erdos",
+    "euler",
+    "faraday",
+    "fermi",
+    "fibonacci",
+    "fourier",
+    "franklin",
+    "galois",
+    "gauss",
+    "germain",
+    "goedel",
+    "hamilton",
+    "herschel",
+    "hilbert",
+    "hopper",
+    "huygens",
+    "hypatia",
+    "johnson",
+    "kepler",
+    "khayyam",
+    "kovalevskaya",
+    "lagrange",
+    "leavitt",
+    "leibniz",
+    "linnaeus",
+    "lovelace",
+    "maxwell",
+    "meitner",
+    "mendel",
+    "newton",
+    "noether",
+    "ohm",
+    "pascal",
+    "planck",
+    "ramanujan",
+    "somerville",
+    "turing",
+    "volta",
 ];
-/// Length of the random suffix that prevents collisions.
-const SUFFIX_LEN: usize = 4;
 
-/// Generates a random name.
-pub fn random() -> String {
-    from_id(&crate::id::random_id())
-}
-
-fn from_id(id: &str) -> String {
-    // The trailing characters of an ID have the most entropy.
-    let reversed_bytes: Vec<usize> = id.bytes().rev().map(usize::from).collect();
-    let word_index = |i: usize| {
-        reversed_bytes.get(i).copied().unwrap_or(0) + 7 * reversed_bytes.get(i + 1).unwrap_or(&0)
-    };
-    let suffix = id.get(id.len().saturating_sub(SUFFIX_LEN)..).unwrap_or(id);
-    format!(
-        "{}_{}_{suffix}",
-        ADJECTIVES[word_index(4) % ADJECTIVES.len()],
-        SURNAMES[word_index(6) % SURNAMES.len()]
-    )
+/// Returns the name selected by `random`. From the second attempt on, the attempt number is appended to avoid a conflict.
+pub fn generate(random: u64, attempt: u32) -> String {
+    let (adjectives, scientists) = (ADJECTIVES.len() as u64, SCIENTISTS.len() as u64);
+    let adjective = ADJECTIVES[(random % adjectives) as usize];
+    let scientist = SCIENTISTS[(random / adjectives % scientists) as usize];
+    match attempt {
+        0 | 1 => format!("{adjective}_{scientist}"),
+        count => format!("{adjective}_{scientist}_{count}"),
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
 
     #[test]
-    fn random_name_is_valid_service_name() {
-        let name = random();
-        crate::name::validate_service(&name).unwrap();
-        assert_eq!(name.split('_').count(), 3);
+    fn generates_unique_names_and_numbers_retries() {
+        let pairs = (ADJECTIVES.len() * SCIENTISTS.len()) as u64;
+        let names: BTreeSet<String> = (0..pairs).map(|random| generate(random, 1)).collect();
+        assert_eq!(names.len() as u64, pairs);
+        assert_eq!((generate(0, 1), generate(0, 2)), ("agile_abel".into(), "agile_abel_2".into()));
     }
 }
