@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use swarm_api::object::Stored;
 use swarm_api::{
     Config, Network, Node, NodeAvailability, NodeRole, NodeState, Secret, Service, ServiceCounts,
-    StackQuotaStatus, Task, TaskState, UpdateState, UsageSample,
+    Stack, StackQuotaStatus, Task, TaskState, UpdateState, UsageSample,
 };
 use swarm_raft_store::{ReplicaMetrics, View};
 
@@ -84,6 +84,7 @@ impl Metrics {
                 object_count::<Network>(view),
                 object_count::<Secret>(view),
                 object_count::<Config>(view),
+                object_count::<Stack>(view),
             ]),
             quotas: quota::statuses(view),
             raft,
