@@ -8,7 +8,7 @@ use regex::Regex;
 
 use crate::sanitize;
 
-pub use random::random;
+pub use random::{generate, random};
 
 /// Error returned for an invalid name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

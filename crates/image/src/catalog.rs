@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
-use swarm_reference::ImageRef;
+use swarm_reference::{ImageRef, strip_tag};
 
 use super::digest;
 use super::error::{ImageError, IoContext, Result};
@@ -51,16 +51,6 @@ impl ImageRecord {
     /// Returns whether `digest` identifies the image's manifest or an index used to pull the image.
     pub(super) fn has_digest(&self, digest: &str) -> bool {
         self.digest == digest || self.pinned_digests().any(|pinned| pinned == digest)
-    }
-}
-
-/// Strips the tag and digest from a familiar name.
-pub(super) fn repository(name: &str) -> &str {
-    let name = name.split_once('@').map_or(name, |(name, _)| name);
-    match name.rsplit_once(':') {
-        // A colon before a slash separates the registry host from its port.
-        Some((repository, tag)) if !tag.contains('/') => repository,
-        _ => name,
     }
 }
 
@@ -128,7 +118,7 @@ impl Records {
         for image in &mut self.images {
             let moved =
                 image.tags.intersection(&record.tags).filter(|_| image.digest != record.digest);
-            let moved: Vec<String> = moved.map(|tag| repository(tag).to_owned()).collect();
+            let moved: Vec<String> = moved.map(|tag| strip_tag(tag).to_owned()).collect();
             image.former_repositories.extend(moved);
             image.tags.retain(|tag| !record.tags.contains(tag));
         }

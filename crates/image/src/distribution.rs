@@ -2,9 +2,9 @@
 //! Does not fetch layers or modify the store.
 
 use bytes::{Bytes, BytesMut};
-use swarm_reference::ImageRef;
+use swarm_reference::{ImageRef, strip_tag};
 
-use super::catalog::{Records, repository};
+use super::catalog::Records;
 use super::config::ConfigFile;
 use super::error::{ImageError, Result};
 use super::json::MAX_JSON_SIZE;
@@ -134,7 +134,7 @@ impl Records {
         };
         let tag = reference.tagged_name();
         let Some(record) = self.find_by_tag(&tag) else { return false };
-        let was_pulled = record.digests.iter().any(|name| repository(name) == repository(&tag));
+        let was_pulled = record.digests.iter().any(|name| strip_tag(name) == strip_tag(&tag));
         reference.has_registry_host() || (was_pulled && !self.lists.contains_key(&tag))
     }
 }

@@ -2,8 +2,10 @@
 
 use std::time::SystemTime;
 
+use swarm_reference::strip_tag;
+
 use super::ImageStore;
-use super::catalog::{ImageRecord, Records, repository};
+use super::catalog::{ImageRecord, Records};
 use super::error::Result;
 
 /// Image that is untagged, or that was transferred to or from a registry or another node.
@@ -45,7 +47,7 @@ impl Records {
     fn is_collectable(&self, record: &ImageRecord) -> bool {
         let is_manifest_list = record.tags.iter().any(|tag| self.lists.contains_key(tag));
         let has_repo_digest =
-            |tag: &String| record.digests.iter().any(|name| repository(name) == repository(tag));
+            |tag: &String| record.digests.iter().any(|name| strip_tag(name) == strip_tag(tag));
         !is_manifest_list && record.tags.iter().all(has_repo_digest)
     }
 }

@@ -5,9 +5,9 @@
 use std::collections::{BTreeSet, HashSet};
 use std::time::SystemTime;
 
-use swarm_reference::ImageRef;
+use swarm_reference::{ImageRef, strip_tag};
 
-use super::catalog::{ImageRecord, Records, repository};
+use super::catalog::{ImageRecord, Records};
 use super::error::{ImageError, IoContext, Result};
 use super::pull::PARTIAL_DIR;
 use super::{ImageStore, Inner, blobs};
@@ -150,7 +150,7 @@ impl Inner {
 
 /// Returns `tag`, plus the image's digest references in the same repository if this is its last tag there.
 fn references_to_untag(record: &ImageRecord, tag: String) -> BTreeSet<String> {
-    let in_repository = |name: &&String| repository(name) == repository(&tag);
+    let in_repository = |name: &&String| strip_tag(name) == strip_tag(&tag);
     let is_last_in_repository = record.tags.iter().filter(in_repository).count() == 1;
     let mut untagged: BTreeSet<String> = match is_last_in_repository {
         true => record.digests.iter().filter(in_repository).cloned().collect(),

@@ -7,10 +7,10 @@
 
 use std::collections::HashSet;
 
-use swarm_reference::ImageRef;
+use swarm_reference::{ImageRef, strip_tag};
 
 use super::blobs::{MAX_BLOB_SIZE, verify_digest};
-use super::catalog::{ImageRecord, Records, repository};
+use super::catalog::{ImageRecord, Records};
 use super::digest::HashingReader;
 use super::error::{ImageError, IoContext, Result};
 use super::{Image, ImageStore, Inner, Layer, compression};
@@ -111,7 +111,7 @@ impl Records {
         };
         let is_allowed = |record: &&ImageRecord| {
             let mut names = record.tags.iter().chain(&record.digests);
-            let is_in_repository = names.any(|name| repository(name) == requested_repository)
+            let is_in_repository = names.any(|name| strip_tag(name) == requested_repository)
                 || record.former_repositories.contains(&requested_repository);
             record.stacks.contains(&restriction.stack)
                 || (restriction.repository_allowed && is_in_repository)

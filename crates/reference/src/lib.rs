@@ -196,6 +196,16 @@ fn is_valid_component(component: &str) -> bool {
         })
 }
 
+/// Strips the tag and digest from an image reference, without validating it.
+pub fn strip_tag(name: &str) -> &str {
+    let name = name.split_once('@').map_or(name, |(name, _)| name);
+    match name.rsplit_once(':') {
+        // A colon before a slash separates the registry host from its port.
+        Some((repository, tag)) if !tag.contains('/') => repository,
+        _ => name,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -18,7 +18,6 @@ use tokio_util::task::TaskTracker;
 use crate::cluster::ClusterNetworks;
 use crate::error::{ContainersError, Result};
 use crate::host_config::{ContainerSettings, Endpoint, NetworkMode};
-use crate::name_generator;
 use crate::restart::RestartPolicy;
 
 /// Maximum number of attempts to generate an unused container name.
@@ -139,7 +138,7 @@ impl Containers {
         }
         let (seed, mut attempt) = (rand::random(), 1);
         loop {
-            let name = name_generator::generate(seed, attempt);
+            let name = swarm_api::name::generate(seed, attempt);
             // Skip names in use, even if their container is about to be removed.
             let is_taken = self.inner.engine.inspect(&name).is_ok();
             if !is_taken || attempt == MAX_NAME_ATTEMPTS {

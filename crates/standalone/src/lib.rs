@@ -24,7 +24,6 @@ mod dns;
 mod error;
 pub mod host_config;
 mod links;
-mod name_generator;
 mod remove;
 pub mod restart;
 mod start;

@@ -1,5 +1,5 @@
-//! Generates container names of the form `adjective_scientist`, such as `quiet_faraday`, which are easier to distinguish
-//! than IDs.
+//! Generates service and container names of the form `adjective_scientist`, such as `quiet_faraday`, which are easier to
+//! distinguish than IDs.
 
 const ADJECTIVES: &[&str] = &[
     "agile", "amber", "brisk", "calm", "careful", "cheerful", "clever", "cosy", "curious",
@@ -73,6 +73,11 @@ const SCIENTISTS: &[&str] = &[
     "volta",
 ];
 
+/// Returns a name with a random suffix, such as `keen_lovelace_3fa2`, for callers that cannot retry after a conflict.
+pub fn random() -> String {
+    format!("{}_{:04x}", generate(rand::random(), 1), rand::random::<u16>())
+}
+
 /// Returns the name selected by `random`. From the second attempt on, the attempt number is appended to avoid a conflict.
 pub fn generate(random: u64, attempt: u32) -> String {
     let (adjectives, scientists) = (ADJECTIVES.len() as u64, SCIENTISTS.len() as u64);
@@ -89,6 +94,11 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+
+    #[test]
+    fn random_name_is_valid_service_name() {
+        crate::name::validate_service(&random()).unwrap();
+    }
 
     #[test]
     fn generates_unique_names_and_numbers_retries() {

@@ -21,10 +21,10 @@ use tokio_util::io::SyncIoBridge;
 use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::query::Query;
-use crate::routes::events::strip_tag;
 use crate::routes::images::json_progress::{self, ProgressWriter};
 use crate::routes::images::{emit_event, upload};
 use output::{OutputFormatter, short_id};
+use swarm_reference::strip_tag;
 
 /// Number of build events buffered for a slow client.
 const EVENT_QUEUE_SIZE: usize = 256;

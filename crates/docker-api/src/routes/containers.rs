@@ -37,7 +37,6 @@ use crate::logs::{LogFormat, LogQuery};
 use crate::query::Query;
 use crate::redact;
 use crate::route::Path;
-use crate::routes::events::strip_tag;
 use crate::version::Version;
 
 pub use create::resolve_network;
@@ -46,6 +45,7 @@ pub use lifecycle::terminal_size;
 use network_settings::NetworkState;
 use port_filter::PortFilter;
 use size::Sizes;
+use swarm_reference::strip_tag;
 
 const FILTERS: &[&str] = &[
     "ancestor",

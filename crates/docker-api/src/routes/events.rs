@@ -10,6 +10,7 @@ use axum::response::{IntoResponse, Response};
 use futures::{Stream, StreamExt, future, stream};
 use swarm_api::filter::FilterSet;
 use swarm_api::time::unix_nanos;
+use swarm_reference::strip_tag;
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
 
@@ -127,16 +128,6 @@ fn matches_filters(event: &Event, filters: &FilterSet) -> bool {
 fn matches_action(action: &str, expected: &str) -> bool {
     let kind = action.split_once(':').map_or(action, |(kind, _)| kind);
     action == expected || kind == expected
-}
-
-/// Strips the tag and digest from an image reference.
-pub fn strip_tag(image: &str) -> &str {
-    let name = image.split_once('@').map_or(image, |(name, _)| name);
-    match name.rsplit_once(':') {
-        // A colon that is followed by a slash belongs to the registry port.
-        Some((name, tag)) if !tag.contains('/') => name,
-        _ => name,
-    }
 }
 
 #[cfg(test)]

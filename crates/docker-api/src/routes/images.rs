@@ -15,14 +15,13 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Json, Response};
 use swarm_image::{Image, ImageError, Platform};
-use swarm_reference::ImageRef;
+use swarm_reference::{ImageRef, strip_tag};
 
 use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::events::Event;
 use crate::query::Query;
 use crate::route::Path;
-use crate::routes::events::strip_tag;
 use crate::{redact, registry_auth};
 
 pub use inspect::healthcheck;

@@ -26,7 +26,10 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("swarm-dockerfile", &[]),
     ("swarm-builder", BUILDER_DEPS),
     ("swarm-sandbox", &["swarm-overlay-net", "swarm-dns", "swarm-disk"]),
-    ("swarm-standalone", &["swarm-engine", "swarm-overlay-net", "swarm-dns", "swarm-sandbox"]),
+    (
+        "swarm-standalone",
+        &["swarm-api", "swarm-engine", "swarm-overlay-net", "swarm-dns", "swarm-sandbox"],
+    ),
     ("swarm-docker-api", DOCKER_API_DEPS),
     ("swarm-tui", &["swarm-api", "swarm-client", "swarm-docker-types"]),
     ("swarm-web-ui", &["swarm-api", "swarm-budget", "swarm-client", "swarm-docker-types"]),

@@ -7,11 +7,11 @@ use swarm_api::time::to_nanos;
 use swarm_docker_types::{image, non_empty};
 use swarm_dockerfile::Glob;
 use swarm_image::ImageSummary;
+use swarm_reference::strip_tag;
 
 use crate::api::Api;
 use crate::error::Result;
 use crate::query::Query;
-use crate::routes::events::strip_tag;
 
 const FILTERS: &[&str] = &["before", "dangling", "label", "reference", "since", "until"];
 

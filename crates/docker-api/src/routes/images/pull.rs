@@ -7,14 +7,13 @@ use axum::response::Response;
 use parking_lot::Mutex;
 use swarm_docker_types::progress::ProgressMessage;
 use swarm_image::{Image, PullOptions, PullProgress, PullStep};
-use swarm_reference::ImageRef;
+use swarm_reference::{ImageRef, strip_tag};
 
 use super::json_progress::{self, ProgressWriter};
 use super::{credentials, emit_event, join_reference, platform_param};
 use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::query::Query;
-use crate::routes::events::strip_tag;
 
 /// Length of a truncated digest.
 const SHORT_DIGEST_LEN: usize = 12;

@@ -4,7 +4,7 @@ use axum::http::HeaderMap;
 use axum::response::Response;
 use swarm_docker_types::progress::{Aux, ProgressDetail, ProgressMessage};
 use swarm_image::{PushProgress, PushStep};
-use swarm_reference::ImageRef;
+use swarm_reference::{ImageRef, strip_tag};
 
 use super::json_progress::{self, ProgressWriter};
 use super::pull::short_digest;
@@ -12,7 +12,6 @@ use super::{credentials, emit_event, join_reference, reject_platform};
 use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::query::Query;
-use crate::routes::events::strip_tag;
 
 /// Pushes the matching local tags and streams the progress. Fails with 404 if no tag matches.
 pub async fn push(api: &Api, name: &str, query: &Query, headers: &HeaderMap) -> Result<Response> {
