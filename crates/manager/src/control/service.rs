@@ -16,6 +16,7 @@ use crate::error::ApiError;
 use crate::reconcile::{job, revision};
 
 pub(super) mod batch;
+pub(super) mod canonical;
 pub(super) mod declarative;
 mod image_access;
 pub(super) mod ports;
@@ -212,7 +213,9 @@ impl ServiceUpdate {
     fn is_noop(&self, context: &ControlContext, view: &View) -> Result<bool, ApiError> {
         let Some(spec) = &self.spec else { return Ok(false) };
         let stored = view.resolve::<Service>(&self.request.service_id)?;
-        let is_same = stored.spec == Some(prepare_spec(context, view, Some(stored), spec.clone())?);
+        let desired = prepare_spec(context, view, Some(stored), spec.clone())?;
+        let is_same = stored.spec.clone().map(canonical::without_empty_sections)
+            == Some(canonical::without_empty_sections(desired));
         Ok(is_same && !stored.is_update_paused())
     }
 
@@ -378,6 +381,7 @@ fn roll_back(
 }
 
 /// Returns the parts of a spec that require replacing tasks when changed.
-fn task_defining_fields(spec: &ServiceSpec) -> Option<(&TaskSpec, Option<&EndpointSpec>)> {
-    Some((spec.task.as_ref()?, spec.endpoint.as_ref()))
+fn task_defining_fields(spec: &ServiceSpec) -> Option<(TaskSpec, Option<EndpointSpec>)> {
+    let spec = canonical::without_empty_sections(spec.clone());
+    Some((spec.task?, spec.endpoint))
 }

@@ -1,6 +1,6 @@
 //! `swarmctl stack diff`.
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use clap::Args;
 use swarm_api::sanitize::escape_single_line;
 use swarm_api::{ChangeAction, DiffStackRequest, ObjectChange};
@@ -26,9 +26,18 @@ pub struct DiffFlags {
 impl DiffFlags {
     /// Prints the fields that differ between two states of the stack.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let (from, to) = (self.from.unwrap_or(0), self.to.unwrap_or(0));
+        let (from, to) = (base_revision(self.from, self.to)?, self.to.unwrap_or(0));
         let request = DiffStackRequest { stack: self.stack, from, to };
         Ok(output::multiline(&format_changes(&call!(client, diff_stack, request)?.changes))?)
+    }
+}
+
+/// Returns `from`, or else the revision before `to`. If neither is set, returns 0, which selects the managers' default.
+fn base_revision(from: Option<u64>, to: Option<u64>) -> Result<u64> {
+    match (from, to) {
+        (Some(from), _) => Ok(from),
+        (None, Some(1)) => bail!("revision 1 has no previous revision: specify one with --from"),
+        (None, to) => Ok(to.map_or(0, |to| to - 1)),
     }
 }
 
@@ -57,4 +66,17 @@ pub fn format_changes(changes: &[ObjectChange]) -> String {
         }
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn base_defaults_to_revision_before_target() {
+        assert_eq!(base_revision(None, Some(4)).unwrap(), 3);
+        assert_eq!(base_revision(Some(4), Some(1)).unwrap(), 4);
+        assert_eq!(base_revision(None, None).unwrap(), 0);
+        assert!(base_revision(None, Some(1)).is_err());
+    }
 }

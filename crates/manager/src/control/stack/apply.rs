@@ -111,6 +111,7 @@ fn restore(writer: &mut StackWriter<'_>, number: u64) -> Result<Origin, ApiError
     manifest.networks.iter().try_for_each(|spec| network::restore(writer, spec.clone()))?;
     rotate::restore(writer, &manifest.secrets)?;
     rotate::restore(writer, &manifest.configs)?;
+    rotate::check_references(&view, &manifest.services)?;
     write_services(writer, manifest.services.iter().map(|s| (s.clone(), "")).collect(), true)?;
     Ok(Origin {
         action: format!("rollback to {number}"),

@@ -9,6 +9,7 @@ use swarm_raft_store::View;
 
 use super::file::StackFile;
 use crate::control::operator::ownership::{members, stack_name};
+use crate::control::service::canonical::without_empty_sections;
 
 /// Returns the stack's services and the members that they use, plus the secrets and configs in `declared_files`.
 pub fn capture<'a>(
@@ -48,7 +49,7 @@ fn select<'a, T: Stored>(
 
 /// Returns the part of a service that a revision restores. Restarts and autoscaling do not affect it.
 pub fn declared_state(view: &View, service: &Service) -> Service {
-    let mut spec = service.spec.clone().unwrap_or_default();
+    let mut spec = without_empty_sections(service.spec.clone().unwrap_or_default());
     if let (Some(rule), Some(Mode::Replicated(mode))) = (&spec.autoscale, &mut spec.mode) {
         mode.replicas = rule.min;
     }

@@ -3,6 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use swarm_api::object::Stored;
+use swarm_api::{Config, Secret, Service};
+use swarm_raft_store::View;
+
 use super::declaration::Declared;
 use super::file::StackFile;
 use super::versions::{DeclaredNames, version_name};
@@ -66,14 +70,32 @@ pub fn apply<T: StackFile>(
 pub fn restore<T: StackFile>(writer: &mut StackWriter<'_>, files: &[T]) -> Result<(), ApiError> {
     let view = writer.tx.view().clone();
     for file in files {
-        let stored = view.get::<T>(file.id()).ok_or_else(|| {
-            let (noun, name) = (T::NOUN, file.name());
-            ApiError::Conflict(format!("{noun} {name} was removed: deploy the stack again instead"))
-        })?;
+        let stored = require::<T>(&view, file.id(), file.name())?;
         set_labels(writer, stored, file)?;
         writer.declared_files.insert(file.id().to_owned());
     }
     Ok(())
+}
+
+/// Fails if a secret or config that `services` reference has been removed. A new object with the same name is not a
+/// substitute, because the author of the revision may not be allowed to use it.
+pub fn check_references(view: &View, services: &[Service]) -> Result<(), ApiError> {
+    for container in services.iter().filter_map(|service| service.spec.as_ref()?.container()) {
+        for secret in &container.secrets {
+            require::<Secret>(view, &secret.secret_id, &secret.secret_name)?;
+        }
+        for config in &container.configs {
+            require::<Config>(view, &config.config_id, &config.config_name)?;
+        }
+    }
+    Ok(())
+}
+
+fn require<'v, T: Stored>(view: &'v View, id: &str, name: &str) -> Result<&'v T, ApiError> {
+    view.get::<T>(id).ok_or_else(|| {
+        let noun = T::NOUN;
+        ApiError::Conflict(format!("{noun} {name} was removed: deploy the stack again instead"))
+    })
 }
 
 fn set_labels<T: StackFile>(

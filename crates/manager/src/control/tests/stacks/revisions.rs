@@ -119,3 +119,38 @@ async fn revision_retains_version_that_no_service_references() {
     roll_back(&context, 1).await.unwrap();
     assert_eq!(web_files(&context), ["a", "b"]);
 }
+
+#[tokio::test]
+async fn empty_sections_from_docker_clients_are_not_changes() {
+    let context = test_context().await;
+    deploy(&context, shop("a", "b")).await.unwrap();
+    let spec_version = stored::<Service>(&context, "shop_web").spec_version;
+    edit_web(&context, |spec| {
+        container(spec).privileges = Some(Privileges::default());
+        let task = spec.task.as_mut().unwrap();
+        task.placement = Some(Placement::default());
+        task.resources.get_or_insert_default().limits = Some(Resources::default());
+    })
+    .await;
+    assert_eq!(stored::<Service>(&context, "shop_web").spec_version, spec_version);
+    assert!(!get(&context).await.modified);
+    let result = deploy(&context, shop("a", "b")).await.unwrap();
+    assert_eq!((result.revision, result.services[0].action), (1, None));
+}
+
+#[tokio::test]
+async fn rollback_rejects_recreated_external_secret() {
+    let context = test_context().await;
+    let create = || {
+        let (annotations, data) = (annotations("shop_key"), b"x".to_vec());
+        let spec = Some(SecretSpec { annotations, data, ..Default::default() });
+        secret::create(&context, CreateSecretRequest { spec })
+    };
+    create().await.unwrap();
+    deploy(&context, shop_with(|stack| stack.secrets[0].external = true)).await.unwrap();
+    edit_web(&context, |spec| container(spec).secrets.clear()).await;
+    secret::remove(&context, RemoveSecretRequest { secret: "shop_key".into() }).await.unwrap();
+    create().await.unwrap();
+    let error = roll_back(&context, 1).await.unwrap_err();
+    assert_eq!(error, "secret shop_key was removed: deploy the stack again instead");
+}
