@@ -40,7 +40,7 @@ pub async fn df(State(api): State<Api>, query: Query) -> Result<Json<DiskUsage>>
     Ok(Json(usage))
 }
 
-/// Returns the total size of all layers and the list of images with their shared sizes.
+/// Returns the total size of all images and the list of images with their shared sizes.
 async fn image_usage(api: &Api) -> Result<(u64, Vec<ImageSummary>)> {
     let containers = api.engine().list();
     let mut stored = Vec::new();
@@ -60,7 +60,11 @@ async fn image_usage(api: &Api) -> Result<(u64, Vec<ImageSummary>)> {
             ..images::summary(summary)
         }
     });
-    Ok((layers.values().map(|layer| layer.size).sum(), entries.collect()))
+    // Clients subtract image sizes from the total, so it must also include the configs and manifests.
+    let metadata = stored.iter().map(|(summary, image)| {
+        summary.size.saturating_sub(image.layers.iter().map(|layer| layer.size).sum())
+    });
+    Ok((layers.values().map(|layer| layer.size).chain(metadata).sum(), entries.collect()))
 }
 
 /// Size and reference count of a layer.
