@@ -422,3 +422,25 @@ services:
     let error = files.deploy(&cluster, "-q").failure();
     assert!(error.contains("invalid schedule \"never\""), "{error}");
 }
+
+#[test]
+fn deploys_configs_larger_than_one_request() {
+    let cluster = Cluster::with_busybox(1, 0);
+    let files = StackDir::new();
+    let names: Vec<String> = (0..10).map(|index| format!("c{index}")).collect();
+    let mut compose = format!(
+        "services:\n  web: {{image: busybox, command: sleep 1000, stop_signal: SIGKILL, \
+         configs: [{}]}}\nconfigs:\n",
+        names.join(", ")
+    );
+    for name in &names {
+        files.write(name, &name.repeat(450_000));
+        compose += &format!("  {name}: {{file: ./{name}}}\n");
+    }
+    files.write("compose.yaml", &compose);
+    assert!(files.deploy(&cluster, "--dry-run").ok().contains("shop_c9"));
+    assert_eq!(cluster.shell("m1", "swarmctl config ls -q").ok(), "");
+    files.deploy(&cluster, "--detach").ok();
+    let web = cluster.wait_container("shop_web", "m1");
+    assert_eq!(web.run("head -c 4 /c9; cat /c? | wc -c").ok(), "c9c99000000");
+}

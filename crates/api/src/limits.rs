@@ -4,8 +4,8 @@ use std::ops::RangeInclusive;
 
 /// Maximum encoded size of an object's spec, including its labels and data, in bytes.
 pub const MAX_OBJECT_BYTES: usize = 1 << 20;
-/// Maximum encoded size of a stack's specs, secret and config data and Compose files, in bytes. A deployment is one Raft
-/// transaction, which is limited to 4 MiB.
+/// Maximum encoded size of a stack spec in bytes. A deployment is one Raft transaction, which is limited to 4 MiB. Secret
+/// and config data that does not fit is uploaded first.
 pub const MAX_STACK_BYTES: usize = 3 << 20;
 /// Maximum length of an error message in an API response, in bytes.
 pub const MAX_ERROR_BYTES: usize = 4 << 10;

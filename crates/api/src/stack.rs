@@ -36,9 +36,8 @@ pub fn strip_prefix<'a>(name: &'a str, stack: &str) -> Option<&'a str> {
 /// Error for a stack that exceeds [`MAX_STACK_BYTES`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "stack {name}: its specs, secrets, configs and Compose files total {bytes} bytes, which \
-     exceeds the limit of {MAX_STACK_BYTES}: create large secrets and configs separately and \
-     declare them as external"
+    "stack {name}: its specs and Compose files total {bytes} bytes, which exceeds the limit of \
+     {MAX_STACK_BYTES}: split it into several stacks"
 )]
 pub struct StackTooLarge {
     name: String,
@@ -54,6 +53,41 @@ impl StackSpec {
             }
             _ => Ok(()),
         }
+    }
+
+    /// If the spec is too large, replaces the data of its secrets and configs with `sha256(data)`, and returns the specs of
+    /// the `UploadStackFiles` requests that transfer the data.
+    pub fn split_uploads(&mut self, sha256: impl Fn(&[u8]) -> Vec<u8>) -> Vec<Self> {
+        if self.check_size().is_ok() {
+            return Vec::new();
+        }
+        let mut payloads = Vec::new();
+        for (index, (data, digest)) in self.files_mut().enumerate() {
+            if !data.is_empty() {
+                *digest = sha256(data);
+                payloads.push((index, std::mem::take(data)));
+            }
+        }
+        let mut uploads: Vec<Self> = Vec::new();
+        for (index, payload) in payloads {
+            let fits = |upload: &Self| upload.encoded_len() + payload.len() <= MAX_STACK_BYTES;
+            if !uploads.last().is_some_and(fits) {
+                uploads.push(self.clone());
+            }
+            if let Some((data, digest)) = uploads.last_mut().and_then(|u| u.files_mut().nth(index))
+            {
+                *data = payload;
+                digest.clear();
+            }
+        }
+        uploads
+    }
+
+    /// Returns the data and the digest of each secret and config.
+    fn files_mut(&mut self) -> impl Iterator<Item = (&mut Vec<u8>, &mut Vec<u8>)> {
+        let (secrets, configs) = (self.secrets.iter_mut(), self.configs.iter_mut());
+        let secrets = secrets.filter_map(|s| Some((&mut s.spec.as_mut()?.data, &mut s.sha256)));
+        secrets.chain(configs.filter_map(|c| Some((&mut c.spec.as_mut()?.data, &mut c.sha256))))
     }
 }
 

@@ -1,10 +1,11 @@
 //! Stack deployment and rollback. The managers plan and commit each change in one transaction, so an interrupted caller
 //! leaves either the old or the new stack. The caller converts Compose files to a spec.
 
+use aws_lc_rs::digest::{SHA256, digest};
 use swarm_api::simulate_change_request::Change;
 use swarm_api::{
     ApplyStackRequest, RollbackStackRequest, SimulateChangeRequest, SimulateChangeResponse,
-    StackResult,
+    StackResult, StackSpec, UploadStackFilesRequest,
 };
 use tonic::Status;
 
@@ -20,9 +21,16 @@ pub enum StackChange {
 }
 
 impl StackChange {
-    /// Commits the change.
-    pub async fn commit(self, client: &Client) -> Result<StackResult, CallError> {
-        self.check_size()?;
+    /// Commits the change. Secrets and configs that do not fit in the transaction are uploaded first.
+    pub async fn commit(mut self, client: &Client) -> Result<StackResult, CallError> {
+        let uploads = self.split_uploads()?;
+        if !uploads.is_empty() {
+            // Upload nothing for a stack that would be rejected.
+            self.clone().validate(client).await?;
+        }
+        for spec in uploads {
+            call!(client, upload_stack_files, UploadStackFilesRequest { spec: Some(spec) })?;
+        }
         let result = match self {
             Self::Deploy(request) => call!(client, apply_stack, request)?.result,
             Self::Rollback(request) => call!(client, rollback_stack, request)?.result,
@@ -41,11 +49,11 @@ impl StackChange {
     }
 
     async fn dry_run(
-        self,
+        mut self,
         client: &Client,
         validate_only: bool,
     ) -> Result<SimulateChangeResponse, CallError> {
-        self.check_size()?;
+        self.split_uploads()?;
         let change = Some(match self {
             Self::Deploy(request) => Change::ApplyStack(request),
             Self::Rollback(request) => Change::RollbackStack(request),
@@ -53,10 +61,17 @@ impl StackChange {
         call!(client, simulate_change, SimulateChangeRequest { change, validate_only })
     }
 
-    /// Reports the stack size limit, which a request above the transport's limit would never reach.
-    fn check_size(&self) -> Result<(), CallError> {
-        let Self::Deploy(ApplyStackRequest { spec: Some(spec), .. }) = self else { return Ok(()) };
-        spec.check_size()
-            .map_err(|error| CallError::Rejected(Status::invalid_argument(error.to_string())))
+    /// Reduces the spec to the size limit and returns the uploads. Reports a spec that remains too large, because a request
+    /// above the transport's limit would never reach the managers' check.
+    fn split_uploads(&mut self) -> Result<Vec<StackSpec>, CallError> {
+        let Self::Deploy(ApplyStackRequest { spec: Some(spec), .. }) = self else {
+            return Ok(Vec::new());
+        };
+        let uploads = spec.split_uploads(|data| digest(&SHA256, data).as_ref().to_vec());
+        let checked =
+            spec.check_size().and_then(|()| uploads.iter().try_for_each(StackSpec::check_size));
+        checked
+            .map_err(|error| CallError::Rejected(Status::invalid_argument(error.to_string())))?;
+        Ok(uploads)
     }
 }

@@ -56,11 +56,12 @@ impl Stack {
     /// Returns the spec to send to the managers. Its services are in the order of `self.services`.
     pub fn to_spec(&self) -> StackSpec {
         macro_rules! declarations {
-            ($section:ident, $declaration:ident) => {
+            ($section:ident, $declaration:ident $(, $field:ident)?) => {
                 self.$section.iter().map(|object| $declaration {
                     spec: Some(object.spec.clone()),
                     external: object.external,
                     location: self.location(stringify!($section), &object.key),
+                    $($field: Vec::new(),)?
                 })
             };
         }
@@ -73,8 +74,8 @@ impl Stack {
             name: self.name.clone(),
             services: services.collect(),
             networks: declarations!(networks, NetworkDeclaration).collect(),
-            secrets: declarations!(secrets, SecretDeclaration).collect(),
-            configs: declarations!(configs, ConfigDeclaration).collect(),
+            secrets: declarations!(secrets, SecretDeclaration, sha256).collect(),
+            configs: declarations!(configs, ConfigDeclaration, sha256).collect(),
             sources: self.sources.clone(),
         }
     }

@@ -95,6 +95,7 @@ control! {
     remove_stack_quota(RemoveStackQuotaRequest) -> RemoveStackQuotaResponse = stack_quota::remove;
 
     apply_stack(ApplyStackRequest) -> ApplyStackResponse = stack::apply;
+    upload_stack_files(UploadStackFilesRequest) -> UploadStackFilesResponse = stack::upload;
     rollback_stack(RollbackStackRequest) -> RollbackStackResponse = stack::roll_back;
     remove_stack(RemoveStackRequest) -> RemoveStackResponse = stack::remove;
     list_stacks(ListStacksRequest) -> ListStacksResponse = stack::list;

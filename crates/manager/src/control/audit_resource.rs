@@ -39,6 +39,8 @@ audited_resources! { view;
     RemoveStackQuotaRequest(request) => stack_quota::display_name(&request.stack);
     ApplyStackRequest(request) =>
         describe_new::<Stack>(request.spec.as_ref().map(|spec| spec.name.as_str()));
+    UploadStackFilesRequest(request) =>
+        describe_new::<Stack>(request.spec.as_ref().map(|spec| spec.name.as_str()));
     RollbackStackRequest(request) => format!("stack {}", request.stack);
     RemoveStackRequest(request) => format!("stack {}", request.stack);
     UpdateNodeRequest(request) => describe_node(view, &request.node_id);

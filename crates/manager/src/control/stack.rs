@@ -20,6 +20,6 @@ mod rotate;
 mod versions;
 mod writer;
 
-pub use apply::{apply, roll_back};
+pub use apply::{apply, roll_back, simulate, upload};
 pub use query::{compare, get, list};
 pub use remove::remove;

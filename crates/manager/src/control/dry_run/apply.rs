@@ -54,7 +54,7 @@ pub async fn apply(context: &ControlContext, change: Change) -> Result<ApplyResu
             Ok(Affected::Node(id.await?).into())
         }
         Change::ApplyStack(request) => {
-            Ok(stack_result(context, &before, stack::apply(context, request).await?.result))
+            Ok(stack_result(context, &before, stack::simulate(context, request).await?.result))
         }
         Change::RollbackStack(request) => {
             Ok(stack_result(context, &before, stack::roll_back(context, request).await?.result))

@@ -8,7 +8,7 @@ use swarm_raft_store::{StoreError, View};
 
 use super::declaration::{Declared, DeclaredStack};
 use super::revision::{self, Origin};
-use super::rotate::{self, VersionNames};
+use super::rotate::{self, Phase, VersionNames};
 use super::writer::{MANIFEST_ID_INDEX, StackWriter};
 use super::{diff, network, query};
 use crate::control::context::ControlContext;
@@ -21,11 +21,45 @@ pub async fn apply(
     context: &ControlContext,
     request: ApplyStackRequest,
 ) -> Result<ApplyStackResponse, ApiError> {
-    let spec = request.spec.unwrap_or_default();
+    apply_in_phase(context, request, Phase::Deploy).await
+}
+
+/// Like [`apply`], for the copy of the store in a dry run, which precedes the upload of large files.
+pub async fn simulate(
+    context: &ControlContext,
+    request: ApplyStackRequest,
+) -> Result<ApplyStackResponse, ApiError> {
+    apply_in_phase(context, request, Phase::DryRun).await
+}
+
+async fn apply_in_phase(
+    context: &ControlContext,
+    request: ApplyStackRequest,
+    phase: Phase,
+) -> Result<ApplyStackResponse, ApiError> {
+    let stack = declare(context, request.spec)?;
+    let write = |writer: &mut StackWriter<'_>| deploy(writer, &stack, request.prune, phase);
+    Ok(ApplyStackResponse { result: Some(commit(context, &stack.name, write).await?) })
+}
+
+/// Creates the missing versions of the secrets and configs that include their data. Changes no existing object.
+pub async fn upload(
+    context: &ControlContext,
+    request: UploadStackFilesRequest,
+) -> Result<UploadStackFilesResponse, ApiError> {
+    let stack = declare(context, request.spec)?;
+    let committed = context.write_idempotent(|tx| {
+        let mut writer = StackWriter::new(context, tx, &stack.name);
+        rotate::apply(&mut writer, &stack.secrets, Phase::Upload)?;
+        rotate::apply(&mut writer, &stack.configs, Phase::Upload).map(drop)
+    });
+    committed.await.map(|_| UploadStackFilesResponse {})
+}
+
+fn declare(context: &ControlContext, spec: Option<StackSpec>) -> Result<DeclaredStack, ApiError> {
+    let spec = spec.unwrap_or_default();
     operator::check_stack(context.client.as_ref(), &spec.name)?;
-    let stack = DeclaredStack::new(context.client.as_ref(), spec)?;
-    let result = commit(context, &stack.name, |writer| deploy(writer, &stack, request.prune));
-    Ok(ApplyStackResponse { result: Some(result.await?) })
+    DeclaredStack::new(context.client.as_ref(), spec)
 }
 
 pub async fn roll_back(
@@ -75,14 +109,15 @@ fn deploy(
     writer: &mut StackWriter<'_>,
     stack: &DeclaredStack,
     prune: bool,
+    phase: Phase,
 ) -> Result<Origin, ApiError> {
     stack.check_names(writer.tx.view())?;
     for declared in stack.networks.iter().filter(|declared| !declared.external) {
         network::apply(writer, declared.object.spec.clone().unwrap_or_default())
             .map_err(|error| error.at(&declared.location))?;
     }
-    let secrets = rotate::apply(writer, &stack.secrets)?;
-    let configs = rotate::apply(writer, &stack.configs)?;
+    let secrets = rotate::apply(writer, &stack.secrets, phase)?;
+    let configs = rotate::apply(writer, &stack.configs, phase)?;
     let services = stack.services.iter().map(|Declared { object, location, .. }| {
         (with_versions(object.clone(), &secrets, &configs), location.as_str())
     });

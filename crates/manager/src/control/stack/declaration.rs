@@ -18,6 +18,8 @@ pub struct Declared<T> {
     pub external: bool,
     /// Source position that prefixes errors.
     pub location: String,
+    /// Whether the data of a secret or config is only the SHA-256 digest of the actual data.
+    pub is_digest: bool,
 }
 
 /// A stack spec with defaults applied that has passed all validation that does not require the store.
@@ -42,35 +44,43 @@ impl DeclaredStack {
         }
         let count = services.len() + networks.len() + secrets.len() + configs.len();
         service::batch::check_count(client, count)?;
-        macro_rules! declared {
+        macro_rules! files {
             ($declarations:ident, $type:ident) => {
                 $declarations.into_iter().map(|declaration| {
                     let mut spec = declaration.spec.unwrap_or_default();
                     add_label(&mut spec.annotations, &name);
-                    let object = $type { spec: Some(spec), ..$type::default() };
-                    Declared {
-                        object,
-                        external: declaration.external,
-                        location: declaration.location,
+                    let is_digest = spec.data.is_empty() && !declaration.sha256.is_empty();
+                    if is_digest {
+                        spec.data = declaration.sha256;
                     }
+                    let object = $type { spec: Some(spec), ..$type::default() };
+                    let (external, location) = (declaration.external, declaration.location);
+                    Declared { object, external, location, is_digest }
                 })
             };
         }
+        let networks =
+            networks.into_iter().map(|NetworkDeclaration { spec, external, location }| {
+                let mut spec = spec.unwrap_or_default();
+                add_label(&mut spec.annotations, &name);
+                let object = Network { spec: Some(spec), ..Network::default() };
+                Declared { object, external, location, is_digest: false }
+            });
         let services =
             services.into_iter().map(|ServiceDeclaration { spec, registry_auth, location }| {
                 let mut spec = spec.unwrap_or_default();
                 add_label(&mut spec.annotations, &name);
                 let object = Service { spec: Some(spec), registry_auth, ..Service::default() };
-                Declared { object, external: false, location }
+                Declared { object, external: false, location, is_digest: false }
             });
         Ok(Self {
             services: validate_all(services, service::declarative::validate)?,
-            networks: validate_all(declared!(networks, Network), |network| {
+            networks: validate_all(networks, |network| {
                 let spec = network::validate_spec(network.spec.unwrap_or_default())?;
                 Ok(Network { spec: Some(spec), ..Network::default() })
             })?,
-            secrets: validate_all(declared!(secrets, Secret), validate_file)?,
-            configs: validate_all(declared!(configs, Config), validate_file)?,
+            secrets: validate_all(files!(secrets, Secret), validate_file)?,
+            configs: validate_all(files!(configs, Config), validate_file)?,
             name,
             sources,
         })
@@ -122,13 +132,15 @@ fn validate_all<T: Stored>(
         if declared.external {
             return Ok(declared);
         }
-        let Declared { object, external, location } = declared;
+        let Declared { object, location, is_digest, .. } = declared;
         if !names.insert(object.name().to_owned()) {
             let message = format!("{} {} is declared twice", T::NOUN, object.name());
             return Err(ApiError::Invalid(message).at(&location));
         }
-        let object = validate(object).map_err(|error| error.at(&location))?;
-        Ok(Declared { object, external, location })
+        // The data behind a digest is validated when it is uploaded.
+        let object = if is_digest { Ok(object) } else { validate(object) };
+        let object = object.map_err(|error| error.at(&location))?;
+        Ok(Declared { object, external: false, location, is_digest })
     };
     declarations.map(validate_one).collect()
 }
@@ -140,7 +152,7 @@ fn collect_errors<T: Stored>(
     declarations: &[Declared<T>],
     conflict: impl Fn(&T) -> Option<String>,
 ) {
-    for Declared { object, external, location } in declarations {
+    for Declared { object, external, location, .. } in declarations {
         let (noun, name) = (T::NOUN, object.name());
         let is_network = T::KIND == Kind::Network;
         let message = match (view.by_name::<T>(name), external) {

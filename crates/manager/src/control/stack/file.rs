@@ -1,5 +1,6 @@
 //! Operations that stacks need on secrets and configs, which containers receive as files.
 
+use aws_lc_rs::digest::{SHA256, digest};
 use swarm_api::{Config, ConfigSpec, Secret, SecretSpec};
 
 use crate::control::secret_config::SecretOrConfig;
@@ -11,11 +12,16 @@ pub trait StackFile: SecretOrConfig {
     /// Returns a copy without data and metadata.
     fn without_data(&self) -> Self;
 
-    /// Returns whether a container would receive the same file from both objects.
-    fn has_same_content(&self, other: &Self) -> bool {
-        let [data, other_data] =
-            [self, other].map(|file| file.annotations_and_data().map(|(_, data)| data));
-        data == other_data && self.template_driver() == other.template_driver()
+    /// Returns whether a container would receive the same file from both objects. If `is_digest` is set, the data of
+    /// `declared` is a SHA-256 digest.
+    fn has_same_content(&self, declared: &Self, is_digest: bool) -> bool {
+        let [data, declared_data] =
+            [self, declared].map(|file| file.annotations_and_data().map_or(&[][..], |(_, d)| d));
+        let is_same = match is_digest {
+            true => digest(&SHA256, data).as_ref() == declared_data,
+            false => data == declared_data,
+        };
+        is_same && self.template_driver() == declared.template_driver()
     }
 }
 

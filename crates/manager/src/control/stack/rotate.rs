@@ -19,17 +19,32 @@ use crate::error::ApiError;
 /// Names of the selected versions, keyed by declared name.
 pub type VersionNames = BTreeMap<String, String>;
 
+/// The step of a deployment that selects versions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Phase {
+    /// A digest without a version stands for data that will be uploaded.
+    DryRun,
+    /// Only creates versions, and skips digests.
+    Upload,
+    /// Every digest must have a version.
+    Deploy,
+}
+
 /// Selects the version that has the declared data for each object, and creates the versions that do not exist.
 pub fn apply<T: StackFile>(
     writer: &mut StackWriter<'_>,
     declarations: &[Declared<T>],
+    phase: Phase,
 ) -> Result<VersionNames, ApiError> {
     let view = writer.tx.view().clone();
     let client = writer.context.client.as_ref();
     let declared = DeclaredNames::new(declarations.iter().map(|d| d.object.name()));
     let in_stack: Vec<&T> = members(&view, writer.stack).collect();
     let mut selected = VersionNames::new();
-    for Declared { object, external, location } in declarations {
+    for Declared { object, external, location, is_digest } in declarations {
+        if *is_digest && phase == Phase::Upload {
+            continue;
+        }
         let base = object.name();
         let first = view.by_name::<T>(base);
         if *external {
@@ -44,11 +59,19 @@ pub fn apply<T: StackFile>(
         // As in Docker, an object with the declared name joins the stack. Comparing the data of an object that the caller
         // may not use would let the caller guess it.
         let readable = versions.chain(first).filter(|file| check_readable(client, *file).is_ok());
-        let matching = readable.filter(|file| file.has_same_content(object));
+        let matching = readable.filter(|file| file.has_same_content(object, *is_digest));
         let (id, name) = match matching.max_by_key(|file| file.created_index()) {
+            Some(_) if phase == Phase::Upload => continue,
             Some(stored) => {
                 set_labels(writer, stored, object)?;
                 (stored.id().to_owned(), stored.name().to_owned())
+            }
+            None if *is_digest && phase == Phase::Deploy => {
+                return Err(ApiError::Conflict(format!(
+                    "the data of {} {base} was not uploaded, or a concurrent deployment removed \
+                     it: deploy the stack again",
+                    T::NOUN
+                )));
             }
             None => {
                 let is_used = |name: &str| writer.tx.view().by_name::<T>(name).is_some();

@@ -2,6 +2,7 @@
 
 mod authorization;
 mod revisions;
+mod uploads;
 
 use super::services::{create_service, spec, spec_with_port, update_request};
 use super::*;
