@@ -289,6 +289,11 @@ impl Engine {
         let id = entry.id.clone();
         let (dir, run_dir) = (self.container_dir(&id), self.run_dir(&id));
         let record = entry.record();
+        // Remove the volumes before the record, which is their only reference, so that a crash cannot leak them.
+        let volume_result = match volumes {
+            RemoveVolumes::Anonymous => self.remove_volumes(&id, &record.anonymous_volumes).await,
+            RemoveVolumes::Keep => Ok(()),
+        };
         let (cgroup, name) = (record.plan.cgroup.clone(), record.name.clone());
         spawn_blocking(move || {
             let context = |resource: &str| EngineError::io(format!("remove {resource} of {name}"));
@@ -313,13 +318,19 @@ impl Engine {
         entry.live().attach_waiters.clear();
         entry.removed.send_replace(true);
         self.inner.volumes.release(&id).await;
-        if volumes == RemoveVolumes::Anonymous {
-            for name in &record.anonymous_volumes {
-                match self.inner.volumes.remove(name).await {
-                    // The volume is missing, or is shared with another container through `--volumes-from`.
-                    Err(EngineError::VolumeNotFound(_) | EngineError::VolumeInUse { .. }) => {}
-                    other => other?,
-                }
+        volume_result
+    }
+
+    /// Removes the anonymous volumes of the container `id`, which is being removed.
+    async fn remove_volumes(&self, id: &str, names: &[String]) -> Result<(), EngineError> {
+        if !names.is_empty() {
+            self.inner.volumes.release(id).await;
+        }
+        for name in names {
+            match self.inner.volumes.remove(name).await {
+                // The volume is missing, or is shared with another container through `--volumes-from`.
+                Err(EngineError::VolumeNotFound(_) | EngineError::VolumeInUse { .. }) => {}
+                other => other?,
             }
         }
         Ok(())

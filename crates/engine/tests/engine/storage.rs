@@ -207,6 +207,23 @@ async fn remove_cleans_up_all_resources() {
 }
 
 #[tokio::test]
+async fn interrupted_removal_does_not_leak_anonymous_volumes() {
+    let node = node().await;
+    let spec = ContainerSpec { mounts: vec![volume("", "/data")], ..sh("true") };
+    let container = node.create(spec).await;
+    node.engine.stop(&container.id, None, None).await.unwrap();
+    // A directory in place of the record makes the removal stop at that step.
+    let record = node.config.root.join("containers").join(&container.id).join("record.json");
+    std::fs::remove_file(&record).unwrap();
+    std::fs::create_dir(&record).unwrap();
+    let remove = || node.engine.remove(&container.id, swarm_engine::RemoveVolumes::Anonymous);
+    remove().await.unwrap_err();
+    assert!(node.engine.volumes().list().await.unwrap().is_empty());
+    std::fs::remove_dir(&record).unwrap();
+    remove().await.unwrap();
+}
+
+#[tokio::test]
 async fn removes_volumes_of_incomplete_container_on_startup() {
     let node = node().await;
     let anonymous = || ContainerSpec { mounts: vec![volume("", "/data")], ..sh("true") };
