@@ -169,7 +169,13 @@ fn dns_server_restarts_and_exits_on_leave() {
     let actual =
         web.in_netns(|| swarm_dns::resolve(RESOLVER_ADDR, "web", 5 * QUERY_TIMEOUT)).unwrap();
     assert_eq!(actual.iter().map(ToString::to_string).collect::<BTreeSet<_>>(), expected);
-    assert_ne!(cluster.find_pid("m1", DNS_BINARY).unwrap(), original_pid);
+    let restarted_pid = cluster.find_pid("m1", DNS_BINARY).unwrap();
+    assert_ne!(restarted_pid, original_pid);
+    // A starting daemon replaces a hung server.
+    cluster.lab().kill("m1").unwrap();
+    kill(Pid::from_raw(restarted_pid), Signal::SIGSTOP).unwrap();
+    start_daemon(&cluster);
+    assert_eq!(eventually("web resolves again", || web.resolve("web")), expected);
     cluster.shell("m1", "swarmctl leave --force").ok();
     eventually("the DNS server has exited", || match cluster.find_pid("m1", DNS_BINARY) {
         Ok(pid) => Err(format!("{pid} is still running")),

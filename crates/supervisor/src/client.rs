@@ -11,8 +11,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rustix::event::{PollFd, PollFlags, poll};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::retry_on_intr;
+use rustix::net::sockopt::socket_peercred;
+use rustix::process::{Signal, kill_process};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -101,6 +103,14 @@ impl<P: Protocol> Client<P> {
             thread::sleep(POLL_INTERVAL);
         }
         Ok(())
+    }
+
+    /// Kills a process that does not respond, and waits until it has closed its sockets.
+    pub fn kill(self) -> io::Result<()> {
+        kill_process(socket_peercred(&self.stream)?.pid, Signal::KILL)?;
+        let timeout = Timespec { tv_sec: TIMEOUT.as_secs().cast_signed(), tv_nsec: 0 };
+        let mut hangup = [PollFd::new(&self.stream, PollFlags::RDHUP)];
+        Ok(retry_on_intr(|| poll(&mut hangup, Some(&timeout))).map(drop)?)
     }
 
     /// Blocks until the process exits or closes the connection.

@@ -42,6 +42,12 @@ pub(super) fn find_processes(dir: &Path, supervisor: &Supervisor) -> io::Result<
     for path in socket_paths(dir)? {
         match supervisor.adopt(&path)?.map(Process::new) {
             Some(Ok(process)) => processes.push(process),
+            // The read timed out. A hung server must not keep the daemon from starting.
+            Some(Err(error)) if error.kind() == io::ErrorKind::WouldBlock => {
+                tracing::warn!(socket = %path.display(), "killing unresponsive swarmd-dns");
+                Client::<Request>::connect(&path)?.kill()?;
+                remove_socket(&path)?;
+            }
             Some(Err(error)) if !is_disconnected(&error) => {
                 let message = format!("failed to communicate with swarmd-dns: {error}");
                 return Err(io::Error::new(error.kind(), message));
