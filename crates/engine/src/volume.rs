@@ -309,6 +309,14 @@ impl VolumeStore {
             .insert(container.to_owned());
     }
 
+    /// Releases one volume without unmounting it, before it is removed.
+    pub(crate) fn release_for_removal(&self, name: &str, container: &str) {
+        self.containers_by_volume.lock().retain(|volume, users| {
+            users.retain(|user| volume != name || user != container);
+            !users.is_empty()
+        });
+    }
+
     /// Releases all volumes of a container, and unmounts volumes that are no longer in use.
     pub(crate) async fn release(&self, container: &str) {
         let mut unused = Vec::new();

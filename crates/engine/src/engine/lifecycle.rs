@@ -323,10 +323,8 @@ impl Engine {
 
     /// Removes the anonymous volumes of the container `id`, which is being removed.
     async fn remove_volumes(&self, id: &str, names: &[String]) -> Result<(), EngineError> {
-        if !names.is_empty() {
-            self.inner.volumes.release(id).await;
-        }
         for name in names {
+            self.inner.volumes.release_for_removal(name, id);
             match self.inner.volumes.remove(name).await {
                 // The volume is missing, or is shared with another container through `--volumes-from`.
                 Err(EngineError::VolumeNotFound(_) | EngineError::VolumeInUse { .. }) => {}
