@@ -138,7 +138,12 @@ fn validate_all<T: Stored>(
             return Err(ApiError::Invalid(message).at(&location));
         }
         // The data behind a digest is validated when it is uploaded.
-        let object = if is_digest { Ok(object) } else { validate(object) };
+        let object = match is_digest {
+            true => name::validate_secret_or_config(object.name())
+                .map(|()| object)
+                .map_err(|error| ApiError::Invalid(error.to_string())),
+            false => validate(object),
+        };
         let object = object.map_err(|error| error.at(&location))?;
         Ok(Declared { object, external: false, location, is_digest })
     };
