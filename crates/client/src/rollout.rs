@@ -8,19 +8,21 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use swarm_api::object::Stored;
-use swarm_api::{Service, Task};
+use swarm_api::{Filters, ListServicesRequest, Service, Task};
 use tokio::time::{Instant, timeout};
 use tonic::Code;
 
 use self::tracker::{Observation, Tracker};
 use crate::cache::{Cache, Selection, Subscription};
 use crate::call::{RETRY_CALLBACK_DELAY, RETRY_TIMEOUT};
-use crate::{CallError, Client};
+use crate::{CallError, Client, call};
 
 pub use progress::{Progress, Slot, Status, WaitTarget};
 
 /// Maximum interval between evaluations, which advance the monitor period and the timeouts.
 const TICK_INTERVAL: Duration = Duration::from_millis(200);
+/// Timeout of the request that confirms the end of a monitor period.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time without progress after which the default wait is aborted. An image pull is considered progress.
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -107,7 +109,7 @@ impl Waiter {
                 self.cache.apply(update, std::time::Instant::now());
             }
             // A stale cache must not be mistaken for stable tasks.
-            if self.check_connection()? {
+            if self.check_connection()? && self.is_stability_confirmed().await {
                 self.evaluate();
                 return Ok(true);
             }
@@ -128,6 +130,35 @@ impl Waiter {
             on_retry(&error);
         }
         Ok(false)
+    }
+
+    /// Compares the cache with the managers' state for the rollouts whose monitor period is about to end. A lost connection
+    /// takes seconds to detect, and looks like stable tasks until then.
+    async fn is_stability_confirmed(&self) -> bool {
+        let is_ending = |rollout: &&Rollout| match rollout.progress.status {
+            Status::Stabilizing { remaining, .. } => remaining <= TICK_INTERVAL,
+            _ => false,
+        };
+        let ending = self.rollouts.iter().filter(is_ending);
+        let ids: Vec<String> = ending.map(|rollout| rollout.target.service_id.clone()).collect();
+        if ids.is_empty() {
+            return true;
+        }
+        let request = ListServicesRequest {
+            filters: Some(Filters { ids: ids.clone(), ..Filters::default() }),
+            omit_history: true,
+            include_status: true,
+            ..ListServicesRequest::default()
+        };
+        let client = &Client { on_retry: None, ..self.client.clone() };
+        let response = timeout(CONFIRM_TIMEOUT, async { call!(client, list_services, request) });
+        // The subscription reports the cause of a failure.
+        let Ok(Ok(current)) = response.await else { return false };
+        ids.iter().all(|id| {
+            let [actual, cached] = [&current.statuses, &self.cache.statuses]
+                .map(|statuses| statuses.get(id).and_then(|status| status.rollout.as_ref()));
+            actual == cached || actual.is_some_and(|rollout| rollout.done >= rollout.total)
+        })
     }
 
     fn check_deadline(&self) -> Result<(), WaitError> {

@@ -28,10 +28,12 @@ pub(super) fn service_status(view: &View, service: &Service) -> ServiceStatus {
     }
 }
 
-/// Computes the statuses of the services that `changes` affect, by service ID. `view` must include the changes.
+/// Computes the statuses of the services that `changes` affect, by service ID. `view` must include the changes. If
+/// `scope` is set, only those services are considered.
 pub(super) fn affected_statuses<'a>(
     view: &'a View,
     changes: impl Iterator<Item = &'a Change>,
+    scope: Option<&'a BTreeSet<String>>,
 ) -> BTreeMap<String, ServiceStatus> {
     let (mut ids, mut has_node_change) = (BTreeSet::new(), false);
     for change in changes {
@@ -42,8 +44,14 @@ pub(super) fn affected_statuses<'a>(
             has_node_change = true;
         }
     }
-    if has_node_change {
-        ids.extend(view.all::<Service>().filter(|s| s.is_global()).map(|service| &service.id));
+    let is_global = |id: &&String| view.get::<Service>(id).is_some_and(Service::is_global);
+    match scope {
+        _ if !has_node_change => {}
+        Some(scope) => {
+            ids.retain(|id| scope.contains(*id));
+            ids.extend(scope.iter().filter(is_global));
+        }
+        None => ids.extend(view.all::<Service>().filter(|s| s.is_global()).map(|s| &s.id)),
     }
     let services = ids.into_iter().filter_map(|id| view.get::<Service>(id));
     services.map(|service| (service.id.clone(), service_status(view, service))).collect()

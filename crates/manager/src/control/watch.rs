@@ -2,6 +2,7 @@
 //!
 //! No per-client backlog is stored: a client that falls behind must resync.
 
+use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::time::Duration;
 
@@ -23,6 +24,8 @@ const MAX_SELECTORS: usize = 8192;
 const SELECTOR_BYTES: usize = 256;
 /// Minimum interval between messages with service statuses. Bounds the cost of a service whose tasks change frequently.
 const STATUS_INTERVAL: Duration = Duration::from_millis(100);
+/// The interval for a watch of specific services, whose client is waiting for them.
+const SCOPED_STATUS_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Implementation of the watch gRPC service.
 pub struct WatchService {
@@ -66,6 +69,8 @@ struct Watcher {
     include_previous: bool,
     /// Earliest time of the next message. `None` if the client did not request statuses.
     next_status_at: Option<Instant>,
+    /// IDs of the watched services. `None` if the watch is not limited to specific services.
+    scope: Option<BTreeSet<String>>,
     /// The watching API client, if any.
     client: Option<ApiClient>,
     initial: Option<WatchMessage>,
@@ -86,11 +91,13 @@ fn watch(
     };
     let version = subscription.version();
     let initial = Some(WatchMessage { version, resync, ..WatchMessage::default() });
+    let scope = service_scope(&request.selectors);
     let selectors = request.selectors.into_iter().map(to_store_selector).collect();
     let subscription = subscription.with_selectors(selectors);
     let include_previous = request.include_previous;
     let next_status_at = request.include_status.then(Instant::now);
-    let watcher = Watcher { subscription, include_previous, next_status_at, client, initial };
+    let watcher =
+        Watcher { subscription, include_previous, next_status_at, scope, client, initial };
     futures::stream::unfold(watcher, |mut watcher| async move {
         let message = watcher.next().await;
         Some((Ok(message), watcher))
@@ -122,8 +129,10 @@ impl Watcher {
                 commits.push(commit);
             }
             let changes = commits.iter().flat_map(|commit| &commit.changes);
-            message.statuses = status::affected_statuses(self.subscription.view(), changes);
-            self.next_status_at = Some(Instant::now() + STATUS_INTERVAL);
+            let scope = self.scope.as_ref();
+            message.statuses = status::affected_statuses(self.subscription.view(), changes, scope);
+            let interval = if scope.is_some() { SCOPED_STATUS_INTERVAL } else { STATUS_INTERVAL };
+            self.next_status_at = Some(Instant::now() + interval);
         }
         let to_event = |change| to_watch_event(change, self.include_previous, self.client.as_ref());
         let events = commits.iter().flat_map(|commit| &commit.changes).filter_map(to_event);
@@ -133,6 +142,13 @@ impl Watcher {
             ..message
         })
     }
+}
+
+/// Returns the service IDs of the service and task selectors, if there are any and each has one.
+fn service_scope(selectors: &[WatchSelector]) -> Option<BTreeSet<String>> {
+    let relevant = selectors.iter().filter(|s| matches!(s.kind(), Kind::Service | Kind::Task));
+    let ids: BTreeSet<String> = relevant.map(|selector| selector.service_id.clone()).collect();
+    (!ids.is_empty() && !ids.contains("")).then_some(ids)
 }
 
 fn to_store_selector(requested: WatchSelector) -> Selector {

@@ -145,7 +145,9 @@ async fn node_change_affects_services_only_if_counts_can_change() {
         let node = Node { status: Some(status), ..store.view().get::<Node>("n").unwrap().clone() };
         store.transact::<_, StoreError>(0, |tx| tx.update(node.clone())).await.unwrap();
         let commit = commits.next().await.unwrap();
-        affected_statuses(&store.view(), commit.changes.iter())
+        let (view, other) = (store.view(), ["other".to_owned()].into());
+        assert!(affected_statuses(&view, commit.changes.iter(), Some(&other)).is_empty());
+        affected_statuses(&view, commit.changes.iter(), None)
     };
     let moved = NodeStatus { addr: "10.0.0.2".into(), ..NodeStatus::default() };
     assert!(statuses_after(moved).await.is_empty());
