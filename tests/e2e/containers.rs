@@ -233,7 +233,11 @@ fn log_options_and_restart_policies_work() {
     assert_eq!(docker("logs tries"), "try\ntry\ntry");
     // A container in a restart loop can be stopped between runs.
     docker("run -d --name busy --restart always busybox false");
-    host.wait_output(&format!("{inspect_state} busy"), " 1 1");
+    eventually("the container has been restarted", || {
+        let state = docker(&format!("{inspect_state} busy"));
+        let is_restarted = state.starts_with("restarting 1 ") && !state.ends_with(" 0");
+        if is_restarted { Ok(()) } else { Err(state) }
+    });
     docker("stop busy");
     assert!(docker(&format!("{inspect_state} busy")).starts_with("exited 1"));
     docker("run -d --name back --restart always busybox sleep 1000");
