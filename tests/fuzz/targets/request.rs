@@ -22,7 +22,7 @@ mod api {
 }
 
 // The included modules refer to each other by these paths.
-use api::{container_spec, error, fields, query, registry_auth};
+use api::{container_spec, error, fields, registry_auth};
 use fields::Fields;
 
 fuzz_target!(|body: &[u8]| {

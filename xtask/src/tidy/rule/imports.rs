@@ -114,6 +114,7 @@ const FUZZ_DEPS: &[&str] = &[
     "swarm-budget",
     "swarm-client",
     "swarm-compose",
+    "swarm-sandbox",
     "swarm-standalone",
     "swarm-dns",
     "swarm-docker-types",
