@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use prost::Message;
 use prost_types::{DescriptorProto, FileDescriptorSet};
 
-const PROTO_FILES: [&str; 16] = [
+const PROTO_FILES: [&str; 18] = [
     "types.proto",
     "specs.proto",
     "objects.proto",
@@ -23,6 +23,8 @@ const PROTO_FILES: [&str; 16] = [
     "audit.proto",
     "audit_event.proto",
     "usage.proto",
+    "volume.proto",
+    "volume_control.proto",
 ];
 
 /// Protobuf type name substituted for `Task.spec`: a `TaskSpec` shared in memory by all tasks of a service.
@@ -58,6 +60,8 @@ fn main() -> Result<(), Box<dyn Error>> {
                 "GetRecoveryKeyResponse",
                 "UnlockRequest",
                 "TunnelSecret",
+                "BackupCredentials",
+                "VolumeChunk",
             ]
             .map(|m| format!(".swarm.v1.{m}")),
         )
@@ -66,6 +70,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         .btree_map(".")
         .bytes(".swarm.v1.BlobChunk")
         .bytes(".swarm.v1.EngineChunk")
+        .bytes(".swarm.v1.VolumeChunk")
+        .boxed(".swarm.v1.Assignment.item.volume")
         .bytes(".swarm.v1.AssignmentsMessage.shared_changes")
         .compile_fds(descriptors)?;
     Ok(())

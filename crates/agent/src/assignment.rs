@@ -9,7 +9,7 @@ use swarm_api::assignment_change::Action;
 use swarm_api::assignments_message::Type;
 use swarm_api::{
     AssignmentsMessage, ConfigAssignment, EndpointAssignment, NetworkAssignment, PeerAssignment,
-    RegistryAuth, SecretAssignment, Task,
+    RegistryAuth, SecretAssignment, Task, VolumeAssignment,
 };
 use zeroize::Zeroizing;
 
@@ -50,6 +50,8 @@ pub struct Assignments {
     pub configs: BTreeMap<String, Payload>,
     /// Registry credentials for the tasks' images, by service ID.
     pub registry_auths: ById<RegistryAuth>,
+    /// Managed volumes that involve this node, by volume ID.
+    pub volumes: ById<VolumeAssignment>,
     /// IDs of secrets and configs that are templates, expanded per task.
     pub template_ids: BTreeSet<String>,
 }
@@ -97,6 +99,7 @@ impl Assignments {
                 let auth = a.auth.unwrap_or_default();
                 self.registry_auths.insert(a.service_id, auth.into());
             }
+            Item::Volume(v) => drop(self.volumes.insert(v.volume_id().to_owned(), v.into())),
             Item::Tunnel(t) => {
                 let secrets = t.secrets.into_iter();
                 self.tunnel_secrets =
@@ -127,6 +130,7 @@ impl Assignments {
             Item::Endpoint(e) => drop(self.endpoints.remove(&e.id)),
             Item::Peer(p) => drop(self.peers.remove(&p.id)),
             Item::RegistryAuth(a) => drop(self.registry_auths.remove(&a.service_id)),
+            Item::Volume(v) => drop(self.volumes.remove(v.volume_id())),
             Item::Tunnel(_) => self.tunnel_secrets.clear(),
         }
     }

@@ -26,6 +26,7 @@ pub mod session;
 pub mod session_state;
 pub mod tasks;
 pub mod usage;
+pub mod volumes;
 
 pub use self::images::service::ImageService;
 pub use agent::{Agent, AgentConfig, AgentError, remove_containers};

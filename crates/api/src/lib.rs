@@ -10,6 +10,7 @@ mod redact;
 mod shared_changes;
 
 pub mod audit;
+pub mod backup;
 pub mod constraint;
 pub mod cow_arc;
 pub mod data_path;
@@ -49,6 +50,7 @@ pub mod subnet;
 pub mod template;
 pub mod time;
 pub mod userns;
+pub mod volume;
 pub mod volume_credentials;
 
 /// Code generated from `proto/`.

@@ -10,7 +10,7 @@ mod task;
 
 use crate::generated::{
     Annotations, AuditBatch, Cluster, Config, Kind, Meta, Network, Node, Object, Secret, Service,
-    Stack, StackManifest, Task, object,
+    Stack, StackManifest, Task, Volume, object,
 };
 
 /// Container label that holds the task ID. Matches Docker.
@@ -129,6 +129,7 @@ impl_stored!(Stack, Stack, "stack", Stack, |s| s.annotations.as_ref());
 impl_stored!(StackManifest, StackManifest, "stack manifest", StackManifest, |m| m
     .annotations
     .as_ref());
+impl_stored!(Volume, Volume, "volume", Volume, |v| v.annotations.as_ref(), |v| v.pending_delete);
 impl_stored!(Cluster, Cluster, "cluster", Cluster, |c| c.spec.as_ref()?.annotations.as_ref());
 
 #[cfg(test)]

@@ -3,9 +3,10 @@
 use std::fmt::{Debug, Formatter, Result};
 
 use crate::generated::{
-    ClusterKeys, ConfigAssignment, ConfigSpec, EngineChunk, GetRecoveryKeyResponse,
-    GetUnlockKeyResponse, IssueCertificateRequest, JoinRequest, JoinTokens, RegistryAuth, RootCa,
-    RootRotation, RotateRootCaRequest, SecretAssignment, SecretSpec, TunnelSecret, UnlockRequest,
+    BackupCredentials, ClusterKeys, ConfigAssignment, ConfigSpec, EngineChunk,
+    GetRecoveryKeyResponse, GetUnlockKeyResponse, IssueCertificateRequest, JoinRequest, JoinTokens,
+    RegistryAuth, RootCa, RootRotation, RotateRootCaRequest, SecretAssignment, SecretSpec,
+    TunnelSecret, UnlockRequest, VolumeChunk,
 };
 
 const HIDDEN: &str = "<hidden>";
@@ -95,7 +96,13 @@ macro_rules! impl_opaque_debug {
     };
 }
 
-impl_opaque_debug!(GetUnlockKeyResponse, GetRecoveryKeyResponse, UnlockRequest);
+impl_opaque_debug!(
+    BackupCredentials,
+    VolumeChunk,
+    GetUnlockKeyResponse,
+    GetRecoveryKeyResponse,
+    UnlockRequest
+);
 
 impl Debug for RotateRootCaRequest {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {

@@ -3,6 +3,7 @@
 //! This crate persists only the local node's identity. Cluster membership is controlled by the managers.
 #![forbid(unsafe_code)]
 
+mod backup_password;
 mod caller;
 mod clients;
 mod connection;
@@ -21,6 +22,7 @@ mod tests;
 mod token;
 mod trust;
 
+pub use backup_password::repository_password;
 pub use caller::{Caller, identify_caller};
 pub use clients::{
     ApiTls, ClientConnection, ClientCredentials, ClientInfo, FindClient, close_gracefully,

@@ -71,9 +71,19 @@ pub struct Volume {
     pub created_at: u64,
     /// Whether the volume was created for an image's `VOLUME` or for an unnamed mount.
     pub anonymous: bool,
+    /// Set if the managers track the volume's location.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy: Option<CopyId>,
     /// Data directory.
     #[serde(skip)]
     pub mountpoint: PathBuf,
+}
+
+/// Identity of a copy of a managed volume.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct CopyId {
+    pub volume_id: String,
+    pub generation: u64,
 }
 
 impl VolumeStore {
@@ -235,6 +245,7 @@ impl VolumeStore {
                 options,
                 created_at: crate::state::now_nanos(),
                 anonymous,
+                copy: None,
                 mountpoint: self.root.join(name).join(DATA_DIR),
             },
         };

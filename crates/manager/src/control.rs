@@ -41,6 +41,7 @@ mod status;
 mod task;
 #[cfg(test)]
 mod tests;
+mod volume;
 pub mod watch;
 
 use context::ControlContext;
@@ -129,6 +130,31 @@ control! {
     update_network(UpdateNetworkRequest) -> UpdateNetworkResponse = network::update;
     get_address_usage(GetAddressUsageRequest) -> GetAddressUsageResponse = network::usage;
     remove_network(RemoveNetworkRequest) -> RemoveNetworkResponse = network::remove;
+
+    list_volumes(ListVolumesRequest) -> ListVolumesResponse =
+        volume::placeholder;
+    move_volume(MoveVolumeRequest) -> VolumeOperationResponse =
+        volume::placeholder;
+    backup_volume(BackupVolumeRequest) -> VolumeOperationResponse =
+        volume::placeholder;
+    verify_volume(VerifyVolumeRequest) -> VolumeOperationResponse =
+        volume::placeholder;
+    restore_volume(RestoreVolumeRequest) -> VolumeOperationResponse =
+        volume::placeholder;
+    cancel_volume_operation(CancelVolumeOperationRequest) -> VolumeOperationResponse =
+        volume::placeholder;
+    abandon_volume(AbandonVolumeRequest) -> AbandonVolumeResponse =
+        volume::placeholder;
+    remove_volume(RemoveVolumeRequest) -> RemoveVolumeResponse =
+        volume::placeholder;
+    list_backups(ListBackupsRequest) -> ListBackupsResponse =
+        volume::placeholder;
+    set_backup_target(SetBackupTargetRequest) -> SetBackupTargetResponse =
+        volume::placeholder;
+    remove_backup_target(RemoveBackupTargetRequest) -> RemoveBackupTargetResponse =
+        volume::placeholder;
+    get_backup_repository(GetBackupRepositoryRequest) -> GetBackupRepositoryResponse =
+        volume::placeholder;
 
     create_secret(CreateSecretRequest) -> CreateSecretResponse = secret::create;
     list_secrets(ListSecretsRequest) -> ListSecretsResponse = secret::list;

@@ -61,6 +61,10 @@ fn redacted_fields() -> Vec<(&'static str, String)> {
         GetRecoveryKeyResponse.recovery_key,
         UnlockRequest.key,
         TunnelSecret.secret,
+        BackupCredentials.password,
+        BackupCredentials.access_key_id,
+        BackupCredentials.secret_access_key,
+        VolumeChunk.data,
     ]
     .into()
 }

@@ -63,6 +63,7 @@ fn recover_volume(dir: &Path, name: &str) -> io::Result<()> {
         created_at: crate::state::now_nanos(),
         // Treat the volume as named, because an anonymous volume would be removed with its container.
         anonymous: false,
+        copy: None,
         mountpoint: data_dir,
     };
     write(dir, &volume)

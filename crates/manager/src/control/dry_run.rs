@@ -207,6 +207,7 @@ fn diff_slot(
         node_before: old.map_or(String::new(), |t| hostname(before, &t.node_id)),
         node_after: hostname(after, node_after),
         reason,
+        volume_note: String::new(),
     })
 }
 

@@ -35,6 +35,13 @@ type ChunkStream = Pin<Box<dyn Stream<Item = Result<SnapshotChunk, Status>> + Se
 impl snapshots_server::Snapshots for SnapshotService {
     type SaveSnapshotStream = ChunkStream;
 
+    async fn upload_snapshot(
+        &self,
+        _: Request<swarm_api::UploadSnapshotRequest>,
+    ) -> Result<Response<swarm_api::UploadSnapshotResponse>, Status> {
+        Err(Status::unimplemented("placeholder"))
+    }
+
     async fn save_snapshot(
         &self,
         request: Request<SaveSnapshotRequest>,

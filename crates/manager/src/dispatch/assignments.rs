@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_api::{
     Assignment, Config, ConfigAssignment, EndpointAssignment, Network, NetworkAssignment, Node,
     RegistryAuth, RegistryAuthAssignment, Secret, SecretAssignment, Service, Task, TaskState,
-    TunnelAssignment, assignment,
+    TunnelAssignment, Volume, VolumeAssignment, assignment,
 };
 use swarm_raft_store::View;
 
@@ -28,6 +28,8 @@ pub enum AssignmentKey {
     Network(String),
     /// Service ID and network ID.
     Endpoint(String, String),
+    /// Volume ID.
+    Volume(String),
     /// Task ID.
     Task(String),
 }
@@ -73,6 +75,7 @@ impl Scope {
                 | AssignmentKey::Config(_)
                 | AssignmentKey::RegistryAuth(_)
                 | AssignmentKey::Network(_)
+                | AssignmentKey::Volume(_)
                 | AssignmentKey::Tunnel => self.node_assignments,
                 AssignmentKey::Task(id) => self.node_assignments || self.tasks.contains(id),
                 AssignmentKey::Endpoint(service_id, _) => self.services.contains(service_id),
@@ -264,6 +267,10 @@ pub(super) fn removal_assignment(key: &AssignmentKey) -> Assignment {
             network_id,
             ..Default::default()
         }),
+        AssignmentKey::Volume(id) => Item::Volume(Box::new(VolumeAssignment {
+            volume: Some(Volume { id, ..Default::default() }),
+            repository: None,
+        })),
         AssignmentKey::Task(id) => Item::Task(Task { id, ..Default::default() }),
     })
 }

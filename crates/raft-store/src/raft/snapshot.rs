@@ -50,6 +50,7 @@ const KINDS: [Kind; KIND_COUNT - 1] = [
     Kind::AuditBatch,
     Kind::Stack,
     Kind::StackManifest,
+    Kind::Volume,
 ];
 
 /// Returns the number of items in a snapshot of `state`.

@@ -3,17 +3,18 @@
 use swarm_api::object::Stored;
 use swarm_api::{
     AuditBatch, Cluster, Config, Kind, Meta, Network, Node, Object, Secret, Service, Stack,
-    StackManifest, Task,
+    StackManifest, Task, Volume,
 };
 
 /// Number of kinds including `Unknown`, used to size arrays indexed by kind.
-pub(crate) const KIND_COUNT: usize = 11;
+pub(crate) const KIND_COUNT: usize = 12;
 
 // Check tasks first, because they are the most common objects.
 macro_rules! dispatch {
     ($value:expr, $default:expr, $inner:ident => $body:expr) => {
         dispatch!($value, $default, $inner => $body,
-            Task, Node, Service, Network, Secret, Config, Cluster, AuditBatch, Stack, StackManifest)
+            Task, Node, Service, Network, Secret, Config, Cluster, AuditBatch, Stack, StackManifest,
+            Volume)
     };
     ($value:expr, $default:expr, $inner:ident => $body:expr, $($type:ident),*) => {
         $(if let Some($inner) = $type::from_object($value) { $body } else)* { $default }
@@ -59,7 +60,19 @@ pub(crate) fn set_meta(object: &mut Object, meta: Meta) {
             })*
         };
     }
-    set!(Task, Node, Service, Network, Secret, Config, Cluster, AuditBatch, Stack, StackManifest);
+    set!(
+        Task,
+        Node,
+        Service,
+        Network,
+        Secret,
+        Config,
+        Cluster,
+        AuditBatch,
+        Stack,
+        StackManifest,
+        Volume
+    );
 }
 
 /// Returns the human-readable name of a kind.
@@ -76,5 +89,6 @@ pub(crate) fn kind_name(kind: Kind) -> &'static str {
         Kind::AuditBatch => AuditBatch::NOUN,
         Kind::Stack => Stack::NOUN,
         Kind::StackManifest => StackManifest::NOUN,
+        Kind::Volume => Volume::NOUN,
     }
 }

@@ -17,6 +17,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("swarm-wireguard", &["swarm-supervisor"]),
     ("swarm-overlay-net", &["swarm-supervisor", "swarm-wireguard", "swarm-disk"]),
     ("swarm-proxy", &[]),
+    ("swarm-volume", &[]),
     ("swarm-dns", &["swarm-proxy", "swarm-supervisor"]),
     ("swarm-ca", &["swarm-api", "swarm-disk"]),
     ("swarm-scheduler", &["swarm-api"]),
@@ -93,6 +94,7 @@ const MANAGER_DEPS: &[&str] = &[
 ];
 
 const AGENT_DEPS: &[&str] = &[
+    "swarm-volume",
     "swarm-api",
     "swarm-image",
     "swarm-proxy",
@@ -125,6 +127,7 @@ const FUZZ_DEPS: &[&str] = &[
 
 /// The daemon crate assembles all components, so it may use every crate except the client-side ones.
 const NODE_DEPS: &[&str] = &[
+    "swarm-volume",
     "swarm-api",
     "swarm-image",
     "swarm-budget",

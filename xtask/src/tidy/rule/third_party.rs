@@ -12,6 +12,8 @@ const RESTRICTED: &[(&str, &[&str])] = &[
     ("rtnetlink", &["swarm-overlay-net"]),
     ("netlink-*", &["swarm-overlay-net"]),
     ("boringtun", &["swarm-wireguard"]),
+    ("rustic*", &["swarm-volume"]),
+    ("object_store", &["swarm-volume"]),
     ("granit*", &["swarm-compose", "swarm-engine"]),
     ("libcontainer", &["swarm-engine"]),
     ("libcgroups", &["swarm-engine"]),
@@ -53,6 +55,7 @@ const ASYNC_PACKAGES: &[&str] = &[
     "swarm-sim",
     "swarm-tests",
     "swarm-tui",
+    "swarm-volume",
     "swarm-web-ui",
 ];
 

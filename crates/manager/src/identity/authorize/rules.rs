@@ -24,10 +24,10 @@ type Rule = (&'static str, &'static str, RequiredRole, Effect);
 
 const RULES: &[Rule] = &[
     ("Control", READ_METHODS, Viewers, ReadOnly),
-    ("Control", "SimulateChange", Operators, ReadOnly),
+    ("Control", "SimulateChange ListBackups", Operators, ReadOnly),
     ("Control", DEPLOY_METHODS, Operators, Audited),
     ("Control", ADMIN_METHODS, Admins, Audited),
-    ("Snapshots", "SaveSnapshot", Admins, Audited),
+    ("Snapshots", "SaveSnapshot UploadSnapshot", Admins, Audited),
     ("Diagnostics", "DiagnoseNetworks", Viewers, ReadOnly),
     ("Watch", "Watch", Viewers, ReadOnly),
     ("Audit", "ListAuditEvents", Admins, ReadOnly),
@@ -45,6 +45,8 @@ const RULES: &[Rule] = &[
     ("Dispatcher", DISPATCHER_METHODS, Nodes, Protocol),
     ("Attachments", "SyncAttachments", Nodes, Protocol),
     ("ImageAuthorization", "AuthorizeImage", Nodes, Protocol),
+    ("NodeVolumes", "ReportVolumes ReleaseVolume FindReferences", Nodes, Protocol),
+    ("VolumeData", "Transfer ReadBackups", Nodes, Protocol),
     ("LogBroker", "ListenSubscriptions PublishLogs", Nodes, Protocol),
     ("Raft", "Append Vote InstallSnapshot TransferLeader", RaftPeers, Protocol),
     // The joining node was just promoted, and this manager may not have applied that yet.
@@ -65,16 +67,18 @@ const RULES: &[Rule] = &[
 const READ_METHODS: &str = "\
     GetCluster ListNodes GetNode ListServices GetService ListTasks GetTask ExplainPlacement \
     ListNetworks GetNetwork GetAddressUsage ListSecrets GetSecret ListConfigs GetConfig \
-    ListStackQuotas ListStacks GetStack DiffStack";
+    ListStackQuotas ListStacks GetStack DiffStack ListVolumes";
 /// RPCs that also require object-level authorization; see `control::operator`.
 const DEPLOY_METHODS: &str = "\
     CreateService UpdateService RemoveService BatchUpdateServices ConnectTask DisconnectTask \
     CreateNetwork UpdateNetwork RemoveNetwork CreateSecret UpdateSecret \
     RemoveSecret CreateConfig UpdateConfig RemoveConfig ApplyStack RollbackStack RemoveStack \
-    UploadStackFiles";
+    UploadStackFiles MoveVolume BackupVolume VerifyVolume RestoreVolume CancelVolumeOperation \
+    AbandonVolume RemoveVolume";
 const ADMIN_METHODS: &str = "\
     UpdateCluster GetUnlockKey GetRecoveryKey RotateRootCa CreateApiClient RemoveApiClient \
-    GetRegistry SetRegistry UpdateNode RemoveNode Rebalance SetStackQuota RemoveStackQuota";
+    GetRegistry SetRegistry UpdateNode RemoveNode Rebalance SetStackQuota RemoveStackQuota \
+    SetBackupTarget RemoveBackupTarget GetBackupRepository";
 const DISPATCHER_METHODS: &str =
     "Session Heartbeat UpdateTaskStatus Assignments NetworksApplied AwaitDrained";
 

@@ -76,6 +76,7 @@ fn eq_ignoring_status(old: &Task, new: &Task) -> bool {
         docker_socket,
         dns_scoped,
         image_access,
+        volumes,
     } = new;
     *id == old.id
         && *desired_state == old.desired_state
@@ -88,6 +89,7 @@ fn eq_ignoring_status(old: &Task, new: &Task) -> bool {
         && *stop_first_reason == old.stop_first_reason
         && (*userns, *docker_socket) == (old.userns, old.docker_socket)
         && *dns_scoped == old.dns_scoped
+        && *volumes == old.volumes
         && *networks == old.networks
         && *endpoint == old.endpoint
         && *assigned_generic_resources == old.assigned_generic_resources

@@ -1,0 +1,3 @@
+//! Managed volumes on this node.
+
+pub mod repository;

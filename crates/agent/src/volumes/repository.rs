@@ -1,0 +1,36 @@
+//! Conversions between the backup types of the API and those of `swarmd-volume`.
+
+use swarm_api::backup::{self, InvalidUrl, Location};
+use swarm_api::{Backup, BackupConsistency, BackupRepository, time};
+use swarm_volume::job::{Bucket, Repository, Snapshot, Storage};
+
+/// Converts a repository for use in a job.
+pub fn to_job_repository(repository: &BackupRepository) -> Result<Repository, InvalidUrl> {
+    let BackupRepository { url, path, region, ca_pem, credentials } = repository.clone();
+    let credentials = credentials.unwrap_or_default();
+    let storage = match Location::parse(&backup::repository_url(&url, &path))? {
+        Location::Directory(_) => Storage::Directory { target: url.into(), path: path.into() },
+        Location::S3 { scheme, host, bucket, prefix } => Storage::S3(Bucket {
+            endpoint: format!("{scheme}://{host}"),
+            name: bucket.to_owned(),
+            prefix: prefix.to_owned(),
+            region,
+            ca_pem,
+            access_key_id: credentials.access_key_id,
+            secret_access_key: credentials.secret_access_key,
+        }),
+    };
+    Ok(Repository { storage, password: credentials.password })
+}
+
+/// Converts a snapshot to its API representation.
+pub fn to_backup(snapshot: Snapshot) -> Backup {
+    Backup {
+        id: snapshot.id,
+        created_at: Some(time::from_nanos(snapshot.created_at)),
+        size_bytes: snapshot.size_bytes,
+        added_bytes: snapshot.added_bytes,
+        consistency: BackupConsistency::from_name(&snapshot.consistency).into(),
+        hostname: snapshot.hostname,
+    }
+}

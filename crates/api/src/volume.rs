@@ -1,0 +1,145 @@
+//! Managed volumes: accessors for [`Volume`] and its operations. See ADR 55.
+//!
+//! - [`claim`]: the volumes that a service's tasks use, and which of them are managed.
+//! - [`policy`]: the volume labels that configure backups and the behavior on node loss.
+
+pub mod claim;
+pub mod policy;
+
+use std::time::Duration;
+
+use crate::generated::{
+    BackupConsistency, RetainedCopy, Volume, VolumeAssignment, VolumeBinding, VolumeOperation,
+    VolumeOperationKind, VolumePhase, VolumeStage,
+};
+use crate::object::Stored;
+use crate::time::{from_nanos, nanos};
+
+/// Maximum number of entries in `Node.volumes`.
+pub const MAX_LOCAL_VOLUMES: usize = 256;
+/// Number of ended operations in `Volume.history`.
+pub const HISTORY_LEN: usize = 8;
+/// Time for which an outdated copy is retained.
+pub const RETENTION_PERIOD: Duration = Duration::from_secs(24 * 3600);
+
+impl Volume {
+    /// Returns the binding to the current copy.
+    pub fn binding(&self) -> VolumeBinding {
+        VolumeBinding {
+            name: self.name().to_owned(),
+            volume_id: self.id.clone(),
+            generation: self.generation,
+        }
+    }
+
+    /// Returns a generation that has not been used before.
+    pub fn allocate_generation(&mut self) -> u64 {
+        self.last_generation = self.last_generation.max(self.generation).saturating_add(1);
+        self.last_generation
+    }
+
+    /// Returns the operation with this ID, whether it is in progress or has ended.
+    pub fn find_operation(&self, id: &str) -> Option<&VolumeOperation> {
+        self.operation.iter().chain(&self.history).find(|operation| operation.id == id)
+    }
+
+    /// Moves the operation in progress, if any, to the history. `now` is in nanoseconds since the epoch.
+    pub fn end_operation(&mut self, phase: VolumePhase, error: &str, now: i64) {
+        let Some(mut operation) = self.operation.take() else { return };
+        operation.set_phase(phase);
+        error.clone_into(&mut operation.error);
+        operation.phase_changed_at = Some(from_nanos(now));
+        self.history.push(operation);
+        self.history.drain(..self.history.len().saturating_sub(HISTORY_LEN));
+    }
+
+    /// Marks the current copy, if any, as outdated. It is deleted after [`RETENTION_PERIOD`].
+    pub fn retire_current_copy(&mut self, now: i64) {
+        let node_id = std::mem::take(&mut self.node_id);
+        self.hostname.clear();
+        if !node_id.is_empty() {
+            let expires_at = Some(from_nanos(now.saturating_add(nanos(RETENTION_PERIOD))));
+            let generation = self.generation;
+            self.retained.push(RetainedCopy { node_id, generation, expires_at, expired: false });
+        }
+    }
+
+    /// Returns the nodes that receive the volume in their assignments. May contain duplicates.
+    pub fn involved_nodes(&self) -> impl Iterator<Item = &str> {
+        let operation = self.operation.iter().map(|operation| &operation.node_id);
+        let retained = self.retained.iter().map(|copy| &copy.node_id);
+        let all = [&self.node_id].into_iter().chain(operation).chain(retained);
+        all.map(String::as_str).filter(|id| !id.is_empty())
+    }
+}
+
+impl VolumeOperation {
+    /// Returns the stage that the node last reported.
+    pub fn stage(&self) -> VolumeStage {
+        self.progress.as_ref().map_or(VolumeStage::Working, |progress| progress.stage())
+    }
+}
+
+impl VolumeOperationKind {
+    /// Returns the noun for messages, such as `move`.
+    pub fn noun(self) -> &'static str {
+        match self {
+            Self::Move => "move",
+            Self::Backup => "backup",
+            Self::Restore => "restore",
+            Self::Verify => "verification",
+        }
+    }
+
+    /// Returns whether a successful operation replaces the current copy.
+    pub fn creates_generation(self) -> bool {
+        matches!(self, Self::Move | Self::Restore)
+    }
+}
+
+impl BackupConsistency {
+    /// Returns the name shown to users and stored in the snapshot's tags.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Unknown => "unknown",
+            Self::Dump => "dump",
+            Self::Freeze => "freeze",
+            Self::Stop => "stop",
+        }
+    }
+
+    /// Inverse of [`Self::name`].
+    pub fn from_name(name: &str) -> Self {
+        let all = [Self::Dump, Self::Freeze, Self::Stop];
+        all.into_iter().find(|consistency| consistency.name() == name).unwrap_or(Self::Unknown)
+    }
+}
+
+impl VolumeAssignment {
+    /// Returns the ID of the assigned volume.
+    pub fn volume_id(&self) -> &str {
+        self.volume.as_ref().map_or("", |volume| &volume.id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn history_keeps_the_latest_operations() {
+        let mut volume = Volume::default();
+        for id in 0..HISTORY_LEN + 2 {
+            volume.operation = Some(VolumeOperation { id: id.to_string(), ..Default::default() });
+            volume.end_operation(VolumePhase::Succeeded, "", 0);
+        }
+        assert_eq!(volume.history.len(), HISTORY_LEN);
+        assert!(volume.find_operation("1").is_none() && volume.find_operation("2").is_some());
+    }
+
+    #[test]
+    fn generations_are_not_reused() {
+        let mut volume = Volume { generation: 3, ..Volume::default() };
+        assert_eq!([volume.allocate_generation(), volume.allocate_generation()], [4, 5]);
+    }
+}

@@ -1,0 +1,188 @@
+//! Named volumes in service specs. A claim is a mount of a volume with local data whose name does not depend on the node or
+//! the task ID, so that the managers can compute it.
+
+use super::policy::{self, NodeLoss};
+use crate::generated::service_spec::Mode;
+use crate::generated::{Mount, Service, TaskSpec};
+use crate::mount;
+use crate::template::{Context, Expander};
+
+/// A named volume that a slot of a service mounts.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Claim<'a> {
+    /// Volume name, with templates expanded.
+    pub name: String,
+    pub mount: &'a Mount,
+    /// Whether no other slot of the service writes to the volume at the same time: the service has one replica, the name
+    /// is per slot, or the volume is marked `onewriter`.
+    pub is_exclusive: bool,
+}
+
+impl Claim<'_> {
+    /// Returns whether the claim makes its task stateful, and therefore its volume managed.
+    pub fn is_stateful(&self) -> bool {
+        self.is_exclusive && !self.mount.read_only
+    }
+}
+
+/// Returns the mounts of named volumes, with any driver. Their names may be templates.
+pub fn named_mounts(spec: &TaskSpec) -> impl Iterator<Item = &Mount> {
+    let mounts = spec.container.iter().flat_map(|container| &container.mounts);
+    mounts.filter(|mount| mount.r#type() == mount::Type::Volume && !mount.source.is_empty())
+}
+
+/// Returns the claims of a task of `service` that has `spec` and runs in `slot`. Global services have none.
+pub fn claims<'a>(service: &Service, spec: &'a TaskSpec, slot: u64) -> Vec<Claim<'a>> {
+    if service.is_global() {
+        return Vec::new();
+    }
+    let claim = |mount: &'a Mount| {
+        let name = volume_name(service, mount, slot)?;
+        let is_per_slot = is_template(mount)
+            && volume_name(service, mount, slot.wrapping_add(1)).is_some_and(|next| next != name);
+        let is_exclusive =
+            is_per_slot || runs_one_task(service) || mount::is_exclusive_writer(mount);
+        Some(Claim { name, mount, is_exclusive })
+    };
+    named_mounts(spec).filter(|mount| is_persistent_and_local(mount)).filter_map(claim).collect()
+}
+
+/// Returns the volume name for a slot, or `None` if it depends on the node or the task ID or is an invalid template.
+pub fn volume_name(service: &Service, mount: &Mount, slot: u64) -> Option<String> {
+    if !is_template(mount) {
+        return Some(mount.source.clone());
+    }
+    let [first, second] = ["a", "b"].map(|unknown| expand(service, mount, slot, unknown));
+    first.filter(|name| second.as_ref() == Some(name))
+}
+
+/// Returns a mount through which the service can use the volume `name`, in any slot and on any node.
+pub fn find_mount<'a>(service: &'a Service, name: &str) -> Option<&'a Mount> {
+    named_mounts(service.task_spec()?).find(|mount| can_expand_to(service, mount, name))
+}
+
+/// Marks the values that vary between tasks in an expanded name. It is not valid in a volume name.
+const WILDCARD: &str = "\0";
+
+fn can_expand_to(service: &Service, mount: &Mount, name: &str) -> bool {
+    if !is_template(mount) {
+        return mount.source == name;
+    }
+    let numbers = name.split(|c: char| !c.is_ascii_digit()).filter(|digits| !digits.is_empty());
+    // The slot may be adjacent to other digits, as in `pg16{{.Task.Slot}}`.
+    let suffixes = numbers.flat_map(|digits| (0..digits.len()).map(move |start| &digits[start..]));
+    let mut slots = suffixes.take(MAX_SLOT_CANDIDATES).filter_map(|n| n.parse().ok()).chain([1]);
+    slots.any(|slot| expand(service, mount, slot, WILDCARD).is_some_and(|p| matches(&p, name)))
+}
+
+/// Maximum number of slot numbers tried per name.
+const MAX_SLOT_CANDIDATES: usize = 16;
+
+/// Returns whether `name` has the text that precedes the first wildcard and follows the last.
+fn matches(pattern: &str, name: &str) -> bool {
+    match (pattern.split_once(WILDCARD), pattern.rsplit_once(WILDCARD)) {
+        (Some((prefix, _)), Some((_, suffix))) => {
+            name.strip_prefix(prefix).is_some_and(|rest| rest.ends_with(suffix))
+        }
+        _ => pattern == name,
+    }
+}
+
+/// Expands the mount's source, with `unknown` for the values that the spec and the slot do not determine.
+fn expand(service: &Service, mount: &Mount, slot: u64, unknown: &str) -> Option<String> {
+    let annotations = service.spec.as_ref()?.annotations.as_ref()?;
+    let task_slot = if service.is_global() { unknown.to_owned() } else { slot.to_string() };
+    let context = Context {
+        service_id: service.id.clone(),
+        service_name: annotations.name.clone(),
+        service_labels: annotations.labels.clone(),
+        task_id: unknown.to_owned(),
+        task_name: format!("{}.{task_slot}.{unknown}", annotations.name),
+        task_slot,
+        node_id: unknown.to_owned(),
+        node_hostname: unknown.to_owned(),
+        os: unknown.to_owned(),
+        architecture: unknown.to_owned(),
+    };
+    Expander::new(&context).expand_value(&mount.source).ok()
+}
+
+fn is_template(mount: &Mount) -> bool {
+    mount.source.contains("{{")
+}
+
+/// Returns whether the data is in the node's state directory and must outlive the node.
+fn is_persistent_and_local(mount: &Mount) -> bool {
+    matches!(mount.volume_driver.as_str(), "" | "local")
+        && mount.volume_driver_opts.is_empty()
+        && policy::node_loss(&mount.volume_labels) != Ok(NodeLoss::Recreate)
+}
+
+fn runs_one_task(service: &Service) -> bool {
+    let autoscale = service.spec.as_ref().and_then(|spec| spec.autoscale.as_ref());
+    match service.mode() {
+        Mode::Replicated(mode) => autoscale.map_or(mode.replicas, |policy| policy.max) <= 1,
+        Mode::ReplicatedJob(mode) => mode.max_concurrent <= 1 || mode.total_completions <= 1,
+        Mode::Global(_) | Mode::GlobalJob(_) => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::generated::{Annotations, ContainerSpec, GlobalMode, ReplicatedMode, ServiceSpec};
+
+    fn service(mode: Mode, mount: &str) -> Service {
+        let mounts = vec![mount::parse_csv(&format!("target=/data,{mount}")).unwrap()];
+        let container = Some(ContainerSpec { mounts, ..ContainerSpec::default() });
+        let spec = ServiceSpec {
+            annotations: Some(Annotations { name: "db".into(), ..Annotations::default() }),
+            task: Some(TaskSpec { container, ..TaskSpec::default() }),
+            mode: Some(mode),
+            ..ServiceSpec::default()
+        };
+        Service { spec: Some(spec), ..Service::default() }
+    }
+
+    fn replicated(replicas: u64) -> Mode {
+        Mode::Replicated(ReplicatedMode { replicas })
+    }
+
+    #[test]
+    fn classifies_stateful_mounts() {
+        for (mode, mount, expected) in [
+            (replicated(1), "src=data", Some("data")),
+            (replicated(0), "src={{.Service.Name}}-data", Some("db-data")),
+            (replicated(3), "src=data-{{.Task.Slot}}", Some("data-2")),
+            (replicated(3), "src=data,volume-label=swarm.sharing=onewriter", Some("data")),
+            (replicated(3), "src=data", None),
+            (replicated(1), "src=data,ro", None),
+            (replicated(1), "src=data-{{.Node.ID}}", None),
+            (replicated(1), "src={{.Task.Name}}", None),
+            (replicated(1), "src=data,volume-label=swarm.on-node-loss=recreate", None),
+            (replicated(1), "src=data,volume-opt=type=nfs,volume-opt=device=:/x", None),
+            (Mode::Global(GlobalMode {}), "src=data", None),
+        ] {
+            let service = service(mode, mount);
+            let claims = claims(&service, service.task_spec().unwrap(), 2);
+            let stateful = claims.iter().find(|claim| claim.is_stateful());
+            assert_eq!(stateful.map(|claim| claim.name.as_str()), expected, "{mount}");
+        }
+    }
+
+    #[test]
+    fn finds_every_name_that_a_template_can_produce() {
+        for (source, name, expected) in [
+            ("data", "data", true),
+            ("data", "data2", false),
+            ("data-{{.Task.Slot}}", "data-12", true),
+            ("pg16{{.Task.Slot}}", "pg163", true),
+            ("data-{{.Task.Slot}}", "data-old", false),
+            ("data-{{.Node.Hostname}}.x", "data-w1.x", true),
+            ("data-{{.Node.Hostname}}.x", "logs-w1.x", false),
+        ] {
+            let service = service(replicated(0), &format!("src={source}"));
+            assert_eq!(find_mount(&service, name).is_some(), expected, "{source} {name}");
+        }
+    }
+}

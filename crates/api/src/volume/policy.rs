@@ -1,0 +1,158 @@
+//! Volume labels that configure the behavior on node loss and backups. Labels, unlike additional spec fields, are
+//! preserved when a Docker client updates the service. Compose's `x-on-node-loss` and `x-backup` are converted to them.
+
+use std::collections::BTreeMap;
+
+use crate::generated::BackupRetention;
+
+/// `wait` (the default) or `recreate`.
+pub const NODE_LOSS_LABEL: &str = "swarm.on-node-loss";
+/// Prefix of the backup labels.
+pub const BACKUP_PREFIX: &str = "swarm.backup.";
+/// Name of the backup target. Required if any backup label is set.
+pub const TARGET_LABEL: &str = "swarm.backup.target";
+/// Cron expression for backups.
+pub const SCHEDULE_LABEL: &str = "swarm.backup.schedule";
+/// IANA time zone of the schedules. Defaults to UTC.
+pub const TIMEZONE_LABEL: &str = "swarm.backup.timezone";
+/// Retention policy; see [`parse_retention`].
+pub const KEEP_LABEL: &str = "swarm.backup.keep";
+/// Shell command that writes a dump into the volume.
+pub const BEFORE_LABEL: &str = "swarm.backup.before";
+/// Cron expression for verifications, or `off`.
+pub const VERIFY_LABEL: &str = "swarm.backup.verify";
+
+/// Verification schedule of scheduled backups without [`VERIFY_LABEL`]: Sundays at 04:30.
+pub const DEFAULT_VERIFY_SCHEDULE: &str = "30 4 * * 0";
+/// Maximum length of the pre-backup command, in bytes.
+pub const MAX_COMMAND_LEN: usize = 4096;
+
+const BACKUP_LABELS: [&str; 6] =
+    [TARGET_LABEL, SCHEDULE_LABEL, TIMEZONE_LABEL, KEEP_LABEL, BEFORE_LABEL, VERIFY_LABEL];
+
+/// Behavior of a stateful task whose volume is unavailable.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NodeLoss {
+    /// The task is pending until the volume is available, abandoned or restored.
+    Wait,
+    /// The task starts on another node with an empty volume.
+    Recreate,
+}
+
+/// Backup configuration of a volume. The managers validate the cron expressions and the time zone.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct BackupPolicy {
+    pub target: String,
+    /// `None` if backups are only started manually.
+    pub schedule: Option<String>,
+    pub timezone: String,
+    /// `None` keeps all backups.
+    pub retention: Option<BackupRetention>,
+    /// Empty if there is no command.
+    pub before: String,
+    pub verify_schedule: Option<String>,
+}
+
+/// Error for an invalid volume label.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum PolicyError {
+    #[error("invalid node loss policy {0:?}: expected wait or recreate")]
+    NodeLoss(String),
+    #[error("unknown label {0}: expected one of {list}", list = BACKUP_LABELS.join(", "))]
+    UnknownLabel(String),
+    #[error("a backup target is required: set {TARGET_LABEL}")]
+    NoTarget,
+    #[error(
+        "invalid retention {0:?}: expected a positive number, or counts such as \"daily=7 \
+         weekly=4\" with the keys last, hourly, daily, weekly, monthly and yearly"
+    )]
+    Retention(String),
+    #[error("the pre-backup command is longer than {MAX_COMMAND_LEN} bytes")]
+    CommandTooLong,
+}
+
+/// Returns the behavior on node loss.
+pub fn node_loss(labels: &BTreeMap<String, String>) -> Result<NodeLoss, PolicyError> {
+    match labels.get(NODE_LOSS_LABEL).map(String::as_str) {
+        None | Some("wait") => Ok(NodeLoss::Wait),
+        Some("recreate") => Ok(NodeLoss::Recreate),
+        Some(other) => Err(PolicyError::NodeLoss(other.to_owned())),
+    }
+}
+
+/// Returns the backup policy, or `None` if there are no backup labels.
+pub fn backup(labels: &BTreeMap<String, String>) -> Result<Option<BackupPolicy>, PolicyError> {
+    let mut keys = labels.keys().filter(|key| key.starts_with(BACKUP_PREFIX)).peekable();
+    if keys.peek().is_none() {
+        return Ok(None);
+    }
+    if let Some(key) = keys.find(|key| !BACKUP_LABELS.contains(&key.as_str())) {
+        return Err(PolicyError::UnknownLabel(key.clone()));
+    }
+    let get = |key: &str| labels.get(key).cloned();
+    let before = get(BEFORE_LABEL).unwrap_or_default();
+    if before.len() > MAX_COMMAND_LEN {
+        return Err(PolicyError::CommandTooLong);
+    }
+    let schedule = get(SCHEDULE_LABEL);
+    let default_verify = schedule.as_ref().map(|_| DEFAULT_VERIFY_SCHEDULE.to_owned());
+    Ok(Some(BackupPolicy {
+        target: get(TARGET_LABEL).filter(|name| !name.is_empty()).ok_or(PolicyError::NoTarget)?,
+        timezone: get(TIMEZONE_LABEL).unwrap_or_default(),
+        retention: get(KEEP_LABEL).as_deref().map(parse_retention).transpose()?,
+        verify_schedule: get(VERIFY_LABEL).or(default_verify).filter(|cron| cron != "off"),
+        schedule,
+        before,
+    }))
+}
+
+/// Parses a retention policy: a number of backups, or counts separated by spaces or commas, such as `daily=7 weekly=4`.
+pub fn parse_retention(text: &str) -> Result<BackupRetention, PolicyError> {
+    let invalid = || PolicyError::Retention(text.to_owned());
+    let mut retention = BackupRetention::default();
+    for term in text.split([' ', ',']).filter(|term| !term.is_empty()) {
+        let (key, count) = term.split_once('=').unwrap_or(("last", term));
+        let field = match key {
+            "last" => &mut retention.last,
+            "hourly" => &mut retention.hourly,
+            "daily" => &mut retention.daily,
+            "weekly" => &mut retention.weekly,
+            "monthly" => &mut retention.monthly,
+            "yearly" => &mut retention.yearly,
+            _ => return Err(invalid()),
+        };
+        *field = count.parse().map_err(|_| invalid())?;
+    }
+    // A policy that keeps nothing would delete the backup that was just created.
+    if retention == BackupRetention::default() { Err(invalid()) } else { Ok(retention) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(labels: &[(&str, &str)]) -> Result<Option<BackupPolicy>, PolicyError> {
+        backup(&labels.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect())
+    }
+
+    #[test]
+    fn scheduled_backups_are_verified_by_default() {
+        let (target, schedule) = ((TARGET_LABEL, "s3"), (SCHEDULE_LABEL, "0 3 * * *"));
+        let verify = |labels: &[(&str, &str)]| parse(labels).unwrap().unwrap().verify_schedule;
+        assert_eq!(verify(&[target, schedule]).as_deref(), Some(DEFAULT_VERIFY_SCHEDULE));
+        assert_eq!(verify(&[target, schedule, (VERIFY_LABEL, "off")]), None);
+        assert_eq!(verify(&[target]), None);
+    }
+
+    #[test]
+    fn rejects_invalid_labels() {
+        assert_eq!(parse(&[("other", "x")]), Ok(None));
+        assert_eq!(parse(&[(KEEP_LABEL, "3")]), Err(PolicyError::NoTarget));
+        assert!(matches!(parse(&[("swarm.backup.to", "x")]), Err(PolicyError::UnknownLabel(_))));
+        for text in ["", "0", "daily", "daily=-1", "minutely=3"] {
+            assert!(parse_retention(text).is_err(), "{text}");
+        }
+        let retention = parse_retention("3, weekly=4").unwrap();
+        assert_eq!((retention.last, retention.weekly), (3, 4));
+    }
+}

@@ -1,0 +1,23 @@
+//! Passwords of backup repositories. Each is derived from the target's password, so a node that backs up one volume
+//! cannot read the backups of another.
+
+use aws_lc_rs::hmac;
+
+/// Returns HMAC-SHA-256 of `repository`, the path within the target, in hexadecimal. The guide documents this
+/// derivation for use without a cluster, so it must not change.
+pub fn repository_password(target_password: &str, repository: &str) -> String {
+    let key = hmac::Key::new(hmac::HMAC_SHA256, target_password.as_bytes());
+    hex::encode(hmac::sign(&key, repository.as_bytes()))
+}
+
+#[cfg(test)]
+mod tests {
+    /// Test case 2 of RFC 4231.
+    #[test]
+    fn matches_hmac_sha256() {
+        assert_eq!(
+            super::repository_password("Jefe", "what do ya want for nothing?"),
+            "5bdcc146bf60754e6a042426089575c75a003f089d2739839dec58b964ec3843"
+        );
+    }
+}

@@ -1,0 +1,91 @@
+//! Confinement of the process to the directories of its job.
+//!
+//! The root directory becomes a read-only tmpfs that contains only those directories, mounted so that symbolic links are
+//! not followed and devices cannot be opened. The process remains root in order to preserve owners and extended
+//! attributes, and [`syscalls`] prevents any other use of its capabilities.
+
+mod syscalls;
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use nix::sched::{CloneFlags, unshare};
+
+/// Mount point of the new root until it replaces the old one. It exists on every host and contains no volume.
+const STAGING_ROOT: &str = "/proc";
+/// `MS_NOSYMFOLLOW`, which nix does not define.
+const NO_SYMLINKS: MsFlags = MsFlags::from_bits_retain(256);
+/// Files needed to resolve host names and verify certificates on common distributions.
+const NETWORK_FILES: [&str; 5] = [
+    "/etc/resolv.conf",
+    "/etc/hosts",
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+];
+
+/// A directory that remains accessible.
+#[derive(Debug)]
+pub struct Directory {
+    pub host_path: PathBuf,
+    /// Absolute path after confinement, with one component.
+    pub path: &'static str,
+    pub writable: bool,
+}
+
+/// Confines the process, which must have only one thread.
+pub fn enter(directories: &[Directory], allow_network: bool) -> io::Result<()> {
+    let mut namespaces = CloneFlags::CLONE_NEWNS;
+    namespaces.set(CloneFlags::CLONE_NEWNET, !allow_network);
+    let files = if allow_network { read_network_files() } else { Vec::new() };
+    unshare(namespaces)?;
+    set_mount_flags(Path::new("/"), MsFlags::MS_REC | MsFlags::MS_PRIVATE)?;
+    mount(Some("tmpfs"), STAGING_ROOT, Some("tmpfs"), MsFlags::empty(), Some("mode=0755"))?;
+    for (path, contents) in files {
+        let path = staged(&path);
+        path.parent().map(fs::create_dir_all).transpose()?;
+        fs::write(path, contents)?;
+    }
+    directories.iter().try_for_each(bind)?;
+    restrict(Path::new(STAGING_ROOT), false)?;
+    std::env::set_current_dir(STAGING_ROOT)?;
+    nix::unistd::pivot_root(".", ".")?;
+    umount2(".", MntFlags::MNT_DETACH)?;
+    std::env::set_current_dir("/")?;
+    syscalls::restrict(allow_network).map_err(io::Error::other)
+}
+
+fn read_network_files() -> Vec<(PathBuf, Vec<u8>)> {
+    let configured = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
+    let paths = NETWORK_FILES.into_iter().map(PathBuf::from).chain(configured);
+    paths.filter_map(|path| fs::read(&path).ok().map(|contents| (path, contents))).collect()
+}
+
+fn staged(path: &Path) -> PathBuf {
+    Path::new(STAGING_ROOT).join(path.strip_prefix("/").unwrap_or(path))
+}
+
+fn bind(directory: &Directory) -> io::Result<()> {
+    let (source, target) = (&directory.host_path, staged(Path::new(directory.path)));
+    fs::create_dir(&target)?;
+    // Not recursive: filesystems mounted below the directory are not part of it.
+    mount(Some(source), &target, None::<&str>, MsFlags::MS_BIND, None::<&str>).map_err(
+        |errno| {
+            let error = io::Error::from(errno);
+            io::Error::new(error.kind(), format!("{}: {error}", source.display()))
+        },
+    )?;
+    restrict(&target, directory.writable)
+}
+
+fn restrict(mount_point: &Path, writable: bool) -> io::Result<()> {
+    let mut flags = MsFlags::MS_NODEV | MsFlags::MS_NOSUID | MsFlags::MS_NOEXEC | NO_SYMLINKS;
+    flags.set(MsFlags::MS_RDONLY, !writable);
+    set_mount_flags(mount_point, MsFlags::MS_REMOUNT | MsFlags::MS_BIND | flags)
+}
+
+fn set_mount_flags(mount_point: &Path, flags: MsFlags) -> io::Result<()> {
+    Ok(mount(None::<&str>, mount_point, None::<&str>, flags, None::<&str>)?)
+}

@@ -1,0 +1,186 @@
+//! Messages between the daemon and `swarmd-volume`, as lines of JSON on a socket that is the process's standard error.
+//!
+//! The daemon sends one [`Job`] and then any [`Command`]s. The process sends [`Event`]s, the last of which is
+//! [`Event::Finished`] or [`Event::Failed`]. It exits when the daemon closes the socket. Standard input and output carry
+//! the data of a transfer.
+
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+/// Work for one process. Paths are directories on the node, which must exist.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub enum Job {
+    /// Sends `source` to a [`Job::Receive`] process, and keeps sending changes until [`Command::Finalize`].
+    Send {
+        source: PathBuf,
+        /// Bytes per second before [`Command::Finalize`]. 0 means unlimited.
+        bandwidth_limit: u64,
+    },
+    /// Makes `destination` an exact copy of the sender's directory, reusing the files of an interrupted transfer.
+    Receive {
+        destination: PathBuf,
+        /// Bytes that must remain free on the filesystem.
+        min_free_bytes: u64,
+    },
+    /// Clones `source` into the empty directory `destination` with reflinks. Fails with [`ErrorKind::Unsupported`] if the
+    /// filesystem has none.
+    Reflink { source: PathBuf, destination: PathBuf },
+    /// Opens the repository, and creates it if it does not exist.
+    Prepare { repository: Repository },
+    /// Creates a snapshot of `source` in an existing repository.
+    Backup {
+        repository: Repository,
+        source: PathBuf,
+        hostname: String,
+        /// Stored as the tag `consistency=VALUE`.
+        consistency: String,
+    },
+    /// Deletes the snapshots that `retention` does not keep, and the data that only they use.
+    Forget { repository: Repository, retention: Retention },
+    /// Lists the snapshots, oldest first. A repository that does not exist has none.
+    List { repository: Repository },
+    /// Restores a snapshot into the empty directory `destination`, verifies the contents and syncs them to disk.
+    Restore {
+        repository: Repository,
+        /// Snapshot ID. `None` selects the latest.
+        snapshot: Option<String>,
+        destination: PathBuf,
+        /// Bytes that must remain free on the filesystem.
+        min_free_bytes: u64,
+    },
+}
+
+impl Job {
+    /// Returns the location of the job's repository, if it has one.
+    pub(crate) fn storage_mut(&mut self) -> Option<&mut Storage> {
+        match self {
+            Self::Send { .. } | Self::Receive { .. } | Self::Reflink { .. } => None,
+            Self::Prepare { repository }
+            | Self::Backup { repository, .. }
+            | Self::Forget { repository, .. }
+            | Self::List { repository }
+            | Self::Restore { repository, .. } => Some(&mut repository.storage),
+        }
+    }
+}
+
+/// A repository in restic's format.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Repository {
+    pub storage: Storage,
+    pub password: String,
+}
+
+impl std::fmt::Debug for Repository {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Repository").finish_non_exhaustive()
+    }
+}
+
+/// Location of a repository.
+#[derive(Clone, Serialize, Deserialize)]
+pub enum Storage {
+    Directory {
+        /// Directory on the node, which must exist.
+        target: PathBuf,
+        /// Path of the repository within `target`. [`Job::Prepare`] creates it.
+        path: PathBuf,
+    },
+    S3(Bucket),
+}
+
+/// Location of a repository on an S3 server.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Bucket {
+    /// Scheme, host and port, such as `https://s3.example.com`.
+    pub endpoint: String,
+    pub name: String,
+    pub prefix: String,
+    /// Empty selects `us-east-1`.
+    pub region: String,
+    /// Certificates to trust in addition to the node's. May be empty.
+    pub ca_pem: String,
+    pub access_key_id: String,
+    pub secret_access_key: String,
+}
+
+/// Number of snapshots to keep, as for `restic forget`.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub struct Retention {
+    pub last: u32,
+    pub hourly: u32,
+    pub daily: u32,
+    pub weekly: u32,
+    pub monthly: u32,
+    pub yearly: u32,
+}
+
+/// A snapshot in a repository.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Snapshot {
+    pub id: String,
+    /// Nanoseconds since the Unix epoch.
+    pub created_at: i64,
+    /// Total size of the files.
+    pub size_bytes: u64,
+    /// Bytes added to the repository.
+    pub added_bytes: u64,
+    pub hostname: String,
+    /// Empty if the snapshot has no consistency tag.
+    pub consistency: String,
+}
+
+/// Instruction for a running job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Command {
+    /// Nothing writes to the source of a [`Job::Send`] anymore: send the remaining changes and finish.
+    Finalize,
+}
+
+/// Report from a running job.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Event {
+    /// Sent a few times per second at most.
+    Progress {
+        done_bytes: u64,
+        total_bytes: u64,
+    },
+    /// The destination of a [`Job::Receive`] is on disk and differs from the source only by recent changes.
+    Converged,
+    /// The job succeeded. Contains the snapshots that it created, restored or listed.
+    Finished(Vec<Snapshot>),
+    Failed(JobError),
+}
+
+/// Failure of a job.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[error("{message}")]
+pub struct JobError {
+    pub kind: ErrorKind,
+    pub message: String,
+}
+
+impl JobError {
+    /// Creates an error with a message for users.
+    pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
+        Self { kind, message: message.into() }
+    }
+}
+
+/// Cause of a [`JobError`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ErrorKind {
+    /// The connection to the other side of a transfer was lost, or the process was killed. A retry may succeed.
+    Interrupted,
+    InsufficientSpace,
+    /// The S3 server or the directory is unavailable, or rejects the credentials.
+    Unreachable,
+    WrongPassword,
+    /// The repository or the snapshot does not exist.
+    NotFound,
+    /// Stored or received data is invalid.
+    Corrupt,
+    Unsupported,
+    Other,
+}

@@ -1,0 +1,12 @@
+//! Copies, backs up and restores volume data. The work runs in `swarmd-volume`, a confined process that the daemon starts
+//! for each job, because volume contents and remote nodes are not trusted. See ADR 56.
+//!
+//! - [`job`]: the messages between the daemon and the process.
+//! - [`worker`]: the daemon's handle to the process.
+//! - [`process`]: the entry point of the process, which applies `confine`.
+#![forbid(unsafe_code)]
+
+mod confine;
+pub mod job;
+pub mod process;
+pub mod worker;

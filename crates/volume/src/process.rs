@@ -1,0 +1,156 @@
+//! The `swarmd-volume` process: reads a job, confines itself to the job's directories, and runs it.
+
+use std::io::{self, BufRead, BufReader, Write};
+use std::os::fd::AsFd;
+use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::confine::{self, Directory};
+use crate::job::{Command, ErrorKind, Event, Job, JobError, Snapshot, Storage};
+
+/// Paths after confinement. Snapshots record the path of their source, so that one must not change.
+const SOURCE_DIR: &str = "/data";
+const DESTINATION_DIR: &str = "/destination";
+const REPOSITORY_DIR: &str = "/repository";
+
+/// Connection of a job to the daemon. Clones share the same state.
+#[derive(Clone)]
+pub struct Control {
+    emit: Arc<dyn Fn(&Event) + Send + Sync>,
+    finalize: Arc<AtomicBool>,
+}
+
+impl Control {
+    /// Creates a connection that passes events to `emit`.
+    pub fn new(emit: impl Fn(&Event) + Send + Sync + 'static) -> Self {
+        Self { emit: Arc::new(emit), finalize: Arc::default() }
+    }
+
+    /// Sends an event to the daemon.
+    pub fn emit(&self, event: &Event) {
+        (self.emit)(event);
+    }
+
+    /// Records a command from the daemon.
+    pub fn apply(&self, command: Command) {
+        match command {
+            Command::Finalize => self.finalize.store(true, Ordering::SeqCst),
+        }
+    }
+
+    /// Returns whether the daemon has sent [`Command::Finalize`].
+    pub fn should_finalize(&self) -> bool {
+        self.finalize.load(Ordering::SeqCst)
+    }
+}
+
+/// Entry point of the process.
+pub fn main() -> ExitCode {
+    let Ok((job, commands)) = read_job() else {
+        let _ = writeln!(io::stderr(), "swarmd-volume is started by swarmd and has no options");
+        return ExitCode::from(2);
+    };
+    let control = Control::new(|event| {
+        let line = serde_json::to_string(event).unwrap_or_default() + "\n";
+        // If the daemon has exited, `follow_commands` ends the process.
+        let _ = io::stderr().write_all(line.as_bytes());
+    });
+    let (event, code) = match confine_and_run(job, commands, &control) {
+        Ok(snapshots) => (Event::Finished(snapshots), ExitCode::SUCCESS),
+        Err(error) => (Event::Failed(error), ExitCode::FAILURE),
+    };
+    control.emit(&event);
+    code
+}
+
+fn read_job() -> io::Result<(Job, BufReader<UnixStream>)> {
+    let socket = UnixStream::from(io::stderr().as_fd().try_clone_to_owned()?);
+    let (mut reader, mut line) = (BufReader::new(socket), String::new());
+    reader.read_line(&mut line)?;
+    Ok((serde_json::from_str(&line)?, reader))
+}
+
+fn confine_and_run(
+    mut job: Job,
+    commands: BufReader<UnixStream>,
+    control: &Control,
+) -> Result<Vec<Snapshot>, JobError> {
+    if !locate_repository(&mut job)? {
+        return Ok(Vec::new());
+    }
+    let uses_network = matches!(job.storage_mut(), Some(Storage::S3(_)));
+    confine::enter(&relocate(&mut job), uses_network).map_err(|error| {
+        JobError::new(ErrorKind::Other, format!("failed to confine the process: {error}"))
+    })?;
+    let follower = control.clone();
+    std::thread::spawn(move || follow_commands(commands, &follower));
+    run(job, control)
+}
+
+fn follow_commands(commands: BufReader<UnixStream>, control: &Control) {
+    let lines = commands.lines().map_while(Result::ok);
+    lines.filter_map(|line| serde_json::from_str(&line).ok()).for_each(|c| control.apply(c));
+    std::process::exit(1);
+}
+
+/// Resolves the directory of a repository, and creates it for [`Job::Prepare`]. Returns `false` if there is nothing to list.
+fn locate_repository(job: &mut Job) -> Result<bool, JobError> {
+    let (creates, lists) = (matches!(job, Job::Prepare { .. }), matches!(job, Job::List { .. }));
+    let Some(Storage::Directory { target, path }) = job.storage_mut() else { return Ok(true) };
+    let dir = target.join(std::mem::take(path));
+    let unreachable = |error: io::Error| {
+        JobError::new(ErrorKind::Unreachable, format!("directory {}: {error}", target.display()))
+    };
+    // The target is never created, because it is usually on a filesystem that must be mounted first.
+    target.read_dir().map_err(unreachable)?;
+    if creates {
+        std::fs::create_dir_all(&dir).map_err(unreachable)?;
+    }
+    let exists = dir.try_exists().map_err(unreachable)?;
+    if !exists && !lists {
+        return Err(JobError::new(ErrorKind::NotFound, format!("no backups in {}", dir.display())));
+    }
+    *target = dir;
+    Ok(exists)
+}
+
+/// Replaces the job's paths with their locations after confinement, and returns the directories to mount.
+fn relocate(job: &mut Job) -> Vec<Directory> {
+    let mut directories = Vec::new();
+    let mut mount = |host_path: &mut PathBuf, path: &'static str, writable| {
+        let host_path = std::mem::replace(host_path, path.into());
+        directories.push(Directory { host_path, path, writable });
+    };
+    if let Job::Send { source, .. } | Job::Reflink { source, .. } | Job::Backup { source, .. } = job
+    {
+        mount(source, SOURCE_DIR, false);
+    }
+    if let Job::Receive { destination, .. }
+    | Job::Reflink { destination, .. }
+    | Job::Restore { destination, .. } = job
+    {
+        mount(destination, DESTINATION_DIR, true);
+    }
+    let is_read_only = matches!(job, Job::List { .. } | Job::Restore { .. });
+    if let Some(Storage::Directory { target, .. }) = job.storage_mut() {
+        mount(target, REPOSITORY_DIR, !is_read_only);
+    }
+    directories
+}
+
+fn run(job: Job, _control: &Control) -> Result<Vec<Snapshot>, JobError> {
+    match job {
+        Job::Send { .. } | Job::Receive { .. } | Job::Reflink { .. } => {
+            Err(JobError::new(ErrorKind::Unsupported, "placeholder: copy"))
+        }
+
+        Job::Prepare { .. }
+        | Job::Backup { .. }
+        | Job::Forget { .. }
+        | Job::List { .. }
+        | Job::Restore { .. } => Err(JobError::new(ErrorKind::Unsupported, "placeholder: backup")),
+    }
+}
