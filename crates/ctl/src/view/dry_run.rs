@@ -76,6 +76,7 @@ mod tests {
             node_before: before.into(),
             node_after: after.into(),
             reason: reason.into(),
+            volume_note: String::new(),
         };
         let reason = "no suitable node (insufficient resources on 2 nodes)";
         let slots = vec![slot("web.10", "m1", "", reason), slot("web.2", "m1", "m2", "")];
