@@ -18,6 +18,7 @@ mod session;
 mod status;
 mod stream;
 mod validate_node;
+mod volume;
 
 use std::sync::Arc;
 use std::time::Duration;

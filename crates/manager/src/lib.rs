@@ -34,6 +34,7 @@ pub mod identity;
 mod leader;
 mod object_id;
 pub mod raft;
+mod rate_limit;
 #[cfg(feature = "simulation")]
 pub mod simulation;
 mod usage;

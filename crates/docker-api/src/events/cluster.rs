@@ -62,6 +62,7 @@ fn convert(event: &WatchEvent, now: i64) -> Option<Event> {
         let name = if node.name().is_empty() { node.hostname() } else { node.name() };
         let base = new_event("node", &node.id, name, &node.meta)?;
         return Some(match previous.and_then(Node::from_object) {
+            Some(previous) if only_volumes_differ(previous, node) => return None,
             Some(previous) => with_node_changes(base, previous, node),
             None => base,
         });
@@ -85,6 +86,13 @@ fn convert(event: &WatchEvent, now: i64) -> Option<Event> {
     }
     let config = Config::from_object(object)?;
     new_event("config", &config.id, config.name(), &config.meta)
+}
+
+/// Returns whether only the node's volume inventory changed, which is not part of a Docker node.
+fn only_volumes_differ(previous: &Node, node: &Node) -> bool {
+    previous.volumes != node.volumes
+        && *previous
+            == Node { meta: previous.meta, volumes: previous.volumes.clone(), ..node.clone() }
 }
 
 /// Returns the Docker action name and the event time.

@@ -1,5 +1,8 @@
 //! Volume methods.
 
+pub(super) mod removal;
+pub(super) mod users;
+
 use super::context::ControlContext;
 use crate::error::ApiError;
 

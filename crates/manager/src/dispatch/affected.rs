@@ -3,12 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swarm_api::{Cluster, Config, ContainerAttachment, Network, Node, Secret, Service, Task};
+use swarm_api::{
+    Cluster, Config, ContainerAttachment, Network, Node, Secret, Service, Task, Volume,
+};
 use swarm_raft_store::{Action, Change, View};
 
 use super::assignments::{Scope, is_self_contained};
 use super::endpoint::{ingress_network, is_ready, is_routable, is_starting, service_networks};
-use super::peer_list;
+use super::{peer_list, volume};
 use crate::dispatch::lease;
 
 /// Objects and nodes affected by a batch of commits.
@@ -55,6 +57,11 @@ impl Affected {
             self.all_sessions = true;
             let secrets = |c: &Cluster| c.keys.as_ref().map(|c| c.tunnel_secrets.clone());
             self.all_nodes_have_local_changes |= change.old().and_then(secrets) != secrets(cluster);
+            // The location or credentials of a backup target may have changed.
+            let operations = view.all::<Volume>().filter_map(|volume| volume.operation.as_ref());
+            self.nodes_with_local_changes.extend(operations.map(|op| op.node_id.clone()));
+        } else if let Some(volume) = change.object::<Volume>() {
+            self.record_volume(volume, change.action, change.old());
         } else {
             // A network pending deletion is unchanged for the tasks still attached to it.
             let is_network = change.object::<Network>().is_some_and(|n| !n.pending_delete);
@@ -71,6 +78,7 @@ impl Affected {
         let is_same_assignment = |old: &Task| {
             (old.desired_state, old.is_terminal(), &old.node_id, &old.networks)
                 == (task.desired_state, task.is_terminal(), &task.node_id, &task.networks)
+                && old.volumes == task.volumes
                 && is_routable(view, old) == is_routable(view, task)
         };
         if removed || !old.is_some_and(is_same_assignment) {
@@ -98,6 +106,14 @@ impl Affected {
         }
     }
 
+    fn record_volume(&mut self, new: &Volume, action: Action, old: Option<&Volume>) {
+        let is_same = |old: &Volume| volume::assigned_fields(old) == volume::assigned_fields(new);
+        if action != Action::Updated || !old.is_some_and(is_same) {
+            let nodes = old.into_iter().chain([new]).flat_map(Volume::involved_nodes);
+            self.nodes_with_local_changes.extend(nodes.map(str::to_owned));
+        }
+    }
+
     fn mark_task(&mut self, task: &Task) {
         self.mark_service(&task.service_id, task.networks.iter().map(|a| a.network_id.clone()));
     }
@@ -111,6 +127,9 @@ impl Affected {
     }
 
     fn record_node(&mut self, view: &View, node: &Node, action: Action, old: Option<&Node>) {
+        if action == Action::Updated && old.is_some_and(|old| only_volumes_differ(old, node)) {
+            return;
+        }
         self.sessions.insert(node.id.clone());
         self.all_sessions |=
             node.manager_status.is_some() || old.is_some_and(|o| o.manager_status.is_some());
@@ -177,6 +196,12 @@ impl Affected {
     pub(super) fn affects_session(&self, node_id: &str) -> bool {
         self.all_sessions || self.sessions.contains(node_id)
     }
+}
+
+/// Returns whether only the node's volume inventory changed, on which no assignment or session depends.
+fn only_volumes_differ(old: &Node, new: &Node) -> bool {
+    old.volumes != new.volumes
+        && *old == Node { meta: old.meta, volumes: old.volumes.clone(), ..new.clone() }
 }
 
 /// Returns the container attachment state that is visible to other nodes.

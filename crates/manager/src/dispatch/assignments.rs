@@ -1,5 +1,5 @@
-//! Computes a node's assignments as a pure function of the view: its tasks and their dependencies, its networks, and the
-//! services on these networks. A new stream receives the full set; later changes recompute only the affected scope.
+//! Computes a node's assignments as a pure function of the view: its tasks and their dependencies, its volumes, its networks,
+//! and the services on these networks. A new stream receives the full set; later changes recompute only the affected scope.
 //! `peer_list` handles information about other nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,6 +12,7 @@ use swarm_api::{
 use swarm_raft_store::View;
 
 use super::endpoint::{EndpointCache, ingress_network};
+use super::volume;
 
 /// Identifies an assignment. Variants are in dependency order, so a task sorts after all of its dependencies.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,7 +39,7 @@ pub enum AssignmentKey {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Scope {
     pub(super) all: bool,
-    /// The node's tasks, secrets, configs, networks and tunnel secrets.
+    /// The node's tasks, secrets, configs, volumes, networks and tunnel secrets.
     pub(super) node_assignments: bool,
     /// Whether the node may have gained its first singleton or lost its last.
     pub(super) lease_changed: bool,
@@ -99,7 +100,12 @@ pub(super) fn assignments_in_scope(
     let Some(node) = view.get::<Node>(node_id) else { return BTreeMap::new() };
     let mut assignments = BTreeMap::new();
     let tasks = scope.tasks.iter().filter_map(|id| view.get::<Task>(id));
-    tasks.filter(|task| task.node_id == node_id).for_each(|task| add_task(task, &mut assignments));
+    for task in tasks.filter(|task| task.node_id == node_id) {
+        // The view may be newer than the scope, and a task must not arrive before its volumes.
+        let volumes = task.volumes.iter().filter_map(|bound| view.get::<Volume>(&bound.volume_id));
+        add_volumes(view, node_id, volumes, &mut assignments);
+        add_task(task, &mut assignments);
+    }
     if !scope.all && !scope.node_assignments && scope.services.is_empty() {
         return assignments;
     }
@@ -142,6 +148,7 @@ fn add_node_assignments(
         }
         add_task(task, assignments);
     }
+    add_volumes(view, &node.id, view.all::<Volume>().chain(view.pending_delete()), assignments);
     if let Some(keys) = view.cluster().and_then(|c| c.keys.as_ref()) {
         let secrets = keys.tunnel_secrets.clone();
         assignments.insert(
@@ -171,6 +178,19 @@ fn add_task(task: &Task, assignments: &mut BTreeMap<AssignmentKey, Assignment>) 
     if task.state() >= TaskState::Assigned {
         let item = assignment::Item::Task(task.clone());
         assignments.insert(AssignmentKey::Task(task.id.clone()), to_assignment(item));
+    }
+}
+
+/// Adds those of `volumes` in which the node is involved.
+fn add_volumes<'a>(
+    view: &View,
+    node_id: &str,
+    volumes: impl Iterator<Item = &'a Volume>,
+    assignments: &mut BTreeMap<AssignmentKey, Assignment>,
+) {
+    for volume in volumes.filter(|volume| volume.involved_nodes().any(|id| id == node_id)) {
+        let item = assignment::Item::Volume(Box::new(volume::assignment(view, volume, node_id)));
+        assignments.insert(AssignmentKey::Volume(volume.id.clone()), to_assignment(item));
     }
 }
 

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use prost::Message;
 use swarm_api::time::from_nanos;
+use swarm_api::volume::claim;
 use swarm_api::{
     NetworkAttachment, RejectedStatus, Task, TaskState, TaskStatus, TaskStatusUpdate,
-    TerminationReason, id,
+    TerminationReason, id, name,
 };
 use swarm_raft_store::{Store, StoreError, Transaction};
 use tokio::sync::{mpsc, oneshot};
@@ -156,7 +157,7 @@ fn apply_update(
     Some(task)
 }
 
-/// Sanitizes a reported status: truncates messages and limits ports and networks to the task's own.
+/// Sanitizes a reported status: truncates messages and limits ports, networks and volumes to the task's own.
 fn sanitize(task: &Task, status: &TaskStatus) -> TaskStatus {
     let mut status = status.clone();
     // A node may report only `NodeRestarted`, and only for a running task. Managers set the other termination reasons.
@@ -181,6 +182,10 @@ fn sanitize(task: &Task, status: &TaskStatus) -> TaskStatus {
     status
         .connected_networks
         .retain(|id| task.networks.iter().any(|attachment| attachment.network_id == *id));
+    status.awaiting_volumes &= !task.volumes.is_empty() && status.state() < TaskState::Running;
+    let mount_count = task.spec.as_deref().map_or(0, |spec| claim::named_mounts(spec).count());
+    status.created_volumes.truncate(mount_count);
+    status.created_volumes.retain(|volume| name::validate_volume(volume).is_ok());
     status
 }
 

@@ -22,6 +22,7 @@ mod draining;
 mod sessions;
 mod status_reports;
 mod streaming;
+mod volumes;
 
 /// A running dispatcher that stops when dropped.
 struct TestDispatcher {

@@ -13,6 +13,7 @@ use swarm_api::log_broker_server::LogBrokerServer;
 use swarm_api::logs_server::LogsServer;
 use swarm_api::node_ca_server::NodeCaServer;
 use swarm_api::node_recovery_server::NodeRecoveryServer;
+use swarm_api::node_volumes_server::NodeVolumesServer;
 use swarm_api::raft_membership_server::RaftMembershipServer;
 use swarm_api::raft_server::RaftServer;
 use swarm_api::snapshots_server::SnapshotsServer;
@@ -27,6 +28,7 @@ use crate::control::audit::AuditService;
 use crate::control::diagnose::DiagnosticsService;
 use crate::control::image_authorization::ImageAuthorizationService;
 use crate::control::node_proxy::EngineProxyService;
+use crate::control::node_volumes::NodeVolumesService;
 use crate::control::snapshot::SnapshotService;
 use crate::control::watch::WatchService;
 use crate::identity::authorize::{AuthService, Authorizer};
@@ -81,6 +83,7 @@ pub fn routes(inner: &ManagerInner) -> Routes {
         credentials: inner.credentials.clone(),
     });
     let attachments = AttachmentService::new(store.clone(), clock.clone());
+    let volumes = NodeVolumesService::new(store.clone(), managers.clone(), clock.clone());
     let images = ImageAuthorizationService { store: store.clone() };
     let watch = WatchService::new(store, managers.clone());
     let dispatcher = DispatcherService::new(leader_state.clone());
@@ -108,6 +111,7 @@ pub fn routes(inner: &ManagerInner) -> Routes {
             ),
         )
         .add_service(proxies.wrap(AttachmentsServer::new(attachments)))
+        .add_service(proxies.wrap(NodeVolumesServer::new(volumes)))
         .add_service(proxies.wrap(ImageAuthorizationServer::new(images)))
         .add_service(proxies.wrap(UsageServer::new(usage)))
         .add_service(proxies.wrap(LogsServer::new(logs)))

@@ -17,8 +17,8 @@ use tonic::codegen::http::Request;
 
 const PACKAGE: &str = ".swarm.v1";
 /// Services with potentially large requests. Each method takes one message named `METHODRequest`.
-const CHECKED_SERVICES: [&str; 7] =
-    ["Audit", "Control", "Dispatcher", "Attachments", "Logs", "Usage", "Watch"];
+const CHECKED_SERVICES: [&str; 8] =
+    ["Audit", "Control", "Dispatcher", "Attachments", "NodeVolumes", "Logs", "Usage", "Watch"];
 /// Length in bytes of the gRPC message prefix: a compression flag and a big-endian length.
 const PREFIX_LEN: usize = 5;
 /// Maximum nesting of messages.

@@ -1,36 +1,24 @@
 //! Join rate limit, which prevents a stolen join token from filling the managers' stores.
 
-use std::time::{Duration, SystemTime};
+use crate::rate_limit::RateLimiter;
 
 /// Number of nodes that may join in a burst, for example during scripted setup.
 const BURST: u32 = 200;
-/// Minimum interval between joins once the burst is exhausted.
-const JOIN_INTERVAL: Duration = Duration::from_millis(200);
+/// Minimum interval between joins once the burst is exhausted, in milliseconds.
+const JOIN_INTERVAL_MS: u64 = 200;
 /// Maximum number of nodes, including down nodes. At this size the heartbeat period is ten seconds.
 pub const MAX_NODES: usize = 10_000;
 
 /// Rate limiter for node joins.
-#[derive(Default)]
-pub struct JoinRateLimiter {
-    /// Time at which all previous joins would have completed at the sustained rate.
-    caught_up_at: Option<SystemTime>,
-}
-
-impl JoinRateLimiter {
-    /// Returns whether a node may join now, and counts it if so.
-    pub fn try_acquire(&mut self, now: SystemTime) -> bool {
-        let burst_limit = now + JOIN_INTERVAL * BURST;
-        // Clamp to the burst limit, so that setting the clock back does not block joins for long.
-        let start = self.caught_up_at.unwrap_or(now).clamp(now, burst_limit);
-        let is_allowed = start + JOIN_INTERVAL <= burst_limit;
-        self.caught_up_at = Some(if is_allowed { start + JOIN_INTERVAL } else { start });
-        is_allowed
-    }
-}
+pub type JoinRateLimiter = RateLimiter<BURST, JOIN_INTERVAL_MS>;
 
 #[cfg(test)]
 mod tests {
+    use std::time::{Duration, SystemTime};
+
     use super::*;
+
+    const JOIN_INTERVAL: Duration = Duration::from_millis(JOIN_INTERVAL_MS);
 
     #[test]
     fn allows_burst_then_sustained_rate() {

@@ -1,0 +1,141 @@
+//! The `NodeVolumes` service: nodes report their volumes and operations, and ask which volumes and images are in use.
+//!
+//! Nodes are not trusted. A report affects only the caller's own copies and operations, and its writes are rate-limited.
+
+mod inventory;
+mod progress;
+mod references;
+mod report;
+#[cfg(test)]
+mod tests;
+
+use std::collections::HashMap;
+
+use parking_lot::Mutex;
+use swarm_api::object::Stored;
+use swarm_api::{
+    FindReferencesRequest, FindReferencesResponse, ReleaseVolumeRequest, ReleaseVolumeResponse,
+    ReportVolumesRequest, ReportVolumesResponse, Volume, node_volumes_server,
+};
+use swarm_raft_store::{Store, Transaction};
+use tonic::{Request, Response, Status};
+
+pub use report::{Outcome, apply_report};
+
+use super::filter::check_count;
+use super::volume::removal;
+use crate::clock::Clock;
+use crate::error::ApiError;
+use crate::identity::authorize::calling_node;
+use crate::raft::managers::Managers;
+use crate::rate_limit::RateLimiter;
+
+/// Maximum length of each list in a request.
+const MAX_ENTRIES: usize = 16_384;
+/// Number of writes that a node may cause in a burst, not counting progress and changes that happen only once.
+const WRITE_BURST: u32 = 60;
+/// Minimum interval between such writes once the burst is exhausted, in milliseconds.
+const WRITE_INTERVAL_MS: u64 = 5000;
+
+type WriteLimiter = RateLimiter<WRITE_BURST, WRITE_INTERVAL_MS>;
+
+/// Implementation of the `NodeVolumes` gRPC service.
+pub struct NodeVolumesService {
+    store: Store,
+    managers: Managers,
+    clock: Clock,
+    /// Limiters of the nodes that caused a write recently, by node ID.
+    limiters: Mutex<HashMap<String, WriteLimiter>>,
+}
+
+impl NodeVolumesService {
+    /// Creates the service for `store`, using `managers` for read barriers.
+    pub fn new(store: Store, managers: Managers, clock: Clock) -> Self {
+        Self { store, managers, clock, limiters: Mutex::default() }
+    }
+
+    /// Records a node's report. If the rate limit is exceeded, the remaining parts are still recorded and the error tells the
+    /// node to repeat the report.
+    pub async fn report(
+        &self,
+        node_id: &str,
+        request: &ReportVolumesRequest,
+    ) -> Result<(), ApiError> {
+        check_count(
+            "volumes",
+            request.inventory.as_ref().map_or(0, |i| i.volumes.len()),
+            MAX_ENTRIES,
+        )?;
+        check_count("copies", request.copies.len(), MAX_ENTRIES)?;
+        check_count("operations", request.operations.len(), MAX_ENTRIES)?;
+        // The transaction may run more than once, but counts as one write.
+        let mut permit = None;
+        let mut acquire = || *permit.get_or_insert_with(|| self.try_acquire(node_id));
+        let now = self.clock.now_nanos();
+        let apply = |tx: &mut Transaction| apply_report(tx, node_id, request, now, &mut acquire);
+        match self.store.transact(now, apply).await? {
+            Outcome::Complete => Ok(()),
+            Outcome::Partial => Err(ApiError::RateLimited(format!(
+                "node {node_id} reported too many volume changes: try again later"
+            ))),
+        }
+    }
+
+    fn try_acquire(&self, node_id: &str) -> bool {
+        let (now, mut limiters) = (self.clock.now(), self.limiters.lock());
+        // Prune only when the map would have to grow, which keeps the amortized cost constant.
+        if limiters.len() == limiters.capacity() {
+            limiters.retain(|_, limiter| !limiter.is_idle(now));
+        }
+        limiters.entry(node_id.to_owned()).or_default().try_acquire(now)
+    }
+
+    /// Removes a volume whose current copy is on the node. Succeeds if it was already removed.
+    async fn release(&self, node_id: &str, volume_id: &str) -> Result<(), ApiError> {
+        let now = self.clock.now_nanos();
+        let release = |tx: &mut Transaction| match tx.view().get::<Volume>(volume_id).cloned() {
+            None => Ok(()),
+            Some(volume) if volume.node_id == node_id => removal::remove(tx, volume, now),
+            Some(volume) => Err(ApiError::Denied(format!(
+                "node {node_id} does not have the current copy of volume {}",
+                volume.name()
+            ))),
+        };
+        // The node deletes data after a successful response, so the absence of the volume must not be a stale read.
+        self.managers.read_barrier().await?;
+        self.store.transact(now, release).await
+    }
+}
+
+#[tonic::async_trait]
+impl node_volumes_server::NodeVolumes for NodeVolumesService {
+    async fn report_volumes(
+        &self,
+        request: Request<ReportVolumesRequest>,
+    ) -> Result<Response<ReportVolumesResponse>, Status> {
+        self.report(&calling_node(&request)?, request.get_ref()).await?;
+        Ok(Response::new(ReportVolumesResponse {}))
+    }
+
+    async fn release_volume(
+        &self,
+        request: Request<ReleaseVolumeRequest>,
+    ) -> Result<Response<ReleaseVolumeResponse>, Status> {
+        self.release(&calling_node(&request)?, &request.get_ref().volume_id).await?;
+        Ok(Response::new(ReleaseVolumeResponse {}))
+    }
+
+    async fn find_references(
+        &self,
+        request: Request<FindReferencesRequest>,
+    ) -> Result<Response<FindReferencesResponse>, Status> {
+        let request = request.into_inner();
+        check_count("volumes", request.volumes.len(), MAX_ENTRIES)?;
+        check_count("images", request.images.len(), MAX_ENTRIES)?;
+        self.managers.read_barrier().await.map_err(ApiError::Store)?;
+        let view = self.store.view();
+        // Expanding templates for every name would block the runtime.
+        let response = tokio::task::spawn_blocking(move || references::find(&view, request)).await;
+        response.map(Response::new).map_err(|error| Status::internal(error.to_string()))
+    }
+}

@@ -1,0 +1,40 @@
+//! The volume inventory of a node, and the hysteresis that keeps small size changes out of the Raft log.
+
+use swarm_api::volume::MAX_LOCAL_VOLUMES;
+use swarm_api::{LocalVolume, id, name};
+
+/// Upper bound for reported sizes in bytes. It exceeds any real volume and keeps sums from overflowing.
+pub(super) const MAX_SIZE_BYTES: u64 = 1 << 50;
+/// A size is stored if it differs from the stored size by more than this fraction of it, and by [`MIN_SIZE_CHANGE`] bytes.
+const SIZE_CHANGE_DIVISOR: u64 = 20;
+const MIN_SIZE_CHANGE: u64 = 256 << 10;
+/// Maximum length of a driver name, in bytes.
+const MAX_DRIVER_LEN: usize = 255;
+
+/// Returns the size to store: `reported`, unless it is close to `stored`.
+pub(super) fn settle_size(stored: u64, reported: u64) -> u64 {
+    let reported = reported.min(MAX_SIZE_BYTES);
+    let threshold = MIN_SIZE_CHANGE.max(stored / SIZE_CHANGE_DIVISOR);
+    if stored == 0 || stored.abs_diff(reported) > threshold { reported } else { stored }
+}
+
+/// Returns the inventory to store: the valid entries of `reported`, sorted and limited. `stored` must be sorted.
+pub(super) fn sanitize(stored: &[LocalVolume], reported: &[LocalVolume]) -> Vec<LocalVolume> {
+    let mut valid: Vec<&LocalVolume> = reported.iter().filter(|volume| is_valid(volume)).collect();
+    valid.sort_by_key(|volume| &volume.name);
+    valid.dedup_by(|a, b| a.name == b.name);
+    let settle = |volume: &LocalVolume| {
+        let index = stored.binary_search_by_key(&&volume.name, |stored| &stored.name);
+        let stored_size = index.map_or(0, |index| stored[index].size_bytes);
+        LocalVolume { size_bytes: settle_size(stored_size, volume.size_bytes), ..volume.clone() }
+    };
+    valid.into_iter().take(MAX_LOCAL_VOLUMES).map(settle).collect()
+}
+
+fn is_valid(volume: &LocalVolume) -> bool {
+    name::validate_volume(&volume.name).is_ok()
+        && volume.driver.len() <= MAX_DRIVER_LEN
+        && volume.driver.bytes().all(|byte| byte.is_ascii_graphic())
+        && volume.volume_id.len() <= id::ID_LEN
+        && volume.volume_id.bytes().all(|byte| byte.is_ascii_graphic())
+}

@@ -1,0 +1,208 @@
+//! Reports from honest and hostile nodes.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, UNIX_EPOCH};
+
+use swarm_api::VolumeStage::{AwaitingStop, Failed, Finished, Working};
+use swarm_api::volume::MAX_LOCAL_VOLUMES;
+use swarm_api::*;
+
+use super::progress::PROGRESS_INTERVAL;
+use super::*;
+use crate::reconcile::tests::{World, annotations, task_template};
+
+/// A cluster in which volume `data` is moving from node `a` to node `b`.
+struct Fixture {
+    world: World,
+    service: NodeVolumesService,
+    elapsed_ms: Arc<AtomicU64>,
+}
+
+impl Fixture {
+    fn new() -> Self {
+        let world = World::new(&["a", "b", "c"]);
+        let operation =
+            VolumeOperation { id: "op".into(), node_id: "b".into(), ..Default::default() };
+        world.create(Volume {
+            id: "v1".into(),
+            annotations: annotations("data"),
+            node_id: "a".into(),
+            generation: 2,
+            operation: Some(operation),
+            ..Volume::default()
+        });
+        let elapsed_ms = Arc::new(AtomicU64::new(0));
+        let (start, elapsed) = (Duration::from_nanos(world.now as u64), elapsed_ms.clone());
+        let clock = Clock::new(move || {
+            UNIX_EPOCH + start + Duration::from_millis(elapsed.load(Ordering::Relaxed))
+        });
+        let service = NodeVolumesService::new(world.store.clone(), Managers::Standalone, clock);
+        Self { world, service, elapsed_ms }
+    }
+
+    fn volume(&self) -> Volume {
+        self.world.store.view().get_including_deleted::<Volume>("v1").unwrap().clone()
+    }
+
+    fn advance(&self, duration: Duration) {
+        self.elapsed_ms.fetch_add(duration.as_millis() as u64, Ordering::Relaxed);
+    }
+
+    /// Reports progress and returns the stored progress.
+    async fn progress(&self, node: &str, progress: VolumeProgress) -> VolumeProgress {
+        let (volume_id, operation_id) = ("v1".into(), "op".into());
+        let operations =
+            vec![OperationReport { volume_id, operation_id, progress: Some(progress) }];
+        let request = ReportVolumesRequest { operations, ..Default::default() };
+        self.service.report(node, &request).await.unwrap();
+        self.volume().operation.unwrap().progress.unwrap_or_default()
+    }
+
+    async fn stage(&self, node: &str, stage: VolumeStage) -> VolumeStage {
+        self.progress(node, VolumeProgress { stage: stage.into(), ..Default::default() })
+            .await
+            .stage()
+    }
+
+    async fn copy(&self, node: &str, generation: u64, state: CopyState, size: u64) -> bool {
+        let (volume_id, state, size_bytes) = ("v1".into(), state.into(), Some(size));
+        let copies = vec![CopyReport { volume_id, generation, state, size_bytes }];
+        let request = ReportVolumesRequest { copies, ..Default::default() };
+        self.service.report(node, &request).await.is_ok()
+    }
+}
+
+#[tokio::test]
+async fn only_the_destination_advances_a_move() {
+    let cluster = Fixture::new();
+    assert_eq!(cluster.stage("c", Failed).await, Working);
+    assert_eq!(cluster.stage("a", AwaitingStop).await, Working);
+    assert_eq!(cluster.stage("b", Finished).await, Working, "tasks are still running");
+    assert_eq!(cluster.stage("b", AwaitingStop).await, AwaitingStop);
+    cluster.advance(PROGRESS_INTERVAL);
+    assert_eq!(cluster.stage("b", Working).await, AwaitingStop);
+    let finalize =
+        |v: &mut Volume| v.operation.as_mut().unwrap().set_phase(VolumePhase::Finalizing);
+    cluster.world.edit("v1", finalize);
+    assert_eq!(cluster.stage("b", Finished).await, Finished);
+    assert_eq!(cluster.stage("a", Failed).await, Finished);
+}
+
+#[tokio::test]
+async fn source_can_fail_a_move_with_a_sanitized_error() {
+    let error = "\x1b[2J".repeat(10_000);
+    let failure =
+        VolumeProgress { stage: Failed.into(), done_bytes: 7, error, ..Default::default() };
+    let stored = Fixture::new().progress("a", failure).await;
+    assert_eq!((stored.stage(), stored.done_bytes), (Failed, 0));
+    assert!(stored.error.len() <= sanitize::MAX_MESSAGE_LEN && !stored.error.contains('\x1b'));
+}
+
+#[tokio::test]
+async fn limits_the_rate_and_values_of_progress() {
+    let cluster = Fixture::new();
+    let backup = Some(Backup { id: "../x".into(), ..Backup::default() });
+    let done =
+        |done_bytes| VolumeProgress { done_bytes, backup: backup.clone(), ..Default::default() };
+    cluster.advance(PROGRESS_INTERVAL);
+    assert_eq!(cluster.progress("b", done(1)).await.done_bytes, 1);
+    assert_eq!(cluster.progress("b", done(2)).await.done_bytes, 1);
+    cluster.advance(PROGRESS_INTERVAL);
+    let stored = cluster.progress("b", done(u64::MAX)).await;
+    assert_eq!((stored.done_bytes, stored.backup), (inventory::MAX_SIZE_BYTES, None));
+}
+
+#[tokio::test]
+async fn only_the_owner_of_the_current_generation_sets_the_condition() {
+    use {CopyState as State, VolumeCondition as Condition};
+    let cluster = Fixture::new();
+    for (node, generation, state, expected) in [
+        ("b", 2, State::Present, Condition::New),
+        ("a", 1, State::Present, Condition::New),
+        ("a", 2, State::Missing, Condition::New),
+        ("a", 2, State::Present, Condition::Present),
+        ("b", 2, State::Missing, Condition::Present),
+        ("a", 2, State::Deleted, Condition::Present),
+        ("a", 2, State::Missing, Condition::Missing),
+        ("a", 2, State::Present, Condition::Present),
+    ] {
+        assert!(cluster.copy(node, generation, state, 0).await);
+        assert_eq!(cluster.volume().condition(), expected, "{node} {generation} {state:?}");
+    }
+}
+
+#[tokio::test]
+async fn small_size_changes_and_flapping_do_not_flood_the_store() {
+    let cluster = Fixture::new();
+    let version = || cluster.world.store.view().version();
+    cluster.copy("a", 2, CopyState::Present, 100 << 20).await;
+    let before = version();
+    assert!(cluster.copy("a", 2, CopyState::Present, 101 << 20).await);
+    assert_eq!(version(), before);
+    for _ in 0..500 {
+        cluster.copy("a", 2, CopyState::Missing, 0).await;
+        cluster.copy("a", 2, CopyState::Present, 0).await;
+    }
+    assert_eq!(version() - before, u64::from(2 * WRITE_BURST + 1));
+    assert!(!cluster.copy("a", 2, CopyState::Present, 0).await, "the node must retry");
+    assert_eq!(cluster.stage("a", Failed).await, Failed, "stages are not limited");
+    cluster.advance(Duration::from_millis(WRITE_INTERVAL_MS));
+    assert!(cluster.copy("a", 2, CopyState::Present, 0).await);
+}
+
+#[tokio::test]
+async fn inventory_is_validated_sorted_and_limited() {
+    let cluster = Fixture::new();
+    let local = |name: String| LocalVolume { name, driver: "local".into(), ..Default::default() };
+    let mut volumes: Vec<_> = (0..2000).rev().map(|n| local(format!("v{:04}", n / 2))).collect();
+    volumes.push(local("../etc".into()));
+    volumes.push(LocalVolume { driver: "\x1b[2J".into(), ..local("aa".into()) });
+    let inventory = Some(VolumeInventory { volumes });
+    let request = ReportVolumesRequest { inventory, ..Default::default() };
+    cluster.service.report("c", &request).await.unwrap();
+    let stored = cluster.world.get_node("c").volumes;
+    assert_eq!(
+        (stored.len(), &*stored[0].name, &*stored[1].name),
+        (MAX_LOCAL_VOLUMES, "v0000", "v0001")
+    );
+    assert!(matches!(cluster.service.report("x", &request).await, Err(ApiError::NodeRemoved(_))));
+}
+
+#[tokio::test]
+async fn only_the_owner_releases_an_unused_volume() {
+    let cluster = Fixture::new();
+    let release = async |node| cluster.service.release(node, "v1").await.map_err(|e| e.to_string());
+    assert!(release("b").await.unwrap_err().contains("does not have the current copy"));
+    assert!(release("a").await.unwrap_err().ends_with("a move in progress"));
+    cluster.world.edit::<Volume>("v1", |volume| volume.operation = None);
+    cluster.world.create_service("db", 0, |spec| mount(spec, "data"));
+    assert!(release("a").await.unwrap_err().ends_with("service db"));
+    cluster.world.remove::<Service>("db");
+    assert_eq!((release("a").await, release("a").await), (Ok(()), Ok(())));
+    assert!(cluster.volume().pending_delete);
+    cluster.copy("b", 2, CopyState::Deleted, 0).await;
+    assert_eq!(cluster.volume().retained.len(), 1);
+    cluster.copy("a", 2, CopyState::Deleted, 0).await;
+    assert_eq!(cluster.volume().retained, []);
+}
+
+fn mount(spec: &mut ServiceSpec, source: &str) {
+    let mount = mount::parse_csv(&format!("src={source},target=/data")).unwrap();
+    task_template(spec).container.as_mut().unwrap().mounts.push(mount);
+}
+
+#[test]
+fn finds_references_of_services_without_replicas() {
+    let world = World::new(&[]);
+    let digest = format!("sha256:{}", "a".repeat(64));
+    world.create_service("db", 0, |spec| mount(spec, "data-{{.Task.Slot}}"));
+    world.set_image("db", &format!("postgres:16@{digest}"));
+    let used =
+        ["docker.io/library/app:1".into(), format!("postgres@{digest}"), "postgres:16".into()];
+    let images = used.iter().cloned().chain(["postgres".into(), "app:2".into()]).collect();
+    let volumes = vec!["data-3".into(), "data-old".into()];
+    let found = references::find(&world.store.view(), FindReferencesRequest { volumes, images });
+    assert_eq!(found.volumes, [("data-3".to_owned(), "db".to_owned())].into());
+    assert_eq!(found.images, used.map(|image| (image, "db".to_owned())).into());
+}
