@@ -79,3 +79,4 @@ mod top;
 mod ui;
 mod update;
 mod userns;
+mod volumes;

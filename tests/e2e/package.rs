@@ -36,9 +36,15 @@ impl DpkgRoot {
 
 /// Copies the binaries under test without symbols, which would be slow to compress.
 fn copy_stripped(dir: &Path) {
-    for name in
-        ["swarmctl", "swarmd", "swarmd-dns", "swarmd-shim", "swarmd-sockets", "swarmd-wireguard"]
-    {
+    for name in [
+        "swarmctl",
+        "swarmd",
+        "swarmd-dns",
+        "swarmd-shim",
+        "swarmd-sockets",
+        "swarmd-volume",
+        "swarmd-wireguard",
+    ] {
         let mut strip = Command::new("strip");
         Outcome::run(strip.arg("-o").arg(dir.join(name)).arg(binary(name))).ok();
     }

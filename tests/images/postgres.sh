@@ -25,7 +25,7 @@ for applet in sh cat sed; do ln -s busybox "$root/bin/$applet"; done
 base_etc "$root"
 echo 'postgres:x:999:999::/data:/bin/sh' >>"$root/etc/passwd"
 
-for binary in postgres initdb psql; do
+for binary in postgres initdb psql pg_amcheck; do
     copy_binary / "${bin_dir#/}/$binary" "$root"
 done
 libraries=${bin_dir%/bin}/lib

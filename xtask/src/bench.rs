@@ -15,7 +15,7 @@
 //! - [`flood`]: `bench flood`: a manager under attack by unprivileged callers.
 //! - [`scale`]: `bench scale`: one network with hundreds of services.
 //! - [`transfer`]: `bench transfer`: a 1 GiB transfer over an unreliable link.
-//! - [`example`]: runner for benchmarks that are Cargo examples, such as `bench dns` and
+//! - [`example`]: runner for benchmarks that are Cargo examples, such as `bench dns`, `bench volumes` and
 //!   `bench web-ui`.
 
 mod containers;
@@ -46,7 +46,7 @@ use system::{Swarmd, System};
 
 const USAGE: &str =
     "usage: cargo xtask bench [--peer SCRIPT] | containers|images [--peer SCRIPT] | store [NAME…] |
-       net [NAME…] | dns | api | web-ui |
+       net [NAME…] | dns | api | web-ui | volumes |
        scheduler [TASKS] | fleet [AGENTS] [TASKS] | scale [SERVICES] | transfer [MIB] |
        rolling [UPDATES] | flood [SECONDS]";
 
@@ -68,6 +68,10 @@ pub fn run(args: &[String]) -> Result<()> {
             return scheduler::run(tasks);
         }
         [command, sizes @ ..] if command == "fleet" && sizes.len() < 3 => return fleet::run(sizes),
+        [command] if command == "volumes" => {
+            setup::clients::fetch()?;
+            return example::run_lab_example(command, Report::default());
+        }
         [command] if command == "dns" || command == "web-ui" => {
             return example::run_lab_example(command, Report::default());
         }

@@ -4,12 +4,14 @@
 //! - [`apt`]: the package manager.
 //! - [`policy`]: prevents packages from starting services.
 //! - [`python`]: Python virtual environments.
+//! - [`conda`]: programs from conda-forge.
 //! - [`clients`]: third-party clients for tests.
 //! - [`cargo_tools`]: Cargo subcommands.
 
 pub mod apt;
 pub mod cargo_tools;
 pub mod clients;
+mod conda;
 mod policy;
 pub mod python;
 
@@ -80,6 +82,8 @@ const REQUIREMENTS: &[Requirement] = &[
     require(Test, "skopeo", Binary("skopeo"), "third-party registry client"),
     require(Test, "umoci", Binary("umoci"), "OCI layout modification"),
     require(Test, "buildah", Binary("buildah"), "third-party image builder"),
+    require(Test, "xfsprogs", File("/sbin/mkfs.xfs"), "filesystem with reflinks"),
+    require(Bench, "rsync", Binary("rsync"), "volume move baseline"),
     require(Bench, "wireguard-go", Binary("wireguard-go"), "encryption baseline"),
 ];
 

@@ -144,3 +144,36 @@ fn host_directory_volume_stays_protected_after_service_removal() {
     });
     assert!(!directory.join("marker").exists());
 }
+
+#[test]
+fn operator_manages_only_the_volumes_of_its_stack() {
+    let remote = cluster_with_operator(1);
+    let cluster = &remote.cluster;
+    let create = format!(
+        "service create -q --label {STACK_LABEL} --name shop_db --stop-signal KILL \
+         --mount src=shop_data,dst=/data busybox sleep 1000"
+    );
+    remote.ctl("ops", &create).ok();
+    cluster.create_idle("bank", "--mount src=bank_data,dst=/data");
+    cluster.wait_running("m1", "bank", 1);
+    let target = remote.home.path().display().to_string();
+    remote.ctl("ops", &format!("backup-target create disk {target}")).failure();
+    cluster.ctl("m1", &["backup-target", "create", "disk", &target]).ok();
+    cluster.ctl("m1", &["volume", "backup", "bank_data"]).ok();
+
+    let other = if cluster.task_hosts("m1", "shop_db") == ["m1"] { "w1" } else { "m1" };
+    remote.ctl("ops", &format!("volume move shop_data {other}")).ok();
+    remote.ctl("ops", "volume backup shop_data").ok();
+    for line in [
+        "volume move bank_data w1",
+        "volume backup bank_data",
+        "volume backups bank_data",
+        "volume abandon --force --yes bank_data",
+        "volume restore bank_data --to shop_stolen",
+        "volume restore shop_data --to bank_data",
+    ] {
+        let error = remote.ctl("ops", line).failure();
+        assert!(error.contains("bank_data") && error.contains("stack"), "{line}: {error}");
+    }
+    remote.ctl("ops", "backup-target env disk shop_data").failure();
+}

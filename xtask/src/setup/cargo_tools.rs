@@ -5,6 +5,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
+use super::conda;
 use crate::process;
 use crate::workspace::{self, cargo};
 
@@ -32,23 +33,21 @@ impl CargoTool {
         command
     }
 
-    /// Installs the tool if it is missing. Compiling it takes minutes, so conda-forge's build is preferred if `micromamba`
-    /// is available.
+    /// Installs the tool if it is missing. Compiling it takes minutes, so conda-forge's build is preferred.
     pub fn install(self) -> Result<()> {
-        if self.is_installed() || (self.download() && self.is_installed()) {
+        if self.is_installed() {
             return Ok(());
+        }
+        match conda::install(&self.package(), &self.root()) {
+            Ok(()) if self.is_installed() => return Ok(()),
+            Ok(()) => println!("setup: conda-forge's {} does not run here", self.package()),
+            Err(error) => println!("setup: {error:#}"),
         }
         // A debug build compiles three times faster and is fast enough.
         let mut install = cargo();
         install.args(["install", "--quiet", "--locked", "--debug", "--root"]).arg(self.root());
         process::run(install.arg(format!("{}@{}", self.package(), self.version)))
             .with_context(|| format!("failed to install {}", self.package()))
-    }
-
-    fn download(self) -> bool {
-        let mut create = Command::new("micromamba");
-        create.args(["create", "--yes", "--override-channels", "--channel", "conda-forge"]);
-        process::succeeds(create.arg("--prefix").arg(self.root()).arg(self.package()))
     }
 
     fn is_installed(self) -> bool {

@@ -41,6 +41,19 @@ const FEATURES: &[Feature] = &[
             has_tables() || process::succeeds(Command::new("modprobe").args(["-n", "ip_tables"]))
         },
     },
+    Feature {
+        name: "XFS on a loop device",
+        filter: "binary(e2e) & test(reflink_backup_keeps_the_task_running)",
+        probe: || {
+            let has_xfs = process::succeeds(Command::new("modprobe").args(["-n", "xfs"]));
+            exists("/dev/loop-control") && (exists("/sys/fs/xfs") || has_xfs)
+        },
+    },
+    Feature {
+        name: "FUSE",
+        filter: "binary(e2e) & test(/^(volume|managed)_plugins::.*rclone/)",
+        probe: || exists("/dev/fuse"),
+    },
 ];
 
 /// Returns the features that the running kernel lacks.

@@ -1,0 +1,188 @@
+//! Backups, restores and disaster recovery, checked with the real restic and S3 server.
+
+use std::path::Path;
+use std::process::Command;
+
+use support::{Cluster, Outcome, S3Server, cases, find_tool};
+use tempfile::TempDir;
+
+use super::{
+    assert_fails, create_stateful, data_dir, describe, exec, mount_volume_dir, populate, wait_on,
+    wait_output,
+};
+
+/// A cluster with the directory target `disk`.
+struct Fixture {
+    cluster: Cluster,
+    dir: TempDir,
+}
+
+impl Fixture {
+    fn new(workers: u8) -> Self {
+        let dir = TempDir::new_in("/var/tmp").unwrap();
+        let fixture = Self { cluster: Cluster::with_busybox(1, workers), dir };
+        std::fs::create_dir(fixture.path("target")).unwrap();
+        fixture.create_target("disk", &fixture.path("target"), "correct");
+        fixture
+    }
+
+    fn path(&self, name: &str) -> String {
+        self.dir.path().join(name).display().to_string()
+    }
+
+    fn create_target(&self, name: &str, url: &str, password: &str) {
+        let file = self.path(password);
+        std::fs::write(&file, password).unwrap();
+        let args = ["backup-target", "create", name, url, "--password-file", &file];
+        Outcome::run(self.cluster.ctl_command("m1", &args).envs(S3Server::CREDENTIALS)).ok();
+    }
+
+    fn ctl(&self, line: &str) -> String {
+        self.cluster.shell("m1", &format!("swarmctl {line}")).ok()
+    }
+}
+
+#[test]
+fn backs_up_to_a_directory() {
+    cases!(
+        Fixture::new(0),
+        [restores_a_point_in_time, dump_keeps_the_task_running, failures_leave_the_volume_intact]
+    );
+}
+
+fn restores_a_point_in_time(fixture: &Fixture) {
+    let cluster = &fixture.cluster;
+    create_stateful(cluster, "db", "m1", "");
+    exec(cluster, "db", "echo first > /data/file");
+    fixture.ctl("volume backup db --target disk");
+    let between = Outcome::run(Command::new("date").arg("+%s.%N")).ok();
+    wait_on(cluster, "db", "m1");
+    exec(cluster, "db", "echo second > /data/file");
+    fixture.ctl("volume backup db --target disk");
+    assert_eq!(fixture.ctl("volume backups -q db").lines().count(), 2);
+
+    fixture.ctl("volume restore db --to latest");
+    let restored = std::fs::read_to_string(data_dir(cluster, "m1", "latest").join("file"));
+    assert_eq!(restored.unwrap(), "second\n");
+    fixture.ctl(&format!("volume restore db --at {between}"));
+    assert_eq!(exec(cluster, "db", "cat /data/file"), "first");
+}
+
+fn dump_keeps_the_task_running(fixture: &Fixture) {
+    let cluster = &fixture.cluster;
+    let policy = ",volume-label=swarm.backup.target=disk,volume-label=swarm.backup.keep=1,\
+        volume-label=swarm.backup.before=hostname > /data/dump";
+    create_stateful(cluster, "dumped", "m1", policy);
+    let container = exec(cluster, "dumped", "hostname");
+    assert!(fixture.ctl("volume backup dumped").contains("dump"));
+    assert_eq!(exec(cluster, "dumped", "hostname; cat /data/dump"), [&*container; 2].join("\n"));
+
+    assert_fails(
+        cluster,
+        "volume backup dumped --before 'echo no database; exit 3'",
+        "no database",
+    );
+    wait_output(cluster, "doctor", "no database");
+    fixture.ctl("volume backup dumped");
+    support::eventually("the first backup is deleted", || {
+        let ids = fixture.ctl("volume backups -q dumped");
+        if ids.lines().count() == 1 { Ok(()) } else { Err(ids) }
+    });
+}
+
+fn failures_leave_the_volume_intact(fixture: &Fixture) {
+    let cluster = &fixture.cluster;
+    create_stateful(cluster, "safe", "m1", "");
+    exec(cluster, "safe", "head -c 500000 /dev/urandom > /data/file");
+    fixture.ctl("volume backup safe --target disk");
+    wait_on(cluster, "safe", "m1");
+    let before = exec(cluster, "safe", "echo newer > /data/file; hostname");
+
+    fixture.create_target("wrong", &fixture.path("target"), "incorrect");
+    assert_fails(cluster, "volume restore safe --target wrong", "password");
+    assert_fails(cluster, "volume backup safe --target wrong", "password");
+    fixture.create_target("gone", &fixture.path("unmounted"), "correct");
+    assert_fails(cluster, "volume backup safe --target gone", "unmounted");
+    fixture.ctl("volume verify safe --target disk");
+    let corrupt = "for pack in $(find . -type f -size +100k); do \
+        dd if=/dev/zero of=$pack bs=64 seek=100 count=1 conv=notrunc; done";
+    super::run_in(Path::new(&fixture.path("target/volumes/safe/data")), corrupt);
+    assert_fails(cluster, "volume verify safe --target disk", "corrupt");
+    assert_fails(cluster, "volume restore safe --target disk", "corrupt");
+    assert_eq!(exec(cluster, "safe", "cat /data/file; hostname"), format!("newer\n{before}"));
+}
+
+#[test]
+fn reflink_backup_keeps_the_task_running() {
+    let fixture = Fixture::new(0);
+    let (cluster, image) = (&fixture.cluster, fixture.path("xfs"));
+    cluster.run_on_host("m1", &format!("truncate -s 4G {image} && mkfs.xfs -q {image}")).ok();
+    mount_volume_dir(cluster, "m1", &format!("-o loop {image}"));
+    create_stateful(cluster, "db", "m1", "");
+    let container = exec(cluster, "db", "echo data > /data/file; hostname");
+    assert!(fixture.ctl("volume backup db").contains("freeze"));
+    assert_eq!(exec(cluster, "db", "hostname"), container);
+    fixture.ctl("volume restore db --to copy");
+    assert_eq!(std::fs::read(data_dir(cluster, "m1", "copy").join("file")).unwrap(), b"data\n");
+}
+
+#[test]
+fn scheduled_backup_runs_when_due() {
+    let fixture = Fixture::new(0);
+    let file = "{services: {db: {image: busybox, command: sleep 1000, stop_signal: KILL, \
+        volumes: [data:/data]}}, volumes: {data: {x-backup: {target: disk, \
+        schedule: \"* * * * *\", before: touch /data/dump}}}}";
+    let cluster = &fixture.cluster;
+    cluster.shell("m1", &format!("echo '{file}' | swarmctl stack deploy -q -c - shop")).ok();
+    support::eventually_within(std::time::Duration::from_secs(150), "a backup exists", || {
+        let backups = fixture.ctl("volume backups shop_data");
+        if backups.contains("dump") { Ok(()) } else { Err(backups) }
+    });
+}
+
+#[test]
+fn cluster_and_volumes_are_recovered_from_s3() {
+    let s3 = S3Server::start();
+    let fixture = Fixture::new(1);
+    fixture.create_target("s3", &s3.url("cluster"), "correct");
+    create_stateful(&fixture.cluster, "db", "w1", "");
+    let source = data_dir(&fixture.cluster, "w1", "db");
+    populate(&source);
+    let expected = describe(&source);
+    fixture.ctl("volume backup db --target s3");
+    fixture.ctl("cluster snapshot save --target s3");
+    let (key, password) = (fixture.path("key"), fixture.path("correct"));
+    std::fs::write(&key, fixture.ctl("cluster snapshot key -q")).unwrap();
+
+    let (restic, output) = (find_tool("restic").display().to_string(), fixture.path("restored"));
+    let restore = format!(
+        "eval \"$(swarmctl backup-target env s3 db)\" && {restic} --no-cache check --read-data && \
+         {restic} --no-cache restore --sparse latest --target {output}"
+    );
+    fixture.cluster.shell("m1", &restore).ok();
+    assert_eq!(describe(&Path::new(&output).join("data")), expected);
+
+    drop(fixture.cluster);
+    let cluster = recover(&s3.url("cluster"), &password, &key);
+    wait_output(&cluster, "service ps --no-trunc db", "volume db is on node w1");
+    cluster.load_busybox("m1");
+    cluster.shell("m1", "swarmctl volume restore db --target s3").ok();
+    wait_on(&cluster, "db", "m1");
+    assert_eq!(describe(&data_dir(&cluster, "m1", "db")), expected);
+}
+
+/// Creates a new host and recovers the cluster on it from a target.
+fn recover(url: &str, password_file: &str, key_file: &str) -> Cluster {
+    let cluster = Cluster::unjoined(1);
+    cluster.lab().stop("m1").expect("failed to stop daemon");
+    let (state, address) = (cluster.state_dir("m1"), cluster.address("m1"));
+    let line = format!(
+        "swarmctl cluster recover --yes --from {url} --password-file {password_file} \
+         --key-file {key_file} --advertise-addr {address} --listen-addr {address}:2377 \
+         --state-dir {} --hostname m1",
+        state.display()
+    );
+    Outcome::run(cluster.shell_command("m1", &line).envs(S3Server::CREDENTIALS)).ok();
+    cluster.lab().start("m1").expect("failed to start daemon");
+    cluster
+}

@@ -1,0 +1,109 @@
+//! A stateful task never starts on an empty volume unless the user asks for it.
+
+use support::{Cluster, cases};
+
+use super::{assert_fails, create_stateful, exec, wait_on, wait_output};
+
+#[test]
+fn task_waits_for_its_volume_until_it_is_abandoned() {
+    let cluster = Cluster::with_busybox(1, 1);
+    cluster.ctl("m1", &["update", "--dispatcher-heartbeat", "1s"]).ok();
+    create_stateful(&cluster, "db", "w1", "");
+    create_stateful(&cluster, "kept", "w1", "");
+    create_stateful(&cluster, "cache", "w1", ",volume-label=swarm.on-node-loss=recreate");
+    exec(&cluster, "db", "echo old > /data/file");
+    exec(&cluster, "kept", "echo kept > /data/file");
+    wait_output(&cluster, "what-if node-down w1", "volume db");
+    assert_fails(&cluster, "volume abandon --yes db", "--force");
+
+    cluster.lab().disconnect("w1").expect("failed to partition node");
+    wait_on(&cluster, "cache", "m1");
+    let reason = "volume db is on node w1, which is down";
+    for command in ["service ps --no-trunc db", "explain db", "doctor"] {
+        wait_output(&cluster, command, reason);
+    }
+    assert_eq!(cluster.task_hosts("m1", "db"), [""; 0]);
+
+    cluster.ctl("m1", &["volume", "abandon", "--yes", "db"]).ok();
+    wait_on(&cluster, "db", "m1");
+    assert_eq!(exec(&cluster, "db", "ls /data; echo new > /data/file"), "");
+
+    cluster.lab().reconnect("w1").expect("failed to reconnect node");
+    wait_on(&cluster, "kept", "w1");
+    assert_eq!(exec(&cluster, "kept", "cat /data/file"), "kept");
+    // The outdated copy on w1 must not come back.
+    cluster.ctl("m1", &["volume", "move", "db", "w1"]).ok();
+    wait_on(&cluster, "db", "w1");
+    assert_eq!(exec(&cluster, "db", "cat /data/file"), "new");
+}
+
+#[test]
+fn volumes_outlive_their_tasks() {
+    cases!(
+        Cluster::with_busybox(1, 2),
+        [
+            redeployed_stack_finds_its_data,
+            existing_volume_is_adopted,
+            deleted_copy_is_not_recreated,
+            referenced_volume_cannot_be_removed,
+        ]
+    );
+}
+
+fn redeployed_stack_finds_its_data(cluster: &Cluster) {
+    let deploy = |node: &str| {
+        let file = format!(
+            "{{services: {{db: {{image: busybox, command: sleep 1000, stop_signal: KILL, \
+             volumes: [data:/data], deploy: {{placement: {{constraints: \
+             [node.hostname=={node}]}}}}}}}}, volumes: {{data: }}}}"
+        );
+        cluster.shell("m1", &format!("echo '{file}' | swarmctl stack deploy -d -c - shop")).ok();
+        wait_on(cluster, "shop_db", node);
+    };
+    deploy("w1");
+    exec(cluster, "shop_db", "echo orders > /data/file");
+    let list = wait_output(cluster, "volume ls", "shop_data");
+    let row = list.lines().find(|line| line.contains("shop_data")).unwrap();
+    assert!(row.contains("w1") && row.contains("shop_db"), "{list}");
+    cluster.ctl("m1", &["stack", "rm", "shop"]).ok();
+    deploy("w2");
+    assert_eq!(exec(cluster, "shop_db", "cat /data/file"), "orders");
+}
+
+fn existing_volume_is_adopted(cluster: &Cluster) {
+    cluster.load_busybox("w2");
+    cluster.shell("w2", "swarmctl run --rm -v seeded:/data busybox touch /data/seed").ok();
+    wait_output(cluster, "volume ls", "seeded");
+    cluster.create_idle("seeded", "--mount src=seeded,dst=/data");
+    wait_on(cluster, "seeded", "w2");
+    assert_eq!(exec(cluster, "seeded", "ls /data"), "seed");
+}
+
+fn deleted_copy_is_not_recreated(cluster: &Cluster) {
+    create_stateful(cluster, "lost", "w1", "");
+    let data = super::data_dir(cluster, "w1", "lost");
+    cluster.ctl("m1", &["service", "scale", "lost=0"]).ok();
+    std::fs::remove_dir_all(data.parent().unwrap()).unwrap();
+    cluster.ctl("m1", &["service", "scale", "-d", "lost=1"]).ok();
+    wait_output(cluster, "service ps --no-trunc lost", "swarmctl volume abandon lost");
+    assert_eq!(cluster.task_hosts("m1", "lost"), [""; 0]);
+}
+
+fn referenced_volume_cannot_be_removed(cluster: &Cluster) {
+    create_stateful(cluster, "idle", "w1", "");
+    exec(cluster, "idle", "touch /data/file");
+    cluster.ctl("m1", &["service", "scale", "idle=0"]).ok();
+    cluster.ctl("w1", &["container", "prune", "-f"]).ok();
+    cluster.ctl("w1", &["volume", "prune", "-af"]).ok();
+    assert_fails(cluster, "volume rm idle", "service idle");
+    cluster.ctl("m1", &["service", "scale", "idle=1"]).ok();
+    assert_eq!(exec(cluster, "idle", "ls /data"), "file");
+
+    cluster.ctl("m1", &["service", "rm", "idle"]).ok();
+    support::eventually("the volume can be removed", || {
+        let outcome = cluster.ctl("m1", &["volume", "rm", "idle"]);
+        if outcome.code == Some(0) { Ok(()) } else { Err(outcome.stderr) }
+    });
+    create_stateful(cluster, "idle", "w1", "");
+    assert_eq!(exec(cluster, "idle", "ls /data"), "");
+}

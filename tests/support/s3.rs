@@ -1,0 +1,58 @@
+//! A SeaweedFS S3 server with one bucket.
+
+use std::process::Command;
+
+use tempfile::TempDir;
+
+use crate::command::Outcome;
+use crate::external::{BackgroundProcess, find_tool};
+use crate::isolation::isolate_network;
+use crate::wait::eventually;
+
+/// Address of the server. Lab hosts reach it through their default route.
+const ADDRESS: &str = "192.0.2.1";
+const BUCKET: &str = "backups";
+
+/// A running server, which is stopped on drop.
+#[derive(Debug)]
+pub struct S3Server {
+    _process: BackgroundProcess,
+    _data: TempDir,
+}
+
+impl S3Server {
+    /// Environment variables with the credentials.
+    pub const CREDENTIALS: [(&str, &str); 2] =
+        [("AWS_ACCESS_KEY_ID", "test"), ("AWS_SECRET_ACCESS_KEY", "test-secret-key")];
+
+    /// Moves the calling thread to a network namespace without internet access and starts the server in it. Call this
+    /// before creating a cluster.
+    pub fn start() -> Self {
+        isolate_network();
+        Outcome::run(Command::new("ip").args(["address", "add", ADDRESS, "dev", "lo"])).ok();
+        let data = TempDir::new_in("/var/tmp").expect("failed to create data directory");
+        let mut weed = Command::new("unshare");
+        // The server creates sockets with fixed names in /tmp. Open the program first, in case it is in /tmp too.
+        let script = r#"exec 3<"$0" && mount -t tmpfs tmpfs /tmp && exec /dev/fd/3 "$@""#;
+        weed.args(["--mount", "sh", "-c", script]).arg(find_tool("weed"));
+        weed.args(["server", "-s3", "-master.volumeSizeLimitMB=512", "-volume.max=100"]);
+        weed.arg(format!("-ip={ADDRESS}")).arg(format!("-dir={}", data.path().display()));
+        let process = BackgroundProcess::start(weed.envs(Self::CREDENTIALS));
+        eventually("the S3 server accepts an object", create_bucket);
+        Self { _process: process, _data: data }
+    }
+
+    /// Returns the URL of a prefix in the bucket, in restic's syntax.
+    pub fn url(&self, prefix: &str) -> String {
+        format!("s3:http://{ADDRESS}:8333/{BUCKET}/{prefix}")
+    }
+}
+
+fn create_bucket() -> Result<(), String> {
+    let remote = format!(":s3,provider=Other,env_auth,endpoint='http://{ADDRESS}:8333':{BUCKET}");
+    let mut rclone = Command::new(find_tool("rclone"));
+    rclone.env_clear().envs(S3Server::CREDENTIALS);
+    rclone.args(["--config=", "--retries=1", "--low-level-retries=1", "--timeout=10s"]);
+    let outcome = Outcome::run(rclone.args(["copy", "/etc/passwd", &remote]));
+    if outcome.code == Some(0) { Ok(()) } else { Err(outcome.stderr) }
+}

@@ -1,0 +1,14 @@
+"""Installs a conda-forge package. Usage: conda.py PACKAGE PREFIX"""
+
+import asyncio
+import sys
+
+from rattler import VirtualPackage, install, solve
+
+
+async def main(package, prefix):
+    records = await solve(["conda-forge"], [package], virtual_packages=VirtualPackage.detect())
+    await install(records, prefix, show_progress=False)
+
+
+asyncio.run(main(*sys.argv[1:]))
