@@ -1,6 +1,7 @@
 """Installs a conda-forge package. Usage: conda.py PACKAGE PREFIX"""
 
 import asyncio
+import os
 import sys
 
 from rattler import VirtualPackage, install, solve
@@ -12,3 +13,5 @@ async def main(package, prefix):
 
 
 asyncio.run(main(*sys.argv[1:]))
+# Skip the interpreter shutdown, during which the threads of the library sometimes crash.
+os._exit(0)
