@@ -6,6 +6,7 @@
 //! - [`process`]: the entry point of the process, which applies `confine`.
 #![forbid(unsafe_code)]
 
+mod backup;
 mod confine;
 pub mod job;
 pub mod process;

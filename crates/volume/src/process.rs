@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use crate::backup;
 use crate::confine::{self, Directory};
 use crate::job::{Command, ErrorKind, Event, Job, JobError, Snapshot, Storage};
 
@@ -81,6 +82,9 @@ fn confine_and_run(
     if !locate_repository(&mut job)? {
         return Ok(Vec::new());
     }
+    if job.storage_mut().is_some() {
+        backup::limit_cpus();
+    }
     let uses_network = matches!(job.storage_mut(), Some(Storage::S3(_)));
     confine::enter(&relocate(&mut job), uses_network).map_err(|error| {
         JobError::new(ErrorKind::Other, format!("failed to confine the process: {error}"))
@@ -141,16 +145,23 @@ fn relocate(job: &mut Job) -> Vec<Directory> {
     directories
 }
 
-fn run(job: Job, _control: &Control) -> Result<Vec<Snapshot>, JobError> {
+fn run(job: Job, control: &Control) -> Result<Vec<Snapshot>, JobError> {
     match job {
         Job::Send { .. } | Job::Receive { .. } | Job::Reflink { .. } => {
             Err(JobError::new(ErrorKind::Unsupported, "placeholder: copy"))
         }
 
-        Job::Prepare { .. }
-        | Job::Backup { .. }
-        | Job::Forget { .. }
-        | Job::List { .. }
-        | Job::Restore { .. } => Err(JobError::new(ErrorKind::Unsupported, "placeholder: backup")),
+        Job::Prepare { repository } => backup::prepare(&repository).map(|()| Vec::new()),
+        Job::Backup { repository, source, hostname, consistency } => {
+            Ok(vec![backup::create(&repository, &source, hostname, &consistency, control)?])
+        }
+        Job::Forget { repository, retention } => {
+            backup::forget(&repository, retention).map(|()| Vec::new())
+        }
+        Job::List { repository } => backup::list(&repository),
+        Job::Restore { repository, snapshot, destination, min_free_bytes } => {
+            let id = snapshot.as_deref();
+            Ok(vec![backup::restore(&repository, id, &destination, min_free_bytes, control)?])
+        }
     }
 }

@@ -49,6 +49,8 @@ fn conditional_rules(allow_network: bool) -> Vec<(&'static str, ScmpArgCompare)>
     let mut rules = vec![
         ("clone", ScmpArgCompare::new(0, ScmpCompareOp::MaskedEqual(thread | namespaces), thread)),
         ("tgkill", equal(0, std::process::id().into())),
+        // Signal 0 only tests whether the owner of a repository lock exists.
+        ("kill", equal(1, 0)),
         ("prlimit64", equal(0, 0)),
         ("prctl", equal(0, libc::PR_SET_NAME as u64)),
     ];

@@ -1,0 +1,163 @@
+//! Adapter between a [`Store`] and `rustic_core`.
+//!
+//! The library ignores some errors and does not expose the causes of others. The adapter therefore records the first failure
+//! of the job, and rejects all modifications after it.
+
+use std::ops::Range;
+use std::sync::OnceLock;
+use std::time::SystemTime;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use rustic_core::{BytesList, FileType, Id, ReadBackend, RusticError, RusticResult, WriteBackend};
+
+use super::error::{Result, corrupt, other};
+use super::store::Store;
+use crate::job::JobError;
+
+/// Files of a repository, addressed by type and ID.
+pub struct Backend {
+    pub store: Box<dyn Store>,
+    failure: OnceLock<JobError>,
+    /// Time at which the job must stop unless its lock has been refreshed.
+    lock_deadline: Mutex<Option<SystemTime>>,
+    /// Snapshot that is withheld until [`Backend::commit_snapshot`].
+    pending_snapshot: Mutex<Option<(Id, BytesList)>>,
+}
+
+impl Backend {
+    /// Creates an adapter for `store`.
+    pub fn new(store: Box<dyn Store>) -> Self {
+        let (failure, lock_deadline, pending_snapshot) = Default::default();
+        Self { store, failure, lock_deadline, pending_snapshot }
+    }
+
+    /// Records a failure of the job, and returns an error for the library.
+    pub fn fail(&self, error: JobError) -> Box<RusticError> {
+        let error = self.failure.get_or_init(|| error);
+        RusticError::new(rustic_core::ErrorKind::Backend, error.message.as_str())
+    }
+
+    /// Returns the recorded failure, if any.
+    pub fn failure(&self) -> Option<&JobError> {
+        self.failure.get()
+    }
+
+    /// Fails if the job has failed or its lock has expired.
+    pub fn check(&self) -> Result<()> {
+        if self.lock_deadline.lock().is_some_and(|deadline| SystemTime::now() > deadline) {
+            self.fail(other("the lock on the backup repository expired"));
+        }
+        self.failure().cloned().map_or(Ok(()), Err)
+    }
+
+    /// Sets the time after which [`Backend::check`] fails.
+    pub fn set_lock_deadline(&self, deadline: SystemTime) {
+        *self.lock_deadline.lock() = Some(deadline);
+    }
+
+    /// Converts a result of the library. An error without a recorded cause was caused by the contents of the repository.
+    pub fn convert<T>(&self, operation: &str, result: RusticResult<T>) -> Result<T> {
+        self.check()?;
+        result.map_err(|_| corrupt(format_args!("failed to {operation}")))
+    }
+
+    /// Writes the snapshot that the library has saved, which makes the backup visible.
+    pub fn commit_snapshot(&self) -> Result<()> {
+        let pending = self.pending_snapshot.lock().take();
+        let (id, content) = pending.ok_or_else(|| other("no snapshot was created"))?;
+        self.write(FileType::Snapshot, &id, content)
+    }
+
+    /// Reads a file, or the part of `range` that is within it. Fails if the file does not exist.
+    pub fn read(&self, kind: FileType, id: &Id, range: Option<Range<u64>>) -> Result<Bytes> {
+        let path = path(kind, id);
+        self.store.read(&path, range)?.ok_or_else(|| corrupt(format_args!("{path} is missing")))
+    }
+
+    /// Reads a range of a file. Fails if the file is shorter.
+    pub fn read_exact(&self, kind: FileType, id: &Id, range: Range<u64>) -> Result<Bytes> {
+        let data = self.read(kind, id, Some(range.clone()))?;
+        if data.len() as u64 != range.end - range.start {
+            return Err(corrupt(format_args!("{} is truncated", path(kind, id))));
+        }
+        Ok(data)
+    }
+
+    /// Writes a file, unless the job has failed.
+    pub fn write(&self, kind: FileType, id: &Id, content: BytesList) -> Result<()> {
+        self.check()?;
+        self.store.write(&path(kind, id), content.into_vec())
+    }
+
+    /// Returns the IDs and sizes of the files of a type.
+    pub fn files(&self, kind: FileType) -> Result<Vec<(Id, u64)>> {
+        if kind != FileType::Config {
+            return self.store.list(kind.dirname());
+        }
+        let config = self.store.read(kind.dirname(), None)?;
+        Ok(config.map(|data| (Id::default(), data.len() as u64)).into_iter().collect())
+    }
+}
+
+impl ReadBackend for Backend {
+    fn location(&self) -> String {
+        "repository".to_owned()
+    }
+
+    fn list_with_size(&self, kind: FileType) -> RusticResult<Vec<(Id, u32)>> {
+        let files = self.files(kind).map_err(|error| self.fail(error))?;
+        Ok(files.into_iter().map(|(id, size)| (id, size.try_into().unwrap_or(u32::MAX))).collect())
+    }
+
+    fn read_full(&self, kind: FileType, id: &Id) -> RusticResult<Bytes> {
+        self.read(kind, id, None).map_err(|error| self.fail(error))
+    }
+
+    fn read_partial(
+        &self,
+        kind: FileType,
+        id: &Id,
+        _cacheable: bool,
+        offset: u32,
+        length: u32,
+    ) -> RusticResult<Bytes> {
+        let range = offset.into()..u64::from(offset) + u64::from(length);
+        self.read_exact(kind, id, range).map_err(|error| self.fail(error))
+    }
+
+    fn warmup_path(&self, kind: FileType, id: &Id) -> String {
+        path(kind, id)
+    }
+}
+
+impl WriteBackend for Backend {
+    fn write_bytes(
+        &self,
+        kind: FileType,
+        id: &Id,
+        _: bool,
+        content: BytesList,
+    ) -> RusticResult<()> {
+        if kind == FileType::Snapshot {
+            *self.pending_snapshot.lock() = Some((*id, content));
+            return Ok(());
+        }
+        self.write(kind, id, content).map_err(|error| self.fail(error))
+    }
+
+    fn remove(&self, kind: FileType, id: &Id, _cacheable: bool) -> RusticResult<()> {
+        let result = self.check().and_then(|()| self.store.remove(&path(kind, id)));
+        result.map_err(|error| self.fail(error))
+    }
+}
+
+fn path(kind: FileType, id: &Id) -> String {
+    let (dir, id) = (kind.dirname(), id.to_hex());
+    let name = id.as_str();
+    match kind {
+        FileType::Config => dir.to_owned(),
+        FileType::Pack => format!("{dir}/{}/{name}", &name[..2]),
+        FileType::Index | FileType::Key | FileType::Snapshot => format!("{dir}/{name}"),
+    }
+}

@@ -1,0 +1,65 @@
+//! Creation of a snapshot.
+
+use std::path::Path;
+
+use rustic_core::BackupOptions;
+use rustic_core::repofile::SnapshotFile;
+
+use super::blob::{Blob, Index};
+use super::error::{Result, other};
+use super::lock::{Mode, with_lock};
+use super::repository::{self, Files};
+use super::snapshot::{CONSISTENCY_TAG, summarize};
+use super::source::Source;
+use super::tree::{Step, Trees};
+use crate::job::{Repository, Snapshot};
+use crate::process::Control;
+
+/// Creates a snapshot of `dir`. The snapshot is stored only if it is complete.
+pub fn create(
+    repository: &Repository,
+    dir: &Path,
+    hostname: String,
+    consistency: &str,
+    control: &Control,
+) -> Result<Snapshot> {
+    let (files, handle) = repository::open(repository)?;
+    let backend = &files.backend;
+    let mut snapshot = SnapshotFile { hostname, ..SnapshotFile::default() };
+    if !consistency.is_empty() {
+        snapshot.tags.add(format!("{CONSISTENCY_TAG}{consistency}"));
+    }
+    let mut options = BackupOptions::default();
+    // Read every file. A write through a memory mapping can leave the size and timestamps unchanged.
+    options.parent_opts.force = true;
+    with_lock(&files, Mode::Shared, || {
+        let source = Source::new(dir, backend.clone(), control)?;
+        let handle = backend.convert("read the index", handle.to_indexed_ids())?;
+        let snapshot = handle.archive(&options, &source, snapshot, &[dir.to_owned()]);
+        let snapshot = backend.convert("store the files", snapshot)?;
+        let index = backend.convert("read the index", handle.drop_index().to_indexed())?;
+        check_complete(&files, &index, &snapshot, source.entry_count())?;
+        backend.commit_snapshot()?;
+        Ok(summarize(&snapshot))
+    })
+}
+
+/// Checks that the snapshot has `expected` entries and that their contents are in the index. The library omits an entry after
+/// any error, and a blob if it has just stored one of the other type with the same ID.
+fn check_complete(
+    files: &Files,
+    index: &Index,
+    snapshot: &SnapshotFile,
+    expected: u64,
+) -> Result<()> {
+    let mut count = 0;
+    Trees::new(files, index).walk(snapshot.tree, Path::new("/"), |step| {
+        let Step::Entry(_, node) = step else { return Ok(()) };
+        count += 1;
+        node.content.iter().flatten().try_for_each(|id| Blob::find(index, id).map(drop))
+    })?;
+    if count != expected {
+        return Err(other(format_args!("the backup contains {count} files instead of {expected}")));
+    }
+    Ok(())
+}

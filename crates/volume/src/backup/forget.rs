@@ -1,0 +1,78 @@
+//! Deletion of old snapshots and their data.
+//!
+//! Each step leaves a valid repository: snapshots are deleted first, then the new packs and index are written, and then the
+//! old index and the old packs are deleted. The next run removes what an interrupted one left.
+
+use std::collections::HashSet;
+
+use rustic_core::jiff::Zoned;
+use rustic_core::repofile::{BlobType, IndexFile};
+use rustic_core::{BlobId, KeepOptions, LimitOption, PruneOptions};
+
+use super::error::{Result, other};
+use super::lock::{Mode, with_lock};
+use super::repository::{self, Files, Handle};
+use super::snapshot;
+use crate::job::{ErrorKind, JobError, Repository, Retention};
+
+/// Deletes the snapshots that `retention` does not keep, and all unused data. Fails if `retention` keeps nothing.
+pub fn forget(repository: &Repository, retention: Retention) -> Result<()> {
+    let policy = keep_options(retention)?;
+    let (files, handle) = repository::open(repository)?;
+    let backend = &files.backend;
+    with_lock(&files, Mode::Exclusive, || {
+        backend.store.remove_incomplete()?;
+        let decisions = policy.apply(snapshot::read_all(&files, &handle)?, &Zoned::now());
+        let decisions = backend.convert("apply the retention policy", decisions)?;
+        let expired = decisions.iter().filter(|decision| !decision.keep);
+        let expired: Vec<_> = expired.map(|decision| decision.snapshot.id).collect();
+        backend.convert("delete snapshots", handle.delete_snapshots(&expired))?;
+        prune(&files, &handle)
+    })
+}
+
+fn keep_options(retention: Retention) -> Result<KeepOptions> {
+    let Retention { last, hourly, daily, weekly, monthly, yearly } = retention;
+    if [last, hourly, daily, weekly, monthly, yearly] == [0; 6] {
+        return Err(other("invalid retention policy: it must keep at least one backup"));
+    }
+    let count = |count: u32| (count > 0).then(|| i32::try_from(count).unwrap_or(i32::MAX));
+    Ok(KeepOptions::default()
+        .keep_last(count(last))
+        .keep_hourly(count(hourly))
+        .keep_daily(count(daily))
+        .keep_weekly(count(weekly))
+        .keep_monthly(count(monthly))
+        .keep_yearly(count(yearly)))
+}
+
+fn prune(files: &Files, handle: &Handle) -> Result<()> {
+    check_distinct_ids(files, handle)?;
+    // The exclusive lock replaces the library's grace period for concurrent backups.
+    let options = PruneOptions::default()
+        .instant_delete(true)
+        .fast_repack(true)
+        .max_repack(LimitOption::Unlimited);
+    let plan = files.backend.convert("find the unused data", handle.prune_plan(&options))?;
+    files.backend.convert("delete the unused data", handle.prune(&options, plan))
+}
+
+/// Fails if a data blob has the ID of a tree. The library would delete one of them as a duplicate.
+fn check_distinct_ids(files: &Files, handle: &Handle) -> Result<()> {
+    let (mut trees, mut data) = (HashSet::<BlobId>::new(), Vec::new());
+    for file in files.backend.convert("read the index", handle.stream_files::<IndexFile>())? {
+        let (_, file) = files.backend.convert("read the index", file)?;
+        for blob in file.packs.iter().flat_map(|pack| &pack.blobs) {
+            match blob.tpe {
+                BlobType::Tree => trees.extend([blob.id]),
+                BlobType::Data => data.push(blob.id),
+            }
+        }
+    }
+    let Some(id) = data.iter().find(|id| trees.contains(id)) else { return Ok(()) };
+    let message = format!(
+        "cannot delete unused backup data because blob {id} is both a file and a directory: \
+         run `restic prune` instead"
+    );
+    Err(JobError::new(ErrorKind::Unsupported, message))
+}

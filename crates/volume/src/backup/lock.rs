@@ -1,0 +1,181 @@
+//! restic's lock files, which prevent a prune from deleting the data of a concurrent backup.
+//!
+//! A process writes its lock and then looks for conflicting ones, so at least one of two processes detects the other.
+
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
+use std::time::{Duration, SystemTime};
+
+use rustic_core::Id;
+use rustic_core::jiff::{SignedDuration, Timestamp};
+use rustix::process::{Pid, test_kill_process};
+use serde::{Deserialize, Serialize};
+
+use super::cipher::hash;
+use super::error::{Result, corrupt, other};
+use super::repository::Files;
+use crate::job::ErrorKind;
+
+const LOCK_DIR: &str = "locks";
+/// User name in the locks of this program.
+const USERNAME: &str = "swarmd";
+const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
+/// Time without a refresh after which the owner stops modifying the repository.
+const LEASE: Duration = Duration::from_secs(300);
+/// Age at which a lock of this program is stale. The difference from [`LEASE`] allows for clock skew.
+const STALE_AGE: SignedDuration = SignedDuration::from_mins(10);
+/// Age at which a lock of restic is stale.
+const RESTIC_STALE_AGE: SignedDuration = SignedDuration::from_mins(30);
+/// First byte of a compressed file.
+const COMPRESSED: u8 = 2;
+/// Maximum size of a decompressed lock, in bytes.
+const MAX_LOCK_SIZE: usize = 4096;
+
+/// Type of a lock. Any number of shared locks can exist at the same time.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Mode {
+    Shared,
+    Exclusive,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Lock {
+    time: Timestamp,
+    exclusive: bool,
+    hostname: String,
+    username: String,
+    pid: i32,
+}
+
+impl Lock {
+    fn new(mode: Mode) -> Self {
+        Self {
+            time: Timestamp::now(),
+            exclusive: mode == Mode::Exclusive,
+            hostname: nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into(),
+            username: USERNAME.to_owned(),
+            pid: rustix::process::getpid().as_raw_pid(),
+        }
+    }
+
+    /// Returns whether the owner has exited, from the point of view of the owner of `own`.
+    fn is_stale(&self, own: &Self) -> bool {
+        let max_age = if self.username == USERNAME { STALE_AGE } else { RESTIC_STALE_AGE };
+        let has_exited = |pid| test_kill_process(pid) == Err(rustix::io::Errno::SRCH);
+        own.time.duration_since(self.time) > max_age
+            || self.hostname == own.hostname
+                && Pid::from_raw(self.pid.max(0)).is_some_and(has_exited)
+    }
+}
+
+/// Runs `work` while holding a lock. Fails if another process holds a conflicting one.
+pub fn with_lock<T>(files: &Files, mode: Mode, work: impl FnOnce() -> Result<T>) -> Result<T> {
+    let mut id = write(files, mode)?;
+    let result = check_conflicts(files, mode, id).and_then(|()| {
+        std::thread::scope(|scope| {
+            let (_running, finished) = mpsc::channel();
+            let id = &mut id;
+            scope.spawn(move || refresh(files, mode, id, &finished));
+            work()
+        })
+    });
+    // A remaining lock becomes stale, so it is not worth waiting for another timeout or failing the job.
+    if !result.as_ref().is_err_and(|error| error.kind == ErrorKind::Unreachable) {
+        let _ = files.backend.store.remove(&path(id));
+    }
+    result
+}
+
+/// Replaces the lock periodically until `finished` is disconnected. If that keeps failing, the lease ends the job.
+fn refresh(files: &Files, mode: Mode, id: &mut Id, finished: &Receiver<()>) {
+    while finished.recv_timeout(REFRESH_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+        if let Ok(new_id) = write(files, mode) {
+            let _ = files.backend.store.remove(&path(std::mem::replace(id, new_id)));
+        }
+    }
+}
+
+fn write(files: &Files, mode: Mode) -> Result<Id> {
+    let deadline = SystemTime::now() + LEASE;
+    files.backend.check()?;
+    let data = files.cipher.encrypt(&serde_json::to_vec(&Lock::new(mode)).map_err(other)?)?;
+    let id = hash(&data);
+    files.backend.store.write(&path(id), vec![data.into()])?;
+    files.backend.set_lock_deadline(deadline);
+    Ok(id)
+}
+
+/// Removes stale locks, and fails if another one conflicts with `mode`.
+fn check_conflicts(files: &Files, mode: Mode, own_id: Id) -> Result<()> {
+    let (store, own) = (&files.backend.store, Lock::new(mode));
+    // The second pass finds a lock that was replaced between the list and the read.
+    let mut checked = vec![own_id];
+    for _ in 0..2 {
+        for (id, size) in store.list(LOCK_DIR)? {
+            // restic also ignores empty files, which an interrupted upload can leave.
+            if size == 0 || checked.contains(&id) {
+                continue;
+            }
+            checked.push(id);
+            let Some(lock) = read(files, id)? else { continue };
+            if lock.is_stale(&own) {
+                store.remove(&path(id))?;
+            } else if lock.exclusive || own.exclusive {
+                let Lock { pid, hostname, time, .. } = lock;
+                return Err(other(format_args!(
+                    "the backup repository is locked by PID {pid} on {hostname:?} as of {time:.0}"
+                )));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn read(files: &Files, id: Id) -> Result<Option<Lock>> {
+    let Some(data) = files.backend.store.read(&path(id), None)? else { return Ok(None) };
+    let json = files.cipher.decrypt(&data).and_then(|data| match data.split_first() {
+        Some((&COMPRESSED, rest)) => zstd::bulk::decompress(rest, MAX_LOCK_SIZE).ok(),
+        _ => Some(data),
+    });
+    let lock = json.and_then(|json| serde_json::from_slice(&json).ok());
+    lock.map(Some).ok_or_else(|| corrupt(format_args!("invalid lock file {}", path(id))))
+}
+
+fn path(id: Id) -> String {
+    format!("{LOCK_DIR}/{}", id.to_hex().as_str())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backup::repository;
+    use crate::job::{Repository, Storage};
+
+    #[test]
+    fn exclusive_lock_conflicts_with_any_other() {
+        let dir = tempfile::tempdir().unwrap();
+        let storage = Storage::Directory { target: dir.path().into(), path: "".into() };
+        let location = Repository { storage, password: "password".into() };
+        repository::prepare(&location).unwrap();
+        let (files, _) = repository::open(&location).unwrap();
+        let nest = |outer, inner| with_lock(&files, outer, || with_lock(&files, inner, || Ok(())));
+        nest(Mode::Shared, Mode::Shared).unwrap();
+        for (outer, inner) in [(Mode::Shared, Mode::Exclusive), (Mode::Exclusive, Mode::Shared)] {
+            assert!(nest(outer, inner).unwrap_err().message.contains("is locked by PID"));
+        }
+        assert_eq!(files.backend.store.list(LOCK_DIR).unwrap(), []);
+    }
+
+    #[test]
+    fn lock_is_stale_if_old_or_its_local_owner_has_exited() {
+        let own = Lock::new(Mode::Shared);
+        let is_stale = |hostname: &str, username: &str, minutes| {
+            let time = own.time - SignedDuration::from_mins(minutes);
+            let (hostname, username) = (hostname.to_owned(), username.to_owned());
+            Lock { time, exclusive: true, hostname, username, pid: i32::MAX }.is_stale(&own)
+        };
+        assert!(is_stale(&own.hostname, USERNAME, 0));
+        assert!(!is_stale("remote", USERNAME, 9) && is_stale("remote", USERNAME, 11));
+        assert!(!is_stale("remote", "root", 29) && is_stale("remote", "root", 31));
+    }
+}

@@ -1,0 +1,231 @@
+//! Backup jobs in the real, confined process, with a directory as the target. Requires root.
+#![cfg(test)]
+
+use std::collections::BTreeMap;
+use std::ffi::OsStr;
+use std::fs::{self, File, Permissions};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt, lchown, symlink};
+use std::path::{Path, PathBuf};
+
+use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use rustix::fs::{CWD, FileType, Mode, XattrFlags, lgetxattr, lsetxattr, mknodat};
+use swarm_volume::job::{ErrorKind, Job, JobError, Repository, Retention, Snapshot, Storage};
+use swarm_volume::worker::Worker;
+use tempfile::TempDir;
+
+const PROGRAM: &str = env!("CARGO_BIN_EXE_swarmd-volume");
+
+struct Fixture {
+    dir: TempDir,
+    source: PathBuf,
+    target: PathBuf,
+    repository: Repository,
+}
+
+impl Fixture {
+    fn new() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let [source, target] = ["source", "target"].map(|name| dir.path().join(name));
+        fs::create_dir(&source).unwrap();
+        fs::create_dir(&target).unwrap();
+        let storage = Storage::Directory { target: target.clone(), path: "repo".into() };
+        Self { dir, source, target, repository: Repository { storage, password: "secret".into() } }
+    }
+
+    async fn prepare(&self) -> Result<(), JobError> {
+        run(Job::Prepare { repository: self.repository.clone() }).await.map(drop)
+    }
+
+    async fn backup(&self) -> Result<Snapshot, JobError> {
+        let (repository, source) = (self.repository.clone(), self.source.clone());
+        let job =
+            Job::Backup { repository, source, hostname: "n1".into(), consistency: "stop".into() };
+        Ok(run(job).await?.remove(0))
+    }
+
+    async fn list(&self) -> Result<Vec<Snapshot>, JobError> {
+        run(Job::List { repository: self.repository.clone() }).await
+    }
+
+    async fn forget(&self, last: u32) -> Result<(), JobError> {
+        let retention = Retention { last, ..Retention::default() };
+        run(Job::Forget { repository: self.repository.clone(), retention }).await.map(drop)
+    }
+
+    async fn restore(&self, id: Option<&str>, min_free_bytes: u64) -> Result<PathBuf, JobError> {
+        let path = tempfile::tempdir_in(self.dir.path()).unwrap().keep();
+        let (repository, snapshot) = (self.repository.clone(), id.map(str::to_owned));
+        run(Job::Restore { repository, snapshot, destination: path.clone(), min_free_bytes })
+            .await?;
+        Ok(path)
+    }
+
+    /// Returns the sizes and paths of the files in a directory of the repository, smallest first.
+    fn files(&self, dir: &str) -> Vec<(u64, PathBuf)> {
+        let paths = walk(&self.target.join("repo").join(dir)).into_iter().filter(|p| p.is_file());
+        let mut files: Vec<_> = paths.map(|path| (path.metadata().unwrap().len(), path)).collect();
+        files.sort();
+        files
+    }
+}
+
+async fn run(job: Job) -> Result<Vec<Snapshot>, JobError> {
+    Worker::start(Path::new(PROGRAM), &job).await?.wait(|_, _| {}).await
+}
+
+fn random(seed: u8, length: usize) -> Vec<u8> {
+    let mut data = vec![0; length];
+    blake3::Hasher::new().update(&[seed]).finalize_xof().fill(&mut data);
+    data
+}
+
+fn walk(path: &Path) -> Vec<PathBuf> {
+    let mut paths = vec![path.to_owned()];
+    if path.symlink_metadata().unwrap().is_dir() {
+        paths.extend(fs::read_dir(path).unwrap().flat_map(|entry| walk(&entry.unwrap().path())));
+    }
+    paths
+}
+
+/// Returns everything that a restore must preserve, by relative path.
+fn describe(root: &Path) -> BTreeMap<PathBuf, String> {
+    let describe_file = |path: PathBuf| {
+        let stat = path.symlink_metadata().unwrap();
+        let mut xattr = [0u8; 16];
+        let xattr_len = lgetxattr(&path, "user.test", &mut xattr).ok();
+        let hash = stat.is_file().then(|| blake3::hash(&fs::read(&path).unwrap()));
+        let identity = (stat.mode(), stat.uid(), stat.gid(), stat.nlink(), stat.rdev());
+        let rest = (stat.modified().unwrap(), xattr_len, xattr, hash, path.read_link().ok());
+        (path.strip_prefix(root).unwrap().to_owned(), format!("{identity:?} {rest:?}"))
+    };
+    walk(root).into_iter().map(describe_file).collect()
+}
+
+fn populate(root: &Path) {
+    fs::create_dir_all(root.join("dir/empty")).unwrap();
+    fs::write(root.join("dir/file"), random(0, 600_000)).unwrap();
+    fs::hard_link(root.join("dir/file"), root.join("link")).unwrap();
+    fs::write(root.join(".gitignore"), "*").unwrap();
+    fs::write(root.join(OsStr::from_bytes(b"dir.\xff\n\"\\")), "").unwrap();
+    symlink("/etc/passwd", root.join("symlink")).unwrap();
+    lchown(root.join("symlink"), Some(7), Some(8)).unwrap();
+    let kinds =
+        [FileType::Fifo, FileType::Socket, FileType::CharacterDevice, FileType::BlockDevice];
+    for kind in kinds {
+        mknodat(CWD, root.join(format!("{kind:?}")), kind, Mode::RUSR, 0x103).unwrap();
+    }
+    let sparse = File::create(root.join("sparse")).unwrap();
+    sparse.write_all_at(b"data", 1_300_000).unwrap();
+    sparse.set_len(3 << 20).unwrap();
+    sparse.set_modified(std::time::UNIX_EPOCH - std::time::Duration::from_millis(1500)).unwrap();
+    for (path, mode) in [("", 0o1770), ("dir", 0o2500), ("link", 0o4711), ("sparse", 0)] {
+        let path = root.join(path);
+        lchown(&path, Some(100_999), Some(70)).unwrap();
+        lsetxattr(&path, "user.test", b"\0\xff", XattrFlags::empty()).unwrap();
+        fs::set_permissions(&path, Permissions::from_mode(mode)).unwrap();
+    }
+}
+
+#[tokio::test]
+async fn restores_contents_metadata_and_holes() {
+    let fixture = Fixture::new();
+    populate(&fixture.source);
+    assert_eq!(fixture.list().await.unwrap(), []);
+    fixture.prepare().await.unwrap();
+    let snapshot = fixture.backup().await.unwrap();
+    assert_eq!((snapshot.hostname.as_str(), snapshot.consistency.as_str()), ("n1", "stop"));
+    assert_eq!(snapshot.size_bytes, 1_200_001 + (3 << 20));
+    assert_eq!(fixture.list().await.unwrap(), [snapshot]);
+    let restored = fixture.restore(None, 0).await.unwrap();
+    assert_eq!(describe(&restored), describe(&fixture.source));
+    assert!(restored.join("sparse").metadata().unwrap().blocks() <= 16);
+    assert_eq!(fixture.files("locks"), []);
+}
+
+#[tokio::test]
+async fn stores_changes_that_keep_the_modification_time_and_frees_old_data() {
+    let fixture = Fixture::new();
+    let path = fixture.source.join("changed");
+    fs::write(fixture.source.join("unchanged"), random(0, 100_000)).unwrap();
+    fs::write(&path, random(1, 200_000)).unwrap();
+    fixture.prepare().await.unwrap();
+    let first = fixture.backup().await.unwrap();
+    let modified = path.metadata().unwrap().modified().unwrap();
+    fs::write(&path, random(2, 200_000)).unwrap();
+    File::open(&path).unwrap().set_modified(modified).unwrap();
+    let second = fixture.backup().await.unwrap();
+    assert!((200_000..210_000).contains(&second.added_bytes), "{second:?}");
+    let restored = fixture.restore(Some(&first.id[..8]), 0).await.unwrap();
+    assert!(fs::read(restored.join("changed")).unwrap() == random(1, 200_000));
+
+    assert!(fixture.forget(0).await.unwrap_err().message.contains("at least one"));
+    fixture.forget(1).await.unwrap();
+    assert!(fixture.files("data").iter().map(|(size, _)| size).sum::<u64>() < 310_000);
+    assert_eq!(fixture.restore(Some(&first.id), 0).await.unwrap_err().kind, ErrorKind::NotFound);
+    assert_eq!(describe(&fixture.restore(None, 0).await.unwrap()), describe(&fixture.source));
+}
+
+#[tokio::test]
+async fn reports_wrong_password_insufficient_space_and_corruption() {
+    let mut fixture = Fixture::new();
+    fs::write(fixture.source.join("file"), random(0, 100_000)).unwrap();
+    fixture.prepare().await.unwrap();
+    fixture.backup().await.unwrap();
+    let error = fixture.restore(None, u64::MAX).await.unwrap_err();
+    assert_eq!(error.kind, ErrorKind::InsufficientSpace);
+
+    let (_, pack) = fixture.files("data").pop().unwrap();
+    File::options().write(true).open(&pack).unwrap().write_all_at(&[0; 16], 500).unwrap();
+    assert_eq!(fixture.restore(None, 0).await.unwrap_err().kind, ErrorKind::Corrupt);
+    fs::remove_file(pack).unwrap();
+    assert_eq!(fixture.restore(None, 0).await.unwrap_err().kind, ErrorKind::Corrupt);
+
+    fixture.repository.password = "wrong".into();
+    assert_eq!(fixture.prepare().await.unwrap_err().kind, ErrorKind::WrongPassword);
+    fs::remove_file(fixture.target.join("repo/config")).unwrap();
+    assert_eq!(fixture.prepare().await.unwrap_err().kind, ErrorKind::Corrupt);
+    fs::remove_dir_all(&fixture.target).unwrap();
+    assert_eq!(fixture.prepare().await.unwrap_err().kind, ErrorKind::Unreachable);
+}
+
+#[tokio::test]
+async fn resumes_interrupted_creation_with_the_same_key() {
+    let fixture = Fixture::new();
+    fixture.prepare().await.unwrap();
+    let keys = fixture.files("keys");
+    fs::remove_file(fixture.target.join("repo/config")).unwrap();
+    fixture.prepare().await.unwrap();
+    assert_eq!(fixture.files("keys"), keys);
+    fixture.backup().await.unwrap();
+    assert_eq!(describe(&fixture.restore(None, 0).await.unwrap()), describe(&fixture.source));
+}
+
+#[tokio::test]
+async fn stores_no_snapshot_if_a_file_cannot_be_saved() {
+    let fixture = Fixture::new();
+    let path = fixture.source.join("file");
+    fs::write(&path, "data").unwrap();
+    lsetxattr(&path, OsStr::from_bytes(b"user.\xff"), b"", XattrFlags::empty()).unwrap();
+    fixture.prepare().await.unwrap();
+    let error = fixture.backup().await.unwrap_err();
+    assert!(error.message.starts_with("failed to read \"/file\": "), "{error}");
+    assert_eq!(fixture.list().await.unwrap(), []);
+}
+
+#[tokio::test]
+async fn stores_no_snapshot_if_the_target_is_full() {
+    let fixture = Fixture::new();
+    // The worker inherits the mount namespace of this thread.
+    nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNS).unwrap();
+    mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>)
+        .unwrap();
+    mount(Some("tmpfs"), &fixture.target, Some("tmpfs"), MsFlags::empty(), Some("size=64k"))
+        .unwrap();
+    fs::write(fixture.source.join("file"), random(0, 200_000)).unwrap();
+    fixture.prepare().await.unwrap();
+    assert_eq!(fixture.backup().await.unwrap_err().kind, ErrorKind::InsufficientSpace);
+    assert_eq!(fixture.list().await.unwrap(), []);
+    assert_eq!(fixture.files("tmp"), []);
+    umount2(&fixture.target, MntFlags::MNT_DETACH).unwrap();
+}
