@@ -18,21 +18,20 @@ pub fn is_exclusive_writer(mount: &Mount) -> bool {
     mount.r#type() == Type::Volume && !mount.read_only && sharing == Some("onewriter")
 }
 
-/// Hint shown for volumes that use a plugin.
-const PLUGIN_HINT: &str = "volume plugins are unavailable; remove the driver and its options to \
-                           use a node-local volume, or use the local driver with type, o and \
-                           device, as for nfs or cifs";
-
-/// Checks that the volume driver is supported.
-pub fn check_volume_driver(driver: &str) -> Result<(), MountError> {
-    match driver {
-        "" | "local" => Ok(()),
-        other => Err(MountError::Unsupported(format!("volume driver {other}"), PLUGIN_HINT)),
-    }
+/// Returns whether `driver` is the built-in volume driver rather than a plugin.
+pub fn is_local_driver(driver: &str) -> bool {
+    matches!(driver, "" | "local")
 }
 
-/// Validates the options of the local volume driver. If any are set, `type` and `device` are required and `o` is optional.
-pub fn check_volume_options(options: &BTreeMap<String, String>) -> Result<(), MountError> {
+/// Validates the options of a volume. If the local driver has any, `type` and `device` are required and `o` is optional.
+/// A plugin validates its own options when it creates the volume.
+pub fn check_volume_options(
+    driver: &str,
+    options: &BTreeMap<String, String>,
+) -> Result<(), MountError> {
+    if !is_local_driver(driver) {
+        return Ok(());
+    }
     if let Some(key) = options.keys().find(|key| !["type", "o", "device"].contains(&key.as_str())) {
         return Err(MountError::VolumeOption(format!("unknown option {key}")));
     }
@@ -252,10 +251,7 @@ impl MountBuilder {
             "label" => {
                 self.mount.volume_labels.extend([pair()]);
             }
-            "driver" => {
-                check_volume_driver(value)?;
-                self.mount.volume_driver = value.to_owned();
-            }
+            "driver" => value.clone_into(&mut self.mount.volume_driver),
             "opt" => self.mount.volume_driver_opts.extend([pair()]),
             "subpath" => {
                 let hint = "mount the whole volume";
@@ -304,7 +300,7 @@ impl MountBuilder {
         if self.mount.source.is_empty() && self.mount.r#type() == Type::Bind {
             return Err(MountError::NoSource);
         }
-        check_volume_options(&self.mount.volume_driver_opts)?;
+        check_volume_options(&self.mount.volume_driver, &self.mount.volume_driver_opts)?;
         Ok(self.mount)
     }
 }
@@ -354,6 +350,13 @@ mod tests {
     }
 
     #[test]
+    fn plugin_options_are_not_validated() {
+        let mount = parse_csv("target=/b,volume-opt=size=1g,volume-driver=rclone").unwrap();
+        assert_eq!(mount.volume_driver, "rclone");
+        assert_eq!(mount.volume_driver_opts["size"], "1g");
+    }
+
+    #[test]
     fn rejects_invalid_mounts() {
         for text in [
             "",
@@ -363,7 +366,6 @@ mod tests {
             "type=x,target=/b",
             "target=/b,foo=1",
             "target=/b,ro=maybe",
-            "target=/b,volume-driver=nfs",
             "target=/b,volume-opt=type=tmpfs",
             "target=/b,volume-opt=size=1g",
             "target=/b,\"volume-opt=o=a,b",

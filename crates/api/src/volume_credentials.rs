@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use crate::generated::{Mount, Service, ServiceSpec, Task};
+use crate::mount::is_local_driver;
 
 /// Replaces an option value that may contain credentials.
 pub const REDACTED: &str = "<redacted>";
@@ -45,10 +46,10 @@ fn is_public(key: &str, value: &str) -> bool {
     }
 }
 
-/// Redacts the options of a volume.
-pub fn redact_options(options: &mut BTreeMap<String, String>) {
+/// Redacts the options of a volume. The meaning of a plugin's options is unknown, so all of them are redacted.
+pub fn redact_options(driver: &str, options: &mut BTreeMap<String, String>) {
     for (key, value) in options {
-        if !is_public(key, value) {
+        if !is_local_driver(driver) || !is_public(key, value) {
             REDACTED.clone_into(value);
         }
     }
@@ -59,7 +60,7 @@ pub fn redact_service(service: &mut Service) {
     let history = service.history.iter_mut().map(|revision| &mut revision.spec);
     let specs = [&mut service.spec, &mut service.previous_spec].into_iter().chain(history);
     for mount in specs.flatten().flat_map(mounts_mut) {
-        redact_options(&mut mount.volume_driver_opts);
+        redact_options(&mount.volume_driver, &mut mount.volume_driver_opts);
     }
 }
 
@@ -72,7 +73,7 @@ pub fn redact_task(task: &mut Task) {
     }
     let container = task.spec.as_mut().and_then(|spec| spec.container.as_mut());
     for mount in container.into_iter().flat_map(|container| &mut container.mounts) {
-        redact_options(&mut mount.volume_driver_opts);
+        redact_options(&mount.volume_driver, &mut mount.volume_driver_opts);
     }
 }
 
@@ -90,8 +91,10 @@ pub fn restore_redacted(
         }
         let is_original = |original: &&Mount| {
             let mut redacted = original.volume_driver_opts.clone();
-            redact_options(&mut redacted);
-            original.source == mount.source && redacted == mount.volume_driver_opts
+            redact_options(&original.volume_driver, &mut redacted);
+            original.source == mount.source
+                && original.volume_driver == mount.volume_driver
+                && redacted == mount.volume_driver_opts
         };
         let original = stored.iter().find(|other| other.target == mount.target).filter(is_original);
         let original =
@@ -128,8 +131,10 @@ mod tests {
             ("token", "t", false),
         ] {
             let mut options = [(key.to_owned(), value.to_owned())].into();
-            redact_options(&mut options);
+            redact_options("local", &mut options);
             assert_eq!(options[key], if is_visible { value } else { REDACTED }, "{key}={value}");
+            redact_options("rclone", &mut options);
+            assert_eq!(options[key], REDACTED, "{key}={value}");
         }
     }
 }

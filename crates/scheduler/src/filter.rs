@@ -137,7 +137,9 @@ fn required_drivers(spec: &TaskSpec, networks: &[&str]) -> Vec<(&'static str, St
 pub(crate) fn is_driver_missing(node: &Node, (kind, name): &(&'static str, String)) -> bool {
     let engine = node.description.as_ref().and_then(|d| d.engine.as_ref());
     let mut listed = engine.into_iter().flat_map(|e| &e.plugins).filter(|p| p.kind == *kind);
-    let is_match = |plugin: &Plugin| plugin.name.trim_end_matches(":latest") == name;
+    let is_match = |plugin: &Plugin| {
+        plugin.name.trim_end_matches(":latest") == name.trim_end_matches(":latest")
+    };
     listed.clone().next().is_some() && !listed.any(is_match)
 }
 

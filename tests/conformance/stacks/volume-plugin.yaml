@@ -1,4 +1,4 @@
-# expect: {"ok": false, "message_contains": "volumes.data.driver: volume driver rexray/dobs is not supported: volume plugins are unavailable; remove the driver"}
+# expect: {"ok": true, "warnings": [], "services": {"db": {"mounts": [{"source": "stack_data", "volume_options": {"size": "10"}}]}}}
 services:
   db: {image: postgres, volumes: ["data:/var/lib/postgresql/data"]}
 volumes:

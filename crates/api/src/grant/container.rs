@@ -145,10 +145,13 @@ fn restricted_mount(mount: &Mount) -> Option<String> {
         tmpfs_mode: _,
         tmpfs_options: _,
     } = mount;
-    let is_local = matches!(volume_driver.as_str(), "" | "local");
     match mount.r#type() {
         Type::Tmpfs => None,
-        Type::Volume if is_local && is_plain_or_tmpfs(volume_driver_opts) => None,
+        // A plugin runs as root, and its options can select any storage that the node can reach.
+        Type::Volume if !crate::mount::is_local_driver(volume_driver) => {
+            Some(format!("a volume of the plugin {volume_driver} at {target}"))
+        }
+        Type::Volume if is_plain_or_tmpfs(volume_driver_opts) => None,
         // File servers authenticate the node rather than the stack, so any stack could reach another stack's data.
         Type::Volume => Some(format!("a volume with a device or network share at {target}")),
         Type::Bind => Some(format!("a bind mount at {target}")),

@@ -144,12 +144,9 @@ impl<'a> Converter<'a> {
                 }
                 Err(error) => self.report_error(entry, &view, error),
             }
-            let is_local = self
-                .report
-                .parse_field(&view, "driver", |v| v.parse_with(mount::check_volume_driver));
-            if view.get("driver").is_none() || is_local.is_some() {
-                self.report.parse_field(&view, "driver_opts", check_volume_options);
-            }
+            let driver = self.report.parse_field(&view, "driver", |v| v.str().map(str::to_owned));
+            let driver = driver.unwrap_or_default();
+            self.report.parse_field(&view, "driver_opts", |v| check_volume_options(&driver, v));
         }
     }
 }
@@ -175,10 +172,10 @@ fn driver_options(view: &View<'_>) -> Result<BTreeMap<String, String>, Diagnosti
     Ok(options)
 }
 
-fn check_volume_options(view: &View<'_>) -> Result<(), Diagnostic> {
+fn check_volume_options(driver: &str, view: &View<'_>) -> Result<(), Diagnostic> {
     let options = view.string_map()?;
     for value in options.values() {
         template::check_value(value).map_err(|error| view.error(error))?;
     }
-    mount::check_volume_options(&options).map_err(|error| view.error(error))
+    mount::check_volume_options(driver, &options).map_err(|error| view.error(error))
 }

@@ -132,9 +132,7 @@ fn check_mounts(mounts: &[Mount]) -> Result<(), ApiError> {
 
 fn check_mount_options(mount: &Mount) -> Result<(), ApiError> {
     let describe = |error| format!("volume {}: {error}", mount.source);
-    mount::check_volume_driver(&mount.volume_driver)
-        .map_err(|e| ApiError::Unsupported(describe(e)))?;
-    mount::check_volume_options(&mount.volume_driver_opts)
+    mount::check_volume_options(&mount.volume_driver, &mount.volume_driver_opts)
         .map_err(|e| ApiError::Invalid(describe(e)))?;
     mount
         .tmpfs_options

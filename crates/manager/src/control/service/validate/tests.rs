@@ -180,10 +180,6 @@ fn rejects_unsupported_mount_options() {
         });
     }
     for source in ["", "data", "{{.Task.Slot}}"] {
-        assert_rejected("volume driver nfs is not supported", |s| {
-            let source = source.into();
-            container(s).mounts.push(Mount { source, volume_driver: "nfs".into(), ..mount() });
-        });
         assert_rejected("volume options: type is missing", |s| {
             let volume_driver_opts = [("o".to_owned(), "bind".to_owned())].into();
             let source = source.into();
