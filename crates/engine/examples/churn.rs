@@ -25,6 +25,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         shim_path: shim.canonicalize()?,
         cgroup_parent: "swarm-engine-churn".to_owned(),
         registries: RegistryAccess::default(),
+        plugin_dirs: Vec::new(),
     };
     let engine = Engine::open(config.clone()).await?;
     let _cleanup = CgroupCleanup(config.cgroup_parent.clone());

@@ -12,9 +12,11 @@ mod exec;
 mod exec_sync;
 mod files;
 mod health;
+mod hosts_file;
 mod lifecycle;
 mod masked_paths;
 mod pending_volumes;
+mod plugin_volumes;
 mod propagation;
 mod resolv_conf;
 mod resolve;
@@ -49,6 +51,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::log::{LogOptions, reader};
 use crate::plan::file;
+use crate::plugin::Registry;
 use crate::state::Record;
 use crate::volume::VolumeStore;
 use crate::{ContainerState, EngineError, ExitStatus, HealthLog, HealthState, Phase};
@@ -66,6 +69,8 @@ pub struct EngineConfig {
     pub cgroup_parent: String,
     /// Registry connection settings.
     pub registries: RegistryAccess,
+    /// Directories that contain the sockets and spec files of plugins, in order of precedence.
+    pub plugin_dirs: Vec<PathBuf>,
 }
 
 /// Handle to the container engine. Clones share state.
@@ -214,6 +219,7 @@ impl Engine {
         let images = images.await.map_err(EngineError::Image)?;
         let dir = config.root.join("volumes");
         let volumes = spawn_blocking(move || VolumeStore::open(dir)).await??;
+        let volumes = volumes.with_plugins(Registry::new(config.plugin_dirs.clone()));
         let inner = Inner {
             config,
             images,
@@ -225,6 +231,7 @@ impl Engine {
         };
         let engine = Self { inner: Arc::new(inner) };
         engine.restore().await?;
+        engine.volumes().release_stale_plugin_mounts().await?;
         engine.watch_resolv_conf();
         Ok(engine)
     }
@@ -237,6 +244,11 @@ impl Engine {
     /// Returns the volume store.
     pub fn volumes(&self) -> &VolumeStore {
         &self.inner.volumes
+    }
+
+    /// Returns the plugin registry.
+    pub fn plugins(&self) -> &Registry {
+        self.inner.volumes.plugins()
     }
 
     /// Returns all containers, oldest first.

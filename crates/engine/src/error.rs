@@ -41,6 +41,9 @@ pub enum EngineError {
     /// The filesystem specified by the volume options could not be mounted.
     #[error("cannot mount volume {volume}: {reason}")]
     VolumeMount { volume: String, reason: String },
+    /// A plugin is missing, is not responding or rejected a request.
+    #[error(transparent)]
+    Plugin(#[from] crate::plugin::PluginError),
     /// Container cgroups cannot be created under the configured parent.
     #[error(transparent)]
     Cgroup(#[from] crate::cgroup::subtree::SubtreeError),

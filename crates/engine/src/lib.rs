@@ -13,6 +13,7 @@ mod error;
 mod inode;
 pub mod log;
 pub mod plan;
+pub mod plugin;
 pub mod profile;
 pub mod shim;
 pub mod spec;

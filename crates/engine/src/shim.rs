@@ -14,7 +14,7 @@ mod capabilities;
 mod exec;
 mod files;
 mod offline_copy;
-mod open_tree;
+pub(crate) mod open_tree;
 mod pipe;
 mod process;
 mod seccomp;

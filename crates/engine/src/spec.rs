@@ -42,6 +42,8 @@ pub struct ContainerSpec {
     /// Contents of `/etc/resolv.conf`. Defaults to the node's file.
     pub resolv_conf: Option<String>,
     pub mounts: Vec<Mount>,
+    /// Driver of the anonymous volumes that the image declares. Defaults to `local` if empty.
+    pub volume_driver: String,
     /// Host paths that are masked if the container bind-mounts one of their parent directories. A file that is
     /// bind-mounted directly remains visible.
     pub hidden: Vec<PathBuf>,
@@ -197,13 +199,16 @@ pub struct Mount {
 pub enum MountKind {
     /// An existing path on the node.
     Bind { source: PathBuf, read_only: bool, propagation: Propagation, recursive: bool },
-    /// A local volume, created if missing. An empty volume is populated from the image unless `nocopy` is set.
+    /// A volume, created if missing. An empty volume is populated from the image unless `nocopy` is set.
     Volume {
         name: String,
         read_only: bool,
         nocopy: bool,
         labels: BTreeMap<String, String>,
-        /// Driver options (`type`, `o` and `device`) of a volume with external storage.
+        /// `local` or the name of a plugin. If empty, an existing volume may have any driver, and a new one is local.
+        #[serde(default)]
+        driver: String,
+        /// Driver options. The local driver accepts `type`, `o` and `device`, for a volume with external storage.
         options: BTreeMap<String, String>,
     },
     /// A tmpfs. `size` is in bytes, and `mode` defaults to 1777 (octal).

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::cdi::Edits;
 use crate::plan::{Plan, PlanMount};
 use crate::spec::{ContainerSpec, Healthcheck, Owner, StartOptions};
+use crate::volume::LOCAL_DRIVER;
 
 /// Container ID and name, as returned by `Engine::create`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -156,6 +157,11 @@ impl ContainerState {
         self.record.healthcheck.as_ref()
     }
 
+    /// Returns the driver of one of the container's volumes.
+    pub fn volume_driver(&self, volume: &str) -> &str {
+        self.record.plugin_volumes.get(volume).map_or(LOCAL_DRIVER, String::as_str)
+    }
+
     /// Returns the stop signal number.
     pub fn stop_signal(&self) -> i32 {
         self.record.stop_signal
@@ -184,6 +190,9 @@ pub(crate) struct Record {
     pub has_files: bool,
     /// Names of the container's anonymous volumes.
     pub anonymous_volumes: Vec<String>,
+    /// Drivers of the volumes that plugins provide, keyed by volume name.
+    #[serde(default)]
+    pub plugin_volumes: BTreeMap<String, String>,
     /// Health check from the specification, falling back to the image's.
     pub healthcheck: Option<Healthcheck>,
     /// Stop signal number.

@@ -5,6 +5,10 @@
 //! image (`shim::setup::copy_up`).
 
 mod device;
+mod driver;
+mod plugin;
+mod plugin_list;
+mod plugin_mount;
 mod record;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +23,12 @@ use tokio::sync::broadcast;
 use tokio::task::spawn_blocking;
 
 use self::device::ExternalStorage;
+use self::driver::local_driver;
+pub use self::driver::{LOCAL_DRIVER, anonymous_name, is_local_driver};
+use self::plugin::PluginState;
+pub(crate) use self::plugin::VolumeRequest;
+pub use self::plugin_list::{VolumeDetails, VolumeListing};
+pub(crate) use self::plugin_mount::PluginMounts;
 use crate::EngineError;
 use crate::disk_usage::{acquire_scan_permit, dir_size};
 
@@ -40,7 +50,16 @@ pub struct VolumeStore {
     /// Per-volume locks, held while a volume is created, removed, mounted or unmounted. These operations can be slow, so
     /// never wait for one of these locks while holding `containers_by_volume`.
     locks: Arc<Mutex<BTreeMap<String, Arc<Mutex<()>>>>>,
-    events: broadcast::Sender<(VolumeAction, String)>,
+    events: broadcast::Sender<VolumeEvent>,
+    plugin_state: Arc<PluginState>,
+}
+
+/// Creation or removal of a volume.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VolumeEvent {
+    pub action: VolumeAction,
+    pub name: String,
+    pub driver: String,
 }
 
 /// Type of a volume event.
@@ -64,8 +83,11 @@ pub(crate) struct MountSource {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Volume {
     pub name: String,
+    /// `local` or the name of a plugin.
+    #[serde(default = "local_driver")]
+    pub driver: String,
     pub labels: BTreeMap<String, String>,
-    /// Driver options `type`, `o` and `device`. Empty if the data is stored in the volume's directory.
+    /// Driver options. A local volume has none if its data is stored in the volume's directory.
     pub options: BTreeMap<String, String>,
     /// Creation time in nanoseconds since the Unix epoch.
     pub created_at: u64,
@@ -95,20 +117,32 @@ impl VolumeStore {
         record::recover(&root).map_err(EngineError::io("list volumes"))?;
         finish_removals(&root).map_err(EngineError::io("list volumes"))?;
         let events = broadcast::Sender::new(EVENT_BUFFER_SIZE);
-        Ok(Self { root, containers_by_volume: Arc::default(), locks: Arc::default(), events })
+        Ok(Self {
+            root,
+            containers_by_volume: Arc::default(),
+            locks: Arc::default(),
+            events,
+            plugin_state: Arc::default(),
+        })
     }
 
-    /// Subscribes to volume events. Each event includes the volume name.
-    pub fn events(&self) -> broadcast::Receiver<(VolumeAction, String)> {
+    /// Subscribes to volume events.
+    pub fn events(&self) -> broadcast::Receiver<VolumeEvent> {
         self.events.subscribe()
     }
 
-    /// Sends an event. The send only fails if there are no subscribers.
+    /// Sends an event for a local volume.
     fn emit(&self, action: VolumeAction, name: &str) {
-        let _ = self.events.send((action, name.to_owned()));
+        self.emit_for_driver(action, name, LOCAL_DRIVER);
     }
 
-    /// Creates a volume, or returns the existing one with this name. `driver` must be `local`.
+    /// Sends an event. The send only fails if there are no subscribers.
+    fn emit_for_driver(&self, action: VolumeAction, name: &str, driver: &str) {
+        let (name, driver) = (name.to_owned(), driver.to_owned());
+        let _ = self.events.send(VolumeEvent { action, name, driver });
+    }
+
+    /// Creates a volume, or returns the existing one with this name. `driver` is empty, `local` or the name of a plugin.
     pub async fn create(
         &self,
         name: &str,
@@ -116,11 +150,16 @@ impl VolumeStore {
         labels: BTreeMap<String, String>,
         options: BTreeMap<String, String>,
     ) -> Result<Volume, EngineError> {
-        let invalid = |reason: String| EngineError::InvalidVolume { name: name.to_owned(), reason };
-        if !matches!(driver, "" | "local") {
-            return Err(invalid(format!(
-                "volume driver {driver} is not supported; supported drivers: local"
-            )));
+        let request = VolumeRequest {
+            name,
+            driver,
+            labels: &labels,
+            options: &options,
+            anonymous: false,
+            search_plugins: true,
+        };
+        if let Some(volume) = self.ensure_plugin_volume(&request).await? {
+            return Ok(volume);
         }
         let (store, name) = (self.clone(), name.to_owned());
         spawn_blocking(move || store.ensure_exists(&name, labels, options, false)).await?
@@ -148,13 +187,21 @@ impl VolumeStore {
 
     /// Removes a volume and its data. Fails if a container is using it.
     pub async fn remove(&self, name: &str) -> Result<(), EngineError> {
+        if let Some(volume) = self.find_record(name).await?.filter(Volume::is_plugin) {
+            return self.remove_plugin_volume(&volume).await;
+        }
+        self.remove_directory(name).await
+    }
+
+    /// Removes the directory of a volume. For a plugin volume, it contains only the record.
+    async fn remove_directory(&self, name: &str) -> Result<(), EngineError> {
         let (store, name) = (self.clone(), name.to_owned());
         spawn_blocking(move || store.remove_blocking(&name)).await?
     }
 
     pub(crate) fn remove_blocking(&self, name: &str) -> Result<(), EngineError> {
         let context = || EngineError::io(format!("remove volume {name}"));
-        let trash = {
+        let (trash, driver) = {
             // A container that requests this volume concurrently waits for the lock and gets a new volume.
             let lock = self.volume_lock(name);
             let _guard = lock.lock();
@@ -176,9 +223,9 @@ impl VolumeStore {
                 swarm_disk::with_reserved_space(&self.root, create_trash).map_err(context())?;
             swarm_disk::rename(&self.root.join(name), &trash.path().join(DATA_DIR))
                 .map_err(context())?;
-            trash
+            (trash, volume.driver)
         };
-        self.emit(VolumeAction::Destroy, name);
+        self.emit_for_driver(VolumeAction::Destroy, name, &driver);
         swarm_disk::remove_tree(&trash.keep()).map_err(context())
     }
 
@@ -224,6 +271,7 @@ impl VolumeStore {
         };
         let is_new = existing.is_none();
         let volume = match existing {
+            Some(existing) if existing.is_plugin() => return Err(existing.driver_conflict()),
             Some(existing) if options.is_empty() || existing.options == options => {
                 return Ok(existing);
             }
@@ -241,6 +289,7 @@ impl VolumeStore {
             }
             None => Volume {
                 name: name.to_owned(),
+                driver: local_driver(),
                 labels,
                 options,
                 created_at: crate::state::now_nanos(),

@@ -16,6 +16,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::spawn_blocking;
 
 use super::events::{ContainerAction, emit};
+use super::hosts_file::hosts_file;
+use super::plugin_volumes::ContainerVolumes;
 use super::{ContainerEntry, Engine};
 use super::{masked_paths, resolv_conf, resolve};
 use crate::plan::{
@@ -92,16 +94,21 @@ impl Engine {
     async fn create_entry(
         &self,
         id: &str,
-        spec: ContainerSpec,
+        mut spec: ContainerSpec,
         rootfs: Rootfs,
     ) -> Result<(), EngineError> {
+        let volumes = self.create_plugin_volumes(id, &mut spec, &rootfs.config).await?;
         let (engine, id) = (self.clone(), id.to_owned());
-        let pending = spawn_blocking(move || engine.prepare_record(&id, spec, rootfs)).await??;
+        let prepare = move || engine.prepare_record(&id, spec, rootfs, volumes);
+        let pending = spawn_blocking(prepare).await??;
         let pid = match pending.record.spec.owner {
             Owner::Task => {
                 let env = SecretEnv::default();
                 let files = pending.secret_files;
-                Some(self.spawn_shim(&pending.record, files, env, ready(true)).await?)
+                let mounts = self.mount_plugin_volumes(&pending.record).await?;
+                let pid = self.spawn_shim(&pending.record, files, env, ready(true)).await?;
+                mounts.keep();
+                Some(pid)
             }
             Owner::User => None,
         };
@@ -147,6 +154,7 @@ impl Engine {
         id: &str,
         mut spec: ContainerSpec,
         rootfs: Rootfs,
+        mut volumes: ContainerVolumes,
     ) -> Result<PendingContainer, EngineError> {
         let name = spec.name.clone();
         let invalid = |message| EngineError::InvalidSpec { container: name.clone(), message };
@@ -161,8 +169,7 @@ impl Engine {
             resolve::parse_signal(&stop_signal_name)
         };
         let stop_signal = stop_signal.map_err(&invalid)?;
-        let mut anonymous_volumes = Vec::new();
-        let mounts = self.resolve_mounts(id, &spec, image, &mut anonymous_volumes)?;
+        let mounts = self.resolve_mounts(id, &spec, image, &mut volumes)?;
         let dir = self.container_dir(id);
         let plan = self.build_plan(id, &spec, &rootfs, mounts)?;
         let secret_files = std::mem::take(&mut spec.files);
@@ -173,7 +180,8 @@ impl Engine {
             image_id: rootfs.id,
             healthcheck: resolve::healthcheck(&spec, image),
             has_files: !secret_files.is_empty(),
-            anonymous_volumes,
+            anonymous_volumes: volumes.anonymous,
+            plugin_volumes: volumes.plugin_drivers,
             stop_signal,
             spec,
             plan,
@@ -286,8 +294,9 @@ impl Engine {
         id: &str,
         spec: &ContainerSpec,
         image: &ImageConfig,
-        anonymous_volumes: &mut Vec<String>,
+        volumes: &mut ContainerVolumes,
     ) -> Result<Vec<PlanMount>, EngineError> {
+        let ContainerVolumes { anonymous: anonymous_volumes, plugin_drivers } = volumes;
         let mut mounts = Vec::new();
         for mount in &spec.mounts {
             let target = mount.target.clone();
@@ -307,7 +316,13 @@ impl Engine {
                         flags: self.bind_flags(source),
                     }
                 }
-                MountKind::Volume { name, read_only, nocopy, labels, options } => {
+                MountKind::Volume { name, read_only, nocopy, .. }
+                    if plugin_drivers.contains_key(name) =>
+                {
+                    let source = self.inner.volumes.plugin_mount_source(name, id);
+                    volume_mount((name.clone(), source), target, *read_only, !nocopy)
+                }
+                MountKind::Volume { name, read_only, nocopy, labels, options, driver: _ } => {
                     let (labels, options) = (labels.clone(), options.clone());
                     let volume =
                         self.acquire_volume(id, name, labels, options, anonymous_volumes)?;
@@ -354,8 +369,7 @@ impl Engine {
         anonymous_volumes: &mut Vec<String>,
     ) -> Result<(String, MountSource), EngineError> {
         let is_anonymous = name.is_empty();
-        let name =
-            if is_anonymous { hex::encode(rand::random::<[u8; 32]>()) } else { name.to_owned() };
+        let name = if is_anonymous { volume::anonymous_name() } else { name.to_owned() };
         volume::check_name(&name)?;
         if is_anonymous {
             self.record_pending_volume(id, &name)?;
@@ -476,24 +490,4 @@ pub(super) fn write_files(record: &Record, dir: &Path) -> std::io::Result<()> {
 /// Writes the container's record.
 pub(super) fn save_record(record: &Record, dir: &Path) -> std::io::Result<()> {
     swarm_disk::write_atomic(&dir.join(file::RECORD), 0o600, &serde_json::to_vec(record)?).map(drop)
-}
-
-fn hosts_file(spec: &ContainerSpec, plan: &Plan) -> String {
-    let mut text = "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n\
-                    fe00::0\tip6-localnet\nff00::0\tip6-mcastprefix\n\
-                    ff02::1\tip6-allnodes\nff02::2\tip6-allrouters\n"
-        .to_owned();
-    let hostname = &plan.hostname;
-    match (spec.address, &plan.domainname) {
-        (None, _) => {}
-        (Some(address), None) => text.push_str(&format!("{address}\t{hostname}\n")),
-        // `hostname -f` prints the first name.
-        (Some(address), Some(domain)) => {
-            text.push_str(&format!("{address}\t{hostname}.{domain} {hostname}\n"));
-        }
-    }
-    for (ip, name) in &spec.hosts {
-        text.push_str(&format!("{ip}\t{name}\n"));
-    }
-    text
 }

@@ -19,6 +19,7 @@ use super::client::{CallError, Response, ShimCall, with_timeout};
 use super::exec_sync::reject_nul_bytes;
 use super::lifecycle::call_error;
 use crate::log::LogStream;
+use crate::volume::PluginMounts;
 use crate::wire::{Command, FileAction, Request, StreamOptions, TerminalSize};
 use crate::{EngineError, ExitStatus};
 
@@ -71,7 +72,7 @@ pub(super) enum Process {
     /// The command runs under the container's shim.
     Shim(ShimCall),
     /// The command is a child process of the daemon. The container cannot be started until this value is dropped.
-    Helper { child: Box<Child>, _start_guard: OwnedMutexGuard<()> },
+    Helper { child: Box<Child>, _mounts: PluginMounts, _start_guard: OwnedMutexGuard<()> },
 }
 
 impl Process {

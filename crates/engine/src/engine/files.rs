@@ -51,6 +51,7 @@ impl Engine {
             engine.shim_binary()
         });
         let shim = shim.await??;
+        let mounts = self.mount_plugin_volumes(&entry.record()).await?;
         let action = serde_json::to_string(action).map_err(|error| io_error(error.into()))?;
         let mut child = tokio::process::Command::new(shim.path())
             .arg0(&self.inner.config.shim_path)
@@ -75,7 +76,8 @@ impl Engine {
         if let Some(input) = child.stdin.take() {
             fds.push(input.into_owned_fd().map_err(io_error)?);
         }
-        let process = Process::Helper { child: Box::new(child), _start_guard: guard };
+        let process =
+            Process::Helper { child: Box::new(child), _mounts: mounts, _start_guard: guard };
         Session::new(container, process, fds, false)
     }
 

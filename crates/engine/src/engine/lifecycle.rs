@@ -115,12 +115,14 @@ impl Engine {
             engine.prepare_run(&record).map(|()| record)
         });
         let record = Arc::new(prepared.await??);
+        let mounts = self.mount_plugin_volumes(&record).await?;
         // The record only has to be on disk before the command starts, so write it concurrently.
         let (write_result, spawn_result) = tokio::join!(
             self.write_record(record.clone()),
             self.spawn_shim(&record, files, secret_env, resources_ready)
         );
         let pid = spawn_result?;
+        mounts.keep();
         *entry.record.write() = record;
         entry.exited.send_replace(false);
         entry.phase.send_replace(Phase::Created);
@@ -146,7 +148,7 @@ impl Engine {
     /// Recreates the files and mounts that a previous run or a reboot removed.
     fn prepare_run(&self, record: &Record) -> Result<(), EngineError> {
         let (dir, run_dir) = (self.container_dir(&record.id), self.run_dir(&record.id));
-        for name in record.volumes() {
+        for name in record.volumes().filter(|name| !record.plugin_volumes.contains_key(*name)) {
             let volume = self.inner.volumes.load(name)?;
             self.inner.volumes.mount_source(&volume)?;
         }
@@ -325,7 +327,7 @@ impl Engine {
     async fn remove_volumes(&self, id: &str, names: &[String]) -> Result<(), EngineError> {
         for name in names {
             self.inner.volumes.release_for_removal(name, id);
-            match self.inner.volumes.remove(name).await {
+            match self.inner.volumes.remove_anonymous(name).await {
                 // The volume is missing, or is shared with another container through `--volumes-from`.
                 Err(EngineError::VolumeNotFound(_) | EngineError::VolumeInUse { .. }) => {}
                 other => other?,

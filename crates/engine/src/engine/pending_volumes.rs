@@ -31,6 +31,10 @@ impl Engine {
     pub(super) fn remove_pending_volumes(&self, dir: &Path) {
         let names = fs::read_to_string(dir.join(file::VOLUMES)).unwrap_or_default();
         for name in names.lines() {
+            if self.inner.volumes.load(name).is_ok_and(|volume| volume.is_plugin()) {
+                drop(self.inner.volumes.spawn_plugin_removal(name));
+                continue;
+            }
             match self.inner.volumes.remove_blocking(name) {
                 // The daemon may have exited before it created the volume.
                 Ok(()) | Err(EngineError::VolumeNotFound(_)) => {}

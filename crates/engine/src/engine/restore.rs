@@ -15,6 +15,7 @@ use crate::plan::file;
 use crate::shim::write_exit;
 use crate::spec::Owner;
 use crate::state::{Record, now_nanos};
+use crate::volume::VolumeStore;
 use crate::wire::Request;
 use crate::{EngineError, ExitStatus, Phase, cgroup};
 
@@ -127,6 +128,7 @@ impl Engine {
         };
         let entry = Arc::new(ContainerEntry::new(record, phase.clone()));
         if let Some(state) = state {
+            self.inner.volumes.restore_plugin_mounts(&entry.id, &entry.record().plugin_volumes);
             let is_paused = cgroup::running::is_frozen(&entry.record().plan.cgroup);
             let mut live = entry.live();
             (live.pid, live.started_at) = (Some(state.pid), state.started_at);
@@ -158,10 +160,11 @@ impl Engine {
     pub(super) fn spawn_exit_monitor(&self, entry: Arc<ContainerEntry>) {
         let (dir, run_dir) = (self.container_dir(&entry.id), self.run_dir(&entry.id));
         let (closed, events) = (self.inner.shutdown.clone(), self.inner.events.clone());
+        let volumes = self.inner.volumes.clone();
         tokio::spawn(async move {
             tokio::select! {
                 () = closed.cancelled() => {}
-                () = monitor_exit(&entry, dir, run_dir, &events) => {}
+                () = monitor_exit(&entry, dir, run_dir, &events, &volumes) => {}
             }
         });
     }
@@ -185,6 +188,7 @@ async fn monitor_exit(
     dir: PathBuf,
     run_dir: PathBuf,
     events: &broadcast::Sender<ContainerEvent>,
+    volumes: &VolumeStore,
 ) {
     if let Ok(mut call) = retry_transient(|| ShimCall::open(&run_dir, &Request::Wait)).await {
         tokio::select! {
@@ -195,6 +199,8 @@ async fn monitor_exit(
     }
     let cgroup = entry.record().plan.cgroup.clone();
     let status = read_exit_status(dir, run_dir, cgroup).await;
+    // Unmount before the exit becomes visible, so that a replacement can mount storage that allows only one user.
+    volumes.unmount_plugin_volumes(&entry.id, &entry.record().plugin_volumes).await;
     {
         let mut live = entry.live();
         (live.pid, live.is_paused) = (None, false);

@@ -58,6 +58,7 @@ fn recover_volume(dir: &Path, name: &str) -> io::Result<()> {
     tracing::warn!(volume = name, "volume labels and options were lost; data is preserved");
     let volume = Volume {
         name: name.to_owned(),
+        driver: super::local_driver(),
         labels: BTreeMap::new(),
         options: BTreeMap::new(),
         created_at: crate::state::now_nanos(),

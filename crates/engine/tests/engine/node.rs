@@ -56,6 +56,7 @@ pub async fn node() -> TestNode {
         shim_path: env!("CARGO_BIN_EXE_swarmd-shim").into(),
         cgroup_parent: format!("swarm-engine-test-{}-{number}", std::process::id()),
         registries: RegistryAccess::default(),
+        plugin_dirs: vec![dir.path().join("plugins")],
     };
     let engine = Engine::open(config.clone()).await.unwrap();
     TestNode { engine, config, layer, dir }

@@ -106,6 +106,7 @@ fn daemon_config(dir: &std::path::Path) -> EngineConfig {
         shim_path: env!("CARGO_BIN_EXE_swarmd-shim").into(),
         cgroup_parent: std::fs::read_to_string(dir.join("cgroup")).unwrap(),
         registries: RegistryAccess::default(),
+        plugin_dirs: Vec::new(),
     }
 }
 

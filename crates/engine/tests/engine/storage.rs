@@ -8,6 +8,7 @@ use crate::node::{node, sh};
 
 fn volume(name: &str, target: &str) -> Mount {
     let kind = MountKind::Volume {
+        driver: String::new(),
         name: name.to_owned(),
         read_only: false,
         nocopy: false,

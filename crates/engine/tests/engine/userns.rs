@@ -59,6 +59,7 @@ impl Drop for UsernsNetwork {
 pub fn volume(name: &str, target: &str) -> Mount {
     let (name, labels) = (name.to_owned(), BTreeMap::new());
     let kind = MountKind::Volume {
+        driver: String::new(),
         name,
         read_only: false,
         nocopy: false,

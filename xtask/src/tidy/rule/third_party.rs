@@ -17,7 +17,7 @@ const RESTRICTED: &[(&str, &[&str])] = &[
     ("granit*", &["swarm-compose", "swarm-engine"]),
     ("libcontainer", &["swarm-engine"]),
     ("libcgroups", &["swarm-engine"]),
-    ("reqwest", &["swarm-image", "swarm-builder"]),
+    ("reqwest", &["swarm-image", "swarm-builder", "swarm-engine"]),
     ("hickory-*", &["swarm-dns", "swarm-fuzz"]),
     ("rcgen", &["swarm-ca", "swarm-tests"]),
     ("ratatui", &["swarm-tui"]),
