@@ -11,6 +11,7 @@ use swarm_api::{
     Driver, EngineDescription, GenericResource, NodeDescription, Platform, Plugin, Resources, Task,
     feature_gate,
 };
+use swarm_engine::plugin::Registry;
 
 /// Nano-CPUs per CPU.
 const NANO_CPUS_PER_CPU: i64 = 1_000_000_000;
@@ -38,6 +39,8 @@ pub struct NodeInfo {
     client_ports: Vec<u32>,
     /// Additional names in the certificates for the client ports.
     certificate_names: Vec<String>,
+    /// Plugins of the node's engine.
+    pub(crate) plugins: Registry,
     /// Most recently reported total memory, used to suppress small changes.
     reported_memory_bytes: Arc<AtomicI64>,
 }
@@ -60,6 +63,7 @@ impl NodeInfo {
             client_addrs,
             client_ports,
             certificate_names: Vec::new(),
+            plugins: Registry::default(),
             reported_memory_bytes: Arc::default(),
         }
     }
@@ -72,6 +76,11 @@ impl NodeInfo {
     /// Sets the additional names in the certificates of the API and UI ports.
     pub fn with_certificate_names(self, certificate_names: Vec<String>) -> Self {
         Self { certificate_names, ..self }
+    }
+
+    /// Sets the registry whose volume plugins the node advertises.
+    pub fn with_plugins(self, plugins: Registry) -> Self {
+        Self { plugins, ..self }
     }
 
     /// Returns the configured hostname, or the kernel's hostname if none is configured.
@@ -105,7 +114,7 @@ impl NodeInfo {
             engine: Some(EngineDescription {
                 version: env!("CARGO_PKG_VERSION").into(),
                 labels: self.engine_labels.clone(),
-                plugins: plugins(),
+                plugins: plugins(&self.plugins.volume_drivers()),
             }),
             data_path_addr: self.data_path_addr.clone(),
             listen_addr: self.listen_addr.clone(),
@@ -147,10 +156,11 @@ impl NodeInfo {
 }
 
 /// Returns the available drivers under their Docker names.
-fn plugins() -> Vec<Plugin> {
+fn plugins(volume_drivers: &[String]) -> Vec<Plugin> {
     let networks = Driver::ALL.map(Driver::name).into_iter().chain(["host", "none"]);
     let all = networks.map(|name| ("Network", name));
     let all = all.chain([("Volume", "local"), ("Log", "json-file"), ("Log", "local")]);
+    let all = all.chain(volume_drivers.iter().map(|name| ("Volume", name.as_str())));
     all.map(|(kind, name)| Plugin { kind: kind.into(), name: name.into() }).collect()
 }
 

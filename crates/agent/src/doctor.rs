@@ -25,6 +25,7 @@ use swarm_api::{
     DiagnoseNodeRequest, DiagnoseResponse, DiskPressure, Finding, NodeDiagnosis, PeerAssignment,
 };
 use swarm_ca::Credentials;
+use swarm_engine::plugin::PluginError;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -180,12 +181,14 @@ impl Doctor {
         assignments.networks.keys().for_each(|_| findings.count_check("networks"));
         findings.problems.extend(check_disk_pressure(&self.disk_pressure.borrow()));
         let node_id = self.credentials.identity().node_id.clone();
-        let (containers, ports, paths) = tokio::join!(
+        let (plugin_errors, containers, ports, paths) = tokio::join!(
+            self.node_info.plugins.check_health(),
             containers::check(&self.networks, &assignments),
             ports::check(&assignments, &node_id, &self.node_info.data_path_addr),
             paths::check(&self.path_monitor, &assignments)
         );
         [containers, ports, paths].into_iter().for_each(|other| findings.merge(other));
+        findings.problems.extend(plugin_errors.iter().map(plugin_finding));
         findings
     }
 
@@ -219,6 +222,11 @@ impl Doctor {
     fn current_assignments(&self) -> Arc<Assignments> {
         self.assignments.borrow().clone().unwrap_or_default()
     }
+}
+
+fn plugin_finding(error: &PluginError) -> Finding {
+    let remedy = "restart the plugin on that node, or remove its socket or spec file";
+    finding(format!("volume plugin {}", error.plugin()), error.to_string(), remedy)
 }
 
 fn check_disk_pressure(disk: &DiskPressure) -> Option<Finding> {

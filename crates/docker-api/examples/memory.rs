@@ -77,6 +77,7 @@ async fn open_engine(dir: &Path) -> Engine {
         shim_path: "/no-container-is-started".into(),
         cgroup_parent: "swarmd-measure".into(),
         registries: RegistryAccess::default(),
+        plugin_dirs: Vec::new(),
     };
     Engine::open(config).await.expect("failed to open engine")
 }
@@ -92,6 +93,7 @@ fn system_info(dir: &Path) -> SystemInfo {
         insecure_registries: Vec::new(),
         describe_node: Box::new(NodeDescription::default),
         assignments: Box::new(NodeAssignments::default),
+        references: swarm_docker_api::ClusterReferences::new(|| Ok(None)),
         record_audit: Box::new(drop),
     }
 }

@@ -17,6 +17,7 @@ use tonic::{Response, Status};
 use crate::error::{Error, Result};
 use crate::events::{Event, EventBus};
 use crate::execs::Execs;
+use crate::references::ClusterReferences;
 use crate::service_cache::ServiceCache;
 use crate::user::User;
 
@@ -43,6 +44,8 @@ pub struct SystemInfo {
     pub describe_node: Box<dyn Fn() -> NodeDescription + Send + Sync>,
     /// Returns the node's current assignments.
     pub assignments: Box<dyn Fn() -> NodeAssignments + Send + Sync>,
+    /// Finds the volumes and images that services refer to.
+    pub references: ClusterReferences,
     /// Records an audit event for an engine operation. An empty user indicates an unauthenticated local socket client.
     pub record_audit: Box<dyn Fn(AuditEvent) + Send + Sync>,
 }

@@ -10,6 +10,7 @@ use swarm_client::CallError;
 use swarm_docker_types::response::ErrorResponse;
 use swarm_docker_types::wire::decode::DecodeError;
 use swarm_engine::EngineError;
+use swarm_engine::plugin::PluginError;
 use swarm_image::ImageError;
 use swarm_reference::ImageRefError;
 use swarm_sandbox::SandboxError;
@@ -105,6 +106,7 @@ impl From<EngineError> for Error {
             EngineError::Image(error) => return error.into(),
             EngineError::NotFound(_)
             | EngineError::ImageNotFound(_)
+            | EngineError::Plugin(PluginError::NotFound(_))
             | EngineError::VolumeNotFound(_) => StatusCode::NOT_FOUND,
             EngineError::AlreadyExists { .. }
             | EngineError::InvalidState { .. }

@@ -20,6 +20,7 @@
 //! - [`query`], [`fields`]: Docker-compatible query string and JSON body parsing.
 //! - [`container_spec`], [`registry_auth`]: parsers for container specs and registry credentials.
 //! - [`list`], [`logs`]: streaming responses.
+//! - [`references`]: protects the volumes and images of services from removal.
 //! - [`service_cache`]: cache of serialized services.
 //! - [`error`]: error responses.
 #![forbid(unsafe_code)]
@@ -42,6 +43,7 @@ mod logs;
 mod node_proxy;
 mod query;
 mod redact;
+mod references;
 mod registry_auth;
 mod route;
 mod routes;
@@ -66,6 +68,7 @@ pub use api::{Api, NodeAssignments, SystemInfo};
 use dispatch::Dispatcher;
 pub use listener::{ClientConn, Listener, TOO_MANY_CONNECTIONS_RESPONSE, UnixSocketListener};
 use node_proxy::{Forwarded, NodeProxy, READ_ONLY_HEADER};
+pub use references::ClusterReferences;
 pub use user::{ClientFactory, User};
 
 /// Docker API server. Clones share the same state and can serve any number of listeners.

@@ -21,6 +21,9 @@ pub struct Volume {
     /// Null if the volume has no driver options.
     pub options: Option<BTreeMap<String, String>>,
     pub scope: String,
+    /// Details in a format that the volume's plugin defines. Set only when the volume is inspected.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub status: Option<BTreeMap<String, serde_json::Value>>,
     /// Set only by `/system/df`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub usage_data: Option<VolumeUsage>,

@@ -122,6 +122,7 @@ fn daemon_args(layout: &Layout, host: &HostRecord) -> Vec<std::ffi::OsString> {
         vec!["--state-dir".into(), layout.state_dir(&host.name).into()];
     let options = [
         ("--run-dir", HOST_RUN_DIR.to_owned()),
+        ("--plugin-dir", format!("{HOST_RUN_DIR}/plugins")),
         ("--listen-addr", format!("{}:{MANAGEMENT_PORT}", host.address)),
         ("--advertise-addr", host.address.to_string()),
         ("--host", format!("unix://{HOST_RUN_DIR}/{SOCKET_FILE}")),

@@ -106,6 +106,9 @@ pub struct Args {
     /// Preferred registry mirror: https://HOST[:PORT] for Docker Hub, or REGISTRY=https://HOST[:PORT] (repeatable)
     #[arg(long, value_name = "[REGISTRY=]URL")]
     pub registry_mirror: Vec<Mirror>,
+    /// Directory of volume plugin sockets (NAME.sock) and spec files (NAME.spec, NAME.json) (repeatable)
+    #[arg(long, value_name = "DIR", default_values = swarm_engine::plugin::DEFAULT_DIRS)]
+    pub plugin_dir: Vec<PathBuf>,
     /// Remove unused images when disk usage reaches HIGH percent, until it is LOW percent ("off" to disable). Only
     /// images that
     /// can be pulled again are removed

@@ -55,7 +55,12 @@ pub async fn run(args: Args, budgets: Budgets, cancel: CancellationToken) -> Res
     containers.resume().await;
     let revocations = handle_revocations(host.attachments.clone(), containers.clone());
     tokio::spawn(cancel.clone().run_until_cancelled_owned(revocations));
-    let gc = image_gc::run(host.engine.clone(), host.args.image_gc, host.args.state_dir.clone());
+    let gc = image_gc::run(
+        host.engine.clone(),
+        host.cluster_references(),
+        host.args.image_gc,
+        host.args.state_dir.clone(),
+    );
     tokio::spawn(cancel.clone().run_until_cancelled_owned(gc));
     spawn_certificate_renewer(&host);
     metrics::serve(&host, &membership).await?;

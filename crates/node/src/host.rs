@@ -12,9 +12,11 @@ use swarm_agent::session_state::SessionState;
 use swarm_api::{DiskPressure, GenericResource, resource};
 use swarm_budget::{Budgets, Pool};
 use swarm_ca::ApiTls;
+use swarm_docker_api::ClusterReferences;
 use swarm_engine::{Engine, EngineConfig};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+use tonic::Status;
 
 use crate::args::Args;
 use crate::audit::NodeAudit;
@@ -90,6 +92,7 @@ impl Host {
             shim_path: args.helper_path(args.shim_path.as_ref(), SHIM_BINARY, "--shim-path")?,
             cgroup_parent: args.cgroup_parent.clone(),
             registries,
+            plugin_dirs: args.plugin_dir.clone(),
         };
         let private = PRIVATE_DIRS.map(|name| args.run_dir.join(name));
         for dir in std::iter::once(&args.state_dir).chain(&private) {
@@ -127,6 +130,22 @@ impl Host {
             cancel,
             _lock: lock,
             args,
+        })
+    }
+
+    /// Returns a client that asks the managers, with the node's own credentials, what the cluster's services refer to.
+    pub fn cluster_references(&self) -> ClusterReferences {
+        let (session, state_dir) = (self.session.subscribe(), self.state_dir.clone());
+        ClusterReferences::new(move || {
+            let session = session.borrow();
+            match &session.connection {
+                Some(connection) => Ok(Some(connection.channel.clone())),
+                // The membership on disk also covers a node that is locked or still starting.
+                None if state_dir.has_membership() && session.removal_reason.is_none() => {
+                    Err(Status::unavailable("no manager is reachable from this node"))
+                }
+                None => Ok(None),
+            }
         })
     }
 

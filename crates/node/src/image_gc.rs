@@ -8,6 +8,7 @@ use std::str::FromStr;
 use std::time::{Duration, SystemTime};
 
 use swarm_disk::DiskSpace;
+use swarm_docker_api::ClusterReferences;
 use swarm_engine::Engine;
 use swarm_image::GcCandidate;
 
@@ -42,7 +43,12 @@ impl FromStr for Watermarks {
 }
 
 /// Runs garbage collection for the filesystem that contains `dir` until dropped.
-pub async fn run(engine: Engine, watermarks: Watermarks, dir: PathBuf) {
+pub async fn run(
+    engine: Engine,
+    references: ClusterReferences,
+    watermarks: Watermarks,
+    dir: PathBuf,
+) {
     let Watermarks(Some((high_watermark, low_watermark))) = watermarks else { return };
     let mut last_used = HashMap::new();
     loop {
@@ -53,7 +59,8 @@ pub async fn run(engine: Engine, watermarks: Watermarks, dir: PathBuf) {
             continue;
         }
         if let Err(error) =
-            remove_unused_images(&engine, &dir, low_watermark, &mut last_used, now).await
+            remove_unused_images(&engine, &references, &dir, low_watermark, &mut last_used, now)
+                .await
         {
             tracing::warn!(%error, "failed to remove unused images");
         }
@@ -63,6 +70,7 @@ pub async fn run(engine: Engine, watermarks: Watermarks, dir: PathBuf) {
 /// Removes images one at a time until disk usage is below `low_watermark` percent.
 async fn remove_unused_images(
     engine: &Engine,
+    references: &ClusterReferences,
     dir: &Path,
     low_watermark: u64,
     last_used: &mut HashMap<String, SystemTime>,
@@ -70,7 +78,9 @@ async fn remove_unused_images(
 ) -> swarm_image::Result<()> {
     let candidates = engine.images().gc_candidates().await?;
     last_used.retain(|id, _| candidates.iter().any(|candidate| candidate.id == *id));
-    for candidate in eviction_order(candidates, last_used, now) {
+    let candidates = eviction_order(candidates, last_used, now);
+    let protected = protected_images(engine, references, &candidates).await?;
+    for candidate in candidates.iter().filter(|candidate| !protected.contains(&candidate.id)) {
         if disk_usage_percent(dir).await < low_watermark {
             break;
         }
@@ -82,6 +92,21 @@ async fn remove_unused_images(
         }
     }
     Ok(())
+}
+
+/// Returns the IDs of the candidates that are in no registry and that a service may refer to, by digest or by ID.
+async fn protected_images(
+    engine: &Engine,
+    references: &ClusterReferences,
+    candidates: &[GcCandidate],
+) -> swarm_image::Result<HashSet<String>> {
+    let ids: HashSet<&String> = candidates.iter().map(|candidate| &candidate.id).collect();
+    let mut images = engine.images().list().await?;
+    images.retain(|image| image.repo_digests.is_empty() && ids.contains(&image.id));
+    Ok(references.referenced_images(&images).await.unwrap_or_else(|error| {
+        tracing::warn!(%error, "keeping unused images that were not pulled from a registry");
+        images.into_iter().map(|image| image.id).collect()
+    }))
 }
 
 /// Returns the images that are old enough to remove, least recently used first.

@@ -76,6 +76,7 @@ impl Executor for NodeExecutor {
             cached
         };
         let tunnel_keys = self.0.networks.tunnel_keys().borrow().clone();
+        self.0.node_info.plugins.refresh().await;
         NodeDescription {
             data_path_mtu: host.mtu,
             tunnel_keys,

@@ -17,8 +17,10 @@ pub(super) fn parse(
     host_config: &mut Fields,
     spec: &mut ContainerSpec,
 ) -> Result<Vec<(String, bool)>> {
+    // As in Docker, this driver does not apply to `Mounts`.
+    spec.volume_driver = host_config.string("VolumeDriver")?;
     for bind in host_config.strings("Binds")? {
-        spec.mounts.push(parse_bind(&bind)?);
+        spec.mounts.push(parse_bind(&bind, &spec.volume_driver)?);
     }
     for fields in host_config.objects("Mounts")? {
         spec.mounts.push(parse_mount(fields)?);
@@ -32,15 +34,9 @@ pub(super) fn parse(
     for (target, _) in body.named_objects("Volumes")? {
         let target = PathBuf::from(target);
         if targets.insert(target.clone()) {
-            spec.mounts.push(Mount { target, kind: volume_mount("", false, false) });
+            spec.mounts
+                .push(Mount { target, kind: volume_mount("", &spec.volume_driver, false, false) });
         }
-    }
-    let driver = host_config.string("VolumeDriver")?;
-    let is_volume = |mount: &Mount| matches!(mount.kind, MountKind::Volume { .. });
-    if !matches!(driver.as_str(), "" | "local") && spec.mounts.iter().any(is_volume) {
-        let message =
-            format!("error looking up volume plugin {driver}: plugin \"{driver}\" not found");
-        return Err(Error::invalid(message));
     }
     if let Some(target) = find_duplicate_target(&spec.mounts) {
         return Err(Error::invalid(format!("Duplicate mount point: {}", target.display())));
@@ -72,20 +68,21 @@ fn parse_volumes_from(text: &str) -> Result<(String, bool)> {
     }
 }
 
-fn volume_mount(name: &str, read_only: bool, nocopy: bool) -> MountKind {
+fn volume_mount(name: &str, driver: &str, read_only: bool, nocopy: bool) -> MountKind {
     let empty = BTreeMap::new;
     MountKind::Volume {
         name: name.to_owned(),
         read_only,
         nocopy,
         labels: empty(),
+        driver: driver.to_owned(),
         options: empty(),
     }
 }
 
 /// Parses `[SOURCE:]TARGET[:OPTIONS]`. A source that starts with a slash is a host path; any other source is a
 /// volume name.
-fn parse_bind(text: &str) -> Result<Mount> {
+fn parse_bind(text: &str, volume_driver: &str) -> Result<Mount> {
     let invalid =
         |detail: &str| Error::invalid(format!("invalid volume specification: '{text}'{detail}"));
     let parts: Vec<&str> = text.split(':').collect();
@@ -113,7 +110,7 @@ fn parse_bind(text: &str) -> Result<Mount> {
     }
     let target = PathBuf::from(target);
     if !source.starts_with('/') {
-        return Ok(Mount { target, kind: volume_mount(source, read_only, nocopy) });
+        return Ok(Mount { target, kind: volume_mount(source, volume_driver, read_only, nocopy) });
     }
     let kind = MountKind::Bind {
         source: source.into(),
@@ -154,6 +151,7 @@ fn parse_mount(fields: Fields) -> Result<Mount> {
             read_only: mount.read_only,
             nocopy: mount.volume_nocopy,
             labels: mount.volume_labels.clone(),
+            driver: mount.volume_driver.clone(),
             options: mount.volume_driver_opts.clone(),
         },
         Type::Tmpfs => MountKind::Tmpfs {

@@ -1,7 +1,7 @@
 //! Volume events from the engine.
 
 use swarm_engine::Engine;
-use swarm_engine::volume::VolumeAction;
+use swarm_engine::volume::{VolumeAction, VolumeEvent};
 use tokio::sync::broadcast::error::RecvError;
 
 use super::{Event, EventBus};
@@ -10,7 +10,7 @@ use super::{Event, EventBus};
 pub async fn forward_events(engine: &Engine, events: &EventBus) {
     let mut receiver = engine.volumes().events();
     loop {
-        let (action, name) = match receiver.recv().await {
+        let VolumeEvent { action, name, driver } = match receiver.recv().await {
             Ok(event) => event,
             Err(RecvError::Lagged(dropped)) => {
                 tracing::warn!(dropped, "event subscriber lagged; dropped volume events");
@@ -22,6 +22,6 @@ pub async fn forward_events(engine: &Engine, events: &EventBus) {
             VolumeAction::Create => "create",
             VolumeAction::Destroy => "destroy",
         };
-        events.emit(Event::local("volume", action_name, &name).with("driver", "local"));
+        events.emit(Event::local("volume", action_name, &name).with("driver", &driver));
     }
 }

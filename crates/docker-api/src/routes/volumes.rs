@@ -8,11 +8,13 @@ use axum::response::Json;
 use swarm_api::filter::{BOOL_VALUES, FilterSet, is_true};
 use swarm_api::time::from_nanos;
 use swarm_api::{mount, name, volume_credentials};
+use swarm_docker_types::non_empty;
 use swarm_docker_types::time::rfc3339;
 use swarm_docker_types::volume::{
     ANONYMOUS_LABEL, Volume, VolumeCreate, VolumeList, VolumesPruned,
 };
-use swarm_engine::{EngineError, volume};
+use swarm_engine::EngineError;
+use swarm_engine::volume::{VolumeDetails, anonymous_name};
 
 use crate::api::Api;
 use crate::audit::AuditHandle;
@@ -21,19 +23,19 @@ use crate::fields::Fields;
 use crate::query::Query;
 use crate::route::Path;
 
-/// Name of the only volume driver.
-const DRIVER: &str = "local";
-
-/// Lists the volumes on this node.
-pub async fn list_volumes(api: &Api) -> Result<Vec<Volume>> {
-    let volumes = api.engine().volumes().list().await?;
-    Ok(volumes.into_iter().map(|volume| to_response(api, volume)).collect())
+/// Lists the volumes of the local driver.
+pub async fn list_local_volumes(api: &Api) -> Result<Vec<Volume>> {
+    let volumes = api.engine().volumes().list().await?.into_iter();
+    let local = volumes.filter(|volume| !volume.is_plugin());
+    Ok(local.map(|volume| to_response(api, volume.into())).collect())
 }
 
-/// Converts a volume to Docker's format. Credentials in its options are redacted for restricted callers.
-fn to_response(api: &Api, mut volume: volume::Volume) -> Volume {
+/// Converts a volume to Docker's format. Possible credentials in its options and status are hidden from restricted callers.
+fn to_response(api: &Api, details: VolumeDetails) -> Volume {
+    let VolumeDetails { mut volume, is_global, mut status } = details;
     if api.is_restricted() {
-        volume_credentials::redact_options(&mut volume.options);
+        volume_credentials::redact_options(&volume.driver, &mut volume.options);
+        status = None;
     }
     if volume.anonymous {
         volume.labels.insert(ANONYMOUS_LABEL.into(), String::new());
@@ -41,13 +43,14 @@ fn to_response(api: &Api, mut volume: volume::Volume) -> Volume {
     let non_empty = |map: BTreeMap<String, String>| Some(map).filter(|map| !map.is_empty());
     let created_at = from_nanos(i64::try_from(volume.created_at).unwrap_or(i64::MAX));
     Volume {
-        created_at: rfc3339(Some(&created_at)),
-        driver: DRIVER.to_owned(),
+        created_at: rfc3339(Some(&created_at).filter(|_| volume.created_at > 0)),
+        driver: volume.driver,
         labels: non_empty(volume.labels),
         mountpoint: volume.mountpoint.display().to_string(),
         name: volume.name,
         options: non_empty(volume.options),
-        scope: "local".to_owned(),
+        scope: if is_global { "global" } else { "local" }.to_owned(),
+        status,
         usage_data: None,
     }
 }
@@ -56,8 +59,10 @@ fn to_response(api: &Api, mut volume: volume::Volume) -> Volume {
 pub async fn list(State(api): State<Api>, query: Query) -> Result<Json<VolumeList>> {
     let filters = query.filters(&["dangling", "driver", "label", "name"])?;
     filters.validate(&[("dangling", BOOL_VALUES)])?;
-    let mut volumes = list_volumes(&api).await?;
     let names = filters.patterns("name")?;
+    let listing = api.engine().volumes().list_all().await?;
+    let mut volumes: Vec<Volume> =
+        listing.volumes.into_iter().map(|volume| to_response(&api, volume)).collect();
     volumes.retain(|volume| {
         let is_dangling = || api.engine().volumes().containers_using(&volume.name).is_empty();
         filters.match_any("dangling", |value| is_true(value) == is_dangling())
@@ -65,12 +70,13 @@ pub async fn list(State(api): State<Api>, query: Query) -> Result<Json<VolumeLis
             && names.matches(&volume.name)
             && filters.match_labels("label", volume.labels.as_ref())
     });
-    Ok(Json(VolumeList { volumes, warnings: None }))
+    let warnings = non_empty(listing.warnings.iter().map(ToString::to_string).collect::<Vec<_>>());
+    Ok(Json(VolumeList { volumes, warnings }))
 }
 
 /// `GET /volumes/{id}`
 pub async fn inspect(State(api): State<Api>, Path(name): Path<String>) -> Result<Json<Volume>> {
-    match api.engine().volumes().get(&name).await {
+    match api.engine().volumes().inspect(&name).await {
         // `docker inspect` looks up arbitrary names, and continues with the next object type only after a 404.
         Err(EngineError::VolumeNotFound(_) | EngineError::InvalidVolume { .. }) => {
             Err(Error::not_found(format!("volume {name} not found")))
@@ -90,17 +96,9 @@ fn parse_request(mut body: Fields) -> Result<VolumeCreate> {
 }
 
 fn validate(request: &VolumeCreate) -> Result<()> {
-    if !matches!(request.driver.as_str(), "" | DRIVER) {
-        return Err(Error::not_found(format!("plugin \"{}\" not found", request.driver)));
-    }
     name::validate_volume(&request.name).map_err(|error| Error::invalid(error.to_string()))?;
-    mount::check_volume_options(&request.driver_opts)
+    mount::check_volume_options(&request.driver, &request.driver_opts)
         .map_err(|error| Error::invalid(error.to_string()))
-}
-
-/// Generates a name of 64 hex digits, which Docker clients recognize as an anonymous volume.
-fn anonymous_name() -> String {
-    rand::random::<[u128; 2]>().map(|half| format!("{half:032x}")).concat()
 }
 
 /// `POST /volumes/create`
@@ -114,7 +112,7 @@ pub async fn create(
     validate(&request)?;
     let VolumeCreate { name, driver, driver_opts, labels } = request;
     let volume = api.engine().volumes().create(&name, &driver, labels, driver_opts).await?;
-    Ok((StatusCode::CREATED, Json(to_response(&api, volume))))
+    Ok((StatusCode::CREATED, Json(to_response(&api, volume.into()))))
 }
 
 /// `DELETE /volumes/{id}`
@@ -123,14 +121,34 @@ pub async fn remove(
     Path(name): Path<String>,
     query: Query,
 ) -> Result<StatusCode> {
-    match api.engine().volumes().remove(&name).await {
-        Err(EngineError::VolumeNotFound(_)) if query.flag("force") => {}
+    let (store, force) = (api.engine().volumes(), query.flag("force"));
+    let was_released = release_if_managed(&api, &name).await?;
+    match store.remove_any(&name, force).await {
+        // The agent also removes a released volume.
+        Err(EngineError::VolumeNotFound(_)) if force || was_released => {}
         result => result?,
     }
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Removes unused volumes. Named volumes are removed only with the `all` filter.
+/// Removes a managed volume from the cluster, so that its data can be deleted. Returns `false` for other volumes. Fails with
+/// 409 if a container or a service uses the volume.
+async fn release_if_managed(api: &Api, name: &str) -> Result<bool> {
+    let store = api.engine().volumes();
+    let copy = match store.get(name).await {
+        Err(EngineError::VolumeNotFound(_)) => None,
+        volume => volume?.copy,
+    };
+    let Some(copy) = copy else { return Ok(false) };
+    if let Some(container) = store.containers_using(name).into_iter().next() {
+        return Err(EngineError::VolumeInUse { volume: name.to_owned(), container }.into());
+    }
+    api.system_info().references.release_volume(&copy.volume_id).await?;
+    Ok(true)
+}
+
+/// Removes the local volumes that no container uses and no service refers to. Named volumes are removed only with the `all`
+/// filter. As in Docker, plugin volumes are kept, because other nodes may use them.
 pub async fn prune(
     State(api): State<Api>,
     audit: AuditHandle,
@@ -138,12 +156,15 @@ pub async fn prune(
 ) -> Result<Json<VolumesPruned>> {
     let filters = query.filters(&["all", "label", "label!"])?;
     let (store, mut pruned) = (api.engine().volumes(), VolumesPruned::default());
-    let mut volumes = list_volumes(&api).await?;
-    volumes.retain(|volume| should_prune(volume, &filters));
-    for Volume { name, .. } in volumes {
+    for name in prune_candidates(&api, &filters).await? {
         // Count the size as 0 if it cannot be measured.
         let size = store.size(&name).await.unwrap_or_default();
+        let was_released = match release_if_managed(&api, &name).await {
+            Err(error) if error.status == StatusCode::CONFLICT => continue,
+            result => result?,
+        };
         match store.remove(&name).await {
+            Err(EngineError::VolumeNotFound(_)) if was_released => {}
             Err(EngineError::VolumeInUse { .. } | EngineError::VolumeNotFound(_)) => continue,
             result => result?,
         }
@@ -155,11 +176,29 @@ pub async fn prune(
     Ok(Json(pruned))
 }
 
+/// Returns the names of the unused volumes that match `filters`.
+async fn prune_candidates(api: &Api, filters: &FilterSet) -> Result<Vec<String>> {
+    let store = api.engine().volumes();
+    let mut volumes = list_local_volumes(api).await?;
+    volumes.retain(|volume| {
+        should_prune(volume, filters) && store.containers_using(&volume.name).is_empty()
+    });
+    // A user can also set the anonymous label on a named volume, so the name must look generated too.
+    let has_generated_name =
+        |name: &str| name.len() == 64 && name.bytes().all(|b| b.is_ascii_hexdigit());
+    let named = volumes.iter().filter(|v| !(is_anonymous(v) && has_generated_name(&v.name)));
+    let named = named.map(|volume| volume.name.clone()).collect();
+    let referenced = api.system_info().references.referenced_volumes(named).await?;
+    Ok(volumes.into_iter().map(|v| v.name).filter(|name| !referenced.contains(name)).collect())
+}
+
+fn is_anonymous(volume: &Volume) -> bool {
+    volume.labels.as_ref().is_some_and(|labels| labels.contains_key(ANONYMOUS_LABEL))
+}
+
 fn should_prune(volume: &Volume, filters: &FilterSet) -> bool {
-    let labels = volume.labels.as_ref();
-    let is_anonymous = labels.is_some_and(|labels| labels.contains_key(ANONYMOUS_LABEL));
     let include_named = filters.values("all").iter().any(|value| is_true(value));
-    (include_named || is_anonymous) && filters.match_prune_labels(labels)
+    (include_named || is_anonymous(volume)) && filters.match_prune_labels(volume.labels.as_ref())
 }
 
 #[cfg(test)]
@@ -189,8 +228,8 @@ mod tests {
     }
 
     #[test]
-    fn rejects_unknown_driver_and_invalid_options() {
-        assert_eq!(parse(r#"{"Name":"data","Driver":"nfs"}"#).unwrap_err().status, 404);
+    fn validates_options_only_for_local_driver() {
+        parse(r#"{"Name":"data","Driver":"rclone","DriverOpts":{"size":"1"}}"#).unwrap();
         assert_eq!(parse(r#"{"Name":"data","DriverOpts":{"size":"1"}}"#).unwrap_err().status, 400);
     }
 }

@@ -39,6 +39,7 @@ pub async fn collect(host: &Host) -> Result<SystemInfo> {
         args.label_map(),
         host.generic_resources.clone(),
     );
+    let node_info = node_info.with_plugins(host.engine.plugins().clone());
     let audit = host.audit.clone();
     let local_state = host.local_state.subscribe();
     Ok(SystemInfo {
@@ -51,6 +52,7 @@ pub async fn collect(host: &Host) -> Result<SystemInfo> {
         insecure_registries: insecure.iter().map(registry_name).collect(),
         describe_node: Box::new(move || node_info.describe()),
         assignments: Box::new(move || node_assignments(local_state.borrow().as_ref())),
+        references: host.cluster_references(),
         record_audit: Box::new(move |event| audit.record(event)),
     })
 }

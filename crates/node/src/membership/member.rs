@@ -134,6 +134,7 @@ impl Member {
         let client_addrs = docker::client_addrs(&host.args, &settings);
         let node_info = node_info.with_client_endpoints(client_addrs, host.args.client_ports());
         let node_info = node_info.with_certificate_names(host.args.certificate_names());
+        let node_info = node_info.with_plugins(host.engine.plugins().clone());
         let managers = KnownManagers::new(credentials.clone(), host.state_dir.clone(), settings);
         let managers = Arc::new(managers);
         let agent = Agent::start(AgentConfig {

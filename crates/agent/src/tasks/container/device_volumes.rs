@@ -3,7 +3,7 @@
 //!
 //! The managers can only check volume options in specs, but the options persist in the volume, which any later task
 //! could mount by name. The node therefore labels such a volume when a task creates it, and denies it to tasks defined
-//! by operators.
+//! by operators. Plugin volumes are denied to them regardless of labels.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ const ADMIN_ONLY_LABEL: &str = "swarm.admin-only";
 ///
 /// # Errors
 ///
-/// Fails if the task was defined by an operator and mounts a labeled volume.
+/// Fails if the task was defined by an operator and mounts a labeled volume or a plugin volume.
 pub async fn check_and_label(
     engine: &Engine,
     task: &Task,
@@ -39,6 +39,9 @@ pub async fn check_and_label(
         }
         // If the volume cannot be read, the engine reports the error at mount time.
         let Ok(volume) = engine.volumes().get(name.as_str()).await else { continue };
+        if volume.is_plugin() {
+            return Err(SpecError::PluginVolume { volume: volume.name, driver: volume.driver });
+        }
         if volume.labels.contains_key(ADMIN_ONLY_LABEL) {
             return Err(SpecError::AdminOnlyVolume(volume.name));
         }

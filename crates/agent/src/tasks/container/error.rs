@@ -24,6 +24,9 @@ pub enum SpecError {
     /// An operator's task mounts a volume that an admin's service created with a device or network share.
     #[error("volume {0} has a device or network share: mounting it requires an admin")]
     AdminOnlyVolume(String),
+    /// An operator's task mounts a plugin volume by its name.
+    #[error("volume {volume} belongs to the plugin {driver}: mounting it requires an admin")]
+    PluginVolume { volume: String, driver: String },
     #[error("invalid {field} \"{value}\"")]
     Invalid { field: &'static str, value: String },
 }

@@ -202,6 +202,7 @@ fn to_engine_mount(
             read_only,
             nocopy: to_engine_mount.volume_nocopy,
             labels: expand_values(&to_engine_mount.volume_labels, expander)?,
+            driver: to_engine_mount.volume_driver.clone(),
             options: expand_values(&to_engine_mount.volume_driver_opts, expander)?,
         },
         Type::Tmpfs => engine::MountKind::Tmpfs {

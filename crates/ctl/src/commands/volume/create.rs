@@ -15,9 +15,10 @@ pub struct CreateFlags {
     /// Set a volume label (repeatable)
     #[arg(long, value_name = "KEY=VALUE")]
     label: Vec<String>,
-    #[arg(short, long, hide = true, default_value = "local")]
+    /// Volume driver: "local" or the name of a plugin
+    #[arg(short, long, value_name = "DRIVER", default_value = "local")]
     driver: String,
-    /// Set a driver-specific option: "type", "o" or "device" (e.g., type=nfs; repeatable)
+    /// Set a driver-specific option; the local driver accepts "type", "o" and "device" (repeatable)
     #[arg(short, long, value_name = "KEY=VALUE")]
     opt: Vec<String>,
     #[command(flatten)]

@@ -10,6 +10,7 @@ use swarm_api::object::Stored;
 use swarm_client::call;
 use swarm_docker_types::container::CreateResponse;
 use swarm_engine::plan::PlanMount;
+use swarm_engine::plugin::PluginError;
 use swarm_engine::{EngineError, Mount, MountKind};
 use swarm_image::{ImageError, Platform};
 use swarm_standalone::host_config::Endpoint;
@@ -54,6 +55,10 @@ pub async fn create(
         swarm_standalone::ContainersError::Engine(
             EngineError::ImageNotFound(_) | EngineError::Image(ImageError::NotFound(_)),
         ) => Error::not_found(format!("No such image: {image}")),
+        // Clients pull the image after a 404.
+        swarm_standalone::ContainersError::Engine(EngineError::Plugin(
+            error @ PluginError::NotFound(_),
+        )) => Error::invalid(error.to_string()),
         error => error.into(),
     })?;
     audit.set_object(format!("container {}", container.name));
@@ -137,6 +142,7 @@ fn add_volumes_from(
                 read_only,
                 nocopy: true,
                 labels: Default::default(),
+                driver: container.volume_driver(name).to_owned(),
                 options: Default::default(),
             },
             None => MountKind::Bind {

@@ -241,7 +241,7 @@ fn network_settings(container: &ContainerState, net_state: &NetworkState) -> Net
     }
 }
 
-fn mount_point(mount: &PlanMount) -> MountPoint {
+fn mount_point(container: &ContainerState, mount: &PlanMount) -> MountPoint {
     let destination = mount.target().to_string_lossy().into_owned();
     let base = MountPoint { destination, ..MountPoint::default() };
     let PlanMount::Bind { source, read_only, propagation, volume, .. } = mount else {
@@ -253,7 +253,7 @@ fn mount_point(mount: &PlanMount) -> MountPoint {
         Some(name) => MountPoint {
             kind: "volume".into(),
             name: name.clone(),
-            driver: "local".into(),
+            driver: container.volume_driver(name).into(),
             mode: "z".into(),
             ..base
         },
@@ -267,7 +267,7 @@ fn mount_point(mount: &PlanMount) -> MountPoint {
 
 /// Returns the container's mount points, including volumes declared by its image.
 pub fn mounts(container: &ContainerState) -> Vec<MountPoint> {
-    container.plan().mounts.iter().map(mount_point).collect()
+    container.plan().mounts.iter().map(|mount| mount_point(container, mount)).collect()
 }
 
 #[cfg(test)]

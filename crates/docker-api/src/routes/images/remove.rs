@@ -54,7 +54,7 @@ pub async fn remove(
     Ok(Json(removed.iter().map(to_removal).collect()))
 }
 
-/// Removes dangling images or, with `dangling=false`, all unused images.
+/// Removes dangling images or, with `dangling=false`, all unused images. Images that a service refers to are kept.
 pub async fn prune(
     State(api): State<Api>,
     audit: AuditHandle,
@@ -71,7 +71,10 @@ pub async fn prune(
     };
     let size_before = total_layer_size(&api).await?;
     let (mut removed, mut names) = (Vec::new(), Vec::new());
-    for image in api.engine().images().list().await?.iter().filter(|image| should_prune(image)) {
+    let (mut candidates, used) = (api.engine().images().list().await?, used_images(&api));
+    candidates.retain(|image| should_prune(image) && !used.contains(&image.id));
+    let referenced = api.system_info().references.referenced_images(&candidates).await?;
+    for image in candidates.iter().filter(|image| !referenced.contains(&image.id)) {
         let used = used_images(&api);
         if used.contains(&image.id) {
             continue;

@@ -92,7 +92,7 @@ fn shared_size(image: &[swarm_image::Layer], layers: &HashMap<&str, LayerUsage>)
 }
 
 async fn volume_usage(api: &Api) -> Result<Vec<Volume>> {
-    let (store, mut volumes) = (api.engine().volumes(), volumes::list_volumes(api).await?);
+    let (store, mut volumes) = (api.engine().volumes(), volumes::list_local_volumes(api).await?);
     for volume in &mut volumes {
         let size = store.size(&volume.name).await.ok().and_then(|size| size.try_into().ok());
         let ref_count = store.containers_using(&volume.name).len();

@@ -31,6 +31,7 @@ const RUNTIME: &str = "swarmd-shim";
 const PROBE_CGROUP: &str = "swarmd/any";
 
 pub async fn info(State(api): State<Api>) -> Result<Json<Info>> {
+    api.engine().plugins().refresh().await;
     let containers = api.engine().list();
     let active = || containers.iter().filter(|container| container.phase == Phase::Running);
     let images = api.engine().images().list().await;

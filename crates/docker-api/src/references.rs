@@ -1,0 +1,125 @@
+//! Asks the managers which of the node's volumes and images belong to services, before the node deletes them.
+//!
+//! A service refers to its volumes and images even while it has no tasks. A cluster member that cannot reach a manager
+//! therefore deletes nothing.
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use swarm_api::node_volumes_client::NodeVolumesClient;
+use swarm_api::{FindReferencesRequest, FindReferencesResponse, ReleaseVolumeRequest};
+use swarm_image::ImageSummary;
+use tokio::time::{Instant, sleep, timeout_at};
+use tonic::transport::Channel;
+use tonic::{Code, Response, Status};
+
+use crate::error::{Error, Result};
+
+/// Timeout for a call, including retries. Covers an election and the new session after it.
+const CALL_TIMEOUT: Duration = Duration::from_secs(8);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// Maximum number of names in a request.
+const BATCH_SIZE: usize = 256;
+
+/// Client for the managers' view of the node's volumes and images. Outside a cluster, nothing is referenced.
+pub struct ClusterReferences {
+    channel: Box<dyn Fn() -> Result<Option<Channel>, Status> + Send + Sync>,
+}
+
+impl ClusterReferences {
+    /// Creates a client. `channel` returns the node's connection to the managers, `None` if the node is not in a cluster,
+    /// or an error while it is disconnected.
+    pub fn new(
+        channel: impl Fn() -> Result<Option<Channel>, Status> + Send + Sync + 'static,
+    ) -> Self {
+        Self { channel: Box::new(channel) }
+    }
+
+    /// Returns the IDs of the images that a service refers to by tag, digest or ID.
+    pub async fn referenced_images(&self, images: &[ImageSummary]) -> Result<HashSet<String>> {
+        let names: Vec<String> = images.iter().flat_map(image_names).collect();
+        let mut referenced = HashSet::new();
+        for batch in names.chunks(BATCH_SIZE) {
+            let request = FindReferencesRequest { images: batch.to_vec(), volumes: Vec::new() };
+            referenced.extend(self.find(request).await?.images.into_keys());
+        }
+        let is_referenced =
+            |image: &&ImageSummary| image_names(image).any(|name| referenced.contains(&name));
+        Ok(images.iter().filter(is_referenced).map(|image| image.id.clone()).collect())
+    }
+
+    /// Returns the subset of the volumes that a service refers to.
+    pub(crate) async fn referenced_volumes(&self, names: Vec<String>) -> Result<HashSet<String>> {
+        let mut referenced = HashSet::new();
+        for batch in names.chunks(BATCH_SIZE) {
+            let request = FindReferencesRequest { volumes: batch.to_vec(), images: Vec::new() };
+            referenced.extend(self.find(request).await?.volumes.into_keys());
+        }
+        Ok(referenced)
+    }
+
+    /// Removes a managed volume from the cluster. Fails with 409 if a service refers to it or an operation is in progress.
+    pub(crate) async fn release_volume(&self, volume_id: &str) -> Result<()> {
+        let release = |mut client: NodeVolumesClient<Channel>| {
+            let request = ReleaseVolumeRequest { volume_id: volume_id.to_owned() };
+            async move { client.release_volume(request).await }
+        };
+        let Err(status) = self.call(release).await else { return Ok(()) };
+        match status.code() {
+            Code::NotFound => Ok(()),
+            Code::FailedPrecondition | Code::PermissionDenied => {
+                Err(Error::new(StatusCode::CONFLICT, status.message()))
+            }
+            _ => Err(check_failed(&status)),
+        }
+    }
+
+    async fn find(&self, request: FindReferencesRequest) -> Result<FindReferencesResponse> {
+        let find = |mut client: NodeVolumesClient<Channel>| {
+            let request = request.clone();
+            async move { client.find_references(request).await }
+        };
+        self.call(find).await.map_err(|status| check_failed(&status))
+    }
+
+    /// Calls the managers, retrying while none is available. Returns an empty response outside a cluster.
+    async fn call<T: Default, F: Future<Output = Result<Response<T>, Status>>>(
+        &self,
+        attempt: impl Fn(NodeVolumesClient<Channel>) -> F,
+    ) -> Result<T, Status> {
+        let deadline = Instant::now() + CALL_TIMEOUT;
+        loop {
+            let result = match (self.channel)() {
+                Ok(None) => return Ok(T::default()),
+                Ok(Some(channel)) => timeout_at(deadline, attempt(NodeVolumesClient::new(channel)))
+                    .await
+                    .unwrap_or_else(|_| Err(Status::unavailable("no manager responded in time"))),
+                Err(status) => Err(status),
+            };
+            match result {
+                Err(status)
+                    if matches!(status.code(), Code::Unavailable | Code::Unknown)
+                        && Instant::now() + RETRY_DELAY < deadline => {}
+                result => return result.map(Response::into_inner),
+            }
+            sleep(RETRY_DELAY).await;
+        }
+    }
+}
+
+/// Returns the references by which a service can select an image.
+fn image_names(image: &ImageSummary) -> impl Iterator<Item = String> {
+    // An image that was built on this node has no repository digest, but a service can still pin its manifest digest. The
+    // managers compare digests regardless of the repository.
+    let pinned = format!("image@{}", image.digest);
+    image.repo_tags.iter().chain(&image.repo_digests).cloned().chain([image.id.clone(), pinned])
+}
+
+fn check_failed(status: &Status) -> Error {
+    let message = format!(
+        "failed to check whether a service refers to the data to be removed: {}",
+        status.message()
+    );
+    Error::new(StatusCode::SERVICE_UNAVAILABLE, message)
+}
