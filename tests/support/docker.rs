@@ -58,6 +58,11 @@ impl Docker {
         self.request_json("POST", path, body)
     }
 
+    /// Sends a DELETE request.
+    pub fn delete(&self, path: &str) -> Result<ApiResponse, String> {
+        self.request_json("DELETE", path, &Value::Null)
+    }
+
     /// Sends a GET request and returns the raw HTTP response.
     pub fn get_raw(&self, path: &str) -> Result<String, String> {
         self.request_raw("GET", path, &Value::Null)
