@@ -4,10 +4,12 @@
 //! - [`job`]: the messages between the daemon and the process.
 //! - [`worker`]: the daemon's handle to the process.
 //! - [`process`]: the entry point of the process, which applies `confine`.
+//! - [`copy`]: transfers between nodes, and reflink copies.
 #![forbid(unsafe_code)]
 
 mod backup;
 mod confine;
+pub mod copy;
 pub mod job;
 pub mod process;
 pub mod worker;

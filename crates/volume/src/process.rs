@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::backup;
 use crate::confine::{self, Directory};
+use crate::copy;
 use crate::job::{Command, ErrorKind, Event, Job, JobError, Snapshot, Storage};
 
 /// Paths after confinement. Snapshots record the path of their source, so that one must not change.
@@ -147,8 +148,14 @@ fn relocate(job: &mut Job) -> Vec<Directory> {
 
 fn run(job: Job, control: &Control) -> Result<Vec<Snapshot>, JobError> {
     match job {
-        Job::Send { .. } | Job::Receive { .. } | Job::Reflink { .. } => {
-            Err(JobError::new(ErrorKind::Unsupported, "placeholder: copy"))
+        Job::Send { source, bandwidth_limit } => {
+            copy::send(&source, bandwidth_limit, control).map(|()| Vec::new())
+        }
+        Job::Receive { destination, min_free_bytes } => {
+            copy::receive(&destination, min_free_bytes, control).map(|()| Vec::new())
+        }
+        Job::Reflink { source, destination } => {
+            copy::reflink(&source, &destination).map(|()| Vec::new())
         }
 
         Job::Prepare { repository } => backup::prepare(&repository).map(|()| Vec::new()),

@@ -1,0 +1,48 @@
+//! Exact copies of a directory tree: over a byte stream while the tree is in use, or locally with reflinks.
+//!
+//! A transfer is a series of passes over the tree (see [`protocol`]). Live passes run while the source changes, so their
+//! result is approximate. The final pass runs after all writers have stopped and is exact. The receiver stores nothing but
+//! the copy itself: a new transfer compares the contents of whatever the destination holds.
+//!
+//! - `source` turns a tree into entries, and `destination` applies them. `reflink` connects the two directly.
+//! - `sender` and `receiver` connect them through a stream, and transfer the blocks that differ.
+//! - `stamp` decides when a file does not have to be read again.
+
+mod block;
+mod destination;
+mod error;
+mod metadata;
+pub mod protocol;
+mod receiver;
+mod reflink;
+mod root;
+mod sender;
+mod source;
+mod stamp;
+mod stream;
+mod walk;
+
+use std::path::Path;
+
+use self::root::Root;
+use crate::job::JobError;
+use crate::process::Control;
+
+/// Runs [`Job::Send`](crate::job::Job::Send) on standard input and output.
+pub(crate) fn send(source: &Path, bandwidth_limit: u64, control: &Control) -> Result<(), JobError> {
+    Ok(sender::run(&Root::new(source)?, bandwidth_limit, control)?)
+}
+
+/// Runs [`Job::Receive`](crate::job::Job::Receive) on standard input and output.
+pub(crate) fn receive(
+    destination: &Path,
+    min_free_bytes: u64,
+    control: &Control,
+) -> Result<(), JobError> {
+    Ok(receiver::run(&Root::new(destination)?, min_free_bytes, control)?)
+}
+
+/// Runs [`Job::Reflink`](crate::job::Job::Reflink).
+pub(crate) fn reflink(source: &Path, destination: &Path) -> Result<(), JobError> {
+    Ok(reflink::run(&Root::new(source)?, &Root::new(destination)?)?)
+}

@@ -1,0 +1,54 @@
+//! A local copy whose files share their blocks with the source.
+
+use std::os::fd::AsFd;
+use std::path::Path;
+
+use rustix::fs::{Mode, OFlags};
+use rustix::io::Errno;
+
+use super::destination::Destination;
+use super::error::{Context, Error, Result};
+use super::metadata::{self, Inode};
+use super::root::Root;
+use super::source::{Item, Source, SourceFile};
+
+/// Clones a tree that is not changing. The result is not synced, because the volume's containers are frozen meanwhile.
+pub fn run(from: &Root, to: &Root) -> Result<()> {
+    probe(to)?;
+    let (mut source, mut destination) = (Source::new(from, false)?, Destination::new(to, false)?);
+    while let Some(item) = source.next_item()? {
+        match item {
+            Item::Leave(metadata) => destination.leave(&metadata)?,
+            Item::Entry(entry, path) => {
+                let Some(mut slot) = destination.apply(&entry)? else { continue };
+                let (original, copy) = (SourceFile::open(from, &path)?, slot.open(to)?);
+                if slot.stat.stx_size > 0 {
+                    copy.set_len(0).context("truncate", &path)?;
+                }
+                clone_file(&original.file, &copy, &path)?;
+                metadata::apply(Inode::Open(copy.as_fd()), &original.metadata, &path)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Fails if the filesystem has no reflinks, even if the source contains no regular file.
+fn probe(root: &Root) -> Result<()> {
+    let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;
+    let create = || match rustix::fs::openat(root, c".", flags, Mode::RUSR) {
+        Err(errno @ Errno::NOTSUP) => Err(Error::NoReflinks(errno)),
+        result => result.context("create a temporary file in", ""),
+    };
+    clone_file(create()?, create()?, Path::new(""))
+}
+
+fn clone_file(original: impl AsFd, copy: impl AsFd, path: &Path) -> Result<()> {
+    match rustix::fs::ioctl_ficlone(copy, original) {
+        // Before Linux 5.18, different mounts of one filesystem also result in `EXDEV`.
+        Err(errno @ (Errno::NOTSUP | Errno::XDEV | Errno::INVAL | Errno::NOTTY)) => {
+            Err(Error::NoReflinks(errno))
+        }
+        result => result.context("clone", path),
+    }
+}

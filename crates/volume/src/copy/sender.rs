@@ -1,0 +1,166 @@
+//! The sending side of a transfer: live passes until the daemon finalizes, and then the final pass.
+
+mod connection;
+mod contents;
+
+use std::collections::VecDeque;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use self::connection::Connection;
+use super::error::{Error, Result};
+use super::protocol::{Announcement, CHUNK_SIZE, Close, FILE_WINDOW, Kind, Pass, Request, VERSION};
+use super::root::Root;
+use super::source::{Item, Source, SourceFile};
+use super::stamp::{self, Reliability, Writeback};
+use super::walk::{self, PAGE_SIZE};
+use crate::process::Control;
+
+/// A pass with at most this backlog, in bytes, has converged.
+const SMALL_BACKLOG: u64 = 64 << 20;
+/// Number of passes after which the copy has converged regardless of the backlog.
+const MAX_INITIAL_PASSES: u64 = 5;
+/// Minimum pause between passes after convergence.
+const MIN_PAUSE: Duration = Duration::from_secs(1);
+/// Ratio of that pause to the duration of the previous pass, which limits the load on the source.
+const PAUSE_FACTOR: u32 = 3;
+/// Maximum time that the first pass waits for reliable stamps, without which the second pass reads the files again.
+const FIRST_SYNC_TIMEOUT: Duration = Duration::from_millis(100);
+/// Number of files after which entries are flushed, so that the receiver works in parallel.
+const FLUSH_INTERVAL: usize = FILE_WINDOW / 8;
+
+/// Sends the tree, and reports a failure to the receiver too.
+pub fn run(root: &Root, bandwidth_limit: u64, control: &Control) -> Result<()> {
+    let mut sender = Sender {
+        root,
+        writeback: Writeback::start(root)?,
+        connection: Connection::open(bandwidth_limit, control.clone())?,
+        pass: Pass::default(),
+        backlog: 0,
+        buffer: vec![0; CHUNK_SIZE as usize],
+    };
+    sender.transfer().inspect_err(|error| sender.connection.report(error))
+}
+
+struct Sender<'a> {
+    root: &'a Root,
+    writeback: Writeback,
+    connection: Connection,
+    pass: Pass,
+    /// Work of this pass that another pass would save the final pass, in bytes.
+    backlog: u64,
+    buffer: Vec<u8>,
+}
+
+impl Sender<'_> {
+    fn transfer(&mut self) -> Result<()> {
+        let walk::Usage { bytes, inodes } = walk::measure(self.root)?;
+        self.connection.send(Request::Announce(Announcement {
+            version: VERSION,
+            bytes,
+            inodes,
+        }))?;
+        match self.send_live_passes() {
+            Ok(()) | Err(Error::Canceled) => {}
+            Err(error) => return Err(error),
+        }
+        self.connection.set_live(false);
+        self.send_tree(true)?;
+        self.connection.end(self.pass, true)
+    }
+
+    /// Repeats passes until [`Error::Canceled`].
+    fn send_live_passes(&mut self) -> Result<()> {
+        self.connection.set_live(true);
+        self.connection.idle(FIRST_SYNC_TIMEOUT, || !self.writeback.is_starting())?;
+        let (mut converged, mut previous_backlog) = (false, u64::MAX);
+        loop {
+            let start = Instant::now();
+            self.send_tree(false)?;
+            converged |= has_converged(self.pass.number, self.backlog, previous_backlog);
+            previous_backlog = self.backlog;
+            self.connection.end(self.pass, converged)?;
+            if converged {
+                self.connection.idle(MIN_PAUSE.max(start.elapsed() * PAUSE_FACTOR), || false)?;
+            }
+        }
+    }
+
+    fn send_tree(&mut self, is_final: bool) -> Result<()> {
+        self.pass = Pass { number: self.pass.number + 1, is_final };
+        self.backlog = 0;
+        self.connection.begin(self.pass)?;
+        let mut source = Source::new(self.root, !is_final)?;
+        let (mut files, mut file_count) = (VecDeque::<PathBuf>::new(), 0usize);
+        while let Some(item) = source.next_item()? {
+            let (entry, path) = match item {
+                Item::Entry(entry, path) => (entry, path),
+                Item::Leave(metadata) => {
+                    self.connection.send(Request::Leave(metadata))?;
+                    continue;
+                }
+            };
+            let is_file = matches!(entry.kind, Some(Kind::File(_)));
+            self.connection.send(Request::Entry(entry))?;
+            if is_file {
+                files.push_back(path);
+                file_count += 1;
+                if file_count.is_multiple_of(FLUSH_INTERVAL) {
+                    self.connection.flush()?;
+                }
+            }
+            if files.len() == FILE_WINDOW
+                && let Some(path) = files.pop_front()
+            {
+                self.send_file(&path)?;
+            }
+        }
+        files.iter().try_for_each(|path| self.send_file(path))
+    }
+
+    /// Sends the differences of the oldest file whose entry was sent.
+    fn send_file(&mut self, path: &Path) -> Result<()> {
+        let status = self.connection.next_status()?;
+        if status.is_current {
+            return Ok(());
+        }
+        let source = match SourceFile::open(self.root, path) {
+            Err(error) if !self.pass.is_final && error.is_race() => {
+                return self.connection.send(Request::Close(Close::default()));
+            }
+            result => result?,
+        };
+        let (size, reliability) = (source.stat.stx_size, self.writeback.reliability(&source.stat));
+        let sent = contents::send(&mut self.connection, &source, &status, &mut self.buffer)?;
+        if self.pass.is_final {
+            source.ensure_unmodified()?;
+        }
+        let (stamp, backlog) = match reliability {
+            Reliability::Reliable => (stamp::of(&source.stat).into(), sent),
+            Reliability::AwaitingSync => (Vec::new(), walk::allocated_bytes(&source.stat)),
+            Reliability::Unreliable => (Vec::new(), sent),
+        };
+        self.backlog += backlog.next_multiple_of(PAGE_SIZE);
+        self.connection.send(Request::Close(Close { metadata: Some(source.metadata), size, stamp }))
+    }
+}
+
+/// Returns whether further passes would not shorten the final pass much: the backlog is small or no longer shrinks.
+fn has_converged(passes: u64, backlog: u64, previous_backlog: u64) -> bool {
+    backlog <= SMALL_BACKLOG || backlog > previous_backlog / 4 * 3 || passes >= MAX_INITIAL_PASSES
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn converges_unless_large_backlog_is_shrinking() {
+        const GIB: u64 = 1 << 30;
+        assert!(has_converged(1, SMALL_BACKLOG, u64::MAX));
+        assert!(!has_converged(1, GIB, u64::MAX));
+        assert!(!has_converged(2, GIB, 2 * GIB));
+        assert!(has_converged(2, GIB, GIB));
+        assert!(has_converged(MAX_INITIAL_PASSES, GIB, 2 * GIB));
+    }
+}
