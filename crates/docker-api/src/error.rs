@@ -110,6 +110,8 @@ impl From<EngineError> for Error {
             | EngineError::VolumeNotFound(_) => StatusCode::NOT_FOUND,
             EngineError::AlreadyExists { .. }
             | EngineError::InvalidState { .. }
+            | EngineError::VolumeFenced(_)
+            | EngineError::WrongCopy(_)
             | EngineError::VolumeInUse { .. } => StatusCode::CONFLICT,
             EngineError::InvalidSpec { .. }
             | EngineError::InvalidVolume { .. }

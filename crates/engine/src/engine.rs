@@ -26,6 +26,7 @@ mod shim_binary;
 mod spool;
 mod update;
 mod usage;
+mod volume_users;
 mod wait;
 
 pub use attach::{Attachment, Output};
@@ -35,6 +36,7 @@ pub use exec::{Session, SessionEvent, SessionInput, SessionTerminal};
 pub use lifecycle::DEFAULT_STOP_GRACE_PERIOD;
 pub use resolve::{DEFAULT_PATH, parse_signal};
 pub use usage::{Sample, Traffic, TrafficCounters, read_traffic};
+pub use volume_users::VolumePause;
 pub use wait::WaitCondition;
 
 use std::collections::HashMap;
@@ -132,6 +134,8 @@ struct LiveState {
     pid: Option<i32>,
     started_at: Option<u64>,
     is_paused: bool,
+    /// Number of times the container has been paused.
+    pause_count: u64,
     /// Clients that attached before the next start in order to receive all output.
     attach_waiters: Vec<oneshot::Sender<ShimCall>>,
 }
@@ -161,6 +165,12 @@ impl ContainerEntry {
 
     fn live(&self) -> MutexGuard<'_, LiveState> {
         self.live.lock()
+    }
+
+    fn set_paused(&self, is_paused: bool) {
+        let mut live = self.live();
+        live.is_paused = is_paused;
+        live.pause_count += u64::from(is_paused);
     }
 
     /// Returns whether a shim has set up the container and its main process exists.

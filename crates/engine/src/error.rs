@@ -35,6 +35,12 @@ pub enum EngineError {
     /// The volume is mounted by a container.
     #[error("volume {volume} is in use by container {container}")]
     VolumeInUse { volume: String, container: String },
+    /// An operation requires exclusive access to the volume.
+    #[error("volume {0} is locked by a move, backup or restore: retry after it has ended")]
+    VolumeFenced(String),
+    /// The node does not have the required copy of a managed volume.
+    #[error("this node does not have the required copy of volume {0}")]
+    WrongCopy(String),
     /// The volume's name, driver or options are invalid.
     #[error("invalid volume {name}: {reason}")]
     InvalidVolume { name: String, reason: String },

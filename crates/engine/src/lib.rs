@@ -27,7 +27,7 @@ pub use disk_usage::dir_size;
 pub use engine::{
     Attachment, ContainerAction, ContainerEvent, DEFAULT_PATH, DEFAULT_STOP_GRACE_PERIOD, Engine,
     EngineConfig, Output, Rootfs, Sample, Session, SessionEvent, SessionInput, SessionTerminal,
-    Traffic, TrafficCounters, WaitCondition, parse_signal, read_traffic,
+    Traffic, TrafficCounters, VolumePause, WaitCondition, parse_signal, read_traffic,
 };
 pub use error::EngineError;
 pub use log::{LogLine, LogOptions, LogStream};

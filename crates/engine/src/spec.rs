@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
+use crate::volume::CopyId;
 use crate::wire::TerminalSize;
 
 /// Desired configuration of a container. The default has no image and uses the default limits.
@@ -44,6 +45,8 @@ pub struct ContainerSpec {
     pub mounts: Vec<Mount>,
     /// Driver of the anonymous volumes that the image declares. Defaults to `local` if empty.
     pub volume_driver: String,
+    /// Required copies of managed volumes, by volume name. The container cannot be created or started with any other copy.
+    pub volume_copies: BTreeMap<String, CopyId>,
     /// Host paths that are masked if the container bind-mounts one of their parent directories. A file that is
     /// bind-mounted directly remains visible.
     pub hidden: Vec<PathBuf>,

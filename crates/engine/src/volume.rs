@@ -4,12 +4,15 @@
 //! store tracks these containers and never removes a volume that is in use. The shim populates empty volumes from the
 //! image (`shim::setup::copy_up`).
 
+mod copy;
 mod device;
 mod driver;
 mod plugin;
 mod plugin_list;
 mod plugin_mount;
+mod fence;
 mod record;
+mod scratch;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -19,9 +22,10 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tokio::sync::broadcast;
+use tokio::sync::{broadcast, watch};
 use tokio::task::spawn_blocking;
 
+pub use self::copy::{ActiveCopy, Copies, StagedCopy};
 use self::device::ExternalStorage;
 use self::driver::local_driver;
 pub use self::driver::{LOCAL_DRIVER, anonymous_name, is_local_driver};
@@ -29,6 +33,7 @@ use self::plugin::PluginState;
 pub(crate) use self::plugin::VolumeRequest;
 pub use self::plugin_list::{VolumeDetails, VolumeListing};
 pub(crate) use self::plugin_mount::PluginMounts;
+pub use self::scratch::ScratchDir;
 use crate::EngineError;
 use crate::disk_usage::{acquire_scan_permit, dir_size};
 
@@ -51,6 +56,7 @@ pub struct VolumeStore {
     /// never wait for one of these locks while holding `containers_by_volume`.
     locks: Arc<Mutex<BTreeMap<String, Arc<Mutex<()>>>>>,
     events: broadcast::Sender<VolumeEvent>,
+    changes: watch::Sender<()>,
     plugin_state: Arc<PluginState>,
 }
 
@@ -101,6 +107,13 @@ pub struct Volume {
     pub mountpoint: PathBuf,
 }
 
+impl Volume {
+    /// Returns whether the data is stored outside the volume's directory.
+    pub fn is_external(&self) -> bool {
+        !self.options.is_empty() || self.is_plugin()
+    }
+}
+
 /// Identity of a copy of a managed volume.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct CopyId {
@@ -122,6 +135,7 @@ impl VolumeStore {
             containers_by_volume: Arc::default(),
             locks: Arc::default(),
             events,
+            changes: watch::Sender::default(),
             plugin_state: Arc::default(),
         })
     }
@@ -140,6 +154,7 @@ impl VolumeStore {
     fn emit_for_driver(&self, action: VolumeAction, name: &str, driver: &str) {
         let (name, driver) = (name.to_owned(), driver.to_owned());
         let _ = self.events.send(VolumeEvent { action, name, driver });
+        self.changes.send_replace(());
     }
 
     /// Creates a volume, or returns the existing one with this name. `driver` is empty, `local` or the name of a plugin.
@@ -206,6 +221,7 @@ impl VolumeStore {
             let lock = self.volume_lock(name);
             let _guard = lock.lock();
             let volume = self.load(name)?;
+            self.check_unfenced(name)?;
             if let Some(container) = self.containers_using(name).into_iter().next() {
                 return Err(EngineError::VolumeInUse { volume: name.to_owned(), container });
             }
@@ -442,5 +458,7 @@ pub(crate) fn check_name(name: &str) -> Result<(), EngineError> {
     Err(EngineError::InvalidVolume { name: name.to_owned(), reason })
 }
 
+#[cfg(test)]
+mod copy_tests;
 #[cfg(test)]
 mod tests;

@@ -169,6 +169,7 @@ impl Engine {
             resolve::parse_signal(&stop_signal_name)
         };
         let stop_signal = stop_signal.map_err(&invalid)?;
+        self.claim_volumes(id, &spec)?;
         let mounts = self.resolve_mounts(id, &spec, image, &mut volumes)?;
         let dir = self.container_dir(id);
         let plan = self.build_plan(id, &spec, &rootfs, mounts)?;

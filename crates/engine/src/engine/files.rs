@@ -41,6 +41,7 @@ impl Engine {
         StoppedGuard { entry, guard }: StoppedGuard,
         action: &FileAction,
     ) -> Result<(Session, SessionInput), EngineError> {
+        self.check_volumes(&entry).await?;
         let container = entry.name();
         let io_error =
             |error| EngineError::io(format!("open files of container {container}"))(error);

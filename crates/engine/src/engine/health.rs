@@ -43,7 +43,10 @@ impl Engine {
                     // The task must not keep the engine alive.
                     let Some(inner) = weak_engine.upgrade() else { return };
                     let engine = Engine { inner };
-                    let (failure, result) = engine.run_check(&entry, &check).await;
+                    let Some((failure, result)) = engine.check_unless_paused(&entry, &check).await
+                    else {
+                        continue;
+                    };
                     let change = tracker.record_result(failure.is_none());
                     // Store the reason first, because subscribers read it when the state changes.
                     *entry.health_failure.lock() = failure.unwrap_or_default();
@@ -63,6 +66,20 @@ impl Engine {
                 () = checks => {}
             }
         });
+    }
+
+    /// Runs the check. Returns `None` if the container is paused at any time during it, because it then cannot respond.
+    async fn check_unless_paused(
+        &self,
+        entry: &ContainerEntry,
+        check: &Healthcheck,
+    ) -> Option<(Option<String>, CheckResult)> {
+        let pause_count = entry.live().pause_count;
+        if entry.live().is_paused {
+            return None;
+        }
+        let outcome = self.run_check(entry, check).await;
+        (entry.live().pause_count == pause_count).then_some(outcome)
     }
 
     /// Runs the check once and returns the failure reason, if any, with the result. As in Docker, a check that cannot be

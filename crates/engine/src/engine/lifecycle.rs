@@ -38,7 +38,7 @@ impl Engine {
         let phase = entry.phase.borrow().clone();
         match phase {
             Phase::Running => return Err(invalid_state(&entry, "start")),
-            Phase::Created if entry.is_set_up() => {}
+            Phase::Created if entry.is_set_up() => self.check_volumes(&entry).await?,
             Phase::Exited(_) if entry.record().has_files => {
                 return Err(EngineError::InvalidSpec {
                     container: entry.name(),
@@ -100,6 +100,7 @@ impl Engine {
         options: Option<StartOptions>,
         resources_ready: impl Future<Output = bool>,
     ) -> Result<(), EngineError> {
+        self.check_volumes(entry).await?;
         let mut record = Record::clone(&entry.record());
         record.was_set_up = true;
         let (mut files, mut secret_env) = (Vec::new(), SecretEnv::default());

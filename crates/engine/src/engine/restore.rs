@@ -137,6 +137,7 @@ impl Engine {
             let started = tokio::fs::read_to_string(run_dir.join(file::STARTED)).await;
             entry.live().started_at = started.ok().and_then(|text| text.parse().ok());
         }
+        self.end_volume_pause(&entry);
         self.register(entry.clone());
         match phase {
             Phase::Exited(_) => {}

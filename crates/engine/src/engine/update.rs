@@ -127,7 +127,7 @@ impl Engine {
         let freeze =
             move || running::set_frozen(&cgroup_path, is_frozen).map_err(EngineError::io(context));
         spawn_blocking(freeze).await??;
-        entry.live().is_paused = is_frozen;
+        entry.set_paused(is_frozen);
         Ok(())
     }
 

@@ -1,14 +1,15 @@
 //! Volume records, stored next to the volume's data. If a record is corrupt or missing, the volume keeps its data and
-//! loses only its labels and options.
+//! loses only its labels and options. The stamp of a managed volume is also stored in a separate file, so it is preserved.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use super::{DATA_DIR, Volume, check_name, device};
+use super::{CopyId, DATA_DIR, Volume, check_name, device};
 
 const RECORD_FILE: &str = "volume.json";
+const STAMP_FILE: &str = "copy.json";
 /// File name to which a corrupt record is moved.
 const CORRUPT_FILE: &str = "volume.corrupt";
 
@@ -17,11 +18,16 @@ pub fn read(dir: &Path) -> io::Result<Volume> {
     let json = fs::read(dir.join(RECORD_FILE))?;
     let volume = serde_json::from_slice(&json);
     let volume: Volume = volume.map_err(|e| io::Error::new(ErrorKind::InvalidData, e))?;
-    Ok(Volume { mountpoint: dir.join(DATA_DIR), ..volume })
+    // The directory determines the name, so that a volume can be renamed atomically.
+    let name = dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
+    Ok(Volume { name, mountpoint: dir.join(DATA_DIR), ..volume })
 }
 
 /// Writes the record. Only root can read it, because options may contain a password.
 pub fn write(dir: &Path, volume: &Volume) -> io::Result<()> {
+    if let Some(copy) = &volume.copy {
+        swarm_disk::write_atomic(&dir.join(STAMP_FILE), 0o600, &serde_json::to_vec(copy)?)?;
+    }
     swarm_disk::write_atomic(&dir.join(RECORD_FILE), 0o600, &serde_json::to_vec(volume)?).map(drop)
 }
 
@@ -32,7 +38,7 @@ pub fn recover(root: &Path) -> io::Result<()> {
         let Ok(name) = entry.file_name().into_string() else { continue };
         if check_name(&name).is_ok()
             && entry.file_type()?.is_dir()
-            && let Err(error) = recover_volume(&entry.path(), &name)
+            && let Err(error) = repair(&entry.path(), &name)
         {
             tracing::warn!(volume = name, %error, "failed to repair volume record");
         }
@@ -40,7 +46,8 @@ pub fn recover(root: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn recover_volume(dir: &Path, name: &str) -> io::Result<()> {
+/// Recreates the record in a volume directory if it is corrupt or missing.
+pub fn repair(dir: &Path, name: &str) -> io::Result<()> {
     let file = dir.join(RECORD_FILE);
     match read(dir) {
         Err(error) if error.kind() == ErrorKind::InvalidData => {
@@ -51,12 +58,19 @@ fn recover_volume(dir: &Path, name: &str) -> io::Result<()> {
         other => return other.map(drop),
     }
     let data_dir = dir.join(DATA_DIR);
+    let stamp = fs::read(dir.join(STAMP_FILE)).ok();
+    let copy: Option<CopyId> = stamp.and_then(|json| serde_json::from_slice(&json).ok());
     // A volume without local data is recreated, with its labels and options, by the next container that uses it.
-    if !has_local_data(&data_dir)? {
+    if copy.is_none() && !has_local_data(&data_dir)? {
         return Ok(());
     }
     tracing::warn!(volume = name, "volume labels and options were lost; data is preserved");
-    let volume = Volume {
+    write(dir, &Volume { copy, ..new(dir, name) })
+}
+
+/// Returns the record of a named local volume without labels.
+pub fn new(dir: &Path, name: &str) -> Volume {
+    Volume {
         name: name.to_owned(),
         driver: super::local_driver(),
         labels: BTreeMap::new(),
@@ -65,9 +79,8 @@ fn recover_volume(dir: &Path, name: &str) -> io::Result<()> {
         // Treat the volume as named, because an anonymous volume would be removed with its container.
         anonymous: false,
         copy: None,
-        mountpoint: data_dir,
-    };
-    write(dir, &volume)
+        mountpoint: dir.join(DATA_DIR),
+    }
 }
 
 /// Returns whether the volume has local data, ignoring files on a mounted filesystem.

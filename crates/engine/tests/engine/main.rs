@@ -20,3 +20,4 @@ mod standalone;
 mod storage;
 mod userns;
 mod volume_plugins;
+mod volume_copies;

@@ -1,0 +1,193 @@
+//! Operations on a managed volume that must be atomic with respect to the containers that use it.
+//!
+//! A container checks its volumes while it holds its `op_lock` or, during creation, after it has acquired them. An operation
+//! holds the `op_lock` of every user, and fails if a user is still being created.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::OwnedMutexGuard;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use super::events::{ContainerAction, emit};
+use super::{ContainerEntry, Engine};
+use crate::cgroup::running;
+use crate::spec::{ContainerSpec, MountKind};
+use crate::volume::{self, CopyId};
+use crate::{ContainerState, EngineError, Phase};
+
+/// Time to wait for another operation on a container, such as a start or a `cp`, before its volumes count as in use.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
+/// File in the runtime directory of a container that must be unpaused if the daemon restarts.
+const PAUSE_MARKER: &str = "paused-for-volume";
+
+/// The containers that use a volume. None of them can be started, paused or removed while this value exists.
+struct LockedUsers {
+    entries: Vec<Arc<ContainerEntry>>,
+    _guards: Vec<OwnedMutexGuard<()>>,
+}
+
+impl LockedUsers {
+    fn ids(&self) -> Vec<String> {
+        self.entries.iter().map(|entry| entry.id.clone()).collect()
+    }
+}
+
+/// Keeps the running containers of a volume paused. They are unpaused on drop, or when the engine is next opened.
+pub struct VolumePause {
+    engine: Engine,
+    volume: String,
+    users: LockedUsers,
+    /// Containers that were running or paused at the beginning.
+    running: Vec<Arc<ContainerEntry>>,
+    /// The subset of `running` that must be unpaused.
+    paused: Vec<Arc<ContainerEntry>>,
+}
+
+impl VolumePause {
+    /// Returns whether no container has been able to write to the volume. Stopping a container unpauses it.
+    pub fn is_intact(&self) -> bool {
+        self.running.iter().all(|entry| entry.live().is_paused)
+            && self.engine.volumes().containers_using(&self.volume) == self.users.ids()
+    }
+
+    fn pause_all(&mut self) -> std::io::Result<()> {
+        for entry in self.running.iter().filter(|entry| !entry.live().is_paused) {
+            self.paused.push(entry.clone());
+            std::fs::write(self.engine.pause_marker(&entry.id), "")?;
+            running::set_frozen(&entry.record().plan.cgroup, true)?;
+            entry.set_paused(true);
+            emit(&self.engine.inner.events, entry, ContainerAction::Pause);
+        }
+        Ok(())
+    }
+}
+
+impl Drop for VolumePause {
+    /// Unpauses synchronously, because a spawned task would not run if the daemon is stopping.
+    fn drop(&mut self) {
+        self.paused.iter().for_each(|entry| self.engine.end_volume_pause(entry));
+    }
+}
+
+impl Engine {
+    /// Returns the containers that mount the volume and are running or paused.
+    pub fn running_containers_using(&self, name: &str) -> Vec<ContainerState> {
+        let users = self.inner.volumes.containers_using(name);
+        let states = users.iter().filter_map(|id| self.inspect(id).ok());
+        states.filter(|state| state.phase == Phase::Running).collect()
+    }
+
+    /// Fences the copy `id` for an operation. Fails with [`EngineError::VolumeInUse`] if a container can write to it.
+    pub async fn fence_volume(
+        &self,
+        name: &str,
+        id: &CopyId,
+        operation_id: &str,
+    ) -> Result<(), EngineError> {
+        let users = self.lock_users(name, is_running).await?;
+        let (id, operation_id) = (id.clone(), operation_id.to_owned());
+        let fence =
+            move |store: &volume::VolumeStore, name: &str| store.fence(name, &id, &operation_id);
+        self.inner.volumes.modify_if_idle(name, users.ids(), users, fence).await
+    }
+
+    /// Moves the outdated copy `id` out of the volume namespace. Fails if a container has mounted it. Exited containers
+    /// keep their reference to the name.
+    pub async fn retire_copy(&self, name: &str, id: &CopyId) -> Result<(), EngineError> {
+        let (users, id) = (self.lock_users(name, ContainerEntry::is_set_up).await?, id.clone());
+        let retire = move |store: &volume::VolumeStore, name: &str| store.retire(name, &id);
+        self.inner.volumes.modify_if_idle(name, users.ids(), users, retire).await
+    }
+
+    /// Makes the sealed copy `id` the volume `name`. An unrelated volume of that name becomes `NAME.replaced-TIMESTAMP`.
+    /// Fails if a container has mounted it.
+    pub async fn promote_copy(&self, name: &str, id: &CopyId) -> Result<(), EngineError> {
+        let (users, id) = (self.lock_users(name, ContainerEntry::is_set_up).await?, id.clone());
+        let promote = move |store: &volume::VolumeStore, name: &str| store.promote(name, &id);
+        self.inner.volumes.modify_if_idle(name, users.ids(), users, promote).await
+    }
+
+    /// Pauses all running containers that use the volume.
+    pub async fn pause_volume_users(&self, name: &str) -> Result<VolumePause, EngineError> {
+        let users = self.lock_users(name, |_| false).await?;
+        let running = users.entries.iter().filter(|entry| is_running(entry)).cloned().collect();
+        let (engine, volume) = (self.clone(), name.to_owned());
+        let mut pause = VolumePause { engine, volume, users, running, paused: Vec::new() };
+        let paused = spawn_blocking(move || pause.pause_all().map(|()| pause)).await?;
+        paused.map_err(EngineError::io(format!("pause the containers of volume {name}")))
+    }
+
+    /// Unpauses the container if a [`VolumePause`] paused it. Performs blocking I/O.
+    pub(super) fn end_volume_pause(&self, entry: &ContainerEntry) {
+        let marker = self.pause_marker(&entry.id);
+        if !marker.exists() {
+            return;
+        }
+        if entry.is_set_up()
+            && let Err(error) = running::set_frozen(&entry.record().plan.cgroup, false)
+        {
+            return tracing::warn!(container = entry.name(), %error, "failed to unpause container");
+        }
+        if std::mem::take(&mut entry.live().is_paused) {
+            emit(&self.inner.events, entry, ContainerAction::Unpause);
+        }
+        // The container's next start also removes the marker.
+        let _ = std::fs::remove_file(marker);
+    }
+
+    fn pause_marker(&self, id: &str) -> PathBuf {
+        self.run_dir(id).join(PAUSE_MARKER)
+    }
+
+    /// Locks the containers that use the volume, in the order of their IDs. Fails if `is_busy` is true for one of them.
+    async fn lock_users(
+        &self,
+        name: &str,
+        is_busy: fn(&ContainerEntry) -> bool,
+    ) -> Result<LockedUsers, EngineError> {
+        let (mut entries, mut guards) = (Vec::new(), Vec::new());
+        let in_use = |container| EngineError::VolumeInUse { volume: name.to_owned(), container };
+        for id in self.inner.volumes.containers_using(name) {
+            let entry = self.find_entry(&id).map_err(|_| in_use(id))?;
+            match timeout(LOCK_TIMEOUT, entry.op_lock.clone().lock_owned()).await {
+                Ok(guard) if !is_busy(&entry) => guards.push(guard),
+                _ => return Err(in_use(entry.name())),
+            }
+            entries.push(entry);
+        }
+        Ok(LockedUsers { entries, _guards: guards })
+    }
+
+    /// Acquires and checks the named volumes of a new container. A required copy can then no longer be removed, so it is
+    /// never created empty. Performs blocking I/O.
+    pub(super) fn claim_volumes(&self, id: &str, spec: &ContainerSpec) -> Result<(), EngineError> {
+        for mount in &spec.mounts {
+            if let MountKind::Volume { name, .. } = &mount.kind
+                && !name.is_empty()
+            {
+                volume::check_name(name)?;
+                self.inner.volumes.acquire(name, id);
+                self.inner.volumes.check_access_blocking(name, spec.volume_copies.get(name))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if a volume of the container is fenced or is not the required copy. The caller must hold the `op_lock`.
+    pub(super) async fn check_volumes(&self, entry: &ContainerEntry) -> Result<(), EngineError> {
+        let record = entry.record();
+        let names: Vec<&String> = record.volumes().collect();
+        for name in names {
+            let required = record.spec.volume_copies.get(name).cloned();
+            self.inner.volumes.check_access(name, required).await?;
+        }
+        Ok(())
+    }
+}
+
+fn is_running(entry: &ContainerEntry) -> bool {
+    *entry.phase.borrow() == Phase::Running
+}

@@ -1,0 +1,95 @@
+//! Fences. While an operation holds the fence of a copy, no container can start with it, even after a daemon restart.
+
+use std::fs;
+
+use tokio::task::spawn_blocking;
+
+use super::copy::{FENCE_FILE, read_marker, write_marker};
+use super::{CopyId, VolumeStore, check_name};
+use crate::EngineError;
+
+impl VolumeStore {
+    /// Checks that a container can mount the volume: it is not fenced and, if `required` is set, it is that copy.
+    pub async fn check_access(
+        &self,
+        name: &str,
+        required: Option<CopyId>,
+    ) -> Result<(), EngineError> {
+        let (store, name) = (self.clone(), name.to_owned());
+        spawn_blocking(move || store.check_access_blocking(&name, required.as_ref())).await?
+    }
+
+    pub(crate) fn check_access_blocking(
+        &self,
+        name: &str,
+        required: Option<&CopyId>,
+    ) -> Result<(), EngineError> {
+        check_name(name)?;
+        let lock = self.volume_lock(name);
+        let _guard = lock.lock();
+        required.map(|id| self.load_copy(name, id)).transpose()?;
+        self.check_unfenced(name)
+    }
+
+    pub(super) fn check_unfenced(&self, name: &str) -> Result<(), EngineError> {
+        self.fence_holder(name)?.map_or(Ok(()), |_| Err(EngineError::VolumeFenced(name.to_owned())))
+    }
+
+    fn fence_holder(&self, name: &str) -> Result<Option<String>, EngineError> {
+        let holder = read_marker(&self.root.join(name).join(FENCE_FILE));
+        holder.map_err(EngineError::io(format!("read volume {name}")))
+    }
+
+    /// Fences the copy `id`. Fails if another operation holds the fence. The caller must hold the volume's lock.
+    pub(crate) fn fence(
+        &self,
+        name: &str,
+        id: &CopyId,
+        operation_id: &str,
+    ) -> Result<(), EngineError> {
+        self.load_copy(name, id)?;
+        if self.fence_holder(name)?.is_some_and(|holder| holder != operation_id) {
+            return Err(EngineError::VolumeFenced(name.to_owned()));
+        }
+        write_marker(&self.root.join(name).join(FENCE_FILE), operation_id)
+            .map_err(EngineError::io(format!("fence volume {name}")))
+    }
+
+    /// Lifts the fence if this operation holds it. The removal is not synced, because a fence that reappears is lifted again.
+    pub async fn lift_fence(&self, name: &str, operation_id: &str) -> Result<(), EngineError> {
+        check_name(name)?;
+        let (name, operation_id) = (name.to_owned(), operation_id.to_owned());
+        self.modify(move |store| {
+            let lock = store.volume_lock(&name);
+            let _guard = lock.lock();
+            if store.fence_holder(&name)? != Some(operation_id) {
+                return Ok(());
+            }
+            fs::remove_file(store.root.join(&name).join(FENCE_FILE))
+                .map_err(EngineError::io(format!("lift fence of volume {name}")))
+        })
+        .await
+    }
+
+    /// Calls `change` with the volume's lock held. Fails if a container that is not in `idle` uses the volume. `guards`
+    /// keep those containers idle, and are released afterwards even if the caller is canceled.
+    pub(crate) async fn modify_if_idle(
+        &self,
+        name: &str,
+        idle: Vec<String>,
+        guards: impl Send + 'static,
+        change: impl FnOnce(&Self, &str) -> Result<(), EngineError> + Send + 'static,
+    ) -> Result<(), EngineError> {
+        check_name(name)?;
+        let name = name.to_owned();
+        self.modify(move |store| {
+            let (lock, _guards) = (store.volume_lock(&name), guards);
+            let _guard = lock.lock();
+            match store.containers_using(&name).into_iter().find(|id| !idle.contains(id)) {
+                Some(container) => Err(EngineError::VolumeInUse { volume: name, container }),
+                None => change(store, &name),
+            }
+        })
+        .await
+    }
+}
