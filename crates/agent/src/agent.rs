@@ -34,6 +34,7 @@ use crate::tasks::status_queue::StatusQueue;
 use crate::tasks::store::TaskStore;
 use crate::tasks::worker::Worker;
 use crate::usage::UsageSampler;
+use crate::volumes::{Volumes, VolumesConfig};
 
 /// Container label that holds the task ID.
 pub(crate) use swarm_api::TASK_LABEL;
@@ -56,6 +57,8 @@ pub struct AgentConfig {
     pub attachments: Attachments,
     /// Docker API sockets for tasks.
     pub docker_sockets: DockerSockets,
+    /// Path to the `swarmd-volume` binary.
+    pub volume_program: PathBuf,
 }
 
 /// Agent startup error.
@@ -83,6 +86,7 @@ pub struct Agent {
     tracker: TaskTracker,
     session: watch::Receiver<SessionState>,
     fetcher: Fetcher,
+    volumes: Volumes,
     doctor: Doctor,
     path_monitor: PathMonitor,
     assignments: watch::Receiver<Option<Arc<Assignments>>>,
@@ -102,6 +106,7 @@ impl Agent {
         let task_dir = config.state_dir.join("tasks");
         let (store, task_ids) = open_task_store(&task_dir)?;
         let fetcher = new_fetcher(&config, &assignments, &session);
+        let volumes = new_volumes(&config, &assignments, &session);
         let path_monitor = PathMonitor::new(config.net.clone(), assignments.clone());
         // Restore networks first, because tasks need DNS and routes.
         let (networks, cache) = restore_networks(&config, cancel.child_token()).await;
@@ -117,6 +122,7 @@ impl Agent {
             drain: DrainWaiter::new(session.clone()),
             lease: lease.clone(),
             docker_sockets: config.docker_sockets,
+            volumes: volumes.clone(),
         }));
         let worker = Worker::restore(executor.clone(), &store, queue.clone(), cancel.child_token())
             .map_err(state_error(&task_dir))?;
@@ -129,6 +135,7 @@ impl Agent {
         actors.spawn("attachments", config.attachments.run(cancel.child_token()));
         actors.spawn("networks", networks.clone().run(assignments.clone(), cache));
         actors.spawn("path monitor", path_monitor.clone().run(cancel.child_token()));
+        actors.spawn("volumes", volumes.clone().run(cancel.child_token()));
         actors.spawn("worker", worker.run(assignments.clone()));
         actors.spawn("lease", lease.run(config.engine.clone(), cancel.child_token()));
         let (meter, usage) = UsageSampler::new(config.engine.clone(), config.state_dir.clone());
@@ -154,6 +161,7 @@ impl Agent {
             tracker,
             session,
             fetcher,
+            volumes,
             doctor,
             path_monitor,
             local_state: LocalState { status_queue: queue, assignments: assignments.clone() },
@@ -175,6 +183,11 @@ impl Agent {
     /// Returns the fetcher for cluster images.
     pub fn fetcher(&self) -> Fetcher {
         self.fetcher.clone()
+    }
+
+    /// Returns the node's managed volumes.
+    pub fn volumes(&self) -> &Volumes {
+        &self.volumes
     }
 
     /// Returns the network diagnostics handle.
@@ -220,6 +233,20 @@ fn new_fetcher(
         assignments.clone(),
         session.clone(),
     )
+}
+
+fn new_volumes(
+    config: &AgentConfig,
+    assignments: &watch::Receiver<Option<Arc<Assignments>>>,
+    session: &watch::Receiver<SessionState>,
+) -> Volumes {
+    let config = VolumesConfig {
+        engine: config.engine.clone(),
+        credentials: config.credentials.clone(),
+        program: config.volume_program.clone(),
+        assignments: assignments.clone(),
+    };
+    Volumes::new(config, session.clone())
 }
 
 fn new_doctor(
@@ -273,6 +300,16 @@ pub async fn remove_containers(engine: &Engine) -> Vec<EngineError> {
         }
     }
     failures
+}
+
+/// Lifts all fences when the node leaves its cluster, because its copies become ordinary volumes.
+pub async fn lift_volume_fences(engine: &Engine) -> Result<(), EngineError> {
+    for (name, copy) in engine.volumes().copies().await?.active {
+        if let Some(operation_id) = copy.fence {
+            engine.volumes().lift_fence(&name, &operation_id).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Supervisor for the agent's actors. A panic in any actor is fatal for the daemon.

@@ -6,6 +6,7 @@
 //! - [`networks`]: reconciles the node's networks and DNS records with the assignments.
 //! - [`attachments`]: standalone containers attached to cluster networks.
 //! - [`images`]: image transfer from other nodes and registries.
+//! - [`volumes`]: copies of managed volumes, and their moves and backups.
 //! - [`doctor`]: network diagnostics.
 //! - [`usage`]: resource usage of the node and its tasks.
 //! - `logs`, `peer_service`: requests from managers and other nodes.
@@ -29,7 +30,7 @@ pub mod usage;
 pub mod volumes;
 
 pub use self::images::service::ImageService;
-pub use agent::{Agent, AgentConfig, AgentError, remove_containers};
+pub use agent::{Agent, AgentConfig, AgentError, lift_volume_fences, remove_containers};
 pub use describe::NodeInfo;
 pub use local_state::LocalState;
 pub use peer_service::PeerService;

@@ -1,3 +1,75 @@
-//! Managed volumes on this node.
+//! Managed volumes on this node (ADR 55). Every action is derived from the assignments and the disk, so any step can be
+//! repeated after a crash.
+//!
+//! - `plan`: the pure decisions; `reconciler`: applies them and supervises the operations.
+//! - `operation`: the steps that operations share; `destination` and `source`: the two sides of a move; `backup`; `restore`.
+//! - `service`: the `VolumeData` service; `relay`: the data path of a move.
+//! - `report`: reports to the managers; `inventory`: the node's named volumes and their sizes.
+//! - `binding`: the wait of a task for its copies.
 
+mod backup;
+mod binding;
+mod context;
+mod destination;
+mod inventory;
+mod operation;
+mod plan;
+mod reconciler;
+mod relay;
+mod report;
 pub mod repository;
+mod restore;
+mod service;
+mod source;
+
+use std::sync::Arc;
+
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+pub(crate) use self::binding::required_copies;
+use self::context::Context;
+pub use self::context::VolumesConfig;
+use self::reconciler::Reconciler;
+pub use self::service::VolumeDataService;
+use crate::session_state::SessionState;
+
+/// Handle to the managed volumes of this node. Clones share the same state.
+#[derive(Clone)]
+pub struct Volumes {
+    context: Arc<Context>,
+    session: watch::Receiver<SessionState>,
+}
+
+impl Volumes {
+    pub(crate) fn new(config: VolumesConfig, session: watch::Receiver<SessionState>) -> Self {
+        Self { context: Arc::new(Context::new(config)), session }
+    }
+
+    /// Executes the assignments and sends reports until canceled.
+    pub(crate) async fn run(self, cancel: CancellationToken) {
+        let mut reconciler = Reconciler::new(self.context.clone());
+        tokio::select! {
+            () = cancel.cancelled() => {}
+            () = reconciler.run() => {}
+            () = inventory::run(&self.context) => {}
+            () = self.context.reports.run(self.session.clone()) => {}
+        }
+        reconciler.shutdown().await;
+    }
+
+    /// Returns the gRPC service for other nodes.
+    pub fn service(&self) -> VolumeDataService {
+        VolumeDataService::new(self.context.clone(), self.session.clone())
+    }
+
+    /// Waits until a container can use all `bindings`. `on_wait` receives a status message, and whether the task waits only
+    /// for operations to be committed.
+    pub(crate) async fn wait_for(
+        &self,
+        bindings: &[swarm_api::VolumeBinding],
+        on_wait: impl FnMut(String, bool),
+    ) {
+        binding::wait(&self.context, bindings, on_wait).await;
+    }
+}

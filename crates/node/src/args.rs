@@ -68,6 +68,10 @@ pub struct Args {
     #[arg(long)]
     #[arg(value_name = "PATH")]
     pub sockets_path: Option<PathBuf>,
+    /// Path to the binary that moves and backs up volumes (default: swarmd-volume next to swarmd)
+    #[arg(long)]
+    #[arg(value_name = "PATH")]
+    pub volume_path: Option<PathBuf>,
     /// Serve the Docker API on a socket in addition to docker.sock in --run-dir, unless another engine uses the path
     /// (format: PATH[,read-only]; repeatable)
     #[arg(long, value_name = "PATH")]
@@ -217,6 +221,11 @@ impl Args {
         access.certificate_dirs.clone_from(&self.registry_certs);
         access.mirrors.clone_from(&self.registry_mirror);
         access
+    }
+
+    /// Returns the path of the `swarmd-volume` binary. Fails if it does not exist.
+    pub fn volume_program(&self) -> anyhow::Result<PathBuf> {
+        self.helper_path(self.volume_path.as_ref(), swarm_volume::worker::PROGRAM, "--volume-path")
     }
 
     /// Returns the path of a helper binary: `explicit` if set with `flag`, otherwise `name` in the directory of the

@@ -3,7 +3,7 @@
 
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use swarm_agent::LocalState;
@@ -46,6 +46,8 @@ pub struct Host {
     /// Generic resources advertised by the node.
     pub generic_resources: Vec<GenericResource>,
     pub engine: Engine,
+    /// Path to the `swarmd-volume` binary.
+    pub volume_program: PathBuf,
     pub state_dir: StateDir,
     pub manager_routes: ManagerRoutes,
     /// Session with the managers. Empty while the node is not in a cluster.
@@ -94,6 +96,7 @@ impl Host {
             registries,
             plugin_dirs: args.plugin_dir.clone(),
         };
+        let volume_program = args.volume_program()?;
         let private = PRIVATE_DIRS.map(|name| args.run_dir.join(name));
         for dir in std::iter::once(&args.state_dir).chain(&private) {
             create_private_dir(dir)
@@ -115,6 +118,7 @@ impl Host {
             state_dir,
             generic_resources,
             engine,
+            volume_program,
             manager_routes: ManagerRoutes::rejecting(NO_CLUSTER),
             audit: NodeAudit::new(session.subscribe()),
             session,

@@ -92,7 +92,19 @@ fn confine_and_run(
     })?;
     let follower = control.clone();
     std::thread::spawn(move || follow_commands(commands, &follower));
+    let _lock = lock_destination(&job).map_err(|error| {
+        JobError::new(ErrorKind::Other, format!("failed to lock the destination: {error}"))
+    })?;
     run(job, control)
+}
+
+/// Waits until no other process writes to the destination. The process of a killed daemon may not have exited yet.
+fn lock_destination(job: &Job) -> io::Result<Option<std::fs::File>> {
+    let (Job::Receive { destination, .. } | Job::Restore { destination, .. }) = job else {
+        return Ok(None);
+    };
+    let dir = std::fs::File::open(destination)?;
+    dir.lock().map(|()| Some(dir))
 }
 
 fn follow_commands(commands: BufReader<UnixStream>, control: &Control) {

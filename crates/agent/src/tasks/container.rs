@@ -8,10 +8,12 @@ mod docker_sockets;
 mod error;
 mod files;
 mod spec;
+mod volumes;
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use swarm_api::{
@@ -37,6 +39,7 @@ use crate::networks::{HostNetwork, Networks, NetworksError, SandboxSpec};
 use crate::tasks::controller::{Controller, Executor, Exit, StepError, desired_networks};
 use crate::tasks::lease;
 use crate::tasks::lease::Lease;
+use crate::volumes::Volumes;
 
 pub use self::docker_sockets::DockerSockets;
 
@@ -57,6 +60,7 @@ pub struct NodeContext {
     pub drain: DrainWaiter,
     pub lease: Lease,
     pub docker_sockets: DockerSockets,
+    pub volumes: Volumes,
 }
 
 impl NodeExecutor {
@@ -97,6 +101,8 @@ impl Executor for NodeExecutor {
                 task.status.as_ref().map(|s| s.host_ports.clone()).unwrap_or_default(),
             ),
             progress: watch::Sender::default(),
+            awaiting_volumes: AtomicBool::default(),
+            created_volumes: Mutex::default(),
         })
     }
 }
@@ -110,8 +116,10 @@ struct ContainerController {
     networks: Mutex<Vec<NetworkAttachment>>,
     /// Currently bound host ports.
     host_ports: Mutex<Vec<PortConfig>>,
-    /// Progress of the image fetch.
+    /// Progress of the image fetch and of the wait for volumes.
     progress: watch::Sender<String>,
+    awaiting_volumes: AtomicBool,
+    created_volumes: Mutex<BTreeSet<String>>,
 }
 
 #[tonic::async_trait]
@@ -126,6 +134,7 @@ impl Controller for ContainerController {
             }
             other => fatal(other),
         })?;
+        self.wait_for_volumes().await;
         self.create_container(&image).await
     }
 
@@ -150,6 +159,7 @@ impl Controller for ContainerController {
         let container =
             self.find_container().ok_or_else(|| fatal("the task's container no longer exists"))?;
         if container.phase == Phase::Created {
+            self.wait_for_volumes().await;
             self.acquire_lease(&container).await?;
             self.publish_ports().await?;
             engine.start(&container.id).await?;
@@ -253,6 +263,14 @@ impl Controller for ContainerController {
 
     fn progress(&self) -> watch::Receiver<String> {
         self.progress.subscribe()
+    }
+
+    fn is_awaiting_volumes(&self) -> bool {
+        self.awaiting_volumes.load(Ordering::SeqCst)
+    }
+
+    fn created_volumes(&self) -> Vec<String> {
+        self.created_volumes.lock().iter().cloned().collect()
     }
 
     async fn host_ports(&self) -> Vec<PortConfig> {
@@ -465,7 +483,12 @@ fn to_exit(status: &swarm_engine::ExitStatus) -> Exit {
 /// Omits the container name, which is implied by the task and would hide the reason in truncated table output.
 impl From<EngineError> for StepError {
     fn from(error: EngineError) -> Self {
-        Self::Fatal(error.short_message())
+        match error {
+            EngineError::VolumeFenced(_) | EngineError::WrongCopy(_) => {
+                Self::Temporary(error.short_message())
+            }
+            _ => Self::Fatal(error.short_message()),
+        }
     }
 }
 

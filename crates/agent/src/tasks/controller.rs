@@ -46,7 +46,7 @@ pub fn desired_networks(task: &Task) -> Vec<NetworkAttachment> {
 /// Controls the lifecycle of a task's container.
 #[tonic::async_trait]
 pub trait Controller: Send + Sync + 'static {
-    /// Fetches the image and creates the sandbox and the container.
+    /// Fetches the image, waits for the managed volumes, and creates the sandbox and the container.
     async fn prepare(&self) -> Result<(), StepError>;
     /// Starts the container and waits until it is ready. A container with a health check is ready once healthy.
     async fn start(&self) -> Result<(), StepError>;
@@ -69,6 +69,14 @@ pub trait Controller: Send + Sync + 'static {
     /// Subscribes to progress messages from a slow `prepare`.
     fn progress(&self) -> watch::Receiver<String> {
         watch::channel(String::new()).1
+    }
+    /// Returns whether, as of the latest progress message, the task waits only for a move or restore to be committed.
+    fn is_awaiting_volumes(&self) -> bool {
+        false
+    }
+    /// Returns the named volumes that `prepare` created empty.
+    fn created_volumes(&self) -> Vec<String> {
+        Vec::new()
     }
 }
 

@@ -286,7 +286,9 @@ impl TaskActor {
                 () = cancel.cancelled() => return None,
                 Ok(()) = self.progress.changed() => {
                     let message = self.progress.borrow_and_update().clone();
-                    if self.status.state() == TaskState::Preparing {
+                    if matches!(self.status.state(), TaskState::Preparing | TaskState::Starting) {
+                        // The flag changes only together with the message.
+                        self.status.awaiting_volumes = self.controller.is_awaiting_volumes();
                         self.set_message(&message).await;
                     }
                 }
@@ -325,6 +327,10 @@ impl TaskActor {
         self.status.set_state(state);
         message.clone_into(&mut self.status.message);
         self.status.timestamp = Some(timestamp(SystemTime::now()));
+        self.status.awaiting_volumes = false;
+        if self.status.created_volumes.is_empty() {
+            self.status.created_volumes = self.controller.created_volumes();
+        }
         if state >= TaskState::Ready {
             self.status.container = self.controller.status().await.or(self.status.container.take());
             self.status.host_ports = self.controller.host_ports().await;

@@ -14,6 +14,7 @@ use swarm_api::NodeRole;
 use swarm_api::manager_discovery_server::ManagerDiscoveryServer;
 use swarm_api::node_engine_server::NodeEngineServer;
 use swarm_api::peer_server::PeerServer;
+use swarm_api::volume_data_server::VolumeDataServer;
 use swarm_ca::{Credentials, Identity};
 use swarm_manager::clock::Clock;
 use swarm_manager::raft::discovery::AnnounceResult;
@@ -40,8 +41,12 @@ use crate::server::router::Router;
 use crate::state::settings::{RequestedAddresses, Settings};
 
 /// Services available to other nodes even if this node is not a manager.
-const PEER_SERVICES: [&str; 3] =
-    ["/swarm.v1.Peer/", "/swarm.v1.ManagerDiscovery/", "/swarm.v1.NodeEngine/"];
+const PEER_SERVICES: [&str; 4] = [
+    "/swarm.v1.Peer/",
+    "/swarm.v1.ManagerDiscovery/",
+    "/swarm.v1.NodeEngine/",
+    "/swarm.v1.VolumeData/",
+];
 const NOT_A_MANAGER: &str = "This node is not a swarm manager. Worker nodes can't be used to view \
                              or modify cluster state. Please run this command on a manager node or \
                              promote the current node to a manager.";
@@ -148,6 +153,7 @@ impl Member {
             disk_pressure: host.disk_pressure.clone(),
             attachments: host.attachments.clone(),
             docker_sockets: docker::task_sockets(&host.args),
+            volume_program: host.volume_program.clone(),
         })
         .await?;
         host.exit_on_failure(agent.fatal_error());
@@ -180,7 +186,8 @@ impl Member {
         let engine = EngineService::for_managers(docker, managers.local_node_id(), agent.session());
         let routes = Routes::new(PeerServer::new(peer))
             .add_service(ManagerDiscoveryServer::new(announce))
-            .add_service(NodeEngineServer::new(engine));
+            .add_service(NodeEngineServer::new(engine))
+            .add_service(VolumeDataServer::new(agent.volumes().service()));
         let router = Router::new(routes, &PEER_SERVICES, host.manager_routes.clone());
         let router = router.with_metrics(host.rpc_metrics.clone());
         let (budgets, session) = (host.budgets.clone(), agent.session());

@@ -10,6 +10,8 @@ use tonic::codegen::http::Request;
 
 /// Path prefix of the RPCs that keep a node's session alive.
 const SESSION_PATH_PREFIX: &str = "/swarm.v1.Dispatcher/";
+/// Path of the RPC that carries the data of a volume move.
+const TRANSFER_PATH: &str = "/swarm.v1.VolumeData/Transfer";
 
 /// Returns the budget owner for a client certificate. On a read-only port every role is read-only.
 pub fn client_caller(client: &ApiClient, is_read_only_port: bool) -> Caller {
@@ -61,6 +63,10 @@ pub fn request_owner<B>(
     if request.uri().path().starts_with(SESSION_PATH_PREFIX) {
         return BudgetOwner::Peer(Caller::new(peer.tier, format!("session of {peer}")));
     }
+    // A move uses as much CPU time as it can get, which must not throttle the node's other requests and its connections.
+    if request.uri().path() == TRANSFER_PATH {
+        return BudgetOwner::Peer(Caller::new(peer.tier, format!("transfers of {peer}")));
+    }
     BudgetOwner::Peer(peer)
 }
 
@@ -97,5 +103,6 @@ mod tests {
         assert_eq!(owner("", None, "/x"), peer(Tier::Anonymous, "address 10.0.0.9"));
         let heartbeat = owner("w1", worker, "/swarm.v1.Dispatcher/Heartbeat");
         assert_eq!(heartbeat, peer(Tier::Worker, "session of node w1"));
+        assert_eq!(owner("w1", worker, TRANSFER_PATH), peer(Tier::Worker, "transfers of node w1"));
     }
 }

@@ -71,6 +71,8 @@ impl ContainerController {
         spec.hosts = spec::parse_hosts(self.container_spec()?, node_address).map_err(fatal)?;
         spec.address = self.hostname_address(&network);
         (spec.network, spec.users) = (network, base_uid);
+        spec.volume_copies = crate::volumes::required_copies(&self.task.volumes);
+        let missing_volumes = self.missing_volumes(&spec).await;
         // Spawn a task so that cancellation cannot interrupt the creation.
         let creating = self.create_lock.clone().lock_owned().await;
         let engine = self.node.engine.clone();
@@ -79,7 +81,9 @@ impl ContainerController {
             drop(creating);
             created
         });
-        match created.await.map_err(fatal)? {
+        let created = created.await.map_err(fatal)?;
+        self.record_created_volumes(missing_volumes).await;
+        match created {
             Ok(_) => Ok(()),
             // The container was created by a previous daemon.
             Err(EngineError::AlreadyExists { .. }) if self.find_container().is_some() => Ok(()),

@@ -1,0 +1,128 @@
+//! Delays a task until the copies to which it is bound are on this node and not fenced.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use swarm_api::{Volume, VolumeBinding, VolumeCondition, VolumeOperationKind, VolumePhase};
+use swarm_engine::EngineError;
+use swarm_engine::volume::CopyId;
+
+use super::context::Context;
+
+/// Interval between checks without any notification, which recovers from I/O errors.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Reason that a task cannot use a copy yet.
+#[derive(Debug, PartialEq, Eq)]
+enum Wait {
+    /// An operation is creating the copy.
+    Commit(String),
+    /// The reconciler is about to provide the copy. Not reported, because each status is a Raft write.
+    Activation,
+    Blocked(String),
+}
+
+/// Returns the copies that a container requires, by volume name.
+pub fn required_copies(bindings: &[VolumeBinding]) -> BTreeMap<String, CopyId> {
+    bindings.iter().map(|binding| (binding.name.clone(), bound_copy(binding))).collect()
+}
+
+fn bound_copy(binding: &VolumeBinding) -> CopyId {
+    CopyId { volume_id: binding.volume_id.clone(), generation: binding.generation }
+}
+
+/// Waits until all `bindings` are usable. See [`super::Volumes::wait_for`].
+pub async fn wait(
+    context: &Context,
+    bindings: &[VolumeBinding],
+    mut on_wait: impl FnMut(String, bool),
+) {
+    let mut assignments = context.assignments.clone();
+    let mut changes = context.engine.volumes().subscribe_changes();
+    let mut errors = context.errors.subscribe();
+    loop {
+        let mut waits = Vec::new();
+        for binding in bindings {
+            waits.extend(check(context, binding).await);
+        }
+        let rank = |wait: &Wait| match wait {
+            Wait::Blocked(_) => 0,
+            Wait::Commit(_) => 1,
+            Wait::Activation => 2,
+        };
+        match waits.into_iter().min_by_key(rank) {
+            None => return,
+            Some(Wait::Blocked(message)) => on_wait(message, false),
+            Some(Wait::Commit(message)) => on_wait(message, true),
+            Some(Wait::Activation) => {}
+        }
+        tokio::select! {
+            Ok(()) = assignments.changed() => {}
+            Ok(()) = changes.changed() => {}
+            Ok(()) = errors.changed() => {}
+            () = tokio::time::sleep(RECHECK_INTERVAL) => {}
+        }
+    }
+}
+
+async fn check(context: &Context, binding: &VolumeBinding) -> Option<Wait> {
+    let (store, name) = (context.engine.volumes(), &binding.name);
+    let access = store.check_access(name, Some(bound_copy(binding))).await;
+    // Without assignments, the disk is authoritative, so that tasks can resume while no manager is reachable.
+    let live = context.live_assignments().unwrap_or_default();
+    let volume = live.volumes.get(&binding.volume_id).and_then(|a| a.volume.as_ref());
+    if let Some(wait) = volume.and_then(|volume| check_assignment(volume, binding)) {
+        return Some(wait);
+    }
+    let error = access.err()?;
+    let reconcile_error = context.errors.borrow().get(name).cloned();
+    let is_expected = volume.is_some_and(|volume| {
+        volume.node_id == context.node_id && volume.condition() != VolumeCondition::Missing
+    });
+    Some(match (reconcile_error, error) {
+        (Some(error), _) => Wait::Blocked(format!("waiting for volume {name}: {error}")),
+        (None, EngineError::WrongCopy(_) | EngineError::VolumeFenced(_)) if is_expected => {
+            Wait::Activation
+        }
+        (None, error) => Wait::Blocked(format!("waiting for volume {name}: {error}")),
+    })
+}
+
+/// Returns the reason to wait that follows from the volume's state in the cluster, whatever is on the disk.
+fn check_assignment(volume: &Volume, binding: &VolumeBinding) -> Option<Wait> {
+    let (name, operation) = (&binding.name, volume.operation.as_ref());
+    if binding.generation == volume.generation {
+        let noun = operation.filter(|op| op.phase() == VolumePhase::Finalizing)?.kind().noun();
+        return Some(Wait::Blocked(format!("waiting for the {noun} of volume {name}")));
+    }
+    let creator = operation.filter(|operation| operation.generation == binding.generation);
+    Some(match creator.map(|operation| operation.kind()) {
+        Some(VolumeOperationKind::Move) => {
+            Wait::Commit(format!("waiting for volume {name}: moving from {}", volume.hostname))
+        }
+        Some(_) => Wait::Commit(format!("waiting for volume {name}: restoring a backup")),
+        None => Wait::Blocked(format!("the task is bound to an outdated copy of volume {name}")),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_api::VolumeOperation;
+
+    use super::*;
+
+    #[test]
+    fn only_current_generation_outside_finalization_can_start() {
+        let operation = VolumeOperation { generation: 3, ..VolumeOperation::default() };
+        let mut volume = Volume { generation: 2, operation: Some(operation), ..Volume::default() };
+        let check = |volume: &Volume, generation| {
+            check_assignment(volume, &VolumeBinding { generation, ..VolumeBinding::default() })
+        };
+        assert!(matches!(check(&volume, 1), Some(Wait::Blocked(_))));
+        assert_eq!(check(&volume, 2), None);
+        assert!(matches!(check(&volume, 3), Some(Wait::Commit(_))));
+        volume.operation.as_mut().unwrap().set_phase(VolumePhase::Finalizing);
+        assert!(matches!(check(&volume, 2), Some(Wait::Blocked(_))));
+        assert!(matches!(check(&volume, 3), Some(Wait::Commit(_))));
+    }
+}

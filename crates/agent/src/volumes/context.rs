@@ -1,0 +1,94 @@
+//! State shared by the volume components of the agent.
+
+use std::collections::{BTreeMap, HashMap};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use swarm_api::BackupRepository;
+use swarm_ca::Credentials;
+use swarm_engine::Engine;
+use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit, Semaphore, watch};
+
+use super::report::Reports;
+use crate::assignment::Assignments;
+
+/// Maximum number of incoming moves that copy their initial data concurrently.
+const MAX_TRANSFERS: usize = 4;
+/// Maximum number of concurrent backups, restores and verifications. Each can use all CPUs.
+const MAX_BACKUP_JOBS: usize = 2;
+
+/// Inputs of the volume components.
+pub struct VolumesConfig {
+    pub engine: Engine,
+    pub credentials: Credentials,
+    /// Path to the `swarmd-volume` binary.
+    pub program: PathBuf,
+    pub assignments: watch::Receiver<Option<Arc<Assignments>>>,
+}
+
+/// Lock of a repository. Holds the error of the last pruning that ran after its operation had ended.
+type RepositoryLock = Arc<tokio::sync::Mutex<Option<String>>>;
+
+/// Exclusive access to a repository among the jobs of this node.
+pub struct RepositoryAccess {
+    pub prune_error: OwnedMutexGuard<Option<String>>,
+    _permit: Option<OwnedSemaphorePermit>,
+}
+
+pub struct Context {
+    pub engine: Engine,
+    pub credentials: Credentials,
+    pub node_id: String,
+    pub program: PathBuf,
+    pub assignments: watch::Receiver<Option<Arc<Assignments>>>,
+    pub reports: Reports,
+    /// Errors of the last reconciliation, by volume name.
+    pub errors: watch::Sender<BTreeMap<String, String>>,
+    /// Notified when an operation has ended, so that the sizes of managed volumes are measured again.
+    pub operation_ended: watch::Sender<()>,
+    pub transfer_permits: Semaphore,
+    backup_permits: Arc<Semaphore>,
+    /// Locks by repository URL.
+    repositories: Mutex<HashMap<String, RepositoryLock>>,
+}
+
+impl Context {
+    pub fn new(config: VolumesConfig) -> Self {
+        let VolumesConfig { engine, credentials, program, assignments } = config;
+        Self {
+            node_id: credentials.identity().node_id.clone(),
+            engine,
+            credentials,
+            program,
+            assignments,
+            reports: Reports::default(),
+            errors: watch::Sender::default(),
+            operation_ended: watch::Sender::default(),
+            transfer_permits: Semaphore::new(MAX_TRANSFERS),
+            backup_permits: Arc::new(Semaphore::new(MAX_BACKUP_JOBS)),
+            repositories: Mutex::default(),
+        }
+    }
+
+    /// Returns the latest assignments that a manager has sent. The empty set of a removed node does not count.
+    pub fn live_assignments(&self) -> Option<Arc<Assignments>> {
+        self.assignments.borrow().clone().filter(|assignments| !assignments.session_id.is_empty())
+    }
+
+    /// Waits until no other job of this node uses the repository and the number of jobs is below the limit.
+    pub async fn access_repository(&self, repository: &BackupRepository) -> RepositoryAccess {
+        let lock = {
+            let mut locks = self.repositories.lock();
+            locks.retain(|_, lock| {
+                Arc::strong_count(lock) > 1 || lock.try_lock().is_ok_and(|error| error.is_some())
+            });
+            let url = swarm_api::backup::repository_url(&repository.url, &repository.path);
+            locks.entry(url).or_default().clone()
+        };
+        let prune_error = lock.lock_owned().await;
+        // The semaphore is never closed.
+        let _permit = self.backup_permits.clone().acquire_owned().await.ok();
+        RepositoryAccess { prune_error, _permit }
+    }
+}

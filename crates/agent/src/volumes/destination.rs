@@ -1,0 +1,133 @@
+//! The destination of a move. It receives the volume into a staging directory and reports the progress.
+
+use std::path::Path;
+use std::time::Duration;
+
+use backon::{BackoffBuilder, ExponentialBuilder};
+use futures::{StreamExt, stream};
+use swarm_api::volume_data_client::VolumeDataClient;
+use swarm_api::{VolumeChunk, VolumeStage};
+use swarm_volume::job::{ErrorKind, Event, Job, JobError};
+use swarm_volume::worker::Worker;
+use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::sync::SemaphorePermit;
+use tokio::time::{Instant, sleep, timeout};
+use tonic::{Code, Status};
+
+use super::operation::{Operation, min_free_bytes};
+use super::relay;
+
+/// Retry policy for interrupted transfers. The total of about a minute covers a restart of the source's daemon.
+const BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_millis(100))
+    .with_max_delay(Duration::from_secs(2))
+    .with_max_times(35);
+/// Duration of an attempt after which earlier failures no longer count.
+const STABLE_DURATION: Duration = Duration::from_secs(60);
+/// Timeout for the source to accept the transfer. Longer than its waits for the assignment and the copy.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Receives the volume until the staged copy is complete.
+pub async fn run(operation: &Operation) -> Result<(), JobError> {
+    let staged = operation.stage().await?;
+    if !staged.is_sealed {
+        operation.check_replaceable().await?;
+        receive_with_retries(operation, &staged.data_dir).await?;
+        operation.check_replaceable().await?;
+        operation.seal().await?;
+    }
+    operation.report_warning("");
+    operation.report_stage(VolumeStage::Finished);
+    Ok(())
+}
+
+async fn receive_with_retries(operation: &Operation, dir: &Path) -> Result<(), JobError> {
+    let min_free_bytes = min_free_bytes(dir).await?;
+    let job = Job::Receive { destination: dir.to_owned(), min_free_bytes };
+    // The permit is released on convergence, because volumes that move together wait for each other. Stopped tasks never
+    // wait for a permit.
+    let mut permit = tokio::select! {
+        permit = operation.context.transfer_permits.acquire() => permit.ok(),
+        () = operation.wait_for_phase(Some(swarm_api::VolumePhase::Finalizing)) => None,
+    };
+    let mut backoff = BACKOFF.build();
+    loop {
+        let start = Instant::now();
+        let error = match receive(operation, &job, &mut permit).await {
+            Err(error) if error.kind == ErrorKind::Interrupted => error,
+            result => return result,
+        };
+        if start.elapsed() >= STABLE_DURATION {
+            backoff = BACKOFF.build();
+        }
+        let Some(delay) = backoff.next() else { return Err(error) };
+        operation.report_warning(&error.message);
+        sleep(delay).await;
+    }
+}
+
+/// Runs one attempt. The process has exited when this returns.
+async fn receive(
+    operation: &Operation,
+    job: &Job,
+    permit: &mut Option<SemaphorePermit<'_>>,
+) -> Result<(), JobError> {
+    let (mut worker, socket) = Worker::start_transfer(&operation.context.program, job).await?;
+    // The socket stays open until the process is killed, so that it cannot report an interruption in place of the cause.
+    let (reader, mut writer) = socket.into_split();
+    let events = async {
+        loop {
+            match worker.next_event().await {
+                Event::Progress { done_bytes, total_bytes } => {
+                    operation.report_warning("");
+                    operation.report_bytes(done_bytes, total_bytes);
+                }
+                Event::Converged => {
+                    *permit = None;
+                    operation.report_stage(VolumeStage::AwaitingStop);
+                }
+                Event::Finished(_) => return Ok(()),
+                Event::Failed(error) => return Err(error),
+            }
+        }
+    };
+    let result = tokio::select! {
+        result = events => result,
+        status = connect(operation, reader, &mut writer) => Err(source_error(operation, &status)),
+    };
+    worker.kill().await;
+    result
+}
+
+/// Connects the process to that of the source. Returns only if the connection fails.
+async fn connect(
+    operation: &Operation,
+    reader: OwnedReadHalf,
+    writer: &mut OwnedWriteHalf,
+) -> Status {
+    let (context, source_id) = (&operation.context, &operation.volume.node_id);
+    let peer = context.live_assignments().and_then(|live| live.peers.get(source_id).cloned());
+    let Some(peer) = peer else { return Status::unavailable("the node's address is unknown") };
+    let channel = match context.credentials.peer_channel(&peer.listen_addr, &peer.id) {
+        Ok(channel) => channel,
+        Err(error) => return Status::unavailable(error.to_string()),
+    };
+    let (volume_id, operation_id) = (operation.volume.id.clone(), operation.spec.id.clone());
+    let first = VolumeChunk { volume_id, operation_id, ..VolumeChunk::default() };
+    let request = stream::iter([first]).chain(relay::read_chunks(reader)).boxed();
+    let mut client = VolumeDataClient::new(channel);
+    match timeout(OPEN_TIMEOUT, client.transfer(request)).await {
+        Ok(Ok(response)) => relay::write_chunks(response.into_inner(), writer).await,
+        Ok(Err(status)) => status,
+        Err(_) => Status::deadline_exceeded(format!("no response within {OPEN_TIMEOUT:?}")),
+    }
+}
+
+/// Converts the status of the stream. A denial is retried, because the source may not have received its assignment yet.
+fn source_error(operation: &Operation, status: &Status) -> JobError {
+    let kind = match status.code() {
+        Code::FailedPrecondition | Code::InvalidArgument | Code::Unimplemented => ErrorKind::Other,
+        _ => ErrorKind::Interrupted,
+    };
+    JobError::new(kind, format!("source node {}: {}", operation.volume.hostname, status.message()))
+}

@@ -1,0 +1,123 @@
+//! Publishes the node's named volumes and their sizes. Measuring walks the whole volume, so it becomes less frequent as a
+//! volume ages, and small changes are not published.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use swarm_api::LocalVolume;
+use swarm_api::volume::MAX_LOCAL_VOLUMES;
+use swarm_engine::EngineError;
+use swarm_engine::volume::{Volume, VolumeStore};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::context::Context;
+
+/// Delay that combines a burst of changes into one listing.
+const DEBOUNCE_DELAY: Duration = Duration::from_millis(200);
+/// Delay before the first measurement of a volume. It doubles after each one, up to [`MAX_INTERVAL`].
+const MIN_INTERVAL: Duration = Duration::from_secs(2);
+const MAX_INTERVAL: Duration = Duration::from_secs(300);
+/// Minimum ratio of the interval to the duration of a measurement.
+const IDLE_FACTOR: u32 = 50;
+/// A change is published if it exceeds the published size divided by this value.
+const SIGNIFICANT_DIVISOR: u64 = 10;
+/// Time after which measuring is interrupted to process changes.
+const MAX_MEASURING_TIME: Duration = Duration::from_secs(1);
+
+/// A volume and its measurement schedule.
+struct Entry {
+    volume: Volume,
+    size: Option<u64>,
+    interval: Duration,
+    due_at: Instant,
+}
+
+impl Entry {
+    fn new(volume: Volume) -> Self {
+        Self { volume, size: None, interval: MIN_INTERVAL, due_at: Instant::now() + MIN_INTERVAL }
+    }
+
+    async fn measure(&mut self, store: &VolumeStore) {
+        let start = Instant::now();
+        match store.size(&self.volume.name).await {
+            Ok(size) if is_significant(self.size, size) => self.size = Some(size),
+            Ok(_) => {}
+            Err(error) => tracing::debug!(%error, "failed to measure volume"),
+        }
+        self.interval = MAX_INTERVAL.min(self.interval * 2);
+        self.due_at = Instant::now() + self.interval.max(start.elapsed() * IDLE_FACTOR);
+    }
+
+    fn to_local_volume(&self) -> LocalVolume {
+        let copy = self.volume.copy.clone();
+        LocalVolume {
+            name: self.volume.name.clone(),
+            driver: "local".to_owned(),
+            external: self.volume.is_external(),
+            size_bytes: self.size.unwrap_or_default(),
+            generation: copy.as_ref().map_or(0, |copy| copy.generation),
+            volume_id: copy.map(|copy| copy.volume_id).unwrap_or_default(),
+        }
+    }
+}
+
+fn is_significant(published: Option<u64>, size: u64) -> bool {
+    published.is_none_or(|published| published.abs_diff(size) > published / SIGNIFICANT_DIVISOR)
+}
+
+/// Keeps the inventory current. Never returns.
+pub async fn run(context: &Context) {
+    let store = context.engine.volumes();
+    let mut changes = store.subscribe_changes();
+    let mut operation_ended = context.operation_ended.subscribe();
+    let mut entries = BTreeMap::new();
+    loop {
+        changes.mark_unchanged();
+        match refresh(store, &mut entries).await {
+            Ok(()) => publish(context, &entries),
+            Err(error) => tracing::warn!(%error, "failed to list volumes"),
+        }
+        let mut local: Vec<&mut Entry> =
+            entries.values_mut().filter(|entry| !entry.volume.is_external()).collect();
+        let due_at = local.iter().map(|entry| entry.due_at).min();
+        tokio::select! {
+            Ok(()) = changes.changed() => sleep(DEBOUNCE_DELAY).await,
+            Ok(()) = operation_ended.changed() => {
+                for entry in local.iter_mut().filter(|entry| entry.volume.copy.is_some()) {
+                    entry.due_at = entry.due_at.min(Instant::now() + MIN_INTERVAL);
+                }
+            }
+            () = sleep_until(due_at.unwrap_or_else(|| Instant::now() + MAX_INTERVAL)) => {}
+        }
+        let start = Instant::now();
+        // Include the volumes that are almost due, so that one report covers them.
+        for entry in local.into_iter().filter(|entry| entry.due_at <= start + entry.interval / 4) {
+            if start.elapsed() < MAX_MEASURING_TIME {
+                entry.measure(store).await;
+            }
+        }
+    }
+}
+
+/// Lists the volumes. The schedule of a volume restarts if its record has changed.
+async fn refresh(
+    store: &VolumeStore,
+    entries: &mut BTreeMap<String, Entry>,
+) -> Result<(), EngineError> {
+    let mut volumes = store.list().await?;
+    volumes.retain(|volume| !volume.anonymous);
+    volumes.sort_by_key(|volume| volume.copy.is_none());
+    volumes.truncate(MAX_LOCAL_VOLUMES);
+    let mut previous = std::mem::take(entries);
+    for volume in volumes {
+        let entry = previous.remove(&volume.name).filter(|entry| entry.volume == volume);
+        entries.insert(volume.name.clone(), entry.unwrap_or_else(|| Entry::new(volume)));
+    }
+    Ok(())
+}
+
+fn publish(context: &Context, entries: &BTreeMap<String, Entry>) {
+    let volumes = entries.values().map(Entry::to_local_volume).collect();
+    let sizes = entries.values().filter_map(|entry| entry.volume.copy.clone().zip(entry.size));
+    context.reports.set_inventory(volumes, sizes.collect());
+}

@@ -1,0 +1,234 @@
+//! An operation in which this node participates, and the steps that all kinds of operations share.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use swarm_api::object::Stored;
+use swarm_api::{
+    Backup, BackupRepository, Volume, VolumeAssignment, VolumeOperation, VolumePhase,
+    VolumeProgress, VolumeStage, sanitize,
+};
+use swarm_disk::{DiskSpace, Level};
+use swarm_engine::volume::{CopyId, StagedCopy};
+use swarm_engine::{ContainerState, DEFAULT_STOP_GRACE_PERIOD, EngineError, Owner, WaitCondition};
+use swarm_volume::job::{ErrorKind, Job, JobError, Repository, Snapshot};
+use swarm_volume::worker::Worker;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use super::context::{Context, RepositoryAccess};
+use super::plan::current_copy;
+use super::report::OperationKey;
+use super::repository::to_job_repository;
+use crate::assignment::Assignments;
+
+/// Time for the volume's containers to exit in addition to their grace period. Covers connection draining.
+const STOP_TIMEOUT: Duration = Duration::from_secs(120);
+/// Time for the reconciler to create or promote the current copy.
+const COPY_TIMEOUT: Duration = Duration::from_secs(10);
+/// Delay before retrying a fence while a container is being created or another fence is being lifted.
+const FENCE_RETRY_DELAY: Duration = Duration::from_millis(50);
+/// Granularity of the free space that a job must leave, in bytes.
+const FREE_SPACE_STEP: usize = 1 << 20;
+
+/// An operation, with its volume as of the time that the node started it.
+pub struct Operation {
+    pub context: Arc<Context>,
+    pub volume: Volume,
+    pub spec: VolumeOperation,
+    repository: BackupRepository,
+}
+
+/// Returns an error that fails the operation.
+pub fn failure(message: impl ToString) -> JobError {
+    JobError::new(ErrorKind::Other, message.to_string())
+}
+
+impl Operation {
+    /// Returns the operation in progress on the assigned volume, if any.
+    pub fn new(context: &Arc<Context>, assignment: &VolumeAssignment) -> Option<Self> {
+        let volume = assignment.volume.as_ref()?;
+        Some(Self {
+            spec: volume.operation.clone()?,
+            volume: volume.clone(),
+            repository: assignment.repository.clone().unwrap_or_default(),
+            context: context.clone(),
+        })
+    }
+
+    pub fn key(&self) -> OperationKey {
+        OperationKey { volume_id: self.volume.id.clone(), operation_id: self.spec.id.clone() }
+    }
+
+    /// Returns the volume's name.
+    pub fn name(&self) -> &str {
+        self.volume.name()
+    }
+
+    /// Returns the phase in `assignments`, or `None` if the operation has ended.
+    fn phase_in(&self, assignments: &Option<Arc<Assignments>>) -> Option<VolumePhase> {
+        let volume = assignments.as_ref()?.volumes.get(&self.volume.id)?.volume.as_ref()?;
+        volume.operation.as_ref().filter(|op| op.id == self.spec.id).map(VolumeOperation::phase)
+    }
+
+    pub fn is_finalizing(&self) -> bool {
+        self.phase_in(&self.context.assignments.borrow()) == Some(VolumePhase::Finalizing)
+    }
+
+    /// Waits until the operation is in `phase`, or has ended if that is `None`. Never returns after the agent has stopped.
+    pub async fn wait_for_phase(&self, phase: Option<VolumePhase>) {
+        let mut assignments = self.context.assignments.clone();
+        if assignments.wait_for(|assignments| self.phase_in(assignments) == phase).await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    fn report(&self, change: impl FnOnce(&mut VolumeProgress)) {
+        self.context.reports.update_operation(&self.key(), change);
+    }
+
+    /// Reports a stage, unless a later one was already reported.
+    pub fn report_stage(&self, stage: VolumeStage) {
+        self.report(|progress| progress.set_stage(stage.max(progress.stage())));
+    }
+
+    pub fn report_bytes(&self, done: u64, total: u64) {
+        self.report(|progress| (progress.done_bytes, progress.total_bytes) = (done, total));
+    }
+
+    /// Reports an error that does not fail the operation. An empty message clears it.
+    pub fn report_warning(&self, message: &str) {
+        self.report(|progress| progress.error = sanitize::error_message(&message));
+    }
+
+    pub fn report_backup(&self, backup: Backup) {
+        self.report(|progress| progress.backup = Some(backup));
+    }
+
+    pub fn report_failure(&self, error: &JobError) {
+        self.report(|progress| {
+            progress.set_stage(VolumeStage::Failed);
+            progress.error = sanitize::error_message(error);
+        });
+    }
+
+    /// Returns the operation's repository and waits for access to it.
+    pub async fn open_repository(&self) -> Result<(Repository, RepositoryAccess), JobError> {
+        let repository = to_job_repository(&self.repository).map_err(failure)?;
+        Ok((repository, self.context.access_repository(&self.repository).await))
+    }
+
+    /// Runs a job without reporting its progress.
+    pub async fn run_step(&self, job: &Job) -> Result<(), JobError> {
+        Worker::start(&self.context.program, job).await?.wait(|_, _| {}).await.map(drop)
+    }
+
+    /// Runs a job that creates or restores one snapshot, and reports its progress.
+    pub async fn run_job(&self, job: &Job) -> Result<Snapshot, JobError> {
+        let worker = Worker::start(&self.context.program, job).await?;
+        let snapshots = worker.wait(|done, total| self.report_bytes(done, total)).await?;
+        snapshots.into_iter().next().ok_or_else(|| failure("the job did not return a snapshot"))
+    }
+
+    /// Returns the data directory of the current copy, which must be on this node.
+    pub async fn current_data_dir(&self) -> Result<PathBuf, JobError> {
+        let (store, id) = (self.context.engine.volumes(), current_copy(&self.volume));
+        let (mut changes, deadline) = (store.subscribe_changes(), Instant::now() + COPY_TIMEOUT);
+        loop {
+            match store.get_copy(self.name(), &id).await {
+                Ok(volume) if volume.is_external() => {
+                    let name = volume.name;
+                    return Err(failure(format!("volume {name} has no local data to copy")));
+                }
+                Ok(volume) => return Ok(volume.mountpoint),
+                Err(error) if timeout_at(deadline, changes.changed()).await.is_err() => {
+                    return Err(failure(error));
+                }
+                Err(_) => {}
+            }
+        }
+    }
+
+    fn new_copy(&self) -> CopyId {
+        CopyId { volume_id: self.volume.id.clone(), generation: self.spec.generation }
+    }
+
+    /// Returns the staging directory of the generation that the operation creates.
+    pub async fn stage(&self) -> Result<StagedCopy, JobError> {
+        self.context.engine.volumes().stage(&self.new_copy(), &self.spec.id).await.map_err(failure)
+    }
+
+    /// Deletes the staging directory.
+    pub async fn unstage(&self) -> Result<(), JobError> {
+        self.context.engine.volumes().delete_copy(&self.new_copy()).await.map_err(failure)
+    }
+
+    /// Marks the staged copy as complete.
+    pub async fn seal(&self) -> Result<(), JobError> {
+        let (store, labels) = (self.context.engine.volumes(), self.volume.labels().cloned());
+        let id = self.new_copy();
+        store
+            .seal(&id, &self.spec.id, self.name(), labels.unwrap_or_default())
+            .await
+            .map_err(failure)
+    }
+
+    /// Fails if a standalone container uses the local volume of this name. The managers do not stop such containers.
+    pub fn check_no_standalone_users(&self) -> Result<(), JobError> {
+        self.check_users(|container| container.owner() == Owner::Task)
+    }
+
+    /// Fails if a running container would prevent the new copy from replacing the local volume of this name.
+    pub async fn check_replaceable(&self) -> Result<(), JobError> {
+        let local = self.context.engine.volumes().get(self.name()).await.ok();
+        match local.and_then(|volume| volume.copy) {
+            Some(copy) if copy.volume_id == self.volume.id => self.check_no_standalone_users(),
+            _ => self.check_users(|_| false),
+        }
+    }
+
+    fn check_users(&self, is_allowed: fn(&ContainerState) -> bool) -> Result<(), JobError> {
+        let users = self.context.engine.running_containers_using(self.name());
+        let Some(user) = users.iter().find(|user| !is_allowed(user)) else { return Ok(()) };
+        let (volume, container) = (self.name(), &user.name);
+        Err(failure(format!("volume {volume} is in use by container {container}: stop it first")))
+    }
+
+    /// Waits until the managers have stopped the volume's tasks, and fences the current copy.
+    pub async fn fence_when_stopped(&self) -> Result<(), JobError> {
+        self.wait_for_phase(Some(VolumePhase::Finalizing)).await;
+        let (engine, id) = (&self.context.engine, current_copy(&self.volume));
+        let users = engine.running_containers_using(self.name());
+        let grace = users.iter().filter_map(|user| user.spec().stop_grace).max();
+        let limit = STOP_TIMEOUT.saturating_add(grace.unwrap_or(DEFAULT_STOP_GRACE_PERIOD));
+        let start = Instant::now();
+        loop {
+            self.check_no_standalone_users()?;
+            let running = engine.running_containers_using(self.name()).pop();
+            let exit = running.and_then(|c| engine.wait_for(&c.id, WaitCondition::NotRunning).ok());
+            if let Some(exit) = exit
+                && timeout(limit.saturating_sub(start.elapsed()), exit).await.is_ok()
+            {
+                continue;
+            }
+            match engine.fence_volume(self.name(), &id, &self.spec.id).await {
+                Err(EngineError::VolumeInUse { .. } | EngineError::VolumeFenced(_))
+                    if start.elapsed() < limit => {}
+                result => return result.map_err(failure),
+            }
+            sleep(FENCE_RETRY_DELAY).await;
+        }
+    }
+}
+
+/// Returns the free space that a job must leave on the filesystem of `dir`, so that the disk pressure stays below the level
+/// at which the node rejects images and logs.
+pub async fn min_free_bytes(dir: &Path) -> Result<u64, JobError> {
+    let dir = dir.to_owned();
+    let space = tokio::task::spawn_blocking(move || DiskSpace::measure(&dir)).await;
+    let space = space.map_err(failure)?;
+    let space = space.map_err(|error| failure(format!("failed to measure disk space: {error}")))?;
+    let level = |free_bytes| DiskSpace { free_bytes, total_inodes: 0, ..space.clone() }.level();
+    let mut candidates = (0..space.total_bytes).step_by(FREE_SPACE_STEP);
+    Ok(candidates.find(|free_bytes| level(*free_bytes) < Level::Critical).unwrap_or_default())
+}

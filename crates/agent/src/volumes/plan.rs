@@ -1,0 +1,174 @@
+//! Computes the changes to this node's copies from its assignments and its disk. Performs no I/O.
+
+use std::collections::BTreeMap;
+
+use swarm_api::object::Stored;
+use swarm_api::{CopyState, Volume, VolumeCondition};
+use swarm_engine::volume::{Copies, CopyId};
+
+/// A change to a copy.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Action {
+    /// Moves an active copy out of the volume namespace.
+    Retire {
+        name: String,
+        id: CopyId,
+    },
+    /// Activates a staged copy.
+    Promote {
+        name: String,
+        id: CopyId,
+    },
+    /// Stamps an ordinary volume, or creates an empty one. `previous` is its stamp, which the managers do not know.
+    Adopt {
+        name: String,
+        id: CopyId,
+        previous: Option<CopyId>,
+        labels: BTreeMap<String, String>,
+    },
+    LiftFence {
+        name: String,
+        operation_id: String,
+    },
+    /// Deletes a staged or retired copy.
+    Delete(CopyId),
+}
+
+impl Action {
+    /// Returns the name of the volume that the action changes, or an empty string for a copy outside the namespace.
+    pub fn name(&self) -> &str {
+        match self {
+            Self::Retire { name, .. }
+            | Self::Promote { name, .. }
+            | Self::Adopt { name, .. }
+            | Self::LiftFence { name, .. } => name,
+            Self::Delete(_) => "",
+        }
+    }
+}
+
+/// Result of planning.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Plan {
+    /// Actions in the order of execution. Deletions are last, because no task waits for them.
+    pub actions: Vec<Action>,
+    /// States of the copies that require no further action.
+    pub states: BTreeMap<CopyId, CopyState>,
+}
+
+/// Returns the identity of the volume's current copy.
+pub fn current_copy(volume: &Volume) -> CopyId {
+    CopyId { volume_id: volume.id.clone(), generation: volume.generation }
+}
+
+/// Plans the changes on node `node_id`. `volumes` must be all of its assigned volumes, by ID.
+pub fn plan(node_id: &str, volumes: &BTreeMap<&str, &Volume>, copies: &Copies) -> Plan {
+    let mut planner = Planner { node_id, volumes, copies, plan: Plan::default() };
+    planner.plan_active_copies();
+    for volume in volumes.values().filter(|v| v.node_id == node_id && !v.pending_delete) {
+        planner.plan_current_copy(volume);
+    }
+    planner.plan_deletions();
+    planner.plan
+}
+
+struct Planner<'a> {
+    node_id: &'a str,
+    volumes: &'a BTreeMap<&'a str, &'a Volume>,
+    copies: &'a Copies,
+    plan: Plan,
+}
+
+impl Planner<'_> {
+    /// Retires outdated copies and lifts the fences of ended operations.
+    fn plan_active_copies(&mut self) {
+        for (name, copy) in &self.copies.active {
+            let volume = self.volume_of(name, &copy.id);
+            if volume.is_some_and(|volume| self.is_outdated(volume, &copy.id)) {
+                self.plan.actions.push(Action::Retire { name: name.clone(), id: copy.id.clone() });
+                continue;
+            }
+            let Some(fence) = &copy.fence else { continue };
+            // A copy that the managers do not know is an ordinary volume.
+            let can_lift = volume.is_none_or(|volume| {
+                self.is_current(volume, &copy.id)
+                    && volume.operation.as_ref().is_none_or(|operation| operation.id != *fence)
+            });
+            if can_lift {
+                let (name, operation_id) = (name.clone(), fence.clone());
+                self.plan.actions.push(Action::LiftFence { name, operation_id });
+            }
+        }
+    }
+
+    fn plan_current_copy(&mut self, volume: &Volume) {
+        let (name, id) = (volume.name().to_owned(), current_copy(volume));
+        let stamp = self.copies.active.get(&name).map(|copy| &copy.id);
+        if stamp == Some(&id) {
+            self.plan.states.insert(id, CopyState::Present);
+            return;
+        }
+        // A known copy that is not retired, such as a newer generation, is never replaced.
+        let known = stamp.and_then(|stamp| Some((self.volume_of(&name, stamp)?, stamp)));
+        let is_free = known.is_none_or(|(volume, stamp)| self.is_outdated(volume, stamp));
+        if is_free && self.copies.staged.get(&id) == Some(&true) {
+            self.plan.actions.push(Action::Promote { name, id });
+        } else if is_free && volume.condition() == VolumeCondition::New {
+            let previous = stamp.filter(|_| known.is_none()).cloned();
+            let labels = volume.labels().cloned().unwrap_or_default();
+            self.plan.actions.push(Action::Adopt { name, id, previous, labels });
+        } else {
+            self.plan.states.insert(id, CopyState::Missing);
+        }
+    }
+
+    /// Deletes expired copies and the staging directories of operations that were not committed.
+    fn plan_deletions(&mut self) {
+        let copies = self.copies;
+        for id in copies.staged.keys() {
+            if !self.volumes.get(id.volume_id.as_str()).is_some_and(|v| self.is_referenced(v, id)) {
+                self.plan.actions.push(Action::Delete(id.clone()));
+            }
+        }
+        for volume in self.volumes.values() {
+            for copy in volume.retained.iter().filter(|c| c.node_id == self.node_id && c.expired) {
+                let id = CopyId { volume_id: volume.id.clone(), generation: copy.generation };
+                if self.is_current(volume, &id) {
+                    continue;
+                }
+                if copies.retired.contains(&id) || copies.staged.contains_key(&id) {
+                    self.plan.actions.push(Action::Delete(id));
+                } else if copies.active.get(volume.name()).is_none_or(|active| active.id != id) {
+                    self.plan.states.insert(id, CopyState::Deleted);
+                }
+            }
+        }
+    }
+
+    fn volume_of(&self, name: &str, id: &CopyId) -> Option<&Volume> {
+        self.volumes.get(id.volume_id.as_str()).copied().filter(|volume| volume.name() == name)
+    }
+
+    fn is_current(&self, volume: &Volume, id: &CopyId) -> bool {
+        volume.node_id == self.node_id && volume.generation == id.generation
+    }
+
+    fn is_retained(&self, volume: &Volume, id: &CopyId) -> bool {
+        volume.retained.iter().any(|c| c.node_id == self.node_id && c.generation == id.generation)
+    }
+
+    fn is_outdated(&self, volume: &Volume, id: &CopyId) -> bool {
+        !self.is_current(volume, id)
+            && (id.generation < volume.generation || self.is_retained(volume, id))
+    }
+
+    /// Returns whether a staged copy was committed or may still be committed.
+    fn is_referenced(&self, volume: &Volume, id: &CopyId) -> bool {
+        self.is_current(volume, id)
+            || self.is_retained(volume, id)
+            || volume.operation.as_ref().is_some_and(|op| op.generation == id.generation)
+    }
+}
+
+#[cfg(test)]
+mod tests;

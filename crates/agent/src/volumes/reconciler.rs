@@ -1,0 +1,167 @@
+//! Applies the plan whenever the volume assignments or the copies change, and runs the operations of this node.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use swarm_api::{VolumeAssignment, VolumeOperationKind};
+use swarm_engine::{ContainerAction, ContainerEvent, EngineError};
+use tokio::sync::broadcast;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{Instant, sleep_until};
+
+use super::context::Context;
+use super::operation::Operation;
+use super::plan::{Action, plan};
+use super::report::OperationKey;
+use super::{backup, destination, restore};
+use crate::assignment::ById;
+
+/// Delay before retrying failed actions. They are also retried when a container exits.
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+
+/// Work that continues after its operation has ended.
+type FollowUp = BoxFuture<'static, ()>;
+
+pub struct Reconciler {
+    context: Arc<Context>,
+    /// Operations in the assignments, including those whose job has already reported its result.
+    operations: BTreeMap<OperationKey, AbortHandle>,
+    jobs: JoinSet<Option<FollowUp>>,
+}
+
+impl Reconciler {
+    pub fn new(context: Arc<Context>) -> Self {
+        Self { context, operations: BTreeMap::new(), jobs: JoinSet::new() }
+    }
+
+    /// Reconciles until the session's assignment channel closes.
+    pub async fn run(&mut self) {
+        let mut assignments = self.context.assignments.clone();
+        let mut changes = self.context.engine.volumes().subscribe_changes();
+        let mut applied: Option<ById<VolumeAssignment>> = None;
+        let mut retry = None;
+        loop {
+            if let Some(live) = self.context.live_assignments()
+                && applied.as_ref() != Some(&live.volumes)
+            {
+                changes.mark_unchanged();
+                let events = self.context.engine.subscribe_events();
+                let is_complete = self.reconcile(&live.volumes).await;
+                retry = (!is_complete).then(|| (events, Instant::now() + RETRY_DELAY));
+                applied = Some(live.volumes.clone());
+            }
+            tokio::select! {
+                changed = assignments.changed() => if changed.is_err() { return },
+                Ok(()) = changes.changed() => applied = None,
+                () = retry_due(&mut retry) => (applied, retry) = (None, None),
+                Some(result) = self.jobs.join_next() => match result {
+                    Ok(Some(follow_up)) => drop(self.jobs.spawn(follow_up.map(|()| None))),
+                    // Propagate the panic to stop the daemon, because the operation is in an unknown state.
+                    Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+                    Ok(None) | Err(_) => {}
+                },
+            }
+        }
+    }
+
+    /// Aborts all jobs, which kills their processes and unpauses their containers.
+    pub async fn shutdown(mut self) {
+        self.jobs.shutdown().await;
+    }
+
+    /// Runs one pass. Returns `false` if it must be retried.
+    async fn reconcile(&mut self, assigned: &ById<VolumeAssignment>) -> bool {
+        self.sync_operations(assigned);
+        let mut errors = BTreeMap::new();
+        match self.context.engine.volumes().copies().await {
+            Ok(copies) => {
+                let volumes = assigned.values().filter_map(|assigned| assigned.volume.as_ref());
+                let volumes = volumes.map(|volume| (volume.id.as_str(), volume)).collect();
+                let plan = plan(&self.context.node_id, &volumes, &copies);
+                self.context.reports.set_copies(plan.states);
+                for action in plan.actions {
+                    // An action depends on the earlier ones for the same name.
+                    let name = action.name().to_owned();
+                    if (name.is_empty() || !errors.contains_key(&name))
+                        && let Err(error) = apply(&self.context, action).await
+                    {
+                        errors.insert(name, error.to_string());
+                    }
+                }
+            }
+            Err(error) => drop(errors.insert(String::new(), error.to_string())),
+        }
+        let is_complete = errors.is_empty();
+        self.publish_errors(errors);
+        is_complete
+    }
+
+    fn publish_errors(&self, errors: BTreeMap<String, String>) {
+        self.context.errors.send_if_modified(|previous| {
+            for (volume, error) in errors.iter().filter(|(k, v)| previous.get(*k) != Some(*v)) {
+                tracing::warn!(volume, error, "failed to reconcile volume");
+            }
+            std::mem::replace(previous, errors) != *previous
+        });
+    }
+
+    /// Starts the jobs of new operations and aborts those of ended ones.
+    fn sync_operations(&mut self, assigned: &ById<VolumeAssignment>) {
+        let context = &self.context;
+        let operations = assigned.values().filter_map(|a| Operation::new(context, a));
+        let local = operations.filter(|operation| operation.spec.node_id == context.node_id);
+        let local: BTreeMap<_, _> = local.map(|operation| (operation.key(), operation)).collect();
+        for (_, job) in self.operations.extract_if(.., |key, _| !local.contains_key(key)) {
+            job.abort();
+            context.operation_ended.send_replace(());
+        }
+        context.reports.set_operations(local.keys());
+        for (key, operation) in local {
+            self.operations.entry(key).or_insert_with(|| self.jobs.spawn(execute(operation)));
+        }
+    }
+}
+
+/// Runs an operation and reports its failure.
+async fn execute(operation: Operation) -> Option<FollowUp> {
+    let result = match operation.spec.kind() {
+        VolumeOperationKind::Move => destination::run(&operation).await.map(|()| None),
+        VolumeOperationKind::Backup => backup::run(&operation).await,
+        VolumeOperationKind::Restore => restore::restore(&operation).await.map(|()| None),
+        VolumeOperationKind::Verify => restore::verify(&operation).await.map(|()| None),
+    };
+    result.unwrap_or_else(|error| {
+        operation.report_failure(&error);
+        None
+    })
+}
+
+async fn apply(context: &Context, action: Action) -> Result<(), EngineError> {
+    let (engine, store) = (&context.engine, context.engine.volumes());
+    match &action {
+        Action::Retire { name, id } => engine.retire_copy(name, id).await?,
+        Action::Promote { name, id } => engine.promote_copy(name, id).await?,
+        Action::Adopt { name, id, previous, labels } => {
+            store.adopt(name, id, previous.clone(), labels.clone()).await?;
+        }
+        Action::LiftFence { name, operation_id } => store.lift_fence(name, operation_id).await?,
+        Action::Delete(id) => store.delete_copy(id).await?,
+    }
+    tracing::info!(?action, "changed volume copy");
+    Ok(())
+}
+
+/// Waits until a container exits or the deadline passes. Never returns if no retry is pending.
+async fn retry_due(retry: &mut Option<(broadcast::Receiver<ContainerEvent>, Instant)>) {
+    let Some((events, deadline)) = retry else { return std::future::pending().await };
+    let exit = async {
+        while events.recv().await.is_ok_and(|e| !matches!(e.action, ContainerAction::Die(_))) {}
+    };
+    tokio::select! {
+        () = exit => {}
+        () = sleep_until(*deadline) => {}
+    }
+}

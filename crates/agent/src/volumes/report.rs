@@ -1,0 +1,178 @@
+//! Reports to the managers. The components publish their current state, and each session receives the difference from the
+//! state that it has acknowledged.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use backon::{BackoffBuilder, ExponentialBuilder};
+use swarm_api::node_volumes_client::NodeVolumesClient;
+use swarm_api::{
+    CopyReport, CopyState, LocalVolume, OperationReport, ReportVolumesRequest, VolumeInventory,
+    VolumeProgress, VolumeStage,
+};
+use swarm_engine::volume::CopyId;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tonic::Status;
+
+use crate::session_state::{Connection, SessionState, next_connection};
+
+/// Minimum interval between reports that change no stage or copy state. Each report is a Raft write.
+const MIN_INTERVAL: Duration = Duration::from_secs(1);
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
+/// Retry policy for failed reports.
+const BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_millis(100))
+    .with_max_delay(MAX_RETRY_DELAY)
+    .without_max_times();
+
+/// Identity of an operation on one volume. Volumes that move together share the operation ID.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct OperationKey {
+    pub volume_id: String,
+    pub operation_id: String,
+}
+
+#[derive(Debug, Clone, Default, PartialEq)]
+struct State {
+    inventory: Option<Vec<LocalVolume>>,
+    /// Measured sizes of managed volumes, in bytes.
+    sizes: BTreeMap<CopyId, u64>,
+    copies: BTreeMap<CopyId, CopyState>,
+    operations: BTreeMap<OperationKey, VolumeProgress>,
+}
+
+impl State {
+    /// Returns the changes since `sent`.
+    fn request(&self, sent: &Self) -> ReportVolumesRequest {
+        let copies = self.copies.iter().filter(|(id, state)| {
+            sent.copies.get(*id) != Some(*state) || sent.sizes.get(*id) != self.sizes.get(*id)
+        });
+        let copies = copies.map(|(id, state)| CopyReport {
+            volume_id: id.volume_id.clone(),
+            generation: id.generation,
+            state: (*state).into(),
+            size_bytes: self.sizes.get(id).copied(),
+        });
+        let operations = self.operations.iter().filter(|(key, progress)| {
+            **progress != sent.operations.get(*key).cloned().unwrap_or_default()
+        });
+        let operations = operations.map(|(key, progress)| OperationReport {
+            volume_id: key.volume_id.clone(),
+            operation_id: key.operation_id.clone(),
+            progress: Some(progress.clone()),
+        });
+        let inventory = self.inventory.clone().filter(|_| self.inventory != sent.inventory);
+        ReportVolumesRequest {
+            inventory: inventory.map(|volumes| VolumeInventory { volumes }),
+            copies: copies.collect(),
+            operations: operations.collect(),
+        }
+    }
+
+    /// Returns whether a stage or the state of a copy has changed since `sent`. Tasks may be waiting for it.
+    fn is_urgent(&self, sent: &Self) -> bool {
+        let sent_stage =
+            |key| sent.operations.get(key).map_or(VolumeStage::Working, VolumeProgress::stage);
+        self.operations.iter().any(|(key, progress)| progress.stage() != sent_stage(key))
+            || self.copies.iter().any(|(id, state)| sent.copies.get(id) != Some(state))
+    }
+}
+
+/// The state that the managers must learn.
+#[derive(Default)]
+pub struct Reports(watch::Sender<State>);
+
+impl Reports {
+    pub fn set_inventory(&self, volumes: Vec<LocalVolume>, sizes: BTreeMap<CopyId, u64>) {
+        self.0.send_modify(|state| (state.inventory, state.sizes) = (Some(volumes), sizes));
+    }
+
+    pub fn set_copies(&self, copies: BTreeMap<CopyId, CopyState>) {
+        self.0.send_modify(|state| state.copies = copies);
+    }
+
+    /// Sets the operations in progress, and preserves the progress of those that are already known.
+    pub fn set_operations<'a>(&self, keys: impl Iterator<Item = &'a OperationKey>) {
+        self.0.send_modify(|state| {
+            let mut previous = std::mem::take(&mut state.operations);
+            let entries = keys.map(|key| (key.clone(), previous.remove(key).unwrap_or_default()));
+            state.operations = entries.collect();
+        });
+    }
+
+    /// Changes the progress of an operation, unless it has ended.
+    pub fn update_operation(&self, key: &OperationKey, change: impl FnOnce(&mut VolumeProgress)) {
+        self.0.send_if_modified(|state| state.operations.get_mut(key).map(change).is_some());
+    }
+
+    /// Sends reports over the current session. Never returns.
+    pub async fn run(&self, mut session: watch::Receiver<SessionState>) {
+        let mut current = None;
+        loop {
+            let send = async {
+                match &current {
+                    Some(connection) => self.send_changes(connection).await,
+                    None => std::future::pending().await,
+                }
+            };
+            current = tokio::select! {
+                next = next_connection(&mut session, current.as_ref()) => next,
+                never = send => match never {},
+            };
+        }
+    }
+
+    async fn send_changes(&self, connection: &Connection) -> Infallible {
+        let mut client = NodeVolumesClient::new(connection.channel.clone());
+        let (mut states, mut sent) = (self.0.subscribe(), State::default());
+        let (mut next_at, mut backoff) = (Instant::now(), BACKOFF.build());
+        loop {
+            // `self` holds the sender, so the channel does not close.
+            drop(timeout_at(next_at, states.wait_for(|state| state.is_urgent(&sent))).await);
+            let state = states.borrow_and_update().clone();
+            let request = state.request(&sent);
+            if request == ReportVolumesRequest::default() {
+                sent = state;
+                let _ = states.changed().await;
+                continue;
+            }
+            let response = timeout(CALL_TIMEOUT, client.report_volumes(request)).await;
+            match response.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response"))) {
+                Ok(_) => (sent, backoff) = (state, BACKOFF.build()),
+                Err(status) => {
+                    tracing::info!(error = status.message(), "failed to report volumes; retrying");
+                    sleep(backoff.next().unwrap_or(MAX_RETRY_DELAY)).await;
+                }
+            }
+            next_at = Instant::now() + MIN_INTERVAL;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reports_only_changes_and_prioritizes_stages() {
+        let key = OperationKey { volume_id: "v".into(), operation_id: "op".into() };
+        let id = CopyId { volume_id: "v".into(), generation: 1 };
+        let sent = State {
+            inventory: Some(Vec::new()),
+            copies: [(id, CopyState::Present)].into(),
+            operations: [(key.clone(), VolumeProgress::default())].into(),
+            ..State::default()
+        };
+        let initial = sent.request(&State::default());
+        assert!(initial.inventory.is_some() && initial.copies.len() == 1);
+        assert_eq!(sent.request(&sent), ReportVolumesRequest::default());
+        let mut state = sent.clone();
+        state.operations.get_mut(&key).unwrap().done_bytes = 1;
+        assert!(state.request(&sent).operations.len() == 1 && !state.is_urgent(&sent));
+        state.operations.get_mut(&key).unwrap().set_stage(VolumeStage::Finished);
+        assert!(state.is_urgent(&sent));
+    }
+}

@@ -1,0 +1,145 @@
+//! The `VolumeData` gRPC service, which every node serves on its cluster port.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use parking_lot::Mutex;
+use swarm_api::volume_data_server::VolumeData;
+use swarm_api::{
+    ReadBackupsRequest, ReadBackupsResponse, VolumeChunk, VolumeOperationKind, sanitize,
+};
+use swarm_ca::Caller;
+use swarm_volume::job::{ErrorKind, Job, JobError};
+use swarm_volume::worker::Worker;
+use tokio::sync::{Semaphore, watch};
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::context::Context;
+use super::operation::Operation;
+use super::repository::{to_backup, to_job_repository};
+use super::source::{self, Chunks};
+use crate::session_state::SessionState;
+
+/// Timeout for the first message of a transfer and for the assignment, which the destination may have received earlier.
+const AUTHORIZE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of processes that list backups concurrently.
+const MAX_LISTINGS: usize = 4;
+/// Timeout for listing backups, including the wait for a process.
+const LIST_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Implementation of the [`VolumeData`] gRPC service.
+pub struct VolumeDataService {
+    context: Arc<Context>,
+    session: watch::Receiver<SessionState>,
+    /// Cancels the outgoing transfer of each volume, by volume ID, so that a destination cannot start more than one.
+    transfers: Mutex<HashMap<String, CancellationToken>>,
+    listings: Semaphore,
+}
+
+impl VolumeDataService {
+    pub(super) fn new(context: Arc<Context>, session: watch::Receiver<SessionState>) -> Self {
+        let listings = Semaphore::new(MAX_LISTINGS);
+        Self { context, session, transfers: Mutex::default(), listings }
+    }
+
+    /// Waits for an assignment in which `caller` is the destination of the requested move from this node.
+    async fn find_move(
+        &self,
+        caller: &str,
+        chunks: &mut Streaming<VolumeChunk>,
+    ) -> Option<Operation> {
+        let first = chunks.message().await.ok()??;
+        let mut assignments = self.context.assignments.clone();
+        loop {
+            let assigned = self.context.live_assignments().unwrap_or_default();
+            let assigned = assigned.volumes.get(&first.volume_id);
+            let operation = assigned.and_then(|assigned| Operation::new(&self.context, assigned));
+            if let Some(operation) = operation
+                && operation.volume.node_id == self.context.node_id
+                && operation.spec.kind() == VolumeOperationKind::Move
+                && operation.spec.id == first.operation_id
+                && operation.spec.node_id == caller
+            {
+                return Some(operation);
+            }
+            assignments.changed().await.ok()?;
+        }
+    }
+
+    /// Cancels the previous transfer of the volume, and returns the token for the new one.
+    fn register_transfer(&self, volume_id: &str) -> CancellationToken {
+        let (mut transfers, token) = (self.transfers.lock(), CancellationToken::new());
+        transfers.retain(|_, token| !token.is_cancelled());
+        if let Some(previous) = transfers.insert(volume_id.to_owned(), token.clone()) {
+            previous.cancel();
+        }
+        token
+    }
+}
+
+#[tonic::async_trait]
+impl VolumeData for VolumeDataService {
+    type TransferStream = Chunks;
+
+    async fn transfer(
+        &self,
+        request: Request<Streaming<VolumeChunk>>,
+    ) -> Result<Response<Chunks>, Status> {
+        let caller = calling_node(&request)?;
+        let mut incoming = request.into_inner();
+        let found = timeout(AUTHORIZE_TIMEOUT, self.find_move(&caller, &mut incoming)).await;
+        let operation = found.ok().flatten().ok_or_else(|| {
+            Status::permission_denied(format!("node {caller} is not the destination of this move"))
+        })?;
+        let token = self.register_transfer(&operation.volume.id);
+        let registration = token.clone().drop_guard();
+        let chunks = source::send(operation, incoming, token).await?;
+        let chunks = chunks.map(move |chunk| {
+            let _until_dropped = &registration;
+            chunk
+        });
+        Ok(Response::new(chunks.boxed()))
+    }
+
+    async fn read_backups(
+        &self,
+        request: Request<ReadBackupsRequest>,
+    ) -> Result<Response<ReadBackupsResponse>, Status> {
+        let caller = calling_node(&request)?;
+        if !self.session.borrow().is_manager(&caller) {
+            return Err(Status::permission_denied("only managers may list backups"));
+        }
+        let repository = to_job_repository(&request.into_inner().repository.unwrap_or_default());
+        let repository = repository.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let job = Job::List { repository };
+        let list = async {
+            let _permit = self.listings.acquire().await;
+            Worker::start(&self.context.program, &job).await?.wait(|_, _| {}).await
+        };
+        let snapshots = timeout(LIST_TIMEOUT, list).await.map_err(|_| {
+            Status::deadline_exceeded(format!("failed to list backups within {LIST_TIMEOUT:?}"))
+        })?;
+        let backups = snapshots.map_err(list_status)?.into_iter().map(to_backup).collect();
+        Ok(Response::new(ReadBackupsResponse { backups }))
+    }
+}
+
+fn calling_node<T>(request: &Request<T>) -> Result<String, Status> {
+    match request.extensions().get::<Caller>() {
+        Some(Caller::Node { node_id, .. }) => Ok(node_id.clone()),
+        _ => Err(Status::unauthenticated("only cluster members may call this method")),
+    }
+}
+
+/// Converts the error of a listing. It is never `Unavailable`, which would make clients try another manager.
+fn list_status(error: JobError) -> Status {
+    let message = sanitize::error_message(&error);
+    match error.kind {
+        ErrorKind::NotFound => Status::not_found(message),
+        _ => Status::failed_precondition(message),
+    }
+}

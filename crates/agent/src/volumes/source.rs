@@ -1,0 +1,71 @@
+//! The source of a move. It sends the current copy, and the final changes once the copy is fenced. Failures are returned to
+//! the destination, which reports them.
+
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt, future};
+use swarm_api::{VolumeChunk, sanitize};
+use swarm_volume::job::{Command, ErrorKind, Event, Job, JobError};
+use swarm_volume::worker::Worker;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+use tonic::{Status, Streaming};
+
+use super::operation::Operation;
+use super::relay;
+
+/// The data of a move, followed by the error of the source if there is one.
+pub type Chunks = BoxStream<'static, Result<VolumeChunk, Status>>;
+
+/// Starts sending. The transfer ends when the stream is dropped, the operation ends or `superseded` is canceled.
+pub async fn send(
+    operation: Operation,
+    incoming: Streaming<VolumeChunk>,
+    superseded: CancellationToken,
+) -> Result<Chunks, Status> {
+    operation.check_no_standalone_users().map_err(to_status)?;
+    let source = operation.current_data_dir().await.map_err(to_status)?;
+    let job = Job::Send { source, bandwidth_limit: operation.spec.bandwidth_limit };
+    let started = Worker::start_transfer(&operation.context.program, &job).await;
+    let (worker, socket) = started.map_err(to_status)?;
+    let (reader, mut writer) = socket.into_split();
+    let task = AbortOnDropHandle::new(tokio::spawn(async move {
+        tokio::select! {
+            result = supervise(&operation, worker) => result.map_err(to_status),
+            status = relay::write_chunks(incoming, &mut writer) => {
+                Err(Status::aborted(status.message()))
+            }
+            () = operation.wait_for_phase(None) => Err(Status::aborted("the move has ended")),
+            () = superseded.cancelled() => Err(Status::aborted("the destination reconnected")),
+        }
+    }));
+    // The end of the task kills the process, which ends the data.
+    let result = stream::once(task).filter_map(|result| {
+        let result = result.unwrap_or_else(|error| Err(Status::internal(error.to_string())));
+        future::ready(result.err().map(Err))
+    });
+    Ok(relay::read_chunks(reader).map(Ok).chain(result).boxed())
+}
+
+/// Waits for the process, and instructs it to finish once no container can write to the volume.
+async fn supervise(operation: &Operation, mut worker: Worker) -> Result<(), JobError> {
+    let mut fence = std::pin::pin!(operation.fence_when_stopped());
+    loop {
+        tokio::select! {
+            result = &mut fence => break result?,
+            event = worker.next_event() => if let Event::Failed(error) = event {
+                return Err(error);
+            },
+        }
+    }
+    worker.send(Command::Finalize).await;
+    worker.wait(|_, _| {}).await.map(drop)
+}
+
+/// Converts the error of a job. The destination retries unless the code is `FailedPrecondition`.
+fn to_status(error: JobError) -> Status {
+    let message = sanitize::error_message(&error);
+    match error.kind {
+        ErrorKind::Interrupted => Status::unavailable(message),
+        _ => Status::failed_precondition(message),
+    }
+}
