@@ -33,7 +33,7 @@ use crate::tasks::lease::Lease;
 use crate::tasks::status_queue::StatusQueue;
 use crate::tasks::store::TaskStore;
 use crate::tasks::worker::Worker;
-use crate::usage::UsageSampler;
+use crate::usage::{UsageFeed, UsageSampler};
 use crate::volumes::{Volumes, VolumesConfig};
 
 /// Container label that holds the task ID.
@@ -101,8 +101,8 @@ impl Agent {
         let node_id = config.credentials.identity().node_id.clone();
         let (assignments_sender, assignments) = watch::channel(None::<Arc<Assignments>>);
         let (session_sender, session) = watch::channel(SessionState::default());
-        let (lease_sender, lease) = watch::channel(None);
-        let lease = Lease::new(lease);
+        let (lease_expiry, fatal_error) = (watch::Sender::new(None), watch::Sender::new(None));
+        let lease = Lease::new(lease_expiry.subscribe());
         let task_dir = config.state_dir.join("tasks");
         let (store, task_ids) = open_task_store(&task_dir)?;
         let fetcher = new_fetcher(&config, &assignments, &session);
@@ -126,7 +126,6 @@ impl Agent {
         }));
         let worker = Worker::restore(executor.clone(), &store, queue.clone(), cancel.child_token())
             .map_err(state_error(&task_dir))?;
-        let fatal_error = watch::Sender::new(None);
         let actors = ActorSupervisor { tracker: &tracker, fatal_error: &fatal_error };
         // Find orphans before any task starts, so that new containers are not mistaken for orphans.
         let orphans = Orphans::find(&config.engine, &networks, &task_ids).await;
@@ -138,10 +137,8 @@ impl Agent {
         actors.spawn("volumes", volumes.clone().run(cancel.child_token()));
         actors.spawn("worker", worker.run(assignments.clone()));
         actors.spawn("lease", lease.run(config.engine.clone(), cancel.child_token()));
-        let (meter, usage) = UsageSampler::new(config.engine.clone(), config.state_dir.clone());
-        actors.spawn("usage-sampler", meter.run(cancel.child_token()));
-        let publisher = logs::run(config.engine, node_id, session.clone(), cancel.child_token());
-        actors.spawn("log publisher", publisher);
+        let usage =
+            actors.spawn_monitors(config.engine, config.state_dir, node_id, &session, &cancel);
         let session_config = SessionConfig {
             credentials: config.credentials,
             managers: config.managers,
@@ -152,7 +149,7 @@ impl Agent {
             usage,
             state: session_sender,
             assignments: assignments_sender,
-            lease_expiry: lease_sender,
+            lease_expiry,
         };
         actors.spawn("session", session::run(session_config, cancel.child_token()));
         tracker.close();
@@ -319,6 +316,24 @@ struct ActorSupervisor<'a> {
 }
 
 impl ActorSupervisor<'_> {
+    /// Spawns the usage sampler and the log publisher.
+    fn spawn_monitors(
+        &self,
+        engine: Engine,
+        state_dir: PathBuf,
+        node_id: String,
+        session: &watch::Receiver<SessionState>,
+        cancel: &CancellationToken,
+    ) -> UsageFeed {
+        let (meter, usage) = UsageSampler::new(engine.clone(), state_dir);
+        self.spawn("usage-sampler", meter.run(cancel.child_token()));
+        self.spawn(
+            "log publisher",
+            logs::run(engine, node_id, session.clone(), cancel.child_token()),
+        );
+        usage
+    }
+
     fn spawn(&self, name: &'static str, actor: impl Future<Output = ()> + Send + 'static) {
         let (actor, fatal) = (tokio::spawn(actor), self.fatal_error.clone());
         self.tracker.spawn(async move {

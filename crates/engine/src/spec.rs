@@ -8,7 +8,6 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-use crate::volume::CopyId;
 use crate::wire::TerminalSize;
 
 /// Desired configuration of a container. The default has no image and uses the default limits.
@@ -195,6 +194,13 @@ pub struct StartOptions {
 pub struct Mount {
     pub target: PathBuf,
     pub kind: MountKind,
+}
+
+/// Identity of a copy of a managed volume.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct CopyId {
+    pub volume_id: String,
+    pub generation: u64,
 }
 
 /// The source of a mount.

@@ -36,6 +36,7 @@ pub(crate) use self::plugin_mount::PluginMounts;
 pub use self::scratch::ScratchDir;
 use crate::EngineError;
 use crate::disk_usage::{acquire_scan_permit, dir_size};
+pub use crate::spec::CopyId;
 
 /// Maximum length of a volume name, which is the file name limit.
 const MAX_NAME_LEN: usize = 255;
@@ -112,13 +113,6 @@ impl Volume {
     pub fn is_external(&self) -> bool {
         !self.options.is_empty() || self.is_plugin()
     }
-}
-
-/// Identity of a copy of a managed volume.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct CopyId {
-    pub volume_id: String,
-    pub generation: u64,
 }
 
 impl VolumeStore {

@@ -68,7 +68,7 @@ pub struct Args {
     #[arg(long)]
     #[arg(value_name = "PATH")]
     pub sockets_path: Option<PathBuf>,
-    /// Path to the binary that moves and backs up volumes (default: swarmd-volume next to swarmd)
+    /// Path to the binary that moves, backs up and restores volumes (default: swarmd-volume next to swarmd)
     #[arg(long)]
     #[arg(value_name = "PATH")]
     pub volume_path: Option<PathBuf>,

@@ -114,7 +114,7 @@ async fn connect(
     };
     let (volume_id, operation_id) = (operation.volume.id.clone(), operation.spec.id.clone());
     let first = VolumeChunk { volume_id, operation_id, ..VolumeChunk::default() };
-    let request = stream::iter([first]).chain(relay::read_chunks(reader)).boxed();
+    let request = stream::iter([first]).chain(relay::read_chunks(reader));
     let mut client = VolumeDataClient::new(channel);
     match timeout(OPEN_TIMEOUT, client.transfer(request)).await {
         Ok(Ok(response)) => relay::write_chunks(response.into_inner(), writer).await,

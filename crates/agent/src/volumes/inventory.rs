@@ -91,8 +91,8 @@ pub async fn run(context: &Context) {
         }
         let start = Instant::now();
         // Include the volumes that are almost due, so that one report covers them.
-        for entry in local.into_iter().filter(|entry| entry.due_at <= start + entry.interval / 4) {
-            if start.elapsed() < MAX_MEASURING_TIME {
+        for entry in local {
+            if entry.due_at <= start + entry.interval / 4 && start.elapsed() < MAX_MEASURING_TIME {
                 entry.measure(store).await;
             }
         }

@@ -13,7 +13,7 @@ use swarm_api::{
 };
 use swarm_engine::volume::CopyId;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 use tonic::Status;
 
 use crate::session_state::{Connection, SessionState, next_connection};
@@ -74,8 +74,9 @@ impl State {
 
     /// Returns whether a stage or the state of a copy has changed since `sent`. Tasks may be waiting for it.
     fn is_urgent(&self, sent: &Self) -> bool {
-        let sent_stage =
-            |key| sent.operations.get(key).map_or(VolumeStage::Working, VolumeProgress::stage);
+        let sent_stage = |key: &OperationKey| {
+            sent.operations.get(key).map_or(VolumeStage::Working, VolumeProgress::stage)
+        };
         self.operations.iter().any(|(key, progress)| progress.stage() != sent_stage(key))
             || self.copies.iter().any(|(id, state)| sent.copies.get(id) != Some(state))
     }
@@ -144,7 +145,9 @@ impl Reports {
                 Ok(_) => (sent, backoff) = (state, BACKOFF.build()),
                 Err(status) => {
                     tracing::info!(error = status.message(), "failed to report volumes; retrying");
-                    sleep(backoff.next().unwrap_or(MAX_RETRY_DELAY)).await;
+                    // The managers record stages even while they rate limit the rest of a report.
+                    let delay = backoff.next().unwrap_or(MAX_RETRY_DELAY);
+                    drop(timeout(delay, states.wait_for(|next| next.is_urgent(&state))).await);
                 }
             }
             next_at = Instant::now() + MIN_INTERVAL;
