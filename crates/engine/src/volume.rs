@@ -7,10 +7,10 @@
 mod copy;
 mod device;
 mod driver;
+mod fence;
 mod plugin;
 mod plugin_list;
 mod plugin_mount;
-mod fence;
 mod record;
 mod scratch;
 

@@ -52,7 +52,7 @@ impl Entry {
         let copy = self.volume.copy.clone();
         LocalVolume {
             name: self.volume.name.clone(),
-            driver: "local".to_owned(),
+            driver: self.volume.driver.clone(),
             external: self.volume.is_external(),
             size_bytes: self.size.unwrap_or_default(),
             generation: copy.as_ref().map_or(0, |copy| copy.generation),

@@ -178,9 +178,13 @@ impl Operation {
         self.check_users(|container| container.owner() == Owner::Task)
     }
 
-    /// Fails if a running container would prevent the new copy from replacing the local volume of this name.
+    /// Fails if a running container or a plugin would prevent the new copy from replacing the local volume of this name.
     pub async fn check_replaceable(&self) -> Result<(), JobError> {
         let local = self.context.engine.volumes().get(self.name()).await.ok();
+        if let Some(volume) = local.as_ref().filter(|volume| volume.is_plugin()) {
+            let (name, driver) = (&volume.name, &volume.driver);
+            return Err(failure(format!("plugin {driver} already has a volume named {name}")));
+        }
         match local.and_then(|volume| volume.copy) {
             Some(copy) if copy.volume_id == self.volume.id => self.check_no_standalone_users(),
             _ => self.check_users(|_| false),

@@ -61,6 +61,11 @@ pub fn current_copy(volume: &Volume) -> CopyId {
     CopyId { volume_id: volume.id.clone(), generation: volume.generation }
 }
 
+/// Returns the name of the volume's copies. Unlike [`Stored::name`], it remains set after the volume is removed.
+fn local_name(volume: &Volume) -> &str {
+    volume.annotations.as_ref().map_or("", |annotations| &annotations.name)
+}
+
 /// Plans the changes on node `node_id`. `volumes` must be all of its assigned volumes, by ID.
 pub fn plan(node_id: &str, volumes: &BTreeMap<&str, &Volume>, copies: &Copies) -> Plan {
     let mut planner = Planner { node_id, volumes, copies, plan: Plan::default() };
@@ -102,7 +107,7 @@ impl Planner<'_> {
     }
 
     fn plan_current_copy(&mut self, volume: &Volume) {
-        let (name, id) = (volume.name().to_owned(), current_copy(volume));
+        let (name, id) = (local_name(volume).to_owned(), current_copy(volume));
         let stamp = self.copies.active.get(&name).map(|copy| &copy.id);
         if stamp == Some(&id) {
             self.plan.states.insert(id, CopyState::Present);
@@ -138,7 +143,8 @@ impl Planner<'_> {
                 }
                 if copies.retired.contains(&id) || copies.staged.contains_key(&id) {
                     self.plan.actions.push(Action::Delete(id));
-                } else if copies.active.get(volume.name()).is_none_or(|active| active.id != id) {
+                } else if copies.active.get(local_name(volume)).is_none_or(|active| active.id != id)
+                {
                     self.plan.states.insert(id, CopyState::Deleted);
                 }
             }
@@ -146,7 +152,7 @@ impl Planner<'_> {
     }
 
     fn volume_of(&self, name: &str, id: &CopyId) -> Option<&Volume> {
-        self.volumes.get(id.volume_id.as_str()).copied().filter(|volume| volume.name() == name)
+        self.volumes.get(id.volume_id.as_str()).copied().filter(|volume| local_name(volume) == name)
     }
 
     fn is_current(&self, volume: &Volume, id: &CopyId) -> bool {

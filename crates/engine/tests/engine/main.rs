@@ -19,5 +19,5 @@ mod restore;
 mod standalone;
 mod storage;
 mod userns;
-mod volume_plugins;
 mod volume_copies;
+mod volume_plugins;

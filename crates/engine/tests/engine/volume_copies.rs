@@ -14,8 +14,14 @@ fn copy() -> CopyId {
 
 fn spec(owner: Owner) -> ContainerSpec {
     let (labels, driver, options) = Default::default();
-    let kind =
-        MountKind::Volume { name: "db".into(), read_only: false, nocopy: true, labels, driver, options };
+    let kind = MountKind::Volume {
+        name: "db".into(),
+        read_only: false,
+        nocopy: true,
+        labels,
+        driver,
+        options,
+    };
     let mounts = vec![Mount { target: "/db".into(), kind }];
     let volume_copies = [("db".to_owned(), copy())].into();
     ContainerSpec { owner, mounts, volume_copies, ..sh("sleep 1000") }
