@@ -1,4 +1,5 @@
-//! Cluster backups: scheduled snapshots and recovery from a snapshot.
+//! Cluster backups: scheduled snapshots, their upload to backup targets, and recovery from a snapshot.
 
 pub mod recovery;
 pub mod schedule;
+pub mod upload;

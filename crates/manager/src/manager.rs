@@ -18,6 +18,7 @@ use tonic::service::Routes;
 
 use crate::audit::Recorder;
 use crate::backup::schedule::SnapshotScheduler;
+use crate::backup::upload::{RepositoryClient, SnapshotUploader};
 use crate::clock::Clock;
 use crate::control::metrics::{Metrics, RaftMetrics};
 use crate::identity::authorize::{Authorizer, RequiredRole};
@@ -72,6 +73,15 @@ pub struct NodeStorage {
     pub key_store: Arc<dyn KeyStore>,
     /// Directory for automatic snapshots.
     pub snapshot_dir: PathBuf,
+    /// Client that uploads snapshots to backup targets.
+    pub repository_client: Arc<dyn RepositoryClient>,
+}
+
+impl NodeStorage {
+    fn uploader(&self, replica: &Replica, clock: &Clock) -> Arc<SnapshotUploader> {
+        let (client, dir) = (self.repository_client.clone(), self.snapshot_dir.clone());
+        Arc::new(SnapshotUploader::new(replica.clone(), clock.clone(), client, dir))
+    }
 }
 
 /// Manager startup mode.
@@ -124,6 +134,7 @@ struct ManagerInner {
     not_ready: NotReadyReason,
     fatal_error: watch::Sender<Option<String>>,
     audit_recorder: Recorder,
+    uploader: Option<Arc<SnapshotUploader>>,
     cancel: CancellationToken,
     task_tracker: TaskTracker,
 }
@@ -184,6 +195,7 @@ impl Manager {
         let manager = Self(Arc::new(ManagerInner {
             replica: replica.clone(),
             clock: config.clock.clone(),
+            uploader: config.storage.as_ref().map(|s| s.uploader(&replica, &config.clock)),
             peers: new_peers(),
             announcer: Announcer {
                 credentials: config.credentials.clone(),
@@ -312,6 +324,9 @@ impl Manager {
         self.spawn_supervised("key store", keys);
         let backup = SnapshotScheduler { replica, clock, dir: storage.snapshot_dir };
         self.spawn_supervised("automatic snapshots", backup.run(self.0.cancel.child_token()));
+        if let Some(uploader) = self.0.uploader.clone() {
+            self.spawn_supervised("snapshot uploads", self.until_cancelled(uploader.run()));
+        }
     }
 
     /// Wraps `future` so that it is canceled at shutdown.

@@ -146,10 +146,22 @@ pub enum Command {
 /// Options for `recover`.
 #[derive(Debug, clap::Args)]
 pub struct RecoverArgs {
-    /// Path to a snapshot or a manager's state directory
+    /// Path to a snapshot or a manager's state directory, or URL of a backup target
     #[arg(long)]
-    #[arg(value_name = "FILE|STATE_DIR")]
+    #[arg(value_name = "FILE|STATE_DIR|URL")]
     pub from: PathBuf,
+    /// File containing the password of the backup target
+    #[arg(long, value_name = "FILE")]
+    pub password_file: Option<PathBuf>,
+    /// ID of the snapshot in the backup target (default: the latest)
+    #[arg(long, value_name = "ID", requires = "password_file")]
+    pub snapshot: Option<String>,
+    /// Region of the S3 target (default: us-east-1)
+    #[arg(long, requires = "password_file")]
+    pub region: Option<String>,
+    /// File containing additional CA certificates for the S3 target
+    #[arg(long, value_name = "FILE", requires = "password_file")]
+    pub ca_file: Option<PathBuf>,
     /// File containing the recovery key or unlock key (default: prompt if required)
     #[arg(value_name = "FILE")]
     #[arg(long)]

@@ -7,6 +7,7 @@
 //! - `network`: the data plane, available with or without a cluster.
 //! - `server`: listeners. `node_service`: the node's local administration API.
 //! - `state`: the directory that stores the cluster membership. `recover`: disaster recovery from that state.
+//! - `repository_client`: cluster snapshots in backup targets.
 #![forbid(unsafe_code)]
 
 mod address;
@@ -25,6 +26,7 @@ mod network;
 mod node_service;
 mod recover;
 mod registry;
+mod repository_client;
 mod server;
 mod state;
 mod traces;

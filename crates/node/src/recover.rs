@@ -23,6 +23,7 @@ pub mod inspect;
 pub mod prompt;
 mod report;
 mod source;
+mod target;
 
 /// Lock file held by the process that uses a state directory.
 const LOCK_FILE: &str = "daemon.lock";
@@ -59,7 +60,7 @@ pub fn lock_state_dir(state_dir: &Path) -> Result<File> {
 pub fn run(args: &Args, options: &RecoverArgs) -> Result<()> {
     let _lock = lock_state_dir(&args.state_dir)?;
     let local_state = StateDir::new(&args.state_dir);
-    let recovered = source::read(&local_state, options)?;
+    let recovered = source::read(args, &local_state, options)?;
     let settings = recovery_settings(args, &recovered)?;
     let subject = read_subject(&local_state)?;
     let manager = new_manager(args, &recovered, subject.as_ref(), &settings);

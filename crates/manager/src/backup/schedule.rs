@@ -15,6 +15,7 @@ use swarm_disk::Level;
 use swarm_raft_store::{ArchiveError, ArchiveMeta, Replica, View, write_archive};
 use tokio_util::sync::CancellationToken;
 
+use super::upload::is_unchanged_since;
 use crate::changes::{affects, wait_for_change};
 use crate::clock::Clock;
 use crate::identity::cluster_keys::ManagerKeys;
@@ -26,7 +27,7 @@ pub const DEFAULT_RETENTION: u32 = 8;
 /// Delay before a new manager takes its first snapshot.
 const INITIAL_DELAY: Duration = Duration::from_secs(600);
 /// Maximum time between wall clock checks, because the clock may be adjusted.
-const POLL_INTERVAL: Duration = Duration::from_secs(60);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
 const FILE_PREFIX: &str = "auto-";
 const FILE_SUFFIX: &str = ".snapshot";
@@ -37,6 +38,11 @@ pub fn interval_and_retention(settings: Option<&AutoSnapshots>) -> (Duration, u3
         None => (DEFAULT_INTERVAL, DEFAULT_RETENTION),
         Some(s) => (s.interval.as_ref().map_or(DEFAULT_INTERVAL, to_std), s.keep.max(1)),
     }
+}
+
+/// Returns the cluster's snapshot interval and retention count.
+pub(super) fn configured_policy(view: &View) -> (Duration, u32) {
+    interval_and_retention(view.cluster().and_then(|c| c.spec.as_ref()?.auto_snapshots.as_ref()))
 }
 
 /// Snapshot scheduler for one manager.
@@ -82,7 +88,7 @@ impl SnapshotScheduler {
         }
         let now = self.clock.now();
         let newest = latest_snapshot(self.dir.clone()).await;
-        if newest.as_ref().is_some_and(|n| n.index == view.version()) {
+        if newest.as_ref().is_some_and(|n| is_unchanged_since(&self.replica.store(), n.index)) {
             return Some(POLL_INTERVAL.min(interval));
         }
         let due_at = match newest {
@@ -95,23 +101,31 @@ impl SnapshotScheduler {
 
     async fn save(&self) -> Result<(), ArchiveError> {
         let view = self.replica.store().view();
-        let key = ManagerKeys::from_view(&view).and_then(|c| c.recovery_key);
-        let key = key.ok_or_else(|| io::Error::other("the cluster has no recovery key"))?;
-        let settings = view.cluster().and_then(|c| c.spec.as_ref()?.auto_snapshots.as_ref());
-        let (_, keep) = interval_and_retention(settings);
-        let metadata = self.replica.archive_meta(&view, unix_nanos(self.clock.now()));
+        let (index, (_, keep)) = (view.version(), configured_policy(&view));
+        let path = save_to(&self.replica, &self.clock, view, self.dir.clone()).await?;
+        tracing::info!(path = %path.display(), index, "saved snapshot");
         let dir = self.dir.clone();
-        let work = move || {
-            let path = write_snapshot(&dir, &view, &metadata, &key)?;
-            tracing::info!(path = %path.display(), index = view.version(), "saved snapshot");
-            Ok(prune(&dir, keep as usize)?)
-        };
-        let join_error = |e| ArchiveError::Io(io::Error::other(e));
-        tokio::task::spawn_blocking(work).await.map_err(join_error)?
+        let pruned = tokio::task::spawn_blocking(move || prune(&dir, keep as usize)).await;
+        Ok(pruned.map_err(io::Error::other)??)
     }
 }
 
-async fn latest_snapshot(dir: PathBuf) -> Option<SnapshotFile> {
+/// Writes a snapshot of `view` into `dir`, and returns its path.
+pub(super) async fn save_to(
+    replica: &Replica,
+    clock: &Clock,
+    view: View,
+    dir: PathBuf,
+) -> Result<PathBuf, ArchiveError> {
+    let key = ManagerKeys::from_view(&view).and_then(|c| c.recovery_key);
+    let key = key.ok_or_else(|| io::Error::other("the cluster has no recovery key"))?;
+    let metadata = replica.archive_meta(&view, unix_nanos(clock.now()));
+    let work = move || write_snapshot(&dir, &view, &metadata, &key);
+    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
+}
+
+/// Returns the newest snapshot in `dir`, or `None` if there is none or the directory is unreadable.
+pub(super) async fn latest_snapshot(dir: PathBuf) -> Option<SnapshotFile> {
     let listing = tokio::task::spawn_blocking(move || list(&dir)).await;
     listing.ok()?.ok()?.into_iter().next()
 }

@@ -1,6 +1,8 @@
-//! Streams a snapshot of the full state to a client. The snapshot includes every write acknowledged before the request.
+//! Streams a snapshot of the full state to a client, or uploads it to a backup target. The snapshot includes every write
+//! acknowledged before the request.
 
 use std::pin::Pin;
+use std::sync::Arc;
 
 use futures::Stream;
 use swarm_api::*;
@@ -9,6 +11,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
+use crate::backup::upload::SnapshotUploader;
 use crate::clock::Clock;
 use crate::error::ApiError;
 use crate::identity::cluster_keys::ManagerKeys;
@@ -20,12 +23,14 @@ const BUFFERED_CHUNKS: usize = 2;
 pub struct SnapshotService {
     replica: Replica,
     clock: Clock,
+    /// `None` if the manager has no node storage.
+    uploader: Option<Arc<SnapshotUploader>>,
 }
 
 impl SnapshotService {
     /// Creates a service that snapshots `replica`.
-    pub fn new(replica: Replica, clock: Clock) -> Self {
-        Self { replica, clock }
+    pub fn new(replica: Replica, clock: Clock, uploader: Option<Arc<SnapshotUploader>>) -> Self {
+        Self { replica, clock, uploader }
     }
 }
 
@@ -37,9 +42,13 @@ impl snapshots_server::Snapshots for SnapshotService {
 
     async fn upload_snapshot(
         &self,
-        _: Request<swarm_api::UploadSnapshotRequest>,
-    ) -> Result<Response<swarm_api::UploadSnapshotResponse>, Status> {
-        Err(Status::unimplemented("placeholder"))
+        request: Request<UploadSnapshotRequest>,
+    ) -> Result<Response<UploadSnapshotResponse>, Status> {
+        audit::set_object(&request, |request| request.target.clone());
+        let unsupported = || ApiError::Unsupported("this manager cannot upload snapshots".into());
+        let uploader = self.uploader.as_ref().ok_or_else(unsupported)?;
+        let backup = uploader.upload(&request.get_ref().target).await?;
+        Ok(Response::new(UploadSnapshotResponse { backup: Some(backup) }))
     }
 
     async fn save_snapshot(

@@ -71,7 +71,8 @@ pub fn routes(inner: &ManagerInner) -> Routes {
     };
     let ca = Arc::new(NodeCa::new(store.clone(), clock.clone()));
     let recovery = NodeRecoveryServer::new(RecoveryService(ca.clone()));
-    let snapshots = SnapshotService::new(inner.replica.clone(), clock.clone());
+    let snapshots =
+        SnapshotService::new(inner.replica.clone(), clock.clone(), inner.uploader.clone());
     let diagnostics = DiagnosticsService {
         store: store.clone(),
         managers: managers.clone(),

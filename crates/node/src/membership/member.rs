@@ -36,6 +36,7 @@ use crate::membership::certificate::CertificateRenewer;
 use crate::membership::cleanup::clean_up;
 use crate::membership::key_store::NodeKeyStore;
 use crate::membership::managers::KnownManagers;
+use crate::repository_client::ProcessClient;
 use crate::server::cluster_port::ClusterPort;
 use crate::server::router::Router;
 use crate::state::settings::{RequestedAddresses, Settings};
@@ -307,6 +308,7 @@ impl MemberInner {
             storage: Some(NodeStorage {
                 key_store: Arc::new(key_store),
                 snapshot_dir: state.snapshot_dir(),
+                repository_client: Arc::new(ProcessClient::new(&self.host.args)?),
             }),
             address_book: self.managers.address_book().clone(),
         };

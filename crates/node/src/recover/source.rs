@@ -1,4 +1,4 @@
-//! Recovery sources: a snapshot file or the state directory of a stopped manager.
+//! Recovery sources: a snapshot file, a backup target or the state directory of a stopped manager.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,13 +7,20 @@ use anyhow::{Context, Result, bail};
 use swarm_ca::{RecoveryKey, UnlockKey};
 use swarm_manager::backup::recovery::{RecoveredState, RecoveryError};
 
-use super::{cluster_dir_sibling, copy_tree, lock_state_dir};
-use crate::args::RecoverArgs;
+use super::{cluster_dir_sibling, copy_tree, lock_state_dir, target};
+use crate::args::{Args, RecoverArgs};
 use crate::recover::prompt;
 use crate::state::{CLUSTER_DIR, StateDir};
 
 /// Reads the specified source, using keys from `local_state`, a key file or standard input.
-pub fn read(local_state: &StateDir, options: &RecoverArgs) -> Result<RecoveredState> {
+pub fn read(args: &Args, local_state: &StateDir, options: &RecoverArgs) -> Result<RecoveredState> {
+    if target::is_selected(options) {
+        let copy = TemporaryCopy::new(local_state);
+        fs::create_dir(&copy.0)
+            .with_context(|| format!("failed to create {}", copy.0.display()))?;
+        let file = target::download(args, options, &copy.0)?;
+        return read_snapshot(local_state, &file, options.key_file.as_deref());
+    }
     let from = &options.from;
     let metadata =
         fs::metadata(from).with_context(|| format!("failed to read {}", from.display()))?;
@@ -58,7 +65,10 @@ fn read_state_dir(
     let root = if cluster_dir.is_dir() { cluster_dir } else { from.to_owned() };
     let source = StateDir::from_cluster_dir(root.clone());
     if !source.raft_dir().is_dir() {
-        bail!("no manager state found: specify a manager's state directory or a snapshot");
+        bail!(
+            "no manager state found: specify a manager's state directory or a snapshot, or add \
+             --password-file for a backup target"
+        );
     }
     // Lock the source's state directory, unless it is the local one, which is already locked.
     let parent =
@@ -70,8 +80,7 @@ fn read_state_dir(
         source.vault().unlock(&key).context("swarm could not be unlocked")?;
     }
     let data_keys = source.existing_data_keys()?.context("store encryption keys are missing")?;
-    let copy = TemporaryCopy(cluster_dir_sibling(local_state.root(), "tmp-copy"));
-    let _ = fs::remove_dir_all(&copy.0);
+    let copy = TemporaryCopy::new(local_state);
     copy_tree(&source.raft_dir(), &copy.0)?;
     Ok(RecoveredState::from_dir(&copy.0, &data_keys)?)
 }
@@ -82,6 +91,15 @@ fn is_same_path(a: &Path, b: &Path) -> bool {
 
 /// A directory that is deleted on drop.
 struct TemporaryCopy(PathBuf);
+
+impl TemporaryCopy {
+    /// Reserves a path next to the local state, and removes what an interrupted attempt left there.
+    fn new(local_state: &StateDir) -> Self {
+        let path = cluster_dir_sibling(local_state.root(), "tmp-copy");
+        let _ = fs::remove_dir_all(&path);
+        Self(path)
+    }
+}
 
 impl Drop for TemporaryCopy {
     fn drop(&mut self) {

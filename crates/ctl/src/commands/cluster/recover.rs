@@ -17,9 +17,22 @@ const DAEMON_BINARY: &str = "swarmd";
 /// Options for `cluster recover`.
 #[derive(Args, Debug)]
 pub struct RecoverFlags {
-    /// Snapshot file, or state directory of a stopped manager
-    #[arg(long, value_name = "FILE|STATE_DIR")]
+    /// Snapshot file, state directory of a stopped manager, or URL of a backup target. An S3 target requires
+    /// AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
+    #[arg(long, value_name = "FILE|STATE_DIR|URL")]
     from: PathBuf,
+    /// Path to the password of the backup target
+    #[arg(long, value_name = "FILE")]
+    password_file: Option<PathBuf>,
+    /// ID of the snapshot in the backup target (default: the latest)
+    #[arg(long, value_name = "ID", requires = "password_file")]
+    snapshot: Option<String>,
+    /// Region of the S3 target (default: us-east-1)
+    #[arg(long, requires = "password_file")]
+    region: Option<String>,
+    /// Path to additional CA certificates for the S3 target
+    #[arg(long, value_name = "FILE", requires = "password_file")]
+    ca_file: Option<PathBuf>,
     /// Address that other nodes connect to (format: IP|INTERFACE[:PORT])
     #[arg(long, value_name = "ADDR")]
     advertise_addr: String,
@@ -62,8 +75,15 @@ impl RecoverFlags {
         let mut args: Vec<OsString> =
             options.into_iter().flat_map(|(flag, value)| [flag.into(), value]).collect();
         args.extend(["recover".into(), "--from".into(), self.from.into_os_string()]);
-        if let Some(file) = self.key_file {
-            args.extend(["--key-file".into(), file.into_os_string()]);
+        let source_options: [(&str, Option<OsString>); 5] = [
+            ("--key-file", self.key_file.map(Into::into)),
+            ("--password-file", self.password_file.map(Into::into)),
+            ("--snapshot", self.snapshot.map(Into::into)),
+            ("--region", self.region.map(Into::into)),
+            ("--ca-file", self.ca_file.map(Into::into)),
+        ];
+        for (flag, value) in source_options {
+            args.extend(value.into_iter().flat_map(|value| [flag.into(), value]));
         }
         let switches = [("--dry-run", self.dry_run), ("--yes", self.yes)];
         args.extend(

@@ -14,7 +14,7 @@ use crate::client::target::DaemonTarget;
 /// Subcommands of `cluster snapshot`.
 #[derive(Subcommand, Debug)]
 pub enum SnapshotCommand {
-    /// Save the state of the running cluster to a file
+    /// Save the state of the running cluster to a file or a backup target
     Save(save::SaveFlags),
     /// Verify a snapshot and display its contents
     Inspect(inspect::InspectFlags),

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use swarm_api::{SaveSnapshotRequest, SnapshotInfo};
+use swarm_api::{SaveSnapshotRequest, SnapshotInfo, UploadSnapshotRequest, id, size};
 
 use super::key;
 use crate::client::Client;
@@ -22,30 +22,52 @@ pub struct SaveFlags {
     /// Do not display the recovery key
     #[arg(short, long)]
     quiet: bool,
+    /// Save the snapshot to a backup target instead of a file
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["file", "force"])]
+    target: Option<String>,
     /// Output file
-    #[arg(value_name = "FILE")]
-    file: PathBuf,
+    #[arg(value_name = "FILE", required_unless_present = "target")]
+    file: Option<PathBuf>,
 }
 
 impl SaveFlags {
     /// Saves the cluster state, including all acknowledged changes, encrypted with the recovery key.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let name = self.file.display().to_string();
-        if self.file.exists() && !self.force {
-            bail!("{name} already exists: choose another name or use --force to overwrite it");
+        match self.target {
+            Some(target) => upload(client, target).await?,
+            None => save(client, &self.file.context("FILE is required")?, self.force).await?,
         }
-        let mut partial = PartialFile::create(&self.file)?;
-        let info = download_snapshot(client, &mut partial).await?;
-        partial.finish(self.force).with_context(|| format!("failed to write {name}"))?;
-        let position = format!("index {}, term {}", info.index, info.term);
-        let size = swarm_api::size::format_decimal(info.size_bytes);
-        output::line(format_args!("Saved the cluster state ({position}, {size}) to {name}."))?;
         if self.quiet {
             return Ok(());
         }
         output::line("")?;
         key::print_key(client).await
     }
+}
+
+async fn upload(client: &Client, target: String) -> Result<()> {
+    let request = UploadSnapshotRequest { target: target.clone() };
+    let backup = match client.snapshots().upload_snapshot(request).await {
+        Ok(response) => response.into_inner().backup.unwrap_or_default(),
+        Err(status) => return Err(client.status_to_error(status).await),
+    };
+    let (id, size) = (id::short(&backup.id), size::format_decimal(backup.size_bytes));
+    output::line(format_args!("Saved the cluster state (snapshot {id}, {size}) to {target}."))?;
+    Ok(())
+}
+
+async fn save(client: &Client, file: &Path, overwrite: bool) -> Result<()> {
+    let name = file.display().to_string();
+    if file.exists() && !overwrite {
+        bail!("{name} already exists: choose another name or use --force to overwrite it");
+    }
+    let mut partial = PartialFile::create(file)?;
+    let info = download_snapshot(client, &mut partial).await?;
+    partial.finish(overwrite).with_context(|| format!("failed to write {name}"))?;
+    let position = format!("index {}, term {}", info.index, info.term);
+    let size = size::format_decimal(info.size_bytes);
+    output::line(format_args!("Saved the cluster state ({position}, {size}) to {name}."))?;
+    Ok(())
 }
 
 async fn download_snapshot(client: &Client, partial: &mut PartialFile) -> Result<SnapshotInfo> {

@@ -1,0 +1,62 @@
+//! Download of a cluster snapshot from a backup target.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, bail};
+use swarm_api::backup::{CLUSTER_REPOSITORY, Location};
+use swarm_api::{BackupCredentials, BackupRepository};
+use swarm_manager::backup::schedule;
+
+use super::prompt;
+use crate::args::{Args, RecoverArgs};
+use crate::repository_client::ProcessClient;
+
+/// Returns whether `--from` names a backup target. A directory is one only if a password is given.
+pub fn is_selected(options: &RecoverArgs) -> bool {
+    options.password_file.is_some() || options.from.to_string_lossy().starts_with("s3:")
+}
+
+/// Downloads the selected snapshot into the empty directory `dir`, and returns its path.
+pub fn download(args: &Args, options: &RecoverArgs, dir: &Path) -> Result<PathBuf> {
+    let (repository, client) = (repository(options)?, ProcessClient::new(args)?);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let result = runtime.block_on(client.restore(&repository, options.snapshot.clone(), dir));
+    result.with_context(|| format!("failed to download a snapshot from {}", repository.url))?;
+    let file = schedule::list(dir)?.pop().context("the backup contains no cluster snapshot")?;
+    Ok(file.path.into())
+}
+
+fn repository(options: &RecoverArgs) -> Result<BackupRepository> {
+    let url = options.from.to_string_lossy().into_owned();
+    let is_s3 = matches!(Location::parse(&url)?, Location::S3 { .. });
+    let file = options.password_file.as_deref();
+    let file = file.context("--password-file is required to recover from a backup target")?;
+    let password = prompt::read_key("password", Some(file))?;
+    let password = password.trim_end_matches(['\r', '\n']);
+    let mut credentials = BackupCredentials {
+        password: swarm_ca::repository_password(password, CLUSTER_REPOSITORY),
+        ..BackupCredentials::default()
+    };
+    if is_s3 {
+        credentials.access_key_id = required_env("AWS_ACCESS_KEY_ID")?;
+        credentials.secret_access_key = required_env("AWS_SECRET_ACCESS_KEY")?;
+    } else if options.region.is_some() || options.ca_file.is_some() {
+        bail!("--region and --ca-file apply only to S3 targets");
+    }
+    let read = |path: &PathBuf| {
+        fs::read_to_string(path).with_context(|| format!("failed to read {}", path.display()))
+    };
+    Ok(BackupRepository {
+        url,
+        path: CLUSTER_REPOSITORY.to_owned(),
+        region: options.region.clone().unwrap_or_default(),
+        ca_pem: options.ca_file.as_ref().map(read).transpose()?.unwrap_or_default(),
+        credentials: Some(credentials),
+    })
+}
+
+fn required_env(name: &str) -> Result<String> {
+    let value = std::env::var(name).ok().filter(|value| !value.is_empty());
+    value.with_context(|| format!("{name} must be set to recover from an S3 target"))
+}
