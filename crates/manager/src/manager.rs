@@ -218,9 +218,7 @@ impl Manager {
             task_tracker: TaskTracker::new(),
         }));
         manager.spawn_replica_monitor();
-        if let Some(storage) = config.storage {
-            manager.spawn_storage_tasks(storage);
-        }
+        manager.spawn_storage_tasks(config.storage);
         let revocation = revoke::run(manager.store(), config.credentials.clone());
         manager.spawn_supervised("revocation", manager.until_cancelled(revocation));
         let forwarder = AuditForwarder {
@@ -316,7 +314,8 @@ impl Manager {
         });
     }
 
-    fn spawn_storage_tasks(&self, storage: NodeStorage) {
+    fn spawn_storage_tasks(&self, storage: Option<NodeStorage>) {
+        let (Some(storage), Some(uploader)) = (storage, self.0.uploader.clone()) else { return };
         let (replica, clock) = (self.0.replica.clone(), self.0.clock.clone());
         let encrypted_store = Arc::new(replica.clone());
         let cancel = self.0.cancel.child_token();
@@ -324,9 +323,7 @@ impl Manager {
         self.spawn_supervised("key store", keys);
         let backup = SnapshotScheduler { replica, clock, dir: storage.snapshot_dir };
         self.spawn_supervised("automatic snapshots", backup.run(self.0.cancel.child_token()));
-        if let Some(uploader) = self.0.uploader.clone() {
-            self.spawn_supervised("snapshot uploads", self.until_cancelled(uploader.run()));
-        }
+        self.spawn_supervised("snapshot uploads", self.until_cancelled(uploader.run()));
     }
 
     /// Wraps `future` so that it is canceled at shutdown.

@@ -12,10 +12,9 @@ use swarm_api::time::{to_std, unix_nanos};
 use swarm_api::{AutoSnapshots, Cluster, SnapshotFile, time};
 use swarm_ca::RecoveryKey;
 use swarm_disk::Level;
-use swarm_raft_store::{ArchiveError, ArchiveMeta, Replica, View, write_archive};
+use swarm_raft_store::{ArchiveError, ArchiveMeta, Change, Replica, Store, View, write_archive};
 use tokio_util::sync::CancellationToken;
 
-use super::upload::is_unchanged_since;
 use crate::changes::{affects, wait_for_change};
 use crate::clock::Clock;
 use crate::identity::cluster_keys::ManagerKeys;
@@ -130,6 +129,31 @@ pub(super) async fn latest_snapshot(dir: PathBuf) -> Option<SnapshotFile> {
     listing.ok()?.ok()?.into_iter().next()
 }
 
+/// Returns whether the state is known to have changed only in the upload status of targets after `version`. Such a change
+/// must not cause another snapshot, whose upload would change the status again.
+fn is_unchanged_since(store: &Store, version: u64) -> bool {
+    let Ok(mut commits) = store.subscribe_after(version) else { return false };
+    loop {
+        match commits.try_next() {
+            Ok(Some(commit)) if commit.changes.iter().all(is_status_change) => {}
+            Ok(None) => return true,
+            Ok(Some(_)) | Err(_) => return false,
+        }
+    }
+}
+
+fn is_status_change(change: &Change) -> bool {
+    let without_status = |cluster: &Cluster| {
+        let mut cluster = Cluster { meta: None, ..cluster.clone() };
+        for target in &mut cluster.backup_targets {
+            (target.last_snapshot, target.snapshot_error) = (None, String::new());
+        }
+        cluster
+    };
+    let clusters = change.old::<Cluster>().zip(change.object::<Cluster>());
+    clusters.is_some_and(|(old, new)| without_status(old) == without_status(new))
+}
+
 fn saved_at(file: &SnapshotFile) -> SystemTime {
     let nanos = file.saved_at.as_ref().map_or(0, time::to_nanos);
     UNIX_EPOCH + Duration::from_nanos(u64::try_from(nanos).unwrap_or(0))
@@ -202,7 +226,33 @@ fn prune(dir: &Path, keep: usize) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use swarm_api::{Backup, BackupTarget};
+    use swarm_raft_store::StoreError;
+
     use super::*;
+
+    async fn update_target(store: &Store, update: impl Fn(&mut BackupTarget)) {
+        let commit = store.transact::<_, StoreError>(0, |tx| {
+            let mut cluster = tx.view().cluster().unwrap().clone();
+            update(&mut cluster.backup_targets[0]);
+            tx.update(cluster)
+        });
+        commit.await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn upload_status_does_not_count_as_a_change() {
+        let store = Store::standalone();
+        let backup_targets = vec![BackupTarget::default()];
+        let cluster = Cluster { id: "cluster".into(), backup_targets, ..Cluster::default() };
+        store.transact(0, |tx| tx.create(cluster.clone())).await.unwrap();
+        let version = store.view().version();
+        update_target(&store, |target| target.last_snapshot = Some(Backup::default())).await;
+        update_target(&store, |target| target.snapshot_error = "failed".into()).await;
+        assert!(is_unchanged_since(&store, version));
+        update_target(&store, |target| target.url = "/backups".into()).await;
+        assert!(!is_unchanged_since(&store, version));
+    }
 
     #[test]
     fn lists_newest_first_and_prunes_oldest() {

@@ -1,8 +1,5 @@
 //! Uploads of cluster snapshots to backup targets, on request and after each automatic snapshot of the leader.
 
-#[cfg(test)]
-mod tests;
-
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,7 +8,7 @@ use std::{fs, io};
 
 use swarm_api::backup::CLUSTER_REPOSITORY;
 use swarm_api::{Backup, BackupRepository, BackupTarget, Cluster, SnapshotFile, time};
-use swarm_raft_store::{Change, Replica, Store, View};
+use swarm_raft_store::{Replica, View};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
@@ -167,34 +164,27 @@ fn is_due(target: &BackupTarget, latest: Option<&SnapshotFile>) -> bool {
     saved_at > uploaded.created_at.as_ref().map(time::to_nanos)
 }
 
-/// Returns whether the state is known to have changed only in the upload status of targets after `version`. Such a change
-/// must not cause another snapshot, whose upload would change the status again.
-pub(super) fn is_unchanged_since(store: &Store, version: u64) -> bool {
-    let Ok(mut commits) = store.subscribe_after(version) else { return false };
-    loop {
-        match commits.try_next() {
-            Ok(Some(commit)) if commit.changes.iter().all(is_status_change) => {}
-            Ok(None) => return true,
-            Ok(Some(_)) | Err(_) => return false,
-        }
-    }
-}
-
-fn is_status_change(change: &Change) -> bool {
-    let without_status = |cluster: &Cluster| {
-        let mut cluster = Cluster { meta: None, ..cluster.clone() };
-        for target in &mut cluster.backup_targets {
-            (target.last_snapshot, target.snapshot_error) = (None, String::new());
-        }
-        cluster
-    };
-    let clusters = change.old::<Cluster>().zip(change.object::<Cluster>());
-    clusters.is_some_and(|(old, new)| without_status(old) == without_status(new))
-}
-
 async fn remove_dir(dir: PathBuf) -> io::Result<()> {
     match tokio::task::spawn_blocking(move || fs::remove_dir_all(dir)).await? {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         result => result,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn upload_is_due_without_a_snapshot_or_after_a_newer_automatic_one() {
+        let file =
+            |at| SnapshotFile { saved_at: Some(time::from_nanos(at)), ..SnapshotFile::default() };
+        let mut target = BackupTarget::default();
+        assert!(is_due(&target, None));
+        target.last_snapshot =
+            Some(Backup { created_at: Some(time::from_nanos(5)), ..Backup::default() });
+        assert!(!is_due(&target, None));
+        assert!(!is_due(&target, Some(&file(4))));
+        assert!(is_due(&target, Some(&file(6))));
     }
 }
