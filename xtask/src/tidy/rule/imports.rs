@@ -43,6 +43,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("swarm-sim", &["swarm-api", "swarm-ca", "swarm-raft-store", "swarm-manager"]),
     ("swarm-fuzz", FUZZ_DEPS),
     ("base2histogram", &[]),
+    ("rustic_cdc", &[]),
     ("demo-web", &[]),
     ("xtask", &[]),
 ];
