@@ -25,8 +25,8 @@ mod walk;
 use std::path::Path;
 
 use self::root::Root;
+use crate::control::Control;
 use crate::job::JobError;
-use crate::process::Control;
 
 /// Runs [`Job::Send`](crate::job::Job::Send) on standard input and output.
 pub(crate) fn send(source: &Path, bandwidth_limit: u64, control: &Control) -> Result<(), JobError> {

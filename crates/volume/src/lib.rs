@@ -9,6 +9,7 @@
 
 mod backup;
 mod confine;
+mod control;
 pub mod copy;
 pub mod job;
 pub mod process;

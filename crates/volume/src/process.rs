@@ -5,49 +5,17 @@ use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::backup;
 use crate::confine::{self, Directory};
+use crate::control::Control;
 use crate::copy;
-use crate::job::{Command, ErrorKind, Event, Job, JobError, Snapshot, Storage};
+use crate::job::{ErrorKind, Event, Job, JobError, Snapshot, Storage};
 
 /// Paths after confinement. Snapshots record the path of their source, so that one must not change.
 const SOURCE_DIR: &str = "/data";
 const DESTINATION_DIR: &str = "/destination";
 const REPOSITORY_DIR: &str = "/repository";
-
-/// Connection of a job to the daemon. Clones share the same state.
-#[derive(Clone)]
-pub struct Control {
-    emit: Arc<dyn Fn(&Event) + Send + Sync>,
-    finalize: Arc<AtomicBool>,
-}
-
-impl Control {
-    /// Creates a connection that passes events to `emit`.
-    pub fn new(emit: impl Fn(&Event) + Send + Sync + 'static) -> Self {
-        Self { emit: Arc::new(emit), finalize: Arc::default() }
-    }
-
-    /// Sends an event to the daemon.
-    pub fn emit(&self, event: &Event) {
-        (self.emit)(event);
-    }
-
-    /// Records a command from the daemon.
-    pub fn apply(&self, command: Command) {
-        match command {
-            Command::Finalize => self.finalize.store(true, Ordering::SeqCst),
-        }
-    }
-
-    /// Returns whether the daemon has sent [`Command::Finalize`].
-    pub fn should_finalize(&self) -> bool {
-        self.finalize.load(Ordering::SeqCst)
-    }
-}
 
 /// Entry point of the process.
 pub fn main() -> ExitCode {

@@ -12,8 +12,8 @@ use super::repository::{self, Files};
 use super::snapshot::{CONSISTENCY_TAG, summarize};
 use super::source::Source;
 use super::tree::{Step, Trees};
+use crate::control::Control;
 use crate::job::{Repository, Snapshot};
-use crate::process::Control;
 
 /// Creates a snapshot of `dir`. The snapshot is stored only if it is complete.
 pub fn create(

@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
+use crate::control::Control;
 use crate::job::Event;
-use crate::process::Control;
 
 /// Minimum time between events.
 const INTERVAL: Duration = Duration::from_millis(250);

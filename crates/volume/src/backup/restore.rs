@@ -12,8 +12,8 @@ use super::progress::Progress;
 use super::tree::{Step, Trees};
 use super::writer::{BLOCK_SIZE, Writer, link_key};
 use super::{repository, snapshot};
+use crate::control::Control;
 use crate::job::{ErrorKind, JobError, Repository, Snapshot};
-use crate::process::Control;
 
 /// Estimated disk usage of an inode and its directory entry, in bytes.
 const ENTRY_SIZE: u64 = 256;

@@ -16,7 +16,7 @@ use super::backend::Backend;
 use super::error::{Result, file_error};
 use super::node;
 use super::progress::Progress;
-use crate::process::Control;
+use crate::control::Control;
 
 /// Maximum size of the read buffer of a file, in bytes. The chunker reads 4 KiB at a time.
 const READ_BUFFER_SIZE: u64 = 128 << 10;

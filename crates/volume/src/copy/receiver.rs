@@ -21,8 +21,8 @@ use super::protocol::{
 use super::root::Root;
 use super::stream;
 use super::walk::{self, PAGE_SIZE, Usage};
+use crate::control::Control;
 use crate::job::Event;
-use crate::process::Control;
 
 /// Maximum number of stored stamps, which take 52 MB. Every pass compares the contents of the remaining files.
 const MAX_STAMPS: usize = 1_800_000;

@@ -14,7 +14,7 @@ use super::root::Root;
 use super::source::{Item, Source, SourceFile};
 use super::stamp::{self, Reliability, Writeback};
 use super::walk::{self, PAGE_SIZE};
-use crate::process::Control;
+use crate::control::Control;
 
 /// A pass with at most this backlog, in bytes, has converged.
 const SMALL_BACKLOG: u64 = 64 << 20;

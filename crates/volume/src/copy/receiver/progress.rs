@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+use crate::control::Control;
 use crate::copy::walk::PAGE_SIZE;
 use crate::job::Event;
-use crate::process::Control;
 
 /// Minimum time between events during a pass.
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);

@@ -6,13 +6,13 @@ use std::io::{self, BufReader, BufWriter, Write};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
 use std::time::{Duration, Instant};
 
+use crate::control::Control;
 use crate::copy::error::{Error, Result};
 use crate::copy::protocol::{
     Data, Extent, FILE_WINDOW, MAX_RESPONSE_LEN, Pass, Request, RequestFrame, Response,
     ResponseFrame, Status,
 };
 use crate::copy::{block, stream};
-use crate::process::Control;
 
 /// Maximum number of hash requests without a response.
 pub const HASH_WINDOW: usize = 64;

@@ -1,0 +1,37 @@
+//! A running job's connection to the daemon.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::job::{Command, Event};
+
+/// Connection of a job to the daemon. Clones share the same state.
+#[derive(Clone)]
+pub struct Control {
+    emit: Arc<dyn Fn(&Event) + Send + Sync>,
+    finalize: Arc<AtomicBool>,
+}
+
+impl Control {
+    /// Creates a connection that passes events to `emit`.
+    pub fn new(emit: impl Fn(&Event) + Send + Sync + 'static) -> Self {
+        Self { emit: Arc::new(emit), finalize: Arc::default() }
+    }
+
+    /// Sends an event to the daemon.
+    pub fn emit(&self, event: &Event) {
+        (self.emit)(event);
+    }
+
+    /// Records a command from the daemon.
+    pub fn apply(&self, command: Command) {
+        match command {
+            Command::Finalize => self.finalize.store(true, Ordering::SeqCst),
+        }
+    }
+
+    /// Returns whether the daemon has sent [`Command::Finalize`].
+    pub fn should_finalize(&self) -> bool {
+        self.finalize.load(Ordering::SeqCst)
+    }
+}
