@@ -203,3 +203,60 @@ tests:
               node: w1
             exp_annotations:
               summary: Containers on node w1 ran out of memory
+  - name: unavailable volumes and backup problems
+    interval: 1m
+    input_series:
+      - series: swarm_volume_available{node="m1",volume="data"}
+        values: 1x4 0x15
+      - series: swarm_volume_failed{node="m1",volume="data",operation="backup"}
+        values: 0x4 1x15
+      - series: swarm_volume_failed{node="m1",volume="data",operation="verification"}
+        values: 0x20
+      - series: swarm_volume_overdue{node="m1",volume="data",operation="verification"}
+        values: 0x4 1x15
+      - series: swarm_snapshot_upload_failed{node="m1",target="s3"}
+        values: 0x4 1x15
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: SwarmVolumeUnavailable
+      - eval_time: 8m
+        alertname: SwarmVolumeUnavailable
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              volume: data
+            exp_annotations:
+              summary: Volume data is unavailable
+              description: "Its tasks cannot start. Run 'swarmctl doctor' for the cause and the options."
+      - eval_time: 4m
+        alertname: SwarmBackupFailed
+      - eval_time: 16m
+        alertname: SwarmBackupFailed
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              volume: data
+              operation: backup
+            exp_annotations:
+              summary: The last backup of volume data failed
+      - eval_time: 4m
+        alertname: SwarmBackupOverdue
+      - eval_time: 16m
+        alertname: SwarmBackupOverdue
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              volume: data
+              operation: verification
+            exp_annotations:
+              summary: The scheduled verification of volume data is overdue
+      - eval_time: 4m
+        alertname: SwarmSnapshotUploadFailed
+      - eval_time: 16m
+        alertname: SwarmSnapshotUploadFailed
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              target: s3
+            exp_annotations:
+              summary: Cluster snapshots cannot be uploaded to backup target s3

@@ -101,3 +101,35 @@ groups:
           severity: warning
         annotations:
           summary: Containers on node {{ $labels.node }} ran out of memory
+
+  - name: swarm-volumes
+    rules:
+      - alert: SwarmVolumeUnavailable
+        expr: max by (volume) (swarm_volume_available) == 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: Volume {{ $labels.volume }} is unavailable
+          description: "Its tasks cannot start. Run 'swarmctl doctor' for the cause and the options."
+      - alert: SwarmBackupFailed
+        expr: max by (volume, operation) (swarm_volume_failed) == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The last {{ $labels.operation }} of volume {{ $labels.volume }} failed
+      - alert: SwarmBackupOverdue
+        expr: max by (volume, operation) (swarm_volume_overdue) == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The scheduled {{ $labels.operation }} of volume {{ $labels.volume }} is overdue
+      - alert: SwarmSnapshotUploadFailed
+        expr: max by (target) (swarm_snapshot_upload_failed) == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Cluster snapshots cannot be uploaded to backup target {{ $labels.target }}

@@ -263,6 +263,7 @@ fn new_doctor(
         session: session.clone(),
         disk_pressure: config.disk_pressure.clone(),
         status_queue: status_queue.clone(),
+        manager_check: Arc::default(),
     }
 }
 

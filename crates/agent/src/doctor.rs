@@ -13,10 +13,10 @@ mod ports;
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use prost::Message;
 use swarm_api::disk_pressure::Level;
 use swarm_api::peer_client::PeerClient;
@@ -56,7 +56,11 @@ pub struct Doctor {
     pub(crate) session: watch::Receiver<SessionState>,
     pub(crate) disk_pressure: watch::Receiver<DiskPressure>,
     pub(crate) status_queue: StatusQueue,
+    pub(crate) manager_check: Arc<OnceLock<ManagerCheck>>,
 }
+
+/// Callback that returns the problems known to this node's manager, if it has one.
+pub type ManagerCheck = Box<dyn Fn() -> BoxFuture<'static, Vec<Finding>> + Send + Sync>;
 
 /// Results of a diagnostic run.
 #[derive(Debug, Default)]
@@ -97,6 +101,11 @@ fn finding(
 }
 
 impl Doctor {
+    /// Adds the result of `check` to this node's diagnosis, where workers can read it. Only the first call has an effect.
+    pub fn set_manager_check(&self, check: ManagerCheck) {
+        self.manager_check.get_or_init(|| check);
+    }
+
     /// Runs diagnostics on this node and requests diagnostics from all peers.
     pub async fn diagnose_cluster(&self) -> DiagnoseResponse {
         let mut response = self.collect_diagnoses().await;
@@ -147,6 +156,9 @@ impl Doctor {
         if !findings.problems.is_empty() {
             sleep(RECHECK_DELAY).await;
             findings = self.run_checks().await;
+        }
+        if let Some(check) = self.manager_check.get() {
+            findings.problems.extend(check().await);
         }
         let assignments = self.current_assignments();
         NodeDiagnosis {

@@ -43,7 +43,7 @@ mod status;
 mod task;
 #[cfg(test)]
 mod tests;
-mod volume;
+pub(crate) mod volume;
 pub mod watch;
 
 use context::ControlContext;
@@ -57,6 +57,12 @@ impl Control {
     /// Creates a control service backed by `store`.
     pub fn new(store: Store, managers: Managers, clock: Clock) -> Self {
         Self { context: ControlContext::new(store, managers, clock) }
+    }
+
+    /// Enables the methods that call other nodes.
+    pub(crate) fn with_credentials(mut self, credentials: swarm_ca::Credentials) -> Self {
+        self.context.backup_reader = Some(std::sync::Arc::new(credentials));
+        self
     }
 }
 
@@ -133,30 +139,21 @@ control! {
     get_address_usage(GetAddressUsageRequest) -> GetAddressUsageResponse = network::usage;
     remove_network(RemoveNetworkRequest) -> RemoveNetworkResponse = network::remove;
 
-    list_volumes(ListVolumesRequest) -> ListVolumesResponse =
-        volume::placeholder;
-    move_volume(MoveVolumeRequest) -> VolumeOperationResponse =
-        volume::placeholder;
-    backup_volume(BackupVolumeRequest) -> VolumeOperationResponse =
-        volume::placeholder;
-    verify_volume(VerifyVolumeRequest) -> VolumeOperationResponse =
-        volume::placeholder;
-    restore_volume(RestoreVolumeRequest) -> VolumeOperationResponse =
-        volume::placeholder;
+    list_volumes(ListVolumesRequest) -> ListVolumesResponse = volume::list::list;
+    move_volume(MoveVolumeRequest) -> VolumeOperationResponse = volume::movement::start;
+    backup_volume(BackupVolumeRequest) -> VolumeOperationResponse = volume::backup::back_up;
+    verify_volume(VerifyVolumeRequest) -> VolumeOperationResponse = volume::backup::verify;
+    restore_volume(RestoreVolumeRequest) -> VolumeOperationResponse = volume::restore::restore;
     cancel_volume_operation(CancelVolumeOperationRequest) -> VolumeOperationResponse =
-        volume::placeholder;
-    abandon_volume(AbandonVolumeRequest) -> AbandonVolumeResponse =
-        volume::placeholder;
-    remove_volume(RemoveVolumeRequest) -> RemoveVolumeResponse =
-        volume::placeholder;
-    list_backups(ListBackupsRequest) -> ListBackupsResponse =
-        volume::placeholder;
-    set_backup_target(SetBackupTargetRequest) -> SetBackupTargetResponse =
-        volume::placeholder;
+        volume::operation::cancel;
+    abandon_volume(AbandonVolumeRequest) -> AbandonVolumeResponse = volume::abandon::abandon;
+    remove_volume(RemoveVolumeRequest) -> RemoveVolumeResponse = volume::removal::remove_volume;
+    list_backups(ListBackupsRequest) -> ListBackupsResponse = volume::repository::list_backups;
+    set_backup_target(SetBackupTargetRequest) -> SetBackupTargetResponse = backup_target::set;
     remove_backup_target(RemoveBackupTargetRequest) -> RemoveBackupTargetResponse =
-        volume::placeholder;
+        backup_target::remove;
     get_backup_repository(GetBackupRepositoryRequest) -> GetBackupRepositoryResponse =
-        volume::placeholder;
+        backup_target::get_repository;
 
     create_secret(CreateSecretRequest) -> CreateSecretResponse = secret::create;
     list_secrets(ListSecretsRequest) -> ListSecretsResponse = secret::list;

@@ -11,6 +11,7 @@
 //! - [`identity`]: certificates, per-RPC authorization and cluster keys;
 //! - `audit`: the audit log;
 //! - `usage`: resource usage reporting;
+//! - `volume_schedule`: scheduled backups and verifications of volumes;
 //! - [`logs`]: task log streaming from nodes to clients;
 //! - [`backup`]: scheduled snapshots and cluster recovery.
 //!
@@ -26,6 +27,7 @@ pub mod reconcile;
 
 mod audit;
 pub mod backup;
+mod backup_target;
 mod budget;
 mod changes;
 pub mod error;
@@ -38,6 +40,7 @@ mod rate_limit;
 #[cfg(feature = "simulation")]
 pub mod simulation;
 mod usage;
+mod volume_schedule;
 
 pub use self::leader::bootstrap::ClusterSeed;
 pub use audit::{PendingEvent, Recorder};

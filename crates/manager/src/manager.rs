@@ -20,7 +20,6 @@ use crate::audit::Recorder;
 use crate::backup::schedule::SnapshotScheduler;
 use crate::backup::upload::{RepositoryClient, SnapshotUploader};
 use crate::clock::Clock;
-use crate::control::metrics::{Metrics, RaftMetrics};
 use crate::identity::authorize::{Authorizer, RequiredRole};
 use crate::identity::cluster_keys;
 use crate::identity::cluster_keys::KeyStore;
@@ -38,6 +37,7 @@ use crate::raft::not_ready::{NotReadyReason, PeerFailures};
 use crate::raft::peers::PeerChannels;
 use crate::raft::service::PeerTransport;
 
+mod monitoring;
 mod routes;
 #[cfg(test)]
 mod tests;
@@ -442,21 +442,6 @@ impl Manager {
                 Err(Lagged) => drop(events.resync()),
             }
         }
-    }
-
-    /// Collects cluster metrics. Takes time linear in the number of tasks and accesses the disk.
-    pub fn metrics(&self) -> Metrics {
-        let (replica, state) = (&self.0.replica, self.0.leader_state.borrow().clone());
-        let usage = state.services().map(|s| s.dispatcher.usage().service_usage());
-        let members = replica.members();
-        let reachable = members.iter().filter(|member| member.reachable).count() as u64;
-        let raft = RaftMetrics {
-            is_leader: usage.is_some(),
-            members: members.len() as u64,
-            reachable: usage.is_some().then_some(reachable),
-            replica: replica.metrics(),
-        };
-        Metrics::collect(&replica.store().view(), &usage.unwrap_or_default(), raft)
     }
 
     /// Returns the effect of removing this manager on the quorum. Uses the leader's view of the members if available,

@@ -26,6 +26,7 @@ mod simulate;
 mod slot;
 #[cfg(test)]
 pub(crate) mod tests;
+pub(crate) mod volume;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,6 +42,7 @@ pub use pass::plan::Plan;
 pub(crate) use rebalance::{Relocation, plan_relocations, relocate};
 pub use runner::{ReconcileError, run, run_with_clock};
 pub(crate) use simulate::simulate;
+pub(crate) use slot::up_to_date::meets_constraints;
 
 use orchestrate::depends_on;
 use orchestrate::settled::is_settled;

@@ -57,6 +57,23 @@ audited_resources! { view;
         describe_new::<Network>(spec_name(request.spec.as_ref(), |s| &s.annotations));
     UpdateNetworkRequest(request) => describe_existing::<Network>(view, &request.network_id);
     RemoveNetworkRequest(request) => describe_existing::<Network>(view, &request.network);
+    MoveVolumeRequest(request) => describe_volume(view, &request.volume);
+    BackupVolumeRequest(request) => describe_volume(view, &request.volume);
+    VerifyVolumeRequest(request) => describe_volume(view, &request.volume);
+    RestoreVolumeRequest(request) => match request.to.as_str() {
+        "" => describe_volume(view, &request.volume),
+        to => format!("{} from {}", describe_volume(view, to), request.volume),
+    };
+    CancelVolumeOperationRequest(request) => describe_volume(view, &request.volume);
+    AbandonVolumeRequest(request) => describe_volume(view, &request.volume);
+    RemoveVolumeRequest(request) => describe_volume(view, &request.volume);
+    SetBackupTargetRequest(request) =>
+        format!("backup target {}", request.target.as_ref().map_or("", |target| &target.name));
+    RemoveBackupTargetRequest(request) => format!("backup target {}", request.name);
+    GetBackupRepositoryRequest(request) => match request.volume.as_str() {
+        "" => format!("backup target {}", request.target),
+        volume => format!("backup target {}, volume {volume}", request.target),
+    };
     CreateSecretRequest(request) =>
         describe_new::<Secret>(spec_name(request.spec.as_ref(), |s| &s.annotations));
     UpdateSecretRequest(request) => describe_existing::<Secret>(view, &request.secret_id);
@@ -82,6 +99,10 @@ fn describe_existing<T: Stored>(view: &View, reference: &str) -> String {
 
 fn describe_node(view: &View, reference: &str) -> String {
     format!("node {}", view.resolve::<Node>(reference).map_or(reference, Node::hostname))
+}
+
+fn describe_volume(view: &View, reference: &str) -> String {
+    format!("volume {}", view.get::<Volume>(reference).map_or(reference, Volume::name))
 }
 
 fn describe_services(view: &View, request: &BatchUpdateServicesRequest) -> String {

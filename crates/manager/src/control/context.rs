@@ -1,17 +1,20 @@
 //! Per-request context for control API handlers: consistent reads, idempotent transactions and access to written objects.
 
+mod backup_reader;
 mod base_version;
 mod disk_space;
 mod object_size;
 pub(super) mod stack_history;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use swarm_api::object::Stored;
 use swarm_api::{ApiClient, Cluster, ManagerStatus, id, request_id};
 use swarm_raft_store::{Store, StoreError, Transaction, View};
 use tonic::{Request, Status};
 
+pub use backup_reader::BackupReader;
 pub use base_version::Updatable;
 
 use super::operator;
@@ -36,12 +39,15 @@ pub(crate) struct ControlContext {
     pub(super) client: Option<ApiClient>,
     /// Name of the caller in the audit log. Empty if the request is not audited.
     pub(super) user: String,
+    /// `None` if this manager has no connections to nodes, as in a simulation.
+    pub(super) backup_reader: Option<Arc<dyn BackupReader>>,
 }
 
 impl ControlContext {
     pub(crate) fn new(store: Store, managers: Managers, clock: Clock) -> Self {
         let (idempotency_key, replica_read, client) = (String::new(), None, None);
-        Self { store, managers, clock, idempotency_key, replica_read, client, user: String::new() }
+        let (user, backup_reader) = (String::new(), None);
+        Self { store, managers, clock, idempotency_key, replica_read, client, user, backup_reader }
     }
 
     /// Creates the context for one request to the RPC `rpc_name`, using the client's request ID.
@@ -67,7 +73,17 @@ impl ControlContext {
             (self.store.clone(), self.managers.clone(), self.clock.clone());
         let user = request.extensions().get::<CallerName>().map(|name| name.0.clone());
         let user = user.unwrap_or_default();
-        Ok(Self { store, managers, clock, idempotency_key, replica_read, client, user })
+        let backup_reader = self.backup_reader.clone();
+        Ok(Self {
+            store,
+            managers,
+            clock,
+            idempotency_key,
+            replica_read,
+            client,
+            user,
+            backup_reader,
+        })
     }
 
     /// Returns a context backed by an isolated copy of `view`. The same validation applies, but writes do not affect the
@@ -82,6 +98,7 @@ impl ControlContext {
             replica_read: None,
             client: self.client.clone(),
             user: self.user.clone(),
+            backup_reader: None,
         }
     }
 

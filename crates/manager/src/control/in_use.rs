@@ -1,7 +1,7 @@
-//! Finds the services, tasks and containers that use a network, secret or config and therefore block its removal.
+//! Finds the services, tasks and containers that use a network, secret, config or volume and therefore block its removal.
 
 use swarm_api::object::Stored;
-use swarm_api::{ContainerAttachment, NetworkAttachment, Node, Service, ServiceSpec, Task};
+use swarm_api::{ContainerAttachment, NetworkAttachment, Node, Service, ServiceSpec, Task, Volume};
 use swarm_raft_store::View;
 
 /// Returns the names of the `current` services, plus updating services that could roll back to a spec for which
@@ -42,4 +42,11 @@ pub fn attached_containers<'v>(
         node.container_attachments.iter().map(move |attachment| (node, attachment))
     });
     all.filter(move |(_, attachment)| attachment.network_id == network_id)
+}
+
+/// Returns the tasks that are bound to the volume on its node and have not stopped.
+pub fn bound_tasks<'v>(view: &'v View, volume: &'v Volume) -> impl Iterator<Item = &'v Task> {
+    view.tasks_by_node(&volume.node_id).filter(|task| {
+        !task.is_terminal() && task.volumes.iter().any(|bound| bound.volume_id == volume.id)
+    })
 }

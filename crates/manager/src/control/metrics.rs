@@ -5,14 +5,17 @@ use std::collections::BTreeMap;
 use swarm_api::object::Stored;
 use swarm_api::{
     Config, Network, Node, NodeAvailability, NodeRole, NodeState, Secret, Service, ServiceCounts,
-    Stack, StackQuotaStatus, Task, TaskState, UpdateState, UsageSample,
+    Stack, StackQuotaStatus, Task, TaskState, UpdateState, UsageSample, Volume,
 };
 use swarm_raft_store::{ReplicaMetrics, View};
 
 use super::operator::quota;
 use super::status::task_counts;
+use super::volume::health;
+pub use super::volume::health::Health;
+use crate::reconcile::volume::unavailable_reason;
 
-/// Maximum number of services with individual metrics, selected by name. Bounds label cardinality.
+/// Maximum number of services, and of volumes, with individual metrics, selected by name. Bounds label cardinality.
 const MAX_SERVICES: usize = 2_000;
 
 /// Counts grouped by key.
@@ -27,6 +30,9 @@ pub struct Metrics {
     /// Service counts by update state.
     pub updates: Counts<UpdateState>,
     pub services: Vec<ServiceMetrics>,
+    pub volumes: Vec<VolumeMetrics>,
+    /// Backup targets that receive cluster snapshots.
+    pub snapshot_targets: Vec<SnapshotTargetMetrics>,
     /// Stored objects by kind.
     pub objects: Counts<&'static str>,
     /// Limits and usage of the stack quotas.
@@ -45,6 +51,51 @@ pub struct ServiceMetrics {
     pub usage: Option<UsageSample>,
 }
 
+/// Metrics for one managed volume.
+#[derive(Debug)]
+pub struct VolumeMetrics {
+    pub name: String,
+    pub size_bytes: u64,
+    pub is_available: bool,
+    /// Kind of the operation in progress.
+    pub operation: Option<&'static str>,
+    pub backup: Health,
+    pub verification: Health,
+}
+
+impl VolumeMetrics {
+    fn collect(view: &View, now: i64) -> Vec<Self> {
+        let mut volumes: Vec<&Volume> = view.all::<Volume>().collect();
+        volumes.sort_by_key(|volume| volume.name());
+        let metrics = |volume: &Volume| Self {
+            name: volume.name().to_owned(),
+            size_bytes: volume.size_bytes,
+            is_available: unavailable_reason(view, volume).is_none(),
+            operation: volume.operation.as_ref().map(|operation| operation.kind().noun()),
+            backup: health::of_backups(volume, now),
+            verification: health::of_verifications(volume, now),
+        };
+        volumes.into_iter().take(MAX_SERVICES).map(metrics).collect()
+    }
+}
+
+/// Metrics for the cluster snapshots in one backup target.
+#[derive(Debug)]
+pub struct SnapshotTargetMetrics {
+    pub name: String,
+    pub has_failed: bool,
+}
+
+impl SnapshotTargetMetrics {
+    fn collect(view: &View) -> Vec<Self> {
+        let targets = view.cluster().into_iter().flat_map(|cluster| &cluster.backup_targets);
+        let targets = targets.filter(|target| target.cluster_snapshots);
+        targets
+            .map(|t| Self { name: t.name.clone(), has_failed: !t.snapshot_error.is_empty() })
+            .collect()
+    }
+}
+
 /// Raft metrics for this manager.
 #[derive(Debug, Default)]
 pub struct RaftMetrics {
@@ -56,8 +107,13 @@ pub struct RaftMetrics {
 }
 
 impl Metrics {
-    /// Collects metrics from `view`. `usage` is keyed by service ID.
-    pub fn collect(view: &View, usage: &BTreeMap<String, UsageSample>, raft: RaftMetrics) -> Self {
+    /// Collects metrics from `view`. `usage` is keyed by service ID, and `now` is in nanoseconds since the epoch.
+    pub fn collect(
+        view: &View,
+        usage: &BTreeMap<String, UsageSample>,
+        raft: RaftMetrics,
+        now: i64,
+    ) -> Self {
         let mut services: Vec<&Service> = view.all::<Service>().collect();
         let updates = count_by_key(services.iter().map(|service| service.update_state()));
         services.sort_by_key(|service| service.spec_name());
@@ -77,6 +133,8 @@ impl Metrics {
             tasks: count_by_key(view.all::<Task>().map(Task::state)),
             updates,
             services: services.into_iter().map(service).collect(),
+            volumes: VolumeMetrics::collect(view, now),
+            snapshot_targets: SnapshotTargetMetrics::collect(view),
             objects: BTreeMap::from([
                 object_count::<Node>(view),
                 object_count::<Service>(view),
@@ -85,6 +143,7 @@ impl Metrics {
                 object_count::<Secret>(view),
                 object_count::<Config>(view),
                 object_count::<Stack>(view),
+                object_count::<Volume>(view),
             ]),
             quotas: quota::statuses(view),
             raft,
@@ -118,7 +177,7 @@ mod tests {
         world.run_passes();
         let id = world.store.view().by_name::<Service>("web").unwrap().id.clone();
         let usage = BTreeMap::from([(id, UsageSample { nano_cpus: 7, ..Default::default() })]);
-        let metrics = Metrics::collect(&world.store.view(), &usage, RaftMetrics::default());
+        let metrics = Metrics::collect(&world.store.view(), &usage, RaftMetrics::default(), 0);
         assert_eq!(metrics.nodes.values().sum::<u64>(), 2);
         assert_eq!(metrics.tasks.values().sum::<u64>(), 4);
         assert_eq!(metrics.objects["service"], 2);

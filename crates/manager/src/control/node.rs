@@ -140,6 +140,9 @@ pub async fn remove(
         .write_idempotent(|tx| {
             let node = resolve_for_removal(tx.view(), &request.node)?.clone();
             check_removable(&node, &members, request.force)?;
+            if !request.force {
+                check_has_no_volumes(tx.view(), &node)?;
+            }
             revoke_certificate(tx, &node, now)?;
             orphan_tasks(tx, &node.id, now)?;
             tx.remove::<Node>(&node.id)?;
@@ -196,6 +199,23 @@ fn check_removable(node: &Node, members: &[MemberState], force: bool) -> Result<
     } else {
         Ok(())
     }
+}
+
+/// Rejects the removal of a node with the current copy of a volume, because a removed node cannot return with its data.
+fn check_has_no_volumes(view: &View, node: &Node) -> Result<(), ApiError> {
+    let is_stored = |v: &&Volume| v.node_id == node.id && v.condition() != VolumeCondition::Missing;
+    let mut volumes = view.all::<Volume>().filter(is_stored);
+    let Some(first) = volumes.next() else { return Ok(()) };
+    let more = match volumes.count() {
+        0 => String::new(),
+        count => format!(" and {count} more"),
+    };
+    Err(ApiError::Conflict(format!(
+        "node {} has the only current copy of volume {}{more}: bring the node back and use \
+         'swarmctl volume move', restore or abandon the data, or use --force",
+        node.hostname(),
+        first.name()
+    )))
 }
 
 /// Revokes the node's certificate and prunes revocations of expired certificates.

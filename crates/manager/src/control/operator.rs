@@ -48,6 +48,13 @@ pub fn check_stack(client: Option<&ApiClient>, stack: &str) -> Result<(), ApiErr
     }
 }
 
+/// Denies a request on the volume `name` or its backups, unless `client` could mount the volume.
+pub fn check_volume(client: Option<&ApiClient>, view: &View, name: &str) -> Result<(), ApiError> {
+    let Some(client) = restricted_client(client) else { return Ok(()) };
+    let (stacks, protected_volumes) = (OnceCell::new(), OnceCell::new());
+    OperatorAuthorizer { client, view, stacks, protected_volumes }.check_volume_access(name)
+}
+
 /// Returns the client unless it is an admin.
 pub fn restricted_client(client: Option<&ApiClient>) -> Option<&ApiClient> {
     client.filter(|client| client.role() != ClientRole::Admin)

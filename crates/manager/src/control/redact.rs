@@ -1,17 +1,18 @@
 //! Removes sensitive data from responses: secret data, registry credentials, root CA keys and manager keys. Volume
-//! credentials are also removed for non-admin clients.
+//! credentials and pre-backup commands are also removed for non-admin clients.
 
 use std::any::Any;
 
 use swarm_api::object::Stored;
-use swarm_api::volume_credentials::{redact_service, redact_task};
+use swarm_api::volume::policy::BEFORE_LABEL;
+use swarm_api::volume_credentials::{REDACTED, redact_service, redact_task};
 use swarm_api::*;
 
 fn is_restricted(client: Option<&ApiClient>) -> bool {
     client.is_some_and(|client| client.role() != ClientRole::Admin)
 }
 
-/// Redacts the volume credentials in a response of the control API, unless the caller is an admin.
+/// Redacts the volume credentials and commands in a response of the control API, unless the caller is an admin.
 pub fn response(response: &mut dyn Any, client: Option<&ApiClient>) {
     if !is_restricted(client) {
         return;
@@ -29,6 +30,20 @@ pub fn response(response: &mut dyn Any, client: Option<&ApiClient>) {
     redact!(redact_task: ListTasksResponse.tasks, ExplainPlacementResponse.tasks);
     redact!(redact_task: GetTaskResponse.task);
     redact!(redact_task: ConnectTaskResponse.task, DisconnectTaskResponse.task);
+    redact!(redact_volume: VolumeOperationResponse.volumes, AbandonVolumeResponse.volume);
+    redact!(redact_summary: ListVolumesResponse.volumes);
+}
+
+fn redact_summary(summary: &mut VolumeSummary) {
+    summary.volume.iter_mut().for_each(redact_volume);
+}
+
+/// Hides the pre-backup commands, which may contain passwords like the command of an `exec`.
+fn redact_volume(volume: &mut Volume) {
+    let label = volume.annotations.as_mut().and_then(|a| a.labels.get_mut(BEFORE_LABEL));
+    let operations = volume.operation.iter_mut().chain(&mut volume.history);
+    let commands = operations.map(|operation| &mut operation.before).chain(label);
+    commands.filter(|command| !command.is_empty()).for_each(|command| REDACTED.clone_into(command));
 }
 
 /// Removes the secret's data.
@@ -78,6 +93,11 @@ pub fn object(object: &Object, client: Option<&ApiClient>) -> Object {
         let mut task = typed.clone();
         redact_task(&mut task);
         return task.into_object();
+    }
+    if let Some(typed) = Volume::from_object(object).filter(|_| is_restricted(client)) {
+        let mut volume = typed.clone();
+        redact_volume(&mut volume);
+        return volume.into_object();
     }
     if let Some(typed) = Cluster::from_object(object) {
         return cluster(typed.clone(), client).into_object();

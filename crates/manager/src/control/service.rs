@@ -11,7 +11,7 @@ use super::context::{ControlContext, stored_cluster};
 use super::operator::dns_scope;
 use super::operator::update::enforce_private_userns;
 use super::status::{service_status, task_counts};
-use super::{filter, redact};
+use super::{backup_target, filter, redact};
 use crate::error::ApiError;
 use crate::reconcile::{job, revision};
 
@@ -121,6 +121,7 @@ fn create_one(
     }
     check_feature_level(tx.view(), &service)?;
     check_host_access(tx.view(), &service)?;
+    backup_target::check_references(tx.view(), &service)?;
     Ok(tx.create(service)?)
 }
 
@@ -246,6 +247,7 @@ impl ServiceUpdate {
         dns_scope::update_scope(context.client.as_ref(), tx.view().get(&id), &mut changed);
         check_feature_level(tx.view(), &changed)?;
         check_host_access(tx.view(), &changed)?;
+        backup_target::check_references(tx.view(), &changed)?;
         context.set_expected_version(tx.view(), &mut changed, self.request.version);
         tx.update(changed)?;
         Ok(id)

@@ -21,6 +21,7 @@ mod placement;
 mod requests;
 mod services;
 mod stacks;
+mod volumes;
 
 /// Returns a context for a swarm with a cluster object and an ingress network.
 async fn test_context() -> ControlContext {

@@ -1,11 +1,14 @@
-//! Volume methods.
+//! Volume handlers. They only start or cancel operations; `reconcile` advances them and commits their results. See ADR 55.
 
+pub(super) mod abandon;
+pub(crate) mod backup;
+pub(crate) mod health;
+pub(super) mod list;
+mod lookup;
+pub(super) mod movement;
+pub(crate) mod operation;
 pub(super) mod removal;
-pub(super) mod users;
-
-use super::context::ControlContext;
-use crate::error::ApiError;
-
-pub(super) async fn placeholder<Q, R>(_: &ControlContext, _: Q) -> Result<R, ApiError> {
-    Err(ApiError::Unsupported("volumes".into()))
-}
+pub(super) mod reported;
+pub(super) mod repository;
+pub(super) mod restore;
+pub(crate) mod users;

@@ -4,7 +4,7 @@ use swarm_api::object::Stored;
 use swarm_api::{Volume, VolumeAssignment, VolumeOperationKind, backup};
 use swarm_raft_store::View;
 
-use crate::control::backup_target;
+use crate::backup_target;
 
 /// Returns the assignment for one of the volume's nodes. Only the node that performs a backup, restore or verification
 /// receives the repository.

@@ -29,7 +29,7 @@ use crate::raft::membership::RoleManager;
 use crate::reconcile;
 use crate::reconcile::autoscale;
 use crate::reconcile::rebalance::automatic;
-use crate::usage;
+use crate::{usage, volume_schedule};
 
 /// Time allowed for actors to exit after leadership is lost.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -236,16 +236,7 @@ impl TermRunner {
             transfer.await;
             ("leadership transfer", Ok(()))
         });
-        let rotation =
-            RotationReconciler::new(store.clone(), self.clock.clone()).run(term_ended.clone());
-        actors.spawn(async { ("root CA rotation", rotation.await.map_err(|e| e.to_string())) });
-        let secret_rotation =
-            tunnel_secret::run(store.clone(), self.clock.clone(), term_ended.clone());
-        actors.spawn(async {
-            ("tunnel secret rotation", secret_rotation.await.map_err(|e| e.to_string()))
-        });
-        let balancer = automatic::run(store.clone(), self.clock.clone(), term_ended.clone());
-        actors.spawn(async { ("balancer", balancer.await.map_err(|e| e.to_string())) });
+        self.start_scheduled_actors(term_ended, actors);
         let dispatcher_task = dispatcher.clone().run();
         actors.spawn(async { ("dispatcher", dispatcher_task.await.map_err(|e| e.to_string())) });
         let log_broker = Broker::new(store.clone(), term_ended.clone());
@@ -255,6 +246,27 @@ impl TermRunner {
             ("log broker", Ok(()))
         });
         LeaderServices { dispatcher, log_broker }
+    }
+
+    /// Starts the actors that depend only on the store and the clock.
+    fn start_scheduled_actors(
+        &self,
+        term_ended: &CancellationToken,
+        actors: &mut JoinSet<ActorExit>,
+    ) {
+        let store = &self.store;
+        let rotation =
+            RotationReconciler::new(store.clone(), self.clock.clone()).run(term_ended.clone());
+        actors.spawn(async { ("root CA rotation", rotation.await.map_err(|e| e.to_string())) });
+        let secret_rotation =
+            tunnel_secret::run(store.clone(), self.clock.clone(), term_ended.clone());
+        actors.spawn(async {
+            ("tunnel secret rotation", secret_rotation.await.map_err(|e| e.to_string()))
+        });
+        let backups = volume_schedule::run(store.clone(), self.clock.clone(), term_ended.clone());
+        actors.spawn(async { ("backup scheduler", backups.await.map_err(|e| e.to_string())) });
+        let balancer = automatic::run(store.clone(), self.clock.clone(), term_ended.clone());
+        actors.spawn(async { ("balancer", balancer.await.map_err(|e| e.to_string())) });
     }
 
     /// Transfers leadership to another manager after a failed term.

@@ -62,7 +62,6 @@ pub fn routes(inner: &ManagerInner) -> Routes {
         .max_decoding_message_size(MAX_MESSAGE_SIZE)
         .max_encoding_message_size(MAX_MESSAGE_SIZE);
     let membership = MembershipService::new(store.clone(), managers.clone(), clock.clone());
-    let control = Control::new(store.clone(), managers.clone(), clock.clone());
     let audit = AuditService {
         store: store.clone(),
         managers: managers.clone(),
@@ -98,9 +97,7 @@ pub fn routes(inner: &ManagerInner) -> Routes {
         .add_service(AuthService::new(recovery, proxies.authorizer.clone()))
         .add_service(AuthService::new(engine_proxy, proxies.authorizer.clone()))
         .add_service(proxies.wrap(RaftMembershipServer::new(membership)))
-        .add_service(
-            proxies.wrap(ControlServer::new(control).max_decoding_message_size(MAX_REQUEST_SIZE)),
-        )
+        .add_service(proxies.wrap(control_server(inner)))
         .add_service(proxies.wrap(AuditServer::new(audit)))
         .add_service(proxies.wrap(NodeCaServer::from_arc(ca)))
         .add_service(proxies.wrap(WatchServer::new(watch)))
@@ -121,6 +118,13 @@ pub fn routes(inner: &ManagerInner) -> Routes {
                 .wrap(LogBrokerServer::new(broker).max_decoding_message_size(MAX_LOG_MESSAGE_SIZE)),
         )
         .prepare()
+}
+
+fn control_server(inner: &ManagerInner) -> ControlServer<Control> {
+    let managers = Managers::Replicated(inner.replica.clone());
+    let control = Control::new(inner.replica.store(), managers, inner.clock.clone());
+    ControlServer::new(control.with_credentials(inner.credentials.clone()))
+        .max_decoding_message_size(MAX_REQUEST_SIZE)
 }
 
 /// Factory for [`LeaderProxy`] wrappers.

@@ -158,6 +158,7 @@ impl Member {
         })
         .await?;
         host.exit_on_failure(agent.fatal_error());
+        agent.doctor().set_manager_check(managers.doctor_check());
         host.traces.trace_tasks(&agent.local_state());
         let renewer = CertificateRenewer::new(credentials.clone(), host.state_dir.clone());
         let inner = MemberInner {

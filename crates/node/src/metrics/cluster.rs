@@ -5,7 +5,7 @@ use swarm_api::{StackQuotaStatus, UpdateState, UsageSample};
 use swarm_docker_types::node::{availability, role, state};
 use swarm_docker_types::service::update_state;
 use swarm_docker_types::task;
-use swarm_manager::control::metrics::{Metrics, ServiceMetrics};
+use swarm_manager::control::metrics::{Health, Metrics, ServiceMetrics, VolumeMetrics};
 
 use super::metric::Metric;
 
@@ -16,6 +16,8 @@ const NANO_CPUS_PER_CPU: f64 = 1e9;
 pub fn metrics(stats: &Metrics) -> Vec<Metric> {
     let mut metrics = object_metrics(stats);
     metrics.extend(service_metrics(&stats.services));
+    metrics.extend(volume_metrics(&stats.volumes));
+    metrics.extend(backup_metrics(stats));
     metrics.extend(quota_metrics(&stats.quotas));
     metrics.extend(raft_metrics(stats));
     metrics
@@ -88,6 +90,48 @@ fn service_metrics(services: &[ServiceMetrics]) -> Vec<Metric> {
             "Network transmit rate of the service's tasks. Exported by the leader only.",
         )
         .with_labels(["service"], usage_samples(|usage| usage.tx_rate as f64)),
+    ]
+}
+
+fn volume_metrics(volumes: &[VolumeMetrics]) -> Vec<Metric> {
+    let sizes = volumes.iter().map(|v| ([&v.name], v.size_bytes as f64));
+    let available = volumes.iter().map(|v| ([&v.name], f64::from(v.is_available)));
+    let operations = volumes.iter().filter_map(|v| Some(([v.name.as_str(), v.operation?], 1.0)));
+    vec![
+        Metric::gauge("swarm_volume_size_bytes", "Disk usage of a managed volume in bytes.")
+            .with_labels(["volume"], sizes),
+        Metric::gauge("swarm_volume_available", "Whether tasks can use a managed volume.")
+            .with_labels(["volume"], available),
+        Metric::gauge("swarm_volume_operation", "Operation in progress on a managed volume.")
+            .with_labels(["volume", "operation"], operations),
+    ]
+}
+
+fn backup_metrics(stats: &Metrics) -> Vec<Metric> {
+    let samples = |select: fn(&Health) -> Option<f64>| {
+        let all = stats.volumes.iter().flat_map(|volume| {
+            let name = volume.name.as_str();
+            [([name, "backup"], &volume.backup), ([name, "verification"], &volume.verification)]
+        });
+        all.filter_map(move |(labels, health)| Some((labels, select(health)?)))
+    };
+    let labels = ["volume", "operation"];
+    let uploads = stats.snapshot_targets.iter().map(|t| ([&t.name], f64::from(t.has_failed)));
+    vec![
+        Metric::gauge(
+            "swarm_volume_last_success_timestamp_seconds",
+            "Time of a volume's last successful backup or verification.",
+        )
+        .with_labels(labels, samples(|health| Some(health.succeeded_at?.seconds as f64))),
+        Metric::gauge("swarm_volume_failed", "Whether the last backup or verification failed.")
+            .with_labels(labels, samples(|health| Some(f64::from(health.error.is_some())))),
+        Metric::gauge("swarm_volume_overdue", "Whether a backup or verification is overdue.")
+            .with_labels(labels, samples(|health| Some(f64::from(health.overdue_by.is_some())))),
+        Metric::gauge(
+            "swarm_snapshot_upload_failed",
+            "Whether the last upload of a cluster snapshot to a backup target failed.",
+        )
+        .with_labels(["target"], uploads),
     ]
 }
 

@@ -3,8 +3,8 @@
 use swarm_api::volume::MAX_LOCAL_VOLUMES;
 use swarm_api::{LocalVolume, id, name};
 
-/// Upper bound for reported sizes in bytes. It exceeds any real volume and keeps sums from overflowing.
-pub(super) const MAX_SIZE_BYTES: u64 = 1 << 50;
+use crate::control::volume::reported::MAX_SIZE_BYTES;
+
 /// A size is stored if it differs from the stored size by more than this fraction of it, and by [`MIN_SIZE_CHANGE`] bytes.
 const SIZE_CHANGE_DIVISOR: u64 = 20;
 const MIN_SIZE_CHANGE: u64 = 256 << 10;

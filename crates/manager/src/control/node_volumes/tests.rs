@@ -10,6 +10,7 @@ use swarm_api::*;
 
 use super::progress::PROGRESS_INTERVAL;
 use super::*;
+use crate::control::volume::reported::MAX_SIZE_BYTES;
 use crate::reconcile::tests::{World, annotations, task_template};
 
 /// A cluster in which volume `data` is moving from node `a` to node `b`.
@@ -110,7 +111,7 @@ async fn limits_the_rate_and_values_of_progress() {
     assert_eq!(cluster.progress("b", done(2)).await.done_bytes, 1);
     cluster.advance(PROGRESS_INTERVAL);
     let stored = cluster.progress("b", done(u64::MAX)).await;
-    assert_eq!((stored.done_bytes, stored.backup), (inventory::MAX_SIZE_BYTES, None));
+    assert_eq!((stored.done_bytes, stored.backup), (MAX_SIZE_BYTES, None));
 }
 
 #[tokio::test]

@@ -1,15 +1,17 @@
-//! Volume ownership. Volumes are not cluster objects, so only the name identifies the stack, and a
+//! Volume ownership. Not every volume is a cluster object, so the name identifies the stack. In a service, a
 //! name may be a template that is expanded on the node.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 
 use swarm_api::object::Stored;
+use swarm_api::volume::claim;
 use swarm_api::*;
 use swarm_raft_store::View;
 
 use super::ownership::{literal_prefix, may_have_prefix, named_volumes, stack_name};
-use super::{OperatorAuthorizer, admin_only, out_of_scope};
+use super::{OperatorAuthorizer, admin_only, check_access, out_of_scope};
+use crate::control::in_use::bound_tasks;
 use crate::error::ApiError;
 
 impl OperatorAuthorizer<'_> {
@@ -21,7 +23,37 @@ impl OperatorAuthorizer<'_> {
         mount: &Mount,
         is_new: bool,
     ) -> Result<(), ApiError> {
-        let (stack, source) = (stack_name(service), mount.source.as_str());
+        self.check_volume_name(stack_name(service), &mount.source, is_new)
+    }
+
+    /// Rejects access to the data of a volume, unless the operator could mount it and run commands in its containers.
+    pub(super) fn check_volume_access(&self, name: &str) -> Result<(), ApiError> {
+        let volume = self.view.by_name::<Volume>(name);
+        // A removed stack is known only from the labels of its volumes.
+        let stacks = self.stacks().nested_in("").chain(volume.map(stack_name));
+        let owners = stacks.filter(|stack| stack::strip_prefix(name, stack).is_some());
+        let stack = owners.max_by_key(|stack| stack.len()).unwrap_or_default();
+        if !stack.is_empty() && !self.client.may_change(stack) {
+            let reason = format!("volume {name} belongs to stack {stack}");
+            return Err(out_of_scope(self.client, &reason));
+        }
+        self.check_volume_name(stack, name, true)?;
+        // The checks above see neither templates without a literal prefix nor the tasks of an earlier spec.
+        let mut services = self.view.all::<Service>();
+        let is_protected = |service: &&Service| {
+            claim::find_mount(service, name).is_some()
+                && (check_access(self.client, *service).is_err()
+                    || service.task_spec().and_then(grant::first_host_access).is_some())
+        };
+        if let Some(service) = services.find(is_protected) {
+            let reason = format!("volume {name} is used by service {}", service.name());
+            return Err(admin_only(self.client, &reason));
+        }
+        let mut tasks = volume.into_iter().flat_map(|volume| bound_tasks(self.view, volume));
+        tasks.try_for_each(|task| self.check_task(Some(task), task))
+    }
+
+    fn check_volume_name(&self, stack: &str, source: &str, is_new: bool) -> Result<(), ApiError> {
         if stack.is_empty() {
             let reason = format!("volume {source} belongs to no stack");
             return Err(admin_only(self.client, &reason));

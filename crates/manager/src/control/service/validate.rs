@@ -16,6 +16,7 @@ mod limits;
 mod network;
 #[cfg(test)]
 mod tests;
+mod volume_policy;
 
 pub use self::limits::count_list_entries;
 
@@ -98,7 +99,8 @@ fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
     network::check(&task.networks, spec.endpoint.as_ref())?;
     check_userns(task)?;
     let container = task.container.as_ref();
-    container::check(container.ok_or_else(|| invalid("the container spec is missing"))?)
+    container::check(container.ok_or_else(|| invalid("the container spec is missing"))?)?;
+    volume_policy::check(spec)
 }
 
 /// Rejects a private user namespace if the container is incompatible with one.

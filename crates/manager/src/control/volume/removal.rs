@@ -2,10 +2,26 @@
 
 use swarm_api::object::Stored;
 use swarm_api::volume::claim;
-use swarm_api::{Node, Service, Task, Volume};
+use swarm_api::{Node, RemoveVolumeRequest, RemoveVolumeResponse, Service, Volume};
 use swarm_raft_store::Transaction;
 
+use super::{lookup, operation};
+use crate::control::context::ControlContext;
+use crate::control::in_use::bound_tasks;
 use crate::error::ApiError;
+
+pub async fn remove_volume(
+    context: &ControlContext,
+    request: RemoveVolumeRequest,
+) -> Result<RemoveVolumeResponse, ApiError> {
+    let now = context.clock.now_nanos();
+    let commit = context.write_idempotent(|tx| {
+        let mut volume = lookup::managed(context, tx.view(), &request.volume)?;
+        operation::ensure_idle(&mut volume, now)?;
+        remove(tx, volume, now)
+    });
+    commit.await.map(|_| RemoveVolumeResponse {})
+}
 
 /// Marks a volume and its copies for deletion. Fails if it is in use.
 pub fn remove(tx: &mut Transaction, mut volume: Volume, now: i64) -> Result<(), ApiError> {
@@ -15,12 +31,9 @@ pub fn remove(tx: &mut Transaction, mut volume: Volume, now: i64) -> Result<(), 
     if let Some(service) = view.all::<Service>().find(|s| claim::find_mount(s, name).is_some()) {
         return in_use(format!("service {}", service.name()));
     }
-    let is_bound = |task: &&Task| {
-        !task.is_terminal() && task.volumes.iter().any(|bound| bound.volume_id == volume.id)
-    };
     // The tasks of a node that is down cannot be confirmed as stopped, and must not block the removal indefinitely.
     let is_node_up = view.get::<Node>(&volume.node_id).is_some_and(|n| !n.is_down());
-    if let Some(task) = view.tasks_by_node(&volume.node_id).find(is_bound).filter(|_| is_node_up) {
+    if let Some(task) = bound_tasks(view, &volume).next().filter(|_| is_node_up) {
         return in_use(format!("task {}, which has not stopped yet", task.slot_name()));
     }
     if let Some(operation) = &volume.operation {

@@ -1,11 +1,13 @@
-//! Index of the services that refer to named volumes.
+//! The services and tasks that use named volumes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use swarm_api::Service;
-use swarm_api::volume::claim;
+use swarm_api::volume::claim::{self, Claim};
+use swarm_api::volume::policy::{self, NodeLoss};
+use swarm_api::{Mount, Service, Volume, mount};
 use swarm_raft_store::View;
 
+use crate::control::in_use::bound_tasks;
 use crate::control::operator::ownership::{literal_prefix, named_volumes};
 
 /// The services that mount named volumes, at any replica count. Avoids a scan of all services for each name.
@@ -38,5 +40,55 @@ impl<'v> VolumeUsers<'v> {
         services.sort_by_key(|service| service.spec_name());
         services.dedup_by(|a, b| a.id == b.id);
         services
+    }
+}
+
+/// Returns the claims of each slot of `service` that claims the volume `name`.
+pub fn slot_claims<'s>(view: &View, service: &'s Service, name: &str) -> Vec<Vec<Claim<'s>>> {
+    let Some(spec) = service.task_spec() else { return Vec::new() };
+    let mut slots = BTreeSet::from([1]);
+    if claim::named_mounts(spec).any(|mount| literal_prefix(&mount.source).1) {
+        // The slot of a volume may have no task, so the numbers in the name are candidates too.
+        let numbers = name.split(|c: char| !c.is_ascii_digit());
+        let suffixes = numbers.flat_map(|digits| (0..digits.len()).map(move |at| &digits[at..]));
+        slots.extend(suffixes.filter_map(|digits| digits.parse::<u64>().ok()));
+        let volume = view.by_name::<Volume>(name).into_iter();
+        let tasks = volume.flat_map(|volume| bound_tasks(view, volume));
+        slots.extend(tasks.filter(|task| task.service_id == service.id).map(|task| task.slot));
+    }
+    let all = slots.into_iter().map(|slot| claim::claims(service, spec, slot));
+    all.filter(|claims| claims.iter().any(|claim| claim.name == name)).collect()
+}
+
+/// Returns why the tasks of `service` mount the volume `name` without being bound to it, or `None` if they are bound.
+pub fn unbound_reason(view: &View, service: &Service, name: &str) -> Option<String> {
+    let mut claims = slot_claims(view, service, name).into_iter().flatten();
+    let is_bound = claims.any(|claim| claim.name == name && claim.is_exclusive);
+    let mount = claim::find_mount(service, name).filter(|_| !is_bound)?;
+    Some(unmanaged_reason(service, &Mount { read_only: false, ..mount.clone() }))
+}
+
+/// Returns why a mount of `service` is not a stateful claim, as a clause.
+pub fn unmanaged_reason(service: &Service, mount: &Mount) -> String {
+    let name = service.spec_name();
+    if mount.r#type() != mount::Type::Volume || mount.source.is_empty() {
+        "the mount is not a named volume".into()
+    } else if !matches!(mount.volume_driver.as_str(), "" | "local") {
+        format!("its data is stored by the plugin {}", mount.volume_driver)
+    } else if !mount.volume_driver_opts.is_empty() {
+        "it has driver options, so its data is on a device or a network filesystem".into()
+    } else if policy::node_loss(&mount.volume_labels) == Ok(NodeLoss::Recreate) {
+        format!("service {name} sets its node loss policy to recreate")
+    } else if service.is_global() {
+        format!("service {name} is global, so each node has a separate copy")
+    } else if claim::volume_name(service, mount, 1).is_none() {
+        format!("its name in service {name} depends on the node or the task ID")
+    } else if mount.read_only {
+        format!("service {name} mounts it read-only")
+    } else {
+        format!(
+            "service {name} runs several tasks that share it: use one replica, or add \
+             {{{{.Task.Slot}}}} to the volume name"
+        )
     }
 }

@@ -1,0 +1,108 @@
+//! Operators' access to volumes and their backups.
+
+use super::restores::{request, with_backups};
+use super::*;
+use crate::control::tests::operators::root_and_operator;
+use crate::control::volume::{repository, restore};
+
+async fn setup() -> (ControlContext, ControlContext) {
+    let (root, operator) = root_and_operator(&["shop"]).await;
+    populate(&root).await;
+    (root, with_backups(operator))
+}
+
+fn in_stack(stack: &str, mut spec: ServiceSpec) -> ServiceSpec {
+    spec.annotations.as_mut().unwrap().labels.insert(stack::NAMESPACE_LABEL.into(), stack.into());
+    spec
+}
+
+fn is_denied<T>(result: Result<T, ApiError>) -> bool {
+    matches!(result, Err(ApiError::Denied(_)))
+}
+
+#[tokio::test]
+async fn operator_acts_only_on_volumes_of_its_stacks() {
+    let (root, ci) = setup().await;
+    for spec in [
+        in_stack("shop", with_mounts("shop_agent", 1, &["src=shop_host", "type=bind,src=/etc"])),
+        in_stack("blog", with_mounts("blog_db", 1, &["src=shop_borrowed"])),
+    ] {
+        create_service(&root, spec).await.unwrap();
+    }
+    let foreign = ["blog_data", "plain", "shop_host", "shop_borrowed", "shop_old_data"];
+    for name in foreign.into_iter().chain(["shop_data"]) {
+        add_volume(&root, name).await;
+    }
+    let label = [(stack::NAMESPACE_LABEL.to_owned(), "shop_old".to_owned())];
+    edit::<Volume>(&root, "id-shop_old_data", |v| {
+        v.annotations.as_mut().unwrap().labels = label.clone().into()
+    })
+    .await;
+    for name in foreign.into_iter().chain(["id-blog_data"]) {
+        let volume = || name.to_owned();
+        let denied = [
+            is_denied(move_to(&ci, name, "b").await),
+            is_denied(back_up(&ci, name).await),
+            is_denied(cancel(&ci, name).await),
+            is_denied(
+                backup::verify(&ci, VerifyVolumeRequest { volume: volume(), ..Default::default() })
+                    .await,
+            ),
+            is_denied(restore::restore(&ci, request(name, "shop_copy")).await),
+            is_denied(restore::restore(&ci, request("shop_data", name)).await),
+            is_denied(
+                abandon::abandon(&ci, AbandonVolumeRequest { volume: volume(), force: true }).await,
+            ),
+            is_denied(removal::remove_volume(&ci, RemoveVolumeRequest { volume: volume() }).await),
+            is_denied(
+                repository::list_backups(
+                    &ci,
+                    ListBackupsRequest { volume: volume(), ..Default::default() },
+                )
+                .await,
+            ),
+        ];
+        assert_eq!(denied, [true; 9], "{name}");
+    }
+    move_to(&ci, "shop_data", "b").await.unwrap();
+}
+
+#[tokio::test]
+async fn operator_creates_a_limited_number_of_volumes() {
+    let (_, ci) = setup().await;
+    for n in 0..16 {
+        restore::restore(&ci, request("shop_data", &format!("shop_{n}"))).await.unwrap();
+    }
+    assert!(is_denied(restore::restore(&ci, request("shop_data", "shop_more")).await));
+}
+
+#[tokio::test]
+async fn policy_command_does_not_run_in_a_service_with_host_access() {
+    let (root, ci) = setup().await;
+    let mount =
+        "src=shop_data,volume-label=swarm.backup.target=s3,volume-label=swarm.backup.before=x";
+    create_service(&ci, in_stack("shop", with_mounts("shop_db", 1, &[mount]))).await.unwrap();
+    let agent = with_mounts("shop_agent", 1, &["src=shop_data", "type=bind,src=/etc"]);
+    create_service(&root, in_stack("shop", agent)).await.unwrap();
+    add_volume(&root, "shop_data").await;
+    assert!(message(back_up(&root, "shop_data").await).contains("service shop_agent also uses"));
+}
+
+#[tokio::test]
+async fn only_admins_read_the_commands_of_operations() {
+    let (root, ci) = setup().await;
+    add_volume(&root, "data").await;
+    let request = BackupVolumeRequest {
+        volume: "data".into(),
+        before: "hunter2".into(),
+        ..Default::default()
+    };
+    backup::back_up(&root, request).await.unwrap();
+    for (client, is_visible) in [(None, true), (ci.client.as_ref(), false)] {
+        let mut response = list::list(&root, ListVolumesRequest::default()).await.unwrap();
+        redact::response(&mut response, client);
+        let watched = redact::object(&stored(&root, "data").into_object(), client);
+        assert_eq!(format!("{response:?}").contains("hunter2"), is_visible);
+        assert_eq!(format!("{watched:?}").contains("hunter2"), is_visible);
+    }
+}

@@ -1,0 +1,75 @@
+//! Selection of the backup and the node for a restore.
+
+use std::sync::Arc;
+
+use swarm_api::time::from_nanos;
+
+use super::*;
+use crate::control::context::BackupReader;
+use crate::control::volume::restore;
+
+/// Reader for which each repository has the backups `aa1` and `aa2`, except that of the volume `locked`.
+struct TwoBackups;
+
+#[tonic::async_trait]
+impl BackupReader for TwoBackups {
+    async fn read(&self, _: &Node, repository: BackupRepository) -> Result<Vec<Backup>, String> {
+        if repository.path == "volumes/locked" {
+            return Err("wrong password".into());
+        }
+        let backup = |n: i64| Backup {
+            id: format!("aa{n}"),
+            created_at: Some(from_nanos(n * 10)),
+            ..Default::default()
+        };
+        Ok(vec![backup(2), backup(1)])
+    }
+}
+
+pub fn with_backups(mut context: ControlContext) -> ControlContext {
+    context.backup_reader = Some(Arc::new(TwoBackups));
+    context
+}
+
+pub fn request(volume: &str, to: &str) -> RestoreVolumeRequest {
+    RestoreVolumeRequest { volume: volume.into(), to: to.into(), ..Default::default() }
+}
+
+#[tokio::test]
+async fn selects_the_backup_before_changing_anything() {
+    let context = with_backups(cluster().await);
+    add_volume(&context, "data").await;
+    let at = |time| RestoreVolumeRequest { at: Some(from_nanos(time)), ..request("data", "") };
+    let id = |id: &str| RestoreVolumeRequest { backup_id: id.into(), ..request("data", "") };
+    let version = context.store.view().version();
+    for (request, expected) in [
+        (request("locked", "data"), "wrong password"),
+        (at(9), "no backup was created at or before"),
+        (id("aa"), "ambiguous"),
+        (id("b"), "backup b not found"),
+    ] {
+        let error = message(restore::restore(&context, request).await);
+        assert!(error.contains(expected), "{error}");
+    }
+    assert_eq!(context.store.view().version(), version);
+    for (request, expected) in [(request("data", ""), "aa2"), (at(19), "aa1"), (id("aa1"), "aa1")] {
+        restore::restore(&context, request).await.unwrap();
+        let operation = stored(&context, "data").operation.unwrap();
+        assert_eq!((&*operation.backup_id, &*operation.node_id), (expected, "a"));
+        cancel(&context, "data").await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn volumes_of_a_lost_node_are_restored_to_the_same_node() {
+    let context = with_backups(cluster().await);
+    create_service(&context, with_mounts("db", 1, &["src=data", "src=wal"])).await.unwrap();
+    add_volume(&context, "data").await;
+    set_down(&context, "a").await;
+    let first = RestoreVolumeRequest { node: "c".into(), ..request("data", "") };
+    restore::restore(&context, first).await.unwrap();
+    let created = restore::restore(&context, request("wal", "")).await.unwrap().volumes.remove(0);
+    let operation = created.operation.unwrap();
+    assert_eq!((&*created.node_id, &*operation.node_id), ("", "c"));
+    assert!(operation.generation > created.generation);
+}

@@ -1,0 +1,126 @@
+//! Backups and verifications, and the backup policy of a volume.
+
+use swarm_api::object::Stored;
+use swarm_api::volume::claim;
+use swarm_api::volume::policy::{self, BackupPolicy, PolicyError};
+use swarm_api::*;
+use swarm_raft_store::View;
+
+use super::users::{VolumeUsers, slot_claims};
+use super::{lookup, operation};
+use crate::backup_target;
+use crate::control::context::{ControlContext, stored_cluster};
+use crate::control::operator::ownership::stack_name;
+use crate::error::ApiError;
+
+/// Backup policy and the service that declares it.
+pub struct DeclaredPolicy<'v> {
+    pub service: &'v Service,
+    pub policy: BackupPolicy,
+}
+
+impl<'v> DeclaredPolicy<'v> {
+    /// Returns the policy of the first service in `users` that declares one for the volume `name`.
+    pub fn find(view: &View, users: &[&'v Service], name: &str) -> Option<Self> {
+        let has_policy = |mount: &Mount| mount.volume_labels.contains_key(policy::TARGET_LABEL);
+        users.iter().find_map(|&service| {
+            claim::named_mounts(service.task_spec()?).find(|mount| has_policy(mount))?;
+            let claims = slot_claims(view, service, name).into_iter().flatten();
+            let mut claims = claims.filter(|claim| claim.name == name);
+            let policy =
+                claims.find_map(|claim| policy::backup(&claim.mount.volume_labels).ok()?)?;
+            Some(Self { service, policy })
+        })
+    }
+
+    /// Returns the pre-backup command. It can run in a container of any of the volume's `users`, so this fails if the author of
+    /// the policy may not be allowed to run commands in one of them.
+    pub fn command(&self, users: &[&Service]) -> Result<String, ApiError> {
+        let has_host_access =
+            |s: &Service| s.task_spec().and_then(grant::first_host_access).is_some();
+        let is_protected = |other: &&&Service| {
+            stack_name(**other) != stack_name(self.service) || has_host_access(other)
+        };
+        // Only an admin can change a service that has host access.
+        let needs_check = !self.policy.before.is_empty() && !has_host_access(self.service);
+        match users.iter().find(is_protected).filter(|_| needs_check) {
+            None => Ok(self.policy.before.clone()),
+            Some(other) => Err(ApiError::Conflict(format!(
+                "the pre-backup command of service {} is not allowed, because service {} also \
+                 uses the volume and has host access or belongs to another stack",
+                self.service.name(),
+                other.name()
+            ))),
+        }
+    }
+}
+
+pub async fn back_up(
+    context: &ControlContext,
+    request: BackupVolumeRequest,
+) -> Result<VolumeOperationResponse, ApiError> {
+    if request.before.len() > policy::MAX_COMMAND_LEN {
+        return Err(ApiError::Invalid(PolicyError::CommandTooLong.to_string()));
+    }
+    let (id, now) = (operation::new_id(context), context.clock.now_nanos());
+    let commit = context.write_idempotent(|tx| {
+        let view = tx.view().clone();
+        let volume = lookup::managed_or_adopted(context, &view, &request.volume)?;
+        let node = operation::copy_node(&view, &volume)?;
+        let mut operation = operation::new(&id, VolumeOperationKind::Backup, &node.id, now);
+        operation.target = select_target(&view, volume.name(), &request.target)?;
+        operation.before.clone_from(&request.before);
+        let users = VolumeUsers::new(&view).of(volume.name());
+        if let Some(declared) = DeclaredPolicy::find(&view, &users, volume.name()) {
+            if operation.before.is_empty() {
+                operation.before = declared.command(&users)?;
+            }
+            // The retention policy must not delete backups in another target.
+            let is_policy_target = declared.policy.target == operation.target;
+            operation.retention = declared.policy.retention.filter(|_| is_policy_target);
+        }
+        operation::start(tx, volume, operation, now)
+    });
+    commit.await?;
+    operation::respond(context, &id, &request.volume)
+}
+
+pub async fn verify(
+    context: &ControlContext,
+    request: VerifyVolumeRequest,
+) -> Result<VolumeOperationResponse, ApiError> {
+    let (id, now) = (operation::new_id(context), context.clock.now_nanos());
+    let commit = context.write_idempotent(|tx| {
+        let volume = lookup::managed(context, tx.view(), &request.volume)?;
+        let node = operation::copy_node(tx.view(), &volume)?;
+        let operation = VolumeOperation {
+            target: select_target(tx.view(), volume.name(), &request.target)?,
+            source_volume: volume.name().to_owned(),
+            ..operation::new(&id, VolumeOperationKind::Verify, &node.id, now)
+        };
+        operation::start(tx, volume, operation, now)
+    });
+    commit.await?;
+    operation::respond(context, &id, &request.volume)
+}
+
+/// Returns the target for the volume `name`: `requested`, that of its policy, that of its last backup, or the only one.
+pub(super) fn select_target(view: &View, name: &str, requested: &str) -> Result<String, ApiError> {
+    let named = match requested {
+        "" => DeclaredPolicy::find(view, &VolumeUsers::new(view).of(name), name)
+            .map(|declared| declared.policy.target),
+        requested => Some(requested.to_owned()),
+    };
+    if let Some(target) = named {
+        return Ok(backup_target::find(view, &target)?.name.clone());
+    }
+    let status = view.by_name::<Volume>(name).and_then(|volume| volume.backup.as_ref());
+    let last = status.and_then(|status| backup_target::find(view, &status.target).ok());
+    match (last, &stored_cluster(view)?.backup_targets[..]) {
+        (Some(target), _) | (None, [target]) => Ok(target.name.clone()),
+        (None, targets) => Err(ApiError::Invalid(format!(
+            "volume {name}: a backup target is required: {}",
+            backup_target::describe_choices(targets)
+        ))),
+    }
+}

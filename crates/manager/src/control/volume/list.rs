@@ -1,0 +1,64 @@
+//! Lists the named volumes of all nodes.
+
+use swarm_api::object::Stored;
+use swarm_api::*;
+use swarm_raft_store::View;
+
+use super::users::VolumeUsers;
+use super::{health, lookup};
+use crate::control::context::ControlContext;
+use crate::error::ApiError;
+use crate::reconcile::volume::unavailable_reason;
+
+pub async fn list(
+    context: &ControlContext,
+    request: ListVolumesRequest,
+) -> Result<ListVolumesResponse, ApiError> {
+    let (view, now) = (context.view().await?, context.clock.now_nanos());
+    let is_listed = |name: &str| request.name.is_empty() || request.name == name;
+    let managed = view.all::<Volume>().filter(|volume| is_listed(volume.name()));
+    let mut volumes: Vec<_> = managed.map(|volume| summarize_managed(&view, volume, now)).collect();
+    for node in view.all::<Node>() {
+        let copies = node.volumes.iter().filter(|copy| is_listed(&copy.name));
+        let unmanaged = copies.filter(|copy| !is_managed(&view, node, copy));
+        volumes.extend(unmanaged.map(|copy| summarize_local(node, copy)));
+    }
+    let users = VolumeUsers::new(&view);
+    for volume in &mut volumes {
+        volume.services = users.of(&volume.name).iter().map(|s| s.name().to_owned()).collect();
+    }
+    volumes.sort_by(|a, b| (&a.name, &a.hostname).cmp(&(&b.name, &b.hostname)));
+    Ok(ListVolumesResponse { volumes })
+}
+
+/// Returns whether a managed volume represents the copy, or is about to adopt it.
+fn is_managed(view: &View, node: &Node, copy: &LocalVolume) -> bool {
+    lookup::is_tracked(view, copy)
+        || view.by_name::<Volume>(&copy.name).is_some_and(|volume| volume.node_id == node.id)
+}
+
+fn summarize_managed(view: &View, volume: &Volume, now: i64) -> VolumeSummary {
+    let hostname = view.get::<Node>(&volume.node_id).map_or(&*volume.hostname, Node::hostname);
+    VolumeSummary {
+        name: volume.name().to_owned(),
+        driver: "local".into(),
+        node_id: volume.node_id.clone(),
+        hostname: hostname.to_owned(),
+        size_bytes: volume.size_bytes,
+        services: Vec::new(),
+        volume: Some(volume.clone()),
+        unavailable_reason: unavailable_reason(view, volume).unwrap_or_default(),
+        backup_problems: health::backup_problems(volume, now),
+    }
+}
+
+fn summarize_local(node: &Node, copy: &LocalVolume) -> VolumeSummary {
+    VolumeSummary {
+        name: copy.name.clone(),
+        driver: copy.driver.clone(),
+        node_id: node.id.clone(),
+        hostname: node.hostname().to_owned(),
+        size_bytes: copy.size_bytes,
+        ..VolumeSummary::default()
+    }
+}

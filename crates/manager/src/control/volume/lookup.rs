@@ -1,0 +1,128 @@
+//! Resolves and authorizes the volume of a request, and adopts plain volumes. ID prefixes are not accepted, because they could
+//! also be the names of unmanaged volumes.
+
+use swarm_api::object::Stored;
+use swarm_api::volume::claim;
+use swarm_api::{Annotations, LocalVolume, Node, Volume, name};
+use swarm_raft_store::View;
+
+use super::users::{VolumeUsers, unbound_reason};
+use crate::control::context::ControlContext;
+use crate::control::operator;
+use crate::error::ApiError;
+use crate::reconcile::meets_constraints;
+
+/// Position of a new volume among the IDs that a request generates.
+const VOLUME_ID_INDEX: usize = 1;
+
+/// Returns the name of the volume with this ID or name, which need not exist. Fails if the caller may not access it.
+pub(super) fn authorized_name(
+    context: &ControlContext,
+    view: &View,
+    reference: &str,
+) -> Result<String, ApiError> {
+    let name = view.get::<Volume>(reference).map_or(reference, Volume::name);
+    name::validate_volume(name).map_err(|error| ApiError::Invalid(format!("volume: {error}")))?;
+    operator::check_volume(context.client.as_ref(), view, name)?;
+    Ok(name.to_owned())
+}
+
+/// Returns a managed volume. The error for an unmanaged volume says why it is not managed.
+pub(super) fn managed(
+    context: &ControlContext,
+    view: &View,
+    reference: &str,
+) -> Result<Volume, ApiError> {
+    let name = authorized_name(context, view, reference)?;
+    if let Some(volume) = view.by_name::<Volume>(&name) {
+        return Ok(volume.clone());
+    }
+    match adoptable_copy(view, &name)? {
+        None => Err(not_found(&name)),
+        Some((node, _)) => Err(unmanaged(
+            &name,
+            &format!(
+                "it is a local volume on node {} that no stateful task has used",
+                node.hostname()
+            ),
+        )),
+    }
+}
+
+/// Returns a managed volume, or a new object that adopts a plain volume. Fails if no node has the volume.
+pub(super) fn managed_or_adopted(
+    context: &ControlContext,
+    view: &View,
+    reference: &str,
+) -> Result<Volume, ApiError> {
+    let volume = managed_or_new(context, view, reference)?;
+    if volume.meta.is_none() && volume.node_id.is_empty() {
+        return Err(not_found(volume.name()));
+    }
+    Ok(volume)
+}
+
+/// Like [`managed_or_adopted`], but returns a new object without a copy if no node has the volume.
+pub(super) fn managed_or_new(
+    context: &ControlContext,
+    view: &View,
+    reference: &str,
+) -> Result<Volume, ApiError> {
+    let name = authorized_name(context, view, reference)?;
+    if let Some(volume) = view.by_name::<Volume>(&name) {
+        return Ok(volume.clone());
+    }
+    let mut volume = Volume { id: context.nth_new_id(VOLUME_ID_INDEX), ..Volume::default() };
+    volume.generation = volume.allocate_generation();
+    if let Some((node, copy)) = adoptable_copy(view, &name)? {
+        (volume.node_id, volume.hostname) = (node.id.clone(), node.hostname().to_owned());
+        volume.size_bytes = copy.size_bytes;
+    }
+    let users = VolumeUsers::new(view).of(&name);
+    let mount = users.iter().find_map(|service| claim::find_mount(service, &name));
+    let labels = mount.map(|mount| mount.volume_labels.clone()).unwrap_or_default();
+    Ok(Volume { annotations: Some(Annotations { name, labels }), ..volume })
+}
+
+/// Returns the only copy of an unmanaged volume, if any. Fails if the volume cannot become managed.
+fn adoptable_copy<'v>(
+    view: &'v View,
+    name: &str,
+) -> Result<Option<(&'v Node, &'v LocalVolume)>, ApiError> {
+    for service in VolumeUsers::new(view).of(name) {
+        let is_eligible =
+            |node: &&Node| service.task_spec().is_some_and(|s| meets_constraints(node, s));
+        let is_multi_node = view.all::<Node>().filter(is_eligible).nth(1).is_some();
+        if let Some(reason) = unbound_reason(view, service, name).filter(|_| is_multi_node) {
+            return Err(unmanaged(name, &reason));
+        }
+    }
+    let copies = view.all::<Node>().filter_map(|node| {
+        let is_plain = |copy: &&LocalVolume| copy.name == name && !is_tracked(view, copy);
+        Some((node, node.volumes.iter().find(is_plain)?))
+    });
+    let reason = match copies.collect::<Vec<_>>()[..] {
+        [] => return Ok(None),
+        [(node, copy)] if !copy.external => return Ok(Some((node, copy))),
+        [_] => "its data is on a device, a network filesystem or a plugin".to_owned(),
+        [(first, _), (second, _), ..] => format!(
+            "several nodes have a volume of this name, including {} and {}",
+            first.hostname(),
+            second.hostname()
+        ),
+    };
+    Err(unmanaged(name, &reason))
+}
+
+/// Returns whether a node's volume is a copy of a managed volume, which may be outdated or pending deletion.
+pub(super) fn is_tracked(view: &View, copy: &LocalVolume) -> bool {
+    !copy.volume_id.is_empty() && view.get_including_deleted::<Volume>(&copy.volume_id).is_some()
+}
+
+fn unmanaged(name: &str, reason: &str) -> ApiError {
+    ApiError::Conflict(format!("volume {name} is not managed by the cluster: {reason}"))
+}
+
+fn not_found(name: &str) -> ApiError {
+    ApiError::NotFound(format!("volume {name} not found"))
+}

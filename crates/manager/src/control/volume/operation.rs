@@ -1,0 +1,129 @@
+//! Steps that all volume operations share: preconditions, start, cancellation and the response.
+
+use swarm_api::object::Stored;
+use swarm_api::time::from_nanos;
+use swarm_api::*;
+use swarm_raft_store::{Transaction, View};
+
+use super::lookup;
+use crate::control::context::ControlContext;
+use crate::error::ApiError;
+
+/// Position of the operation among the IDs that a request generates.
+const OPERATION_ID_INDEX: usize = 0;
+
+/// Returns the ID of the operation that the request starts. It is stable across retries.
+pub(super) fn new_id(context: &ControlContext) -> String {
+    context.nth_new_id(OPERATION_ID_INDEX)
+}
+
+/// Returns an operation in its first phase.
+pub(crate) fn new(id: &str, kind: VolumeOperationKind, node_id: &str, now: i64) -> VolumeOperation {
+    VolumeOperation {
+        id: id.to_owned(),
+        kind: kind.into(),
+        node_id: node_id.to_owned(),
+        started_at: Some(from_nanos(now)),
+        phase_changed_at: Some(from_nanos(now)),
+        ..VolumeOperation::default()
+    }
+}
+
+/// Starts an operation for a user and writes the volume, which may be a new object. Fails if the volume is busy.
+pub(super) fn start(
+    tx: &mut Transaction,
+    mut volume: Volume,
+    mut operation: VolumeOperation,
+    now: i64,
+) -> Result<(), ApiError> {
+    ensure_idle(&mut volume, now)?;
+    if operation.kind().creates_generation() {
+        operation.generation = volume.allocate_generation();
+    }
+    volume.operation = Some(operation);
+    Ok(if volume.meta.is_none() { tx.create(volume) } else { tx.update(volume) }?)
+}
+
+/// Cancels an automatic verification and schedules it again. Fails if any other operation is in progress.
+pub(super) fn ensure_idle(volume: &mut Volume, now: i64) -> Result<(), ApiError> {
+    let Some(operation) = &volume.operation else { return Ok(()) };
+    if !operation.automatic || operation.kind() != VolumeOperationKind::Verify {
+        let (name, noun) = (volume.name(), operation.kind().noun());
+        return Err(ApiError::Conflict(format!(
+            "a {noun} of volume {name} is in progress: wait for it, or cancel it with 'swarmctl \
+             volume cancel {name}'"
+        )));
+    }
+    volume.end_operation(VolumePhase::Canceled, "postponed for another operation", now);
+    volume.backup.get_or_insert_default().next_verify_at = Some(from_nanos(now));
+    Ok(())
+}
+
+/// Returns the ready node that has the current copy. Fails if there is none.
+pub(crate) fn copy_node<'v>(view: &'v View, volume: &Volume) -> Result<&'v Node, ApiError> {
+    let hostname = &volume.hostname;
+    let problem = match view.get::<Node>(&volume.node_id) {
+        None if volume.node_id.is_empty() => "has no current copy".to_owned(),
+        None => format!("is on node {hostname}, which was removed"),
+        Some(node) if !node.is_ready() => format!("is on node {hostname}, which is not ready"),
+        Some(_) if volume.condition() == VolumeCondition::Missing => {
+            format!("no longer exists on node {hostname}")
+        }
+        Some(node) => return Ok(node),
+    };
+    Err(ApiError::Conflict(format!("volume {} {problem}", volume.name())))
+}
+
+/// Returns the volumes of an operation, starting with `reference`, or `None` if no volume has the operation.
+pub(super) fn find_response(
+    view: &View,
+    id: &str,
+    reference: &str,
+) -> Option<VolumeOperationResponse> {
+    let volumes = view.all::<Volume>().filter(|volume| volume.find_operation(id).is_some());
+    let mut volumes: Vec<Volume> = volumes.cloned().collect();
+    volumes.sort_by_key(|volume| volume.id != reference && volume.name() != reference);
+    (!volumes.is_empty()).then(|| VolumeOperationResponse { volumes, operation_id: id.to_owned() })
+}
+
+/// Returns the response for an operation that this request, or an earlier attempt of it, has committed.
+pub(super) fn respond(
+    context: &ControlContext,
+    id: &str,
+    reference: &str,
+) -> Result<VolumeOperationResponse, ApiError> {
+    let removed = || ApiError::NotFound(format!("volume {reference} was removed concurrently"));
+    find_response(&context.store.view(), id, reference).ok_or_else(removed)
+}
+
+/// Cancels the operation of a volume and of the volumes that move with it.
+pub(in crate::control) async fn cancel(
+    context: &ControlContext,
+    request: CancelVolumeOperationRequest,
+) -> Result<VolumeOperationResponse, ApiError> {
+    let (reference, now) = (&request.volume, context.clock.now_nanos());
+    let commit = context.write_idempotent(|tx| {
+        let view = tx.view().clone();
+        let volume = lookup::managed(context, &view, reference)?;
+        let idle =
+            || ApiError::Conflict(format!("volume {} has no operation in progress", volume.name()));
+        let id = &volume.operation.as_ref().ok_or_else(idle)?.id;
+        let is_member = |v: &&Volume| v.operation.as_ref().is_some_and(|op| op.id == *id);
+        for member in view.all::<Volume>().filter(is_member) {
+            let mut member = lookup::managed(context, &view, &member.id)?;
+            member.end_operation(VolumePhase::Canceled, "canceled by a user", now);
+            tx.update(member)?;
+        }
+        Ok(id.clone())
+    });
+    let id = match commit.await? {
+        Some(id) => id,
+        // An earlier attempt of this request has canceled the operation.
+        None => {
+            let history = lookup::managed(context, &context.store.view(), reference)?.history;
+            let canceled = history.into_iter().rfind(|op| op.phase() == VolumePhase::Canceled);
+            canceled.unwrap_or_default().id
+        }
+    };
+    respond(context, &id, reference)
+}

@@ -1,0 +1,35 @@
+//! Limits on the errors, sizes and backups that nodes report.
+
+use swarm_api::sanitize::{MAX_MESSAGE_LEN, escape_single_line, truncate_middle};
+use swarm_api::time::{from_nanos, to_nanos};
+use swarm_api::{Backup, name};
+
+/// Upper bound for reported sizes in bytes. It exceeds any real volume and keeps sums from overflowing.
+pub const MAX_SIZE_BYTES: u64 = 1 << 50;
+/// Length of a backup ID, in hexadecimal digits.
+const BACKUP_ID_LEN: usize = 64;
+
+/// Truncates and escapes an error message from a node.
+pub fn sanitize_error(error: &str) -> String {
+    let mut error = error.to_owned();
+    // Escaping multiplies the length, so it is limited before and after.
+    truncate_middle(&mut error, MAX_MESSAGE_LEN);
+    let mut error = escape_single_line(&error).into_owned();
+    truncate_middle(&mut error, MAX_MESSAGE_LEN);
+    error
+}
+
+/// Limits the fields of a backup that a node reported, including its time to `latest`. Returns `None` if its ID is invalid.
+pub fn sanitize_backup(backup: &Backup, latest: i64) -> Option<Backup> {
+    let is_valid = (1..=BACKUP_ID_LEN).contains(&backup.id.len())
+        && backup.id.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let hostname = Some(&backup.hostname).filter(|name| name::validate_node_hostname(name).is_ok());
+    is_valid.then(|| Backup {
+        id: backup.id.clone(),
+        created_at: backup.created_at.map(|time| from_nanos(to_nanos(&time).min(latest).max(0))),
+        size_bytes: backup.size_bytes.min(MAX_SIZE_BYTES),
+        added_bytes: backup.added_bytes.min(MAX_SIZE_BYTES),
+        consistency: backup.consistency().into(),
+        hostname: hostname.cloned().unwrap_or_default(),
+    })
+}

@@ -1,0 +1,72 @@
+//! Lists the backups in a repository. A node reads it, because the backup libraries run only in the confined volume process
+//! and a directory target may exist only on that node.
+
+use swarm_api::time::to_nanos;
+use swarm_api::*;
+use swarm_raft_store::View;
+
+use super::reported::{sanitize_backup, sanitize_error};
+use super::{backup, lookup};
+use crate::control::backup_target;
+use crate::control::context::ControlContext;
+use crate::error::ApiError;
+
+pub async fn list_backups(
+    context: &ControlContext,
+    request: ListBackupsRequest,
+) -> Result<ListBackupsResponse, ApiError> {
+    let view = context.view().await?;
+    let name = lookup::authorized_name(context, &view, &request.volume)?;
+    let target = backup::select_target(&view, &name, &request.target)?;
+    let node = match request.node.as_str() {
+        "" => default_node(context, &view, &name)?,
+        node => view.resolve::<Node>(node)?,
+    };
+    let backups = read(context, &view, node, &target, &name).await?;
+    Ok(ListBackupsResponse { backups, target })
+}
+
+/// Returns the volume's node if it is ready, and otherwise the leader.
+fn default_node<'v>(
+    context: &ControlContext,
+    view: &'v View,
+    name: &str,
+) -> Result<&'v Node, ApiError> {
+    let volume_node = view.by_name::<Volume>(name).and_then(|v| view.get::<Node>(&v.node_id));
+    let leader = context.managers.members().into_iter().find(|member| member.is_leader);
+    let leader = leader.and_then(|leader| view.get::<Node>(&leader.member.node_id));
+    volume_node.filter(|node| node.is_ready()).or(leader).ok_or_else(ApiError::no_leader)
+}
+
+/// Returns the backups of the volume `name` in `target`, oldest first.
+pub(super) async fn read(
+    context: &ControlContext,
+    view: &View,
+    node: &Node,
+    target: &str,
+    name: &str,
+) -> Result<Vec<Backup>, ApiError> {
+    let repository = backup_target::repository(view, target, &backup_target::volume_path(name)?)?;
+    let unsupported = || ApiError::Unsupported("this manager cannot connect to nodes".into());
+    let reader = context.backup_reader.as_ref().ok_or_else(unsupported)?;
+    let result = match node.is_ready() {
+        true => reader.read(node, repository).await,
+        false => Err("the node is not ready".into()),
+    };
+    // Clients retry `Unavailable`, which would only delay the error for a wrong password or an unreachable target.
+    let backups = result.map_err(|cause| {
+        ApiError::Conflict(format!(
+            "failed to list the backups of volume {name} in target {target} on node {}: {}",
+            node.hostname(),
+            sanitize_error(&cause)
+        ))
+    })?;
+    let mut backups: Vec<_> = backups.iter().filter_map(|b| sanitize_backup(b, i64::MAX)).collect();
+    backups.sort_by_key(created_at);
+    Ok(backups)
+}
+
+/// Returns the time of a backup in nanoseconds since the epoch.
+pub(super) fn created_at(backup: &Backup) -> i64 {
+    backup.created_at.as_ref().map_or(0, to_nanos)
+}

@@ -1,0 +1,141 @@
+//! Restores. The backup is selected before anything is written, so a wrong password or an unreachable target changes nothing.
+
+use swarm_api::object::Stored;
+use swarm_api::time::to_nanos;
+use swarm_api::*;
+use swarm_raft_store::View;
+
+use super::movement::{check_destination, companions};
+use super::users::VolumeUsers;
+use super::{backup, lookup, operation, repository};
+use crate::control::context::ControlContext;
+use crate::control::operator;
+use crate::error::ApiError;
+
+/// Number of volumes that no service uses at which an operator's restores can no longer create volumes. No quota counts them.
+const MAX_UNUSED_VOLUMES: usize = 16;
+
+pub async fn restore(
+    context: &ControlContext,
+    request: RestoreVolumeRequest,
+) -> Result<VolumeOperationResponse, ApiError> {
+    if request.at.is_some() && !request.backup_id.is_empty() {
+        return Err(ApiError::Invalid("specify either a time or a backup ID, not both".into()));
+    }
+    let (view, id) = (context.view().await?, operation::new_id(context));
+    let source = lookup::authorized_name(context, &view, &request.volume)?;
+    let to = if request.to.is_empty() { &source } else { &request.to };
+    if let Some(earlier_attempt) = operation::find_response(&view, &id, to) {
+        return Ok(earlier_attempt);
+    }
+    let volume = prepare_volume(context, &view, to)?;
+    let target = backup::select_target(&view, &source, &request.target)?;
+    let node = select_node(&view, &volume, &source, &request.node)?;
+    let backups = repository::read(context, &view, node, &target, &source).await?;
+    let at_source = format!("volume {source} in target {target}");
+    let backup_id = &select_backup(&backups, &request).map_err(|e| e.at(&at_source))?.id;
+    let now = context.clock.now_nanos();
+    let operation = VolumeOperation {
+        target: target.clone(),
+        source_volume: source.clone(),
+        backup_id: backup_id.clone(),
+        ..operation::new(&id, VolumeOperationKind::Restore, &node.id, now)
+    };
+    let commit = context.write_idempotent(|tx| {
+        // The state may have changed while the repository was read.
+        lookup::authorized_name(context, tx.view(), &source)?;
+        backup::select_target(tx.view(), &source, &target)?;
+        let volume = prepare_volume(context, tx.view(), to)?;
+        select_node(tx.view(), &volume, &source, &node.id)?;
+        operation::start(tx, volume, operation.clone(), now)
+    });
+    commit.await?;
+    operation::respond(context, &id, to)
+}
+
+/// Returns the volume to replace or create. Fails if it is busy or exceeds the caller's limit.
+fn prepare_volume(context: &ControlContext, view: &View, to: &str) -> Result<Volume, ApiError> {
+    let mut volume = lookup::managed_or_new(context, view, to)?;
+    operation::ensure_idle(&mut volume, context.clock.now_nanos())?;
+    let is_created = volume.meta.is_none();
+    let Some(client) = operator::restricted_client(context.client.as_ref()).filter(|_| is_created)
+    else {
+        return Ok(volume);
+    };
+    let users = VolumeUsers::new(view);
+    let is_own = |name: &&str| {
+        client.stacks.is_empty()
+            || client.stacks.iter().any(|s| stack::strip_prefix(name, s).is_some())
+    };
+    let names = view.all::<Volume>().map(Volume::name).filter(is_own);
+    let unused = names.filter(|name| users.of(name).is_empty()).count();
+    if unused >= MAX_UNUSED_VOLUMES {
+        return Err(ApiError::Denied(format!(
+            "cannot create volume {to}: the stacks of client {} have {unused} volumes that no \
+             service uses, and the limit is {MAX_UNUSED_VOLUMES}: remove some with \
+             'swarmctl volume rm'",
+            client.name
+        )));
+    }
+    Ok(volume)
+}
+
+/// Returns the node that receives the restored copy. `requested` may be empty.
+fn select_node<'v>(
+    view: &'v View,
+    volume: &Volume,
+    source: &str,
+    requested: &str,
+) -> Result<&'v Node, ApiError> {
+    let (users, name) = (VolumeUsers::new(view), volume.name());
+    let services = users.of(name);
+    let check = |node: &Node| match node.id == volume.node_id && node.is_ready() {
+        true => Ok(()),
+        false => check_destination(node, &services),
+    };
+    if !requested.is_empty() {
+        let node = view.resolve::<Node>(requested)?;
+        return check(node).map(|()| node);
+    }
+    // A task can run only if all of its volumes are on one node.
+    let related = companions(view, &users, name)?.into_iter().chain(view.by_name::<Volume>(source));
+    let preferred = [volume.node_id.as_str()].into_iter().chain(related.map(future_node));
+    let preferred =
+        preferred.filter_map(|id| view.get::<Node>(id)).find(|node| check(node).is_ok());
+    // Before a stack is deployed, its volumes have no known relation. Selecting the same node for all of them keeps them usable.
+    let load =
+        |node: &&Node| if services.is_empty() { 0 } else { view.tasks_by_node(&node.id).count() };
+    let any = || view.all::<Node>().filter(|node| check(node).is_ok()).min_by_key(load);
+    preferred.or_else(any).ok_or_else(|| {
+        ApiError::Conflict(format!(
+            "no node can receive volume {name}: it requires a ready, active node that satisfies \
+             the placement constraints of its services"
+        ))
+    })
+}
+
+/// Returns the node that has the volume once its operation, if any, has succeeded.
+fn future_node(volume: &Volume) -> &str {
+    volume.operation.as_ref().map_or(&volume.node_id, |operation| &operation.node_id)
+}
+
+/// Returns the requested backup. `backups` must be sorted by time.
+fn select_backup<'b>(
+    backups: &'b [Backup],
+    request: &RestoreVolumeRequest,
+) -> Result<&'b Backup, ApiError> {
+    let prefix = &request.backup_id;
+    let latest = request.at.as_ref().map_or(i64::MAX, to_nanos);
+    let is_match = |b: &&Backup| b.id.starts_with(prefix) && repository::created_at(b) <= latest;
+    let mut matches = backups.iter().rev().filter(is_match);
+    let problem = match (matches.next(), &request.at) {
+        (Some(_), _) if !prefix.is_empty() && matches.next().is_some() => {
+            return Err(ApiError::Invalid(format!("backup ID {prefix} is ambiguous")));
+        }
+        (Some(backup), _) => return Ok(backup),
+        (None, _) if backups.is_empty() => "no backups exist".to_owned(),
+        (None, Some(at)) => format!("no backup was created at or before {at}"),
+        (None, None) => format!("backup {prefix} not found"),
+    };
+    Err(ApiError::NotFound(problem))
+}
