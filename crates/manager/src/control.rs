@@ -15,7 +15,7 @@ mod api_client;
 pub(crate) mod attachments;
 pub(crate) mod audit;
 mod audit_resource;
-pub(crate) mod backup_target;
+mod backup_target;
 mod cluster;
 mod config;
 mod context;

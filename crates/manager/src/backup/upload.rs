@@ -13,9 +13,9 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use super::schedule::{self, POLL_INTERVAL};
+use crate::backup_target;
 use crate::changes::{affects, wait_for_change};
 use crate::clock::Clock;
-use crate::control::backup_target;
 use crate::error::ApiError;
 
 /// Subdirectory of the snapshot directory that contains the snapshot being uploaded.

@@ -9,8 +9,7 @@ use swarm_raft_store::{Transaction, View};
 
 use super::context::{ControlContext, stored_cluster};
 use super::in_use;
-pub(crate) use crate::backup_target::repository;
-use crate::backup_target::{find, stored_credentials};
+use crate::backup_target::{find, repository, stored_credentials};
 use crate::error::ApiError;
 
 /// Maximum number of targets. They are part of the cluster object, which is rewritten on every change.

@@ -12,8 +12,8 @@ use super::*;
 use crate::identity::authorize::{RequiredRole, required_role};
 
 /// Services that are served by the node instead of the manager.
-const NODE_SERVICES: [&str; 6] =
-    ["NodeControl", "Images", "Volumes", "Peer", "ManagerDiscovery", "NodeEngine"];
+const NODE_SERVICES: [&str; 7] =
+    ["NodeControl", "Images", "Volumes", "Peer", "ManagerDiscovery", "NodeEngine", "VolumeData"];
 /// A stream that is still open after this time is considered authorized.
 const STREAM_TIMEOUT: Duration = Duration::from_millis(300);
 
