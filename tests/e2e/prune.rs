@@ -34,7 +34,8 @@ fn keeps_images_and_volumes_of_services_without_tasks() {
         for (name, flags) in [(idle, "--replicas 0"), (cron, job)] {
             let create = format!(
                 "swarmctl service create -d --name {name} {flags} --stop-signal KILL \
-                 --mount source={name},target=/data {name} sleep 1000"
+                 --constraint node.hostname=={node} --mount source={name},target=/data \
+                 {name} sleep 1000"
             );
             cluster.shell("m1", &create).ok();
         }

@@ -108,13 +108,13 @@ fn hanging_plugin_blocks_only_its_own_tasks() {
     let _listener = UnixListener::bind(plugin_dir(&cluster, "m1").join("stuck.sock")).unwrap();
     cluster.lab().stop("m1").unwrap();
     restart_daemon(&cluster, "m1");
-    cluster.create_idle("blocked", "--mount source=a,target=/a,volume-driver=stuck");
-    cluster.create_idle("other", "--mount source=b,target=/b");
+    cluster.create_idle("blocked", "--mount source=remote,target=/a,volume-driver=stuck");
+    cluster.create_idle("other", "--mount source=disk,target=/b");
     cluster.wait_running("m1", "other", 1);
-    cluster.shell("m1", "swarmctl run --rm -v c:/c busybox true").ok();
+    cluster.shell("m1", "swarmctl run --rm -v scratch:/c busybox true").ok();
     let list = Docker::new(&cluster.docker_socket("m1")).get_raw("/volumes").unwrap();
     assert!(list.contains(r#""Warnings":["volume plugin stuck did not respond"#), "{list}");
-    assert!(list.contains(r#""Name":"b""#), "{list}");
+    assert!(list.contains(r#""Name":"disk""#), "{list}");
     let reason = "volume plugin stuck did not respond to Plugin.Activate within 10s";
     cluster.wait_task_error("m1", "blocked", reason);
     let doctor = cluster.ctl("m1", &["doctor"]).stdout;

@@ -12,6 +12,7 @@ mod engine;
 mod error;
 mod inode;
 pub mod log;
+mod open_tree;
 pub mod plan;
 pub mod plugin;
 pub mod profile;

@@ -24,6 +24,8 @@ pub use self::error::PluginError;
 use self::transport::Address;
 use crate::EngineError;
 
+/// Name of the built-in volume driver, which no plugin can have.
+pub const LOCAL_DRIVER: &str = "local";
 /// Docker's directories for plugin sockets and spec files.
 pub const DEFAULT_DIRS: [&str; 3] =
     ["/run/docker/plugins", "/etc/docker/plugins", "/usr/lib/docker/plugins"];
@@ -172,6 +174,11 @@ fn spawn_activation(name: &str, address: Address) -> Arc<Plugin> {
         }
     });
     plugin
+}
+
+/// Returns whether `driver` does not name a plugin.
+pub fn is_local_driver(driver: &str) -> bool {
+    driver.is_empty() || driver == LOCAL_DRIVER
 }
 
 /// Returns the name of a plugin without the default tag.

@@ -14,7 +14,6 @@ mod capabilities;
 mod exec;
 mod files;
 mod offline_copy;
-pub(crate) mod open_tree;
 mod pipe;
 mod process;
 mod seccomp;
@@ -41,10 +40,10 @@ use nix::sched::CloneFlags;
 use nix::sys::signal::{SigSet, SigmaskHow, Signal, sigprocmask};
 use nix::unistd::{ForkResult, Pid};
 
-use self::open_tree::{HostRoot, SharedMounts};
 use self::pipe::{pipe, read_available};
 use self::streams::Streams;
 use crate::log::writer::Writer;
+use crate::open_tree::{HostRoot, SharedMounts};
 use crate::plan::{SetupReport, StandardStreams, file};
 use crate::wire::Failure;
 

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::cdi::Edits;
 use crate::plan::{Plan, PlanMount};
+use crate::plugin::LOCAL_DRIVER;
 use crate::spec::{ContainerSpec, Healthcheck, Owner, StartOptions};
-use crate::volume::LOCAL_DRIVER;
 
 /// Container ID and name, as returned by `Engine::create`.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -27,8 +27,8 @@ use tokio::task::spawn_blocking;
 
 pub use self::copy::{ActiveCopy, Copies, StagedCopy};
 use self::device::ExternalStorage;
+pub use self::driver::anonymous_name;
 use self::driver::local_driver;
-pub use self::driver::{LOCAL_DRIVER, anonymous_name, is_local_driver};
 use self::plugin::PluginState;
 pub(crate) use self::plugin::VolumeRequest;
 pub use self::plugin_list::{VolumeDetails, VolumeListing};
@@ -36,6 +36,7 @@ pub(crate) use self::plugin_mount::PluginMounts;
 pub use self::scratch::ScratchDir;
 use crate::EngineError;
 use crate::disk_usage::{acquire_scan_permit, dir_size};
+pub use crate::plugin::{LOCAL_DRIVER, is_local_driver};
 pub use crate::spec::CopyId;
 
 /// Maximum length of a volume name, which is the file name limit.

@@ -11,8 +11,8 @@ use reqwest::Url;
 use serde::Deserialize;
 
 use super::error::sanitize;
+use super::is_local_driver;
 use super::transport::{Address, TlsConfig};
-use crate::volume::is_local_driver;
 
 /// File name extensions, in order of precedence.
 const EXTENSIONS: [&str; 3] = ["sock", "spec", "json"];

@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 
 use super::client::{Empty, Method};
 use super::{Plugin, PluginError};
-use crate::volume::check_name;
 
 const CREATE: Method = method("VolumeDriver.Create", 120);
 const REMOVE: Method = method("VolumeDriver.Remove", 60);
@@ -146,14 +145,12 @@ impl Plugin {
         }
     }
 
-    /// Returns the plugin's volumes, except those with invalid names, and whether their scope is global.
+    /// Returns the plugin's volumes and whether their scope is global.
     pub async fn list(&self) -> Result<(Vec<RemoteVolume>, bool), PluginError> {
         let requests = async {
             self.activate().await?;
             let response: ListResponse = self.call(LIST, &Empty {}).await?;
-            let mut volumes = response.volumes.unwrap_or_default();
-            volumes.retain(|volume| check_name(&volume.name).is_ok());
-            Ok((volumes, self.is_global().await?))
+            Ok((response.volumes.unwrap_or_default(), self.is_global().await?))
         };
         self.limit(LIST, requests).await
     }

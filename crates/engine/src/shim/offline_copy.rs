@@ -14,13 +14,13 @@ use nix::sys::signal::Signal;
 use nix::sys::wait::{WaitStatus, waitpid};
 use pathrs::Root;
 
-use super::open_tree::SharedMounts;
 use super::process::Confinement;
 use super::setup::launch::{self, Channel};
 use super::setup::mounts::{self, Sources};
 use super::setup::{namespaces, populate_volumes, rootfs};
 use super::{files, seccomp};
 use crate::cgroup;
+use crate::open_tree::SharedMounts;
 use crate::plan::{Plan, SeccompFilter, file};
 use crate::spec::{NetworkMode, Resources, Sharing};
 use crate::wire::FileAction;

@@ -23,8 +23,8 @@ use nix::unistd::{Gid, Uid, setfsgid, setfsuid};
 use pathrs::Root;
 
 use super::failure;
-use super::open_tree::{Attributes, DetachedMount};
 use super::user::User;
+use crate::open_tree::{Attributes, DetachedMount};
 use crate::plan::{Plan, PlanMount, USERNS_ERROR_CODE};
 use crate::spec::NetworkMode;
 use crate::volume::DATA_DIR;

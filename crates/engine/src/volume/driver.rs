@@ -2,18 +2,10 @@
 
 use super::Volume;
 use crate::EngineError;
-use crate::plugin::base_name;
-
-/// Name of the built-in volume driver.
-pub const LOCAL_DRIVER: &str = "local";
+use crate::plugin::{LOCAL_DRIVER, base_name, is_local_driver};
 
 pub(super) fn local_driver() -> String {
     LOCAL_DRIVER.to_owned()
-}
-
-/// Returns whether `driver` does not name a plugin.
-pub fn is_local_driver(driver: &str) -> bool {
-    driver.is_empty() || driver == LOCAL_DRIVER
 }
 
 /// Generates a name of 64 hex digits, which Docker clients recognize as an anonymous volume.

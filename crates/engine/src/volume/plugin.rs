@@ -14,7 +14,6 @@ use tokio::sync::OwnedMutexGuard;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 
-use super::plugin_mount::MountId;
 use super::{DATA_DIR, Volume, VolumeAction, VolumeStore, check_name, is_local_driver};
 use crate::EngineError;
 use crate::plugin::{Plugin, PluginError, Registry};
@@ -31,6 +30,23 @@ pub(super) struct PluginState {
     locks: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
     /// Mounts that a container is using or is about to use.
     pub active_mounts: Mutex<BTreeSet<MountId>>,
+}
+
+/// The mount of a volume for a container.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct MountId {
+    pub volume: String,
+    pub container: String,
+}
+
+impl MountId {
+    pub fn new(volume: &str, container: &str) -> Self {
+        Self { volume: volume.to_owned(), container: container.to_owned() }
+    }
+
+    pub fn lock_key(&self) -> String {
+        format!("{}/{}", self.volume, self.container)
+    }
 }
 
 /// Request for a volume that may already exist.
@@ -240,7 +256,7 @@ fn check_compatible(
     if !existing.has_driver(driver) {
         return Err(existing.driver_conflict());
     }
-    // The options of a volume that was created elsewhere are unknown.
+    // The options of a volume that the plugin already had are unknown.
     if options.is_empty() || existing.options.is_empty() || existing.options == *options {
         return Ok(());
     }

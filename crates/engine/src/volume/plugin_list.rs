@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use futures::future::join_all;
 
-use super::{Volume, VolumeStore};
+use super::{Volume, VolumeStore, check_name};
 use crate::EngineError;
 use crate::plugin::PluginError;
 
@@ -58,7 +58,7 @@ impl VolumeStore {
                     continue;
                 }
             };
-            for remote in listed {
+            for remote in listed.iter().filter(|remote| check_name(&remote.name).is_ok()) {
                 let unrecorded = || self.unrecorded_volume(&remote.name, plugin).into();
                 let details = volumes.entry(remote.name.clone()).or_insert_with(unrecorded);
                 if details.volume.has_driver(plugin.name()) {

@@ -19,12 +19,12 @@ use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{sleep, timeout};
 
-use super::plugin::CLEANUP_WAIT;
+use super::plugin::{CLEANUP_WAIT, MountId};
 use super::{MountSource, VolumeStore, device};
 use crate::EngineError;
+use crate::open_tree::{Attributes, DetachedMount};
 use crate::plugin::volume_driver::HostPath;
 use crate::plugin::{Plugin, PluginError};
-use crate::shim::open_tree::{Attributes, DetachedMount};
 
 /// Directory of the mount points. The name is not valid for a volume.
 const MOUNTS_DIR: &str = ".mounts";
@@ -33,13 +33,6 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
 /// Delays before the attempts to unmount. A remaining mount is released when the daemon or its container starts again, or
 /// when its volume is removed.
 const UNMOUNT_DELAYS_SECS: [u64; 5] = [0, 5, 30, 120, 600];
-
-/// The mount of a volume for a container.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct MountId {
-    volume: String,
-    container: String,
-}
 
 /// The plugin mounts of a container. They are released in the background when this value is dropped.
 #[derive(Debug)]
@@ -61,16 +54,6 @@ impl Drop for PluginMounts {
         if tokio::runtime::Handle::try_current().is_ok() {
             self.ids.drain(..).for_each(|id| drop(self.store.spawn_unmount(id)));
         }
-    }
-}
-
-impl MountId {
-    fn new(volume: &str, container: &str) -> Self {
-        Self { volume: volume.to_owned(), container: container.to_owned() }
-    }
-
-    fn lock_key(&self) -> String {
-        format!("{}/{}", self.volume, self.container)
     }
 }
 

@@ -24,8 +24,8 @@ use pathrs::Root;
 
 pub use self::paths::resolve_path;
 pub use self::requested::Sources;
+use crate::open_tree::{self, set_read_only};
 use crate::plan::Plan;
-use crate::shim::open_tree::{self, set_read_only};
 
 /// A container's filesystem under construction.
 pub struct Filesystem<'a> {

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use nix::mount::{MsFlags, mount as sys_mount};
 
+use crate::open_tree::{Attributes, DetachedMount};
 use crate::plan::Plan;
-use crate::shim::open_tree::{Attributes, DetachedMount};
 use crate::shim::user_namespace::UserNamespace;
 
 /// Maximum length of the mount options in bytes, slightly below the kernel's limit of one page.

@@ -14,9 +14,9 @@ use rustix::mount::{OpenTreeFlags, open_tree};
 
 use super::paths;
 use super::system::{NOSUID_NODEV_NOEXEC, bind_at_path, bind_on_fd, mount_at_path};
+use crate::open_tree::{Attributes, DetachedMount};
 use crate::plan::{Devices, Plan};
 use crate::profile::device::{self, DeviceNode};
-use crate::shim::open_tree::{Attributes, DetachedMount};
 use crate::spec::{Device, Sharing};
 
 /// The character devices of every container, with their major and minor numbers.

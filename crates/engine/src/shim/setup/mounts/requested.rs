@@ -15,8 +15,8 @@ use pathrs::Root;
 
 use super::paths;
 use super::system::{self, ATTR_NOSUID_NODEV_NOEXEC, NOSUID_NODEV_NOEXEC};
+use crate::open_tree::{Attributes, DetachedMount, SharedMounts};
 use crate::plan::{MaskedPath, Plan, PlanMount};
-use crate::shim::open_tree::{Attributes, DetachedMount, SharedMounts};
 use crate::shim::setup::secrets::SecretFile;
 use crate::shim::user_namespace::UserNamespace;
 use crate::spec::Propagation;

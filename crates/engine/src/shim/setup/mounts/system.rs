@@ -14,9 +14,9 @@ use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
 use super::paths;
 use crate::cgroup::{self, ROOT as CGROUP_ROOT};
 use crate::inode::descriptor_path;
+use crate::open_tree::{Attributes, DetachedMount, set_read_only};
 use crate::plan::Plan;
 use crate::profile::{MASKED_PATHS, READONLY_PATHS};
-use crate::shim::open_tree::{Attributes, DetachedMount, set_read_only};
 use crate::spec::Sharing;
 
 /// The cgroup v1 controllers from which applications read their limits.
