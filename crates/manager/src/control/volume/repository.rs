@@ -7,7 +7,8 @@ use swarm_raft_store::View;
 
 use super::reported::{sanitize_backup, sanitize_error};
 use super::{backup, lookup};
-use crate::control::backup_target;
+use crate::backup_target;
+use crate::control::backup_target::volume_path;
 use crate::control::context::ControlContext;
 use crate::error::ApiError;
 
@@ -46,7 +47,7 @@ pub(super) async fn read(
     target: &str,
     name: &str,
 ) -> Result<Vec<Backup>, ApiError> {
-    let repository = backup_target::repository(view, target, &backup_target::volume_path(name)?)?;
+    let repository = backup_target::repository(view, target, &volume_path(name)?)?;
     let unsupported = || ApiError::Unsupported("this manager cannot connect to nodes".into());
     let reader = context.backup_reader.as_ref().ok_or_else(unsupported)?;
     let result = match node.is_ready() {
