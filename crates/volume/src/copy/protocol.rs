@@ -172,7 +172,7 @@ pub struct Xattr {
 pub struct Extent {
     #[prost(uint64, tag = "1")]
     pub start: u64,
-    /// Exclusive.
+    /// Offset after the last byte.
     #[prost(uint64, tag = "2")]
     pub end: u64,
 }

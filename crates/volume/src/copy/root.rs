@@ -9,7 +9,7 @@ use rustix::fs::{Mode, OFlags, ResolveFlags};
 
 use super::error::{Context, Error, Result};
 
-/// Maximum length of a relative path in bytes. Leaves room for the root within `PATH_MAX`.
+/// Maximum length of a relative path in bytes. With the root as a prefix, it fits in `PATH_MAX`.
 const MAX_PATH_LEN: usize = 4080;
 /// Maximum number of nested directories, each of which needs a file descriptor.
 const MAX_DEPTH: usize = 512;

@@ -30,7 +30,8 @@ fn populate(root: &Path) {
           ln dir/file dir/nested/link; ln dir/file link
           ln -s /etc/passwd absolute; ln -s ../missing dir/dangling; ln -s dir to-dir
           chown -h 5:6 absolute; ln -P absolute absolute-link
-          mkfifo fifo; ln fifo fifo-link; mknod char c 1 3; mknod block b 259 70000; chmod 2604 block
+          mkfifo fifo; ln fifo fifo-link; mknod char c 1 3; mknod block b 259 70000
+          chmod 2604 block
           touch -h -d '1960-01-02 03:04:05.123456789' absolute dir/file fifo dir
           chmod 0 dir/nested; chmod 1777 empty; chown 999:998 .; chmod 2750 .",
     );

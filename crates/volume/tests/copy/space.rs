@@ -21,7 +21,8 @@ async fn rejects_source_that_does_not_fit_before_copying() {
     let mut transfer = Transfer::with_limits(&trees.source, disk.path(), 0, 3 * MIB).await;
     assert_eq!(
         space_error(&mut transfer).await,
-        "insufficient disk space: 6.0 MiB needed, 8.0 MiB available, of which 3.0 MiB must remain free"
+        "insufficient disk space: 6.0 MiB needed, 8.0 MiB available, \
+         of which 3.0 MiB must remain free"
     );
     assert_eq!(disk.path().read_dir().unwrap().count(), 0);
 }
