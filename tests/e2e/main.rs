@@ -47,6 +47,7 @@ mod lab;
 mod local_networks;
 mod logs;
 mod malicious_input;
+mod managed_plugins;
 mod membership;
 mod mesh;
 mod monitoring;

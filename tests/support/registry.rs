@@ -115,6 +115,31 @@ impl<'a> Registry<'a> {
         format!("{REGISTRY_ADDR}/{name}:{tag}")
     }
 
+    /// Pushes a plugin directory, which contains `config.json` and `rootfs`, as `name:latest` and returns its reference.
+    pub fn push_plugin(&self, dir: &Path, name: &str) -> String {
+        let layer = tempfile::NamedTempFile::new().expect("failed to create temp file");
+        let mut tar = Command::new("tar");
+        Outcome::run(tar.arg("-C").arg(dir.join("rootfs")).arg("-cf").arg(layer.path()).arg("."))
+            .ok();
+        let upload_file = |path: &Path, media_type: &str| {
+            let sum = Outcome::run(Command::new("sha256sum").arg(path)).ok();
+            let digest = format!("sha256:{}", sum.split(' ').next().unwrap_or_default());
+            let data = fs::read(path).expect("failed to read blob");
+            self.upload_blob(name, &digest, &data);
+            serde_json::json!({ "mediaType": media_type, "size": data.len(), "digest": digest })
+        };
+        let config = upload_file(&dir.join("config.json"), "application/vnd.docker.plugin.v1+json");
+        let layer = upload_file(layer.path(), "application/vnd.oci.image.layer.v1.tar");
+        let media_type = "application/vnd.docker.distribution.manifest.v2+json";
+        let body = serde_json::json!({
+            "schemaVersion": 2, "mediaType": media_type, "config": config, "layers": [layer],
+        });
+        let path = format!("/v2/{name}/manifests/latest");
+        self.request("PUT", &path, media_type, body.to_string().as_bytes())
+            .expect("failed to upload manifest");
+        format!("{REGISTRY_ADDR}/{name}:latest")
+    }
+
     fn upload_blob(&self, name: &str, digest: &str, data: &[u8]) {
         let start = self.request("POST", &format!("/v2/{name}/blobs/uploads/"), "", &[]);
         let head = start.expect("failed to start upload");

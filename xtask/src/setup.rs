@@ -75,6 +75,7 @@ const REQUIREMENTS: &[Requirement] = &[
     require(Test, "postgresql", File("/usr/lib/postgresql"), "containerized database server"),
     require(Test, "docker-registry", Binary("docker-registry"), "image registry"),
     require(Test, "openssh-server", File("/usr/sbin/sshd"), "SSH transport"),
+    require(Test, "fuse3", Binary("fusermount3"), "mounts of the rclone volume plugin"),
     require(Test, "tmux", Binary("tmux"), "terminal screen capture"),
     require(Test, "zsh", Binary("zsh"), "shell completion"),
     require(Test, "fish", Binary("fish"), "shell completion"),

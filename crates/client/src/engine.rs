@@ -7,6 +7,7 @@ mod error;
 mod image;
 mod json;
 mod network;
+mod plugin;
 mod system;
 mod tunnel;
 mod volume;
@@ -139,7 +140,7 @@ impl Engine {
 }
 
 /// Completes a request with a JSON body.
-fn with_json(request: Builder, body: &impl Serialize) -> Result<Request<Body>> {
+pub fn with_json(request: Builder, body: &impl Serialize) -> Result<Request<Body>> {
     let bytes = Full::from(serde_json::to_vec(body)?).map_err(|never| match never {});
     Ok(request.header(CONTENT_TYPE, "application/json").body(bytes.boxed_unsync())?)
 }

@@ -25,6 +25,7 @@ use crate::commands::man_pages::ManualFlags;
 use crate::commands::manifest::ManifestCommand;
 use crate::commands::network::NetworkCommand;
 use crate::commands::node::NodeCommand;
+use crate::commands::plugin::PluginCommand;
 use crate::commands::registry::RegistryCommand;
 use crate::commands::secret::SecretCommand;
 use crate::commands::service::ServiceCommand;
@@ -98,6 +99,9 @@ enum Command {
     /// Manage multi-platform manifest lists
     #[command(subcommand)]
     Manifest(ManifestCommand),
+    /// Manage volume plugins
+    #[command(subcommand)]
+    Plugin(PluginCommand),
     /// Manage the built-in image registry
     #[command(subcommand)]
     Registry(RegistryCommand),
@@ -211,6 +215,7 @@ async fn run_with_client(command: Command, client: &Client) -> Result<()> {
         Command::Manifest(command) => command.run(client).await,
         Command::Registry(command) => command.run(client).await,
         Command::System(command) => command.run(client).await,
+        Command::Plugin(command) => command.run(client).await,
         Command::Volume(command) => command.run(client).await,
         Command::Login(flags) => flags.run(client).await,
         // Handled in `run`, because these commands do not always require a daemon.

@@ -16,6 +16,7 @@ pub mod man_pages;
 pub mod manifest;
 pub mod network;
 pub mod node;
+pub mod plugin;
 pub mod registry;
 pub mod secret;
 pub mod service;

@@ -70,7 +70,8 @@ pub async fn confirm(warning: &str) -> Result<bool> {
     Ok(is_yes(&reply))
 }
 
-fn is_yes(reply: &str) -> bool {
+/// Returns whether the reply to a prompt is affirmative.
+pub fn is_yes(reply: &str) -> bool {
     matches!(reply.trim().to_ascii_lowercase().as_str(), "y" | "yes")
 }
 

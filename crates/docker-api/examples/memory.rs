@@ -11,6 +11,7 @@ use swarm_client::Client;
 use swarm_docker_api::{Access, Api, ApiServer, NodeAssignments, SystemInfo, UnixSocketListener};
 use swarm_engine::{Engine, EngineConfig};
 use swarm_image::RegistryAccess;
+use swarm_plugin::Plugins;
 use swarm_sandbox::{DnsProcessConfig, Sandboxes, SandboxesConfig};
 use swarm_standalone::cluster::NoCluster;
 use swarm_standalone::{Containers, ContainersConfig};
@@ -38,7 +39,9 @@ async fn main() {
     let containers = open_containers(dir.path(), &engine, &cancel).await;
     let system_info = system_info(dir.path());
     let client = Client::in_process(no_cluster);
-    let api = Api::new(client.clone(), engine, containers, system_info, cancel.clone());
+    let plugins = Plugins::open(engine.clone(), dir.path(), dir.path(), cancel.clone()).await;
+    let plugins = plugins.expect("failed to open plugins");
+    let api = Api::new(client.clone(), engine, containers, plugins, system_info, cancel.clone());
     let server = ApiServer::new(api, Arc::new(move |_| client.clone()));
     let paths = (0..SOCKET_COUNT).map(|number| dir.path().join(number.to_string()));
     for path in paths {

@@ -10,6 +10,7 @@ use swarm_builder::Builder;
 use swarm_builder::buildkit::Buildkit;
 use swarm_client::{Client, Control};
 use swarm_engine::{ContainerState, Engine};
+use swarm_plugin::Plugins;
 use swarm_standalone::Containers;
 use tokio_util::sync::CancellationToken;
 use tonic::{Response, Status};
@@ -65,6 +66,7 @@ pub struct Api {
     client: Client,
     engine: Engine,
     containers: Containers,
+    plugins: Plugins,
     builder: Builder,
     buildkit: Buildkit,
     system_info: Arc<SystemInfo>,
@@ -87,6 +89,7 @@ impl Api {
         client: Client,
         engine: Engine,
         containers: Containers,
+        plugins: Plugins,
         system_info: SystemInfo,
         shutdown: CancellationToken,
     ) -> Self {
@@ -107,6 +110,7 @@ impl Api {
             client,
             engine,
             containers,
+            plugins,
             builder,
             buildkit,
             system_info,
@@ -173,6 +177,11 @@ impl Api {
     /// Returns the manager for standalone containers and node-local networks.
     pub fn containers(&self) -> &Containers {
         &self.containers
+    }
+
+    /// Returns the managed plugins.
+    pub fn plugins(&self) -> &Plugins {
+        &self.plugins
     }
 
     /// Returns the image builder.

@@ -12,6 +12,7 @@ use swarm_docker_types::wire::decode::DecodeError;
 use swarm_engine::EngineError;
 use swarm_engine::plugin::PluginError;
 use swarm_image::ImageError;
+use swarm_plugin::PluginError as ManagedPluginError;
 use swarm_reference::ImageRefError;
 use swarm_sandbox::SandboxError;
 use swarm_standalone::ContainersError;
@@ -176,6 +177,29 @@ impl From<SandboxError> for Error {
             Dns(_) | Net(_) | NetUnavailable(_) | NetworkStore(_) => {
                 StatusCode::INTERNAL_SERVER_ERROR
             }
+        };
+        Self::new(status, error.to_string())
+    }
+}
+
+impl From<ManagedPluginError> for Error {
+    fn from(error: ManagedPluginError) -> Self {
+        let status = match error {
+            ManagedPluginError::Engine(error) => return error.into(),
+            ManagedPluginError::Image(error) => return error.into(),
+            ManagedPluginError::NotFound(_) => StatusCode::NOT_FOUND,
+            ManagedPluginError::AlreadyExists(_)
+            | ManagedPluginError::Enabled { .. }
+            | ManagedPluginError::AlreadyEnabled(_)
+            | ManagedPluginError::AlreadyDisabled(_) => StatusCode::CONFLICT,
+            ManagedPluginError::Ambiguous(_)
+            | ManagedPluginError::InUse { .. }
+            | ManagedPluginError::IncorrectPrivileges(_)
+            | ManagedPluginError::InvalidConfig(_)
+            | ManagedPluginError::InvalidSetting(_) => StatusCode::BAD_REQUEST,
+            ManagedPluginError::Start { .. }
+            | ManagedPluginError::Io { .. }
+            | ManagedPluginError::Interrupted(_) => StatusCode::INTERNAL_SERVER_ERROR,
         };
         Self::new(status, error.to_string())
     }

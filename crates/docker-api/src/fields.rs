@@ -30,7 +30,7 @@ pub struct Fields {
 }
 
 /// Timeout for reading the request body, so that slow clients cannot hold resources indefinitely.
-const BODY_TIMEOUT: Duration = Duration::from_secs(60);
+pub const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl<S: Send + Sync> FromRequest<S> for Fields {
     type Rejection = Error;

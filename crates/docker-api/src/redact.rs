@@ -11,6 +11,7 @@ use axum::http::StatusCode;
 use serde_json::json;
 use swarm_docker_types::container::ContainerInspect;
 use swarm_docker_types::image::ImageInspect;
+use swarm_docker_types::plugin::Plugin;
 use swarm_engine::{ContainerState, Owner};
 
 use crate::api::Api;
@@ -74,6 +75,14 @@ pub fn image_inspect(inspect: &mut ImageInspect) {
     (config.cmd, config.entrypoint, config.on_build) = (None, None, None);
     config.healthcheck.iter_mut().for_each(|check| check.test.clear());
     inspect.container_config = json!({});
+}
+
+/// Removes the environment values and the command line of a plugin, which often contain credentials.
+pub fn plugin(plugin: &mut Plugin) {
+    let Plugin { config, settings, .. } = plugin;
+    (settings.env, settings.args) = (Vec::new(), Vec::new());
+    (config.entrypoint, config.args.value) = (Vec::new(), Vec::new());
+    config.env.iter_mut().for_each(|variable| variable.value = None);
 }
 
 /// Drops the events of build containers, and removes the command line from `exec` events.

@@ -12,6 +12,7 @@ mod exec;
 mod images;
 mod networks;
 mod nodes;
+mod plugins;
 mod secrets;
 mod services;
 mod swarm;

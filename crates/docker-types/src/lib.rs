@@ -16,6 +16,7 @@ pub mod history;
 pub mod image;
 pub mod network;
 pub mod node;
+pub mod plugin;
 pub mod progress;
 pub mod response;
 pub mod secret;

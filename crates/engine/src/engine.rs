@@ -182,6 +182,10 @@ impl ContainerEntry {
         self.record.read().clone()
     }
 
+    fn is_plugin(&self) -> bool {
+        self.record.read().spec.owner == crate::Owner::Plugin
+    }
+
     fn name(&self) -> String {
         self.record.read().name.clone()
     }
@@ -261,10 +265,19 @@ impl Engine {
         self.inner.volumes.plugins()
     }
 
-    /// Returns all containers, oldest first.
+    /// Returns all containers except those of managed plugins, oldest first.
     pub fn list(&self) -> Vec<ContainerState> {
+        self.list_matching(|entry| !entry.is_plugin())
+    }
+
+    /// Returns the containers of managed plugins, oldest first.
+    pub fn list_plugin_containers(&self) -> Vec<ContainerState> {
+        self.list_matching(ContainerEntry::is_plugin)
+    }
+
+    fn list_matching(&self, predicate: fn(&ContainerEntry) -> bool) -> Vec<ContainerState> {
         let mut states: Vec<ContainerState> =
-            self.table().by_id.values().map(|entry| entry.state()).collect();
+            self.table().by_id.values().filter(|e| predicate(e)).map(|e| e.state()).collect();
         states.sort_by_key(|state| state.created_at);
         states
     }
@@ -290,11 +303,12 @@ impl Engine {
     /// Looks up a container by name, ID or unique ID prefix.
     fn find_entry(&self, id: &str) -> Result<Arc<ContainerEntry>, EngineError> {
         let table = self.table();
-        let id = table.ids_by_name.get(id).map_or(id, String::as_str);
-        if let Some(entry) = table.by_id.get(id) {
+        let named = table.ids_by_name.get(id).and_then(|id| table.by_id.get(id));
+        if let Some(entry) = named.filter(|e| !e.is_plugin()).or_else(|| table.by_id.get(id)) {
             return Ok(entry.clone());
         }
-        let mut matches = table.by_id.iter().filter(|(full_id, _)| full_id.starts_with(id));
+        let mut matches =
+            table.by_id.iter().filter(|(full_id, e)| full_id.starts_with(id) && !e.is_plugin());
         match (matches.next(), matches.next()) {
             (Some((_, entry)), None) if !id.is_empty() => Ok(entry.clone()),
             _ => Err(EngineError::NotFound(id.to_owned())),

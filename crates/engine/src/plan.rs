@@ -20,6 +20,8 @@ pub struct Plan {
     pub layers: Vec<PathBuf>,
     /// The container's persistent directory: `upper`, `work`, `hosts`, `hostname`, `resolv.conf`.
     pub dir: PathBuf,
+    /// Replaces `upper` in [`Plan::dir`].
+    pub writable_layer: Option<PathBuf>,
     /// Directory containing custom seccomp profiles.
     pub seccomp_dir: PathBuf,
     /// The container's cgroup, as an absolute path within each hierarchy.

@@ -72,6 +72,8 @@ pub struct ContainerSpec {
     pub cgroup: Sharing,
     pub ulimits: Vec<Ulimit>,
     pub sysctls: BTreeMap<String, String>,
+    /// Existing directory to use as the writable layer. It is kept when the container is removed.
+    pub writable_layer: Option<PathBuf>,
     /// Mounts the root filesystem read-only.
     pub read_only: bool,
     /// Runs an init process as PID 1, which reaps orphaned processes and forwards signals.
@@ -115,6 +117,9 @@ pub enum Owner {
     Task,
     /// A standalone container. It is set up on every start, so it can be restarted.
     User,
+    /// The container of a managed plugin. It is set up when it starts, is not listed, emits no events, and can be looked up
+    /// only by its full ID.
+    Plugin,
 }
 
 /// Sharing mode of a namespace.

@@ -107,7 +107,7 @@ impl ImageStore {
     }
 
     /// Fetches the manifest or index from the first source that has it. Returns that source, the content and its digest.
-    async fn fetch_document(
+    pub(super) async fn fetch_document(
         &self,
         name: &str,
         auth: Option<RegistryAuth>,
@@ -155,7 +155,7 @@ impl Distribution {
 }
 
 /// Downloads a small blob into memory and verifies its digest.
-async fn fetch_small_blob(registry: &Registry, blob: &Descriptor) -> Result<Bytes> {
+pub(super) async fn fetch_small_blob(registry: &Registry, blob: &Descriptor) -> Result<Bytes> {
     let subject = || format!("blob {}", blob.digest);
     let mut stream = registry.open_blob(blob, 0).await?;
     let mut bytes = BytesMut::new();

@@ -28,6 +28,7 @@ mod lease;
 mod manifest;
 mod names;
 mod new_image;
+mod plugin;
 mod pull;
 mod push;
 mod recovery;
@@ -77,6 +78,7 @@ pub use self::json::MAX_JSON_SIZE;
 pub use self::lease::{ImageParts, LayerLease};
 pub use self::manifest::{Image, Layer, Platform};
 pub use self::new_image::{NewImage, Origin};
+pub use self::plugin::RemotePlugin;
 pub use self::pull::{PullOptions, PullProgress, PullStep};
 pub use self::push::{PushProgress, PushResult, PushStep};
 pub use self::registry::{

@@ -5,7 +5,7 @@
 
 #[cfg(test)]
 mod access_tests;
-mod download;
+pub(super) mod download;
 mod partial_file;
 #[cfg(test)]
 mod tests;

@@ -14,14 +14,31 @@ use super::{ImageStore, compression, entries, unpack};
 pub struct TempDir(PathBuf);
 
 impl TempDir {
+    /// Creates an empty, world-readable directory in `parent`.
+    pub fn new_in(parent: &Path) -> Result<Self> {
+        let context = || format!("create a directory in {}", parent.display());
+        let dir = Self(tempfile::TempDir::new_in(parent).context(context)?.keep());
+        std::fs::set_permissions(dir.path(), std::fs::Permissions::from_mode(0o755))
+            .context(context)?;
+        Ok(dir)
+    }
+
     pub fn path(&self) -> &Path {
         &self.0
+    }
+
+    /// Prevents the deletion of the directory.
+    pub fn keep(mut self) {
+        self.0.clear();
     }
 }
 
 impl Drop for TempDir {
     fn drop(&mut self) {
         let path = std::mem::take(&mut self.0);
+        if path.as_os_str().is_empty() {
+            return;
+        }
         let remove = move || {
             if let Err(error) = swarm_disk::remove_tree(&path) {
                 tracing::warn!(%error, "failed to remove {}", path.display());
@@ -35,12 +52,7 @@ impl Drop for TempDir {
 impl ImageStore {
     /// Creates an empty, world-readable temporary directory.
     pub fn create_temp_dir(&self) -> Result<TempDir> {
-        let context = || "create a build directory".to_owned();
-        let path = tempfile::TempDir::new_in(self.inner.root.join("tmp")).context(context)?.keep();
-        let dir = TempDir(path);
-        std::fs::set_permissions(dir.path(), std::fs::Permissions::from_mode(0o755))
-            .context(context)?;
-        Ok(dir)
+        TempDir::new_in(&self.inner.root.join("tmp"))
     }
 
     /// Extracts an archive, optionally compressed in any common format, into an empty directory. Entries cannot escape

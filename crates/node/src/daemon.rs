@@ -11,6 +11,7 @@ use swarm_api::node_control_server::NodeControlServer;
 use swarm_api::node_engine_server::NodeEngineServer;
 use swarm_budget::Budgets;
 use swarm_engine::{ContainerState, Phase};
+use swarm_plugin::Plugins;
 use swarm_standalone::{Containers, ContainersConfig};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -41,6 +42,10 @@ pub async fn run(args: Args, budgets: Budgets, cancel: CancellationToken) -> Res
         .await
         .with_context(|| format!("failed to bind {}", socket_file.display()))?;
     let repairs = spawn_network_repairs(&host);
+    // Register the plugins before any container is resumed.
+    let Args { state_dir, run_dir, .. } = &host.args;
+    let plugins = Plugins::open(host.engine.clone(), state_dir, run_dir, cancel.clone()).await;
+    let plugins = plugins.context("failed to load plugins")?;
     let membership = Arc::new(Membership::resume(host.clone()).await?);
     let routes = local_routes(&host, &membership);
     let router = Router::new(routes, &LOCAL_SERVICES, host.manager_routes.clone());
@@ -64,7 +69,7 @@ pub async fn run(args: Args, budgets: Budgets, cancel: CancellationToken) -> Res
     tokio::spawn(cancel.clone().run_until_cancelled_owned(gc));
     spawn_certificate_renewer(&host);
     metrics::serve(&host, &membership).await?;
-    let docker = DockerApi::serve(&host, router.clone(), containers.clone()).await?;
+    let docker = DockerApi::serve(&host, router.clone(), containers.clone(), plugins).await?;
     ui::serve(&host, router.clone()).await?;
     // Serve the local socket last, so that a response implies that the Docker API sockets exist. Earlier connections
     // wait in the backlog.

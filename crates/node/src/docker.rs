@@ -14,6 +14,7 @@ use swarm_budget::Pool;
 use swarm_ca::Caller;
 use swarm_client::Client;
 use swarm_docker_api::{Api, ApiServer, ClientFactory, Listener, User};
+use swarm_plugin::Plugins;
 use swarm_standalone::Containers;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
@@ -45,7 +46,12 @@ pub struct DockerApi {
 
 impl DockerApi {
     /// Serves the API on all sockets until the host is canceled. Cluster requests are sent to `router` as the local root user.
-    pub async fn serve(host: &Host, router: Router, containers: Containers) -> Result<Self> {
+    pub async fn serve(
+        host: &Host,
+        router: Router,
+        containers: Containers,
+        plugins: Plugins,
+    ) -> Result<Self> {
         let system_info =
             system_info::collect(host).await.context("failed to collect system information")?;
         let local = router.clone().map_request(|mut request: Request<Body>| {
@@ -53,8 +59,14 @@ impl DockerApi {
             request
         });
         let client = Client::in_process(local);
-        let api =
-            Api::new(client, host.engine.clone(), containers, system_info, host.cancel.clone());
+        let api = Api::new(
+            client,
+            host.engine.clone(),
+            containers,
+            plugins,
+            system_info,
+            host.cancel.clone(),
+        );
         let handler = ApiServer::new(api, client_factory(router.clone()));
         host.docker_handler
             .set(handler.clone())

@@ -156,7 +156,7 @@ impl Containers {
         let container = self.inner.engine.inspect(reference)?;
         match container.owner() {
             Owner::User => Ok(container),
-            Owner::Task => Err(ContainersError::ManagedByTask(container.name)),
+            Owner::Task | Owner::Plugin => Err(ContainersError::ManagedByTask(container.name)),
         }
     }
 

@@ -12,6 +12,7 @@ use super::node_objects::{CONTAINERS, IMAGES, NETWORKS, SYSTEM, VOLUMES};
 const EXEMPT: &[(&str, &str)] = &[
     ("context", "each CLI stores its contexts in a different format and directory"),
     ("manifest", "docker stores manifest lists on the client, and swarmctl on the node"),
+    ("plugin", "requires a plugin; the managed plugin tests use both CLIs"),
     ("stack config", "does not use a daemon; the conformance tests compare Compose conversion"),
     ("update", "means 'container update' in docker and 'swarm update' in swarmctl"),
 ];

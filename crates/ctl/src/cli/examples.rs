@@ -47,6 +47,7 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
     ("secret create", &["swarmctl secret create db_password ./password.txt"]),
     ("config create", &["swarmctl config create site_config ./nginx.conf"]),
     ("volume create", &["swarmctl volume create data"]),
+    ("plugin install", &["swarmctl plugin install --all-nodes --alias sshfs vieux/sshfs DEBUG=1"]),
     ("run", &["swarmctl run --rm -it busybox sh", "swarmctl run -d -p 8080:80 nginx"]),
     ("exec", &["swarmctl exec -it web.1 sh"]),
     ("logs", &["swarmctl logs --follow web.1"]),

@@ -10,7 +10,7 @@ use super::examples::EXAMPLES;
 /// Help headings and the space-separated top-level commands under each, in display order.
 pub const GROUPS: [(&str, &str); 8] = [
     ("Service Commands", "stack service network secret config volume"),
-    ("Cluster Commands", "init join join-token leave update node cluster rebalance"),
+    ("Cluster Commands", "init join join-token leave update node cluster plugin rebalance"),
     ("Monitoring Commands", "ui top info inspect events doctor explain what-if system"),
     (
         "Container Commands",

@@ -1,6 +1,6 @@
 //! Sends a request to the engines of all nodes.
 
-use anyhow::Result;
+use anyhow::{Result, anyhow, bail};
 use futures::{StreamExt, stream};
 use swarm_api::ListNodesRequest;
 use swarm_client::engine::{Engine, EngineError};
@@ -36,4 +36,36 @@ pub async fn query_all_nodes<T>(
     }
     errors.iter().for_each(|error| output::diagnostic(format_args!("warning: {error:#}")));
     Ok(responses)
+}
+
+/// Runs `action` on every node and prints each node's result as it arrives. Fails if it failed on any node or a node is down.
+pub async fn apply_to_all_nodes(
+    client: &Client,
+    action: impl AsyncFn(&Engine) -> Result<String>,
+) -> Result<()> {
+    let nodes = call!(client, list_nodes, ListNodesRequest::default())?.nodes;
+    let action = &action;
+    let actions = nodes.iter().map(|node| async move {
+        let result = match node.is_ready() {
+            true => action(&Engine::new(client, Some(&node.id))).await,
+            false => Err(anyhow!("node is down")),
+        };
+        (node.hostname(), result)
+    });
+    let mut results = stream::iter(actions).buffer_unordered(MAX_CONCURRENCY);
+    let mut failed = Vec::new();
+    while let Some((host, result)) = results.next().await {
+        match result {
+            Ok(outcome) => output::line(format_args!("{host}: {outcome}"))?,
+            Err(error) => {
+                output::diagnostic(format_args!("{host}: error: {error:#}"));
+                failed.push(host);
+            }
+        }
+    }
+    if !failed.is_empty() {
+        failed.sort_unstable();
+        bail!("failed on {} of {} nodes: {}", failed.len(), nodes.len(), failed.join(", "));
+    }
+    Ok(())
 }

@@ -1,6 +1,6 @@
 //! `swarmctl image`: manages images on the connected node or another node, through the Docker API.
 
-mod build;
+pub mod build;
 mod history;
 mod import;
 mod inspect;
@@ -12,7 +12,7 @@ mod push;
 mod rm;
 mod save;
 mod tag;
-mod transfer;
+pub mod transfer;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};

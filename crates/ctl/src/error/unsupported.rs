@@ -8,8 +8,7 @@ const REPLACEMENTS: &[(&str, &str)] = &[
 ];
 
 /// Docker commands without an equivalent.
-const UNSUPPORTED: &[&str] =
-    &["builder", "buildx", "checkpoint", "compose", "plugin", "search", "trust"];
+const UNSUPPORTED: &[&str] = &["builder", "buildx", "checkpoint", "compose", "search", "trust"];
 
 /// Returns the error message for `command`, or `None` if the command is not recognized.
 pub fn message(command: &str) -> Option<String> {

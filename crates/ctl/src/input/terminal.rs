@@ -31,7 +31,8 @@ pub fn prompt_line(prompt: &str) -> Result<String> {
     read_line()
 }
 
-fn read_line() -> Result<String> {
+/// Reads a line from stdin, without surrounding whitespace.
+pub fn read_line() -> Result<String> {
     let mut line = String::new();
     io::stdin().lock().read_line(&mut line)?;
     Ok(line.trim().to_owned())

@@ -5,7 +5,7 @@ mod inspect;
 pub mod json_progress;
 pub mod list;
 pub mod load;
-mod pull;
+pub mod pull;
 mod push;
 pub mod remove;
 pub mod save;
@@ -120,7 +120,7 @@ fn reject_platform(query: &Query) -> Result<()> {
 }
 
 /// Returns the request's credentials for the registry of `image`.
-fn credentials(headers: &HeaderMap, image: &str) -> Result<Option<swarm_image::RegistryAuth>> {
+pub fn credentials(headers: &HeaderMap, image: &str) -> Result<Option<swarm_image::RegistryAuth>> {
     let auth = registry_auth::for_image(headers, image)?;
     Ok(auth.and_then(|auth| {
         swarm_image::RegistryAuth::new(&auth.username, &auth.password, &auth.identity_token)

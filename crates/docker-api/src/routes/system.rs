@@ -1,4 +1,4 @@
-//! System endpoints: `/_ping`, `/version`, `/info`, `/system/df` and `/plugins`.
+//! System endpoints: `/_ping`, `/version`, `/info` and `/system/df`.
 
 pub mod df;
 pub mod info;
@@ -7,16 +7,11 @@ use axum::extract::State;
 use axum::http::{HeaderName, header};
 use axum::response::{IntoResponse, Json, Response};
 use swarm_api::constraint::normalize_arch;
-use swarm_api::filter::BOOL_VALUES;
 use swarm_api::{InfoRequest, InfoResponse, LocalState, NodeRole};
-use swarm_docker_types::Empty;
 use swarm_docker_types::system::local_state_name;
 use swarm_docker_types::system::{Component, PlatformName, Version};
 
 use crate::api::Api;
-use crate::error::{Error, Result};
-use crate::query::Query;
-use crate::route::Path;
 use crate::version::{MAX_VERSION, MIN_VERSION, server_version};
 
 /// Builder version advertised to clients (BuildKit). Clients without BuildKit support use the classic builder.
@@ -69,17 +64,6 @@ pub async fn version(State(api): State<Api>) -> Json<Version> {
         Component { name: "swarmd".into(), version: system.version.clone(), details: [].into() },
     ];
     Json(version)
-}
-
-/// Returns an empty list, because network, volume and log drivers are built in.
-pub async fn plugins(query: Query) -> Result<Json<[Empty; 0]>> {
-    query.filters(&["capability", "enabled"])?.validate(&[("enabled", BOOL_VALUES)])?;
-    Ok(Json([]))
-}
-
-/// `GET /plugins/{name}/json`
-pub async fn inspect_plugin(Path(name): Path<String>) -> Error {
-    Error::unsupported(&format!("GET /plugins/{name}/json"))
 }
 
 /// Returns the node's cluster membership, or the inactive state if the daemon does not respond.

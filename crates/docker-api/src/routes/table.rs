@@ -6,7 +6,7 @@ use axum::http::Method;
 use super::containers::{archive, attach, create, lifecycle, port_forward, stats, wait};
 use super::{
     auth, build, buildkit, commit, configs, containers, distribution, events, exec, images,
-    networks, nodes, secrets, services, swarm, system, tasks, volumes,
+    networks, nodes, plugins, secrets, services, swarm, system, tasks, volumes,
 };
 use crate::route::Effect::{Audited, Delegated, ReadOnly, TerminalResize};
 use crate::route::Forwarding::{ContainerNode, ExecNode, Local, NewExecNode};
@@ -36,9 +36,6 @@ pub static ROUTES: &[Route] = routes! {
     GET "/info" => system::info::info, Viewer, ReadOnly, Local;
     GET "/system/df" => system::df::df, Viewer, ReadOnly, Local;
     GET "/events" => events::events, Viewer, ReadOnly, Local;
-    GET "/plugins" => system::plugins, Viewer, ReadOnly, Local;
-    // `docker inspect NAME` looks up plugins before secrets and configs, and gives up if a lookup is denied.
-    GET "/plugins/**/json" => system::inspect_plugin, Viewer, ReadOnly, Local;
     POST "/auth" => auth::check_credentials, Operator(Managers), ReadOnly, Local;
     GET "/distribution/**/json" => distribution::inspect, Operator(Managers), ReadOnly, Local;
 
@@ -138,6 +135,23 @@ pub static ROUTES: &[Route] = routes! {
         Admin, Audited("prune_volumes", Path("volume")), Local;
     DELETE "/volumes/*" => volumes::remove,
         Admin, Audited("remove_volume", Path("volume")), Local;
+
+    GET "/plugins" => plugins::list, Viewer, ReadOnly, Local;
+    // `docker inspect NAME` looks up plugins before secrets and configs, and gives up if a lookup is denied.
+    GET "/plugins/**/json" => plugins::inspect, Viewer, ReadOnly, Local;
+    GET "/plugins/privileges" => plugins::privileges, Admin, ReadOnly, Local;
+    POST "/plugins/pull" => plugins::pull,
+        Admin, Audited("install_plugin", Query("plugin", "remote")), Local;
+    POST "/plugins/create" => plugins::create,
+        Admin, Audited("create_plugin", Query("plugin", "name")), Local;
+    POST "/plugins/**/upgrade" => plugins::upgrade,
+        Admin, Audited("upgrade_plugin", Path("plugin")), Local;
+    POST "/plugins/**/enable" => plugins::enable,
+        Admin, Audited("enable_plugin", Path("plugin")), Local;
+    POST "/plugins/**/disable" => plugins::disable,
+        Admin, Audited("disable_plugin", Path("plugin")), Local;
+    POST "/plugins/**/set" => plugins::set, Admin, Audited("set_plugin", Path("plugin")), Local;
+    DELETE "/plugins/**" => plugins::remove, Admin, Audited("remove_plugin", Path("plugin")), Local;
 
     // The response contains the join tokens.
     GET "/swarm" => swarm::inspect, Admin, ReadOnly, Local;

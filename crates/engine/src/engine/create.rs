@@ -110,7 +110,7 @@ impl Engine {
                 mounts.keep();
                 Some(pid)
             }
-            Owner::User => None,
+            Owner::User | Owner::Plugin => None,
         };
         let entry = Arc::new(ContainerEntry::new(pending.record, Phase::Created));
         entry.live().pid = pid;
@@ -224,6 +224,7 @@ impl Engine {
             name,
             layers: rootfs.layers.clone(),
             dir: self.container_dir(id),
+            writable_layer: spec.writable_layer.clone(),
             seccomp_dir: self.inner.config.root.join("filters"),
             cgroup: self.cgroup_path(id),
             args: resolve::args(spec, image).map_err(&invalid)?,

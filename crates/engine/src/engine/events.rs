@@ -70,7 +70,7 @@ pub(super) fn emit(
     entry: &ContainerEntry,
     action: ContainerAction,
 ) {
-    if events.receiver_count() == 0 {
+    if events.receiver_count() == 0 || entry.is_plugin() {
         return;
     }
     let record = &entry.record();

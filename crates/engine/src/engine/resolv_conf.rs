@@ -35,8 +35,8 @@ impl Engine {
 
     fn sync_resolv_conf(&self) -> io::Result<()> {
         let uses_host_file = |c: &super::ContainerState| c.spec().resolv_conf.is_none();
-        let running =
-            self.list().into_iter().filter(|c| c.phase == Phase::Running && uses_host_file(c));
+        let containers = self.list().into_iter().chain(self.list_plugin_containers());
+        let running = containers.filter(|c| c.phase == Phase::Running && uses_host_file(c));
         for container in running {
             sync_file(Path::new(HOST_PATH), &self.container_dir(&container.id).join(FILE_NAME))?;
         }

@@ -117,7 +117,7 @@ impl Engine {
         let phase = match &state {
             Some(state) if state.started_at.is_some() => Phase::Running,
             Some(_) => Phase::Created,
-            None if record.spec.owner == Owner::User && !record.was_set_up => Phase::Created,
+            None if record.spec.owner != Owner::Task && !record.was_set_up => Phase::Created,
             None => {
                 // A reboot removes the runtime directories of all containers.
                 let node_restarted = !tokio::fs::try_exists(&run_dir).await.unwrap_or(true);

@@ -29,7 +29,7 @@ const REPORT_INTERVAL_BYTES: u64 = 256 * 1024;
 const QUEUE_CAPACITY: usize = 64;
 
 /// Download of a single blob from a registry into the content store.
-pub(super) struct Download<'a> {
+pub(crate) struct Download<'a> {
     pub registry: &'a Registry,
     pub blob: &'a Descriptor,
     /// Path of the partial file.
@@ -41,7 +41,7 @@ pub(super) struct Download<'a> {
 
 impl Download<'_> {
     /// Downloads the blob, retrying transient errors. Calls `on_bytes` with the total number of bytes received.
-    pub(super) async fn run(&self, on_bytes: &(impl Fn(u64) + Send + Sync)) -> Result<()> {
+    pub(crate) async fn run(&self, on_bytes: &(impl Fn(u64) + Send + Sync)) -> Result<()> {
         if self.blob.size > MAX_BLOB_SIZE {
             return Err(ImageError::LimitExceeded {
                 subject: self.subject(),

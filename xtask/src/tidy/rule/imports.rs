@@ -31,6 +31,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         "swarm-standalone",
         &["swarm-api", "swarm-engine", "swarm-overlay-net", "swarm-dns", "swarm-sandbox"],
     ),
+    ("swarm-plugin", PLUGIN_DEPS),
     ("swarm-docker-api", DOCKER_API_DEPS),
     ("swarm-tui", &["swarm-api", "swarm-client", "swarm-docker-types"]),
     ("swarm-web-ui", &["swarm-api", "swarm-budget", "swarm-client", "swarm-docker-types"]),
@@ -57,7 +58,11 @@ const BUILDER_DEPS: &[&str] = &[
     "swarm-standalone",
 ];
 
+const PLUGIN_DEPS: &[&str] =
+    &["swarm-disk", "swarm-docker-types", "swarm-engine", "swarm-image", "swarm-reference"];
+
 const DOCKER_API_DEPS: &[&str] = &[
+    "swarm-plugin",
     "swarm-api",
     "swarm-image",
     "swarm-reference",
@@ -147,6 +152,7 @@ const NODE_DEPS: &[&str] = &[
     "swarm-docker-types",
     "swarm-docker-api",
     "swarm-disk",
+    "swarm-plugin",
     "swarm-supervisor",
     "swarm-web-ui",
 ];

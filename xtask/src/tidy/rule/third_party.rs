@@ -50,6 +50,7 @@ const ASYNC_PACKAGES: &[&str] = &[
     "swarm-manager",
     "swarm-node",
     "swarm-overlay-net",
+    "swarm-plugin",
     "swarm-proxy",
     "swarm-raft-store",
     "swarm-sim",

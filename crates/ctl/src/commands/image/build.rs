@@ -1,6 +1,6 @@
 //! `swarmctl build`: builds an image from a Dockerfile on the connected node or another node.
 
-mod context;
+pub mod context;
 mod platforms;
 mod secrets;
 

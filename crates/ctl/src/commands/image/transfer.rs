@@ -8,6 +8,7 @@ use base64::engine::general_purpose::URL_SAFE;
 use futures::{StreamExt, TryStreamExt, stream};
 use http_body_util::BodyExt;
 use hyper::header::CONTENT_TYPE;
+use hyper::http::request::Builder;
 use hyper::{Method, Request};
 use swarm_api::{ListNodesRequest, NodeRole, RegistryAuth};
 use swarm_client::engine::{Body, Engine, api_path, empty_body, stream_body};
@@ -58,9 +59,13 @@ pub async fn push(engine: &Engine, name: &str, progress: ProgressOutput) -> Resu
 
 /// Builds a POST request with the `X-Registry-Auth` header that Docker clients send.
 fn request_with_auth(path: String, auth: Option<RegistryAuth>) -> Result<Request<Body>> {
+    Ok(with_auth(Request::post(path), auth)?.body(empty_body())?)
+}
+
+/// Adds the `X-Registry-Auth` header to a request.
+pub fn with_auth(request: Builder, auth: Option<RegistryAuth>) -> Result<Builder> {
     let credentials = serde_json::to_vec(&AuthConfig::from(auth.unwrap_or_default()))?;
-    let request = Request::post(path).header("X-Registry-Auth", URL_SAFE.encode(credentials));
-    Ok(request.body(empty_body())?)
+    Ok(request.header("X-Registry-Auth", URL_SAFE.encode(credentials)))
 }
 
 /// Returns an engine that has the image: the connected node's, or else a manager's. Workers are not queried, because a worker

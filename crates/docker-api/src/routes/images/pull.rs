@@ -30,11 +30,7 @@ pub async fn pull(api: &Api, query: &Query, headers: &HeaderMap) -> Result<Respo
     let (owned_api, images) = (api.clone(), api.engine().images().clone());
     json_progress::respond(api, |progress| async move {
         let previous = images.get(&name).await.ok();
-        let reporter = PullReporter {
-            progress: progress.clone(),
-            reference,
-            reported_layers: Mutex::default(),
-        };
+        let reporter = PullReporter::new(progress.clone(), reference);
         let options = PullOptions { platform, auth, ..PullOptions::default() };
         let image = images.pull(&name, options, |step| reporter.report(&step)).await?;
         reporter.finish();
@@ -67,7 +63,7 @@ fn pulled_digest<'i>(
 }
 
 /// Reports pull progress in Docker's format.
-struct PullReporter {
+pub struct PullReporter {
     progress: ProgressWriter,
     reference: ImageRef,
     /// Layers that have been reported to the client. `None` before the first event.
@@ -75,7 +71,13 @@ struct PullReporter {
 }
 
 impl PullReporter {
-    fn report(&self, event: &PullProgress) {
+    /// Creates a reporter for the pull of `reference`.
+    pub fn new(progress: ProgressWriter, reference: ImageRef) -> Self {
+        Self { progress, reference, reported_layers: Mutex::default() }
+    }
+
+    /// Reports the progress of a layer.
+    pub fn report(&self, event: &PullProgress) {
         let id = short_digest(&event.digest);
         let mut reported_layers = self.reported_layers.lock();
         // The first event confirms that the registry has the image.
@@ -105,7 +107,7 @@ impl PullReporter {
     }
 
     /// Reports all downloaded layers as complete.
-    fn finish(&self) {
+    pub fn finish(&self) {
         for id in self.reported_layers.lock().iter().flatten() {
             self.progress.report_status(id, "Pull complete");
         }

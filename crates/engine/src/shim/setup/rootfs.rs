@@ -22,7 +22,8 @@ pub fn mount(
     userns: Option<&UserNamespace>,
 ) -> Result<PathBuf, String> {
     let target = run_dir.join("rootfs");
-    let (upper, work) = (plan.dir.join("upper"), plan.dir.join("work"));
+    let upper = plan.writable_layer.clone().unwrap_or_else(|| plan.dir.join("upper"));
+    let work = plan.dir.join("work");
     for dir in [&target, &upper, &work] {
         fs::create_dir_all(dir)
             .map_err(|e| format!("failed to create directory {}: {e}", dir.display()))?;

@@ -68,6 +68,12 @@ impl BuildContext {
         Ok(Self { dir: Some(dir), ignore, dockerfile, dockerfile_name })
     }
 
+    /// Creates a context that consists of exactly the files in `dir`.
+    pub fn unfiltered(dir: &Path) -> Self {
+        let (dockerfile, dockerfile_name) = Default::default();
+        Self { dir: Some(dir.to_owned()), ignore: Ignore::default(), dockerfile, dockerfile_name }
+    }
+
     /// Streams the archive to `sender`, blocking while the channel is full.
     pub fn pack(self, sender: mpsc::Sender<io::Result<Bytes>>) -> Result<()> {
         let mut archive =
