@@ -6,7 +6,7 @@
 use crate::generated::{ContainerSpec, DockerSocket, Node, Privileges, TaskSpec, Userns};
 
 /// Feature level of this release. Increment it in each release that adds a field that is unsafe to drop.
-pub const CURRENT_LEVEL: u32 = 1;
+pub const CURRENT_LEVEL: u32 = 2;
 
 /// A feature that older nodes do not support.
 #[derive(Debug, PartialEq, Eq)]
@@ -41,6 +41,8 @@ pub const PENDING_DELETE: Feature = Feature { name: "deferred network removal", 
 /// Standalone containers attached to cluster networks.
 pub const CONTAINER_ATTACHMENTS: Feature =
     Feature { name: "attaching a standalone container to this network", min_level: 1 };
+/// Managed volumes. An older node ignores a task's bindings, and an older manager cannot store volumes.
+pub const VOLUMES: Feature = Feature { name: "volume management", min_level: 2 };
 
 /// Returns the features that managers must support to store `spec` without dropping fields.
 pub fn required_to_store(spec: &TaskSpec) -> impl Iterator<Item = &'static Feature> {

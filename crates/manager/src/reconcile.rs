@@ -1,10 +1,11 @@
 //! The reconciler. Each pass computes changes from one store snapshot and commits them in one transaction.
 //!
-//! A pass is a pure function of the view and the current time, with three stages:
+//! A pass is a pure function of the view and the current time, with four stages:
 //!
-//! 1. `orchestrate` determines each service's tasks: it creates and restarts tasks, advances updates and prunes history.
-//! 2. `allocate` assigns subnets to networks, virtual IPs and ports to services, and addresses to tasks and nodes.
-//! 3. `schedule` assigns tasks to nodes.
+//! 1. `volume` advances the operations of managed volumes and stops the tasks that they affect.
+//! 2. `orchestrate` determines each service's tasks: it creates and restarts tasks, advances updates and prunes history.
+//! 3. `allocate` assigns subnets to networks, virtual IPs and ports to services, and addresses to tasks and nodes.
+//! 4. `schedule` assigns tasks to nodes and binds them to their volumes.
 //!
 //! The stages operate on a `Pass`, which overlays pending changes on the view, and group a service's tasks by `slot`.
 //! They never call agents; `dispatch` delivers the committed changes. [`run`] repeats passes on the leader as the store
@@ -74,6 +75,7 @@ fn compute_scoped_plan(
     for node_id in scope.nodes_to_enforce(view) {
         orchestrate::enforce::evict_ineligible_tasks(pass, &node_id, &mut services);
     }
+    let volume_wakeup_times = volume::reconcile_volumes(pass, scope.volumes(view), &mut services);
     let (wakeup_times, postponed_services) = orchestrate_all(pass, services);
     let mut pools = None;
     let waiting_services =
@@ -92,6 +94,7 @@ fn compute_scoped_plan(
         reconciled().filter(|s| is_settled(pass, s)).map(|s| s.id.clone()).collect();
     Plan {
         wakeup_times,
+        volume_wakeup_times,
         waiting_services,
         blocked_services,
         settled_services,
@@ -115,6 +118,7 @@ fn orchestrate_all(
         && let Some(id) = services.next()
     {
         let wakeup_time = orchestrate::orchestrate(pass, &id).earliest();
+        volume::adopt::adopt_assigned_tasks(pass, &id);
         wakeup_times.insert(id, wakeup_time);
     }
     (wakeup_times, services.collect())

@@ -93,7 +93,7 @@ impl Requirements {
                 let all_match = |all: &Vec<Constraint>| all.iter().all(|c| c.matches(&info.node));
                 !self.constraints.as_ref().is_some_and(all_match)
             }
-            Filter::Platform => !self.matches_platform(info),
+            Filter::Platform => !matches_platform(&self.platforms, &info.node),
             Filter::HostPort => !info.has_free_ports(&self.reservation),
             Filter::MaxReplicas => {
                 let replicas = || info.active_for_service(&self.reservation.service_id) as u64;
@@ -105,16 +105,24 @@ impl Requirements {
             }
         }
     }
+}
 
-    fn matches_platform(&self, info: &NodeInfo) -> bool {
-        if self.platforms.is_empty() {
-            return true;
-        }
-        let platform = info.node.description.as_ref().and_then(|d| d.platform.as_ref());
-        let Some((os, arch)) = platform.map(normalize_platform) else { return false };
-        let fits = |required: &str, actual: &str| required.is_empty() || required == actual;
-        self.platforms.iter().any(|(o, a)| fits(o, &os) && fits(a, &arch))
+/// Returns whether the node satisfies the constraints and platforms of `spec`, regardless of its state and its tasks.
+pub fn matches_placement(node: &Node, spec: &TaskSpec) -> bool {
+    let Some(placement) = &spec.placement else { return true };
+    let platforms: Vec<_> = placement.platforms.iter().map(normalize_platform).collect();
+    let is_met = |text: &String| Constraint::parse(text).is_ok_and(|c| c.matches(node));
+    placement.constraints.iter().all(is_met) && matches_platform(&platforms, node)
+}
+
+fn matches_platform(platforms: &[(String, String)], node: &Node) -> bool {
+    if platforms.is_empty() {
+        return true;
     }
+    let platform = node.description.as_ref().and_then(|d| d.platform.as_ref());
+    let Some((os, arch)) = platform.map(normalize_platform) else { return false };
+    let fits = |required: &str, actual: &str| required.is_empty() || required == actual;
+    platforms.iter().any(|(o, a)| fits(o, &os) && fits(a, &arch))
 }
 
 fn required_drivers(spec: &TaskSpec, networks: &[&str]) -> Vec<(&'static str, String)> {

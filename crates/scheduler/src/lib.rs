@@ -29,6 +29,7 @@ mod spread;
 
 pub use cluster::ClusterView;
 pub use explain::{NodeFit, explain};
+pub use filter::matches_placement;
 pub use group::{Candidate, Decision, Outcome, Predecessor, Preemption, TaskGroup};
 pub use node::NodeInfo;
 pub use rebalance::{Imbalance, Move, RebalanceLimits, rebalance};

@@ -17,6 +17,7 @@ use crate::reconcile;
 
 mod apply;
 mod no_tasks;
+mod volume_note;
 
 use apply::{Affected, ApplyResult, apply, require_change};
 
@@ -136,7 +137,7 @@ fn quorum_loss_response(view: &View, node_id: &str) -> SimulateChangeResponse {
 fn compare_slots(before: &View, after: &View, affected: &Affected) -> SimulateChangeResponse {
     let mut response = SimulateChangeResponse::default();
     let services: Vec<String> = match affected {
-        Affected::Services(ids) => ids.clone(),
+        Affected::Services(ids) => with_moved_services(before, after, ids),
         Affected::Node(id) => {
             let mut ids: Vec<_> = before.tasks_by_node(id).map(|t| t.service_id.clone()).collect();
             ids.sort();
@@ -163,6 +164,19 @@ fn compare_slots(before: &View, after: &View, affected: &Affected) -> SimulateCh
         }
     }
     response
+}
+
+/// Returns `ids`, followed by the other services whose tasks move because they share a volume.
+fn with_moved_services(before: &View, after: &View, ids: &[String]) -> Vec<String> {
+    let changed = after.changes_since::<Volume>(before).filter_map(|(old, new)| old.zip(new));
+    let moved = changed.filter(|(old, new)| !old.node_id.is_empty() && old.node_id != new.node_id);
+    let users = moved.flat_map(|(volume, _)| {
+        let tasks = before.tasks_by_node(&volume.node_id).filter(|task| is_live(task));
+        tasks.filter(|task| task.volumes.iter().any(|binding| binding.volume_id == volume.id))
+    });
+    let others: BTreeSet<&String> =
+        users.map(|task| &task.service_id).filter(|id| !ids.contains(id)).collect();
+    ids.iter().chain(others).cloned().collect()
 }
 
 /// Returns a placeholder slot that explains why a service has no tasks. Returns `None` if it has tasks before or after
@@ -207,7 +221,8 @@ fn diff_slot(
         node_before: old.map_or(String::new(), |t| hostname(before, &t.node_id)),
         node_after: hostname(after, node_after),
         reason,
-        volume_note: String::new(),
+        volume_note: new
+            .map_or_else(String::new, |new| volume_note::describe(before, after, old, new)),
     })
 }
 

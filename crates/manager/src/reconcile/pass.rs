@@ -6,6 +6,7 @@ pub(crate) mod backlog;
 pub(crate) mod cache;
 pub(crate) mod plan;
 pub(crate) mod scope;
+pub(crate) mod volumes;
 pub(crate) mod wake;
 
 use std::cell::RefCell;
@@ -19,6 +20,7 @@ use swarm_api::{Network, Node, Service, Task, TaskSpec, TaskState};
 use swarm_raft_store::View;
 
 use cache::PassCache;
+use volumes::VolumeChanges;
 
 /// Maximum number of tasks written per pass. More would be unlikely to fit in one commit and would have to be recomputed.
 const MAX_TASKS_PER_PASS: usize = 5_000;
@@ -46,6 +48,7 @@ pub(crate) struct Pass<'a> {
     pub(crate) networks: BTreeMap<String, Network>,
     /// Removed networks without remaining addresses.
     pub(crate) released_networks: Vec<String>,
+    pub(crate) volumes: VolumeChanges,
 }
 
 impl<'a> Pass<'a> {
@@ -69,6 +72,7 @@ impl<'a> Pass<'a> {
             nodes: BTreeMap::new(),
             networks: BTreeMap::new(),
             released_networks: Vec::new(),
+            volumes: VolumeChanges::default(),
         }
     }
 

@@ -47,8 +47,8 @@ fn movable_tasks<'d>(pass: &'d Pass<'_>, service: &Service) -> Option<Vec<&'d Ta
     let is_running = |t: &&Task| t.should_run() && t.state() == TaskState::Running;
     let mut tasks: Vec<&Task> = pass.tasks_of_service(&service.id).filter(is_running).collect();
     let has_all_replicas = tasks.len() as u64 >= replicas(service);
-    // Skip tasks that are already being moved.
-    tasks.retain(|t| t.eviction_reason.is_empty());
+    // Skip tasks that are already being moved, and tasks that must stay with their volumes.
+    tasks.retain(|t| t.eviction_reason.is_empty() && t.volumes.is_empty());
     (has_all_replicas && !tasks.is_empty()).then_some(tasks)
 }
 

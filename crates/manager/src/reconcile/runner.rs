@@ -65,6 +65,7 @@ pub(super) struct Runner {
     backlog: Backlog,
     cache: PassCache,
     wakeup_times: BTreeMap<String, i64>,
+    volume_wakeup_times: BTreeMap<String, i64>,
     waiting_services: BTreeSet<String>,
     blocked_services: BTreeSet<String>,
     settled_services: BTreeSet<String>,
@@ -84,6 +85,7 @@ impl Runner {
             backlog,
             cache,
             wakeup_times,
+            volume_wakeup_times: BTreeMap::new(),
             waiting_services,
             blocked_services,
             settled_services,
@@ -113,7 +115,7 @@ impl Runner {
     /// Collects new commits and expired timers. Returns whether a pass is needed.
     pub(super) fn collect_work(&mut self, events: &mut Subscription) -> bool {
         self.drain_events(events);
-        self.add_due_services();
+        self.add_due_objects();
         !self.scope.is_empty() || !self.backlog.is_empty()
     }
 
@@ -145,16 +147,19 @@ impl Runner {
             && is_normal_progress(old, new)
     }
 
-    fn add_due_services(&mut self) {
+    fn add_due_objects(&mut self) {
         let now = self.clock.now_nanos();
         let due =
             self.wakeup_times.iter().filter(|(_, time)| **time <= now).map(|(id, _)| id.clone());
         self.scope.services.extend(due);
+        let due = self.volume_wakeup_times.iter().filter(|(_, time)| **time <= now);
+        due.for_each(|(id, _)| self.scope.add_volume(id));
     }
 
-    /// Returns the pending wake-up times by service ID.
+    /// Returns the pending wake-up times by service or volume ID.
     pub(super) fn wakeup_times(&self) -> impl Iterator<Item = (&str, i64)> {
-        self.wakeup_times.iter().map(|(service_id, time)| (service_id.as_str(), *time))
+        let times = self.wakeup_times.iter().chain(&self.volume_wakeup_times);
+        times.map(|(id, time)| (id.as_str(), *time))
     }
 
     async fn wait_for_commit_or_timer(&mut self, events: &mut Subscription) {
@@ -229,6 +234,12 @@ impl Runner {
             match wakeup {
                 Some(time) => self.wakeup_times.insert(service_id.clone(), *time),
                 None => self.wakeup_times.remove(service_id),
+            };
+        }
+        for (volume_id, wakeup) in &plan.volume_wakeup_times {
+            match wakeup {
+                Some(time) => self.volume_wakeup_times.insert(volume_id.clone(), *time),
+                None => self.volume_wakeup_times.remove(volume_id),
             };
         }
         self.waiting_services.extend(plan.waiting_services.iter().cloned());

@@ -6,15 +6,17 @@ use std::collections::BTreeMap;
 use swarm_api::{
     GenericResource, NetworkAttachmentConfig, Node, PlacementStrategy, Service, Task, TaskState,
 };
-use swarm_scheduler::{Candidate, ClusterView, Outcome, Preemption, TaskGroup, schedule};
+use swarm_scheduler::{Candidate, ClusterView, Decision, Outcome, Preemption, TaskGroup, schedule};
 
 use super::allocate::{IpPools, allocate_service, attach_task};
 use super::orchestrate::depends_on;
 use super::pass::Pass;
 
 mod predecessor;
+mod stateful;
 pub(crate) mod volume_affinity;
 
+use stateful::StatefulScheduler;
 use volume_affinity::schedule_with_affinity;
 
 /// Pending tasks by service ID and spec version, in scheduling order.
@@ -48,7 +50,7 @@ pub(crate) fn schedule_pending(
         }
     }
     if !pending.is_empty() {
-        assign_pending_tasks(pass, pools, &pending);
+        assign_pending_tasks(pass, pools, pending);
     }
     // Include tasks that remain pending without any change.
     let has_pending = |id: &String| pass.tasks_of_service(id).any(is_pending);
@@ -67,7 +69,7 @@ fn pending_tasks(pass: &Pass<'_>, service_id: &str) -> Vec<Task> {
     tasks
 }
 
-fn assign_pending_tasks(pass: &mut Pass<'_>, pools: &mut Option<IpPools>, pending: &PendingTasks) {
+fn assign_pending_tasks(pass: &mut Pass<'_>, pools: &mut Option<IpPools>, pending: PendingTasks) {
     let mut cluster = pass.cache.take_scheduler_view();
     apply_pass_changes(pass, &mut cluster);
     place_tasks(pass, pools, pending, &mut cluster);
@@ -78,14 +80,16 @@ fn assign_pending_tasks(pass: &mut Pass<'_>, pools: &mut Option<IpPools>, pendin
 fn place_tasks(
     pass: &mut Pass<'_>,
     pools: &mut Option<IpPools>,
-    pending: &PendingTasks,
+    mut pending: PendingTasks,
     cluster: &mut ClusterView,
 ) {
-    let services: BTreeMap<&str, Service> = pending
+    let services: BTreeMap<String, Service> = pending
         .keys()
-        .filter_map(|(id, _)| Some((id.as_str(), pass.service(id)?.clone())))
+        .filter_map(|(id, _)| Some((id.clone(), pass.service(id)?.clone())))
         .collect();
     let drivers = network_drivers(pass);
+    let mut stateful = StatefulScheduler { pools, cluster, services: &services, drivers: &drivers };
+    let mut decisions = stateful.place_all(pass, &mut pending);
     let mut groups: Vec<TaskGroup<'_>> = pending
         .iter()
         .filter_map(|((service_id, _), tasks)| {
@@ -98,40 +102,48 @@ fn place_tasks(
         std::cmp::Reverse(services.get(group.service_id).map(Service::priority))
     });
     groups.iter_mut().for_each(|group| predecessor::set_predecessors(pass, group));
-    let mut decisions = schedule_with_affinity(pass, cluster, &mut groups);
+    decisions.extend(schedule_with_affinity(pass, cluster, &mut groups));
     decisions.extend(schedule(cluster, &groups, pass.now));
     for decision in decisions {
-        let Some(task) = pass.task(&decision.task_id).cloned() else { continue };
-        let Some(service) = services.get(task.service_id.as_str()) else { continue };
-        let stop_first_reason = match &decision.outcome {
-            Outcome::StopFirst { reason, .. } => reason.clone(),
-            _ => String::new(),
-        };
-        let result = match decision.outcome {
-            Outcome::Unschedulable(reason) => Err(reason),
-            Outcome::Preempt(preemption) => {
-                // The scheduler has placed all tasks of this pass, so the reservation is no longer needed.
-                cluster.release_task(&preemption.node_id, &task.id);
-                Err(preempt(pass, service, &task, &preemption))
-            }
-            Outcome::Assigned(node_id) | Outcome::StopFirst { node_id, .. } => {
-                let generic_resources =
-                    cluster.assigned_generic_resources(&node_id, &task.id).to_vec();
-                assign_to_node(
-                    pass,
-                    pools,
-                    service,
-                    &task,
-                    (&node_id, generic_resources, &stop_first_reason),
-                )
-                .inspect_err(|_| cluster.release_task(&node_id, &task.id))
-                .map_err(|reason| predecessor::reclaim_address(pass, pools, &task, reason))
-            }
-        };
-        if let Err(reason) = result {
-            pass.set_observed_state(&task.id, TaskState::Pending, &reason);
+        let service = pass.task(&decision.task_id).and_then(|t| services.get(&t.service_id));
+        if let Some(service) = service {
+            apply_decision(pass, pools, cluster, service, decision);
         }
     }
+}
+
+/// Assigns the task and returns its node, or records the reason that it remains pending.
+fn apply_decision(
+    pass: &mut Pass<'_>,
+    pools: &mut Option<IpPools>,
+    cluster: &mut ClusterView,
+    service: &Service,
+    decision: Decision,
+) -> Option<String> {
+    let task = pass.task(&decision.task_id)?.clone();
+    let stop_first_reason = match &decision.outcome {
+        Outcome::StopFirst { reason, .. } => reason.clone(),
+        _ => String::new(),
+    };
+    let reason = match decision.outcome {
+        Outcome::Unschedulable(reason) => reason,
+        Outcome::Preempt(preemption) => {
+            // The scheduler has placed all tasks of this pass, so the reservation is no longer needed.
+            cluster.release_task(&preemption.node_id, &task.id);
+            preempt(pass, service, &task, &preemption)
+        }
+        Outcome::Assigned(node_id) | Outcome::StopFirst { node_id, .. } => {
+            let generic_resources = cluster.assigned_generic_resources(&node_id, &task.id).to_vec();
+            let assignment = (node_id.as_str(), generic_resources, stop_first_reason.as_str());
+            let Err(reason) = assign_to_node(pass, pools, service, &task, assignment) else {
+                return Some(node_id);
+            };
+            cluster.release_task(&node_id, &task.id);
+            predecessor::reclaim_address(pass, pools, &task, reason)
+        }
+    };
+    pass.set_observed_state(&task.id, TaskState::Pending, &reason);
+    None
 }
 
 /// Builds the scheduler group for tasks of one service and spec. `drivers` is the result of [`network_drivers`].
@@ -149,6 +161,7 @@ pub(crate) fn task_group<'a>(
         spec,
         ports: service.endpoint.as_ref().map_or(&[][..], |e| &e.ports),
         network_drivers: spec.networks.iter().filter_map(network).map(String::as_str).collect(),
+        has_managed_volumes: false,
         tasks: tasks.iter().map(|task| candidate(task)).collect(),
     })
 }

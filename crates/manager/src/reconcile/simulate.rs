@@ -1,6 +1,8 @@
 //! Simulates the effect of a change on the cluster. Runs the regular passes on a copy of the store, with agents that
 //! reach the desired state instantly and a clock that skips to the next wake-up time.
 
+pub(crate) mod volume;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant, UNIX_EPOCH};
@@ -77,7 +79,7 @@ impl SimulatedAgents {
     async fn report(&mut self, store: &Store, clock: &Clock) -> Result<bool, StoreError> {
         self.collect_changes();
         let view = store.view();
-        let pending: Vec<String> = match self.changed_task_ids.replace(Vec::new()) {
+        let pending: Vec<String> = match self.changed_task_ids.take() {
             Some(ids) => ids,
             None => {
                 view.all::<Task>().filter(|t| t.occupies_node()).map(|t| t.id.clone()).collect()
@@ -87,9 +89,15 @@ impl SimulatedAgents {
         let updates: Vec<(&str, TaskStatusUpdate)> = tasks
             .filter_map(|task| Some((task.node_id.as_str(), next_status(&view, task)?)))
             .collect();
+        // A commit lets these tasks proceed without changing them.
+        let awaiting = pending.iter().filter(|id| {
+            view.get::<Task>(id).is_some_and(|task| volume::is_awaiting_volumes(&view, task))
+        });
+        self.changed_task_ids = Some(awaiting.cloned().collect());
         let updates: Vec<_> = updates.iter().map(|(node_id, update)| (*node_id, update)).collect();
         record_task_statuses(store, clock, &updates).await?;
-        Ok(!updates.is_empty())
+        let has_progress = store.transact(clock.now_nanos(), volume::report_operations).await?;
+        Ok(has_progress || !updates.is_empty())
     }
 
     fn collect_changes(&mut self) {
@@ -110,12 +118,16 @@ impl SimulatedAgents {
 /// Returns the task's next status report, or `None` if there is no change or its node is down.
 fn next_status(view: &View, task: &Task) -> Option<TaskStatusUpdate> {
     let reachable = view.get::<Node>(&task.node_id).is_some_and(|node| !node.is_down());
+    let awaiting_volumes = volume::is_awaiting_volumes(view, task);
     let state = match task.desired_state() {
+        _ if awaiting_volumes => task.state().max(TaskState::Preparing),
         desired if desired < TaskState::Running => TaskState::Ready,
         desired if desired < TaskState::Shutdown => desired,
         _ => TaskState::Shutdown,
     };
-    let status = TaskStatus { state: state.into(), ..TaskStatus::default() };
-    let should_report = reachable && task.occupies_node() && state > task.state();
+    let status = TaskStatus { state: state.into(), awaiting_volumes, ..TaskStatus::default() };
+    let was_awaiting = task.status.as_ref().is_some_and(|status| status.awaiting_volumes);
+    let has_changed = state > task.state() || awaiting_volumes && !was_awaiting;
+    let should_report = reachable && task.occupies_node() && has_changed;
     should_report.then(|| TaskStatusUpdate { task_id: task.id.clone(), status: Some(status) })
 }

@@ -1,5 +1,6 @@
 //! Grouping of a service's tasks by slot, and task predicates shared by the steps of a pass.
 
+pub(crate) mod bound_copy;
 pub(crate) mod new_task;
 pub(crate) mod node_condition;
 pub(crate) mod restart_policy;
@@ -15,6 +16,7 @@ use swarm_api::{
 };
 
 use super::pass::Pass;
+use bound_copy::awaits_commit;
 use node_condition::NodeCondition;
 
 /// Position for one live task, identified by a number (replicated) or a node (global). Each job run has its own slots.
@@ -111,6 +113,7 @@ pub(crate) fn is_prepared(pass: &Pass<'_>, task: &Task) -> bool {
     let due = task.start_after.as_ref().map(to_nanos).is_none_or(|at| at <= pass.now);
     (task.desired_state(), task.state()) == (TaskState::Ready, TaskState::Ready)
         && due
+        && !awaits_commit(pass, task)
         && NodeCondition::for_task(pass, task) == NodeCondition::Healthy
 }
 
@@ -130,4 +133,11 @@ pub(crate) fn mounts(spec: &TaskSpec) -> &[Mount] {
 
 pub(crate) fn ingress_network<'d>(pass: &'d Pass<'_>) -> Option<&'d Network> {
     pass.all_networks().find(|n| n.is_ingress())
+}
+
+/// Returns whether the task progressed far enough to create its volumes.
+pub(crate) fn was_prepared(task: &Task) -> bool {
+    !task.node_id.is_empty()
+        && task.state() >= TaskState::Ready
+        && !matches!(task.state(), TaskState::Rejected | TaskState::Orphaned)
 }

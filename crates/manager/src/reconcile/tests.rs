@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use futures::executor::block_on;
 use swarm_api::object::Stored;
 use swarm_api::time::from_nanos;
+use swarm_api::volume::policy::NODE_LOSS_LABEL;
 use swarm_api::{
     Annotations, Cluster, ClusterSpec, ContainerSpec, EndpointSpec, GlobalMode, Mount, Network,
     NetworkAttachmentConfig, NetworkSpec, Node, NodeAvailability, NodeDescription, NodeSpec,
@@ -15,6 +16,7 @@ use swarm_raft_store::{Store, StoreError};
 
 use super::{PassCache, Plan, Scope, compute_plan, compute_scoped_plan};
 use crate::reconcile::job;
+use crate::reconcile::simulate::volume::{is_awaiting_volumes, report_operations};
 
 mod allocation;
 mod dependencies;
@@ -31,6 +33,7 @@ mod runner;
 mod singletons;
 mod update_availability;
 mod updates;
+mod volumes;
 
 const SECOND: i64 = 1_000_000_000;
 /// Maximum number of passes before the cluster must converge.
@@ -249,13 +252,29 @@ impl World {
     }
 
     /// Moves the tasks on reachable nodes to their desired state. Tasks fail if their image name contains `bad`.
+    /// Also advances volume operations.
     pub(crate) fn run_agents(&self) {
+        self.run_tasks();
+        block_on(self.store.transact(self.now, report_operations)).unwrap();
+    }
+
+    /// Like [`Self::run_agents`], but volume operations make no progress.
+    pub(crate) fn run_tasks(&self) {
         let view = self.store.view();
         for task in view.all::<Task>() {
             let node = view.get::<Node>(&task.node_id);
             let reachable = node.is_some_and(|n| n.status.unwrap_state() != NodeState::NodeDown);
             let assigned = (TaskState::Assigned..=TaskState::Running).contains(&task.state());
             if !reachable || !assigned {
+                continue;
+            }
+            if is_awaiting_volumes(&view, task) {
+                if task.state() == TaskState::Assigned {
+                    self.report_state(&task.id, TaskState::Preparing);
+                    self.edit::<Task>(&task.id, |t| {
+                        t.status.as_mut().unwrap().awaiting_volumes = true
+                    });
+                }
                 continue;
             }
             let image = &task.spec.as_ref().unwrap().container.as_ref().unwrap().image;
@@ -304,7 +323,7 @@ impl World {
 impl Plan {
     /// Returns the earliest wake-up time.
     fn next_wakeup(&self) -> Option<i64> {
-        self.wakeup_times.values().flatten().min().copied()
+        self.wakeup_times.values().chain(self.volume_wakeup_times.values()).flatten().min().copied()
     }
 }
 
@@ -320,6 +339,13 @@ impl UnwrapState for Option<NodeStatus> {
 
 pub(crate) fn task_template(spec: &mut ServiceSpec) -> &mut TaskSpec {
     spec.task.as_mut().unwrap()
+}
+
+/// Adds a writable volume that is not managed, regardless of the replica count.
+pub(crate) fn with_cache_volume(spec: &mut ServiceSpec) {
+    with_volume(spec);
+    let mount = &mut task_template(spec).container.as_mut().unwrap().mounts[0];
+    mount.volume_labels.insert(NODE_LOSS_LABEL.into(), "recreate".into());
 }
 
 pub(crate) fn on_network(spec: &mut ServiceSpec, network: &str) {

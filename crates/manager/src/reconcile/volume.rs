@@ -1,8 +1,56 @@
 //! Managed volumes. See ADR 55.
+//!
+//! - `operation` advances moves, backups, restores and verifications, and commits ownership.
+//! - `copies` reconciles a volume with the inventories of the nodes, and expires outdated copies.
+//! - `binding` determines the volumes that a task needs, and `adopt` binds tasks that are already assigned.
+//! - `unmanaged` finds data that exists before its volume does.
+//! - `site` determines where a task can run, and `automatic_move` moves its volumes if it cannot run there.
+//! - `retry` derives delays from the history of operations.
+//! - `replace` stops and replaces tasks on behalf of a volume.
+
+pub(crate) mod adopt;
+pub(crate) mod automatic_move;
+pub(crate) mod binding;
+mod copies;
+mod operation;
+mod replace;
+mod retry;
+pub(crate) mod site;
+pub(crate) mod unmanaged;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::object::Stored;
 use swarm_api::{Node, Volume, VolumeCondition, VolumeOperationKind, VolumePhase};
 use swarm_raft_store::View;
+
+use super::pass::Pass;
+use super::pass::wake::WakeupTime;
+
+/// Reconciles the volumes in `ids` and all volumes with an operation in progress. Adds the services whose tasks changed
+/// to `services`, and returns the wake-up time of each volume.
+pub(crate) fn reconcile_volumes(
+    pass: &mut Pass<'_>,
+    mut ids: BTreeSet<String>,
+    services: &mut BTreeSet<String>,
+) -> BTreeMap<String, Option<i64>> {
+    let deadlines = operation::advance_all(pass);
+    ids.extend(deadlines.keys().cloned());
+    let mut wakeup_times = BTreeMap::new();
+    for id in ids {
+        let mut wakeup: WakeupTime = deadlines.get(&id).copied().unwrap_or_default();
+        copies::reconcile(pass, &id, &mut wakeup);
+        replace::replace_stale_tasks(pass, &id);
+        if let Some(volume) = pass.volume(&id) {
+            let retry_at = retry::retry_time(volume, pass.now);
+            let times = retry_at.into_iter().chain(retry::resume_deadline(volume, pass.now));
+            times.for_each(|time| wakeup.request_at(time));
+        }
+        wakeup_times.insert(id, wakeup.earliest());
+    }
+    services.extend(pass.tasks.values().flatten().map(|task| task.service_id.clone()));
+    wakeup_times
+}
 
 /// Returns the reason that no task can use the volume, with the user's options, or `None` if the volume is available.
 pub(crate) fn unavailable_reason(view: &View, volume: &Volume) -> Option<String> {
@@ -39,4 +87,15 @@ pub(crate) fn owner_hostname<'a>(view: &'a View, volume: &'a Volume) -> &'a str 
         None if volume.hostname.is_empty() => &volume.node_id,
         None => &volume.hostname,
     }
+}
+
+/// Records `node_id` as the node with the current copy.
+fn set_owner(pass: &Pass<'_>, volume: &mut Volume, node_id: &str) {
+    node_id.clone_into(&mut volume.node_id);
+    hostname(pass, node_id).clone_into(&mut volume.hostname);
+}
+
+/// Returns the node's hostname, or its ID if it was removed.
+pub(crate) fn hostname<'d>(pass: &'d Pass<'_>, node_id: &'d str) -> &'d str {
+    pass.node(node_id).map_or(node_id, Node::hostname)
 }

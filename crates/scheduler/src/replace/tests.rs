@@ -22,6 +22,7 @@ fn replace_task(
         spec,
         ports,
         network_drivers: vec![],
+        has_managed_volumes: false,
         tasks,
     };
     schedule(cluster, &[group], SECOND).remove(0).outcome

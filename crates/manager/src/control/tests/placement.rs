@@ -183,7 +183,7 @@ async fn quorum_loss_prevents_rescheduling() {
 }
 
 #[tokio::test]
-async fn ranks_node_with_volume_first() {
+async fn explains_and_simulates_volume_placement() {
     let context = context_with_nodes(&[("n1", 0), ("n2", 0)]).await;
     let mut desired = spec("db");
     let mount = Mount { source: "data".into(), target: "/data".into(), ..Mount::default() };
@@ -199,7 +199,29 @@ async fn ranks_node_with_volume_first() {
         .iter()
         .map(|n| (n.node_id == response.tasks[0].node_id, n.has_volumes, n.rank))
         .collect();
-    assert_eq!(fits, [(true, true, 1), (false, false, 2)]);
+    assert_eq!(fits, [(true, true, 1), (false, false, 0)]);
+    assert_eq!(response.nodes[1].failed_filters, ["volume data is on node n1-host"]);
+
+    let down = simulate(&context, simulate_change_request::Change::NodeDown("n1".into())).await;
+    let slot = down.slots.iter().find(|slot| slot.name == "db.1").unwrap();
+    assert!(
+        slot.node_after.is_empty() && slot.reason.contains("n1-host, which is down"),
+        "{slot:?}"
+    );
+
+    let db = context.store.view().resolve::<Service>("db").unwrap().clone();
+    let mut changed = db.spec.clone().unwrap();
+    let task = changed.task.as_mut().unwrap();
+    task.placement.get_or_insert_default().constraints = vec!["node.id==n2".into()];
+    let mount = Mount { source: "logs".into(), target: "/logs".into(), ..Mount::default() };
+    task.container.as_mut().unwrap().mounts.push(mount);
+    let change = simulate_change_request::Change::UpdateService(update_request(&db, changed));
+    let moved = simulate(&context, change).await;
+    assert_eq!(placements(&moved), [("db.1", "n1-host", "n2-host")]);
+    assert_eq!(
+        moved.slots[0].volume_note,
+        "moves volume data (0B) from n1-host to n2-host; starts with a new, empty volume logs"
+    );
 }
 
 #[tokio::test]

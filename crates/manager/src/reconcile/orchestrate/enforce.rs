@@ -11,6 +11,9 @@ use crate::reconcile::pass::Pass;
 use crate::reconcile::slot::Slot;
 use crate::reconcile::slot::up_to_date::{matches_spec, meets_constraints};
 
+/// Status message of an evicted task.
+const REASON: &str = "assigned node no longer meets constraints";
+
 /// Rejects the node's ineligible tasks and adds their service IDs to `services`.
 pub(crate) fn evict_ineligible_tasks(
     pass: &mut Pass<'_>,
@@ -29,23 +32,27 @@ pub(crate) fn evict_ineligible_tasks(
     let mut available =
         node.description.as_ref().and_then(|d| d.resources.as_ref()).map(NodeResources::new);
     let mut fits = |t: &Task| available.as_mut().is_none_or(|available| available.try_reserve(t));
-    let evicted: Vec<(String, String)> = live
+    let evicted: Vec<(String, String, bool)> = live
         .into_iter()
         .filter(|t| {
             !satisfies_constraints(pass, node, t) || !(shares_reservation(pass, t) || fits(t))
         })
-        .map(|t| (t.id.clone(), t.service_id.clone()))
+        .map(|t| {
+            let has_data = !t.volumes.is_empty() && t.state() == TaskState::Running;
+            (t.id.clone(), t.service_id.clone(), has_data && !satisfies_constraints(pass, node, t))
+        })
         .collect();
-    for (task_id, service_id) in evicted {
-        pass.set_observed_state(
-            &task_id,
-            TaskState::Rejected,
-            "assigned node no longer meets constraints",
-        );
+    for (task_id, service_id, must_move_volumes) in evicted {
+        services.insert(service_id);
+        if must_move_volumes {
+            // As in a drain, the task keeps running while its volumes are copied.
+            pass.edit_task(&task_id, |task| REASON.clone_into(&mut task.eviction_reason));
+            continue;
+        }
+        pass.set_observed_state(&task_id, TaskState::Rejected, REASON);
         pass.edit_task(&task_id, |task| {
             task.status.get_or_insert_default().set_termination_reason(TerminationReason::Evicted);
         });
-        services.insert(service_id);
     }
 }
 

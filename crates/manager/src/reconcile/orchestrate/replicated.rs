@@ -8,6 +8,7 @@ use crate::reconcile::pass::Pass;
 use crate::reconcile::slot::new_task::{create_task, with_must_wait};
 use crate::reconcile::slot::restart_policy::is_occupied;
 use crate::reconcile::slot::{Slot, replicas, tasks_by_slot};
+use crate::reconcile::volume::adopt::keep_order;
 
 /// Creates tasks for missing slots and removes the tasks of surplus slots.
 pub(crate) fn scale(pass: &mut Pass<'_>, service: &Service) {
@@ -16,7 +17,7 @@ pub(crate) fn scale(pass: &mut Pass<'_>, service: &Service) {
     let occupied: BTreeMap<&Slot, &Vec<&Task>> =
         by_slot.iter().filter(|(_, tasks)| is_occupied(tasks)).collect();
     if occupied.len() > target {
-        for id in surplus_task_ids(&occupied, target) {
+        for id in surplus_task_ids(pass, service, &occupied, target) {
             pass.raise_desired_state(&id, TaskState::Remove);
         }
         return;
@@ -40,8 +41,14 @@ pub(crate) fn scale(pass: &mut Pass<'_>, service: &Service) {
 }
 
 /// Returns the tasks of the slots to remove when scaling down. Unassigned slots are removed first, then slots on the
-/// nodes with the most replicas. Within a node, non-running slots are removed first, then the highest numbers.
-fn surplus_task_ids(occupied: &BTreeMap<&Slot, &Vec<&Task>>, target: usize) -> Vec<String> {
+/// nodes with the most replicas. Within a node, non-running slots are removed first, then the highest numbers. Managed
+/// volumes take precedence over this order; see [`keep_order`].
+fn surplus_task_ids(
+    pass: &Pass<'_>,
+    service: &Service,
+    occupied: &BTreeMap<&Slot, &Vec<&Task>>,
+    target: usize,
+) -> Vec<String> {
     let mut ranked: Vec<(bool, u64, &str, &Vec<&Task>)> = occupied
         .iter()
         .map(|(slot, tasks)| {
@@ -52,15 +59,16 @@ fn surplus_task_ids(occupied: &BTreeMap<&Slot, &Vec<&Task>>, target: usize) -> V
         .collect();
     ranked.sort_by_key(|(is_not_running, number, ..)| (*is_not_running, *number));
     let mut per_node: BTreeMap<&str, usize> = BTreeMap::new();
-    let mut by_rank_on_node: Vec<(usize, &Vec<&Task>)> = ranked
+    let mut by_rank_on_node: Vec<((u64, usize), &Vec<&Task>)> = ranked
         .into_iter()
-        .map(|(_, _, node_id, tasks)| {
+        .map(|(_, number, node_id, tasks)| {
+            let order = keep_order(pass, service, number, node_id);
             if node_id.is_empty() {
-                return (usize::MAX, tasks);
+                return ((order, usize::MAX), tasks);
             }
             let rank_on_node = per_node.entry(node_id).or_default();
             *rank_on_node += 1;
-            (*rank_on_node, tasks)
+            ((order, *rank_on_node), tasks)
         })
         .collect();
     // Keep each node's first slot before any node's second. The sort is stable, so running and low-numbered slots remain

@@ -10,6 +10,7 @@ use super::drain::DrainBudget;
 use super::update;
 use crate::reconcile::pass::Pass;
 use crate::reconcile::pass::wake::WakeupTime;
+use crate::reconcile::slot::bound_copy::is_superseded;
 use crate::reconcile::slot::new_task::replace_task;
 use crate::reconcile::slot::node_condition::{
     NodeCondition, is_node_lost, lease_expiry, may_be_running, stop_deadline,
@@ -113,11 +114,13 @@ pub(crate) fn shut_down_redundant(pass: &mut Pass<'_>, service: &Service) {
         }
         // Sort the preferred task last: the running one, otherwise the newest.
         live.sort_by_key(|t| t.state() == TaskState::Running);
-        let on_healthy_node = |t: &Task| NodeCondition::for_task(pass, t) == NodeCondition::Healthy;
+        let can_stay = |t: &Task| {
+            NodeCondition::for_task(pass, t) == NodeCondition::Healthy && !is_superseded(pass, t)
+        };
         let up_to_date = |t: &Task| matches_spec(pass, service, t);
         // During a paused update, a slot may have no up-to-date task. An outdated task is kept in that case.
-        let has_up_to_date = live.iter().any(|t| on_healthy_node(t) && up_to_date(t));
-        let is_target = |t: &&&Task| on_healthy_node(t) && (up_to_date(t) || !has_up_to_date);
+        let has_up_to_date = live.iter().any(|t| can_stay(t) && up_to_date(t));
+        let is_target = |t: &&&Task| can_stay(t) && (up_to_date(t) || !has_up_to_date);
         let (new, old): (Vec<&&Task>, Vec<&&Task>) = live.into_iter().partition(is_target);
         for mut group in [new, old] {
             group.pop();

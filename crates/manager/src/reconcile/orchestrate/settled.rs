@@ -46,7 +46,11 @@ fn is_stable(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
 
 /// Returns whether the change is only normal progress toward the running state.
 pub(crate) fn is_normal_progress(old: &Task, new: &Task) -> bool {
-    old.occupies_node() && new.occupies_node() && eq_ignoring_status(old, new)
+    let is_awaiting = |task: &Task| task.status.as_ref().is_some_and(|s| s.awaiting_volumes);
+    old.occupies_node()
+        && new.occupies_node()
+        && is_awaiting(old) == is_awaiting(new)
+        && eq_ignoring_status(old, new)
 }
 
 /// Compares all fields except the node-reported status. The destructuring is exhaustive so that new fields cannot be missed.

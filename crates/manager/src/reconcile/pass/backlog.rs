@@ -41,6 +41,7 @@ impl Backlog {
         self.services = requeue(service_ids(view), &self.services);
         scope.full = false;
         scope.allocate_networks = true;
+        scope.all_volumes = true;
         scope.retry_waiting = true;
         let changed = std::mem::take(&mut scope.changed_nodes);
         for node_id in changed {

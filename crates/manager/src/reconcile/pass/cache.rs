@@ -3,11 +3,12 @@
 
 use std::cell::{Ref, RefCell};
 
-use swarm_api::{Node, Service, Task};
+use swarm_api::{Node, Service, Task, Volume};
 use swarm_raft_store::View;
 use swarm_scheduler::ClusterView;
 
 use super::addresses::AddressIndex;
+use super::volumes::VolumeIndex;
 
 /// A store view and the indexes derived from it.
 #[derive(Clone, Debug, Default)]
@@ -16,6 +17,7 @@ pub(crate) struct PassCache {
     // Passes modify this in place, because cloning it would cost more than the pass itself.
     scheduler_view: RefCell<ClusterView>,
     addresses: AddressIndex,
+    volumes: VolumeIndex,
 }
 
 impl PassCache {
@@ -32,6 +34,7 @@ impl PassCache {
         let cluster = self.scheduler_view.get_mut();
         for (old, new) in view.changes_since::<Task>(&previous) {
             cluster.apply_task_change(old, new);
+            self.volumes.replace_task(old, new);
             self.addresses.replace(old, new);
         }
         for (old, new) in view.changes_since::<Node>(&previous) {
@@ -44,6 +47,10 @@ impl PassCache {
                 view.tasks_by_node(&node.id).for_each(|task| cluster.put_task(task));
             }
             self.addresses.replace(old, new);
+            self.volumes.replace_node(old, new);
+        }
+        for (old, new) in view.changes_since::<Volume>(&previous) {
+            self.volumes.replace_volume(old, new);
         }
         for (old, new) in view.changes_since::<Service>(&previous) {
             self.addresses.replace(old, new);
@@ -66,6 +73,10 @@ impl PassCache {
 
     pub(crate) fn restore_scheduler_view(&self, cluster: ClusterView) {
         self.scheduler_view.replace(cluster);
+    }
+
+    pub(crate) fn volumes(&self) -> &VolumeIndex {
+        &self.volumes
     }
 
     /// Returns the used addresses.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message;
-use swarm_api::{Network, Node, Service, Task};
+use swarm_api::{Network, Node, Service, Task, Volume};
 use swarm_raft_store::{StoreError, Transaction, View};
 
 use super::Pass;
@@ -18,16 +18,24 @@ pub struct Plan {
     pub nodes: Vec<Node>,
     /// Services to update.
     pub services: Vec<Service>,
+    /// Volumes to create or update. The volumes of one operation form a group, which is written atomically.
+    pub volume_groups: Vec<Vec<Volume>>,
+    /// IDs of volumes to delete.
+    pub removed_volume_ids: Vec<String>,
     /// Tasks to create.
     pub created_tasks: Vec<Task>,
     /// Tasks to update.
     pub updated_tasks: Vec<Task>,
+    /// Tasks to update that are shut down because of a volume.
+    pub stopped_tasks: Vec<Task>,
     /// IDs of tasks to delete.
     pub removed_task_ids: Vec<String>,
     /// IDs of networks to delete.
     pub released_networks: Vec<String>,
     /// Next wake-up time of each reconciled service, in nanoseconds since the epoch.
     pub wakeup_times: BTreeMap<String, Option<i64>>,
+    /// Next wake-up time of each reconciled volume, in nanoseconds since the epoch.
+    pub volume_wakeup_times: BTreeMap<String, Option<i64>>,
     /// Reconciled services with tasks that are waiting for a node or an address.
     pub waiting_services: BTreeSet<String>,
     /// Reconciled services that are waiting for a dependency.
@@ -47,6 +55,8 @@ impl Plan {
             networks: pass.networks.into_values().filter(|n| view.get(&n.id) != Some(n)).collect(),
             nodes: pass.nodes.into_values().filter(|n| view.get(&n.id) != Some(n)).collect(),
             services: pass.services.into_values().filter(|s| view.get(&s.id) != Some(s)).collect(),
+            volume_groups: group_by_operation(view, pass.volumes.written),
+            removed_volume_ids: pass.volumes.removed_ids,
             ..Plan::default()
         };
         let mut tasks: Vec<(String, Option<Task>)> = pass.tasks.into_iter().collect();
@@ -54,6 +64,8 @@ impl Plan {
         for (id, task) in tasks {
             plan.add_task(view, id, task);
         }
+        let is_stopped = |task: &mut Task| pass.volumes.stopped_task_ids.contains(&task.id);
+        plan.stopped_tasks = plan.updated_tasks.extract_if(.., is_stopped).collect();
         plan
     }
 
@@ -72,6 +84,9 @@ impl Plan {
         self.networks.is_empty()
             && self.nodes.is_empty()
             && self.services.is_empty()
+            && self.volume_groups.is_empty()
+            && self.removed_volume_ids.is_empty()
+            && self.stopped_tasks.is_empty()
             && self.created_tasks.is_empty()
             && self.updated_tasks.is_empty()
             && self.removed_task_ids.is_empty()
@@ -81,8 +96,9 @@ impl Plan {
     /// Moves the plan's writes into `tx`; the wake-up times and service sets remain in the plan. Returns whether all
     /// writes fit in one commit; if not, the next pass recomputes the rest.
     ///
-    /// Referenced objects are written before tasks, so a truncated plan never leaves a task with an unreserved address.
-    /// Each task is written atomically.
+    /// Referenced objects are written before tasks, so a truncated plan never leaves a task with an unreserved address
+    /// or an unknown volume generation. A task that is stopped for a volume is written after its replacement, which the
+    /// restart policy might not create. Each task is written atomically.
     pub fn apply(&mut self, tx: &mut Transaction) -> Result<bool, StoreError> {
         let mut budget = CommitBudget::new();
         let mut fits = |size: usize| budget.try_reserve(size);
@@ -110,6 +126,37 @@ impl Plan {
             }
             tx.update(service)?;
         }
+        Ok(self.apply_volumes(tx, &mut budget)? && self.apply_tasks(tx, &mut budget)?)
+    }
+
+    fn apply_volumes(
+        &mut self,
+        tx: &mut Transaction,
+        budget: &mut CommitBudget,
+    ) -> Result<bool, StoreError> {
+        for group in self.volume_groups.drain(..) {
+            if !budget.try_reserve(group.iter().map(Volume::encoded_len).sum()) {
+                return Ok(false);
+            }
+            for volume in group {
+                if volume.meta.is_some() { tx.update(volume)? } else { tx.create(volume)? }
+            }
+        }
+        for id in self.removed_volume_ids.drain(..) {
+            if !budget.try_reserve(id.len() * 2) {
+                return Ok(false);
+            }
+            tx.remove::<Volume>(&id)?;
+        }
+        Ok(true)
+    }
+
+    fn apply_tasks(
+        &mut self,
+        tx: &mut Transaction,
+        budget: &mut CommitBudget,
+    ) -> Result<bool, StoreError> {
+        let mut fits = |size: usize| budget.try_reserve(size);
         for id in self.removed_task_ids.drain(..) {
             if !fits(id.len() * 2) {
                 return Ok(false);
@@ -128,6 +175,28 @@ impl Plan {
             }
             tx.create(task)?;
         }
+        for task in self.stopped_tasks.drain(..) {
+            if !fits(task.encoded_len()) {
+                return Ok(false);
+            }
+            tx.update(task)?;
+        }
         Ok(true)
     }
+}
+
+/// Groups the changed volumes by the move or restore that they take part in or start.
+fn group_by_operation(view: &View, volumes: BTreeMap<String, Volume>) -> Vec<Vec<Volume>> {
+    let mut groups: BTreeMap<String, Vec<Volume>> = BTreeMap::new();
+    for (id, volume) in volumes {
+        let stored = view.get_including_deleted::<Volume>(&id);
+        if stored != Some(&volume) {
+            let operations = [stored.and_then(|v| v.operation.as_ref()), volume.operation.as_ref()];
+            let operation =
+                operations.into_iter().flatten().find(|op| op.kind().creates_generation());
+            let key = operation.map_or(id, |operation| operation.id.clone());
+            groups.entry(key).or_default().push(volume);
+        }
+    }
+    groups.into_values().collect()
 }

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use swarm_api::{Cluster, Network, Node, NodeDescription, Service, Task};
+use swarm_api::{
+    Cluster, LocalVolume, Network, Node, NodeDescription, Service, Task, Volume, VolumeOperation,
+};
 use swarm_raft_store::{Action, Change, View};
 
 /// Services and nodes to reconcile.
@@ -21,6 +23,10 @@ pub(crate) struct Scope {
     pub(crate) retry_waiting: bool,
     /// Whether networks need allocation.
     pub(crate) allocate_networks: bool,
+    /// IDs of the volumes to reconcile. Every pass also reconciles the volumes with an operation in progress.
+    pub(crate) volumes: BTreeSet<String>,
+    /// Whether all volumes are reconciled.
+    pub(crate) all_volumes: bool,
 }
 
 impl Scope {
@@ -53,6 +59,7 @@ impl Scope {
                 self.nodes.insert(node.id.clone());
                 self.retry_waiting = true;
             }
+            self.add_inventory_change(node, change.old());
             if change.action != Action::Updated || affects_scheduling(node, change.old()) {
                 self.full = true;
                 self.changed_nodes.insert(node.id.clone());
@@ -60,9 +67,33 @@ impl Scope {
         } else if let Some(cluster) = change.object::<Cluster>() {
             let settings = |c: &Cluster| (c.spec.clone(), c.default_addr_pool.clone());
             self.full |= change.old().map(settings) != Some(settings(cluster));
+        } else if let Some(volume) = change.object::<Volume>() {
+            if change.action != Action::Updated || affects_tasks(volume, change.old()) {
+                self.add_volume(&volume.id);
+            }
         } else if change.object::<Network>().is_some() {
             self.allocate_networks = true;
             self.retry_waiting = true;
+        }
+    }
+
+    /// Adds a volume, and the pending tasks, which may be waiting for it.
+    pub(crate) fn add_volume(&mut self, id: &str) {
+        self.volumes.insert(id.to_owned());
+        self.retry_waiting = true;
+    }
+
+    /// Adds the volumes whose copies appeared on or disappeared from the node. Changes in size are ignored.
+    fn add_inventory_change(&mut self, node: &Node, old: Option<&Node>) {
+        fn identity(local: &LocalVolume) -> (&str, &str, u64, bool) {
+            (&local.volume_id, &local.name, local.generation, local.external)
+        }
+        let Some(old) = old.filter(|old| old.volumes != node.volumes) else { return };
+        let [old, new] =
+            [old, node].map(|n| n.volumes.iter().map(identity).collect::<BTreeSet<_>>());
+        for (volume_id, ..) in old.symmetric_difference(&new) {
+            self.retry_waiting = true;
+            self.volumes.extend((!volume_id.is_empty()).then(|| (*volume_id).to_owned()));
         }
     }
 
@@ -95,9 +126,30 @@ impl Scope {
         view.all::<Node>().map(|n| n.id.clone()).collect()
     }
 
+    /// Returns the IDs of the volumes to reconcile, including removed volumes.
+    pub(crate) fn volumes(&self, view: &View) -> BTreeSet<String> {
+        let mut ids = self.volumes.clone();
+        if self.full || self.all_volumes {
+            ids.extend(view.all::<Volume>().chain(view.pending_delete()).map(|v| v.id.clone()));
+        }
+        ids
+    }
+
     pub(crate) fn nodes_to_enforce(&self, view: &View) -> BTreeSet<String> {
         if self.full { self.nodes(view) } else { self.nodes_to_enforce.clone() }
     }
+}
+
+/// Returns whether a volume change can affect reconciliation. Sizes, byte counts and backup schedules are ignored.
+fn affects_tasks(volume: &Volume, old: Option<&Volume>) -> bool {
+    let Some(old) = old else { return true };
+    let step = |op: &VolumeOperation| (op.id.clone(), op.phase, op.stage());
+    let state =
+        |v: &Volume| (v.generation, v.condition, v.pending_delete, v.operation.as_ref().map(step));
+    state(volume) != state(old)
+        || volume.node_id != old.node_id
+        || volume.retained != old.retained
+        || volume.bound_services != old.bound_services
 }
 
 fn routes(node: &Node) -> &[String] {

@@ -1,16 +1,16 @@
-//! Volume affinity. A task that writes to named volumes prefers the node of its slot's previous task, because any other
-//! node would provide empty volumes. If that node is ineligible, the `scheduler` selects another.
+//! Volume affinity. A task that writes to unmanaged volumes prefers the node of its slot's previous task, because any
+//! other node would provide empty volumes. If that node is ineligible, the `scheduler` selects another.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swarm_api::{Mount, Task, TaskSpec, TaskState, mount};
+use swarm_api::{Mount, Task, TaskSpec, mount};
 use swarm_scheduler::{
     Candidate, ClusterView, Decision, Outcome, Predecessor, TaskGroup, schedule,
 };
 
 use crate::reconcile::pass::Pass;
 use crate::reconcile::slot::node_condition::{NodeCondition, stop_deadline};
-use crate::reconcile::slot::{Slot, mounts};
+use crate::reconcile::slot::{Slot, mounts, was_prepared};
 
 /// Number of consecutive failures after which affinity is ignored, because the node itself may be the cause.
 const MAX_AFFINITY_FAILURES: u32 = 5;
@@ -110,11 +110,4 @@ pub(crate) fn has_writable_volumes(spec: &TaskSpec) -> bool {
     let is_writable_volume =
         |m: &Mount| m.r#type() == mount::Type::Volume && !m.source.is_empty() && !m.read_only;
     mounts(spec).iter().any(is_writable_volume)
-}
-
-/// Returns whether the task progressed far enough to create its volumes.
-fn was_prepared(task: &Task) -> bool {
-    !task.node_id.is_empty()
-        && task.state() >= TaskState::Ready
-        && !matches!(task.state(), TaskState::Rejected | TaskState::Orphaned)
 }

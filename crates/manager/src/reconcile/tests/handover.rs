@@ -4,7 +4,7 @@ use proptest::prelude::*;
 use swarm_api::{FailureAction, IpamConfig, ResourceRequirements, Resources, UpdateOrder};
 
 use super::property::config_with_cases;
-use super::updates::{active_images, one_by_one, with_sharing, world_with_service};
+use super::updates::{active_images, one_by_one, world_with_service};
 use super::*;
 
 fn reserve_memory(spec: &mut ServiceSpec, memory_bytes: i64) {
@@ -54,7 +54,11 @@ fn start_first_falls_back_to_stop_first_without_capacity() {
         ),
         (
             "one writer",
-            |s| with_sharing(s, "onewriter"),
+            |s| {
+                with_cache_volume(s);
+                let mount = &mut task_template(s).container.as_mut().unwrap().mounts[0];
+                mount.volume_labels.insert("swarm.sharing".into(), "onewriter".into());
+            },
             "single-writer volume already in use on 1 node",
         ),
     ];

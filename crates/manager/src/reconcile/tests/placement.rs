@@ -60,7 +60,7 @@ fn global_task_waits_for_resources_on_its_node() {
 }
 
 #[test]
-fn task_with_volume_returns_to_previous_node() {
+fn task_with_unmanaged_volume_returns_to_previous_node() {
     // Each case: whether there is a volume, the event, and whether the replacement uses the same node.
     for (has_volume, event, same_node) in [
         (true, "fails", true),
@@ -75,7 +75,7 @@ fn task_with_volume_returns_to_previous_node() {
             // A node cannot fit two of these tasks.
             reserve_memory(s, 60);
             if has_volume {
-                with_volume(s);
+                with_cache_volume(s);
             }
         });
         world.converge();
@@ -100,10 +100,10 @@ fn task_with_volume_returns_to_previous_node() {
 }
 
 #[test]
-fn one_writer_volume_allows_one_task_per_node() {
+fn unmanaged_one_writer_volume_allows_one_task_per_node() {
     let mut world = World::new(&["a", "b"]);
     world.create_service("db", 3, |s| {
-        with_volume(s);
+        with_cache_volume(s);
         let mount = &mut task_template(s).container.as_mut().unwrap().mounts[0];
         mount.volume_labels.insert("swarm.sharing".into(), "onewriter".into());
     });

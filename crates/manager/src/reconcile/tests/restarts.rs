@@ -210,7 +210,7 @@ fn task_history_has_hard_limit() {
 #[test]
 fn replacement_waits_for_old_task_until_timeout() {
     let mut world = World::new(&["a"]);
-    world.create_service("web", 1, with_volume);
+    world.create_service("web", 1, with_cache_volume);
     world.converge();
     world.add_node("b");
     world.set_availability("a", NodeAvailability::Drain);

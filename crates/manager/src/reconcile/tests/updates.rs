@@ -98,7 +98,7 @@ fn update_order_bounds_running_task_count() {
     }
 }
 
-pub(super) fn with_sharing(spec: &mut ServiceSpec, sharing: &str) {
+fn with_sharing(spec: &mut ServiceSpec, sharing: &str) {
     with_volume(spec);
     let mount = &mut task_template(spec).container.as_mut().unwrap().mounts[0];
     mount.volume_labels.insert("swarm.sharing".into(), sharing.into());

@@ -1,0 +1,128 @@
+//! Volumes in a pass: the indexes that persist across passes, and the pending changes.
+
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, BTreeSet};
+
+use swarm_api::object::Stored;
+use swarm_api::{LocalVolume, Node, Task, Volume, VolumeBinding, feature_gate};
+
+use super::Pass;
+
+type MultiMap = BTreeMap<String, BTreeSet<String>>;
+
+/// Indexes for finding the tasks, copies and operations of volumes without scanning the store.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct VolumeIndex {
+    /// IDs of the bound tasks by volume ID, excluding tasks that were shut down and have terminated.
+    tasks_by_volume: MultiMap,
+    /// IDs of the nodes that report a volume, by volume name.
+    nodes_by_name: MultiMap,
+    /// IDs of the volumes with an operation in progress.
+    pub(crate) busy_volumes: BTreeSet<String>,
+}
+
+impl VolumeIndex {
+    pub(crate) fn replace_task(&mut self, old: Option<&Task>, new: Option<&Task>) {
+        for (task, is_present) in [(old, false), (new, true)] {
+            let Some(task) = task.filter(|t| t.should_run() || !t.is_terminal()) else { continue };
+            for binding in &task.volumes {
+                set_entry(&mut self.tasks_by_volume, &binding.volume_id, &task.id, is_present);
+            }
+        }
+    }
+
+    pub(crate) fn replace_node(&mut self, old: Option<&Node>, new: Option<&Node>) {
+        for (node, is_present) in [(old, false), (new, true)] {
+            let Some(node) = node else { continue };
+            for local in &node.volumes {
+                set_entry(&mut self.nodes_by_name, &local.name, &node.id, is_present);
+            }
+        }
+    }
+
+    pub(crate) fn replace_volume(&mut self, old: Option<&Volume>, new: Option<&Volume>) {
+        if let Some(old) = old {
+            self.busy_volumes.remove(&old.id);
+        }
+        self.busy_volumes.extend(new.filter(|v| v.operation.is_some()).map(|v| v.id.clone()));
+    }
+}
+
+fn set_entry(map: &mut MultiMap, key: &str, value: &str, is_present: bool) {
+    if is_present {
+        map.entry(key.to_owned()).or_default().insert(value.to_owned());
+    } else if let Some(values) = map.get_mut(key) {
+        values.remove(value);
+        if values.is_empty() {
+            map.remove(key);
+        }
+    }
+}
+
+/// Pending volume changes of a pass.
+#[derive(Default)]
+pub(crate) struct VolumeChanges {
+    /// Created and updated volumes by ID.
+    pub(super) written: BTreeMap<String, Volume>,
+    pub(crate) removed_ids: Vec<String>,
+    /// IDs of the tasks that were shut down because of a volume.
+    pub(crate) stopped_task_ids: BTreeSet<String>,
+    /// IDs of the created volumes by name.
+    created_ids: BTreeMap<String, String>,
+    /// IDs of the tasks bound in this pass, by volume ID.
+    bound_tasks: MultiMap,
+    is_supported: OnceCell<bool>,
+}
+
+impl Pass<'_> {
+    /// Returns whether all managers can store volumes.
+    pub(crate) fn supports_volumes(&self) -> bool {
+        let is_supported = || crate::feature_gate::is_supported(self.view, &feature_gate::VOLUMES);
+        *self.volumes.is_supported.get_or_init(is_supported)
+    }
+
+    pub(crate) fn volume(&self, id: &str) -> Option<&Volume> {
+        self.volume_including_deleted(id).filter(|volume| !volume.pending_delete)
+    }
+
+    pub(crate) fn volume_including_deleted(&self, id: &str) -> Option<&Volume> {
+        self.volumes.written.get(id).or_else(|| self.view.get_including_deleted(id))
+    }
+
+    pub(crate) fn volume_by_name(&self, name: &str) -> Option<&Volume> {
+        let stored = self.view.by_name::<Volume>(name).map(|volume| &volume.id);
+        self.volume(stored.or_else(|| self.volumes.created_ids.get(name))?)
+    }
+
+    /// Adds or replaces a volume.
+    pub(crate) fn put_volume(&mut self, volume: Volume) {
+        match self.volume_including_deleted(&volume.id) {
+            Some(current) if *current == volume => return,
+            Some(_) => {}
+            None => {
+                self.volumes.created_ids.insert(volume.name().to_owned(), volume.id.clone());
+            }
+        }
+        self.volumes.written.insert(volume.id.clone(), volume);
+    }
+
+    /// Adds `binding` to the task.
+    pub(crate) fn bind_task(&mut self, task_id: &str, binding: VolumeBinding) {
+        set_entry(&mut self.volumes.bound_tasks, &binding.volume_id, task_id, true);
+        self.edit_task(task_id, |task| task.volumes.push(binding));
+    }
+
+    /// Returns the tasks that are bound to any generation of the volume and should run or have not terminated.
+    pub(crate) fn tasks_of_volume(&self, volume_id: &str) -> impl Iterator<Item = &Task> {
+        let stored = self.cache.volumes().tasks_by_volume.get(volume_id);
+        let ids = stored.into_iter().chain(self.volumes.bound_tasks.get(volume_id)).flatten();
+        ids.filter_map(|id| self.task(id))
+    }
+
+    /// Returns the inventory entries with this name, and their nodes.
+    pub(crate) fn local_volumes(&self, name: &str) -> Vec<(&Node, &LocalVolume)> {
+        let node_ids = self.cache.volumes().nodes_by_name.get(name).into_iter().flatten();
+        let nodes = node_ids.filter_map(|id| self.node(id));
+        nodes.filter_map(|n| Some((n, n.volumes.iter().find(|v| v.name == name)?))).collect()
+    }
+}

@@ -1,0 +1,114 @@
+//! Adoption of existing data, and the lifecycle of outdated copies.
+
+use super::*;
+
+const DAY_SECS: i64 = 24 * 3600;
+
+fn copy_of(volume: &Volume, generation: u64) -> LocalVolume {
+    LocalVolume {
+        name: "data".into(),
+        volume_id: volume.id.clone(),
+        generation,
+        ..Default::default()
+    }
+}
+
+#[test]
+fn adopts_the_best_unmanaged_volume() {
+    // Each case: the nodes that are down, a constraint, and the expected owner. The volume on `c` is the largest.
+    for (down, constraint, owner) in [
+        (&[][..], "node.id!=x", "c"),
+        (&["c"], "node.id!=x", "b"),
+        (&["b", "c"], "node.id!=x", "c"),
+        (&["b", "c"], "node.id==a", "a"),
+    ] {
+        let mut world = World::new(&["a", "b", "c"]);
+        for (node, size_bytes) in [("b", 1), ("c", 2)] {
+            world.report_volume(
+                node,
+                LocalVolume { name: "data".into(), size_bytes, ..Default::default() },
+            );
+        }
+        down.iter().for_each(|node| world.set_node_state(node, NodeState::NodeDown));
+        world.create_service("db", 1, |s| {
+            with_volume(s);
+            constrain(s, constraint);
+        });
+        world.converge();
+        assert_eq!(world.volume("data").node_id, owner);
+        assert_eq!(world.running_count("db"), usize::from(!down.contains(&owner)));
+    }
+}
+
+#[test]
+fn scaling_to_one_adopts_the_running_task() {
+    let mut world = World::new(&["a", "b", "c"]);
+    world.create_service("db", 3, with_volume);
+    world.converge();
+    let first = world.active_tasks("db").remove(0);
+    world.scale("db", 1);
+    world.converge();
+    world.assert_runs_on("db", &first.node_id);
+    assert_eq!(world.active_tasks("db")[0].id, first.id);
+}
+
+#[test]
+fn scaling_down_returns_to_the_owner() {
+    for has_task_on_owner in [true, false] {
+        let mut world = World::new(&["a", "b", "c"]);
+        world.create_service("db", 3, with_volume);
+        world.converge();
+        let on_c = world.active_tasks("db").into_iter().find(|t| t.node_id == "c").unwrap();
+        world.add_node("d");
+        let owner = if has_task_on_owner { "c" } else { "d" };
+        let volume =
+            Volume { id: "v".into(), annotations: annotations("data"), ..Default::default() };
+        world.create(Volume { node_id: owner.into(), generation: 1, ..volume });
+        world.scale("db", 1);
+        world.converge();
+        world.assert_runs_on("db", owner);
+        assert_eq!(world.active_tasks("db")[0].id == on_c.id, has_task_on_owner);
+    }
+}
+
+#[test]
+fn recovers_a_lost_volume_only_from_a_current_copy() {
+    for (generation, is_adopted) in [(1, false), (2, true), (5, true)] {
+        let mut world = world_with_db(|_| {});
+        world.start_operation("data", Kind::Move, "b");
+        world.converge();
+        world.remove::<Node>("b");
+        world.report_volume("c", copy_of(&world.volume("data"), generation));
+        world.advance_secs(2 * DAY_SECS);
+        let volume = world.volume("data");
+        if is_adopted {
+            world.assert_runs_on("db", "c");
+            assert_eq!((volume.generation, volume.last_generation), (generation, generation));
+        } else {
+            assert!(world.pending_message("db").contains("which was removed"));
+            let copies: Vec<_> =
+                volume.retained.iter().map(|c| (c.node_id.as_str(), c.expired)).collect();
+            assert_eq!(copies, [("a", false), ("c", false)]);
+        }
+    }
+}
+
+#[test]
+fn outdated_copies_expire_and_removed_volumes_are_deleted() {
+    let mut world = world_with_db(|_| {});
+    world.start_operation("data", Kind::Move, "b");
+    world.advance_secs(DAY_SECS - 1);
+    assert!(!world.volume("data").retained[0].expired);
+    world.advance_secs(1);
+    assert!(world.volume("data").retained[0].expired);
+    world.remove::<Service>("db");
+    world.edit_volume("data", |volume| {
+        volume.retire_current_copy(0);
+        volume.pending_delete = true;
+    });
+    for (node, remaining) in [("a", 1), ("b", 0)] {
+        world.remove::<Node>(node);
+        world.converge();
+        assert_eq!(world.store.view().count::<Volume>(), remaining);
+    }
+}

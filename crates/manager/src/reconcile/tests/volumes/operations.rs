@@ -1,0 +1,110 @@
+//! Backups, verifications and restores.
+
+use super::*;
+
+#[test]
+fn backup_stops_all_users_and_restarts_them_immediately() {
+    for (stage, availability) in [
+        (VolumeStage::Finished, NodeAvailability::Active),
+        (VolumeStage::Failed, NodeAvailability::Active),
+        (VolumeStage::Finished, NodeAvailability::Pause),
+    ] {
+        let mut world = world_with_db(never_restart);
+        world.create_service("agent", 0, |s| {
+            as_global(s);
+            with_volume(s);
+        });
+        world.converge();
+        world.set_availability("a", availability);
+        world.start_operation("data", Kind::Backup, "a");
+        world.finalize("data");
+        assert_eq!(world.running_nodes("agent"), ["b", "c"]);
+        assert_eq!(world.pending_message("db"), "waiting for the backup of volume data");
+        world.report_stage("data", stage);
+        world.converge();
+        world.assert_runs_on("db", "a");
+        let status = world.volume("data").backup.unwrap();
+        let expected = if stage == VolumeStage::Failed { ("", "disk full") } else { ("s3", "") };
+        assert_eq!((status.target.as_str(), status.error.as_str()), expected);
+    }
+}
+
+#[test]
+fn online_backup_and_verification_do_not_stop_the_task() {
+    let mut world = world_with_db(|_| {});
+    for kind in [Kind::Backup, Kind::Verify] {
+        world.start_operation("data", kind, "a");
+        world.converge();
+        assert_eq!(world.phase("data"), VolumePhase::Succeeded);
+    }
+    assert_eq!(world.tasks("db").len(), 1);
+    assert_eq!(world.volume("data").backup.unwrap().verified_at, Some(from_nanos(world.now)));
+}
+
+#[test]
+fn drain_waits_for_a_backup_and_cancels_a_verification() {
+    for (kind, outcome) in
+        [(Kind::Backup, VolumePhase::Succeeded), (Kind::Verify, VolumePhase::Canceled)]
+    {
+        let mut world = world_with_db(|_| {});
+        world.start_operation("data", kind, "a");
+        world.set_availability("a", NodeAvailability::Drain);
+        world.converge_tasks();
+        world.converge();
+        assert_eq!(world.volume("data").history[0].phase(), outcome);
+        world.assert_runs_on("db", "b");
+    }
+}
+
+#[test]
+fn restore_commits_only_after_the_task_has_stopped() {
+    let mut world = world_with_db(never_restart);
+    world.start_operation("data", Kind::Restore, "a");
+    world.converge_tasks();
+    world.report_stage("data", VolumeStage::Finished);
+    world.run_passes();
+    assert_eq!(
+        (world.phase("data"), world.volume("data").generation),
+        (VolumePhase::Finalizing, 1)
+    );
+    world.converge_tasks();
+    world.assert_runs_on("db", "a");
+    assert_eq!(world.volume("data").generation, 2);
+}
+
+#[test]
+fn restore_replaces_the_copy_on_a_lost_node() {
+    let mut world = world_with_db(|_| {});
+    world.set_node_state("a", NodeState::NodeDown);
+    world.converge();
+    world.start_operation("data", Kind::Restore, "c");
+    world.converge();
+    world.set_node_state("a", NodeState::NodeReady);
+    world.converge();
+    world.assert_runs_on("db", "c");
+    assert_eq!(world.volume("data").retained[0].node_id, "a");
+}
+
+#[test]
+fn failed_first_restore_does_not_yield_an_empty_volume() {
+    let mut world = World::new(&["a"]);
+    world.create(Volume { id: "v".into(), annotations: annotations("data"), ..Default::default() });
+    world.start_operation("data", Kind::Restore, "a");
+    world.create_service("db", 1, with_volume);
+    world.converge_tasks();
+    world.report_stage("data", VolumeStage::Failed);
+    world.converge();
+    assert!(world.pending_message("db").starts_with("volume data has no data"));
+    world.abandon("data");
+    world.converge();
+    world.assert_runs_on("db", "a");
+}
+
+#[test]
+fn abandoning_restarts_a_running_task() {
+    let mut world = world_with_db(never_restart);
+    world.abandon("data");
+    world.converge();
+    world.assert_runs_on("db", &world.volume("data").node_id);
+    assert_eq!(world.tasks("db").len(), 2);
+}

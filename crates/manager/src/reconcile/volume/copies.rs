@@ -1,0 +1,83 @@
+//! Copies of a volume: adoption of a current copy that reappears on another node, and expiry of outdated copies.
+
+use swarm_api::object::Stored;
+use swarm_api::time::{from_nanos, nanos, to_nanos};
+use swarm_api::volume::RETENTION_PERIOD;
+use swarm_api::{RetainedCopy, Volume, VolumeCondition, VolumePhase};
+
+use super::{set_owner, unavailable_reason};
+use crate::reconcile::pass::Pass;
+use crate::reconcile::pass::wake::WakeupTime;
+
+/// Number of entries in `Volume.retained` above which copies found in inventories are not added.
+const MAX_RETAINED_COPIES: usize = 64;
+
+/// Reconciles the volume's copies with the nodes, and deletes a removed volume that has no copies left.
+pub(super) fn reconcile(pass: &mut Pass<'_>, volume_id: &str, wakeup: &mut WakeupTime) {
+    let Some(mut volume) = pass.volume_including_deleted(volume_id).cloned() else { return };
+    volume.retained.retain(|copy| pass.node(&copy.node_id).is_some());
+    if volume.pending_delete && volume.involved_nodes().next().is_none() {
+        return pass.volumes.removed_ids.push(volume.id);
+    }
+    let reported: Vec<(&str, u64)> = (pass.local_volumes(volume.name()).into_iter())
+        .filter(|(_, local)| local.volume_id == volume.id)
+        .map(|(node, local)| (node.id.as_str(), local.generation))
+        .collect();
+    recover_current_copy(pass, &mut volume, &reported);
+    retain_outdated_copies(&mut volume, &reported, pass.now);
+    // An outdated copy may be the only data left while the current copy is unavailable.
+    if unavailable_reason(pass.view, &volume).is_none() {
+        expire_copies(&mut volume, pass.now, wakeup);
+    }
+    pass.put_volume(volume);
+}
+
+/// Replaces a lost current copy with a reported copy that is at least as recent. Such a copy exists after a node rejoins
+/// with a new ID, or after the cluster is recovered from a snapshot that predates a move.
+fn recover_current_copy(pass: &Pass<'_>, volume: &mut Volume, reported: &[(&str, u64)]) {
+    let is_removed = !volume.node_id.is_empty() && pass.node(&volume.node_id).is_none();
+    let is_lost = is_removed || volume.condition() == VolumeCondition::Missing;
+    if !is_lost || volume.operation.is_some() {
+        return;
+    }
+    let is_uncommitted = |generation: u64| {
+        let mut operations = volume.history.iter().filter(|op| op.kind().creates_generation());
+        operations.any(|op| op.generation == generation && op.phase() != VolumePhase::Succeeded)
+    };
+    let candidates = reported.iter().filter(|(node_id, generation)| {
+        let is_lost_copy = *node_id == volume.node_id && *generation == volume.generation;
+        *generation >= volume.generation && !is_lost_copy && !is_uncommitted(*generation)
+    });
+    let Some(&(node_id, generation)) = candidates.max_by_key(|(_, generation)| *generation) else {
+        return;
+    };
+    set_owner(pass, volume, node_id);
+    volume.generation = generation;
+    volume.last_generation = volume.last_generation.max(generation);
+    volume.set_condition(VolumeCondition::Present);
+}
+
+/// Records reported copies of earlier generations, so that their nodes stop offering them to containers.
+fn retain_outdated_copies(volume: &mut Volume, reported: &[(&str, u64)], now: i64) {
+    for &(node_id, generation) in reported {
+        let is_known =
+            volume.retained.iter().any(|c| c.node_id == node_id && c.generation == generation);
+        if generation < volume.generation
+            && !is_known
+            && volume.retained.len() < MAX_RETAINED_COPIES
+        {
+            let expires_at = Some(from_nanos(now.saturating_add(nanos(RETENTION_PERIOD))));
+            let node_id = node_id.to_owned();
+            volume.retained.push(RetainedCopy { node_id, generation, expires_at, expired: false });
+        }
+    }
+}
+
+fn expire_copies(volume: &mut Volume, now: i64, wakeup: &mut WakeupTime) {
+    for copy in volume.retained.iter_mut().filter(|copy| !copy.expired) {
+        match copy.expires_at.as_ref().map(to_nanos) {
+            Some(time) if time > now => wakeup.request_at(time),
+            _ => copy.expired = true,
+        }
+    }
+}
