@@ -28,7 +28,8 @@ pub(crate) fn require_support<'f>(
     unsupported.map_or(Ok(()), |(feature, node)| Err(unsupported_error(feature, node)))
 }
 
-fn unsupported_error(feature: &Feature, node: &Node) -> ApiError {
+/// Returns the error for a node that does not support `feature`.
+pub(crate) fn unsupported_error(feature: &Feature, node: &Node) -> ApiError {
     let message =
         format!("{} requires a newer swarmd: node {}", feature.name, node.describe_version());
     ApiError::Conflict(format!("{message}, upgrade it first"))
