@@ -1,5 +1,6 @@
 //! Simulated worker agent. It registers with the current leader and advances each task toward its desired state without
-//! running containers. Tasks and agents fail at random.
+//! running containers. Tasks and agents fail at random. Started tasks write to their volumes, also while the agent is
+//! disconnected.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -13,10 +14,12 @@ use swarm_api::assignments_message::Type;
 use swarm_api::dispatcher_server::Dispatcher as _;
 use swarm_api::{
     AssignmentsMessage, AssignmentsRequest, HeartbeatRequest, NodeRole, SessionRequest, Task,
-    TaskState, TaskStatus, TaskStatusUpdate, UpdateTaskStatusRequest,
+    TaskState, TaskStatus, TaskStatusUpdate, UpdateTaskStatusRequest, VolumeBinding,
 };
 use swarm_ca::Caller;
+use swarm_manager::control::node_volumes::NodeVolumesService;
 use swarm_manager::dispatch::Dispatcher;
+use swarm_manager::raft::managers::Managers;
 use swarm_manager::simulation::LeaderState;
 use tokio_stream::StreamExt;
 use tokio_util::sync::CancellationToken;
@@ -42,6 +45,9 @@ struct LocalTask {
     state: TaskState,
     /// Whether the current state has been reported to the managers.
     is_reported: bool,
+    volumes: Vec<VolumeBinding>,
+    /// Whether the task cannot be prepared until its volumes are current on this node.
+    awaiting_volumes: bool,
 }
 
 /// Faults that an agent exhibits while fault injection is enabled.
@@ -82,6 +88,7 @@ impl Agent {
                     self.world.trace.record(format!("agent {node_id} lost its session: {reason}"));
                 }
             }
+            self.write_volumes();
             let delay = self.world.random_millis(100..1500);
             stop.run_until_cancelled(tokio::time::sleep(delay)).await;
         }
@@ -139,6 +146,7 @@ impl Agent {
                     let roll = self.world.with_rng(|rng| rng.random_range(skip_range));
                     if roll == 0 || !self.world.faults_enabled() {
                         self.advance_and_report(dispatcher, &session_id).await?;
+                        self.report_volumes().await;
                     }
                 }
             }
@@ -146,6 +154,7 @@ impl Agent {
     }
 
     fn apply_assignments(&mut self, message: AssignmentsMessage) {
+        self.apply_volume_assignments(&message);
         if message.r#type() == Type::Complete {
             let is_assigned = |id: &String| {
                 let mut tasks =
@@ -165,8 +174,55 @@ impl Agent {
                 desired,
                 state,
                 is_reported: true,
+                volumes: task.volumes.clone(),
+                awaiting_volumes: false,
             });
             local.desired = desired;
+        }
+    }
+
+    fn apply_volume_assignments(&self, message: &AssignmentsMessage) {
+        let mut disks = self.world.volumes.lock();
+        disks.unassign(&self.node_id, |_| message.r#type() == Type::Complete);
+        for change in &message.changes {
+            let item = change.assignment.as_ref().and_then(|assignment| assignment.item.as_ref());
+            let Some(Item::Volume(assignment)) = item else { continue };
+            match assignment.volume.as_ref().filter(|_| change.action() != Action::Remove) {
+                Some(volume) => disks.assign(&self.node_id, volume),
+                None => disks.unassign(&self.node_id, |id| id == assignment.volume_id()),
+            }
+        }
+    }
+
+    /// Writes to the volumes of the started tasks.
+    fn write_volumes(&self) {
+        let is_started =
+            |task: &&LocalTask| (TaskState::Starting..=TaskState::Running).contains(&task.state);
+        let bindings: Vec<_> =
+            self.tasks.values().filter(is_started).flat_map(|t| &t.volumes).collect();
+        let result = self.world.volumes.lock().write(&self.node_id, &bindings);
+        if let Err(reason) = result {
+            self.world.report_violation(reason);
+        }
+    }
+
+    /// Advances the moves to this node and reports them. A lost report is repeated in the next tick.
+    async fn report_volumes(&self) {
+        let should_fail = || self.world.faults_enabled() && self.world.chance(0.02);
+        let report = self.world.volumes.lock().advance(&self.node_id, should_fail);
+        if report.copies.is_empty() && report.operations.is_empty() {
+            return;
+        }
+        let Some((host, instance)) = self.world.leader() else { return };
+        let managers = Managers::Replicated(instance.replica.clone());
+        let service =
+            NodeVolumesService::new(instance.replica.store(), managers, self.world.clock(host));
+        let reported =
+            instance.terminated.run_until_cancelled(service.report(&self.node_id, &report));
+        if let Some(Err(error)) = reported.await {
+            self.world
+                .trace
+                .record(format!("agent {} failed to report volumes: {error}", self.node_id));
         }
     }
 
@@ -200,15 +256,26 @@ impl Agent {
     ) -> Result<(), Status> {
         let world = Arc::clone(&self.world);
         for local in self.tasks.values_mut() {
-            let next = next_state(&world, local);
-            local.is_reported &= next == local.state;
-            local.state = next;
+            let mut next = next_state(&world, local);
+            let is_blocked = local.state < TaskState::Starting
+                && local.desired < TaskState::Shutdown
+                && !local.volumes.iter().all(|b| world.volumes.lock().can_mount(&self.node_id, b));
+            if is_blocked {
+                next = next.min(local.state.max(TaskState::Preparing));
+            }
+            local.is_reported &= next == local.state && is_blocked == local.awaiting_volumes;
+            (local.state, local.awaiting_volumes) = (next, is_blocked);
         }
+        self.write_volumes();
         let unreported = self.tasks.iter().filter(|(_, local)| !local.is_reported);
         let mut updates: Vec<TaskStatusUpdate> = unreported
             .map(|(id, local)| TaskStatusUpdate {
                 task_id: id.clone(),
-                status: Some(TaskStatus { state: local.state.into(), ..TaskStatus::default() }),
+                status: Some(TaskStatus {
+                    state: local.state.into(),
+                    awaiting_volumes: local.awaiting_volumes,
+                    ..TaskStatus::default()
+                }),
             })
             .collect();
         let task_ids: Vec<String> = updates.iter().map(|update| update.task_id.clone()).collect();

@@ -14,6 +14,7 @@ mod log_matching;
 mod monotonic_progress;
 mod monotonic_term;
 mod node_capacity;
+mod one_current_copy;
 mod one_task_per_slot;
 mod placement_filters;
 mod restart_needs_cause;
@@ -87,6 +88,7 @@ impl Default for Invariants {
             Box::<LatestVersion<placement_filters::PlacementFilters>>::default(),
             Box::<LatestVersion<unique_addresses::UniqueAddresses>>::default(),
             Box::<LatestVersion<restart_needs_cause::RestartNeedsCause>>::default(),
+            Box::<LatestVersion<one_current_copy::OneCurrentCopy>>::default(),
         ])
     }
 }

@@ -21,6 +21,7 @@ mod parallel;
 mod rng;
 mod scenario;
 mod trace;
+mod volume;
 mod world;
 
 use std::process::ExitCode;

@@ -6,10 +6,11 @@ use rand::RngExt;
 use swarm_api::control_server::Control as _;
 use swarm_api::service_spec::Mode;
 use swarm_api::{
-    Annotations, ContainerSpec, CreateServiceRequest, FailureAction, ListNodesRequest,
-    ListServicesRequest, Node, NodeAvailability, NodeRole, PlacementPreference, PortConfig,
-    PublishMode, RemoveServiceRequest, ReplicatedMode, Service, ServiceSpec, TaskSpec,
-    UpdateConfig, UpdateNodeRequest, UpdateOrder, UpdateServiceRequest, request_id,
+    Annotations, CancelVolumeOperationRequest, ContainerSpec, CreateServiceRequest, FailureAction,
+    ListNodesRequest, ListServicesRequest, Mount, MoveVolumeRequest, Node, NodeAvailability,
+    NodeRole, PlacementPreference, PortConfig, PublishMode, RemoveServiceRequest, ReplicatedMode,
+    Service, ServiceSpec, TaskSpec, UpdateConfig, UpdateNodeRequest, UpdateOrder,
+    UpdateServiceRequest, request_id,
 };
 use swarm_manager::control::Control;
 use swarm_manager::raft::managers::Managers;
@@ -18,6 +19,9 @@ use tonic::{Request, Status};
 
 use crate::world::World;
 
+/// Number of volumes in the stateful workload.
+const VOLUME_COUNT: usize = 3;
+
 /// Kind of services that the operator creates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Workload {
@@ -25,6 +29,8 @@ pub enum Workload {
     Simple,
     /// Many services with different constraints. Nodes are also drained and reactivated.
     Constrained,
+    /// A few services with one task and volumes, some of them shared. Nodes are drained, and moves are started and canceled.
+    Stateful,
 }
 
 impl Workload {
@@ -33,6 +39,7 @@ impl Workload {
         match self {
             Self::Simple => (4, 4),
             Self::Constrained => (24, 30),
+            Self::Stateful => (4, 1),
         }
     }
 }
@@ -42,7 +49,7 @@ pub async fn run(world: Arc<World>, workload: Workload, stop: CancellationToken)
     let mut action_number = 0_u64;
     while !stop.is_cancelled() {
         let delay = match workload {
-            Workload::Simple => world.random_millis(300..3000),
+            Workload::Simple | Workload::Stateful => world.random_millis(300..3000),
             Workload::Constrained => world.random_millis(50..400),
         };
         stop.run_until_cancelled(tokio::time::sleep(delay)).await;
@@ -72,14 +79,19 @@ async fn random_action(
     workload: Workload,
     action_number: u64,
 ) -> Result<String, Status> {
-    if workload == Workload::Constrained && world.chance(0.15) {
+    if workload != Workload::Simple && world.chance(0.15) {
         return toggle_drain(world, control).await;
+    }
+    if workload == Workload::Stateful && world.chance(0.3) {
+        return move_or_cancel(world, control).await;
     }
     let (services, max_replicas) = workload.limits();
     let (number, replicas, choice) = world.with_rng(|rng| {
         let number = rng.random_range(0..services);
         (number, rng.random_range(0..=max_replicas), rng.random_range(0..10))
     });
+    // Volumes move mostly while their tasks run.
+    let replicas = if workload == Workload::Stateful && choice != 9 { 1 } else { replicas };
     let name = format!("s{number}");
     let list =
         control.list_services(Request::new(ListServicesRequest::default())).await?.into_inner();
@@ -88,8 +100,10 @@ async fn random_action(
     };
     let Some(service) = list.services.iter().find(has_name) else {
         let mut spec = service_spec(&name, replicas, action_number);
-        if workload == Workload::Constrained {
-            add_constraints(&mut spec, number);
+        match workload {
+            Workload::Simple => {}
+            Workload::Constrained => add_constraints(&mut spec, number),
+            Workload::Stateful => add_volumes(&mut spec, number),
         }
         let spec = Some(spec);
         let mut request = Request::new(CreateServiceRequest { spec, registry_auth: None });
@@ -142,6 +156,35 @@ async fn toggle_drain(world: &World, control: &Control) -> Result<String, Status
     let request = UpdateNodeRequest { node_id: node.id.clone(), version, spec: Some(spec) };
     control.update_node(Request::new(request)).await?;
     Ok(format!("{} {}", if should_drain { "drains" } else { "activates" }, node.id))
+}
+
+/// Moves a random volume to a random worker, or cancels its operation.
+async fn move_or_cancel(world: &World, control: &Control) -> Result<String, Status> {
+    let (volume, node) = world.with_rng(|rng| {
+        (format!("v{}", rng.random_range(0..VOLUME_COUNT)), format!("w{}", rng.random_range(1..=3)))
+    });
+    if world.chance(0.2) {
+        let request = CancelVolumeOperationRequest { volume: volume.clone() };
+        control.cancel_volume_operation(Request::new(request)).await?;
+        return Ok(format!("cancels the operation on {volume}"));
+    }
+    let message = format!("moves {volume} to {node}");
+    control
+        .move_volume(Request::new(MoveVolumeRequest { volume, node, bandwidth_limit: 0 }))
+        .await?;
+    Ok(message)
+}
+
+/// Mounts the volume `number`, or the first two volumes if there is none with that number.
+fn add_volumes(spec: &mut ServiceSpec, number: usize) {
+    let volumes = if number < VOLUME_COUNT { number..=number } else { 0..=1 };
+    let mount = |n| Mount { source: format!("v{n}"), target: format!("/v{n}"), ..Mount::default() };
+    spec.task
+        .get_or_insert_default()
+        .container
+        .get_or_insert_default()
+        .mounts
+        .extend(volumes.map(mount));
 }
 
 /// Adds a placement requirement selected by `number`: a port, constraint, replica limit, reservation or spread preference.

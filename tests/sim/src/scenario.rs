@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 
 use crate::cli::Options;
+use crate::operator::Workload;
 use crate::rng;
 use crate::world::{Settings, World};
 
@@ -63,7 +64,13 @@ const SCENARIOS: &[Scenario] = &[
         name: "managers",
         description: "full managers with agents and an operator, under the chaos faults",
         settings: managers::settings,
-        run: |world, options| Box::pin(managers::run(world, options)),
+        run: |world, options| Box::pin(managers::run(world, options, Workload::Simple)),
+    },
+    Scenario {
+        name: "volumes",
+        description: "stateful services whose volumes move while leaders and agents fail",
+        settings: managers::settings,
+        run: |world, options| Box::pin(managers::run(world, options, Workload::Stateful)),
     },
     Scenario {
         name: "fleet",

@@ -19,6 +19,7 @@ use crate::disk_latency::DiskLatency;
 use crate::host::{Host, Instance, ObservedState, addr, node_id};
 use crate::invariant::{Invariants, Observation};
 use crate::trace::Trace;
+use crate::volume::VolumeDisks;
 
 /// Wall clock time at the start of a run, in nanoseconds since the Unix epoch.
 const EPOCH_NS: i64 = 1_700_000_000_000_000_000;
@@ -70,6 +71,7 @@ pub struct World {
     conditions: Mutex<NetworkConditions>,
     pub hosts: Mutex<Vec<Host>>,
     pub invariants: Mutex<Invariants>,
+    pub volumes: Mutex<VolumeDisks>,
     violation: Mutex<Option<String>>,
     /// Whether agent and task faults are injected.
     faults_enabled: AtomicBool,
@@ -102,6 +104,7 @@ impl World {
             conditions: Mutex::default(),
             hosts: Mutex::new(hosts),
             invariants: Mutex::default(),
+            volumes: Mutex::default(),
             violation: Mutex::default(),
             faults_enabled: AtomicBool::new(false),
             failed_hosts: (sender, tokio::sync::Mutex::new(failed_hosts)),

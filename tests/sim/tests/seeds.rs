@@ -27,6 +27,13 @@ fn managers_converge_after_faults() {
 }
 
 #[test]
+fn volumes_keep_one_current_copy() {
+    let runs = ["1", "2", "3", "4"]
+        .map(|seed| run_passing(&["--scenario", "volumes", "--seed", seed, "--storm", "60"]));
+    assert!(runs.iter().any(|summary| !summary.contains(" 0 volumes moved")), "{runs:?}");
+}
+
+#[test]
 fn fleet_of_faulty_agents_converges() {
     run_passing(&["--scenario", "fleet", "--seeds", "12", "--storm", "4"]);
 }

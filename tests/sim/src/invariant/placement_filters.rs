@@ -1,10 +1,11 @@
-//! Tasks are assigned only to nodes that are ready, active and satisfy the constraints.
+//! Tasks are assigned only to nodes that are ready, active and satisfy the constraints. A task that is restarted
+//! after an unsuccessful move can also be assigned to the draining node of its volume.
 
 use std::collections::BTreeSet;
 
 use swarm_api::constraint::Constraint;
 use swarm_api::object::Stored;
-use swarm_api::{Node, NodeAvailability, Task, TaskState};
+use swarm_api::{Node, NodeAvailability, Task, TaskState, Volume, VolumePhase};
 use swarm_raft_store::View;
 
 use super::store::StoreInvariant;
@@ -37,7 +38,8 @@ impl StoreInvariant for PlacementFilters {
                 node.version() < task.version() && task.state() == TaskState::Assigned;
             let is_active =
                 node.spec.as_ref().map(|s| s.availability()) == Some(NodeAvailability::Active);
-            if is_node_unchanged && !(is_active && node.is_ready()) {
+            if is_node_unchanged && !((is_active || is_rolled_back(view, task)) && node.is_ready())
+            {
                 return Err(format!(
                     "placement filters: {} was assigned to unavailable node {}",
                     task.id, node.id
@@ -46,4 +48,14 @@ impl StoreInvariant for PlacementFilters {
         }
         Ok(())
     }
+}
+
+/// Returns whether the task is bound to a copy that an unsuccessful operation was meant to replace.
+fn is_rolled_back(view: &View, task: &Task) -> bool {
+    task.volumes.iter().any(|binding| {
+        let history = view.get::<Volume>(&binding.volume_id).map_or(&[][..], |v| &v.history);
+        history
+            .iter()
+            .any(|op| op.generation > binding.generation && op.phase() != VolumePhase::Succeeded)
+    })
 }

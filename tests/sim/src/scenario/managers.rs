@@ -8,6 +8,7 @@ use std::time::Duration;
 use swarm_api::service_spec::Mode;
 use swarm_api::{
     Annotations, Node, NodeDescription, NodeRole, NodeSpec, NodeStatus, Service, Task, TaskState,
+    Volume,
 };
 use swarm_raft_store::{StoreError, View};
 use tokio::time::{Instant, sleep};
@@ -18,6 +19,7 @@ use super::chaos;
 use crate::agent::{Agent, AgentFaults};
 use crate::cli::Options;
 use crate::history::Recorder;
+use crate::operator::Workload;
 use crate::world::{Settings, World};
 use crate::{fault, membership, operator};
 
@@ -32,7 +34,11 @@ pub fn settings(seed: u64) -> Settings {
     Settings { full_managers: true, max_clock_skew, ..chaos::settings(seed) }
 }
 
-pub async fn run(world: Arc<World>, options: Options) -> Result<String, String> {
+pub async fn run(
+    world: Arc<World>,
+    options: Options,
+    workload: Workload,
+) -> Result<String, String> {
     membership::bootstrap(&world, 3).await?;
     add_workers(&world, WORKER_IDS.into_iter().map(worker_node)).await?;
     let stop = CancellationToken::new();
@@ -42,10 +48,12 @@ pub async fn run(world: Arc<World>, options: Options) -> Result<String, String> 
     for node_id in WORKER_IDS {
         workers.spawn(Agent::new(&world, node_id, AgentFaults::default()).run(stop_agents.clone()));
     }
-    let operator =
-        tokio::spawn(operator::run(Arc::clone(&world), operator::Workload::Simple, stop.clone()));
+    let operator = tokio::spawn(operator::run(Arc::clone(&world), workload, stop.clone()));
     let supervisor = tokio::spawn(supervise(Arc::clone(&world)));
-    let faults = tokio::spawn(fault::run(Arc::clone(&world), stop_faults.clone()));
+    let faults = match workload {
+        Workload::Stateful => tokio::spawn(crash_leaders(Arc::clone(&world), stop_faults.clone())),
+        _ => tokio::spawn(fault::run(Arc::clone(&world), stop_faults.clone())),
+    };
     world.set_faults_enabled(true);
     sleep(Duration::from_secs(options.storm_secs)).await;
     world.set_faults_enabled(false);
@@ -60,9 +68,29 @@ pub async fn run(world: Arc<World>, options: Options) -> Result<String, String> 
     workers.close();
     workers.wait().await;
     chaos::wait_converged(&world).await?;
+    let moved = check_volumes(&world)?;
     Ok(format!(
-        "progress after {time_to_progress:?}, {tasks} tasks running after {time_to_converge:?}"
+        "progress after {time_to_progress:?}, {tasks} tasks running after {time_to_converge:?}, \
+         {moved} volumes moved"
     ))
+}
+
+/// Crashes and restarts the leader at random intervals. The chaos faults leave a quorum too rarely for moves to complete.
+async fn crash_leaders(world: Arc<World>, stop: CancellationToken) {
+    while stop.run_until_cancelled(sleep(world.random_millis(2_000..20_000))).await.is_some() {
+        let Some((host, _)) = world.leader() else { continue };
+        world.crash(host);
+        sleep(world.random_millis(50..3_000)).await;
+        world.start(host).await;
+    }
+}
+
+/// Checks that the current copy of each volume has all writes. Returns the number of volumes that have moved.
+fn check_volumes(world: &World) -> Result<usize, String> {
+    let (_, instance) = world.leader().ok_or("no leader")?;
+    let view = instance.replica.store().view();
+    view.all::<Volume>().try_for_each(|volume| world.volumes.lock().check_current_copy(volume))?;
+    Ok(view.all::<Volume>().filter(|volume| volume.generation > 1).count())
 }
 
 /// Creates the worker nodes in the store, as if they had joined with a token.

@@ -2,13 +2,14 @@
 
 use swarm_api::{
     NetworkAttachment, Node, NodeAvailability, NodeDescription, NodeSpec, NodeState, NodeStatus,
-    Placement, ResourceRequirements, Resources, Service, TaskSpec,
+    Placement, ResourceRequirements, Resources, Service, TaskSpec, Volume,
 };
 
 use super::*;
 use crate::invariant::store::{LatestVersion, StoreInvariant};
 use crate::invariant::{
-    node_capacity, one_task_per_slot, placement_filters, restart_needs_cause, unique_addresses,
+    node_capacity, one_current_copy, one_task_per_slot, placement_filters, restart_needs_cause,
+    unique_addresses,
 };
 
 fn node(availability: NodeAvailability) -> Node {
@@ -143,4 +144,24 @@ fn detects_shutdown_without_cause() {
     assert_violation::<restart_needs_cause::RestartNeedsCause>(&snapshots, "restart needs cause");
     let snapshots = views_after(NodeAvailability::Active, vec![running(), put_tasks(vec![moved])]);
     check_all::<restart_needs_cause::RestartNeedsCause>(&snapshots).unwrap();
+}
+
+#[test]
+fn detects_task_on_outdated_copy_and_owner_change_without_commit() {
+    let volume = Volume { id: "v".into(), node_id: "n".into(), generation: 2, ..Volume::default() };
+    let bound = |id: &str, generation| {
+        let volumes = vec![Volume { generation, ..volume.clone() }.binding()];
+        put_tasks(vec![Task { volumes, ..task(id, TaskState::Running) }])
+    };
+    let change_owner: Write = Box::new(|tx| {
+        let stored = tx.view().get::<Volume>("v").cloned().unwrap();
+        tx.update(Volume { node_id: "other".into(), ..stored })
+    });
+    for violation in [bound("b", 1), change_owner] {
+        let created = volume.clone();
+        let create: Write = Box::new(move |tx| tx.create(created.clone()));
+        let snapshots =
+            views_after(NodeAvailability::Active, vec![create, bound("a", 2), violation]);
+        assert_violation::<one_current_copy::OneCurrentCopy>(&snapshots, "one current copy");
+    }
 }

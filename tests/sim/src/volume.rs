@@ -1,0 +1,164 @@
+//! Volume copies on the simulated workers. The contents of a copy are the number of writes that it contains, so a task that
+//! runs on an empty, outdated or diverged copy is detected at its first write.
+//!
+//! Each worker acts only on its own assignments, which may be outdated, as a real agent does.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use swarm_api::{
+    CopyReport, OperationReport, ReportVolumesRequest, Volume, VolumeBinding, VolumeCondition,
+    VolumeOperation, VolumePhase, VolumeProgress, VolumeStage,
+};
+
+/// Volume state of one worker.
+#[derive(Default)]
+struct Worker {
+    /// Assigned volumes by ID.
+    assigned: BTreeMap<String, Volume>,
+    /// Number of writes in each copy, by volume ID and generation.
+    copies: BTreeMap<(String, u64), u64>,
+    /// IDs of the volumes that a started task has mounted.
+    mounted: BTreeSet<String>,
+}
+
+/// The volumes of all workers.
+#[derive(Default)]
+pub struct VolumeDisks {
+    workers: BTreeMap<String, Worker>,
+    /// Number of acknowledged writes by volume ID.
+    writes: BTreeMap<String, u64>,
+}
+
+impl VolumeDisks {
+    fn worker(&mut self, node_id: &str) -> &mut Worker {
+        self.workers.entry(node_id.to_owned()).or_default()
+    }
+
+    /// Records an assignment, and creates the empty copy of a new volume.
+    pub fn assign(&mut self, node_id: &str, volume: &Volume) {
+        let worker = self.worker(node_id);
+        if volume.node_id == node_id && volume.condition() == VolumeCondition::New {
+            worker.copies.entry((volume.id.clone(), volume.generation)).or_default();
+        }
+        worker.assigned.insert(volume.id.clone(), volume.clone());
+    }
+
+    /// Removes the worker's assignments for which `should_remove` returns `true`. The copies remain.
+    pub fn unassign(&mut self, node_id: &str, should_remove: impl Fn(&str) -> bool) {
+        self.worker(node_id).assigned.retain(|id, _| !should_remove(id));
+    }
+
+    /// Returns whether the bound copy is current on the worker and not fenced.
+    pub fn can_mount(&self, node_id: &str, binding: &VolumeBinding) -> bool {
+        let volume = self.workers.get(node_id).and_then(|w| w.assigned.get(&binding.volume_id));
+        volume.is_some_and(|volume| {
+            let is_current = volume.node_id == node_id && volume.generation == binding.generation;
+            is_current && !volume.operation.as_ref().is_some_and(is_finalizing)
+        })
+    }
+
+    /// Writes once through each binding of the worker's started tasks. Fails if a copy lacks earlier writes or if another
+    /// worker has mounted the volume.
+    pub fn write(&mut self, node_id: &str, bindings: &[&VolumeBinding]) -> Result<(), String> {
+        self.worker(node_id).mounted = bindings.iter().map(|b| b.volume_id.clone()).collect();
+        for VolumeBinding { name, volume_id, generation } in bindings.iter().copied() {
+            let mut others = self.workers.iter().filter(|(id, _)| *id != node_id);
+            if let Some((other, _)) = others.find(|(_, w)| w.mounted.contains(volume_id)) {
+                return Err(format!(
+                    "one current copy: {name} is mounted on {node_id} and {other}"
+                ));
+            }
+            let expected = self.writes.get(volume_id).copied().unwrap_or(0);
+            match self.worker(node_id).copies.get_mut(&(volume_id.clone(), *generation)) {
+                Some(count) if *count == expected => *count += 1,
+                count => {
+                    return Err(format!(
+                        "one current copy: generation {generation} of {name} on {node_id} has \
+                         {count:?} of {expected} writes"
+                    ));
+                }
+            }
+            self.writes.insert(volume_id.clone(), expected + 1);
+        }
+        Ok(())
+    }
+
+    /// Advances the moves to the worker, and returns its report. `should_fail` injects failures.
+    pub fn advance(
+        &mut self,
+        node_id: &str,
+        should_fail: impl Fn() -> bool,
+    ) -> ReportVolumesRequest {
+        let mut report = ReportVolumesRequest::default();
+        for volume in self.worker(node_id).assigned.clone().values() {
+            let (volume_id, generation) = (volume.id.clone(), volume.generation);
+            if volume.node_id == node_id && volume.condition() == VolumeCondition::New {
+                let volume_id = volume_id.clone();
+                report.copies.push(CopyReport { volume_id, generation, ..CopyReport::default() });
+            }
+            let Some(operation) = volume.operation.as_ref().filter(|op| op.node_id == node_id)
+            else {
+                continue;
+            };
+            let stage =
+                if should_fail() { VolumeStage::Failed } else { self.copy(volume, operation) };
+            let progress =
+                Some(VolumeProgress { stage: stage.into(), ..VolumeProgress::default() });
+            let operation_id = operation.id.clone();
+            report.operations.push(OperationReport { volume_id, operation_id, progress });
+        }
+        report
+    }
+
+    /// Copies the volume from the source of the move, and returns the resulting stage.
+    fn copy(&mut self, volume: &Volume, operation: &VolumeOperation) -> VolumeStage {
+        let source = self.worker(&volume.node_id);
+        let at_source = source.assigned.get(&volume.id).and_then(|v| v.operation.as_ref());
+        let at_source = at_source.filter(|known| known.id == operation.id);
+        let count = source.copies.get(&(volume.id.clone(), volume.generation)).copied();
+        let (Some(at_source), Some(count)) = (at_source, count) else {
+            return VolumeStage::Working;
+        };
+        let is_fenced = is_finalizing(at_source) && !source.mounted.contains(&volume.id);
+        self.worker(&operation.node_id)
+            .copies
+            .insert((volume.id.clone(), operation.generation), count);
+        if is_fenced { VolumeStage::Finished } else { VolumeStage::AwaitingStop }
+    }
+
+    /// Checks that the volume's current copy contains all acknowledged writes.
+    pub fn check_current_copy(&mut self, volume: &Volume) -> Result<(), String> {
+        let expected = self.writes.get(&volume.id).copied().unwrap_or(0);
+        let copy = (volume.id.clone(), volume.generation);
+        match self.worker(&volume.node_id).copies.get(&copy).copied().unwrap_or(0) {
+            count if count == expected => Ok(()),
+            count => Err(format!("one current copy: {copy:?} has {count} of {expected} writes")),
+        }
+    }
+}
+
+fn is_finalizing(operation: &VolumeOperation) -> bool {
+    operation.phase() == VolumePhase::Finalizing
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn detects_concurrent_and_outdated_copies() {
+        let on = |node_id: &str| Volume {
+            id: "v".into(),
+            node_id: node_id.into(),
+            ..Default::default()
+        };
+        let (mut disks, binding) = (VolumeDisks::default(), on("a").binding());
+        ["a", "b"].iter().for_each(|node_id| disks.assign(node_id, &on(node_id)));
+        disks.write("a", &[&binding]).unwrap();
+        assert!(disks.write("b", &[&binding]).unwrap_err().contains("mounted on b and a"));
+        disks.write("a", &[]).unwrap();
+        assert!(disks.write("b", &[&binding]).unwrap_err().contains("Some(0) of 1 writes"));
+        assert!(disks.check_current_copy(&on("a")).is_ok());
+        assert!(disks.check_current_copy(&on("b")).is_err());
+    }
+}
