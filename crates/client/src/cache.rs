@@ -11,7 +11,8 @@ use std::time::Instant;
 
 use swarm_api::object::Stored;
 use swarm_api::{
-    ChangeAction, Network, Node, Object, Service, ServiceStatus, Task, WatchEvent, WatchMessage,
+    ChangeAction, Network, Node, Object, Service, ServiceStatus, Task, Volume, WatchEvent,
+    WatchMessage,
 };
 
 pub use subscription::{Selection, Subscription, SyncError};
@@ -27,6 +28,8 @@ pub struct Cache {
     pub statuses: BTreeMap<String, ServiceStatus>,
     pub tasks: BTreeMap<String, Task>,
     pub networks: BTreeMap<String, Network>,
+    /// Managed volumes, without those that are pending deletion.
+    pub volumes: BTreeMap<String, Volume>,
     pub sync: SyncStatus,
 }
 
@@ -101,11 +104,14 @@ impl Cache {
             || has_newer(&self.services, object)
             || has_newer(&self.tasks, object)
             || has_newer(&self.networks, object)
+            || has_newer(&self.volumes, object)
     }
 
     fn store(&mut self, object: &Object, is_removed: bool) {
         store(&mut self.tasks, object, is_removed);
         store(&mut self.networks, object, is_removed);
+        let is_pending_delete = Volume::from_object(object).is_some_and(Stored::is_pending_delete);
+        store(&mut self.volumes, object, is_removed || is_pending_delete);
         if let Some(service) = store(&mut self.services, object, is_removed).filter(|_| is_removed)
         {
             self.statuses.remove(&service.id);

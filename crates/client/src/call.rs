@@ -23,8 +23,8 @@ pub(crate) const RETRY_CALLBACK_DELAY: Duration = Duration::from_secs(3);
 const INDETERMINATE_TIMEOUT: Duration = Duration::from_secs(40);
 /// Delay between attempts: much shorter than an election and much longer than a round trip.
 const RETRY_DELAY: Duration = Duration::from_millis(150);
-/// Timeout for one attempt. A manager without quorum can block a read.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(8);
+/// Default timeout for one attempt. A manager without quorum can block a read.
+pub(crate) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Control API client that attaches one request ID to all requests.
 pub type Control = ControlClient<InterceptedService<Transport, RequestIdInterceptor>>;
@@ -83,7 +83,9 @@ impl Client {
         let (mut is_indeterminate, mut on_retry) = (false, self.on_retry);
         loop {
             let response =
-                match timeout(ATTEMPT_TIMEOUT, attempt(self.control(interceptor.clone()))).await {
+                match timeout(self.attempt_timeout, attempt(self.control(interceptor.clone())))
+                    .await
+                {
                     Ok(response) => response,
                     Err(_) => Err(Status::deadline_exceeded("request timed out")),
                 };

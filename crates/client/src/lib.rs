@@ -8,6 +8,7 @@
 //! - [`operation`]: updates that are retried on conflict, such as scale, restart, roll back and drain.
 //! - [`rollout`]: waiting for services to converge.
 //! - [`stack`]: stack deployment.
+//! - [`volume`]: the state of volume operations.
 //! - [`engine`]: the Docker Engine API of any node.
 #![forbid(unsafe_code)]
 
@@ -22,6 +23,7 @@ mod error;
 pub mod operation;
 pub mod rollout;
 pub mod stack;
+pub mod volume;
 pub mod watch;
 
 use std::convert::Infallible;
@@ -73,6 +75,8 @@ pub struct Client {
     allows_replica_reads: bool,
     /// Maximum time to retry a call while there is no leader.
     retry_timeout: Duration,
+    /// Timeout for one attempt of a call.
+    attempt_timeout: Duration,
     /// Callback invoked with the cause when a call is delayed by retries.
     on_retry: Option<fn(&CallError)>,
 }
@@ -130,6 +134,7 @@ impl Client {
             transport,
             allows_replica_reads: false,
             retry_timeout: call::RETRY_TIMEOUT,
+            attempt_timeout: call::ATTEMPT_TIMEOUT,
             on_retry: None,
         }
     }
@@ -138,6 +143,11 @@ impl Client {
     /// to monitor a long-running operation.
     pub fn with_retry_timeout(self, retry_timeout: Duration) -> Self {
         Self { retry_timeout, ..self }
+    }
+
+    /// Sets the timeout for one attempt of a call, for requests that wait for an external system.
+    pub fn with_attempt_timeout(self, attempt_timeout: Duration) -> Self {
+        Self { attempt_timeout, ..self }
     }
 
     /// Sets a callback that is invoked once, with the cause, when a call has been retried for longer than a normal election.

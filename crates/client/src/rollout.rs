@@ -1,4 +1,5 @@
-//! Waits for services to converge. The wait fails if an update is paused or rolled back, or if tasks keep failing.
+//! Waits for services to converge. The wait fails if an update is paused or rolled back, if tasks keep failing, or if a
+//! volume cannot be moved.
 
 mod deadline;
 mod progress;
@@ -8,7 +9,8 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use swarm_api::object::Stored;
-use swarm_api::{Filters, ListServicesRequest, Service, Task};
+use swarm_api::volume::claim::find_mount;
+use swarm_api::{Filters, ListServicesRequest, Service, Task, Volume};
 use tokio::time::{Instant, timeout};
 use tonic::Code;
 
@@ -23,7 +25,7 @@ pub use progress::{Progress, Slot, Status, WaitTarget};
 const TICK_INTERVAL: Duration = Duration::from_millis(200);
 /// Timeout of the request that confirms the end of a monitor period.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time without progress after which the default wait is aborted. An image pull is considered progress.
+/// Time without progress after which the default wait is aborted. Image pulls and volume moves are considered progress.
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Condition under which a wait is aborted.
@@ -202,8 +204,13 @@ impl Waiter {
                 (entry.task_version, self.progressed_at) = (version, Instant::now());
             }
             let elapsed = self.started_at.elapsed();
-            entry.progress =
-                entry.tracker.advance(&Observation { service, rollout, tasks, elapsed });
+            let volumes = &volumes_with_operations(&self.cache, service);
+            let observation = Observation { service, rollout, tasks, volumes, elapsed };
+            let progress = entry.tracker.advance(&observation);
+            if deadline::has_active_volume_operation(&entry.progress, &progress) {
+                self.progressed_at = Instant::now();
+            }
+            entry.progress = progress;
         }
         self.fail_dependents();
     }
@@ -220,6 +227,12 @@ impl Waiter {
             }
         }
     }
+}
+
+/// Returns the service's volumes that have a current or past operation.
+fn volumes_with_operations<'a>(cache: &'a Cache, service: &Service) -> Vec<&'a Volume> {
+    let volumes = cache.volumes.values().filter(|v| v.operation.is_some() || !v.history.is_empty());
+    volumes.filter(|volume| find_mount(service, volume.name()).is_some()).collect()
 }
 
 /// Returns the names of the dependencies that block the start or update of the service.

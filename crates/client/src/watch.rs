@@ -43,6 +43,12 @@ impl Watch {
         result
     }
 
+    /// Replaces the selectors. The next call to [`Self::next`] opens a new stream, which continues after the last message.
+    pub fn set_selectors(&mut self, selectors: Vec<WatchSelector>) {
+        self.request.selectors = selectors;
+        self.close();
+    }
+
     /// Closes the stream, so that the next call to [`Self::next`] opens a new one.
     pub fn close(&mut self) {
         self.stream = None;

@@ -7,9 +7,11 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use swarm_api::object::Stored;
+use swarm_api::volume::claim::named_mounts;
 use swarm_api::{
     Filters, GetClusterRequest, Kind, ListNetworksRequest, ListNodesRequest, ListServicesRequest,
-    ListTasksRequest, NodeRole, WatchMessage, WatchRequest, WatchSelector,
+    ListTasksRequest, ListVolumesRequest, NodeRole, Service, WatchMessage, WatchRequest,
+    WatchSelector,
 };
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
@@ -54,11 +56,11 @@ impl From<SyncError> for CallError {
 /// The objects to cache.
 #[derive(Debug, Clone)]
 pub enum Selection {
-    /// All nodes, networks, services and tasks, and the service statuses.
+    /// All nodes, networks, managed volumes, services and tasks, and the service statuses.
     Cluster,
     /// All services, without tasks or statuses.
     Services,
-    /// The services with these IDs, with their tasks and statuses.
+    /// The services with these IDs, with their tasks, statuses and managed volumes.
     Rollouts(Vec<String>),
 }
 
@@ -66,7 +68,8 @@ impl Selection {
     fn watch_request(&self) -> WatchRequest {
         let selectors = match self {
             Self::Cluster => {
-                [Kind::Node, Kind::Network, Kind::Service, Kind::Task].map(select_all).into()
+                let kinds = [Kind::Node, Kind::Network, Kind::Volume, Kind::Service, Kind::Task];
+                kinds.map(select_all).into()
             }
             Self::Services => vec![select_all(Kind::Service)],
             Self::Rollouts(ids) => {
@@ -75,7 +78,8 @@ impl Selection {
                         .map(|kind| WatchSelector { service_id: id.clone(), ..select_all(kind) })
                 };
                 // Node changes alter the desired task count of a global service.
-                ids.iter().flat_map(of_service).chain([select_all(Kind::Node)]).collect()
+                let shared = [Kind::Node, Kind::Volume].map(select_all);
+                ids.iter().flat_map(of_service).chain(shared).collect()
             }
         };
         WatchRequest { selectors, include_status: self.has_tasks(), ..WatchRequest::default() }
@@ -101,6 +105,15 @@ impl Selection {
             let request = ListTasksRequest { service_ids: ids, ..ListTasksRequest::default() };
             cache.tasks = index_by_id(call!(client, list_tasks, request)?.tasks);
         }
+        let needs_volumes = match self {
+            Self::Cluster => true,
+            Self::Services => false,
+            Self::Rollouts(_) => cache.services.values().any(has_named_volume),
+        };
+        if needs_volumes {
+            let summaries = call!(client, list_volumes, ListVolumesRequest::default())?.volumes;
+            cache.volumes = index_by_id(summaries.into_iter().filter_map(|summary| summary.volume));
+        }
         if matches!(self, Self::Cluster) {
             cache.nodes =
                 index_by_id(call!(client, list_nodes, ListNodesRequest::default())?.nodes);
@@ -111,6 +124,10 @@ impl Selection {
         }
         Ok(cache)
     }
+}
+
+fn has_named_volume(service: &Service) -> bool {
+    service.task_spec().is_some_and(|spec| named_mounts(spec).next().is_some())
 }
 
 /// A stream of updates for a [`Cache`]. Dropping it stops the watch.

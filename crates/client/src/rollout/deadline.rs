@@ -5,6 +5,9 @@ use std::time::Duration;
 use swarm_api::time::{to_std, to_std_or};
 use swarm_api::{Service, Task, TaskState};
 
+use super::Progress;
+use crate::volume::retry_reason;
+
 /// Returns the longest expected time without a task state change: the update or rollback delay, the restart delay, the
 /// time to a health check result, or the stop grace period.
 pub fn max_expected_delay(service: &Service) -> Duration {
@@ -42,12 +45,32 @@ pub fn has_long_running_task(service: &Service, tasks: &[&Task]) -> bool {
     tasks.iter().any(|t| is_busy_state(t.state()))
 }
 
+/// Returns whether tasks wait for a volume operation that has advanced, or that is working without errors.
+pub fn has_active_volume_operation(previous: &Progress, current: &Progress) -> bool {
+    let mut operations = current.volume_operations.iter();
+    previous.volume_operations != current.volume_operations
+        || operations.any(|(_, operation)| retry_reason(operation).is_empty())
+}
+
 #[cfg(test)]
 mod tests {
     use swarm_api::time::to_proto;
-    use swarm_api::{ServiceSpec, UpdateConfig};
+    use swarm_api::{ServiceSpec, UpdateConfig, VolumeOperation, VolumeProgress};
 
     use super::*;
+
+    #[test]
+    fn volume_operation_is_active_unless_it_repeats_an_error() {
+        let moving = |done_bytes, error: &str| {
+            let progress = VolumeProgress { done_bytes, error: error.into(), ..Default::default() };
+            let operation = VolumeOperation { progress: Some(progress), ..Default::default() };
+            Progress { volume_operations: vec![("db".into(), operation)], ..Progress::default() }
+        };
+        assert!(has_active_volume_operation(&moving(1, ""), &moving(1, "")));
+        assert!(has_active_volume_operation(&moving(1, "reset"), &moving(2, "reset")));
+        assert!(!has_active_volume_operation(&moving(1, "reset"), &moving(1, "reset")));
+        assert!(!has_active_volume_operation(&Progress::default(), &Progress::default()));
+    }
 
     #[test]
     fn update_delay_extends_deadline() {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use swarm_api::TaskState;
+use swarm_api::{TaskState, VolumeOperation};
 
 /// A service to wait for.
 #[derive(Clone, Debug, PartialEq)]
@@ -83,6 +83,8 @@ pub struct Progress {
     pub is_job: bool,
     /// Status of each slot.
     pub slots: Vec<Slot>,
+    /// Operations in progress that delay the service's tasks, with the names of their volumes.
+    pub volume_operations: Vec<(String, VolumeOperation)>,
     /// Messages about events since the previous observation.
     pub messages: Vec<String>,
     /// Convergence status.

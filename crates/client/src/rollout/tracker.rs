@@ -6,11 +6,16 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use swarm_api::object::Stored;
 use swarm_api::rollout_status::State;
 use swarm_api::slot::{self, Slots};
-use swarm_api::{RestartCondition, RolloutStatus, Service, Task, TaskState, UpdateState, defaults};
+use swarm_api::{
+    RestartCondition, RolloutStatus, Service, Task, TaskState, UpdateState, Volume,
+    VolumeOperation, VolumePhase, defaults,
+};
 
 use super::progress::{Progress, Slot, Status, WaitTarget};
+use crate::volume::FailedMoves;
 
 /// Number of failures in one slot after which the wait fails.
 const MAX_SLOT_FAILURES: usize = 3;
@@ -26,6 +31,8 @@ pub struct Observation<'a> {
     pub rollout: &'a RolloutStatus,
     /// Tasks with the current spec version.
     pub tasks: &'a [&'a Task],
+    /// Managed volumes that the service mounts.
+    pub volumes: &'a [&'a Volume],
     /// Time elapsed since the start of the wait.
     pub elapsed: Duration,
 }
@@ -45,6 +52,7 @@ pub struct Tracker {
     reported_failures: BTreeSet<String>,
     /// Most recent reason for which the update was waiting.
     last_reason: String,
+    failed_moves: FailedMoves,
 }
 
 impl Tracker {
@@ -60,7 +68,7 @@ impl Tracker {
 
     /// Updates the state with an observation and returns the current progress.
     pub fn advance(&mut self, observation: &Observation<'_>) -> Progress {
-        let Observation { service, rollout, tasks, .. } = *observation;
+        let Observation { service, rollout, tasks, volumes, .. } = *observation;
         self.initial_task_ids.get_or_insert_with(|| tasks.iter().map(|t| t.id.clone()).collect());
         let slots = slot::group(tasks.iter().copied());
         let failures = tasks.iter().filter(|task| task.has_failed()).map(|t| t.describe_failure());
@@ -68,6 +76,7 @@ impl Tracker {
             failures.filter(|text| self.reported_failures.insert(text.clone())).collect();
         let status = self
             .check_rollout(service, rollout, &mut messages)
+            .or_else(|| self.failed_moves.check(volumes).map(Status::Failed))
             .or_else(|| self.check_crash_loops(service, &slots))
             .unwrap_or_else(|| self.check_stability(observation, &mut messages));
         Progress {
@@ -75,6 +84,7 @@ impl Tracker {
             rolling_back: self.rolling_back && !service.is_job(),
             is_job: service.is_job(),
             slots: slots.iter().filter_map(|(key, tasks)| slot_status(*key, tasks)).collect(),
+            volume_operations: volumes.iter().copied().filter_map(delaying_operation).collect(),
             messages,
             status,
         }
@@ -183,6 +193,14 @@ impl Tracker {
             Status::Stabilizing { remaining: total.saturating_sub(stable_for), total }
         }
     }
+}
+
+/// Returns the volume's name and its operation in progress, if tasks may have to wait for it.
+fn delaying_operation(volume: &Volume) -> Option<(String, VolumeOperation)> {
+    let operation = volume.operation.as_ref()?;
+    let delays_tasks =
+        operation.kind().creates_generation() || operation.phase() == VolumePhase::Finalizing;
+    delays_tasks.then(|| (volume.name().to_owned(), operation.clone()))
 }
 
 fn monitor_period(service: &Service, rolling_back: bool) -> Duration {

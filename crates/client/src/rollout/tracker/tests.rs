@@ -11,6 +11,7 @@ use super::*;
 struct Fixture {
     tracker: Tracker,
     service: Service,
+    volume: Volume,
     /// Time of the next observation, in seconds since the start of the wait.
     now: u64,
 }
@@ -18,7 +19,12 @@ struct Fixture {
 impl Fixture {
     fn new(target: fn(&str, &str) -> WaitTarget) -> Self {
         let service = Service { spec: Some(ServiceSpec::default()), ..Service::default() };
-        Self { tracker: Tracker::new(&target("id", "web")), service, now: 0 }
+        Self {
+            tracker: Tracker::new(&target("id", "web")),
+            service,
+            volume: Volume::default(),
+            now: 0,
+        }
     }
 
     fn converging() -> Self {
@@ -46,7 +52,8 @@ impl Fixture {
             if matches!(state, State::Progressing | State::Converged) { "" } else { "why" };
         let rollout = &RolloutStatus { state: state.into(), done, total: 1, reason: reason.into() };
         let (tasks, elapsed) = (&tasks.iter().collect::<Vec<_>>(), Duration::from_secs(self.now));
-        self.tracker.advance(&Observation { service: &self.service, rollout, tasks, elapsed })
+        let (service, volumes) = (&self.service, &[&self.volume]);
+        self.tracker.advance(&Observation { service, rollout, tasks, volumes, elapsed })
     }
 
     fn converged(&mut self) -> Status {
@@ -101,6 +108,18 @@ fn failure_restarts_verification_and_is_reported_once() {
     assert_eq!(progress.slots[0].reason, "failed: exit 1");
     assert!(wait.at(2).progressing(&after).messages.is_empty());
     assert!(matches!(wait.at(6).converged(), Status::Stabilizing { .. }));
+}
+
+#[test]
+fn shows_volume_move_and_fails_with_it() {
+    let mut wait = Fixture::converging();
+    wait.volume.annotations = Some(Annotations { name: "db".into(), ..Default::default() });
+    wait.volume.operation = Some(VolumeOperation { automatic: true, ..Default::default() });
+    let progress = wait.progressing(&[]);
+    assert_eq!((progress.volume_operations.len(), progress.status), (1, Status::InProgress));
+    wait.volume.end_operation(VolumePhase::Failed, "disk full", 0);
+    let failure = Status::Failed("move of volume db failed: disk full".into());
+    assert_eq!(wait.progressing(&[]).status, failure);
 }
 
 #[test]

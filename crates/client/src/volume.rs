@@ -1,0 +1,122 @@
+//! State of volume operations, as shown by the CLI, the web UI and events. Performs no I/O.
+
+use std::collections::BTreeSet;
+
+use swarm_api::object::Stored;
+use swarm_api::{Volume, VolumeOperation, VolumeOperationKind, VolumePhase};
+
+/// Returns the lower-case name of a phase.
+pub fn phase_name(phase: VolumePhase) -> &'static str {
+    match phase {
+        VolumePhase::Preparing => "preparing",
+        VolumePhase::Finalizing => "finalizing",
+        VolumePhase::Succeeded => "succeeded",
+        VolumePhase::Failed => "failed",
+        VolumePhase::Canceled => "canceled",
+    }
+}
+
+/// Returns the activity of an operation in progress, such as `moving`.
+pub fn activity(operation: &VolumeOperation) -> &'static str {
+    match operation.kind() {
+        VolumeOperationKind::Move => "moving",
+        VolumeOperationKind::Backup => "backing up",
+        VolumeOperationKind::Restore => "restoring",
+        VolumeOperationKind::Verify => "verifying",
+    }
+}
+
+/// Returns the progress from 0 to 100, or `None` if the node has not reported the total size.
+pub fn percent_done(operation: &VolumeOperation) -> Option<u8> {
+    let progress = operation.progress.as_ref()?;
+    let done = u128::from(progress.done_bytes.min(progress.total_bytes));
+    u8::try_from((done * 100).checked_div(progress.total_bytes.into())?).ok()
+}
+
+/// Returns the cause of the last retry of an operation in progress, or an empty string.
+pub fn retry_reason(operation: &VolumeOperation) -> &str {
+    operation.progress.as_ref().map_or("", |progress| &progress.error)
+}
+
+/// Describes an operation in progress, such as `moving (42%)` or `moving (finalizing)`.
+pub fn describe_progress(operation: &VolumeOperation) -> String {
+    let activity = activity(operation);
+    match (operation.phase(), percent_done(operation)) {
+        (VolumePhase::Finalizing, _) => format!("{activity} (finalizing)"),
+        (_, Some(percent)) => format!("{activity} ({percent}%)"),
+        (_, None) => activity.to_owned(),
+    }
+}
+
+/// Describes an operation that has ended, such as `move of volume db failed: not enough disk space`.
+pub fn describe_result(volume: &str, operation: &VolumeOperation) -> String {
+    let result = match operation.phase() {
+        VolumePhase::Canceled => "was canceled",
+        phase => phase_name(phase),
+    };
+    let summary = format!("{} of volume {volume} {result}", operation.kind().noun());
+    if operation.error.is_empty() { summary } else { format!("{summary}: {}", operation.error) }
+}
+
+/// Detects automatic moves that fail during a wait.
+#[derive(Debug, Default)]
+pub struct FailedMoves {
+    /// IDs of the moves that had already failed at the start of the wait. Their cause may have been fixed since.
+    initial_ids: Option<BTreeSet<String>>,
+}
+
+impl FailedMoves {
+    /// Describes a move of one of `volumes` that has failed since the first call.
+    pub fn check(&mut self, volumes: &[&Volume]) -> Option<String> {
+        let failed =
+            || volumes.iter().flat_map(|volume| failed_moves(volume).map(|op| (volume.name(), op)));
+        let initial_ids =
+            self.initial_ids.get_or_insert_with(|| failed().map(|(_, op)| op.id.clone()).collect());
+        let (name, operation) = failed().find(|(_, op)| !initial_ids.contains(&op.id))?;
+        Some(describe_result(name, operation))
+    }
+}
+
+fn failed_moves(volume: &Volume) -> impl Iterator<Item = &VolumeOperation> {
+    volume.history.iter().filter(|operation| {
+        operation.automatic
+            && operation.kind() == VolumeOperationKind::Move
+            && operation.phase() == VolumePhase::Failed
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_api::{Annotations, VolumeProgress};
+
+    use super::*;
+
+    #[test]
+    fn describes_progress_of_untrusted_reports() {
+        let describe = |done_bytes, total_bytes| {
+            let progress = Some(VolumeProgress { done_bytes, total_bytes, ..Default::default() });
+            describe_progress(&VolumeOperation { progress, ..Default::default() })
+        };
+        assert_eq!(describe(1, 0), "moving");
+        assert_eq!(describe(1, 3), "moving (33%)");
+        assert_eq!(describe(u64::MAX, 3), "moving (100%)");
+    }
+
+    #[test]
+    fn reports_only_automatic_moves_that_fail_during_the_wait() {
+        let annotations = Some(Annotations { name: "db".into(), ..Annotations::default() });
+        let mut volume = Volume { annotations, ..Volume::default() };
+        let mut moves = FailedMoves::default();
+        let mut end = |id: &str, automatic, phase| {
+            volume.operation =
+                Some(VolumeOperation { id: id.into(), automatic, ..Default::default() });
+            volume.end_operation(phase, "disk full", 0);
+            moves.check(&[&volume])
+        };
+        assert_eq!(end("earlier", true, VolumePhase::Failed), None);
+        assert_eq!(end("manual", false, VolumePhase::Failed), None);
+        assert_eq!(end("unneeded", true, VolumePhase::Canceled), None);
+        let failure = end("new", true, VolumePhase::Failed);
+        assert_eq!(failure.as_deref(), Some("move of volume db failed: disk full"));
+    }
+}
