@@ -15,6 +15,7 @@ mod network;
 mod port;
 mod resources;
 mod service;
+mod volume_policy;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -24,6 +25,7 @@ use swarm_api::{Annotations, name};
 pub use container::effective_capabilities;
 
 use self::port::PublishedPort;
+use self::volume_policy::VolumePolicy;
 use crate::diagnostic::{Diagnostic, Position, Report};
 use crate::files::LoadContext;
 use crate::node::{Entry, Node};
@@ -42,12 +44,15 @@ pub fn convert(root: &Node, stack: &str, context: &LoadContext, report: &mut Rep
         must_complete_services: BTreeSet::new(),
         published_ports: BTreeMap::new(),
         warned_docker_socket: false,
+        volume_policies: BTreeMap::new(),
     };
+    converter.parse_volume_policies();
     let secrets = converter.secrets();
     let configs = converter.configs();
     let services = converter.services();
     let networks = converter.networks();
     converter.check_volumes();
+    converter.warn_unused_backups();
     let positions = object_positions(&converter.root);
     let mut check_names =
         |section, names| check_duplicate_names(section, names, &positions, converter.report);
@@ -117,6 +122,8 @@ struct Converter<'a> {
     published_ports: BTreeMap<(u32, i32), Vec<PublishedPort>>,
     /// Whether the Docker socket mount warning was already emitted.
     warned_docker_socket: bool,
+    /// Policies of the top-level volumes, by key.
+    volume_policies: BTreeMap<String, VolumePolicy>,
 }
 
 /// Handling of creation options that are set on an external object.

@@ -7,6 +7,7 @@ mod isolation;
 mod merging;
 mod properties;
 mod rendering;
+mod volume_policy;
 
 use std::fs;
 use std::path::PathBuf;

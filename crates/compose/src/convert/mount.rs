@@ -18,8 +18,9 @@ impl<'a> Converter<'a> {
     /// Returns the service's mounts, sorted by target.
     pub fn mounts(&mut self, service: &View<'a>) -> Vec<Mount> {
         let mut mounts = Vec::new();
+        let node_loss = self.node_loss(service);
         for item in self.report.list_items(service, "volumes") {
-            let mount = self.convert_mount(&item);
+            let mount = self.convert_mount(&item, node_loss);
             if mount.as_ref().is_ok_and(docker_socket::is_socket_mount) {
                 self.warn_docker_socket(service, &item);
             }
@@ -63,7 +64,12 @@ impl<'a> Converter<'a> {
         self.report.warn(&item.node.position, &item.path, message);
     }
 
-    fn convert_mount(&mut self, item: &View<'a>) -> Result<Mount, Diagnostic> {
+    /// Converts one mount. `node_loss` is the service's default for named volumes.
+    fn convert_mount(
+        &mut self,
+        item: &View<'a>,
+        node_loss: Option<&'static str>,
+    ) -> Result<Mount, Diagnostic> {
         item.entries()?;
         let source = item.get("source").map(|view| view.string()).transpose()?.unwrap_or_default();
         let target = item.get("target").ok_or_else(|| item.error("target is required"))?;
@@ -73,7 +79,10 @@ impl<'a> Converter<'a> {
         let labels = item.get("volume").and_then(|volume| volume.get("labels"));
         match mount.r#type() {
             Type::Volume if source.is_empty() => {}
-            Type::Volume => self.apply_named_volume(item, &source, &mut mount)?,
+            Type::Volume => {
+                self.apply_named_volume(item, &source, &mut mount)?;
+                self.apply_volume_policy(&source, node_loss, &mut mount);
+            }
             Type::Bind => {
                 mount.source = self.resolve_bind_source(item, &source)?;
                 template::check_value(&mount.source).map_err(|error| item.error(error))?;

@@ -242,6 +242,10 @@ pub const SERVICE_KEYS: &[Key] = &[
     unsupported("services.*.volumes.[].image", NOT_IMPLEMENTED),
     unsupported("services.*.volumes.[].cluster", "cluster volumes are not implemented yet"),
     unsupported("services.*.volumes_from", "mount the same named volume in both services"),
+    supported_with_note(
+        "services.*.x-on-node-loss",
+        "the default for the service's named volumes, except those with `x-backup`",
+    ),
     supported("services.*.working_dir"),
     supported("services.*.deploy"),
 ];

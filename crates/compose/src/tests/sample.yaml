@@ -113,6 +113,7 @@ services:
       x-singleton: true
       x-priority: 4
       x-docker-socket: read-only
+  cache: {image: i, x-on-node-loss: recreate, volumes: ["cache:/c", "db:/db"]}
   sniffer: {image: i, network_mode: host}
   busy: {image: i, deploy: {x-autoscale: {min: 2, max: 9, cpu: 70%, cooldown: 30s}}}
 networks:
@@ -136,7 +137,16 @@ volumes:
     driver: local
     driver_opts: {type: tmpfs, device: tmpfs}
     labels: {k: l}
-  kept: {external: true}
+  kept: {external: true, x-on-node-loss: wait, x-backup: {to: s3}}
+  cache: {}
+  db:
+    x-backup:
+      target: s3
+      schedule: 0 3 * * *
+      timezone: Europe/Berlin
+      keep: {last: 1, hourly: 2, daily: 3, weekly: 4, monthly: 5, yearly: 6}
+      before: dump
+      verify: off
 secrets:
   key: {name: real-key, file: data, labels: {m: n}, template_driver: golang}
   variable: {environment: VAR}

@@ -1,0 +1,164 @@
+//! Conversion of `x-on-node-loss` and `x-backup` to the volume labels of [`swarm_api::volume::policy`]. The managers
+//! validate the backup target, the cron expressions and the time zone.
+
+use std::collections::BTreeMap;
+
+use swarm_api::Mount;
+use swarm_api::volume::policy::{self, NODE_LOSS_LABEL};
+
+use super::Converter;
+use crate::diagnostic::Diagnostic;
+use crate::node::Value;
+use crate::view::View;
+
+const NODE_LOSS_KEY: &str = "x-on-node-loss";
+const BACKUP_KEY: &str = "x-backup";
+const RECREATE: &str = "recreate";
+/// Number of fields in a cron expression.
+const CRON_FIELDS: usize = 5;
+
+type Labels = BTreeMap<String, String>;
+
+/// Policy of a top-level volume.
+#[derive(Debug)]
+pub struct VolumePolicy {
+    node_loss: Option<&'static str>,
+    /// Empty if the volume has no backup policy.
+    backup_labels: Labels,
+    has_writable_mount: bool,
+}
+
+impl<'a> Converter<'a> {
+    /// Parses the policies of the top-level volumes. Must run before the services are converted.
+    pub fn parse_volume_policies(&mut self) {
+        // `check_volumes` reports a section that is not a map.
+        let volumes = self.root.get("volumes").and_then(|section| section.entries().ok());
+        for (entry, view) in volumes.unwrap_or_default() {
+            let node_loss = self.node_loss(&view);
+            let parse = |backup: &View<'a>| {
+                check_is_managed(&view, node_loss).map_err(|message| backup.error(message))?;
+                parse_backup(backup)
+            };
+            let backup_labels = self.report.parse_field(&view, BACKUP_KEY, parse);
+            let backup_labels = backup_labels.unwrap_or_default();
+            let policy = VolumePolicy { node_loss, backup_labels, has_writable_mount: false };
+            self.volume_policies.insert(entry.key.clone(), policy);
+        }
+    }
+
+    /// Parses `x-on-node-loss` of a service or volume.
+    pub fn node_loss(&mut self, view: &View<'a>) -> Option<&'static str> {
+        let choices = ["wait", RECREATE].map(|name| (name, name));
+        self.report.parse_field(view, NODE_LOSS_KEY, |value| value.choice(&choices))
+    }
+
+    /// Adds the policy labels of the volume `key` to a mount. `default_node_loss` is the setting of the service.
+    pub fn apply_volume_policy(
+        &mut self,
+        key: &str,
+        default_node_loss: Option<&'static str>,
+        mount: &mut Mount,
+    ) {
+        let Some(policy) = self.volume_policies.get_mut(key) else { return };
+        let labels = &mut mount.volume_labels;
+        // The default must not disable backups, which require a managed volume.
+        let has_own_policy =
+            labels.contains_key(NODE_LOSS_LABEL) || !policy.backup_labels.is_empty();
+        if let Some(value) = policy.node_loss.or(default_node_loss.filter(|_| !has_own_policy)) {
+            labels.insert(NODE_LOSS_LABEL.to_owned(), value.to_owned());
+        }
+        if !mount.read_only {
+            labels.extend(policy.backup_labels.clone());
+            policy.has_writable_mount = true;
+        }
+    }
+
+    /// Warns about backup policies that apply to no mount.
+    pub fn warn_unused_backups(&mut self) {
+        for (key, policy) in &self.volume_policies {
+            let backup = self.top_level_object("volumes", key).and_then(|v| v.get(BACKUP_KEY));
+            if let Some(view) = backup.filter(|_| !policy.has_writable_mount) {
+                let message = "ignored: no service of the stack writes to the volume";
+                self.report.warn(&view.node.position, &view.path, message);
+            }
+        }
+    }
+}
+
+/// Fails if the definition prevents the volume from being managed.
+fn check_is_managed(volume: &View<'_>, node_loss: Option<&str>) -> Result<(), &'static str> {
+    let driver = volume.get("driver").and_then(|view| view.str().ok());
+    let options = volume.get("driver_opts").and_then(|view| view.entries().ok());
+    if node_loss == Some(RECREATE) {
+        Err("a volume with x-on-node-loss: recreate cannot be backed up: remove one of the keys")
+    } else if driver.is_some_and(|driver| !matches!(driver, "" | "local"))
+        || options.is_some_and(|options| !options.is_empty())
+    {
+        Err("only volumes with the local driver and without driver_opts can be backed up")
+    } else {
+        Ok(())
+    }
+}
+
+fn parse_backup<'a>(view: &View<'a>) -> Result<Labels, Diagnostic> {
+    view.entries()?;
+    let target = match (view.get("target"), view.get("to")) {
+        (Some(_), Some(to)) => return Err(to.error("to is an alias of target: remove one of them")),
+        (target, to) => target.or(to).ok_or_else(|| view.error("target is required"))?,
+    };
+    let mut labels = Labels::from([(policy::TARGET_LABEL.to_owned(), parse_target(&target)?)]);
+    let mut add = |key, label: &str, parse: fn(&View<'a>) -> Result<String, Diagnostic>| {
+        let value = view.get(key).as_ref().map(parse).transpose()?;
+        labels.extend(value.map(|value| (label.to_owned(), value)));
+        Ok::<(), Diagnostic>(())
+    };
+    add("schedule", policy::SCHEDULE_LABEL, parse_cron)?;
+    add("timezone", policy::TIMEZONE_LABEL, View::string)?;
+    add("keep", policy::KEEP_LABEL, parse_keep)?;
+    add("before", policy::BEFORE_LABEL, View::string)?;
+    add("verify", policy::VERIFY_LABEL, parse_verify)?;
+    policy::backup(&labels).map_err(|error| view.error(error))?;
+    Ok(labels)
+}
+
+fn parse_target(view: &View<'_>) -> Result<String, Diagnostic> {
+    let name = view.string()?;
+    if name.is_empty() || name.contains([':', '/']) {
+        return Err(view.error(
+            "must be the name of a backup target: create one with 'swarmctl backup-target create'",
+        ));
+    }
+    Ok(name)
+}
+
+fn parse_cron(view: &View<'_>) -> Result<String, Diagnostic> {
+    let text = view.string()?;
+    if text.starts_with('@') || text.split_whitespace().count() == CRON_FIELDS {
+        return Ok(text);
+    }
+    Err(view.error(format!(
+        "must be a cron expression with five fields, such as \"0 3 * * *\", not \"{text}\""
+    )))
+}
+
+fn parse_verify(view: &View<'_>) -> Result<String, Diagnostic> {
+    if view.boolean() == Ok(false) { Ok("off".to_owned()) } else { parse_cron(view) }
+}
+
+/// Parses a retention policy: a number, a string such as `daily=7 weekly=4`, or a map of counts.
+fn parse_keep(view: &View<'_>) -> Result<String, Diagnostic> {
+    let text = match view.node.value {
+        Value::Map(_) => {
+            let mut terms = Vec::new();
+            for (entry, count) in view.entries()? {
+                terms.push(format!("{}={}", entry.key, count.integer::<u32>()?));
+            }
+            // The order of the keys must not change the service spec.
+            terms.sort();
+            terms.join(" ")
+        }
+        _ => view.string()?,
+    };
+    policy::parse_retention(&text).map_err(|error| view.error(error))?;
+    Ok(text)
+}
