@@ -3,6 +3,7 @@
 //!
 //! - [`event`]: the event type and its Docker JSON format.
 //! - [`cluster`]: service, node, network, secret and config events (managers only).
+//! - [`managed_volume`]: events of managed volumes (managers only).
 //! - [`container`]: container events from the engine.
 //! - [`attachments`]: network connect and volume mount events.
 //! - [`volume`]: volume events from the engine.
@@ -11,6 +12,7 @@ mod attachments;
 mod cluster;
 mod container;
 mod event;
+mod managed_volume;
 mod volume;
 
 use std::collections::VecDeque;

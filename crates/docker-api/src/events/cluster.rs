@@ -6,13 +6,14 @@ use swarm_api::object::Stored;
 use swarm_api::time::{to_nanos, unix_nanos};
 use swarm_api::{
     ChangeAction, Config, Kind, Meta, Network, Node, NodeSpec, NodeStatus, Secret, Service,
-    WatchEvent, WatchRequest,
+    WatchEvent, WatchRequest, WatchSelector,
 };
 use swarm_client::Client;
 use swarm_client::watch::{Watch, select_all};
 use swarm_docker_types as json;
 use tonic::Code;
 
+use super::managed_volume::VolumeEvents;
 use super::{Event, EventBus, Scope};
 
 /// Delay before retrying the watch. A worker keeps retrying because it may be promoted.
@@ -23,17 +24,24 @@ const INITIAL_VERSION: u64 = 1;
 /// Emits events for cluster changes while this node is a manager.
 pub async fn forward_events(client: &Client, events: &EventBus) {
     let (client, mut watch) = (client.clone().with_replica_reads(), new_watch());
+    let mut volumes = VolumeEvents::default();
     loop {
         match watch.next(&client).await {
             Ok(message) => {
                 let now = unix_nanos(SystemTime::now());
-                let converted = message.events.iter().filter_map(|event| convert(event, now));
-                converted.for_each(|event| events.emit(event));
+                volumes.sync(&client, message.resync).await;
+                for change in &message.events {
+                    let converted = convert(change, now).into_iter();
+                    converted.chain(volumes.apply(change, now)).for_each(|e| events.emit(e));
+                }
+                if let Some(tasks) = volumes.take_changed_selectors() {
+                    watch.set_selectors(object_selectors().chain(tasks).collect());
+                }
             }
             Err(status) => {
                 if status.code() == Code::FailedPrecondition {
                     // The node is not in a cluster and may join a different one.
-                    watch = new_watch();
+                    (watch, volumes) = (new_watch(), VolumeEvents::default());
                 }
                 tokio::time::sleep(RETRY_DELAY).await;
             }
@@ -41,10 +49,15 @@ pub async fn forward_events(client: &Client, events: &EventBus) {
     }
 }
 
+fn object_selectors() -> impl Iterator<Item = WatchSelector> {
+    let kinds =
+        [Kind::Node, Kind::Service, Kind::Network, Kind::Secret, Kind::Config, Kind::Volume];
+    kinds.into_iter().map(select_all)
+}
+
 fn new_watch() -> Watch {
-    let kinds = [Kind::Node, Kind::Service, Kind::Network, Kind::Secret, Kind::Config];
     Watch::new(WatchRequest {
-        selectors: kinds.map(select_all).into(),
+        selectors: object_selectors().collect(),
         resume_from: INITIAL_VERSION,
         include_previous: true,
         include_status: false,
