@@ -1,6 +1,6 @@
 //! Cache of the cluster state, synchronized with the managers while it has subscribers.
 //!
-//! All pages share one subscription. Node usage and stack quotas are not watched, so they are polled.
+//! All pages share one subscription. Node usage, stack quotas and volume statuses are not watched, so they are polled.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -8,10 +8,14 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use parking_lot::{RwLock, RwLockReadGuard};
-use swarm_api::{GetUsageRequest, ListStackQuotasRequest, UsageSeries};
+use swarm_api::object::Stored;
+use swarm_api::{
+    GetUsageRequest, ListStackQuotasRequest, ListVolumesRequest, Node, UsageSeries, Volume,
+    WatchEvent,
+};
 use swarm_client::cache::{Selection, Subscription, SyncStatus, Update};
 use swarm_client::{Connection, call};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tonic::Code;
 
@@ -19,6 +23,8 @@ use crate::cluster::ClusterState;
 
 /// Interval for polling usage. Nodes do not report more frequently.
 const USAGE_INTERVAL: Duration = Duration::from_secs(5);
+/// Minimum interval between requests for the volume statuses.
+const MIN_VOLUME_INTERVAL: Duration = Duration::from_millis(500);
 /// Time to keep syncing after the last subscriber leaves, so that the cache remains warm during page navigation.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -33,6 +39,8 @@ struct Shared {
     version: watch::Sender<u64>,
     sync_status: watch::Sender<SyncStatus>,
     subscriber_count: watch::Sender<usize>,
+    /// Notified when a change may affect the volume statuses.
+    volumes_changed: Notify,
 }
 
 /// Guard that keeps the cache synchronized until it is dropped.
@@ -53,6 +61,7 @@ impl ClusterCache {
             version: watch::Sender::default(),
             sync_status: watch::Sender::default(),
             subscriber_count: watch::Sender::default(),
+            volumes_changed: Notify::new(),
         });
         tokio::spawn(run_sync_loop(Arc::downgrade(&shared), connection));
         Self(shared)
@@ -104,6 +113,7 @@ async fn run_sync_loop(shared: Weak<Shared>, connection: Connection) {
         tokio::select! {
             never = cache.sync(connection.clone()) => match never {},
             never = cache.poll(&connection) => match never {},
+            never = cache.poll_volumes(&connection) => match never {},
             () = wait_until_idle(&mut subscribers) => {}
         }
         // The cached state will be stale when the next subscriber arrives.
@@ -134,6 +144,9 @@ impl Shared {
         loop {
             let update = updates.next().await;
             let affects_sync_status = !matches!(update, Update::Changed(_));
+            if matches!(&update, Update::Changed(m) if m.events.iter().any(affects_volumes)) {
+                self.volumes_changed.notify_one();
+            }
             if self.cluster.write().objects.apply(update, Instant::now()) {
                 self.version.send_modify(|version| *version += 1);
             }
@@ -141,6 +154,22 @@ impl Shared {
                 let sync_status = self.cluster.read().sync.clone();
                 self.sync_status.send_replace(sync_status);
             }
+        }
+    }
+
+    /// Fetches the volume statuses after changes, and periodically because backups become overdue without a change.
+    async fn poll_volumes(&self, connection: &Connection) -> Infallible {
+        loop {
+            let client = connection.client();
+            let list = async { call!(client, list_volumes, ListVolumesRequest::default()) };
+            if let Ok(Ok(response)) = timeout(USAGE_INTERVAL, list).await {
+                let has_changed = self.cluster.read().volume_summaries != response.volumes;
+                if has_changed {
+                    self.update(|cluster| cluster.volume_summaries = response.volumes);
+                }
+            }
+            sleep(MIN_VOLUME_INTERVAL).await;
+            let _ = timeout(USAGE_INTERVAL, self.volumes_changed.notified()).await;
         }
     }
 
@@ -167,6 +196,12 @@ impl Shared {
             sleep(USAGE_INTERVAL).await;
         }
     }
+}
+
+fn affects_volumes(event: &WatchEvent) -> bool {
+    let mut objects = event.object.iter();
+    objects
+        .any(|object| Volume::from_object(object).is_some() || Node::from_object(object).is_some())
 }
 
 /// Returns whether `code` indicates that the managers do not support the call or deny it to this user.

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::ops::Deref;
 
 use swarm_api::natural_sort::natural_cmp;
-use swarm_api::{Node, Service, StackQuotaStatus, Task, UsageSample, stack};
+use swarm_api::{Node, Service, StackQuotaStatus, Task, UsageSample, VolumeSummary, stack};
 use swarm_client::cache::Cache;
 
 /// Snapshot of the cluster objects that pages display.
@@ -20,6 +20,8 @@ pub struct ClusterState {
     pub usage: BTreeMap<String, UsageSample>,
     /// Stack quotas with their usage, by stack name.
     pub quotas: BTreeMap<String, StackQuotaStatus>,
+    /// Named volumes of all nodes, with the status that the managers compute.
+    pub volume_summaries: Vec<VolumeSummary>,
 }
 
 impl Deref for ClusterState {

@@ -9,9 +9,10 @@ use crate::view::format::fill_times;
 use crate::view::{PageContent, View};
 
 /// Navigation links as (path, label).
-const NAV_LINKS: [(&str, &str); 5] = [
+const NAV_LINKS: [(&str, &str); 6] = [
     ("/", "Map"),
     ("/services", "Services"),
+    ("/volumes", "Volumes"),
     ("/events", "Events"),
     ("/usage", "Usage"),
     ("/deploy", "Deploy"),
@@ -122,7 +123,7 @@ fn filter_input() -> Markup {
 /// Renders the panels below the live content of a view.
 fn panels(view: &View) -> Markup {
     match view {
-        View::Map | View::Services => html! {},
+        View::Map | View::Services | View::Volumes => html! {},
         View::Events => html! {
             section.panel { h2 { "Audit log" } div data-load="/panel/audit" data-interval="2" {} }
         },

@@ -143,6 +143,7 @@ impl Server {
         Router::new()
             .route("/", get(view_page))
             .route("/services", get(view_page))
+            .route("/volumes", get(view_page))
             .route("/events", get(view_page))
             .route("/service/{name}", get(view_page))
             .route("/node/{id}", get(view_page))
@@ -198,7 +199,7 @@ async fn view_page(
     let (scripts, styles): (&[&str], &[&str]) = match view {
         View::Map | View::Services | View::Events => (&["map.js"], &[]),
         View::Service(_) => (&["logs.js"], &[]),
-        View::Node(_) => (&[], &[]),
+        View::Node(_) | View::Volumes => (&[], &[]),
         View::Task(_) => (&["xterm.js", "xterm-fit.js", "logs.js", "terminal.js"], &["xterm.css"]),
     };
     let layout = Layout { title: &title, path: uri.path(), scripts, styles, ..Layout::default() };

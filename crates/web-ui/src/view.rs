@@ -9,6 +9,7 @@ mod node_details;
 mod service_details;
 mod services;
 mod task_details;
+mod volumes;
 
 pub use self::diff::PageContent;
 use crate::cluster::ClusterState;
@@ -18,6 +19,7 @@ use crate::cluster::ClusterState;
 pub enum View {
     Map,
     Services,
+    Volumes,
     /// Identified by name, so that the page keeps working if the service is recreated.
     Service(String),
     /// Identified by ID, because hostnames are not unique.
@@ -33,6 +35,7 @@ impl View {
         let view = match (segments.next()?, segments.next()) {
             ("", None) => Self::Map,
             ("services", None) => Self::Services,
+            ("volumes", None) => Self::Volumes,
             ("events", None) => Self::Events,
             ("service", Some(name)) => Self::Service(name.to_owned()),
             ("node", Some(id)) => Self::Node(id.to_owned()),
@@ -47,6 +50,7 @@ impl View {
         match self {
             Self::Map => "/".to_owned(),
             Self::Services => "/services".to_owned(),
+            Self::Volumes => "/volumes".to_owned(),
             Self::Events => "/events".to_owned(),
             Self::Service(name) => format!("/service/{name}"),
             Self::Node(id) => format!("/node/{id}"),
@@ -59,6 +63,7 @@ impl View {
         match self {
             Self::Map => map::render(cluster),
             Self::Services => services::render(cluster),
+            Self::Volumes => volumes::render(cluster),
             Self::Service(name) => service_details::render(cluster, name),
             Self::Node(id) => node_details::render(cluster, id),
             Self::Task(id) => task_details::render(cluster, id),
@@ -71,6 +76,7 @@ impl View {
         match self {
             Self::Map => "Map".to_owned(),
             Self::Services => "Services".to_owned(),
+            Self::Volumes => "Volumes".to_owned(),
             Self::Events => "Events".to_owned(),
             Self::Service(name) => name.clone(),
             Self::Node(id) => cluster.hostname(id).to_owned(),

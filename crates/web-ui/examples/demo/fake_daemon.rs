@@ -43,6 +43,7 @@ fn handle(cluster: &FakeCluster, path: &str, body: &[u8]) -> Response<Body> {
         "Control/GetCluster" => unary(GetClusterResponse { cluster: Some(state.cluster.clone()) }),
         "Control/ListNodes" => unary(ListNodesResponse { nodes: state.nodes.clone() }),
         "Control/ListNetworks" => unary(ListNetworksResponse::default()),
+        "Control/ListVolumes" => unary(ListVolumesResponse::default()),
         "Control/ListTasks" => unary(ListTasksResponse { tasks: state.tasks.clone() }),
         "Control/ListServices" => unary(ListServicesResponse {
             services: state.services.clone(),

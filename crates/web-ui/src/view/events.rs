@@ -1,9 +1,11 @@
-//! Recent events, derived from the last state change of each task, node and service.
+//! Recent events, derived from the last state change of each task, node and service, and from volume operations.
 
 use maud::{Markup, html};
 use prost_types::Timestamp;
+use swarm_api::object::Stored;
 use swarm_api::time::to_nanos;
-use swarm_api::{Node, Service, Task};
+use swarm_api::{Node, Service, Task, Volume, VolumePhase};
+use swarm_client::volume::describe_result;
 use swarm_docker_types::task::state;
 
 use super::PageContent;
@@ -26,7 +28,8 @@ pub fn render(cluster: &ClusterState) -> PageContent {
     let tasks = cluster.tasks.values().filter_map(|task| task_event(cluster, task));
     let nodes = cluster.nodes.values().filter_map(node_event);
     let services = cluster.services.values().flat_map(service_events);
-    let mut events: Vec<Event> = tasks.chain(nodes).chain(services).collect();
+    let volumes = cluster.volumes.values().flat_map(volume_events);
+    let mut events: Vec<Event> = tasks.chain(nodes).chain(services).chain(volumes).collect();
     events.sort_by(|a, b| {
         to_nanos(&b.timestamp).cmp(&to_nanos(&a.timestamp)).then_with(|| a.id.cmp(&b.id))
     });
@@ -66,6 +69,19 @@ fn node_event(node: &Node) -> Option<Event> {
     };
     let text = html! { "node " a href={ "/node/" (node.id) } { (node.hostname()) } " " (status) };
     Some(Event { timestamp, style, id: format!("event-{}", node.id), text })
+}
+
+/// Returns an event for each ended operation of a volume.
+fn volume_events(volume: &Volume) -> impl Iterator<Item = Event> {
+    volume.history.iter().filter_map(move |operation| {
+        let style = match operation.phase() {
+            VolumePhase::Failed => TaskStyle::Failed,
+            _ => TaskStyle::Finished,
+        };
+        let id = format!("event-{}-{}", volume.id, operation.id);
+        let text = html! { a href="/volumes" { (describe_result(volume.name(), operation)) } };
+        Some(Event { timestamp: operation.phase_changed_at?, style, id, text })
+    })
 }
 
 /// Returns events for the creation and the last update of a service.

@@ -1,14 +1,14 @@
-//! Service page: tasks and actions. Revisions and settings are separate panels.
+//! Service page: tasks, volumes and actions. Revisions and settings are separate panels.
 
 use maud::{Markup, html};
 use swarm_api::Service;
 use swarm_api::service_spec::Mode;
 use swarm_docker_types::display::{ports, without_digest};
 
-use super::PageContent;
 use super::format::time_element;
 use super::services::{placement_summary, replica_count, status_badges};
 use super::task_details::{Column, task_table};
+use super::{PageContent, volumes};
 use crate::cluster::ClusterState;
 use crate::cluster::service_summary::ServiceSummary;
 
@@ -36,9 +36,13 @@ pub fn render(cluster: &ClusterState, name: &str) -> PageContent {
         }
     };
     let columns = [Column::Name, Column::Node, Column::State, Column::Since, Column::Image];
-    PageContent::new("service-page")
+    let content = PageContent::new("service-page")
         .with("overview", overview)
-        .with("tasks", task_table(cluster, "Tasks", tasks, &columns))
+        .with("tasks", task_table(cluster, "Tasks", tasks, &columns));
+    match volumes::service_section(cluster, service.spec_name()) {
+        Some(section) => content.with("volumes", section),
+        None => content,
+    }
 }
 
 fn render_properties(service: &Service) -> Markup {

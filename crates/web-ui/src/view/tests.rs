@@ -2,6 +2,7 @@ use std::collections::BTreeMap;
 
 use swarm_api::{
     Annotations, Service, ServiceSpec, ServiceStatus, Task, TaskError, TaskState, TaskStatus,
+    Volume, VolumeOperation, VolumeProgress, VolumeSummary,
 };
 use swarm_client::cache::Cache;
 
@@ -37,13 +38,39 @@ fn cluster() -> ClusterState {
         tasks: BTreeMap::from([("t".into(), task)]),
         ..Cache::default()
     };
-    ClusterState { objects, ..ClusterState::default() }
+    ClusterState { objects, volume_summaries: vec![volume_summary()], ..ClusterState::default() }
 }
 
-fn all_views() -> [View; 6] {
+fn volume_summary() -> VolumeSummary {
+    let error = XSS_PAYLOAD.to_owned();
+    let progress = VolumeProgress { done_bytes: 1, total_bytes: 4, error, ..Default::default() };
+    let operation = Some(VolumeOperation { progress: Some(progress), ..Default::default() });
+    VolumeSummary {
+        name: XSS_PAYLOAD.into(),
+        hostname: XSS_PAYLOAD.into(),
+        services: vec![XSS_PAYLOAD.into()],
+        volume: Some(Volume { operation, ..Volume::default() }),
+        unavailable_reason: "node w1 is down".into(),
+        backup_problems: vec!["backup is overdue".into()],
+        ..VolumeSummary::default()
+    }
+}
+
+#[test]
+fn shows_volume_status_in_list_and_on_service_page() {
+    for view in [View::Volumes, View::Service(XSS_PAYLOAD.into())] {
+        let content = view.render(&cluster());
+        let html = &content.fragments.iter().find(|f| f.id == "volumes").unwrap().html;
+        for expected in ["node w1 is down", "moving (25%)", "backup is overdue"] {
+            assert!(html.contains(expected), "{view:?}: {html}");
+        }
+    }
+}
+
+fn all_views() -> [View; 7] {
     let service = View::Service(XSS_PAYLOAD.into());
     let (node, task) = (View::Node("n".into()), View::Task("t".into()));
-    [View::Map, View::Services, View::Events, service, node, task]
+    [View::Map, View::Services, View::Volumes, View::Events, service, node, task]
 }
 
 #[test]
