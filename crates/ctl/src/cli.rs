@@ -13,6 +13,7 @@ use crate::client::Client;
 use crate::client::target::DaemonTarget;
 use crate::commands::api_client::ApiClientCommand;
 use crate::commands::audit::AuditFlags;
+use crate::commands::backup_target::BackupTargetCommand;
 use crate::commands::cluster::{ClusterCommand, ClusterGroupCommand};
 use crate::commands::config::ConfigCommand;
 use crate::commands::container::{ContainerCommand, ContainerGroupCommand};
@@ -105,9 +106,12 @@ enum Command {
     /// Manage the built-in image registry
     #[command(subcommand)]
     Registry(RegistryCommand),
-    /// Manage volumes
+    /// Manage, move and back up volumes
     #[command(subcommand)]
     Volume(VolumeCommand),
+    /// Manage the locations that store backups
+    #[command(subcommand)]
+    BackupTarget(BackupTargetCommand),
     /// Manage disk usage and stream events on a node
     #[command(subcommand)]
     System(SystemCommand),
@@ -217,6 +221,7 @@ async fn run_with_client(command: Command, client: &Client) -> Result<()> {
         Command::System(command) => command.run(client).await,
         Command::Plugin(command) => command.run(client).await,
         Command::Volume(command) => command.run(client).await,
+        Command::BackupTarget(command) => command.run(client).await,
         Command::Login(flags) => flags.run(client).await,
         // Handled in `run`, because these commands do not always require a daemon.
         Command::Lab(_)

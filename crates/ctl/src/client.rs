@@ -24,6 +24,9 @@ use crate::output;
 /// Maximum time that a long-running command waits for a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Timeout for a request during which a node reads a backup repository.
+const REPOSITORY_TIMEOUT: Duration = Duration::from_secs(180);
+
 /// Connection to a daemon.
 #[derive(Clone)]
 pub struct Client {
@@ -93,6 +96,14 @@ impl Client {
         let daemon =
             self.daemon.clone().with_retry_timeout(timeout).with_retry_callback(report_retry);
         Client { daemon, ..self.clone() }
+    }
+
+    /// Returns a client for requests that read a backup repository, which may be slow or unreachable.
+    pub fn with_repository_timeout(&self) -> Self {
+        Client {
+            daemon: self.daemon.clone().with_attempt_timeout(REPOSITORY_TIMEOUT),
+            ..self.clone()
+        }
     }
 
     /// Returns the daemon's version and its node and cluster information.

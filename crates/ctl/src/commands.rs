@@ -2,6 +2,7 @@
 
 pub mod api_client;
 pub mod audit;
+pub mod backup_target;
 pub mod cluster;
 pub mod config;
 pub mod container;

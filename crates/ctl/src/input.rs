@@ -58,6 +58,11 @@ fn read_limited(input: impl Read) -> io::Result<Vec<u8>> {
 
 /// Prompts for confirmation and returns whether the user entered `y` or `yes`. Fails if stdin is at EOF.
 pub async fn confirm(warning: &str) -> Result<bool> {
+    confirm_with_hint(warning, "--force").await
+}
+
+/// Like [`confirm`], for a command that skips the prompt with `skip_flag`.
+pub async fn confirm_with_hint(warning: &str, skip_flag: &str) -> Result<bool> {
     output::diagnostic(format_args!("{warning}. Are you sure you want to continue? [y/N]"));
     let reply = tokio::task::spawn_blocking(|| {
         let mut line = String::new();
@@ -65,7 +70,7 @@ pub async fn confirm(warning: &str) -> Result<bool> {
     });
     let reply = reply.await?.context("failed to read confirmation from stdin")?;
     if reply.is_empty() {
-        anyhow::bail!("no confirmation on stdin: use --force to skip the prompt");
+        anyhow::bail!("no confirmation on stdin: use {skip_flag} to skip the prompt");
     }
     Ok(is_yes(&reply))
 }

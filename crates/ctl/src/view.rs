@@ -5,3 +5,4 @@ pub mod inspect;
 pub mod progress;
 pub mod task_list;
 pub mod usage;
+pub mod volume_progress;

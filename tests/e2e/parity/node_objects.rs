@@ -118,7 +118,9 @@ pub const NETWORKS: &[Step] = &[
 pub const VOLUMES: &[Step] = &[
     Change("volume create --label a=b data", "docker volume inspect -f '{{.Labels.a}}' data", "b"),
     Exit("volume create -d missing other", 1),
-    Query("volume ls -f label=a"),
+    // In a cluster, the default table of swarmctl has other columns.
+    Query("volume ls -qf label=a"),
+    Query("volume ls -f label=a --format '{{.Driver}} {{.Name}} {{.Labels}} {{.Mountpoint}}'"),
     Query("volume inspect -f '{{.Name}} {{.Mountpoint}} {{.CreatedAt}}' data"),
     Change("volume create", "docker volume ls -q | grep -cf out", "1"),
     Change("volume prune -f", VOLUME_NAMES, "data"),

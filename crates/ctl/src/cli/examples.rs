@@ -48,6 +48,26 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
     ("config create", &["swarmctl config create site_config ./nginx.conf"]),
     ("volume create", &["swarmctl volume create data"]),
     ("plugin install", &["swarmctl plugin install --all-nodes --alias sshfs vieux/sshfs DEBUG=1"]),
+    ("volume ls", &["swarmctl volume ls", "swarmctl volume ls --node worker1"]),
+    ("volume move", &["swarmctl volume move --bandwidth-limit 50m shop_db worker2"]),
+    ("volume backup", &["swarmctl volume backup --target offsite shop_db"]),
+    ("volume backups", &["swarmctl volume backups shop_db"]),
+    (
+        "volume restore",
+        &[
+            "swarmctl volume restore shop_db",
+            "swarmctl volume restore --at 24h --to shop_db_copy shop_db",
+        ],
+    ),
+    ("volume abandon", &["swarmctl volume abandon shop_db"]),
+    (
+        "backup-target create",
+        &[
+            "swarmctl backup-target create offsite s3:s3.example.com/backups",
+            "swarmctl backup-target create --password-file password.txt nas /mnt/backups",
+        ],
+    ),
+    ("backup-target env", &["swarmctl backup-target env offsite shop_db"]),
     ("run", &["swarmctl run --rm -it busybox sh", "swarmctl run -d -p 8080:80 nginx"]),
     ("exec", &["swarmctl exec -it web.1 sh"]),
     ("logs", &["swarmctl logs --follow web.1"]),

@@ -82,6 +82,7 @@ fn candidates_with_prefix(
 /// Returns the object kinds that a value name refers to.
 fn value_kinds(value_name: &str) -> &'static [Kind] {
     match value_name {
+        "BACKUP_TARGET" => &[Kind::BackupTarget],
         "CLIENT" => &[Kind::Client],
         "CONFIG" => &[Kind::Config],
         "CONTAINER" | "CONTAINER|TASK" | "CONTAINER[:NAME]" | "CONTAINER[:ro]" => {

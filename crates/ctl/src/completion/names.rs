@@ -7,7 +7,7 @@ use futures::future::join_all;
 use swarm_api::object::Stored;
 use swarm_api::{
     ListConfigsRequest, ListNodesRequest, ListSecretsRequest, ListServicesRequest,
-    ListTasksRequest, TASK_LABEL,
+    ListTasksRequest, ListVolumesRequest, TASK_LABEL,
 };
 use swarm_client::config::store::{ContextStore, DEFAULT_CONTEXT};
 use swarm_client::engine::Engine;
@@ -26,6 +26,7 @@ const FETCH_TIMEOUT: Duration = Duration::from_millis(700);
 /// Kind of named object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
+    BackupTarget,
     Client,
     Config,
     Container,
@@ -72,6 +73,10 @@ fn context_names() -> Result<Vec<String>> {
 
 async fn fetch_names(kind: Kind, client: &Client) -> Result<Vec<String>> {
     Ok(match kind {
+        Kind::BackupTarget => {
+            let targets = get_cluster(client).await?.backup_targets;
+            targets.into_iter().map(|target| target.name).collect()
+        }
         Kind::Client => {
             get_cluster(client).await?.api_clients.into_iter().map(|client| client.name).collect()
         }
@@ -111,11 +116,18 @@ async fn fetch_names(kind: Kind, client: &Client) -> Result<Vec<String>> {
             let images = Engine::new(client, None).list_images("").await?;
             images.into_iter().flat_map(|image| image.repo_tags).collect()
         }
-        Kind::Volume => {
-            let volumes = Engine::new(client, None).list_volumes("").await?;
-            volumes.into_iter().map(|volume| volume.name).collect()
-        }
+        Kind::Volume => volume_names(client).await?,
     })
+}
+
+/// Returns the volumes of the current node and, if a manager responds in time, of all other nodes.
+async fn volume_names(client: &Client) -> Result<Vec<String>> {
+    let engine = Engine::new(client, None);
+    let cluster = async { call!(client, list_volumes, ListVolumesRequest::default()) };
+    let (local, cluster) =
+        tokio::join!(engine.list_volumes(""), timeout(FETCH_TIMEOUT / 2, cluster));
+    let cluster = cluster.into_iter().flatten().flat_map(|response| response.volumes);
+    Ok(local?.into_iter().map(|volume| volume.name).chain(cluster.map(|s| s.name)).collect())
 }
 
 fn object_names<T: Stored>(objects: &[T]) -> Vec<String> {

@@ -1,11 +1,60 @@
 //! Redraws lines in place on a terminal.
 
+use std::collections::BTreeMap;
 use std::io;
 
 use swarm_api::sanitize::{escape_control, escape_single_line};
 
 /// Fallback terminal width in columns.
 const DEFAULT_WIDTH: usize = 80;
+
+/// Status lines that are redrawn on a terminal, and otherwise printed when they change.
+pub struct StatusLines {
+    is_terminal: bool,
+    /// Number of lines to overwrite on the next redraw.
+    lines_drawn: usize,
+    /// Last printed text for each line key, used if stdout is not a terminal.
+    last_lines: BTreeMap<String, String>,
+}
+
+impl StatusLines {
+    /// Creates an empty display on stdout.
+    pub fn new() -> Self {
+        Self {
+            is_terminal: super::stdout_is_terminal(),
+            lines_drawn: 0,
+            last_lines: BTreeMap::new(),
+        }
+    }
+
+    /// Returns whether the lines are redrawn in place.
+    pub fn is_terminal(&self) -> bool {
+        self.is_terminal
+    }
+
+    /// Prints `messages`, which are permanent, and replaces the status with `lines`, which are pairs of key and text.
+    pub fn update(&mut self, messages: &[String], lines: Vec<(String, String)>) -> io::Result<()> {
+        if self.is_terminal {
+            let lines_drawn = std::mem::replace(&mut self.lines_drawn, lines.len());
+            return redraw(lines_drawn, messages, lines.iter().map(|(_, line)| line));
+        }
+        messages.iter().try_for_each(super::line)?;
+        for (key, line) in lines {
+            if self.last_lines.get(&key) != Some(&line) {
+                super::line(&line)?;
+                self.last_lines.insert(key, line);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Formats a progress bar of `width` characters, of which the fraction `done / total` is filled.
+pub fn bar(width: usize, done: usize, total: usize) -> String {
+    let filled = width * done / total;
+    let arrow = if filled < width { ">" } else { "" };
+    format!("[{:<width$}]", format!("{}{arrow}", "=".repeat(filled.saturating_sub(arrow.len()))))
+}
 
 /// Replaces the last `lines_drawn` lines with `messages`, which are permanent, and `lines`, which can be redrawn.
 pub fn redraw<'a>(

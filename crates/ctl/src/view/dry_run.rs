@@ -41,7 +41,8 @@ pub fn format_result(mut response: SimulateChangeResponse) -> String {
 fn row(slot: &SimulatedSlot) -> String {
     let node = |name: &str| if name.is_empty() { "-".to_owned() } else { name.to_owned() };
     let (before, after) = (node(&slot.node_before), node(&slot.node_after));
-    format!("{}\t{before}\t{after}\t{}", slot.name, slot.reason)
+    let notes = [slot.reason.as_str(), &slot.volume_note].into_iter().filter(|n| !n.is_empty());
+    format!("{}\t{before}\t{after}\t{}", slot.name, notes.collect::<Vec<_>>().join("; "))
 }
 
 fn format_summary(response: &SimulateChangeResponse) -> String {
@@ -68,6 +69,15 @@ fn format_summary(response: &SimulateChangeResponse) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn shows_volume_note_after_reason() {
+        let slot =
+            SimulatedSlot { volume_note: "volume db would move".into(), ..Default::default() };
+        assert!(row(&slot).ends_with("\tvolume db would move"));
+        let slot = SimulatedSlot { reason: "pending".into(), ..slot };
+        assert!(row(&slot).ends_with("\tpending; volume db would move"));
+    }
 
     #[test]
     fn formats_slots_with_reasons_and_summary() {

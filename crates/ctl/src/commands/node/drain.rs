@@ -1,4 +1,6 @@
-//! Waits for a node to finish draining by polling the manager for its remaining tasks.
+//! Waits for a node to finish draining by polling the manager for its remaining tasks and volume moves.
+
+mod volumes;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,17 +9,19 @@ use anyhow::{Result, bail};
 use swarm_api::{ListTasksRequest, Task, TaskState};
 use tokio::time::{Instant, sleep};
 
+use self::volumes::NodeVolumes;
 use super::find;
 use crate::client::{Client, call};
 use crate::error::interrupted;
 use crate::output;
+use crate::output::redraw::StatusLines;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// Time without progress after which a blocked drain is reported as an error.
 const STALL_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Waits until no tasks are running on the node. A zero `timeout` waits indefinitely. Ctrl-C interrupts the wait but
-/// does not cancel the drain.
+/// Waits until no tasks are running on the node and their volumes have moved. A zero `timeout` waits indefinitely. Ctrl-C
+/// interrupts the wait but does not cancel the drain.
 pub async fn wait(client: &Client, node: &str, timeout: Duration) -> Result<()> {
     tokio::select! {
         result = poll_until_drained(client, node, timeout) => result,
@@ -36,16 +40,25 @@ async fn poll_until_drained(client: &Client, node: &str, timeout: Duration) -> R
     let id = find(client, node).await?.id;
     let started = Instant::now();
     let (mut last_status, mut last_progress_at) = (DrainStatus::default(), started);
+    let (mut volumes, mut display) = (NodeVolumes::default(), StatusLines::new());
     loop {
-        let current = fetch_status(client, &id).await?;
-        if current.remaining.is_empty() {
-            output::line(format_args!("node {node} is drained"))?;
-            return Ok(());
+        // Tasks are read first: a task that stopped for a move is then never seen without the move.
+        let mut current = fetch_status(client, &id).await?;
+        volumes.refresh(client, &id).await?;
+        if let Some(failure) = volumes.check_failure() {
+            bail!("draining node {node} is blocked (continuing in the background): {failure}");
         }
-        if current != last_status {
-            output::line(current.to_string())?;
-            (last_status, last_progress_at) = (current, Instant::now());
+        current.add_waiting(&volumes.waiting_tasks(client).await?);
+        let moves = volumes.operation_lines(display.is_terminal(), !current.remaining.is_empty());
+        if current.remaining.is_empty() && moves.is_empty() {
+            return Ok(display.update(&[format!("node {node} is drained")], Vec::new())?);
         }
+        if current != last_status || !moves.is_empty() {
+            last_progress_at = Instant::now();
+        }
+        let is_new = current != last_status && !current.remaining.is_empty();
+        display.update(is_new.then(|| current.to_string()).as_slice(), moves)?;
+        last_status = current;
         if !last_status.blockers.is_empty() && last_progress_at.elapsed() >= STALL_TIMEOUT {
             bail!("draining node {node} is blocked (continuing in the background): {last_status}");
         }
@@ -91,11 +104,6 @@ impl DrainStatus {
     /// Builds the status for the `remaining` tasks. `service_tasks` contains every task of their services.
     fn new(remaining: &[Task], service_tasks: &[Task]) -> DrainStatus {
         let is_pending = |t: &&Task| t.should_run() && t.state() < TaskState::Running;
-        let blocker = |t: &Task| match (t.status_reason(), t.consecutive_failures) {
-            ("", 0) => None,
-            ("", n) => Some(format!("{} failed {n} consecutive times", t.slot_name())),
-            (message, _) => Some(format!("{} is waiting: {message}", t.slot_name())),
-        };
         let held_for_replacement = |task: &Task| {
             let siblings =
                 service_tasks.iter().filter(|t| t.service_id == task.service_id && t.id != task.id);
@@ -117,6 +125,21 @@ impl DrainStatus {
             remaining: remaining.iter().map(Task::slot_name).collect(),
             blockers: blockers.chain(remaining.iter().filter_map(held_for_replacement)).collect(),
         }
+    }
+
+    /// Adds tasks that are not running yet and whose volumes are still on the node.
+    fn add_waiting(&mut self, tasks: &[Task]) {
+        self.remaining.extend(tasks.iter().map(Task::slot_name));
+        self.blockers.extend(tasks.iter().filter_map(blocker));
+    }
+}
+
+/// Returns the reason why a replacement task is not running, if there is one.
+fn blocker(task: &Task) -> Option<String> {
+    match (task.status_reason(), task.consecutive_failures) {
+        ("", 0) => None,
+        ("", n) => Some(format!("{} failed {n} consecutive times", task.slot_name())),
+        (message, _) => Some(format!("{} is waiting: {message}", task.slot_name())),
     }
 }
 

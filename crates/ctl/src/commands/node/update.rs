@@ -27,7 +27,7 @@ pub struct UpdateFlags {
     /// Remove a node label
     #[arg(long, value_name = "KEY")]
     label_rm: Vec<String>,
-    /// Wait for the node to finish draining, and fail if a task cannot be rescheduled
+    /// Wait for the node to finish draining, and fail if a task cannot be rescheduled or its volume cannot be moved
     #[arg(long)]
     wait: bool,
     /// Maximum time to wait (0s to wait indefinitely)

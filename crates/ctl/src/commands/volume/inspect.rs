@@ -3,20 +3,27 @@
 use anyhow::Result;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use swarm_client::engine::api_path;
+use serde_json::Value;
+use swarm_api::{BackupStatus, RetainedCopy, Volume, VolumeOperation, VolumeSummary};
+use swarm_client::engine::{Engine, EngineError, api_path};
+use swarm_client::volume::phase_name;
+use swarm_docker_types::time::rfc3339;
 
-use super::NodeFlag;
-use crate::batch;
+use super::backups;
+use super::lookup::{ClusterVolumes, OnWorker, to_docker_volume};
 use crate::client::Client;
+use crate::output::record::Record;
 use crate::view::inspect::{FormatFlags, print};
+use crate::{batch, output};
 
 /// Options for `volume inspect`.
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     #[command(flatten)]
     format: FormatFlags,
-    #[command(flatten)]
-    node: NodeFlag,
+    /// Show the volume as this node reports it, without the cluster state (default: search all nodes)
+    #[arg(long, value_name = "NODE")]
+    node: Option<String>,
     /// Volume names
     #[arg(value_name = "VOLUME", required = true, value_parser = NonEmptyStringValueParser::new())]
     volumes: Vec<String>,
@@ -25,9 +32,115 @@ pub struct InspectFlags {
 impl InspectFlags {
     /// Prints detailed information on each volume.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let engine = self.node.engine(client);
-        let find = async |name: &str| Ok(engine.get(api_path(&["volumes", name], &[])).await?);
+        let find = async |name: &str| self.find(client, name).await;
         let (volumes, errors) = batch::find_all(&self.volumes, find).await;
         print(&volumes, errors, &self.format)
     }
+
+    /// Returns the managed volume with this name, or else the volume on the current node, or else on any node.
+    async fn find(&self, client: &Client, name: &str) -> Result<Value> {
+        let engine = Engine::new(client, self.node.as_deref());
+        let cluster = match self.node {
+            Some(_) => None,
+            None => ClusterVolumes::fetch(client, name, OnWorker::Silent).await?,
+        };
+        let Some(cluster) = cluster else { return Ok(get(&engine, name).await?) };
+        let (document, summary) = match cluster.managed() {
+            Some(summary) => {
+                (get_managed(&cluster.engine(client, summary), summary).await?, Some(summary))
+            }
+            None => match (get(&engine, name).await, cluster.summaries.first()) {
+                (Err(error), Some(summary)) if error.is_not_found() => {
+                    (get(&cluster.engine(client, summary), name).await?, Some(summary))
+                }
+                (result, _) => {
+                    let node_id = &cluster.current_node.node_id;
+                    (result?, cluster.summaries.iter().find(|s| s.node_id == *node_id))
+                }
+            },
+        };
+        Ok(match summary {
+            Some(summary) => Record::new().merge(document).set("Cluster", state(summary)).into(),
+            None => document,
+        })
+    }
+}
+
+async fn get(engine: &Engine, name: &str) -> Result<Value, EngineError> {
+    engine.get(api_path(&["volumes", name], &[])).await
+}
+
+/// Returns the node's document for a managed volume, or the fields that the managers know if the node cannot provide it.
+async fn get_managed(engine: &Engine, summary: &VolumeSummary) -> Result<Value> {
+    if summary.unavailable_reason.is_empty() && !summary.node_id.is_empty() {
+        match get(engine, &summary.name).await {
+            Ok(document) => return Ok(document),
+            // The node creates the volume when the first task starts.
+            Err(error) if error.is_not_found() => {}
+            Err(error) => {
+                output::diagnostic(format_args!("warning: {}: {error}", summary.hostname))
+            }
+        }
+    }
+    Ok(serde_json::to_value(to_docker_volume(summary))?)
+}
+
+/// Returns the value of the `Cluster` field.
+fn state(summary: &VolumeSummary) -> Record {
+    let record = Record::new()
+        .set("Managed", summary.volume.is_some())
+        .set("Node", &summary.hostname)
+        .set("NodeID", &summary.node_id)
+        .set("SizeBytes", summary.size_bytes)
+        .set("Services", &summary.services);
+    let Some(volume) = &summary.volume else { return record };
+    let Volume { operation, history, retained, backup, .. } = volume;
+    record
+        .set("ID", &volume.id)
+        .set("Generation", volume.generation)
+        .set("UnavailableReason", &summary.unavailable_reason)
+        .set("Operation", operation.as_ref().map(operation_record))
+        .set("History", history.iter().map(operation_record).collect::<Vec<_>>())
+        .set("RetainedCopies", retained.iter().map(retained_record).collect::<Vec<_>>())
+        .set("Backup", backup.as_ref().map(backup_record))
+        .set("BackupProblems", &summary.backup_problems)
+}
+
+fn operation_record(operation: &VolumeOperation) -> Record {
+    let progress = operation.progress.clone().unwrap_or_default();
+    let error = if operation.error.is_empty() { &progress.error } else { &operation.error };
+    Record::new()
+        .set("ID", &operation.id)
+        .set("Kind", operation.kind().noun())
+        .set("Phase", phase_name(operation.phase()))
+        .set("NodeID", &operation.node_id)
+        .set("Automatic", operation.automatic)
+        .set("Reason", &operation.reason)
+        .set("Target", &operation.target)
+        .set("BackupID", progress.backup.as_ref().map_or(&operation.backup_id, |backup| &backup.id))
+        .set("DoneBytes", progress.done_bytes)
+        .set("TotalBytes", progress.total_bytes)
+        .set("StartedAt", rfc3339(operation.started_at.as_ref()))
+        .set("PhaseChangedAt", rfc3339(operation.phase_changed_at.as_ref()))
+        .set("Error", error)
+}
+
+fn retained_record(copy: &RetainedCopy) -> Record {
+    Record::new()
+        .set("NodeID", &copy.node_id)
+        .set("Generation", copy.generation)
+        .set("ExpiresAt", rfc3339(copy.expires_at.as_ref()))
+}
+
+fn backup_record(status: &BackupStatus) -> Record {
+    Record::new()
+        .set("Target", &status.target)
+        .set("Last", status.last.as_ref().map(|backup| backups::row(backup, true)))
+        .set("Error", &status.error)
+        .set("Schedule", &status.schedule)
+        .set("NextBackupAt", rfc3339(status.next_backup_at.as_ref()))
+        .set("VerifiedAt", rfc3339(status.verified_at.as_ref()))
+        .set("VerifyError", &status.verify_error)
+        .set("VerifySchedule", &status.verify_schedule)
+        .set("NextVerifyAt", rfc3339(status.next_verify_at.as_ref()))
 }

@@ -1,12 +1,18 @@
 //! `swarmctl volume ls`.
 
+mod cluster;
+
+use std::time::SystemTime;
+
 use anyhow::Result;
 use clap::Args;
 use swarm_api::filter::{BOOL_VALUES, Filter, FilterSet};
+use swarm_client::engine::Engine;
 use swarm_docker_types::volume::Volume;
 
-use super::NodeFlag;
+use super::lookup::{ClusterVolumes, OnWorker};
 use crate::client::Client;
+use crate::client::fan_out::query_all_nodes;
 use crate::input::filter::FilterKeys;
 use crate::input::labels;
 use crate::natural_sort::natural_cmp;
@@ -23,20 +29,44 @@ pub struct LsFlags {
     /// Only show results that match a filter (repeatable)
     #[arg(short, long, value_name = "KEY=VALUE", value_parser = FILTERS)]
     filter: Vec<Filter>,
-    #[command(flatten)]
-    node: NodeFlag,
+    /// Only list the volumes of this node, as Docker does
+    #[arg(long, value_name = "NODE", conflicts_with = "local")]
+    node: Option<String>,
+    /// Only list the volumes of the current node, as Docker does
+    #[arg(long)]
+    local: bool,
     #[command(flatten)]
     list: ListFlags,
 }
 
 impl LsFlags {
-    /// Lists the node's volumes.
+    /// Lists the volumes of the cluster or of one node.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let filters = FilterSet::from(self.filter.as_slice()).to_json().to_string();
-        let mut volumes = self.node.engine(client).list_volumes(&filters).await?;
-        volumes.sort_by(|a, b| natural_cmp(&a.name, &b.name));
-        let rows = volumes.iter().map(row).collect();
-        Listing { columns: COLUMNS, rows, quiet_field: "Name" }.print(&self.list)
+        let filters = FilterSet::from(self.filter.as_slice());
+        let json = filters.to_json().to_string();
+        let mut volumes = Engine::new(client, self.node.as_deref()).list_volumes(&json).await?;
+        let cluster = match self.local || self.node.is_some() {
+            true => None,
+            false => ClusterVolumes::fetch(client, "", OnWorker::Warn).await?,
+        };
+        let Some(ClusterVolumes { current_node, summaries }) = cluster else {
+            volumes.sort_by(|a, b| natural_cmp(&a.name, &b.name));
+            let rows = volumes.iter().map(row).collect();
+            return Listing { columns: COLUMNS, rows, quiet_field: "Name" }.print(&self.list);
+        };
+        // The managers do not know the labels and containers of unmanaged volumes.
+        let nodes = if ["dangling", "label"].iter().any(|key| !filters.values(key).is_empty()) {
+            query_all_nodes(client, async |engine| engine.list_volumes(&json).await).await?
+        } else {
+            vec![(current_node.hostname, volumes)]
+        };
+        let mut entries = cluster::merge(nodes, summaries, &filters)?;
+        if self.list.quiet {
+            entries.dedup_by(|a, b| a.volume.name == b.volume.name);
+        }
+        let now = SystemTime::now();
+        let rows = entries.iter().map(|entry| entry.extend_row(row(&entry.volume), now)).collect();
+        Listing { columns: cluster::COLUMNS, rows, quiet_field: "Name" }.print(&self.list)
     }
 }
 

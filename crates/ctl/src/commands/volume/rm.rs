@@ -1,12 +1,22 @@
 //! `swarmctl volume rm`.
 
-use anyhow::Result;
+use std::time::Duration;
+
+use anyhow::{Result, bail};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
+use swarm_api::RemoveVolumeRequest;
+use swarm_client::engine::{Engine, api_path};
+use swarm_docker_types::volume::Volume;
+use tokio::time::{sleep, timeout};
 
-use super::NodeFlag;
-use crate::batch;
-use crate::client::Client;
+use super::lookup::{ClusterVolumes, OnWorker};
+use crate::client::{Client, call};
+use crate::{batch, output};
+
+/// Maximum time to wait for a node to delete a managed volume.
+const DELETION_TIMEOUT: Duration = Duration::from_secs(15);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Options for `volume rm`.
 #[derive(Args, Debug)]
@@ -14,8 +24,9 @@ pub struct RmFlags {
     /// Do not fail if a volume does not exist
     #[arg(short, long)]
     force: bool,
-    #[command(flatten)]
-    node: NodeFlag,
+    /// Node name or ID (default: the node of a managed volume, or the current node)
+    #[arg(long, value_name = "NODE")]
+    node: Option<String>,
     /// Volume names
     #[arg(value_name = "VOLUME", required = true, value_parser = NonEmptyStringValueParser::new())]
     volumes: Vec<String>,
@@ -24,8 +35,48 @@ pub struct RmFlags {
 impl RmFlags {
     /// Removes each volume.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let engine = self.node.engine(client);
-        batch::apply(&self.volumes, async |name| Ok(engine.remove_volume(name, self.force).await?))
-            .await
+        batch::apply(&self.volumes, async |name| self.remove(client, name).await).await
+    }
+
+    async fn remove(&self, client: &Client, name: &str) -> Result<()> {
+        let cluster = match self.node {
+            Some(_) => None,
+            None => ClusterVolumes::fetch(client, name, OnWorker::Silent).await?,
+        };
+        if let Some(cluster) = &cluster
+            && let Some(summary) = cluster.managed()
+        {
+            call!(client, remove_volume, RemoveVolumeRequest { volume: name.to_owned() })?;
+            if summary.unavailable_reason.is_empty() && !summary.node_id.is_empty() {
+                wait_until_deleted(&cluster.engine(client, summary), name).await;
+            }
+            return Ok(());
+        }
+        let result =
+            Engine::new(client, self.node.as_deref()).remove_volume(name, self.force).await;
+        let remote = cluster.as_ref().and_then(|cluster| {
+            cluster.summaries.iter().find(|s| s.node_id != cluster.current_node.node_id)
+        });
+        match (result, remote) {
+            (Err(error), Some(summary)) if error.is_not_found() => bail!(
+                "volume {name} not found on this node: use --node {} to remove it there",
+                summary.hostname
+            ),
+            (result, _) => Ok(result?),
+        }
+    }
+}
+
+/// Waits until the node no longer has the volume, so that the next command does not see it.
+async fn wait_until_deleted(engine: &Engine, name: &str) {
+    let wait = async {
+        while engine.get::<Volume>(api_path(&["volumes", name], &[])).await.is_ok() {
+            sleep(POLL_INTERVAL).await;
+        }
+    };
+    if timeout(DELETION_TIMEOUT, wait).await.is_err() {
+        output::diagnostic(format_args!(
+            "warning: the node has not deleted the data of volume {name} yet"
+        ));
     }
 }

@@ -8,8 +8,8 @@ use swarm_api::TaskState;
 use swarm_client::rollout::{Progress, Slot, Status};
 use swarm_docker_types::task::state;
 
-use crate::output;
-use crate::output::redraw::redraw;
+use crate::output::redraw::{StatusLines, bar};
+use crate::view::volume_progress;
 
 /// Maximum number of slots displayed with individual progress bars.
 const MAX_BARS: usize = 20;
@@ -27,13 +27,9 @@ pub struct ServiceView<'a> {
 /// Progress display.
 pub struct Screen {
     quiet: bool,
-    is_terminal: bool,
     /// Whether to display a single service in detail instead of one line per service.
     is_single_service: bool,
-    /// Number of lines to overwrite on the next redraw.
-    lines_drawn: usize,
-    /// Last printed text for each line key, used if stdout is not a terminal.
-    last_lines: BTreeMap<String, String>,
+    lines: StatusLines,
     /// Messages already printed, by service name.
     printed_messages: BTreeMap<String, Vec<String>>,
 }
@@ -43,10 +39,8 @@ impl Screen {
     pub fn new(quiet: bool, is_single_service: bool) -> Self {
         Screen {
             quiet,
-            is_terminal: output::stdout_is_terminal(),
             is_single_service,
-            lines_drawn: 0,
-            last_lines: BTreeMap::new(),
+            lines: StatusLines::new(),
             printed_messages: BTreeMap::new(),
         }
     }
@@ -57,16 +51,17 @@ impl Screen {
             return Ok(());
         }
         let messages = self.new_messages(services);
-        let lines: Vec<(String, String)> = match (self.is_single_service, services) {
-            (true, [service]) => detail_lines(service.progress, self.is_terminal),
+        let is_terminal = self.lines.is_terminal();
+        let mut lines: Vec<(String, String)> = match (self.is_single_service, services) {
+            (true, [service]) => detail_lines(service.progress, is_terminal),
             _ => services.iter().map(|s| (s.name.to_owned(), summary_line(s))).collect(),
         };
-        if self.is_terminal {
-            let lines_drawn = std::mem::replace(&mut self.lines_drawn, lines.len());
-            Ok(redraw(lines_drawn, &messages, lines.iter().map(|(_, line)| line))?)
-        } else {
-            self.print_changed_lines(&messages, lines)
-        }
+        // Services that share a volume report the same operation.
+        let operations = services.iter().flat_map(|service| &service.progress.volume_operations);
+        let operations: BTreeMap<_, _> =
+            operations.map(|(name, op)| volume_progress::line(name, op, is_terminal)).collect();
+        lines.extend(operations.into_iter().take(MAX_BARS));
+        Ok(self.lines.update(&messages, lines)?)
     }
 
     /// Returns the messages that have not been printed yet. A finished service retains its final messages, which are
@@ -81,23 +76,6 @@ impl Screen {
             }
         }
         messages
-    }
-
-    fn print_changed_lines(
-        &mut self,
-        messages: &[String],
-        lines: Vec<(String, String)>,
-    ) -> Result<()> {
-        for line in messages {
-            output::line(line)?;
-        }
-        for (key, line) in lines {
-            if self.last_lines.get(&key) != Some(&line) {
-                output::line(&line)?;
-                self.last_lines.insert(key, line);
-            }
-        }
-        Ok(())
     }
 }
 
@@ -170,12 +148,7 @@ fn progress_bar(task_state: TaskState) -> String {
         TaskState::Running,
     ];
     let Some(index) = steps.iter().position(|s| *s == task_state) else { return String::new() };
-    let filled = BAR_WIDTH * (index + 1) / steps.len();
-    let arrow = if filled < BAR_WIDTH { ">" } else { "" };
-    format!(
-        "[{:<BAR_WIDTH$}]",
-        format!("{}{arrow}", "=".repeat(filled.saturating_sub(arrow.len())))
-    )
+    bar(BAR_WIDTH, index + 1, steps.len())
 }
 
 /// Returns the one-line summary used when several services are displayed.

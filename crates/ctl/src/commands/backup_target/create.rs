@@ -1,0 +1,62 @@
+//! `swarmctl backup-target create`.
+
+use anyhow::Result;
+use clap::Args;
+use swarm_api::backup::Location;
+use swarm_api::id::random_id;
+use swarm_api::{BackupTarget, SetBackupTargetRequest};
+
+use super::flags::TargetFlags;
+use crate::client::{Client, call};
+use crate::output;
+
+/// Options for `backup-target create`.
+#[derive(Args, Debug)]
+#[command(after_help = "Without --password-file, a password is generated and printed once. S3 \
+                        credentials default to AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.")]
+pub struct CreateFlags {
+    #[command(flatten)]
+    settings: TargetFlags,
+    /// Name of the target
+    #[arg(value_name = "NAME")]
+    name: String,
+    /// Location: s3:HOST/BUCKET[/PREFIX], s3:http://HOST:PORT/BUCKET[/PREFIX] or an absolute directory path on the nodes
+    #[arg(value_name = "URL")]
+    url: String,
+}
+
+impl CreateFlags {
+    /// Creates the target and prints its name, followed by its password if that was generated.
+    pub async fn run(self, client: &Client) -> Result<()> {
+        let is_s3 = matches!(Location::parse(&self.url)?, Location::S3 { .. });
+        let mut target =
+            BackupTarget { name: self.name.clone(), url: self.url, ..Default::default() };
+        let mut credentials = self.settings.apply_to(&mut target).await?;
+        for (field, variable) in [
+            (&mut credentials.access_key_id, "AWS_ACCESS_KEY_ID"),
+            (&mut credentials.secret_access_key, "AWS_SECRET_ACCESS_KEY"),
+        ] {
+            if is_s3 && field.is_empty() {
+                *field = std::env::var(variable).unwrap_or_default();
+            }
+        }
+        // Each ID has 128 bits from a cryptographically secure generator.
+        let generated = credentials.password.is_empty().then(|| random_id() + &random_id());
+        credentials.password = generated.clone().unwrap_or(credentials.password);
+        let (target, credentials) = (Some(target), Some(credentials));
+        call!(
+            client,
+            set_backup_target,
+            SetBackupTargetRequest { target, credentials, update: false }
+        )?;
+        output::line(self.name)?;
+        if let Some(password) = generated {
+            output::line(format_args!("Password: {password}"))?;
+            output::diagnostic(
+                "Store this password outside the cluster. It is not shown again, and if the \
+                 cluster is lost, the backups cannot be restored without it.",
+            );
+        }
+        Ok(())
+    }
+}

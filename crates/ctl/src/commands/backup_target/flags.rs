@@ -1,0 +1,85 @@
+//! Options shared by `backup-target create` and `backup-target update`. Secrets are read from files, because other users
+//! can see the arguments of a process.
+
+use anyhow::{Context, Result, bail};
+use clap::Args;
+use swarm_api::{BackupCredentials, BackupTarget};
+
+use crate::input;
+
+/// Settings and credentials of a target.
+#[derive(Args, Debug, Default, PartialEq)]
+pub struct TargetFlags {
+    /// Read the password that encrypts the backups from a file, or from stdin with "-". Existing backups can only be read
+    /// with their original password
+    #[arg(long, value_name = "FILE")]
+    password_file: Option<String>,
+    /// S3 access key ID
+    #[arg(long, value_name = "ID")]
+    access_key_id: Option<String>,
+    /// Read the S3 secret access key from a file, or from stdin with "-"
+    #[arg(long, value_name = "FILE")]
+    secret_access_key_file: Option<String>,
+    /// S3 region (default: us-east-1)
+    #[arg(long, value_name = "REGION")]
+    region: Option<String>,
+    /// Trust the certificates in a PEM file for the S3 server
+    #[arg(long, value_name = "FILE")]
+    ca_file: Option<String>,
+    /// Upload automatic cluster snapshots to the target
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true",
+          value_name = "BOOL")]
+    cluster_snapshots: Option<bool>,
+}
+
+impl TargetFlags {
+    /// Applies the specified settings to `target` and returns the specified credentials.
+    pub async fn apply_to(self, target: &mut BackupTarget) -> Result<BackupCredentials> {
+        if let Some(region) = self.region {
+            target.region = region;
+        }
+        if let Some(file) = &self.ca_file {
+            target.ca_pem = read_text(file).await?;
+        }
+        target.cluster_snapshots = self.cluster_snapshots.unwrap_or(target.cluster_snapshots);
+        Ok(BackupCredentials {
+            password: read_secret(self.password_file.as_deref()).await?,
+            access_key_id: self.access_key_id.unwrap_or_default(),
+            secret_access_key: read_secret(self.secret_access_key_file.as_deref()).await?,
+        })
+    }
+}
+
+async fn read_text(file: &str) -> Result<String> {
+    let text = String::from_utf8(input::read(file).await?);
+    text.ok().with_context(|| format!("failed to read {file}: invalid UTF-8"))
+}
+
+/// Reads a secret without its trailing newlines. Returns an empty string if no file is specified.
+async fn read_secret(file: Option<&str>) -> Result<String> {
+    let Some(file) = file else { return Ok(String::new()) };
+    let text = read_text(file).await?;
+    match text.trim_end_matches(['\r', '\n']) {
+        "" => bail!("failed to read a secret from {file}: the file is empty"),
+        secret => Ok(secret.to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn keeps_unspecified_settings_and_rejects_empty_password() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let password_file = Some(file.path().display().to_string());
+        let flags = || TargetFlags { password_file: password_file.clone(), ..Default::default() };
+        let original =
+            BackupTarget { region: "r".into(), cluster_snapshots: true, ..Default::default() };
+        let mut target = original.clone();
+        assert!(flags().apply_to(&mut target).await.is_err());
+        std::fs::write(file.path(), " a b\n").unwrap();
+        assert_eq!(flags().apply_to(&mut target).await.unwrap().password, " a b");
+        assert_eq!(target, original);
+    }
+}

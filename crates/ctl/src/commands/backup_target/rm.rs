@@ -1,0 +1,25 @@
+//! `swarmctl backup-target rm`.
+
+use anyhow::Result;
+use clap::Args;
+use swarm_api::RemoveBackupTargetRequest;
+
+use crate::batch;
+use crate::client::{Client, call};
+
+/// Options for `backup-target rm`.
+#[derive(Args, Debug)]
+pub struct RmFlags {
+    /// Targets to remove
+    #[arg(value_name = "BACKUP_TARGET", required = true)]
+    targets: Vec<String>,
+}
+
+impl RmFlags {
+    /// Removes the targets.
+    pub async fn run(self, client: &Client) -> Result<()> {
+        let request = |name: &str| RemoveBackupTargetRequest { name: name.to_owned() };
+        batch::apply(&self.targets, async |name| call!(client, remove_backup_target, request(name)))
+            .await
+    }
+}

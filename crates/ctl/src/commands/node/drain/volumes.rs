@@ -1,0 +1,122 @@
+//! Managed volumes of a draining node. A drain is not complete while a task still waits for one of them.
+
+use std::collections::BTreeSet;
+
+use anyhow::Result;
+use swarm_api::object::Stored;
+use swarm_api::volume::claim::claims;
+use swarm_api::{
+    ListTasksRequest, ListVolumesRequest, Service, Task, TaskState, Volume, VolumeOperationKind,
+};
+use swarm_client::volume::FailedMoves;
+
+use crate::client::{Client, call};
+use crate::commands::volume::find_services;
+use crate::view::volume_progress;
+
+/// The managed volumes whose current copy is on the node.
+#[derive(Default)]
+pub struct NodeVolumes {
+    volumes: Vec<Volume>,
+    /// Names of the services that refer to the volumes.
+    services: BTreeSet<String>,
+    failed_moves: FailedMoves,
+    is_listed: bool,
+}
+
+impl NodeVolumes {
+    /// Fetches the volumes, unless none is left. No volume is placed on a draining node.
+    pub async fn refresh(&mut self, client: &Client, node_id: &str) -> Result<()> {
+        if std::mem::replace(&mut self.is_listed, true) && self.volumes.is_empty() {
+            return Ok(());
+        }
+        let mut summaries = call!(client, list_volumes, ListVolumesRequest::default())?.volumes;
+        summaries.retain(|s| s.volume.as_ref().is_some_and(|volume| volume.node_id == node_id));
+        self.services = summaries.iter().flat_map(|summary| summary.services.clone()).collect();
+        self.volumes = summaries.into_iter().filter_map(|summary| summary.volume).collect();
+        Ok(())
+    }
+
+    /// Describes a move that has failed during the wait.
+    pub fn check_failure(&mut self) -> Option<String> {
+        self.failed_moves.check(&self.volumes.iter().collect::<Vec<_>>())
+    }
+
+    /// Returns a status line for each operation that the drain waits for: a move, or a backup that precedes it.
+    pub fn operation_lines(&self, is_terminal: bool, has_tasks: bool) -> Vec<(String, String)> {
+        let line = |volume: &Volume| {
+            let operation = volume.operation.as_ref()?;
+            let is_awaited = has_tasks || operation.kind() == VolumeOperationKind::Move;
+            is_awaited.then(|| volume_progress::line(volume.name(), operation, is_terminal))
+        };
+        self.volumes.iter().filter_map(line).collect()
+    }
+
+    /// Returns the tasks that have not started and need one of the volumes.
+    pub async fn waiting_tasks(&self, client: &Client) -> Result<Vec<Task>> {
+        let services = find_services(client, self.services.iter().cloned().collect()).await?;
+        if services.is_empty() {
+            return Ok(Vec::new());
+        }
+        let service_ids = services.iter().map(|service| service.id.clone()).collect();
+        let request = ListTasksRequest { service_ids, ..Default::default() };
+        let mut tasks = call!(client, list_tasks, request)?.tasks;
+        tasks.retain(|task| {
+            services.iter().any(|s| s.id == task.service_id && self.is_waiting(s, task))
+        });
+        Ok(tasks)
+    }
+
+    fn is_waiting(&self, service: &Service, task: &Task) -> bool {
+        let is_starting = task.should_run() && task.state() < TaskState::Running;
+        let Some(spec) = task.spec.as_ref().filter(|_| is_starting) else { return false };
+        let is_on_node = |name: &str| self.volumes.iter().any(|volume| volume.name() == name);
+        claims(service, spec, task.slot).iter().any(|c| c.is_stateful() && is_on_node(&c.name))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_api::{
+        Annotations, ContainerSpec, ServiceSpec, TaskSpec, TaskStatus, VolumeOperation, mount,
+    };
+
+    use super::*;
+
+    fn node_with(name: &str, operation: Option<VolumeOperation>) -> NodeVolumes {
+        let annotations = Some(Annotations { name: name.into(), ..Annotations::default() });
+        let volumes = vec![Volume { annotations, operation, ..Volume::default() }];
+        NodeVolumes { volumes, ..NodeVolumes::default() }
+    }
+
+    #[test]
+    fn only_pending_task_of_the_volume_slot_is_waiting() {
+        let mounts = vec![mount::parse_csv("src=db-{{.Task.Slot}},target=/d").unwrap()];
+        let container = Some(ContainerSpec { mounts, ..ContainerSpec::default() });
+        let spec = ServiceSpec { annotations: Some(Annotations::default()), ..Default::default() };
+        let service = Service { spec: Some(spec), ..Service::default() };
+        let is_waiting = |slot, state: TaskState| {
+            let task = Task {
+                slot,
+                spec: Some(TaskSpec { container: container.clone(), ..TaskSpec::default() }.into()),
+                status: Some(TaskStatus { state: state.into(), ..TaskStatus::default() }),
+                desired_state: TaskState::Running.into(),
+                ..Task::default()
+            };
+            node_with("db-1", None).is_waiting(&service, &task)
+        };
+        assert!(is_waiting(1, TaskState::Pending));
+        assert!(!is_waiting(2, TaskState::Pending) && !is_waiting(1, TaskState::Running));
+    }
+
+    #[test]
+    fn backup_is_awaited_only_while_tasks_remain() {
+        let is_awaited = |kind: VolumeOperationKind, has_tasks| {
+            let operation = VolumeOperation { kind: kind.into(), ..Default::default() };
+            !node_with("db", Some(operation)).operation_lines(false, has_tasks).is_empty()
+        };
+        assert!(is_awaited(VolumeOperationKind::Move, false));
+        assert!(is_awaited(VolumeOperationKind::Backup, true));
+        assert!(!is_awaited(VolumeOperationKind::Backup, false));
+    }
+}

@@ -1,0 +1,46 @@
+//! `swarmctl volume backup`.
+
+use anyhow::Result;
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use swarm_api::size::format_decimal;
+use swarm_api::{BackupVolumeRequest, id};
+
+use super::TargetFlag;
+use super::operation::{DetachFlag, Outcome};
+use crate::client::{Client, call};
+
+/// Options for `volume backup`.
+#[derive(Args, Debug)]
+pub struct BackupFlags {
+    #[command(flatten)]
+    target: TargetFlag,
+    /// Shell command that runs in the task's container and writes a dump into the volume (default: the command in the
+    /// volume's backup policy)
+    #[arg(long, value_name = "COMMAND")]
+    before: Option<String>,
+    #[command(flatten)]
+    detach: DetachFlag,
+    /// Volume name
+    #[arg(value_name = "VOLUME", value_parser = NonEmptyStringValueParser::new())]
+    volume: String,
+}
+
+impl BackupFlags {
+    /// Creates a backup and prints its ID, sizes and consistency method.
+    pub async fn run(self, client: &Client) -> Result<()> {
+        let request = BackupVolumeRequest {
+            volume: self.volume,
+            target: self.target.into_name(),
+            before: self.before.unwrap_or_default(),
+        };
+        let started = call!(client, backup_volume, request)?;
+        self.detach.wait(client, started, describe).await
+    }
+}
+
+fn describe(Outcome { backup, .. }: &Outcome) -> String {
+    let [size, added] = [backup.size_bytes, backup.added_bytes].map(format_decimal);
+    let (id, consistency) = (id::short(&backup.id), backup.consistency().name());
+    format!("created backup {id} (size: {size}, added: {added}, consistency: {consistency})")
+}

@@ -1,0 +1,34 @@
+//! `swarmctl volume verify`.
+
+use anyhow::Result;
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use swarm_api::{VerifyVolumeRequest, id};
+
+use super::TargetFlag;
+use super::operation::{DetachFlag, Outcome};
+use crate::client::{Client, call};
+
+/// Options for `volume verify`.
+#[derive(Args, Debug)]
+pub struct VerifyFlags {
+    #[command(flatten)]
+    target: TargetFlag,
+    #[command(flatten)]
+    detach: DetachFlag,
+    /// Volume name
+    #[arg(value_name = "VOLUME", value_parser = NonEmptyStringValueParser::new())]
+    volume: String,
+}
+
+impl VerifyFlags {
+    /// Restores the latest backup into a temporary directory and prints its ID.
+    pub async fn run(self, client: &Client) -> Result<()> {
+        let request = VerifyVolumeRequest { volume: self.volume, target: self.target.into_name() };
+        let reader = client.with_repository_timeout();
+        let started = call!(reader, verify_volume, request)?;
+        let describe =
+            |outcome: &Outcome| format!("verified backup {}", id::short(&outcome.backup.id));
+        self.detach.wait(client, started, describe).await
+    }
+}
