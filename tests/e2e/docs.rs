@@ -137,6 +137,14 @@ fn stacks_guide_commands_succeed() {
 }
 
 #[test]
+fn volumes_guide_commands_succeed() {
+    let cluster = Cluster::with_busybox(1, 1);
+    cluster.load_busybox("w1");
+    let output = run_page("docs/guide/volumes.md", &cluster);
+    assert!(output.contains("restored backup"), "{output}");
+}
+
+#[test]
 fn images_guide_commands_succeed() {
     run_page("docs/guide/images.md", &Cluster::with_busybox(1, 1));
 }
