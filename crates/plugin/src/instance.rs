@@ -18,6 +18,8 @@ use crate::error::{PluginError, Result};
 use crate::store::{Record, Store};
 use crate::{propagated_mount, socket, spec};
 
+/// Default time for a plugin to create its socket and respond to the activation request.
+pub const DEFAULT_START_TIMEOUT: Duration = Duration::from_secs(30);
 /// Bounds of the interval between attempts to connect to a starting plugin.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -104,7 +106,10 @@ impl Instance {
     async fn monitor(&self, id: &str) -> Result<String> {
         let plugin = &self.record.name;
         let activate = async {
-            self.wait_for_socket().await;
+            if timeout(DEFAULT_START_TIMEOUT, self.wait_for_socket()).await.is_err() {
+                tracing::warn!(plugin, "plugin is running but does not accept connections");
+                self.wait_for_socket().await;
+            }
             if let Err(error) = self.engine.plugins().activate(plugin).await {
                 tracing::warn!(plugin, %error, "failed to activate plugin");
             }

@@ -17,14 +17,11 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use tokio_util::sync::CancellationToken;
 
 use crate::error::{PluginError, Result};
-use crate::instance::Instance;
+use crate::instance::{DEFAULT_START_TIMEOUT, Instance};
 use crate::store::{Record, Store};
 use crate::{propagated_mount, settings};
 
 pub use install::PullRequest;
-
-/// Default time for a plugin to create its socket and respond to the activation request.
-const DEFAULT_ENABLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The managed plugins of a node. Clones share state.
 ///
@@ -127,7 +124,7 @@ impl Plugins {
         }
         plugin.stop().await?;
         let enable = async {
-            plugin.instance.enable(timeout.unwrap_or(DEFAULT_ENABLE_TIMEOUT)).await?;
+            plugin.instance.enable(timeout.unwrap_or(DEFAULT_START_TIMEOUT)).await?;
             self.save(Record { is_enabled: true, ..Record::clone(&record) }).await
         };
         let result = enable.await;
