@@ -44,6 +44,8 @@ pub struct Outcome {
     pub backup: Backup,
     /// Names of the services whose tasks the operation stopped.
     stopped_services: BTreeSet<String>,
+    /// Error of a backup's retention policy, which does not fail the backup.
+    retention_error: String,
 }
 
 impl DetachFlag {
@@ -72,6 +74,9 @@ impl DetachFlag {
             }
         };
         output::line(describe(&outcome))?;
+        if !outcome.retention_error.is_empty() {
+            output::diagnostic(format_args!("warning: {}", outcome.retention_error));
+        }
         wait_for_services(client, outcome.stopped_services.into_iter().collect()).await
     }
 }
@@ -115,8 +120,11 @@ impl Outcome {
         self.volumes.push(name.to_owned());
         hostname.clone_into(&mut self.hostname);
         self.backup = ended.progress.as_ref().and_then(|p| p.backup.clone()).unwrap_or_default();
-        let is_stop_backup = ended.kind() == VolumeOperationKind::Backup
-            && self.backup.consistency() == BackupConsistency::Stop;
+        let is_backup = ended.kind() == VolumeOperationKind::Backup;
+        if let Some(progress) = ended.progress.as_ref().filter(|_| is_backup) {
+            self.retention_error.clone_from(&progress.error);
+        }
+        let is_stop_backup = is_backup && self.backup.consistency() == BackupConsistency::Stop;
         if ended.kind().creates_generation() || is_stop_backup {
             self.stopped_services.extend(services.iter().cloned());
         }

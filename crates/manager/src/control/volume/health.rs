@@ -61,10 +61,22 @@ pub fn of_verifications(volume: &Volume, now: i64) -> Health {
     })
 }
 
-/// Describes the volume's failed and overdue backups and verifications.
+/// Describes the volume's failed and overdue backups, and a failure to delete old ones.
+fn creation_problems(volume: &Volume, now: i64) -> impl Iterator<Item = String> + use<> {
+    let is_backup = |operation: &&VolumeOperation| {
+        operation.kind() == VolumeOperationKind::Backup
+            && operation.phase() == VolumePhase::Succeeded
+    };
+    // A backup succeeds even if the retention policy cannot be applied. The error remains in its progress.
+    let progress = volume.history.iter().rfind(is_backup).and_then(|op| op.progress.as_ref());
+    let retention_error = progress.map(|p| p.error.clone()).filter(|error| !error.is_empty());
+    of_backups(volume, now).problems("backup").chain(retention_error)
+}
+
+/// Describes the problems of the volume's backups and verifications.
 pub fn backup_problems(volume: &Volume, now: i64) -> Vec<String> {
     let verifications = of_verifications(volume, now).problems("verification");
-    of_backups(volume, now).problems("backup").chain(verifications).collect()
+    creation_problems(volume, now).chain(verifications).collect()
 }
 
 /// Returns the findings for all backup targets and managed volumes.
@@ -94,7 +106,7 @@ fn volume_findings(view: &View, volume: &Volume, now: i64) -> Vec<Finding> {
     });
     let failed_move = failed_move(volume, now)
         .map(|op| finding(format!("the automatic move failed: {}", op.error), "move", " NODE"));
-    let backups = of_backups(volume, now).problems("backup").map(|p| finding(p, "backup", ""));
+    let backups = creation_problems(volume, now).map(|p| finding(p, "backup", ""));
     let verifications = of_verifications(volume, now).problems("verification");
     let verifications = verifications.map(|problem| finding(problem, "verify", ""));
     unavailable.into_iter().chain(failed_move).chain(backups).chain(verifications).collect()
@@ -106,4 +118,24 @@ fn failed_move(volume: &Volume, now: i64) -> Option<&VolumeOperation> {
     let age = now.saturating_sub(last.phase_changed_at.as_ref().map_or(0, to_nanos));
     let is_recent = age < nanos(FAILED_MOVE_PERIOD);
     (last.automatic && last.phase() == VolumePhase::Failed && is_recent).then_some(last)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retention_error_is_a_problem_until_a_backup_has_none() {
+        let mut volume = Volume::default();
+        let mut end = |kind: VolumeOperationKind, error: &str| {
+            let progress = Some(VolumeProgress { error: error.into(), ..Default::default() });
+            volume.operation =
+                Some(VolumeOperation { kind: kind.into(), progress, ..Default::default() });
+            volume.end_operation(VolumePhase::Succeeded, "", 0);
+            backup_problems(&volume, 0)
+        };
+        assert_eq!(end(VolumeOperationKind::Backup, "locked"), ["locked"]);
+        assert_eq!(end(VolumeOperationKind::Move, "retried"), ["locked"]);
+        assert!(end(VolumeOperationKind::Backup, "").is_empty());
+    }
 }
