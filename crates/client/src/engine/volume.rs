@@ -6,9 +6,8 @@ use super::{Engine, Result, api_path};
 
 impl Engine {
     /// Lists the volumes that match `filters`, which is empty or in Docker's JSON format.
-    pub async fn list_volumes(&self, filters: &str) -> Result<Vec<Volume>> {
-        let list: VolumeList = self.get(api_path(&["volumes"], &[("filters", filters)])).await?;
-        Ok(list.volumes)
+    pub async fn list_volumes(&self, filters: &str) -> Result<VolumeList> {
+        self.get(api_path(&["volumes"], &[("filters", filters)])).await
     }
 
     /// Creates a volume, or returns the existing volume with that name.

@@ -127,7 +127,12 @@ async fn volume_names(client: &Client) -> Result<Vec<String>> {
     let (local, cluster) =
         tokio::join!(engine.list_volumes(""), timeout(FETCH_TIMEOUT / 2, cluster));
     let cluster = cluster.into_iter().flatten().flat_map(|response| response.volumes);
-    Ok(local?.into_iter().map(|volume| volume.name).chain(cluster.map(|s| s.name)).collect())
+    Ok(local?
+        .volumes
+        .into_iter()
+        .map(|volume| volume.name)
+        .chain(cluster.map(|s| s.name))
+        .collect())
 }
 
 fn object_names<T: Stored>(objects: &[T]) -> Vec<String> {

@@ -8,7 +8,7 @@ use anyhow::Result;
 use clap::Args;
 use swarm_api::filter::{BOOL_VALUES, Filter, FilterSet};
 use swarm_client::engine::Engine;
-use swarm_docker_types::volume::Volume;
+use swarm_docker_types::volume::{Volume, VolumeList};
 
 use super::lookup::{ClusterVolumes, OnWorker};
 use crate::client::Client;
@@ -16,6 +16,7 @@ use crate::client::fan_out::query_all_nodes;
 use crate::input::filter::FilterKeys;
 use crate::input::labels;
 use crate::natural_sort::natural_cmp;
+use crate::output;
 use crate::output::listing::{Column, ListFlags, Listing};
 use crate::output::record::Record;
 
@@ -44,12 +45,13 @@ impl LsFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         let filters = FilterSet::from(self.filter.as_slice());
         let json = filters.to_json().to_string();
-        let mut volumes = Engine::new(client, self.node.as_deref()).list_volumes(&json).await?;
+        let local = Engine::new(client, self.node.as_deref()).list_volumes(&json).await?;
         let cluster = match self.local || self.node.is_some() {
             true => None,
             false => ClusterVolumes::fetch(client, "", OnWorker::Warn).await?,
         };
         let Some(ClusterVolumes { current_node, summaries }) = cluster else {
+            let mut volumes = print_warnings(local, "");
             volumes.sort_by(|a, b| natural_cmp(&a.name, &b.name));
             let rows = volumes.iter().map(row).collect();
             return Listing { columns: COLUMNS, rows, quiet_field: "Name" }.print(&self.list);
@@ -58,9 +60,13 @@ impl LsFlags {
         let nodes = if ["dangling", "label"].iter().any(|key| !filters.values(key).is_empty()) {
             query_all_nodes(client, async |engine| engine.list_volumes(&json).await).await?
         } else {
-            vec![(current_node.hostname, volumes)]
+            vec![(current_node.hostname, local)]
         };
-        let mut entries = cluster::merge(nodes, summaries, &filters)?;
+        let nodes = nodes.into_iter().map(|(hostname, list)| {
+            let volumes = print_warnings(list, &format!("{hostname}: "));
+            (hostname, volumes)
+        });
+        let mut entries = cluster::merge(nodes.collect(), summaries, &filters)?;
         if self.list.quiet {
             entries.dedup_by(|a, b| a.volume.name == b.volume.name);
         }
@@ -68,6 +74,14 @@ impl LsFlags {
         let rows = entries.iter().map(|entry| entry.extend_row(row(&entry.volume), now)).collect();
         Listing { columns: cluster::COLUMNS, rows, quiet_field: "Name" }.print(&self.list)
     }
+}
+
+/// Prints the errors of the plugins that could not be listed, and returns the volumes.
+fn print_warnings(list: VolumeList, prefix: &str) -> Vec<Volume> {
+    for warning in list.warnings.into_iter().flatten() {
+        output::diagnostic(format_args!("warning: {prefix}{warning}"));
+    }
+    list.volumes
 }
 
 fn row(volume: &Volume) -> Record {
