@@ -11,8 +11,8 @@ use crate::output;
 /// Maximum number of nodes queried concurrently.
 const MAX_CONCURRENCY: usize = 32;
 
-/// Runs `request` on every ready node and returns the responses with their hostnames. Failures are printed as
-/// warnings, unless all nodes fail.
+/// Runs `request` on every ready node and returns the responses with their hostnames. Failures and nodes that are
+/// down are printed as warnings, unless all requests fail.
 pub async fn query_all_nodes<T>(
     client: &Client,
     request: impl AsyncFn(&Engine) -> Result<T, EngineError>,
@@ -35,6 +35,9 @@ pub async fn query_all_nodes<T>(
         return Err(errors.remove(0));
     }
     errors.iter().for_each(|error| output::diagnostic(format_args!("warning: {error:#}")));
+    for node in nodes.iter().filter(|node| !node.is_ready()) {
+        output::diagnostic(format_args!("warning: {}: node is down", node.hostname()));
+    }
     Ok(responses)
 }
 
