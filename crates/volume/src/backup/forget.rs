@@ -6,8 +6,8 @@
 use std::collections::HashSet;
 
 use rustic_core::jiff::Zoned;
-use rustic_core::repofile::{BlobType, IndexFile};
-use rustic_core::{BlobId, KeepOptions, LimitOption, PruneOptions};
+use rustic_core::repofile::{BlobType, IndexFile, SnapshotFile, SnapshotId};
+use rustic_core::{BlobId, KeepOptions, LimitOption, PruneOptions, RusticResult};
 
 use super::error::{Result, other};
 use super::lock::{Mode, with_lock};
@@ -22,13 +22,23 @@ pub fn forget(repository: &Repository, retention: Retention) -> Result<()> {
     let backend = &files.backend;
     with_lock(&files, Mode::Exclusive, || {
         backend.store.remove_incomplete()?;
-        let decisions = policy.apply(snapshot::read_all(&files, &handle)?, &Zoned::now());
-        let decisions = backend.convert("apply the retention policy", decisions)?;
-        let expired = decisions.iter().filter(|decision| !decision.keep);
-        let expired: Vec<_> = expired.map(|decision| decision.snapshot.id).collect();
+        let expired = expired_ids(&policy, snapshot::read_all(&files, &handle)?, &Zoned::now());
+        let expired = backend.convert("apply the retention policy", expired)?;
         backend.convert("delete snapshots", handle.delete_snapshots(&expired))?;
         prune(&files, &handle)
     })
+}
+
+/// Returns the snapshots to delete. Those dated in the future are kept and not counted, because a node whose clock was ahead
+/// would otherwise cause the deletion of the backup that was just created.
+fn expired_ids(
+    policy: &KeepOptions,
+    mut snapshots: Vec<SnapshotFile>,
+    now: &Zoned,
+) -> RusticResult<Vec<SnapshotId>> {
+    snapshots.retain(|snapshot| snapshot.time.timestamp() <= now.timestamp());
+    let expired = policy.apply(snapshots, now)?.into_iter().filter(|decision| !decision.keep);
+    Ok(expired.map(|decision| decision.snapshot.id).collect())
 }
 
 fn keep_options(retention: Retention) -> Result<KeepOptions> {
@@ -75,4 +85,24 @@ fn check_distinct_ids(files: &Files, handle: &Handle) -> Result<()> {
          run `restic prune` instead"
     );
     Err(JobError::new(ErrorKind::Unsupported, message))
+}
+
+#[cfg(test)]
+mod tests {
+    use rustic_core::Id;
+    use rustic_core::jiff::SignedDuration;
+
+    use super::*;
+
+    #[test]
+    fn future_snapshot_does_not_displace_the_latest_backup() {
+        let now = Zoned::now();
+        let snapshots = [-2, -1, 1].map(|hours| SnapshotFile {
+            id: Id::random().into(),
+            time: now.checked_add(SignedDuration::from_hours(hours)).unwrap(),
+            ..SnapshotFile::default()
+        });
+        let policy = keep_options(Retention { last: 1, ..Retention::default() }).unwrap();
+        assert_eq!(expired_ids(&policy, snapshots.to_vec(), &now).unwrap(), [snapshots[0].id]);
+    }
 }
