@@ -17,7 +17,7 @@ const DEBOUNCE_DELAY: Duration = Duration::from_millis(200);
 /// Delay before the first measurement of a volume. It doubles after each one, up to [`MAX_INTERVAL`].
 const MIN_INTERVAL: Duration = Duration::from_secs(2);
 const MAX_INTERVAL: Duration = Duration::from_secs(300);
-/// Minimum ratio of the interval to the duration of a measurement.
+/// Minimum ratio of the interval to the time that it takes to measure all volumes.
 const IDLE_FACTOR: u32 = 50;
 /// A change is published if it exceeds the published size divided by this value.
 const SIGNIFICANT_DIVISOR: u64 = 10;
@@ -30,14 +30,18 @@ struct Entry {
     size: Option<u64>,
     interval: Duration,
     due_at: Instant,
+    /// Duration of the last measurement.
+    duration: Duration,
 }
 
 impl Entry {
     fn new(volume: Volume) -> Self {
-        Self { volume, size: None, interval: MIN_INTERVAL, due_at: Instant::now() + MIN_INTERVAL }
+        let due_at = Instant::now() + MIN_INTERVAL;
+        Self { volume, size: None, interval: MIN_INTERVAL, due_at, duration: Duration::ZERO }
     }
 
-    async fn measure(&mut self, store: &VolumeStore) {
+    /// Measures the volume and schedules the next measurement. `total` is the sum of the durations of all entries.
+    async fn measure(&mut self, store: &VolumeStore, total: Duration) {
         let start = Instant::now();
         match store.size(&self.volume.name).await {
             Ok(size) if is_significant(self.size, size) => self.size = Some(size),
@@ -45,7 +49,9 @@ impl Entry {
             Err(error) => tracing::debug!(%error, "failed to measure volume"),
         }
         self.interval = MAX_INTERVAL.min(self.interval * 2);
-        self.due_at = Instant::now() + self.interval.max(start.elapsed() * IDLE_FACTOR);
+        let others = total.saturating_sub(self.duration);
+        self.duration = start.elapsed();
+        self.due_at = Instant::now() + self.interval.max((others + self.duration) * IDLE_FACTOR);
     }
 
     fn to_local_volume(&self) -> LocalVolume {
@@ -90,10 +96,11 @@ pub async fn run(context: &Context) {
             () = sleep_until(due_at.unwrap_or_else(|| Instant::now() + MAX_INTERVAL)) => {}
         }
         let start = Instant::now();
+        let total: Duration = local.iter().map(|entry| entry.duration).sum();
         // Include the volumes that are almost due, so that one report covers them.
         for entry in local {
             if entry.due_at <= start + entry.interval / 4 && start.elapsed() < MAX_MEASURING_TIME {
-                entry.measure(store).await;
+                entry.measure(store, total).await;
             }
         }
     }
