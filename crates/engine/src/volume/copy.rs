@@ -202,7 +202,9 @@ impl VolumeStore {
     pub(crate) fn retire(&self, name: &str, id: &CopyId) -> Result<(), EngineError> {
         self.load_copy(name, id)?;
         let retired = self.copy_dir(id, RETIRED)?;
-        let result = self.create_copies_dir().and_then(|()| self.move_volume(name, &retired));
+        // Managers that were recovered from a snapshot can allocate the generation of an earlier retired copy again.
+        let result = self.create_copies_dir().and_then(|()| self.discard(&retired));
+        let result = result.and_then(|()| self.move_volume(name, &retired));
         result.map_err(EngineError::io(format!("retire outdated copy of volume {name}")))
     }
 

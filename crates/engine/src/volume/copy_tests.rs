@@ -96,3 +96,13 @@ async fn copy_without_data_directory_is_missing() {
     assert!(store.copies().await.unwrap().active.is_empty());
     assert!(store.check_access("data", Some(id(1))).await.is_err());
 }
+
+#[tokio::test]
+async fn retires_generation_that_was_allocated_again() {
+    let (_dir, store) = open();
+    for _ in 0..2 {
+        store.adopt("data", &id(1), None, BTreeMap::new()).await.unwrap();
+        store.retire("data", &id(1)).unwrap();
+    }
+    assert_eq!(store.copies().await.unwrap().retired, [id(1)].into());
+}
