@@ -51,6 +51,10 @@ fn recover_current_copy(pass: &Pass<'_>, volume: &mut Volume, reported: &[(&str,
     let Some(&(node_id, generation)) = candidates.max_by_key(|(_, generation)| *generation) else {
         return;
     };
+    if !is_removed {
+        // The node may have retired the missing copy after the snapshot, and deletes it only if it is listed.
+        volume.retire_current_copy(pass.now);
+    }
     set_owner(pass, volume, node_id);
     volume.generation = generation;
     volume.last_generation = volume.last_generation.max(generation);

@@ -94,6 +94,18 @@ fn recovers_a_lost_volume_only_from_a_current_copy() {
 }
 
 #[test]
+fn missing_copy_is_retained_when_a_newer_one_replaces_it() {
+    let mut world = world_with_db(|_| {});
+    world.report_volume("c", copy_of(&world.volume("data"), 2));
+    world.edit_volume("data", |volume| volume.set_condition(VolumeCondition::Missing));
+    world.converge();
+    let volume = world.volume("data");
+    let copies: Vec<_> =
+        volume.retained.iter().map(|c| (c.node_id.as_str(), c.generation)).collect();
+    assert_eq!((volume.node_id.as_str(), copies), ("c", vec![("a", 1)]));
+}
+
+#[test]
 fn outdated_copies_expire_and_removed_volumes_are_deleted() {
     let mut world = world_with_db(|_| {});
     world.start_operation("data", Kind::Move, "b");
