@@ -300,11 +300,17 @@ pub async fn remove_containers(engine: &Engine) -> Vec<EngineError> {
     failures
 }
 
-/// Lifts all fences when the node leaves its cluster, because its copies become ordinary volumes.
-pub async fn lift_volume_fences(engine: &Engine) -> Result<(), EngineError> {
-    for (name, copy) in engine.volumes().copies().await?.active {
+/// Lifts all fences and deletes incomplete copies when the node leaves its cluster. Active copies become ordinary volumes.
+pub async fn end_volume_operations(engine: &Engine) -> Result<(), EngineError> {
+    let copies = engine.volumes().copies().await?;
+    for (name, copy) in copies.active {
         if let Some(operation_id) = copy.fence {
             engine.volumes().lift_fence(&name, &operation_id).await?;
+        }
+    }
+    for (id, is_sealed) in copies.staged {
+        if !is_sealed {
+            engine.volumes().delete_copy(&id).await?;
         }
     }
     Ok(())

@@ -30,7 +30,7 @@ pub mod usage;
 pub mod volumes;
 
 pub use self::images::service::ImageService;
-pub use agent::{Agent, AgentConfig, AgentError, lift_volume_fences, remove_containers};
+pub use agent::{Agent, AgentConfig, AgentError, end_volume_operations, remove_containers};
 pub use describe::NodeInfo;
 pub use local_state::LocalState;
 pub use peer_service::PeerService;

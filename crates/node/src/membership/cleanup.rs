@@ -15,8 +15,8 @@ pub async fn clean_up(host: &Host, net: &NodeNet) -> Result<()> {
     let mut record_failure = |context: &str, error: &dyn std::fmt::Display| {
         failures.push(format!("{context}: {error}"));
     };
-    if let Err(error) = swarm_agent::lift_volume_fences(&host.engine).await {
-        record_failure("failed to unlock volumes", &error);
+    if let Err(error) = swarm_agent::end_volume_operations(&host.engine).await {
+        record_failure("failed to end volume operations", &error);
     }
     let is_cluster_owned = |id: &String| !id.starts_with(NODE_LOCAL_PREFIX);
     let sandboxes = &host.network.sandboxes;
