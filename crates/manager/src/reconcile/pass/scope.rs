@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use swarm_api::volume::claim;
 use swarm_api::{
     Cluster, LocalVolume, Network, Node, NodeDescription, Service, Task, Volume, VolumeOperation,
 };
@@ -46,6 +47,7 @@ impl Scope {
             self.services.insert(service.id.clone());
             // Another service may be waiting for its ports or addresses.
             self.retry_waiting |= change.action != Action::Created;
+            self.all_volumes |= may_lift_constraints(change.action, service, change.old());
         } else if let Some(node) = change.object::<Node>() {
             // A route change may free subnets.
             let routes_changed = change.old().is_some_and(|old| routes(old) != routes(node));
@@ -138,6 +140,14 @@ impl Scope {
     pub(crate) fn nodes_to_enforce(&self, view: &View) -> BTreeSet<String> {
         if self.full { self.nodes(view) } else { self.nodes_to_enforce.clone() }
     }
+}
+
+/// Returns whether a service change can allow another node to provide the lost copy of a volume.
+fn may_lift_constraints(action: Action, service: &Service, old: Option<&Service>) -> bool {
+    let Some(spec) = old.unwrap_or(service).task_spec() else { return false };
+    spec.placement.as_ref().is_some_and(|placement| !placement.constraints.is_empty())
+        && claim::named_mounts(spec).next().is_some()
+        && (action == Action::Removed || service.task_spec() != Some(spec))
 }
 
 /// Returns whether a volume change can affect reconciliation. Sizes, byte counts and backup schedules are ignored.

@@ -3,14 +3,18 @@
 use swarm_api::object::Stored;
 use swarm_api::time::{from_nanos, nanos, to_nanos};
 use swarm_api::volume::RETENTION_PERIOD;
-use swarm_api::{RetainedCopy, Volume, VolumeCondition, VolumePhase};
+use swarm_api::{RetainedCopy, Service, Volume, VolumeCondition, VolumePhase};
 
+use super::binding::sharing_services;
 use super::{set_owner, unavailable_reason};
+use crate::reconcile::meets_constraints;
 use crate::reconcile::pass::Pass;
 use crate::reconcile::pass::wake::WakeupTime;
 
 /// Number of entries in `Volume.retained` above which copies found in inventories are not added.
 const MAX_RETAINED_COPIES: usize = 64;
+/// Maximum number of generations by which a reported copy may be ahead of the managers. A node must not be able to exhaust them.
+const MAX_GENERATION_GAP: u64 = 1 << 20;
 
 /// Reconciles the volume's copies with the nodes, and deletes a removed volume that has no copies left.
 pub(super) fn reconcile(pass: &mut Pass<'_>, volume_id: &str, wakeup: &mut WakeupTime) {
@@ -44,9 +48,19 @@ fn recover_current_copy(pass: &Pass<'_>, volume: &mut Volume, reported: &[(&str,
         let mut operations = volume.history.iter().filter(|op| op.kind().creates_generation());
         operations.any(|op| op.generation == generation && op.phase() != VolumePhase::Succeeded)
     };
+    // Reports cannot be verified, and the owner receives the password of the volume's backups.
+    let is_eligible = |node_id: &str| {
+        let mut specs = sharing_services(pass, volume).filter_map(Service::task_spec);
+        pass.node(node_id).is_some_and(|node| specs.all(|spec| meets_constraints(node, spec)))
+    };
+    let plausible = volume.generation
+        ..=volume.last_generation.max(volume.generation).saturating_add(MAX_GENERATION_GAP);
     let candidates = reported.iter().filter(|(node_id, generation)| {
         let is_lost_copy = *node_id == volume.node_id && *generation == volume.generation;
-        *generation >= volume.generation && !is_lost_copy && !is_uncommitted(*generation)
+        plausible.contains(generation)
+            && !is_lost_copy
+            && !is_uncommitted(*generation)
+            && is_eligible(node_id)
     });
     let Some(&(node_id, generation)) = candidates.max_by_key(|(_, generation)| *generation) else {
         return;

@@ -124,3 +124,17 @@ fn outdated_copies_expire_and_removed_volumes_are_deleted() {
         assert_eq!(world.store.view().count::<Volume>(), remaining);
     }
 }
+
+#[test]
+fn lost_volume_is_not_claimed_by_an_excluded_node_or_an_implausible_generation() {
+    let mut world = world_with_db(|spec| constrain(spec, "node.id!=c"));
+    world.remove::<Node>("a");
+    let volume = world.volume("data");
+    world.report_volume("b", copy_of(&volume, u64::MAX));
+    world.report_volume("c", copy_of(&volume, volume.generation));
+    world.converge();
+    assert_eq!(world.volume("data").node_id, "a");
+    world.update_service("db", |spec| constrain(spec, "node.id!=x"));
+    world.converge();
+    assert_eq!(world.volume("data").node_id, "c");
+}
