@@ -19,8 +19,10 @@ pub(crate) fn can_manage(
     slot: u64,
     name: &str,
 ) -> bool {
+    // A node on which the task cannot run must not be able to disable the volume's protection and backups.
+    let mut copies = pass.local_volumes(name).into_iter();
     pass.supports_volumes()
-        && !pass.local_volumes(name).iter().any(|(_, local)| local.external)
+        && !copies.any(|(node, local)| local.external && matches_placement(node, spec))
         && data_node(pass, service, spec, slot, name)
             .is_none_or(|node| node.supports(&feature_gate::VOLUMES))
 }

@@ -138,3 +138,16 @@ fn lost_volume_is_not_claimed_by_an_excluded_node_or_an_implausible_generation()
     world.converge();
     assert_eq!(world.volume("data").node_id, "c");
 }
+
+#[test]
+fn excluded_node_cannot_keep_a_volume_unmanaged() {
+    let mut world = World::new(&["a", "b"]);
+    let local = LocalVolume { name: "data".into(), external: true, ..Default::default() };
+    world.report_volume("b", local);
+    world.create_service("db", 1, |spec| {
+        with_volume(spec);
+        constrain(spec, "node.id==a");
+    });
+    world.converge();
+    world.assert_runs_on("db", "a");
+}
