@@ -13,6 +13,8 @@ use crate::reconcile::pass::wake::WakeupTime;
 
 /// Number of entries in `Volume.retained` above which copies found in inventories are not added.
 const MAX_RETAINED_COPIES: usize = 64;
+/// Number of entries in `Volume.retained` above which the oldest expire early. It bounds the size of the object.
+const MAX_UNEXPIRED_COPIES: usize = 2 * MAX_RETAINED_COPIES;
 /// Maximum number of generations by which a reported copy may be ahead of the managers. A node must not be able to exhaust them.
 const MAX_GENERATION_GAP: u64 = 1 << 20;
 
@@ -92,9 +94,10 @@ fn retain_outdated_copies(volume: &mut Volume, reported: &[(&str, u64)], now: i6
 }
 
 fn expire_copies(volume: &mut Volume, now: i64, wakeup: &mut WakeupTime) {
-    for copy in volume.retained.iter_mut().filter(|copy| !copy.expired) {
+    let unexpired = volume.retained.iter_mut().rev().filter(|copy| !copy.expired);
+    for (index, copy) in unexpired.enumerate() {
         match copy.expires_at.as_ref().map(to_nanos) {
-            Some(time) if time > now => wakeup.request_at(time),
+            Some(time) if time > now && index < MAX_UNEXPIRED_COPIES => wakeup.request_at(time),
             _ => copy.expired = true,
         }
     }

@@ -151,3 +151,18 @@ fn excluded_node_cannot_keep_a_volume_unmanaged() {
     world.converge();
     world.assert_runs_on("db", "a");
 }
+
+#[test]
+fn oldest_of_too_many_outdated_copies_expire_early() {
+    let mut world = world_with_db(|_| {});
+    world.edit_volume("data", |volume| {
+        for _ in 0..130 {
+            volume.retire_current_copy(world.now);
+            volume.generation = volume.allocate_generation();
+            volume.node_id = "a".into();
+        }
+    });
+    world.run_passes();
+    let expired = world.volume("data").retained.into_iter().filter(|copy| copy.expired);
+    assert_eq!(expired.map(|copy| copy.generation).collect::<Vec<_>>(), [1, 2]);
+}
