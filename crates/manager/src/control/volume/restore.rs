@@ -11,6 +11,7 @@ use super::{backup, lookup, operation, repository};
 use crate::control::context::ControlContext;
 use crate::control::operator;
 use crate::error::ApiError;
+use crate::reconcile::meets_constraints;
 
 /// Number of volumes that no service uses at which an operator's restores can no longer create volumes. No quota counts them.
 const MAX_UNUSED_VOLUMES: usize = 16;
@@ -89,7 +90,13 @@ fn select_node<'v>(
 ) -> Result<&'v Node, ApiError> {
     let (users, name) = (VolumeUsers::new(view), volume.name());
     let services = users.of(name);
-    let check = |node: &Node| match node.id == volume.node_id && node.is_ready() {
+    // The node of a volume that is not stored yet is known only from that node's own report.
+    let is_owner = |node: &Node| {
+        let mut specs = services.iter().filter_map(|service| service.task_spec());
+        node.id == volume.node_id
+            && (volume.meta.is_some() || specs.all(|spec| meets_constraints(node, spec)))
+    };
+    let check = |node: &Node| match is_owner(node) && node.is_ready() {
         true => Ok(()),
         false => check_destination(node, &services),
     };

@@ -73,3 +73,16 @@ async fn volumes_of_a_lost_node_are_restored_to_the_same_node() {
     assert_eq!((&*created.node_id, &*operation.node_id), ("", "c"));
     assert!(operation.generation > created.generation);
 }
+
+#[tokio::test]
+async fn excluded_node_cannot_attract_a_restore_by_reporting_the_name() {
+    let context = with_backups(cluster().await);
+    let mut spec = with_mounts("db", 1, &["src=data"]);
+    spec.task.as_mut().unwrap().placement.get_or_insert_default().constraints =
+        vec!["node.id==b".into()];
+    create_service(&context, spec).await.unwrap();
+    let local = LocalVolume { name: "data".into(), ..Default::default() };
+    edit::<Node>(&context, "c", |node| node.volumes = vec![local.clone()]).await;
+    restore::restore(&context, request("data", "")).await.unwrap();
+    assert_eq!(stored(&context, "data").operation.unwrap().node_id, "b");
+}
