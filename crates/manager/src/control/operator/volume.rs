@@ -68,7 +68,9 @@ impl OperatorAuthorizer<'_> {
         }
         let volumes =
             self.protected_volumes.get_or_init(|| ProtectedVolumes::new(self.client, self.view));
-        if volumes.foreign.find_overlap(source).is_some() {
+        if volumes.foreign.find_overlap(source).is_some()
+            || (is_new && volumes.foreign_managed.find_overlap(source).is_some())
+        {
             return Err(foreign());
         }
         // A volume of a service with host access could be a host directory, or could contain files that the service executes.
@@ -81,11 +83,13 @@ impl OperatorAuthorizer<'_> {
     }
 }
 
-/// The volumes that an operator may not mount, each with a service that uses it.
+/// The volumes that an operator may not mount.
 #[derive(Default)]
 pub(super) struct ProtectedVolumes<'a> {
     foreign: NameIndex<'a, &'a Service>,
     with_host_access: NameIndex<'a, &'a Service>,
+    /// Managed volumes of other stacks, which outlive their services.
+    foreign_managed: NameIndex<'a, ()>,
 }
 
 impl<'a> ProtectedVolumes<'a> {
@@ -104,6 +108,13 @@ impl<'a> ProtectedVolumes<'a> {
             };
             for mount in named_volumes(service) {
                 index.insert(&mount.source, service);
+            }
+        }
+        for volume in view.all::<Volume>() {
+            // Operators choose the labels, so a label counts only if it matches the name.
+            let (name, owner) = (volume.name(), stack_name(volume));
+            if stack::strip_prefix(name, owner).is_some() && !client.may_change(owner) {
+                volumes.foreign_managed.insert(name, ());
             }
         }
         volumes

@@ -106,3 +106,19 @@ async fn only_admins_read_the_commands_of_operations() {
         assert_eq!(format!("{watched:?}").contains("hunter2"), is_visible);
     }
 }
+
+#[tokio::test]
+async fn operator_cannot_mount_the_volume_of_a_removed_nested_stack() {
+    let (root, ci) = setup().await;
+    add_volume(&root, "shop_old_data").await;
+    edit::<Volume>(&root, "id-shop_old_data", |volume| {
+        let labels = &mut volume.annotations.as_mut().unwrap().labels;
+        labels.insert(stack::NAMESPACE_LABEL.into(), "shop_old".into());
+    })
+    .await;
+    let spec = |mount: &str| in_stack("shop", with_mounts("shop_db", 1, &[mount]));
+    for mount in ["src=shop_old_data", "src=shop_o{{.Task.Slot}}"] {
+        assert!(is_denied(create_service(&ci, spec(mount)).await), "{mount}");
+    }
+    create_service(&ci, spec("src=shop_data")).await.unwrap();
+}
