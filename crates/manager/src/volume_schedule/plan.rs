@@ -146,7 +146,8 @@ impl Planner<'_> {
         let mut result = backup_target::find(self.view, &operation.target).map(drop);
         if kind == Kind::Backup {
             operation.retention = declared.policy.retention;
-            result = result.and(declared.command(users).map(|command| operation.before = command));
+            let command = declared.command(self.view, volume, users);
+            result = result.and(command.map(|command| operation.before = command));
         } else {
             volume.name().clone_into(&mut operation.source_volume);
         }

@@ -10,6 +10,7 @@ use super::users::{VolumeUsers, slot_claims};
 use super::{lookup, operation};
 use crate::backup_target;
 use crate::control::context::{ControlContext, stored_cluster};
+use crate::control::in_use::bound_tasks;
 use crate::control::operator::ownership::stack_name;
 use crate::error::ApiError;
 
@@ -33,9 +34,14 @@ impl<'v> DeclaredPolicy<'v> {
         })
     }
 
-    /// Returns the pre-backup command. It can run in a container of any of the volume's `users`, so this fails if the author of
-    /// the policy may not be allowed to run commands in one of them.
-    pub fn command(&self, users: &[&Service]) -> Result<String, ApiError> {
+    /// Returns the pre-backup command. It can run in a container of any of the volume's `users` or remaining tasks, so this
+    /// fails if the author of the policy may not be allowed to run commands in one of them.
+    pub fn command(
+        &self,
+        view: &View,
+        volume: &Volume,
+        users: &[&Service],
+    ) -> Result<String, ApiError> {
         let has_host_access =
             |s: &Service| s.task_spec().and_then(grant::first_host_access).is_some();
         let is_protected = |other: &&&Service| {
@@ -43,13 +49,22 @@ impl<'v> DeclaredPolicy<'v> {
         };
         // Only an admin can change a service that has host access.
         let needs_check = !self.policy.before.is_empty() && !has_host_access(self.service);
-        match users.iter().find(is_protected).filter(|_| needs_check) {
+        // A task can outlive its service, or the spec that mounted the volume.
+        let is_protected_task = |task: &&Task| {
+            stack::namespace(task.service_annotations.as_ref()) != stack_name(self.service)
+                || task.spec.as_deref().and_then(grant::first_host_access).is_some()
+        };
+        let service = users.iter().find(is_protected).map(|s| format!("service {}", s.name()));
+        let other = service.or_else(|| {
+            let task = bound_tasks(view, volume).find(is_protected_task)?;
+            Some(format!("task {}", task.slot_name()))
+        });
+        match other.filter(|_| needs_check) {
             None => Ok(self.policy.before.clone()),
             Some(other) => Err(ApiError::Conflict(format!(
-                "the pre-backup command of service {} is not allowed, because service {} also \
+                "the pre-backup command of service {} is not allowed, because {other} also \
                  uses the volume and has host access or belongs to another stack",
-                self.service.name(),
-                other.name()
+                self.service.name()
             ))),
         }
     }
@@ -73,7 +88,7 @@ pub async fn back_up(
         let users = VolumeUsers::new(&view).of(volume.name());
         if let Some(declared) = DeclaredPolicy::find(&view, &users, volume.name()) {
             if operation.before.is_empty() {
-                operation.before = declared.command(&users)?;
+                operation.before = declared.command(&view, &volume, &users)?;
             }
             // The retention policy must not delete backups in another target.
             let is_policy_target = declared.policy.target == operation.target;

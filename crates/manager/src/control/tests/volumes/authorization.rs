@@ -122,3 +122,21 @@ async fn operator_cannot_mount_the_volume_of_a_removed_nested_stack() {
     }
     create_service(&ci, spec("src=shop_data")).await.unwrap();
 }
+
+#[tokio::test]
+async fn policy_command_does_not_run_in_a_remaining_task_of_another_service() {
+    let (root, ci) = setup().await;
+    let mount =
+        "src=shop_data,volume-label=swarm.backup.target=s3,volume-label=swarm.backup.before=x";
+    create_service(&ci, in_stack("shop", with_mounts("shop_db", 1, &[mount]))).await.unwrap();
+    add_volume(&root, "shop_data").await;
+    let task = Task {
+        id: "t1".into(),
+        node_id: "a".into(),
+        service_annotations: annotations("removed"),
+        volumes: vec![stored(&root, "shop_data").binding()],
+        ..Task::default()
+    };
+    root.store.transact(0, |tx| tx.create(task.clone())).await.unwrap();
+    assert!(message(back_up(&root, "shop_data").await).contains("because task "));
+}
