@@ -10,6 +10,7 @@ mod report;
 mod tests;
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use parking_lot::Mutex;
 use swarm_api::object::Stored;
@@ -18,6 +19,7 @@ use swarm_api::{
     ReportVolumesRequest, ReportVolumesResponse, Volume, node_volumes_server,
 };
 use swarm_raft_store::{Store, Transaction};
+use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
 pub use report::{Outcome, apply_report};
@@ -36,6 +38,8 @@ const MAX_ENTRIES: usize = 16_384;
 const WRITE_BURST: u32 = 60;
 /// Minimum interval between such writes once the burst is exhausted, in milliseconds.
 const WRITE_INTERVAL_MS: u64 = 5000;
+/// Maximum number of concurrent searches for references. Each occupies a thread of the blocking pool.
+const MAX_SEARCHES: usize = 2;
 
 type WriteLimiter = RateLimiter<WRITE_BURST, WRITE_INTERVAL_MS>;
 
@@ -46,12 +50,14 @@ pub struct NodeVolumesService {
     clock: Clock,
     /// Limiters of the nodes that caused a write recently, by node ID.
     limiters: Mutex<HashMap<String, WriteLimiter>>,
+    searches: Arc<Semaphore>,
 }
 
 impl NodeVolumesService {
     /// Creates the service for `store`, using `managers` for read barriers.
     pub fn new(store: Store, managers: Managers, clock: Clock) -> Self {
-        Self { store, managers, clock, limiters: Mutex::default() }
+        let searches = Arc::new(Semaphore::new(MAX_SEARCHES));
+        Self { store, managers, clock, limiters: Mutex::default(), searches }
     }
 
     /// Records a node's report. If the rate limit is exceeded, the remaining parts are still recorded and the error tells the
@@ -133,9 +139,15 @@ impl node_volumes_server::NodeVolumes for NodeVolumesService {
         check_count("volumes", request.volumes.len(), MAX_ENTRIES)?;
         check_count("images", request.images.len(), MAX_ENTRIES)?;
         self.managers.read_barrier().await.map_err(ApiError::Store)?;
+        // The semaphore is never closed. The thread holds the permit, because it continues if the request is canceled.
+        let permit = self.searches.clone().acquire_owned().await.ok();
         let view = self.store.view();
+        let search = move || {
+            let _permit = permit;
+            references::find(&view, request)
+        };
         // Expanding templates for every name would block the runtime.
-        let response = tokio::task::spawn_blocking(move || references::find(&view, request)).await;
+        let response = tokio::task::spawn_blocking(search).await;
         response.map(Response::new).map_err(|error| Status::internal(error.to_string()))
     }
 }
