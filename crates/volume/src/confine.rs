@@ -8,10 +8,13 @@ mod syscalls;
 
 use std::fs;
 use std::io;
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, unshare};
+use rustix::fs::{Mode, OFlags};
+use rustix::io::Errno;
 
 /// Mount point of the new root until it replaces the old one. It exists on every host and contains no volume.
 const STAGING_ROOT: &str = "/proc";
@@ -30,6 +33,8 @@ const NETWORK_FILES: [&str; 5] = [
 #[derive(Debug)]
 pub struct Directory {
     pub host_path: PathBuf,
+    /// Part of `host_path` to mount, as for [`open_beneath`]. Empty selects all of it.
+    pub subdirectory: PathBuf,
     /// Absolute path after confinement, with one component.
     pub path: &'static str,
     pub writable: bool,
@@ -48,7 +53,9 @@ pub fn enter(directories: &[Directory], allow_network: bool) -> io::Result<()> {
         path.parent().map(fs::create_dir_all).transpose()?;
         fs::write(path, contents)?;
     }
-    directories.iter().try_for_each(bind)?;
+    // All are opened first, because `bind` changes the working directory.
+    let sources = directories.iter().map(open_source).collect::<io::Result<Vec<_>>>()?;
+    directories.iter().zip(sources).try_for_each(|(directory, source)| bind(directory, source))?;
     restrict(Path::new(STAGING_ROOT), false)?;
     std::env::set_current_dir(STAGING_ROOT)?;
     nix::unistd::pivot_root(".", ".")?;
@@ -67,16 +74,38 @@ fn staged(path: &Path) -> PathBuf {
     Path::new(STAGING_ROOT).join(path.strip_prefix("/").unwrap_or(path))
 }
 
-fn bind(directory: &Directory) -> io::Result<()> {
-    let (source, target) = (&directory.host_path, staged(Path::new(directory.path)));
+/// Opens the directory `relative` in `base`, and optionally creates it. Symbolic links in `relative` are rejected, because
+/// other nodes can write to a shared backup target.
+pub fn open_beneath(base: &Path, relative: &Path, create: bool) -> io::Result<OwnedFd> {
+    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    let mut dir = rustix::fs::open(base, flags, Mode::empty())?;
+    for name in relative {
+        if name == ".." || name == "/" {
+            return Err(io::ErrorKind::InvalidInput.into());
+        }
+        if create {
+            match rustix::fs::mkdirat(&dir, name, Mode::from_raw_mode(0o777)) {
+                Ok(()) | Err(Errno::EXIST) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        dir = rustix::fs::openat(&dir, name, flags | OFlags::NOFOLLOW, Mode::empty())?;
+    }
+    Ok(dir)
+}
+
+fn open_source(directory: &Directory) -> io::Result<OwnedFd> {
+    let Directory { host_path, subdirectory, .. } = directory;
+    open_beneath(host_path, subdirectory, false)
+        .map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", host_path.display())))
+}
+
+fn bind(directory: &Directory, source: OwnedFd) -> io::Result<()> {
+    let target = staged(Path::new(directory.path));
     fs::create_dir(&target)?;
+    rustix::process::fchdir(source)?;
     // Not recursive: filesystems mounted below the directory are not part of it.
-    mount(Some(source), &target, None::<&str>, MsFlags::MS_BIND, None::<&str>).map_err(
-        |errno| {
-            let error = io::Error::from(errno);
-            io::Error::new(error.kind(), format!("{}: {error}", source.display()))
-        },
-    )?;
+    mount(Some("."), &target, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
     restrict(&target, directory.writable)
 }
 

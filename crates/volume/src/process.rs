@@ -81,47 +81,48 @@ fn follow_commands(commands: BufReader<UnixStream>, control: &Control) {
     std::process::exit(1);
 }
 
-/// Resolves the directory of a repository, and creates it for [`Job::Prepare`]. Returns `false` if there is nothing to list.
+/// Checks the directory of a repository, and creates it for [`Job::Prepare`]. Returns `false` if there is nothing to list.
 fn locate_repository(job: &mut Job) -> Result<bool, JobError> {
     let (creates, lists) = (matches!(job, Job::Prepare { .. }), matches!(job, Job::List { .. }));
     let Some(Storage::Directory { target, path }) = job.storage_mut() else { return Ok(true) };
-    let dir = target.join(std::mem::take(path));
+    let dir = target.join(&*path);
     let unreachable = |error: io::Error| {
         JobError::new(ErrorKind::Unreachable, format!("directory {}: {error}", target.display()))
     };
     // The target is never created, because it is usually on a filesystem that must be mounted first.
     target.read_dir().map_err(unreachable)?;
-    if creates {
-        std::fs::create_dir_all(&dir).map_err(unreachable)?;
-    }
-    let exists = dir.try_exists().map_err(unreachable)?;
+    let exists = match confine::open_beneath(target, path, creates) {
+        Ok(_) => true,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => false,
+        Err(error) => return Err(unreachable(error)),
+    };
     if !exists && !lists {
         return Err(JobError::new(ErrorKind::NotFound, format!("no backups in {}", dir.display())));
     }
-    *target = dir;
     Ok(exists)
 }
 
 /// Replaces the job's paths with their locations after confinement, and returns the directories to mount.
 fn relocate(job: &mut Job) -> Vec<Directory> {
     let mut directories = Vec::new();
-    let mut mount = |host_path: &mut PathBuf, path: &'static str, writable| {
-        let host_path = std::mem::replace(host_path, path.into());
-        directories.push(Directory { host_path, path, writable });
-    };
+    let mut mount =
+        |host_path: &mut PathBuf, subdirectory: PathBuf, path: &'static str, writable| {
+            let host_path = std::mem::replace(host_path, path.into());
+            directories.push(Directory { host_path, subdirectory, path, writable });
+        };
     if let Job::Send { source, .. } | Job::Reflink { source, .. } | Job::Backup { source, .. } = job
     {
-        mount(source, SOURCE_DIR, false);
+        mount(source, PathBuf::new(), SOURCE_DIR, false);
     }
     if let Job::Receive { destination, .. }
     | Job::Reflink { destination, .. }
     | Job::Restore { destination, .. } = job
     {
-        mount(destination, DESTINATION_DIR, true);
+        mount(destination, PathBuf::new(), DESTINATION_DIR, true);
     }
     let is_read_only = matches!(job, Job::List { .. } | Job::Restore { .. });
-    if let Some(Storage::Directory { target, .. }) = job.storage_mut() {
-        mount(target, REPOSITORY_DIR, !is_read_only);
+    if let Some(Storage::Directory { target, path }) = job.storage_mut() {
+        mount(target, std::mem::take(path), REPOSITORY_DIR, !is_read_only);
     }
     directories
 }

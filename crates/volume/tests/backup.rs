@@ -229,3 +229,14 @@ async fn stores_no_snapshot_if_the_target_is_full() {
     assert_eq!(fixture.files("tmp"), []);
     umount2(&fixture.target, MntFlags::MNT_DETACH).unwrap();
 }
+
+#[tokio::test]
+async fn symlink_in_the_target_does_not_lead_to_a_host_directory() {
+    let fixture = Fixture::new();
+    let outside = fixture.dir.path().join("outside");
+    fs::create_dir(&outside).unwrap();
+    symlink(&outside, fixture.target.join("repo")).unwrap();
+    assert_eq!(fixture.prepare().await.unwrap_err().kind, ErrorKind::Unreachable);
+    assert_eq!(fixture.list().await.unwrap_err().kind, ErrorKind::Unreachable);
+    assert_eq!(fs::read_dir(&outside).unwrap().count(), 0);
+}
