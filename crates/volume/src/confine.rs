@@ -8,7 +8,7 @@ mod syscalls;
 
 use std::fs;
 use std::io;
-use std::os::fd::OwnedFd;
+use std::os::fd::{OwnedFd, RawFd};
 use std::path::{Path, PathBuf};
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
@@ -38,6 +38,20 @@ pub struct Directory {
     /// Absolute path after confinement, with one component.
     pub path: &'static str,
     pub writable: bool,
+}
+
+/// Closes all descriptors except the standard streams, because an inherited one could lead out of the new root. Must be called
+/// before the process opens a file.
+pub fn close_inherited_descriptors() -> io::Result<()> {
+    let mut descriptors: Vec<RawFd> = Vec::new();
+    for entry in fs::read_dir("/proc/self/fd")? {
+        descriptors.extend(entry?.file_name().to_string_lossy().parse::<RawFd>().ok());
+    }
+    for descriptor in descriptors.into_iter().filter(|fd| *fd > libc::STDERR_FILENO) {
+        // The descriptor of the listing is already closed.
+        let _ = nix::unistd::close(descriptor);
+    }
+    Ok(())
 }
 
 /// Confines the process, which must have only one thread.

@@ -19,6 +19,10 @@ const REPOSITORY_DIR: &str = "/repository";
 
 /// Entry point of the process.
 pub fn main() -> ExitCode {
+    if let Err(error) = confine::close_inherited_descriptors() {
+        let _ = writeln!(io::stderr(), "failed to close inherited file descriptors: {error}");
+        return ExitCode::FAILURE;
+    }
     let Ok((job, commands)) = read_job() else {
         let _ = writeln!(io::stderr(), "swarmd-volume is started by swarmd and has no options");
         return ExitCode::from(2);

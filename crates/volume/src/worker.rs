@@ -1,5 +1,6 @@
 //! The daemon's handle to a `swarmd-volume` process. Dropping the handle kills the process.
 
+use std::ffi::OsStr;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
@@ -23,6 +24,17 @@ const MAX_EVENT_LEN: usize = 3 << 20;
 const MAX_OUTPUT_CHARS: usize = 500;
 /// Requested size of the socket buffers of a transfer, in bytes.
 const DATA_BUFFER_SIZE: usize = 2 << 20;
+/// Environment variables that the process inherits, in either case. Others may contain the daemon's credentials.
+const INHERITED_VARIABLES: [&str; 8] = [
+    "ALL_PROXY",
+    "HTTP_PROXY",
+    "HTTPS_PROXY",
+    "NO_PROXY",
+    "SSL_CERT_FILE",
+    "TZ",
+    "LD_LIBRARY_PATH",
+    "RUST_BACKTRACE",
+];
 
 /// A running job.
 #[derive(Debug)]
@@ -56,6 +68,10 @@ impl Worker {
     async fn spawn(program: &Path, job: &Job, stdin: Stdio, stdout: Stdio) -> io::Result<Self> {
         let (local, remote) = socket_pair()?;
         let mut command = tokio::process::Command::new(program);
+        let is_inherited = |name: &OsStr| {
+            INHERITED_VARIABLES.iter().any(|allowed| name.eq_ignore_ascii_case(allowed))
+        };
+        command.env_clear().envs(std::env::vars_os().filter(|(name, _)| is_inherited(name)));
         command.stdin(stdin).stdout(stdout).stderr(remote).kill_on_drop(true);
         let child = command.spawn()?;
         let (events, commands) = local.into_split();

@@ -143,6 +143,8 @@ async fn sender_rejects_invalid_responses() {
 async fn processes_see_only_their_directory() {
     let trees = Trees::create();
     shell(&trees.source, "touch file");
+    // Unlike the original, the duplicate is not closed on exec.
+    let _leaked = rustix::io::dup(fs::File::open("/dev/full").unwrap()).unwrap();
     let mut transfer = Transfer::start(&trees.source, &trees.destination).await;
     transfer.converge().await;
     let children = fs::read_to_string("/proc/thread-self/children").unwrap();
@@ -150,6 +152,10 @@ async fn processes_see_only_their_directory() {
     for pid in children.split_whitespace() {
         let read = |name| fs::read_to_string(format!("/proc/{pid}/{name}")).unwrap();
         assert!(read("status").contains("Seccomp:\t2"));
+        assert!(!read("environ").split('\0').any(|variable| variable.starts_with("PATH=")));
+        let descriptors = fs::read_dir(format!("/proc/{pid}/fd")).unwrap();
+        let mut files = descriptors.filter_map(|entry| fs::read_link(entry.ok()?.path()).ok());
+        assert!(!files.any(|path| path.ends_with("full")));
         let network = |pid| fs::read_link(format!("/proc/{pid}/ns/net")).unwrap();
         assert_ne!(network(pid), network("self"));
         for line in read("mountinfo").lines() {
