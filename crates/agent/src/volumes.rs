@@ -5,7 +5,7 @@
 //! - `operation`: the steps that operations share; `destination` and `source`: the two sides of a move; `backup`; `restore`.
 //! - `service`: the `VolumeData` service; `relay`: the data path of a move.
 //! - `report`: reports to the managers; `inventory`: the node's named volumes and their sizes.
-//! - `binding`: the wait of a task for its copies.
+//! - `binding`: the wait of a task for its copies; `predecessor`: its wait for stopping tasks that use them.
 
 mod backup;
 mod binding;
@@ -14,6 +14,7 @@ mod destination;
 mod inventory;
 mod operation;
 mod plan;
+mod predecessor;
 mod reconciler;
 mod relay;
 mod report;
@@ -71,5 +72,14 @@ impl Volumes {
         on_wait: impl FnMut(String, bool),
     ) {
         binding::wait(&self.context, bindings, on_wait).await;
+    }
+
+    /// Waits until no stopping task of the same service uses a volume of `task`. `on_wait` receives a status message.
+    pub(crate) async fn wait_for_predecessors(
+        &self,
+        task: &swarm_api::Task,
+        on_wait: impl FnMut(String),
+    ) {
+        predecessor::wait(&self.context, task, on_wait).await;
     }
 }

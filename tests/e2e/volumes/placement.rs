@@ -43,6 +43,7 @@ fn volumes_outlive_their_tasks() {
         Cluster::with_busybox(1, 2),
         [
             redeployed_stack_finds_its_data,
+            recreated_service_waits_for_its_stopping_task,
             existing_volume_is_adopted,
             deleted_copy_is_not_recreated,
             referenced_volume_cannot_be_removed,
@@ -68,6 +69,22 @@ fn redeployed_stack_finds_its_data(cluster: &Cluster) {
     cluster.ctl("m1", &["stack", "rm", "shop"]).ok();
     deploy("w2");
     assert_eq!(exec(cluster, "shop_db", "cat /data/file"), "orders");
+}
+
+fn recreated_service_waits_for_its_stopping_task(cluster: &Cluster) {
+    let script = "trap 'sleep 3; echo stop >> /data/log; exit' TERM; echo start >> /data/log; \
+                  sleep 1000 & wait";
+    let create = |expected_lines: usize| {
+        let args = ["service", "create", "-d", "--name", "slow", "--mount", "src=slow,dst=/data"];
+        cluster.ctl("m1", &[&args[..], &["busybox", "sh", "-c", script]].concat()).ok();
+        support::eventually("the task has written to its volume", || {
+            let log = cluster.ctl("m1", &["exec", "slow", "cat", "/data/log"]).stdout;
+            if log.lines().count() == expected_lines { Ok(log) } else { Err(log) }
+        })
+    };
+    create(1);
+    cluster.ctl("m1", &["service", "rm", "slow"]).ok();
+    assert_eq!(create(3).lines().collect::<Vec<_>>(), ["start", "stop", "start"]);
 }
 
 fn existing_volume_is_adopted(cluster: &Cluster) {

@@ -159,7 +159,7 @@ impl Controller for ContainerController {
         let container =
             self.find_container().ok_or_else(|| fatal("the task's container no longer exists"))?;
         if container.phase == Phase::Created {
-            self.wait_for_volumes().await;
+            self.wait_for_volume_handover().await;
             self.acquire_lease(&container).await?;
             self.publish_ports().await?;
             engine.start(&container.id).await?;

@@ -18,6 +18,16 @@ impl ContainerController {
         self.node.volumes.wait_for(&self.task.volumes, on_wait).await;
     }
 
+    /// Waits until the container can start without sharing a volume with a predecessor that is still stopping.
+    pub(super) async fn wait_for_volume_handover(&self) {
+        let on_wait = |message: String| {
+            self.awaiting_volumes.store(false, Ordering::SeqCst);
+            self.progress.send_replace(message);
+        };
+        self.node.volumes.wait_for_predecessors(&self.task, on_wait).await;
+        self.wait_for_volumes().await;
+    }
+
     /// Returns the unmanaged named volumes of `spec` that do not exist.
     pub(super) async fn missing_volumes(&self, spec: &ContainerSpec) -> Vec<String> {
         let mut missing = Vec::new();

@@ -1,0 +1,36 @@
+//! Delays a task until the stopping tasks of its service have released its volumes. The managers do not order such tasks
+//! after a node was down, or after a service was removed and created again.
+
+use swarm_api::Task;
+use swarm_api::object::TASK_LABEL;
+use swarm_engine::{ContainerState, WaitCondition};
+
+use super::context::Context;
+
+/// Waits until the predecessors of `task` have exited. `on_wait` receives a status message.
+pub async fn wait(context: &Context, task: &Task, mut on_wait: impl FnMut(String)) {
+    for binding in &task.volumes {
+        for container in stopping_users(context, task, &binding.name) {
+            // The wait fails only if the container was removed.
+            if let Ok(exit) = context.engine.wait_for(&container.id, WaitCondition::NotRunning) {
+                let (volume, user) = (&binding.name, &container.name);
+                on_wait(format!("waiting for volume {volume}: task {user} is stopping"));
+                exit.await;
+            }
+        }
+    }
+}
+
+/// Returns the running containers of the task's service that mount the volume and should no longer run. Services are
+/// compared by name, because a service that is created again has a new ID.
+fn stopping_users(context: &Context, task: &Task, volume: &str) -> Vec<ContainerState> {
+    let Some(assignments) = context.live_assignments() else { return Vec::new() };
+    let prefix = format!("{}.", task.service_name());
+    let mut users = context.engine.running_containers_using(volume);
+    users.retain(|container| {
+        let task_id = container.task_labels().and_then(|labels| labels.get(TASK_LABEL));
+        container.name.starts_with(&prefix)
+            && task_id.is_some_and(|id| assignments.tasks.get(id).is_none_or(|t| !t.should_run()))
+    });
+    users
+}
