@@ -3,7 +3,7 @@
 use swarm_api::object::Stored;
 use swarm_api::time::{from_nanos, nanos, to_nanos};
 use swarm_api::volume::RETENTION_PERIOD;
-use swarm_api::{RetainedCopy, Service, Volume, VolumeCondition, VolumePhase};
+use swarm_api::{RetainedCopy, Service, Volume, VolumeCondition};
 
 use super::binding::sharing_services;
 use super::{set_owner, unavailable_reason};
@@ -39,17 +39,16 @@ pub(super) fn reconcile(pass: &mut Pass<'_>, volume_id: &str, wakeup: &mut Wakeu
 }
 
 /// Replaces a lost current copy with a reported copy that is at least as recent. Such a copy exists after a node rejoins
-/// with a new ID, or after the cluster is recovered from a snapshot that predates a move.
+/// with a new ID, or after the cluster is recovered from a snapshot that predates a commit. Nodes report only committed
+/// copies, so a report takes precedence over a history in which the operation did not succeed.
 fn recover_current_copy(pass: &Pass<'_>, volume: &mut Volume, reported: &[(&str, u64)]) {
-    let is_removed = !volume.node_id.is_empty() && pass.node(&volume.node_id).is_none();
-    let is_lost = is_removed || volume.condition() == VolumeCondition::Missing;
+    let is_lost = match pass.node(&volume.node_id) {
+        Some(_) => volume.condition() == VolumeCondition::Missing,
+        None => unavailable_reason(pass.view, volume).is_some(),
+    };
     if !is_lost || volume.operation.is_some() {
         return;
     }
-    let is_uncommitted = |generation: u64| {
-        let mut operations = volume.history.iter().filter(|op| op.kind().creates_generation());
-        operations.any(|op| op.generation == generation && op.phase() != VolumePhase::Succeeded)
-    };
     // Reports cannot be verified, and the owner receives the password of the volume's backups.
     let is_eligible = |node_id: &str| {
         let mut specs = sharing_services(pass, volume).filter_map(Service::task_spec);
@@ -59,15 +58,12 @@ fn recover_current_copy(pass: &Pass<'_>, volume: &mut Volume, reported: &[(&str,
         ..=volume.last_generation.max(volume.generation).saturating_add(MAX_GENERATION_GAP);
     let candidates = reported.iter().filter(|(node_id, generation)| {
         let is_lost_copy = *node_id == volume.node_id && *generation == volume.generation;
-        plausible.contains(generation)
-            && !is_lost_copy
-            && !is_uncommitted(*generation)
-            && is_eligible(node_id)
+        plausible.contains(generation) && !is_lost_copy && is_eligible(node_id)
     });
     let Some(&(node_id, generation)) = candidates.max_by_key(|(_, generation)| *generation) else {
         return;
     };
-    if !is_removed {
+    if pass.node(&volume.node_id).is_some() {
         // The node may have retired the missing copy after the snapshot, and deletes it only if it is listed.
         volume.retire_current_copy(pass.now);
     }

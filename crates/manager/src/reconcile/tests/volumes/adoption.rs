@@ -166,3 +166,28 @@ fn oldest_of_too_many_outdated_copies_expire_early() {
     let expired = world.volume("data").retained.into_iter().filter(|copy| copy.expired);
     assert_eq!(expired.map(|copy| copy.generation).collect::<Vec<_>>(), [1, 2]);
 }
+
+#[test]
+fn recovers_a_move_that_was_committed_after_the_snapshot() {
+    let mut world = world_with_db(|_| {});
+    world.start_operation("data", Kind::Move, "b");
+    world.edit_volume("data", |volume| volume.set_condition(VolumeCondition::Missing));
+    world.converge_tasks();
+    assert_eq!(world.phase("data"), VolumePhase::Failed);
+    world.report_volume("b", copy_of(&world.volume("data"), 2));
+    world.converge();
+    world.assert_runs_on("db", "b");
+    assert_eq!(world.volume("data").generation, 2);
+}
+
+#[test]
+fn recovers_a_first_restore_that_was_committed_after_the_snapshot() {
+    let mut world = World::new(&["a", "b"]);
+    world.create(Volume { id: "v".into(), annotations: annotations("data"), ..Default::default() });
+    world.start_operation("data", Kind::Restore, "b");
+    world.edit_volume("data", |volume| volume.end_operation(VolumePhase::Canceled, "canceled", 0));
+    world.create_service("db", 1, with_volume);
+    world.report_volume("b", copy_of(&world.volume("data"), 1));
+    world.converge();
+    world.assert_runs_on("db", "b");
+}
