@@ -189,6 +189,9 @@ pub fn restore(
 ) -> Result<Identity, RecoveryError> {
     let raft_id = new_raft_id();
     let view = amend_view(&recovered.view, unix_nanos(now), |tx| {
+        if recovered.saved_at_ns.is_some() {
+            cancel_volume_operations(tx, unix_nanos(now))?;
+        }
         install_sole_manager(tx, new_manager, raft_id)
     })?;
     let cluster =
@@ -201,6 +204,19 @@ pub fn restore(
         Member { raft_id, node_id: new_manager.node_id.clone(), addr: new_manager.addr.clone() };
     create_group(&dir.join(RAFT_DIR), data_keys, &member, recovered.next_term, &view)?;
     Ok(identity)
+}
+
+/// Cancels the volume operations in a snapshot. They may have ended long ago, and repeating a restore would replace newer
+/// data. If one was committed, the reconciler finds its copy in the inventory of the node.
+fn cancel_volume_operations(tx: &mut Transaction, now: i64) -> Result<(), ApiError> {
+    let busy = tx.view().all::<Volume>().filter(|volume| volume.operation.is_some());
+    let volumes: Vec<Volume> = busy.cloned().collect();
+    for mut volume in volumes {
+        let reason = "the cluster was recovered from a snapshot";
+        volume.end_operation(VolumePhase::Canceled, reason, now);
+        tx.update(volume)?;
+    }
+    Ok(())
 }
 
 /// Installs `new_manager` as the only manager. Former managers are demoted and can be promoted again.

@@ -41,7 +41,14 @@ async fn view() -> View {
         ..Default::default()
     };
     let secret = Secret { id: "s1".into(), spec: Some(spec), ..Secret::default() };
+    let volume = Volume {
+        id: "v1".into(),
+        annotations: annotations("data"),
+        operation: Some(VolumeOperation::default()),
+        ..Volume::default()
+    };
     let result = store.transact(7_000_000_000, |tx| {
+        tx.create(volume.clone())?;
         tx.create(cluster.clone())?;
         tx.create(secret.clone())?;
         for id in ["m1", "m2", "m3"] {
@@ -105,6 +112,7 @@ async fn restores_snapshot_on_new_node() {
     let secret = view.get::<Secret>("s1").unwrap().spec.clone().unwrap();
     assert_eq!(secret.data, b"hidden");
     assert_eq!(view.get::<Node>("n9").unwrap().hostname(), "new");
+    assert_eq!(view.get::<Volume>("v1").unwrap().history[0].phase(), VolumePhase::Canceled);
     let managers: Vec<&str> = view
         .all::<Node>()
         .filter(|n| n.role() == NodeRole::Manager)
