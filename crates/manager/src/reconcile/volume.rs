@@ -73,11 +73,31 @@ pub(crate) fn unavailable_reason(view: &View, volume: &Volume) -> Option<String>
         Some(_) if volume.condition() == VolumeCondition::Missing => {
             Some(format!("volume {name} is missing from node {host}: {options}"))
         }
-        Some(node) if node.is_down() => Some(format!(
-            "volume {name} is on node {host}, which is down: wait for the node, or {options}"
-        )),
+        Some(node) if node.is_down() => {
+            let remedy = match find_other_copy(view, volume) {
+                Some(other) => format!(
+                    "node {} reports a copy that is at least as recent; to use it, run \
+                     'swarmctl node rm --force {}'",
+                    other.hostname(),
+                    node.id
+                ),
+                None => format!("wait for the node, or {options}"),
+            };
+            Some(format!("volume {name} is on node {host}, which is down: {remedy}"))
+        }
         Some(_) => None,
     }
+}
+
+/// Returns another node that reports the current copy or a later one, such as the owner after it rejoined with a new ID.
+/// Reports are not trusted, so the copy is used only after the owner has been removed.
+fn find_other_copy<'v>(view: &'v View, volume: &Volume) -> Option<&'v Node> {
+    view.all::<Node>().filter(|node| node.id != volume.node_id).find(|node| {
+        // Inventories are sorted by name.
+        let index = node.volumes.binary_search_by(|local| local.name.as_str().cmp(volume.name()));
+        let local = index.ok().and_then(|index| node.volumes.get(index));
+        local.is_some_and(|l| l.volume_id == volume.id && l.generation >= volume.generation)
+    })
 }
 
 /// Returns the hostname of the node with the current copy, even if the node was removed.

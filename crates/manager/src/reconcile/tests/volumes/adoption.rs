@@ -191,3 +191,17 @@ fn recovers_a_first_restore_that_was_committed_after_the_snapshot() {
     world.converge();
     world.assert_runs_on("db", "b");
 }
+
+#[test]
+fn pending_task_names_the_copy_on_a_rejoined_node() {
+    let mut world = world_with_db(|_| {});
+    world.set_node_state("a", NodeState::NodeDown);
+    world.report_volume("c", copy_of(&world.volume("data"), 1));
+    world.converge();
+    let message = world.pending_message("db");
+    assert!(message.contains("node c reports a copy"), "{message}");
+    assert!(message.ends_with("'swarmctl node rm --force a'"), "{message}");
+    world.remove::<Node>("a");
+    world.converge();
+    world.assert_runs_on("db", "c");
+}
