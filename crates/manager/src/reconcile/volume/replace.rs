@@ -73,11 +73,14 @@ pub(super) fn successor<'d>(
     siblings(pass, task).find(|other| is_live(other) && !uses_current_copy(other, volume))
 }
 
-/// Creates a successor for each slot that uses the current copy of a volume that is being moved or restored.
+/// Creates a successor for each slot that uses the current copy of a volume that is being moved or restored. A job task
+/// is replaced only when it is stopped, because it would run twice if it completed in the meantime.
 pub(super) fn create_successors(pass: &mut Pass<'_>, volume: &Volume) {
-    let tasks =
-        pass.tasks_of_volume(&volume.id).filter(|t| is_live(t) && uses_current_copy(t, volume));
-    for task in oldest_first(pass, tasks).iter().rev() {
+    let is_job = |task: &Task| pass.service(&task.service_id).is_some_and(|s| s.is_job());
+    let tasks = pass.tasks_of_volume(&volume.id);
+    let tasks = tasks.filter(|t| is_live(t) && uses_current_copy(t, volume) && !is_job(t));
+    let tasks = oldest_first(pass, tasks);
+    for task in tasks.iter().rev() {
         if successor(pass, task, volume).is_none() {
             create_replacement(pass, task);
         }

@@ -204,3 +204,25 @@ fn drain_without_a_destination_keeps_the_task() {
         world.pending_message("db").starts_with("volume data must move because node a is draining")
     );
 }
+
+#[test]
+fn job_runs_again_only_if_the_move_interrupts_it() {
+    for has_completed in [true, false] {
+        let mut world = World::new(&["a"]);
+        world.create_service("migrate", 1, |s| {
+            with_volume(s);
+            let mode = swarm_api::ReplicatedJobMode { max_concurrent: 1, total_completions: 1 };
+            s.mode = Some(service_spec::Mode::ReplicatedJob(mode));
+        });
+        world.converge();
+        world.add_node("b");
+        world.start_operation("data", Kind::Move, "b");
+        world.converge_tasks();
+        if has_completed {
+            world.complete_running_tasks("migrate");
+        }
+        world.converge();
+        assert_eq!(world.volume("data").node_id, "b");
+        assert_eq!(world.running_count("migrate"), usize::from(!has_completed));
+    }
+}
