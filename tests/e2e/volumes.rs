@@ -87,5 +87,5 @@ fn mount_volume_dir(cluster: &Cluster, node: &str, source: &str) {
     let dir = cluster.state_dir(node).join("volumes");
     cluster.run_on_host(node, &format!("mount {source} {}", dir.display())).ok();
     cluster.lab().start(node).expect("failed to start daemon");
-    wait_output(cluster, &format!("--node {node} volume ls"), "NAME");
+    wait_output(cluster, &format!("volume ls --node {node}"), "NAME");
 }

@@ -4,12 +4,13 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
+use crate::cluster::Cluster;
 use crate::command::Outcome;
 use crate::external::{BackgroundProcess, find_tool};
 use crate::isolation::isolate_network;
 use crate::wait::eventually;
 
-/// Address of the server. Lab hosts reach it through their default route.
+/// Address of the server, which does not depend on the subnet of a lab.
 const ADDRESS: &str = "192.0.2.1";
 const BUCKET: &str = "backups";
 
@@ -40,6 +41,14 @@ impl S3Server {
         let process = BackgroundProcess::start(weed.envs(Self::CREDENTIALS));
         eventually("the S3 server accepts an object", create_bucket);
         Self { _process: process, _data: data }
+    }
+
+    /// Adds a route to the server on every host of a cluster.
+    pub fn connect(&self, cluster: &Cluster) {
+        let route = format!("ip route add {ADDRESS} via {}", cluster.lab().machine_address());
+        for host in cluster.lab().hosts() {
+            cluster.run_on_host(&host.name, &route).ok();
+        }
     }
 
     /// Returns the URL of a prefix in the bucket, in restic's syntax.

@@ -144,11 +144,14 @@ fn scheduled_backup_runs_when_due() {
 fn cluster_and_volumes_are_recovered_from_s3() {
     let s3 = S3Server::start();
     let fixture = Fixture::new(1);
+    fixture.create_target("offline", &s3.url("other"), "correct");
     fixture.create_target("s3", &s3.url("cluster"), "correct");
     create_stateful(&fixture.cluster, "db", "w1", "");
     let source = data_dir(&fixture.cluster, "w1", "db");
     populate(&source);
     let expected = describe(&source);
+    assert_fails(&fixture.cluster, "volume backup db --target offline", "unreachable");
+    s3.connect(&fixture.cluster);
     fixture.ctl("volume backup db --target s3");
     fixture.ctl("cluster snapshot save --target s3");
     let (key, password) = (fixture.path("key"), fixture.path("correct"));
@@ -163,7 +166,7 @@ fn cluster_and_volumes_are_recovered_from_s3() {
     assert_eq!(describe(&Path::new(&output).join("data")), expected);
 
     drop(fixture.cluster);
-    let cluster = recover(&s3.url("cluster"), &password, &key);
+    let cluster = recover(&s3, &password, &key);
     wait_output(&cluster, "service ps --no-trunc db", "volume db is on node w1");
     cluster.load_busybox("m1");
     cluster.shell("m1", "swarmctl volume restore db --target s3").ok();
@@ -172,8 +175,9 @@ fn cluster_and_volumes_are_recovered_from_s3() {
 }
 
 /// Creates a new host and recovers the cluster on it from a target.
-fn recover(url: &str, password_file: &str, key_file: &str) -> Cluster {
-    let cluster = Cluster::unjoined(1);
+fn recover(s3: &S3Server, password_file: &str, key_file: &str) -> Cluster {
+    let (cluster, url) = (Cluster::unjoined(1), s3.url("cluster"));
+    s3.connect(&cluster);
     cluster.lab().stop("m1").expect("failed to stop daemon");
     let (state, address) = (cluster.state_dir("m1"), cluster.address("m1"));
     let line = format!(

@@ -75,6 +75,7 @@ async fn check(context: &Context, binding: &VolumeBinding) -> Option<Wait> {
         return Some(wait);
     }
     let error = access.err()?;
+    context.rescan.notify_one();
     let reconcile_error = context.errors.borrow().get(name).cloned();
     let is_expected = volume.is_some_and(|volume| {
         volume.node_id == context.node_id && volume.condition() != VolumeCondition::Missing

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use swarm_api::BackupRepository;
 use swarm_ca::Credentials;
 use swarm_engine::Engine;
-use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{Notify, OwnedMutexGuard, OwnedSemaphorePermit, Semaphore, watch};
 
 use super::report::Reports;
 use crate::assignment::Assignments;
@@ -47,6 +47,8 @@ pub struct Context {
     pub errors: watch::Sender<BTreeMap<String, String>>,
     /// Notified when an operation has ended, so that the sizes of managed volumes are measured again.
     pub operation_ended: watch::Sender<()>,
+    /// Notified when a task does not find its copy, which may have been deleted from the disk.
+    pub rescan: Notify,
     pub transfer_permits: Semaphore,
     backup_permits: Arc<Semaphore>,
     /// Locks by repository URL.
@@ -65,6 +67,7 @@ impl Context {
             reports: Reports::default(),
             errors: watch::Sender::default(),
             operation_ended: watch::Sender::default(),
+            rescan: Notify::new(),
             transfer_permits: Semaphore::new(MAX_TRANSFERS),
             backup_permits: Arc::new(Semaphore::new(MAX_BACKUP_JOBS)),
             repositories: Mutex::default(),

@@ -10,7 +10,7 @@ use swarm_api::{VolumeAssignment, VolumeOperationKind};
 use swarm_engine::{ContainerAction, ContainerEvent, EngineError};
 use tokio::sync::broadcast;
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, interval_at, sleep_until};
 
 use super::context::Context;
 use super::operation::Operation;
@@ -21,6 +21,8 @@ use crate::assignment::ById;
 
 /// Delay before retrying failed actions. They are also retried when a container exits.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
+/// Interval between passes without any change, which detect copies that were deleted from the disk.
+const RESCAN_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Work that continues after its operation has ended.
 type FollowUp = BoxFuture<'static, ()>;
@@ -43,6 +45,7 @@ impl Reconciler {
         let mut changes = self.context.engine.volumes().subscribe_changes();
         let mut applied: Option<ById<VolumeAssignment>> = None;
         let mut retry = None;
+        let mut rescans = interval_at(Instant::now() + RESCAN_INTERVAL, RESCAN_INTERVAL);
         loop {
             if let Some(live) = self.context.live_assignments()
                 && applied.as_ref() != Some(&live.volumes)
@@ -56,6 +59,8 @@ impl Reconciler {
             tokio::select! {
                 changed = assignments.changed() => if changed.is_err() { return },
                 Ok(()) = changes.changed() => applied = None,
+                () = self.context.rescan.notified() => applied = None,
+                _ = rescans.tick() => applied = None,
                 () = retry_due(&mut retry) => (applied, retry) = (None, None),
                 Some(result) = self.jobs.join_next() => match result {
                     Ok(Some(follow_up)) => drop(self.jobs.spawn(follow_up.map(|()| None))),
@@ -141,16 +146,20 @@ async fn execute(operation: Operation) -> Option<FollowUp> {
 
 async fn apply(context: &Context, action: Action) -> Result<(), EngineError> {
     let (engine, store) = (&context.engine, context.engine.volumes());
-    match &action {
-        Action::Retire { name, id } => engine.retire_copy(name, id).await?,
-        Action::Promote { name, id } => engine.promote_copy(name, id).await?,
+    let (result, id, change) = match &action {
+        Action::Retire { name, id } => (engine.retire_copy(name, id).await, id, "retired"),
+        Action::Promote { name, id } => (engine.promote_copy(name, id).await, id, "activated"),
         Action::Adopt { name, id, previous, labels } => {
-            store.adopt(name, id, previous.clone(), labels.clone()).await?;
+            (store.adopt(name, id, previous.clone(), labels.clone()).await, id, "registered")
         }
-        Action::LiftFence { name, operation_id } => store.lift_fence(name, operation_id).await?,
-        Action::Delete(id) => store.delete_copy(id).await?,
-    }
-    tracing::info!(?action, "changed volume copy");
+        Action::Delete(id) => (store.delete_copy(id).await, id, "deleted"),
+        Action::LiftFence { name, operation_id } => {
+            return store.lift_fence(name, operation_id).await;
+        }
+    };
+    result?;
+    let (volume, generation) = (action.name(), id.generation);
+    tracing::info!(volume, id = id.volume_id, generation, "{change} volume copy");
     Ok(())
 }
 

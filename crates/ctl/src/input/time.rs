@@ -11,8 +11,11 @@ pub fn parse_since(text: &str, now: SystemTime) -> Result<Timestamp> {
         let time = now.checked_sub(age).unwrap_or(SystemTime::UNIX_EPOCH);
         return Ok(swarm_api::time::timestamp(time));
     }
-    if let Ok(seconds) = text.parse::<i64>() {
-        return Ok(Timestamp { seconds, nanos: 0 });
+    let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
+    if let Ok(seconds) = seconds.parse()
+        && let Ok(nanos @ 0..) = format!("{fraction:0<9.9}").parse()
+    {
+        return Ok(Timestamp { seconds, nanos });
     }
     let time: jiff::Timestamp = text.parse().ok().with_context(|| {
         format!(
@@ -42,6 +45,7 @@ mod tests {
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(1000);
         assert_eq!(parse_since("10m", now).unwrap().seconds, 400);
         assert_eq!(parse_since("1970-01-01T00:01:00Z", now).unwrap().seconds, 60);
+        assert_eq!(parse_since("7.25", now).unwrap(), Timestamp { seconds: 7, nanos: 250_000_000 });
         assert!(parse_since("yesterday", now).is_err());
     }
 }
