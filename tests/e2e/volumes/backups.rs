@@ -123,7 +123,8 @@ fn reflink_backup_keeps_the_task_running() {
     assert!(fixture.ctl("volume backup db").contains("freeze"));
     assert_eq!(exec(cluster, "db", "hostname"), container);
     fixture.ctl("volume restore db --to copy");
-    assert_eq!(std::fs::read(data_dir(cluster, "m1", "copy").join("file")).unwrap(), b"data\n");
+    let file = data_dir(cluster, "m1", "copy").join("file");
+    assert_eq!(cluster.run_on_host("m1", &format!("cat {}", file.display())).ok(), "data");
 }
 
 #[test]

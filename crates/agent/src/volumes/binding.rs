@@ -85,6 +85,10 @@ async fn check(context: &Context, binding: &VolumeBinding) -> Option<Wait> {
         (None, EngineError::WrongCopy(_) | EngineError::VolumeFenced(_)) if is_expected => {
             Wait::Activation
         }
+        (None, EngineError::WrongCopy(_)) if volume.is_some() => Wait::Blocked(format!(
+            "volume {name} is missing on this node: run 'swarmctl volume restore {name}' or \
+             'swarmctl volume abandon {name}'"
+        )),
         (None, error) => Wait::Blocked(format!("waiting for volume {name}: {error}")),
     })
 }
