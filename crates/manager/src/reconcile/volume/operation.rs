@@ -61,6 +61,9 @@ pub(super) fn advance_all(pass: &mut Pass<'_>) -> BTreeMap<String, WakeupTime> {
 
 impl Operation {
     fn advance(&self, pass: &mut Pass<'_>, wakeup: &mut WakeupTime) {
+        for volume in self.volumes.iter().filter(|_| self.state.kind().creates_generation()) {
+            replace::remove_successors_of_exited_tasks(pass, volume);
+        }
         let step = match self.outcome(pass) {
             Some(step) => step,
             None if self.is_finalizing() => self.check_deadline(pass, wakeup),

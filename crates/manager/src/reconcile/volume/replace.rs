@@ -5,11 +5,12 @@ use swarm_api::time::to_nanos;
 use swarm_api::{Task, TaskState, Volume};
 
 use crate::reconcile::pass::Pass;
-use crate::reconcile::slot::Slot;
 use crate::reconcile::slot::bound_copy::{
     bound_generation, bound_volumes, is_live, mounted_names, uses_current_copy, uses_staged_copy,
 };
 use crate::reconcile::slot::new_task::replace_task;
+use crate::reconcile::slot::restart_policy::should_restart;
+use crate::reconcile::slot::{Slot, exited_unexpectedly};
 
 /// Returns the other tasks in the task's slot.
 pub(super) fn siblings<'d>(pass: &'d Pass<'_>, task: &'d Task) -> impl Iterator<Item = &'d Task> {
@@ -85,6 +86,25 @@ pub(super) fn create_successors(pass: &mut Pass<'_>, volume: &Volume) {
             create_replacement(pass, task);
         }
     }
+}
+
+/// Removes the successors of tasks that have exited on the current copy, so that the restart policy applies to their slots.
+pub(super) fn remove_successors_of_exited_tasks(pass: &mut Pass<'_>, volume: &Volume) {
+    let has_exited =
+        |t: &&Task| t.should_run() && exited_unexpectedly(t) && uses_current_copy(t, volume);
+    let mut ids: Vec<String> = Vec::new();
+    for task in pass.tasks_of_volume(&volume.id).filter(has_exited) {
+        let others: Vec<&Task> = siblings(pass, task).collect();
+        let live = || others.iter().copied().filter(|other| is_live(other));
+        // A task with another spec belongs to an update, which does not depend on the restart policy.
+        let is_successor =
+            |t: &Task| t.spec_version == task.spec_version && !uses_current_copy(t, volume);
+        if live().all(is_successor) && !should_restart(task, &others) {
+            ids.extend(live().map(|successor| successor.id.clone()));
+        }
+    }
+    // A task that is only shut down would remain in the history, and be taken for the slot's last run.
+    ids.iter().for_each(|id| pass.raise_desired_state(id, TaskState::Remove));
 }
 
 /// Replaces the tasks that are bound to a copy that is neither current nor being created, because the volume was abandoned

@@ -108,3 +108,29 @@ fn abandoning_restarts_a_running_task() {
     world.assert_runs_on("db", &world.volume("data").node_id);
     assert_eq!(world.tasks("db").len(), 2);
 }
+
+#[test]
+fn task_that_must_not_restart_is_not_repeated_on_the_new_copy() {
+    use swarm_api::RestartCondition;
+    for (condition, state, runs_again) in [
+        (RestartCondition::None, TaskState::Failed, false),
+        (RestartCondition::OnFailure, TaskState::Complete, false),
+        (RestartCondition::OnFailure, TaskState::Failed, true),
+    ] {
+        for kind in [Kind::Move, Kind::Restore] {
+            let mut world = world_with_db(|s| {
+                set_restart_policy(
+                    s,
+                    RestartPolicy { condition: condition.into(), ..Default::default() },
+                );
+            });
+            let old = world.active_tasks("db").remove(0);
+            world.start_operation("data", kind, "b");
+            world.converge_tasks();
+            world.report_state(&old.id, state);
+            world.advance_secs(60);
+            assert_eq!(world.volume("data").node_id, "b");
+            assert_eq!(world.running_count("db"), usize::from(runs_again), "{condition:?}");
+        }
+    }
+}
