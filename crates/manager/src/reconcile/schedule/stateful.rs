@@ -15,7 +15,9 @@ use crate::reconcile::pass::Pass;
 use crate::reconcile::slot::bound_copy::next_copy;
 use crate::reconcile::volume::automatic_move::VolumeGroup;
 use crate::reconcile::volume::binding::{bind, ensure_volume, managed_claims};
-use crate::reconcile::volume::site::{Site, describe, fence_reason, find_site, resume_node};
+use crate::reconcile::volume::site::{
+    Site, describe, fence_reason, find_site, pending_restart_node, resume_node,
+};
 use crate::reconcile::volume::unmanaged;
 
 /// State shared by the placements of one pass.
@@ -87,9 +89,10 @@ impl StatefulScheduler<'_> {
                 ensure_volume(pass, claim, &node_id);
             }
         }
-        let Some((outcome, required_move)) = self.decide(pass, service, task, &claims) else {
-            return false;
-        };
+        let restart = self.schedule_restart(pass, service, task, &claims);
+        let is_restart = restart.is_some();
+        let placement = restart.or_else(|| self.decide(pass, service, task, &claims));
+        let Some((outcome, required_move)) = placement else { return false };
         let decision = Decision { task_id: task.id.clone(), outcome };
         if matches!(decision.outcome, Outcome::Preempt(_)) {
             preemptions.push(decision);
@@ -99,9 +102,29 @@ impl StatefulScheduler<'_> {
             if let Some((group, cause)) = required_move {
                 group.start_move(pass, &node_id, &cause);
             }
-            claims.iter().for_each(|claim| bind_claim(pass, task, claim, &node_id));
+            claims.iter().for_each(|claim| bind_claim(pass, task, claim, &node_id, is_restart));
         }
         true
+    }
+
+    /// Schedules a task that restarts on the current copies during a move or restore. Returns `None` for any other task,
+    /// or if it does not fit on their node.
+    fn schedule_restart(
+        &mut self,
+        pass: &Pass<'_>,
+        service: &Service,
+        task: &Task,
+        claims: &[Claim<'_>],
+    ) -> Option<Placement> {
+        let volumes: Option<Vec<&Volume>> =
+            claims.iter().map(|c| pass.volume_by_name(&c.name)).collect();
+        let node_id = pending_restart_node(pass, task, &volumes?)?;
+        let mut group = task_group(service, &[task], self.drivers)?;
+        group.has_managed_volumes = true;
+        match self.schedule_on(pass, &group, Some(&node_id))? {
+            Outcome::Unschedulable(_) => None,
+            outcome => Some((outcome, None)),
+        }
     }
 
     fn decide(
@@ -198,9 +221,15 @@ fn with_location(pass: &Pass<'_>, volumes: &[&Volume], outcome: Outcome) -> Outc
     Outcome::Unschedulable(message)
 }
 
-fn bind_claim(pass: &mut Pass<'_>, task: &Task, claim: &Claim<'_>, node_id: &str) {
+fn bind_claim(
+    pass: &mut Pass<'_>,
+    task: &Task,
+    claim: &Claim<'_>,
+    node_id: &str,
+    is_restart: bool,
+) {
     ensure_volume(pass, claim, node_id);
     let Some(volume) = pass.volume_by_name(&claim.name).cloned() else { return };
-    let (_, generation) = next_copy(&volume);
+    let generation = if is_restart { volume.generation } else { next_copy(&volume).1 };
     bind(pass, task, volume, generation);
 }

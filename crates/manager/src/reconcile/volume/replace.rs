@@ -4,6 +4,7 @@ use swarm_api::object::Stored;
 use swarm_api::time::to_nanos;
 use swarm_api::{Task, TaskState, Volume};
 
+use super::site::restart_node;
 use crate::reconcile::pass::Pass;
 use crate::reconcile::slot::bound_copy::{
     bound_generation, bound_volumes, is_live, mounted_names, uses_current_copy, uses_staged_copy,
@@ -89,6 +90,7 @@ pub(super) fn create_successors(pass: &mut Pass<'_>, volume: &Volume) {
 }
 
 /// Removes the successors of tasks that have exited on the current copy, so that the restart policy applies to their slots.
+/// A successor is kept if the task should restart but cannot do so on the current copy.
 pub(super) fn remove_successors_of_exited_tasks(pass: &mut Pass<'_>, volume: &Volume) {
     let has_exited =
         |t: &&Task| t.should_run() && exited_unexpectedly(t) && uses_current_copy(t, volume);
@@ -99,7 +101,9 @@ pub(super) fn remove_successors_of_exited_tasks(pass: &mut Pass<'_>, volume: &Vo
         // A task with another spec belongs to an update, which does not depend on the restart policy.
         let is_successor =
             |t: &Task| t.spec_version == task.spec_version && !uses_current_copy(t, volume);
-        if live().all(is_successor) && !should_restart(task, &others) {
+        let volumes: Vec<&Volume> = bound_volumes(pass, task).collect();
+        let can_restart = |t: &Task| restart_node(pass, t, &volumes).is_some();
+        if live().all(is_successor) && (!should_restart(task, &others) || live().all(can_restart)) {
             ids.extend(live().map(|successor| successor.id.clone()));
         }
     }

@@ -4,7 +4,7 @@ use swarm_api::object::Stored;
 use swarm_api::time::to_nanos;
 use swarm_api::{
     NodeAvailability, Service, Task, TaskSpec, Volume, VolumeOperation, VolumeOperationKind,
-    VolumePhase,
+    VolumePhase, VolumeStage,
 };
 use swarm_scheduler::matches_placement;
 
@@ -104,6 +104,35 @@ pub(crate) fn resume_node(
         && task.spec.as_deref().is_some_and(|spec| matches_placement(owner, spec))
         && !replace::siblings(pass, task).any(is_live);
     should_resume.then(|| owner.id.clone())
+}
+
+/// Returns the node on which the task can run with the current copies of `volumes` while a move or restore is still
+/// copying data. Once the data has been copied, the commit is imminent and the task waits for it instead.
+pub(super) fn restart_node(pass: &Pass<'_>, task: &Task, volumes: &[&Volume]) -> Option<String> {
+    let owner = pass.node(&volumes.first()?.node_id)?;
+    let is_copying = |op: &VolumeOperation| {
+        op.phase() == VolumePhase::Preparing && op.stage() == VolumeStage::Working
+    };
+    let is_usable = |volume: &&Volume| {
+        volume.node_id == owner.id && unavailable_reason(pass.view, volume).is_none()
+    };
+    let can_restart = volumes.iter().any(|v| replacing_operation(v).is_some_and(is_copying))
+        && volumes.iter().all(is_usable)
+        && owner.is_available()
+        && task.spec.as_deref().is_some_and(|spec| matches_placement(owner, spec));
+    can_restart.then(|| owner.id.clone())
+}
+
+/// Returns the [`restart_node`] of a pending task that the restart policy created. Other tasks wait for the new copy.
+pub(crate) fn pending_restart_node(
+    pass: &Pass<'_>,
+    task: &Task,
+    volumes: &[&Volume],
+) -> Option<String> {
+    let node_id = restart_node(pass, task, volumes)?;
+    let is_restart = task.start_after.is_some()
+        && !replace::siblings(pass, task).any(|other| is_live(other) && other.occupies_node());
+    is_restart.then_some(node_id)
 }
 
 /// Describes where the task's volumes are, such as `volume db is on node w1`.

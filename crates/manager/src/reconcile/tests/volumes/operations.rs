@@ -134,3 +134,26 @@ fn task_that_must_not_restart_is_not_repeated_on_the_new_copy() {
         }
     }
 }
+
+#[test]
+fn crashed_task_restarts_on_the_current_copy_while_data_is_copied() {
+    for (kind, node) in [(Kind::Move, "b"), (Kind::Restore, "b"), (Kind::Restore, "a")] {
+        let mut world = world_with_db(|_| {});
+        world.start_operation("data", kind, node);
+        world.converge_tasks();
+        for _ in 0..2 {
+            world.report_state(&world.active_tasks("db")[0].id, TaskState::Failed);
+            world.converge_tasks();
+            assert_eq!(world.running_count("db"), 0, "the restart delay should apply");
+            world.now += 30 * SECOND;
+            world.converge_tasks();
+            assert_eq!(world.running_nodes("db"), ["a"]);
+            let tasks = world.active_tasks("db");
+            assert_eq!(tasks.iter().map(|t| t.volumes[0].generation).collect::<Vec<_>>(), [1, 2]);
+            assert_eq!(world.phase("data"), VolumePhase::Preparing);
+        }
+        world.converge();
+        world.assert_runs_on("db", node);
+        assert_eq!(world.volume("data").generation, 2);
+    }
+}
