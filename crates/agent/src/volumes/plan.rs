@@ -6,6 +6,9 @@ use swarm_api::object::Stored;
 use swarm_api::{CopyState, Volume, VolumeCondition};
 use swarm_engine::volume::{Copies, CopyId};
 
+/// The only generation that adopts existing data. A later generation is new only if the volume was abandoned.
+const FIRST_GENERATION: u64 = 1;
+
 /// A change to a copy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
@@ -26,6 +29,12 @@ pub enum Action {
         previous: Option<CopyId>,
         labels: BTreeMap<String, String>,
     },
+    /// Creates an empty copy. Another volume of that name is renamed and keeps its data.
+    Create {
+        name: String,
+        id: CopyId,
+        labels: BTreeMap<String, String>,
+    },
     LiftFence {
         name: String,
         operation_id: String,
@@ -41,6 +50,7 @@ impl Action {
             Self::Retire { name, .. }
             | Self::Promote { name, .. }
             | Self::Adopt { name, .. }
+            | Self::Create { name, .. }
             | Self::LiftFence { name, .. } => name,
             Self::Delete(_) => "",
         }
@@ -121,7 +131,11 @@ impl Planner<'_> {
         } else if is_free && volume.condition() == VolumeCondition::New {
             let previous = stamp.filter(|_| known.is_none()).cloned();
             let labels = volume.labels().cloned().unwrap_or_default();
-            self.plan.actions.push(Action::Adopt { name, id, previous, labels });
+            self.plan.actions.push(if id.generation == FIRST_GENERATION {
+                Action::Adopt { name, id, previous, labels }
+            } else {
+                Action::Create { name, id, labels }
+            });
         } else {
             self.plan.states.insert(id, CopyState::Missing);
         }

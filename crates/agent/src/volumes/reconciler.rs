@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use swarm_api::{VolumeAssignment, VolumeOperationKind};
+use swarm_engine::volume::CopyId;
 use swarm_engine::{ContainerAction, ContainerEvent, EngineError};
 use tokio::sync::broadcast;
 use tokio::task::{AbortHandle, JoinSet};
@@ -23,6 +24,9 @@ use crate::assignment::ById;
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// Interval between passes without any change, which detect copies that were deleted from the disk.
 const RESCAN_INTERVAL: Duration = Duration::from_secs(300);
+
+/// Operation ID with which the empty copy of an abandoned volume is sealed.
+const ABANDON_OPERATION_ID: &str = "abandon";
 
 /// Work that continues after its operation has ended.
 type FollowUp = BoxFuture<'static, ()>;
@@ -152,6 +156,9 @@ async fn apply(context: &Context, action: Action) -> Result<(), EngineError> {
         Action::Adopt { name, id, previous, labels } => {
             (store.adopt(name, id, previous.clone(), labels.clone()).await, id, "registered")
         }
+        Action::Create { name, id, labels } => {
+            (create_empty_copy(context, name, id, labels.clone()).await, id, "created")
+        }
         Action::Delete(id) => (store.delete_copy(id).await, id, "deleted"),
         Action::LiftFence { name, operation_id } => {
             return store.lift_fence(name, operation_id).await;
@@ -161,6 +168,23 @@ async fn apply(context: &Context, action: Action) -> Result<(), EngineError> {
     let (volume, generation) = (action.name(), id.generation);
     tracing::info!(volume, id = id.volume_id, generation, "{change} volume copy");
     Ok(())
+}
+
+/// Stages an empty copy and activates it like the result of a move. Fails if a plugin has a volume of this name, because
+/// such a volume cannot be renamed.
+async fn create_empty_copy(
+    context: &Context,
+    name: &str,
+    id: &CopyId,
+    labels: BTreeMap<String, String>,
+) -> Result<(), EngineError> {
+    let store = context.engine.volumes();
+    if store.get(name).await.is_ok_and(|volume| volume.is_plugin()) {
+        return Err(EngineError::WrongCopy(name.to_owned()));
+    }
+    store.stage(id, ABANDON_OPERATION_ID).await?;
+    store.seal(id, ABANDON_OPERATION_ID, name, labels).await?;
+    context.engine.promote_copy(name, id).await
 }
 
 /// Waits until a container exits or the deadline passes. Never returns if no retry is pending.

@@ -73,15 +73,14 @@ fn creates_only_new_volumes() {
 
 #[test]
 fn adopts_unknown_copy_but_retires_known_one() {
-    let new = volume("me", 2, VolumeCondition::New);
+    let new = volume("me", 1, VolumeCondition::New);
     let other = CopyId { volume_id: "other".into(), generation: 7 };
     let alone = [new.clone()];
     let copies = active(other.clone(), None);
-    assert_eq!(run(&alone, &copies).actions, [adopt(2, Some(other.clone()))]);
-    assert_eq!(run(&alone, &active(id(1), None)).actions, [retire(id(1)), adopt(2, None)]);
+    assert_eq!(run(&alone, &copies).actions, [adopt(1, Some(other.clone()))]);
     let removed = Volume { id: "other".into(), pending_delete: true, ..present("", 7) };
     let plan = run(&[new, retaining(removed, 7, true)], &copies);
-    assert_eq!(plan.actions, [retire(other), adopt(2, None)]);
+    assert_eq!(plan.actions, [retire(other), adopt(1, None)]);
     assert!(plan.states.is_empty(), "a copy that still exists must not be reported as deleted");
 }
 
@@ -127,4 +126,15 @@ fn deletes_retired_copy_only_when_expired() {
     assert_eq!(run(&[retaining(present("other", 2), 1, false)], &copies), Plan::default());
     assert_eq!(run(&expired, &copies).actions, [Action::Delete(id(1))]);
     assert_eq!(run(&expired, &Copies::default()), only_state(1, CopyState::Deleted));
+}
+
+#[test]
+fn abandoned_volume_starts_empty() {
+    let abandoned = [volume("me", 2, VolumeCondition::New)];
+    let create = || Action::Create { name: "data".into(), id: id(2), labels: BTreeMap::new() };
+    let unknown = active(CopyId { volume_id: "other".into(), generation: 7 }, None);
+    for copies in [Copies::default(), unknown, staged(2, false)] {
+        assert_eq!(run(&abandoned, &copies).actions, [create()]);
+    }
+    assert_eq!(run(&abandoned, &active(id(1), None)).actions, [retire(id(1)), create()]);
 }

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use swarm_api::volume::claim::{self, Claim};
-use swarm_api::{Service, Task, feature_gate};
+use swarm_api::{Service, Task, VolumeCondition, feature_gate};
 
 use super::binding::{bind, ensure_volume, managed_claims};
 use super::unmanaged::data_node;
@@ -13,7 +13,7 @@ use crate::reconcile::slot::bound_copy::{is_live, next_copy};
 use crate::reconcile::slot::was_prepared;
 
 /// Binds the service's assigned tasks that have become stateful, for example by scaling down. A task is restarted only if
-/// the volume's current copy is on another node.
+/// the volume's current copy is on another node, or if the volume was abandoned.
 pub(crate) fn adopt_assigned_tasks(pass: &mut Pass<'_>, service_id: &str) {
     let Some(service) = pass.service(service_id) else { return };
     if service.task_spec().is_none_or(|spec| claim::named_mounts(spec).next().is_none()) {
@@ -46,7 +46,10 @@ fn adopt_claim(pass: &mut Pass<'_>, service: &Service, task: &Task, claim: &Clai
     let node_id = earlier.map_or(&task.node_id, |node| &node.id).clone();
     ensure_volume(pass, claim, &node_id);
     let Some(volume) = pass.volume_by_name(&claim.name).cloned() else { return };
-    if volume.node_id == task.node_id {
+    if volume.condition() == VolumeCondition::New && volume.generation > 1 {
+        // The node replaces the data that the task has mounted with an empty copy.
+        replace::restart(pass, task, &format!("volume {} was abandoned", claim.name));
+    } else if volume.node_id == task.node_id {
         let generation = volume.generation;
         bind(pass, task, volume, generation);
     } else {

@@ -205,3 +205,17 @@ fn pending_task_names_the_copy_on_a_rejoined_node() {
     world.converge();
     world.assert_runs_on("db", "c");
 }
+
+#[test]
+fn abandoned_volume_does_not_adopt_the_data_of_a_running_task() {
+    let mut world = World::new(&["a", "b"]);
+    world.create_service("db", 2, with_volume);
+    world.converge();
+    let unbound = world.active_tasks("db");
+    let volume = Volume { id: "v".into(), annotations: annotations("data"), ..Default::default() };
+    world.create(Volume { generation: 2, ..volume });
+    world.scale("db", 1);
+    world.converge();
+    world.assert_runs_on("db", &world.volume("data").node_id);
+    assert!(unbound.iter().all(|task| task.id != world.active_tasks("db")[0].id));
+}
