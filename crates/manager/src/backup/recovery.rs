@@ -27,6 +27,9 @@ use crate::identity::ca::{new_node, sign, trusted_roots};
 use crate::raft::join::{RAFT_DIR, new_raft_id};
 use crate::raft::membership::apply_role;
 
+/// Minimum number of generations that each volume skips, whatever the clock says.
+const MIN_SKIPPED_GENERATIONS: u64 = 1 << 20;
+
 /// Error returned when cluster recovery fails.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoveryError {
@@ -192,6 +195,7 @@ pub fn restore(
         if recovered.saved_at_ns.is_some() {
             cancel_volume_operations(tx, unix_nanos(now))?;
         }
+        skip_volume_generations(tx, unix_nanos(now))?;
         install_sole_manager(tx, new_manager, raft_id)
     })?;
     let cluster =
@@ -214,6 +218,20 @@ fn cancel_volume_operations(tx: &mut Transaction, now: i64) -> Result<(), ApiErr
     for mut volume in volumes {
         let reason = "the cluster was recovered from a snapshot";
         volume.end_operation(VolumePhase::Canceled, reason, now);
+        tx.update(volume)?;
+    }
+    Ok(())
+}
+
+/// Skips the generations that may have been allocated after the state was saved. They continue from the time in
+/// microseconds, so that two recoveries from the same state do not allocate the same ones either. A copy with a skipped
+/// generation can still replace a lost copy, because it is not ahead of `last_generation`.
+fn skip_volume_generations(tx: &mut Transaction, now: i64) -> Result<(), ApiError> {
+    let micros = u64::try_from(now / 1000).unwrap_or(0);
+    let volumes: Vec<Volume> = tx.view().all::<Volume>().cloned().collect();
+    for mut volume in volumes {
+        let last = volume.last_generation.max(volume.generation);
+        volume.last_generation = last.saturating_add(MIN_SKIPPED_GENERATIONS).max(micros);
         tx.update(volume)?;
     }
     Ok(())

@@ -113,6 +113,7 @@ async fn restores_snapshot_on_new_node() {
     assert_eq!(secret.data, b"hidden");
     assert_eq!(view.get::<Node>("n9").unwrap().hostname(), "new");
     assert_eq!(view.get::<Volume>("v1").unwrap().history[0].phase(), VolumePhase::Canceled);
+    assert!(view.get::<Volume>("v1").unwrap().last_generation >= MIN_SKIPPED_GENERATIONS);
     let managers: Vec<&str> = view
         .all::<Node>()
         .filter(|n| n.role() == NodeRole::Manager)
@@ -170,4 +171,16 @@ async fn removed_node_cannot_become_manager() {
         UNIX_EPOCH,
     );
     assert!(result.unwrap_err().to_string().contains("was removed"));
+}
+
+#[tokio::test]
+async fn recoveries_from_one_state_allocate_distinct_generations() {
+    let saved = view().await;
+    let next_generation = |now: i64| {
+        let view = amend_view(&saved, now, |tx| skip_volume_generations(tx, now)).unwrap();
+        view.get::<Volume>("v1").cloned().unwrap().allocate_generation()
+    };
+    assert!(next_generation(0) > MIN_SKIPPED_GENERATIONS);
+    let (first, minute) = (unix_nanos(now()), 60_000_000_000);
+    assert!(next_generation(first + minute) > next_generation(first) + MIN_SKIPPED_GENERATIONS);
 }
