@@ -254,3 +254,30 @@ async fn rejects_invalid_policies() {
         assert!(error.contains(expected), "{error}");
     }
 }
+
+#[tokio::test]
+async fn move_requires_the_platform_and_the_resources_of_the_services() {
+    let context = cluster().await;
+    create_service(&context, with_mounts("db", 1, &["src=data"])).await.unwrap();
+    let id = context.store.view().by_name::<Service>("db").unwrap().id.clone();
+    add_volume(&context, "data").await;
+    let platform = Platform { os: "linux".into(), architecture: "arm64".into() };
+    let resources = Resources { memory_bytes: 1 << 30, ..Resources::default() };
+    edit::<Service>(&context, &id, |service| {
+        let task = service.spec.as_mut().unwrap().task.as_mut().unwrap();
+        task.placement.get_or_insert_default().platforms = vec![platform.clone()];
+        task.resources.get_or_insert_default().reservations = Some(resources.clone());
+    })
+    .await;
+    assert!(message(move_to(&context, "data", "b").await).ends_with("platforms of service db"));
+    edit::<Node>(&context, "b", |n| {
+        n.description.as_mut().unwrap().platform = Some(platform.clone())
+    })
+    .await;
+    assert!(message(move_to(&context, "data", "b").await).contains("too few resources"));
+    edit::<Node>(&context, "b", |n| {
+        n.description.as_mut().unwrap().resources = Some(resources.clone())
+    })
+    .await;
+    move_to(&context, "data", "b").await.unwrap();
+}

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use swarm_api::object::Stored;
 use swarm_api::*;
 use swarm_raft_store::{Transaction, View};
+use swarm_scheduler::{NodeResources, matches_placement};
 
 use super::users::{VolumeUsers, slot_claims, unbound_reason};
 use super::{lookup, operation};
@@ -77,21 +78,35 @@ fn check_source(view: &View, volume: &Volume, services: &[&Service]) -> Result<(
 
 /// Rejects a node that cannot receive a volume or cannot run the volume's `services`.
 pub(super) fn check_destination(node: &Node, services: &[&Service]) -> Result<(), ApiError> {
-    let is_excluded = |service: &&&Service| {
-        !service.is_global() && service.task_spec().is_some_and(|s| !should_have_task(node, s))
-    };
     let problem = if !node.is_ready() {
         "is not ready".to_owned()
     } else if !node.is_available() {
         "is paused or draining".to_owned()
     } else if node.full_disk().is_some() {
         "is out of disk space".to_owned()
-    } else if let Some(service) = services.iter().find(is_excluded) {
-        format!("does not satisfy the placement constraints of service {}", service.name())
+    } else if let Some(problem) = services.iter().find_map(|s| unmet_requirement(node, s)) {
+        problem
     } else {
         return Ok(());
     };
     Err(ApiError::Conflict(format!("node {} {problem}", node.hostname())))
+}
+
+/// Returns the reason that the node could not run a task of the service even if it had no other tasks.
+fn unmet_requirement(node: &Node, service: &Service) -> Option<String> {
+    let spec = service.task_spec().filter(|_| !service.is_global())?;
+    let total = node.description.as_ref().and_then(|d| d.resources.as_ref());
+    let task = Task { spec: Some(spec.clone().into()), ..Task::default() };
+    let problem = if !should_have_task(node, spec) {
+        "does not satisfy the placement constraints"
+    } else if !matches_placement(node, spec) {
+        "does not match the platforms"
+    } else if !total.map(NodeResources::new).unwrap_or_default().try_reserve(&task) {
+        "has too few resources for the reservations"
+    } else {
+        return None;
+    };
+    Some(format!("{problem} of service {}", service.name()))
 }
 
 /// Returns the managed volumes that must be on the same node as the volume `name`, because they share a slot or a task with

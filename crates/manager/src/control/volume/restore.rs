@@ -116,7 +116,7 @@ fn select_node<'v>(
     preferred.or_else(any).ok_or_else(|| {
         ApiError::Conflict(format!(
             "no node can receive volume {name}: it requires a ready, active node that satisfies \
-             the placement constraints of its services"
+             the placement and reservations of its services"
         ))
     })
 }
