@@ -12,6 +12,7 @@ use super::allocate::{IpPools, allocate_service, attach_task};
 use super::orchestrate::depends_on;
 use super::pass::Pass;
 
+mod batch;
 mod predecessor;
 mod stateful;
 pub(crate) mod volume_affinity;
@@ -80,7 +81,7 @@ fn assign_pending_tasks(pass: &mut Pass<'_>, pools: &mut Option<IpPools>, pendin
 fn place_tasks(
     pass: &mut Pass<'_>,
     pools: &mut Option<IpPools>,
-    mut pending: PendingTasks,
+    pending: PendingTasks,
     cluster: &mut ClusterView,
 ) {
     let services: BTreeMap<String, Service> = pending
@@ -88,13 +89,34 @@ fn place_tasks(
         .filter_map(|(id, _)| Some((id.clone(), pass.service(id)?.clone())))
         .collect();
     let drivers = network_drivers(pass);
-    let mut stateful = StatefulScheduler { pools, cluster, services: &services, drivers: &drivers };
-    let mut decisions = stateful.place_all(pass, &mut pending);
+    let mut decisions = Vec::new();
+    for mut tasks in batch::split_by_priority(pass, pending) {
+        let mut stateful =
+            StatefulScheduler { pools, cluster, services: &services, drivers: &drivers };
+        decisions.extend(stateful.place_all(pass, &mut tasks));
+        decisions.extend(schedule_groups(pass, cluster, &tasks, &services, &drivers));
+    }
+    for decision in decisions {
+        let service = pass.task(&decision.task_id).and_then(|t| services.get(&t.service_id));
+        if let Some(service) = service {
+            apply_decision(pass, pools, cluster, service, decision);
+        }
+    }
+}
+
+/// Schedules tasks that do not depend on managed volumes.
+fn schedule_groups(
+    pass: &Pass<'_>,
+    cluster: &mut ClusterView,
+    pending: &PendingTasks,
+    services: &BTreeMap<String, Service>,
+    drivers: &BTreeMap<String, String>,
+) -> Vec<Decision> {
     let mut groups: Vec<TaskGroup<'_>> = pending
         .iter()
         .filter_map(|((service_id, _), tasks)| {
             let tasks: Vec<&Task> = tasks.iter().collect();
-            task_group(services.get(service_id.as_str())?, &tasks, &drivers)
+            task_group(services.get(service_id.as_str())?, &tasks, drivers)
         })
         .collect();
     // The sort is stable, so groups with equal priority remain in service ID order.
@@ -102,14 +124,9 @@ fn place_tasks(
         std::cmp::Reverse(services.get(group.service_id).map(Service::priority))
     });
     groups.iter_mut().for_each(|group| predecessor::set_predecessors(pass, group));
-    decisions.extend(schedule_with_affinity(pass, cluster, &mut groups));
+    let mut decisions = schedule_with_affinity(pass, cluster, &mut groups);
     decisions.extend(schedule(cluster, &groups, pass.now));
-    for decision in decisions {
-        let service = pass.task(&decision.task_id).and_then(|t| services.get(&t.service_id));
-        if let Some(service) = service {
-            apply_decision(pass, pools, cluster, service, decision);
-        }
-    }
+    decisions
 }
 
 /// Assigns the task and returns its node, or records the reason that it remains pending.

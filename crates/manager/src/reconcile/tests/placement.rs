@@ -208,6 +208,29 @@ fn preempts_lower_priority_tasks_only_if_enabled() {
 }
 
 #[test]
+fn stateful_task_yields_to_a_higher_priority() {
+    for is_running in [false, true] {
+        let mut world = World::new(&["a"]);
+        set_memory(&world, "a", 100);
+        world.create_service("db", 1, |s| {
+            reserve_memory(s, 100);
+            with_volume(s);
+        });
+        if is_running {
+            world.edit::<Cluster>("cluster", |c| c.spec.as_mut().unwrap().preemption = true);
+            world.converge();
+        }
+        world.create_service("high", 1, |s| {
+            reserve_memory(s, 100);
+            s.priority = 5;
+        });
+        world.advance_secs(60);
+        assert_eq!((world.running_count("db"), world.running_count("high")), (0, 1));
+        assert_eq!(world.tasks("db").len(), 1 + usize::from(is_running));
+    }
+}
+
+#[test]
 fn assigns_and_revokes_named_generic_resources() {
     let mut world = World::new(&["a"]);
     let gpus = |names: &[&str]| {

@@ -203,3 +203,15 @@ fn sizes_and_progress_do_not_trigger_passes() {
     world.report_volume("b", local(1));
     assert_eq!(next_scope(), Scope { retry_waiting: true, ..Scope::default() });
 }
+
+#[test]
+fn reader_with_a_higher_priority_is_bound_to_the_new_volume() {
+    let mut world = World::new(&["a", "b"]);
+    world.create_service("app", 1, |s| {
+        add_mount(s, "src=data,ro");
+        s.priority = 5;
+    });
+    world.create_service("db", 1, with_volume);
+    world.converge();
+    world.assert_runs_on("app", &world.volume("data").node_id);
+}
