@@ -22,6 +22,7 @@ mod image_access;
 pub(super) mod ports;
 mod resolve;
 mod validate;
+pub(super) mod volume_warnings;
 pub(super) mod warnings;
 
 pub async fn create(
@@ -51,6 +52,7 @@ pub async fn batch_update(
     let references = updates.iter().map(|u| u.request.service_id.clone());
     let references: Vec<String> =
         new_services.iter().map(|service| service.id.clone()).chain(references).collect();
+    let previous = context.store.view();
     let commit = context.write_idempotent(|tx| {
         let before = tx.view().clone();
         for request in &removals {
@@ -75,8 +77,10 @@ pub async fn batch_update(
     let view = context.store.view();
     let resolved = ids.iter().map(|id| view.resolve::<Service>(id).cloned());
     let services: Vec<Service> = resolved.collect::<Result<_, _>>()?;
-    let warnings =
+    let mut warnings: Vec<String> =
         services.iter().flat_map(|service| warnings::for_service(&view, service)).collect();
+    warnings
+        .extend(services.iter().flat_map(|s| volume_warnings::for_change(context, &previous, s)));
     let services = services.into_iter().map(redact::service).collect();
     Ok(BatchUpdateServicesResponse { services, warnings })
 }

@@ -91,7 +91,12 @@ async fn commit(
             result.changes = diff::between_views(context.client.as_ref(), stack, &before, &after);
             let written = result.services.iter().filter(|service| service.action.is_some());
             let written = written.filter_map(|service| after.get::<Service>(&service.id));
-            result.warnings.extend(written.flat_map(|s| service::warnings::for_service(&after, s)));
+            for stored in written {
+                result.warnings.extend(service::warnings::for_service(&after, stored));
+                result
+                    .warnings
+                    .extend(service::volume_warnings::for_change(context, &before, stored));
+            }
             Ok(result)
         }
         Ok(None) => Ok(earlier_result(context, stack)),

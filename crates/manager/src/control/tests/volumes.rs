@@ -281,3 +281,31 @@ async fn move_requires_the_platform_and_the_resources_of_the_services() {
     .await;
     move_to(&context, "data", "b").await.unwrap();
 }
+
+#[tokio::test]
+async fn warns_about_changes_that_separate_tasks_from_their_data() {
+    let context = cluster().await;
+    add_volume(&context, "data").await;
+    let copy = LocalVolume { name: "plain".into(), ..LocalVolume::default() };
+    edit::<Node>(&context, "a", |node| node.volumes = vec![copy.clone()]).await;
+    let scheduled =
+        "src=data,volume-label=swarm.backup.target=s3,volume-label=swarm.backup.schedule=0 3 * * *";
+    let spec = Some(with_mounts("db", 1, &[scheduled]));
+    let request = CreateServiceRequest { spec, ..Default::default() };
+    let old = service::create(&context, request).await.unwrap().service.unwrap();
+    for (replicas, mount, node, expected) in [
+        (1, scheduled, "a", None),
+        (2, scheduled, "a", Some("no longer follow")),
+        (1, "src=data", "a", Some("removes the backup schedule")),
+        (1, "src=plain", "a", None),
+        (1, "src=plain", "b", Some("volume move plain")),
+    ] {
+        let mut spec = with_mounts("db", replicas, &[mount]);
+        let placement = spec.task.as_mut().unwrap().placement.get_or_insert_default();
+        placement.constraints = vec![format!("node.id=={node}")];
+        let new = Service { spec: Some(spec), ..old.clone() };
+        let warnings = service::volume_warnings::for_change(&context, &context.store.view(), &new);
+        assert_eq!(warnings.len(), usize::from(expected.is_some()), "{warnings:?}");
+        assert!(warnings.concat().contains(expected.unwrap_or_default()), "{warnings:?}");
+    }
+}

@@ -1,0 +1,69 @@
+//! Warnings for service changes that separate tasks from their data or end its backups.
+
+use swarm_api::volume::{claim, policy};
+use swarm_api::{LocalVolume, Mount, Node, Service, Volume};
+use swarm_raft_store::View;
+
+use crate::control::context::ControlContext;
+use crate::control::operator;
+use crate::reconcile::meets_constraints;
+
+/// Returns the warnings for a service that was created or updated. `before` is the state that preceded the change.
+pub fn for_change(context: &ControlContext, before: &View, service: &Service) -> Vec<String> {
+    let old = before.get::<Service>(&service.id);
+    let (old_names, names) = (old.map(stateful_names).unwrap_or_default(), stateful_names(service));
+    let is_managed = |name: &str| before.by_name::<Volume>(name).is_some();
+    let mut warnings = Vec::new();
+    for name in &old_names {
+        let Some(mount) = claim::find_mount(service, name) else { continue };
+        if is_managed(name) && !mount.read_only && !names.contains(name) {
+            warnings.push(format!(
+                "tasks no longer follow the managed volume {name}: each node gets a separate \
+                 volume, which may be empty"
+            ));
+        }
+        let old_mount = old.and_then(|old| claim::find_mount(old, name));
+        if old_mount.is_some_and(has_schedule) && !has_schedule(mount) {
+            warnings.push(format!(
+                "this update removes the backup schedule of volume {name}; the docker CLI drops \
+                 x-backup, so use swarm.backup.* volume labels with it"
+            ));
+        }
+    }
+    for name in names.iter().filter(|name| !old_names.contains(name) && !is_managed(name)) {
+        let warning = excluded_data(before, service, name);
+        let may_access = || operator::check_volume(context.client.as_ref(), before, name).is_ok();
+        warnings.extend(warning.filter(|_| may_access()));
+    }
+    warnings
+}
+
+/// Returns the volumes that make the first slot stateful. It represents the other slots.
+fn stateful_names(service: &Service) -> Vec<String> {
+    let claims = service.task_spec().map(|spec| claim::claims(service, spec, 1));
+    claims.into_iter().flatten().filter(|c| c.is_stateful()).map(|c| c.name).collect()
+}
+
+fn has_schedule(mount: &Mount) -> bool {
+    policy::backup(&mount.volume_labels).ok().flatten().is_some_and(|p| p.schedule.is_some())
+}
+
+/// Warns about an unmanaged volume that exists only on nodes that the service's constraints exclude.
+fn excluded_data(view: &View, service: &Service, name: &str) -> Option<String> {
+    let spec = service.task_spec()?;
+    let is_unmanaged = |copy: &LocalVolume| {
+        copy.name == name
+            && !copy.external
+            && view.get_including_deleted::<Volume>(&copy.volume_id).is_none()
+    };
+    let nodes: Vec<&Node> =
+        view.all::<Node>().filter(|node| node.volumes.iter().any(is_unmanaged)).collect();
+    let host = nodes.first()?.hostname();
+    (!nodes.iter().any(|node| meets_constraints(node, spec))).then(|| {
+        format!(
+            "volume {name} is on node {host}, which the constraints exclude: the task will start \
+             with an empty volume; to use the data, remove the service and the empty volume, and \
+             run 'swarmctl volume move {name} NODE' first"
+        )
+    })
+}
