@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::context::{Context, RepositoryAccess};
 use super::plan::current_copy;
+use super::predecessor::stopping_containers;
 use super::report::OperationKey;
 use super::repository::to_job_repository;
 use crate::assignment::Assignments;
@@ -187,7 +188,24 @@ impl Operation {
         }
         match local.and_then(|volume| volume.copy) {
             Some(copy) if copy.volume_id == self.volume.id => self.check_no_standalone_users(),
-            _ => self.check_users(|_| false),
+            _ => {
+                self.wait_for_stopping_tasks().await;
+                self.check_users(|_| false)
+            }
+        }
+    }
+
+    /// Waits, for a limited time, until the tasks that use the local volume and are assigned to stop have exited.
+    async fn wait_for_stopping_tasks(&self) {
+        let users = stopping_containers(&self.context, self.name());
+        let (start, limit) = (Instant::now(), stop_timeout(&users));
+        for user in users {
+            // The wait fails only if the container was removed.
+            if let Ok(exit) = self.context.engine.wait_for(&user.id, WaitCondition::NotRunning)
+                && timeout(limit.saturating_sub(start.elapsed()), exit).await.is_err()
+            {
+                return;
+            }
         }
     }
 
@@ -202,9 +220,7 @@ impl Operation {
     pub async fn fence_when_stopped(&self) -> Result<(), JobError> {
         self.wait_for_phase(Some(VolumePhase::Finalizing)).await;
         let (engine, id) = (&self.context.engine, current_copy(&self.volume));
-        let users = engine.running_containers_using(self.name());
-        let grace = users.iter().filter_map(|user| user.spec().stop_grace).max();
-        let limit = STOP_TIMEOUT.saturating_add(grace.unwrap_or(DEFAULT_STOP_GRACE_PERIOD));
+        let limit = stop_timeout(&engine.running_containers_using(self.name()));
         let start = Instant::now();
         loop {
             self.check_no_standalone_users()?;
@@ -223,6 +239,12 @@ impl Operation {
             sleep(FENCE_RETRY_DELAY).await;
         }
     }
+}
+
+/// Returns the time within which the containers must exit after their tasks were told to stop.
+fn stop_timeout(users: &[ContainerState]) -> Duration {
+    let grace = users.iter().filter_map(|user| user.spec().stop_grace).max();
+    STOP_TIMEOUT.saturating_add(grace.unwrap_or(DEFAULT_STOP_GRACE_PERIOD))
 }
 
 /// Returns the free space that a job must leave on the filesystem of `dir`, so that the disk pressure stays below the level

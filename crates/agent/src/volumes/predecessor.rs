@@ -24,13 +24,19 @@ pub async fn wait(context: &Context, task: &Task, mut on_wait: impl FnMut(String
 /// Returns the running containers of the task's service that mount the volume and should no longer run. Services are
 /// compared by name, because a service that is created again has a new ID.
 fn stopping_users(context: &Context, task: &Task, volume: &str) -> Vec<ContainerState> {
-    let Some(assignments) = context.live_assignments() else { return Vec::new() };
     let prefix = format!("{}.", task.service_name());
+    let mut users = stopping_containers(context, volume);
+    users.retain(|container| container.name.starts_with(&prefix));
+    users
+}
+
+/// Returns the running task containers of any service that mount the volume and should no longer run.
+pub fn stopping_containers(context: &Context, volume: &str) -> Vec<ContainerState> {
+    let Some(assignments) = context.live_assignments() else { return Vec::new() };
     let mut users = context.engine.running_containers_using(volume);
     users.retain(|container| {
         let task_id = container.task_labels().and_then(|labels| labels.get(TASK_LABEL));
-        container.name.starts_with(&prefix)
-            && task_id.is_some_and(|id| assignments.tasks.get(id).is_none_or(|t| !t.should_run()))
+        task_id.is_some_and(|id| assignments.tasks.get(id).is_none_or(|t| !t.should_run()))
     });
     users
 }
