@@ -35,7 +35,7 @@ pub async fn explain(
     let fits = reconcile::explain(&view, service, task, now);
     let tasks = match task {
         Some(task) => vec![task.clone()],
-        None => current_tasks(&view, &service.id).into_values().cloned().collect(),
+        None => explained_tasks(&view, &service.id),
     };
     let to_proto = |to_proto: swarm_scheduler::NodeFit| NodeFit {
         hostname: hostname(&view, &to_proto.node_id),
@@ -57,6 +57,17 @@ pub async fn explain(
         no_tasks_reason,
         last_failure,
     })
+}
+
+/// Returns the current task of each slot, followed by the pending replacements of those tasks.
+fn explained_tasks(view: &View, service_id: &str) -> Vec<Task> {
+    let current = current_tasks(view, service_id);
+    let replacements = view.tasks_by_service(service_id).filter(|task| {
+        task.should_run()
+            && task.state() == TaskState::Pending
+            && current.get(&task.slot_name()).is_some_and(|other| other.id != task.id)
+    });
+    current.values().copied().chain(replacements).cloned().collect()
 }
 
 /// Returns the error of the latest failed task that any of `tasks` replaces. Empty if all of them have started.

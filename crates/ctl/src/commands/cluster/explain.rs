@@ -40,7 +40,9 @@ impl ExplainFlags {
             output::multiline(&format_heading(&response, SystemTime::now()))?;
         }
         let current_node = match (&response.service, response.tasks.as_slice()) {
-            (_, [task]) => task.node_id.clone(),
+            (_, [task, rest @ ..]) if rest.iter().all(|t| t.slot_name() == task.slot_name()) => {
+                task.node_id.clone()
+            }
             _ => String::new(),
         };
         let mut nodes = response.nodes;
@@ -63,6 +65,10 @@ fn format_heading(response: &ExplainPlacementResponse, now: SystemTime) -> Strin
     let mut lines: Vec<String> = Vec::new();
     match (running.as_slice(), not_running.as_slice()) {
         ([task], []) => lines.push(format!("{} is running", task.slot_name())),
+        ([task], [next]) if next.slot_name() == task.slot_name() => {
+            lines.push(format!("{} is running", task.slot_name()));
+            lines.push(format!("replacement: {}", describe_task(next, now)));
+        }
         (running, _) => {
             if !running.is_empty() {
                 lines.push(format!("{} tasks running", running.len()));
@@ -161,6 +167,9 @@ mod tests {
         let text = format_heading(&response, SystemTime::UNIX_EPOCH);
         assert!(text.contains("suitable node\nlast failure: unhealthy container\n"), "{text}");
         response.last_failure.clear();
+        response.tasks = vec![running(1), task(1, TaskState::Pending, "no suitable node")];
+        let text = format_heading(&response, SystemTime::UNIX_EPOCH);
+        assert!(text.starts_with("web.1 is running\nreplacement: web.1 is pending"), "{text}");
         response.tasks.truncate(1);
         assert!(
             format_heading(&response, SystemTime::UNIX_EPOCH).starts_with("web.1 is running\n\n")

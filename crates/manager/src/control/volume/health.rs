@@ -8,6 +8,7 @@ use swarm_api::time::{nanos, to_nanos};
 use swarm_api::*;
 use swarm_raft_store::View;
 
+use crate::control::in_use::bound_tasks;
 use crate::reconcile::volume::unavailable_reason;
 
 /// Time after its due time at which a backup or verification that has not started is overdue. Allows for queuing.
@@ -100,16 +101,35 @@ fn volume_findings(view: &View, volume: &Volume, now: i64) -> Vec<Finding> {
         problem,
         remedy: format!("resolve the cause, then run 'swarmctl volume {verb} {name}{suffix}'"),
     };
+    let is_node_down = view.get::<Node>(&volume.node_id).is_some_and(Node::is_down);
+    let can_return = is_node_down && volume.condition() != VolumeCondition::Missing;
+    let alternative = if can_return { "bring its node back, or " } else { "" };
     let unavailable = unavailable_reason(view, volume).map(|problem| Finding {
-        remedy: format!("bring its node back, or run 'swarmctl volume restore {name}'"),
+        remedy: format!("{alternative}run 'swarmctl volume restore {name}'"),
         ..finding(problem, "restore", "")
     });
     let failed_move = failed_move(volume, now)
-        .map(|op| finding(format!("the automatic move failed: {}", op.error), "move", " NODE"));
+        .map(|op| finding(format!("the automatic move failed: {}", op.error), "move", " NODE"))
+        .or_else(|| blocked_drain(view, volume));
     let backups = creation_problems(volume, now).map(|p| finding(p, "backup", ""));
     let verifications = of_verifications(volume, now).problems("verification");
     let verifications = verifications.map(|problem| finding(problem, "verify", ""));
     unavailable.into_iter().chain(failed_move).chain(backups).chain(verifications).collect()
+}
+
+/// Returns a finding if a task keeps using the volume on a draining node and no operation is in progress.
+fn blocked_drain(view: &View, volume: &Volume) -> Option<Finding> {
+    let node = view.get::<Node>(&volume.node_id)?;
+    let is_draining = node.is_ready() && node.availability() == NodeAvailability::Drain;
+    if !is_draining || volume.operation.is_some() {
+        return None;
+    }
+    let service = bound_tasks(view, volume).find(|task| task.should_run())?.service_name();
+    Some(Finding {
+        subject: format!("volume {}", volume.name()),
+        problem: format!("in use on the draining node {}, and not being moved", node.hostname()),
+        remedy: format!("run 'swarmctl explain {service}' to see why its task cannot move"),
+    })
 }
 
 /// Returns the volume's last move if the managers started it and it failed recently.
