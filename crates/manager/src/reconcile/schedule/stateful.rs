@@ -100,7 +100,8 @@ impl StatefulScheduler<'_> {
             apply_decision(pass, self.pools, self.cluster, service, decision)
         {
             if let Some((group, cause)) = required_move {
-                group.start_move(pass, &node_id, &cause);
+                let reason = format!("required by service {}: {cause}", service.name());
+                group.start_move(pass, &node_id, &reason);
             }
             claims.iter().for_each(|claim| bind_claim(pass, task, claim, &node_id, is_restart));
         }
