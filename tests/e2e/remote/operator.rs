@@ -170,7 +170,7 @@ fn operator_manages_only_the_volumes_of_its_stack() {
         "volume backups bank_data",
         "volume abandon --force --yes bank_data",
         "volume restore bank_data --to shop_stolen",
-        "volume restore shop_data --to bank_data",
+        "volume restore shop_data --force --to bank_data",
     ] {
         let error = remote.ctl("ops", line).failure();
         assert!(error.contains("bank_data") && error.contains("stack"), "{line}: {error}");

@@ -64,6 +64,8 @@ fn restores_a_point_in_time(fixture: &Fixture) {
     fixture.ctl("volume restore db --to latest");
     let restored = std::fs::read_to_string(data_dir(cluster, "m1", "latest").join("file"));
     assert_eq!(restored.unwrap(), "second\n");
+    let error = cluster.ctl("m1", &["volume", "restore", "db", "--to", "latest"]).failure();
+    assert!(error.contains("use --force"), "{error}");
     fixture.ctl(&format!("volume restore db --at {between}"));
     assert_eq!(exec(cluster, "db", "cat /data/file"), "first");
 }

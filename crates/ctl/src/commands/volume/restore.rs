@@ -2,10 +2,10 @@
 
 use std::time::SystemTime;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use swarm_api::{RestoreVolumeRequest, id};
+use swarm_api::{ListVolumesRequest, RestoreVolumeRequest, id};
 
 use super::TargetFlag;
 use super::operation::{DetachFlag, Outcome};
@@ -29,6 +29,9 @@ pub struct RestoreFlags {
     /// Node to restore to (default: the volume's node if it is ready, or a node on which its services can run)
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
+    /// Replace the volume specified with --to if it exists
+    #[arg(short, long)]
+    force: bool,
     #[command(flatten)]
     detach: DetachFlag,
     /// Name of the volume that was backed up
@@ -39,6 +42,13 @@ pub struct RestoreFlags {
 impl RestoreFlags {
     /// Restores a backup and waits for the volume's tasks to run with it.
     pub async fn run(self, client: &Client) -> Result<()> {
+        if let Some(to) = self.to.as_ref().filter(|to| !self.force && **to != self.volume) {
+            let existing = call!(client, list_volumes, ListVolumesRequest { name: to.clone() })?;
+            ensure!(
+                existing.volumes.is_empty(),
+                "volume {to} already exists: use --force to replace its data"
+            );
+        }
         let request = RestoreVolumeRequest {
             volume: self.volume,
             target: self.target.into_name(),
