@@ -38,11 +38,16 @@ pub fn retry_reason(operation: &VolumeOperation) -> &str {
     operation.progress.as_ref().map_or("", |progress| &progress.error)
 }
 
+/// Returns the label for the finalizing phase. A backup spends its whole duration in that phase if it stops the tasks.
+pub fn finalizing_label(operation: &VolumeOperation) -> &'static str {
+    if operation.kind() == VolumeOperationKind::Backup { "tasks stopped" } else { "finalizing" }
+}
+
 /// Describes an operation in progress, such as `moving (42%)` or `moving (finalizing)`.
 pub fn describe_progress(operation: &VolumeOperation) -> String {
     let activity = activity(operation);
     match (operation.phase(), percent_done(operation)) {
-        (VolumePhase::Finalizing, _) => format!("{activity} (finalizing)"),
+        (VolumePhase::Finalizing, _) => format!("{activity} ({})", finalizing_label(operation)),
         (_, Some(percent)) => format!("{activity} ({percent}%)"),
         (_, None) => activity.to_owned(),
     }

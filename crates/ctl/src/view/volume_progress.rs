@@ -2,7 +2,7 @@
 
 use swarm_api::size::format_decimal;
 use swarm_api::{VolumeOperation, VolumePhase};
-use swarm_client::volume::{activity, percent_done, retry_reason};
+use swarm_client::volume::{activity, finalizing_label, percent_done, retry_reason};
 
 use crate::output::redraw::bar;
 
@@ -23,7 +23,7 @@ pub fn line(volume: &str, operation: &VolumeOperation, is_terminal: bool) -> (St
         None => {}
     }
     if operation.phase() == VolumePhase::Finalizing {
-        text += " (finalizing)";
+        text += &format!(" ({})", finalizing_label(operation));
     }
     if !retry_reason(operation).is_empty() {
         text += &format!(" (retrying: {})", retry_reason(operation));

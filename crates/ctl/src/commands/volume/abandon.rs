@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use swarm_api::size::format_decimal;
@@ -33,6 +33,12 @@ impl AbandonFlags {
         let name = &self.volume;
         let summary = find_managed(client, name).await?;
         let summary = summary.with_context(|| format!("managed volume {name} not found"))?;
+        // Without a prompt, the managers make this decision.
+        let is_available = summary.unavailable_reason.is_empty() && !summary.node_id.is_empty();
+        if is_available && !self.force && !self.yes {
+            let host = &summary.hostname;
+            bail!("volume {name} is available on node {host}: use --force to discard its data");
+        }
         let warning = describe_loss(&summary, SystemTime::now());
         if !self.yes && !input::confirm_with_hint(&warning, "--yes").await? {
             return Ok(());

@@ -9,6 +9,7 @@ use swarm_docker_types::time::rfc3339;
 
 use super::TargetFlag;
 use crate::client::{Client, call};
+use crate::output;
 use crate::output::listing::{Column, ListFlags, Listing};
 use crate::output::record::Record;
 
@@ -43,13 +44,19 @@ impl BackupsFlags {
     /// Lists the backups, oldest first.
     pub async fn run(self, client: &Client) -> Result<()> {
         let request = ListBackupsRequest {
-            volume: self.volume,
+            volume: self.volume.clone(),
             target: self.target.into_name(),
             node: self.node.unwrap_or_default(),
         };
         let reader = client.with_repository_timeout();
-        let backups = call!(reader, list_backups, request)?.backups;
-        let rows = backups.iter().map(|backup| row(backup, self.no_trunc)).collect();
+        let response = call!(reader, list_backups, request)?;
+        if response.backups.is_empty() {
+            let (target, volume) = (&response.target, &self.volume);
+            output::diagnostic(format_args!(
+                "backup target {target} has no backups of volume {volume}"
+            ));
+        }
+        let rows = response.backups.iter().map(|backup| row(backup, self.no_trunc)).collect();
         Listing { columns: COLUMNS, rows, quiet_field: "ID" }.print(&self.list)
     }
 }

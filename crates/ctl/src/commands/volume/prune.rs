@@ -31,9 +31,13 @@ pub struct PruneFlags {
 impl PruneFlags {
     /// Removes unused volumes.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let kind = if self.all { "volumes" } else { "anonymous volumes" };
-        let prompt = format!("This will remove all unused {kind} on the node");
-        if !self.force && !input::confirm(&prompt).await? {
+        let prompt = if self.all {
+            "This will remove all unused volumes on the node, including managed volumes that no \
+             service refers to"
+        } else {
+            "This will remove all unused anonymous volumes on the node"
+        };
+        if !self.force && !input::confirm(prompt).await? {
             return Ok(());
         }
         let filters = FilterSet::from(self.filter.as_slice()).with("all", &self.all.to_string());
