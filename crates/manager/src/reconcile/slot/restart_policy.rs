@@ -57,7 +57,15 @@ pub(crate) fn is_occupied(tasks: &[&Task]) -> bool {
     }
     let is_history = |t: &&&Task| t.desired_state() == TaskState::Shutdown;
     let Some(last) = tasks.iter().rev().find(is_history) else { return false };
-    !should_restart(last, tasks)
+    // After an unsuccessful volume move or restore, a task outlives the replacement that was created for it.
+    let outlived_last = |t: &Task| {
+        !last.volumes.is_empty()
+            && t.spec_version == last.spec_version
+            && self_terminated(t)
+            && status_time(t) > status_time(last)
+    };
+    let survivor = tasks.iter().rev().filter(is_history).find(|t| outlived_last(t));
+    !should_restart(last, tasks) || survivor.is_some_and(|task| !should_restart(task, tasks))
 }
 
 /// Counters that a task inherits from its predecessor.
