@@ -151,7 +151,11 @@ fn parse_keep(view: &View<'_>) -> Result<String, Diagnostic> {
         Value::Map(_) => {
             let mut terms = Vec::new();
             for (entry, count) in view.entries()? {
-                terms.push(format!("{}={}", entry.key, count.integer::<u32>()?));
+                // The schema check has already rejected an unknown key, so only its count is validated here.
+                let is_unknown = !entry.key.starts_with("x-")
+                    && policy::parse_retention(&format!("{}=1", entry.key)).is_err();
+                let key: &str = if is_unknown { "last" } else { &entry.key };
+                terms.push(format!("{key}={}", count.integer::<u32>()?));
             }
             // The order of the keys must not change the service spec.
             terms.sort();

@@ -65,3 +65,10 @@ fn warns_about_backup_without_writer() {
     let stack = load_text(&file("volumes: ['data:/d:ro']", "x-backup: {to: s3}")).unwrap();
     assert!(stack.warnings[0].to_string().contains("no service of the stack writes"));
 }
+
+#[test]
+fn misspelled_retention_key_is_one_error() {
+    let text = file("volumes: ['data:/d']", "x-backup: {to: a, keep: {dayly: 1}}");
+    let error = load_text(&text).unwrap_err().to_string();
+    assert!(error.contains("did you mean") && !error.contains("invalid retention"), "{error}");
+}
