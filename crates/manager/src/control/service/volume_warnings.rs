@@ -41,7 +41,7 @@ pub fn for_change(context: &ControlContext, before: &View, service: &Service) ->
 /// Returns the volumes that make the first slot stateful. It represents the other slots.
 fn stateful_names(service: &Service) -> Vec<String> {
     let claims = service.task_spec().map(|spec| claim::claims(service, spec, 1));
-    claims.into_iter().flatten().filter(|c| c.is_stateful()).map(|c| c.name).collect()
+    claims.into_iter().flatten().filter(claim::Claim::is_stateful).map(|c| c.name).collect()
 }
 
 fn has_schedule(mount: &Mount) -> bool {

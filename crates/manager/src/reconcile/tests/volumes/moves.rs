@@ -226,3 +226,19 @@ fn job_runs_again_only_if_the_move_interrupts_it() {
         assert_eq!(world.running_count("migrate"), usize::from(!has_completed));
     }
 }
+
+#[test]
+fn task_that_completes_after_a_failed_move_does_not_run_again() {
+    let mut world = world_with_db(|spec| {
+        let condition = swarm_api::RestartCondition::OnFailure.into();
+        set_restart_policy(spec, RestartPolicy { condition, ..Default::default() });
+    });
+    world.start_operation("data", Kind::Move, "b");
+    world.converge_tasks();
+    world.report_stage("data", VolumeStage::Failed);
+    world.converge();
+    world.advance_secs(60);
+    world.complete_running_tasks("db");
+    world.converge();
+    assert_eq!(world.running_count("db"), 0);
+}
