@@ -233,7 +233,7 @@ mod tests {
 
     async fn update_target(store: &Store, update: impl Fn(&mut BackupTarget)) {
         let commit = store.transact::<_, StoreError>(0, |tx| {
-            let mut cluster = tx.view().cluster().unwrap().clone();
+            let mut cluster = tx.view().get::<Cluster>("cluster").unwrap().clone();
             update(&mut cluster.backup_targets[0]);
             tx.update(cluster)
         });
