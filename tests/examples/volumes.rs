@@ -60,24 +60,46 @@ fn compare_backups(cluster: &Cluster, name: &str, label: &str, data: &Path, scra
     let peer = measure(|| shell(scratch, &restic));
     let ours = measure(|| cluster.ctl("m1", &["volume", "backup", name, "--before", "true"]).ok());
     shell(scratch, "rm -rf repository target/*");
-    print_comparison(&format!("backup, {label}"), "restic", &ours, &peer);
+    print_comparison(&format!("backup, {label}"), &ours, &[("restic", peer)]);
+}
+
+/// Measures rsync from w1 to w2, unencrypted and over SSH.
+fn measure_rsync(cluster: &Cluster, data: &Path, scratch: &Path) -> [Measurement; 2] {
+    let (dir, address) = (scratch.display(), cluster.address("w2"));
+    let config =
+        format!("[m]\npath = {dir}/copy\nread only = no\nuid = 0\ngid = 0\nuse chroot = no\n");
+    std::fs::write(scratch.join("rsyncd.conf"), config).unwrap();
+    shell(scratch, "mkdir -p copy; test -e key || ssh-keygen -q -t ed25519 -N '' -f key");
+    let _servers = [
+        format!("exec rsync --daemon --no-detach --config {dir}/rsyncd.conf"),
+        format!(
+            "mkdir -p /run/sshd; exec /usr/sbin/sshd -D -f /dev/null -h {dir}/key \
+             -o StrictModes=no -o AuthorizedKeysFile={dir}/key.pub"
+        ),
+    ]
+    .map(|line| {
+        BackgroundProcess::start(cluster.lab().command("w2", "sh").unwrap().args(["-c", &line]))
+    });
+    // AES-GCM, which a move uses too, is faster than the default cipher.
+    let ssh = format!(
+        "-e 'ssh -F /dev/null -i {dir}/key -c aes128-gcm@openssh.com -o StrictHostKeyChecking=no \
+         -o UserKnownHostsFile=/dev/null' {address}:{dir}/copy"
+    );
+    [format!("rsync://{address}/m"), ssh].map(|destination| {
+        eventually("the server listens", || {
+            let outcome = cluster.run_on_host("w1", &format!("rsync {destination}"));
+            if outcome.code == Some(0) { Ok(()) } else { Err(outcome.stderr) }
+        });
+        // A move is durable when it completes, so the baseline includes a sync.
+        let rsync = format!("rsync -aHAXS {}/ {destination} && sync -f {dir}", data.display());
+        let measurement = measure(|| cluster.run_on_host("w1", &rsync).ok());
+        shell(scratch, "rm -rf copy; mkdir copy");
+        measurement
+    })
 }
 
 fn compare_moves(cluster: &Cluster, name: &str, label: &str, data: &Path, scratch: &Path) {
-    let config = "[m]\npath = copy\nread only = no\nuid = 0\ngid = 0\nuse chroot = no\n";
-    let config = config.replace("copy", &scratch.join("copy").display().to_string());
-    shell(scratch, &format!("mkdir copy; echo '{config}' > rsyncd.conf"));
-    let mut daemon = cluster.lab().command("w2", "rsync").unwrap();
-    daemon.args(["--daemon", "--no-detach", "--config"]).arg(scratch.join("rsyncd.conf"));
-    let _daemon = BackgroundProcess::start(&mut daemon);
-    let url = format!("rsync://{}/m", cluster.address("w2"));
-    eventually("rsync listens", || {
-        let outcome = cluster.run_on_host("w1", &format!("rsync {url}"));
-        if outcome.code == Some(0) { Ok(()) } else { Err(outcome.stderr) }
-    });
-    // A move is durable when it completes, so the baseline includes a sync.
-    let rsync = format!("rsync -aHAXS {0}/ {url} && sync -f {0}", data.display());
-    let peer = measure(|| cluster.run_on_host("w1", &rsync).ok());
+    let [plain, ssh] = measure_rsync(cluster, data, scratch);
     shell(data, "echo > alive");
     let ours = measure(|| {
         if data.join("f1").exists() {
@@ -85,8 +107,8 @@ fn compare_moves(cluster: &Cluster, name: &str, label: &str, data: &Path, scratc
         }
         cluster.ctl("m1", &["volume", "move", name, "w2"]).ok()
     });
-    shell(scratch, "rm -rf copy");
-    print_comparison(&format!("move, {label}"), "rsync", &ours, &peer);
+    let peers = [("rsync", plain), ("rsync over SSH", ssh)];
+    print_comparison(&format!("move, {label}"), &ours, &peers);
     println!("move, {label}: downtime\ts\t{:.2}", downtime(&data_dir(cluster, "w2", name)));
 }
 
@@ -137,10 +159,12 @@ fn peak_worker_kib() -> u32 {
     std::fs::read_dir("/proc").unwrap().flatten().filter_map(peak).max().unwrap_or(0)
 }
 
-fn print_comparison(label: &str, peer_name: &str, ours: &Measurement, peer: &Measurement) {
+fn print_comparison(label: &str, ours: &Measurement, peers: &[(&str, Measurement)]) {
     println!("{label}\ts\t{:.2}", ours.seconds);
-    println!("{label}: {peer_name}\ts\t{:.2}", peer.seconds);
-    println!("{label}: time relative to {peer_name}\tx\t{:.2}", ours.seconds / peer.seconds);
+    for (peer_name, peer) in peers {
+        println!("{label}: {peer_name}\ts\t{:.2}", peer.seconds);
+        println!("{label}: time relative to {peer_name}\tx\t{:.2}", ours.seconds / peer.seconds);
+    }
     println!("{label}: peak memory\tMB\t{:.0}", f64::from(ours.peak_kib) * 1.024e-3);
 }
 

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 use anyhow::{Result, ensure};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use swarm_api::{ListVolumesRequest, RestoreVolumeRequest, id};
+use swarm_api::{BackupConsistency, ListVolumesRequest, RestoreVolumeRequest, id};
 
 use super::TargetFlag;
 use super::operation::{DetachFlag, Outcome};
@@ -64,5 +64,12 @@ impl RestoreFlags {
 }
 
 fn describe(Outcome { volumes, hostname, backup, .. }: &Outcome) -> String {
-    format!("restored backup {} to {} on {hostname}", id::short(&backup.id), volumes.join(", "))
+    let note = match backup.consistency() {
+        BackupConsistency::Dump => {
+            "\nOnly the dump in this backup is consistent: the other files were copied while in use."
+        }
+        _ => "",
+    };
+    let (id, volumes) = (id::short(&backup.id), volumes.join(", "));
+    format!("restored backup {id} to {volumes} on {hostname}{note}")
 }
