@@ -241,7 +241,7 @@ impl Operation {
     }
 }
 
-/// Returns the time within which the containers must exit after their tasks were told to stop.
+/// Returns the time within which the containers must exit after their tasks were instructed to stop.
 fn stop_timeout(users: &[ContainerState]) -> Duration {
     let grace = users.iter().filter_map(|user| user.spec().stop_grace).max();
     STOP_TIMEOUT.saturating_add(grace.unwrap_or(DEFAULT_STOP_GRACE_PERIOD))

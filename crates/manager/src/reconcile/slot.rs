@@ -53,6 +53,13 @@ pub(crate) fn tasks_by_slot<'d>(
     slots
 }
 
+/// Returns the other tasks in the task's slot.
+pub(crate) fn siblings<'d>(pass: &'d Pass<'_>, task: &'d Task) -> impl Iterator<Item = &'d Task> {
+    let slot = Slot::for_task(task);
+    let tasks = pass.tasks_of_service(&task.service_id);
+    tasks.filter(move |other| other.id != task.id && Slot::for_task(other) == slot)
+}
+
 /// Returns the desired state for the service's active tasks.
 pub(crate) fn target_state(service: &Service) -> TaskState {
     if service.is_job() { TaskState::Complete } else { TaskState::Running }

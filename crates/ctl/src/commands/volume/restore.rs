@@ -66,7 +66,7 @@ impl RestoreFlags {
 fn describe(Outcome { volumes, hostname, backup, .. }: &Outcome) -> String {
     let note = match backup.consistency() {
         BackupConsistency::Dump => {
-            "\nOnly the dump in this backup is consistent: the other files were copied while in use."
+            "\nOnly the dump is consistent: the other files were backed up while in use."
         }
         _ => "",
     };

@@ -11,14 +11,7 @@ use crate::reconcile::slot::bound_copy::{
 };
 use crate::reconcile::slot::new_task::replace_task;
 use crate::reconcile::slot::restart_policy::should_restart;
-use crate::reconcile::slot::{Slot, exited_unexpectedly};
-
-/// Returns the other tasks in the task's slot.
-pub(super) fn siblings<'d>(pass: &'d Pass<'_>, task: &'d Task) -> impl Iterator<Item = &'d Task> {
-    let slot = Slot::for_task(task);
-    let tasks = pass.tasks_of_service(&task.service_id);
-    tasks.filter(move |other| other.id != task.id && Slot::for_task(other) == slot)
-}
+use crate::reconcile::slot::{exited_unexpectedly, siblings};
 
 /// Returns the tasks that may have the volume's current copy mounted, bound or not, oldest first.
 pub(super) fn current_users(pass: &Pass<'_>, volume: &Volume) -> Vec<Task> {

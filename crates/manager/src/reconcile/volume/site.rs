@@ -9,9 +9,10 @@ use swarm_api::{
 use swarm_scheduler::matches_placement;
 
 use super::retry::resume_deadline;
-use super::{hostname, replace, unavailable_reason};
+use super::{hostname, unavailable_reason};
 use crate::reconcile::pass::Pass;
 use crate::reconcile::slot::bound_copy::{is_live, mounted_names, next_copy, replacing_operation};
+use crate::reconcile::slot::siblings;
 
 /// Placement requirement of a task's volumes.
 #[derive(Debug, PartialEq)]
@@ -102,7 +103,7 @@ pub(crate) fn resume_node(
         && volumes.iter().all(is_usable)
         && volumes.iter().any(|volume| resume_deadline(volume, pass.now).is_some())
         && task.spec.as_deref().is_some_and(|spec| matches_placement(owner, spec))
-        && !replace::siblings(pass, task).any(is_live);
+        && !siblings(pass, task).any(is_live);
     should_resume.then(|| owner.id.clone())
 }
 
@@ -131,7 +132,7 @@ pub(crate) fn pending_restart_node(
 ) -> Option<String> {
     let node_id = restart_node(pass, task, volumes)?;
     let is_restart = task.start_after.is_some()
-        && !replace::siblings(pass, task).any(|other| is_live(other) && other.occupies_node());
+        && !siblings(pass, task).any(|other| is_live(other) && other.occupies_node());
     is_restart.then_some(node_id)
 }
 
