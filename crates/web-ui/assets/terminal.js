@@ -24,13 +24,19 @@ function openTerminal() {
   socket.binaryType = "arraybuffer";
   const encoder = new TextEncoder();
   const sendSize = () => socket.readyState === WebSocket.OPEN && socket.send(`${terminal.cols} ${terminal.rows}`);
+  // Input that is typed while the socket connects is sent once it is open.
+  const earlyInput = [];
+  terminal.focus();
   socket.onopen = () => {
     fitAddon.fit();
     sendSize();
-    terminal.focus();
+    for (const data of earlyInput.splice(0)) socket.send(data);
   };
   socket.onmessage = (event) => terminal.write(new Uint8Array(event.data));
-  terminal.onData((input) => socket.readyState === WebSocket.OPEN && socket.send(encoder.encode(input)));
+  terminal.onData((input) => {
+    if (socket.readyState === WebSocket.OPEN) socket.send(encoder.encode(input));
+    else if (socket.readyState === WebSocket.CONNECTING) earlyInput.push(encoder.encode(input));
+  });
   terminal.onResize(sendSize);
   terminal.attachCustomKeyEventHandler((event) => {
     if (event.altKey && event.code === "KeyQ") {
