@@ -1,15 +1,8 @@
 //! Compatibility with well-known Docker container behavior: error messages, generated names, exit codes and events.
 
-use support::docker::DockerCli;
-use support::{Cluster, Outcome, eventually};
+use support::eventually;
 
-/// Starts a host outside a cluster. Returns it with a function that runs `docker LINE`.
-fn start_host() -> (Cluster, impl Fn(&str) -> Outcome) {
-    let cluster = Cluster::unjoined(1);
-    cluster.load_busybox("m1");
-    let docker = DockerCli::for_node(&cluster, "m1");
-    (cluster, move |line: &str| docker.shell(&format!("docker {line}")))
-}
+use crate::compat::start_host;
 
 #[test]
 fn invalid_operations_fail_with_docker_error_messages() {

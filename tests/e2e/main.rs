@@ -11,6 +11,7 @@ mod budgets;
 mod chaos;
 mod cluster;
 mod cluster_registry;
+mod compat;
 mod completion;
 mod compose;
 mod container_commands;

@@ -1,0 +1,12 @@
+//! Regression tests for differences from Docker Engine 28.5.2, with one module per area.
+
+use support::docker::DockerCli;
+use support::{Cluster, Outcome};
+
+/// Starts a host outside a cluster. Returns it with a function that runs `docker LINE`.
+pub fn start_host() -> (Cluster, impl Fn(&str) -> Outcome) {
+    let cluster = Cluster::unjoined(1);
+    cluster.load_busybox("m1");
+    let docker = DockerCli::for_node(&cluster, "m1");
+    (cluster, move |line: &str| docker.shell(&format!("docker {line}")))
+}
