@@ -4,6 +4,7 @@
 #![allow(clippy::expect_used, clippy::unwrap_used, reason = "tests fail by panicking")]
 
 mod addresses;
+mod ansible;
 mod attachments;
 mod autoscale;
 mod bad_input;
@@ -18,6 +19,7 @@ mod container_commands;
 mod containers;
 mod corruption;
 mod demo;
+mod differential;
 mod disk;
 mod dns;
 mod docker_build;

@@ -2,6 +2,7 @@
 //! compares the structure of the responses.
 
 mod cli;
+mod reference;
 pub mod scenario;
 pub mod shape;
 
@@ -13,6 +14,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 pub use self::cli::DockerCli;
+pub use self::reference::ReferenceEngine;
 use crate::cluster::Cluster;
 
 /// Latest API version that the tests support.

@@ -1,0 +1,175 @@
+//! Differential tests against a real Docker Engine. Generated container, network and volume configurations are sent to both
+//! engines, which must accept the same ones and return the same normalized `inspect` output.
+
+mod generator;
+mod normalize;
+
+use serde_json::{Value, json};
+use support::docker::{Docker, ReferenceEngine};
+use support::{Cluster, busybox};
+
+use self::generator::Options;
+use self::normalize::differences;
+
+/// Number of random combinations for each object type, in addition to one configuration for each option.
+const COMBINATIONS: usize = 60;
+
+/// An object type of the API.
+#[derive(Debug, Clone, Copy)]
+enum Kind {
+    Container,
+    Network,
+    Volume,
+}
+
+impl Kind {
+    fn collection(self) -> &'static str {
+        match self {
+            Self::Container => "containers",
+            Self::Network => "networks",
+            Self::Volume => "volumes",
+        }
+    }
+
+    /// Returns the smallest valid configuration.
+    fn base(self) -> Value {
+        match self {
+            Self::Container => json!({"Image": "configured"}),
+            Self::Network | Self::Volume => json!({"Name": "subject"}),
+        }
+    }
+}
+
+/// The result of a create request.
+#[derive(Debug)]
+enum Creation {
+    /// The `inspect` output of the object.
+    Accepted(Value),
+    Rejected {
+        status: u16,
+        body: Value,
+    },
+}
+
+/// Creates, inspects and removes an object.
+fn create(docker: &Docker, kind: Kind, config: &Value) -> Creation {
+    let collection = kind.collection();
+    let response = docker.post(&format!("/{collection}/create?name=subject"), config).unwrap();
+    if response.status != 201 {
+        return Creation::Rejected { status: response.status, body: response.body };
+    }
+    let id = response.body["Id"].as_str().or(response.body["Name"].as_str()).unwrap();
+    let suffix = if matches!(kind, Kind::Container) { "/json" } else { "" };
+    let object = docker.get(&format!("/{collection}/{id}{suffix}")).unwrap().body;
+    let removal = docker.delete(&format!("/{collection}/{id}?v=1")).unwrap();
+    assert_eq!(removal.status, 204, "{config}: {removal:?}");
+    Creation::Accepted(object)
+}
+
+/// Creates the objects that the options refer to, and an image that sets every inheritable field.
+fn create_fixtures(docker: &Docker) {
+    let image = json!({
+        "Cmd": ["from-image"], "Entrypoint": ["echo"], "Env": ["A=image", "B=image"],
+        "Labels": {"a": "image", "b": "image"}, "ExposedPorts": {"81/tcp": {}},
+        "Volumes": {"/image-volume": {}}, "WorkingDir": "/tmp", "User": "0:0",
+        "StopSignal": "SIGINT", "Healthcheck": {"Test": ["CMD", "true"], "Retries": 7},
+    });
+    let peer =
+        json!({"Image": "busybox", "Cmd": ["true"], "HostConfig": {"Binds": ["peer:/peer"]}});
+    let network = json!({"Name": "custom", "IPAM": {"Config": [{"Subnet": "10.90.0.0/24"}]}});
+    for (path, body) in [
+        ("/containers/create?name=peer", peer),
+        ("/commit?container=peer&repo=configured", image),
+        ("/networks/create", network),
+        ("/networks/create", json!({"Name": "second"})),
+    ] {
+        let response = docker.post(path, &body).unwrap();
+        assert_eq!(response.status, 201, "{path}: {response:?}");
+    }
+}
+
+fn start_swarmd() -> (Cluster, Docker) {
+    let cluster = Cluster::unjoined(1);
+    cluster.load_busybox("m1");
+    let docker = Docker::new(&cluster.docker_socket("m1"));
+    create_fixtures(&docker);
+    (cluster, docker)
+}
+
+/// Describes how our result differs from the expected one. Docker reports many validation errors with status 500, for which
+/// any error status is equivalent.
+fn compare(kind: Kind, config: &Value, expected: &Creation, actual: &Creation) -> Vec<String> {
+    match (expected, actual) {
+        (Creation::Accepted(expected), Creation::Accepted(actual)) => {
+            differences(kind, config, expected, actual)
+        }
+        (Creation::Rejected { status: wanted, .. }, Creation::Rejected { status, .. })
+            if wanted == status || *wanted == 500 =>
+        {
+            Vec::new()
+        }
+        _ => vec![format!("expected {}, got {}", summary(expected), summary(actual))],
+    }
+}
+
+fn summary(creation: &Creation) -> String {
+    match creation {
+        Creation::Accepted(_) => "201".to_owned(),
+        Creation::Rejected { status, body } => format!("{status} {}", body["message"]),
+    }
+}
+
+/// Checks each option, and then combinations of the options that passed. `check` returns whether the configuration was
+/// accepted, and the differences.
+fn check_all(kind: Kind, check: impl Fn(&Value) -> (bool, Vec<String>)) -> Vec<String> {
+    let mut failures = Vec::new();
+    let mut passes = |config: &Value| {
+        let (is_accepted, found) = check(config);
+        if !found.is_empty() {
+            failures.push(format!("{config}\n    {}", found.join("\n    ")));
+        }
+        is_accepted && found.is_empty()
+    };
+    let mut options = Options::load(kind);
+    options.retain(&mut passes);
+    assert!(options.count() > 3, "too few {kind:?} options were accepted: {failures:#?}");
+    for config in options.combinations().take(COMBINATIONS) {
+        passes(&config);
+    }
+    failures
+}
+
+#[test]
+fn generated_configurations_match_docker() {
+    let reference = ReferenceEngine::start();
+    reference.cli(&["load", "-i", &busybox().display().to_string()]).ok();
+    let theirs = reference.client();
+    create_fixtures(&theirs);
+    let (_cluster, ours) = start_swarmd();
+    let failures = [Kind::Container, Kind::Network, Kind::Volume].map(|kind| {
+        check_all(kind, |config| {
+            let expected = create(&theirs, kind, config);
+            let found = compare(kind, config, &expected, &create(&ours, kind, config));
+            (matches!(expected, Creation::Accepted(_)), found)
+        })
+    });
+    let failures = failures.concat();
+    assert!(failures.is_empty(), "{} differ:\n{}", failures.len(), failures.join("\n"));
+}
+
+/// Watchtower and Portainer recreate containers this way.
+#[test]
+fn inspect_output_creates_an_equal_container() {
+    let (_cluster, docker) = start_swarmd();
+    let failures = check_all(Kind::Container, |config| {
+        let original = create(&docker, Kind::Container, config);
+        let Creation::Accepted(inspected) = &original else { return (false, Vec::new()) };
+        let mut request = inspected["Config"].clone();
+        request["HostConfig"] = inspected["HostConfig"].clone();
+        request["NetworkingConfig"] =
+            json!({"EndpointsConfig": inspected["NetworkSettings"]["Networks"]});
+        let copy = create(&docker, Kind::Container, &request);
+        (true, compare(Kind::Container, config, &original, &copy))
+    });
+    assert!(failures.is_empty(), "{} differ:\n{}", failures.len(), failures.join("\n"));
+}
