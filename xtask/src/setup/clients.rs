@@ -10,6 +10,8 @@ use anyhow::{Context, Result};
 use super::{apt, conda, python};
 use crate::{process, workspace};
 
+type Packages = &'static [&'static str];
+
 /// Origin of a client.
 #[derive(Debug, Clone, Copy)]
 enum Source {
@@ -26,7 +28,7 @@ enum Source {
     Virtualenv(&'static [&'static str]),
     /// The extracted files of packages from the given newer Debian release and from the current release. The client path
     /// refers to a file in that tree.
-    Tree { release: &'static str, newer: &'static [&'static str], current: &'static [&'static str] },
+    Tree { release: &'static str, newer: Packages, current: Packages },
     /// Node.js with an npm package of a pinned version. The client path refers to the interpreter.
     Npm(&'static str),
 }
