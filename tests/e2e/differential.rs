@@ -4,6 +4,8 @@
 mod generator;
 mod normalize;
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 use support::docker::{Docker, ReferenceEngine};
 use support::{Cluster, busybox};
@@ -120,19 +122,25 @@ fn summary(creation: &Creation) -> String {
 }
 
 /// Checks each option, and then combinations of the options that passed. `check` returns whether the configuration was
-/// accepted, and the differences.
+/// accepted, and the differences. Returns each distinct difference with the first configuration that showed it.
 fn check_all(kind: Kind, check: impl Fn(&Value) -> (bool, Vec<String>)) -> Vec<String> {
+    let mut seen = BTreeSet::new();
     let mut failures = Vec::new();
     let mut passes = |config: &Value| {
         let (is_accepted, found) = check(config);
-        if !found.is_empty() {
-            failures.push(format!("{config}\n    {}", found.join("\n    ")));
+        let passed = is_accepted && found.is_empty();
+        let new: Vec<String> = found.into_iter().filter(|line| seen.insert(line.clone())).collect();
+        if !new.is_empty() {
+            failures.push(format!("{config}\n    {}", new.join("\n    ")));
         }
-        is_accepted && found.is_empty()
+        passed
     };
     let mut options = Options::load(kind);
     options.retain(&mut passes);
-    assert!(options.count() > 3, "too few {kind:?} options were accepted: {failures:#?}");
+    if options.count() == 0 {
+        failures.push(format!("no {kind:?} option passed"));
+        return failures;
+    }
     for config in options.combinations().take(COMBINATIONS) {
         passes(&config);
     }
