@@ -167,7 +167,7 @@ fn failed_container_start_reports_reason_and_releases_name() {
     let cases: [(&[&str], &[&str]); 5] = [
         (&["--network", "nosuch", "busybox"], &["network nosuch not found"]),
         (&["--pid", "container:nosuch", "busybox"], &["no such container: nosuch"]),
-        (&["--memory", "1k", "busybox"], &["invalid container: memory limit", "4MiB"]),
+        (&["--memory", "1k", "busybox"], &["Minimum memory limit allowed is 6MB"]),
         (&["busybox", "nosuch"], &["executable file not found", "nosuch"]),
         (&["--nosuch", "busybox"], &["unknown flag: --nosuch"]),
     ];

@@ -9,8 +9,8 @@ use std::time::SystemTime;
 
 use serde_json::Value;
 
-use crate::Filters;
-use crate::time::{to_nanos, unix_nanos};
+use crate::time::to_nanos;
+use crate::{Filters, timestamp};
 
 pub use object::ObjectFilter;
 pub use pattern::Patterns;
@@ -166,24 +166,20 @@ impl FilterSet {
         !is_excluded && self.match_labels("label", labels)
     }
 
-    /// Parses the `until` filter into nanoseconds since the Unix epoch. Accepts an RFC 3339 timestamp, a Unix timestamp
-    /// in seconds, or a duration relative to the current time.
+    /// Parses the `until` filter into nanoseconds since the Unix epoch. See [`timestamp::parse`] for the formats.
     pub fn until(&self) -> Result<Option<i64>> {
-        let Some(text) = self.values("until").first() else { return Ok(None) };
-        let from_unix_seconds = text.parse::<i64>().ok().and_then(|s| s.checked_mul(1_000_000_000));
-        let from_duration = || {
-            let age = crate::duration::parse(text).ok()?;
-            Some(unix_nanos(SystemTime::now().checked_sub(age)?))
+        let text = match self.values("until") {
+            [] => return Ok(None),
+            [text] => text,
+            _ => return Err(FilterError("more than one until filter specified".to_owned())),
         };
-        let from_rfc3339 = || Some(to_nanos(&text.parse().ok()?));
-        let until =
-            from_unix_seconds.or_else(from_duration).or_else(from_rfc3339).ok_or_else(|| {
-                FilterError(format!(
-                    "invalid filter 'until={text}': expected a timestamp (e.g. \
+        let until = timestamp::parse(text, SystemTime::now()).ok_or_else(|| {
+            FilterError(format!(
+                "invalid filter 'until={text}': expected a timestamp (e.g. \
                  2026-01-02T15:04:05Z) or a duration (e.g. 10m)"
-                ))
-            })?;
-        Ok(Some(until))
+            ))
+        })?;
+        Ok(Some(to_nanos(&until)))
     }
 }
 

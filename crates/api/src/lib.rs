@@ -49,6 +49,7 @@ pub mod stack;
 pub mod subnet;
 pub mod template;
 pub mod time;
+pub mod timestamp;
 pub mod userns;
 pub mod volume;
 pub mod volume_credentials;

@@ -4,7 +4,10 @@ pub mod devices;
 mod limits;
 mod mounts;
 mod network;
+mod resource_ranges;
 mod security;
+mod update;
+mod workdir;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -18,12 +21,25 @@ use swarm_standalone::restart::RestartPolicy;
 use crate::error::{Error, Result};
 use crate::fields::Fields;
 
-pub use limits::parse_resources;
 pub use network::parse_endpoint;
+pub use update::{ContainerUpdate, parse_update};
 
 /// `Config` keys that inspect returns exactly as specified in the request.
-const ECHOED_CONFIG_KEYS: &[&str] =
-    &["AttachStdin", "AttachStdout", "AttachStderr", "StdinOnce", "StopTimeout"];
+const ECHOED_CONFIG_KEYS: &[&str] = &[
+    "ArgsEscaped",
+    "AttachStderr",
+    "AttachStdin",
+    "AttachStdout",
+    "NetworkDisabled",
+    "OnBuild",
+    "Shell",
+    "StdinOnce",
+    "StopTimeout",
+    "Volumes",
+];
+
+/// Shortest duration that a health check setting accepts.
+const MIN_HEALTHCHECK_DURATION: Duration = Duration::from_millis(1);
 
 /// A parsed container create request.
 #[derive(Debug, Default)]
@@ -39,6 +55,8 @@ pub struct ContainerCreate {
     pub volumes_from: Vec<(String, bool)>,
     /// CDI and GPU device requests.
     pub devices: Vec<devices::DeviceRequest>,
+    /// Whether the image's command applies although its entrypoint is cleared.
+    pub keeps_image_command: bool,
 }
 
 /// Parses the request body. `name` is the container name and may be empty.
@@ -56,7 +74,10 @@ pub fn parse(name: &str, mut body: Fields) -> Result<ContainerCreate> {
         let message = "can't create 'AutoRemove' container with restart policy";
         return Err(Error::invalid(message));
     }
+    // Unlike `[""]`, an empty list clears only the entrypoint.
+    let keeps_image_command = body.peek("Entrypoint") == Some(&json!([]));
     let mut spec = parse_config(name, &mut body)?;
+    spec.annotations = parse_annotations(&mut host_config)?;
     let missing_bind_sources = mounts::missing_bind_sources(&host_config);
     let volumes_from = mounts::parse(&mut body, &mut host_config, &mut spec)?;
     limits::parse(&mut host_config, &mut spec)?;
@@ -66,12 +87,27 @@ pub fn parse(name: &str, mut body: Fields) -> Result<ContainerCreate> {
     let devices = devices.collect::<Result<_>>()?;
     spec.log = parse_log_config(host_config.object("LogConfig")?)?;
     let endpoints = network::parse(&mut body, &mut host_config, &mut spec, &mut settings)?;
-    for key in
-        ["Annotations", "Cgroup", "CgroupParent", "CredentialSpec", "OomKillDisable", "StorageOpt"]
-    {
+    for key in ["CgroupParent", "OomKillDisable", "StorageOpt"] {
         host_config.reject_if_set(key)?;
     }
-    Ok(ContainerCreate { spec, settings, endpoints, missing_bind_sources, volumes_from, devices })
+    Ok(ContainerCreate {
+        spec,
+        settings,
+        endpoints,
+        missing_bind_sources,
+        volumes_from,
+        devices,
+        keeps_image_command,
+    })
+}
+
+fn parse_annotations(host_config: &mut Fields) -> Result<BTreeMap<String, String>> {
+    let annotations = host_config.string_map("Annotations")?;
+    if annotations.contains_key("") {
+        let message = "invalid Annotations: the empty string is not permitted as an annotation key";
+        return Err(Error::invalid(message));
+    }
+    Ok(annotations)
 }
 
 /// Extracts the parts of the request that inspect returns verbatim.
@@ -90,9 +126,13 @@ fn echoed_request(body: &Fields) -> Value {
 /// Parses the top-level fields of the body, which Docker calls `Config`.
 fn parse_config(name: &str, body: &mut Fields) -> Result<ContainerSpec> {
     let non_empty = |text: String| Some(text).filter(|text| !text.is_empty());
-    let image = body.string("Image")?;
-    if image.is_empty() {
+    if !["Image", "Cmd", "Entrypoint"].iter().any(|key| body.has(key)) {
         return Err(Error::invalid("config cannot be empty in order to create a container"));
+    }
+    let (image, cmd) = (body.string("Image")?, body.strings("Cmd")?);
+    if image.is_empty() {
+        let missing = if cmd.is_empty() && !body.has("Entrypoint") { "command" } else { "image" };
+        return Err(Error::invalid(format!("no {missing} specified")));
     }
     let env = body.strings("Env")?;
     if let Some(entry) = env.iter().find(|entry| entry.is_empty() || entry.starts_with('=')) {
@@ -104,13 +144,10 @@ fn parse_config(name: &str, body: &mut Fields) -> Result<ContainerSpec> {
         labels: body.string_map("Labels")?,
         image,
         // `[""]` clears the entrypoint.
-        entrypoint: entrypoint.map(|mut args| {
-            args.retain(|arg| !arg.is_empty());
-            args
-        }),
-        cmd: body.strings("Cmd")?,
+        entrypoint: entrypoint.map(|args| if args == [""] { Vec::new() } else { args }),
+        cmd,
         env,
-        workdir: non_empty(body.string("WorkingDir")?),
+        workdir: workdir::parse(&body.string("WorkingDir")?)?,
         user: non_empty(body.string("User")?),
         hostname: non_empty(body.string("Hostname")?),
         domainname: non_empty(body.string("Domainname")?),
@@ -150,25 +187,41 @@ const MAX_NAME_LEN: usize = 255;
 /// Parses a `Healthcheck` object.
 pub fn parse_healthcheck(mut config: Fields) -> Result<Healthcheck> {
     let mut parse_duration = |key: &str| {
-        let duration = config.duration(key)?.filter(|duration| !duration.is_zero());
-        Ok::<_, Error>(duration)
+        let Some(nanos) = config.number::<i64>(key)?.filter(|nanos| *nanos != 0) else {
+            return Ok(None);
+        };
+        let duration = Duration::from_nanos(u64::try_from(nanos).unwrap_or(0));
+        if duration < MIN_HEALTHCHECK_DURATION {
+            return Err(Error::invalid(format!("{key} in Healthcheck cannot be less than 1ms")));
+        }
+        Ok(Some(duration))
     };
     let (interval, timeout) = (parse_duration("Interval")?, parse_duration("Timeout")?);
     let (start_period, start_interval) =
         (parse_duration("StartPeriod")?, parse_duration("StartInterval")?);
+    let retries = parse_count(&mut config, "Retries")?
+        .ok_or_else(|| Error::invalid("Retries in Healthcheck cannot be negative"))?;
     Ok(Healthcheck {
         test: config.strings("Test")?,
         interval,
         timeout,
         start_period,
         start_interval,
-        retries: config.number("Retries")?.filter(|retries| *retries > 0),
+        retries: Some(retries).filter(|retries| *retries > 0),
     })
 }
 
+/// Reads a count, which defaults to 0 and saturates. Returns `None` if it is negative.
+fn parse_count(fields: &mut Fields, key: &str) -> Result<Option<u32>> {
+    let count = fields.number::<i64>(key)?.unwrap_or(0);
+    Ok((count >= 0).then(|| u32::try_from(count).unwrap_or(u32::MAX)))
+}
+
 /// Parses a `RestartPolicy` object.
-pub fn parse_restart_policy(mut policy: Fields) -> Result<RestartPolicy> {
-    let max_retries = policy.number::<u32>("MaximumRetryCount")?.unwrap_or(0);
+fn parse_restart_policy(mut policy: Fields) -> Result<RestartPolicy> {
+    let max_retries = parse_count(&mut policy, "MaximumRetryCount")?.ok_or_else(|| {
+        Error::invalid("invalid restart policy: maximum retry count cannot be negative")
+    })?;
     match policy.string("Name")?.as_str() {
         "on-failure" => Ok(RestartPolicy::OnFailure(max_retries)),
         _ if max_retries > 0 => Err(Error::invalid(

@@ -122,7 +122,12 @@ impl From<EngineError> for Error {
         let message = match error {
             // Omit the container name, because the container does not exist yet and the user may never have seen its
             // generated name.
-            EngineError::InvalidSpec { .. } => error.short_message(),
+            EngineError::InvalidSpec { ref message, .. } => message.clone(),
+            // Clients match on this message and extract the ID from it.
+            EngineError::AlreadyExists { ref name, ref id } => format!(
+                "Conflict. The container name \"/{name}\" is already in use by container \"{id}\". \
+                 You have to remove (or rename) that container to be able to reuse that name."
+            ),
             _ => error.to_string(),
         };
         Self { exit_code: error.exit_code(), ..Self::new(status, message) }

@@ -119,11 +119,6 @@ impl Fields {
         self.read(key)
     }
 
-    /// Reads an optional non-negative duration in nanoseconds.
-    pub fn duration(&mut self, key: &str) -> Result<Option<Duration>> {
-        Ok(self.number(key)?.map(Duration::from_nanos))
-    }
-
     /// Reads an optional object.
     pub fn optional_object(&mut self, key: &str) -> Result<Option<Fields>> {
         if self.has(key) { self.object(key).map(Some) } else { Ok(None) }
@@ -209,11 +204,6 @@ mod tests {
             let expected = "invalid JSON: N must be an integer from 0 to 255, not ";
             assert_eq!(message.strip_prefix(expected), Some(actual), "{message}");
         }
-    }
-
-    #[test]
-    fn rejects_negative_duration() {
-        assert!(fields(json!({"Delay": -1})).duration("Delay").is_err());
     }
 
     #[test]

@@ -68,6 +68,16 @@ pub fn container_inspect(inspect: &mut ContainerInspect) {
     }
 }
 
+/// Removes the volume driver options of a task container, which may contain credentials.
+pub fn task_inspect(inspect: &mut ContainerInspect) {
+    let mounts = inspect.host_config.get_mut("Mounts").and_then(|mounts| mounts.as_array_mut());
+    for mount in mounts.into_iter().flatten() {
+        if let Some(options) = mount.pointer_mut("/VolumeOptions/DriverConfig/Options") {
+            *options = json!({});
+        }
+    }
+}
+
 /// Redacts the inspect response of an image, which may have been committed from a standalone container.
 pub fn image_inspect(inspect: &mut ImageInspect) {
     let config = &mut inspect.config;

@@ -96,6 +96,7 @@ objects! {
     /// Subset of [`HostConfig`] in a [`ContainerSummary`].
     pub struct SummaryHostConfig {
         network_mode: String,
+        annotations: BTreeMap<String, String> [omitempty],
     }
 }
 

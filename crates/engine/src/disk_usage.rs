@@ -1,6 +1,7 @@
 //! Disk usage of directories.
 
 use std::collections::HashSet;
+use std::fs::Metadata;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -21,8 +22,17 @@ pub async fn acquire_scan_permit() -> Option<SemaphorePermit<'static>> {
 /// Returns the disk space in bytes used by all files under `dir` on the same filesystem. As in Docker, directories
 /// themselves are not counted. Concurrently removed files are skipped. Performs blocking I/O.
 pub fn dir_size(dir: &Path) -> io::Result<u64> {
+    sum_files(dir, |meta| meta.blocks() * BLOCK_SIZE)
+}
+
+/// Like [`dir_size`], but adds up the file lengths, which is how Docker measures containers.
+pub fn apparent_dir_size(dir: &Path) -> io::Result<u64> {
+    sum_files(dir, Metadata::len)
+}
+
+fn sum_files(dir: &Path, file_size: fn(&Metadata) -> u64) -> io::Result<u64> {
     let device = std::fs::symlink_metadata(dir)?.dev();
-    let (mut total, mut seen_inodes) = (0, HashSet::new());
+    let (mut total, mut seen_inodes) = (0_u64, HashSet::new());
     let mut dirs = vec![dir.to_owned()];
     while let Some(dir) = dirs.pop() {
         let entries = match std::fs::read_dir(&dir) {
@@ -41,7 +51,7 @@ pub fn dir_size(dir: &Path) -> io::Result<u64> {
             if meta.is_dir() {
                 dirs.push(entry.path());
             } else {
-                total += meta.blocks() * BLOCK_SIZE;
+                total = total.saturating_add(file_size(&meta));
             }
         }
     }
@@ -63,6 +73,7 @@ mod tests {
         assert!(before >= 100_000, "{before}");
         std::fs::hard_link(subdir.join("a"), dir.path().join("b")).unwrap();
         assert_eq!(dir_size(dir.path()).unwrap(), before);
+        assert_eq!(apparent_dir_size(dir.path()).unwrap(), 100_000);
         assert!(dir_size(&dir.path().join("none")).is_err());
     }
 }

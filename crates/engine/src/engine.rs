@@ -13,6 +13,7 @@ mod exec_sync;
 mod files;
 mod health;
 mod hosts_file;
+mod image_labels;
 mod lifecycle;
 mod masked_paths;
 mod pending_volumes;

@@ -16,6 +16,7 @@ mod open_tree;
 pub mod plan;
 pub mod plugin;
 pub mod profile;
+mod restricted_paths;
 pub mod shim;
 pub mod spec;
 mod state;
@@ -32,6 +33,7 @@ pub use engine::{
 };
 pub use error::EngineError;
 pub use log::{LogLine, LogOptions, LogStream};
+pub use restricted_paths::RestrictedPaths;
 pub use spec::*;
 pub use state::{
     CheckResult, Container, ContainerState, ExitStatus, HealthLog, HealthState, Phase,

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+use crate::restricted_paths::RestrictedPaths;
 use crate::spec::{Device, DeviceRule, NetworkMode, Propagation, Resources, Sharing, Ulimit};
 use crate::wire::TerminalSize;
 
@@ -60,8 +61,13 @@ pub struct Plan {
     /// AppArmor profile name.
     pub apparmor: Option<String>,
     pub devices: Devices,
-    /// Whether system paths are unconfined: if set, none are masked or mounted read-only.
+    /// Whether system paths are unconfined: if set, `/sys` is writable and no path is restricted by default.
     pub system_paths: bool,
+    #[serde(default)]
+    pub restricted_paths: RestrictedPaths,
+    /// OCI annotations.
+    #[serde(default)]
+    pub annotations: BTreeMap<String, String>,
     /// Terminal size, if the main process has a terminal.
     pub terminal: Option<TerminalSize>,
     /// Whether to keep stdin open.

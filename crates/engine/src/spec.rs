@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
+use crate::restricted_paths::RestrictedPaths;
 use crate::wire::TerminalSize;
 
 /// Desired configuration of a container. The default has no image and uses the default limits.
@@ -98,8 +99,9 @@ pub struct ContainerSpec {
     pub apparmor: Option<String>,
     /// Size of `/dev/shm` in bytes. Defaults to 64 MiB.
     pub shm_size: Option<u64>,
-    /// Unmasks `/proc` and `/sys` and mounts them writable, subject to the container's capabilities.
-    pub system_paths: bool,
+    pub restricted_paths: RestrictedPaths,
+    /// OCI annotations, which hooks can read from the runtime configuration.
+    pub annotations: BTreeMap<String, String>,
 }
 
 impl ContainerSpec {

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use swarm_engine::{
-    Container, ContainerSpec, ContainerState, Engine, EngineError, Owner, Phase, Resources, Rootfs,
-    SecretEnv, SecretFile,
+    Container, ContainerAction, ContainerSpec, ContainerState, Engine, EngineError, Owner, Phase,
+    Resources, Rootfs, SecretEnv, SecretFile,
 };
 use swarm_overlay_net::NODE_LOCAL_PREFIX;
 use swarm_sandbox::network::{Network, NetworkOptions};
@@ -205,6 +205,8 @@ impl Containers {
         let _guard = entry.op_lock.lock().await;
         if let Some(resources) = resources {
             self.inner.engine.update_resources(&container.id, resources).await?;
+        } else {
+            self.inner.engine.publish_event(&container.id, ContainerAction::Update)?;
         }
         if let Some(restart) = restart {
             let change = |settings: &mut ContainerSettings| settings.restart = restart;

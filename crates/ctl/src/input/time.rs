@@ -7,23 +7,12 @@ use prost_types::Timestamp;
 
 /// Parses an RFC 3339 timestamp, a Unix timestamp in seconds, or a duration before `now`.
 pub fn parse_since(text: &str, now: SystemTime) -> Result<Timestamp> {
-    if let Ok(age) = swarm_api::duration::parse(text) {
-        let time = now.checked_sub(age).unwrap_or(SystemTime::UNIX_EPOCH);
-        return Ok(swarm_api::time::timestamp(time));
-    }
-    let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
-    if let Ok(seconds) = seconds.parse()
-        && let Ok(nanos @ 0..) = format!("{fraction:0<9.9}").parse()
-    {
-        return Ok(Timestamp { seconds, nanos });
-    }
-    let time: jiff::Timestamp = text.parse().ok().with_context(|| {
+    swarm_api::timestamp::parse(text, now).with_context(|| {
         format!(
             "invalid time \"{text}\": expected an RFC 3339 timestamp (2026-01-02T15:04:05Z) or \
              a duration (10m)"
         )
-    })?;
-    Ok(Timestamp { seconds: time.as_second(), nanos: time.subsec_nanosecond() })
+    })
 }
 
 /// Parses a time like [`parse_since`] and formats it for the Docker API, as Unix seconds with nine decimals. Returns an

@@ -2,6 +2,7 @@
 
 use swarm_engine::{ContainerSpec, Resources, Ulimit};
 
+use super::resource_ranges;
 use crate::error::{Error, Result};
 use crate::fields::Fields;
 
@@ -31,6 +32,7 @@ pub(super) fn parse(host_config: &mut Fields, spec: &mut ContainerSpec) -> Resul
 
 /// Parses resource limits, using `current` for any that are not specified. As in Docker, 0 means unspecified.
 pub fn parse_resources(host_config: &mut Fields, current: Resources) -> Result<Resources> {
+    resource_ranges::validate(host_config)?;
     let mut number =
         |key: &str| Ok::<_, Error>(host_config.number::<i64>(key)?.filter(|n| *n != 0));
     let positive = |value: Option<i64>| value.and_then(|n| u64::try_from(n).ok());
@@ -41,12 +43,10 @@ pub fn parse_resources(host_config: &mut Fields, current: Resources) -> Result<R
         return Err(Error::invalid(message));
     }
     let weight = number("BlkioWeight")?;
-    if weight.is_some_and(|weight| !(10..=1000).contains(&weight)) {
-        return Err(Error::invalid("Range of blkio weight is from 10 to 1000"));
-    }
     let limits = Resources {
         swappiness: positive(swappiness).or(current.swappiness),
-        nano_cpus: positive(number("NanoCpus")?).or(current.nano_cpus),
+        // A negative value converts to more CPUs than any host has, so it is rejected as out of range.
+        nano_cpus: number("NanoCpus")?.map(i64::cast_unsigned).or(current.nano_cpus),
         cpu_shares: positive(number("CpuShares")?).or(current.cpu_shares),
         cpu_quota: number("CpuQuota")?.or(current.cpu_quota),
         cpu_period: positive(number("CpuPeriod")?).or(current.cpu_period),
@@ -54,9 +54,9 @@ pub fn parse_resources(host_config: &mut Fields, current: Resources) -> Result<R
         cpu_rt_runtime: number("CpuRealtimeRuntime")?.or(current.cpu_rt_runtime),
         memory: positive(number("Memory")?).or(current.memory),
         memory_reservation: positive(number("MemoryReservation")?).or(current.memory_reservation),
-        memory_swap: number("MemorySwap")?.or(current.memory_swap),
+        memory_swap: number("MemorySwap")?.map(|swap| swap.max(-1)).or(current.memory_swap),
         pids: number("PidsLimit")?.or(current.pids),
-        blkio_weight: weight.and_then(|n| u16::try_from(n).ok()).or(current.blkio_weight),
+        blkio_weight: weight.map(|n| u16::try_from(n).unwrap_or(u16::MAX)).or(current.blkio_weight),
         cpuset_cpus: non_empty_string(host_config, "CpusetCpus")?.or(current.cpuset_cpus),
         cpuset_mems: non_empty_string(host_config, "CpusetMems")?.or(current.cpuset_mems),
     };
@@ -66,12 +66,6 @@ pub fn parse_resources(host_config: &mut Fields, current: Resources) -> Result<R
         "BlkioDeviceWriteBps",
         "BlkioDeviceWriteIOps",
         "BlkioWeightDevice",
-        "CpuCount",
-        "CpuPercent",
-        "IOMaximumBandwidth",
-        "IOMaximumIOps",
-        "KernelMemory",
-        "KernelMemoryTCP",
     ] {
         host_config.reject_if_set(key)?;
     }
@@ -84,10 +78,6 @@ fn non_empty_string(host_config: &mut Fields, key: &str) -> Result<Option<String
 }
 
 fn validate(limits: &Resources) -> Result<()> {
-    if limits.nano_cpus.is_some() && (limits.cpu_quota.is_some() || limits.cpu_period.is_some()) {
-        let message = "Conflicting options: Nano CPUs and CPU Period or Quota cannot both be set.";
-        return Err(Error::invalid(message));
-    }
     let swap = limits.memory_swap.and_then(|swap| u64::try_from(swap).ok());
     match (limits.memory, swap) {
         (None, Some(_)) => Err(Error::invalid(

@@ -1,7 +1,9 @@
 //! Parses container security settings: privileges, devices and shared namespaces.
 
 use serde_json::Value;
-use swarm_engine::{ContainerSpec, Device, DeviceFile, DeviceRule, Seccomp, Sharing, TerminalSize};
+use swarm_engine::{
+    ContainerSpec, Device, DeviceFile, DeviceRule, RestrictedPaths, Seccomp, Sharing, TerminalSize,
+};
 use swarm_standalone::host_config::ContainerSettings;
 
 use crate::error::{Error, Result};
@@ -26,22 +28,21 @@ pub(super) fn parse(
         .iter()
         .map(|rule| parse_device_rule(rule))
         .collect::<Result<_>>()?;
+    // The Docker CLI sends empty lists for `systempaths=unconfined`.
+    let mut paths = |key| host_config.has(key).then(|| host_config.strings(key)).transpose();
+    spec.restricted_paths =
+        RestrictedPaths { masked: paths("MaskedPaths")?, read_only: paths("ReadonlyPaths")? };
     for option in host_config.strings("SecurityOpt")? {
         apply_security_opt(&option, spec)?;
     }
     parse_namespaces(host_config, spec, settings)?;
     spec.console = parse_console_size(&host_config.take("ConsoleSize"));
     validate_runtime(&host_config.string("Runtime")?)?;
-    if !matches!(host_config.string("Isolation")?.as_str(), "" | "default") {
-        return Err(Error::invalid("invalid isolation: only default is supported on Linux"));
+    let isolation = host_config.string("Isolation")?;
+    if !isolation.is_empty() && !isolation.eq_ignore_ascii_case("default") {
+        let message = format!("invalid isolation ({isolation}): linux only supports 'default'");
+        return Err(Error::invalid(message));
     }
-    // The Docker CLI sends an empty `MaskedPaths` list for `systempaths=unconfined`.
-    let (has_masked_paths, read_only_paths) =
-        (host_config.has("MaskedPaths"), host_config.strings("ReadonlyPaths")?);
-    if !host_config.strings("MaskedPaths")?.is_empty() || !read_only_paths.is_empty() {
-        return Err(Error::unsupported("setting MaskedPaths or ReadonlyPaths"));
-    }
-    spec.system_paths |= has_masked_paths;
     Ok(())
 }
 
@@ -138,15 +139,18 @@ fn apply_security_opt(option: &str, spec: &mut ContainerSpec) -> Result<()> {
     // Docker also accepts a colon as a legacy separator.
     let (key, value) = option.split_once(['=', ':']).unwrap_or((option, ""));
     match (key, value) {
-        ("no-new-privileges", "" | "true") => spec.no_new_privileges = true,
-        ("no-new-privileges", "false") => {}
+        ("no-new-privileges", "" | "1" | "t" | "T" | "true" | "True" | "TRUE") => {
+            spec.no_new_privileges = true
+        }
+        ("no-new-privileges", "0" | "f" | "F" | "false" | "False" | "FALSE") => {}
         ("seccomp", "unconfined") => spec.seccomp = Seccomp::Unconfined,
         ("seccomp", "builtin" | "default") => {}
         ("seccomp", profile) => spec.seccomp = Seccomp::Profile(profile.to_owned()),
         ("apparmor", "unconfined") => spec.apparmor = None,
         ("apparmor", profile) => spec.apparmor = Some(profile.to_owned()),
-        ("systempaths", "unconfined") => spec.system_paths = true,
-        ("label", "disable") => {}
+        ("systempaths", "unconfined") => spec.restricted_paths = RestrictedPaths::unconfined(),
+        // As in Docker without SELinux support, labels have no effect.
+        ("label", _) | ("disable", "") => {}
         _ => return Err(Error::invalid(format!("invalid --security-opt: \"{option}\""))),
     }
     Ok(())

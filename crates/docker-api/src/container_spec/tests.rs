@@ -103,7 +103,15 @@ fn rejects_unsupported_and_invalid_options() {
         (json!({"PortBindings": {"80": [{"HostPort": "9-1"}]}}), "\"9-1\""),
         (json!({"Runtime": "gvisor"}), "gvisor"),
         (json!({"OomScoreAdj": 1001}), "Invalid value 1001, range for oom score adj"),
-        (json!({"BlkioWeight": 5}), "from 10 to 1000"),
+        (json!({"Memory": 6_291_455}), "Minimum memory limit allowed is 6MB"),
+        (json!({"MemoryReservation": 1024}), "Minimum memory reservation allowed is 6MB"),
+        (json!({"Memory": 7 << 20, "MemoryReservation": 8 << 20}), "less than memory reservation"),
+        (json!({"NanoCpus": 1, "CpuPeriod": 1000}), "Nano CPUs and CPU Period cannot both be set"),
+        (json!({"CpuPeriod": -3}), "CPU cfs period can not be less than 1ms"),
+        (json!({"CpuQuota": 999}), "CPU cfs quota can not be less than 1ms"),
+        (json!({"CpuShares": -1}), "invalid CPU shares (-1)"),
+        (json!({"Annotations": {"": "a"}}), "invalid Annotations"),
+        (json!({"RestartPolicy": {"MaximumRetryCount": -2}}), "count cannot be negative"),
         (json!({"ShmSize": -1}), "SHM size can not be less than 0"),
         (json!({"DeviceCgroupRules": ["x 1:2 r"]}), "x 1:2 r"),
         (json!({"SecurityOpt": ["what=ever"]}), "what=ever"),
@@ -126,4 +134,43 @@ fn parses_security_options() {
     let options = json!({"SecurityOpt": ["no-new-privileges", "seccomp:unconfined"]});
     let spec = parse_host_config(options).unwrap().spec;
     assert!(spec.no_new_privileges && spec.seccomp == Seccomp::Unconfined);
+}
+
+#[test]
+fn accepts_options_without_effect_on_linux() {
+    let host_config = json!({
+        "CpuCount": 2, "KernelMemory": 8 << 20, "Cgroup": "x", "Isolation": "Default",
+        "SecurityOpt": ["label=level:s0", "no-new-privileges=1"],
+    });
+    assert!(parse_host_config(host_config).unwrap().spec.no_new_privileges);
+}
+
+#[test]
+fn normalizes_workdir_and_entrypoint() {
+    let parse_config = |workdir: &str, entrypoint: &[&str]| {
+        parse(json!({"Image": "busybox", "WorkingDir": workdir, "Entrypoint": entrypoint})).unwrap()
+    };
+    let spec = parse_config("/../a//./b/../c/", &["echo", ""]).spec;
+    assert_eq!((spec.workdir.unwrap(), spec.entrypoint.unwrap().len()), ("/a/c".to_owned(), 2));
+    for (entrypoint, keeps_image_command) in [(&[][..], true), (&[""], false)] {
+        let request = parse_config("", entrypoint);
+        assert_eq!(request.spec.entrypoint, Some(Vec::new()));
+        assert_eq!(request.keeps_image_command, keeps_image_command);
+    }
+}
+
+#[test]
+fn rejects_invalid_config() {
+    let healthcheck = |check: Value| json!({"Image": "busybox", "Healthcheck": check});
+    for (config, expected) in [
+        (json!({}), "config cannot be empty"),
+        (json!({"Image": ""}), "no command specified"),
+        (json!({"Image": "busybox", "WorkingDir": "a"}), "it needs to be an absolute path"),
+        (healthcheck(json!({"Interval": -1})), "Interval in Healthcheck cannot be less than 1ms"),
+        (healthcheck(json!({"Timeout": 999_999})), "Timeout in Healthcheck cannot be less"),
+        (healthcheck(json!({"Retries": -1})), "Retries in Healthcheck cannot be negative"),
+    ] {
+        let error = parse(config).unwrap_err();
+        assert!(error.message.contains(expected), "{}", error.message);
+    }
 }

@@ -2,6 +2,8 @@
 
 pub mod archive;
 pub mod attach;
+mod config;
+mod container_images;
 pub mod create;
 mod endpoint;
 mod host_config;
@@ -13,6 +15,7 @@ mod port_filter;
 pub mod port_forward;
 mod size;
 pub mod stats;
+mod task_host_config;
 pub mod wait;
 
 use std::cell::LazyCell;
@@ -39,13 +42,13 @@ use crate::redact;
 use crate::route::Path;
 use crate::version::Version;
 
+use container_images::{AncestorFilter, MovedTags};
 pub use create::resolve_network;
 pub use endpoint::mac_from_ip;
 pub use lifecycle::terminal_size;
 use network_settings::NetworkState;
 use port_filter::PortFilter;
 use size::Sizes;
-use swarm_reference::strip_tag;
 
 const FILTERS: &[&str] = &[
     "ancestor",
@@ -64,6 +67,9 @@ const FILTERS: &[&str] = &[
     "status",
     "volume",
 ];
+
+/// First API version that lists annotations.
+const LISTS_ANNOTATIONS: Version = Version::new(1, 46);
 
 /// Container states that are listed unless `all` is set.
 const ACTIVE_STATES: &[&str] = &["paused", "restarting", "running"];
@@ -98,7 +104,11 @@ pub fn find(api: &Api, reference: &str) -> Result<ContainerState> {
 }
 
 /// `GET /containers/json`
-pub async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
+pub async fn list(
+    State(api): State<Api>,
+    Extension(version): Extension<Version>,
+    query: Query,
+) -> Result<Response> {
     let filters = query.filters(FILTERS)?;
     filters.validate(FILTER_VALUES)?;
     if let Some(code) = filters.values("exited").iter().find(|code| code.parse::<i32>().is_err()) {
@@ -115,12 +125,9 @@ pub async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
             usize::try_from(text.parse::<i64>().map_err(invalid)?).ok().filter(|limit| *limit > 0)
         }
     };
-    // As in Docker, any option that can select stopped containers implies `all`.
-    let include_stopped = query.flag("all")
-        || limit.is_some()
-        || ["status", "exited", "before", "since"]
-            .iter()
-            .any(|key| !filters.values(key).is_empty());
+    // As in Docker, only a limit and the `status` filter imply `all`.
+    let include_stopped =
+        query.flag("all") || limit.is_some() || !filters.values("status").is_empty();
     let mut containers = api.visible_containers();
     let time_filter = TimeFilter::from_filters(&api, &filters)?;
     let published = PortFilter::parse("publish", filters.checked_patterns("publish")?)?;
@@ -128,10 +135,13 @@ pub async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
     let has_no_port_filter = published.is_empty() && exposed.is_empty();
     let net_state = NetworkState::collect(&api, &containers).await;
     let name_patterns = filters.patterns("name")?;
+    let ancestors =
+        AncestorFilter::resolve(&api, filters.checked_patterns("ancestor")?, &containers).await;
     containers.reverse();
     containers.retain(|container| {
         (include_stopped || ACTIVE_STATES.contains(&net_state.container_state(container)))
             && time_filter.matches(container)
+            && ancestors.matches(container)
             && matches_filters(container, &filters, &name_patterns, &net_state)
             && (has_no_port_filter
                 || net_state.matches_port_filters(container, &published, &exposed))
@@ -140,9 +150,17 @@ pub async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
     let now = unix_nanos(SystemTime::now());
     let measured = if query.flag("size") { &containers[..] } else { &[] };
     let sizes = Sizes::measure(&api, measured).await;
+    let moved_tags = MovedTags::find(&api, &containers).await;
     Ok(list::response(containers, move |container, buffer| {
         let size = sizes.get(&container);
-        list::write_json(buffer, &inspect::summary(&api, &container, &net_state, size, now));
+        let mut summary = inspect::summary(&api, &container, &net_state, size, now);
+        if moved_tags.contains(&container) {
+            summary.image.clone_from(&container.image_id);
+        }
+        if version < LISTS_ANNOTATIONS {
+            summary.host_config.annotations.clear();
+        }
+        list::write_json(buffer, &summary);
     }))
 }
 
@@ -190,16 +208,16 @@ fn matches_filters(
         Some((key, value)) => container.labels().get(key).is_some_and(|actual| actual == value),
         None => container.labels().contains_key(filter),
     };
-    let image = &container.spec().image;
-    let matches_image = |name: &str| {
-        let without_digest = image.split_once('@').map_or(image.as_str(), |(name, _)| name);
-        let id = container.image_id.trim_start_matches("sha256:");
-        [image.as_str(), without_digest, strip_tag(image)].contains(&name)
-            || name.len() >= 12 && id.starts_with(name.trim_start_matches("sha256:"))
-    };
     let mounts = LazyCell::new(|| inspect::mounts(container));
-    let is_mount = |mount: &MountPoint, text: &str| mount.name == text || mount.destination == text;
-    let networks = LazyCell::new(|| net_state.network_names(container));
+    let is_mount = |mount: &MountPoint, text: &str| {
+        let origin = if mount.name.is_empty() { &mount.source } else { &mount.name };
+        origin == text || mount.destination == text
+    };
+    let networks = LazyCell::new(|| net_state.networks(container).into_settings());
+    let matches_network = |filter: &str| {
+        networks.contains_key(filter)
+            || networks.values().any(|endpoint| endpoint.network_id.starts_with(filter))
+    };
     filters.values("label").iter().all(matches_label)
         && match_any("id", &|id| container.id.starts_with(id))
         // Docker names start with a slash, which is optional in a pattern.
@@ -208,11 +226,10 @@ fn matches_filters(
         && match_any("status", &|status| status == net_state.container_state(container))
         && match_any("exited", &|filter| exit_code.as_deref() == Some(filter))
         && match_any("health", &|health| health == inspect::health_name(container.health))
-        && match_any("ancestor", &matches_image)
         && match_any("is-task", &|filter| is_true(filter) == network_settings::is_task(container))
         // Linux supports only the default isolation.
         && match_any("isolation", &|filter| filter.eq_ignore_ascii_case("default"))
-        && match_any("network", &|network| networks.iter().any(|name| name == network))
+        && match_any("network", &matches_network)
         && match_any("volume", &|filter| mounts.iter().any(|mount| is_mount(mount, filter)))
 }
 
@@ -230,6 +247,8 @@ pub async fn inspect(
     let mut response = inspect::inspect_response(&container, image.as_ref(), &net_state);
     if !api.can_see_details(&container) {
         redact::container_inspect(&mut response);
+    } else if api.is_restricted() {
+        redact::task_inspect(&mut response);
     }
     if let Some(size) = sizes.get(&container) {
         (response.size_rw, response.size_root_fs) = (Some(size.writable_layer), Some(size.total()));

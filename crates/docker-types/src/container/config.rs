@@ -22,16 +22,22 @@ objects! {
         env: Vec<String>,
         cmd: Option<Vec<String>>,
         healthcheck: Option<Healthcheck> [omitempty],
+        /// Only used by Windows containers.
+        args_escaped: bool [omitempty],
         image: String,
         volumes: Option<BTreeMap<String, Empty>>,
         working_dir: String,
         /// In a request, `None` selects the image's entrypoint and `[""]` clears it.
         entrypoint: Option<Vec<String>>,
+        network_disabled: bool [omitempty],
+        /// Static MAC address on the primary network.
+        mac_address: String [omitempty],
         on_build: Option<Vec<String>>,
         labels: BTreeMap<String, String>,
         stop_signal: String [omitempty],
         /// Seconds between the stop signal and `SIGKILL`.
         stop_timeout: Option<i64> [omitempty],
+        shell: Vec<String> [omitempty],
     }
 
     /// Health check of a container or image. Durations are in nanoseconds, and zero values are inherited.

@@ -15,6 +15,9 @@ pub struct HostConfig {
     pub resources: Resources,
     #[serde(flatten)]
     pub unsupported: UnsupportedOptions,
+    /// OCI annotations.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub annotations: BTreeMap<String, String>,
     pub auto_remove: bool,
     pub binds: Option<Vec<String>>,
     pub cap_add: Option<Vec<String>>,
@@ -33,7 +36,8 @@ pub struct HostConfig {
     pub dns_search: Option<Vec<String>>,
     pub extra_hosts: Option<Vec<String>>,
     pub group_add: Option<Vec<String>>,
-    pub init: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub init: Option<bool>,
     pub ipc_mode: String,
     pub isolation: String,
     pub links: Option<Vec<String>>,
@@ -88,7 +92,7 @@ pub struct Resources {
     pub pids_limit: Option<i64>,
 }
 
-/// Options that the daemon rejects, but that clients expect in inspect responses. Always serialized as zero values.
+/// Options that the daemon rejects or that have no effect on Linux, but that clients expect in inspect responses. Always serialized as zero values.
 #[derive(Debug, Clone, Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct UnsupportedOptions {

@@ -39,7 +39,8 @@ pub fn oci_resources(plan: &Plan) -> Value {
     if let Some(mems) = &limits.cpuset_mems {
         cpu.insert("mems".to_owned(), json!(mems));
     }
-    if let Some(quota) = limits.cpu_quota {
+    // An unlimited quota does not override `nano_cpus`.
+    if let Some(quota) = limits.cpu_quota.filter(|_| limits.nano_cpus.is_none()) {
         cpu.insert("quota".to_owned(), json!(quota));
     }
     if let Some(period) = limits.cpu_period {

@@ -48,13 +48,14 @@ struct PendingContainer {
 
 impl Engine {
     /// Creates a container from an image in the store.
-    pub async fn create(&self, spec: ContainerSpec) -> Result<Container, EngineError> {
+    pub async fn create(&self, mut spec: ContainerSpec) -> Result<Container, EngineError> {
         let image = self.inner.images.get(&spec.image).await.map_err(|error| match error {
             ImageError::NotFound(name) => EngineError::ImageNotFound(name),
             other => EngineError::Image(other),
         })?;
         let mut layers = self.inner.images.layer_dirs(&image).await.map_err(EngineError::Image)?;
         layers.reverse();
+        super::image_labels::inherit(&mut spec.labels, &image.config.labels);
         self.create_with_rootfs(spec, Rootfs { id: image.id, layers, config: image.config }).await
     }
 
@@ -266,7 +267,9 @@ impl Engine {
             } else {
                 Devices::Some(spec.devices.clone(), spec.device_rules.clone())
             },
-            system_paths: spec.system_paths || spec.privileged,
+            system_paths: spec.privileged,
+            restricted_paths: spec.restricted_paths.clone(),
+            annotations: spec.annotations.clone(),
             terminal: spec.tty.then_some(spec.console),
             stdin: spec.stdin,
             hooks: Vec::new(),

@@ -8,7 +8,7 @@ use tokio::task::spawn_blocking;
 
 use super::Engine;
 use crate::cgroup::usage::{self, Usage};
-use crate::disk_usage::{acquire_scan_permit, dir_size};
+use crate::disk_usage::{acquire_scan_permit, apparent_dir_size};
 use crate::{ContainerState, EngineError, NetworkMode};
 
 /// Traffic counters of a network interface.
@@ -81,7 +81,7 @@ impl Engine {
         spawn_blocking(move || {
             // The walk continues if the client disconnects, so it must own the permit.
             let _permit = permit;
-            dir_size(&upper).map_err(EngineError::io("measure container disk usage"))
+            apparent_dir_size(&upper).map_err(EngineError::io("measure container disk usage"))
         })
         .await?
     }

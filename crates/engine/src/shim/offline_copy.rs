@@ -22,6 +22,7 @@ use super::{files, seccomp};
 use crate::cgroup;
 use crate::open_tree::SharedMounts;
 use crate::plan::{Plan, SeccompFilter, file};
+use crate::restricted_paths::RestrictedPaths;
 use crate::spec::{NetworkMode, Resources, Sharing};
 use crate::wire::FileAction;
 
@@ -57,6 +58,7 @@ fn helper_plan(dir: &Path) -> Result<Plan, String> {
         cgroup_namespace: Sharing::Private,
         resources: Resources::default(),
         system_paths: false,
+        restricted_paths: RestrictedPaths::default(),
         terminal: None,
         // A custom profile targets the container's command and may deny system calls that the helper requires.
         seccomp: if plan.seccomp == SeccompFilter::None {

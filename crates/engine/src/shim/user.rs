@@ -15,6 +15,9 @@ use crate::wire::Failure;
 /// Maximum number of bytes read from an account file, which is untrusted and can have any size.
 const MAX_ACCOUNT_FILE_SIZE: u64 = 1 << 20;
 
+/// Largest ID that Docker accepts. Many programs store IDs as signed 32-bit integers.
+const MAX_ID: u32 = i32::MAX.cast_unsigned();
+
 /// The user and groups of a process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct User {
@@ -101,10 +104,10 @@ pub fn resolve(
     let entry = passwd.lines().map(split_fields).find(|f| f.len() >= 4 && entry_matches(f, name));
     let (account, uid, primary_gid, home) = match &entry {
         Some(f) => (f[0], parse_id(f[2]), parse_id(f[3]), f.get(5).copied().unwrap_or("/")),
-        None => ("", parse_id(name), Some(0), "/"),
+        None => ("", parse_unlisted_id(name)?, Some(0), "/"),
     };
     let uid = uid.ok_or_else(|| {
-        format!("unable to find user {}: no matching entry in passwd file", excerpt(name))
+        format!("unable to find user {}: no matching entries in passwd file", excerpt(name))
     })?;
     let gid = match group {
         Some(group) => group_id(&group_file, group)?,
@@ -138,9 +141,20 @@ fn entry_matches(entry: &[&str], name: &str) -> bool {
 
 fn group_id(groups: &str, group: &str) -> Result<u32, String> {
     let entry = groups.lines().map(split_fields).find(|f| f.len() >= 3 && entry_matches(f, group));
-    entry.and_then(|f| parse_id(f[2])).or_else(|| parse_id(group)).ok_or_else(|| {
-        format!("unable to find group {}: no matching entry in group file", excerpt(group))
+    let id = match entry {
+        Some(fields) => parse_id(fields[2]),
+        None => parse_unlisted_id(group)?,
+    };
+    id.ok_or_else(|| {
+        format!("unable to find group {}: no matching entries in group file", excerpt(group))
     })
+}
+
+/// Parses an ID that has no entry in the account files. Returns `None` if `text` is not a number.
+fn parse_unlisted_id(text: &str) -> Result<Option<u32>, String> {
+    let Ok(id) = text.parse::<i64>() else { return Ok(None) };
+    let id = u32::try_from(id).ok().filter(|id| *id <= MAX_ID);
+    id.map(Some).ok_or_else(|| format!("uids and gids must be in range 0-{MAX_ID}"))
 }
 
 /// Returns the IDs of the groups that list `account` as a member.
@@ -182,6 +196,14 @@ mod tests {
         let user = resolve(&FakeAccounts, "1000:2000", &["ssl".to_owned()]).unwrap();
         assert_eq!((user.uid, user.gid, user.groups), (1000, 2000, vec![110, 2000]));
         assert_eq!(resolve(&FakeAccounts, "", &[]).unwrap().home, "/root");
+    }
+
+    #[test]
+    fn rejects_ids_out_of_range() {
+        for user in ["-1", "2147483648", "0:2147483648"] {
+            let error = resolve(&FakeAccounts, user, &[]).unwrap_err();
+            assert_eq!(error, "uids and gids must be in range 0-2147483647");
+        }
     }
 
     #[test]

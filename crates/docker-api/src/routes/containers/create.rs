@@ -32,6 +32,13 @@ pub async fn create(
     body: Fields,
 ) -> Result<(StatusCode, Json<CreateResponse>)> {
     let mut request = container_spec::parse(query.get("name"), body)?;
+    if request.keeps_image_command
+        && request.spec.cmd.is_empty()
+        // A missing image is reported when the container is created.
+        && let Ok(image) = api.engine().images().get(&request.spec.image).await
+    {
+        request.spec.cmd = image.config.cmd;
+    }
     for dir in std::mem::take(&mut request.missing_bind_sources) {
         create_bind_source(dir).await?;
     }
@@ -48,8 +55,8 @@ pub async fn create(
         let network = resolve_network(&api, reference).await?;
         settings.endpoints.push(Endpoint { network, ..endpoint });
     }
-    let warnings = limits::validate_for_host(&api, &mut spec.resources)?;
-    check_platform(&api, &query, &spec.image).await?;
+    let mut warnings = limits::validate_for_host(&api, &mut spec.resources)?;
+    warnings.extend(check_platform(&api, &query, &spec.image).await?);
     let image = spec.image.clone();
     let container = api.containers().create(spec, settings).await.map_err(|error| match error {
         swarm_standalone::ContainersError::Engine(
@@ -66,10 +73,12 @@ pub async fn create(
 }
 
 /// Fails with 404 if the local image does not match the requested platform, so that the client pulls the correct image.
-async fn check_platform(api: &Api, query: &Query, reference: &str) -> Result<()> {
-    let Some(requested) = images::platform_param(query)? else { return Ok(()) };
+/// If no platform is requested, returns a warning for an image that this host cannot run natively.
+async fn check_platform(api: &Api, query: &Query, reference: &str) -> Result<Option<String>> {
+    let requested = images::platform_param(query)?;
     // A missing image is reported when the container is created.
-    let Ok(image) = api.engine().images().get(reference).await else { return Ok(()) };
+    let Ok(image) = api.engine().images().get(reference).await else { return Ok(None) };
+    let Some(requested) = requested else { return Ok(foreign_platform_warning(&image.platform)) };
     let actual = &image.platform;
     let variant_matches = requested.variant.is_none()
         || actual.variant.is_none()
@@ -77,7 +86,7 @@ async fn check_platform(api: &Api, query: &Query, reference: &str) -> Result<()>
     if (&requested.os, &requested.architecture) == (&actual.os, &actual.architecture)
         && variant_matches
     {
-        return Ok(());
+        return Ok(None);
     }
     let display = |platform: &Platform| format!("{}/{}", platform.os, platform.architecture);
     let (actual, requested) = (display(actual), display(&requested));
@@ -85,6 +94,16 @@ async fn check_platform(api: &Api, query: &Query, reference: &str) -> Result<()>
         "image with reference {reference} was found but its platform ({actual}) does not match the \
          specified platform ({requested})"
     )))
+}
+
+fn foreign_platform_warning(platform: &Platform) -> Option<String> {
+    let host = Platform::host();
+    (!platform.architecture.is_empty() && !platform.is_compatible_with(&host)).then(|| {
+        format!(
+            "The requested image's platform ({platform}) does not match the detected host platform \
+             ({host}) and no specific platform was requested"
+        )
+    })
 }
 
 /// Creates a missing host directory for a `-v` bind mount, as Docker does.

@@ -29,10 +29,6 @@ impl Endpoint {
         Self(EndpointSettings { network_id, endpoint_id, ..EndpointSettings::default() })
     }
 
-    pub fn network_id(&self) -> &str {
-        &self.0.network_id
-    }
-
     /// Sets the current IPv4 address and prefix length, and derives the MAC address. Without an address, the endpoint is
     /// inactive and its ID is cleared.
     pub fn with_ipv4(mut self, address: Option<Ipv4Addr>, prefix: Option<u8>) -> Self {

@@ -1,20 +1,23 @@
 //! `HostConfig` in inspect responses. Docker always includes nearly all of its keys.
 
 use serde_json::{Map, Value};
+use swarm_api::Task;
 use swarm_docker_types::container::{self as docker, HostConfig, LogConfig, Resources, Ulimit};
 use swarm_docker_types::non_empty;
-use swarm_engine::{ContainerSpec, ContainerState, Owner, Seccomp, profile};
+use swarm_engine::{ContainerSpec, ContainerState, Owner, Seccomp, Sharing};
 use swarm_standalone::host_config::ContainerSettings;
 use swarm_standalone::restart::RestartPolicy;
 
 use super::network_settings::default_network_mode;
+use super::task_host_config;
 
 /// Keys that Docker omits unless they are set.
-const OPTIONAL_KEYS: [&str; 2] = ["Mounts", "Tmpfs"];
+const OPTIONAL_KEYS: [&str; 3] = ["Init", "Mounts", "Tmpfs"];
 
 /// Keys other than the resource limits that report the effective value instead of the requested value.
 const EFFECTIVE_KEYS: &[&str] = &[
     "CgroupParent",
+    "CpuPercent",
     "LogConfig",
     "MaskedPaths",
     "NetworkMode",
@@ -25,9 +28,12 @@ const EFFECTIVE_KEYS: &[&str] = &[
 ];
 
 /// Returns the container's `HostConfig`, with the values of the create request as the client sent them.
-pub fn host_config(container: &ContainerState) -> Value {
+pub fn host_config(container: &ContainerState, task: Option<&Task>) -> Value {
     let settings = ContainerSettings::from_container(container);
-    let effective = effective_config(container, &settings);
+    let mut effective = effective_config(container, &settings);
+    if container.owner() == Owner::Task {
+        task_host_config::apply(&mut effective, container.spec(), task);
+    }
     let (mut config, limits) = (to_object(&effective), to_object(&effective.resources));
     let echoed_keys = config.keys().map(String::as_str).chain(OPTIONAL_KEYS);
     let echoed_keys =
@@ -39,7 +45,19 @@ pub fn host_config(container: &ContainerState) -> Value {
     };
     let echoed: Vec<_> = echoed_keys.filter_map(lookup).collect();
     config.extend(echoed);
+    add_disabled_label(&mut config, container.spec());
     config.into()
+}
+
+/// Adds `label=disable` to `SecurityOpt`, as Docker does for a container with host access that has no label option.
+fn add_disabled_label(config: &mut Map<String, Value>, spec: &ContainerSpec) {
+    let has_host_access = spec.privileged || spec.pid == Sharing::Host || spec.ipc == Sharing::Host;
+    let Some(value) = config.get_mut("SecurityOpt").filter(|_| has_host_access) else { return };
+    let mut options = value.as_array().cloned().unwrap_or_default();
+    if !options.iter().filter_map(Value::as_str).any(|option| option.starts_with("label=")) {
+        options.push("label=disable".into());
+        *value = options.into();
+    }
 }
 
 fn to_object(value: &impl serde::Serialize) -> Map<String, Value> {
@@ -52,10 +70,7 @@ fn to_object(value: &impl serde::Serialize) -> Map<String, Value> {
 /// Returns the configuration that the container runs with.
 fn effective_config(container: &ContainerState, settings: &ContainerSettings) -> HostConfig {
     let (spec, plan) = (container.spec(), container.plan());
-    let hosts = spec.hosts.iter().map(|(address, name)| format!("{name}:{address}"));
-    let unless_unconfined = |paths: &[&str]| {
-        (!plan.system_paths).then(|| paths.iter().map(ToString::to_string).collect())
-    };
+    let restricted_paths = plan.restricted_paths.with_defaults(plan.system_paths);
     // The engine represents an unlimited value as `u64::MAX`, which converts to Docker's -1.
     let ulimits = spec.ulimits.iter().map(|limit| Ulimit {
         name: limit.name.clone(),
@@ -64,21 +79,21 @@ fn effective_config(container: &ContainerState, settings: &ContainerSettings) ->
     });
     HostConfig {
         resources: resources(&spec.resources),
+        annotations: spec.annotations.clone(),
         auto_remove: settings.auto_remove,
         cap_add: non_empty(spec.cap_add.clone()),
         cap_drop: non_empty(spec.cap_drop.clone()),
         cgroup_parent: plan.cgroup.rsplit_once('/').map_or("", |(parent, _)| parent).to_owned(),
         cgroupns_mode: "private".into(),
-        extra_hosts: non_empty::<Vec<_>>(hosts.collect()),
         group_add: non_empty(spec.groups.clone()),
-        init: spec.init,
+        init: spec.init.then_some(true),
         ipc_mode: "private".into(),
         log_config: log_config(container, settings),
-        masked_paths: unless_unconfined(profile::MASKED_PATHS),
+        masked_paths: restricted_paths.masked,
         network_mode: network_mode(container),
         oom_score_adj: spec.oom_score_adj.map_or(0, i64::from),
         privileged: spec.privileged,
-        readonly_paths: unless_unconfined(profile::READONLY_PATHS),
+        readonly_paths: restricted_paths.read_only,
         readonly_rootfs: spec.read_only,
         restart_policy: restart_policy(container, settings.restart),
         runtime: "swarmd-shim".into(),
@@ -86,7 +101,6 @@ fn effective_config(container: &ContainerState, settings: &ContainerSettings) ->
         shm_size: plan.shm_size.cast_signed(),
         sysctls: spec.sysctls.clone(),
         ulimits: ulimits.collect(),
-        userns_mode: if spec.users.is_some() { "private" } else { "host" }.into(),
         ..HostConfig::default()
     }
 }

@@ -1,25 +1,23 @@
 //! Container summaries and inspect responses.
 
-use std::collections::HashSet;
 use std::time::Duration;
 
 use swarm_api::time::from_nanos;
 use swarm_docker_types::container::{
-    ContainerConfig, ContainerInspect, ContainerSummary, GraphDriver, Health, HealthcheckResult,
-    MountPoint, NetworkSettings, State, SummaryHostConfig, SummaryNetworkSettings,
+    ContainerInspect, ContainerSummary, GraphDriver, Health, HealthcheckResult, MountPoint,
+    NetworkSettings, State, SummaryHostConfig, SummaryNetworkSettings,
 };
 use swarm_docker_types::time::{human_duration, rfc3339_or_zero};
-use swarm_docker_types::{key_set, non_empty};
 use swarm_engine::plan::{PlanMount, file};
-use swarm_engine::{CheckResult, ContainerSpec, ContainerState, HealthState, Phase};
+use swarm_engine::{CheckResult, ContainerState, HealthState, Phase};
 use swarm_image::Image;
 use swarm_standalone::host_config::ContainerSettings;
 
+use super::config::config;
 use super::host_config::{host_config, network_mode};
 use super::network_settings::NetworkState;
 use super::size::Size;
 use crate::api::Api;
-use crate::routes::images;
 
 /// Summarizes `container` at time `now`, in Unix nanoseconds. `size` is `None` if the size was not measured.
 pub fn summary(
@@ -44,7 +42,10 @@ pub fn summary(
         labels: container.labels().clone(),
         state: state.to_owned(),
         status: format_status(container, state, now),
-        host_config: SummaryHostConfig { network_mode: network_mode(container) },
+        host_config: SummaryHostConfig {
+            network_mode: network_mode(container),
+            annotations: container.spec().annotations.clone(),
+        },
         network_settings: SummaryNetworkSettings { networks: networks.into_settings() },
         mounts: mounts(container),
     }
@@ -104,6 +105,12 @@ pub fn inspect_response(
     let layers: Vec<_> = plan.layers.iter().rev().map(|layer| layer.to_string_lossy()).collect();
     let layer_dirs = [
         ("LowerDir", layers.join(":")),
+        ("ID", container.id.clone()),
+        // The root filesystem is mounted only in the container's mount namespace.
+        (
+            "MergedDir",
+            container.pid.map_or_else(|| file_path("merged"), |pid| format!("/proc/{pid}/root")),
+        ),
         ("UpperDir", file_path("upper")),
         ("WorkDir", file_path("work")),
     ];
@@ -124,7 +131,7 @@ pub fn inspect_response(
         driver: "overlay2".into(),
         platform: "linux".into(),
         app_armor_profile: plan.apparmor.clone().unwrap_or_default(),
-        host_config: host_config(container),
+        host_config: host_config(container, net_state.task(container)),
         graph_driver: GraphDriver { name: "overlay2".into(), data },
         mounts: mounts(container),
         config: config(container, image, net_state),
@@ -177,52 +184,6 @@ fn state(container: &ContainerState, state_name: &str) -> State {
             log: container.health_log.checks.iter().map(check).collect(),
         }),
     }
-}
-
-/// Builds the `Config` object, using the image's values where the container does not override them.
-fn config(
-    container: &ContainerState,
-    image: Option<&Image>,
-    net_state: &NetworkState,
-) -> ContainerConfig {
-    let settings = ContainerSettings::from_container(container);
-    let is_requested = |key: &str| settings.request["Config"][key] == true;
-    let (spec, plan) = (container.spec(), container.plan());
-    let image_config = image.map(|image| image.config.clone()).unwrap_or_default();
-    let entrypoint = spec.entrypoint.as_ref().unwrap_or(&image_config.entrypoint);
-    let is_overridden = !spec.cmd.is_empty() || spec.entrypoint.is_some();
-    let command = if is_overridden { &spec.cmd } else { &image_config.cmd };
-    ContainerConfig {
-        hostname: plan.hostname.clone(),
-        domainname: plan.domainname.clone().unwrap_or_default(),
-        user: plan.user.clone(),
-        attach_stdin: is_requested("AttachStdin"),
-        attach_stdout: is_requested("AttachStdout"),
-        attach_stderr: is_requested("AttachStderr"),
-        exposed_ports: key_set(net_state.exposed_ports(container)),
-        tty: spec.tty,
-        open_stdin: spec.stdin,
-        stdin_once: is_requested("StdinOnce"),
-        env: merge_env(spec, &image_config.env),
-        cmd: non_empty(command.clone()),
-        healthcheck: container.healthcheck().map(images::healthcheck),
-        image: spec.image.clone(),
-        volumes: non_empty(key_set(image_config.volumes.keys())),
-        working_dir: plan.workdir.clone(),
-        entrypoint: non_empty(entrypoint.clone()),
-        on_build: None,
-        labels: container.labels().clone(),
-        stop_signal: spec.stop_signal.clone().unwrap_or(image_config.stop_signal),
-        stop_timeout: settings.request["Config"]["StopTimeout"].as_i64(),
-    }
-}
-
-/// Merges the container's environment with the image's. A name without a value unsets the image's variable.
-fn merge_env(spec: &ContainerSpec, image_env: &[String]) -> Vec<String> {
-    let variable_name = |entry: &String| entry.split('=').next().unwrap_or_default().to_owned();
-    let overridden: HashSet<String> = spec.env.iter().map(variable_name).collect();
-    let inherited = image_env.iter().filter(|entry| !overridden.contains(&variable_name(entry)));
-    spec.env.iter().chain(inherited).cloned().collect()
 }
 
 /// Builds `NetworkSettings`. The top-level fields duplicate the default bridge endpoint for older clients.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use axum::Extension;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Json;
@@ -11,15 +12,17 @@ use swarm_docker_types::container::{PruneReport, UpdateResponse};
 use swarm_docker_types::non_empty;
 use swarm_engine::{ContainerState, Phase, RemoveVolumes, TerminalSize, parse_signal};
 use swarm_standalone::ContainersError;
+use swarm_standalone::host_config::ContainerSettings;
 
 use super::{find, limits};
 use crate::api::Api;
 use crate::audit::AuditHandle;
-use crate::container_spec::{parse_resources, parse_restart_policy, validate_name};
+use crate::container_spec::{ContainerUpdate, parse_update, validate_name};
 use crate::error::{Error, Result};
 use crate::fields::Fields;
 use crate::query::Query;
 use crate::route::Path;
+use crate::version::Version;
 
 /// `POST /containers/{id}/start`: returns 304 if the container is already running.
 pub async fn start(State(api): State<Api>, Path(id): Path<String>) -> Result<StatusCode> {
@@ -139,7 +142,11 @@ pub async fn rename(
     if name.is_empty() {
         return Err(Error::invalid("Neither old nor new names may be empty"));
     }
-    api.containers().rename(&find(&api, &id)?.id, &name).await?;
+    let container = find(&api, &id)?;
+    if container.name == name {
+        return Err(Error::invalid("Renaming a container with the same name as its current name"));
+    }
+    api.containers().rename(&container.id, &name).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -147,17 +154,20 @@ pub async fn rename(
 pub async fn update(
     State(api): State<Api>,
     Path(id): Path<String>,
-    mut body: Fields,
+    Extension(version): Extension<Version>,
+    body: Fields,
 ) -> Result<Json<UpdateResponse>> {
     let container = find(&api, &id)?;
-    let policy = body.optional_object("RestartPolicy")?;
-    let has_name = |policy: &Fields| policy.peek("Name").is_some_and(|name| name != "");
-    let policy = policy.filter(has_name).map(parse_restart_policy).transpose()?;
-    let current = container.spec().resources.clone();
-    let mut limits = parse_resources(&mut body, current.clone())?;
-    let warnings = limits::validate_for_host(&api, &mut limits)?;
-    let has_changed = serde_json::to_value(&limits).ok() != serde_json::to_value(&current).ok();
-    api.containers().update(&container.id, has_changed.then_some(limits), policy).await?;
+    let current = &container.spec().resources;
+    let auto_remove = ContainerSettings::from_container(&container).auto_remove;
+    let ContainerUpdate { mut resources, restart } =
+        parse_update(body, version, current, auto_remove).map_err(|error| Error {
+            message: format!("Cannot update container {}: {error}", container.id),
+            ..error
+        })?;
+    let warnings = limits::validate_for_host(&api, &mut resources)?;
+    let has_changed = serde_json::to_value(&resources).ok() != serde_json::to_value(current).ok();
+    api.containers().update(&container.id, has_changed.then_some(resources), restart).await?;
     Ok(Json(UpdateResponse { warnings }))
 }
 
@@ -218,10 +228,11 @@ pub async fn prune(
     let until = filters.until()?.unwrap_or_else(|| unix_nanos(std::time::SystemTime::now()));
     let should_prune =
         |container: &ContainerState| matches_prune_filters(container, &filters, until);
-    let (mut reclaimed, containers) = (0, api.engine().list());
+    let (mut reclaimed, containers) = (0_u64, api.engine().list());
     for container in containers.iter().filter(|c| c.phase != Phase::Running && should_prune(c)) {
         // A concurrently removed container uses no disk space.
-        reclaimed += api.engine().writable_layer_size(&container.id).await.unwrap_or(0);
+        let size = api.engine().writable_layer_size(&container.id).await.unwrap_or(0);
+        reclaimed = reclaimed.saturating_add(size);
     }
     let removed = api.containers().prune(should_prune).await?;
     let ids: std::collections::HashSet<&String> = removed.iter().collect();

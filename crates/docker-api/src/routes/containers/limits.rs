@@ -2,14 +2,15 @@
 //! does not support are discarded with a warning.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
 use swarm_engine::{Resources, cgroup};
 
 use crate::api::Api;
 use crate::error::{Error, Result};
 
-/// Smallest CPU limit that the kernel supports (0.01 CPUs), in nano-CPUs.
-const MIN_NANO_CPUS: u64 = 10_000_000;
+/// Block I/O weights that the kernel accepts.
+const BLKIO_WEIGHTS: RangeInclusive<u16> = 10..=1000;
 const NANOS_PER_CPU: u64 = 1_000_000_000;
 
 /// Validates the limits and returns a warning for each discarded limit.
@@ -17,17 +18,24 @@ pub fn validate_for_host(api: &Api, limits: &mut Resources) -> Result<Vec<String
     let host_resources = (api.system_info().describe_node)().resources.unwrap_or_default();
     let cpu_count = u64::try_from(host_resources.nano_cpus).unwrap_or(0) / NANOS_PER_CPU;
     validate_cpus(limits, cpu_count)?;
+    validate_memory_nodes(limits)?;
     let mut warnings = Vec::new();
-    let mut warn_discarded = |feature: &str| {
-        warnings.push(format!("Your kernel does not support {feature}. It was discarded."));
+    let mut warn_discarded = |feature: &str, setting: &str| {
+        warnings.push(format!(
+            "Your kernel does not support {feature} or the cgroup is not mounted. {setting} \
+             discarded."
+        ));
     };
     if limits.swappiness.is_some() && !cgroup::supports_swappiness() {
         limits.swappiness = None;
-        warn_discarded("per-container memory swappiness");
+        warn_discarded("memory swappiness capabilities", "Memory swappiness");
     }
     if limits.blkio_weight.is_some() && !cgroup::supports_io_weight() {
         limits.blkio_weight = None;
-        warn_discarded("Block I/O weight");
+        warn_discarded("Block I/O weight", "Weight");
+    }
+    if limits.blkio_weight.is_some_and(|weight| !BLKIO_WEIGHTS.contains(&weight)) {
+        return Err(Error::invalid("Range of blkio weight is from 10 to 1000"));
     }
     Ok(warnings)
 }
@@ -37,23 +45,32 @@ fn validate_cpus(limits: &Resources, cpu_count: u64) -> Result<()> {
     if cpu_count == 0 {
         return Ok(());
     }
-    let in_range =
-        |requested| (MIN_NANO_CPUS..=cpu_count.saturating_mul(NANOS_PER_CPU)).contains(&requested);
-    if limits.nano_cpus.is_some_and(|requested| !in_range(requested)) {
+    if limits.nano_cpus.is_some_and(|requested| requested > cpu_count.saturating_mul(NANOS_PER_CPU))
+    {
         return Err(Error::invalid(format!(
             "range of CPUs is from 0.01 to {cpu_count}.00, as there are only {cpu_count} CPUs \
              available"
         )));
     }
     let Some(text) = &limits.cpuset_cpus else { return Ok(()) };
-    let requested = parse_cpuset(text);
-    let requested =
-        requested.ok_or_else(|| Error::invalid(format!("Invalid value {text} for cpuset cpus")))?;
     let online = std::fs::read_to_string("/sys/devices/system/cpu/online").unwrap_or_default();
-    let online = online.trim();
+    validate_cpuset(text, online.trim(), ("cpus", "CPUs"))
+}
+
+fn validate_memory_nodes(limits: &Resources) -> Result<()> {
+    let Some(text) = &limits.cpuset_mems else { return Ok(()) };
+    // A kernel without NUMA support has a single node.
+    let online = std::fs::read_to_string("/sys/devices/system/node/has_memory");
+    validate_cpuset(text, online.as_deref().map_or("0", str::trim), ("mems", "memory nodes"))
+}
+
+/// Validates that the list `text` is a subset of `online`. `setting` and `noun` are used in the error messages.
+fn validate_cpuset(text: &str, online: &str, (setting, noun): (&str, &str)) -> Result<()> {
+    let invalid = || Error::invalid(format!("Invalid value {text} for cpuset {setting}"));
+    let requested = parse_cpuset(text).ok_or_else(invalid)?;
     match parse_cpuset(online) {
         Some(available) if !requested.is_subset(&available) => Err(Error::invalid(format!(
-            "Requested CPUs are not available - requested {text}, available: {online}"
+            "Requested {noun} are not available - requested {text}, available: {online}"
         ))),
         _ => Ok(()),
     }
@@ -85,12 +102,22 @@ mod tests {
             validate_cpus(&limits, 2).err().map(|error| error.message)
         };
         let range = "range of CPUs is from 0.01 to 2.00, as there are only 2 CPUs available";
-        for nano_cpus in [1_000_000, 2_000_000_001] {
+        for nano_cpus in [2_000_000_001, u64::MAX] {
             assert_eq!(error_for(Some(nano_cpus), None).as_deref(), Some(range));
         }
-        assert_eq!(error_for(Some(MIN_NANO_CPUS), Some("0")), None);
+        assert_eq!(error_for(Some(1), Some("0")), None);
         let missing = error_for(None, Some("0,9999")).unwrap();
         assert!(missing.starts_with("Requested CPUs are not available - requested 0,9999"));
         assert!(error_for(None, Some("1-0")).unwrap().starts_with("Invalid value 1-0"));
+    }
+
+    #[test]
+    fn rejects_unavailable_memory_nodes() {
+        let validate = |nodes: &str| {
+            let limits = Resources { cpuset_mems: Some(nodes.to_owned()), ..Resources::default() };
+            validate_memory_nodes(&limits).unwrap_err().message
+        };
+        assert!(validate("9999").starts_with("Requested memory nodes are not available"));
+        assert_eq!(validate("42-3,1--"), "Invalid value 42-3,1-- for cpuset mems");
     }
 }

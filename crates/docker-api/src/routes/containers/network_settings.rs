@@ -82,15 +82,9 @@ impl NetworkState {
         }
     }
 
-    fn task(&self, container: &ContainerState) -> Option<&Task> {
+    /// Returns the task of a task container.
+    pub fn task(&self, container: &ContainerState) -> Option<&Task> {
         self.tasks.get(container.task_labels()?.get(TASK_LABEL)?).map(|task| &**task)
-    }
-
-    /// Returns the names and IDs that the `network` filter matches for the container.
-    pub fn network_names(&self, container: &ContainerState) -> Vec<String> {
-        let networks = self.networks(container).0.into_iter();
-        let names = networks.flat_map(|(name, endpoint)| [name, endpoint.network_id().to_owned()]);
-        names.chain([default_network_mode(container).to_owned()]).collect()
     }
 
     /// Returns the value of `NetworkSettings.Networks`.

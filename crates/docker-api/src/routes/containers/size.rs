@@ -21,7 +21,7 @@ pub struct Size {
 impl Size {
     /// Returns the combined size of the writable layer and the image.
     pub fn total(&self) -> u64 {
-        self.writable_layer + self.image
+        self.writable_layer.saturating_add(self.image)
     }
 }
 

@@ -81,6 +81,7 @@ fn render(plan: &Plan, user: &User, root: &Path) -> Value {
             "env": plan.environment(),
             "cwd": plan.workdir,
         },
+        "annotations": plan.annotations,
         "root": { "path": root, "readonly": plan.read_only },
         "linux": {
             "namespaces": namespace_list(plan),

@@ -89,8 +89,9 @@ impl<'a> Filesystem<'a> {
     /// Applies the masked and read-only paths, pivots into the filesystem, and detaches the host's root.
     pub fn enter(self) -> Result<(), String> {
         if !self.plan.system_paths {
-            system::restrict_system_paths(&self.root, self.cgroup_tmpfs.as_ref())?;
+            system::restrict_cgroups(self.cgroup_tmpfs.as_ref())?;
         }
+        system::restrict_paths(self.plan, &self.root)?;
         if self.plan.read_only {
             set_read_only(&self.root)
                 .map_err(|e| format!("failed to remount root filesystem read-only: {e}"))?;

@@ -45,6 +45,9 @@ pub struct ProcessFlags {
     /// Set a container label (repeatable)
     #[arg(short, long, value_name = "KEY=VALUE")]
     label: Vec<String>,
+    /// Set an OCI annotation (repeatable)
+    #[arg(long, value_name = "KEY=VALUE")]
+    annotation: Vec<String>,
     /// Signal that requests a graceful stop
     #[arg(long, value_name = "SIGNAL")]
     stop_signal: Option<String>,
@@ -96,7 +99,8 @@ impl ProcessFlags {
         }
         env.extend(parse_env(&self.env, |name| std::env::var(name).ok())?);
         let CreateRequest { config, host_config, .. } = request;
-        host_config.init = self.init;
+        host_config.init = self.init.then_some(true);
+        host_config.annotations = parse_pairs("--annotation", &self.annotation)?;
         host_config.group_add = non_empty(self.group_add.clone());
         host_config.log_config = LogConfig {
             driver: self.log_driver.clone().unwrap_or_default(),

@@ -1,6 +1,6 @@
 //! Mounts the kernel's filesystems in a container, and masks the parts that containers must not read or write.
 //!
-//! All paths here are fixed and are resolved without following symlinks.
+//! The fixed paths here are resolved without following symlinks.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -116,25 +116,37 @@ pub fn write_sysctl(root: &Root, name: &str, value: &str) -> io::Result<()> {
     File::from(file).write_all(value.as_bytes())
 }
 
-/// Applies the read-only and masked paths of the default profile. Skips paths that are missing or that a mount has
-/// replaced with a symlink, because they expose no data.
-pub fn restrict_system_paths(root: &Root, cgroup_tmpfs: Option<&OwnedFd>) -> Result<(), String> {
+/// Makes the tmpfs that holds the cgroup v1 hierarchies read-only.
+pub fn restrict_cgroups(cgroup_tmpfs: Option<&OwnedFd>) -> Result<(), String> {
     if let Some(tmpfs) = cgroup_tmpfs {
         set_read_only(tmpfs)
             .map_err(|e| format!("failed to remount {CGROUP_ROOT} read-only: {e}"))?;
     }
-    let apply = |path: &str, restriction: fn(&OwnedFd) -> io::Result<()>| {
-        paths::open_no_symlinks(root, Path::new(path))
+    Ok(())
+}
+
+/// Applies the read-only and masked paths. Skips missing paths, and default paths that a mount has replaced with a
+/// symlink, because they expose no data.
+pub fn restrict_paths(plan: &Plan, root: &Root) -> Result<(), String> {
+    let apply = |path: &String, restriction: fn(&OwnedFd) -> io::Result<()>| {
+        let is_default = MASKED_PATHS.iter().chain(READONLY_PATHS).any(|default| default == path);
+        let resolved = if is_default {
+            PathBuf::from(path)
+        } else {
+            paths::resolve_path(root, Path::new(path))?
+        };
+        paths::open_no_symlinks(root, &resolved)
             .and_then(|fd| fd.as_ref().map_or(Ok(()), restriction))
             .map_err(|e| format!("failed to restrict access to {path}: {e}"))
     };
-    READONLY_PATHS.iter().try_for_each(|path| apply(path, bind_read_only))?;
-    MASKED_PATHS.iter().try_for_each(|path| apply(path, mask))
+    let restricted = plan.restricted_paths.with_defaults(plan.system_paths);
+    restricted.read_only.iter().flatten().try_for_each(|path| apply(path, bind_read_only))?;
+    restricted.masked.iter().flatten().try_for_each(|path| apply(path, mask))
 }
 
+/// Makes a path read-only. The bind mount inherits the other flags of the mount that contains the path.
 fn bind_read_only(target: &OwnedFd) -> io::Result<()> {
-    let flags = ATTR_NOSUID_NODEV_NOEXEC | libc::MOUNT_ATTR_RDONLY;
-    bind_on_fd(target, &descriptor_path(target), true, flags)
+    bind_on_fd(target, &descriptor_path(target), true, libc::MOUNT_ATTR_RDONLY)
 }
 
 /// Hides a directory under an empty read-only tmpfs, or another file under `/dev/null`.

@@ -1,0 +1,62 @@
+//! Host-independent checks of the resource limits in a create or update request. Clients match on the messages.
+
+use std::ops::RangeInclusive;
+
+use serde_json::Value;
+
+use crate::error::{Error, Result};
+use crate::fields::Fields;
+
+/// Smallest memory limit or reservation in bytes.
+const MIN_MEMORY: i64 = 6 << 20;
+/// CFS periods that the kernel accepts, in microseconds.
+const CPU_PERIODS: RangeInclusive<i64> = 1_000..=1_000_000;
+/// Smallest CFS quota that the kernel accepts, in microseconds.
+const MIN_CPU_QUOTA: i64 = 1_000;
+
+/// Validates the requested values without consuming them. Type errors are reported when the values are parsed.
+pub(super) fn validate(request: &Fields) -> Result<()> {
+    let number = |key: &str| request.peek(key).and_then(Value::as_i64).unwrap_or(0);
+    let shares = number("CpuShares");
+    if shares < 0 {
+        let message = format!("invalid CPU shares ({shares}): value must be a positive integer");
+        return Err(Error::invalid(message));
+    }
+    if number("IOMaximumBandwidth") != 0 || number("IOMaximumIOps") != 0 {
+        let message = "invalid option: QoS maximum bandwidth and IOPs are not supported on linux";
+        return Err(Error::invalid(message));
+    }
+    let error = memory_error(number).or_else(|| cpu_error(number));
+    error.map_or(Ok(()), |message| Err(Error::invalid(message)))
+}
+
+fn memory_error(number: impl Fn(&str) -> i64) -> Option<&'static str> {
+    let (memory, reservation) = (number("Memory"), number("MemoryReservation"));
+    if memory != 0 && memory < MIN_MEMORY {
+        Some("Minimum memory limit allowed is 6MB")
+    } else if (1..MIN_MEMORY).contains(&reservation) {
+        Some("Minimum memory reservation allowed is 6MB")
+    } else if memory > 0 && memory < reservation {
+        Some("Minimum memory limit can not be less than memory reservation limit, see usage")
+    } else {
+        None
+    }
+}
+
+fn cpu_error(number: impl Fn(&str) -> i64) -> Option<&'static str> {
+    let (nano_cpus, period, quota) = (number("NanoCpus"), number("CpuPeriod"), number("CpuQuota"));
+    let realtime_period = number("CpuRealtimePeriod");
+    if nano_cpus > 0 && period > 0 {
+        Some("Conflicting options: Nano CPUs and CPU Period cannot both be set")
+    } else if nano_cpus > 0 && quota > 0 {
+        Some("Conflicting options: Nano CPUs and CPU Quota cannot both be set")
+    } else if period != 0 && !CPU_PERIODS.contains(&period) {
+        Some("CPU cfs period can not be less than 1ms (i.e. 1000) or larger than 1s (i.e. 1000000)")
+    } else if (1..MIN_CPU_QUOTA).contains(&quota) {
+        Some("CPU cfs quota can not be less than 1ms (i.e. 1000)")
+    } else if realtime_period != 0 && number("CpuRealtimeRuntime") > realtime_period {
+        Some("cpu real-time runtime cannot be higher than cpu real-time period")
+    } else {
+        None
+    }
+}

@@ -1,0 +1,120 @@
+//! Parses the request body of `/containers/{id}/update`.
+
+use axum::http::StatusCode;
+use serde_json::Value;
+use swarm_engine::Resources;
+use swarm_standalone::restart::RestartPolicy;
+
+use super::limits::parse_resources;
+use super::parse_restart_policy;
+use crate::error::{Error, Result};
+use crate::fields::Fields;
+use crate::version::Version;
+
+/// First API version in which `PidsLimit` is optional. Older clients always send 0.
+const OPTIONAL_PIDS_LIMIT: Version = Version::new(1, 40);
+
+/// A parsed container update request.
+#[derive(Debug)]
+pub struct ContainerUpdate {
+    /// All limits of the container, including the unchanged ones.
+    pub resources: Resources,
+    pub restart: Option<RestartPolicy>,
+}
+
+/// Parses an update of a container that has the limits `current`. `auto_remove` is set if it is removed when it exits.
+pub fn parse_update(
+    mut body: Fields,
+    version: Version,
+    current: &Resources,
+    auto_remove: bool,
+) -> Result<ContainerUpdate> {
+    let policy = body.optional_object("RestartPolicy")?;
+    let has_name = |policy: &Fields| policy.peek("Name").is_some_and(|name| name != "");
+    let restart = policy.filter(has_name).map(parse_restart_policy).transpose()?;
+    if auto_remove && restart.is_some_and(|policy| policy != RestartPolicy::Never) {
+        let message =
+            "Restart policy cannot be updated because AutoRemove is enabled for the container";
+        return Err(Error::new(StatusCode::CONFLICT, message));
+    }
+    // The swap limit keeps its value when only the memory limit changes.
+    let default_swap = current.memory.map(|memory| memory.cast_signed().saturating_mul(2));
+    let mut current =
+        Resources { memory_swap: current.memory_swap.or(default_swap), ..current.clone() };
+    if let Some(message) = find_conflict(&body, &current) {
+        return Err(Error::new(StatusCode::CONFLICT, message));
+    }
+    // Unlike in a create request, 0 removes the limit.
+    let pids = body.number::<i64>("PidsLimit")?.filter(|_| version >= OPTIONAL_PIDS_LIMIT);
+    current.pids = pids.map(|limit| limit.max(0)).or(current.pids);
+    Ok(ContainerUpdate { resources: parse_resources(&mut body, current)?, restart })
+}
+
+/// Returns the message for a requested limit that conflicts with a current one.
+fn find_conflict(body: &Fields, current: &Resources) -> Option<String> {
+    let number = |key: &str| body.peek(key).and_then(Value::as_i64).unwrap_or(0);
+    let has_quota = current.cpu_quota.is_some_and(|quota| quota > 0);
+    let cpu_conflict = [
+        ("NanoCpus", "Nano CPUs", current.cpu_period.is_some(), "CPU Period"),
+        ("NanoCpus", "Nano CPUs", has_quota, "CPU Quota"),
+        ("CpuPeriod", "CPU Period", current.nano_cpus.is_some(), "NanoCPUs"),
+        ("CpuQuota", "CPU Quota", current.nano_cpus.is_some(), "NanoCPUs"),
+    ]
+    .into_iter()
+    .find(|(key, _, is_set, _)| *is_set && number(key) > 0);
+    if let Some((_, requested, _, existing)) = cpu_conflict {
+        return Some(format!(
+            "Conflicting options: {requested} cannot be updated as {existing} has already been set"
+        ));
+    }
+    let exceeds_swap = current.memory_swap.is_some_and(|swap| swap > 0 && number("Memory") > swap);
+    (exceeds_swap && number("MemorySwap") == 0).then(|| {
+        "Memory limit should be smaller than already set memoryswap limit, update the memoryswap \
+         at the same time"
+            .to_owned()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn update(body: Value, minor: u32) -> Result<Resources> {
+        let current = Resources {
+            memory: Some(100 << 20),
+            nano_cpus: Some(500_000_000),
+            pids: Some(32),
+            ..Resources::default()
+        };
+        let body = Fields::parse(body.to_string().as_bytes()).unwrap();
+        parse_update(body, Version::new(1, minor), &current, true).map(|update| update.resources)
+    }
+
+    #[test]
+    fn keeps_omitted_limits() {
+        let resources = update(json!({"Memory": 50 << 20}), 51).unwrap();
+        assert_eq!((resources.memory, resources.memory_swap), (Some(50 << 20), Some(200 << 20)));
+        assert_eq!((resources.nano_cpus, resources.pids), (Some(500_000_000), Some(32)));
+    }
+
+    #[test]
+    fn zero_removes_pids_limit_except_for_old_clients() {
+        let pids = |limit: i64, minor| update(json!({"PidsLimit": limit}), minor).unwrap().pids;
+        assert_eq!([pids(0, 51), pids(-2, 51), pids(0, 39)], [Some(0), Some(0), Some(32)]);
+    }
+
+    #[test]
+    fn rejects_invalid_and_conflicting_updates() {
+        for (body, status, expected) in [
+            (json!({"Memory": 2 << 20}), 400, "Minimum memory limit allowed is 6MB"),
+            (json!({"Memory": 300 << 20}), 409, "already set memoryswap limit"),
+            (json!({"CpuQuota": 80_000}), 409, "CPU Quota cannot be updated as NanoCPUs"),
+            (json!({"RestartPolicy": {"Name": "always"}}), 409, "AutoRemove is enabled"),
+        ] {
+            let error = update(body, 51).unwrap_err();
+            assert!(error.status == status && error.message.contains(expected), "{error:?}");
+        }
+    }
+}

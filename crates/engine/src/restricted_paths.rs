@@ -1,0 +1,32 @@
+//! Paths that are masked or read-only in a container.
+
+use serde::{Deserialize, Serialize};
+
+use crate::profile::{MASKED_PATHS, READONLY_PATHS};
+
+/// Replacements for the path lists of the default profile. `None` selects the default list.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RestrictedPaths {
+    pub masked: Option<Vec<String>>,
+    pub read_only: Option<Vec<String>>,
+}
+
+impl RestrictedPaths {
+    /// Returns lists that restrict no path.
+    pub fn unconfined() -> Self {
+        Self { masked: Some(Vec::new()), read_only: Some(Vec::new()) }
+    }
+
+    /// Fills in the default lists. A privileged container has no defaults.
+    pub fn with_defaults(&self, is_privileged: bool) -> Self {
+        let or_default = |paths: &Option<Vec<String>>, default: &[&str]| {
+            let default = || default.iter().map(ToString::to_string).collect();
+            paths.clone().or_else(|| (!is_privileged).then(default))
+        };
+        Self {
+            masked: or_default(&self.masked, MASKED_PATHS),
+            read_only: or_default(&self.read_only, READONLY_PATHS),
+        }
+    }
+}
