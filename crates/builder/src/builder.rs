@@ -5,14 +5,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use swarm_dockerfile::Dockerfile;
+use swarm_dockerfile::{Dockerfile, Plan};
 use swarm_engine::Engine;
 use swarm_image::{ImageStore, Platform};
 use swarm_standalone::Containers;
 use tokio::sync::{OnceCell, mpsc, watch};
 use tokio::task::JoinSet;
 
-use crate::cache::{Cache, EmptyStepCache, push_history, unix_now};
+use crate::cache::{Cache, EmptyStepCache, expire_steps_without_image, push_history, unix_now};
 use crate::cache_key::CacheKey;
 use crate::credentials::Credentials;
 use crate::emulation::is_same_platform;
@@ -79,13 +79,16 @@ impl Builder {
         let mut dockerfile = Dockerfile::parse(&request.dockerfile)?;
         override_stages_with_contexts(&mut dockerfile, &request);
         let global_args = GlobalArgs::new(&dockerfile, &request.build_args, &platform)?;
-        let plan = dockerfile.plan(request.target.as_deref(), &|name| global_args.get(name))?;
+        let plan = plan_stages(&dockerfile, &request, &global_args)?;
         let source_date_epoch = global_args.source_date_epoch().map_err(BuildError::Rejected)?;
         let images = self.inner.engine.images();
         if images.check_disk_space().is_err() {
             // Free disk space for this build by clearing the build cache.
             self.trim_cache(0).await?;
             images.check_disk_space()?;
+        }
+        if request.dialect.is_classic() {
+            expire_steps_without_image(images).await?;
         }
         let image_steps = || Cache::steps_from_images(images, &request.cache_from);
         let cache = match () {
@@ -94,7 +97,7 @@ impl Builder {
             () if request.use_local_cache => Cache::ImagesAndLocal(image_steps().await),
             () => Cache::Images(image_steps().await),
         };
-        let unused_args = global_args.unused_build_args(&dockerfile);
+        let unused_args = global_args.unused_build_args(&dockerfile, &request.unset_build_args);
         let step_count = |index: usize| 1 + dockerfile.stages[index].steps.len();
         let stages: BTreeMap<usize, _> =
             plan.stages.iter().map(|stage| (stage.index, watch::Sender::new(None))).collect();
@@ -105,6 +108,7 @@ impl Builder {
             source_date_epoch,
             started_at: unix_now(),
             total_steps: plan.stages.iter().map(|stage| step_count(stage.index)).sum(),
+            target: plan.target,
             metadata_size: Mutex::default(),
             lazy_stages: unplanned.map(|index| (index, OnceCell::new())).collect(),
             stages,
@@ -116,23 +120,29 @@ impl Builder {
             cache,
             dockerfile,
         });
-        let target = plan.stages.last().map_or(0, |stage| stage.index);
         let state = build_stages(&session, plan.stages, events).await?;
         if !unused_args.is_empty() {
             let message =
                 format!("One or more build-args [{}] were not consumed", unused_args.join(" "));
             let (position, kind) =
-                (Position { stage: target, step: 0 }, EventKind::Warning(message));
+                (Position { stage: plan.target, step: 0 }, EventKind::Warning(message));
             let _ = events.send(Event { position, kind }).await;
         }
-        let state = Arc::new(finalize(&session, ImageState::clone(&state)));
-        let result = BuildResult { images: images.clone(), _lease: session.lease.clone(), state };
+        let result = finalize(&session, ImageState::clone(&state))?;
         drop(session);
         if let Err(error) = self.trim_cache(MAX_CACHE_SIZE).await {
             tracing::warn!(%error, "failed to trim build cache");
         }
         Ok(result)
     }
+}
+
+fn plan_stages(file: &Dockerfile, request: &Request, args: &GlobalArgs) -> Result<Plan> {
+    let (target, lookup) = (request.target.as_deref(), |name: &str| args.get(name));
+    Ok(match request.dialect.is_classic() {
+        true => file.plan_through(target, &lookup)?,
+        false => file.plan(target, &lookup)?,
+    })
 }
 
 /// Returns the target platform. The host needs to support it only if the build has a `RUN` instruction.
@@ -159,9 +169,10 @@ async fn build_stages(
     events: &mpsc::Sender<Event>,
 ) -> Result<Arc<ImageState>> {
     let (mut stages, mut buffers, mut next_step) = (JoinSet::new(), Vec::new(), 1);
-    let target = planned.last().map_or(0, |stage| stage.index);
+    let mut previous = None;
     for planned in planned {
         let (session, index) = (session.clone(), planned.index);
+        let predecessor = previous.replace(index).filter(|_| session.is_classic());
         let position = Position { stage: index, step: 0 };
         let progress = match session.request.interleave_events {
             true => ProgressWriter { sender: events.clone(), output_budget: None, position },
@@ -173,7 +184,7 @@ async fn build_stages(
         };
         let steps = 1 + session.dockerfile.stages[index].steps.len();
         stages.spawn(async move {
-            for dependency in &planned.dependencies {
+            for dependency in planned.dependencies.iter().chain(&predecessor) {
                 session.wait_for_stage(*dependency).await?;
             }
             let (dependencies, state, metadata_size) =
@@ -204,11 +215,11 @@ async fn build_stages(
     };
     let (result, ()): (Result<()>, ()) = tokio::join!(join_all, events::forward(buffers, events));
     result?;
-    session.wait_for_stage(target).await
+    session.wait_for_stage(session.target).await
 }
 
-/// Applies the requested labels, the creation time and the platform.
-fn finalize(session: &BuildSession, mut state: ImageState) -> ImageState {
+/// Applies the requested labels and creates the result.
+fn finalize(session: &BuildSession, mut state: ImageState) -> Result<BuildResult> {
     let labels = &session.request.labels;
     if !labels.is_empty() {
         let pairs = labels.iter().map(|(name, value)| format!("{name}={value}"));
@@ -217,10 +228,9 @@ fn finalize(session: &BuildSession, mut state: ImageState) -> ImageState {
         let key = CacheKey::new("label").with(state.chain_id()).with(&text).finish();
         push_history(&mut state, &key, text, false);
     }
-    state.created = state
-        .created
-        .filter(|_| session.source_date_epoch.is_none())
-        .or(Some(session.layer_created_at()));
-    state.platform = Some(session.platform.clone());
-    state
+    if session.is_classic() && state.is_empty() {
+        let message = "No image was generated. Is your Dockerfile empty?";
+        return Err(BuildError::Rejected(message.to_owned()));
+    }
+    Ok(session.result(state))
 }

@@ -6,6 +6,7 @@
 //!
 //! - `control`: starts a `job`, streams its `progress`, and receives the export settings.
 //! - `gateway`: handles solve requests and the `Return` call, which selects the build result. `options` parses the requests.
+//! - `http_build`: runs a job for a client that uses `POST /build` instead of a control connection.
 //! - `solve`: fetches the Dockerfile and context from the `session` and runs the builder; `steps` reports the progress.
 //! - `filesync`: file transfer; `context_cache`: previously transferred contexts.
 //! - `export`: stores the result as an image or sends it to the client.
@@ -14,6 +15,7 @@
 //! requests with an error that names the feature. Clients pass results between builds as a `result_ref`.
 
 mod audit;
+mod client_credentials;
 mod connection;
 mod context_cache;
 mod control;
@@ -21,6 +23,7 @@ mod error;
 mod export;
 mod filesync;
 mod gateway;
+mod http_build;
 mod job;
 mod options;
 mod progress;
@@ -36,12 +39,15 @@ mod worker;
 
 use std::sync::Arc;
 
-use crate::Builder;
+use crate::{Builder, BuiltImage, Context};
 use http::HeaderMap;
+use tokio::sync::mpsc;
 use tonic::service::Routes;
 
 pub use audit::{AuditedCall, Auditor};
 pub use connection::Stream;
+pub use error::BuildkitError;
+pub use http_build::{HttpBuild, HttpContext};
 use proto::control::control_server::ControlServer;
 use proto::frontend::llb_bridge_server::LlbBridgeServer;
 use service::Service;
@@ -52,10 +58,35 @@ use session::{Session, SessionInfo};
 pub struct Buildkit(Arc<Service>);
 
 impl Buildkit {
-    /// Creates a server that builds with `builder`. `on_tag` is called with the ID and repository name of each tagged image.
-    pub fn new(builder: Builder, on_tag: impl Fn(&str, &str) + Send + Sync + 'static) -> Self {
-        let (sessions, jobs, context_cache) = Default::default();
-        Self(Arc::new(Service { builder, on_tag: Box::new(on_tag), sessions, jobs, context_cache }))
+    /// Creates a server that builds with `builder`. `on_image` is called with each image that a build stores.
+    pub fn new(builder: Builder, on_image: impl Fn(&BuiltImage) + Send + Sync + 'static) -> Self {
+        let (sessions, jobs, uploads, context_cache) = Default::default();
+        let on_image = Box::new(on_image);
+        Self(Arc::new(Service { builder, on_image, sessions, jobs, uploads, context_cache }))
+    }
+
+    /// Runs a build and sends its progress to `trace`, as encoded `StatusResponse` messages. Returns the image ID if the
+    /// output is an image.
+    pub async fn build(
+        &self,
+        build: HttpBuild,
+        trace: mpsc::Sender<Vec<u8>>,
+    ) -> Result<Option<String>, BuildkitError> {
+        http_build::run(&self.0, build, trace).await
+    }
+
+    /// Provides the context of a build that uses [`HttpContext::SeparateUpload`].
+    pub async fn provide_context(&self, id: &str, context: Context) -> Result<(), BuildkitError> {
+        let missing = || BuildkitError::NotFound(format!("build {id}"));
+        let build = self.0.uploads.find(id).await.ok_or_else(missing)?;
+        build.try_send(context).map_err(|_| missing())
+    }
+
+    /// Cancels a build if it is running.
+    pub fn cancel(&self, id: &str) {
+        if let Some(job) = self.0.jobs.get(id) {
+            job.cancel.cancel();
+        }
     }
 
     /// Returns the gRPC routes.

@@ -106,6 +106,19 @@ fn steps_from_image(image: &Image) -> Vec<(String, CachedStep)> {
     steps
 }
 
+/// Returns the cache keys of the steps in a history.
+pub fn step_keys(history: &[History]) -> impl Iterator<Item = String> {
+    history.iter().filter_map(|entry| entry.comment.strip_prefix(KEY_PREFIX)).map(str::to_owned)
+}
+
+/// Removes the steps of classic builds whose images have been removed. A history only keeps a step alive and never provides
+/// its result, because pulled images are not trusted.
+pub async fn expire_steps_without_image(images: &ImageStore) -> Result<()> {
+    let alive: BTreeSet<String> = step_keys(&images.history_entries().await?).collect();
+    images.prune_steps(move |step| step.is_bound_to_images && !alive.contains(&step.key)).await?;
+    Ok(())
+}
+
 /// Appends a step to the image history.
 pub fn push_history(state: &mut ImageState, key: &str, created_by: String, has_layer: bool) {
     state.history.push(History {
@@ -114,6 +127,7 @@ pub fn push_history(state: &mut ImageState, key: &str, created_by: String, has_l
         comment: format!("{KEY_PREFIX}{key}"),
         empty_layer: !has_layer,
     });
+    (state.image_id, state.last_step) = (None, key.to_owned());
 }
 
 /// Truncates a `created_by` text to [`MAX_CREATED_BY_LEN`].

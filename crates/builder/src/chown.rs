@@ -13,10 +13,10 @@ const MAX_ACCOUNT_FILE_SIZE: u64 = 16 << 20;
 /// Resolves `USER[:GROUP]`, specified as names or IDs. A numeric user without a group is also used as the GID. Performs
 /// blocking I/O.
 pub fn resolve_owner(tree: &Tree, text: &str) -> Result<(u32, u32)> {
-    let (user, group) = match text.split_once(':') {
-        Some((user, group)) => (user, Some(group)),
-        None => (text, None),
-    };
+    // Unset variables leave a part empty, which selects its default.
+    let (user, group) = text.split_once(':').unwrap_or((text, ""));
+    let user = if user.is_empty() { "0" } else { user };
+    let group = Some(group).filter(|group| !group.is_empty());
     let (uid, primary_gid) = match user.parse() {
         Ok(uid) => (uid, uid),
         Err(_) => {
@@ -72,6 +72,9 @@ mod tests {
         std::fs::write(dir.path().join("etc/group"), "all:x:9:\n").unwrap();
         let tree = Tree::new(vec![dir.path().to_owned()]);
         for (text, ids) in [("web", (7, 8)), ("web:all", (7, 9)), ("5", (5, 5)), ("5:0", (5, 0))] {
+            assert_eq!(resolve_owner(&tree, text).unwrap(), ids, "{text}");
+        }
+        for (text, ids) in [(":", (0, 0)), ("", (0, 0)), (":all", (0, 9)), ("web:", (7, 8))] {
             assert_eq!(resolve_owner(&tree, text).unwrap(), ids, "{text}");
         }
         assert!(resolve_owner(&tree, "none").unwrap_err().to_string().contains("user none"));

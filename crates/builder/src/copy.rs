@@ -40,6 +40,41 @@ impl Stage {
         created_by: String,
     ) -> Result<bool> {
         validate(&copy, is_add)?;
+        let (items, temp_dirs) = self.collect_sources(&copy, is_add).await?;
+        let base = self.tree().await?;
+        let (target, now) = (self.state.resolve_path(&copy.target), self.session.file_mtime());
+        // A `--link` layer is reused on other parent layers. Its key still covers the attributes of the parent directories.
+        let parent_chain_id =
+            if copy.link { String::new() } else { self.state.chain_id().to_owned() };
+        let destination = copy.target.clone();
+        let (entries, key) = spawn_blocking(move || -> Result<_> {
+            let entries = layer_entries(&copy, items, &target, base, now)?;
+            let mut key = CacheKey::new("copy").with(parent_chain_id);
+            entries.hash_into(&mut key)?;
+            Ok((entries, key))
+        })
+        .await??;
+        // As in Docker's classic builder, the history identifies the sources by their contents.
+        let created_by = match self.session.is_classic() {
+            true => format!("{} file:{} in {destination}", keyword(is_add), key.clone().finish()),
+            false => created_by,
+        };
+        let kept_dirs = Arc::new(temp_dirs);
+        let max_mtime = self.session.source_date_epoch;
+        let write = move |output| {
+            let result = entries.write(output, max_mtime);
+            drop::<Arc<Vec<TempDir>>>(kept_dirs);
+            result
+        };
+        self.add_layer(key, created_by, write).await
+    }
+
+    /// Makes all sources available locally. Also returns the temporary directories that contain them.
+    async fn collect_sources(
+        &self,
+        copy: &CopySpec,
+        is_add: bool,
+    ) -> Result<(Vec<CopySource>, Vec<TempDir>)> {
         let mut temp_dirs = Vec::new();
         let tree = match &copy.from {
             Some(from) => self.source_tree(from).await?,
@@ -78,26 +113,7 @@ impl Stage {
                 }
             }
         }
-        let base = if copy.link { Tree::default() } else { self.tree().await? };
-        let (target, now) = (self.state.resolve_path(&copy.target), self.session.file_mtime());
-        // A `--link` layer is independent of its parent layers.
-        let parent_chain_id =
-            if copy.link { String::new() } else { self.state.chain_id().to_owned() };
-        let (entries, key) = spawn_blocking(move || -> Result<_> {
-            let entries = layer_entries(&copy, items, &target, base, now)?;
-            let mut key = CacheKey::new("copy").with(parent_chain_id);
-            entries.hash_into(&mut key)?;
-            Ok((entries, key))
-        })
-        .await??;
-        let kept_dirs = Arc::new(temp_dirs);
-        let max_mtime = self.session.source_date_epoch;
-        let write = move |output| {
-            let result = entries.write(output, max_mtime);
-            drop::<Arc<Vec<TempDir>>>(kept_dirs);
-            result
-        };
-        self.add_layer(key, created_by, write).await
+        Ok((items, temp_dirs))
     }
 
     /// Resolves a source path in a tree, and extracts archives if `unpack` is set.
@@ -134,10 +150,14 @@ impl Stage {
     }
 }
 
+fn keyword(is_add: bool) -> &'static str {
+    if is_add { "ADD" } else { "COPY" }
+}
+
 fn validate(copy: &CopySpec, is_add: bool) -> Result<()> {
     let reject = |message: String| Err(BuildError::Rejected(message));
     if copy.sources.len() > 1 && !is_dir_path(&copy.target) {
-        let name = if is_add { "ADD" } else { "COPY" };
+        let name = keyword(is_add);
         return reject(format!(
             "when using {name} with more than one source file, the destination must be a directory \
              and end with a /"

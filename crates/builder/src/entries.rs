@@ -1,6 +1,8 @@
 //! Collects the entries of a layer and writes them as a tar archive.
 
-use std::collections::BTreeMap;
+mod difference;
+
+use std::collections::{BTreeMap, HashMap};
 use std::ffi::OsString;
 use std::io::{self, BufWriter, Read, Write};
 use std::os::unix::ffi::OsStrExt;
@@ -225,10 +227,33 @@ impl LayerEntries {
         Ok(())
     }
 
+    /// Maps each entry that is a hard link to the first entry of the same file.
+    fn hard_links(&self) -> HashMap<&Path, &Path> {
+        let (mut first_entries, mut links) = (HashMap::new(), HashMap::new());
+        for (path, entry) in &self.entries {
+            let Content::File(node) = &entry.content else { continue };
+            if node.meta.nlink() > 1 {
+                let inode = (node.meta.dev(), node.meta.ino());
+                let (first, source) = *first_entries.entry(inode).or_insert((path, &node.path));
+                // One source that is copied to two destinations results in independent files.
+                if *source != node.path {
+                    links.insert(path.as_path(), first.as_path());
+                }
+            }
+        }
+        links
+    }
+
     /// Adds the entries' paths, attributes and contents to a cache key. Timestamps are ignored.
     pub fn hash_into(&self, key: &mut CacheKey) -> Result<()> {
+        let hard_links = self.hard_links();
         for (path, entry) in &self.entries {
             key.add(path.as_os_str().as_bytes());
+            if let Some(target) = hard_links.get(path.as_path()) {
+                key.add("hard link");
+                key.add(target.as_os_str().as_bytes());
+                continue;
+            }
             let (uid, gid) = entry.owner;
             // The type keeps entries with the same bytes apart, such as a heredoc and a symlink.
             let kind = match entry.content {
@@ -258,7 +283,9 @@ impl LayerEntries {
     /// Writes the tar archive, clamping modification times to `max_mtime` (seconds since the Unix epoch). Performs blocking I/O.
     pub fn write(&self, output: impl Write, max_mtime: Option<u64>) -> io::Result<()> {
         let mut tar = Builder::new(BufWriter::new(output));
+        let hard_links = self.hard_links();
         for (path, entry) in &self.entries {
+            let link_target = hard_links.get(path.as_path());
             let path = path.strip_prefix("/").unwrap_or(path);
             let mut header = Header::new_gnu();
             header.set_mode(entry.mode);
@@ -266,6 +293,11 @@ impl LayerEntries {
             header.set_gid(entry.owner.1.into());
             header.set_mtime(max_mtime.map_or(entry.mtime, |max_mtime| max_mtime.min(entry.mtime)));
             header.set_size(0);
+            if let Some(target) = link_target {
+                header.set_entry_type(EntryType::Link);
+                tar.append_link(&mut header, path, target.strip_prefix("/").unwrap_or(target))?;
+                continue;
+            }
             match &entry.content {
                 Content::Dir => {
                     header.set_entry_type(EntryType::Directory);

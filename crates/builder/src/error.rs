@@ -23,6 +23,9 @@ pub enum BuildError {
         "{0} is not allowed: grant it with --allow {0} or build.entitlements in a Compose file"
     )]
     NotEntitled(Entitlement),
+    /// The image that `--from` names is not available.
+    #[error("invalid from flag value {name}: {source}")]
+    InvalidFrom { name: String, source: Box<BuildError> },
     /// A `RUN` command exited with a non-zero code.
     #[error("the command '{command}' returned a non-zero code: {code}")]
     CommandFailed { command: String, code: i32 },

@@ -42,6 +42,12 @@ pub enum EventKind {
     OnbuildTriggers(usize),
     /// ID of the container that runs the command.
     ContainerCreated(String),
+    /// ID of a container that was removed after its command exited.
+    ContainerRemoved(String),
+    /// Cache key of the completed step. Only reported in the classic dialect.
+    StepKey(String),
+    /// ID of the image of a completed stage other than the target. Only reported in the classic dialect.
+    StageImage(String),
     /// Output of the command.
     Output(LogStream, Bytes),
     /// The step was found in the cache.

@@ -81,9 +81,16 @@ impl<'a> Repository<'a> {
     }
 
     async fn checkout(&self, dest: &Path) -> Result<()> {
-        let fetch_args = ["fetch", "-q", "--depth=1", "--no-tags", "--", self.url, self.reference];
+        let fetch_args =
+            |option| ["fetch", "-q", option, "--no-tags", "--", self.url, self.reference];
         self.run_git(dest, &["init", "-q", "--template="]).await?;
-        self.run_git(dest, &fetch_args).await?;
+        match self.run_git(dest, &fetch_args("--depth=1")).await {
+            // A static file server (the "dumb" HTTP protocol) cannot provide a shallow history.
+            Err(_) if self.url.starts_with("http") => {
+                self.run_git(dest, &fetch_args("--no-recurse-submodules")).await?;
+            }
+            result => result?,
+        }
         self.run_git(dest, &["checkout", "-q", "FETCH_HEAD"]).await?;
         let submodule_args = ["submodule", "-q", "update", "--init", "--recursive", "--depth=1"];
         if dest.join(".gitmodules").is_file() {

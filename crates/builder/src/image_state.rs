@@ -12,6 +12,8 @@ const DEFAULT_SHELL: [&str; 2] = ["/bin/sh", "-c"];
 /// Maximum total size of the strings in an image configuration, in bytes. Each stage has a copy, and each Dockerfile
 /// line can double the size.
 const MAX_CONFIG_SIZE: usize = 2 << 20;
+/// Maximum number of port ranges per instruction. Each range expands to as many as 65,536 entries.
+const MAX_PORT_RANGES: usize = 64;
 
 /// The image produced by the steps executed so far.
 #[derive(Debug, Clone, Default)]
@@ -26,8 +28,22 @@ pub struct ImageState {
     pub platform: Option<Platform>,
     /// `ARG` variables, excluding any that `ENV` has since overridden.
     pub build_args: BTreeMap<String, String>,
+    /// ID of the stored image that equals this state, if there is one.
+    pub image_id: Option<String>,
+    /// Cache key of the last step, or the ID of the base image before the first step.
+    pub last_step: String,
+    pub base: BaseInfo,
     /// Whether this stage set `CMD`, rather than inheriting it from the base.
     sets_cmd: bool,
+}
+
+/// The part of an image that a stage inherited from its base.
+#[derive(Debug, Clone, Default)]
+pub struct BaseInfo {
+    pub layer_count: usize,
+    pub history_len: usize,
+    /// Image ID of the base, if it is a stage that was stored.
+    pub stage_image: Option<String>,
 }
 
 impl ImageState {
@@ -40,14 +56,21 @@ impl ImageState {
     }
 
     /// Returns the initial state for a base image.
-    pub fn from_image(image: Image) -> Self {
+    pub fn from_image(mut image: Image) -> Self {
+        if !image.config.env.iter().any(|variable| variable.starts_with("PATH=")) {
+            image.config.env.push(DEFAULT_PATH.to_owned());
+        }
         let mut history = image.history;
         // Imported images have no history. Pad it so that later layers line up with their history entries.
         let layer_entries = history.iter().filter(|entry| !entry.empty_layer).count();
         let step = History { created: image.created.clone(), ..History::default() };
         let missing = image.layers.len().saturating_sub(layer_entries);
         history.splice(..0, std::iter::repeat_n(step, missing));
+        let (layer_count, history_len) = (image.layers.len(), history.len());
         Self {
+            base: BaseInfo { layer_count, history_len, stage_image: None },
+            image_id: Some(image.id.clone()),
+            last_step: image.id,
             layers: image.layers,
             config: image.config,
             history,
@@ -59,12 +82,27 @@ impl ImageState {
 
     /// Returns the initial state for a stage based on another stage. `ARG` variables are inherited.
     pub fn from_stage(stage: &Self) -> Self {
-        Self { sets_cmd: false, ..stage.clone() }
+        let base = BaseInfo {
+            layer_count: stage.layers.len(),
+            history_len: stage.history.len(),
+            stage_image: stage.image_id.clone(),
+        };
+        Self { sets_cmd: false, base, ..stage.clone() }
     }
 
     /// Returns the initial state for a stage based on another build's result. `ARG` variables are not inherited.
     pub fn from_result(result: &Self) -> Self {
         Self { build_args: BTreeMap::new(), ..Self::from_stage(result) }
+    }
+
+    /// Returns whether this is `scratch` without any steps.
+    pub fn is_empty(&self) -> bool {
+        self.image_id.is_none() && self.history.is_empty()
+    }
+
+    /// Returns whether the image's environment has the variable.
+    pub fn has_env(&self, name: &str) -> bool {
+        self.config.env.iter().any(|variable| variable.split('=').next() == Some(name))
     }
 
     /// Returns the chain ID of the top layer, or an empty string if there are no layers.
@@ -119,9 +157,7 @@ impl ImageState {
                     self.config.set_env_var(format!("{name}={value}"))?;
                 }
             }
-            Instruction::Expose(ports) => {
-                ports.iter().try_for_each(|port| self.config.expose(port))?;
-            }
+            Instruction::Expose(ports) => self.expose(&ports)?,
             Instruction::Healthcheck(check) => {
                 self.config.healthcheck = Some(self.to_image_healthcheck(check));
             }
@@ -135,9 +171,9 @@ impl ImageState {
             }
             Instruction::User(name) => self.config.user = name,
             Instruction::Volume(paths) => {
-                let absolute =
-                    |path: &String| self.resolve_path(path).to_string_lossy().into_owned();
-                let paths: Vec<String> = paths.iter().map(absolute).collect();
+                if paths.iter().any(|path| path.is_empty()) {
+                    return Err("VOLUME specified can not be an empty string".to_owned());
+                }
                 self.config.volumes.extend(paths.into_iter().map(|path| (path, Empty {})));
             }
             Instruction::Workdir(path) => {
@@ -151,6 +187,13 @@ impl ImageState {
         self.check_config_size()
     }
 
+    fn expose(&mut self, ports: &[String]) -> Result<(), String> {
+        if ports.iter().filter(|port| port.contains('-')).count() > MAX_PORT_RANGES {
+            return Err(format!("EXPOSE has more than {MAX_PORT_RANGES} port ranges"));
+        }
+        ports.iter().try_for_each(|port| self.config.expose(port))
+    }
+
     /// Returns the size in bytes of the configuration and history strings.
     pub fn metadata_size(&self) -> usize {
         let steps = self.history.iter().map(|step| step.created_by.len() + step.comment.len());
@@ -161,7 +204,8 @@ impl ImageState {
     fn config_size(&self) -> usize {
         let config = &self.config;
         let lists = [&config.env, &config.cmd, &config.entrypoint, &config.shell, &config.on_build];
-        let strings = config.volumes.keys().chain([&config.user, &config.working_dir]);
+        let strings = config.volumes.keys().chain(config.exposed_ports.keys());
+        let strings = strings.chain([&config.user, &config.working_dir]);
         let lengths = lists.into_iter().flatten().chain(strings).map(String::len);
         let pairs = config.labels.iter().chain(&self.build_args);
         lengths.chain(pairs.map(|(name, value)| name.len() + value.len())).sum()
@@ -235,7 +279,7 @@ mod tests {
         assert_eq!(config.env, ["A=1x y", "B=x y"]);
         assert_eq!((config.working_dir.as_str(), config.user.as_str()), ("/a/c", "u"));
         assert!(config.exposed_ports.contains_key("53/udp"));
-        assert!(config.volumes.contains_key("/a/c/data"));
+        assert!(config.volumes.contains_key("data"));
         assert_eq!(config.cmd, ["/bin/sh", "-c", "echo $A"]);
         assert_eq!(config.entrypoint, ["/bin/ash", "-ec", "exec me"]);
         assert_eq!((config.labels["k"].as_str(), config.on_build.len()), ("v w", 1));

@@ -12,6 +12,8 @@
 //! - `download` and `git`: fetch remote sources.
 //! - `cache`: looks up previous steps by `cache_key`, a digest of all their inputs.
 //! - `result`: the build result, which is stored as an image or exported as files.
+//! - `dialect`: selects the rules of BuildKit or of Docker's `classic` builder.
+//! - `changes`: applies instructions to an image configuration, for `commit` and `import`.
 //! - `events`: progress reporting; `credentials`: secrets and credentials provided by the client.
 //! - [`buildkit`]: the BuildKit protocol, as a frontend to the builder.
 #![forbid(unsafe_code)]
@@ -20,9 +22,12 @@ mod builder;
 pub mod buildkit;
 mod cache;
 mod cache_key;
+mod changes;
 mod chown;
+mod classic;
 mod copy;
 mod credentials;
+mod dialect;
 mod download;
 mod emulation;
 mod entitlement;
@@ -42,7 +47,9 @@ mod usage;
 mod variables;
 
 pub use builder::Builder;
+pub use changes::apply_changes;
 pub use credentials::{Credentials, StaticCredentials};
+pub use dialect::Dialect;
 pub use emulation::supported_platforms;
 pub use entitlement::{Entitlement, UnsupportedEntitlement};
 pub use error::BuildError;

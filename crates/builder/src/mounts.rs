@@ -25,6 +25,8 @@ pub(crate) const CONTENT_DIR: &str = "content";
 /// File next to the data directory that contains the cache ID.
 pub(crate) const ID_FILE: &str = "id";
 
+/// Build argument that separates the cache mounts of a build from those of other builds.
+const CACHE_NAMESPACE_ARG: &str = "BUILDKIT_CACHE_MOUNT_NS";
 /// Path prefix of SSH agent sockets.
 const SSH_SOCKET_PREFIX: &str = "/run/buildkit/ssh_agent";
 
@@ -180,6 +182,8 @@ impl Stage {
     ) -> Result<PathBuf> {
         let builder = &self.session.builder;
         let id = spec.id.clone().unwrap_or_else(|| target.to_string_lossy().into_owned());
+        let namespace = self.session.request.build_args.get(CACHE_NAMESPACE_ARG);
+        let id = namespace.map_or_else(|| id.clone(), |namespace| format!("{namespace}/{id}"));
         let name = CacheKey::new("cache").with(&id).finish();
         let lock = builder.cache_lock(&name);
         match spec.sharing {

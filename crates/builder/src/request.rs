@@ -8,10 +8,11 @@ use std::sync::Arc;
 
 use swarm_dockerfile::Ignore;
 use swarm_engine::{Resources, Ulimit};
-use swarm_image::{ImageStore, Platform, TempDir, Tree};
+use swarm_image::{ImageStore, Platform, TempDir, Tree, is_archive};
 use swarm_standalone::host_config::{ContainerSettings, NetworkMode};
 use tokio::task::spawn_blocking;
 
+use crate::dialect::Dialect;
 use crate::download;
 use crate::entitlement::Entitlement;
 use crate::error::{BuildError, Result};
@@ -31,10 +32,13 @@ const MAX_FILE_SIZE: u64 = 4 << 20;
 pub struct Request {
     /// Contents of the Dockerfile.
     pub dockerfile: String,
+    pub dialect: Dialect,
     /// Target stage. Defaults to the last stage.
     pub target: Option<String>,
     /// Build arguments.
     pub build_args: BTreeMap<String, String>,
+    /// Names of the build arguments that the client specified without a value.
+    pub unset_build_args: Vec<String>,
     pub labels: BTreeMap<String, String>,
     /// Named contexts, which override images and stages of the same name. Keys omit the `:latest` tag.
     pub contexts: BTreeMap<String, NamedContext>,
@@ -52,6 +56,8 @@ pub struct Request {
     pub platform: Option<Platform>,
     /// Network and hosts configuration of `RUN` containers.
     pub network_settings: ContainerSettings,
+    /// Hostname of `RUN` containers.
+    pub hostname: Option<String>,
     /// Privileges that the client grants to the Dockerfile.
     pub entitlements: Vec<Entitlement>,
     pub resources: Resources,
@@ -86,41 +92,59 @@ pub struct Context {
     _dir: Arc<TempDir>,
     /// Root of the context within the temporary directory.
     root: PathBuf,
+    /// The Dockerfile, if the context is an otherwise empty one that was created from a Dockerfile's URL.
+    pub(crate) dockerfile: Option<String>,
 }
 
 impl Context {
     /// Creates a context from a directory that is no longer modified.
     pub fn new(dir: Arc<TempDir>) -> Self {
         let root = dir.path().to_owned();
-        Self { _dir: dir, root }
+        Self { _dir: dir, root, dockerfile: None }
     }
 
-    /// Fetches a context from the URL of a Git repository or an archive.
+    /// Fetches a context from the URL of a Git repository, an archive or a Dockerfile.
     pub async fn from_url(images: &ImageStore, url: &str) -> Result<Self> {
         let dir = images.create_temp_dir()?;
         if !Repository::is_git_url(url) {
             let name = download::fetch(images, url, None, dir.path()).await?;
-            let context = "open downloaded archive";
-            let file = File::open(dir.path().join(name)).map_err(BuildError::io(context))?;
-            return Self::unpack(images, file).await;
+            return Self::from_download(images, Self::new(Arc::new(dir)), &name).await;
         }
         let repository = Repository::parse(url)?;
         repository.fetch(images, dir.path(), false).await?;
-        let checkout = Self::new(Arc::new(dir));
-        let (tree, path) = (checkout.tree(), PathBuf::from(repository.subdir));
+        Self::new(Arc::new(dir)).subdir(repository.subdir).await
+    }
+
+    /// Creates a context from the file `name` in `download`, which is an archive or a Dockerfile.
+    async fn from_download(images: &ImageStore, download: Self, name: &str) -> Result<Self> {
+        let path = download.root.join(name);
+        let open_archive =
+            move || is_archive(File::open(&path)?).then(|| File::open(&path)).transpose();
+        match spawn_blocking(open_archive).await?.map_err(BuildError::io("open downloaded file"))? {
+            Some(archive) => Self::unpack(images, archive).await,
+            None => {
+                let dockerfile = download.read_text(name).await?;
+                Ok(Self { dockerfile, ..Self::new(Arc::new(images.create_temp_dir()?)) })
+            }
+        }
+    }
+
+    /// Returns the context that consists of a subdirectory.
+    pub(crate) async fn subdir(self, path: &str) -> Result<Self> {
+        let (tree, path) = (self.tree(), PathBuf::from(path));
         let root = spawn_blocking(move || {
             let context = || format!("find {}", path.display());
             let walk = tree.resolve(&path, true).map_err(BuildError::io(context()))?;
             let dir = walk.target().filter(|node| node.is_dir());
             let missing = || {
                 BuildError::Rejected(format!(
-                    "directory {} not found in repository",
+                    "directory {} not found in the build context",
                     path.display()
                 ))
             };
             dir.map(|node| node.host_path().to_owned()).ok_or_else(missing)
         });
-        Ok(Self { root: root.await??, ..checkout })
+        Ok(Self { root: root.await??, ..self })
     }
 
     /// Extracts a context from a tar archive, which may be compressed.
@@ -144,11 +168,12 @@ impl Context {
 
     /// Reads the Dockerfile at `path`, and removes it from the context if `.dockerignore` excludes it.
     pub async fn take_dockerfile(&self, path: &str) -> Result<String> {
+        if let Some(text) = &self.dockerfile {
+            return Ok(text.clone());
+        }
         let (tree, path) = (self.tree(), path.to_owned());
         spawn_blocking(move || {
-            let Some(text) = read_file(&tree, Path::new(&path))? else {
-                return Err(BuildError::NoDockerfile(path));
-            };
+            let (path, text) = find_dockerfile(&tree, path)?;
             let mut patterns = read_file(&tree, Path::new(DOCKERIGNORE))?.unwrap_or_default();
             let ignore = Ignore::parse(&patterns).map_err(BuildError::Rejected)?;
             let original_len = patterns.strip_suffix(&format!("\n{path}\n")).map(str::len);
@@ -176,6 +201,23 @@ impl Context {
 /// Returns the display name of the Dockerfile at `path`.
 pub fn dockerfile_display_name(path: &str) -> &str {
     if path.starts_with(TEMP_DOCKERFILE_PREFIX) { "Dockerfile" } else { path }
+}
+
+/// Returns the path and contents of the Dockerfile. The default name may also be in lowercase.
+fn find_dockerfile(tree: &Tree, path: String) -> Result<(String, String)> {
+    let lowercase = (path == "Dockerfile").then(|| path.to_lowercase());
+    for candidate in [path.clone()].into_iter().chain(lowercase) {
+        match read_file(tree, Path::new(&candidate))? {
+            Some(text) if text.is_empty() => {
+                let name = dockerfile_display_name(&candidate);
+                let message = format!("the Dockerfile ({name}) cannot be empty");
+                return Err(BuildError::Rejected(message));
+            }
+            Some(text) => return Ok((candidate, text)),
+            None => {}
+        }
+    }
+    Err(BuildError::NoDockerfile(path))
 }
 
 fn read_file(tree: &Tree, path: &Path) -> Result<Option<String>> {

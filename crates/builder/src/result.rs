@@ -5,11 +5,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use swarm_image::{
-    ImageParts, ImageStore, IndexEntrySpec, LayerLease, NewImage, Origin, Platform, Tree,
+    History, ImageParts, ImageStore, IndexEntrySpec, LayerLease, NewImage, Origin, Platform, Tree,
 };
 use swarm_reference::ImageRef;
 use tokio::task::spawn_blocking;
 
+use crate::cache::step_keys;
+use crate::dialect::Dialect;
 use crate::entries::LayerEntries;
 use crate::error::{BuildError, Result};
 use crate::image_state::ImageState;
@@ -27,8 +29,9 @@ pub struct BuiltImage {
 #[derive(Clone)]
 pub struct BuildResult {
     pub(crate) images: ImageStore,
-    pub(crate) _lease: Arc<LayerLease>,
+    pub(crate) lease: Arc<LayerLease>,
     pub(crate) state: Arc<ImageState>,
+    pub(crate) dialect: Dialect,
 }
 
 /// An output subdirectory and the image filesystem to export into it. The path is empty for a single-platform result.
@@ -37,9 +40,40 @@ pub type PlatformTree = (PathBuf, Tree);
 impl BuildResult {
     /// Adds the image to the image store and tags it with `names`.
     pub async fn store(&self, names: &[String]) -> Result<BuiltImage> {
+        if let Some(id) = &self.state.image_id {
+            return self.tag(id.clone(), names).await;
+        }
         let ImageParts { new_image, layers, history } = self.to_image_parts();
         let image = self.images.assemble(new_image, layers, history).await?;
+        if self.dialect.is_classic() {
+            let keys = step_keys(&self.state.history[self.state.base.history_len..]).collect();
+            self.images.bind_steps_to_images(keys).await?;
+        }
         self.tag(image.id, names).await
+    }
+
+    /// Returns a result in which the layers that the target stage added to its base are merged into one.
+    pub async fn squash(&self) -> Result<Self> {
+        let mut state = ImageState::clone(&self.state);
+        let tree = Tree::new(self.images.unpack_layers(&state.layers).await?);
+        let merged_count = state.layers.drain(state.base.layer_count..).len();
+        let base_tree = Tree::new(self.images.unpack_layers(&state.layers).await?);
+        let entries = spawn_blocking(move || LayerEntries::difference(base_tree, &tree)).await??;
+        let write = move |output| entries.write(output, None);
+        let layer = self.images.add_layer(&state.layers, &self.lease, write).await?;
+        for entry in &mut state.history[state.base.history_len..] {
+            // Without its layer, the step can no longer serve as a cache source.
+            (entry.empty_layer, entry.comment) = (true, String::new());
+        }
+        state.history.push(History {
+            created: state.created.clone(),
+            comment: format!("merge of {merged_count} layers"),
+            empty_layer: layer.is_none(),
+            ..History::default()
+        });
+        state.layers.extend(layer);
+        state.image_id = None;
+        Ok(Self { state: Arc::new(state), ..self.clone() })
     }
 
     /// Adds one image per platform to the image store and tags their index with `names`.
@@ -88,9 +122,10 @@ impl BuildResult {
     }
 
     fn to_image_parts(&self) -> ImageParts {
-        let ImageState { config, author, created, platform, layers, history, .. } =
+        let ImageState { config, author, created, platform, layers, history, base, .. } =
             ImageState::clone(&self.state);
-        let origin = Origin { author, ..Origin::default() };
+        let origin =
+            Origin { author, parent: base.stage_image.unwrap_or_default(), ..Origin::default() };
         let new_image = NewImage { config, origin, created, platform, ..NewImage::default() };
         ImageParts { new_image, layers, history }
     }

@@ -18,7 +18,7 @@ use crate::events::EventKind;
 use crate::mounts::RunMounts;
 use crate::stage::Stage;
 
-/// Fixed hostname. The container ID would make builds non-reproducible.
+/// Default hostname. The container ID would make builds non-reproducible.
 const HOSTNAME: &str = "build";
 /// Path of a heredoc script that starts with a shebang.
 const SCRIPT_PATH: &str = "/dev/shm/script";
@@ -46,7 +46,7 @@ impl Stage {
             .with(&config.user)
             .with(&config.working_dir)
             .with(format!("{:?}", settings.network));
-        let key = self.finish_key(key);
+        let key = self.finish_key(self.session.request.hostname.iter().fold(key, CacheKey::with));
         let command = args.join(" ");
         let created_by = match build_args.as_slice() {
             [] => format!("RUN {command}"),
@@ -81,13 +81,9 @@ impl Stage {
     /// Returns the client's proxy variables, except any that the Dockerfile sets.
     fn proxy_env(&self) -> impl Iterator<Item = String> {
         let is_unset =
-            |name: &str| !self.has_variable(name) && !self.state.build_args.contains_key(name);
+            |name: &str| !self.state.has_env(name) && !self.state.build_args.contains_key(name);
         let proxies = self.session.global_args.proxies().filter(move |(name, _)| is_unset(name));
         proxies.map(|(name, value)| format!("{name}={value}"))
-    }
-
-    fn has_variable(&self, name: &str) -> bool {
-        self.state.config.env.iter().any(|variable| variable.split('=').next() == Some(name))
     }
 
     /// Returns the network settings for a `RUN` instruction after checking its `--network` and `--security` options.
@@ -156,7 +152,7 @@ impl Stage {
             entrypoint: Some(Vec::new()),
             cmd: args,
             env,
-            hostname: Some(HOSTNAME.to_owned()),
+            hostname: Some(request.hostname.as_deref().unwrap_or(HOSTNAME).to_owned()),
             mounts: std::mem::take(&mut mounts.mounts),
             resources: request.resources.clone(),
             ulimits: request.ulimits.clone(),
@@ -165,18 +161,7 @@ impl Stage {
             log: LogLimits { max_size: 0, ..LogLimits::default() },
             ..ContainerSpec::default()
         };
-        let mut layers = self.session.images().unpack_layers(&self.state.layers).await?;
-        layers.reverse();
-        let config = &self.state.config;
-        // Omit the image's volumes, because data written to them would be missing from the layer.
-        let config = ImageConfig {
-            env: config.env.clone(),
-            user: config.user.clone(),
-            working_dir: config.working_dir.clone(),
-            ..ImageConfig::default()
-        };
-        let rootfs = Rootfs { id: String::new(), layers, config };
-        let id = containers.create_build_step(spec, settings, rootfs).await?.id;
+        let id = containers.create_build_step(spec, settings, self.rootfs().await?).await?.id;
         let container = ContainerGuard { containers: containers.clone(), id: Some(id.clone()) };
         self.progress.emit(EventKind::ContainerCreated(id.clone())).await;
         let attached = engine.attach(&id).await?;
@@ -190,15 +175,42 @@ impl Stage {
         }
         let status = engine.wait(&id).await?;
         if status.code != 0 {
-            container.remove().await?;
+            self.release(container, status.code).await?;
             return Err(BuildError::CommandFailed { command, code: status.code });
         }
         let (parents, max_mtime) = (&self.state.layers, self.session.source_date_epoch);
         let mount_points = std::mem::take(&mut mounts.mount_points);
         let layer =
             engine.commit_layer(&id, parents, &self.session.lease, mount_points, max_mtime).await?;
-        container.remove().await?;
+        self.release(container, status.code).await?;
         Ok(layer)
+    }
+
+    /// Returns the root filesystem for a command.
+    async fn rootfs(&self) -> Result<Rootfs> {
+        let mut layers = self.session.images().unpack_layers(&self.state.layers).await?;
+        layers.reverse();
+        let ImageConfig { env, user, working_dir, mut volumes, .. } = self.state.config.clone();
+        // Data written to a volume is missing from the layer. Only Docker's classic builder discards it.
+        if !self.session.is_classic() {
+            volumes.clear();
+        }
+        let config = ImageConfig { env, user, working_dir, volumes, ..ImageConfig::default() };
+        Ok(Rootfs { id: String::new(), layers, config })
+    }
+
+    /// Removes a container that has exited with `code`, unless the client wants to keep it.
+    async fn release(&self, mut container: ContainerGuard, code: i32) -> Result<()> {
+        let Some(id) = container.id.clone() else { return Ok(()) };
+        if self.session.request.dialect.keeps_container(code) {
+            // The image retains the container's layers and makes it possible to commit the container.
+            self.session.builder.engine.set_image(&id, self.store_image().await?).await?;
+            container.id = None;
+        } else {
+            container.remove().await?;
+            self.progress.emit(EventKind::ContainerRemoved(id)).await;
+        }
+        Ok(())
     }
 }
 

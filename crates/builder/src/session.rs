@@ -16,6 +16,7 @@ use crate::credentials::Credentials;
 use crate::error::{BuildError, Result};
 use crate::image_state::ImageState;
 use crate::request::{Context, NamedContext, Request};
+use crate::result::BuildResult;
 use crate::variables::GlobalArgs;
 
 /// State shared by all builds on a node.
@@ -58,6 +59,8 @@ pub(crate) struct BuildSession {
     pub source_date_epoch: Option<u64>,
     /// Start time in seconds since the Unix epoch.
     pub started_at: u64,
+    /// Index of the target stage.
+    pub target: usize,
     /// Total number of steps.
     pub total_steps: usize,
     /// Total metadata size of all stages in bytes.
@@ -71,6 +74,25 @@ pub(crate) struct BuildSession {
 impl BuildSession {
     pub fn images(&self) -> &ImageStore {
         self.builder.engine.images()
+    }
+
+    pub fn is_classic(&self) -> bool {
+        self.request.dialect.is_classic()
+    }
+
+    /// Turns a state into a result by setting its creation time and platform.
+    pub fn result(&self, mut state: ImageState) -> BuildResult {
+        let created = state.created.take().filter(|_| self.source_date_epoch.is_none());
+        state.created = created.or_else(|| Some(self.layer_created_at()));
+        state.platform = Some(self.platform.clone());
+        // BuildKit creates an image even for a stage without steps.
+        state.image_id.take_if(|_| !self.is_classic() || self.source_date_epoch.is_some());
+        BuildResult {
+            images: self.images().clone(),
+            lease: self.lease.clone(),
+            state: Arc::new(state),
+            dialect: self.request.dialect,
+        }
     }
 
     /// Returns the named context that overrides the image `name`, if any.

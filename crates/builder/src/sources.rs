@@ -55,7 +55,10 @@ pub fn find(tree: &Tree, pattern: &str) -> Result<Vec<SourceMatch>> {
         matches = search.matches;
     }
     if matches.is_empty() && !Glob::has_wildcards(pattern) {
-        let message = format!("\"{pattern}\": not found or excluded by .dockerignore");
+        let message = format!(
+            "\"{pattern}\": not found or excluded by .dockerignore (stat {pattern}: file does not \
+             exist)"
+        );
         return Err(BuildError::Rejected(message));
     }
     Ok(matches)

@@ -5,14 +5,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use swarm_dockerfile::{Base, Budget, Instruction, PlannedStage, Step, parse_trigger};
+use swarm_dockerfile::{Base, Budget, Command, Instruction, PlannedStage, Step, parse_trigger};
 use swarm_image::{CachedStep, Image, ImageError, Layer, Platform, PullOptions, Tree};
 use swarm_reference::ImageRef;
 use tokio::task::spawn_blocking;
 
 use crate::cache::{self, Cache, push_history};
 use crate::cache_key::CacheKey;
-use crate::chown;
 use crate::emulation::is_same_platform;
 use crate::entries::LayerEntries;
 use crate::error::{BuildError, Result};
@@ -20,6 +19,7 @@ use crate::events::{EventKind, Position, ProgressWriter};
 use crate::image_state::ImageState;
 use crate::request::{Context, NamedContext};
 use crate::session::BuildSession;
+use crate::{chown, classic};
 
 /// Maximum total size in bytes of the configuration and history of all stages. Large builds use a few megabytes.
 const MAX_METADATA_SIZE: usize = 256 << 20;
@@ -55,6 +55,9 @@ impl Stage {
             self.start_step(index + 1, &step.text).await;
             let result = self.execute_step(step, session.dockerfile.escape).await;
             self.progress.finish_step(result, step.lines).await?;
+        }
+        if session.is_classic() && self.index != session.target {
+            self.store_stage().await?;
         }
         Ok(self.state)
     }
@@ -102,6 +105,14 @@ impl Stage {
             Base::Scratch => {
                 self.progress.emit(EventKind::BaseImage(String::new())).await;
                 self.state = ImageState::scratch();
+                if session.is_classic() {
+                    self.state.config.working_dir.clear();
+                }
+            }
+            Base::Stage(index) if session.is_classic() => {
+                self.state = ImageState::from_result(&*self.dependency_state(*index).await?);
+                let id = self.state.image_id.clone().unwrap_or_default();
+                self.progress.emit(EventKind::BaseImage(id)).await;
             }
             Base::Stage(index) => {
                 self.state = ImageState::from_stage(&*self.dependency_state(*index).await?)
@@ -228,33 +239,65 @@ impl Stage {
         let is_cached = match instruction {
             Instruction::Add(copy) => self.copy(copy, true, created_by).await?,
             Instruction::Copy(copy) => self.copy(copy, false, created_by).await?,
-            Instruction::Run(run) => self.run(run).await?,
+            Instruction::Run(run) if run.command != Command::Exec(Vec::new()) => {
+                self.run(run).await?
+            }
             Instruction::Workdir(path) if !self.has_dir(&path).await? => {
                 let is_cached = self.create_dir(&path, created_by).await?;
                 let result = self.state.apply(Instruction::Workdir(path));
                 result.map_err(BuildError::Rejected)?;
                 is_cached
             }
-            other => self.apply_config(other, escape, created_by)?,
+            other if self.session.is_classic() => {
+                self.apply_classic_config(other, escape, &created_by).await?
+            }
+            other => {
+                let key = self.apply_config(other, escape)?.finish();
+                push_history(&mut self.state, &key, created_by, false);
+                self.cache().record_empty_step(&self.session.builder.empty_steps, &key)
+            }
         };
         if is_cached {
             self.progress.emit(EventKind::Cached).await;
         }
+        if self.session.is_classic() {
+            self.progress.emit(EventKind::StepKey(self.state.last_step.clone())).await;
+        }
         self.update_metadata_size()
     }
 
-    /// Applies an instruction that changes no files. Returns whether it was cached.
-    fn apply_config(
+    /// Applies an instruction that changes no files as a step with its own creation time. Returns whether it was cached.
+    async fn apply_classic_config(
         &mut self,
-        instruction: Instruction,
+        mut instruction: Instruction,
         escape: char,
-        created_by: String,
+        source: &str,
     ) -> Result<bool> {
+        match &mut instruction {
+            Instruction::Expose(ports) => ports.sort(),
+            Instruction::Volume(paths) => self.check_volumes(paths.clone()).await?,
+            _ => {}
+        }
+        let created_by = classic::history_text(&instruction, source);
+        let key = self.apply_config(instruction, escape)?;
+        let key = self.finish_key(key);
+        let is_cached = self.apply_cached(&key, &created_by).await?;
+        if !is_cached {
+            self.commit_step(key, created_by, None).await?;
+        }
+        Ok(is_cached)
+    }
+
+    /// Applies an instruction that changes no files, and returns its cache key.
+    fn apply_config(&mut self, instruction: Instruction, escape: char) -> Result<CacheKey> {
         let previous = self.state.history.last().map_or("", |entry| &entry.comment);
         let mut key = CacheKey::new("change").with(self.state.chain_id()).with(previous);
         if let Instruction::Arg(arguments) = &instruction {
             let budget = Budget::default();
             for argument in arguments {
+                if self.session.is_classic() && self.state.has_env(&argument.name) {
+                    continue;
+                }
                 let lookup = |name: &str| self.state.variable(name);
                 let default = argument
                     .expand_default(escape, &lookup, &budget)
@@ -267,10 +310,7 @@ impl Stage {
         }
         key.add(format!("{instruction:?}"));
         self.state.apply(instruction).map_err(BuildError::Rejected)?;
-        let key = key.finish();
-        let is_cached = self.cache().record_empty_step(&self.session.builder.empty_steps, &key);
-        push_history(&mut self.state, &key, created_by, false);
-        Ok(is_cached)
+        Ok(key)
     }
 
     async fn has_dir(&self, path: &str) -> Result<bool> {
@@ -318,9 +358,14 @@ impl Stage {
         Ok(false)
     }
 
-    /// Finalizes the cache key of a step that produces a layer.
+    /// Finalizes the cache key of a step that is recorded in the build cache.
     pub fn finish_key(&self, key: CacheKey) -> String {
-        let key = key.with(format!("{:?}", self.session.source_date_epoch));
+        let mut key = key.with(format!("{:?}", self.session.source_date_epoch));
+        if self.session.is_classic() {
+            // The creation time distinguishes the results of a previous step that was run again without the cache.
+            key.add(&self.state.last_step);
+            key.add(self.state.created.as_deref().unwrap_or_default());
+        }
         // Leave the host platform out of the key, so that builds for different target platforms share the stages that
         // run natively.
         match self.state.platform.as_ref().unwrap_or(&self.session.platform) {
@@ -341,6 +386,8 @@ impl Stage {
             let parent = self.state.layers.last().map(|layer| layer.chain_id.as_str());
             let chain_id = Layer::compute_chain_id(parent, &layer.diff_id);
             self.state.layers.push(Layer { chain_id, ..layer.clone() });
+        }
+        if cached.has_layer || self.session.is_classic() {
             self.state.created = cached.created;
         }
         self.session.lease.add(&self.state.layers);
@@ -356,7 +403,7 @@ impl Stage {
         layer: Option<Layer>,
     ) -> Result<()> {
         let has_layer = layer.is_some();
-        if has_layer {
+        if has_layer || self.session.is_classic() {
             self.state.created = Some(self.session.layer_created_at());
         }
         self.state.layers.extend(layer);
@@ -371,6 +418,7 @@ impl Stage {
             created_at: now,
             used_at: now,
             uses: 1,
+            is_bound_to_images: false,
         };
         Ok(self.session.images().add_cached_step(step).await?)
     }
@@ -394,7 +442,13 @@ impl Stage {
             (Some(index), _) => self.dependency_state(index).await?.layers.clone(),
             (None, Some(NamedContext::Files(files))) => return Ok(files.tree()),
             (None, Some(NamedContext::Build(result))) => result.state.layers.clone(),
-            (None, _) => self.resolve_image(name, &self.session.platform).await?.layers,
+            (None, _) => {
+                let invalid = |error| BuildError::InvalidFrom {
+                    name: name.to_owned(),
+                    source: Box::new(error),
+                };
+                self.resolve_image(name, &self.session.platform).await.map_err(invalid)?.layers
+            }
         };
         Ok(Tree::new(self.session.images().unpack_layers(&layers).await?))
     }

@@ -22,6 +22,8 @@ const PROXY_VARS: [&str; 10] = [
 
 /// Build argument that clamps image and file timestamps, in seconds since the Unix epoch.
 const EPOCH_ARG: &str = "SOURCE_DATE_EPOCH";
+/// Prefix of the build arguments that configure the builder. Clients add some of them on their own.
+const BUILDKIT_ARG_PREFIX: &str = "BUILDKIT_";
 
 /// Variables in the global scope, before the first stage.
 #[derive(Debug, Clone, Default)]
@@ -86,8 +88,8 @@ impl GlobalArgs {
         self.build_args.iter().filter(|(name, _)| PROXY_VARS.contains(&name.as_str()))
     }
 
-    /// Returns the build arguments that no `ARG` declares.
-    pub fn unused_build_args(&self, file: &Dockerfile) -> Vec<String> {
+    /// Returns the build arguments that no `ARG` declares, including those in `unset`, which have no value.
+    pub fn unused_build_args(&self, file: &Dockerfile, unset: &[String]) -> Vec<String> {
         let is_global = |text: &str| file.arguments.iter().any(|argument| argument.name == text);
         let in_stage = |text: &str| {
             file.stages.iter().flat_map(|stage| &stage.steps).any(|step| match &step.instruction {
@@ -95,8 +97,10 @@ impl GlobalArgs {
                 _ => false,
             })
         };
-        let is_predefined = |text: &str| PROXY_VARS.contains(&text) || text == EPOCH_ARG;
-        let names = self.build_args.keys().map(String::as_str);
+        let is_predefined = |text: &str| {
+            PROXY_VARS.contains(&text) || text == EPOCH_ARG || text.starts_with(BUILDKIT_ARG_PREFIX)
+        };
+        let names = self.build_args.keys().chain(unset).map(String::as_str);
         let unused =
             names.filter(|name| !is_predefined(name) && !is_global(name) && !in_stage(name));
         unused.map(str::to_owned).collect()
@@ -126,6 +130,6 @@ mod tests {
         let argument = |name: &str| Argument { name: name.to_owned(), default: None };
         assert_eq!(global.stage_arg_value(&argument("V"), Some("0".into())).as_deref(), Some("3"));
         assert_eq!(global.stage_arg_value(&argument("X"), Some("9".into())).as_deref(), Some("9"));
-        assert_eq!(global.unused_build_args(&file), ["Y"]);
+        assert_eq!(global.unused_build_args(&file, &["X".into(), "Z".into()]), ["Y", "Z"]);
     }
 }

@@ -101,9 +101,9 @@ impl Api {
             containers.clone(),
             system_info.state_dir.join(BUILD_CACHE_DIR),
         );
-        let tag_events = events.clone();
-        let buildkit = Buildkit::new(builder.clone(), move |id, name| {
-            tag_events.emit(Event::local("image", "tag", id).with("name", name));
+        let image_events = events.clone();
+        let buildkit = Buildkit::new(builder.clone(), move |image| {
+            Event::for_built_image(image).for_each(|event| image_events.emit(event));
         });
         let (system_info, execs) = (Arc::new(system_info), Execs::default());
         Api {

@@ -10,9 +10,11 @@ use crate::instruction::Instruction;
 /// Maximum total size of the values substituted in one `FROM` instruction (image reference and platform), in bytes.
 const FROM_BUDGET: usize = 8 << 10;
 
-/// The stages to build, in file order except that dependencies precede their dependents. The last stage is the target.
+/// The stages to build, in file order except that dependencies precede their dependents.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
+    /// Index of the target stage in the Dockerfile.
+    pub target: usize,
     pub stages: Vec<PlannedStage>,
 }
 
@@ -55,14 +57,38 @@ impl Dockerfile {
 
     /// Plans the build of `target`, which defaults to the last stage. `lookup` provides the variables for `FROM` instructions.
     pub fn plan(&self, target: Option<&str>, lookup: Lookup<'_>) -> Result<Plan, ParseError> {
+        let target = self.find_target(target)?;
+        self.plan_roots(target, vec![target], lookup)
+    }
+
+    /// Like [`Dockerfile::plan`], but also includes every stage that precedes the target in the file.
+    pub fn plan_through(
+        &self,
+        target: Option<&str>,
+        lookup: Lookup<'_>,
+    ) -> Result<Plan, ParseError> {
+        let target = self.find_target(target)?;
+        self.plan_roots(target, (0..=target).collect(), lookup)
+    }
+
+    fn find_target(&self, target: Option<&str>) -> Result<usize, ParseError> {
         let count = self.stages.len();
-        let target = match target.filter(|name| !name.is_empty()) {
-            None => count - 1,
+        match target.filter(|name| !name.is_empty()) {
+            None => Ok(count - 1),
             Some(name) => self.find_stage(name, count).ok_or_else(|| {
                 ParseError::new(1, format!("target stage \"{name}\" could not be found"))
-            })?,
-        };
-        let (mut required, mut stack) = (vec![false; count], vec![target]);
+            }),
+        }
+    }
+
+    /// Plans the stages in `stack` and their dependencies.
+    fn plan_roots(
+        &self,
+        target: usize,
+        mut stack: Vec<usize>,
+        lookup: Lookup<'_>,
+    ) -> Result<Plan, ParseError> {
+        let mut required = vec![false; self.stages.len()];
         while let Some(index) = stack.pop() {
             if !std::mem::replace(&mut required[index], true) {
                 stack.extend(self.plan_stage(index, lookup)?.dependencies);
@@ -70,7 +96,7 @@ impl Dockerfile {
         }
         let mut stages = self.sorted_stages(lookup)?;
         stages.retain(|stage| required[stage.index]);
-        Ok(Plan { stages })
+        Ok(Plan { target, stages })
     }
 
     /// Sorts all stages topologically, preserving file order where possible. Invalid stages are skipped, because they
@@ -91,7 +117,16 @@ impl Dockerfile {
             ordered.extend(pending.remove(&next));
         }
         let Some(index) = pending.into_keys().next() else { return Ok(ordered) };
-        let Stage { name, line, .. } = &self.stages[index];
+        let Stage { name, line, steps, .. } = &self.stages[index];
+        let mut references = steps.iter().flat_map(|step| from_references(&step.instruction));
+        if let Some(from) =
+            references.find(|from| self.find_source_stage(from, index) == Some(index))
+        {
+            let message = format!(
+                "invalid from flag value {from}: refers to current build stage (circular dependency)"
+            );
+            return Err(ParseError::new(*line, message));
+        }
         let name = name.clone().unwrap_or_else(|| format!("stage-{index}"));
         Err(ParseError::new(*line, format!("circular dependency detected on stage: {name}")))
     }

@@ -10,6 +10,7 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use pathrs::Root;
+use swarm_image::Tree;
 
 use crate::plan::Plan;
 use upper::UpperDir;
@@ -63,6 +64,7 @@ pub fn changes(plan: &Plan) -> io::Result<Vec<Change>> {
     let is_implicit_etc_change = |change: &Change| {
         change.path == Path::new("/etc")
             && change.kind != ChangeKind::Removed
+            && !has_new_attributes(plan, &upper, &change.path)
             && !all_changes
                 .iter()
                 .any(|other| other.path != change.path && other.path.starts_with("/etc"))
@@ -71,6 +73,20 @@ pub fn changes(plan: &Plan) -> io::Result<Vec<Change>> {
         all_changes.iter().filter(|change| !is_implicit_etc_change(change)).cloned().collect();
     filtered.sort_by(|a, b| a.path.cmp(&b.path));
     Ok(filtered)
+}
+
+/// Returns whether the mode or owner of a directory differs from the image or, if the image lacks the directory, from
+/// the defaults with which the engine creates it.
+fn has_new_attributes(plan: &Plan, upper: &UpperDir, path: &Path) -> bool {
+    let attributes = |meta: &std::fs::Metadata| {
+        let container_id = |id: u32| id.checked_sub(plan.to_host_id(0)).unwrap_or(id);
+        (meta.mode() & 0o7777, container_id(meta.uid()), container_id(meta.gid()))
+    };
+    let image = Tree::new(plan.layers.iter().rev().cloned().collect());
+    let original = image.resolve(path, false).ok();
+    let original = original.and_then(|walk| walk.target().map(|node| attributes(&node.meta)));
+    let original = original.unwrap_or((0o755, 0, 0));
+    upper.open_path(path).is_ok_and(|inode| attributes(inode.metadata()) != original)
 }
 
 /// Returns whether the engine created `path` as a mount point.

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use super::config::History;
 use super::error::{ImageError, IoContext, Result};
 use super::json::parse_json;
 use super::manifest::Layer;
@@ -35,6 +36,9 @@ pub struct CachedStep {
     pub used_at: u64,
     /// Number of cache hits.
     pub uses: u64,
+    /// Whether the step expires when no image has it in its history.
+    #[serde(default)]
+    pub is_bound_to_images: bool,
 }
 
 impl CachedStep {
@@ -115,6 +119,30 @@ impl ImageStore {
             }
             inner.build_cache.save()?;
             inner.remove_layers(&removed).map(drop)
+        })
+        .await
+    }
+
+    /// Sets [`CachedStep::is_bound_to_images`] for the steps with the specified keys.
+    pub async fn bind_steps_to_images(&self, keys: Vec<String>) -> Result<()> {
+        self.with_catalog_lock(move |inner| {
+            let mut has_changed = false;
+            for key in &keys {
+                if let Some(step) = inner.build_cache.entries.lock().get_mut(key) {
+                    has_changed |= !std::mem::replace(&mut step.is_bound_to_images, true);
+                }
+            }
+            if has_changed { inner.build_cache.save() } else { Ok(()) }
+        })
+        .await
+    }
+
+    /// Returns the history entries of all readable images.
+    pub async fn history_entries(&self) -> Result<Vec<History>> {
+        self.with_inner(|inner| {
+            let records = inner.catalog.records();
+            let images = records.images.iter().filter_map(|record| inner.load_image(record).ok());
+            Ok(images.flat_map(|image| image.history).collect())
         })
         .await
     }

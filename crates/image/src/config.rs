@@ -2,9 +2,9 @@
 //!
 //! The `oci-spec` crate's types are not used because they do not support health checks.
 
-mod instructions;
 mod limits;
 mod merge;
+mod ports;
 
 use std::collections::BTreeMap;
 
@@ -31,7 +31,7 @@ pub struct ImageConfig {
     pub entrypoint: Vec<String>,
     #[serde(deserialize_with = "or_default", skip_serializing_if = "Vec::is_empty")]
     pub cmd: Vec<String>,
-    /// Absolute paths at which volumes are mounted.
+    /// Paths at which volumes are mounted. Relative paths start at the root directory.
     #[serde(deserialize_with = "or_default", skip_serializing_if = "BTreeMap::is_empty")]
     pub volumes: BTreeMap<String, Empty>,
     #[serde(deserialize_with = "or_default", skip_serializing_if = "String::is_empty")]

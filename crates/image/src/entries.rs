@@ -98,6 +98,15 @@ pub(super) fn read_error(subject: &str, error: &io::Error) -> ImageError {
     ImageError::Invalid(format!("{subject}: {reason}"))
 }
 
+/// Fails if the input that [`for_each`] left unread ends within the second block of the end-of-archive marker.
+pub(super) fn check_trailer(rest: impl Read, subject: &str) -> Result<()> {
+    let length = io::copy(&mut rest.take(BLOCK_SIZE as u64), &mut io::sink());
+    match length.map_err(|error| read_error(subject, &error))? {
+        length if length == 0 || length == BLOCK_SIZE as u64 => Ok(()),
+        _ => Err(read_error(subject, &io::ErrorKind::UnexpectedEof.into())),
+    }
+}
+
 /// Calls `visit` for each entry until the end-of-archive marker. Unread entry data is skipped.
 pub(super) fn for_each<R: Read>(
     reader: R,

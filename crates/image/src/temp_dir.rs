@@ -65,10 +65,10 @@ impl ImageStore {
     ) -> Result<()> {
         let dir = dir.to_owned();
         spawn_blocking(move || {
-            let decoded =
-                compression::decompress_any(archive).context(|| "read the archive".to_owned())?;
-            unpack::unpack_plain(decoded, &dir, entries::MAX_UNPACKED_SIZE, preserve_owners)
-                .map(drop)
+            let context = || "read the archive".to_owned();
+            let mut decoded = compression::decompress_any(archive).context(context)?;
+            unpack::unpack_plain(&mut decoded, &dir, entries::MAX_UNPACKED_SIZE, preserve_owners)?;
+            entries::check_trailer(decoded, "archive")
         })
         .await?
     }

@@ -153,7 +153,8 @@ async fn import_applies_config_changes() {
     let (_dir, store) = temp_store().await;
     let new = |name| {
         let mut new = NewImage::named(name);
-        new.config.apply_changes(&["CMD [\"sh\"]", "USER 7:8", "EXPOSE 80 53/udp"]).unwrap();
+        new.config.user = "7:8".to_owned();
+        ["80", "53/udp"].iter().try_for_each(|port| new.config.expose(port)).unwrap();
         new
     };
     let tar = gzip(&layer("x"));

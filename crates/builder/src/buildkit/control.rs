@@ -4,11 +4,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::Entitlement;
+use crate::{BuildResult, Entitlement};
 use futures::Stream;
 use tokio::io::{AsyncWriteExt, split};
-use tokio::runtime::Handle;
-use tokio::time::sleep;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::io::ReaderStream;
@@ -17,16 +15,17 @@ use tonic::{Request, Response, Status, Streaming, async_trait};
 use crate::buildkit::error::{BuildkitError, from_rpc_status};
 use crate::buildkit::export;
 use crate::buildkit::job::Job;
+use crate::buildkit::options::Options;
 use crate::buildkit::proto::control::control_server::Control;
 use crate::buildkit::proto::control::{
     BuildHistoryEvent, BuildHistoryRequest, BytesMessage, DiskUsageRequest, DiskUsageResponse,
-    InfoRequest, InfoResponse, ListWorkersRequest, ListWorkersResponse, PruneRequest, SolveRequest,
-    SolveResponse, StatusRequest, StatusResponse, UpdateBuildHistoryRequest,
+    Exporter, InfoRequest, InfoResponse, ListWorkersRequest, ListWorkersResponse, PruneRequest,
+    SolveRequest, SolveResponse, StatusRequest, StatusResponse, UpdateBuildHistoryRequest,
     UpdateBuildHistoryResponse, UsageRecord,
 };
-use crate::buildkit::rendezvous::{LOOKUP_TIMEOUT, Registration};
 use crate::buildkit::service::Service;
 use crate::buildkit::session::SessionInfo;
+use crate::buildkit::solve::Solve;
 use crate::buildkit::{audit, run_session, usage, worker};
 
 /// Buffer size of a tunneled session in bytes.
@@ -39,34 +38,16 @@ type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 /// Implementation of the `Control` service.
 pub struct ControlService(pub Arc<Service>);
 
-/// Terminates a job when its `Solve` call returns or is canceled.
-struct JobGuard {
-    job: Arc<Job>,
-    entry: Option<Registration<Arc<Job>>>,
-}
-
-impl Drop for JobGuard {
-    fn drop(&mut self) {
-        self.job.finish();
-        let (entry, runtime) = (self.entry.take(), Handle::try_current());
-        // Keep the job registered for a while, so that a late status request still succeeds.
-        if let Ok(runtime) = runtime {
-            runtime.spawn(async move {
-                sleep(LOOKUP_TIMEOUT).await;
-                drop(entry);
-            });
-        }
-    }
-}
-
 /// Rejects unsupported features.
 fn reject_unsupported(request: &SolveRequest) -> Result<(), BuildkitError> {
     let has_graph =
         request.definition.as_ref().is_some_and(|definition| !definition.def.is_empty());
     let is_unsupported = |name: &&String| name.parse::<Entitlement>().is_err();
     let caches = request.cache.iter().flat_map(|cache| &cache.exports);
-    let feature = if has_graph || !request.frontend.is_empty() {
-        "building without the gateway API".to_owned()
+    // Clients set `ignore-error` for a cache that is optional.
+    let caches = caches.filter(|cache| cache.attrs.get("ignore-error").is_none_or(|v| v != "true"));
+    let feature = if has_graph {
+        "solving an LLB graph".to_owned()
     } else if request.source_policy.is_some() || !request.source_policy_session.is_empty() {
         "source policy".to_owned()
     } else if request.proxy_network {
@@ -81,6 +62,34 @@ fn reject_unsupported(request: &SolveRequest) -> Result<(), BuildkitError> {
     Err(BuildkitError::Unsupported(feature))
 }
 
+/// Moves the single exporter that clients before BuildKit 0.13 send to the list of exporters.
+fn upgrade_exporter(request: &mut SolveRequest) {
+    if request.exporters.is_empty() && !request.exporter_deprecated.is_empty() {
+        let attrs = std::mem::take(&mut request.exporter_attrs_deprecated);
+        request.exporters.push(Exporter { r#type: request.exporter_deprecated.clone(), attrs });
+    }
+}
+
+impl ControlService {
+    /// Returns the results of a job. The request either describes the build, or the client builds through the gateway.
+    async fn results(&self, job: &Job, request: SolveRequest) -> Result<Vec<BuildResult>, Status> {
+        if !request.frontend.is_empty() {
+            job.has_started.store(true, Ordering::SeqCst);
+            let options = Options::parse(&request.frontend, request.frontend_attrs)?;
+            let mut solve = Solve::new(&self.0, job, options, request.frontend_inputs);
+            return solve.run().await.map_err(|error| error.to_status(&solve.dockerfile));
+        }
+        if request.definition.is_some() {
+            // Only an empty graph gets here, and it has no result.
+            return Ok(Vec::new());
+        }
+        match job.wait_returned().await {
+            Some(returned) => returned.map_err(|error| from_rpc_status(&error)),
+            None => Err(BuildkitError::Interrupted.into()),
+        }
+    }
+}
+
 #[async_trait]
 impl Control for ControlService {
     type PruneStream = ResponseStream<UsageRecord>;
@@ -88,11 +97,12 @@ impl Control for ControlService {
     type SessionStream = ResponseStream<BytesMessage>;
     type ListenBuildHistoryStream = ResponseStream<BuildHistoryEvent>;
 
-    /// Waits for the client to return a result, then exports it.
+    /// Runs a build and exports its result.
     async fn solve(
         &self,
-        request: Request<SolveRequest>,
+        mut request: Request<SolveRequest>,
     ) -> Result<Response<SolveResponse>, Status> {
+        upgrade_exporter(request.get_mut());
         audit::set_image_names(
             &request,
             request.get_ref().exporters.iter().flat_map(export::image_names),
@@ -102,19 +112,12 @@ impl Control for ControlService {
         // the client's status request still finds the job.
         let granted = request.entitlements.iter().filter_map(|name| name.parse().ok()).collect();
         let job = Arc::new(Job::new(&request.r#ref, &request.session, granted));
-        let entry = self.0.jobs.register(&job.id, job.clone());
-        if entry.is_none() {
-            return Err(Status::already_exists(format!("build {} is already in progress", job.id)));
-        }
-        let _guard = JobGuard { job: job.clone(), entry };
+        let _guard = self.0.start_job(&job)?;
         reject_unsupported(&request)?;
-        let exporter_response = match job.wait_returned().await {
-            Some(Ok(results)) if results.is_empty() => Default::default(),
-            Some(Ok(results)) => {
-                export::export(&self.0, &job, &results, &request.exporters).await?
-            }
-            Some(Err(error)) => return Err(from_rpc_status(&error)),
-            None => return Err(BuildkitError::Interrupted.into()),
+        let exporters = request.exporters.clone();
+        let exporter_response = match self.results(&job, request).await?.as_slice() {
+            [] => Default::default(),
+            results => export::export(&self.0, &job, results, &exporters).await?,
         };
         // Terminate the job first, so that no step can start after `has_started` is read.
         job.finish();

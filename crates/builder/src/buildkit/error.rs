@@ -28,6 +28,8 @@ pub enum BuildkitError {
     /// A referenced object does not exist or was not registered in time.
     #[error("{0} not found")]
     NotFound(String),
+    #[error("build {0} is already in progress")]
+    InProgress(String),
     #[error(transparent)]
     Receive(#[from] ReceiveError),
     /// A call to the client's session failed.
@@ -101,6 +103,7 @@ impl BuildkitError {
             Self::Unsupported(_) => Code::Unimplemented,
             Self::Invalid { .. } => Code::InvalidArgument,
             Self::NotFound(_) => Code::NotFound,
+            Self::InProgress(_) => Code::AlreadyExists,
             Self::Client(status) => status.code(),
             Self::Interrupted => Code::Aborted,
         };

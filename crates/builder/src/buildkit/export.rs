@@ -1,7 +1,6 @@
 //! Exports a build result to the image store, a registry or the client.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 
 use swarm_image::{PushProgress, PushStep};
 use swarm_reference::ImageRef;
@@ -14,20 +13,16 @@ use crate::buildkit::filesync::send::{send_archive, send_files, send_images};
 use crate::buildkit::job::Job;
 use crate::buildkit::proto::control::Exporter;
 use crate::buildkit::service::Service;
-use crate::buildkit::session::Session;
 
-/// Image exporter options that are accepted. Most have no effect, because images are always stored and insecure
-/// registries are configured per node.
-const ACCEPTED_OPTIONS: [&str; 8] = [
-    "name",
-    "push",
-    "registry.insecure",
-    "unpack",
-    "store",
-    "buildinfo-attrs",
-    "prefer-image-digest",
-    "tar",
-];
+/// Prefixes of the image exporter options that select an encoding or add metadata. They have no effect and cause a warning.
+/// Docker ignores them in its default image store, as it does all unknown options.
+const IGNORED_OPTIONS: [&str; 4] =
+    ["annotation", "compression", "force-compression", "rewrite-timestamp"];
+/// Option that pushes an image without a tag. Ignoring it would overwrite the `latest` tag.
+const PUSH_BY_DIGEST: &str = "push-by-digest";
+/// Display names of the export steps.
+const IMAGE_VERTEX: &str = "exporting to image";
+const CLIENT_VERTEX: &str = "exporting to client";
 /// Capacity of the push progress queue. Updates are dropped if it is full.
 const PROGRESS_QUEUE_SIZE: usize = 64;
 
@@ -54,14 +49,20 @@ fn exporter_kind(exporter: &Exporter) -> Result<ExporterKind> {
         "tar" => return Ok(ExporterKind::FilesystemArchive),
         other => return Err(BuildkitError::Unsupported(format!("output type {other}"))),
     };
-    let mut options = exporter.attrs.iter().filter(|(_, value)| !value.is_empty());
-    match options.find(|(name, _)| !ACCEPTED_OPTIONS.contains(&name.as_str())) {
-        Some((name, _)) => Err(BuildkitError::Unsupported(format!("image exporter option {name}"))),
-        None if kind == ExporterKind::ImageArchive && !bool_option(exporter, "tar", true) => {
-            let feature = format!("{} output to a directory", exporter.r#type);
-            Err(BuildkitError::Unsupported(feature))
-        }
-        None => Ok(kind),
+    let feature = if bool_option(exporter, PUSH_BY_DIGEST, false) {
+        format!("image exporter option {PUSH_BY_DIGEST}")
+    } else if kind == ExporterKind::ImageArchive && !bool_option(exporter, "tar", true) {
+        format!("{} output to a directory", exporter.r#type)
+    } else {
+        return Ok(kind);
+    };
+    Err(BuildkitError::Unsupported(feature))
+}
+
+async fn warn_about_ignored_options(job: &Job, exporter: &Exporter, vertex: &str) {
+    let is_ignored = |name: &&String| IGNORED_OPTIONS.iter().any(|prefix| name.starts_with(prefix));
+    for name in exporter.attrs.keys().filter(is_ignored) {
+        job.progress.warn(vertex, format!("image exporter option {name} is ignored")).await;
     }
 }
 
@@ -93,8 +94,9 @@ pub async fn export(
             response.extend(export_image(service, job, results, exporter).await?);
             continue;
         }
-        let session = find_session(service, job).await?;
-        let task = job.progress.start_vertex("exporting to client").await;
+        let session = service.find_session(&job.session_id).await?;
+        let task = job.progress.start_vertex(CLIENT_VERTEX).await;
+        warn_about_ignored_options(job, exporter, CLIENT_VERTEX).await;
         let result = match kind {
             ExporterKind::FilesystemArchive => send_archive(&session, results, index).await,
             ExporterKind::ImageArchive => {
@@ -117,13 +119,8 @@ pub async fn export(
 
 /// Keys of the exporter response.
 const DIGEST_KEY: &str = "containerimage.digest";
-const CONFIG_DIGEST_KEY: &str = "containerimage.config.digest";
+pub const CONFIG_DIGEST_KEY: &str = "containerimage.config.digest";
 const NAME_KEY: &str = "image.name";
-
-async fn find_session(service: &Service, job: &Job) -> Result<Arc<Session>> {
-    let session = service.sessions.find(&job.session_id).await;
-    session.ok_or_else(|| BuildkitError::NotFound("client session".into()))
-}
 
 /// Stores the result as an image, and pushes it if requested.
 async fn export_image(
@@ -132,7 +129,8 @@ async fn export_image(
     results: &[BuildResult],
     exporter: &Exporter,
 ) -> Result<HashMap<String, String>> {
-    let task = job.progress.start_vertex("exporting to image").await;
+    let task = job.progress.start_vertex(IMAGE_VERTEX).await;
+    warn_about_ignored_options(job, exporter, IMAGE_VERTEX).await;
     let store = async {
         let built = BuildResult::store_all(results, &image_names(exporter)).await?;
         task.report_status(format!("writing image {}", built.id), 0).await;
@@ -145,9 +143,7 @@ async fn export_image(
     let built = task.finish(built).await?;
     let names: Vec<ImageRef> =
         built.names.iter().filter_map(|name| ImageRef::parse(name).ok()).collect();
-    for name in &names {
-        (service.on_tag)(&built.id, &name.familiar_name());
-    }
+    (service.on_image)(&built);
     let mut response = HashMap::from([(DIGEST_KEY.to_owned(), built.id.clone())]);
     if results.len() == 1 {
         response.insert(CONFIG_DIGEST_KEY.to_owned(), built.id);
@@ -166,8 +162,7 @@ async fn export_image(
 
 /// Pushes an image with the client's credentials and returns its digest in the registry.
 async fn push(service: &Service, job: &Job, name: &ImageRef) -> Result<String> {
-    let session = find_session(service, job).await?;
-    let auth = session.registry_auth(&name.registry).await;
+    let auth = service.credentials(job).await?.registry_auth(&name.registry).await;
     let name = name.tagged_name();
     let task = job.progress.start_vertex(&format!("pushing {name}")).await;
     let (sender, mut steps) = mpsc::channel(PROGRESS_QUEUE_SIZE);
@@ -208,12 +203,14 @@ mod tests {
         };
         for (kind, option, value, expected) in [
             ("snapshot", "name", "x", "type snapshot"),
-            ("moby", "compression", "zstd", "option compression"),
+            ("moby", "push-by-digest", "true", "option push-by-digest"),
             ("oci", "tar", "false", "oci output to a directory"),
         ] {
             let error = check(&[exporter(kind, option, value)]).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
         }
+        check(&[exporter("moby", "load", "true"), exporter("moby", "compression", "zstd")])
+            .unwrap();
         let image = exporter("moby", "push", "true");
         assert!(bool_option(&image, "push", false) && !bool_option(&image, "tar", false));
         check(&[image, exporter("local", "dest", "x"), exporter("oci", "tar", "true")]).unwrap();

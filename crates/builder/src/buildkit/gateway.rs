@@ -10,7 +10,7 @@ use futures::Stream;
 use serde_json::json;
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
-use crate::buildkit::error::{BuildkitError, SourceFile};
+use crate::buildkit::error::BuildkitError;
 use crate::buildkit::job::Job;
 use crate::buildkit::options::Options;
 use crate::buildkit::proto::frontend::llb_bridge_server::LlbBridge;
@@ -32,8 +32,6 @@ use crate::buildkit::{result_ref, worker};
 const BUILD_ID_KEY: &str = "buildkit-controlapi-buildid";
 /// Metadata key for the platforms of a multi-platform result.
 const PLATFORMS_KEY: &str = "refs.platforms";
-/// Name of the Dockerfile frontend.
-const DOCKERFILE_FRONTEND: &str = "dockerfile.v0";
 
 /// Implementation of the `LLBBridge` service.
 pub struct GatewayService(pub Arc<Service>);
@@ -53,24 +51,13 @@ impl GatewayService {
     async fn build(&self, job: &Job, request: SolveRequest) -> Result<SolveResponse, Status> {
         let has_graph =
             request.definition.as_ref().is_some_and(|definition| !definition.def.is_empty());
-        let feature = match request.frontend.as_str() {
-            _ if has_graph => "solving an LLB graph".to_owned(),
-            _ if !request.source_policies.is_empty() => "source policy".to_owned(),
-            DOCKERFILE_FRONTEND => String::new(),
-            other => format!("frontend {other:?}"),
-        };
-        if !feature.is_empty() {
-            return Err(BuildkitError::Unsupported(feature).into());
+        if has_graph || !request.source_policies.is_empty() {
+            let feature = if has_graph { "solving an LLB graph" } else { "source policy" };
+            return Err(BuildkitError::Unsupported(feature.to_owned()).into());
         }
-        let mut options = Options::parse(request.frontend_opt)?;
-        options.request.entitlements.clone_from(&job.entitlements);
-        let (inputs, dockerfile) = (request.frontend_inputs, SourceFile::default());
-        let mut solve = Solve { service: &self.0, job, options, inputs, dockerfile };
-        let results = tokio::select! {
-            results = solve.run() => results,
-            () = job.cancel.cancelled() => Err(BuildkitError::Interrupted),
-        };
-        let results = results.map_err(|error| error.to_status(&solve.dockerfile))?;
+        let options = Options::parse(&request.frontend, request.frontend_opt)?;
+        let mut solve = Solve::new(&self.0, job, options, request.frontend_inputs);
+        let results = solve.run().await.map_err(|error| error.to_status(&solve.dockerfile))?;
         Ok(SolveResponse { result: Some(store_results(job, results)?), ..SolveResponse::default() })
     }
 }

@@ -1,9 +1,10 @@
 //! State of one client build, which its calls look up by ID.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use crate::{BuildResult, Entitlement};
+use crate::{BuildResult, Entitlement, StaticCredentials};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -20,8 +21,10 @@ pub type JobResult = Result<Vec<BuildResult>, rpc::Status>;
 /// A build started by a client's `Solve` call.
 pub struct Job {
     pub id: String,
-    /// ID of the client's session.
+    /// ID of the client's session, or an empty string if it has none.
     pub session_id: String,
+    /// Credentials from the request, which apply if the session provides none.
+    pub credentials: Arc<StaticCredentials>,
     /// Entitlements granted in the `Solve` request of the `Control` service. They apply to every build that the client
     /// starts through the gateway.
     pub entitlements: Vec<Entitlement>,
@@ -39,6 +42,7 @@ impl Job {
         Self {
             id: id.to_owned(),
             session_id: session_id.to_owned(),
+            credentials: Arc::default(),
             entitlements,
             progress: Progress::new(id),
             cancel: CancellationToken::new(),

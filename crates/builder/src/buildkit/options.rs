@@ -1,10 +1,11 @@
-//! Parses the frontend options of a solve request. Unsupported options that would affect the result are rejected.
+//! Parses the frontend options of a solve request. Unsupported options that would affect the result are rejected. Unknown
+//! options are ignored, as in BuildKit, because each client version adds its own.
 
 use std::collections::{BTreeMap, HashMap};
 
 use swarm_image::Platform;
 
-use crate::Request;
+use crate::{Context, Request};
 use serde_json::Value;
 use swarm_engine::Ulimit;
 use swarm_standalone::host_config::NetworkMode;
@@ -19,6 +20,11 @@ const HOST_GATEWAY: &str = "host-gateway";
 const SESSION_URL_PREFIX: &str = "http://buildkit-session/";
 /// Request ID used by `docker build --check`.
 const LINT_REQUEST: &str = "frontend.lint";
+/// Name of the Dockerfile frontend, and of the frontend that runs the image in the `source` option.
+const DOCKERFILE_FRONTEND: &str = "dockerfile.v0";
+const GATEWAY_FRONTEND: &str = "gateway.v0";
+/// Build argument that overrides the `hostname` option.
+const HOSTNAME_ARG: &str = "BUILDKIT_SANDBOX_HOSTNAME";
 /// Frontend images that the built-in Dockerfile frontend replaces.
 const BUILTIN_FRONTEND_IMAGES: [&str; 2] = ["docker/dockerfile", "docker.io/docker/dockerfile"];
 
@@ -30,6 +36,10 @@ pub struct Options {
     pub dockerfile_path: String,
     /// Name of the client directory that contains the Dockerfile, if it is not the default.
     pub dockerfile_dir: Option<String>,
+    /// Name of the client directory that contains the context, if it is not the default.
+    pub context_dir: Option<String>,
+    /// Subdirectory of the context to use instead of its root.
+    pub context_subdir: Option<String>,
     /// The build context, or `None` if it is a client directory.
     pub remote_context: Option<RemoteContext>,
     /// Named contexts, which override images or stages.
@@ -43,8 +53,10 @@ pub struct Options {
 }
 
 /// A context that is not a client directory.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub enum RemoteContext {
+    /// An archive from the body of an HTTP request.
+    Uploaded(Context),
     /// An archive piped to the client's stdin.
     Piped(String),
     /// URL of an archive or Git repository.
@@ -65,20 +77,34 @@ pub enum ContextSource {
     Image(String),
     /// A client directory.
     Dir(String),
+    /// URL of an archive or Git repository.
+    Url(String),
     /// The result of another build, identified by its input name.
     Input(String),
 }
 
 impl Options {
-    /// Parses the frontend options. Fails if an option is invalid or unsupported.
-    pub fn parse(attrs: HashMap<String, String>) -> Result<Self> {
-        let mut options = Self { dockerfile_path: "Dockerfile".to_owned(), ..Self::default() };
-        options.request.interleave_events = true;
-        options.request.use_local_cache = true;
+    /// Returns the options for building `request` from the client's default directories.
+    pub fn new(mut request: Request) -> Self {
+        (request.interleave_events, request.use_local_cache) = (true, true);
+        let platforms = request.platform.take().into_iter().collect();
+        Self { request, platforms, dockerfile_path: "Dockerfile".to_owned(), ..Self::default() }
+    }
+
+    /// Parses the options for a frontend. Fails if the frontend or an option is invalid or unsupported.
+    pub fn parse(frontend: &str, attrs: HashMap<String, String>) -> Result<Self> {
+        let has_source = frontend == GATEWAY_FRONTEND && attrs.contains_key("source");
+        if frontend != DOCKERFILE_FRONTEND && !has_source {
+            return unsupported(&format!("frontend {frontend:?}"));
+        }
+        let mut options = Self::new(Request::default());
         // Sort the options so that errors are deterministic.
         for (name, value) in attrs.into_iter().collect::<BTreeMap<_, _>>() {
             options.set_option(&name, value)?;
         }
+        let request = &mut options.request;
+        let hostname = request.build_args.get(HOSTNAME_ARG).filter(|name| !name.is_empty());
+        request.hostname = hostname.cloned().or(request.hostname.take());
         Ok(options)
     }
 
@@ -97,15 +123,22 @@ impl Options {
                     let name = name.trim_start_matches("localdir:").to_owned();
                     self.shared_keys.insert(name, value);
                 }
-                // Results carry their own metadata, and `vcs` options only describe provenance.
-                "input-metadata" | "vcs" => {}
-                _ => return unsupported(&format!("build option {kind}:{name}")),
+                "attest" if !value.split(',').any(|field| field == "disabled=true") => {
+                    return unsupported(&format!("build option {kind}:{name}"));
+                }
+                _ => {}
             }
             return Ok(());
         }
         match name {
             "filename" => self.dockerfile_path = value,
             "dockerfilekey" => self.dockerfile_dir = Some(value),
+            "contextkey" => self.context_dir = Some(value),
+            "contextsubdir" => self.context_subdir = Some(value),
+            "hostname" if !value.is_empty() => request.hostname = Some(value),
+            "cgroup-parent" if !value.is_empty() => {
+                return unsupported("build option cgroup-parent");
+            }
             "context" => {
                 let piped = value
                     .strip_prefix(SESSION_URL_PREFIX)
@@ -131,10 +164,7 @@ impl Options {
             "source" if !is_builtin_frontend(&value) => {
                 return unsupported(&format!("syntax {value}"));
             }
-            // These options do not affect the result.
-            "source" | "cmdline" | "frontend.caps" | "multi-platform" => {}
-            _ if value.is_empty() => {}
-            _ => return unsupported(&format!("build option {name}")),
+            _ => {}
         }
         Ok(())
     }
@@ -159,6 +189,7 @@ fn parse_source(name: &str, value: &str) -> Result<ContextSource> {
             Ok(ContextSource::Image(image.trim_start_matches("//").to_owned()))
         }
         Some(("local", dir)) => Ok(ContextSource::Dir(dir.to_owned())),
+        Some(("http" | "https" | "git", _)) => Ok(ContextSource::Url(value.to_owned())),
         Some(("input", input)) => Ok(ContextSource::Input(input.to_owned())),
         _ => unsupported(&format!("context {name}={value}")),
     }
@@ -234,7 +265,7 @@ mod tests {
 
     fn parse(attrs: &[(&str, &str)]) -> Result<Options> {
         let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
-        Options::parse(attrs.iter().map(owned).collect())
+        Options::parse(DOCKERFILE_FRONTEND, attrs.iter().map(owned).collect())
     }
 
     #[test]
@@ -249,6 +280,8 @@ mod tests {
             ("ulimit", "nofile=10:-1"),
             ("cache-imports", r#"[{"Type":"registry","Attrs":{"ref":"r/c"}}]"#),
             ("vcs:revision", "x"),
+            ("attest:provenance", "disabled=true"),
+            ("added-by-a-later-client", "1"),
             ("cgroup-parent", ""),
             ("platform", "linux/amd64,linux/arm64"),
         ])

@@ -36,6 +36,11 @@ impl<T: Clone> WaitingRegistry<T> {
         is_new.then(|| Registration { registry: self.clone(), name: name.to_owned() })
     }
 
+    /// Looks up a value without waiting.
+    pub fn get(&self, name: &str) -> Option<T> {
+        self.0.borrow().get(name).cloned()
+    }
+
     /// Looks up a value, waiting up to [`LOOKUP_TIMEOUT`] for it to be registered.
     pub async fn find(&self, name: &str) -> Option<T> {
         let mut changes = self.0.subscribe();

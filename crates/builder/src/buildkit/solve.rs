@@ -13,6 +13,7 @@ use tokio_util::io::{StreamReader, SyncIoBridge};
 use tonic::Request;
 use tonic::metadata::AsciiMetadataValue;
 
+use crate::buildkit::client_credentials::ClientCredentials;
 use crate::buildkit::error::{BuildkitError, Result, SourceFile};
 use crate::buildkit::filesync::fetch::{FetchOptions, fetch};
 use crate::buildkit::job::Job;
@@ -37,21 +38,38 @@ const URL_PATH_KEY: &str = "urlpath";
 
 /// A solve request in progress.
 pub struct Solve<'a> {
-    pub service: &'a Service,
-    pub job: &'a Job,
-    pub options: Options,
+    service: &'a Service,
+    job: &'a Job,
+    options: Options,
     /// LLB inputs of the request, by name.
-    pub inputs: HashMap<String, Definition>,
+    inputs: HashMap<String, Definition>,
     /// The Dockerfile, set once it has been fetched.
     pub dockerfile: SourceFile,
 }
 
-impl Solve<'_> {
-    /// Runs the build and returns one result per platform.
+impl<'a> Solve<'a> {
+    /// Prepares a build with the entitlements of `job`.
+    pub fn new(
+        service: &'a Service,
+        job: &'a Job,
+        mut options: Options,
+        inputs: HashMap<String, Definition>,
+    ) -> Self {
+        options.request.entitlements.clone_from(&job.entitlements);
+        Self { service, job, options, inputs, dockerfile: SourceFile::default() }
+    }
+
+    /// Runs the build until it completes or the job is canceled. Returns one result per platform.
     pub async fn run(&mut self) -> Result<Vec<BuildResult>> {
-        let session = self.find_session(&self.job.session_id).await?;
+        let job = self.job;
+        let results = job.cancel.run_until_cancelled(self.build_all()).await;
+        results.unwrap_or(Err(BuildkitError::Interrupted))
+    }
+
+    async fn build_all(&mut self) -> Result<Vec<BuildResult>> {
+        let credentials = Arc::new(self.service.credentials(self.job).await?);
         let remote = match self.options.remote_context.take() {
-            Some(remote) => Some(self.fetch_remote(&session, &remote).await?),
+            Some(remote) => Some(self.fetch_remote(remote).await?),
             None => None,
         };
         let excludes = self.load_dockerfile(remote.as_ref()).await?;
@@ -60,9 +78,13 @@ impl Solve<'_> {
             Some(context) => context,
             None => {
                 let task = self.job.progress.start_vertex("[internal] load build context").await;
-                let context = self.fetch_context(&task, CONTEXT_DIR, excludes).await;
+                let context = self.fetch_context(&task, self.context_dir(), excludes).await;
                 task.finish(context).await?
             }
+        };
+        let context = match &self.options.context_subdir {
+            Some(path) => context.subdir(path).await?,
+            None => context,
         };
         let named_contexts = self.resolve_contexts().await?;
         let mut request = std::mem::take(&mut self.options.request);
@@ -71,7 +93,7 @@ impl Solve<'_> {
         if platforms.len() <= 1 {
             request.platform = platforms.pop();
             request.contexts = contexts_for_platform(&named_contexts, request.platform.as_ref());
-            return Ok(vec![self.build(request, &file, context, session, None).await?]);
+            return Ok(vec![self.build(request, &file, context, credentials, None).await?]);
         }
         let mut results = Vec::new();
         // Build sequentially, so that later platforms reuse cached steps.
@@ -79,8 +101,8 @@ impl Solve<'_> {
             let contexts = contexts_for_platform(&named_contexts, Some(&platform));
             let request =
                 BuildRequest { platform: Some(platform.clone()), contexts, ..request.clone() };
-            let (context, session) = (context.clone(), session.clone());
-            results.push(self.build(request, &file, context, session, Some(&platform)).await?);
+            let (context, credentials) = (context.clone(), credentials.clone());
+            results.push(self.build(request, &file, context, credentials, Some(&platform)).await?);
         }
         Ok(results)
     }
@@ -91,11 +113,11 @@ impl Solve<'_> {
         request: BuildRequest,
         file: &Dockerfile,
         context: Context,
-        session: Arc<Session>,
+        credentials: Arc<ClientCredentials>,
         display_platform: Option<&Platform>,
     ) -> Result<BuildResult> {
         let (events, mut receiver) = mpsc::channel(EVENT_QUEUE_SIZE);
-        let build = self.service.builder.build(request, context, session, events);
+        let build = self.service.builder.build(request, context, credentials, events);
         let report = async {
             let mut steps = Steps::new(file, display_platform, &self.job.progress);
             while let Some(event) = receiver.recv().await {
@@ -108,12 +130,13 @@ impl Solve<'_> {
 
     /// Returns the session that exposes the named directory. That session may provide no other services.
     async fn session_for_dir(&self, dir: &str) -> Result<Arc<Session>> {
-        self.find_session(self.options.session_ids.get(dir).unwrap_or(&self.job.session_id)).await
+        let id = self.options.session_ids.get(dir).unwrap_or(&self.job.session_id);
+        self.service.find_session(id).await
     }
 
-    async fn find_session(&self, id: &str) -> Result<Arc<Session>> {
-        let session = self.service.sessions.find(id).await;
-        session.ok_or_else(|| BuildkitError::NotFound(format!("client session {id}")))
+    /// Returns the name under which the client exposes the build context.
+    fn context_dir(&self) -> &str {
+        self.options.context_dir.as_deref().unwrap_or(CONTEXT_DIR)
     }
 
     /// Fetches the Dockerfile and returns the exclude patterns for the context.
@@ -124,7 +147,13 @@ impl Solve<'_> {
         let task = self.job.progress.start_vertex(&title).await;
         let reading = async {
             let files = match (remote, &self.options.dockerfile_dir) {
-                (Some(context), None) => context.clone(),
+                (Some(Context { dockerfile: Some(text), .. }), None) => {
+                    return Ok((text.clone(), None));
+                }
+                (Some(context), None) => match &self.options.context_subdir {
+                    Some(path) => context.clone().subdir(path).await?,
+                    None => context.clone(),
+                },
                 (_, dir) => {
                     let lower = name.to_lowercase();
                     let include = vec![name.clone(), ignore_file_name.clone(), lower];
@@ -148,7 +177,7 @@ impl Solve<'_> {
             Some(text) => Ok(parse_ignore_patterns(&text)),
             None => {
                 let task = self.job.progress.start_vertex("[internal] load .dockerignore").await;
-                task.finish(self.load_excludes(CONTEXT_DIR).await).await
+                task.finish(self.load_excludes(self.context_dir()).await).await
             }
         }
     }
@@ -182,7 +211,8 @@ impl Solve<'_> {
         let key = self.options.shared_keys.get(name).unwrap_or(&session.info.shared_key);
         let key = (!key.is_empty()).then(|| format!("{name} {key}"));
         let options = FetchOptions { name, exclude, ..FetchOptions::default() };
-        let previous = key.as_ref().and_then(|key| self.service.context_cache.get(key));
+        let previous = key.as_ref().filter(|_| !self.options.request.no_cache);
+        let previous = previous.and_then(|key| self.service.context_cache.get(key));
         let fetched = fetch(&session, &options, self.service.builder.images(), previous).await?;
         task.report_status("transferring context:".to_owned(), fetched.received_bytes).await;
         if let Some(key) = key {
@@ -192,18 +222,20 @@ impl Solve<'_> {
     }
 
     /// Fetches a remote or piped context.
-    async fn fetch_remote(&self, session: &Session, remote: &RemoteContext) -> Result<Context> {
+    async fn fetch_remote(&self, remote: RemoteContext) -> Result<Context> {
         let task = self.job.progress.start_vertex("[internal] load remote build context").await;
         let context = match remote {
-            RemoteContext::Piped(id) => self.fetch_piped(session, id).await,
+            RemoteContext::Uploaded(context) => Ok(context),
+            RemoteContext::Piped(id) => self.fetch_piped(&id).await,
             RemoteContext::Url(address) => {
-                Context::from_url(self.service.builder.images(), address).await.map_err(Into::into)
+                Context::from_url(self.service.builder.images(), &address).await.map_err(Into::into)
             }
         };
         task.finish(context).await
     }
 
-    async fn fetch_piped(&self, session: &Session, id: &str) -> Result<Context> {
+    async fn fetch_piped(&self, id: &str) -> Result<Context> {
+        let session = self.service.find_session(&self.job.session_id).await?;
         let mut request = Request::new(tokio_stream::empty::<upload::BytesMessage>());
         let path = AsciiMetadataValue::try_from(format!("/{id}"));
         let path = path.map_err(|_| BuildkitError::NotFound(format!("context {id}")))?;
@@ -222,6 +254,9 @@ impl Solve<'_> {
         for (name, source) in std::mem::take(&mut self.options.named_contexts) {
             let context = match source {
                 ContextSource::Image(image) => NamedContext::Image(image),
+                ContextSource::Url(url) => NamedContext::Files(
+                    Context::from_url(self.service.builder.images(), &url).await?,
+                ),
                 ContextSource::Input(input) => {
                     NamedContext::Build(self.input_result(&input).await?)
                 }

@@ -64,6 +64,13 @@ impl Event {
         event.with("image", &container.spec().image).with("name", &container.name)
     }
 
+    /// Creates the events for an image that a build has stored: `create`, and `tag` for each name.
+    pub fn for_built_image(image: &swarm_builder::BuiltImage) -> impl Iterator<Item = Self> {
+        let event = |action, name| Self::local("image", action, &image.id).with("name", name);
+        let tags = image.names.iter().map(move |name| event("tag", name));
+        std::iter::once(event("create", &image.id)).chain(tags)
+    }
+
     /// Adds an attribute.
     pub fn with(mut self, key: &str, value: impl ToString) -> Self {
         self.attributes.insert(key.to_owned(), value.to_string());

@@ -1,133 +1,67 @@
-//! `/build` builds an image from a build context using Docker's classic builder API. `/build/prune` prunes the build cache.
+//! `/build` builds an image from a build context. `/build/prune` prunes the build cache.
 
+mod error;
 mod output;
 mod request;
+mod text_stream;
+mod trace_stream;
 
-use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
+use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::{Json, Response};
-use swarm_builder::{
-    BuildError, Builder, BuiltImage, CacheRecord, Context, PrunePolicy, dockerfile_display_name,
-};
-use swarm_docker_types::progress::{Aux, ProgressMessage};
+use swarm_builder::{Builder, CacheRecord, Context, PrunePolicy};
 use swarm_docker_types::system::{BuildCacheRecord, BuildPruneReport};
 use swarm_docker_types::time::rfc3339;
-use swarm_dockerfile::excerpt;
-use tokio::sync::mpsc;
 use tokio_util::io::SyncIoBridge;
 
 use crate::api::Api;
 use crate::error::{Error, Result};
+use crate::events::Event;
 use crate::query::Query;
-use crate::routes::images::json_progress::{self, ProgressWriter};
-use crate::routes::images::{emit_event, upload};
-use output::{OutputFormatter, short_id};
-use swarm_reference::strip_tag;
-
-/// Number of build events buffered for a slow client.
-const EVENT_QUEUE_SIZE: usize = 256;
+use crate::routes::images::{json_progress, upload};
+use error::to_api_error;
+use request::Params;
 
 /// `POST /build`
 pub async fn build(State(api): State<Api>, query: Query, request: Request) -> Result<Response> {
     let (parts, body) = request.into_parts();
-    let mut build_request = request::parse(&api, &query).await?;
-    let credentials = Arc::new(request::credentials(&parts.headers)?);
-    let (owned_api, is_quiet, remote_url) =
-        (api.clone(), query.flag("q"), query.get("remote").to_owned());
-    let dockerfile_name =
-        Some(query.get("dockerfile")).filter(|dockerfile_name| !dockerfile_name.is_empty());
-    let dockerfile_name = dockerfile_name.unwrap_or("Dockerfile").to_owned();
-    let tags = query.get_all("t").into_iter().filter(|tag| !tag.is_empty()).map(str::to_owned);
-    let tags: Vec<String> = tags.collect();
+    let owned_api = api.clone();
     json_progress::respond(&api, |progress| async move {
-        let images = owned_api.engine().images();
-        let unpack =
-            |archive| async move { Context::unpack(images, SyncIoBridge::new(archive)).await };
-        let context = match remote_url.as_str() {
-            "" => upload::receive(body, |_| (), unpack).await,
-            address => Context::from_url(images, address).await,
-        };
-        let context = context.map_err(to_api_error)?;
-        let dockerfile = context.take_dockerfile(&dockerfile_name).await.map_err(to_api_error)?;
-        build_request.dockerfile = dockerfile.clone();
-        let (events, mut event_rx) = mpsc::channel(EVENT_QUEUE_SIZE);
-        let run_build = async {
-            let result =
-                owned_api.builder().build(build_request, context, credentials, events).await?;
-            result.store(&tags).await
-        };
-        let stream_output = async {
-            let mut formatter = OutputFormatter::default();
-            while let Some(event) = event_rx.recv().await {
-                let text = formatter.format(event.kind);
-                if !is_quiet && !text.is_empty() {
-                    progress.send(ProgressMessage::stream(text)).await;
-                }
+        let api = &owned_api;
+        let params = Params::parse(api, &query, &parts.headers).await;
+        // Read the body even if the options are invalid: most clients read the response only after the upload.
+        let has_context = params.as_ref().is_ok_and(|params| params.remote.is_empty());
+        let context = receive_context(api, body, has_context).await?;
+        match params? {
+            params if request::is_version_2(&query) => {
+                trace_stream::build(api, &progress, &query, params, context).await
             }
-        };
-        let (result, ()) = tokio::join!(run_build, stream_output);
-        match result {
-            Ok(image) => report_success(&owned_api, &progress, image, is_quiet).await,
-            Err(error) => {
-                if let Some(span) =
-                    error.lines().filter(|_| error.exit_code().is_some() || is_step_error(&error))
-                {
-                    let name = dockerfile_display_name(&dockerfile_name);
-                    progress.send(ProgressMessage::stream(excerpt(&dockerfile, name, span))).await;
-                }
-                return report_failure(&progress, error).await;
-            }
+            params => text_stream::build(api, &progress, params, context).await,
         }
-        Ok(())
     })
     .await
 }
 
-/// Returns whether the error occurred in a build step, after the response has started.
-fn is_step_error(error: &BuildError) -> bool {
-    matches!(error, BuildError::Step { .. })
-}
-
-/// Reports a successful build. Clients parse these messages to find the image ID.
-async fn report_success(api: &Api, progress: &ProgressWriter, image: BuiltImage, is_quiet: bool) {
-    if is_quiet {
-        return progress.send(ProgressMessage::stream(format!("{}\n", image.id))).await;
-    }
-    let aux = Some(Aux { id: image.id.clone(), ..Aux::default() });
-    progress.send(ProgressMessage { aux, ..ProgressMessage::default() }).await;
-    let text = format!("Successfully built {}\n", short_id(&image.id));
-    progress.send(ProgressMessage::stream(text)).await;
-    for name in image.names {
-        emit_event(api, "tag", &image.id, strip_tag(&name));
-        progress.send(ProgressMessage::stream(format!("Successfully tagged {name}\n"))).await;
-    }
-}
-
-async fn report_failure(progress: &ProgressWriter, error: BuildError) -> Result<()> {
-    let Some(code) = error.exit_code() else { return Err(to_api_error(error)) };
-    // Clients match the capitalized message.
-    let message = error.cause().to_string().replacen("the", "The", 1);
-    let line = ProgressMessage::error(message, Some(code));
-    progress.send_failure(axum::http::StatusCode::INTERNAL_SERVER_ERROR, line).await;
-    Ok(())
-}
-
-/// Converts a build error to an API error, with the status code that Docker uses for its cause.
-pub fn to_api_error(error: BuildError) -> Error {
-    let message = error.to_string();
-    let cause = match error {
-        BuildError::Step { source, .. } => to_api_error(*source),
-        BuildError::Image(error) => error.into(),
-        BuildError::Engine(error) => error.into(),
-        BuildError::Containers(error) => error.into(),
-        BuildError::Io { .. } | BuildError::Interrupted => {
-            Error::new(axum::http::StatusCode::INTERNAL_SERVER_ERROR, "")
+/// Reads the request body, and extracts it if `has_context` is set.
+async fn receive_context(api: &Api, body: Body, has_context: bool) -> Result<Option<Context>> {
+    let unpack = |archive| async move {
+        if !has_context {
+            return Ok(None);
         }
-        _ => Error::invalid(""),
+        Context::unpack(api.engine().images(), SyncIoBridge::new(archive)).await.map(Some)
     };
-    Error { message, ..cause }
+    upload::receive(body, |_| (), unpack).await.map_err(to_api_error)
+}
+
+/// `POST /build/cancel`
+pub async fn cancel(State(api): State<Api>, query: Query) -> Result<()> {
+    match query.get("id") {
+        "" => return Err(Error::invalid("build ID not provided")),
+        id => api.buildkit().cancel(id),
+    }
+    Ok(())
 }
 
 /// Prunes build cache entries that were not used recently or are not referenced by an image.
@@ -152,6 +86,7 @@ pub async fn prune(State(api): State<Api>, query: Query) -> Result<Json<BuildPru
         keep_bytes: keep_storage.map(parse).transpose()?,
     };
     let (removed, freed) = builder.prune_cache(&policy).await.map_err(to_api_error)?;
+    api.events().emit(Event::local("builder", "prune", "").with("reclaimed", freed));
     Ok(Json(BuildPruneReport { caches_deleted: removed, space_reclaimed: freed }))
 }
 

@@ -22,8 +22,9 @@ pub async fn commit(
     body: Fields,
 ) -> Result<(StatusCode, Json<IdResponse>)> {
     let container = containers::find(&api, query.get("container"))?;
-    let mut config = parse_config(body)?;
-    config.apply_changes(&query.get_all("changes"))?;
+    let inherited = api.engine().inherited_config(&container.id).await?;
+    let config = parse_config(body)?.with_defaults(inherited);
+    let mut config = swarm_builder::apply_changes(config, &query.get_all("changes"))?;
     let exposed = ContainerSettings::from_container(&container).exposed;
     let to_exposed_port =
         |(to_exposed_port, protocol): (u16, swarm_standalone::host_config::Protocol)| {

@@ -40,6 +40,8 @@ pub static ROUTES: &[Route] = routes! {
     GET "/distribution/**/json" => distribution::inspect, Operator(Managers), ReadOnly, Local;
 
     POST "/build" => build::build, Admin, Audited("build_image", Query("image", "t")), Local;
+    POST "/build/cancel" => build::cancel,
+        Admin, Audited("cancel_build", Query("build", "id")), Local;
     POST "/build/prune" => build::prune,
         Admin, Audited("prune_build_cache", Path("build cache")), Local;
     POST "/grpc" => buildkit::grpc, Admin, Delegated("build_image", Path("builder")), Local;

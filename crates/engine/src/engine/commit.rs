@@ -39,6 +39,13 @@ impl Engine {
         task.await.map_err(|error| EngineError::io("create image")(error.into()))?
     }
 
+    /// Returns the configuration that an image committed from the container inherits.
+    pub async fn inherited_config(&self, id: &str) -> Result<ImageConfig, EngineError> {
+        let record = self.inspect(id)?.record;
+        let image = self.images().get(&record.image_id).await.map_err(EngineError::Image)?;
+        Ok(effective_config(&record.spec, image.config))
+    }
+
     /// Creates a layer from a container's changes on top of `parents`. Returns `None` if there are no changes. Paths in
     /// `excluded` are omitted, and modification times are clamped to `max_mtime`, in seconds since the Unix epoch.
     pub async fn commit_layer(

@@ -341,7 +341,7 @@ impl Engine {
                 },
             });
         }
-        for target in image.volumes.keys().map(PathBuf::from) {
+        for target in image.volumes.keys().map(|path| PathBuf::from("/").join(path)) {
             // Skip image volumes that are already mounted. Also skip those below a shared bind mount, because the mount
             // would propagate to the host.
             let covers_target = |mount: &PlanMount| {

@@ -73,7 +73,7 @@ fn add_image_volumes(spec: &mut ContainerSpec, image: &ImageConfig) {
     if is_local_driver(&spec.volume_driver) {
         return;
     }
-    for target in image.volumes.keys().map(PathBuf::from) {
+    for target in image.volumes.keys().map(|path| PathBuf::from("/").join(path)) {
         // A volume below a shared bind mount would propagate to the host.
         let covers_target = |mount: &Mount| match mount.kind {
             MountKind::Bind { propagation, .. } if propagation.is_shared() => {

@@ -45,6 +45,14 @@ impl Engine {
         self.update_record(&entry, |record| record.metadata = metadata).await
     }
 
+    /// Assigns an image to a container that was created from bare layers. The image must consist of these layers. The
+    /// spec keeps its empty image name, which hides the container from restricted callers.
+    pub async fn set_image(&self, id: &str, image_id: String) -> Result<(), EngineError> {
+        let entry = self.find_entry(id)?;
+        let _guard = entry.op_lock.lock().await;
+        self.update_record(&entry, |record| record.image_id = image_id).await
+    }
+
     /// Updates a container's resource limits, including while it is running.
     pub async fn update_resources(
         &self,

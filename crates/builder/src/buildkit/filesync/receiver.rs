@@ -174,6 +174,11 @@ impl Receiver {
 
     /// Returns the path of the file in the previous transfer, if it is unchanged.
     fn find_unchanged(&mut self, path: &Path, stat: &Stat) -> Option<PathBuf> {
+        // Archives, package managers and reproducible builds set times in whole seconds, often the same for every version of
+        // a file. Such a time does not show that the contents are unchanged.
+        if stat.mod_time % NANOS_PER_SEC == 0 {
+            return None;
+        }
         let (parent, name) = (path.parent()?, path.file_name()?);
         if self.cached_parent.as_ref().is_none_or(|(cached, _)| cached != parent) {
             let walk = self.previous.resolve(parent, false).ok();

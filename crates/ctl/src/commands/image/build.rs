@@ -223,6 +223,7 @@ impl BuildFlags {
         let bool_param = |is_set: bool| if is_set { "1" } else { "" };
         let mut query = vec![
             ("dockerfile", dockerfile),
+            ("dialect", "buildkit"),
             ("remote", remote),
             ("target", &self.target),
             ("buildargs", &build_args),

@@ -26,9 +26,13 @@ impl OutputFormatter {
             EventKind::OnbuildTriggers(1) => "# Executing 1 build trigger\n".to_owned(),
             EventKind::OnbuildTriggers(count) => format!("# Executing {count} build triggers\n"),
             EventKind::ContainerCreated(id) => format!(" ---> Running in {}\n", short_id(&id)),
+            EventKind::ContainerRemoved(id) => {
+                format!(" ---> Removed intermediate container {}\n", short_id(&id))
+            }
+            EventKind::StepKey(key) => format!(" ---> {}\n", short_id(&key)),
             EventKind::Cached => " ---> Using cache\n".to_owned(),
             EventKind::Warning(text) => format!("[Warning] {text}\n"),
-            EventKind::Done | EventKind::Failed(_) => String::new(),
+            EventKind::Done | EventKind::Failed(_) | EventKind::StageImage(_) => String::new(),
             EventKind::Output(stream, bytes) => {
                 let is_stderr = stream == LogStream::Stderr;
                 match self.decode(usize::from(is_stderr), &bytes) {

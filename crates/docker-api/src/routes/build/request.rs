@@ -6,7 +6,9 @@ use axum::http::HeaderMap;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE;
 use serde_json::{Value, json};
-use swarm_builder::{Entitlement, Request, StaticCredentials};
+use swarm_builder::{Dialect, Entitlement, Request, StaticCredentials};
+use swarm_image::ImageError;
+use swarm_reference::ImageRef;
 use swarm_standalone::host_config::Endpoint;
 use zeroize::Zeroizing;
 
@@ -32,8 +34,37 @@ const LIMIT_PARAMS: [(&str, &str); 6] = [
     ("shmsize", "ShmSize"),
 ];
 
+/// Parameters that both versions of the endpoint have.
+pub struct Params {
+    pub request: Request,
+    pub credentials: StaticCredentials,
+    /// Location of the context, or an empty string if it is the request body.
+    pub remote: String,
+    pub dockerfile_path: String,
+    pub tags: Vec<String>,
+    /// Merges the new layers into one.
+    pub squash: bool,
+    /// Reports only the image ID.
+    pub is_quiet: bool,
+}
+
+impl Params {
+    /// Parses the query string and the headers.
+    pub async fn parse(api: &Api, query: &Query, headers: &HeaderMap) -> Result<Self> {
+        Ok(Self {
+            request: parse(api, query).await?,
+            credentials: credentials(headers)?,
+            remote: query.get("remote").to_owned(),
+            dockerfile_path: dockerfile_path(query),
+            tags: tags(query)?,
+            squash: query.flag("squash"),
+            is_quiet: query.flag("q"),
+        })
+    }
+}
+
 /// Returns the secrets and registry credentials that the client provides for the build.
-pub fn credentials(headers: &HeaderMap) -> Result<StaticCredentials> {
+fn credentials(headers: &HeaderMap) -> Result<StaticCredentials> {
     Ok(StaticCredentials {
         secrets: parse_secrets(headers)?,
         registries: registry_auth::for_all_registries(headers)?,
@@ -41,17 +72,12 @@ pub fn credentials(headers: &HeaderMap) -> Result<StaticCredentials> {
 }
 
 /// Parses the build options in the query string.
-pub async fn parse(api: &Api, query: &Query) -> Result<Request> {
-    for key in ["cgroupparent", "outputs", "securityopt"] {
-        if !query.get(key).is_empty() {
-            return Err(Error::unsupported(&format!("build option {key}")));
-        }
+async fn parse(api: &Api, query: &Query) -> Result<Request> {
+    if !query.get("cgroupparent").is_empty() {
+        return Err(Error::unsupported("build option cgroupparent"));
     }
-    if query.flag("squash") {
-        return Err(Error::unsupported("build option squash"));
-    }
-    if query.get("version") == "2" {
-        return Err(Error::unsupported("builder version 2 on this endpoint (use /grpc)"));
+    if !query.get("securityopt").is_empty() {
+        return Err(Error::invalid("security options are not supported on linux"));
     }
     let ContainerCreate { spec, settings: mut network_settings, endpoints, .. } =
         container_spec::parse("", container_config(query)?)?;
@@ -62,10 +88,13 @@ pub async fn parse(api: &Api, query: &Query) -> Result<Request> {
     let non_empty_param = |name: &str| {
         Some(query.get(name).to_owned()).filter(|non_empty_param| !non_empty_param.is_empty())
     };
+    let (build_args, unset_build_args) = map_param(query, "buildargs")?;
     Ok(Request {
+        dialect: parse_dialect(query)?,
         target: non_empty_param("target"),
-        build_args: map_param(query, "buildargs")?,
-        labels: map_param(query, "labels")?,
+        build_args,
+        unset_build_args,
+        labels: map_param(query, "labels")?.0,
         no_cache: query.flag("nocache"),
         pull: query.flag("pull"),
         cache_from: parse_cache_from(query.get("cachefrom"))?,
@@ -77,6 +106,41 @@ pub async fn parse(api: &Api, query: &Query) -> Result<Request> {
         shm_size: spec.shm_size,
         ..Request::default()
     })
+}
+
+/// Returns whether the client expects BuildKit's progress messages instead of text.
+pub fn is_version_2(query: &Query) -> bool {
+    query.get("version") == "2"
+}
+
+/// Parses `version`, `rm` and `forcerm`. `dialect=buildkit` is an extension that combines BuildKit's rules with text output.
+fn parse_dialect(query: &Query) -> Result<Dialect> {
+    match (query.get("version"), query.get("dialect")) {
+        ("2", _) | ("" | "1", "buildkit") => Ok(Dialect::BuildKit),
+        ("" | "1", _) => {
+            let keep_failed = !query.flag("forcerm");
+            let keep_successful = keep_failed && !query.get("rm").is_empty() && !query.flag("rm");
+            Ok(Dialect::Classic { keep_successful, keep_failed })
+        }
+        (other, _) => Err(Error::invalid(format!("invalid version \"{other}\""))),
+    }
+}
+
+/// Returns the path of the Dockerfile in the context.
+fn dockerfile_path(query: &Query) -> String {
+    match query.get("dockerfile") {
+        "" | "." => "Dockerfile".to_owned(),
+        path => path.to_owned(),
+    }
+}
+
+/// Returns the names for the image. Fails if one is invalid, so that the build does not run in vain.
+fn tags(query: &Query) -> Result<Vec<String>> {
+    let parse = |tag: &str| match ImageRef::parse(tag).map_err(ImageError::from)?.digest {
+        Some(_) => Err(Error::invalid("build tag cannot contain a digest")),
+        None => Ok(tag.to_owned()),
+    };
+    query.get_all("t").into_iter().filter(|tag| !tag.is_empty()).map(parse).collect()
 }
 
 /// Parses `allow`, an extension of this API. Docker's classic builder has no entitlements.
@@ -127,13 +191,15 @@ fn json_param(query: &Query, name: &str) -> Result<Value> {
     }
 }
 
-/// Parses a query parameter as a JSON object of strings, skipping null values.
-fn map_param(query: &Query, name: &str) -> Result<BTreeMap<String, String>> {
+/// Parses a query parameter as a JSON object of strings, and returns the keys with null values separately.
+fn map_param(query: &Query, name: &str) -> Result<(BTreeMap<String, String>, Vec<String>)> {
     let values: Option<BTreeMap<String, Option<String>>> =
         serde_json::from_value(json_param(query, name)?)
             .map_err(|error| Error::invalid(format!("invalid {name}: {error}")))?;
-    let entries = values.unwrap_or_default().into_iter();
-    Ok(entries.filter_map(|(name, value)| Some((name, value?))).collect())
+    let values = values.unwrap_or_default();
+    let unset = values.iter().filter(|(_, value)| value.is_none()).map(|(name, _)| name.clone());
+    let unset = unset.collect();
+    Ok((values.into_iter().filter_map(|(name, value)| Some((name, value?))).collect(), unset))
 }
 
 /// Parses `cachefrom`, a JSON array of image references.

@@ -39,6 +39,6 @@ fn parse_options(query: &Query) -> Result<NewImage> {
         platform: platform_param(query)?,
         ..NewImage::default()
     };
-    new_image.config.apply_changes(&query.get_all("changes"))?;
+    new_image.config = swarm_builder::apply_changes(new_image.config, &query.get_all("changes"))?;
     Ok(new_image)
 }

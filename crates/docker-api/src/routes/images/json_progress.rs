@@ -12,6 +12,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use futures::{StreamExt, stream};
 use parking_lot::Mutex;
+use serde::Serialize;
 use swarm_api::size::format_decimal;
 use swarm_docker_types::progress::{ProgressDetail, ProgressMessage};
 use tokio::sync::mpsc;
@@ -51,9 +52,10 @@ impl ProgressWriter {
     }
 
     /// Sends a line, waiting for queue capacity so that the line is never dropped.
-    pub async fn send(&self, line: ProgressMessage) {
+    pub async fn send(&self, line: impl Serialize) {
+        let line = encode_line(&line);
         // Fails only if the client has disconnected, which also aborts the operation.
-        let _ = self.sender.send(Message::Line(encode_line(&line))).await;
+        let _ = self.sender.send(Message::Line(line)).await;
     }
 
     /// Reports the status of `id` without blocking.
@@ -85,7 +87,7 @@ impl ProgressWriter {
     }
 }
 
-fn encode_line(line: &ProgressMessage) -> Bytes {
+fn encode_line(line: &impl Serialize) -> Bytes {
     json_line(line, "\r\n")
 }
 
