@@ -78,6 +78,7 @@ async fn open_engine(dir: &Path) -> Engine {
         root: dir.join("engine"),
         run_dir: dir.join("run"),
         shim_path: "/no-container-is-started".into(),
+        runtime: Default::default(),
         cgroup_parent: "swarmd-measure".into(),
         registries: RegistryAccess::default(),
         plugin_dirs: Vec::new(),

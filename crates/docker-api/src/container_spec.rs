@@ -1,8 +1,10 @@
 //! Parses the request body of `/containers/create`.
 
+pub mod block_io;
 pub mod devices;
 mod limits;
 mod mounts;
+pub mod namespaces;
 mod network;
 mod resource_ranges;
 mod security;
@@ -57,6 +59,8 @@ pub struct ContainerCreate {
     pub devices: Vec<devices::DeviceRequest>,
     /// Whether the image's command applies although its entrypoint is cleared.
     pub keeps_image_command: bool,
+    /// Namespace modes that use the daemon's defaults.
+    pub unset_modes: namespaces::UnsetModes,
 }
 
 /// Parses the request body. `name` is the container name and may be empty.
@@ -82,14 +86,12 @@ pub fn parse(name: &str, mut body: Fields) -> Result<ContainerCreate> {
     let volumes_from = mounts::parse(&mut body, &mut host_config, &mut spec)?;
     limits::parse(&mut host_config, &mut spec)?;
     security::validate_runtime(&body.string("Runtime")?)?;
-    security::parse(&mut host_config, &mut spec, &mut settings)?;
+    security::parse(&mut host_config, &mut spec)?;
+    let unset_modes = namespaces::parse(&mut host_config, &mut spec, &mut settings)?;
     let devices = host_config.objects("DeviceRequests")?.into_iter().map(devices::parse);
     let devices = devices.collect::<Result<_>>()?;
     spec.log = parse_log_config(host_config.object("LogConfig")?)?;
     let endpoints = network::parse(&mut body, &mut host_config, &mut spec, &mut settings)?;
-    for key in ["CgroupParent", "OomKillDisable", "StorageOpt"] {
-        host_config.reject_if_set(key)?;
-    }
     Ok(ContainerCreate {
         spec,
         settings,
@@ -97,6 +99,7 @@ pub fn parse(name: &str, mut body: Fields) -> Result<ContainerCreate> {
         missing_bind_sources,
         volumes_from,
         devices,
+        unset_modes,
         keeps_image_command,
     })
 }

@@ -14,7 +14,8 @@ use crate::wire::objects;
 
 pub use config::{ContainerConfig, Healthcheck};
 pub use host_config::{
-    DeviceMapping, DeviceRequest, HostConfig, LogConfig, Resources, RestartPolicy, Ulimit,
+    BlockIo, DeviceMapping, DeviceRequest, HostConfig, LogConfig, Resources, RestartPolicy,
+    ThrottleDevice, Ulimit, WeightDevice,
 };
 pub use inspect::{ContainerInspect, GraphDriver, Health, HealthcheckResult, MountPoint, State};
 pub use network_settings::{

@@ -23,6 +23,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         root: dir.path().join("root"),
         run_dir: dir.path().join("run"),
         shim_path: shim.canonicalize()?,
+        runtime: Default::default(),
         cgroup_parent: "swarm-engine-churn".to_owned(),
         registries: RegistryAccess::default(),
         plugin_dirs: Vec::new(),

@@ -17,8 +17,8 @@ pub use edits::Edits;
 use edits::CdiSpec;
 use swarm_image::excerpt;
 
-/// Directories that contain CDI spec files. The second directory is cleared on reboot and takes precedence.
-pub const SPEC_DIRS: [&str; 2] = ["/etc/cdi", "/var/run/cdi"];
+/// Default directories of CDI spec files. The second directory is cleared on reboot and takes precedence.
+pub const DEFAULT_SPEC_DIRS: [&str; 2] = ["/etc/cdi", "/var/run/cdi"];
 /// Maximum size of a spec file in bytes. A host with hundreds of GPUs needs a few hundred kilobytes.
 const MAX_SPEC_SIZE: u64 = 4 << 20;
 
@@ -36,10 +36,16 @@ pub fn is_qualified_name(text: &str) -> bool {
 }
 
 /// Returns the first of `kinds` (`vendor.com/class`) for which this node has a device. Performs blocking I/O.
-pub fn first_available_kind<'k>(kinds: &[&'k str]) -> Option<&'k str> {
-    let registry = Registry::load(&SPEC_DIRS.map(Path::new));
+pub fn first_available_kind<'k>(dirs: &[PathBuf], kinds: &[&'k str]) -> Option<&'k str> {
+    let registry = Registry::load(dirs);
     let has_device = |kind: &&&str| registry.devices.keys().any(|name| has_kind(name, kind));
     kinds.iter().find(has_device).copied()
+}
+
+/// Returns the qualified names of the usable devices on this node. Performs blocking I/O.
+pub fn device_names(dirs: &[PathBuf]) -> Vec<String> {
+    let devices = Registry::load(dirs).devices.into_iter();
+    devices.filter_map(|(name, location)| location.map(|_| name)).collect()
 }
 
 fn has_kind(name: &str, kind: &str) -> bool {
@@ -47,11 +53,11 @@ fn has_kind(name: &str, kind: &str) -> bool {
 }
 
 /// Returns the container edits for the named devices, based on the current spec files. Performs blocking I/O.
-pub(crate) fn resolve(names: &[String]) -> Result<Edits, String> {
+pub(crate) fn resolve(dirs: &[PathBuf], names: &[String]) -> Result<Edits, String> {
     if names.is_empty() {
         return Ok(Edits::default());
     }
-    Registry::load(&SPEC_DIRS.map(Path::new)).resolve(names)
+    Registry::load(dirs).resolve(names)
 }
 
 /// All CDI devices defined on a node.
@@ -66,7 +72,7 @@ struct Registry {
 }
 
 impl Registry {
-    fn load(dirs: &[&Path]) -> Self {
+    fn load(dirs: &[impl AsRef<Path>]) -> Self {
         let mut registry = Self::default();
         for dir in dirs {
             let mut paths: Vec<PathBuf> =

@@ -1,13 +1,17 @@
 //! Container cgroups for cgroup v1 and v2. Limits are applied by libcgroups.
 //!
 //! - [`subtree`]: enables controllers for container cgroups (v2).
+//! - [`path`]: the location of a container's cgroup.
+//! - [`block_io`]: per-device block I/O limits.
 //! - [`device`]: device access control.
 //! - [`limits`]: resource limits.
 //! - [`running`]: updates the limits of a running container and freezes it.
 //! - [`usage`]: resource usage statistics.
 
+pub mod block_io;
 pub mod device;
 pub mod limits;
+pub mod path;
 pub mod running;
 pub mod subtree;
 pub mod usage;
@@ -80,6 +84,11 @@ pub fn supports_swap_limit(cgroup: &str) -> bool {
 
 /// Returns whether the host supports per-container swappiness, which cgroup v2 does not provide.
 pub fn supports_swappiness() -> bool {
+    !is_unified()
+}
+
+/// Returns whether the OOM killer can be disabled for a container, which cgroup v2 does not allow.
+pub fn supports_oom_kill_disable() -> bool {
     !is_unified()
 }
 

@@ -14,6 +14,7 @@ mod files;
 mod health;
 mod hosts_file;
 mod image_labels;
+mod ipc;
 mod lifecycle;
 mod masked_paths;
 mod pending_volumes;
@@ -68,8 +69,10 @@ pub struct EngineConfig {
     pub run_dir: PathBuf,
     /// Path to the `swarmd-shim` binary.
     pub shim_path: PathBuf,
-    /// Parent of the container cgroups, which are named after the container IDs.
+    /// Ancestor of the container cgroups; see [`crate::cgroup::path`].
     pub cgroup_parent: String,
+    /// CDI directories and default namespace modes.
+    pub runtime: crate::RuntimeConfig,
     /// Registry connection settings.
     pub registries: RegistryAccess,
     /// Directories that contain the sockets and spec files of plugins, in order of precedence.
@@ -222,7 +225,7 @@ impl Engine {
                 .await
                 .map_err(EngineError::io(format!("create {}", dir.display())))?;
         }
-        let cgroup = format!("/{}/any", config.cgroup_parent.trim_matches('/'));
+        let cgroup = crate::cgroup::path::for_container(&config.cgroup_parent, "", "any");
         // Prepare the cgroups early, because this may move the daemon to another cgroup. On failure, the engine still
         // opens, and creating a container fails with the same error.
         if let Err(error) =
@@ -249,6 +252,11 @@ impl Engine {
         engine.volumes().release_stale_plugin_mounts().await?;
         engine.watch_resolv_conf();
         Ok(engine)
+    }
+
+    /// Returns the node's runtime settings.
+    pub fn runtime_config(&self) -> &crate::RuntimeConfig {
+        &self.inner.config.runtime
     }
 
     /// Returns the image store.

@@ -17,6 +17,7 @@ pub mod plan;
 pub mod plugin;
 pub mod profile;
 mod restricted_paths;
+mod runtime_config;
 pub mod shim;
 pub mod spec;
 mod state;
@@ -34,6 +35,7 @@ pub use engine::{
 pub use error::EngineError;
 pub use log::{LogLine, LogOptions, LogStream};
 pub use restricted_paths::RestrictedPaths;
+pub use runtime_config::RuntimeConfig;
 pub use spec::*;
 pub use state::{
     CheckResult, Container, ContainerState, ExitStatus, HealthLog, HealthState, Phase,

@@ -44,6 +44,12 @@ pub struct Plan {
     pub ipc: Sharing,
     pub uts: Sharing,
     pub cgroup_namespace: Sharing,
+    /// Whether the container's cgroups are mounted writable even if `system_paths` is not set.
+    #[serde(default)]
+    pub writable_cgroups: bool,
+    /// Source of `/dev/shm`. Ignored if `ipc` is the host's namespace.
+    #[serde(default)]
+    pub shm: ShmSource,
     pub resources: Resources,
     /// Names (`CAP_…`) of the capabilities granted to the container.
     pub capabilities: Vec<String>,
@@ -74,6 +80,17 @@ pub struct Plan {
     pub stdin: bool,
     /// Hooks to run on the host during container creation, paired with their lifecycle stage.
     pub hooks: Vec<(String, Hook)>,
+}
+
+/// Source of a container's `/dev/shm`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ShmSource {
+    /// A new tmpfs.
+    #[default]
+    Tmpfs,
+    None,
+    /// A tmpfs that is mounted on the host.
+    Bind(PathBuf),
 }
 
 /// OCI runtime hook: a host command that runs during container creation.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
+use crate::cgroup::block_io::DeviceLimit;
 use crate::restricted_paths::RestrictedPaths;
 use crate::wire::TerminalSize;
 
@@ -69,8 +70,14 @@ pub struct ContainerSpec {
     pub device_rules: Vec<DeviceRule>,
     pub pid: Sharing,
     pub ipc: Sharing,
+    /// Sharing mode of `/dev/shm`. Ignored if `ipc` is the host's namespace.
+    pub shm: SharedMemory,
     pub uts: Sharing,
     pub cgroup: Sharing,
+    /// Parent cgroup, or empty for the default; see [`crate::cgroup::path::for_container`].
+    pub cgroup_parent: String,
+    /// Mounts the container's cgroups writable.
+    pub writable_cgroups: bool,
     pub ulimits: Vec<Ulimit>,
     pub sysctls: BTreeMap<String, String>,
     /// Existing directory to use as the writable layer. It is kept when the container is removed.
@@ -136,7 +143,20 @@ pub enum Sharing {
     Other(PathBuf),
 }
 
-/// A host device exposed to the container.
+/// Sharing mode of `/dev/shm` for a standalone container.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SharedMemory {
+    #[default]
+    Private,
+    /// `/dev/shm` is not mounted.
+    None,
+    /// Other containers can join the container's IPC namespace and `/dev/shm`.
+    Shareable,
+    /// The container joins the IPC namespace and `/dev/shm` of the container with this ID.
+    Container(String),
+}
+
+/// A host device, or a directory of devices, exposed to the container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Device {
     pub source: PathBuf,
@@ -351,6 +371,10 @@ pub struct Resources {
     pub cpuset_mems: Option<String>,
     /// Relative block I/O weight, from 10 to 1000.
     pub blkio_weight: Option<u16>,
+    /// Per-device block I/O weights and limits, applied when the container starts.
+    pub block_io: Vec<DeviceLimit>,
+    /// Blocks processes at the memory limit instead of killing them. Only supported on cgroup v1.
+    pub oom_kill_disable: bool,
 }
 
 /// A resource limit, identified by its short name (`nofile`, `nproc`, …).

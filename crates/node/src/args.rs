@@ -1,6 +1,7 @@
 //! Command-line flags of the daemon. The defaults are suitable for a host that runs a single daemon.
 
 mod docker_api;
+mod runtime;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -49,9 +50,11 @@ pub struct Args {
     /// Node hostname (default: the system hostname)
     #[arg(long)]
     pub hostname: Option<String>,
-    /// Parent cgroup for all containers
-    #[arg(long, default_value = "swarmd", value_name = "CGROUP")]
+    /// Parent cgroup for containers. A custom parent also contains the containers that specify their own parent
+    #[arg(long, default_value = swarm_engine::cgroup::path::DEFAULT_PARENT, value_name = "CGROUP")]
     pub cgroup_parent: String,
+    #[command(flatten)]
+    pub runtime: runtime::RuntimeArgs,
     /// Path to the shim binary (default: swarmd-shim next to swarmd)
     #[arg(long)]
     #[arg(value_name = "PATH")]

@@ -93,6 +93,7 @@ impl Host {
             run_dir: args.run_dir.join("containers"),
             shim_path: args.helper_path(args.shim_path.as_ref(), SHIM_BINARY, "--shim-path")?,
             cgroup_parent: args.cgroup_parent.clone(),
+            runtime: args.runtime.to_config(),
             registries,
             plugin_dirs: args.plugin_dir.clone(),
         };

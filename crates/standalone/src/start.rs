@@ -111,7 +111,10 @@ impl Containers {
         self.sandboxes().host_resolv_conf().refresh().await;
         let pid = match &settings.pid {
             None => container.spec().pid.clone(),
-            Some(other) => Sharing::Other(self.namespace_path(other, "pid")?),
+            Some(other) => Sharing::Other(self.namespace_path(other, "pid").map_err(|error| {
+                let message = format!("failed to join PID namespace: {error}");
+                swarm_engine::EngineError::Shim { container: container.name.clone(), message }
+            })?),
         };
         let links = self.link_targets(&container.name, settings).await?;
         let secret_env = std::mem::take(&mut self.entry(id).state.lock().secret_env);
@@ -290,7 +293,7 @@ impl Containers {
         match other.pid.filter(|_| other.phase == Phase::Running) {
             Some(pid) => Ok(format!("/proc/{pid}/ns/{kind}").into()),
             None => {
-                let message = format!("container {} is not running", other.name);
+                let message = format!("container {} is not running", other.id);
                 Err(ContainersError::InvalidState(message))
             }
         }

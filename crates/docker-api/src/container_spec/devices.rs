@@ -1,5 +1,7 @@
 //! Parses `DeviceRequests`, which select CDI devices by name or request GPUs.
 
+use std::path::PathBuf;
+
 use swarm_engine::cdi;
 
 use crate::error::{Error, Result};
@@ -65,13 +67,13 @@ pub(super) fn parse(mut request: Fields) -> Result<DeviceRequest> {
 }
 
 /// Resolves requests to fully qualified CDI device names. Performs blocking disk I/O.
-pub fn resolve_names(requests: Vec<DeviceRequest>) -> Result<Vec<String>> {
+pub fn resolve_names(spec_dirs: &[PathBuf], requests: Vec<DeviceRequest>) -> Result<Vec<String>> {
     let mut resolved = Vec::new();
     for request in requests {
         match request {
             DeviceRequest::Named(names) => resolved.extend(names),
             DeviceRequest::Gpus(names, error_message) => {
-                let kind = cdi::first_available_kind(GPU_KINDS)
+                let kind = cdi::first_available_kind(spec_dirs, GPU_KINDS)
                     .ok_or_else(|| Error::invalid(error_message))?;
                 resolved.extend(names.iter().map(|name| format!("{kind}={name}")));
             }

@@ -8,6 +8,14 @@ use crate::fields::Fields;
 
 pub(super) fn parse(host_config: &mut Fields, spec: &mut ContainerSpec) -> Result<()> {
     spec.resources = parse_resources(host_config, Resources::default())?;
+    spec.resources.block_io = super::block_io::parse(host_config)?;
+    spec.resources.oom_kill_disable = host_config.flag("OomKillDisable")?;
+    if !host_config.string_map("StorageOpt")?.is_empty() {
+        return Err(Error::invalid(
+            "--storage-opt is supported only for overlay over xfs with 'pquota' mount option in \
+             Docker, and this daemon does not support it",
+        ));
+    }
     let parse_ulimit = |mut limit: Fields| {
         let non_negative = |number: Option<i64>| number.and_then(|n| u64::try_from(n).ok());
         Ok::<_, Error>(Ulimit {
@@ -33,10 +41,11 @@ pub(super) fn parse(host_config: &mut Fields, spec: &mut ContainerSpec) -> Resul
 /// Parses resource limits, using `current` for any that are not specified. As in Docker, 0 means unspecified.
 pub fn parse_resources(host_config: &mut Fields, current: Resources) -> Result<Resources> {
     resource_ranges::validate(host_config)?;
+    // Unlike for the other limits, 0 is a valid value.
+    let swappiness = host_config.number::<i64>("MemorySwappiness")?.filter(|n| *n != -1);
     let mut number =
         |key: &str| Ok::<_, Error>(host_config.number::<i64>(key)?.filter(|n| *n != 0));
     let positive = |value: Option<i64>| value.and_then(|n| u64::try_from(n).ok());
-    let swappiness = number("MemorySwappiness")?.filter(|n| *n != -1);
     if swappiness.is_some_and(|n| !(0..=100).contains(&n)) {
         let message =
             "Invalid value: memory swappiness must be from 0 to 100, or -1 for the host default";
@@ -59,16 +68,8 @@ pub fn parse_resources(host_config: &mut Fields, current: Resources) -> Result<R
         blkio_weight: weight.map(|n| u16::try_from(n).unwrap_or(u16::MAX)).or(current.blkio_weight),
         cpuset_cpus: non_empty_string(host_config, "CpusetCpus")?.or(current.cpuset_cpus),
         cpuset_mems: non_empty_string(host_config, "CpusetMems")?.or(current.cpuset_mems),
+        ..current
     };
-    for key in [
-        "BlkioDeviceReadBps",
-        "BlkioDeviceReadIOps",
-        "BlkioDeviceWriteBps",
-        "BlkioDeviceWriteIOps",
-        "BlkioWeightDevice",
-    ] {
-        host_config.reject_if_set(key)?;
-    }
     validate(&limits)?;
     Ok(limits)
 }

@@ -1,19 +1,14 @@
-//! Parses container security settings: privileges, devices and shared namespaces.
+//! Parses container security settings: privileges, devices and the parent cgroup.
 
 use serde_json::Value;
 use swarm_engine::{
-    ContainerSpec, Device, DeviceFile, DeviceRule, RestrictedPaths, Seccomp, Sharing, TerminalSize,
+    ContainerSpec, Device, DeviceFile, DeviceRule, RestrictedPaths, Seccomp, TerminalSize,
 };
-use swarm_standalone::host_config::ContainerSettings;
 
 use crate::error::{Error, Result};
 use crate::fields::Fields;
 
-pub(super) fn parse(
-    host_config: &mut Fields,
-    spec: &mut ContainerSpec,
-    settings: &mut ContainerSettings,
-) -> Result<()> {
+pub(super) fn parse(host_config: &mut Fields, spec: &mut ContainerSpec) -> Result<()> {
     spec.privileged = host_config.flag("Privileged")?;
     (spec.cap_add, spec.cap_drop) =
         (host_config.strings("CapAdd")?, host_config.strings("CapDrop")?);
@@ -35,7 +30,7 @@ pub(super) fn parse(
     for option in host_config.strings("SecurityOpt")? {
         apply_security_opt(&option, spec)?;
     }
-    parse_namespaces(host_config, spec, settings)?;
+    spec.cgroup_parent = host_config.string("CgroupParent")?;
     spec.console = parse_console_size(&host_config.take("ConsoleSize"));
     validate_runtime(&host_config.string("Runtime")?)?;
     let isolation = host_config.string("Isolation")?;
@@ -62,45 +57,6 @@ pub fn parse_console_size(value: &Value) -> TerminalSize {
         u16::try_from(dimension).unwrap_or(u16::MAX)
     };
     TerminalSize { rows: dimension(0), columns: dimension(1) }
-}
-
-fn parse_namespaces(
-    host_config: &mut Fields,
-    spec: &mut ContainerSpec,
-    settings: &mut ContainerSettings,
-) -> Result<()> {
-    let invalid = |key: &str, mode: &str| Error::invalid(format!("invalid {key} mode: {mode}"));
-    match host_config.string("PidMode")?.as_str() {
-        "" | "private" => {}
-        "host" => spec.pid = Sharing::Host,
-        mode => {
-            let container = mode.strip_prefix("container:").ok_or_else(|| invalid("PID", mode))?;
-            settings.pid = Some(container.to_owned());
-        }
-    }
-    match host_config.string("IpcMode")?.as_str() {
-        // Sharing IPC between containers is not supported, so `shareable` is equivalent to `private`.
-        "" | "private" | "shareable" => {}
-        "host" => spec.ipc = Sharing::Host,
-        mode if mode == "none" || mode.starts_with("container:") => {
-            return Err(Error::unsupported(&format!("IpcMode {mode}")));
-        }
-        mode => return Err(invalid("IPC", mode)),
-    }
-    match host_config.string("UTSMode")?.as_str() {
-        "" => {}
-        "host" => spec.uts = Sharing::Host,
-        mode => return Err(invalid("UTS", mode)),
-    }
-    match host_config.string("CgroupnsMode")?.as_str() {
-        "" | "private" => {}
-        "host" => spec.cgroup = Sharing::Host,
-        mode => return Err(invalid("cgroup namespace", mode)),
-    }
-    match host_config.string("UsernsMode")?.as_str() {
-        "" | "host" => Ok(()),
-        mode => Err(invalid("USER", mode)),
-    }
 }
 
 fn parse_device(mut device: Fields) -> Result<Device> {
@@ -136,22 +92,30 @@ fn parse_device_rule(text: &str) -> Result<DeviceRule> {
 
 /// Applies a single `--security-opt` value to `spec`.
 fn apply_security_opt(option: &str, spec: &mut ContainerSpec) -> Result<()> {
-    // Docker also accepts a colon as a legacy separator.
-    let (key, value) = option.split_once(['=', ':']).unwrap_or((option, ""));
+    let invalid = |number| Error::invalid(format!("invalid --security-opt {number}: \"{option}\""));
+    let (key, value) = match option {
+        "no-new-privileges" | "writable-cgroups" => (option, "true"),
+        "disable" => ("label", option),
+        // Docker also accepts a colon as a legacy separator.
+        _ => option.split_once(['=', ':']).ok_or_else(|| invalid(1))?,
+    };
+    let flag = || match value {
+        "1" | "t" | "T" | "true" | "True" | "TRUE" => Ok(true),
+        "0" | "f" | "F" | "false" | "False" | "FALSE" => Ok(false),
+        _ => Err(invalid(2)),
+    };
     match (key, value) {
-        ("no-new-privileges", "" | "1" | "t" | "T" | "true" | "True" | "TRUE") => {
-            spec.no_new_privileges = true
-        }
-        ("no-new-privileges", "0" | "f" | "F" | "false" | "False" | "FALSE") => {}
+        ("no-new-privileges", _) => spec.no_new_privileges = flag()?,
+        ("writable-cgroups", _) => spec.writable_cgroups = flag()?,
         ("seccomp", "unconfined") => spec.seccomp = Seccomp::Unconfined,
-        ("seccomp", "builtin" | "default") => {}
+        ("seccomp", "" | "builtin" | "default") => {}
         ("seccomp", profile) => spec.seccomp = Seccomp::Profile(profile.to_owned()),
-        ("apparmor", "unconfined") => spec.apparmor = None,
+        ("apparmor", "" | "unconfined") => spec.apparmor = None,
         ("apparmor", profile) => spec.apparmor = Some(profile.to_owned()),
         ("systempaths", "unconfined") => spec.restricted_paths = RestrictedPaths::unconfined(),
-        // As in Docker without SELinux support, labels have no effect.
-        ("label", _) | ("disable", "") => {}
-        _ => return Err(Error::invalid(format!("invalid --security-opt: \"{option}\""))),
+        // Containers have no SELinux labels. Docker also ignores these options unless SELinux support is enabled.
+        ("label", _) => {}
+        _ => return Err(invalid(2)),
     }
     Ok(())
 }

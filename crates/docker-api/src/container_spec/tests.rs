@@ -95,7 +95,7 @@ fn handles_100k_volumes_efficiently() {
 fn rejects_unsupported_and_invalid_options() {
     for (host_config, expected) in [
         (json!({"DeviceRequests": [{"Driver": "nvidia"}]}), "select device driver \"nvidia\""),
-        (json!({"IpcMode": "container:x"}), "IpcMode container:x"),
+        (json!({"IpcMode": "container"}), "invalid IPC mode: container"),
         (json!({"RestartPolicy": {"Name": "sometimes"}}), "unknown policy 'sometimes'"),
         (json!({"AutoRemove": true, "RestartPolicy": {"Name": "always"}}), "AutoRemove"),
         (json!({"LogConfig": {"Type": "asdf"}}), "no log driver named 'asdf'"),

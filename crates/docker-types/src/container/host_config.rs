@@ -15,6 +15,8 @@ pub struct HostConfig {
     pub resources: Resources,
     #[serde(flatten)]
     pub unsupported: UnsupportedOptions,
+    #[serde(flatten)]
+    pub block_io: BlockIo,
     /// OCI annotations.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
@@ -47,6 +49,7 @@ pub struct HostConfig {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub mounts: Vec<Mount>,
     pub network_mode: String,
+    pub oom_kill_disable: Option<bool>,
     pub oom_score_adj: i64,
     pub pid_mode: String,
     /// Host bindings by container port, such as `80/tcp`.
@@ -92,17 +95,41 @@ pub struct Resources {
     pub pids_limit: Option<i64>,
 }
 
-/// Options that the daemon rejects or that have no effect on Linux, but that clients expect in inspect responses. Always serialized as zero values.
+/// Per-device block I/O weights and limits.
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct BlockIo {
+    #[serde(rename = "BlkioWeightDevice")]
+    pub weights: Option<Vec<WeightDevice>>,
+    #[serde(rename = "BlkioDeviceReadBps")]
+    pub read_bps: Option<Vec<ThrottleDevice>>,
+    #[serde(rename = "BlkioDeviceWriteBps")]
+    pub write_bps: Option<Vec<ThrottleDevice>>,
+    #[serde(rename = "BlkioDeviceReadIOps")]
+    pub read_iops: Option<Vec<ThrottleDevice>>,
+    #[serde(rename = "BlkioDeviceWriteIOps")]
+    pub write_iops: Option<Vec<ThrottleDevice>>,
+}
+
+/// Relative block I/O weight on one device.
+#[derive(Debug, Clone, Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct WeightDevice {
+    pub path: String,
+    pub weight: u16,
+}
+
+/// Limit on the bytes or operations per second on one device.
+#[derive(Debug, Clone, Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ThrottleDevice {
+    pub path: String,
+    pub rate: u64,
+}
+
+/// Options that have no effect on Linux, but that clients expect in inspect responses. Always serialized as zero values.
 #[derive(Debug, Clone, Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct UnsupportedOptions {
-    blkio_device_read_bps: (),
-    #[serde(rename = "BlkioDeviceReadIOps")]
-    blkio_device_read_iops: (),
-    blkio_device_write_bps: (),
-    #[serde(rename = "BlkioDeviceWriteIOps")]
-    blkio_device_write_iops: (),
-    blkio_weight_device: (),
     cgroup: String,
     cpu_count: u64,
     cpu_percent: u64,
@@ -110,7 +137,6 @@ pub struct UnsupportedOptions {
     io_maximum_bandwidth: u64,
     #[serde(rename = "IOMaximumIOps")]
     io_maximum_iops: u64,
-    oom_kill_disable: (),
 }
 
 /// Policy for restarting a container when it exits.

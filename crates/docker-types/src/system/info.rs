@@ -66,8 +66,15 @@ objects! {
         init_commit: Commit,
         security_options: Vec<String>,
         cdi_spec_dirs: Vec<String> as "CDISpecDirs",
+        discovered_devices: Option<Vec<DeviceInfo>> [omitempty],
         warnings: Option<Vec<String>>,
         swarm: SwarmInfo,
+    }
+
+    /// A device that containers can request by name.
+    pub struct DeviceInfo {
+        source: String,
+        id: String as "ID",
     }
 
     /// Driver names by type.

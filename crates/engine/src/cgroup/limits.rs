@@ -77,6 +77,9 @@ fn memory_limits(limits: &Resources, cgroup: &str) -> Option<Value> {
     if let Some(swappiness) = limits.swappiness.filter(|_| super::supports_swappiness()) {
         memory.insert("swappiness".to_owned(), json!(swappiness));
     }
+    if limits.oom_kill_disable {
+        memory.insert("disableOOMKiller".to_owned(), json!(true));
+    }
     (!memory.is_empty()).then_some(Value::Object(memory))
 }
 

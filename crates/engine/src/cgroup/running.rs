@@ -12,8 +12,8 @@ use libcontainer::container::Container;
 use libcontainer::oci_spec::runtime::LinuxResources;
 
 use super::limits::oci_resources;
-use super::{ROOT, is_unified, restrict_devices};
-use crate::plan::Plan;
+use super::{ROOT, block_io, is_unified, restrict_devices};
+use crate::plan::{Devices, Plan};
 use crate::profile::device::rules;
 
 fn cgroup_manager(cgroup: &str) -> io::Result<AnyCgroupManager> {
@@ -32,6 +32,7 @@ pub fn add_main_process(plan: &Plan, pid: i32) -> io::Result<()> {
     let pid = Container::default().set_pid(pid).pid().ok_or(io::ErrorKind::InvalidInput)?;
     cgroup_manager(&plan.cgroup)?.add_task(pid).map_err(io::Error::other)?;
     apply_limits(plan)?;
+    block_io::apply(&plan.cgroup, &plan.resources.block_io)?;
     // On cgroup v1, the device rules are applied with the limits.
     if is_unified() { restrict_devices(&plan.cgroup, &rules(&plan.devices)) } else { Ok(()) }
 }
@@ -39,19 +40,21 @@ pub fn add_main_process(plan: &Plan, pid: i32) -> io::Result<()> {
 /// Applies the plan's resource limits to a running container.
 pub fn apply_limits(plan: &Plan) -> io::Result<()> {
     let mut resources = oci_resources(plan);
-    if let Some(fields) = resources.as_object_mut().filter(|_| is_unified()) {
+    // A privileged container inherits the device rules of its parent cgroup.
+    let has_v1_rules = !is_unified() && !matches!(plan.devices, Devices::All(_));
+    if let Some(fields) = resources.as_object_mut().filter(|_| !has_v1_rules) {
         fields.remove("devices");
     }
     let resources: LinuxResources = serde_json::from_value(resources)?;
     let options = ControllerOpt {
         resources: &resources,
-        disable_oom_killer: false,
+        disable_oom_killer: plan.resources.oom_kill_disable,
         oom_score_adj: None,
         freezer_state: None,
     };
     cgroup_manager(&plan.cgroup)?.apply(&options).map_err(io::Error::other)?;
     // On cgroup v1, applying limits resets the device rules. On v2, the BPF filter remains attached.
-    if is_unified() { Ok(()) } else { restrict_devices(&plan.cgroup, &rules(&plan.devices)) }
+    if has_v1_rules { restrict_devices(&plan.cgroup, &rules(&plan.devices)) } else { Ok(()) }
 }
 
 /// Freezes or thaws all processes of a container.

@@ -21,8 +21,8 @@ use super::plugin_volumes::ContainerVolumes;
 use super::{ContainerEntry, Engine};
 use super::{masked_paths, resolv_conf, resolve};
 use crate::plan::{
-    CANCEL_MARKER, Devices, Plan, PlanMount, SeccompFilter, SetupReport, StandardStreams,
-    USERNS_ERROR_CODE, file,
+    CANCEL_MARKER, Plan, PlanMount, SeccompFilter, SetupReport, StandardStreams, USERNS_ERROR_CODE,
+    file,
 };
 use crate::profile;
 use crate::spec::{ContainerSpec, MountKind, Owner, Propagation, Seccomp, SecretEnv, SecretFile};
@@ -128,9 +128,9 @@ impl Engine {
         self.table().ids_by_name.remove(name);
         self.inner.volumes.release(id).await;
         let (dir, run_dir) = (self.container_dir(id), self.run_dir(id));
-        let cgroup = self.cgroup_path(id);
-        let engine = self.clone();
+        let (engine, id) = (self.clone(), id.to_owned());
         let cleanup = spawn_blocking(move || {
+            let cgroup = engine.orphan_cgroup(&id);
             engine.remove_pending_volumes(&dir);
             for dir in [dir, run_dir] {
                 let _ = swarm_disk::remove_tree(&dir);
@@ -145,8 +145,14 @@ impl Engine {
         }
     }
 
-    pub(super) fn cgroup_path(&self, id: &str) -> String {
-        format!("/{}/{id}", self.inner.config.cgroup_parent.trim_matches('/'))
+    /// Returns the cgroup of a container that has no record. The shim stores the path in the run directory.
+    pub(super) fn orphan_cgroup(&self, id: &str) -> String {
+        let stored = fs::read_to_string(self.run_dir(id).join(crate::shim::CGROUP_FILE)).ok();
+        stored.filter(|path| path.ends_with(id)).unwrap_or_else(|| self.cgroup_path(id, ""))
+    }
+
+    fn cgroup_path(&self, id: &str, parent: &str) -> String {
+        cgroup::path::for_container(&self.inner.config.cgroup_parent, parent, id)
     }
 
     /// Builds the record and the plan, and writes the files for the shim. Performs blocking I/O.
@@ -160,6 +166,9 @@ impl Engine {
         let name = spec.name.clone();
         let invalid = |message| EngineError::InvalidSpec { container: name.clone(), message };
         resolve::validate(&spec).map_err(&invalid)?;
+        if spec.owner == Owner::Task {
+            profile::device::check_sources(&spec).map_err(&invalid)?;
+        }
         let cdi_edits = self.cdi_edits(&spec)?;
         let image = &rootfs.config;
         let stop_signal_name =
@@ -202,9 +211,11 @@ impl Engine {
 
     /// Resolves the container's CDI devices against the current spec files. Performs blocking I/O.
     pub(super) fn cdi_edits(&self, spec: &ContainerSpec) -> Result<cdi::Edits, EngineError> {
-        cdi::resolve(&spec.cdi).map_err(|reason| EngineError::InvalidSpec {
-            container: spec.name.clone(),
-            message: format!("CDI device injection failed: {reason}"),
+        cdi::resolve(&self.runtime_config().cdi_spec_dirs, &spec.cdi).map_err(|reason| {
+            EngineError::InvalidSpec {
+                container: spec.name.clone(),
+                message: format!("CDI device injection failed: {reason}"),
+            }
         })
     }
 
@@ -219,7 +230,8 @@ impl Engine {
         let (name, image) = (spec.name.clone(), &rootfs.config);
         let invalid = |message| EngineError::InvalidSpec { container: spec.name.clone(), message };
         let hostname = spec.effective_hostname(id).to_owned();
-        let can_restrict_devices = cgroup::supports_device_limits();
+        let capabilities = resolve::capabilities(spec, cgroup::supports_device_limits());
+        let capabilities = capabilities.map_err(&invalid)?;
         Ok(Plan {
             id: id.to_owned(),
             name,
@@ -227,7 +239,7 @@ impl Engine {
             dir: self.container_dir(id),
             writable_layer: spec.writable_layer.clone(),
             seccomp_dir: self.inner.config.root.join("filters"),
-            cgroup: self.cgroup_path(id),
+            cgroup: self.cgroup_path(id, &spec.cgroup_parent),
             args: resolve::args(spec, image).map_err(&invalid)?,
             env: resolve::env(spec, image, &hostname),
             run_env: Vec::new(),
@@ -247,8 +259,11 @@ impl Engine {
             ipc: spec.ipc.clone(),
             uts: spec.uts.clone(),
             cgroup_namespace: spec.cgroup.clone(),
+            writable_cgroups: spec.writable_cgroups,
+            shm: Default::default(),
             resources: spec.resources.clone(),
-            capabilities: resolve::capabilities(spec, can_restrict_devices).map_err(&invalid)?,
+            devices: profile::device::from_spec(spec, &capabilities),
+            capabilities,
             ulimits: crate::ulimit::container_limits(&spec.ulimits),
             sysctls: spec.sysctls.clone(),
             read_only: spec.read_only,
@@ -262,11 +277,6 @@ impl Engine {
             },
             apparmor: spec.apparmor.clone(),
             userns_root_id: spec.users,
-            devices: if spec.privileged {
-                Devices::All(spec.devices.clone())
-            } else {
-                Devices::Some(spec.devices.clone(), spec.device_rules.clone())
-            },
             system_paths: spec.privileged,
             restricted_paths: spec.restricted_paths.clone(),
             annotations: spec.annotations.clone(),

@@ -12,12 +12,12 @@ use tokio::time::timeout;
 use super::client::{CallError, send_request};
 use super::create::write_files;
 use super::events::{ContainerAction, emit};
-use super::{ContainerEntry, Engine, LiveState};
+use super::{ContainerEntry, Engine, LiveState, ipc};
 use crate::plan::file;
 use crate::spec::{RemoveVolumes, SecretEnv, StartOptions};
 use crate::state::{Record, now_nanos};
 use crate::wire::Request;
-use crate::{EngineError, ExitStatus, Phase, cgroup};
+use crate::{EngineError, ExitStatus, Phase, cgroup, profile};
 
 /// Default grace period for stopping a container.
 pub const DEFAULT_STOP_GRACE_PERIOD: Duration = Duration::from_secs(10);
@@ -113,6 +113,10 @@ impl Engine {
         let prepared = spawn_blocking(move || {
             // Resolve CDI devices again, because a driver update may have changed the library paths.
             record.edits = engine.cdi_edits(&record.spec)?;
+            profile::device::check_sources(&record.spec).map_err(|message| {
+                EngineError::InvalidSpec { container: record.name.clone(), message }
+            })?;
+            engine.prepare_ipc(&mut record)?;
             engine.prepare_run(&record).map(|()| record)
         });
         let record = Arc::new(prepared.await??);
@@ -153,9 +157,11 @@ impl Engine {
             let volume = self.inner.volumes.load(name)?;
             self.inner.volumes.mount_source(&volume)?;
         }
+        ipc::unmount_shm(&run_dir);
         // A reboot may already have removed the directory.
         let _ = fs::remove_dir_all(&run_dir);
         fs::create_dir_all(&run_dir).map_err(EngineError::io("create run directory"))?;
+        ipc::mount_shm(record, &run_dir).map_err(EngineError::io("mount shared memory"))?;
         // A power loss may have truncated unsynced container files.
         swarm_disk::with_reserved_space(&dir, || write_files(record, &dir))
             .map_err(EngineError::io(format!("write files of container {}", record.name)))?;
@@ -308,6 +314,7 @@ impl Engine {
             // Remove the record next. If the daemon crashes after this, it removes the rest of the directory at its next
             // startup.
             ignore_not_found(fs::remove_file(dir.join(file::RECORD))).map_err(context("record"))?;
+            ipc::unmount_shm(&run_dir);
             swarm_disk::remove_tree(&run_dir).map_err(context("run directory"))?;
             swarm_disk::remove_tree(&dir).map_err(context("directory"))
         })

@@ -2,7 +2,6 @@
 //! signals and limits.
 
 use std::collections::HashMap;
-use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
 use swarm_image::ImageConfig;
@@ -116,11 +115,6 @@ pub fn validate(spec: &ContainerSpec) -> Result<(), String> {
                  and m"
             ));
         }
-        let is_device = std::fs::metadata(&device.source)
-            .is_ok_and(|meta| meta.rdev() != 0 && !meta.is_dir() && !meta.is_file());
-        if !is_device {
-            return Err(format!("{} is not a device on this node", device.source.display()));
-        }
         if !device.target.starts_with("/dev") {
             return Err(format!("device {} must be under /dev", device.target.display()));
         }
@@ -177,6 +171,11 @@ pub fn capabilities(
         return Ok(profile::available_capabilities());
     }
     let mut caps = profile::resolve_capabilities(&spec.cap_add, &spec.cap_drop)?;
+    if spec.cap_add.iter().any(|name| matches!(&*name.to_ascii_uppercase(), "ALL" | "CAP_ALL")) {
+        // The daemon itself may lack capabilities, for example if the host is a container.
+        let available = profile::available_capabilities();
+        caps.retain(|name| available.contains(name));
+    }
     let grants_mknod = |name: &String| {
         matches!(name.to_ascii_uppercase().as_str(), "MKNOD" | "CAP_MKNOD" | "ALL" | "CAP_ALL")
     };
@@ -255,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn validates_device_source_target_and_access() {
+    fn validates_device_target_and_access() {
         let device = |source: &str, target: &str, access: &str| {
             let access = access.to_owned();
             let (source, target, file) = (source.into(), target.into(), DeviceFile::default());
@@ -266,7 +265,6 @@ mod tests {
         assert_eq!(device("/dev/null", "/dev/nothing", "rw"), "");
         assert!(device("/dev/null", "/dev/nothing", "x").contains("combination of r, w and m"));
         assert!(device("/dev/null", "/etc/nothing", "r").contains("must be under /dev"));
-        assert!(device("/etc/passwd", "/dev/x", "r").contains("not a device on this node"));
     }
 
     #[test]

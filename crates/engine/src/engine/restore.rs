@@ -82,11 +82,12 @@ impl Engine {
 
     /// Kills a container that has no readable record. Blocks until its processes have exited.
     fn kill_orphan(&self, id: &str) {
-        let cgroup_path = self.cgroup_path(id);
+        let cgroup_path = self.orphan_cgroup(id);
         cgroup::kill(&cgroup_path);
         if let Err(error) = cgroup::remove(&cgroup_path) {
             tracing::warn!(%error, "failed to remove cgroup {cgroup_path}");
         }
+        super::ipc::unmount_shm(&self.run_dir(id));
         // A reboot may already have removed the directory.
         let _ = std::fs::remove_dir_all(self.run_dir(id));
     }
@@ -220,6 +221,7 @@ async fn monitor_exit(
 /// Returns the exit status of a container after its shim has exited. If the shim wrote no status, kills the container's
 /// processes and returns a status that describes the cause.
 async fn read_exit_status(dir: PathBuf, run_dir: PathBuf, cgroup: String) -> ExitStatus {
+    super::ipc::unmount_shm(&run_dir);
     let path = dir.join(file::EXIT);
     if let Ok(text) = retry_transient(|| async { Ok(tokio::fs::read(&path).await?) }).await
         && let Ok(status) = serde_json::from_slice(&text)

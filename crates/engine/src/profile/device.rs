@@ -3,10 +3,10 @@
 
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::plan::Devices;
-use crate::spec::{Device, DeviceFile, DeviceRule};
+use crate::spec::{ContainerSpec, Device, DeviceFile, DeviceRule};
 
 /// Device cgroup allow rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,14 +46,70 @@ const DEFAULT_DEVICES: [&str; 6] = ["null", "zero", "full", "random", "urandom",
 /// Valid access strings in the kernel's order.
 const ACCESS_MODES: [&str; 7] = ["r", "w", "m", "rw", "rm", "wm", "rwm"];
 
+/// Path, major number and minor number of the TUN/TAP device.
+const TUN: (&str, u32, u32) = ("/dev/net/tun", 10, 200);
+
+/// Returns the devices of a container that has `capabilities`.
+///
+/// VPN images create the TUN device themselves, which Docker allows. Using it requires `CAP_NET_ADMIN`. A process in a user
+/// namespace cannot create device nodes, so such a container gets the node in advance.
+pub fn from_spec(spec: &ContainerSpec, capabilities: &[String]) -> Devices {
+    let (mut devices, mut rules) = (spec.devices.clone(), spec.device_rules.clone());
+    if spec.privileged {
+        return Devices::All(devices);
+    }
+    if capabilities.iter().any(|name| name == "CAP_NET_ADMIN") {
+        let (path, major, minor, access) = (TUN.0, Some(TUN.1), Some(TUN.2), "rwm".to_owned());
+        if spec.users.is_some() {
+            let (kind, mode) = (Some('c'), Some(0o666));
+            let file = DeviceFile { kind, major, minor, mode, ..DeviceFile::default() };
+            devices.push(Device { source: path.into(), target: path.into(), access, file });
+        } else {
+            rules.push(DeviceRule { kind: 'c', major, minor, access });
+        }
+    }
+    Devices::Some(devices, rules)
+}
+
+/// Fails if a requested device is missing on the host. As in Docker, a privileged container has all devices at their host
+/// paths, so such requests are not checked. Performs blocking I/O.
+pub fn check_sources(spec: &ContainerSpec) -> Result<(), String> {
+    let requested = spec.devices.iter().filter(|d| !spec.privileged || d.source != d.target);
+    for device in requested {
+        let reason = match device.source.try_exists() {
+            Ok(true) if expand(device).iter().any(|d| resolve_node(d).is_some()) => continue,
+            Ok(true) => "not a device node".to_owned(),
+            Ok(false) => "no such file or directory".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        let path = device.source.display();
+        return Err(format!(
+            "error gathering device information while adding custom device \"{path}\": {reason}"
+        ));
+    }
+    Ok(())
+}
+
+/// Returns the devices below `device` if it is a directory such as `/dev/dri`, and otherwise the device itself.
+pub fn expand(device: &Device) -> Vec<Device> {
+    if !device.source.is_dir() {
+        return vec![device.clone()];
+    }
+    let child = |source: PathBuf| {
+        let target = device.target.join(source.strip_prefix(&device.source).ok()?);
+        Some(Device { source, target, ..device.clone() })
+    };
+    find_nodes(&device.source, &[]).into_iter().filter_map(child).collect()
+}
+
 /// Returns the default rules plus the rules for the container's devices.
 pub fn rules(devices: &Devices) -> Vec<Rule> {
     let all = |kind| Rule { kind, major: None, minor: None, access: "rwm" };
     match devices {
         Devices::All(_) => vec![all('c'), all('b')],
         Devices::Some(listed, rules) => {
-            let extra =
-                listed.iter().filter_map(device_rule).chain(rules.iter().flat_map(expand_rule));
+            let listed = listed.iter().flat_map(expand).filter_map(|device| device_rule(&device));
+            let extra = listed.chain(rules.iter().flat_map(expand_rule));
             DEFAULT_RULES.iter().copied().chain(extra).collect()
         }
     }
@@ -119,28 +175,30 @@ const EXCLUDED_ENTRIES: [&str; 6] = ["pts", "shm", "mqueue", "fd", "console", "p
 
 /// Returns all host devices except the ones that every container already has.
 pub fn host_devices() -> Vec<Device> {
-    let (mut devices, mut dirs) = (Vec::new(), vec![PathBuf::from("/dev")]);
+    let device = |path: PathBuf| {
+        let (target, access) = (path.clone(), "rwm".to_owned());
+        Device { source: path, target, access, file: DeviceFile::default() }
+    };
+    let excluded = [EXCLUDED_ENTRIES, DEFAULT_DEVICES].concat();
+    find_nodes(Path::new("/dev"), &excluded).into_iter().map(device).collect()
+}
+
+/// Returns the device nodes below `root`. Skips symlinks and the entries named in `excluded`.
+fn find_nodes(root: &Path, excluded: &[&str]) -> Vec<PathBuf> {
+    let (mut nodes, mut dirs) = (Vec::new(), vec![root.to_owned()]);
     while let Some(dir) = dirs.pop() {
         for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
-            let (path, kind) = (entry.path(), entry.file_type());
-            let name = entry.file_name();
-            if EXCLUDED_ENTRIES.iter().any(|excluded| name == *excluded)
-                || DEFAULT_DEVICES.iter().any(|common| name == *common)
-            {
-                continue;
-            }
-            match kind {
-                Ok(kind) if kind.is_dir() => dirs.push(path),
+            match entry.file_type() {
+                _ if excluded.iter().any(|name| entry.file_name() == *name) => {}
+                Ok(kind) if kind.is_dir() => dirs.push(entry.path()),
                 Ok(kind) if kind.is_char_device() || kind.is_block_device() => {
-                    let (target, access) = (path.clone(), "rwm".to_owned());
-                    let file = DeviceFile::default();
-                    devices.push(Device { source: path, target, access, file });
+                    nodes.push(entry.path());
                 }
                 _ => {}
             }
         }
     }
-    devices
+    nodes
 }
 
 /// Converts a user-supplied rule. The device type `a` (all) yields one rule for character devices and one for block devices.
@@ -162,6 +220,41 @@ mod tests {
             (Some("rwm"), Some("r"), Some("rw"))
         );
         assert_eq!((normalize_access(""), normalize_access("rx")), (None, None));
+    }
+
+    fn device(source: &str, target: &str) -> Device {
+        let (access, file) = ("r".to_owned(), DeviceFile::default());
+        Device { source: source.into(), target: target.into(), access, file }
+    }
+
+    #[test]
+    fn directory_expands_to_its_devices() {
+        assert!(
+            expand(&device("/dev", "/dev/host")).contains(&device("/dev/null", "/dev/host/null"))
+        );
+    }
+
+    #[test]
+    fn missing_device_is_ignored_only_at_its_host_path_in_privileged_container() {
+        let check = |privileged, source, target| {
+            let devices = vec![device(source, target)];
+            let spec = ContainerSpec { privileged, devices, ..ContainerSpec::default() };
+            check_sources(&spec).err().unwrap_or_default()
+        };
+        assert_eq!(check(false, "/dev/null", "/dev/x"), "");
+        assert_eq!(check(true, "/dev/missing", "/dev/missing"), "");
+        assert!(check(true, "/dev/missing", "/dev/x").ends_with("no such file or directory"));
+        assert!(check(false, "/etc/passwd", "/dev/x").ends_with("not a device node"));
+    }
+
+    #[test]
+    fn tun_device_requires_net_admin() {
+        let allows_tun = |users, capability: &str| {
+            let spec = ContainerSpec { users, ..ContainerSpec::default() };
+            rules(&from_spec(&spec, &[capability.to_owned()])).contains(&char_device(10, Some(200)))
+        };
+        assert!(allows_tun(None, "CAP_NET_ADMIN") && allows_tun(Some(1 << 20), "CAP_NET_ADMIN"));
+        assert!(!allows_tun(None, "CAP_MKNOD"));
     }
 
     #[test]

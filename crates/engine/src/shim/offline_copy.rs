@@ -55,6 +55,8 @@ fn helper_plan(dir: &Path) -> Result<Plan, String> {
         network: NetworkMode::None,
         pid: Sharing::Private,
         ipc: Sharing::Private,
+        shm: Default::default(),
+        writable_cgroups: false,
         cgroup_namespace: Sharing::Private,
         resources: Resources::default(),
         system_paths: false,

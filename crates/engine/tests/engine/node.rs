@@ -54,6 +54,7 @@ pub async fn node() -> TestNode {
         root: dir.path().join("root"),
         run_dir: dir.path().join("run"),
         shim_path: env!("CARGO_BIN_EXE_swarmd-shim").into(),
+        runtime: Default::default(),
         cgroup_parent: format!("swarm-engine-test-{}-{number}", std::process::id()),
         registries: RegistryAccess::default(),
         plugin_dirs: vec![dir.path().join("plugins")],
@@ -147,7 +148,8 @@ impl TestNode {
 
     /// Returns the cgroups of this node's containers.
     pub fn cgroups(&self) -> Vec<PathBuf> {
-        let parents = swarm_engine::cgroup::directories(&self.config.cgroup_parent);
+        let parents =
+            swarm_engine::cgroup::directories(&format!("{}/docker", self.config.cgroup_parent));
         let children = |dir: PathBuf| std::fs::read_dir(dir).into_iter().flatten().flatten();
         parents
             .into_iter()
@@ -161,12 +163,7 @@ impl TestNode {
 impl Drop for TestNode {
     fn drop(&mut self) {
         // Kill the containers and remove their cgroups, even if the test failed.
-        for group in self.cgroups() {
-            let name = group.file_name().unwrap_or_default().to_string_lossy().into_owned();
-            let path = format!("/{}/{name}", self.config.cgroup_parent);
-            swarm_engine::cgroup::kill(&path);
-            let _ = swarm_engine::cgroup::remove(&path);
-        }
+        swarm_engine::cgroup::kill(&self.config.cgroup_parent);
         let _ = swarm_engine::cgroup::remove(&self.config.cgroup_parent);
     }
 }

@@ -104,6 +104,7 @@ fn daemon_config(dir: &std::path::Path) -> EngineConfig {
         root: dir.join("root"),
         run_dir: dir.join("run"),
         shim_path: env!("CARGO_BIN_EXE_swarmd-shim").into(),
+        runtime: Default::default(),
         cgroup_parent: std::fs::read_to_string(dir.join("cgroup")).unwrap(),
         registries: RegistryAccess::default(),
         plugin_dirs: Vec::new(),

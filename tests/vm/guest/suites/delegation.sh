@@ -11,11 +11,11 @@ check "other processes move with it" equals delegated/daemon "$(cgroup_of $other
 init_cluster
 create_service web --limit-memory 64M busybox sleep 1000
 require "the service runs" within 90 is_running web
-find_container $CGROUPS/delegated/containers
+find_container $CGROUPS/delegated/containers/docker
 check "memory.max" file_equals 67108864 "$container/memory.max"
 check_restart web delegated/daemon --cgroup-parent delegated/containers
 check "the service is removed" swarmctl service rm web
-check "no cgroup remains" within 60 has_no_child_cgroups $CGROUPS/delegated/containers
+check "no cgroup remains" within 60 has_no_child_cgroups $CGROUPS/delegated/containers/docker
 leave_cluster
 
 # The daemon must not move processes out of a cgroup that it was not started in.

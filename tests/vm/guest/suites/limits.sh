@@ -14,9 +14,9 @@ create_service web --limit-memory 64M --limit-cpu 0.5 --limit-pids 50 \
         head -c 4321 /dev/zero | wc -c
         echo script finished; trap "exit 0" TERM; while :; do sleep 1; done'
 require "the service runs" within 90 is_running web
-find_container $CGROUPS/swarmd
+find_container $CGROUPS/swarmd/docker
 
-for parent in $CGROUPS $CGROUPS/swarmd; do
+for parent in $CGROUPS $CGROUPS/swarmd/docker; do
     for controller in cpu cpuset io memory pids; do
         check "$parent enables $controller for its children" \
             has_line $controller "$(tr ' ' '\n' <$parent/cgroup.subtree_control)"
@@ -58,15 +58,15 @@ create_service nested --cap-add SYS_ADMIN --health-cmd 'touch /tmp/health' --hea
         { sleep 1000 & echo $! >/g/a/b/cgroup.procs; } && echo cgroups created
         while :; do sleep 1; done'
 check "a container creates child cgroups" within 60 has_logged nested "cgroups created"
-check "the child cgroups are nested in the container's cgroup" contains /a/b "$(child_cgroups $CGROUPS/swarmd)"
-nested_pid=$(head -n 1 $CGROUPS/swarmd/*/first/cgroup.procs)
+check "the child cgroups are nested in the container's cgroup" contains /a/b "$(child_cgroups $CGROUPS/swarmd/docker)"
+nested_pid=$(head -n 1 $CGROUPS/swarmd/docker/*/first/cgroup.procs)
 require "the main process moved to a child cgroup" process_exists "$nested_pid"
 rm -f "/proc/$nested_pid/root/tmp/health"
 check "health checks run with child cgroups" within 30 test -e "/proc/$nested_pid/root/tmp/health"
 
 check "the services are removed" swarmctl service rm nested oom pids
 only_web_remains() {
-    equals "$container" "$(child_cgroups $CGROUPS/swarmd)"
+    equals "$container" "$(child_cgroups $CGROUPS/swarmd/docker)"
 }
 check "their cgroups are removed" within 60 only_web_remains
 
@@ -74,5 +74,5 @@ check_restart web $UNIT
 rm -f "/proc/$pid/root/tmp/health"
 check "health checks continue" within 30 test -s "/proc/$pid/root/tmp/health"
 check "the last service is removed" swarmctl service rm web
-check "no cgroup remains" within 60 has_no_child_cgroups $CGROUPS/swarmd
+check "no cgroup remains" within 60 has_no_child_cgroups $CGROUPS/swarmd/docker
 leave_cluster

@@ -62,7 +62,7 @@ check "an operator cannot use the host's user namespace" \
     fails_with "requires an admin" create_operator_service shop_root --userns host busybox true
 require "an operator creates a service" create_operator_service shop_web busybox sleep 1000
 require "the service runs" within 90 is_running shop_web
-find_container $CGROUPS/swarmd
+find_container $CGROUPS/swarmd/docker
 check "its root is an unprivileged host user" \
     test "$(awk '/^Uid:/ { print $2 }' "/proc/$pid/status")" -gt 0
 check "the service is removed" swarmctl service rm shop_web

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use axum::Extension;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Json;
@@ -23,10 +24,12 @@ use crate::error::{Error, Result};
 use crate::fields::Fields;
 use crate::query::Query;
 use crate::routes::images;
+use crate::version::Version;
 
 /// Creates a container and returns its ID.
 pub async fn create(
     State(api): State<Api>,
+    Extension(version): Extension<Version>,
     audit: AuditHandle,
     query: Query,
     body: Fields,
@@ -45,10 +48,15 @@ pub async fn create(
     for (other, read_only) in &request.volumes_from {
         add_volumes_from(&api, other, *read_only, &mut request.spec.mounts)?;
     }
+    let runtime = api.engine().runtime_config();
+    request.unset_modes.apply_defaults(runtime, version, &mut request.spec);
     let ContainerCreate { mut spec, mut settings, endpoints, devices, .. } = request;
+    container_spec::namespaces::resolve_containers(api.engine(), &mut spec, &mut settings)?;
     if !devices.is_empty() {
-        let names =
-            tokio::task::spawn_blocking(move || container_spec::devices::resolve_names(devices));
+        let dirs = runtime.cdi_spec_dirs.clone();
+        let names = tokio::task::spawn_blocking(move || {
+            container_spec::devices::resolve_names(&dirs, devices)
+        });
         spec.cdi = names.await.map_err(|error| Error::invalid(error.to_string()))??;
     }
     for (reference, endpoint) in endpoints {

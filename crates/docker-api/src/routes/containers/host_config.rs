@@ -4,20 +4,28 @@ use serde_json::{Map, Value};
 use swarm_api::Task;
 use swarm_docker_types::container::{self as docker, HostConfig, LogConfig, Resources, Ulimit};
 use swarm_docker_types::non_empty;
-use swarm_engine::{ContainerSpec, ContainerState, Owner, Seccomp, Sharing};
+use swarm_engine::{ContainerSpec, ContainerState, Owner, Seccomp, Sharing, cgroup};
 use swarm_standalone::host_config::ContainerSettings;
 use swarm_standalone::restart::RestartPolicy;
 
 use super::network_settings::default_network_mode;
 use super::task_host_config;
+use crate::container_spec::{block_io, namespaces};
 
 /// Keys that Docker omits unless they are set.
 const OPTIONAL_KEYS: [&str; 3] = ["Init", "Mounts", "Tmpfs"];
 
 /// Keys other than the resource limits that report the effective value instead of the requested value.
 const EFFECTIVE_KEYS: &[&str] = &[
-    "CgroupParent",
+    "BlkioDeviceReadBps",
+    "BlkioDeviceReadIOps",
+    "BlkioDeviceWriteBps",
+    "BlkioDeviceWriteIOps",
+    "BlkioWeightDevice",
     "CpuPercent",
+    "IpcMode",
+    "OomKillDisable",
+    "PidMode",
     "LogConfig",
     "MaskedPaths",
     "NetworkMode",
@@ -83,11 +91,15 @@ fn effective_config(container: &ContainerState, settings: &ContainerSettings) ->
         auto_remove: settings.auto_remove,
         cap_add: non_empty(spec.cap_add.clone()),
         cap_drop: non_empty(spec.cap_drop.clone()),
-        cgroup_parent: plan.cgroup.rsplit_once('/').map_or("", |(parent, _)| parent).to_owned(),
-        cgroupns_mode: "private".into(),
+        block_io: block_io::to_docker(&spec.resources.block_io),
+        oom_kill_disable: cgroup::supports_oom_kill_disable()
+            .then_some(spec.resources.oom_kill_disable),
+        cgroup_parent: spec.cgroup_parent.clone(),
+        cgroupns_mode: namespaces::cgroupns_mode(spec),
         group_add: non_empty(spec.groups.clone()),
         init: spec.init.then_some(true),
-        ipc_mode: "private".into(),
+        ipc_mode: namespaces::ipc_mode(spec),
+        pid_mode: namespaces::pid_mode(spec, settings),
         log_config: log_config(container, settings),
         masked_paths: restricted_paths.masked,
         network_mode: network_mode(container),

@@ -7,6 +7,7 @@ use std::ops::RangeInclusive;
 use swarm_engine::{Resources, cgroup};
 
 use crate::api::Api;
+use crate::container_spec::block_io;
 use crate::error::{Error, Result};
 
 /// Block I/O weights that the kernel accepts.
@@ -19,7 +20,7 @@ pub fn validate_for_host(api: &Api, limits: &mut Resources) -> Result<Vec<String
     let cpu_count = u64::try_from(host_resources.nano_cpus).unwrap_or(0) / NANOS_PER_CPU;
     validate_cpus(limits, cpu_count)?;
     validate_memory_nodes(limits)?;
-    let mut warnings = Vec::new();
+    let mut warnings = block_io::discard_unsupported(&mut limits.block_io);
     let mut warn_discarded = |feature: &str, setting: &str| {
         warnings.push(format!(
             "Your kernel does not support {feature} or the cgroup is not mounted. {setting} \
@@ -36,6 +37,16 @@ pub fn validate_for_host(api: &Api, limits: &mut Resources) -> Result<Vec<String
     }
     if limits.blkio_weight.is_some_and(|weight| !BLKIO_WEIGHTS.contains(&weight)) {
         return Err(Error::invalid("Range of blkio weight is from 10 to 1000"));
+    }
+    if limits.oom_kill_disable && !cgroup::supports_oom_kill_disable() {
+        limits.oom_kill_disable = false;
+        warnings
+            .push("Your kernel does not support OomKillDisable. OomKillDisable discarded.".into());
+    }
+    if limits.oom_kill_disable && limits.memory.is_none() {
+        let warning = "OOM killer is disabled for the container, but no memory limit is set: the \
+                       host can run out of memory.";
+        warnings.push(warning.into());
     }
     Ok(warnings)
 }

@@ -6,7 +6,7 @@ use swarm_docker_types::container::HostConfig;
 use swarm_docker_types::non_empty;
 use swarm_docker_types::spec::mount::Mount;
 use swarm_docker_types::wire::Mirror;
-use swarm_engine::{ContainerSpec, MountKind, Sharing};
+use swarm_engine::{ContainerSpec, MountKind};
 
 /// Adds the settings that come from the service spec. `task` is `None` if the task is no longer assigned to this node.
 pub fn apply(config: &mut HostConfig, spec: &ContainerSpec, task: Option<&Task>) {
@@ -14,11 +14,6 @@ pub fn apply(config: &mut HostConfig, spec: &ContainerSpec, task: Option<&Task>)
     config.extra_hosts = non_empty::<Vec<_>>(hosts.collect());
     // As in Docker with `userns-remap`, the empty mode selects the daemon's default.
     config.userns_mode = if spec.users.is_some() { "" } else { "host" }.into();
-    for (mode, sharing) in [(&mut config.pid_mode, &spec.pid), (&mut config.ipc_mode, &spec.ipc)] {
-        if *sharing == Sharing::Host {
-            "host".clone_into(mode);
-        }
-    }
     let Some(requested) = task.and_then(|task| task.spec.as_ref()?.container.as_ref()) else {
         return;
     };

@@ -1,5 +1,6 @@
 //! `/info`: information about the host, the engine and the node's cluster membership.
 
+use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use axum::extract::State;
@@ -10,12 +11,12 @@ use swarm_api::{GetClusterRequest, InfoResponse, ListNodesRequest, NodeDescripti
 use swarm_client::call;
 use swarm_docker_types::non_empty;
 use swarm_docker_types::system::info::{
-    IndexConfig, Info, Peer, Plugins, RegistryConfig, Runtime, SwarmInfo,
+    DeviceInfo, IndexConfig, Info, Peer, Plugins, RegistryConfig, Runtime, SwarmInfo,
 };
 use swarm_docker_types::system::local_state_name;
 use swarm_docker_types::time::rfc3339;
 use swarm_docker_types::wire::Mirror;
-use swarm_engine::{Phase, cgroup};
+use swarm_engine::{Phase, cdi, cgroup};
 
 use super::{fetch_membership, is_manager};
 use crate::api::{Api, SystemInfo};
@@ -37,7 +38,10 @@ pub async fn info(State(api): State<Api>) -> Result<Json<Info>> {
     let images = api.engine().images().list().await;
     let images =
         images.map_err(|e| Error::new(StatusCode::INTERNAL_SERVER_ERROR, e.to_string()))?;
+    let cdi_dirs = api.engine().runtime_config().cdi_spec_dirs.clone();
     Ok(Json(Info {
+        cdi_spec_dirs: cdi_dirs.iter().map(|dir| dir.to_string_lossy().into_owned()).collect(),
+        discovered_devices: non_empty(cdi_devices(cdi_dirs).await),
         containers: containers.len(),
         containers_running: active().filter(|container| !container.is_paused).count(),
         containers_paused: active().filter(|container| container.is_paused).count(),
@@ -48,6 +52,12 @@ pub async fn info(State(api): State<Api>) -> Result<Json<Info>> {
         swarm: swarm_info(&api).await,
         ..host_info(api.system_info())
     }))
+}
+
+async fn cdi_devices(spec_dirs: Vec<PathBuf>) -> Vec<DeviceInfo> {
+    let names = tokio::task::spawn_blocking(move || cdi::device_names(&spec_dirs)).await;
+    let device = |id| DeviceInfo { source: "cdi".into(), id };
+    names.unwrap_or_default().into_iter().map(device).collect()
 }
 
 /// Returns host information that is independent of the workload.
@@ -75,7 +85,7 @@ fn host_info(system: &SystemInfo) -> Info {
         registry_config: registry_config(&system.insecure_registries),
         swap_limit: cgroup::supports_swap_limit(PROBE_CGROUP),
         pids_limit: cgroup::supports_pids_limit(PROBE_CGROUP),
-        oom_kill_disable: !is_cgroup_v2,
+        oom_kill_disable: cgroup::supports_oom_kill_disable(),
         cgroup_version: if is_cgroup_v2 { "2" } else { "1" }.into(),
         ..static_info()
     }
@@ -101,7 +111,6 @@ fn static_info() -> Info {
         live_restore_enabled: true,
         init_binary: RUNTIME.into(),
         security_options: vec!["name=seccomp,profile=builtin".into()],
-        cdi_spec_dirs: swarm_engine::cdi::SPEC_DIRS.map(String::from).into(),
         ..Info::default()
     }
 }

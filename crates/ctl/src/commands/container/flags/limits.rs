@@ -6,6 +6,8 @@ use swarm_api::resource::parse_cpus;
 use swarm_api::size::{SizeError, parse_ram};
 use swarm_docker_types::container::{HostConfig, Resources, Ulimit};
 
+use super::block_io::BlockIoFlags;
+
 /// Resource limits that can be updated. CPUs are in nano-CPUs and memory is in bytes.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct ResourceFlags {
@@ -52,6 +54,14 @@ pub struct ResourceFlags {
 pub struct LimitFlags {
     #[command(flatten)]
     resources: ResourceFlags,
+    #[command(flatten)]
+    block_io: BlockIoFlags,
+    /// Parent cgroup of the container
+    #[arg(long, value_name = "CGROUP")]
+    cgroup_parent: Option<String>,
+    /// Block processes at the memory limit instead of killing them (cgroup v1 only)
+    #[arg(long)]
+    oom_kill_disable: bool,
     /// Size of /dev/shm
     #[arg(long, value_name = "SIZE", value_parser = parse_ram)]
     shm_size: Option<i64>,
@@ -92,6 +102,9 @@ impl LimitFlags {
     /// Sets the limits in `host_config`. Fails if a ulimit is invalid.
     pub fn apply(&self, host_config: &mut HostConfig) -> Result<()> {
         host_config.resources = self.resources.to_resources();
+        host_config.block_io = self.block_io.to_block_io();
+        host_config.cgroup_parent = self.cgroup_parent.clone().unwrap_or_default();
+        host_config.oom_kill_disable = self.oom_kill_disable.then_some(true);
         host_config.shm_size = self.shm_size.unwrap_or(0);
         host_config.ulimits =
             self.ulimit.iter().map(|text| parse_ulimit(text)).collect::<Result<_>>()?;

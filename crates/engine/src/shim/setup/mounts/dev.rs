@@ -15,7 +15,7 @@ use rustix::mount::{OpenTreeFlags, open_tree};
 use super::paths;
 use super::system::{NOSUID_NODEV_NOEXEC, bind_at_path, bind_on_fd, mount_at_path};
 use crate::open_tree::{Attributes, DetachedMount};
-use crate::plan::{Devices, Plan};
+use crate::plan::{Devices, Plan, ShmSource};
 use crate::profile::device::{self, DeviceNode};
 use crate::spec::{Device, Sharing};
 
@@ -39,6 +39,7 @@ const SYMLINKS: [(&str, &str); 5] = [
 /// The target of `/dev/core`, which exists only if the kernel has this file.
 const KCORE: &str = "/proc/kcore";
 const CONSOLE: &str = "/dev/console";
+const SHM: &str = "/dev/shm";
 /// ID of the group `tty`, which owns terminals in all distributions.
 const TTY_GROUP: u32 = 5;
 
@@ -55,16 +56,15 @@ pub fn create(plan: &Plan, root: &Root) -> Result<(), String> {
     let options = format!("newinstance,ptmxmode=0666,mode=0620,gid={}", plan.to_host_id(TTY_GROUP));
     mount_at_path(root, "/dev/pts", "devpts", MsFlags::MS_NOSUID | MsFlags::MS_NOEXEC, &options)?;
     mount_at_path(root, "/dev/mqueue", "mqueue", NOSUID_NODEV_NOEXEC, "")?;
-    if plan.ipc == Sharing::Host {
-        return bind_at_path(root, Path::new("/dev/shm"), Path::new("/dev/shm"), false);
+    match &plan.shm {
+        _ if plan.ipc == Sharing::Host => bind_at_path(root, Path::new(SHM), Path::new(SHM), false),
+        ShmSource::Bind(source) => bind_at_path(root, source, Path::new(SHM), false),
+        ShmSource::None => Ok(()),
+        ShmSource::Tmpfs => {
+            let options = format!("mode=1777,size={}", plan.shm_size);
+            mount_at_path(root, SHM, "tmpfs", NOSUID_NODEV_NOEXEC, &options)
+        }
     }
-    mount_at_path(
-        root,
-        "/dev/shm",
-        "tmpfs",
-        NOSUID_NODEV_NOEXEC,
-        &format!("mode=1777,size={}", plan.shm_size),
-    )
 }
 
 /// Bind-mounts the terminal on standard input on `/dev/console`. Called after `pivot_root`.
@@ -82,8 +82,10 @@ pub fn bind_console() -> io::Result<()> {
 /// the defaults.
 fn create_nodes(plan: &Plan, root: &Root) -> Result<(), String> {
     let requested: Vec<Device> = match &plan.devices {
-        Devices::All(files) => files.iter().cloned().chain(device::host_devices()).collect(),
-        Devices::Some(files, _) => files.clone(),
+        Devices::All(files) => {
+            files.iter().flat_map(device::expand).chain(device::host_devices()).collect()
+        }
+        Devices::Some(files, _) => files.iter().flat_map(device::expand).collect(),
     };
     let requested = requested.iter().filter_map(|file| {
         Some((file.source.as_path(), file.target.as_path(), device::resolve_node(file)?))

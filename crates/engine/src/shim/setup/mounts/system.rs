@@ -19,9 +19,6 @@ use crate::plan::Plan;
 use crate::profile::{MASKED_PATHS, READONLY_PATHS};
 use crate::spec::Sharing;
 
-/// The cgroup v1 controllers from which applications read their limits.
-const V1_CONTROLLERS: &[&str] = &["cpu", "cpuacct", "cpu,cpuacct", "cpuset", "memory", "pids"];
-
 /// Mount flags for filesystems that contain no executables or devices.
 pub const NOSUID_NODEV_NOEXEC: MsFlags =
     MsFlags::MS_NOSUID.union(MsFlags::MS_NODEV).union(MsFlags::MS_NOEXEC);
@@ -84,25 +81,27 @@ pub fn mount_proc(root: &Root) -> Result<(), String> {
 /// Mounts sysfs and the container's cgroups, where many runtimes read their limits. On cgroup v1, returns the tmpfs that holds
 /// the hierarchies.
 pub fn mount_sys(plan: &Plan, root: &Root) -> Result<Option<OwnedFd>, String> {
-    let read_only = !plan.system_paths;
-    let flags =
-        if read_only { NOSUID_NODEV_NOEXEC | MsFlags::MS_RDONLY } else { NOSUID_NODEV_NOEXEC };
-    mount_at_path(root, "/sys", "sysfs", flags, "")?;
+    let flags = |read_only| {
+        if read_only { NOSUID_NODEV_NOEXEC | MsFlags::MS_RDONLY } else { NOSUID_NODEV_NOEXEC }
+    };
+    mount_at_path(root, "/sys", "sysfs", flags(!plan.system_paths), "")?;
+    let read_only = !plan.system_paths && !plan.writable_cgroups;
     let cgroups = Path::new(CGROUP_ROOT);
     if cgroup::is_unified() {
         if plan.cgroup_namespace == Sharing::Host {
             // A new mount in the host's cgroup namespace would reset the host's mount options, such as nsdelegate.
             bind_at_path(root, cgroups, cgroups, read_only)?;
         } else {
-            mount_at_path(root, CGROUP_ROOT, "cgroup2", flags, "")?;
+            mount_at_path(root, CGROUP_ROOT, "cgroup2", flags(read_only), "")?;
         }
         return Ok(None);
     }
     mount_at_path(root, CGROUP_ROOT, "tmpfs", NOSUID_NODEV_NOEXEC, "mode=755")?;
-    for hierarchy in V1_CONTROLLERS.iter().map(|name| cgroups.join(name)) {
-        if hierarchy.is_dir() {
-            let source = hierarchy.join(plan.cgroup.trim_start_matches('/'));
-            bind_at_path(root, &source, &hierarchy, read_only)?;
+    // A nested container engine requires all hierarchies. Symlinks such as `cpu` -> `cpu,cpuacct` become separate mounts.
+    for entry in std::fs::read_dir(cgroups).into_iter().flatten().flatten() {
+        let source = entry.path().join(plan.cgroup.trim_start_matches('/'));
+        if source.is_dir() {
+            bind_at_path(root, &source, &entry.path(), read_only)?;
         }
     }
     paths::open_no_symlinks(root, cgroups).map_err(|e| format!("failed to open {CGROUP_ROOT}: {e}"))

@@ -1,0 +1,107 @@
+//! Per-device block I/O weights and limits in `HostConfig`.
+
+use swarm_docker_types::container::{BlockIo, ThrottleDevice, WeightDevice};
+use swarm_docker_types::non_empty;
+use swarm_engine::cgroup::block_io::{DeviceLimit, LimitKind};
+
+use crate::error::Result;
+use crate::fields::Fields;
+
+/// The `HostConfig` key of each kind of limit, with the feature and the setting that Docker's warning names.
+const KINDS: [(LimitKind, &str, &str, &str); 5] = [
+    (LimitKind::Weight, "BlkioWeightDevice", "Block I/O weight_device", "Weight-device"),
+    (
+        LimitKind::ReadBps,
+        "BlkioDeviceReadBps",
+        "BPS Block I/O read limit",
+        "Block I/O BPS read limit",
+    ),
+    (
+        LimitKind::WriteBps,
+        "BlkioDeviceWriteBps",
+        "BPS Block I/O write limit",
+        "Block I/O BPS write limit",
+    ),
+    (
+        LimitKind::ReadIops,
+        "BlkioDeviceReadIOps",
+        "IOPS Block read limit",
+        "Block I/O IOPS read limit",
+    ),
+    (
+        LimitKind::WriteIops,
+        "BlkioDeviceWriteIOps",
+        "IOPS Block write limit",
+        "Block I/O IOPS write limit",
+    ),
+];
+
+pub(super) fn parse(host_config: &mut Fields) -> Result<Vec<DeviceLimit>> {
+    let mut limits = Vec::new();
+    for (kind, key, ..) in KINDS {
+        for mut device in host_config.objects(key)? {
+            let value = match kind {
+                LimitKind::Weight => device.number::<u16>("Weight")?.map(u64::from),
+                _ => device.number("Rate")?,
+            };
+            let path = device.string("Path")?.into();
+            limits.push(DeviceLimit { kind, path, value: value.unwrap_or(0) });
+        }
+    }
+    Ok(limits)
+}
+
+/// Removes the limits that the kernel does not support, and returns a warning for each kind.
+pub fn discard_unsupported(limits: &mut Vec<DeviceLimit>) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (kind, _, feature, setting) in KINDS {
+        if limits.iter().any(|limit| limit.kind == kind) && !kind.is_supported() {
+            limits.retain(|limit| limit.kind != kind);
+            warnings.push(format!(
+                "Your kernel does not support {feature} or the cgroup is not mounted. {setting} \
+                 discarded."
+            ));
+        }
+    }
+    warnings
+}
+
+/// Converts the limits for an inspect response.
+pub fn to_docker(limits: &[DeviceLimit]) -> BlockIo {
+    let of_kind = |kind| limits.iter().filter(move |limit| limit.kind == kind);
+    let path = |limit: &DeviceLimit| limit.path.to_string_lossy().into_owned();
+    let rates = |kind| {
+        let device = |limit: &DeviceLimit| ThrottleDevice { path: path(limit), rate: limit.value };
+        non_empty::<Vec<_>>(of_kind(kind).map(device).collect())
+    };
+    let weights = of_kind(LimitKind::Weight).map(|limit| WeightDevice {
+        path: path(limit),
+        weight: u16::try_from(limit.value).unwrap_or(u16::MAX),
+    });
+    BlockIo {
+        weights: non_empty::<Vec<_>>(weights.collect()),
+        read_bps: rates(LimitKind::ReadBps),
+        write_bps: rates(LimitKind::WriteBps),
+        read_iops: rates(LimitKind::ReadIops),
+        write_iops: rates(LimitKind::WriteIops),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn limits_round_trip() {
+        let rate = |rate: u64| json!([{"Path": "/dev/sda", "Rate": rate}]);
+        let request = json!({
+            "BlkioWeightDevice": [{"Path": "/dev/sda", "Weight": 200}],
+            "BlkioDeviceReadBps": rate(1), "BlkioDeviceWriteBps": rate(2),
+            "BlkioDeviceReadIOps": rate(3), "BlkioDeviceWriteIOps": null,
+        });
+        let limits = parse(&mut Fields::parse(request.to_string().as_bytes()).unwrap()).unwrap();
+        assert_eq!(json!(to_docker(&limits)), request);
+    }
+}

@@ -1,0 +1,106 @@
+//! Per-device block I/O weights and limits. libcgroups is not used because it ignores the weights on cgroup v1.
+
+use std::fs;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use super::{ROOT, is_unified, supports_io_weight};
+use crate::profile::device::major_minor;
+
+/// A weight or limit for one block device.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeviceLimit {
+    pub kind: LimitKind,
+    /// Host path of the device.
+    pub path: PathBuf,
+    pub value: u64,
+}
+
+/// The quantity that a [`DeviceLimit`] controls.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LimitKind {
+    /// Relative weight, from 10 to 1000.
+    Weight,
+    ReadBps,
+    WriteBps,
+    ReadIops,
+    WriteIops,
+}
+
+impl LimitKind {
+    /// Returns whether the host supports this kind of limit.
+    pub fn is_supported(self) -> bool {
+        if is_unified() {
+            return supports_io_weight();
+        }
+        self.v1_file(&Path::new(ROOT).join("blkio")).exists()
+    }
+
+    fn v1_file(self, group: &Path) -> PathBuf {
+        group.join(match self {
+            Self::Weight if group.join("blkio.weight_device").exists() => "blkio.weight_device",
+            Self::Weight => "blkio.bfq.weight_device",
+            Self::ReadBps => "blkio.throttle.read_bps_device",
+            Self::WriteBps => "blkio.throttle.write_bps_device",
+            Self::ReadIops => "blkio.throttle.read_iops_device",
+            Self::WriteIops => "blkio.throttle.write_iops_device",
+        })
+    }
+
+    /// Returns the cgroup v2 control file and the setting that follows the device numbers.
+    fn v2_setting(self, group: &Path, value: u64) -> (PathBuf, String) {
+        let key = match self {
+            Self::Weight => {
+                let bfq = group.join("io.bfq.weight");
+                let file = if bfq.exists() { bfq } else { group.join("io.weight") };
+                return (file, value.to_string());
+            }
+            Self::ReadBps => "rbps",
+            Self::WriteBps => "wbps",
+            Self::ReadIops => "riops",
+            Self::WriteIops => "wiops",
+        };
+        // As on cgroup v1, 0 means unlimited.
+        let value = if value == 0 { "max".to_owned() } else { value.to_string() };
+        (group.join("io.max"), format!("{key}={value}"))
+    }
+}
+
+/// Applies `limits` to an existing cgroup.
+pub fn apply(cgroup: &str, limits: &[DeviceLimit]) -> io::Result<()> {
+    limits.iter().try_for_each(|limit| {
+        write_limit(cgroup.trim_start_matches('/'), limit).map_err(|error| {
+            let device = limit.path.display();
+            io::Error::new(error.kind(), format!("failed to limit I/O on {device}: {error}"))
+        })
+    })
+}
+
+fn write_limit(cgroup: &str, limit: &DeviceLimit) -> io::Result<()> {
+    let (major, minor) = major_minor(fs::metadata(&limit.path)?.rdev());
+    let (file, setting) = if is_unified() {
+        limit.kind.v2_setting(&Path::new(ROOT).join(cgroup), limit.value)
+    } else {
+        (limit.kind.v1_file(&Path::new(ROOT).join("blkio").join(cgroup)), limit.value.to_string())
+    };
+    fs::write(file, format!("{major}:{minor} {setting}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn formats_v2_settings() {
+        let setting = |kind: LimitKind, value| {
+            let (file, setting) = kind.v2_setting(Path::new("/missing"), value);
+            format!("{} {setting}", file.display())
+        };
+        assert_eq!(setting(LimitKind::ReadBps, 1024), "/missing/io.max rbps=1024");
+        assert_eq!(setting(LimitKind::WriteIops, 0), "/missing/io.max wiops=max");
+        assert_eq!(setting(LimitKind::Weight, 200), "/missing/io.weight 200");
+    }
+}
