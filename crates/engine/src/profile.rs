@@ -1,5 +1,5 @@
-//! Default container security profile: capabilities, masked paths and read-only paths. See [`device`] for device rules
-//! and [`seccomp`] for the system call filter.
+//! Default container security profile: capabilities and limits. See [`device`] for device rules and
+//! [`seccomp`] for the system call filter.
 
 pub mod device;
 pub mod seccomp;
@@ -66,26 +66,6 @@ pub const ALL_CAPABILITIES: &[&str] = &[
     "CAP_BPF",
     "CAP_CHECKPOINT_RESTORE",
 ];
-
-/// Paths hidden from containers.
-pub const MASKED_PATHS: &[&str] = &[
-    "/proc/asound",
-    "/proc/acpi",
-    "/proc/interrupts",
-    "/proc/kcore",
-    "/proc/keys",
-    "/proc/latency_stats",
-    "/proc/timer_list",
-    "/proc/timer_stats",
-    "/proc/sched_debug",
-    "/proc/scsi",
-    "/sys/firmware",
-    "/sys/devices/virtual/powercap",
-];
-
-/// Paths mounted read-only in containers.
-pub const READONLY_PATHS: &[&str] =
-    &["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
 
 /// Default limit on processes and threads. Well above typical server usage and well below node capacity.
 pub const DEFAULT_PIDS_LIMIT: i64 = 4096;

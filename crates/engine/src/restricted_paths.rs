@@ -2,7 +2,25 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::profile::{MASKED_PATHS, READONLY_PATHS};
+/// Paths hidden from containers.
+pub const MASKED_PATHS: &[&str] = &[
+    "/proc/asound",
+    "/proc/acpi",
+    "/proc/interrupts",
+    "/proc/kcore",
+    "/proc/keys",
+    "/proc/latency_stats",
+    "/proc/timer_list",
+    "/proc/timer_stats",
+    "/proc/sched_debug",
+    "/proc/scsi",
+    "/sys/firmware",
+    "/sys/devices/virtual/powercap",
+];
+
+/// Paths mounted read-only in containers.
+pub const READONLY_PATHS: &[&str] =
+    &["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
 
 /// Replacements for the path lists of the default profile. `None` selects the default list.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

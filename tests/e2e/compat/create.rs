@@ -7,7 +7,8 @@ use support::{Cluster, eventually};
 use super::start_host;
 
 /// Commits the image `derived`, which has labels, an entrypoint and a command.
-const COMMIT_DERIVED: &str = "commit -c 'LABEL from=image shared=image com.docker.swarm.singleton=1' \
+const COMMIT_DERIVED: &str = "commit -c 'LABEL from=image shared=image' \
+    -c 'LABEL com.docker.swarm.singleton=1' \
     -c 'ENTRYPOINT [\"false\"]' -c 'CMD [\"echo\", \"default\"]' base derived";
 
 /// Creates a container and returns its inspect response.
@@ -25,7 +26,8 @@ fn container_merges_image_config_and_is_recreated_from_inspect() {
     docker(COMMIT_DERIVED).ok();
     let request = json!({
         "Image": "derived", "Entrypoint": [], "Labels": {"shared": "container"},
-        "Volumes": {"/anonymous": {}}, "WorkingDir": "/srv/./app/", "Healthcheck": {"Test": ["NONE"]},
+        "Volumes": {"/anonymous": {}}, "WorkingDir": "/srv/./app/",
+        "Healthcheck": {"Test": ["NONE"]},
         "HostConfig": {"Annotations": {"a": "b"}, "Memory": 64 << 20},
     });
     let original = create(&api, "original", &request);
@@ -98,8 +100,8 @@ fn task_container_shows_image_labels_and_mounts() {
     docker("create --name base busybox true");
     docker(COMMIT_DERIVED);
     docker(
-        "service create -d --no-resolve-image --name web --mount type=tmpfs,dst=/cache,tmpfs-size=1m \
-         --entrypoint sleep derived 1000",
+        "service create -d --no-resolve-image --name web \
+         --mount type=tmpfs,dst=/cache,tmpfs-size=1m --entrypoint sleep derived 1000",
     );
     let id = eventually("the task runs", || {
         let id = docker("ps -q -f label=from=image");

@@ -16,7 +16,7 @@ use crate::cgroup::{self, ROOT as CGROUP_ROOT};
 use crate::inode::descriptor_path;
 use crate::open_tree::{Attributes, DetachedMount, set_read_only};
 use crate::plan::Plan;
-use crate::profile::{MASKED_PATHS, READONLY_PATHS};
+use crate::restricted_paths::{MASKED_PATHS, READONLY_PATHS};
 use crate::spec::Sharing;
 
 /// Mount flags for filesystems that contain no executables or devices.
