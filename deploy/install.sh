@@ -24,6 +24,15 @@ find bin share -type f | while read -r file; do
     install -m "$mode" "$file" "$root$prefix/$file.new"
     mv -f "$root$prefix/$file.new" "$root$prefix/$file"
 done
+# Serve `docker --host ssh://` on a host without the Docker CLI.
+docker=$root$prefix/bin/docker
+if [ -f "$docker" ] && head -c 64 "$docker" | grep -q swarmd-docker-stub; then
+    rm "$docker"
+fi
+if [ ! -e "$docker" ] && [ ! -L "$docker" ] && [ ! -e "$root/usr/bin/docker" ] &&
+    [ ! -e "$root/etc/swarmd/no-docker-stub" ]; then
+    install -m 0755 share/swarm/docker-stub "$docker"
+fi
 mkdir -p "$root/etc/systemd/system"
 sed "s|/usr/local/bin/|$prefix/bin/|" lib/systemd/system/swarmd.service >"$root/etc/systemd/system/swarmd.service"
 

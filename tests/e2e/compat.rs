@@ -1,6 +1,7 @@
 //! Regression tests for differences from Docker Engine 28.5.2, with one module per area.
 
 mod create;
+mod images;
 
 use support::docker::DockerCli;
 use support::{Cluster, Outcome};

@@ -75,7 +75,7 @@ fn image_lifecycle_from_import_to_removal() {
 
     docker.run("docker rmi team/box:2").ok();
     let error = docker.run("docker rmi box:1").failure();
-    assert!(error.contains("image is in use by a container"), "{error}");
+    assert!(error.contains("is using its referenced image"), "{error}");
     docker.run("docker tag made:1 box:1 && docker rm one").ok();
     let pruned = docker.run("docker image prune -f").ok();
     assert!(pruned.contains("deleted: sha256:"), "{pruned}");
@@ -99,14 +99,14 @@ fn invalid_image_operations_fail_without_leftovers() {
         ("docker import - box:1 < half", "unexpected end of archive"),
         ("docker import -c 'RUN x' - box:1 < root.tar", "invalid change \"RUN x\""),
         ("docker import --platform foobar - box:1 < root.tar", "unknown operating system"),
-        ("docker import http://127.0.0.1:1/root.tar box:1", "fromSrc with a URL"),
+        ("docker import http://127.0.0.1:1/root.tar box:1", "failed to download"),
         ("docker save box", "No such image: box"),
         ("docker tag box other", "No such image: box"),
         ("docker rmi Box", "lowercase"),
         ("docker commit box", "No such container: box"),
         ("docker pull --platform foobar 127.0.0.1:1/box", "unknown operating system"),
         ("docker pull 127.0.0.1:1/box", "unreachable"),
-        ("docker pull -a 127.0.0.1:1/box", "all tags"),
+        ("docker pull -a 127.0.0.1:1/box", "unreachable"),
         ("docker push box", "does not exist locally"),
     ] {
         let error = docker.run(line).failure();

@@ -81,6 +81,8 @@ fn package_upgrade_and_removal_keep_containers_running(staging: &TempDir) {
     assert!(root.path("usr/share/man/man1/swarmctl-service-create.1").exists());
     assert!(root.path("usr/share/bash-completion/completions/swarmctl").exists());
 
+    check_docker_stub_yields_to_docker_package(&root, staging.path());
+
     let cluster = Cluster::with_binaries(1, 0, &root.path("usr/bin"));
     cluster.create_service("m1", &["--name", "s", "busybox", "sleep", "1000"]);
     cluster.wait_running("m1", "s", 1);
@@ -97,13 +99,31 @@ fn package_upgrade_and_removal_keep_containers_running(staging: &TempDir) {
     std::fs::create_dir_all(root.path("var/lib/swarmd")).expect("failed to create state directory");
     let output = root.dpkg(&["--remove", "swarmd"]);
     assert!(output.contains("containers keep running"), "{output}");
+    assert!(!root.path("usr/bin/docker").exists(), "the stub should be removed");
     assert!(!root.path("usr/bin/swarmd").exists() && root.path("var/lib/swarmd").exists());
     assert_eq!(cluster.shim_pids(), shims, "the container should keep running");
+}
+
+/// Installs and removes a package that owns `/usr/bin/docker`.
+fn check_docker_stub_yields_to_docker_package(root: &DpkgRoot, staging: &Path) {
+    let build = "mkdir -p cli/DEBIAN cli/usr/bin && echo real > cli/usr/bin/docker \
+         && printf 'Package: cli\\nVersion: 1\\nArchitecture: all\\n\
+         Maintainer: a\\nDescription: b\\n' \
+         > cli/DEBIAN/control && dpkg-deb --build cli cli.deb";
+    Outcome::run(Command::new("sh").args(["-c", build]).current_dir(staging)).ok();
+    let docker = || std::fs::read_to_string(root.path("usr/bin/docker")).expect("missing docker");
+    assert!(docker().contains("dial-stdio"));
+    // This also triggers the `postinst` script of `swarmd` while the Docker CLI is present.
+    root.dpkg(&["--install", &staging.join("cli.deb").display().to_string()]);
+    assert_eq!(docker(), "real\n");
+    root.dpkg(&["--remove", "cli"]);
+    assert!(docker().contains("dial-stdio"), "the stub should be restored");
 }
 
 fn archive_installs_under_custom_prefix(staging: &TempDir) {
     let script = "tar -xzf out/swarm-1.2.3-$(uname -m).tar.gz \
          && DESTDIR=$PWD/host PREFIX=/opt/swarm swarm-1.2.3-*/install.sh \
+         && test -x host/opt/swarm/bin/docker \
          && host/opt/swarm/bin/swarmctl --version && cat host/etc/systemd/system/swarmd.service";
     let output =
         Outcome::run(Command::new("sh").args(["-c", script]).current_dir(staging.path())).ok();

@@ -1,7 +1,7 @@
-//! `swarmctl` over SSH, with a real sshd running on a node.
+//! `swarmctl` and `docker` over SSH, with a real sshd running on a node.
 
 use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -28,14 +28,13 @@ impl SshFixture {
             Outcome::run(&mut keygen).ok();
         }
         let home = fixture.home.path().display();
-        let bin_dir = binary("swarmctl");
-        let bin_dir = bin_dir.parent().expect("binary should have a parent directory").display();
+        fixture.install_node_programs();
         fixture.write(
             "sshd_config",
             &format!(
                 "HostKey {home}/host\nAuthorizedKeysFile {home}/user.pub\nPidFile {home}/pid\n\
                  StrictModes no\nUsePAM no\nPermitRootLogin prohibit-password\n\
-                 SetEnv PATH={bin_dir}:/usr/bin:/bin\n"
+                 SetEnv PATH={home}/node-bin\n"
             ),
         );
         fixture.write(
@@ -59,6 +58,19 @@ impl SshFixture {
         fixture
     }
 
+    /// Fills the only directory on the node's `PATH` with what the package installs, and the tools that its stub needs.
+    fn install_node_programs(&self) {
+        let dir = self.path("node-bin");
+        fs::create_dir(&dir).expect("failed to create directory");
+        let tools = ["dirname", "grep", "head"].map(|name| (name, find_tool(name)));
+        for (name, target) in tools.into_iter().chain([("swarmctl", binary("swarmctl"))]) {
+            symlink(target, dir.join(name)).expect("failed to create link");
+        }
+        self.write("node-bin/docker", include_str!("../../deploy/docker-stub"));
+        fs::set_permissions(dir.join("docker"), Permissions::from_mode(0o755))
+            .expect("failed to set permissions");
+    }
+
     fn path(&self, name: &str) -> PathBuf {
         self.home.path().join(name)
     }
@@ -76,8 +88,13 @@ impl SshFixture {
 
     /// Runs `swarmctl` with the given SSH key.
     fn ctl(&self, key: &str, args: &[&str]) -> Outcome {
+        self.run(&binary("swarmctl"), key, args)
+    }
+
+    /// Runs a client program with the given SSH key.
+    fn run(&self, program: &Path, key: &str, args: &[&str]) -> Outcome {
         let path = std::env::var("PATH").unwrap_or_default();
-        let mut command = Command::new(binary("swarmctl"));
+        let mut command = Command::new(program);
         command
             .args(args)
             .env("PATH", format!("{}:{path}", self.path("bin").display()))
@@ -126,6 +143,15 @@ fn context_connects_through_real_sshd() {
     assert_eq!(ctl(&["exec", "box", "wc", "-c", "/large"]).ok(), "3145728 /large");
     ctl(&["cp", "box:/large", path_str(&fixture.path("back"))]).ok();
     assert_eq!(fs::read(fixture.path("back")).expect("failed to read copied file").len(), 3 << 20);
+
+    let socket = fixture.cluster.docker_socket("m1");
+    let host = format!("ssh://root@{}{}", fixture.cluster.address("m1"), socket.display());
+    let docker = |args: &[&str]| {
+        fixture.run(&find_tool("docker"), "user", &[&["--host", &host], args].concat())
+    };
+    assert_eq!(docker(&["ps", "--format", "{{.Names}}"]).ok(), "box");
+    let outcome = docker(&["run", "--rm", "busybox", "sh", "-c", "echo hi; exit 7"]);
+    assert_eq!((outcome.code, &*outcome.stdout), (Some(7), "hi\n"), "{outcome:#?}");
 }
 
 fn path_str(path: &Path) -> &str {

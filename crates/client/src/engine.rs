@@ -98,8 +98,11 @@ impl Engine {
         if !status.is_client_error() && !status.is_server_error() {
             return Ok(response);
         }
-        let (message, exit_code) = match read_json(response).await {
+        let body = response.into_body().collect().await.unwrap_or_default().to_bytes();
+        let (message, exit_code) = match serde_json::from_slice(&body) {
             Ok(ErrorResponse { message, exit_code }) => (message, exit_code),
+            // As in Docker, attach errors are plain text.
+            Err(_) if !body.is_empty() => (String::from_utf8_lossy(&body).trim().to_owned(), None),
             Err(_) => (format!("engine returned {status} without an error message"), None),
         };
         let exit_code = exit_code.and_then(|code| u8::try_from(code).ok());

@@ -95,6 +95,8 @@ fn system_info(dir: &Path) -> SystemInfo {
         state_dir: dir.into(),
         filesystem: "extfs".into(),
         insecure_registries: Vec::new(),
+        registry_mirrors: Vec::new(),
+        is_debug: false,
         describe_node: Box::new(NodeDescription::default),
         assignments: Box::new(NodeAssignments::default),
         references: swarm_docker_api::ClusterReferences::new(|| Ok(None)),

@@ -41,6 +41,10 @@ pub struct SystemInfo {
     pub filesystem: String,
     /// Registry subnets and hostnames for which TLS is optional.
     pub insecure_registries: Vec<String>,
+    /// Registry mirrors, in order of preference.
+    pub registry_mirrors: Vec<swarm_image::Mirror>,
+    /// Whether the daemon logs debug messages.
+    pub is_debug: bool,
     /// Returns the current node description, as reported to the managers.
     pub describe_node: Box<dyn Fn() -> NodeDescription + Send + Sync>,
     /// Returns the node's current assignments.

@@ -1,6 +1,7 @@
 //! JSON request bodies, which handlers [`decode`] as a whole or field by field.
 
 mod decoded_size;
+mod syntax;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,6 +9,7 @@ use std::time::Duration;
 use axum::body::Bytes;
 use axum::extract::{FromRequest, Request};
 use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use swarm_budget::Reservation;
@@ -35,27 +37,42 @@ pub const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 impl<S: Send + Sync> FromRequest<S> for Fields {
     type Rejection = Error;
 
-    /// Parses the request body. An empty body is treated as an empty object.
-    async fn from_request(request: Request, state: &S) -> Result<Self> {
-        let body = timeout(BODY_TIMEOUT, Bytes::from_request(request, state))
-            .await
-            .map_err(|_| Error::new(StatusCode::REQUEST_TIMEOUT, "timed out reading request body"))?
-            .map_err(|error| Error::new(error.status(), error.body_text()))?;
-        if body.is_empty() {
-            return Ok(Self::default());
+    /// Parses the request body, which must be declared as JSON. An empty body is treated as an empty object.
+    async fn from_request(request: Request, _: &S) -> Result<Self> {
+        let content_type = request.headers().get(CONTENT_TYPE).cloned();
+        let body = Self::read_body(request).await?;
+        if !body.is_empty() {
+            syntax::check_content_type(content_type.as_ref())?;
         }
-        let memory = swarm_budget::reserve(decoded_size::estimate(&body))
-            .map_err(|error| Error::new(StatusCode::TOO_MANY_REQUESTS, error.to_string()))?;
-        Ok(Self { _memory: memory, ..Self::parse(&body)? })
+        Self::from_body(&body)
     }
 }
 
 impl Fields {
+    /// Parses the request body regardless of its `Content-Type`.
+    pub async fn from_any_content_type(request: Request) -> Result<Self> {
+        Self::from_body(&Self::read_body(request).await?)
+    }
+
+    async fn read_body(request: Request) -> Result<Bytes> {
+        timeout(BODY_TIMEOUT, Bytes::from_request(request, &()))
+            .await
+            .map_err(|_| Error::new(StatusCode::REQUEST_TIMEOUT, "timed out reading request body"))?
+            .map_err(|error| Error::new(error.status(), error.body_text()))
+    }
+
+    fn from_body(body: &[u8]) -> Result<Self> {
+        if body.is_empty() {
+            return Ok(Self::default());
+        }
+        let memory = swarm_budget::reserve(decoded_size::estimate(body))
+            .map_err(|error| Error::new(StatusCode::TOO_MANY_REQUESTS, error.to_string()))?;
+        Ok(Self { _memory: memory, ..Self::parse(body)? })
+    }
+
     /// Parses a JSON object.
     pub fn parse(json: &[u8]) -> Result<Self> {
-        let value = serde_json::from_slice(json)
-            .map_err(|error| Error::invalid(format!("invalid JSON: {error}")))?;
-        Self::new(String::new(), value)
+        Self::new(String::new(), syntax::parse(json)?)
     }
 
     fn new(json_path: String, value: Value) -> Result<Self> {

@@ -1,6 +1,10 @@
 //! Connection hijacking, as used by Docker clients for exec and attach streams (`Upgrade: tcp`) and for BuildKit gRPC
 //! calls (`Upgrade: h2c`).
 
+use std::future::pending;
+use std::io::ErrorKind;
+use std::sync::Arc;
+
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::header::{CONNECTION, CONTENT_TYPE, UPGRADE};
@@ -8,6 +12,34 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
+use tokio::io::Interest;
+use tokio::net::UnixStream;
+
+/// Distinguishes a client that has disconnected from one that has only closed its input. Available as an extension of
+/// upgrade requests. The connection stays open until all clones are dropped.
+#[derive(Clone, Default)]
+pub struct Hangup(Option<Arc<UnixStream>>);
+
+impl Hangup {
+    /// Watches a duplicate of the client's socket.
+    pub fn new(socket: Option<UnixStream>) -> Self {
+        Self(socket.map(Arc::new))
+    }
+
+    /// Waits until the client has closed both directions of its connection. Never completes without a socket.
+    pub async fn wait(self) {
+        let Some(socket) = self.0 else { return pending().await };
+        while let Ok(ready) = socket.ready(Interest::WRITABLE).await {
+            if ready.is_write_closed() {
+                return;
+            }
+            // Returning `WouldBlock` clears Tokio's cached readiness, so that the next iteration waits for a new event.
+            // Nothing is written.
+            let _ =
+                socket.try_io(Interest::WRITABLE, || Err::<(), _>(ErrorKind::WouldBlock.into()));
+        }
+    }
+}
 
 /// A client's request to upgrade the connection.
 pub struct UpgradeRequest(OnUpgrade);

@@ -6,7 +6,7 @@ use axum::http::HeaderMap;
 use base64::Engine;
 use base64::alphabet::URL_SAFE;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
-use serde_json::{Value, json};
+use serde_json::Value;
 use swarm_api::RegistryAuth;
 use swarm_reference::ImageRef;
 
@@ -22,14 +22,10 @@ const BASE64: GeneralPurpose = {
     GeneralPurpose::new(&URL_SAFE, config.with_decode_padding_mode(DecodePaddingMode::Indifferent))
 };
 
-/// Returns the credentials in the `X-Registry-Auth` header, if any, scoped to the registry of `image`.
+/// Returns the credentials in the `X-Registry-Auth` header, if any, scoped to the registry of `image`. As in Docker, a
+/// malformed header means anonymous access: some clients send a placeholder if they have no credentials.
 pub fn for_image(headers: &HeaderMap, image: &str) -> Result<Option<RegistryAuth>> {
-    let Some(header) = headers.get(AUTH_HEADER) else { return Ok(None) };
-    let json = BASE64.decode(header).map_err(|_| invalid_header("expected URL-safe base64"))?;
-    if json.is_empty() {
-        return Ok(None);
-    }
-    let fields = Fields::parse(&json).map_err(|error| invalid_header(&error.message))?;
+    let fields = decode_header(headers, AUTH_HEADER).and_then(|json| Fields::parse(&json).ok());
     let Some([username, password, identity_token]) = parse_credentials(fields)? else {
         return Ok(None);
     };
@@ -43,15 +39,11 @@ pub fn for_image(headers: &HeaderMap, image: &str) -> Result<Option<RegistryAuth
 pub fn for_all_registries(
     headers: &HeaderMap,
 ) -> Result<BTreeMap<String, swarm_image::RegistryAuth>> {
-    let Some(header) = headers.get(CONFIG_HEADER) else { return Ok(BTreeMap::new()) };
-    let json = BASE64.decode(header).map_err(|_| invalid_header("expected URL-safe base64"))?;
-    if json.is_empty() {
-        return Ok(BTreeMap::new());
-    }
-    let body = json!({ "all": serde_json::from_slice::<Value>(&json).unwrap_or_default() });
+    let json = decode_header(headers, CONFIG_HEADER).unwrap_or_default();
+    let entries: BTreeMap<String, Value> = serde_json::from_slice(&json).unwrap_or_default();
     let mut auths = BTreeMap::new();
-    for (address, fields) in Fields::parse(body.to_string().as_bytes())?.named_objects("all")? {
-        let Some(fields) = fields.into_iter().next() else { continue };
+    for (address, entry) in entries {
+        let fields = Fields::parse(entry.to_string().as_bytes()).ok();
         let Some([user, password, token]) = parse_credentials(fields)? else { continue };
         if let Some(auth) = swarm_image::RegistryAuth::new(&user, &password, &token) {
             auths.insert(registry_name(&address).to_owned(), auth);
@@ -69,28 +61,27 @@ pub fn registry_name(address: &str) -> &str {
     }
 }
 
-fn invalid_header(reason: &str) -> Error {
-    Error::invalid(format!("invalid X-Registry-Auth header: {reason}"))
+/// Decodes a header. Clients also use the standard base64 alphabet.
+fn decode_header(headers: &HeaderMap, name: &str) -> Option<Vec<u8>> {
+    let text = headers.get(name)?.to_str().ok()?;
+    BASE64.decode(text.replace('+', "-").replace('/', "_")).ok()
 }
 
-/// Parses the username, password and identity token. Returns `None` if all are empty.
-fn parse_credentials(mut fields: Fields) -> Result<Option<[String; 3]>> {
+/// Parses the username, password and identity token. Returns `None` if they are all empty or malformed.
+fn parse_credentials(fields: Option<Fields>) -> Result<Option<[String; 3]>> {
+    let Some(mut fields) = fields else { return Ok(None) };
     fields.reject_if_set("registrytoken")?;
-    let (mut username, mut password) = (fields.string("username")?, fields.string("password")?);
-    let encoded = fields.string("auth")?;
-    if username.is_empty() && !encoded.is_empty() {
-        let pair = base64::engine::general_purpose::STANDARD.decode(encoded).ok();
-        let pair = pair.and_then(|pair| String::from_utf8(pair).ok());
-        let pair = pair.as_deref().and_then(|pair| pair.split_once(':'));
-        let (user, secret) =
-            pair.ok_or_else(|| invalid_header("auth must be base64-encoded USER:PASSWORD"))?;
+    let [mut username, mut password, encoded, identity_token] =
+        ["username", "password", "auth", "identitytoken"]
+            .map(|key| fields.string(key).unwrap_or_default());
+    let pair = base64::engine::general_purpose::STANDARD.decode(encoded).unwrap_or_default();
+    if username.is_empty()
+        && let Some((user, secret)) = String::from_utf8_lossy(&pair).split_once(':')
+    {
         (username, password) = (user.to_owned(), secret.to_owned());
     }
-    let identity_token = fields.string("identitytoken")?;
-    if username.is_empty() && password.is_empty() && identity_token.is_empty() {
-        return Ok(None);
-    }
-    Ok(Some([username, password, identity_token]))
+    let credentials = [username, password, identity_token];
+    Ok(Some(credentials).filter(|values| values.iter().any(|value| !value.is_empty())))
 }
 
 #[cfg(test)]
@@ -125,12 +116,13 @@ mod tests {
     }
 
     #[test]
-    fn ignores_empty_and_rejects_malformed_credentials() {
+    fn ignores_empty_and_malformed_credentials() {
         assert_eq!(for_image(&HeaderMap::new(), "web").unwrap(), None);
-        for empty in ["{}", "null", "", r#"{"username":""}"#] {
+        for empty in ["{}", "null", "", r#"{"username":""}"#, "{", r#"{"auth":"?"}"#] {
             assert_eq!(parse_json(empty).unwrap(), None, "{empty}");
         }
-        assert!(parse_json("{").unwrap_err().message.contains("X-Registry-Auth"));
+        let placeholder = (AUTH_HEADER.parse().unwrap(), "placeholder?".parse().unwrap());
+        assert_eq!(for_image(&HeaderMap::from_iter([placeholder]), "web").unwrap(), None);
         assert!(parse_json(r#"{"registrytoken":"t"}"#).is_err());
     }
 }

@@ -1,8 +1,7 @@
 //! HTTP server for the API. Limits concurrent connections and closes them at shutdown, regardless of client behavior.
 
 use std::convert::Infallible;
-use std::future::pending;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,6 +9,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
+use axum::http::header::UPGRADE;
 use axum::http::{Request, StatusCode};
 use axum::response::{IntoResponse, Response};
 use http_body_util::BodyExt;
@@ -18,7 +18,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use swarm_budget::{Account, Protocol};
-use tokio::io::{AsyncRead, AsyncWrite, Interest};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
@@ -29,6 +29,7 @@ use tower::ServiceExt;
 use crate::access::Routers;
 use crate::drain_body::DrainOnDrop;
 use crate::error::Error;
+use crate::hijack::Hangup;
 use crate::listener::{ClientConn, Listener};
 
 /// Maximum number of open connections: enough for the tools on a host, and low enough to bound memory use during a flood.
@@ -129,7 +130,12 @@ pub async fn serve_connection<S>(
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let ClientConn { stream, account, is_busy, evicted, .. } = client;
-    let service = service_fn(move |request: Request<Incoming>| {
+    let (detects_hangup, hangup) = (hangup_socket.is_some(), Hangup::new(hangup_socket));
+    let upgrade_hangup = hangup.clone();
+    let service = service_fn(move |mut request: Request<Incoming>| {
+        if request.headers().contains_key(UPGRADE) {
+            request.extensions_mut().insert(upgrade_hangup.clone());
+        }
         is_busy.store(true, Ordering::Relaxed);
         let response = route_request(routes.clone(), account.clone(), DrainOnDrop::wrap(request));
         let is_busy = is_busy.clone();
@@ -137,7 +143,7 @@ pub async fn serve_connection<S>(
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
-        .half_close(hangup_socket.is_some())
+        .half_close(detects_hangup)
         .max_buf_size(MAX_BUFFER_SIZE)
         .header_read_timeout(IDLE_TIMEOUT)
         .serve_connection(TokioIo::new(stream), service)
@@ -145,7 +151,7 @@ pub async fn serve_connection<S>(
     let mut connection = pin!(connection);
     let result = tokio::select! {
         result = connection.as_mut() => result,
-        () = wait_for_hangup(hangup_socket) => return,
+        () = hangup.wait() => return,
         () = evicted.cancelled() => return,
         () = cancel.cancelled() => {
             connection.as_mut().graceful_shutdown();
@@ -183,19 +189,6 @@ fn mark_idle_when_sent(response: Response, is_busy: Arc<AtomicBool>) -> Response
             frame
         }))
     })
-}
-
-/// Waits until the client has closed both directions of its connection.
-async fn wait_for_hangup(socket: Option<UnixStream>) {
-    let Some(socket) = socket else { return pending().await };
-    while let Ok(ready) = socket.ready(Interest::WRITABLE).await {
-        if ready.is_write_closed() {
-            return;
-        }
-        // Returning `WouldBlock` clears Tokio's cached readiness, so that the next iteration waits for a new event.
-        // Nothing is written.
-        let _ = socket.try_io(Interest::WRITABLE, || Err::<(), _>(ErrorKind::WouldBlock.into()));
-    }
 }
 
 #[cfg(test)]

@@ -4,8 +4,8 @@
 use axum::Router;
 use axum::body::to_bytes;
 use axum::extract::{Request, State};
-use axum::http::header::CONTENT_TYPE;
-use axum::http::{HeaderMap, HeaderName, HeaderValue, Uri};
+use axum::http::header::{CONTENT_TYPE, LOCATION};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use tower::ServiceExt;
 
@@ -72,12 +72,30 @@ pub fn router(routes: Router, product: &str) -> Router {
 }
 
 async fn dispatch(State(versioned): State<VersionedRouter>, mut request: Request) -> Response {
-    let mut response = match strip_version(&mut request) {
-        Ok(()) => to_json_error(versioned.routes.oneshot(request).await.into_response()).await,
-        Err(error) => error.into_response(),
+    let (version, _) = split_version(request.uri().path());
+    let mut response = if let Some(location) = collapse_slashes(request.uri()) {
+        (StatusCode::MOVED_PERMANENTLY, [(LOCATION, location)]).into_response()
+    } else {
+        match strip_version(&mut request) {
+            Ok(()) => to_json_error(versioned.routes.oneshot(request).await.into_response()).await,
+            // Clients that are this old do not understand JSON errors.
+            Err(error) if version < MIN_VERSION => (error.status, error.message).into_response(),
+            Err(error) => error.into_response(),
+        }
     };
     response.headers_mut().extend(versioned.headers);
     response
+}
+
+/// Returns the redirect target for a path with repeated slashes. Clients produce such paths from container names, which
+/// start with a slash.
+fn collapse_slashes(uri: &Uri) -> Option<String> {
+    if !uri.path().contains("//") {
+        return None;
+    }
+    let segments: Vec<&str> = uri.path().split('/').filter(|part| !part.is_empty()).collect();
+    let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+    Some(format!("/{}{query}", segments.join("/")))
 }
 
 /// Converts axum's plain-text rejections to the JSON error format that clients expect.
@@ -138,6 +156,13 @@ mod tests {
         for path in ["/services", "/volumes/v1", "/v1/x", "/v1.x/y", "/"] {
             assert_eq!(split_version(path), (MAX_VERSION, path));
         }
+    }
+
+    #[test]
+    fn redirects_only_paths_with_repeated_slashes() {
+        let target = |uri: &str| collapse_slashes(&uri.parse().unwrap());
+        assert_eq!(target("/containers//web/json?size=1").unwrap(), "/containers/web/json?size=1");
+        assert_eq!(target("/images/create?fromSrc=http://host"), None);
     }
 
     #[test]

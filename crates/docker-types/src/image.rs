@@ -19,6 +19,8 @@ objects! {
         /// Creation time in seconds since the Unix epoch.
         created: i64,
         size: u64,
+        /// Same as `size`. Only for API versions before 1.44.
+        virtual_size: Option<u64> [omitempty],
         /// Size of the layers that other images also use, or -1 if it was not calculated.
         shared_size: i64,
         /// Number of containers that use the image, or -1 if it was not calculated.
@@ -45,6 +47,8 @@ objects! {
         variant: String [omitempty],
         os: String,
         size: u64,
+        /// Same as `size`. Only for API versions before 1.44.
+        virtual_size: Option<u64> [omitempty],
         graph_driver: GraphDriver,
         root_fs: RootFs as "RootFS",
         metadata: Metadata,

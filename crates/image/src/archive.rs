@@ -7,6 +7,7 @@
 
 mod docker;
 mod layout;
+mod legacy;
 
 pub(super) use self::docker::store_manifest;
 
@@ -25,7 +26,7 @@ use super::digest::{self, HashingReader};
 use super::entries;
 use super::error::{ImageError, IoContext, Result};
 use super::json::{MAX_JSON_SIZE, parse_json};
-use super::{ImageStore, Inner, Names};
+use super::{ImageStore, Inner, Names, Platform};
 use crate::excerpt::excerpt;
 
 /// Maximum number of files in an archive. Real archives have far fewer.
@@ -40,7 +41,8 @@ const MAX_LINK_HOPS: usize = 8;
 /// reference the same large document. Real archives need a few megabytes.
 const MAX_DOCUMENT_BYTES: u64 = 256 << 20;
 /// Top-level documents that are held in memory and parsed.
-const TOP_LEVEL_DOCUMENTS: [&str; 3] = ["manifest.json", "index.json", "oci-layout"];
+const TOP_LEVEL_DOCUMENTS: [&str; 4] =
+    ["manifest.json", "index.json", "oci-layout", "repositories"];
 
 /// An image loaded from an archive. There is one entry per tag, or a single entry if the image has no tags.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,32 +53,42 @@ pub struct LoadedImage {
     pub digest: String,
     /// Digest of the configuration.
     pub id: String,
+    /// ID of another image that had the reference before.
+    pub replaced_id: Option<String>,
+}
+
+/// Options for loading an archive.
+#[derive(Clone, Debug, Default)]
+pub struct LoadOptions {
+    /// Whether to ignore the tags in the archive, so that an untrusted archive cannot replace a tag.
+    pub ignore_tags: bool,
+    /// If set, images for other platforms are skipped.
+    pub platform: Option<Platform>,
 }
 
 impl ImageStore {
     /// Loads all images from an archive, which may use any common compression format.
     pub async fn load(&self, archive: impl Read + Send + 'static) -> Result<Vec<LoadedImage>> {
-        self.load_archive(archive, true).await
+        self.load_archive(archive, LoadOptions::default()).await
     }
 
     async fn load_archive(
         &self,
         archive: impl Read + Send + 'static,
-        keep_tags: bool,
+        options: LoadOptions,
     ) -> Result<Vec<LoadedImage>> {
         let inner = self.inner.clone();
         let contents = spawn_blocking(move || ArchiveContents::read(&inner, archive)).await??;
-        self.with_catalog_lock(move |inner| contents.load(inner, keep_tags)).await
+        self.with_catalog_lock(move |inner| contents.load(inner, &options)).await
     }
 
-    /// Like [`Self::load`], for an asynchronous stream. Unless `keep_tags` is set, the tags in the archive are ignored
-    /// so that an untrusted archive cannot replace a tag.
+    /// Like [`Self::load`], for an asynchronous stream.
     pub async fn load_stream(
         &self,
         archive: impl AsyncRead + Send + Unpin + 'static,
-        keep_tags: bool,
+        options: LoadOptions,
     ) -> Result<Vec<LoadedImage>> {
-        self.load_archive(SyncIoBridge::new(archive), keep_tags).await
+        self.load_archive(SyncIoBridge::new(archive), options).await
     }
 }
 
@@ -140,11 +152,13 @@ impl ArchiveContents {
     }
 
     /// Moves the archive's images into the store. The caller must hold the store's `catalog_lock`.
-    fn load(mut self, inner: &Inner, keep_tags: bool) -> Result<Vec<LoadedImage>> {
+    fn load(mut self, inner: &Inner, options: &LoadOptions) -> Result<Vec<LoadedImage>> {
         let images = if self.documents.contains_key("index.json") {
-            layout::store_images(&mut self, inner)?
+            layout::store_images(&mut self, inner, options.platform.as_ref())?
         } else if self.documents.contains_key("manifest.json") {
             docker::store_images(&mut self, inner)?
+        } else if self.documents.contains_key("repositories") {
+            legacy::store_images(&mut self, inner)?
         } else {
             return Err(ImageError::Invalid(
                 "the archive contains neither manifest.json nor index.json; use import instead \
@@ -154,19 +168,13 @@ impl ArchiveContents {
         };
         let mut loaded = Vec::new();
         for (digest, names) in images {
-            let names = if keep_tags { names } else { Names::default() };
-            check_count("the number of tags of an image", names.tags.len())?;
-            let image = inner.register_image(&digest, &names)?;
-            let to_loaded = |reference| LoadedImage {
-                reference,
-                digest: image.digest.clone(),
-                id: image.id.clone(),
-            };
-            if names.tags.is_empty() {
-                loaded.push(to_loaded(None));
-            } else {
-                loaded.extend(names.tags.into_iter().map(|tag| to_loaded(Some(tag))));
+            if let Some(platform) = &options.platform
+                && !inner.verify_complete(&digest, &names)?.platform.is_compatible_with(platform)
+            {
+                continue;
             }
+            let names = if options.ignore_tags { Names::default() } else { names };
+            loaded.extend(register(inner, &digest, names)?);
         }
         Ok(loaded)
     }
@@ -202,6 +210,22 @@ impl ArchiveContents {
         })?;
         inner.blobs.commit(staged)
     }
+}
+
+/// Adds a stored image to the catalog.
+fn register(inner: &Inner, digest: &str, names: Names) -> Result<Vec<LoadedImage>> {
+    check_count("the number of tags of an image", names.tags.len())?;
+    let before = inner.catalog.records();
+    let image = inner.register_image(digest, &names)?;
+    let to_loaded = |reference: Option<String>| {
+        let previous = reference.as_deref().and_then(|tag| before.find_by_tag(tag));
+        let replaced_id = previous.map(|record| record.id.clone()).filter(|id| *id != image.id);
+        LoadedImage { reference, digest: image.digest.clone(), id: image.id.clone(), replaced_id }
+    };
+    if names.tags.is_empty() {
+        return Ok(vec![to_loaded(None)]);
+    }
+    Ok(names.tags.into_iter().map(Some).map(to_loaded).collect())
 }
 
 /// Reads documents from the blob store, up to a total size limit.

@@ -72,7 +72,9 @@ pub struct Healthcheck {
 /// Subset of the image config document used by the engine.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct ConfigFile {
+    #[serde(default, deserialize_with = "or_default")]
     pub architecture: String,
+    #[serde(default, deserialize_with = "or_default")]
     pub os: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub variant: Option<String>,
@@ -104,15 +106,22 @@ pub struct History {
 /// Digests of the uncompressed layers, base layer first.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct RootFs {
-    #[serde(rename = "type")]
+    #[serde(rename = "type", default)]
     pub kind: String,
     #[serde(default, deserialize_with = "or_default")]
     pub diff_ids: Vec<String>,
 }
 
 impl ConfigFile {
+    /// Parses and validates a config. Old images may omit the platform, which then defaults to the host's.
     pub(super) fn parse(bytes: &[u8]) -> Result<Self> {
-        let config: Self = parse_json(bytes, "image configuration")?;
+        let mut config: Self = parse_json(bytes, "image configuration")?;
+        if config.os.is_empty() {
+            config.os = "linux".to_owned();
+        }
+        if config.architecture.is_empty() {
+            config.architecture = host_architecture().0.to_owned();
+        }
         for diff_id in &config.rootfs.diff_ids {
             digest::hex_part(diff_id)?;
         }
@@ -122,8 +131,19 @@ impl ConfigFile {
     }
 }
 
+/// Returns the OCI architecture and variant of the host.
+pub(super) fn host_architecture() -> (&'static str, Option<&'static str>) {
+    match std::env::consts::ARCH {
+        "x86_64" => ("amd64", None),
+        "aarch64" => ("arm64", Some("v8")),
+        "arm" => ("arm", Some("v7")),
+        "x86" => ("386", None),
+        other => (other, None),
+    }
+}
+
 /// Deserializes `null` as the default value.
-fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
+pub(super) fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
     deserializer: D,
 ) -> Result<T, D::Error> {
     Ok(Option::deserialize(deserializer)?.unwrap_or_default())

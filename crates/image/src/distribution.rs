@@ -48,6 +48,15 @@ impl ImageStore {
         }
     }
 
+    /// Lists the tags of a repository in its registry.
+    pub async fn list_remote_tags(
+        &self,
+        repository: &ImageRef,
+        auth: Option<RegistryAuth>,
+    ) -> Result<Vec<String>> {
+        Registry::for_pull(&self.inner.registries, repository, auth, None).await?.list_tags().await
+    }
+
     /// Resolves a name against local images only.
     pub async fn local_distribution(
         &self,

@@ -14,14 +14,14 @@ pub enum ImageError {
     /// No local image matches the name, digest or ID.
     #[error("image not found: {}", excerpt(.0))]
     NotFound(String),
-    /// The image reference is malformed.
-    #[error("invalid image reference \"{}\": {reason}", excerpt(reference))]
+    /// The image reference is malformed. `docker inspect` matches the message to move on to other object types.
+    #[error("invalid reference format \"{}\": {reason}", excerpt(reference))]
     InvalidReference { reference: String, reason: String },
     /// A Dockerfile instruction that modifies the image config is invalid.
     #[error("invalid change \"{}\": {reason}", excerpt(change))]
     InvalidChange { change: String, reason: String },
     /// The platform string is malformed.
-    #[error("\"{}\": unknown operating system or architecture: invalid argument", excerpt(.0))]
+    #[error("{0}: invalid argument")]
     InvalidPlatform(String),
     /// The ID prefix matches more than one image.
     #[error("image ID \"{prefix}\" is ambiguous: matches both {first} and {second}")]
@@ -51,8 +51,11 @@ pub enum ImageError {
     #[error("{subject} exceeds the limit of {limit}")]
     LimitExceeded { subject: String, limit: u64 },
     /// The image cannot be removed in its current state.
-    #[error("cannot remove image {image}: {reason}")]
-    Conflict { image: String, reason: String },
+    #[error("conflict: {0}")]
+    Conflict(String),
+    /// Downloading an archive to import failed.
+    #[error("failed to download the archive: {}", excerpt(.0))]
+    Download(String),
     /// The registry reported that the image does not exist.
     #[error("image not found: {reference}: registry {registry} has no such repository or tag")]
     NotInRegistry { registry: String, reference: String },

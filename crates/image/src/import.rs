@@ -1,19 +1,25 @@
 //! Imports a root filesystem tar archive as a single-layer image.
 
-use std::io::Read;
+use std::io::{self, Read};
+use std::time::Duration;
 
+use futures::stream;
 use tokio::io::AsyncRead;
 use tokio::task::spawn_blocking;
-use tokio_util::io::SyncIoBridge;
+use tokio_util::io::{StreamReader, SyncIoBridge};
 
 use super::blobs::MAX_BLOB_SIZE;
 use super::compression::{self, Compression};
 use super::config::{ConfigFile, History, RootFs};
 use super::digest::HashingReader;
-use super::error::{IoContext, Result};
+use super::error::{ImageError, IoContext, Result};
 use super::manifest::{Descriptor, Image, Platform};
 use super::new_image::NewImage;
+use super::registry::{failure_reason, redirect_policy};
 use super::{ImageStore, Inner};
+
+/// Connect and read timeout for downloading an archive.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl ImageStore {
     /// Imports a root filesystem archive, optionally compressed in any common format.
@@ -39,6 +45,24 @@ impl ImageStore {
         new_image: NewImage,
     ) -> Result<Image> {
         self.import(SyncIoBridge::new(rootfs_tar), new_image).await
+    }
+
+    /// Like [`Self::import`], but downloads the archive from an HTTP or HTTPS URL.
+    pub async fn import_url(&self, url: &str, new_image: NewImage) -> Result<Image> {
+        let failed = |error: reqwest::Error| ImageError::Download(failure_reason(&error));
+        let client =
+            reqwest::Client::builder().connect_timeout(IDLE_TIMEOUT).read_timeout(IDLE_TIMEOUT);
+        let client = client.redirect(redirect_policy()).build().map_err(failed)?;
+        let response = client.get(url).send().await.map_err(failed)?;
+        if !response.status().is_success() {
+            return Err(ImageError::Download(format!("HTTP status {}", response.status())));
+        }
+        let chunks = stream::try_unfold(response, |mut response| async move {
+            let chunk = response.chunk().await;
+            let chunk = chunk.map_err(|error| io::Error::other(failure_reason(&error)))?;
+            io::Result::Ok(chunk.map(|chunk| (chunk, response)))
+        });
+        self.import_stream(StreamReader::new(Box::pin(chunks)), new_image).await
     }
 }
 

@@ -65,7 +65,7 @@ use self::layers::{KeyedLocks, Layers};
 use self::manifest::{Descriptor, Document, Manifest};
 use self::names::Names;
 
-pub use self::archive::LoadedImage;
+pub use self::archive::{LoadOptions, LoadedImage};
 pub use self::blobs::MAX_BLOB_SIZE;
 pub use self::build_cache::CachedStep;
 pub use self::config::{Empty, Healthcheck, History, ImageConfig};
@@ -85,7 +85,7 @@ pub use self::registry::{
     InsecureRegistry, Mirror, RegistryAccess, RegistryAuth, RegistryLookup, TrustedRegistries,
     TrustedRegistry, redirect_policy,
 };
-pub use self::remove::Removed;
+pub use self::remove::{ImageUser, Removed};
 pub use self::restriction::Restriction;
 pub use self::temp_dir::{TempDir, is_archive};
 pub use self::tree::{Node, Resolution, Tree};

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::config::{ConfigFile, History, ImageConfig};
+use super::config::{ConfigFile, History, ImageConfig, host_architecture, or_default};
 use super::digest;
 use super::error::{ImageError, Result};
 use super::json::parse_json;
@@ -33,7 +33,7 @@ const CONFIG_MEDIA_TYPES: [&str; 5] = [
 ];
 
 /// Operating systems that can be specified without an architecture.
-const OPERATING_SYSTEMS: [&str; 4] = ["linux", "windows", "darwin", "freebsd"];
+const OPERATING_SYSTEMS: [&str; 5] = ["linux", "windows", "darwin", "macos", "freebsd"];
 /// Architectures that can be specified without an OS. Each canonical name is followed by its aliases.
 const ARCHITECTURES: [&[&str]; 9] = [
     &["amd64", "x86_64", "x86-64"],
@@ -50,7 +50,7 @@ const ARCHITECTURES: [&[&str]; 9] = [
 /// Maximum number of available platforms listed in a platform mismatch error.
 const MAX_REPORTED_PLATFORMS: usize = 20;
 /// Maximum number of layers per image. Matches the kernel's limit on overlayfs lower directories.
-const MAX_LAYERS: usize = 500;
+pub(super) const MAX_LAYERS: usize = 500;
 
 /// OCI content descriptor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -87,6 +87,7 @@ pub(super) struct Manifest {
     #[serde(default)]
     pub media_type: Option<String>,
     pub config: Descriptor,
+    #[serde(deserialize_with = "or_default")]
     pub layers: Vec<Descriptor>,
 }
 
@@ -117,6 +118,7 @@ impl Manifest {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Index {
+    #[serde(default)]
     pub schema_version: u32,
     #[serde(default)]
     pub media_type: Option<String>,
@@ -195,13 +197,7 @@ pub struct Platform {
 impl Platform {
     /// Returns the host platform.
     pub fn host() -> Self {
-        let (architecture, variant) = match std::env::consts::ARCH {
-            "x86_64" => ("amd64", None),
-            "aarch64" => ("arm64", Some("v8")),
-            "arm" => ("arm", Some("v7")),
-            "x86" => ("386", None),
-            other => (other, None),
-        };
+        let (architecture, variant) = host_architecture();
         Self {
             os: "linux".to_owned(),
             architecture: architecture.to_owned(),
@@ -212,7 +208,8 @@ impl Platform {
     /// Returns whether an image built for `self` runs on `target`. A missing variant matches any variant.
     pub fn is_compatible_with(&self, target: &Self) -> bool {
         self.os == target.os
-            && self.architecture == target.architecture
+            && canonical_architecture(&self.architecture)
+                == canonical_architecture(&target.architecture)
             && (self.variant == target.variant
                 || self.variant.is_none()
                 || target.variant.is_none())
@@ -226,29 +223,37 @@ impl std::str::FromStr for Platform {
     fn from_str(text: &str) -> Result<Self> {
         let host = Self::host();
         let lower = text.to_ascii_lowercase();
+        let invalid =
+            |reason: &str| ImageError::InvalidPlatform(format!("\"{}\": {reason}", excerpt(text)));
         let is_name = |part: &&str| {
             !part.is_empty()
                 && part.bytes().all(|b| b.is_ascii_alphanumeric() || b"_-.".contains(&b))
         };
-        let parts: Vec<&str> = lower.split('/').filter(is_name).collect();
-        let find_aliases =
-            |name: &str| ARCHITECTURES.iter().find(|aliases| aliases.contains(&name));
+        let parts: Vec<&str> = lower.split('/').collect();
+        if !parts.first().is_some_and(is_name) {
+            return Err(invalid("the first part is an invalid OS component"));
+        }
+        let unknown = || invalid("unknown operating system or architecture");
         let (os, arch, variant) = match parts.as_slice() {
-            _ if parts.len() != lower.split('/').count() => ("", "", None),
+            _ if !parts.iter().all(is_name) => return Err(unknown()),
             [os] if OPERATING_SYSTEMS.contains(os) => {
                 (*os, host.architecture.as_str(), host.variant)
             }
-            [arch] if find_aliases(arch).is_some() => ("linux", *arch, None),
+            [arch] if ARCHITECTURES.iter().any(|aliases| aliases.contains(arch)) => {
+                ("linux", *arch, None)
+            }
             [os, arch] => (*os, *arch, None),
             [os, arch, variant] => (*os, *arch, Some((*variant).to_owned())),
-            _ => ("", "", None),
+            _ => return Err(unknown()),
         };
-        if os.is_empty() {
-            return Err(ImageError::InvalidPlatform(text.to_owned()));
-        }
-        let arch = find_aliases(arch).map_or(arch, |names| names[0]);
-        Ok(Self { os: os.to_owned(), architecture: arch.to_owned(), variant })
+        let architecture = canonical_architecture(arch).to_owned();
+        Ok(Self { os: os.to_owned(), architecture, variant })
     }
+}
+
+/// Resolves an alias such as `x86_64` to the OCI name of the architecture.
+fn canonical_architecture(name: &str) -> &str {
+    ARCHITECTURES.iter().find(|aliases| aliases.contains(&name)).map_or(name, |aliases| aliases[0])
 }
 
 impl std::fmt::Display for Platform {
@@ -369,9 +374,12 @@ mod tests {
         assert_eq!(parse("Linux/x86_64").unwrap(), "linux/amd64");
         assert_eq!(parse("aarch64").unwrap(), "linux/arm64");
         assert_eq!(parse("linux").unwrap(), Platform::host().to_string());
-        for invalid in ["foobar", "", "linux/", "/amd64", "a/b/c/d", "linux/a b"] {
+        for invalid in ["foobar", "linux/", "a/b/c/d", "linux/a b"] {
             let error = parse(invalid).unwrap_err().to_string();
             assert!(error.contains("unknown operating system or architecture"), "{error}");
+        }
+        for invalid in ["", " ", "/amd64"] {
+            assert!(parse(invalid).unwrap_err().to_string().contains("invalid OS component"));
         }
     }
 

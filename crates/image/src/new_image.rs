@@ -55,6 +55,9 @@ pub struct Origin {
     /// Configuration of the source container.
     #[serde(skip_serializing_if = "Value::is_null")]
     pub container_config: Value,
+    /// Version of the Docker daemon that created the image.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub docker_version: String,
     /// ID of the source container's image.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub parent: String,

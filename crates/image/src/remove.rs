@@ -2,7 +2,7 @@
 //!
 //! The store does not track containers, so the caller supplies the set of images in use.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::time::SystemTime;
 
 use swarm_reference::{ImageRef, strip_tag};
@@ -11,6 +11,16 @@ use super::catalog::{ImageRecord, Records};
 use super::error::{ImageError, IoContext, Result};
 use super::pull::PARTIAL_DIR;
 use super::{ImageStore, Inner, blobs};
+
+/// Length of a truncated image or container ID.
+const SHORT_ID_LEN: usize = 12;
+
+/// A container that uses an image.
+#[derive(Clone, Debug)]
+pub struct ImageUser {
+    pub container_id: String,
+    pub is_running: bool,
+}
 
 /// Removal action, in the form reported by Docker.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,13 +34,14 @@ pub enum Removed {
 impl ImageStore {
     /// Removes a name, and deletes the image if no tags remain.
     ///
-    /// `in_use` contains the IDs of images used by containers. Removing the last tag of such an image requires `force`,
-    /// and its content is always retained. Removing an image with multiple tags by ID or digest also requires `force`.
+    /// `in_use` maps image IDs to a container that uses the image, preferably a running one. Removing the last name of
+    /// such an image requires `force`, and its content is always retained. Removing an image by ID requires `force` if it
+    /// has multiple tags, and is not possible while a container runs it.
     pub async fn remove(
         &self,
         name: &str,
         force: bool,
-        in_use: HashSet<String>,
+        in_use: HashMap<String, ImageUser>,
     ) -> Result<Vec<Removed>> {
         let name = name.to_owned();
         self.with_catalog_lock(move |inner| inner.remove(&name, force, &in_use)).await
@@ -38,28 +49,20 @@ impl ImageStore {
 }
 
 impl Inner {
-    fn remove(&self, name: &str, force: bool, in_use: &HashSet<String>) -> Result<Vec<Removed>> {
+    fn remove(
+        &self,
+        name: &str,
+        force: bool,
+        in_use: &HashMap<String, ImageUser>,
+    ) -> Result<Vec<Removed>> {
         let before = self.catalog.records();
         let mut records = before.as_ref().clone();
         let record = records.find(name)?.clone();
-        let conflict = |reason: &str| {
-            Err(ImageError::Conflict { image: name.to_owned(), reason: reason.to_owned() })
-        };
-        let tag = matching_tag(&record, name);
-        if tag.is_none() && record.tags.len() > 1 && !force {
-            return conflict("image has multiple tags; remove them individually or use force");
-        }
-        let untagged = match tag {
-            Some(tag) if record.tags.len() > 1 => references_to_untag(&record, tag),
-            _ => record.tags.iter().chain(&record.digests).cloned().collect(),
-        };
-        let removes_last_tag = record.tags.iter().all(|tag| untagged.contains(tag));
-        let is_in_use = in_use.contains(&record.id);
-        if removes_last_tag && is_in_use && !force {
-            return conflict(
-                "image is in use by a container; remove the container first or use force",
-            );
-        }
+        let user = in_use.get(&record.id);
+        let untagged = names_to_remove(&record, name, force, user)?;
+        let removes_last_tag = record.tags.iter().all(|tag| untagged.contains(tag))
+            && (!record.tags.is_empty() || untagged.len() == record.digests.len());
+        let is_in_use = user.is_some();
         let mut removed: Vec<Removed> = untagged.iter().cloned().map(Removed::Untagged).collect();
         records.images.retain_mut(|image| {
             if image.digest != record.digest {
@@ -160,8 +163,97 @@ fn references_to_untag(record: &ImageRecord, tag: String) -> BTreeSet<String> {
     untagged
 }
 
-/// Returns the image's familiar tag that matches `name`, or `None` if `name` is an ID or digest.
-fn matching_tag(record: &ImageRecord, name: &str) -> Option<String> {
-    let familiar = ImageRef::parse(name).ok().filter(|r| r.digest.is_none())?.tagged_name();
-    record.tags.contains(&familiar).then_some(familiar)
+/// Returns the names that removing `name` deletes from `record`. Fails with Docker's messages, which clients match.
+fn names_to_remove(
+    record: &ImageRecord,
+    name: &str,
+    force: bool,
+    user: Option<&ImageUser>,
+) -> Result<BTreeSet<String>> {
+    let all_names = || record.tags.iter().chain(&record.digests).cloned().collect();
+    let Some(reference) = matching_reference(record, name) else {
+        return check_removal_by_id(record, force, user).map(|()| all_names());
+    };
+    if record.tags.contains(&reference) {
+        if record.tags.len() > 1 {
+            return Ok(references_to_untag(record, reference));
+        }
+    } else if record.tags.len() + record.digests.len() > 1 {
+        return Ok([reference].into());
+    }
+    match user {
+        Some(user) if !force => Err(ImageError::Conflict(format!(
+            "unable to remove repository reference \"{name}\" (must force) - container {} is \
+             using its referenced image {}",
+            short_id(&user.container_id),
+            short_id(&record.id)
+        ))),
+        _ => Ok(all_names()),
+    }
+}
+
+fn check_removal_by_id(record: &ImageRecord, force: bool, user: Option<&ImageUser>) -> Result<()> {
+    let used_by = |state: &str, user: &ImageUser| {
+        format!("is being used by {state} container {}", short_id(&user.container_id))
+    };
+    let (remedy, reason) = match user {
+        Some(user) if user.is_running => ("cannot be forced", used_by("running", user)),
+        _ if force => return Ok(()),
+        _ if record.tags.len() > 1 => {
+            ("must be forced", "is referenced in multiple repositories".to_owned())
+        }
+        Some(user) => ("must be forced", used_by("stopped", user)),
+        None => return Ok(()),
+    };
+    let id = short_id(&record.id);
+    Err(ImageError::Conflict(format!("unable to delete {id} ({remedy}) - image {reason}")))
+}
+
+/// Returns the image's familiar `name:tag` or `name@digest` that matches `name`, or `None` if `name` is an ID or digest.
+fn matching_reference(record: &ImageRecord, name: &str) -> Option<String> {
+    let reference = ImageRef::parse(name).ok()?;
+    let familiar = match &reference.digest {
+        Some(digest) => format!("{}@{digest}", reference.familiar_name()),
+        None => reference.tagged_name(),
+    };
+    (record.tags.contains(&familiar) || record.digests.contains(&familiar)).then_some(familiar)
+}
+
+fn short_id(id: &str) -> &str {
+    let hex = id.strip_prefix("sha256:").unwrap_or(id);
+    hex.get(..SHORT_ID_LEN).unwrap_or(hex)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn removal_follows_docker_force_rules() {
+        let pinned = format!("web@sha256:{}", "1".repeat(64));
+        let remove = |tags: &[&str], name: &str, force, is_running: Option<bool>| {
+            let tags = tags.iter().map(|tag| (*tag).to_owned()).collect();
+            let (id, digests) = ("sha256:abc".to_owned(), [pinned.clone()].into());
+            let record = ImageRecord { id, tags, digests, ..ImageRecord::default() };
+            let user =
+                is_running.map(|is_running| ImageUser { container_id: "c1".into(), is_running });
+            match names_to_remove(&record, name, force, user.as_ref()) {
+                Ok(names) => format!("{} names", names.len()),
+                Err(error) => error.to_string(),
+            }
+        };
+        let (one, two): (&[&str], &[&str]) = (&["web:1"], &["web:1", "web:2"]);
+        for (actual, expected) in [
+            (remove(two, "web:1", false, Some(true)), "1 names"),
+            (remove(one, &pinned, false, Some(true)), "1 names"),
+            (remove(one, "web:1", true, Some(true)), "2 names"),
+            (remove(two, "abc", true, Some(false)), "3 names"),
+            (remove(one, "web:1", false, Some(false)), "(must force) - container c1 is using"),
+            (remove(one, "abc", true, Some(true)), "abc (cannot be forced) - image is being used"),
+            (remove(one, "abc", false, Some(false)), "used by stopped container c1"),
+            (remove(two, "abc", false, None), "referenced in multiple repositories"),
+        ] {
+            assert!(actual.contains(expected), "{actual}");
+        }
+    }
 }

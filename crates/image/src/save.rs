@@ -10,6 +10,7 @@ use std::io::Write;
 use serde_json::json;
 use swarm_reference::ImageRef;
 
+use super::config::ConfigFile;
 use super::error::{ImageError, IoContext, Result};
 use super::lease::ImageParts;
 use super::manifest::{Descriptor, Document, Index, OCI_INDEX, OCI_MANIFEST, Platform};
@@ -21,8 +22,28 @@ type Selection = BTreeMap<(String, Option<String>), BTreeSet<String>>;
 impl ImageStore {
     /// Writes the named images to a single archive and returns the writer. Images specified by ID are exported without a tag.
     pub async fn save<W: Write + Send + 'static>(&self, names: &[String], writer: W) -> Result<W> {
-        let names = names.to_owned();
-        self.with_inner(move |inner| inner.save(&names, writer)).await
+        self.save_for_platform(names, None, writer).await
+    }
+
+    /// Like [`Self::save`]. With `platform`, only that platform of a multi-platform image is written.
+    pub async fn save_for_platform<W: Write + Send + 'static>(
+        &self,
+        names: &[String],
+        platform: Option<&Platform>,
+        writer: W,
+    ) -> Result<W> {
+        let (records, mut selection) = (self.inner.catalog.records(), Selection::new());
+        for name in names {
+            let record = records.find(name)?;
+            let key = match platform {
+                Some(platform) => (self.get_for_platform(name, platform).await?.digest, None),
+                None => (record.digest.clone(), records.index_digest(name).cloned()),
+            };
+            let familiar = ImageRef::parse(name).map(|reference| reference.tagged_name());
+            let familiar = familiar.ok().filter(|familiar| record.tags.contains(familiar));
+            selection.entry(key).or_default().extend(familiar);
+        }
+        self.with_inner(move |inner| inner.write_archive(selection, writer)).await
     }
 
     /// Writes images that are not in the catalog, one per platform, to an archive that tags them with `names`. Returns
@@ -45,19 +66,6 @@ impl ImageStore {
 }
 
 impl Inner {
-    fn save<W: Write>(&self, names: &[String], writer: W) -> Result<W> {
-        let records = self.catalog.records();
-        let mut selection = Selection::new();
-        for name in names {
-            let record = records.find(name)?;
-            let key = (record.digest.clone(), records.index_digest(name).cloned());
-            let familiar = ImageRef::parse(name).map(|reference| reference.tagged_name());
-            let familiar = familiar.ok().filter(|familiar| record.tags.contains(familiar));
-            selection.entry(key).or_default().extend(familiar);
-        }
-        self.write_archive(selection, writer)
-    }
-
     /// Returns the top-level digest and the digests of the documents created for the export.
     fn export(
         &self,
@@ -97,13 +105,14 @@ impl Inner {
         let (mut index, mut docker_manifest) = (Vec::new(), Vec::new());
         for ((digest, index_digest), tags) in selection {
             let manifest = self.read_manifest(&digest)?;
+            let mtime = self.creation_time(&manifest.config.digest)?;
             for digest in manifest.blobs().map(|b| b.digest.as_str()).chain([&*digest]) {
-                archive.add_blob(self, digest)?;
+                archive.add_blob(self, digest, mtime)?;
             }
             // Other platforms in the index may exist only in the registry.
             let index_blobs = index_digest.iter().flat_map(|list| self.index_blobs(list));
             for digest in index_blobs.filter(|digest| self.blobs.has(digest)) {
-                archive.add_blob(self, &digest)?;
+                archive.add_blob(self, &digest, mtime)?;
             }
             index.extend(named_entries(
                 &self.top_level_descriptor(index_digest.as_ref().unwrap_or(&digest))?,
@@ -123,6 +132,13 @@ impl Inner {
         archive.add_document("manifest.json", &docker_manifest)?;
         archive.add_document("oci-layout", &json!({ "imageLayoutVersion": "1.0.0" }))?;
         archive.builder.into_inner().context(|| "write the image archive".to_owned())
+    }
+
+    /// Returns an image's creation time in seconds since the Unix epoch, or 0 if it is unknown.
+    fn creation_time(&self, id: &str) -> Result<u64> {
+        let created = ConfigFile::parse(&self.blobs.read_json(id)?)?.created;
+        let created = created.and_then(|text| text.parse::<jiff::Timestamp>().ok());
+        Ok(created.and_then(|time| time.as_second().try_into().ok()).unwrap_or(0))
     }
 
     /// Builds the `index.json` descriptor for a manifest or index.
@@ -159,11 +175,11 @@ struct Archive<W: Write> {
 }
 
 impl<W: Write> Archive<W> {
-    fn add_blob(&mut self, inner: &Inner, digest: &str) -> Result<()> {
+    fn add_blob(&mut self, inner: &Inner, digest: &str, mtime: u64) -> Result<()> {
         if self.written_digests.insert(digest.to_owned()) {
             let (file, size) = inner.blobs.open_blob(digest)?;
             let name = format!("blobs/sha256/{}", digest::hex_part(digest)?);
-            self.add_file(&name, size, file)?;
+            self.add_file(&name, size, mtime, file)?;
         }
         Ok(())
     }
@@ -171,14 +187,20 @@ impl<W: Write> Archive<W> {
     fn add_document(&mut self, name: &str, value: &impl serde::Serialize) -> Result<()> {
         let bytes = serde_json::to_vec(value)
             .map_err(|e| ImageError::Invalid(format!("failed to serialize {name}: {e}")))?;
-        self.add_file(name, bytes.len() as u64, bytes.as_slice())
+        self.add_file(name, bytes.len() as u64, 0, bytes.as_slice())
     }
 
-    fn add_file(&mut self, name: &str, size: u64, content: impl std::io::Read) -> Result<()> {
+    fn add_file(
+        &mut self,
+        name: &str,
+        size: u64,
+        mtime: u64,
+        content: impl std::io::Read,
+    ) -> Result<()> {
         let mut header = tar::Header::new_gnu();
         header.set_size(size);
         header.set_mode(0o644);
-        header.set_mtime(0);
+        header.set_mtime(mtime);
         self.builder
             .append_data(&mut header, name, content)
             .context(|| "write the image archive".to_owned())

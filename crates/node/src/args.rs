@@ -127,6 +127,9 @@ pub struct Args {
     /// Log level (error, warn, info, debug, trace) or a tracing filter
     #[arg(long, env = "SWARMD_LOG", default_value = DEFAULT_LOG_FILTER, value_name = "LEVEL")]
     pub log_level: String,
+    /// Log the debug messages of swarmd, in addition to those selected by --log-level
+    #[arg(short = 'D', long)]
+    pub debug: bool,
     /// Force a new single-manager cluster from the current state after the other managers are permanently lost. A second
     /// start with this flag is rejected
     #[arg(long)]
@@ -222,6 +225,11 @@ impl Args {
     pub fn certificate_names(&self) -> Vec<String> {
         let ports = self.docker_api_tcp.iter().chain(&self.ui_addr);
         ports.flat_map(|port| port.names.clone()).collect()
+    }
+
+    /// Returns the tracing filter. `--debug` does not apply to libraries, which would log every packet.
+    pub fn log_filter(&self) -> String {
+        if self.debug { format!("{},swarm=debug", self.log_level) } else { self.log_level.clone() }
     }
 
     /// Returns the labels by key. The last value of a repeated key takes precedence.

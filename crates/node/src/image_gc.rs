@@ -85,9 +85,8 @@ async fn remove_unused_images(
             break;
         }
         // A container may have been created from the image since it was listed.
-        let in_use = images_in_use(engine);
-        if !in_use.contains(&candidate.id) {
-            engine.images().remove(&candidate.digest, true, in_use).await?;
+        if !images_in_use(engine).contains(&candidate.id) {
+            engine.images().remove(&candidate.digest, true, HashMap::new()).await?;
             tracing::info!(image = candidate.id, "removed unused image to free disk space");
         }
     }

@@ -114,7 +114,7 @@ fn run(args: Args) -> anyhow::Result<()> {
 }
 
 fn init_logging(args: &Args) -> Result<(), tracing_subscriber::filter::ParseError> {
-    let filter = EnvFilter::try_new(&args.log_level)?;
+    let filter = EnvFilter::try_new(args.log_filter())?;
     let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
     // Ignore write errors, because reporting them on the same output would panic.
     let log = log.log_internal_errors(false);

@@ -1,7 +1,5 @@
 //! Container removal and cleanup of network resources and DNS records.
 
-use std::time::Duration;
-
 use swarm_engine::{ContainerState, EngineError, Owner, Phase, RemoveVolumes};
 
 use crate::containers::Containers;
@@ -17,7 +15,7 @@ impl Containers {
         let id = container.id.clone();
         if container.owner() == Owner::Task {
             self.ensure_removable(&id, force)?;
-            self.inner.engine.stop(&id, None, Some(Duration::ZERO)).await?;
+            self.inner.engine.kill_and_wait(&id).await?;
             return Ok(self.inner.engine.remove(&id, volumes).await?);
         }
         let entry = self.entry(&id);
@@ -25,7 +23,7 @@ impl Containers {
         // Check again, because the container may have been started or removed before the lock was acquired.
         self.ensure_removable(&id, force)?;
         self.cancel_restart(&id);
-        self.inner.engine.stop(&id, None, Some(Duration::ZERO)).await?;
+        self.inner.engine.kill_and_wait(&id).await?;
         self.release_network(&id).await;
         self.inner.engine.remove(&id, volumes).await?;
         self.remove_entry(&id);

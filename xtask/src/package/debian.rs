@@ -36,6 +36,7 @@ pub fn build(tree: &InstallTree, output: &Path, version: &str, compression: u8) 
         fs::copy(workspace::root().join("deploy/debian").join(name), &to)?;
         fs::set_permissions(&to, fs::Permissions::from_mode(0o755))?;
     }
+    fs::copy(workspace::root().join("deploy/debian/triggers"), root.join("DEBIAN/triggers"))?;
     let package = output.join(format!("swarmd_{version}_{architecture}.deb"));
     // Every dpkg supports gzip.
     let mut dpkg = Command::new("dpkg-deb");

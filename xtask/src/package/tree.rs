@@ -16,6 +16,8 @@ const COMPLETIONS: [(&str, &str); 3] = [
     ("fish", "share/fish/vendor_completions.d/swarmctl.fish"),
 ];
 const MAN_DIR: &str = "share/man/man1";
+/// Script that the installers copy to `bin/docker` if the host has no Docker CLI (ADR 64).
+const DOCKER_STUB_PATH: &str = "share/swarm/docker-stub";
 /// Path of the systemd unit, relative to the prefix.
 pub const UNIT_PATH: &str = "lib/systemd/system/swarmd.service";
 /// Script that installs the tree. The script itself is not installed.
@@ -49,6 +51,7 @@ impl InstallTree {
         tree.add_docs()?;
         let deploy = workspace::root().join("deploy");
         tree.copy(&deploy.join("systemd/swarmd.service"), UNIT_PATH)?;
+        tree.copy(&deploy.join("docker-stub"), DOCKER_STUB_PATH)?;
         tree.copy(&deploy.join(INSTALLER), INSTALLER)?;
         tree.copy(&workspace::root().join("LICENSE"), "share/doc/swarm/LICENSE")?;
         Ok(tree)

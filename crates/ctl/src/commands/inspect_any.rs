@@ -67,6 +67,9 @@ impl InspectFlags {
             };
             match engine.get(api_path(segments, &[])).await.map_err(Into::into) {
                 Err(error) if is_absent(&error) => {}
+                // The name is not valid for this type, but may be valid for another.
+                Err(error)
+                    if self.kind.is_none() && has_status(&error, StatusCode::BAD_REQUEST) => {}
                 result => return result,
             }
         }

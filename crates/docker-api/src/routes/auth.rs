@@ -1,6 +1,6 @@
 //! `/auth`: validates registry credentials. Clients store the credentials and send them with each request that requires them.
 
-use axum::extract::State;
+use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::Json;
 use swarm_api::{CheckRegistryAuthRequest, RegistryAuth};
@@ -15,8 +15,10 @@ use crate::registry_auth::registry_name;
 /// `POST /auth`
 pub async fn check_credentials(
     State(api): State<Api>,
-    mut body: Fields,
+    request: Request,
 ) -> Result<Json<AuthResponse>> {
+    // Docker does not check the content type of this request.
+    let mut body = Fields::from_any_content_type(request).await?;
     let auth = RegistryAuth {
         registry: registry_name(&body.string("serveraddress")?).to_owned(),
         username: body.string("username")?,

@@ -49,12 +49,16 @@ pub async fn events(State(api): State<Api>, query: Query) -> Result<Response> {
     if let (Some(since), Some(until)) = (since, until)
         && since > until
     {
-        let message =
-            format!("since {} is later than until {}", query.get("since"), query.get("until"));
+        let message = format!(
+            "`since` time ({}) cannot be after `until` time ({})",
+            query.get("since"),
+            query.get("until")
+        );
         return Err(Error::invalid(message));
     }
     let (past, receiver) = api.events().subscribe();
-    // Without `since`, only new events are sent.
+    // Without a time range, only new events are sent.
+    let since = since.or(until.map(|_| i64::MIN));
     let past =
         past.into_iter().filter(move |event| since.is_some_and(|since| event.time_nano >= since));
     // Past events are sent even if `until` has already passed.

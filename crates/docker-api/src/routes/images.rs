@@ -5,12 +5,17 @@ mod inspect;
 pub mod json_progress;
 pub mod list;
 pub mod load;
+mod platform;
 pub mod pull;
 mod push;
 pub mod remove;
 pub mod save;
 pub mod upload;
+pub mod usage;
 
+use std::collections::BTreeMap;
+
+use axum::Extension;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Json, Response};
@@ -22,26 +27,32 @@ use crate::error::{Error, Result};
 use crate::events::Event;
 use crate::query::Query;
 use crate::route::Path;
+use crate::version::Version;
 use crate::{redact, registry_auth};
 
 pub use inspect::healthcheck;
 pub use list::summary;
 
-/// `POST /images/create`: pulls an image from a registry or imports it from the request body.
+/// `POST /images/create`: pulls an image from a registry or imports it from the request body or a URL.
 pub async fn create(State(api): State<Api>, query: Query, request: Request) -> Result<Response> {
     match (query.get("fromImage"), query.get("fromSrc")) {
         ("", "") => Err(Error::invalid("either fromImage or fromSrc is required")),
-        ("", "-") => import::import(&api, &query, request.into_body()).await,
-        ("", _) => Err(Error::unsupported("fromSrc with a URL")),
+        ("", _) => import::import(&api, &query, request.into_body()).await,
         _ => pull::pull(&api, &query, request.headers()).await,
     }
 }
 
 /// `GET /images/{name}/json`
-pub async fn inspect(State(api): State<Api>, Path(name): Path<String>) -> Result<Response> {
-    let image = find(&api, &name).await?;
+pub async fn inspect(
+    State(api): State<Api>,
+    Extension(version): Extension<Version>,
+    Path(name): Path<String>,
+    query: Query,
+) -> Result<Response> {
+    let image = platform::find(&api, &name, platform::parse(&query, "platform")?.as_ref()).await?;
     let origin = api.engine().images().origin(&image).await?;
     let mut response = inspect::inspect_response(&image, origin);
+    response.virtual_size = (version < Version::new(1, 44)).then_some(image.size);
     if api.is_restricted() {
         redact::image_inspect(&mut response);
     }
@@ -49,13 +60,22 @@ pub async fn inspect(State(api): State<Api>, Path(name): Path<String>) -> Result
 }
 
 /// `GET /images/{name}/history`
-pub async fn history(State(api): State<Api>, Path(name): Path<String>) -> Result<Response> {
-    Ok(Json(inspect::history(&find(&api, &name).await?)).into_response())
+pub async fn history(
+    State(api): State<Api>,
+    Path(name): Path<String>,
+    query: Query,
+) -> Result<Response> {
+    let image = platform::find(&api, &name, platform::parse(&query, "platform")?.as_ref()).await?;
+    Ok(Json(inspect::history(&image)).into_response())
 }
 
 /// `GET /images/{name}/get`
-pub async fn save_one(State(api): State<Api>, Path(name): Path<String>) -> Result<Response> {
-    save::save(&api, vec![name]).await
+pub async fn save_one(
+    State(api): State<Api>,
+    Path(name): Path<String>,
+    query: Query,
+) -> Result<Response> {
+    save::save(&api, &[&name], &query).await
 }
 
 /// `POST /images/{name}/push`
@@ -74,17 +94,40 @@ pub async fn tag(
     Path(name): Path<String>,
     query: Query,
 ) -> Result<StatusCode> {
-    let target = join_reference(query.get("repo"), query.get("tag"));
+    let target = ImageRef::parse(&join_reference(query.get("repo"), query.get("tag")))?;
+    if target.familiar_name() == "sha256" {
+        let message = "refusing to create an ambiguous tag using digest algorithm as name";
+        return Err(Error::invalid(message));
+    }
+    let target = target.familiar();
     api.engine().images().tag(&name, &target).await.map_err(|error| map_not_found(&name, error))?;
-    let image = find(&api, &name).await?;
-    let name = ImageRef::parse(&target).map_or(target, |reference| reference.tagged_name());
-    emit_event(&api, "tag", &image.id, &name);
+    let image = find(&api, &target).await?;
+    emit_labeled_event(&api, "tag", &image.id, &target, &image.config.labels);
     Ok(StatusCode::CREATED)
 }
 
-/// Emits an image event.
+/// Emits an image event without labels.
 pub fn emit_event(api: &Api, action: &str, id: &str, name: &str) {
-    api.events().emit(Event::local("image", action, id).with("name", name));
+    emit_labeled_event(api, action, id, name, &BTreeMap::new());
+}
+
+/// Emits an image event. The image's labels are included because clients filter on them.
+pub fn emit_labeled_event(
+    api: &Api,
+    action: &str,
+    id: &str,
+    name: &str,
+    labels: &BTreeMap<String, String>,
+) {
+    let event = Event { attributes: labels.clone(), ..Event::local("image", action, id) };
+    api.events().emit(event.with("name", name));
+}
+
+/// Returns the local tags of the repository of `reference`.
+async fn repository_tags(api: &Api, reference: &ImageRef) -> Result<Vec<String>> {
+    let repository = reference.familiar_name();
+    let tags = api.engine().images().list().await?.into_iter().flat_map(|image| image.repo_tags);
+    Ok(tags.filter(|tag| strip_tag(tag) == repository).collect())
 }
 
 async fn find(api: &Api, name: &str) -> Result<Image> {
@@ -94,7 +137,10 @@ async fn find(api: &Api, name: &str) -> Result<Image> {
 /// Maps a missing image to Docker's `No such image` error, which clients match.
 fn map_not_found(name: &str, error: ImageError) -> Error {
     match error {
-        ImageError::NotFound(_) => Error::not_found(format!("No such image: {name}")),
+        ImageError::NotFound(_) => {
+            let name = ImageRef::parse(name).map_or_else(|_| name.to_owned(), |r| r.familiar());
+            Error::not_found(format!("No such image: {name}"))
+        }
         error => error.into(),
     }
 }
@@ -112,11 +158,6 @@ pub fn join_reference(repository: &str, tag: &str) -> String {
 pub fn platform_param(query: &Query) -> Result<Option<Platform>> {
     let value = Some(query.get("platform")).filter(|text| !text.is_empty());
     Ok(value.map(str::parse).transpose()?)
-}
-
-/// Rejects the `platform` parameter, because stored images have a single platform.
-fn reject_platform(query: &Query) -> Result<()> {
-    if query.get("platform").is_empty() { Ok(()) } else { Err(Error::unsupported("platform")) }
 }
 
 /// Returns the request's credentials for the registry of `image`.

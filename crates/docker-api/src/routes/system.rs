@@ -34,6 +34,9 @@ pub async fn ping(State(api): State<Api>) -> Response {
     (headers, "OK").into_response()
 }
 
+/// `OPTIONS` for any path. The response has no CORS headers, so browsers still block cross-origin requests.
+pub async fn options() {}
+
 /// `GET /version`
 pub async fn version(State(api): State<Api>) -> Json<Version> {
     let system = api.system_info();

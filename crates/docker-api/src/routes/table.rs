@@ -32,6 +32,7 @@ macro_rules! routes {
 /// All routes. The first match applies.
 pub static ROUTES: &[Route] = routes! {
     GET "/_ping" => system::ping, Viewer, ReadOnly, Local;
+    OPTIONS "**" => system::options, Viewer, ReadOnly, Local;
     GET "/version" => system::version, Viewer, ReadOnly, Local;
     GET "/info" => system::info::info, Viewer, ReadOnly, Local;
     GET "/system/df" => system::df::df, Viewer, ReadOnly, Local;
@@ -90,6 +91,8 @@ pub static ROUTES: &[Route] = routes! {
     POST "/containers/*/port-forward" => port_forward::connect,
         Operator(Contents), Audited("port_forward", Container), ContainerNode;
     POST "/containers/*/attach" => attach::attach,
+        Operator(Contents), Audited("attach", Container), ContainerNode;
+    GET "/containers/*/attach/ws" => attach::websocket::attach,
         Operator(Contents), Audited("attach", Container), ContainerNode;
     POST "/containers/*/resize" => lifecycle::resize,
         Operator(Contents), TerminalResize, ContainerNode;

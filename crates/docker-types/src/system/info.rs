@@ -49,6 +49,10 @@ objects! {
         cgroup_driver: String,
         cgroup_version: String,
         ipv4_forwarding: bool as "IPv4Forwarding",
+        /// Only for API versions before 1.50.
+        bridge_nf_iptables: Option<bool> [omitempty],
+        /// Only for API versions before 1.50.
+        bridge_nf_ip6tables: Option<bool> [omitempty],
         debug: bool,
         logging_driver: String,
         index_server_address: String,

@@ -236,6 +236,15 @@ impl Engine {
         Ok(status)
     }
 
+    /// Kills the container if it is running, and waits until it has exited. Unlike [`Self::stop`], emits no stop event.
+    pub async fn kill_and_wait(&self, id: &str) -> Result<(), EngineError> {
+        let entry = self.find_entry(id)?;
+        if entry.is_set_up() {
+            self.terminate(&entry, None, Some(Duration::ZERO)).await?;
+        }
+        Ok(())
+    }
+
     /// Sends the stop signal, then `SIGKILL`, and finally kills the cgroup, until the container exits.
     async fn terminate(
         &self,

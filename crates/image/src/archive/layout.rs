@@ -4,6 +4,7 @@
 
 use std::collections::HashSet;
 
+use serde_json::{Map, Value};
 use swarm_reference::ImageRef;
 
 use super::{
@@ -24,11 +25,14 @@ const IMAGE_NAME_ANNOTATION: &str = "io.containerd.image.name";
 const REF_NAME_ANNOTATION: &str = "org.opencontainers.image.ref.name";
 
 /// Stores the blobs of every image in the layout. For a multi-platform image, the tags are assigned to the image for
-/// this platform, and the other platforms are stored too if all of them are present.
+/// this platform, and the other platforms are stored too if all of them are present. With `platform`, only the image for
+/// that platform is stored.
 pub(super) fn store_images(
     contents: &mut ArchiveContents,
     inner: &Inner,
+    platform: Option<&Platform>,
 ) -> Result<Vec<NamedManifest>> {
+    let target = platform.cloned().unwrap_or_else(Platform::host);
     let index: Index = contents.parse_document("index.json")?;
     check_count("the number of images in the archive", index.manifests.len())?;
     let docker_entries = if contents.documents.contains_key("manifest.json") {
@@ -41,15 +45,15 @@ pub(super) fn store_images(
         LayoutLoader { contents, inner, reader: DocumentReader::new(inner), stored, layer_cache };
     let mut images: Vec<(bool, NamedManifest)> = Vec::new();
     for entry in index.manifests.iter().filter(|entry| entry.is_image()) {
-        let (digest, manifest, parent_index) = layout.resolve(entry, 1)?;
-        let is_native =
-            layout.store_image(&digest, &manifest)?.is_compatible_with(&Platform::host());
+        let (digest, manifest, parent_index) = layout.resolve(entry, &target, 1)?;
+        let is_native = layout.store_image(&digest, &manifest)?.is_compatible_with(&target);
         let mut names = annotated_names(entry);
         let config = blob_name(&manifest.config.digest)?;
         for item in docker_entries.iter().filter(|item| item.config() == config) {
             names.tags.extend(item.tags()?.tags);
         }
         if let Some((digest, index)) = parent_index
+            && platform.is_none()
             && !names.tags.is_empty()
             && layout.store_index(&index)?
         {
@@ -83,21 +87,25 @@ struct LayoutLoader<'a> {
 }
 
 impl LayoutLoader<'_> {
-    /// Follows indexes to the manifest for this platform, falling back to the first image. Also returns the outermost
+    /// Follows indexes to the manifest for `target`, falling back to the first image. Also returns the outermost
     /// index and its digest.
-    fn resolve(&mut self, entry: &Descriptor, depth: usize) -> Result<Resolved> {
+    fn resolve(&mut self, entry: &Descriptor, target: &Platform, depth: usize) -> Result<Resolved> {
         if depth > MAX_DEPTH {
             return Err(ImageError::Invalid("indexes are nested too deeply".to_owned()));
         }
         self.store_blob(&entry.digest)?;
-        match Document::parse(&self.reader.read(&entry.digest)?)? {
-            Document::Manifest(manifest) => Ok((entry.digest.clone(), manifest, None)),
+        let (mut own_digest, mut bytes) = (entry.digest.clone(), self.reader.read(&entry.digest)?);
+        if let Some(repaired) = add_schema_version(&bytes) {
+            (own_digest, bytes) = (self.inner.blobs.put_bytes(&repaired)?.0, repaired);
+        }
+        match Document::parse(&bytes)? {
+            Document::Manifest(manifest) => Ok((own_digest, manifest, None)),
             Document::Index(index) => {
                 let first = || index.manifests.iter().find(|entry| entry.is_image());
-                let selected = index.select(&entry.digest, &Platform::host());
+                let selected = index.select(&entry.digest, target);
                 let selected = selected.or_else(|error| first().ok_or(error))?;
-                let (digest, manifest, _) = self.resolve(selected, depth + 1)?;
-                Ok((digest, manifest, Some((entry.digest.clone(), index))))
+                let (digest, manifest, _) = self.resolve(selected, target, depth + 1)?;
+                Ok((digest, manifest, Some((own_digest, index))))
             }
         }
     }
@@ -157,6 +165,17 @@ impl LayoutLoader<'_> {
     }
 }
 
+/// Returns a valid version of a manifest or index that has no schema version. Docker loads such archives, but registries
+/// would reject the original document.
+fn add_schema_version(document: &[u8]) -> Option<Vec<u8>> {
+    let mut fields: Map<String, Value> = serde_json::from_slice(document).ok()?;
+    let previous = fields.insert("schemaVersion".to_owned(), 2.into());
+    if previous.is_some_and(|version| version != 0) {
+        return None;
+    }
+    serde_json::to_vec(&fields).ok()
+}
+
 /// Returns the image name from the annotations. A bare tag without a repository is ignored.
 fn annotated_names(entry: &Descriptor) -> Names {
     let annotation = |key: &str| entry.annotations.get(key).map(String::as_str);
@@ -178,6 +197,17 @@ fn annotated_names(entry: &Descriptor) -> Names {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn adds_only_a_missing_schema_version() {
+        for incomplete in ["{}", r#"{"schemaVersion":0}"#] {
+            let repaired = add_schema_version(incomplete.as_bytes()).unwrap();
+            assert_eq!(repaired, br#"{"schemaVersion":2}"#);
+        }
+        for unchanged in [r#"{"schemaVersion":2}"#, r#"{"schemaVersion":1}"#, "["] {
+            assert_eq!(add_schema_version(unchanged.as_bytes()), None);
+        }
+    }
 
     #[test]
     fn derives_image_name_from_annotations() {

@@ -50,6 +50,8 @@ pub async fn collect(host: &Host) -> Result<SystemInfo> {
         state_dir: args.state_dir.clone(),
         filesystem,
         insecure_registries: insecure.iter().map(registry_name).collect(),
+        registry_mirrors: args.registry_mirror.clone(),
+        is_debug: tracing::enabled!(tracing::Level::DEBUG),
         describe_node: Box::new(move || node_info.describe()),
         assignments: Box::new(move || node_assignments(local_state.borrow().as_ref())),
         references: host.cluster_references(),

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use clap::Args;
-use hyper::Request;
 use hyper::header::CONTENT_TYPE;
+use hyper::{Method, Request};
 use swarm_client::engine::api_path;
 use swarm_reference::ImageRef;
 
@@ -28,8 +28,8 @@ pub struct ImportFlags {
     platform: String,
     #[command(flatten)]
     node: NodeFlag,
-    /// Tar archive of the root filesystem, optionally compressed ('-' for STDIN)
-    #[arg(value_name = "FILE|-")]
+    /// Path or URL of a tar archive of the root filesystem, optionally compressed ('-' for STDIN)
+    #[arg(value_name = "FILE|URL|-")]
     file: PathBuf,
     /// Name of the new image
     #[arg(value_name = "REPOSITORY[:TAG]", default_value = "", hide_default_value = true)]
@@ -42,15 +42,21 @@ impl ImportFlags {
         if !self.reference.is_empty() {
             ImageRef::parse(&self.reference)?;
         }
+        let is_url = |text: &&str| text.starts_with("http://") || text.starts_with("https://");
+        let url = self.file.to_str().filter(is_url);
         let mut query = vec![
-            ("fromSrc", "-"),
+            ("fromSrc", url.unwrap_or("-")),
             ("repo", self.reference.as_str()),
             ("message", &self.message),
             ("platform", &self.platform),
         ];
         query.extend(self.change.iter().map(|change| ("changes", change.as_str())));
-        let request = Request::post(api_path(&["images", "create"], &query))
-            .header(CONTENT_TYPE, "application/x-tar");
+        let path = api_path(&["images", "create"], &query);
+        if url.is_some() {
+            let response = self.node.engine(client).request(Method::POST, path).await?;
+            return display_progress(response, ProgressOutput::Stdout).await.map(drop);
+        }
+        let request = Request::post(path).header(CONTENT_TYPE, "application/x-tar");
         let (body, read_result) =
             upload_body((self.file.as_os_str() != "-").then_some(&self.file))?;
         let response = self.node.engine(client).send(request.body(body)?).await;

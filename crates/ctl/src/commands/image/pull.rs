@@ -1,9 +1,9 @@
 //! `swarmctl image pull`.
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use clap::Args;
 use swarm_api::RegistryAuth;
-use swarm_reference::ImageRef;
+use swarm_reference::{ImageRef, strip_tag};
 
 use super::NodeFlag;
 use super::transfer::pull_with_auth;
@@ -14,6 +14,9 @@ use crate::{output, registry_auth};
 /// Options for `image pull`.
 #[derive(Args)]
 pub struct PullFlags {
+    /// Pull all tags of the repository
+    #[arg(short, long)]
+    all_tags: bool,
     /// Suppress verbose output
     #[arg(short, long)]
     quiet: bool,
@@ -45,7 +48,10 @@ impl PullFlags {
     /// Pulls the image on the node and displays progress.
     pub async fn run(self, client: &Client) -> Result<()> {
         let image = ImageRef::parse(&self.reference)?;
-        let reference = image.to_string();
+        if self.all_tags && strip_tag(&self.reference) != self.reference {
+            bail!("--all-tags cannot be used with the tagged reference \"{}\"", self.reference);
+        }
+        let reference = if self.all_tags { image.familiar_name() } else { image.to_string() };
         let auth = if self.username.is_empty() {
             registry_auth::try_auth_for(&reference).await
         } else {

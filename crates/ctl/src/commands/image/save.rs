@@ -17,6 +17,9 @@ pub struct SaveFlags {
     /// Output file (default: STDOUT)
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
+    /// Save only the image for this platform (e.g., linux/arm64)
+    #[arg(long, default_value = "", hide_default_value = true)]
+    platform: String,
     #[command(flatten)]
     node: NodeFlag,
     /// Images to save
@@ -28,8 +31,9 @@ impl SaveFlags {
     /// Writes the images to an archive that is compatible with `docker load`.
     pub async fn run(self, client: &Client) -> Result<()> {
         archive::reject_terminal_output(self.output.as_deref())?;
-        let names: Vec<_> = self.images.iter().map(|name| ("names", name.as_str())).collect();
-        let path = api_path(&["images", "get"], &names);
+        let mut query: Vec<_> = self.images.iter().map(|name| ("names", name.as_str())).collect();
+        query.push(("platform", &self.platform));
+        let path = api_path(&["images", "get"], &query);
         let images = self.node.engine(client).request(Method::GET, path).await?;
         archive::save(images, self.output.as_deref()).await
     }

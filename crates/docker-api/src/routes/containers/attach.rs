@@ -1,32 +1,29 @@
 //! `POST /containers/{id}/attach`: streams a container's logs and live output, and forwards its stdin.
 
+mod session;
+pub mod websocket;
+
 use axum::Extension;
 use axum::body::Bytes;
 use axum::extract::{Request, State};
-use axum::response::Response;
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::{IntoResponse, Response};
+use futures::stream::BoxStream;
 use futures::{Stream, StreamExt, stream};
-use hyper::upgrade::Upgraded;
-use hyper_util::rt::TokioIo;
 use swarm_api::detach_keys::DetachKeys;
-use swarm_engine::{
-    Attachment, ContainerState, Engine, LogOptions, LogStream, Output, SessionInput,
-};
-use swarm_standalone::host_config::ContainerSettings;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, split};
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::AbortOnDropHandle;
+use swarm_api::sanitize;
+use swarm_engine::{Attachment, ContainerState, LogOptions, LogStream, Output};
 
+use self::session::Session;
 use super::find;
 use crate::api::Api;
 use crate::error::{Error, Result};
-use crate::hijack::UpgradeRequest;
+use crate::hijack::{Hangup, UpgradeRequest};
 use crate::logs::LogFormat;
 use crate::query::Query;
 use crate::route::Path;
 use crate::version::Version;
-
-/// Size of the stdin buffer in bytes.
-const STDIN_BUFFER_SIZE: usize = 16 << 10;
 
 /// Stream options of an attach request.
 #[derive(Clone)]
@@ -39,46 +36,88 @@ struct AttachOptions {
     detach_keys: Option<DetachKeys>,
 }
 
-/// Attaches to a container's standard streams.
+impl AttachOptions {
+    fn parse(query: &Query, container: &ContainerState, format: LogFormat) -> Result<Self> {
+        let keys = DetachKeys::parse(query.get("detachKeys"));
+        let keys = keys.map_err(|error| Error::invalid(error.to_string()))?;
+        Ok(Self {
+            stdin: query.flag("stdin") && container.spec().stdin,
+            stdout: query.flag("stdout"),
+            stderr: query.flag("stderr"),
+            format,
+            detach_keys: container.spec().tty.then_some(keys),
+        })
+    }
+}
+
+/// The output that a client has requested.
+struct Sources {
+    /// Frames of the existing log.
+    logs: BoxStream<'static, Bytes>,
+    /// The live streams, unless the client requested only the log.
+    attachment: Option<Attachment>,
+}
+
+/// Attaches to a container's standard streams. As in Docker, errors are plain text.
 pub async fn attach(
     State(api): State<Api>,
     Extension(version): Extension<Version>,
     Path(id): Path<String>,
     query: Query,
+    request: Request,
+) -> Response {
+    try_attach(api, version, &id, &query, request).await.unwrap_or_else(|error| {
+        let headers = [(CONTENT_TYPE, LogFormat::new(true, version).content_type())];
+        (error.status, headers, format!("{}\r\n", sanitize::error_message(&error))).into_response()
+    })
+}
+
+async fn try_attach(
+    api: Api,
+    version: Version,
+    id: &str,
+    query: &Query,
     mut request: Request,
 ) -> Result<Response> {
-    let container = find(&api, &id)?;
-    let (follow, include_logs) = (query.flag("stream"), query.flag("logs"));
-    if !follow && !include_logs {
-        return Err(Error::invalid("Either the stream or logs parameter must be true"));
-    }
-    let has_tty = container.spec().tty;
-    let keys = DetachKeys::parse(query.get("detachKeys"));
-    let keys = keys.map_err(|error| Error::invalid(error.to_string()))?;
-    let options = AttachOptions {
-        stdin: query.flag("stdin") && container.spec().stdin,
-        stdout: query.flag("stdout"),
-        stderr: query.flag("stderr"),
-        format: LogFormat::new(has_tty, version),
-        detach_keys: has_tty.then_some(keys),
+    let container = find(&api, id)?;
+    let format = LogFormat::new(container.spec().tty, version);
+    let options = AttachOptions::parse(query, &container, format)?;
+    let sources = open_sources(&api, &container, query, &options).await?;
+    let Some(upgrade) = UpgradeRequest::from_request(&mut request) else {
+        let live = stream::once(output_frames(sources.attachment, options)).flatten();
+        return Ok(format.response_with_body(api.stream_body(sources.logs.chain(live))));
     };
-    // Attach before responding, because the client may start the container as soon as it receives the response.
-    let attachment = if follow { Some(api.engine().attach(&container.id).await?) } else { None };
-    let logs = log_frames(&api, &container, &options, include_logs)?;
-    api.emit_container_event(&container, "attach", &[]);
-    match UpgradeRequest::from_request(&mut request) {
-        None => {
-            let frames =
-                logs.chain(stream::once(output_frames(attachment, options.clone())).flatten());
-            Ok(options.format.response_with_body(api.stream_body(frames)))
-        }
-        Some(upgrade) => {
-            let content_type = options.format.content_type();
-            let session = AttachSession { engine: api.engine().clone(), container, options };
-            Ok(upgrade
-                .accept_raw_stream(content_type, |client| session.run(client, logs, attachment)))
-        }
+    let hangup: Hangup = request.extensions_mut().remove().unwrap_or_default();
+    let session = Session { api, container, options };
+    Ok(upgrade.accept_raw_stream(format.content_type(), |client| {
+        session.run(client, sources, hangup.wait())
+    }))
+}
+
+/// Opens the requested output. Must be called before responding, because the client may start the container as soon as it
+/// receives the response.
+async fn open_sources(
+    api: &Api,
+    container: &ContainerState,
+    query: &Query,
+    options: &AttachOptions,
+) -> Result<Sources> {
+    let conflict = |state: &str| {
+        Error::new(StatusCode::CONFLICT, format!("container {} is {state}", container.name))
+    };
+    if container.is_paused {
+        return Err(conflict("paused, unpause the container before attach"));
     }
+    if api.containers().is_restarting(container) {
+        return Err(conflict("restarting, wait until the container is running"));
+    }
+    let attachment = match query.flag("stream") {
+        true => Some(api.engine().attach(&container.id).await?),
+        false => None,
+    };
+    let logs = log_frames(api, container, options, query.flag("logs"))?.boxed();
+    api.emit_container_event(container, "attach", &[]);
+    Ok(Sources { logs, attachment })
 }
 
 /// Returns the container's existing log output as frames.
@@ -131,79 +170,6 @@ impl AttachOptions {
             let is_selected = if stream == LogStream::Stderr { self.stderr } else { self.stdout };
             if is_selected {
                 return Some(encode_frame(self.format, stream, &[&bytes]));
-            }
-        }
-    }
-}
-
-/// A bidirectional attach session over a hijacked connection.
-struct AttachSession {
-    engine: Engine,
-    container: ContainerState,
-    options: AttachOptions,
-}
-
-impl AttachSession {
-    /// Sends the existing logs, then forwards live streams until the container exits or the client detaches.
-    async fn run(
-        self,
-        client: TokioIo<Upgraded>,
-        logs: impl Stream<Item = Bytes> + Send,
-        attachment: Option<Attachment>,
-    ) {
-        let (reader, mut writer) = split(client);
-        let mut logs = std::pin::pin!(logs);
-        while let Some(frame) = logs.next().await {
-            if writer.write_all(&frame).await.is_err() {
-                return;
-            }
-        }
-        let streams = match attachment {
-            Some(attachment) => attachment.wait_for_start().await,
-            None => None,
-        };
-        if let Some((mut output, input)) = streams {
-            let detached = CancellationToken::new();
-            let input_task = self.forward_input(reader, input, detached.clone());
-            let _input_task = AbortOnDropHandle::new(tokio::spawn(input_task));
-            while let Some(Some(frame)) =
-                detached.run_until_cancelled(self.options.next_frame(&mut output)).await
-            {
-                if writer.write_all(&frame).await.is_err() || writer.flush().await.is_err() {
-                    return;
-                }
-            }
-        }
-        let _ = writer.shutdown().await;
-    }
-
-    /// Forwards the client's input to the container. With `StdinOnce`, also closes the container's stdin at EOF.
-    fn forward_input(
-        &self,
-        mut reader: ReadHalf<TokioIo<Upgraded>>,
-        mut input: SessionInput,
-        detached: CancellationToken,
-    ) -> impl Future<Output = ()> + Send + use<> {
-        let (engine, id) = (self.engine.clone(), self.container.id.clone());
-        let AttachOptions { stdin, mut detach_keys, .. } = self.options.clone();
-        let stdin_once = stdin && ContainerSettings::from_container(&self.container).stdin_once;
-        async move {
-            let mut buffer = vec![0; STDIN_BUFFER_SIZE];
-            while let Ok(count @ 1..) = reader.read(&mut buffer).await {
-                let data = &buffer[..count];
-                match &mut detach_keys {
-                    _ if !stdin => {}
-                    None => input.write(data).await,
-                    Some(keys) => match keys.filter(data) {
-                        Some(filtered) => input.write(&filtered).await,
-                        None => return detached.cancel(),
-                    },
-                }
-            }
-            input.close();
-            if stdin_once {
-                // Fails if the container has already exited.
-                let _ = engine.close_stdin(&id).await;
             }
         }
     }

@@ -223,7 +223,9 @@ pub async fn top(
         return Err(ps_error(reason.trim_start_matches("error: ")));
     }
     let text = String::from_utf8_lossy(&output.stdout);
-    parse_ps_output(&text, &pids).map(Json).ok_or_else(|| ps_error("output has no PID column"))
+    let list = parse_ps_output(&text, &pids).ok_or_else(|| ps_error("output has no PID column"))?;
+    api.emit_container_event(&container, "top", &[]);
+    Ok(Json(list))
 }
 
 /// Runs `ps` with `args`, restricted to the comma-separated `pids` if specified.

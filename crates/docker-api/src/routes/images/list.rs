@@ -1,5 +1,8 @@
 //! `GET /images/json`
 
+use std::cmp::Reverse;
+
+use axum::Extension;
 use axum::extract::State;
 use axum::response::Json;
 use swarm_api::filter::{BOOL_VALUES, FilterSet, is_true};
@@ -9,31 +12,37 @@ use swarm_dockerfile::Glob;
 use swarm_image::ImageSummary;
 use swarm_reference::strip_tag;
 
+use super::{find, usage};
 use crate::api::Api;
 use crate::error::Result;
 use crate::query::Query;
+use crate::version::Version;
 
 const FILTERS: &[&str] = &["before", "dangling", "label", "reference", "since", "until"];
 
-pub async fn list(State(api): State<Api>, query: Query) -> Result<Json<Vec<image::ImageSummary>>> {
+/// Lists the matching images, newest first.
+pub async fn list(
+    State(api): State<Api>,
+    Extension(version): Extension<Version>,
+    query: Query,
+) -> Result<Json<Vec<image::ImageSummary>>> {
     let filters = query.filters(FILTERS)?;
     filters.validate(&[("dangling", BOOL_VALUES)])?;
-    let until = filters.until()?;
     let mut images = api.engine().images().list().await?;
-    images
-        .retain(|image| until.is_none_or(|until| created_nanos(image.created.as_deref()) < until));
-    for (key, is_before) in [("before", true), ("since", false)] {
-        for reference in filters.checked_patterns(key)? {
-            let reference_time =
-                created_seconds(api.engine().images().get(reference).await?.created.as_deref());
-            images.retain(|image| {
-                let created = created_seconds(image.created.as_deref());
-                if is_before { created < reference_time } else { created > reference_time }
-            });
-        }
+    let (since, before) = time_range(&api, &filters).await?;
+    images.retain(|image| {
+        let created = created_nanos(image.created.as_deref());
+        (since == i64::MIN || since < created)
+            && created < before
+            && matches_filters(image, &filters)
+    });
+    let mut patterns = filters.checked_patterns("reference")?.to_vec();
+    if version < Version::new(1, 41) && !query.get("filter").is_empty() {
+        let filters = serde_json::json!({ "reference": [query.get("filter")] }).to_string();
+        let filters = FilterSet::from_json(&filters, FILTERS)?;
+        patterns.extend_from_slice(filters.checked_patterns("reference")?);
     }
-    images.retain(|image| matches_filters(image, &filters));
-    let references = compile_globs(filters.checked_patterns("reference")?);
+    let references = compile_globs(&patterns);
     if !references.is_empty() {
         // Show only the names that match the filter.
         for image in &mut images {
@@ -42,7 +51,43 @@ pub async fn list(State(api): State<Api>, query: Query) -> Result<Json<Vec<image
         }
         images.retain(|image| !image.repo_tags.is_empty() || !image.repo_digests.is_empty());
     }
-    Ok(Json(images.iter().map(summary).collect()))
+    images.sort_by_cached_key(|image| Reverse(created_nanos(image.created.as_deref())));
+    let mut entries: Vec<_> = images.iter().map(summary).collect();
+    if query.flag("shared-size") {
+        usage::add_shared_sizes(&api, &mut entries).await?;
+    }
+    if version >= Version::new(1, 51) {
+        usage::add_container_counts(&api, &mut entries);
+    }
+    entries.iter_mut().for_each(|entry| add_legacy_fields(entry, version));
+    Ok(Json(entries))
+}
+
+/// Returns the exclusive bounds on the creation time in nanoseconds. An image without a creation time sets no bound.
+async fn time_range(api: &Api, filters: &FilterSet) -> Result<(i64, i64)> {
+    let (mut since, mut before) = (i64::MIN, filters.until()?.unwrap_or(i64::MAX));
+    for key in ["since", "before"] {
+        for name in filters.checked_patterns(key)? {
+            let Some(created) = find(api, name).await?.created else { continue };
+            let created = created_nanos(Some(&created));
+            if key == "since" {
+                since = since.max(created);
+            } else {
+                before = before.min(created);
+            }
+        }
+    }
+    Ok((since, before))
+}
+
+/// Adds the values that clients of older API versions expect.
+fn add_legacy_fields(entry: &mut image::ImageSummary, version: Version) {
+    entry.virtual_size = (version < Version::new(1, 44)).then_some(entry.size);
+    let is_unnamed = entry.repo_tags.is_empty() && entry.repo_digests.is_empty();
+    if is_unnamed && version < Version::new(1, 43) {
+        entry.repo_tags.push("<none>:<none>".into());
+        entry.repo_digests.push("<none>@<none>".into());
+    }
 }
 
 /// Pairs each value with its compiled glob, or `None` if the glob is invalid.
@@ -87,6 +132,7 @@ pub fn summary(stored: &ImageSummary) -> image::ImageSummary {
         repo_digests: stored.repo_digests.clone(),
         created: created_seconds(stored.created.as_deref()),
         size: stored.size,
+        virtual_size: None,
         shared_size: -1,
         containers: -1,
         labels: non_empty(stored.labels.clone()),

@@ -1,12 +1,14 @@
 //! `POST /images/load`: loads images from an archive.
 
+use std::collections::BTreeSet;
+
 use axum::extract::{Request, State};
 use axum::response::Response;
 use swarm_docker_types::progress::ProgressMessage;
-use swarm_image::LoadedImage;
+use swarm_image::{LoadOptions, LoadedImage};
 
 use super::json_progress::{self, ProgressWriter};
-use super::{emit_event, reject_platform, upload};
+use super::{emit_labeled_event, platform, upload};
 use crate::api::Api;
 use crate::audit::AuditHandle;
 use crate::error::{Error, Result};
@@ -20,22 +22,20 @@ pub async fn load(
     query: Query,
     request: Request,
 ) -> Result<Response> {
+    let options = platform::parse(&query, "platform")
+        .map(|platform| LoadOptions { ignore_tags: query.flag("untagged"), platform })?;
+    let is_quiet = query.get("quiet").is_empty() || query.flag("quiet");
     let (owned_api, images) = (api.clone(), api.engine().images().clone());
     json_progress::respond(&api, |progress| async move {
         let on_progress = |received_bytes| {
-            if !query.flag("quiet") {
+            if !is_quiet {
                 progress.report_progress("archive", "Loading", received_bytes, 0);
             }
         };
-        let load = async |archive| {
-            reject_platform(&query)?;
-            Ok::<_, Error>(images.load_stream(archive, !query.flag("untagged")).await?)
-        };
+        let load = async |archive| Ok::<_, Error>(images.load_stream(archive, options).await?);
         match upload::receive(request.into_body(), on_progress, load).await {
             Ok(loaded) => {
-                loaded
-                    .iter()
-                    .for_each(|image| emit_event(&owned_api, "load", &image.id, &image.id));
+                emit_events(&owned_api, &loaded).await;
                 let name =
                     |image: &LoadedImage| image.reference.clone().unwrap_or(image.id.clone());
                 audit.set_objects("image", &loaded.iter().map(name).collect::<Vec<_>>());
@@ -52,9 +52,25 @@ pub async fn load(
     .await
 }
 
+/// Emits one event for each image, regardless of its number of tags.
+async fn emit_events(api: &Api, loaded: &[LoadedImage]) {
+    let ids: BTreeSet<&str> = loaded.iter().map(|image| image.id.as_str()).collect();
+    for id in ids {
+        let labels = api.engine().images().get(id).await.map(|image| image.config.labels);
+        emit_labeled_event(api, "load", id, id, &labels.unwrap_or_default());
+    }
+}
+
 /// Reports the loaded images. Clients parse these messages.
 async fn report_loaded(progress: &ProgressWriter, loaded: Vec<LoadedImage>) {
     for image in loaded {
+        if let (Some(name), Some(id)) = (&image.reference, &image.replaced_id) {
+            let text = format!(
+                "The image {name} already exists, renaming the old one with ID {id} to empty \
+                 string\n"
+            );
+            progress.send(ProgressMessage::stream(text)).await;
+        }
         let text = match image.reference {
             Some(name) => format!("Loaded image: {name}\n"),
             None => format!("Loaded image ID: {}\n", image.id),

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use axum::http::HeaderMap;
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use parking_lot::Mutex;
 use swarm_docker_types::progress::ProgressMessage;
-use swarm_image::{Image, PullOptions, PullProgress, PullStep};
+use swarm_image::{Image, ImageError, PullOptions, PullProgress, PullStep};
 use swarm_reference::{ImageRef, strip_tag};
 
 use super::json_progress::{self, ProgressWriter};
-use super::{credentials, emit_event, join_reference, platform_param};
+use super::{credentials, emit_labeled_event, join_reference, platform_param};
 use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::query::Query;
@@ -18,34 +18,67 @@ use crate::query::Query;
 /// Length of a truncated digest.
 const SHORT_DIGEST_LEN: usize = 12;
 
-/// Pulls an image and streams the progress. Fails if the name has no tag or digest.
+/// Pulls an image and streams the progress. A name without a tag or digest selects all tags of the repository.
 pub async fn pull(api: &Api, query: &Query, headers: &HeaderMap) -> Result<Response> {
-    let name = join_reference(query.get("fromImage"), query.get("tag"));
+    let name = join_reference(query.get("fromImage").trim_end_matches(':'), query.get("tag"));
     let platform = platform_param(query)?;
     let reference = ImageRef::parse(&name)?;
-    if strip_tag(&name) == name {
-        return Err(Error::unsupported("pulling all tags of an image"));
+    if reference.familiar_name() == "scratch" {
+        return Err(Error::new(StatusCode::FORBIDDEN, "'scratch' is a reserved name"));
     }
-    let auth = credentials(headers, &name)?;
-    let (owned_api, images) = (api.clone(), api.engine().images().clone());
+    let (auth, owned_api) = (credentials(headers, &name)?, api.clone());
     json_progress::respond(api, |progress| async move {
-        let previous = images.get(&name).await.ok();
-        let reporter = PullReporter::new(progress.clone(), reference);
-        let options = PullOptions { platform, auth, ..PullOptions::default() };
-        let image = images.pull(&name, options, |step| reporter.report(&step)).await?;
-        reporter.finish();
-        let reference = &reporter.reference;
-        emit_event(&owned_api, "pull", &reference.tagged_name(), &reference.familiar_name());
-        if let Some(digest) = pulled_digest(&image, previous.as_ref(), &reporter.reference) {
-            progress.send(ProgressMessage::status(format!("Digest: {digest}"))).await;
+        let (names, subject) = if strip_tag(&name) == name {
+            let tags = owned_api.engine().images().list_remote_tags(&reference, auth.clone()).await;
+            let tags = tags.map_err(pull_error)?;
+            (tags.iter().map(|tag| format!("{name}:{tag}")).collect(), reference.familiar_name())
+        } else {
+            (vec![name], reference.familiar())
+        };
+        let mut is_new = false;
+        for name in names {
+            let (platform, auth) = (platform.clone(), auth.clone());
+            let options = PullOptions { platform, auth, ..PullOptions::default() };
+            is_new |= pull_one(&owned_api, &name, options, &progress).await?;
         }
-        let is_new = previous.is_none_or(|previous| previous.id != image.id);
         let outcome = if is_new { "Downloaded newer image" } else { "Image is up to date" };
-        let text = format!("Status: {outcome} for {}", reporter.reference.familiar());
-        progress.send(ProgressMessage::status(text)).await;
+        progress.send(ProgressMessage::status(format!("Status: {outcome} for {subject}"))).await;
         Ok(())
     })
     .await
+}
+
+/// Pulls one tag or digest. Returns whether the name now refers to a different image.
+async fn pull_one(
+    api: &Api,
+    name: &str,
+    options: PullOptions,
+    progress: &ProgressWriter,
+) -> Result<bool> {
+    let images = api.engine().images();
+    let previous = images.get(name).await.ok();
+    let reporter = PullReporter::new(progress.clone(), ImageRef::parse(name)?);
+    let image = images.pull(name, options, |step| reporter.report(&step)).await;
+    let (image, reference) = (image.map_err(pull_error)?, &reporter.reference);
+    reporter.finish();
+    let (id, repository) = (reference.familiar(), reference.familiar_name());
+    emit_labeled_event(api, "pull", &id, &repository, &image.config.labels);
+    if let Some(digest) = pulled_digest(&image, previous.as_ref(), reference) {
+        progress.send(ProgressMessage::status(format!("Digest: {digest}"))).await;
+    }
+    Ok(previous.is_none_or(|previous| previous.id != image.id))
+}
+
+/// Adds the phrases by which Docker's clients classify a failed pull.
+fn pull_error(error: ImageError) -> Error {
+    let phrase = match &error {
+        ImageError::NotInRegistry { .. } => "manifest unknown",
+        ImageError::Unauthorized { .. } => "pull access denied",
+        ImageError::NoMatchingPlatform { .. } => "no matching manifest",
+        _ => return error.into(),
+    };
+    let error = Error::from(error);
+    Error::new(error.status, format!("{phrase}: {error}"))
 }
 
 /// Returns the digest that `reference` resolved to. An image that was pulled before can have several digests, so one

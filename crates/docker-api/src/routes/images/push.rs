@@ -8,21 +8,21 @@ use swarm_reference::{ImageRef, strip_tag};
 
 use super::json_progress::{self, ProgressWriter};
 use super::pull::short_digest;
-use super::{credentials, emit_event, join_reference, reject_platform};
+use super::{credentials, emit_labeled_event, find, join_reference, platform, repository_tags};
 use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::query::Query;
 
-/// Pushes the matching local tags and streams the progress. Fails with 404 if no tag matches.
+/// Pushes the matching local tags and streams the progress. As in Docker, a missing image is reported in the stream.
 pub async fn push(api: &Api, name: &str, query: &Query, headers: &HeaderMap) -> Result<Response> {
-    reject_platform(query)?;
     let name = join_reference(name, query.get("tag"));
     let reference = ImageRef::parse(&name)?;
-    let names = tags_to_push(api, &name, &reference).await?;
-    if names.is_empty() {
-        let name = reference.familiar_name();
-        let text = format!("An image does not exist locally with the tag: {name}");
-        return Err(Error::not_found(text));
+    let mut names = repository_tags(api, &reference).await?;
+    if strip_tag(&name) != name {
+        names.retain(|tag| *tag == reference.tagged_name());
+    }
+    for name in &names {
+        platform::check_whole_image(api, name, query, "platform").await?;
     }
     let auth = credentials(headers, &name)?;
     let (owned_api, images) = (api.clone(), api.engine().images().clone());
@@ -30,12 +30,18 @@ pub async fn push(api: &Api, name: &str, query: &Query, headers: &HeaderMap) -> 
         let repository = format!("{}/{}", reference.registry, reference.repository);
         let text = format!("The push refers to repository [{repository}]");
         lines.send(ProgressMessage::status(text)).await;
+        if names.is_empty() {
+            let name = reference.familiar_name();
+            let text = format!("An image does not exist locally with the tag: {name}");
+            return Err(Error::not_found(text));
+        }
         for name in names {
+            let labels = find(&owned_api, &name).await?.config.labels;
             let progress = lines.clone();
             let pushed = images
                 .push(&name, auth.clone(), move |step| report_progress(&progress, &step))
                 .await?;
-            emit_event(&owned_api, "push", &name, &reference.familiar_name());
+            emit_labeled_event(&owned_api, "push", &name, &reference.familiar_name(), &labels);
             let (digest, size) = (pushed.digest, pushed.size);
             let tag = name.rsplit_once(':').map_or("", |(_, tag)| tag);
             let text = format!("{tag}: digest: {digest} size: {size}");
@@ -47,17 +53,6 @@ pub async fn push(api: &Api, name: &str, query: &Query, headers: &HeaderMap) -> 
         Ok(())
     })
     .await
-}
-
-/// Returns the local tags to push: `name` if it includes a tag, otherwise all tags of the repository.
-async fn tags_to_push(api: &Api, name: &str, reference: &ImageRef) -> Result<Vec<String>> {
-    let has_tag = strip_tag(name) != name;
-    let is_selected = |tag: &String| match has_tag {
-        true => *tag == reference.tagged_name(),
-        false => strip_tag(tag) == reference.familiar_name(),
-    };
-    let images = api.engine().images().list().await?;
-    Ok(images.into_iter().flat_map(|image| image.repo_tags).filter(is_selected).collect())
 }
 
 fn report_progress(progress: &ProgressWriter, step: &PushProgress) {

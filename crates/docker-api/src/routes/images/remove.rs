@@ -1,27 +1,34 @@
 //! `DELETE /images/NAME` and `POST /images/prune`
 
-use std::collections::{HashMap, HashSet};
-use std::time::SystemTime;
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use axum::extract::State;
 use axum::response::Json;
 use swarm_api::filter::{BOOL_VALUES, is_true};
-use swarm_api::time::unix_nanos;
 use swarm_docker_types::image::{PruneReport, Removal};
 use swarm_docker_types::non_empty;
-use swarm_image::{ImageError, ImageSummary, Removed};
+use swarm_engine::{ContainerState, Phase};
+use swarm_image::{ImageError, ImageSummary, ImageUser, Removed};
+use swarm_reference::ImageRef;
 
 use super::list::created_nanos;
-use super::{emit_event, find, map_not_found};
+use super::{emit_labeled_event, find, map_not_found, platform};
 use crate::api::Api;
 use crate::audit::AuditHandle;
-use crate::error::Result;
+use crate::error::{Error, Result};
+use crate::events::Event;
 use crate::query::Query;
 use crate::route::Path;
 
-/// Returns the IDs of the images that containers use.
-fn used_images(api: &Api) -> HashSet<String> {
-    api.engine().list().into_iter().map(|container| container.image_id).collect()
+/// Maps the ID of each image in use to one of its containers, preferably a running one.
+fn used_images(api: &Api) -> HashMap<String, ImageUser> {
+    let mut containers = api.engine().list();
+    containers.sort_by_key(|container| container.phase == Phase::Running);
+    let to_entry = |container: ContainerState| {
+        let is_running = container.phase == Phase::Running;
+        (container.image_id, ImageUser { container_id: container.id, is_running })
+    };
+    containers.into_iter().map(to_entry).collect()
 }
 
 fn to_removal(removed: &Removed) -> Removal {
@@ -32,12 +39,15 @@ fn to_removal(removed: &Removed) -> Removal {
 }
 
 /// Emits `untag` and `delete` events for a removed image.
-fn emit_removal_events(api: &Api, id: &str, removed: &[Removed]) {
+fn emit_removal_events(
+    api: &Api,
+    id: &str,
+    labels: &BTreeMap<String, String>,
+    removed: &[Removed],
+) {
     for entry in removed {
-        match entry {
-            Removed::Untagged(_) => emit_event(api, "untag", id, id),
-            Removed::Deleted(id) => emit_event(api, "delete", id, id),
-        }
+        let action = if matches!(entry, Removed::Untagged(_)) { "untag" } else { "delete" };
+        emit_labeled_event(api, action, id, id, labels);
     }
 }
 
@@ -47,10 +57,14 @@ pub async fn remove(
     Path(name): Path<String>,
     query: Query,
 ) -> Result<Json<Vec<Removal>>> {
-    let id = find(&api, &name).await?.id;
+    if name.trim().is_empty() {
+        return Err(Error::invalid("image name cannot be blank"));
+    }
+    let image = find(&api, &name).await?;
+    platform::check_whole_image(&api, &name, &query, "platforms").await?;
     let removed = api.engine().images().remove(&name, query.flag("force"), used_images(&api)).await;
     let removed = removed.map_err(|error| map_not_found(&name, error))?;
-    emit_removal_events(&api, &id, &removed);
+    emit_removal_events(&api, &image.id, &image.config.labels, &removed);
     Ok(Json(removed.iter().map(to_removal).collect()))
 }
 
@@ -62,47 +76,75 @@ pub async fn prune(
 ) -> Result<Json<PruneReport>> {
     let filters = query.filters(&["dangling", "label", "label!", "until"])?;
     filters.validate(&[("dangling", BOOL_VALUES)])?;
-    let until = filters.until()?.unwrap_or_else(|| unix_nanos(SystemTime::now()));
+    let until = filters.until()?.unwrap_or(i64::MAX);
     let dangling_only = filters.match_any("dangling", is_true);
     let should_prune = |image: &ImageSummary| {
         (image.repo_tags.is_empty() || !dangling_only)
             && created_nanos(image.created.as_deref()) <= until
             && filters.match_prune_labels(Some(&image.labels))
     };
-    let size_before = total_layer_size(&api).await?;
+    let size_before = api.engine().images().count_and_size().await?.1;
     let (mut removed, mut names) = (Vec::new(), Vec::new());
-    let (mut candidates, used) = (api.engine().images().list().await?, used_images(&api));
-    candidates.retain(|image| should_prune(image) && !used.contains(&image.id));
+    let mut candidates = api.engine().images().list().await?;
+    let used = used_images(&api);
+    candidates.retain(|image| {
+        should_prune(image) && (image.repo_tags.len() > 1 || !used.contains_key(&image.id))
+    });
     let referenced = api.system_info().references.referenced_images(&candidates).await?;
     for image in candidates.iter().filter(|image| !referenced.contains(&image.id)) {
-        let used = used_images(&api);
-        if used.contains(&image.id) {
-            continue;
+        let entries = prune_image(&api, image).await?;
+        emit_removal_events(&api, &image.id, &image.labels, &entries);
+        if let Some(Removed::Untagged(name) | Removed::Deleted(name)) = entries.first() {
+            names.push(name.clone());
         }
-        match api.engine().images().remove(&image.digest, true, used).await {
-            Ok(entries) => {
-                emit_removal_events(&api, &image.id, &entries);
-                removed.extend(entries.iter().map(to_removal));
-                names.push(image.repo_tags.first().unwrap_or(&image.id).clone());
-            }
-            // Removed concurrently.
-            Err(ImageError::NotFound(_)) => {}
-            Err(error) => return Err(error.into()),
-        }
+        removed.extend(entries.iter().map(to_removal));
     }
     audit.set_objects("image", &names);
-    let reclaimed = size_before.saturating_sub(total_layer_size(&api).await?);
+    let reclaimed = size_before.saturating_sub(api.engine().images().count_and_size().await?.1);
+    api.events().emit(Event::local("image", "prune", "").with("reclaimed", reclaimed));
     Ok(Json(PruneReport { images_deleted: non_empty(removed), space_reclaimed: reclaimed }))
 }
 
-/// Returns the total size of all layers in bytes.
-async fn total_layer_size(api: &Api) -> Result<u64> {
-    let mut layers = HashMap::new();
-    for image in api.engine().images().list().await? {
-        // Skip images that were removed concurrently.
-        if let Ok(image) = api.engine().images().get(&image.digest).await {
-            layers.extend(image.layers.into_iter().map(|layer| (layer.digest, layer.size)));
+/// Deletes an image or, if a container uses it, removes its spare tags.
+async fn prune_image(api: &Api, image: &ImageSummary) -> Result<Vec<Removed>> {
+    let containers = api.engine().list();
+    let users = containers.iter().filter(|container| container.image_id == image.id);
+    let used_names: Vec<&str> = users.map(|container| container.spec().image.as_str()).collect();
+    let (names, force) = match used_names.is_empty() {
+        true => (vec![&image.digest], true),
+        false => (spare_tags(&image.repo_tags, &used_names), false),
+    };
+    let mut removed = Vec::new();
+    for name in names {
+        match api.engine().images().remove(name, force, used_images(api)).await {
+            Ok(entries) => removed.extend(entries),
+            // The image was removed, or a container was created from it, concurrently.
+            Err(ImageError::NotFound(_) | ImageError::Conflict(_)) => {}
+            Err(error) => return Err(error.into()),
         }
     }
-    Ok(layers.values().sum())
+    Ok(removed)
+}
+
+/// Returns the tags that are not among `used_names`. The image keeps at least its last tag.
+fn spare_tags<'t>(tags: &'t [String], used_names: &[&str]) -> Vec<&'t String> {
+    let references = used_names.iter().filter_map(|name| ImageRef::parse(name).ok());
+    let used: HashSet<String> = references.map(|reference| reference.tagged_name()).collect();
+    let mut spare: Vec<&String> = tags.iter().filter(|tag| !used.contains(*tag)).collect();
+    if spare.len() == tags.len() {
+        spare.pop();
+    }
+    spare
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn used_image_keeps_its_used_or_last_tag() {
+        let tags = ["web:a", "web:latest", "web:z"].map(String::from);
+        assert_eq!(spare_tags(&tags, &["web"]), ["web:a", "web:z"]);
+        assert_eq!(spare_tags(&tags, &["0123abcd"]), ["web:a", "web:latest"]);
+    }
 }

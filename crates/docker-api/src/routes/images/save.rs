@@ -1,5 +1,6 @@
 //! `GET /images/get` and `/images/NAME/get`: exports images as a tar archive.
 
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 use axum::body::{Body, Bytes};
@@ -8,9 +9,10 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use bytes::BytesMut;
 use futures::stream;
+use swarm_reference::{ImageRef, strip_tag};
 use tokio::sync::mpsc::{self, Sender};
 
-use super::{emit_event, find, reject_platform};
+use super::{emit_labeled_event, platform, repository_tags};
 use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::query::Query;
@@ -21,25 +23,40 @@ const CHUNK_SIZE: usize = 128 << 10;
 const QUEUE_SIZE: usize = 8;
 
 pub async fn save_many(State(api): State<Api>, query: Query) -> Result<Response> {
-    reject_platform(&query)?;
-    save(&api, query.get_all("names").into_iter().map(str::to_owned).collect()).await
+    save(&api, &query.get_all("names"), &query).await
+}
+
+/// Replaces each name that has no tag with all tags of that repository, if there are any.
+async fn expand_repositories(api: &Api, names: &[&str]) -> Result<Vec<String>> {
+    let mut expanded = Vec::new();
+    for &name in names {
+        let tags = match ImageRef::parse(name) {
+            Ok(reference) if strip_tag(name) == name => repository_tags(api, &reference).await?,
+            _ => Vec::new(),
+        };
+        expanded.extend(if tags.is_empty() { vec![name.to_owned()] } else { tags });
+    }
+    Ok(expanded)
 }
 
 /// Streams an archive of the named images. An error aborts the response, so that clients do not mistake a partial
 /// archive for a complete one.
-pub async fn save(api: &Api, names: Vec<String>) -> Result<Response> {
+pub async fn save(api: &Api, names: &[&str], query: &Query) -> Result<Response> {
+    let platform = platform::parse(query, "platform")?;
     if names.is_empty() {
         return Err(Error::invalid("at least one image name is required in names"));
     }
+    let (names, mut labels_by_id) = (expand_repositories(api, names).await?, BTreeMap::new());
     for name in &names {
-        let image = find(api, name).await?;
-        emit_event(api, "save", &image.id, &image.id);
+        let image = platform::find(api, name, platform.as_ref()).await?;
+        labels_by_id.insert(image.id, image.config.labels);
     }
+    labels_by_id.iter().for_each(|(id, labels)| emit_labeled_event(api, "save", id, id, labels));
     let (sender, chunks) = mpsc::channel(QUEUE_SIZE);
     let images = api.engine().images().clone();
     tokio::spawn(async move {
         let writer = ChunkWriter { sender: sender.clone(), buffer: BytesMut::new() };
-        let final_chunk = match images.save(&names, writer).await {
+        let final_chunk = match images.save_for_platform(&names, platform.as_ref(), writer).await {
             Ok(writer) => Ok(writer.buffer.freeze()),
             Err(error) => {
                 tracing::info!(?names, %error, "failed to export images");

@@ -1,7 +1,5 @@
 //! `/system/df`: disk usage of images, containers and volumes on this node.
 
-use std::collections::HashMap;
-
 use axum::extract::State;
 use axum::response::Json;
 use swarm_docker_types::image::ImageSummary;
@@ -42,53 +40,10 @@ pub async fn df(State(api): State<Api>, query: Query) -> Result<Json<DiskUsage>>
 
 /// Returns the total size of all images and the list of images with their shared sizes.
 async fn image_usage(api: &Api) -> Result<(u64, Vec<ImageSummary>)> {
-    let containers = api.engine().list();
-    let mut stored = Vec::new();
-    for summary in api.engine().images().list().await? {
-        // Skip images that were removed concurrently.
-        if let Ok(image) = api.engine().images().get(&summary.id).await {
-            stored.push((summary, image));
-        }
-    }
-    let layers = count_layers(stored.iter().map(|(_, image)| image.layers.as_slice()));
-    let entries = stored.iter().map(|(summary, image)| {
-        let ref_count =
-            containers.iter().filter(|container| container.image_id == summary.id).count();
-        ImageSummary {
-            containers: i64::try_from(ref_count).unwrap_or(i64::MAX),
-            shared_size: shared_size(&image.layers, &layers).cast_signed(),
-            ..images::summary(summary)
-        }
-    });
-    // Clients subtract image sizes from the total, so it must also include the configs and manifests.
-    let metadata = stored.iter().map(|(summary, image)| {
-        summary.size.saturating_sub(image.layers.iter().map(|layer| layer.size).sum())
-    });
-    Ok((layers.values().map(|layer| layer.size).chain(metadata).sum(), entries.collect()))
-}
-
-/// Size and reference count of a layer.
-struct LayerUsage {
-    size: u64,
-    ref_count: usize,
-}
-
-/// Counts the images that use each layer, keyed by chain ID.
-fn count_layers<'a>(
-    images: impl Iterator<Item = &'a [swarm_image::Layer]>,
-) -> HashMap<&'a str, LayerUsage> {
-    let mut layers: HashMap<&str, LayerUsage> = HashMap::new();
-    for layer in images.flatten() {
-        let new_usage = || LayerUsage { size: layer.size, ref_count: 0 };
-        layers.entry(&layer.chain_id).or_insert_with(new_usage).ref_count += 1;
-    }
-    layers
-}
-
-/// Returns the total size of the layers of `image` that other images also use.
-fn shared_size(image: &[swarm_image::Layer], layers: &HashMap<&str, LayerUsage>) -> u64 {
-    let usages = image.iter().filter_map(|layer| layers.get(layer.chain_id.as_str()));
-    usages.filter(|layer| layer.ref_count > 1).map(|layer| layer.size).sum()
+    let stored = api.engine().images().list().await?;
+    let mut entries: Vec<_> = stored.iter().map(images::summary).collect();
+    images::usage::add_container_counts(api, &mut entries);
+    Ok((images::usage::add_shared_sizes(api, &mut entries).await?, entries))
 }
 
 async fn volume_usage(api: &Api) -> Result<Vec<Volume>> {
@@ -99,23 +54,4 @@ async fn volume_usage(api: &Api) -> Result<Vec<Volume>> {
         volume.usage_data = Some(VolumeUsage { size: size.unwrap_or(-1), ref_count });
     }
     Ok(volumes)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn shared_layer_is_counted_once() {
-        let layer = |chain_id: &str, size| swarm_image::Layer {
-            digest: String::new(),
-            size,
-            diff_id: String::new(),
-            chain_id: chain_id.into(),
-        };
-        let (first, second) = ([layer("a", 5), layer("b", 3)], [layer("a", 5)]);
-        let layers = count_layers([&first[..], &second[..]].into_iter());
-        assert_eq!(layers.values().map(|layer| layer.size).sum::<u64>(), 8);
-        assert_eq!((shared_size(&first, &layers), shared_size(&second, &layers)), (5, 5));
-    }
 }

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
+use axum::Extension;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Json;
@@ -21,7 +22,7 @@ use swarm_engine::{Phase, cdi, cgroup};
 use super::{fetch_membership, is_manager};
 use crate::api::{Api, SystemInfo};
 use crate::error::{Error, Result};
-use crate::version::server_version;
+use crate::version::{Version, server_version};
 
 /// Timeout for fetching cluster information. On expiry, the response reports that there is no leader.
 const CLUSTER_INFO_TIMEOUT: Duration = Duration::from_secs(3);
@@ -31,17 +32,23 @@ const RUNTIME: &str = "swarmd-shim";
 /// Placeholder path below the containers' parent cgroup, used to detect the available controllers.
 const PROBE_CGROUP: &str = "swarmd/any";
 
-pub async fn info(State(api): State<Api>) -> Result<Json<Info>> {
+pub async fn info(
+    State(api): State<Api>,
+    Extension(version): Extension<Version>,
+) -> Result<Json<Info>> {
     api.engine().plugins().refresh().await;
     let containers = api.engine().list();
     let active = || containers.iter().filter(|container| container.phase == Phase::Running);
     let images = api.engine().images().list().await;
     let images =
         images.map_err(|e| Error::new(StatusCode::INTERNAL_SERVER_ERROR, e.to_string()))?;
+    let legacy_flag = (version < Version::new(1, 50)).then_some(false);
     let cdi_dirs = api.engine().runtime_config().cdi_spec_dirs.clone();
     Ok(Json(Info {
         cdi_spec_dirs: cdi_dirs.iter().map(|dir| dir.to_string_lossy().into_owned()).collect(),
         discovered_devices: non_empty(cdi_devices(cdi_dirs).await),
+        bridge_nf_iptables: legacy_flag,
+        bridge_nf_ip6tables: legacy_flag,
         containers: containers.len(),
         containers_running: active().filter(|container| !container.is_paused).count(),
         containers_paused: active().filter(|container| container.is_paused).count(),
@@ -82,7 +89,8 @@ fn host_info(system: &SystemInfo) -> Info {
         open_files: std::fs::read_dir("/proc/self/fd").map_or(0, Iterator::count),
         driver_status: vec![["Backing Filesystem".into(), system.filesystem.clone()]],
         plugins: plugins(&description),
-        registry_config: registry_config(&system.insecure_registries),
+        registry_config: registry_config(&system.insecure_registries, &system.registry_mirrors),
+        debug: system.is_debug,
         swap_limit: cgroup::supports_swap_limit(PROBE_CGROUP),
         pids_limit: cgroup::supports_pids_limit(PROBE_CGROUP),
         oom_kill_disable: cgroup::supports_oom_kill_disable(),
@@ -136,17 +144,26 @@ fn plugins(description: &NodeDescription) -> Plugins {
     Plugins { volume, network, authorization: None, log }
 }
 
-/// Builds `RegistryConfig` from the insecure registry names and CIDRs.
-fn registry_config(insecure: &[String]) -> RegistryConfig {
+/// Builds `RegistryConfig` from the insecure registry names and CIDRs, and the mirrors.
+fn registry_config(insecure: &[String], mirrors: &[swarm_image::Mirror]) -> RegistryConfig {
+    let mirror_urls = |registry: &str| -> Vec<String> {
+        let mirrors = mirrors.iter().filter(|mirror| mirror.registry == registry);
+        let scheme = |plain_http| if plain_http { "http" } else { "https" };
+        mirrors.map(|mirror| format!("{}://{}/", scheme(mirror.plain_http), mirror.host)).collect()
+    };
     let (cidrs, names): (Vec<String>, Vec<String>) =
         insecure.iter().cloned().partition(|registry| registry.contains('/'));
     let entry = |name: String, secure: bool| {
         let official = name == "docker.io";
-        (name.clone(), IndexConfig { name, mirrors: Vec::new(), secure, official })
+        (name.clone(), IndexConfig { mirrors: mirror_urls(&name), name, secure, official })
     };
     let insecure = names.into_iter().map(|name| entry(name, false));
     let index_configs = [entry("docker.io".into(), true)].into_iter().chain(insecure).collect();
-    RegistryConfig { index_configs, insecure_registry_cidrs: cidrs, mirrors: Vec::new() }
+    RegistryConfig {
+        index_configs,
+        insecure_registry_cidrs: cidrs,
+        mirrors: mirror_urls("docker.io"),
+    }
 }
 
 /// Returns the node's membership and, on managers, cluster information.
@@ -227,7 +244,9 @@ mod tests {
 
     #[test]
     fn insecure_registries_are_listed_by_cidr_or_name() {
-        let actual = json!(registry_config(&["127.0.0.0/8".into(), "hub:5000".into()]));
+        let mirrors = ["http://mirror:5000", "ghcr.io=https://other"].map(|m| m.parse().unwrap());
+        let actual = json!(registry_config(&["127.0.0.0/8".into(), "hub:5000".into()], &mirrors));
+        assert_eq!(actual["Mirrors"], json!(["http://mirror:5000/"]));
         assert_eq!(actual["InsecureRegistryCIDRs"], json!(["127.0.0.0/8"]));
         assert_eq!(actual["IndexConfigs"]["hub:5000"]["Secure"], json!(false));
         assert_eq!(actual["IndexConfigs"]["docker.io"]["Official"], json!(true));

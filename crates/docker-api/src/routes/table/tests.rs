@@ -28,6 +28,7 @@ fn expand(lines: &[&str]) -> BTreeSet<String> {
 #[test]
 fn only_listed_routes_are_open_to_viewers() {
     let expected = expand(&[
+        "OPTIONS **",
         "GET /_ping /version /info /events /system/df /plugins /plugins/**/json",
         "GET /containers/json /containers/*/json /containers/*/changes /containers/*/logs",
         "GET /containers/*/stats /containers/*/top /images/json /images/**/json",
@@ -50,7 +51,7 @@ fn only_listed_routes_are_open_to_operators() {
     let lifecycle =
         ["POST /containers/*/kill /containers/*/restart /containers/*/stop /containers/*/wait"];
     let contents = [
-        "GET /containers/*/archive /containers/*/export",
+        "GET /containers/*/archive /containers/*/export /containers/*/attach/ws",
         "HEAD /containers/*/archive",
         "PUT /containers/*/archive",
         "POST /containers/*/attach /containers/*/exec /containers/*/resize",
@@ -78,7 +79,7 @@ fn only_listed_unsafe_method_routes_are_exempt() {
         routes_where(|route| route.method.is_safe() && !is_exempt(route)),
         expand(&[
             "GET /containers/*/archive /containers/*/export /images/get /images/**/get",
-            "GET /swarm/unlockkey",
+            "GET /swarm/unlockkey /containers/*/attach/ws",
         ])
     );
 }
@@ -118,9 +119,9 @@ fn denies_unlisted_routes() {
         "GET //services",
         "GET /services/",
         "POST /services",
-        "OPTIONS /_ping",
+        "PATCH /_ping",
         "GET /containers/web/new-route",
-        "GET /containers/web/attach/ws",
+        "POST /containers/web/attach/ws",
         "GET /containers/web/archive/json",
         "GET /containers/web/%6Cogs",
         "GET /images/web/%67et",

@@ -1,0 +1,107 @@
+//! Loads images from the archive format of Docker 1.9 and earlier, which some image builders still write.
+//!
+//! `repositories` maps each tag to a directory. A directory holds one layer in `layer.tar`, and in `json` the image
+//! configuration after that layer and the name of the parent directory.
+
+use std::collections::{BTreeMap, HashMap};
+
+use serde::Deserialize;
+
+use super::{ArchiveContents, DocumentReader, NamedManifest, check_count, inspect_layer};
+use crate::config::{ConfigFile, History, ImageConfig, RootFs};
+use crate::error::{ImageError, Result};
+use crate::json::parse_json;
+use crate::manifest::{Descriptor, MAX_LAYERS};
+use crate::{Inner, NewImage, Origin};
+
+/// Contents of a directory's `json` file.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct LayerConfig {
+    parent: String,
+    created: Option<String>,
+    author: String,
+    comment: String,
+    architecture: String,
+    os: String,
+    config: Option<ImageConfig>,
+}
+
+/// A directory whose files have been moved into the store.
+#[derive(Clone)]
+struct StoredDir {
+    config_digest: String,
+    layer: Descriptor,
+    diff_id: String,
+}
+
+struct LegacyLoader<'a> {
+    contents: &'a mut ArchiveContents,
+    inner: &'a Inner,
+    reader: DocumentReader<'a>,
+    dirs: HashMap<String, StoredDir>,
+}
+
+/// Stores every tagged image in the archive and generates its configuration and manifest.
+pub(super) fn store_images(
+    contents: &mut ArchiveContents,
+    inner: &Inner,
+) -> Result<Vec<NamedManifest>> {
+    let repositories: BTreeMap<String, BTreeMap<String, String>> =
+        contents.parse_document("repositories")?;
+    let tag_count = repositories.values().map(BTreeMap::len).sum();
+    check_count("the number of tags in the archive", tag_count)?;
+    let reader = DocumentReader::new(inner);
+    let mut loader = LegacyLoader { contents, inner, reader, dirs: HashMap::new() };
+    let mut images = Vec::new();
+    for (repository, tags) in repositories {
+        for (tag, dir) in tags {
+            let names = NewImage::named(&format!("{repository}:{tag}")).names()?;
+            images.push((loader.store_image(dir)?, names));
+        }
+    }
+    Ok(images)
+}
+
+impl LegacyLoader<'_> {
+    /// Stores the image whose top layer is in `dir`, and returns its manifest digest.
+    fn store_image(&mut self, mut dir: String) -> Result<String> {
+        let (mut top, mut layers, mut history) = (None, Vec::new(), Vec::new());
+        while top.is_none() || !dir.is_empty() {
+            // Also ends a cycle of parents.
+            if layers.len() == MAX_LAYERS {
+                let subject = "number of layers".to_owned();
+                return Err(ImageError::LimitExceeded { subject, limit: MAX_LAYERS as u64 });
+            }
+            let stored = self.store_dir(&dir)?;
+            let config: LayerConfig =
+                parse_json(&self.reader.read(&stored.config_digest)?, "layer configuration")?;
+            history.insert(0, History { created: config.created.clone(), ..History::default() });
+            layers.insert(0, (stored.layer, stored.diff_id));
+            dir.clone_from(&config.parent);
+            top.get_or_insert(config);
+        }
+        let LayerConfig { created, author, comment, architecture, os, config, .. } =
+            top.unwrap_or_default();
+        let (layers, diff_ids) = layers.into_iter().unzip();
+        let rootfs = RootFs { kind: "layers".to_owned(), diff_ids };
+        let config = config.unwrap_or_default();
+        let config =
+            ConfigFile { architecture, os, variant: None, created, config, rootfs, history };
+        let origin = Origin { author, comment, ..Origin::default() };
+        Ok(self.inner.store_documents(&config, &origin, layers)?.0)
+    }
+
+    fn store_dir(&mut self, dir: &str) -> Result<StoredDir> {
+        if let Some(stored) = self.dirs.get(dir) {
+            return Ok(stored.clone());
+        }
+        let (config_digest, _) = self.contents.store_file(self.inner, &format!("{dir}/json"))?;
+        let (digest, size) = self.contents.store_file(self.inner, &format!("{dir}/layer.tar"))?;
+        let (diff_id, compression) = inspect_layer(self.inner, &digest)?;
+        let layer = Descriptor::new(compression.layer_media_type(), digest, size);
+        let stored = StoredDir { config_digest, layer, diff_id };
+        self.dirs.insert(dir.to_owned(), stored.clone());
+        Ok(stored)
+    }
+}
