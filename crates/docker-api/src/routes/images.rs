@@ -102,17 +102,12 @@ pub async fn tag(
     let target = target.familiar();
     api.engine().images().tag(&name, &target).await.map_err(|error| map_not_found(&name, error))?;
     let image = find(&api, &target).await?;
-    emit_labeled_event(&api, "tag", &image.id, &target, &image.config.labels);
+    emit_event(&api, "tag", &image.id, &target, &image.config.labels);
     Ok(StatusCode::CREATED)
 }
 
-/// Emits an image event without labels.
-pub fn emit_event(api: &Api, action: &str, id: &str, name: &str) {
-    emit_labeled_event(api, action, id, name, &BTreeMap::new());
-}
-
 /// Emits an image event. The image's labels are included because clients filter on them.
-pub fn emit_labeled_event(
+pub fn emit_event(
     api: &Api,
     action: &str,
     id: &str,

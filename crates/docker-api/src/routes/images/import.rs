@@ -5,9 +5,7 @@ use axum::response::Response;
 use swarm_docker_types::progress::ProgressMessage;
 use swarm_image::{NewImage, Origin};
 
-use super::{
-    emit_labeled_event, join_reference, json_progress, now_rfc3339, platform_param, upload,
-};
+use super::{emit_event, join_reference, json_progress, now_rfc3339, platform_param, upload};
 use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::query::Query;
@@ -35,7 +33,7 @@ pub async fn import(api: &Api, query: &Query, body: Body) -> Result<Response> {
                 upload::receive(body, |_| (), import).await?
             }
         };
-        emit_labeled_event(&owned_api, "import", &image.id, &image.id, &image.config.labels);
+        emit_event(&owned_api, "import", &image.id, &image.id, &image.config.labels);
         progress.send(ProgressMessage::status(image.id)).await;
         Ok(())
     })

@@ -8,7 +8,7 @@ use swarm_docker_types::progress::ProgressMessage;
 use swarm_image::{LoadOptions, LoadedImage};
 
 use super::json_progress::{self, ProgressWriter};
-use super::{emit_labeled_event, platform, upload};
+use super::{emit_event, platform, upload};
 use crate::api::Api;
 use crate::audit::AuditHandle;
 use crate::error::{Error, Result};
@@ -57,7 +57,7 @@ async fn emit_events(api: &Api, loaded: &[LoadedImage]) {
     let ids: BTreeSet<&str> = loaded.iter().map(|image| image.id.as_str()).collect();
     for id in ids {
         let labels = api.engine().images().get(id).await.map(|image| image.config.labels);
-        emit_labeled_event(api, "load", id, id, &labels.unwrap_or_default());
+        emit_event(api, "load", id, id, &labels.unwrap_or_default());
     }
 }
 

@@ -10,7 +10,7 @@ use swarm_image::{Image, ImageError, PullOptions, PullProgress, PullStep};
 use swarm_reference::{ImageRef, strip_tag};
 
 use super::json_progress::{self, ProgressWriter};
-use super::{credentials, emit_labeled_event, join_reference, platform_param};
+use super::{credentials, emit_event, join_reference, platform_param};
 use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::query::Query;
@@ -62,7 +62,7 @@ async fn pull_one(
     let (image, reference) = (image.map_err(pull_error)?, &reporter.reference);
     reporter.finish();
     let (id, repository) = (reference.familiar(), reference.familiar_name());
-    emit_labeled_event(api, "pull", &id, &repository, &image.config.labels);
+    emit_event(api, "pull", &id, &repository, &image.config.labels);
     if let Some(digest) = pulled_digest(&image, previous.as_ref(), reference) {
         progress.send(ProgressMessage::status(format!("Digest: {digest}"))).await;
     }

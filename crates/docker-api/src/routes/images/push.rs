@@ -8,7 +8,7 @@ use swarm_reference::{ImageRef, strip_tag};
 
 use super::json_progress::{self, ProgressWriter};
 use super::pull::short_digest;
-use super::{credentials, emit_labeled_event, find, join_reference, platform, repository_tags};
+use super::{credentials, emit_event, find, join_reference, platform, repository_tags};
 use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::query::Query;
@@ -41,7 +41,7 @@ pub async fn push(api: &Api, name: &str, query: &Query, headers: &HeaderMap) -> 
             let pushed = images
                 .push(&name, auth.clone(), move |step| report_progress(&progress, &step))
                 .await?;
-            emit_labeled_event(&owned_api, "push", &name, &reference.familiar_name(), &labels);
+            emit_event(&owned_api, "push", &name, &reference.familiar_name(), &labels);
             let (digest, size) = (pushed.digest, pushed.size);
             let tag = name.rsplit_once(':').map_or("", |(_, tag)| tag);
             let text = format!("{tag}: digest: {digest} size: {size}");

@@ -12,7 +12,7 @@ use swarm_image::{ImageError, ImageSummary, ImageUser, Removed};
 use swarm_reference::ImageRef;
 
 use super::list::created_nanos;
-use super::{emit_labeled_event, find, map_not_found, platform};
+use super::{emit_event, find, map_not_found, platform};
 use crate::api::Api;
 use crate::audit::AuditHandle;
 use crate::error::{Error, Result};
@@ -47,7 +47,7 @@ fn emit_removal_events(
 ) {
     for entry in removed {
         let action = if matches!(entry, Removed::Untagged(_)) { "untag" } else { "delete" };
-        emit_labeled_event(api, action, id, id, labels);
+        emit_event(api, action, id, id, labels);
     }
 }
 

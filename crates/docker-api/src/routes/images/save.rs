@@ -12,7 +12,7 @@ use futures::stream;
 use swarm_reference::{ImageRef, strip_tag};
 use tokio::sync::mpsc::{self, Sender};
 
-use super::{emit_labeled_event, platform, repository_tags};
+use super::{emit_event, platform, repository_tags};
 use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::query::Query;
@@ -51,7 +51,7 @@ pub async fn save(api: &Api, names: &[&str], query: &Query) -> Result<Response> 
         let image = platform::find(api, name, platform.as_ref()).await?;
         labels_by_id.insert(image.id, image.config.labels);
     }
-    labels_by_id.iter().for_each(|(id, labels)| emit_labeled_event(api, "save", id, id, labels));
+    labels_by_id.iter().for_each(|(id, labels)| emit_event(api, "save", id, id, labels));
     let (sender, chunks) = mpsc::channel(QUEUE_SIZE);
     let images = api.engine().images().clone();
     tokio::spawn(async move {
